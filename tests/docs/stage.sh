@@ -1,9 +1,11 @@
 # shellcheck shell=bash
-# What the commands of a page find, and the functions that blocks.toml may call. The suite gives ROOT, BINARY and KAFKA_LIBS, and runs
-# this in an empty directory with a network, mounts and processes of its own: the manual's ports are free, and no other host is reached.
+# Sets up the shell that runs a page's commands, and defines the functions that blocks.toml may call.
+#
+# The test sets ROOT, BINARY and KAFKA_LIBS, and runs this in an empty directory with its own network, mount and PID
+# namespaces. The manual's ports are therefore free, and no other host is reachable.
 set -euo pipefail
 ip link set lo up
-# A disk that is never nearly full.
+# Use a tmpfs, so that the host's free disk space cannot trigger warnings.
 mount -t tmpfs -o size=4g tmpfs "$PWD"
 cd "$PWD"
 mkdir -p bin scripts target/release
@@ -11,7 +13,7 @@ ln -s "$BINARY" bin/chronik
 ln -s "$BINARY" bin/chronik-server
 ln -s "$BINARY" target/release/chronik-server
 cp "$ROOT/scripts/cluster" scripts/
-# scripts/cluster builds first; the binary is there already.
+# scripts/cluster runs cargo first, but the binary is already built.
 ln -s /bin/true bin/cargo
 export PATH=$PWD/bin:$PATH XDG_CONFIG_HOME=$PWD NO_COLOR=1
 trap '[ $? = 0 ] || tail -n 8 background.log 2>/dev/null' EXIT
@@ -40,7 +42,7 @@ await() {
 # Wait until the node at port 9092 serves.
 ready() { await chronik-server health --url http://127.0.0.1:9644/health/ready; }
 
-# End all nodes, and delete their data.
+# Stop all nodes, and delete their data.
 stop() {
     local job
     for job in $(jobs -pr); do kill "$job"; done
@@ -49,29 +51,29 @@ stop() {
     rm -rf chronik-data
 }
 
-# A new single node, with the CHRONIK_ variables that are exported.
+# Start a new single node with the exported CHRONIK_ variables.
 one_node() {
     stop
     background chronik-server
     ready
 }
 
-# A new single node that asks for a log-in, and admin.properties for its clients.
+# Start a new single node that requires authentication, and write admin.properties for its clients.
 secured_node() {
     export CHRONIK_ADMIN_PASSWORD=a-password-for-the-manual
     one_node
     chronik-server client-properties >admin.properties
 }
 
-# A new cluster at ports 9092 to 9094.
+# Start a new cluster on ports 9092 to 9094.
 three_nodes() {
     stop
     scripts/cluster up
     chronik status --wait 2m
 }
 
-# Run a command line of the real Cargo in the checkout, and wait until the node that it builds and starts serves.
-# AS_IN_CHECKOUT has the variables by which the suite itself would find Cargo and its files.
+# Run a real Cargo command in the checkout, and wait until the node that it starts is ready.
+# AS_IN_CHECKOUT holds the test's own PATH and CARGO_ variables.
 from_checkout() {
     background "export $AS_IN_CHECKOUT CHRONIK_DATA_DIR='$PWD/chronik-data'; cd '$ROOT'; exec $1"
     until grep -q Running background.log; do
@@ -81,15 +83,15 @@ from_checkout() {
     ready
 }
 
-# A host of this name with a network of its own, a node on its loopback address, and an SSH server that lets this shell in.
+# Create a network namespace with this host name, a node on its loopback address, and an SSH server for this shell.
 other_host() {
     mkdir -m 700 home home/.ssh
-    # Client and server find the home directory there, whatever HOME says.
+    # The SSH client and server read the home directory from /etc/passwd, not from HOME.
     echo "root:x:0:0::$PWD/home:/bin/sh" >passwd
     mount --bind passwd /etc/passwd
     ssh-keygen -q -t ed25519 -N "" -f home/.ssh/id_ed25519
     cp home/.ssh/id_ed25519.pub home/.ssh/authorized_keys
-    # The command stands for somebody who stays logged in.
+    # RemoteCommand keeps the session open, as an interactive user would.
     printf '%s\n' "Host $1" "HostName 10.0.0.2" "StrictHostKeyChecking no" "RemoteCommand sleep 600" >home/.ssh/config
     dropbearkey -t ed25519 -f host-key
     mount -t tmpfs tmpfs /run
@@ -105,7 +107,7 @@ other_host() {
     await ssh -o RemoteCommand=none "$1" true
 }
 
-# An nginx at port 8080 with the settings of this file.
+# Start nginx on port 8080 with the settings in the given file.
 nginx_with() {
     cat >nginx.conf <<END
 daemon off; master_process off; pid nginx.pid; events {}
@@ -118,12 +120,12 @@ END
     background "exec '$ROOT/.cache/nginx/usr/sbin/nginx' -e stderr -p '$PWD' -c nginx.conf"
 }
 
-# The console is at this address: its page, and its stream of news, which never ends.
+# Check that the console's page and its endless event stream are served at this URL.
 console_at() {
     await curl -fs -H "Accept: text/html" "$1/"
     grep -i "<title>" awaited.log
-    background "exec curl -fsN -o news '$1/api/v1/live?want=overview'"
-    await grep -q '"nodes"' news
+    background "exec curl -fsN -o events '$1/api/v1/live?want=overview'"
+    await grep -q '"nodes"' events
 }
 
 # Start a new cluster whose topic `orders` has 100 records on every node.
