@@ -77,7 +77,7 @@ def fourth_node(targets: Targets) -> Iterator[None]:
     try:
         spare.spawn()
         restart_any(targets)
-        eventually("four nodes serve", lambda: all(len(node.in_service()) == 4 for node in (*targets.nodes, spare)))
+        eventually("four nodes serve", lambda: all(len(node.unfenced_nodes()) == 4 for node in (*targets.nodes, spare)))
         yield
         cli(targets, "node", "remove", str(spare.node_id), "--yes", "--no-wait")
         restart_any(targets)

@@ -141,7 +141,7 @@ def check_run(directory: Path, history: RunHistory) -> Outcome:
     """Check a whole run."""
     outcome = Outcome()
     logs = {node: directory / f"node-{node}.log" for node in history.nodes}
-    outcome.errors += changes.told_wrongly(logs, [TOPIC, JAVA_TOPIC])
+    outcome.errors += changes.wrongly_logged(logs, [TOPIC, JAVA_TOPIC])
     sent_below: dict[str, int] = {}
     sent_sum = 0
     for name in PRODUCERS:

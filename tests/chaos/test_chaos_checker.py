@@ -284,7 +284,7 @@ def test_record_sent_after_the_java_producer_closed_is_not_an_error(run: RunFile
 def test_leader_change_must_be_logged_once_with_a_valid_cause(run: RunFiles) -> None:
     line = "Leader of chaos-1 is now 2 (leader epoch 1): broker 1 is fenced"
     run.log(3, line)
-    assert run.check().errors == ["leader epoch 1 of chaos-1 is told more than once"]
+    assert run.check().errors == ["leader epoch 1 of chaos-1 is logged more than once"]
     # A repetition is allowed for a recreated topic, or if the line is marked as one.
     again = f"{line} (written by the controller of term 2, which may have logged it)"
     run.log(3, "Leader of side-1 is now 2 (leader epoch 1): broker 1 is fenced", again)
@@ -294,7 +294,7 @@ def test_leader_change_must_be_logged_once_with_a_valid_cause(run: RunFiles) -> 
     assert len(run.check().errors) == 1
     for node in run.history.nodes:
         run.log(node, "chaos-1: an unrelated line")
-    assert run.check().errors == ["no node tells of any leader"]
+    assert run.check().errors == ["no node logged any leader"]
 
 
 ISR_LINE = "ISR of chaos-1 is now [2, 3] (partition epoch 4): broker 1 is fenced"
@@ -303,7 +303,7 @@ ISR_LINE = "ISR of chaos-1 is now [2, 3] (partition epoch 4): broker 1 is fenced
 def test_isr_change_must_be_logged_once(run: RunFiles) -> None:
     run.log(2, ISR_LINE)
     run.log(3, ISR_LINE)
-    assert run.check().errors == ["partition epoch 4 of chaos-1 is told more than once"]
+    assert run.check().errors == ["partition epoch 4 of chaos-1 is logged more than once"]
     run.log(3, ISR_LINE.replace("4", "5"), ISR_LINE.replace("chaos-1", "chaos-2"))
     assert run.check().errors == []
 
@@ -312,17 +312,17 @@ def test_leader_change_that_no_node_logged_is_reported(tmp_path: Path) -> None:
     logs = {node: tmp_path / f"node-{node}.log" for node in (1, 2)}
     logs[1].write_text("Leader of t-0 is now 2 (leader epoch 1): broker 1 is fenced\n")
     logs[2].write_text("Leader of t-0 is now 1 (leader epoch 3): it is the preferred leader\n")
-    assert changes.untold(logs, {}) == ["nobody tells of the leader epochs [2] of t-0"]
+    assert changes.unlogged_changes(logs, {}) == ["no node logged the leader epochs [2] of t-0"]
     with logs[2].open("a") as file:
         file.write("t-0 has no leader (leader epoch 2): broker 2 is fenced\n")
-    assert changes.untold(logs, {"t-0": 1, "t-1": 1}) == []
-    assert len(changes.untold(logs, {"t-0": 2})) == 1
+    assert changes.unlogged_changes(logs, {"t-0": 1, "t-1": 1}) == []
+    assert len(changes.unlogged_changes(logs, {"t-0": 2})) == 1
 
 
 FIRST = f"{ISR_LINE} (some::module)"
 REPEATED = f"{ISR_LINE} (written by the controller of term 2, which may have logged it) (some::module)"
-TWICE_BY_ONE_NODE = "partition epoch 4 of chaos-1 is told more than once by one node"
-INCONSISTENT = "partition epoch 4 of chaos-1 is told in more than one way"
+TWICE_BY_ONE_NODE = "partition epoch 4 of chaos-1 is logged more than once by one node"
+INCONSISTENT = "partition epoch 4 of chaos-1 is logged in more than one way"
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-"""Runs the command line tool as people and scripts do: in a pipe, and on a terminal."""
+"""Runs the command line tool with pipes or on a terminal."""
 
 from __future__ import annotations
 
@@ -23,19 +23,19 @@ from checks import expect
 
 TIMEOUT_S = 150
 PRINTED_MAX = 2000
-# For a command that makes a new cluster do something for the first time.
-PATIENT = ("--timeout", "60s")
+# For the first use of a feature on a new cluster, which can be slow.
+LONG_TIMEOUTS = ("--timeout", "60s")
 
 
 class Tool:
-    """The tool under its own name, asking one cluster."""
+    """The binary under the name `chronik`, connected to one cluster."""
 
     def __init__(self, binary: Path, bootstrap: str, settings: dict[str, str] | None = None) -> None:
         self.directory = tempfile.TemporaryDirectory(prefix="chronik-cli-")
         self.path = Path(self.directory.name) / "chronik"
         self.path.symlink_to(binary.resolve())
         inherited = {name: value for name, value in os.environ.items() if not name.startswith("CHRONIK_")}
-        # No profile of whoever runs the tests may count.
+        # Ignore the profiles of the user who runs the tests.
         self.environment = inherited | {
             "HOME": self.directory.name,
             "XDG_CONFIG_HOME": self.directory.name,
@@ -44,8 +44,8 @@ class Tool:
             **(settings or {}),
         }
 
-    def end(self, *arguments: str, given: bytes = b"") -> subprocess.CompletedProcess[bytes]:
-        """Run it to its end, whatever that is."""
+    def run(self, *arguments: str, given: bytes = b"") -> subprocess.CompletedProcess[bytes]:
+        """Run the tool without checking its exit code."""
         return subprocess.run(
             [self.path, *arguments],
             input=given,
@@ -56,17 +56,17 @@ class Tool:
         )
 
     def raw(self, *arguments: str, given: bytes = b"", code: int = 0) -> bytes:
-        """What it prints on standard output, where it ends with that code."""
-        done = self.end(*arguments, given=given)
+        """Run the tool, check its exit code and return its standard output."""
+        done = self.run(*arguments, given=given)
         expect(f"exit code of chronik {' '.join(arguments)} ({printed(done)})", done.returncode, code)
         return done.stdout
 
     def text(self, *arguments: str, given: bytes = b"", code: int = 0) -> str:
-        """The same as text."""
+        """Like `raw`, decoded."""
         return self.raw(*arguments, given=given, code=code).decode()
 
-    def meanwhile(self, repeated: Callable[[], object], *arguments: str, code: int = 0) -> str:
-        """The same, while something else is done again and again."""
+    def text_while(self, repeated: Callable[[], object], *arguments: str, code: int = 0) -> str:
+        """Like `text`, calling `repeated` in a loop while the tool runs."""
         with ThreadPoolExecutor() as pool:
             run = pool.submit(self.text, *arguments, code=code)
             while wait([run], timeout=0.3).not_done:
@@ -74,16 +74,16 @@ class Tool:
         return run.result()
 
     def json(self, *arguments: str, given: bytes = b"", code: int = 0) -> Any:
-        """The one document that it prints."""
+        """Run the tool with JSON output and return the document."""
         return json.loads(self.raw(*arguments, "--format", "json", given=given, code=code))
 
     def json_lines(self, *arguments: str) -> list[Any]:
-        """The documents that it prints, one a line."""
+        """Run the tool with JSON output and return one document per line."""
         return [json.loads(line) for line in self.raw(*arguments, "--format", "json").splitlines()]
 
-    def refusal(self, *arguments: str, given: bytes = b"", code: int = 1) -> str:
-        """What it says on standard error, where it prints no data and ends with that code."""
-        done = self.end(*arguments, given=given)
+    def error_text(self, *arguments: str, given: bytes = b"", code: int = 1) -> str:
+        """Check the exit code and that standard output is empty. Return standard error."""
+        done = self.run(*arguments, given=given)
         words = done.stderr.decode()
         expect(
             f"exit code and data of chronik {' '.join(arguments)} ({words})",
@@ -93,7 +93,7 @@ class Tool:
         return words
 
     def shell(self, line: str) -> subprocess.CompletedProcess[bytes]:
-        """Run a line as it stands in the help."""
+        """Run a shell command line, such as an example from the help."""
         return subprocess.run(
             ["bash", "-o", "pipefail", "-c", line],
             stdin=subprocess.DEVNULL,
@@ -106,7 +106,7 @@ class Tool:
 
     @contextmanager
     def streaming(self, *arguments: str) -> Iterator[Callable[[], Any]]:
-        """Run a command without an end, with JSON on a terminal; the function gives its next document."""
+        """Run a streaming command with JSON output on a terminal. Yield a function that reads the next document."""
         terminal, end = pty.openpty()
         process = subprocess.Popen([self.path, *arguments, "--format", "json"], stdout=end, env=self.environment)
         os.close(end)
@@ -123,7 +123,7 @@ class Tool:
                 process.wait()
 
     def on_terminal(self, *arguments: str, width: int = 80, typed: bytes = b"", code: int = 0) -> str:
-        """What a terminal of that width is sent. `typed` is answered to the first question."""
+        """Run the tool on a terminal and return its output. `typed` is the reply to the first prompt."""
         terminal, end = pty.openpty()
         fcntl.ioctl(end, termios.TIOCSWINSZ, struct.pack("HHHH", 50, width, 0, 0))
         process = subprocess.Popen(
@@ -139,14 +139,14 @@ class Tool:
                 try:
                     chunk = os.read(terminal, 65536)
                 except OSError:
-                    # The end of a terminal whose last process has ended.
+                    # Reading a terminal fails once its last process has exited.
                     break
                 sent += chunk
                 if typed and sent.rstrip().endswith((b"]", b":")):
                     os.write(terminal, typed + b"\n")
                     typed = b""
-            what = f"exit code of chronik {' '.join(arguments)} on a terminal ({sent[-PRINTED_MAX:]!r})"
-            expect(what, process.wait(TIMEOUT_S), code)
+            label = f"exit code of chronik {' '.join(arguments)} on a terminal ({sent[-PRINTED_MAX:]!r})"
+            expect(label, process.wait(TIMEOUT_S), code)
         finally:
             process.kill()
             process.wait()
@@ -160,5 +160,5 @@ def printed(done: subprocess.CompletedProcess[bytes]) -> str:
 
 
 def rows(table: str) -> list[list[str]]:
-    """The cells of a table without its head. Two blanks part them."""
+    """The cells of a table without its header. Two or more spaces separate cells."""
     return [re.split(r" {2,}", line.strip()) for line in table.splitlines()[1:]]

@@ -31,10 +31,10 @@ LONG_AGO_MS, KEEP = 1_700_000_040_000, "retention.ms=-1"
 
 
 def make_topic(tool: Tool, purpose: str, *words: str) -> str:
-    """A topic of its own, once everybody knows it."""
+    """Create a unique topic and wait until its partitions have leaders."""
     name = topic_name(purpose)
     tool.text("topic", "create", name, *words)
-    eventually(f"{name} has leaders", lambda: tool.end("consume", name, "-n", "1").returncode == 0)
+    eventually(f"{name} has leaders", lambda: tool.run("consume", name, "-n", "1").returncode == 0)
     return name
 
 
@@ -62,16 +62,16 @@ def stored(tool: Tool, directory: str) -> tuple[str, Path]:
     name, home = make_topic(tool, "cli-stored", "-p", "1"), Path(tool.directory.name)
     for value in "ab":
         tool.text("produce", name, value, "-k", "k", "-H", "h=1")
-    # os.walk passes over directories that vanish meanwhile.
+    # os.walk ignores directories that are deleted during the walk.
     source = next(Path(it) for it, _, _ in os.walk(home / "data") if it.endswith(f"/{name}-0"))
     target = home / directory / source.name
     target.mkdir(parents=True)
     return name, Path(shutil.copy(source / f"{0:020}.log", target))
 
 
-def set_scene(tool: Tool) -> None:
-    """What the examples speak of: topics with a few records, and a group without members."""
-    tool.end("topic", "create", "orders", "clicks", "refunds", "-p", "6")
+def create_example_data(tool: Tool) -> None:
+    """Create the data that the examples use: topics with a few records, and a group without members."""
+    tool.run("topic", "create", "orders", "clicks", "refunds", "-p", "6")
     eventually("there are orders", lambda: tool.text("produce", "orders", "paid", "-k", "c-1"))
     eventually("there are refunds", lambda: tool.text("produce", "refunds", "paid"))
     tool.text("group", "reset", "billing", "--to", "0", "--topic", "orders", "--yes")
@@ -95,12 +95,12 @@ def test_status_shows_the_verdict_and_nodes(tool: Tool) -> None:
     expect("one controller", sum(node["is_controller"] for node in nodes), 1)
     text = tool.text("status")
     verdict = "The node is ready." if len(nodes) == 1 else f"All {len(nodes)} nodes are ready."
-    expect("a sentence first", text[: len(verdict)], verdict)
+    expect("summary line", text[: len(verdict)], verdict)
     table = rows("\n".join(text.splitlines()[1 : 2 + len(nodes)]))
     expect("then the nodes", [row[1:3] for row in table], [[node["address"], "ready"] for node in nodes])
-    expect("other names", tool.text("cluster", "health")[: len(verdict)], verdict)
-    words = tool.refusal("status", "--without", "77", code=2)
-    expect("a node that is not there", "node 77 does not exist" in words, True)
+    expect("command alias", tool.text("cluster", "health")[: len(verdict)], verdict)
+    words = tool.error_text("status", "--without", "77", code=2)
+    expect("an unknown node", "node 77 does not exist" in words, True)
     if len(nodes) == 1:
         make_topic(tool, "cli-status", "-p", "1")
         stopped = tool.json("status", "--without", "1", code=10)
@@ -115,7 +115,7 @@ def test_every_help_example_works(tool: Tool) -> None:
     lines = [line[2:] for block in re.findall(r"```console\n(.*?)```", page, re.S) for line in block.splitlines()]
     expect("there are examples", len(lines) > 30, True)
     stored(tool, "chronik-data")
-    set_scene(tool)
+    create_example_data(tool)
     commands = set(re.findall(r"^## `(.*)`", page, re.M)) - {"chronik completions"}
     for command in sorted(commands):
         own = [line for line in lines if command in line]
@@ -123,27 +123,27 @@ def test_every_help_example_works(tool: Tool) -> None:
             lines.append(f"{own[0]} --format json")
     for line in lines:
         if line.startswith("chronik node remove"):
-            # It takes a cluster: clusters.py has one, and tests/cluster/elastic.py removes nodes.
+            # This needs a cluster: see test_cli_clusters.py and tests/cluster/test_elastic.py.
             continue
         if line.startswith("chronik console"):
-            # It has no end: clusters.py looks at its pages.
+            # This never exits: see test_cli_clusters.py.
             continue
         if "create refunds" in line:
-            tool.end("topic", "delete", "refunds", "--yes")
+            tool.run("topic", "delete", "refunds", "--yes")
             eventually("refunds is gone", lambda: tool.text("topic", "list", "refunds") == "")
         if "status" in line or "doctor" in line:
             tool.text("status", "--wait", "60s")
-        # Nobody has to stop here, and with one node nobody could.
+        # Drop --without: this cluster has one node, which can never stop safely.
         done = tool.shell(line.replace("--without 2", ""))
         if line.startswith(("chronik events", "chronik clients")) and b"requires Chronik's HTTP port" in done.stderr:
-            # Apache Kafka tells of neither.
+            # Apache Kafka reports neither events nor clients.
             continue
         expect(f"exit code of {line} ({printed(done)})", done.returncode, 0)
         if "--format json" in line:
             documents = [json.loads(each) for each in done.stdout.splitlines()]
             expect(f"{line} prints JSON", bool(documents), True)
         if "delete" in line or "create" in line:
-            set_scene(tool)
+            create_example_data(tool)
 
 
 def test_group_lag_includes_uncommitted_partitions(tool: Tool) -> None:
@@ -158,10 +158,10 @@ def test_group_lag_includes_uncommitted_partitions(tool: Tool) -> None:
     seen = [(each["partition"], each["committed"], each["end"], each["lag"]) for each in described["partitions"]]
     expect("by partition", seen, [(0, 10, 30, 20), (1, None, 12, 12)])
     text = tool.text("group", "describe", group).splitlines()
-    expect("a sentence first", text[0], f"{group} has no members. Its lag is 32.")
-    expect("and why", text[3].endswith("auto.offset.reset applies"), True)
-    expect("too much", tool.end("group", "describe", group, "--max-lag", "31").returncode, 10)
-    expect("not too much", tool.end("group", "describe", group, "--max-lag", "32").returncode, 0)
+    expect("summary line", text[0], f"{group} has no members. Its lag is 32.")
+    expect("explanation", text[3].endswith("auto.offset.reset applies"), True)
+    expect("too much", tool.run("group", "describe", group, "--max-lag", "31").returncode, 10)
+    expect("not too much", tool.run("group", "describe", group, "--max-lag", "32").returncode, 0)
     listed = next(each for each in tool.json("group", "list", group)["groups"] if each["group"] == group)
     expect("in the list", (listed["member_count"], listed["lag"], listed["topics"]), (0, 32, [name]))
     findings = [finding["sentence"] for finding in tool.json("status", "--wait", "60s")["findings"]]
@@ -177,9 +177,11 @@ def test_production_profile_requires_typing_the_topic_name(tool: Tool) -> None:
     (config / "chronik").mkdir(parents=True)
     profile = f'[prod]\nbootstrap = "{tool.environment["CHRONIK_BOOTSTRAP"]}"\nproduction = true\n'
     (config / "chronik" / "profiles.toml").write_text(profile)
-    slip = production.end("topic", "delete", name, "--yes", given=b"y\n")
+    unconfirmed = production.run("topic", "delete", name, "--yes", given=b"y\n")
     expect(
-        "--yes is not enough in production", (slip.returncode, b"confirmation did not match" in slip.stderr), (2, True)
+        "--yes is not enough in production",
+        (unconfirmed.returncode, b"confirmation did not match" in unconfirmed.stderr),
+        (2, True),
     )
     expect("it is still there", tool.text("topic", "list", name) != "", True)
     production.text("topic", "delete", name, given=f"{name}\n".encode())
@@ -187,31 +189,31 @@ def test_production_profile_requires_typing_the_topic_name(tool: Tool) -> None:
 
 
 def test_doctor_reports_records_that_expire_on_arrival(tool: Tool) -> None:
-    """Records that vanish soon after they were sent, as their times are old: `doctor` says so."""
+    """Records with old timestamps are deleted by retention soon after they arrive."""
     name = make_topic(tool, "cli-old", "-p", "1", "retention=7d")
     record = {"value": "x", "time": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(time.time() - 12 * 86400))}
     wanted = f"{name}: records are 12 days old on arrival and expire immediately, because retention.ms is 7 days"
     write = partial(tool.json, "produce", name, json.dumps(record))
-    eventually(wanted, lambda: wanted in tool.meanwhile(write, "doctor", "retention", code=10))
+    eventually(wanted, lambda: wanted in tool.text_while(write, "doctor", "retention", code=10))
 
 
 def test_watch_and_follow_stream_updates(tool: Tool) -> None:
-    """Lag moves while it is watched, and each list can be."""
+    """--watch shows lag changes, and every list command supports it."""
     name, group = make_topic(tool, "cli-watch", "-p", "1"), topic_name("cli-watcher")
     tool.text("group", "reset", group, "--topic", name, "--to", "start", "--yes")
-    with tool.streaming("group", "describe", group, "--watch") as look:
-        expect("lag at first", look()["lag"], 0)
+    with tool.streaming("group", "describe", group, "--watch") as next_update:
+        expect("lag at first", next_update()["lag"], 0)
         tool.text("produce", name, "x")
-        eventually("the lag moves", lambda: look()["lag"] == 1)
+        eventually("the lag moves", lambda: next_update()["lag"] == 1)
     with tool.streaming("consume", "--next", group, "--follow") as record:
-        expect("what the group reads next", record()["value"], "x")
+        expect("the group's next record", record()["value"], "x")
         tool.text("produce", name, "y")
-        expect("and what comes", record()["value"], "y")
+        expect("a new record", record()["value"], "y")
     for command in ("status", "topic list", f"topic describe {name}", "group list", "node describe 1"):
-        with tool.streaming(*command.split(), "--watch") as look:
+        with tool.streaming(*command.split(), "--watch") as next_update:
             expect(
                 f"fields of {command}",
-                look().keys(),
+                next_update().keys(),
                 json.loads(tool.shell(f"chronik {command} --format json").stdout).keys(),
             )
 
@@ -223,11 +225,11 @@ def test_node_describe_shows_its_topics(tool: Tool) -> None:
     expect("the only node", (node["state"], node["may_stop"]), ("ready", False))
     (share,) = [share for share in node["topics"] if share["topic"] == name]
     expect("its share", (share["leader_count"], share["in_sync_count"], share["size_bytes"] // 1000), (2, 2, 1))
-    expect("a wrong id", "node 77 does not exist" in tool.refusal("node", "describe", "77"), True)
+    expect("a wrong id", "node 77 does not exist" in tool.error_text("node", "describe", "77"), True)
 
 
 def test_log_verify_locates_corruption(tool: Tool) -> None:
-    """The files hold what consumers get, and damage is found with its place."""
+    """`log dump` prints the records that consumers get, and `log verify` reports where corruption starts."""
     name, file = stored(tool, "damaged")
     expect("records", tool.json_lines("log", "dump", str(file.parents[1])), tool.json_lines("consume", name))
     expect("verdict", tool.text("log", "verify", str(file)), "No corruption in 1 segment, with 2 valid records.\n")
@@ -237,12 +239,11 @@ def test_log_verify_locates_corruption(tool: Tool) -> None:
         file.write_bytes(damaged)
         (segment,) = tool.json("log", "verify", str(file), code=10)["segments"]
         expect(f"before {segment['damage']}", (segment["record_count"], segment["sound_bytes"]), (1, len(first)))
-        expect("what can be saved", tool.json("log", "dump", str(file), code=10)["value"], "a")
-    expect("no such file", "cannot read" in tool.refusal("log", "verify", f"{file}.gone", code=2), True)
+        expect("the records before the corruption", tool.json("log", "dump", str(file), code=10)["value"], "a")
+    expect("no such file", "cannot read" in tool.error_text("log", "verify", f"{file}.gone", code=2), True)
 
 
 def test_produce_shows_progress_on_a_terminal(tool: Tool) -> None:
-    """Long work tells a terminal how far it is."""
     name = make_topic(tool, "cli-progress", "-p", "1")
     terminal, end = pty.openpty()
     command = [str(tool.path), "produce", name]
@@ -273,16 +274,16 @@ def test_topic_list_and_describe(tool: Tool) -> None:
         counts = [(topic["partition_count"], topic["record_count"], topic["groups"]) for topic in found]
         return counts == [(3, 1000, [group])]
 
-    eventually("the list says who reads it", listed)
+    eventually("the list shows the consumer group", listed)
     line = rows(tool.text("topics", "ls", name))[0]
     expect("in a table", (line[:2], line[3:5], line[6:]), ([name, "3"], ["all", "1,000"], [group]))
     text = tool.text("topic", "describe", name)
     expect("own settings first", "retention.ms 30d; other settings use cluster defaults" in text.splitlines()[0], True)
     partitions = tool.json("topic", "describe", name)["topics"][0]["partitions"]
     expect("records by partition", sum(partition["end"] for partition in partitions), 1000)
-    words = tool.refusal("topic", "describe", "no-such-topic")
+    words = tool.error_text("topic", "describe", "no-such-topic")
     expect("a wrong name", "topic no-such-topic does not exist" in words, True)
-    eventually("a question creates nothing", lambda: "no-such-topic" not in tool.text("topic", "list", "--all"))
+    eventually("describe does not create the topic", lambda: "no-such-topic" not in tool.text("topic", "list", "--all"))
 
 
 def test_compacted_topic_count_is_an_upper_bound(tool: Tool) -> None:
@@ -298,19 +299,19 @@ def test_topic_alter_applies_only_after_confirmation(tool: Tool) -> None:
     name = make_topic(tool, "cli-alter", "partitions=2", "replicas=1")
     change = ["topic", "alter", name, "retention=1d", "partitions=4"]
     partitions = lambda: len(tool.json("topic", "describe", name)["topics"][0]["partitions"])  # noqa: E731
-    expect("a rehearsal", tool.json(*change, "--dry-run")["is_applied"], False)
-    expect("needs an answer", "use --yes" in tool.end(*change).stderr.decode(), True)
+    expect("--dry-run", tool.json(*change, "--dry-run")["is_applied"], False)
+    expect("requires confirmation", "use --yes" in tool.run(*change).stderr.decode(), True)
     expect("no", "Nothing was changed." in tool.on_terminal(*change, typed=b"n"), True)
     expect("still the same", partitions(), 2)
     applied = tool.json(*change, "--yes")
     wanted = [("partitions", "2", "4"), ("retention.ms", "604800000", "86400000")]
-    expect("what changes", [(each["setting"], each["is"], each["becomes"]) for each in applied["changes"]], wanted)
+    expect("changes", [(each["setting"], each["is"], each["becomes"]) for each in applied["changes"]], wanted)
     eventually("four partitions", lambda: partitions() == 4)
     own = lambda: {config["name"]: config["value"] for config in tool.json("config", "get", "--topic", name)["configs"]}  # noqa: E731
     eventually("a day", lambda: own().get("retention.ms") == "86400000")
     expect("yes", "Done." in tool.on_terminal("topic", "alter", name, "retention=", typed=b"y"), True)
-    eventually("it is the cluster's again", lambda: "retention.ms" not in own())
-    words = tool.end("topic", "alter", name, "partitions=1", "--yes")
+    eventually("the override is removed", lambda: "retention.ms" not in own())
+    words = tool.run("topic", "alter", name, "partitions=1", "--yes")
     expect("fewer partitions", (words.returncode, b"INVALID_PARTITIONS" in words.stderr), (1, True))
 
 
@@ -318,16 +319,16 @@ def test_topic_trim_deletes_records(tool: Tool) -> None:
     name = make_topic(tool, "cli-trim", "-p", "1")
     tool.text("produce", name, given=b"x\n" * 10)
     expect(
-        "nothing is so old",
+        "no record is old enough",
         "no records before that position" in tool.text("topic", "trim", name, "--before", "1d"),
         True,
     )
     tool.text("topic", "trim", name, "--before", "4", "--yes")
-    expect("what is left", [record["offset"] for record in tool.json_lines("consume", name)], list(range(4, 10)))
+    expect("remaining offsets", [record["offset"] for record in tool.json_lines("consume", name)], list(range(4, 10)))
 
 
 def test_consume_preserves_nulls_and_escapes_control_characters(tool: Tool) -> None:
-    """Null, empty and `null` differ, numbers stay what they are, and control characters stay away from terminals."""
+    """Null, empty and `null` differ, large numbers keep their precision, and terminals get no control characters."""
     name = make_topic(tool, "cli-records", "-p", "1")
     value = json.dumps({"id": LARGE})
     tool.text("produce", name, value, "-k", "k", "-H", "trace=7f", "-H", "gone")
@@ -346,10 +347,10 @@ def test_consume_preserves_nulls_and_escapes_control_characters(tool: Tool) -> N
     )
     expect("values in a pipe", tool.text("consume", name), f"{value}\nnull\n\n\n")
     shape = tool.text("consume", name, "-f", r"%p:%o %k %S %h\n").splitlines()
-    expect("letters of kcat", (shape[0], shape[3]), (f"0:0 k {len(value)} trace=7f,gone=NULL", "0:3 k -1 "))
+    expect("kcat format specifiers", (shape[0], shape[3]), (f"0:0 k {len(value)} trace=7f,gone=NULL", "0:3 k -1 "))
     shown = tool.on_terminal("consume", name, width=200)
     expect("no escape sequence", "\x1b" in shown, False)
-    expect("times for people, with their zone", bool(re.match(r"TIME \(UTC\).*\n.*\d\d:\d\d:\d\d", shown)), True)
+    expect("readable times with a time zone", bool(re.match(r"TIME \(UTC\).*\n.*\d\d:\d\d:\d\d", shown)), True)
     values = [line[-1] for line in rows(shown)]
     expect("on a terminal", values, [value, '"null"', '""', "null"])
     narrow = tool.on_terminal("consume", name, "-n", "4", width=70).splitlines()
@@ -357,7 +358,7 @@ def test_consume_preserves_nulls_and_escapes_control_characters(tool: Tool) -> N
 
 
 def test_consume_from_offsets_times_and_group_positions(tool: Tool) -> None:
-    """From offsets, times and where a group stands; of one partition, and of all; none missing and none twice."""
+    """Each selection, from one partition or all, returns every matching record exactly once."""
     name = make_topic(tool, "cli-places", "-p", "3", KEEP)
     times = [time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(LONG_AGO_MS / 1000 + 60 * index)) for index in range(90)]
     lines = [json.dumps({"value": str(i), "time": moment, "partition": i % 3}) for i, moment in enumerate(times)]
@@ -369,7 +370,7 @@ def test_consume_from_offsets_times_and_group_positions(tool: Tool) -> None:
     expect("from a time to another", read("--from", times[10], "--until", times[20]), list(range(10, 20)))
     expect("from an offset of one partition", read("--from", "28", "-p", "1"), [85, 88])
     expect("the last before a time", read("--until", times[50], "-n", "2"), [48, 49])
-    zoned = tool.end("consume", name, "--from", "2023-11-15T00:43+01:00")
+    zoned = tool.run("consume", name, "--from", "2023-11-15T00:43+01:00")
     expect("a zone, repeated as UTC", (zoned.stdout, zoned.stderr), (b"89\n", b"from 2023-11-14T23:43:00.000Z\n"))
     expect("from a time of one partition", read("--from", times[84], "-p", "1"), [85, 88])
     expect("from an offset of all", read("--from", "29"), [87, 88, 89])
@@ -378,12 +379,12 @@ def test_consume_from_offsets_times_and_group_positions(tool: Tool) -> None:
     group = topic_name("cli-stand")
     tool.text("group", "reset", group, "--topic", name, "--to", times[60], "--yes")
     expect(
-        "what a group reads next",
+        "a group's next records",
         sorted(int(line) for line in tool.text("consume", "--next", group).split()),
         [60, 61, 62],
     )
-    words = tool.refusal("consume", name, "--from", "yesterday", code=2)
-    expect("a place that is none", "2026-12-21T21:30" in words, True)
+    words = tool.error_text("consume", name, "--from", "yesterday", code=2)
+    expect("an invalid position", "2026-12-21T21:30" in words, True)
 
 
 def test_consume_follow_prints_new_records(tool: Tool) -> None:
@@ -392,16 +393,16 @@ def test_consume_follow_prints_new_records(tool: Tool) -> None:
     follower = subprocess.Popen([tool.path, "consume", name, "-F"], stdout=subprocess.PIPE, env=tool.environment)
     assert follower.stdout is not None
     try:
-        expect("what was there", follower.stdout.readline(), b"first\n")
+        expect("existing record", follower.stdout.readline(), b"first\n")
         tool.text("produce", name, given=b"second\nthird\n")
-        expect("what comes", {follower.stdout.readline(), follower.stdout.readline()}, {b"second\n", b"third\n"})
+        expect("new records", {follower.stdout.readline(), follower.stdout.readline()}, {b"second\n", b"third\n"})
     finally:
         follower.kill()
         follower.wait()
 
 
 def test_consume_piped_to_produce_copies_a_topic(tool: Tool) -> None:
-    """What `consume` prints, `produce` takes back unchanged."""
+    """`produce` accepts the JSON output of `consume` and reproduces the records exactly."""
     source, target = (make_topic(tool, f"cli-{purpose}", "-p", "4", KEEP) for purpose in ("source", "target"))
     producer = Producer({"bootstrap.servers": tool.environment["CHRONIK_BOOTSTRAP"], "linger.ms": 20})
     values = [None, b"", b"null", b"\xff\x00", 'größe "日本" \t'.encode(), b"x" * 3000, str(LARGE).encode()]
@@ -423,7 +424,6 @@ def test_consume_piped_to_produce_copies_a_topic(tool: Tool) -> None:
 
 
 def test_keys_are_partitioned_like_the_java_client(tool: Tool) -> None:
-    """A key goes where Java sends it."""
     name = make_topic(tool, "cli-keys", "-p", "6")
     lines = [f"c-{index}:{index}" for index in range(500)]
     tool.text("produce", name, "-K", ":", given="\n".join(lines).encode())
@@ -439,7 +439,7 @@ def test_keys_are_partitioned_like_the_java_client(tool: Tool) -> None:
         )
     producer.flush()
     expect("partitions of 500 keys", chosen == others, True)
-    words = tool.refusal("produce", name, "-K", ":", given=b"none\n", code=2)
+    words = tool.error_text("produce", name, "-K", ":", given=b"none\n", code=2)
     expect("a line without a key", "line 1 has no ':'" in words, True)
 
 
@@ -447,7 +447,7 @@ def test_large_records_are_sent_up_to_the_topic_limit(tool: Tool) -> None:
     name = make_topic(tool, "cli-large", "-p", "1", "max.message.bytes=2000000")
     tool.raw("produce", name, given=b"\n".join(bytes([65 + index]) * 900_000 for index in range(5)))
     expect("all are there", [record["value"][0] for record in tool.json_lines("consume", name)], list("ABCDE"))
-    done = tool.end("produce", name, given=b"x" * 3_000_000)
+    done = tool.run("produce", name, given=b"x" * 3_000_000)
     expect("too large", (done.returncode, b"max.message.bytes" in done.stderr), (1, True))
 
 
@@ -457,22 +457,22 @@ def test_group_reset_is_rejected_while_it_has_members(tool: Tool) -> None:
     tool.raw("produce", name, given=b"x\n" * 20)
     group = topic_name("cli-running")
     with member(tool.environment["CHRONIK_BOOTSTRAP"], group, name) as consumer:
-        words = tool.refusal("group", "reset", group, "--to", "start", "--yes")
-        expect("who is in the way", "1 member; stop its consumers first: reader-1 at" in words, True)
+        words = tool.error_text("group", "reset", group, "--to", "start", "--yes")
+        expect("the blocking member", "1 member; stop its consumers first: reader-1 at" in words, True)
         described = tool.json("group", "describe", group)
-        expect("who reads", [each["partitions"] for each in described["members"]], [[f"{name}-0"]])
+        expect("assignment", [each["partitions"] for each in described["members"]], [[f"{name}-0"]])
         expect("by name", rows("\n".join(tool.text("group", "describe", group).splitlines()[1:]))[0][5], "reader-1")
-        clients = tool.end("clients", "--topic", name, "--format", "json")
+        clients = tool.run("clients", "--topic", name, "--format", "json")
         if b"requires Chronik's HTTP port" not in clients.stderr:
             expect("its clients", {it["client_id"] for it in json.loads(clients.stdout)["clients"]}, {"reader-1"})
         consumer.commit(asynchronous=False)
     eventually("the member has left", lambda: tool.json("group", "describe", group)["members"] == [])
     changes = tool.json("group", "reset", group, "--to", "15", "--yes")["changes"]
-    expect("what becomes of it", [change["becomes"] for change in changes], [15])
-    expect("it goes on there", tool.json("group", "describe", group)["lag"], 5)
+    expect("new offsets", [change["becomes"] for change in changes], [15])
+    expect("lag after the reset", tool.json("group", "describe", group)["lag"], 5)
     tool.text("group", "delete", group, "--yes")
-    words = tool.refusal("group", "describe", group)
-    expect("it is forgotten", f"group {group} does not exist" in words, True)
+    words = tool.error_text("group", "describe", group)
+    expect("the group is deleted", f"group {group} does not exist" in words, True)
 
 
 def test_config_set_and_unset(tool: Tool) -> None:
@@ -480,18 +480,18 @@ def test_config_set_and_unset(tool: Tool) -> None:
     value = lambda: tool.json("config", "get", setting)["configs"][0]["value"]  # noqa: E731
     tool.text("config", "set", f"{setting}=20s", "--yes")
     eventually("it is set", lambda: value() == "20000")
-    expect("for people", rows(tool.text("config", "get", setting).split("\n", 1)[1])[0], [setting, "20s", "cluster"])
+    expect("text output", rows(tool.text("config", "get", setting).split("\n", 1)[1])[0], [setting, "20s", "cluster"])
     tool.text("config", "unset", setting, "--yes")
     eventually("it is as before", lambda: value() == "15000")
     name = make_topic(tool, "cli-configs", "retention=1d")
     tool.text("config", "unset", "retention", "--topic", name, "--yes")
     eventually("a short name is unset", lambda: " 7d " in tool.text("config", "get", "retention", "--topic", name))
-    words = tool.end("config", "set", "no.such.setting=1", "--topic", name, "--yes")
+    words = tool.run("config", "set", "no.such.setting=1", "--topic", name, "--yes")
     expect("an unknown setting", (words.returncode, b"no.such.setting" in words.stderr), (1, True))
 
 
 def test_closed_pipe_exits_with_code_0(tool: Tool) -> None:
-    """A reader that has seen enough is a good end."""
+    """A reader such as `head` may close the pipe early."""
     name = make_topic(tool, "cli-pipes", "-p", "1")
     tool.raw("produce", name, given=b"x" * 99 + b"\n" + (b"y" * 99 + b"\n") * 20000)
     done = tool.shell(f"chronik consume {name} --from start | head -n 1")
@@ -502,7 +502,7 @@ def test_completions_offer_topic_names(tool: Tool) -> None:
     name = make_topic(tool, "cli-complete", "-p", "1")
     script = tool.text("completions", "bash")
     expect("a script for this name", "chronik" in script and "_CHRONIK_COMPLETE" in script, True)
-    asked = Tool(tool.path, tool.environment["CHRONIK_BOOTSTRAP"])
-    asked.environment |= {"_CHRONIK_COMPLETE": "bash", "_CLAP_COMPLETE_INDEX": "3", "_CLAP_IFS": "\n"}
-    offered = lambda: asked.text("--", "chronik", "topic", "describe", "cli-compl").split()  # noqa: E731
+    requested = Tool(tool.path, tool.environment["CHRONIK_BOOTSTRAP"])
+    requested.environment |= {"_CHRONIK_COMPLETE": "bash", "_CLAP_COMPLETE_INDEX": "3", "_CLAP_IFS": "\n"}
+    offered = lambda: requested.text("--", "chronik", "topic", "describe", "cli-compl").split()  # noqa: E731
     eventually("topics are offered", lambda: name in offered())

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from cli_tool import PATIENT, Tool, rows
+from cli_tool import LONG_TIMEOUTS, Tool, rows
 from ports import free_port
 
 from checks import expect
@@ -18,7 +18,7 @@ from cluster import Cluster, eventually
 from kafka_cluster import KafkaCluster
 from prerequisites import kafka_libs
 
-# Kafka's throttle lets the first answers through, of 1 MB each.
+# Kafka's throttle lets the first fetch responses through, 1 MB each.
 MEGABYTES = 12
 
 
@@ -33,21 +33,21 @@ def tool(binary: Path, is_kafka: bool) -> Iterator[Tool]:
 
 
 def test_standalone_console_shows_the_cluster(tool: Tool) -> None:
-    """The console of the tool shows a cluster that it is no part of."""
+    """The console of the tool shows a cluster without being one of its nodes."""
     port = free_port()
     command = [str(tool.path), "console", "--port", str(port)]
     console = subprocess.Popen(command, env=tool.environment, stderr=subprocess.PIPE)
     try:
         assert console.stderr is not None
-        expect("where it is", f"http://localhost:{port}" in console.stderr.readline().decode(), True)
+        expect("console URL", f"http://localhost:{port}" in console.stderr.readline().decode(), True)
 
         def are_ready() -> bool:
-            with urllib.request.urlopen(f"http://localhost:{port}/api/v1/overview", timeout=30) as answer:
-                overview = json.load(answer)["overview"]
+            with urllib.request.urlopen(f"http://localhost:{port}/api/v1/overview", timeout=30) as response:
+                overview = json.load(response)["overview"]
             expect("nodes", [node["state"] for node in overview["nodes"]], ["ready"] * 3)
             return True
 
-        # A node that answers late is shown as silent.
+        # A node that responds late is shown as unreachable.
         eventually("the console shows all nodes", are_ready)
     finally:
         console.terminate()
@@ -55,40 +55,42 @@ def test_standalone_console_shows_the_cluster(tool: Tool) -> None:
 
 
 def test_throttled_reassignment_is_listed_and_cancelled(tool: Tool) -> None:
-    """A partition gets a second replica under Kafka's throttle, is listed on its way, and stays where it was."""
+    """A throttled reassignment that adds a replica is listed, and cancelling it restores the original replicas."""
 
     def replicas() -> Any:
         return tool.json("topic", "describe", "slow")["topics"][0]["partitions"][0]["replicas"]
 
-    tool.text("topic", "create", "slow", "-p", "1", "-r", "1", "follower.replication.throttled.replicas=*", *PATIENT)
+    tool.text(
+        "topic", "create", "slow", "-p", "1", "-r", "1", "follower.replication.throttled.replicas=*", *LONG_TIMEOUTS
+    )
     for node in "123":
-        tool.text("config", "set", "follower.replication.throttled.rate=1000", "--node", node, "--yes", *PATIENT)
-    tool.text("produce", "slow", *PATIENT, given=(b"x" * 99_999 + b"\n") * 10 * MEGABYTES)
+        tool.text("config", "set", "follower.replication.throttled.rate=1000", "--node", node, "--yes", *LONG_TIMEOUTS)
+    tool.text("produce", "slow", *LONG_TIMEOUTS, given=(b"x" * 99_999 + b"\n") * 10 * MEGABYTES)
     (origin,) = replicas()
     tool.text("topic", "alter", "slow", "replicas=2", "--yes")
 
     def is_listed() -> bool:
         found = tool.json("move", "list")
-        expect("what moves", [(it["topic"], it["partition"], it["removing"]) for it in found], [("slow", 0, [])])
+        expect("reassignments", [(it["topic"], it["partition"], it["removing"]) for it in found], [("slow", 0, [])])
         (added,), left = found[0]["adding"], found[0]["bytes_left"] or 0
         expect(f"where to, and {left} bytes left", (found[0]["to"], left > 1_000_000), ([origin, added], True))
         table = rows(tool.text("move", "list"))
         expect("the table", [row[:5] for row in table], [["slow", "0", f"{origin},{added}", str(added), "-"]])
         return True
 
-    eventually("the move is listed", is_listed)
+    eventually("the reassignment is listed", is_listed)
     tool.text("move", "cancel", "slow", "--yes")
-    eventually("it stays", lambda: (tool.json("move", "list"), replicas()) == ([], [origin]))
+    eventually("the reassignment is cancelled", lambda: (tool.json("move", "list"), replicas()) == ([], [origin]))
 
 
 def test_node_remove_is_rejected_with_the_reason(is_kafka: bool, tool: Tool) -> None:
-    """Kafka cannot hand a node's partitions over by itself, and Chronik keeps a node that three replicas need."""
-    tool.text("topic", "create", "wide", "-p", "1", "-r", "3", *PATIENT)
+    """Kafka cannot reassign a node's partitions by itself, and Chronik keeps a node that three replicas need."""
+    tool.text("topic", "create", "wide", "-p", "1", "-r", "3", *LONG_TIMEOUTS)
     words = "only Chronik" if is_kafka else "nodes would remain"
 
-    def is_refused() -> bool:
-        told = tool.refusal("node", "remove", "3", "--dry-run")
-        expect(told, words in told, True)
+    def is_rejected() -> bool:
+        reported = tool.error_text("node", "remove", "3", "--dry-run")
+        expect(reported, words in reported, True)
         return True
 
-    eventually("the reason is told", is_refused)
+    eventually("the error gives the reason", is_rejected)

@@ -16,7 +16,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from cli_tool import PATIENT, Tool, printed
+from cli_tool import LONG_TIMEOUTS, Tool, printed
 from namespaces import unshare
 from ports import free_port
 
@@ -25,13 +25,13 @@ from cluster import Cluster, eventually
 from daemon import Chronik
 from prerequisites import ROOT
 
-# How a request for ApiVersions begins, and the row of Produce in its answer: key 0, from version 0, up to a last byte.
+# The prefix of an ApiVersions request, and of the Produce entry in its response: all but the last byte of max_version.
 API_VERSIONS, PRODUCE_UP_TO = bytes([0, 18]), bytes(5)
 
 
 @contextmanager
-def listener(answer: bytes | None) -> Iterator[int]:
-    """A port that gives everybody the same answer, or none."""
+def listener(response: bytes | None) -> Iterator[int]:
+    """Listen on a port and send every client the same response, or none."""
     with socket.create_server(("127.0.0.1", 0)) as server:
         held = list[socket.socket]()
 
@@ -42,9 +42,9 @@ def listener(answer: bytes | None) -> Iterator[int]:
                 except OSError:
                     return
                 held.append(connection)
-                if answer is not None:
+                if response is not None:
                     connection.recv(4096)
-                    connection.sendall(answer)
+                    connection.sendall(response)
 
         threading.Thread(target=serve, daemon=True).start()
         try:
@@ -96,7 +96,7 @@ class InMemory(Chronik):
 
 # The slowest test comes first, so that the others run beside it.
 def test_status_follows_a_node_that_fails_and_recovers(binary: Path) -> None:
-    """One node after the other: may it stop, is it away, is all well again."""
+    """status reports whether a node can stop safely, that it is offline, and that it has recovered."""
     with Cluster(binary) as cluster:
         for each in cluster.nodes:
             each.settings |= own_http_port()
@@ -106,31 +106,31 @@ def test_status_follows_a_node_that_fails_and_recovers(binary: Path) -> None:
         tool.text("topic", "create", "notes", "-p", "3", "-r", "1")
         cluster.catch_up()
         tool.text("produce", "orders", given=b"x\n" * 600)
-        tool.text("group", "reset", "billing", "--topic", "orders", "--to", "start", "--yes", *PATIENT)
+        tool.text("group", "reset", "billing", "--topic", "orders", "--to", "start", "--yes", *LONG_TIMEOUTS)
         overview = tool.json("status", "--wait", "60s")
         expect("three nodes", [node["state"] for node in overview["nodes"]], ["ready"] * 3)
         expect("one controller", sum(node["is_controller"] for node in overview["nodes"]), 1)
-        eventually("notes has no other copy", lambda: "notes-" in tool.text("status", "--without", "2", code=10))
+        eventually("notes has no other replica", lambda: "notes-" in tool.text("status", "--without", "2", code=10))
         tool.text("topic", "alter", "notes", "replicas=2", "--yes")
 
         def replicas() -> list[int]:
             (topic,) = tool.json("topic", "describe", "notes")["topics"]
             return [len(partition["in_sync"]) for partition in topic["partitions"]]
 
-        eventually("each partition has another copy", lambda: replicas() == [2] * 3)
-        eventually("nothing moves any more", lambda: tool.json("move", "list") == [])
+        eventually("each partition has another replica", lambda: replicas() == [2] * 3)
+        eventually("reassignments are complete", lambda: tool.json("move", "list") == [])
         expect("nothing to cancel", tool.text("move", "cancel", "--all"), "")
 
-        def is_told_once() -> bool:
-            told = [event["text"] for event in tool.json_lines("events", "orders", "-n", "1000")]
-            expect("what happened", sum(text.startswith("Created topic 'orders'") for text in told), 1)
+        def is_listed_once() -> bool:
+            reported = [event["text"] for event in tool.json_lines("events", "orders", "-n", "1000")]
+            expect("creation events", sum(text.startswith("Created topic 'orders'") for text in reported), 1)
             return True
 
-        # The events of a node whose HTTP port answers late are left out.
-        eventually("the topic's creation is told", is_told_once)
-        expect("to nothing", tool.text("events", "nobody"), "")
+        # The events of a node whose HTTP port responds late are omitted.
+        eventually("the topic's creation is listed", is_listed_once)
+        expect("events of an unknown topic", tool.text("events", "nobody"), "")
         clients = tool.json("clients", "chronik")["clients"]
-        expect("who is connected", {client["client_id"] for client in clients}, {"chronik"})
+        expect("connected clients", {client["client_id"] for client in clients}, {"chronik"})
         tool.text("topic", "alter", "notes", "unclean.leader.election.enable=true", "--yes")
         eventually("doctor warns", lambda: "notes: unclean.leader" in tool.text("doctor", "loss", "--strict", code=10))
         tool.text("topic", "delete", "notes", "--yes")
@@ -140,17 +140,18 @@ def test_status_follows_a_node_that_fails_and_recovers(binary: Path) -> None:
         node = cluster.nodes[1]
         node.kill()
         eventually("it is named", lambda: "node 2 is offline" in tool.text("status", code=10))
-        expect("nobody else may stop", tool.json("status", "--without", "3", code=10)["is_well"], False)
+        expect("no other node may stop", tool.json("status", "--without", "3", code=10)["is_well"], False)
         cluster.catch_up()
         lag_and_records_are_complete(tool)
         node.start()
-        expect("all is well again", tool.json("status", "--wait", "90s")["is_well"], True)
+        expect("the cluster is healthy again", tool.json("status", "--wait", "90s")["is_well"], True)
 
-        # One that hangs accepts connections, and must not keep back what the others say.
-        node.fall_asleep()
+        # A hung node still accepts connections. It must not block the other nodes' status.
+        node.pause()
         try:
             eventually(
-                "it is told apart", lambda: re.search("node 2 is (unreachable|offline)", tool.text("status", code=10))
+                "the hung node is reported",
+                lambda: re.search("node 2 is (unreachable|offline)", tool.text("status", code=10)),
             )
             eventually("the others lead", lambda: tool.json("group", "describe", "billing")["lag"] == 600)
         finally:
@@ -160,18 +161,18 @@ def test_status_follows_a_node_that_fails_and_recovers(binary: Path) -> None:
 
 
 def test_doctor_reports_tmpfs_and_the_fastest_growing_topic(binary: Path) -> None:
-    """Data in memory is named, and so is the topic that fills the disk."""
+    """doctor warns about a data directory on tmpfs, and names the topic that fills the disk."""
     with one_node(binary, InMemory, CHRONIK_BIND="127.0.0.1") as (_, tool):
         expect("findings", found(tool, "data", "exposed"), [("data", "warning")])
         tool.text("topic", "create", "clicks", "-p", "1")
         write = partial(tool.text, "produce", "clicks", given=b"x" * 300_000)
         eventually(
-            "the topic is named", lambda: "clicks is growing fastest" in tool.meanwhile(write, "doctor", "disks")
+            "the topic is named", lambda: "clicks is growing fastest" in tool.text_while(write, "doctor", "disks")
         )
 
 
 def test_exposed_port_is_only_a_note(binary: Path) -> None:
-    """An open port is a note, which changes no exit code. Each check has its paragraph."""
+    """An open port is a note, which changes no exit code. Each check has a section in the manual."""
     with one_node(binary) as (_, tool):
         expect("findings", found(tool, "exposed", "--strict"), [("exposed", "note")])
         checks = re.findall(r"\w+", tool.text("doctor", "--help").split("only these checks:")[1].split("Options")[0])
@@ -184,7 +185,7 @@ def test_exposed_port_is_only_a_note(binary: Path) -> None:
 
 
 def test_profile_authenticates_in_any_file_encoding(binary: Path) -> None:
-    """A profile logs in, however its files were saved; doctor says that it lacks the token."""
+    """A profile works in any encoding, and doctor reports a missing metrics token."""
     password, token = "größe-of-a-password", "a-token-for-the-metrics"
     with one_node(binary, CHRONIK_ADMIN_PASSWORD=password, CHRONIK_METRICS_TOKEN=token) as (node, tool):
         home = Path(tool.directory.name) / "home"
@@ -202,18 +203,22 @@ def test_profile_authenticates_in_any_file_encoding(binary: Path) -> None:
             profile = f'[prod]\nbootstrap = {addresses}\nproperties = "{path}"\nproduction = true\n'
             (config / "profiles.toml").write_text(profile, encoding, newline="\r\n")
             tool.text("topic", "create", encoding, "--profile", "prod")
-        slip = tool.end("topic", "delete", "utf-16", "--yes", "--profile", "prod", "-b", node.bootstrap)
-        expect(f"-b keeps log-in and guard ({printed(slip)})", b"confirmation did not match" in slip.stderr, True)
+        unconfirmed = tool.run("topic", "delete", "utf-16", "--yes", "--profile", "prod", "-b", node.bootstrap)
+        expect(
+            f"-b keeps the credentials and the confirmation ({printed(unconfirmed)})",
+            b"confirmation did not match" in unconfirmed.stderr,
+            True,
+        )
         doctor = ("exposed", "--command-config", f"{config}/login")
-        eventually("the token is asked for", lambda: "CHRONIK_METRICS_TOKEN" in str(tool.json("doctor", *doctor)))
+        eventually("doctor requests the token", lambda: "CHRONIK_METRICS_TOKEN" in str(tool.json("doctor", *doctor)))
         tool.environment["CHRONIK_METRICS_TOKEN"] = token
-        expect("a port with a log-in", found(tool, *doctor), [])
+        expect("a port with authentication", found(tool, *doctor), [])
         (config / "profiles.toml").write_text("[prod]\nbootstrap = 9092\n")
-        expect("a mistake", "line 2" in tool.refusal("status", "--profile", "prod", code=2), True)
+        expect("a mistake", "line 2" in tool.error_text("status", "--profile", "prod", code=2), True)
 
 
 def test_events_follow_continues_after_a_restart(binary: Path) -> None:
-    """A node that restarts numbers its events anew, and they are shown all the same."""
+    """A restarted node numbers its events from the start again, and --follow still shows them."""
     with one_node(binary) as (node, tool):
         tool.text("topic", "create", *(f"other-{number}" for number in range(20)), "-p", "1")
         with tool.streaming("events", "--follow") as event:
@@ -225,62 +230,61 @@ def test_events_follow_continues_after_a_restart(binary: Path) -> None:
 
 
 def test_wrong_address_error_gives_the_cause_and_source(binary: Path) -> None:
-    """A wrong address ends with the reason, and with who gave it."""
+    """The error states the cause, and which flag or variable supplied the address."""
     closed = f"127.0.0.1:{free_port()}"
     tool = Tool(binary, closed)
-    words = tool.refusal("status", code=3)
-    expect("nobody listens", f"cannot connect to {closed}: connection refused" in words, True)
-    expect("who said so", "CHRONIK_BOOTSTRAP" in words, True)
-    expect("a flag comes first", "from -b" in tool.refusal("status", "-b", closed, code=3), True)
-    # Too long for any name server to be asked.
-    expect("a name", "cannot resolve host name" in tool.refusal("topic", "list", "-b", "x" * 64, code=3), True)
-    for answer, wanted in [
+    words = tool.error_text("status", code=3)
+    expect("closed port", f"cannot connect to {closed}: connection refused" in words, True)
+    expect("source of the address", "CHRONIK_BOOTSTRAP" in words, True)
+    expect("a flag comes first", "from -b" in tool.error_text("status", "-b", closed, code=3), True)
+    # The label is too long, so the resolver fails without a DNS query.
+    expect("a name", "cannot resolve host name" in tool.error_text("topic", "list", "-b", "x" * 64, code=3), True)
+    for response, wanted in [
         (b"HTTP/1.1 400 Bad Request\r\n\r\n", "speaks HTTP"),
         (b"\x15\x03\x01\x00\x02\x02\x16", "speaks TLS"),
         (b"", "did not respond to ApiVersions within 1 s"),
         (b"\x7f\xff\xff\xff", "invalid length"),
         (b"\x00\x00\x00\x05\x00\x00\x00\x01\x00", "protocol error"),
     ]:
-        with listener(answer or None) as port:
+        with listener(response or None) as port:
             address = f"127.0.0.1:{port}"
-            done = tool.end("group", "list", "-b", address, "--timeout", "60s" if answer else "1s")
+            done = tool.run("group", "list", "-b", address, "--timeout", "60s" if response else "1s")
             expect(
                 f"{wanted} ({done.stderr.decode()})",
                 (address in done.stderr.decode(), wanted in done.stderr.decode()),
                 (True, True),
             )
-            expect(f"data and exit code where it {wanted}", (done.stdout, done.returncode in (1, 3)), (b"", True))
+            expect(f"data and exit code for {wanted!r}", (done.stdout, done.returncode in (1, 3)), (b"", True))
 
 
 def test_unreachable_advertised_address_is_reported(binary: Path) -> None:
-    """Nodes are listed and nothing loads: the advertised address is not reachable, and the tool says so."""
+    """Bootstrapping works but reads fail, and the tool blames the advertised address."""
     closed = free_port()
     with tempfile.TemporaryDirectory(prefix="chronik-cli-") as directory:
         node = Chronik(binary, Path(directory) / "data")
-        # What is for the tool does not keep a node from starting.
+        # The tool's own variables must not prevent a node from starting.
         node.settings |= {"CHRONIK_ADVERTISE": f"127.0.0.1:{closed}", "CHRONIK_BOOTSTRAP": "x", "CHRONIK_PROFILE": "x"}
         try:
             node.start()
             tool = Tool(binary, node.bootstrap)
             tool.text("topic", "create", "orders", "-p", "1")
             wanted = f"cannot connect to node 1 at its advertised address 127.0.0.1:{closed}"
-            expect("reading", wanted in tool.refusal("consume", "orders", code=3), True)
+            expect("reading", wanted in tool.error_text("consume", "orders", code=3), True)
             overview = tool.json("status", code=10)
             expect("the rest is shown", [node["state"] for node in overview["nodes"]], ["silent"])
-            expect("and why", wanted in overview["findings"][0]["sentence"], True)
+            expect("explanation", wanted in overview["findings"][0]["sentence"], True)
         finally:
             node.kill()
 
 
 def lag_and_records_are_complete(tool: Tool) -> None:
-    """While the others load a dead node's groups the lag is unknown, and never wrong."""
+    """While other nodes load a dead node's groups, the lag is unknown but never wrong."""
     eventually("lag is known", lambda: tool.json("group", "describe", "billing")["lag"] is not None)
     expect("lag is complete", tool.json("group", "describe", "billing")["lag"], 600)
     expect("records are there", len(tool.text("consume", "orders", "--from", "start").splitlines()), 600)
 
 
 def test_doctor_reports_a_duplicate_advertised_address(binary: Path) -> None:
-    """A node that sends its clients to another one is found out."""
     with Cluster(binary) as cluster:
         third = f"localhost:{cluster.nodes[2].port}"
         cluster.nodes[1].settings["CHRONIK_ADVERTISE"] = third
@@ -313,12 +317,12 @@ def test_doctor_reports_an_unreachable_bootstrap_address(binary: Path) -> None:
         expect("findings", [it["sentence"] for it in findings], [f"nothing is listening on {closed}"])
         (Path(tool.directory.name) / "hosts").write_text("127.0.0.1 broker\n127.0.0.2 broker\n")
         doctor = f"mount --bind hosts /etc/hosts && chronik doctor reach -b broker:{node.port}"
-        told = tool.shell(shlex.join([*unshare(), "sh", "-c", doctor])).stdout.decode()
+        reported = tool.shell(shlex.join([*unshare(), "sh", "-c", doctor])).stdout.decode()
         for words in [
             "broker resolves to 127.0.0.1 first, but nothing is listening there",
             "use 127.0.0.2 instead of broker",
         ]:
-            expect(f"{words!r} in {told!r}", words in told, True)
+            expect(f"{words!r} in {reported!r}", words in reported, True)
 
 
 def test_doctor_reports_addresses_of_different_clusters(binary: Path) -> None:
@@ -348,20 +352,20 @@ def test_doctor_reports_addresses_of_different_clusters(binary: Path) -> None:
 
 @contextmanager
 def older_node(node_port: int) -> Iterator[int]:
-    """A port before a node, by which it seems to lack the newest version of Produce."""
+    """Run a proxy that makes a node appear to lack the newest Produce version."""
 
     class Relay(socketserver.StreamRequestHandler):
         def handle(self) -> None:
             with suppress(OSError), socket.create_connection(("127.0.0.1", node_port)) as node:
-                answers = node.makefile("rb")
+                responses = node.makefile("rb")
                 while length := self.rfile.read(4):
                     request = self.rfile.read(int.from_bytes(length))
                     node.sendall(length + request)
-                    length = answers.read(4)
-                    answer = answers.read(int.from_bytes(length))
+                    length = responses.read(4)
+                    response = responses.read(int.from_bytes(length))
                     if request.startswith(API_VERSIONS):
-                        answer = answer.replace(PRODUCE_UP_TO + bytes([13]), PRODUCE_UP_TO + bytes([12]), 1)
-                    self.wfile.write(length + answer)
+                        response = response.replace(PRODUCE_UP_TO + bytes([13]), PRODUCE_UP_TO + bytes([12]), 1)
+                    self.wfile.write(length + response)
 
     with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Relay) as server:
         server.daemon_threads = True
@@ -373,7 +377,6 @@ def older_node(node_port: int) -> Iterator[int]:
 
 
 def test_doctor_reports_an_unfinished_upgrade(binary: Path) -> None:
-    """An upgrade that has left a node out is found."""
     with Cluster(binary) as cluster, older_node(cluster.nodes[1].port) as port:
         cluster.nodes[1].settings["CHRONIK_ADVERTISE"] = f"127.0.0.1:{port}"
         cluster.start()
@@ -388,7 +391,6 @@ def test_doctor_reports_an_unfinished_upgrade(binary: Path) -> None:
 
 
 def test_doctor_reports_when_a_node_went_offline(binary: Path) -> None:
-    """doctor says since when a node is away."""
     with Cluster(binary) as cluster:
         cluster.start()
         tool = Tool(binary, cluster.bootstrap)
@@ -399,15 +401,15 @@ def test_doctor_reports_when_a_node_went_offline(binary: Path) -> None:
                     node.start()
             nodes = tool.json("status", "--wait", "60s")["nodes"]
             cluster.nodes[next(it["node"] for it in nodes if not it["is_controller"]) - 1].kill()
-            eventually("it is away", lambda: " is offline" in tool.text("status", code=10))
+            eventually("it is offline", lambda: " is offline" in tool.text("status", code=10))
             return " is offline since 20" in tool.text("doctor", "nodes", code=10)
 
         # A leader that is elected after the kill does not know the time.
-        eventually("the time is told", is_dated)
+        eventually("doctor shows the time", is_dated)
 
 
 def test_status_works_without_a_quorum(binary: Path) -> None:
-    """What one node of three still knows is shown."""
+    """The last of three nodes still reports the metadata that it has."""
     with Cluster(binary) as cluster:
         cluster.start()
         tool = Tool(binary, cluster.bootstrap)
@@ -416,7 +418,7 @@ def test_status_works_without_a_quorum(binary: Path) -> None:
         for node in cluster.nodes[1:]:
             node.kill()
         eventually(
-            "the last node answers", lambda: "the metadata quorum has no leader" in tool.end("status").stdout.decode()
+            "the last node responds", lambda: "the metadata quorum has no leader" in tool.run("status").stdout.decode()
         )
         overview = tool.json("status", code=10)
         expect("it is there", overview["nodes"][0]["node"], 1)

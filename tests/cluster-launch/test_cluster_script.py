@@ -17,13 +17,13 @@ from pathlib import Path
 
 import confluent_kafka as kafka
 import pytest
-from ports import free_row
+from ports import free_port_range
 from workload import Producer, read_all
 
 import wire
 from checks import expect
 from cluster import create_topics, eventually, metadata
-from daemon import answers
+from daemon import responds
 
 pytestmark = pytest.mark.chronik_only
 
@@ -42,7 +42,7 @@ class Launcher:
     def __init__(self, binary: Path, directory: Path) -> None:
         self.directory = directory
         # One extra port of each kind, for the node that joins.
-        self.kafka, self.raft, self.http = (free_row(len(NODES) + 1) for _ in range(3))
+        self.kafka, self.raft, self.http = (free_port_range(len(NODES) + 1) for _ in range(3))
         self.environment = {
             **{name: value for name, value in os.environ.items() if not name.startswith("CHRONIK_")},
             "CHRONIK_BINARY": str(binary.resolve()),
@@ -123,7 +123,7 @@ def test_up_starts_three_nodes(script: Launcher) -> None:
     for node in NODES:
         port = script.kafka + node - 1
         expect(f"node {node} is reported as ready", f"node {node} is ready: localhost:{port}" in output, True)
-        expect(f"node {node} responds", answers("127.0.0.1", port), True)
+        expect(f"node {node} responds", responds("127.0.0.1", port), True)
         eventually(f"node {node} knows all brokers", partial(script.knows_all_brokers, node))
 
 
@@ -294,7 +294,7 @@ def test_unrelated_process_with_a_reused_pid_is_not_killed(launcher: Launcher) -
         pytest.param(("kill", "4"), {}, "Say one of 1 2 3", id="unknown-node"),
         pytest.param(("start",), {}, "Say one of 1 2 3", id="missing-node"),
         pytest.param(("nonsense",), {}, "scripts/cluster up", id="unknown-command"),
-        pytest.param(("up",), {"KAFKA_BASE_PORT": "x"}, "'x' is no port", id="invalid-port"),
+        pytest.param(("up",), {"KAFKA_BASE_PORT": "x"}, "'x' is not a valid port", id="invalid-port"),
         pytest.param(("up",), {"CHRONIK_BINARY": "/nonexistent"}, "CHRONIK_BINARY is '/nonexistent'", id="no-binary"),
         pytest.param(("down", "--now"), {}, "-v or nothing", id="unknown-option"),
     ],

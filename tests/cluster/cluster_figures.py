@@ -174,14 +174,14 @@ def configs_of_many(binary: Path, count: int) -> tuple[float, float]:
                 started = time.monotonic()
                 change = wire.array(wire.string("retention.ms") + wire.i8(0) + wire.string("3600000"))
                 changes = [wire.i8(2) + wire.string(name) + change for name in names]
-                reader = connection.ask(44, 0, wire.array(*changes) + wire.i8(0))
+                reader = connection.request(44, 0, wire.array(*changes) + wire.i8(0))
                 reader.i32()
                 if reader.i32() != count or reader.i16() != 0:
                     raise AssertionError("not all topics were changed")
                 changed_s = time.monotonic() - started
                 started = time.monotonic()
                 wanted = [wire.i8(2) + wire.string(name) + wire.i32(-1) for name in names]
-                reader = connection.ask(32, 1, wire.array(*wanted) + wire.i8(0))
+                reader = connection.request(32, 1, wire.array(*wanted) + wire.i8(0))
                 reader.i32()
                 if reader.i32() != count or reader.i16() != 0:
                     raise AssertionError("not all topics were described")

@@ -194,7 +194,7 @@ def rereplication_of_a_topic() -> None:
 
         def rereplicate(topic: str) -> float:
             offline.kill()
-            eventually("the node is fenced", lambda: first.in_service() == [1, 2])
+            eventually("the node is fenced", lambda: first.unfenced_nodes() == [1, 2])
             with first.connect() as connection:
                 expect("CreateTopics", create_topics(connection, {topic: (PARTITIONS, -1)})[topic][0], 0)
             writer = steady_load.Writer(first.bootstrap, topic, 10, PARTITIONS)

@@ -144,7 +144,7 @@ class TrackingProducer:
                 continue
             leader = self.leader
             try:
-                response = parse_produce_response(self.connect(leader).ask(wire.PRODUCE, 10, body))
+                response = parse_produce_response(self.connect(leader).request(wire.PRODUCE, 10, body))
             except (OSError, wire.Closed) as error:
                 self.drop_connection(leader, error)
                 self.leader = -1

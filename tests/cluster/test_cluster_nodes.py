@@ -279,7 +279,7 @@ def test_deleted_records_are_logged_with_the_client(binary: Path) -> None:
             wire.new_topic(connection, "logged")
             expect("produce", wire.produce(connection, "logged", wire.batch(b"a", b"b").encode(), acks=-1)[0], 0)
             before_1 = wire.array(wire.string("logged") + wire.array(wire.i32(0) + wire.i64(1)))
-            connection.ask(DELETE_RECORDS, 0, before_1 + wire.i32(60_000))
+            connection.request(DELETE_RECORDS, 0, before_1 + wire.i32(60_000))
         assert_logged(
             node,
             " INFO logged-0 starts at offset 1 now, no longer at 0: records were deleted for client 'raw-suite'",
@@ -500,7 +500,7 @@ def test_restarts_keep_the_cluster_id_and_the_assignment(cluster: Cluster) -> No
         expect("exit code", node.stop(), 0)
 
         def is_fenced(node: Node = node) -> bool:
-            return node.node_id not in next(cluster.running()).in_service()
+            return node.node_id not in next(cluster.running()).unfenced_nodes()
 
         eventually("fenced", is_fenced)
         others = [other for other in cluster.nodes if other is not node]
@@ -523,7 +523,7 @@ def test_restarts_keep_the_cluster_id_and_the_assignment(cluster: Cluster) -> No
 def test_topics_are_created_and_extended_while_a_node_is_offline(cluster: Cluster) -> None:
     offline = cluster.nodes[1]
     offline.kill()
-    eventually("fenced", lambda: all(offline.node_id not in node.in_service() for node in cluster.running()))
+    eventually("fenced", lambda: all(offline.node_id not in node.unfenced_nodes() for node in cluster.running()))
     with cluster.nodes[0].connect() as connection:
         created = create_topics(connection, {"during-outage": (9, 3), "wide": (1, 4)})
         expect(
@@ -531,7 +531,7 @@ def test_topics_are_created_and_extended_while_a_node_is_offline(cluster: Cluste
         )
         expect("extended", grow_topic(connection, "during-outage", 12), 0)
         metadata(connection, ["auto"])
-        connection.ask(wire.FIND_COORDINATOR, 1, wire.string("group") + wire.i8(0))
+        connection.request(wire.FIND_COORDINATOR, 1, wire.string("group") + wire.i8(0))
         found = metadata(connection, None).topics
     for topic, count in (("during-outage", 12), ("auto", 3), ("__consumer_offsets", 50)):
         replicas = [(sorted(state.replicas), sorted(state.isr)) for state in found[topic]]
@@ -631,7 +631,7 @@ def test_paused_controller_is_replaced(cluster: Cluster) -> None:
     try:
 
         def is_fenced() -> bool:
-            return leader.node_id not in first.in_service()
+            return leader.node_id not in first.unfenced_nodes()
 
         eventually("the node is fenced", is_fenced)
         with second.connect() as connection:
@@ -662,7 +662,7 @@ def test_broker_is_fenced_and_unfenced_once_per_outage(cluster: Cluster) -> None
         return [change for change, _ in itertools.groupby(fragment)]
 
     def is_fenced(node: Node) -> bool:
-        return all(node.node_id not in other.in_service() for other in cluster.running())
+        return all(node.node_id not in other.unfenced_nodes() for other in cluster.running())
 
     def returns(node: Node, positions: dict[Node, int]) -> None:
         cluster.wait_until_ready()
@@ -689,9 +689,9 @@ def test_broker_is_fenced_and_unfenced_once_per_outage(cluster: Cluster) -> None
     node = cluster.followers()[0]
     sizes = {each: each.log_size() for each in cluster.nodes}
     others = [other for other in cluster.nodes if other is not node]
-    node.fall_asleep()
+    node.pause()
     try:
-        eventually("the node is fenced", lambda: all(node.node_id not in o.in_service() for o in others))
+        eventually("the node is fenced", lambda: all(node.node_id not in o.unfenced_nodes() for o in others))
     finally:
         os.kill(node.pid(), signal.SIGCONT)
     returns(node, sizes)

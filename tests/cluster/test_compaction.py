@@ -97,7 +97,7 @@ class CompactedTopic:
         def leads() -> bool:
             with node.connect() as connection:
                 # ElectLeaders v0 elects preferred leaders.
-                connection.ask(43, 0, partitions + wire.i32(10_000))
+                connection.request(43, 0, partitions + wire.i32(10_000))
             return all(other.describe(TOPIC)[0].leader == node.node_id for other in self.cluster.running())
 
         eventually(f"node {node.node_id} leads", leads)

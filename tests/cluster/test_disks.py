@@ -350,7 +350,7 @@ def delete_records(cluster: Cluster, topic: str, index: int, offset: int) -> tup
     """Send DeleteRecords v0 and return the low watermark and the error code."""
     body = wire.array(wire.string(topic) + wire.array(wire.i32(index) + wire.i64(offset))) + wire.i32(15_000)
     with leader_of(cluster, topic, index).connect() as connection:
-        reader = connection.ask(DELETE_RECORDS, 0, body)
+        reader = connection.request(DELETE_RECORDS, 0, body)
     reader.i32(), reader.i32(), reader.string(), reader.i32(), reader.i32()
     return reader.i64(), reader.i16()
 
@@ -441,5 +441,5 @@ def test_node_with_an_empty_disk_is_ready_before_it_is_in_sync(binary: Path, is_
         # Its own metadata still lists it in every ISR.
         for other in cluster.nodes:
             if other is not node:
-                other.fall_asleep()
+                other.pause()
         expect("without a quorum", probes.health(node, "in-sync").get("reason"), "no_controller")

@@ -47,7 +47,7 @@ INVALID_REQUEST, NOT_REGISTERED = 42, 102
 def unregister(node: Node, broker: int) -> tuple[int, str]:
     """Send UnregisterBroker v0 and return the error code and message."""
     with node.connect() as connection:
-        reader = connection.ask(wire.UNREGISTER_BROKER, 0, wire.i32(broker) + wire.NO_TAGS)
+        reader = connection.request(wire.UNREGISTER_BROKER, 0, wire.i32(broker) + wire.NO_TAGS)
     reader.i32()
     return reader.i16(), (reader.compact_bytes() or b"").decode()
 

@@ -98,7 +98,7 @@ class Measurements:
 def elect_preferred(node: Node | KafkaNode) -> None:
     """Elect the preferred leader of every partition with ElectLeaders v0."""
     with node.connect() as connection:
-        connection.ask(ELECT_LEADERS, 0, wire.i32(-1) + wire.i32(10_000))
+        connection.request(ELECT_LEADERS, 0, wire.i32(-1) + wire.i32(10_000))
 
 
 class Scenario:
@@ -360,7 +360,7 @@ class LeaderChange:
 
     def fetched(self, connection: wire.Connection) -> PartitionResponse:
         """Read the response to `send_fetch`."""
-        reader = connection.answer()
+        reader = connection.receive()
         reader.i32(), reader.uvarint()
         return parse_fetch_response(reader)
 
@@ -374,7 +374,7 @@ class LeaderChange:
 def produced(connection: wire.Connection) -> PartitionResponse:
     """Produce one record and return the response."""
     records = wire.batch(b"value").encode()
-    return parse_produce_response(connection.ask(wire.PRODUCE, 10, produce_body(TOPIC, 0, 10_000, records)))
+    return parse_produce_response(connection.request(wire.PRODUCE, 10, produce_body(TOPIC, 0, 10_000, records)))
 
 
 @pytest.mark.chronik_only

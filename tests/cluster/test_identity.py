@@ -157,7 +157,7 @@ def test_second_cluster_stops_when_the_first_returns(binary: Path) -> None:
         # Stopped members return one by one, paused ones together.
         for is_paused in (False, True):
             for node in others:
-                node.fall_asleep() if is_paused else node.kill()
+                node.pause() if is_paused else node.kill()
             wipe(first)
             first.start()
             expect("the isolated node has the old cluster id", cluster_ids([first]) == real, False)
@@ -217,7 +217,7 @@ def test_two_nodes_lead_all_partitions_if_the_third_is_lost_in_a_full_outage(clu
     lost, *others = cluster.nodes
     # No node may notice that another has died.
     for node in cluster.nodes:
-        node.fall_asleep()
+        node.pause()
     for node in cluster.nodes:
         node.kill()
     # The port of a host that is down refuses nothing, so its broker is fenced only after the session timeout.

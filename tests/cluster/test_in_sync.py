@@ -167,7 +167,7 @@ class ReplicaSet:
             expect(f"acks=all, version {version}", self.write(version)[0], NOT_ENOUGH_REPLICAS)
         with self.leader.connect() as connection:
             body = flexible_produce_body(self.topic, 0, 10_000, wire.batch(b"value").encode())
-            response = parse_produce_response(connection.ask(wire.PRODUCE, 10, body))
+            response = parse_produce_response(connection.request(wire.PRODUCE, 10, body))
         expect("acks=all, version 10", response.code, NOT_ENOUGH_REPLICAS)
 
     def consume(self, count: int) -> list[tuple[int, bytes]]:
@@ -228,7 +228,7 @@ def test_pending_produce_is_not_acknowledged_if_the_isr_shrinks_below_the_minimu
         replica_set = ReplicaSet(cluster, "waiting")
         try:
             for paused in replica_set.followers:
-                paused.fall_asleep()
+                paused.pause()
             began = time.monotonic()
             code, _ = replica_set.write(timeout_ms=6_000)
             print(f"# error {code} after {time.monotonic() - began:.1f} s", flush=True)

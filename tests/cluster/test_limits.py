@@ -24,7 +24,7 @@ import wire
 from checks import expect
 from cluster import Cluster, await_leader, await_same_segments, create_topics, eventually
 from daemon import Chronik
-from security import PASSWORD, SASL_AUTHENTICATE, SASL_HANDSHAKE, await_line, log_in, metric, set_quota, sized
+from security import PASSWORD, SASL_AUTHENTICATE, SASL_HANDSHAKE, authenticate, await_line, metric, set_quota, sized
 from wire import NO_TAGS, array, compact_array, compact_string, i8, i16, i32, i64, string, uvarint
 
 pytestmark = pytest.mark.chronik_only
@@ -52,7 +52,7 @@ def raise_open_file_limit() -> None:
 
 @contextmanager
 def single_node(binary: Path, settings: dict[str, str] | None = None) -> Iterator[Chronik]:
-    with security.authority() as directory, security.broker(binary, directory, settings or {}) as node:
+    with security.certificate_authority() as directory, security.broker(binary, directory, settings or {}) as node:
         yield node
 
 
@@ -72,17 +72,17 @@ def await_coordinators(connection: wire.Connection) -> None:
     """Create the internal topics, and wait until ListGroups and ListTransactions report that they are loaded."""
 
     def is_found(key_type: int) -> bool:
-        reader = connection.ask(wire.FIND_COORDINATOR, 1, string("key") + i8(key_type))
+        reader = connection.request(wire.FIND_COORDINATOR, 1, string("key") + i8(key_type))
         reader.i32()
         return reader.i16() == 0
 
     def are_transactions_loaded() -> bool:
-        reader = connection.ask(LIST_TRANSACTIONS, 0, NO_TAGS + compact_array() + compact_array() + NO_TAGS)
+        reader = connection.request(LIST_TRANSACTIONS, 0, NO_TAGS + compact_array() + compact_array() + NO_TAGS)
         reader.tagged(), reader.i32()
         return reader.i16() == 0
 
     eventually("both coordinators are found", lambda: is_found(0) and is_found(1))
-    eventually("groups are loaded", lambda: connection.ask(LIST_GROUPS, 0, b"").i16() == 0)
+    eventually("groups are loaded", lambda: connection.request(LIST_GROUPS, 0, b"").i16() == 0)
     eventually("transactional ids are loaded", are_transactions_loaded)
 
 
@@ -107,7 +107,7 @@ def pipelined(
         for body in window:
             connection.send(key, version, body)
         for _ in window:
-            reader = connection.answer()
+            reader = connection.receive()
             reader.i32()
             errors[error(reader)] += 1
     return errors
@@ -135,7 +135,7 @@ def repeated(count: int, item: bytes) -> bytes:
 
 def offset_fetch(connection: wire.Connection, topics: bytes) -> wire.Reader:
     """Send OffsetFetch v3 for group `g`, and return the response after its throttle time."""
-    reader = connection.ask(OFFSET_FETCH, 3, string("g") + topics)
+    reader = connection.request(OFFSET_FETCH, 3, string("g") + topics)
     reader.i32()
     return reader
 
@@ -201,9 +201,9 @@ def test_large_requests_of_other_apis_close_their_connection(binary: Path, is_lo
         for name, key, version, body in large_requests(size):
             with wire.Connection(node.bootstrap) as connection:
                 # The first request of a connection must be small.
-                connection.ask(wire.API_VERSIONS, 0, b"")
+                connection.request(wire.API_VERSIONS, 0, b"")
                 try:
-                    connection.ask(key, version, body)
+                    connection.request(key, version, body)
                 except wire.Closed:
                     await_line(node, f"its {name} request is too large")
                 else:
@@ -233,7 +233,7 @@ def commit(connection: wire.Connection, groups: Iterable[str]) -> Counter[int]:
 def set_dynamic(connection: wire.Connection, setting: str, value: int, broker: str = "") -> None:
     """Set a config for one broker, or for all."""
     change = array(i8(4) + string(broker) + array(string(setting) + i8(0) + string(str(value))))
-    reader = connection.ask(INCREMENTAL_ALTER_CONFIGS, 0, change + i8(0))
+    reader = connection.request(INCREMENTAL_ALTER_CONFIGS, 0, change + i8(0))
     reader.i32(), reader.i32()
     expect(f"setting {setting}", reader.i16(), 0)
 
@@ -243,7 +243,7 @@ def test_new_groups_are_refused_at_the_limit(binary: Path, is_long: bool) -> Non
         expect_bounded(commit(connection, (f"g{number}" for number in range(limit + 1_000))), limit)
         expect_reported(node, "max.groups")
         expect("an existing group", commit(connection, ["g0"]), {0: 1})
-        connection.ask(DELETE_GROUPS, 0, array(*(string(f"g{number}") for number in range(1, WINDOW + 2))))
+        connection.request(DELETE_GROUPS, 0, array(*(string(f"g{number}") for number in range(1, WINDOW + 2))))
         expect("a new group after deletions", commit(connection, ["new"]), {0: 1})
         set_dynamic(connection, "max.groups", 10)
         restart(node)
@@ -345,7 +345,7 @@ def create_users(is_long: bool, connection: wire.Connection, users: list[str]) -
     changes = compact_array(*(compact_string(user) + credential for user in users))
 
     def are_created() -> bool:
-        reader = connection.ask(ALTER_USER_SCRAM_CREDENTIALS, 0, NO_TAGS + compact_array() + changes + NO_TAGS)
+        reader = connection.request(ALTER_USER_SCRAM_CREDENTIALS, 0, NO_TAGS + compact_array() + changes + NO_TAGS)
         reader.tagged(), reader.i32(), reader.uvarint(), reader.compact_bytes()
         return reader.i16() == 0
 
@@ -364,7 +364,7 @@ def test_1000_concurrent_plain_authentications_succeed_after_a_restart(
 ) -> None:
     with single_node(binary, SASL_SETTINGS) as node, ExitStack() as stack:
         with wire.Connection(node.bootstrap) as connection:
-            expect("the administrator", log_in(connection, "admin", PASSWORD), 0)
+            expect("the administrator", authenticate(connection, "admin", PASSWORD), 0)
             create_users(is_long, connection, sorted(set(users)))
         restart(node)
         clients = [(user, PASSWORD) for user in users] + [(users[0], "wrong")]
@@ -372,10 +372,10 @@ def test_1000_concurrent_plain_authentications_succeed_after_a_restart(
         for connection in connections:
             connection.send(SASL_HANDSHAKE, 1, string("PLAIN"))
         for connection in connections:
-            connection.answer()
+            connection.receive()
         for connection, (user, password) in zip(connections, clients, strict=True):
             connection.send(SASL_AUTHENTICATE, 1, sized(f"\0{user}\0{password}".encode()))
-        errors = [struct.unpack(">ih", connection.answer().take(6))[1] for connection in connections]
+        errors = [struct.unpack(">ih", connection.receive().take(6))[1] for connection in connections]
         expect("right passwords", Counter(errors[:-1]), {0: len(users)})
         expect("a wrong password", errors[-1], SASL_AUTHENTICATION_FAILED)
 
@@ -386,12 +386,12 @@ def test_token_is_not_rejected_before_the_signing_keys_are_loaded(binary: Path) 
         "CHRONIK_SASL_OAUTHBEARER_EXPECTED_ISSUER": "issuer",
         "CHRONIK_SASL_OAUTHBEARER_EXPECTED_AUDIENCE": "kafka",
     }
-    with security.authority() as directory:
+    with security.certificate_authority() as directory:
         settings["CHRONIK_SASL_OAUTHBEARER_JWKS_ENDPOINT_URL"] = f"file:{directory}/missing.json"
         with single_node(binary, settings) as node, wire.Connection(node.bootstrap) as connection:
-            expect("the handshake", connection.ask(SASL_HANDSHAKE, 1, string("OAUTHBEARER")).i16(), 0)
+            expect("the handshake", connection.request(SASL_HANDSHAKE, 1, string("OAUTHBEARER")).i16(), 0)
             try:
-                reader = connection.ask(SASL_AUTHENTICATE, 1, sized(b"n,,\1auth=Bearer a.b.c\1\1"))
+                reader = connection.request(SASL_AUTHENTICATE, 1, sized(b"n,,\1auth=Bearer a.b.c\1\1"))
             except wire.Closed:
                 await_line(node, "the signing keys have not been read yet")
             else:
@@ -417,14 +417,14 @@ def test_raised_quota_releases_a_throttled_producer(binary: Path) -> None:
     ):
         wire.new_topic(admin, "t")
         eventually("the quota is set", lambda: set_quota(admin, "client-id", None, "producer_byte_rate", 1024) == 0)
-        expect("throttled for 14 minutes", throttle_ms(producer.ask(wire.PRODUCE, 7, large)) // 60_000, 14)
+        expect("throttled for 14 minutes", throttle_ms(producer.request(wire.PRODUCE, 7, large)) // 60_000, 14)
         producer.send(wire.PRODUCE, 7, small)
         # The connection's task goes to sleep, so that the change has to wake it.
         time.sleep(0.2)
         expect("records while the producer is muted", wire.fetch(admin, "t", offset=1)[1], 1)
         expect("raising the quota", set_quota(admin, "client-id", None, "producer_byte_rate", 100 * MB), 0)
         with wire.Connection(node.bootstrap) as other:
-            expect("the throttle of a new connection", throttle_ms(other.ask(wire.PRODUCE, 7, large)), 0)
-        reader = producer.answer()
+            expect("the throttle of a new connection", throttle_ms(other.request(wire.PRODUCE, 7, large)), 0)
+        reader = producer.receive()
         reader.i32()
         expect("the throttle of the muted connection", throttle_ms(reader), 0)

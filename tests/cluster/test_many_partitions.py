@@ -63,7 +63,7 @@ def produce(node: Node, indexes: list[int]) -> dict[int, int]:
     data = [wire.i32(index) + wire.i32(len(RECORD)) + RECORD for index in indexes]
     body = wire.string(None) + wire.i16(-1) + wire.i32(30_000) + wire.array(wire.string(TOPIC) + wire.array(*data))
     with node.connect(timeout_s=60) as connection:
-        reader = connection.ask(wire.PRODUCE, 3, body)
+        reader = connection.request(wire.PRODUCE, 3, body)
     reader.i32(), reader.string()
     outcomes = [(reader.i32(), reader.i16(), reader.i64(), reader.i64()) for _ in range(reader.i32())]
     return {index: offset for index, error, offset, _ in outcomes if error == 0}
@@ -106,7 +106,7 @@ def probing(survivors: list[Node]) -> Iterator[None]:
     with survivors[0].connect() as connection:
         assignment = wire.array(wire.i32(0) + wire.array(*map(wire.i32, ids)))
         topic = wire.string(PROBE) + wire.i32(-1) + wire.i16(-1) + assignment + wire.array()
-        connection.ask(wire.CREATE_TOPICS, 2, wire.array(topic) + wire.i32(30_000) + wire.i8(0))
+        connection.request(wire.CREATE_TOPICS, 2, wire.array(topic) + wire.i32(30_000) + wire.i8(0))
         expect("the probe's partition", partitions(survivors[0], PROBE), [Partition(0, ids[0], ids, ids)])
         eventually("the probe is written to", lambda: wire.produce(connection, PROBE, RECORD)[0] == 0)
         stop, errors, pauses = threading.Event(), Counter[object](), [0.0]
@@ -214,15 +214,15 @@ def test_longer_session_timeout_delays_fencing(binary: Path) -> None:
         cluster.start()
         controller, (paused, other) = cluster.leader(), cluster.followers()
         for node in (paused, other):
-            node.fall_asleep()
+            node.pause()
         time.sleep(3.6)
         expect("the controller has lost its lease", bool(LOST_CONTACT.search(controller.log())), False)
         assert other.process is not None
         other.process.send_signal(signal.SIGCONT)
         cluster_ids = [node.node_id for node in cluster.nodes]
-        expect("unfenced nodes", controller.in_service(), cluster_ids)
+        expect("unfenced nodes", controller.unfenced_nodes(), cluster_ids)
         cluster_ids.remove(paused.node_id)
-        eventually("the paused node is fenced", lambda: controller.in_service() == cluster_ids)
+        eventually("the paused node is fenced", lambda: controller.unfenced_nodes() == cluster_ids)
 
 
 def test_lease_that_outlasts_the_session_is_refused(binary: Path) -> None:

@@ -92,7 +92,7 @@ def create_topic(connection: wire.Connection, topic: str, partitions: int, repli
     nodes = wire.array(*map(wire.i32, replicas))
     assignment = wire.array(*[wire.i32(index) + nodes for index in range(partitions)])
     wanted = wire.string(topic) + wire.i32(-1) + wire.i16(-1) + assignment + wire.array()
-    reader = connection.ask(wire.CREATE_TOPICS, 2, wire.array(wanted) + wire.i32(60_000) + wire.i8(0))
+    reader = connection.request(wire.CREATE_TOPICS, 2, wire.array(wanted) + wire.i32(60_000) + wire.i8(0))
     reader.i32(), reader.i32(), reader.string()
     expect(f"create {topic}", reader.i16(), 0)
 
@@ -113,7 +113,7 @@ def send_produce(connection: wire.Connection, topic: str, partitions: Iterable[i
 
 def produce_errors(connection: wire.Connection) -> Counter[int]:
     """Return the error codes in the next produce response, without the successes."""
-    reader = connection.answer()
+    reader = connection.receive()
     reader.i32(), reader.i32(), reader.string()
     errors = Counter[int]()
     for _ in range(reader.i32()):
@@ -231,7 +231,7 @@ def serve_beside_slow_consumers(
             send_fetch(client, "other", 1, offset)
             expect("a fast consumer", fetch_outcomes(client, MB), Counter(intact=1))
             expect("the ISR", sorted(metadata(client, ["other"]).topics["other"][0].isr), sorted(replicas))
-            client.ask(HEARTBEAT, 0, wire.string("group") + wire.i32(1) + wire.string("member"))
+            client.request(HEARTBEAT, 0, wire.string("group") + wire.i32(1) + wire.string("member"))
             expect("connections that wait for memory", metric(node, "chronik_request_memory_waiting"), 0)
         expect("responses are still unsent", metric(node, "chronik_response_memory_bytes") > 0, True)
         expect("a slow consumer", consumers.finish_first(MB), Counter(intact=partitions))
@@ -247,7 +247,7 @@ def test_slow_consumers_block_no_other_client(binary: Path, is_long: bool) -> No
 
 def test_slow_consumers_over_tls_stay_within_the_memory_setting(binary: Path, is_long: bool) -> None:
     memory_bytes = 128 * MIB
-    with security.authority("server") as directory:
+    with security.certificate_authority("server") as directory:
         context = ssl.create_default_context(cafile=directory / "ca.pem")
         settings = {"CHRONIK_MEMORY_BYTES": str(memory_bytes), **security.tls_settings(directory)}
         with single_node(binary, settings=settings) as node:
@@ -282,7 +282,7 @@ def burst(node: Chronik, topic: str, partitions: int, shape: tuple[int, int, int
 def paused_briefly(node: Node) -> Iterator[None]:
     """Stop a node for the first 0.7 s of the block, which is too short to fence it."""
     assert node.process is not None
-    node.fall_asleep()
+    node.pause()
     timer = threading.Timer(0.7, node.process.send_signal, [signal.SIGCONT])
     timer.start()
     try:

@@ -204,7 +204,7 @@ def test_paused_leader_is_fenced_and_loses_no_acknowledged_record(binary: Path) 
             paused = leader_of(cluster, "asleep", 0)
             assert paused.process is not None
             with paused.connect() as connection:
-                paused.fall_asleep()
+                paused.pause()
                 load.wait_for_more()
                 # On resuming, the node handles the queued requests before it learns of the new leaders.
                 result = write_to_paused_node(connection, "asleep", lambda: paused.process.send_signal(signal.SIGCONT))  # type: ignore[union-attr]
@@ -237,7 +237,7 @@ def write_to_paused_node(
     end = time.monotonic() + RESUMED_S
     while waiting:
         for index, number in enumerate(waiting):
-            reader = connection.answer()
+            reader = connection.receive()
             # Skip the correlation id, the topic and the partition.
             reader.i32(), reader.i32(), reader.string(), reader.i32(), reader.i32()
             code, offset = reader.i16(), reader.i64()
@@ -401,7 +401,8 @@ def fill(cluster: Cluster) -> None:
         with leader_of(cluster, "bulk", index).connect() as connection:
             body = produce_body("bulk", index, 30_000, records)
             return all(
-                parse_produce_response(connection.ask(wire.PRODUCE, 10, body)).code == 0 for _ in range(BULK_BATCHES)
+                parse_produce_response(connection.request(wire.PRODUCE, 10, body)).code == 0
+                for _ in range(BULK_BATCHES)
             )
 
     for index in range(BULK_PARTITIONS):

@@ -92,14 +92,14 @@ def test_rolling_restart_loses_no_record_and_logs_each_change_once(binary: Path)
                 expect("distinct records", len(set(found.values())), len(found))
         expect("no error reaches the group", [error for member in members for error in member.errors], [])
         logs = {node.node_id: node.log_path for node in cluster.nodes}
-        expect("changes that are not logged exactly once", changes.told_wrongly(logs), [])
+        expect("changes that are not logged exactly once", changes.wrongly_logged(logs), [])
         found_leaders = {
             f"{topic}-{index}": partition.leader
             for topic, partitions in cluster.nodes[0].metadata(topics).topics.items()
             for index, partition in enumerate(partitions)
         }
-        expect("changes that are not logged", changes.untold(logs, found_leaders), [])
-        lines = list(changes.told(logs))
+        expect("changes that are not logged", changes.unlogged_changes(logs, found_leaders), [])
+        lines = list(changes.logged_changes(logs))
         expect("both leader and ISR changes are logged", {line.is_leaders for line in lines}, {True, False})
         causes = {line.cause for line in lines if line.what.startswith("Leader of")}
         planned = {f"broker {node.node_id} is stopping" for node in cluster.nodes} | {"it is the preferred leader"}

@@ -50,7 +50,7 @@ def commit(connection: wire.Connection, number: int) -> bool:
     """Commit all partitions of a group's topic with OffsetCommit v2. Return whether this node accepted the commit."""
     offsets = wire.array(*[wire.i32(index) + wire.i64(0) + wire.string("") for index in range(PARTITIONS)])
     group = wire.string(f"g-{number}") + wire.i32(-1) + wire.string("") + wire.i64(-1)
-    reader = connection.ask(OFFSET_COMMIT, 2, group + wire.array(wire.string(f"t-{number}") + offsets))
+    reader = connection.request(OFFSET_COMMIT, 2, group + wire.array(wire.string(f"t-{number}") + offsets))
     reader.i32(), reader.string(), reader.i32(), reader.i32()
     return reader.i16() == 0
 
@@ -60,7 +60,7 @@ def fill(cluster: Cluster, replicas: int) -> None:
     with contextlib.ExitStack() as stack:
         connections = [stack.enter_context(node.connect(120)) for node in cluster.nodes]
         # FindCoordinator v0 triggers the creation of the offsets topic.
-        eventually("a coordinator", lambda: connections[0].ask(10, 0, wire.string("g-0")).i16() == 0)
+        eventually("a coordinator", lambda: connections[0].request(10, 0, wire.string("g-0")).i16() == 0)
         created = create_topics(connections[0], {f"t-{number}": (PARTITIONS, replicas) for number in range(COUNT)})
         expect("topics", {code for code, _ in created.values()}, {0})
 

@@ -463,7 +463,7 @@ def test_hung_node_does_not_hide_the_other_nodes(console: Console, cluster: Clus
     """The node accepts connections but never responds. The node after it in the list is still shown."""
     node = cluster.nodes[1]
     with console.page() as page:
-        node.fall_asleep()
+        node.pause()
         began = time.monotonic()
         try:
             page.get_by_role("heading", name="2 of 3 nodes are ready: node 2 is").wait_for()

@@ -65,7 +65,7 @@ class ConsoleClient:
         """Try to log in once, and return the status."""
         return self.send("login", {"user": user, "password": password}).status
 
-    def log_in(self, user: str, password: str = PASSWORD) -> ConsoleClient:
+    def authenticate(self, user: str, password: str = PASSWORD) -> ConsoleClient:
         """Log in, as soon as the node knows the user."""
         eventually(f"{user} logs in", lambda: self.try_login(user, password) == 200)
         return self
@@ -218,14 +218,14 @@ def test_login_leads_to_the_linked_page_and_logout_ends_the_session(secured: Sec
         page.get_by_role("button", name="Log out").click()
         page.get_by_role("heading", name="Log in").wait_for()
         console.errors[:] = [error for error in console.errors if "401" not in error]
-    alice = secured.client().log_in("alice")
+    alice = secured.client().authenticate("alice")
     alice.send("logout", {})
     expect("the cookie after logout", alice.send("topics").status, 401)
 
 
 def test_user_sees_only_resources_that_acls_allow(secured: Secured) -> None:
     """Covers lists, charts, events and clients, while `admin` uses the same node."""
-    root, alice = secured.client().log_in("admin"), secured.client().log_in("alice")
+    root, alice = secured.client().authenticate("admin"), secured.client().authenticate("alice")
     for path in ("overview", "topics", "groups", "events", "clients"):
         root.await_text(path, "vault")
         alice.await_text(path, "User:alice" if path == "clients" else "shop-a")
@@ -249,8 +249,8 @@ def test_user_sees_only_resources_that_acls_allow(secured: Secured) -> None:
 
 
 def test_changes_need_both_an_acl_and_write_mode(secured: Secured) -> None:
-    expect("read only", secured.client().log_in("admin").send("topics", {"topic": "shop-b"}).status, 405)
-    alice = secured.client(1).log_in("alice")
+    expect("read only", secured.client().authenticate("admin").send("topics", {"topic": "shop-b"}).status, 405)
+    alice = secured.client(1).authenticate("alice")
     expect("an allowed topic", json.loads(alice.text("topics", {"topic": "shop-b"})), {"done": "Created topic shop-b."})
     for path, body in [
         ("topics", {"topic": "other"}),
@@ -267,8 +267,8 @@ def test_acls_and_sessions_are_bound_to_the_browser_address(secured: Secured) ->
     local, other = secured.client(), replace(secured.client(), address=OTHER)
     secured.set_password("carol", PASSWORD)
     secured.allow("carol", "TOPIC", "vault", "READ", OTHER)
-    other.log_in("carol").await_text("topics/vault/records", "content")
-    local.log_in("carol").await_text("topics/vault/records", "AUTHORIZATION_FAILED")
+    other.authenticate("carol").await_text("topics/vault/records", "content")
+    local.authenticate("carol").await_text("topics/vault/records", "AUTHORIZATION_FAILED")
     expect("the cookie from another address", replace(other, address=LOCAL).send("topics").status, 401)
 
 
@@ -276,7 +276,7 @@ def test_password_change_and_user_deletion_end_sessions(secured: Secured, browse
     """An open page returns to the login form."""
     bob = secured.client()
     secured.set_password("bob", PASSWORD)
-    bob.log_in("bob")
+    bob.authenticate("bob")
     console = Console(browser, f"http://{LOCAL}:{bob.port}/")
     with console.page("topics") as page:
         submit_login(page, "bob")
@@ -285,7 +285,7 @@ def test_password_change_and_user_deletion_end_sessions(secured: Secured, browse
         page.get_by_role("heading", name="Log in").wait_for()
         console.errors[:] = [error for error in console.errors if "401" not in error]
     expect("the old session and password", (bob.send("topics").status, bob.try_login("bob")), (401, 401))
-    expect("the new password", bob.log_in("bob", "another").send("topics").status, 200)
+    expect("the new password", bob.authenticate("bob", "another").send("topics").status, 200)
     secured.set_password("bob", None)
     eventually("the session ends", lambda: bob.send("topics").status == 401)
 
@@ -334,7 +334,7 @@ def test_secured_single_node_needs_no_console_setting(
         await_ready(node)
         if "CHRONIK_ADMIN_PASSWORD" in settings:
             expect("statuses without authentication", {client.send(path).status for path in LISTS}, {401})
-            client.log_in("admin")
+            client.authenticate("admin")
             file = tmp_path / "admin.properties"
             lines = [f"{name}={value}" for name, value in certificate.admin_settings(node.bootstrap).items()]
             file.write_text("\n".join(lines), encoding="utf-8")

@@ -146,12 +146,12 @@ def test_page_runs_as_shown(environment: dict[str, str], is_long: bool, page: st
 
 def test_every_block_is_run_or_assigned_to_a_suite() -> None:
     """A block that cannot run has a `suite` or `file` rule, and blocks.toml has no unused entry."""
-    suites = subprocess.run([ROOT / "scripts/test", "--list"], capture_output=True, text=True, check=True).stdout.split()
+    suites = subprocess.check_output([ROOT / "scripts/test", "--list"], text=True).split()
     wrong = [f"there is no page {page}" for page in RULES if page not in PAGES]
     for page in PAGES:
         found = blocks(page)
         wrong += [f"{it.place} needs a `suite` or `file` rule: {it.text[:50]!r}" for it in found if it.lacks_rule()]
-        wrong += [f"{it.place}: there is no suite {it.rule.suite}" for it in found if it.rule.suite not in ["", *suites]]
+        wrong += [f"{it.place}: unknown suite {it.rule.suite}" for it in found if it.rule.suite not in ["", *suites]]
         wrong += [f"{page} has no block with {key!r}" for key in RULES.get(page, {}).keys() - {it.key for it in found}]
     assert not wrong, "\n".join(["tests/docs/blocks.toml:", *wrong])
 

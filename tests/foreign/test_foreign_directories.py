@@ -167,7 +167,7 @@ def test_directory_of_a_running_kafka_is_refused(foreign: KafkaDirectory) -> Non
     process = foreign.kafka.process
     if process is None:
         raise AssertionError("Kafka was not started")
-    foreign.kafka.fall_asleep()
+    foreign.kafka.pause()
     try:
         foreign.assert_refused(
             foreign.kafka.data_dir, "Apache Kafka (meta.properties)", f"another process ({process.pid})"

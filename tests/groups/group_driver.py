@@ -33,7 +33,7 @@ from data import topic_name
 def find_coordinator(node: Node, group: str) -> int:
     """Return the coordinator of a group according to a node (FindCoordinator v1), or -1."""
     with node.connect(5.0) as connection:
-        reader = connection.ask(wire.FIND_COORDINATOR, 1, wire.string(group) + wire.i8(0))
+        reader = connection.request(wire.FIND_COORDINATOR, 1, wire.string(group) + wire.i8(0))
     reader.i32()
     code = reader.i16()
     reader.string()

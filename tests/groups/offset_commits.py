@@ -20,7 +20,7 @@ def commit_body(group: str, partitions: int, offset: int) -> bytes:
 
 
 def commit(connection: Connection, group: str, partitions: int, offset: int) -> None:
-    reader = connection.ask(OFFSET_COMMIT, 3, commit_body(group, partitions, offset))
+    reader = connection.request(OFFSET_COMMIT, 3, commit_body(group, partitions, offset))
     reader.i32()
     for _ in range(reader.i32()):
         reader.string()
@@ -33,7 +33,7 @@ def commit(connection: Connection, group: str, partitions: int, offset: int) -> 
 def fetch_offsets(connection: Connection, group: str, partitions: list[int]) -> dict[int, int] | None:
     """Send OffsetFetch v2. Return `None` while the group is loading."""
     topics = array(string(TOPIC) + array(*[i32(partition) for partition in partitions]))
-    reader = connection.ask(OFFSET_FETCH, 2, string(group) + topics)
+    reader = connection.request(OFFSET_FETCH, 2, string(group) + topics)
     offsets = {}
     for _ in range(reader.i32()):
         reader.string()
@@ -60,7 +60,7 @@ def await_offsets(broker: daemon.Daemon, groups: list[str], wanted: dict[int, in
 def await_coordinator(connection: Connection, group: str) -> None:
     deadline = time.monotonic() + 60
     while True:
-        reader = connection.ask(wire.FIND_COORDINATOR, 1, string(group) + wire.i8(0))
+        reader = connection.request(wire.FIND_COORDINATOR, 1, string(group) + wire.i8(0))
         reader.i32()
         if reader.i16() == 0:
             return

@@ -47,7 +47,7 @@ LONG_SESSION_MS = 60_000
 def describe_group(node: Node, group: str) -> tuple[str | None, int]:
     """Return the state and the member count of a group from its coordinator (DescribeGroups v0)."""
     with node.connect(5.0) as connection:
-        reader = connection.ask(DESCRIBE_GROUPS, 0, wire.array(wire.string(group)))
+        reader = connection.request(DESCRIBE_GROUPS, 0, wire.array(wire.string(group)))
     reader.i32(), reader.i16(), reader.string()
     state = reader.string()
     reader.string(), reader.string()

@@ -34,13 +34,13 @@ class Line:
     name: str
     what: str
     cause: str
-    is_told_again: bool
-    is_leaders: bool
+    is_repeated: bool
+    is_leader_change: bool
     # The leader epoch or the partition epoch.
     epoch: int
 
 
-def told(logs: dict[int, Path]) -> Iterator[Line]:
+def logged_changes(logs: dict[int, Path]) -> Iterator[Line]:
     """Yield the changes in the nodes' logs."""
     for node, path in logs.items():
         with path.open(errors="replace") as log:
@@ -48,11 +48,11 @@ def told(logs: dict[int, Path]) -> Iterator[Line]:
                 found = LINE.search(line)
                 if found is None:
                     continue
-                is_leaders = found["in_sync"] is None
+                is_leader_change = found["in_sync"] is None
                 name = found["led"] or found["unled"] or found["in_sync"]
                 epoch = (
                     f"leader epoch {found['leader_epoch']}"
-                    if is_leaders
+                    if is_leader_change
                     else f"partition epoch {found['partition_epoch']}"
                 )
                 yield Line(
@@ -62,12 +62,12 @@ def told(logs: dict[int, Path]) -> Iterator[Line]:
                     found["what"],
                     found["cause"],
                     found["again"] is not None,
-                    is_leaders,
-                    int(found["leader_epoch"] if is_leaders else found["partition_epoch"]),
+                    is_leader_change,
+                    int(found["leader_epoch"] if is_leader_change else found["partition_epoch"]),
                 )
 
 
-def told_wrongly(logs: dict[int, Path], topics: list[str] | None = None) -> list[str]:
+def wrongly_logged(logs: dict[int, Path], topics: list[str] | None = None) -> list[str]:
     """Report changes that are logged more than once, and leaderless partitions whose logged cause is an election.
 
     A controller may log a change of an earlier controller again, if it marks the line and the text is the same. This
@@ -75,42 +75,42 @@ def told_wrongly(logs: dict[int, Path], topics: list[str] | None = None) -> list
     """
     changes: defaultdict[str, list[Line]] = defaultdict(list)
     errors = []
-    for line in told(logs):
+    for line in logged_changes(logs):
         if topics is not None and line.name.rpartition("-")[0] not in topics:
             continue
         changes[line.change].append(line)
         if "has no leader" in line.what and line.cause.startswith("it was elected"):
-            errors.append(f"node {line.node} tells that {line.name} has no leader, for somebody was elected")
-    if not any(line.is_leaders for lines in changes.values() for line in lines):
+            errors.append(f"node {line.node} logged an election as the reason why {line.name} has no leader")
+    if not any(line.is_leader_change for lines in changes.values() for line in lines):
         # Without this check, a changed log format would make every other check pass.
-        errors.append("no node tells of any leader")
+        errors.append("no node logged any leader")
     for change, lines in sorted(changes.items()):
         nodes = [line.node for line in lines]
-        if sum(not line.is_told_again for line in lines) > 1:
-            errors.append(f"{change} is told more than once")
+        if sum(not line.is_repeated for line in lines) > 1:
+            errors.append(f"{change} is logged more than once")
         elif len(set(nodes)) < len(nodes):
-            errors.append(f"{change} is told more than once by one node")
+            errors.append(f"{change} is logged more than once by one node")
         if len({(line.what, line.cause) for line in lines}) > 1:
-            errors.append(f"{change} is told in more than one way")
+            errors.append(f"{change} is logged in more than one way")
     return errors
 
 
-def untold(logs: dict[int, Path], leaders: dict[str, int]) -> list[str]:
+def unlogged_changes(logs: dict[int, Path], leaders: dict[str, int]) -> list[str]:
     """Report gaps in the logged leader epochs, and partitions whose last logged leader is not their current leader.
 
     This check is valid only if the nodes were never all down at once, and for topics that are never recreated.
     `leaders` has the current leader of each partition, from Metadata.
     """
     seen: defaultdict[str, dict[int, str]] = defaultdict(dict)
-    for line in told(logs):
-        if line.is_leaders:
+    for line in logged_changes(logs):
+        if line.is_leader_change:
             seen[line.name][line.epoch] = line.what
     errors = []
     for name, lines in sorted(seen.items()):
         missing = sorted(set(range(min(lines), max(lines))) - lines.keys())
         if missing:
-            errors.append(f"nobody tells of the leader epochs {missing} of {name}")
+            errors.append(f"no node logged the leader epochs {missing} of {name}")
         last = lines[max(lines)]
         if name in leaders and not last.startswith(f"Leader of {name} is now {leaders[name]} "):
-            errors.append(f"broker {leaders[name]} leads {name}, and what is told last is: {last}")
+            errors.append(f"broker {leaders[name]} leads {name}, but the last logged change is: {last}")
     return errors

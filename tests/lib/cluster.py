@@ -18,7 +18,7 @@ from typing import TypeVar
 from ports import free_ports
 
 import wire
-from daemon import STOP_TIMEOUT_S, Chronik, answers
+from daemon import STOP_TIMEOUT_S, Chronik, responds
 
 # How many clusters may run in parallel. They mostly wait.
 CLUSTERS_AT_ONCE = 4
@@ -27,10 +27,10 @@ CLUSTERS_AT_ONCE = 4
 CLUSTERS_IN = os.environ.get("CLUSTERS_IN") or None
 FORBIDDEN = ("Failed to elect leader", "Failed to propose", "panicked")
 
-Answer = TypeVar("Answer")
+Result = TypeVar("Result")
 
 
-def eventually(what: str, check: Callable[[], object], timeout_s: float = 90.0) -> None:
+def eventually(label: str, check: Callable[[], object], timeout_s: float = 90.0) -> None:
     """Wait until `check` returns a true value. Until the timeout, I/O errors and failed assertions count as false."""
     deadline = time.monotonic() + timeout_s
     last: object = None
@@ -42,11 +42,11 @@ def eventually(what: str, check: Callable[[], object], timeout_s: float = 90.0) 
         except (OSError, AssertionError, wire.Closed) as error:
             last = error
         if time.monotonic() > deadline:
-            raise AssertionError(f"{what}: not within {timeout_s:.0f} s, last {last!r}")
+            raise AssertionError(f"{label}: not within {timeout_s:.0f} s, last {last!r}")
         time.sleep(0.02)
 
 
-def retried(call: Callable[[], Answer], is_retriable: Callable[[Exception], bool], timeout_s: float = 90.0) -> Answer:
+def retried(call: Callable[[], Result], is_retriable: Callable[[Exception], bool], timeout_s: float = 90.0) -> Result:
     """Return the result of `call`, retrying after retriable errors. Any other error is raised immediately."""
     deadline = time.monotonic() + timeout_s
     while True:
@@ -64,14 +64,14 @@ def catch_up(addresses: list[str]) -> None:
     Metadata and most Describe requests read a node's current image. DescribeClientQuotas waits for the latest one.
     """
 
-    def is_answered(address: str) -> bool:
+    def is_up_to_date(address: str) -> bool:
         with wire.Connection(address) as connection:
-            reader = connection.ask(wire.DESCRIBE_CLIENT_QUOTAS, 0, wire.array() + wire.i8(0))
+            reader = connection.request(wire.DESCRIBE_CLIENT_QUOTAS, 0, wire.array() + wire.i8(0))
         reader.i32()
         return reader.i16() == 0
 
     for address in addresses:
-        eventually(f"{address} has the newest metadata", partial(is_answered, address))
+        eventually(f"{address} has the newest metadata", partial(is_up_to_date, address))
 
 
 @dataclass
@@ -98,14 +98,14 @@ class Metadata:
 def metadata(connection: wire.Connection, topics: list[str] | None = None) -> Metadata:
     """Send Metadata v2 for all topics, or for the given topics, which creates those that are missing."""
     body = wire.i32(-1) if topics is None else wire.array(*[wire.string(topic) for topic in topics])
-    reader = connection.ask(wire.METADATA, 2, body)
-    answer = Metadata()
+    reader = connection.request(wire.METADATA, 2, body)
+    response = Metadata()
     for _ in range(reader.i32()):
         node = reader.i32()
-        answer.brokers[node] = (reader.string() or "", reader.i32())
+        response.brokers[node] = (reader.string() or "", reader.i32())
         reader.string()
-    answer.cluster_id = reader.string()
-    answer.controller = reader.i32()
+    response.cluster_id = reader.string()
+    response.controller = reader.i32()
     for _ in range(reader.i32()):
         error, name = reader.i16(), reader.string() or ""
         reader.i8()
@@ -114,9 +114,9 @@ def metadata(connection: wire.Connection, topics: list[str] | None = None) -> Me
             code, index, leader = reader.i16(), reader.i32(), reader.i32()
             replicas = [reader.i32() for _ in range(reader.i32())]
             partitions[index] = Partition(code, leader, replicas, [reader.i32() for _ in range(reader.i32())])
-        answer.errors[name] = error
-        answer.topics[name] = [partitions[index] for index in sorted(partitions)]
-    return answer
+        response.errors[name] = error
+        response.topics[name] = [partitions[index] for index in sorted(partitions)]
+    return response
 
 
 @dataclass
@@ -132,9 +132,9 @@ class Described:
     last_known_elr: list[int]
 
 
-def in_service(connection: wire.Connection) -> list[int]:
+def unfenced_nodes(connection: wire.Connection) -> list[int]:
     """The nodes that are not fenced, by DescribeCluster v0."""
-    reader = connection.ask(wire.DESCRIBE_CLUSTER, 0, wire.i8(0) + wire.NO_TAGS)
+    reader = connection.request(wire.DESCRIBE_CLUSTER, 0, wire.i8(0) + wire.NO_TAGS)
     reader.i32()
     if (code := reader.i16()) != 0:
         raise AssertionError(f"describe the cluster: error {code}")
@@ -149,7 +149,7 @@ def in_service(connection: wire.Connection) -> list[int]:
 def topic_id(connection: wire.Connection, topic: str) -> bytes:
     """The id of a topic, by Metadata v12."""
     wanted = bytes(16) + wire.compact_string(topic) + wire.NO_TAGS
-    reader = connection.ask(wire.METADATA, 12, wire.compact_array(wanted) + wire.i8(0) + wire.i8(0) + wire.NO_TAGS)
+    reader = connection.request(wire.METADATA, 12, wire.compact_array(wanted) + wire.i8(0) + wire.i8(0) + wire.NO_TAGS)
     reader.i32()
     for _ in range(reader.uvarint() - 1):
         reader.i32(), reader.compact_bytes(), reader.i32(), reader.compact_bytes(), reader.tagged()
@@ -164,7 +164,9 @@ def describe_topic(connection: wire.Connection, topic: str) -> list[Described]:
     """DescribeTopicPartitions v0 of one topic."""
     wanted = wire.compact_array(wire.compact_string(topic) + wire.NO_TAGS)
     # No cursor.
-    reader = connection.ask(wire.DESCRIBE_TOPIC_PARTITIONS, 0, wanted + wire.i32(2_000) + wire.i8(-1) + wire.NO_TAGS)
+    reader = connection.request(
+        wire.DESCRIBE_TOPIC_PARTITIONS, 0, wanted + wire.i32(2_000) + wire.i8(-1) + wire.NO_TAGS
+    )
     reader.i32(), reader.uvarint()
     if (code := reader.i16()) != 0:
         raise AssertionError(f"describe {topic}: error {code}")
@@ -187,7 +189,7 @@ def create_topics(
         wire.string(name) + wire.i32(partitions) + wire.i16(factor) + wire.array() + wire.array()
         for name, (partitions, factor) in topics.items()
     ]
-    reader = connection.ask(wire.CREATE_TOPICS, 2, wire.array(*wanted) + wire.i32(timeout_ms) + wire.i8(0))
+    reader = connection.request(wire.CREATE_TOPICS, 2, wire.array(*wanted) + wire.i32(timeout_ms) + wire.i8(0))
     reader.i32()
     outcomes = {}
     for _ in range(reader.i32()):
@@ -199,7 +201,7 @@ def create_topics(
 def delete_topics(connection: wire.Connection, names: list[str]) -> dict[str, int]:
     """DeleteTopics v1; error codes by name."""
     body = wire.array(*[wire.string(name) for name in names]) + wire.i32(30_000)
-    reader = connection.ask(wire.DELETE_TOPICS, 1, body)
+    reader = connection.request(wire.DELETE_TOPICS, 1, body)
     reader.i32()
     outcomes = {}
     for _ in range(reader.i32()):
@@ -213,7 +215,7 @@ def reassign(connection: wire.Connection, topic: str, index: int, replicas: list
     nodes = wire.compact_array(*[wire.i32(node) for node in replicas])
     partitions = wire.compact_array(wire.i32(index) + nodes + wire.NO_TAGS)
     topics = wire.compact_array(wire.compact_string(topic) + partitions + wire.NO_TAGS)
-    reader = connection.ask(wire.ALTER_PARTITION_REASSIGNMENTS, 0, wire.i32(30_000) + topics + wire.NO_TAGS)
+    reader = connection.request(wire.ALTER_PARTITION_REASSIGNMENTS, 0, wire.i32(30_000) + topics + wire.NO_TAGS)
     reader.i32()
     if (code := reader.i16()) != 0:
         return code
@@ -224,7 +226,7 @@ def reassign(connection: wire.Connection, topic: str, index: int, replicas: list
 def grow_topic(connection: wire.Connection, name: str, partitions: int) -> int:
     """CreatePartitions v0; the error code."""
     wanted = wire.string(name) + wire.i32(partitions) + wire.i32(-1)
-    reader = connection.ask(37, 0, wire.array(wanted) + wire.i32(30_000) + wire.i8(0))
+    reader = connection.request(37, 0, wire.array(wanted) + wire.i32(30_000) + wire.i8(0))
     reader.i32(), reader.i32(), reader.string()
     return reader.i16()
 
@@ -276,10 +278,10 @@ class Node(Chronik):
         with self.connect() as connection:
             return metadata(connection, topics)
 
-    def in_service(self) -> list[int]:
+    def unfenced_nodes(self) -> list[int]:
         """Return the unfenced nodes, according to this node. Metadata lists fenced nodes for a few seconds longer."""
         with self.connect() as connection:
-            return in_service(connection)
+            return unfenced_nodes(connection)
 
     def describe(self, topic: str) -> list[Described]:
         """Return this node's description of a topic's partitions, including their eligible leader replicas."""
@@ -372,7 +374,7 @@ class Cluster:
         for node in self.running():
 
             def sees_all(node: Node = node) -> bool:
-                return node.in_service() == ids
+                return node.unfenced_nodes() == ids
 
             eventually(f"node {node.node_id} sees {ids}", sees_all)
 
@@ -437,30 +439,31 @@ def await_same_segments(nodes: list[Node], topic: str, index: int) -> None:
 
 def write_everywhere(cluster: Cluster, topic: str, through: Node | None = None) -> None:
     """Produce a record to each partition, at the leader that one node reports, and wait for it on all replicas."""
-    asked = through or next(cluster.running())
+    source = through or next(cluster.running())
     by_id = {node.node_id: node for node in cluster.nodes}
 
     def is_written(index: int) -> bool:
         # An unfenced node may not lead anything yet, and leadership may return to the preferred leader at any time.
-        with await_leader(cluster, asked, topic, index).connect() as connection:
+        with await_leader(cluster, source, topic, index).connect() as connection:
             return wire.produce(connection, topic, wire.batch(b"value").encode(), partition=index, acks=-1)[0] == 0
 
-    eventually(f"node {asked.node_id} knows {topic}", lambda: asked.metadata([topic]).topics[topic])
-    for index, partition in enumerate(asked.metadata([topic]).topics[topic]):
+    eventually(f"node {source.node_id} knows {topic}", lambda: source.metadata([topic]).topics[topic])
+    for index, partition in enumerate(source.metadata([topic]).topics[topic]):
         eventually(f"{topic}-{index} is written to", partial(is_written, index))
         await_same_segments([by_id[node] for node in partition.replicas], topic, index)
 
 
-def await_leader(cluster: Cluster, asked: Node, topic: str, index: int) -> Node:
+def await_leader(cluster: Cluster, source: Node, topic: str, index: int) -> Node:
     """Wait until a node reports a partition's leader, and return it. A leader without a quorum lease reports none."""
     by_id = {node.node_id: node for node in cluster.nodes}
     return retried(
-        lambda: by_id[asked.metadata([topic]).topics[topic][index].leader], lambda error: isinstance(error, LookupError)
+        lambda: by_id[source.metadata([topic]).topics[topic][index].leader],
+        lambda error: isinstance(error, LookupError),
     )
 
 
 def is_up(node: Node) -> bool:
     """Whether a node responds to requests."""
     with contextlib.suppress(OSError):
-        return answers(node.host, node.port, 0.5)
+        return responds(node.host, node.port, 0.5)
     return False

@@ -1,4 +1,4 @@
-"""Configs that are changed while the broker runs, as every Python client that can change them is put through it."""
+"""Tests of dynamic configs, for every Python client that can alter them."""
 
 from __future__ import annotations
 
@@ -10,21 +10,21 @@ import pytest
 import scenarios
 from checks import expect
 from data import Record, topic_name
-from scenarios import ERROR_INVALID_CONFIG, ERROR_MESSAGE_TOO_LARGE, ERROR_UNKNOWN_TOPIC_OR_PARTITION, refused
+from scenarios import ERROR_INVALID_CONFIG, ERROR_MESSAGE_TOO_LARGE, ERROR_UNKNOWN_TOPIC_OR_PARTITION, assert_rejected
 
 ERROR_INVALID_REQUEST = 42
 SOURCE_TOPIC = 1
 SOURCE_BROKER = 2
 SOURCE_DEFAULT = 5
-# The only broker of a suite, as its configuration numbers it.
+# The id of the module's only broker.
 BROKER_ID = "1"
 
-# How a config is changed, its name, and the value where one is needed.
+# An operation, a config name, and a value if the operation takes one.
 Change = tuple[str, str, str | None]
 
 
 class ConfigAdapter(scenarios.Adapter, Protocol):
-    """One client that changes configs. What the broker refuses raises `KafkaError`."""
+    """A client that alters configs. A method raises `KafkaError` if the broker returns an error."""
 
     incremental: bool
 
@@ -37,12 +37,12 @@ class ConfigAdapter(scenarios.Adapter, Protocol):
         ...
 
     def described(self, kind: str, name: str) -> dict[str, tuple[str | None, int]]:
-        """Each config's value and Kafka's number of where it comes from."""
+        """Return each config's value and source id."""
         ...
 
 
-def shown(client: ConfigAdapter, kind: str, name: str, key: str, wanted: tuple[str | None, int]) -> None:
-    """Changes reach the broker that is asked a moment after they are made."""
+def await_config(client: ConfigAdapter, kind: str, name: str, key: str, wanted: tuple[str | None, int]) -> None:
+    """Wait until the broker describes a config with this value and source."""
     scenarios.eventually(
         f"{key} of {kind} {name} as {wanted}",
         lambda: client.described(kind, name).get(key),
@@ -64,25 +64,25 @@ class ConfigTests:
         large = [Record(b"x" * 3000)]
         client.produce(topic, large)
         client.alter("topic", topic, [("SET", "max.message.bytes", "2000"), ("SET", "retention.ms", " +77777777 ")])
-        shown(client, "topic", topic, "max.message.bytes", ("2000", SOURCE_TOPIC))
-        shown(client, "topic", topic, "retention.ms", ("77777777", SOURCE_TOPIC))
-        refused("a record over the new limit", ERROR_MESSAGE_TOO_LARGE, lambda: client.produce(topic, large))
+        await_config(client, "topic", topic, "max.message.bytes", ("2000", SOURCE_TOPIC))
+        await_config(client, "topic", topic, "retention.ms", ("77777777", SOURCE_TOPIC))
+        assert_rejected("a record over the new limit", ERROR_MESSAGE_TOO_LARGE, lambda: client.produce(topic, large))
         client.alter("topic", topic, [("DELETE", "max.message.bytes", None)])
-        shown(client, "topic", topic, "max.message.bytes", (str(scenarios.MAX_MESSAGE_BYTES), SOURCE_DEFAULT))
-        shown(client, "topic", topic, "retention.ms", ("77777777", SOURCE_TOPIC))
+        await_config(client, "topic", topic, "max.message.bytes", (str(scenarios.MAX_MESSAGE_BYTES), SOURCE_DEFAULT))
+        await_config(client, "topic", topic, "retention.ms", ("77777777", SOURCE_TOPIC))
         expect("offsets", client.produce(topic, large), [1])
 
     @pytest.mark.usefixtures("incremental_alter_configs")
     def test_list_config_supports_append_and_subtract(self, client: ConfigAdapter) -> None:
         topic = scenarios.create(client, "lists")
         client.alter("topic", topic, [("APPEND", "cleanup.policy", "compact")])
-        shown(client, "topic", topic, "cleanup.policy", ("delete,compact", SOURCE_TOPIC))
+        await_config(client, "topic", topic, "cleanup.policy", ("delete,compact", SOURCE_TOPIC))
         client.alter("topic", topic, [("SUBTRACT", "cleanup.policy", "delete")])
-        shown(client, "topic", topic, "cleanup.policy", ("compact", SOURCE_TOPIC))
+        await_config(client, "topic", topic, "cleanup.policy", ("compact", SOURCE_TOPIC))
         client.alter("topic", topic, [("DELETE", "cleanup.policy", None)])
-        shown(client, "topic", topic, "cleanup.policy", ("delete", SOURCE_DEFAULT))
-        refused(
-            "an item added to what is no list",
+        await_config(client, "topic", topic, "cleanup.policy", ("delete", SOURCE_DEFAULT))
+        assert_rejected(
+            "APPEND to a config that is not a list",
             ERROR_INVALID_CONFIG,
             lambda: client.alter("topic", topic, [("APPEND", "retention.ms", "1")]),
         )
@@ -91,18 +91,18 @@ class ConfigTests:
     def test_topics_inherit_a_changed_broker_config(self, client: ConfigAdapter) -> None:
         topic = scenarios.create(client, "follows")
         client.alter("broker", BROKER_ID, [("SET", "log.index.interval.bytes", "5000")])
-        shown(client, "broker", BROKER_ID, "log.index.interval.bytes", ("5000", SOURCE_BROKER))
-        shown(client, "topic", topic, "index.interval.bytes", ("5000", SOURCE_BROKER))
+        await_config(client, "broker", BROKER_ID, "log.index.interval.bytes", ("5000", SOURCE_BROKER))
+        await_config(client, "topic", topic, "index.interval.bytes", ("5000", SOURCE_BROKER))
         client.alter("topic", topic, [("SET", "index.interval.bytes", "6000")])
-        shown(client, "topic", topic, "index.interval.bytes", ("6000", SOURCE_TOPIC))
+        await_config(client, "topic", topic, "index.interval.bytes", ("6000", SOURCE_TOPIC))
         client.alter("broker", BROKER_ID, [("DELETE", "log.index.interval.bytes", None)])
-        shown(client, "broker", BROKER_ID, "log.index.interval.bytes", ("4096", SOURCE_DEFAULT))
-        refused(
-            "a config that is read at start",
+        await_config(client, "broker", BROKER_ID, "log.index.interval.bytes", ("4096", SOURCE_DEFAULT))
+        assert_rejected(
+            "a read-only config",
             ERROR_INVALID_REQUEST,
             lambda: client.alter("broker", BROKER_ID, [("SET", "num.partitions", "5")]),
         )
-        refused(
+        assert_rejected(
             "a wrong value",
             ERROR_INVALID_REQUEST,
             lambda: client.alter("broker", BROKER_ID, [("SET", "log.retention.ms", "soon")]),
@@ -116,14 +116,14 @@ class ConfigTests:
             ("a wrong value", ERROR_INVALID_CONFIG, ("SET", "retention.ms", "soon")),
             ("a value out of bounds", ERROR_INVALID_CONFIG, ("SET", "retention.ms", "-2")),
         ]
-        for what, code, change in changes:
-            refused(what, code, partial(client.alter, "topic", topic, [change]))
-        refused(
+        for label, code, change in changes:
+            assert_rejected(label, code, partial(client.alter, "topic", topic, [change]))
+        assert_rejected(
             "an unknown topic",
             ERROR_UNKNOWN_TOPIC_OR_PARTITION,
             lambda: client.alter("topic", topic_name("never-there"), [("SET", "retention.ms", "5")]),
         )
-        expect("what was refused is not set", client.described("topic", topic)["retention.ms"][1], SOURCE_DEFAULT)
+        expect("source of the rejected config", client.described("topic", topic)["retention.ms"][1], SOURCE_DEFAULT)
 
     @pytest.mark.usefixtures("incremental_alter_configs")
     def test_harmful_broker_config_change_is_rejected(self, client: ConfigAdapter) -> None:
@@ -142,7 +142,7 @@ class ConfigTests:
             ("authorizer.class.name", "a.B"),
             ("advertised.listeners", "PLAINTEXT://host:1"),
         ]:
-            refused(
+            assert_rejected(
                 f"{name}={value}",
                 ERROR_INVALID_REQUEST,
                 partial(client.alter, "broker", BROKER_ID, [("SET", name, value)]),
@@ -150,7 +150,7 @@ class ConfigTests:
 
     @pytest.mark.usefixtures("incremental_alter_configs")
     def test_kafka_tuning_configs_are_accepted(self, client: ConfigAdapter) -> None:
-        """What operators set on a broker of Kafka's that runs; another broker may have no use for all of it."""
+        """Operators set these on running Kafka brokers. They must be accepted even if they have no effect."""
         names: dict[str, str | None] = {
             "num.io.threads": "9",
             "num.network.threads": "4",
@@ -170,8 +170,8 @@ class ConfigTests:
         client.alter("broker", BROKER_ID, [*changes, ("SET", unknown, "secret")])
         try:
             for name, value in names.items():
-                shown(client, "broker", BROKER_ID, name, (value, SOURCE_BROKER))
-            shown(client, "broker", BROKER_ID, unknown, (None, SOURCE_BROKER))
+                await_config(client, "broker", BROKER_ID, name, (value, SOURCE_BROKER))
+            await_config(client, "broker", BROKER_ID, unknown, (None, SOURCE_BROKER))
         finally:
             client.alter("broker", BROKER_ID, [("DELETE", name, None) for name in [*names, unknown]])
 
@@ -188,8 +188,8 @@ class ConfigTests:
         topic = topic_name("tiered")
         client.create_topic(topic, 1, 1, configs)
         for name, value in configs.items():
-            shown(client, "topic", topic, name, (value, SOURCE_TOPIC))
-        refused(
+            await_config(client, "topic", topic, name, (value, SOURCE_TOPIC))
+        assert_rejected(
             "tiered storage",
             ERROR_INVALID_CONFIG,
             lambda: client.alter("topic", topic, [("SET", "remote.storage.enable", "true")]),
@@ -198,6 +198,6 @@ class ConfigTests:
     def test_alter_configs_replaces_all_topic_configs(self, client: ConfigAdapter) -> None:
         topic = scenarios.create(client, "replace", retention_ms="1234567", segment_ms="7654321")
         client.replace(topic, {"retention.ms": "88888888"})
-        shown(client, "topic", topic, "retention.ms", ("88888888", SOURCE_TOPIC))
+        await_config(client, "topic", topic, "retention.ms", ("88888888", SOURCE_TOPIC))
         if client.incremental:
-            shown(client, "topic", topic, "segment.ms", ("604800000", SOURCE_DEFAULT))
+            await_config(client, "topic", topic, "segment.ms", ("604800000", SOURCE_DEFAULT))

@@ -19,7 +19,7 @@ READY_TIMEOUT_S = 180.0
 STOP_TIMEOUT_S = 120.0
 
 
-def answers(host: str, port: int, timeout_s: float = 2.0) -> bool:
+def responds(host: str, port: int, timeout_s: float = 2.0) -> bool:
     """Whether the broker responds to ApiVersions v0. A broker listens before it is ready."""
     request = struct.pack(">hhih", 18, 0, 7, -1)
     try:
@@ -85,7 +85,7 @@ class Daemon:
             if self.process is None or self.process.poll() is not None:
                 code = self.process.returncode if self.process else None
                 raise RuntimeError(f"the broker exited with code {code} during startup\n{self.log_tail()}")
-            if answers(self.host, self.port):
+            if responds(self.host, self.port):
                 return
             time.sleep(0.05)
         self.kill()
@@ -108,7 +108,7 @@ class Daemon:
             self.process.kill()
             self.process.wait()
 
-    def fall_asleep(self) -> None:
+    def pause(self) -> None:
         """Send SIGSTOP and wait until every thread has stopped. On a busy machine, some threads run on for a while."""
         if self.process is None:
             return

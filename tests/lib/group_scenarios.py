@@ -1,7 +1,7 @@
-"""Consumer groups, the same for every Python client; an adapter says how a member polls and commits.
+"""Consumer group tests that every Python client runs, through an adapter.
 
-What must hold: every record is delivered, each partition has one owner at a time, a committed offset
-never goes back, and a member that comes back goes on where the group had committed.
+Invariants: every record is delivered, each partition has one owner at a time, a committed offset
+never decreases, and a restarted member resumes from the group's committed offsets.
 """
 
 from __future__ import annotations
@@ -20,19 +20,19 @@ PARTITION_COUNT = 6
 # Kafka's default is 3 s. Setting it makes both brokers form groups equally fast.
 GROUP_CONFIGS = {"group.initial.rebalance.delay.ms": "500"}
 
-Place = tuple[int, int]
+Position = tuple[int, int]
 """Partition and offset."""
 
 
 class Member(Protocol):
     """One member of a group; all its methods are called from one thread."""
 
-    def poll(self) -> list[Place]:
-        """The places of the records that came within half a second or so."""
+    def poll(self) -> list[Position]:
+        """Poll for about half a second and return the positions of the records."""
         ...
 
     def commit(self) -> None:
-        """Commit what was polled; losing a partition in between is no error."""
+        """Commit the polled offsets. Losing a partition since the poll is not an error."""
         ...
 
     def owned(self) -> set[int]:
@@ -59,9 +59,9 @@ class GroupAdapter(Protocol):
 
 
 class Worker(threading.Thread):
-    """Runs one member until it is told to leave."""
+    """Runs one member until `leave` is called."""
 
-    def __init__(self, make: Callable[[], Member], seen: Seen) -> None:
+    def __init__(self, make: Callable[[], Member], seen: Deliveries) -> None:
         super().__init__(daemon=True)
         self.make = make
         self.seen = seen
@@ -85,7 +85,7 @@ class Worker(threading.Thread):
             self.error = error
 
     def leave(self) -> None:
-        """Leave the group in an orderly way."""
+        """Leave the group gracefully."""
         self.leave_now.set()
         self.join(WAIT_S)
         if self.error is not None:
@@ -94,26 +94,26 @@ class Worker(threading.Thread):
             raise AssertionError(f"a member did not leave within {WAIT_S:.0f} s")
 
 
-class Seen:
-    """How often each place was delivered, to whichever member."""
+class Deliveries:
+    """Counts the deliveries of each record, to any member."""
 
     def __init__(self) -> None:
         self.lock = threading.Lock()
-        self.times: dict[Place, int] = {}
+        self.times: dict[Position, int] = {}
 
-    def add(self, places: list[Place]) -> None:
+    def add(self, places: list[Position]) -> None:
         with self.lock:
             for place in places:
                 self.times[place] = self.times.get(place, 0) + 1
 
-    def all_came(self, each: int) -> bool:
+    def has_all(self, each: int) -> bool:
         """Whether `each` records of every partition were delivered."""
         with self.lock:
             return all((p, offset) in self.times for p in range(PARTITION_COUNT) for offset in range(each))
 
 
-def until(what: str, holds: Callable[[], bool], workers: list[Worker]) -> None:
-    """Wait until something holds, or fail with the first worker's error."""
+def until(label: str, holds: Callable[[], bool], workers: list[Worker]) -> None:
+    """Wait for a condition, or fail with the first worker's error."""
     deadline = time.monotonic() + WAIT_S
     while not holds():
         for worker in workers:
@@ -121,12 +121,12 @@ def until(what: str, holds: Callable[[], bool], workers: list[Worker]) -> None:
                 raise worker.error
         if time.monotonic() > deadline:
             owners = [sorted(worker.owned) for worker in workers]
-            raise AssertionError(f"{what}: not within {WAIT_S:.0f} s; owners {owners}")
+            raise AssertionError(f"{label}: not within {WAIT_S:.0f} s; owners {owners}")
         time.sleep(0.05)
 
 
-def shared_out(workers: list[Worker]) -> bool:
-    """Every partition has exactly one owner, and every member has something."""
+def is_balanced(workers: list[Worker]) -> bool:
+    """Every partition has exactly one owner, and every member owns a partition."""
     owned = [worker.owned for worker in workers]
     return all(owned) and sorted(p for one in owned for p in one) == list(range(PARTITION_COUNT))
 
@@ -137,11 +137,11 @@ class GroupTests:
     def test_member_resumes_from_committed_offsets(self, client: GroupAdapter) -> None:
         topic = topic_name("group-one")
         client.create_topic(topic, PARTITION_COUNT)
-        seen = Seen()
+        seen = Deliveries()
         for each in (100, 200):
             client.produce(topic, 100 * PARTITION_COUNT)
             worker = Worker(lambda: client.member(topic, topic, client.assignors[0]), seen)
-            until("all records", partial(seen.all_came, each), [worker])
+            until("all records", partial(seen.has_all, each), [worker])
             worker.leave()
             wanted = dict.fromkeys(range(PARTITION_COUNT), each)
             expect("committed", client.committed(topic, topic, PARTITION_COUNT), wanted)
@@ -150,7 +150,7 @@ class GroupTests:
     def test_partitions_keep_one_owner_as_members_join_and_leave(self, client: GroupAdapter, assignor: str) -> None:
         topic = topic_name("group-many")
         client.create_topic(topic, PARTITION_COUNT)
-        seen = Seen()
+        seen = Deliveries()
 
         def join() -> Worker:
             return Worker(lambda: client.member(topic, topic, assignor), seen)
@@ -165,10 +165,10 @@ class GroupTests:
                 workers.pop(0).leave()
             client.produce(topic, 50 * PARTITION_COUNT)
             each += 50
-            until(f"one owner each after a {step}", lambda: shared_out(workers), workers)
-            until(f"all records after a {step}", partial(seen.all_came, each), workers)
+            until(f"one owner each after a {step}", lambda: is_balanced(workers), workers)
+            until(f"all records after a {step}", partial(seen.has_all, each), workers)
             now = client.committed(topic, topic, PARTITION_COUNT)
-            expect("committed offsets that went back", {p: o for p, o in now.items() if o < before[p]}, {})
+            expect("committed offsets that decreased", {p: o for p, o in now.items() if o < before[p]}, {})
             before = now
         for worker in workers:
             worker.leave()
@@ -180,19 +180,19 @@ class GroupTests:
         # A static member that restarts within its session gets its partitions back; the other one keeps its own.
         topic = topic_name("group-static")
         client.create_topic(topic, PARTITION_COUNT)
-        seen = Seen()
+        seen = Deliveries()
 
         def join(instance: str) -> Worker:
             return Worker(lambda: client.member(topic, topic, client.assignors[0], instance), seen)
 
         stays, restarts = join("stays"), join("restarts")
-        until("one owner each", lambda: shared_out([stays, restarts]), [stays, restarts])
+        until("one owner each", lambda: is_balanced([stays, restarts]), [stays, restarts])
         kept, had = set(stays.owned), set(restarts.owned)
         restarts.leave()
-        expect("partitions of the one that stays, while the other is away", stays.owned, kept)
+        expect("assignment of the remaining member", stays.owned, kept)
         restarts = join("restarts")
-        until("the partitions of before", lambda: restarts.owned == had and stays.owned == kept, [stays, restarts])
+        until("the previous assignment", lambda: restarts.owned == had and stays.owned == kept, [stays, restarts])
         client.produce(topic, 20 * PARTITION_COUNT)
-        until("all records", partial(seen.all_came, 20), [stays, restarts])
+        until("all records", partial(seen.has_all, 20), [stays, restarts])
         for worker in (stays, restarts):
             worker.leave()

@@ -20,7 +20,7 @@ def quorum_leader(connection: wire.Connection) -> int:
     """Return the leader of the metadata quorum, using DescribeQuorum v0."""
     partition = wire.i32(0) + wire.NO_TAGS
     topic = wire.compact_string("__cluster_metadata") + wire.compact_array(partition) + wire.NO_TAGS
-    reader = connection.ask(DESCRIBE_QUORUM, 0, wire.compact_array(topic) + wire.NO_TAGS)
+    reader = connection.request(DESCRIBE_QUORUM, 0, wire.compact_array(topic) + wire.NO_TAGS)
     if (code := reader.i16()) != 0:
         raise AssertionError(f"DescribeQuorum: error {code}")
     reader.uvarint(), reader.compact_bytes(), reader.uvarint(), reader.i32(), reader.i16()

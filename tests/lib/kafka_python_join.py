@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 
-def take_up_join(consumer: Any) -> None:
+def resume_join(consumer: Any) -> None:
     """Make the next poll complete a join that finished just as the previous poll timed out.
 
     Otherwise kafka-python 3.0.13 loses the join: the member never gets its assignment, sends no heartbeats, and does

@@ -29,7 +29,7 @@ DUMP_LOG = "org.apache.kafka.tools.DumpLogSegments"
 VERIFIABLE_PRODUCER = "org.apache.kafka.tools.VerifiableProducer"
 VERIFIABLE_CONSUMER = "org.apache.kafka.tools.VerifiableConsumer"
 # By default the console producer allows 1.5 s per request and four attempts per record.
-PATIENT_PRODUCER = ["--request-timeout-ms", "60000"]
+LONG_REQUEST_TIMEOUT = ["--request-timeout-ms", "60000"]
 # These tools call System.exit and print their last output from JVM shutdown hooks.
 OWN_PROCESS = {VERIFIABLE_PRODUCER, VERIFIABLE_CONSUMER}
 
@@ -94,25 +94,27 @@ def call(libs: Path, main: str, *arguments: str, given: str = "") -> tuple[int, 
     request = struct.pack(">i", len(words)) + b"".join(struct.pack(">i", len(word)) + word for word in words)
     with start(libs).connect() as connection:
         connection.sendall(request + struct.pack(">i", len(given.encode())) + given.encode())
-        answer = connection.makefile("rb")
+        response = connection.makefile("rb")
         try:
-            (code,) = struct.unpack(">i", answer.read(4))
-            output, errors = _text(answer), _text(answer)
+            (code,) = struct.unpack(">i", response.read(4))
+            output, errors = _text(response), _text(response)
         except (TimeoutError, struct.error) as error:
             asked = f"{main} {' '.join(arguments)}"
             raise AssertionError(f"{asked}: no response from the JVM for Kafka's tools: {error!r}") from error
     return code, output, errors
 
 
-def _text(answer: BinaryIO) -> str:
+def _text(response: BinaryIO) -> str:
     """Read a length-prefixed string from a response."""
-    (size,) = struct.unpack(">i", answer.read(4))
-    return answer.read(size).decode(errors="replace")
+    (size,) = struct.unpack(">i", response.read(4))
+    return response.read(size).decode(errors="replace")
 
 
 def run(libs: Path, main: str, bootstrap: str, *arguments: str, code: int = 0) -> str:
     """Run one tool against a cluster and check its exit code. Return its standard output and standard error."""
-    ended, output, errors = call(libs, main, "--bootstrap-server", bootstrap, *arguments)
-    if ended != code:
-        raise AssertionError(f"{main} {arguments} at {bootstrap} exited with code {ended}: {(output + errors)[-1000:]}")
+    exit_code, output, errors = call(libs, main, "--bootstrap-server", bootstrap, *arguments)
+    if exit_code != code:
+        raise AssertionError(
+            f"{main} {arguments} at {bootstrap} exited with code {exit_code}: {(output + errors)[-1000:]}"
+        )
     return output + errors

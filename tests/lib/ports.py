@@ -25,7 +25,7 @@ def claim(name: str) -> bool:
     return True
 
 
-def free_row(count: int) -> int:
+def free_port_range(count: int) -> int:
     """Reserve `count` consecutive free ports and return the first."""
     while True:
         first = random.randrange(FIRST_PORT, LAST_PORT - count)
@@ -36,7 +36,7 @@ def free_row(count: int) -> int:
 
 def free_port() -> int:
     """Reserve a free port."""
-    return free_row(1)
+    return free_port_range(1)
 
 
 def free_ports(count: int) -> list[int]:

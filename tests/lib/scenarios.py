@@ -1,4 +1,4 @@
-"""What every Python client is put through; an adapter per client says how that client does each step."""
+"""Tests that every Python client runs. Each client has an adapter that implements the operations."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ T = TypeVar("T")
 
 
 class KafkaError(Exception):
-    """A client's error, reduced to the protocol's code."""
+    """A client's exception, reduced to its Kafka error code."""
 
     def __init__(self, code: int, text: str) -> None:
         super().__init__(f"{code}: {text}")
@@ -36,7 +36,7 @@ class KafkaError(Exception):
 
 
 class Adapter(Protocol):
-    """One client. Every method that the broker refuses raises `KafkaError`."""
+    """One client library. A method raises `KafkaError` if the broker returns an error."""
 
     null_header: bool
     both_null: bool
@@ -61,11 +61,11 @@ class Adapter(Protocol):
     def produce(
         self, topic: str, records: list[Record], compression: str = "none", acks: int = -1, idempotent: bool = False
     ) -> list[int]:
-        """The offset that the broker answered for each record (-1 where it answers none)."""
+        """Return the offset of each record, or -1 if the broker returned none."""
         ...
 
     def consume(self, topic: str, partition: int, offset: int, count: int) -> list[tuple[int, Record]]:
-        """`count` records from `offset` on, by assignment, with their offsets."""
+        """Return `count` records from `offset` on, with their offsets. Uses no consumer group."""
         ...
 
     def offsets(self, topic: str, partition: int) -> tuple[int, int]:
@@ -75,8 +75,8 @@ class Adapter(Protocol):
     def offset_for_time(self, topic: str, partition: int, timestamp_ms: int) -> int | None: ...
 
 
-def eventually(what: str, attempt: Callable[[], T], good: Callable[[T], bool]) -> T:
-    """Metadata is only eventually what an admin call made it, on Kafka as elsewhere."""
+def eventually(label: str, attempt: Callable[[], T], good: Callable[[T], bool]) -> T:
+    """Retry until the result is good. Metadata reflects an admin call only eventually, on Kafka too."""
     deadline = time.monotonic() + WAIT_S
     while True:
         try:
@@ -87,22 +87,22 @@ def eventually(what: str, attempt: Callable[[], T], good: Callable[[T], bool]) -
         except KafkaError as error:
             seen = repr(error)
         if time.monotonic() > deadline:
-            raise AssertionError(f"{what}: still {seen} after {WAIT_S:.0f} s")
+            raise AssertionError(f"{label}: still {seen} after {WAIT_S:.0f} s")
         time.sleep(0.1)
 
 
-def refused(what: str, code: int, attempt: Callable[[], object]) -> None:
-    """The broker must answer with this error code."""
+def assert_rejected(label: str, code: int, attempt: Callable[[], object]) -> None:
+    """Assert that the broker returns this error code."""
     try:
         attempt()
     except KafkaError as error:
-        expect(f"{what}: error code", error.code, code)
+        expect(f"{label}: error code", error.code, code)
     else:
-        raise AssertionError(f"{what}: accepted, want error {code}")
+        raise AssertionError(f"{label}: accepted, want error {code}")
 
 
 def create(client: Adapter, purpose: str, partitions: int = 1, **configs: str) -> str:
-    """A new topic that the client already sees."""
+    """Create a topic and wait until the client sees it."""
     topic = topic_name(purpose)
     client.create_topic(topic, partitions, 1, {name.replace("_", "."): value for name, value in configs.items()})
     eventually("the new topic", client.topics, lambda topics: topics.get(topic) == partitions)
@@ -110,7 +110,7 @@ def create(client: Adapter, purpose: str, partitions: int = 1, **configs: str) -
 
 
 def compare(consumed: list[tuple[int, Record]], wanted: list[Record], first_offset: int = 0) -> None:
-    """Every field of every record, and offsets without a gap."""
+    """Compare every field of every record, and check that the offsets have no gap."""
     expect("number of records", len(consumed), len(wanted))
     for index, ((offset, got), want) in enumerate(zip(consumed, wanted, strict=True)):
         expect("offset", offset, first_offset + index)
@@ -160,7 +160,7 @@ class ClientTests:
         for partition in range(24):
             wanted = [record for record in records if record.partition == partition]
             compare(client.consume(topic, partition, 0, 100), wanted)
-            expect("ends", client.offsets(topic, partition), (0, 100))
+            expect("start and end offsets", client.offsets(topic, partition), (0, 100))
 
     def test_thousands_of_records_stay_in_order(self, client: Adapter) -> None:
         topic = create(client, "thousands")
@@ -174,13 +174,15 @@ class ClientTests:
         fits = Record(value=bytes(range(256)) * 4090, key=b"large")
         expect("offsets", client.produce(topic, [fits]), [0])
         too_large = Record(value=b"x" * MAX_MESSAGE_BYTES)
-        refused("a record over max.message.bytes", ERROR_MESSAGE_TOO_LARGE, lambda: client.produce(topic, [too_large]))
+        assert_rejected(
+            "a record over max.message.bytes", ERROR_MESSAGE_TOO_LARGE, lambda: client.produce(topic, [too_large])
+        )
         expect("offsets", client.produce(topic, [fits]), [1])
         compare(client.consume(topic, 0, 0, 2), [fits, fits])
 
     def test_record_over_the_topic_size_limit_is_rejected(self, client: Adapter) -> None:
         topic = create(client, "limit", max_message_bytes="2000")
-        refused(
+        assert_rejected(
             "a record over 2000 bytes", ERROR_MESSAGE_TOO_LARGE, lambda: client.produce(topic, [Record(b"x" * 2000)])
         )
         expect("offsets", client.produce(topic, [Record(b"x" * 1800)]), [0])
@@ -227,7 +229,7 @@ class ClientTests:
         records = plain(100)
         client.produce(topic, records)
         client.delete_records(topic, 0, 40)
-        expect("ends", client.offsets(topic, 0), (40, 100))
+        expect("start and end offsets", client.offsets(topic, 0), (40, 100))
         compare(client.consume(topic, 0, 40, 60), records[40:], first_offset=40)
 
     def test_admin_client_describes_and_extends_a_topic(self, client: Adapter) -> None:
@@ -246,29 +248,31 @@ class ClientTests:
 
     def test_invalid_admin_requests_are_rejected(self, client: Adapter) -> None:
         topic = create(client, "admin")
-        refused("an existing topic", ERROR_TOPIC_ALREADY_EXISTS, lambda: client.create_topic(topic, 1, 1, {}))
-        refused("an illegal name", ERROR_INVALID_TOPIC, lambda: client.create_topic("no spaces", 1, 1, {}))
-        refused("a name of dots", ERROR_INVALID_TOPIC, lambda: client.create_topic("..", 1, 1, {}))
-        refused("a name of 250 letters", ERROR_INVALID_TOPIC, lambda: client.create_topic("x" * 250, 1, 1, {}))
-        refused(
+        assert_rejected("an existing topic", ERROR_TOPIC_ALREADY_EXISTS, lambda: client.create_topic(topic, 1, 1, {}))
+        assert_rejected("an illegal name", ERROR_INVALID_TOPIC, lambda: client.create_topic("no spaces", 1, 1, {}))
+        assert_rejected("a name of dots", ERROR_INVALID_TOPIC, lambda: client.create_topic("..", 1, 1, {}))
+        assert_rejected("a name of 250 letters", ERROR_INVALID_TOPIC, lambda: client.create_topic("x" * 250, 1, 1, {}))
+        assert_rejected(
             "more replicas than brokers",
             ERROR_INVALID_REPLICATION_FACTOR,
             lambda: client.create_topic(topic_name("rf"), 1, 3, {}),
         )
-        refused("no partitions", ERROR_INVALID_PARTITIONS, lambda: client.create_topic(topic_name("p0"), 0, 1, {}))
-        refused(
+        assert_rejected(
+            "no partitions", ERROR_INVALID_PARTITIONS, lambda: client.create_topic(topic_name("p0"), 0, 1, {})
+        )
+        assert_rejected(
             "an unknown config",
             ERROR_INVALID_CONFIG,
             lambda: client.create_topic(topic_name("config"), 1, 1, {"no.such.config": "1"}),
         )
-        refused(
+        assert_rejected(
             "a wrong value",
             ERROR_INVALID_CONFIG,
             lambda: client.create_topic(topic_name("config"), 1, 1, {"retention.ms": "soon"}),
         )
-        refused(
+        assert_rejected(
             "an unknown topic",
             ERROR_UNKNOWN_TOPIC_OR_PARTITION,
             lambda: client.delete_topic(topic_name("never-there")),
         )
-        refused("fewer partitions", ERROR_INVALID_PARTITIONS, lambda: client.grow_topic(topic, 1))
+        assert_rejected("fewer partitions", ERROR_INVALID_PARTITIONS, lambda: client.grow_topic(topic, 1))

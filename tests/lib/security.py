@@ -43,7 +43,7 @@ def certificate(directory: Path, name: str) -> None:
 
 
 @contextmanager
-def authority(*names: str) -> Iterator[Path]:
+def certificate_authority(*names: str) -> Iterator[Path]:
     """Yield a temporary directory with a new CA (ca.pem) and a certificate for each name."""
     with tempfile.TemporaryDirectory(prefix="chronik-security-") as path:
         directory = Path(path)
@@ -67,7 +67,7 @@ def broker(binary: Path, directory: Path, settings: dict[str, str], port: int | 
     try:
         await_ready(node)
         yield node
-        expect("it ends in good order", node.stop(), 0)
+        expect("exit code after SIGTERM", node.stop(), 0)
         expect("a panic", "panicked" in node.log_path.read_text(errors="replace"), False)
     except Exception:
         print(node.log_tail(), flush=True)
@@ -76,19 +76,19 @@ def broker(binary: Path, directory: Path, settings: dict[str, str], port: int | 
         node.kill()
 
 
-def await_ready(node: Chronik, lives: int = 1) -> None:
-    """Wait until a node has said so often that it is ready: not all speak without TLS or a log-in."""
+def await_ready(node: Chronik, start_count: int = 1) -> None:
+    """Wait until the log has `start_count` ready lines. A plain request would fail against TLS or SASL."""
 
     def is_ready() -> bool:
         if not node.alive():
-            raise RuntimeError(f"the node has ended\n{node.log_tail()}")
-        return node.log_path.read_text(errors="replace").count(READY) >= lives
+            raise RuntimeError(f"the node exited\n{node.log_tail()}")
+        return node.log_path.read_text(errors="replace").count(READY) >= start_count
 
     eventually("the node is ready", is_ready)
 
 
 def start_cluster(cluster: Cluster) -> None:
-    """Start all nodes of a cluster whose clients have to log in."""
+    """Start all nodes of a cluster whose clients must authenticate."""
     for node in cluster.nodes:
         node.spawn()
     for node in cluster.nodes:
@@ -96,7 +96,7 @@ def start_cluster(cluster: Cluster) -> None:
 
 
 def await_line(node: Chronik, pattern: str) -> None:
-    """Wait for a line of the log, which a thread of its own writes."""
+    """Wait for a log line. The node writes its log asynchronously."""
     eventually(f"the log has {pattern!r}", lambda: re.search(pattern, node.log_path.read_text(errors="replace")))
 
 
@@ -104,17 +104,17 @@ def page(node: Chronik, path: str) -> str:
     """A page of the HTTP port of a node that `broker` has started."""
     url = f"http://127.0.0.1:{node.settings['CHRONIK_HTTP_PORT']}{path}"
     request = urllib.request.Request(url, headers={"Authorization": f"Bearer {METRICS_TOKEN}"})
-    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=60) as answer:
-        return str(answer.read().decode())
+    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=60) as response:
+        return str(response.read().decode())
 
 
 def metric(node: Chronik, sample: str) -> float:
-    """The value of a sample with its labels; 0 where it is missing."""
+    """The value of a sample with its labels; 0 if it is missing."""
     found = re.search(f"^{re.escape(sample)} (.*)", page(node, "/metrics"), re.MULTILINE)
     return float(found[1]) if found else 0
 
 
-def log_ins(node: Chronik, mechanism: str, result: str) -> float:
+def authentication_count(node: Chronik, mechanism: str, result: str) -> float:
     """Return the number of authentications with a result: `success` or `failure`."""
     return metric(node, f'chronik_authentication_total{{mechanism="{mechanism}",result="{result}"}}')
 
@@ -124,17 +124,17 @@ def sized(data: bytes) -> bytes:
     return wire.i32(len(data)) + data
 
 
-def log_in(connection: wire.Connection, user: str, password: str) -> int:
+def authenticate(connection: wire.Connection, user: str, password: str) -> int:
     """Authenticate with SASL/PLAIN and return the error code."""
-    code = connection.ask(SASL_HANDSHAKE, 1, wire.string("PLAIN")).i16()
-    return code or connection.ask(SASL_AUTHENTICATE, 1, sized(f"\0{user}\0{password}".encode())).i16()
+    code = connection.request(SASL_HANDSHAKE, 1, wire.string("PLAIN")).i16()
+    return code or connection.request(SASL_AUTHENTICATE, 1, sized(f"\0{user}\0{password}".encode())).i16()
 
 
 def create_acl(connection: wire.Connection, user: str, topic: str) -> int:
     """Allow a user everything on a topic, by CreateAcls v1; the error code."""
     of_topic, literal, everything, allow = wire.i8(2), wire.i8(3), wire.i8(2), wire.i8(3)
     acl = of_topic + wire.string(topic) + literal + wire.string(f"User:{user}") + wire.string("*") + everything + allow
-    reader = connection.ask(CREATE_ACLS, 1, wire.array(acl))
+    reader = connection.request(CREATE_ACLS, 1, wire.array(acl))
     reader.i32(), reader.i32()
     return reader.i16()
 
@@ -143,12 +143,12 @@ def set_quota(connection: wire.Connection, kind: str, name: str | None, key: str
     """Send AlterClientQuotas v0 and return the error code. A name of `None` means the default entity."""
     entity = wire.array(wire.string(kind) + wire.string(name))
     change = wire.array(wire.string(key) + struct.pack(">d", value) + wire.i8(0))
-    reader = connection.ask(ALTER_CLIENT_QUOTAS, 0, wire.array(entity + change) + wire.i8(0))
+    reader = connection.request(ALTER_CLIENT_QUOTAS, 0, wire.array(entity + change) + wire.i8(0))
     reader.i32(), reader.i32()
     return reader.i16()
 
 
-def java_log_in(mechanism: str, user: str, password: str) -> str:
+def java_sasl_properties(mechanism: str, user: str, password: str) -> str:
     """Return the SASL properties for a Java client."""
     module = JAAS.format("plain.PlainLoginModule" if mechanism == "PLAIN" else "scram.ScramLoginModule")
     return f'sasl.mechanism={mechanism}\nsasl.jaas.config={module} username="{user}" password="{password}";\n'

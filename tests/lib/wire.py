@@ -236,14 +236,14 @@ class Connection:
             data += part
         return data
 
-    def answer(self) -> Reader:
+    def receive(self) -> Reader:
         """Read the next frame."""
         return Reader(self._exactly(struct.unpack(">i", self._exactly(4))[0]))
 
-    def ask(self, key: int, version: int, body: bytes) -> Reader:
+    def request(self, key: int, version: int, body: bytes) -> Reader:
         """Send a request and return its response, positioned after the response header."""
         wanted = self.send(key, version, body)
-        reader = self.answer()
+        reader = self.receive()
         if (got := reader.i32()) != wanted:
             raise AssertionError(f"correlation id {got}, want {wanted}")
         if key != API_VERSIONS and version >= FIRST_FLEXIBLE.get(key, 1 << 15):
@@ -275,7 +275,7 @@ def produce(
     connection: Connection, topic: str, records: bytes | None, version: int = 7, **settings: Any
 ) -> tuple[int, int]:
     """Produce to one partition; its error code and base offset."""
-    reader = connection.ask(PRODUCE, version, produce_body(topic, records, **settings))
+    reader = connection.request(PRODUCE, version, produce_body(topic, records, **settings))
     reader.i32(), reader.string(), reader.i32(), reader.i32()
     return reader.i16(), reader.i64()
 
@@ -287,7 +287,7 @@ def fetch(
 
     A top-level error replaces the partition's error.
     """
-    reader = connection.ask(FETCH, 10, fetch_body(topic, partition, offset, **settings))
+    reader = connection.request(FETCH, 10, fetch_body(topic, partition, offset, **settings))
     reader.i32()
     error = reader.i16()
     reader.i32()
@@ -307,14 +307,14 @@ def create_topic(connection: Connection, topic: str, partitions: int = 1, config
     """CreateTopics v2; the error code of the topic."""
     settings = array(*[string(name) + string(value) for name, value in (configs or {}).items()])
     wanted = string(topic) + i32(partitions) + i16(1) + array() + settings
-    reader = connection.ask(CREATE_TOPICS, 2, array(wanted) + i32(10_000) + i8(0))
+    reader = connection.request(CREATE_TOPICS, 2, array(wanted) + i32(10_000) + i8(0))
     reader.i32(), reader.i32(), reader.string()
     return reader.i16()
 
 
 def delete_topic(connection: Connection, topic: str) -> int:
     """DeleteTopics v1; the error code of the topic."""
-    reader = connection.ask(DELETE_TOPICS, 1, array(string(topic)) + i32(10_000))
+    reader = connection.request(DELETE_TOPICS, 1, array(string(topic)) + i32(10_000))
     reader.i32(), reader.i32(), reader.string()
     return reader.i16()
 
@@ -325,16 +325,16 @@ def new_topic(connection: Connection, topic: str, partitions: int = 1) -> None:
         raise AssertionError(f"create {topic}: error {code}")
     deadline = time.monotonic() + TIMEOUT_S
     for partition in range(partitions):
-        while (answer := fetch(connection, topic, partition))[0] != 0:
+        while (response := fetch(connection, topic, partition))[0] != 0:
             if time.monotonic() > deadline:
-                raise AssertionError(f"{topic}-{partition} has no leader: error {answer[0]}")
+                raise AssertionError(f"{topic}-{partition} has no leader: error {response[0]}")
             time.sleep(0.02)
 
 
 def advertised_keys(bootstrap: str) -> set[int]:
     """Return the API keys that the broker advertises."""
     with Connection(bootstrap) as connection:
-        reader = connection.ask(API_VERSIONS, 0, b"")
+        reader = connection.request(API_VERSIONS, 0, b"")
         code = reader.i16()
         if code != 0:
             raise AssertionError(f"ApiVersions v0: error {code}")

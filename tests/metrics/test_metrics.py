@@ -24,7 +24,7 @@ from prometheus_client.parser import text_string_to_metric_families as parse_pla
 from checks import expect
 from cluster import eventually
 from daemon import Chronik
-from kafka_python_join import take_up_join
+from kafka_python_join import resume_join
 
 pytestmark = pytest.mark.chronik_only
 
@@ -169,7 +169,7 @@ def join_and_commit(node: Chronik, group: str, topic: str) -> KafkaConsumer:
 
     def has_committed() -> bool:
         polled = consumer.poll(timeout_ms=1000, max_records=1)
-        take_up_join(consumer)
+        resume_join(consumer)
         if not polled:
             return False
         try:

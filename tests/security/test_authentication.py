@@ -25,7 +25,7 @@ import wire
 from checks import expect
 from cluster import Cluster, eventually, grow_topic
 from daemon import Chronik
-from security import PASSWORD, SASL_AUTHENTICATE, SASL_HANDSHAKE, SECRET, await_line, log_in, sized
+from security import PASSWORD, SASL_AUTHENTICATE, SASL_HANDSHAKE, SECRET, authenticate, await_line, sized
 
 pytestmark = pytest.mark.chronik_only
 
@@ -53,7 +53,7 @@ def rounds(is_long: bool) -> int:
 @contextmanager
 def secured_node(binary: Path, **settings: str) -> Iterator[Chronik]:
     """Run a node with a SASL_PLAINTEXT listener."""
-    with security.authority() as directory, security.broker(binary, directory, SETTINGS | settings) as node:
+    with security.certificate_authority() as directory, security.broker(binary, directory, SETTINGS | settings) as node:
         yield node
 
 
@@ -88,7 +88,7 @@ def set_user(connection: wire.Connection, user: str, password: str) -> bytes:
     body = wire.NO_TAGS + wire.compact_array() + wire.compact_array(change) + wire.NO_TAGS
 
     def is_set() -> bool:
-        reader = connection.ask(ALTER_USER_SCRAM_CREDENTIALS, 0, body)
+        reader = connection.request(ALTER_USER_SCRAM_CREDENTIALS, 0, body)
         reader.tagged(), reader.i32(), reader.uvarint(), reader.compact_bytes()
         return reader.i16() == 0
 
@@ -150,7 +150,7 @@ def send_and_close(address: str, data: bytes) -> bytes:
 
 def test_malformed_sasl_exchanges_never_authenticate(binary: Path, rounds: int) -> None:
     rng = random.Random(1)
-    with security.authority() as directory:
+    with security.certificate_authority() as directory:
         issuer = Issuer(directory)
         (directory / "keys.json").write_bytes(issuer.keys)
         messages = {
@@ -178,20 +178,24 @@ def test_malformed_sasl_exchanges_never_authenticate(binary: Path, rounds: int) 
                 with connect(node) as connection, suppress(wire.Closed):
                     connection.raw(sent)
                     while True:
-                        expect(f"Metadata is served after {sent!r}", b"orders" in connection.answer().data, False)
+                        expect(f"Metadata is served after {sent!r}", b"orders" in connection.receive().data, False)
                 send_and_close(node.bootstrap, mutate(rng, sent))
             for mechanism in messages:
-                expect(f"successful authentications with {mechanism}", security.log_ins(node, mechanism, "success"), 0)
-                expect(f"{mechanism} was reached", security.log_ins(node, mechanism, "failure") > 20, True)
+                expect(
+                    f"successful authentications with {mechanism}",
+                    security.authentication_count(node, mechanism, "success"),
+                    0,
+                )
+                expect(f"{mechanism} was reached", security.authentication_count(node, mechanism, "failure") > 20, True)
             with connect(node) as connection:
-                expect("authentication afterwards", log_in(connection, "admin", PASSWORD), 0)
+                expect("authentication afterwards", authenticate(connection, "admin", PASSWORD), 0)
 
 
 def test_malformed_tls_handshakes_do_not_harm_a_cluster(binary: Path, rounds: int) -> None:
     """Covers client TLS, and node handshakes on both ports. `Cluster` searches the logs for panics."""
     rng = random.Random(2)
     with (
-        security.authority("server") as directory,
+        security.certificate_authority("server") as directory,
         Cluster(binary, settings=SETTINGS | security.tls_settings(directory)) as cluster,
     ):
         security.start_cluster(cluster)
@@ -201,14 +205,17 @@ def test_malformed_tls_handshakes_do_not_harm_a_cluster(binary: Path, rounds: in
             for address, prefix in ((node.bootstrap, b""), (node.bootstrap, NODE_PREFIX), (raft, NODE_PREFIX)):
                 send_and_close(address, mutated_handshake(rng, prefix))
         with connect(node, directory) as connection:
-            expect("authentication afterwards", log_in(connection, "admin", PASSWORD), 0)
+            expect("authentication afterwards", authenticate(connection, "admin", PASSWORD), 0)
             eventually("the cluster accepts a change", lambda: security.create_acl(connection, "alice", "orders") == 0)
 
 
 def test_malformed_console_and_https_handshakes_do_not_harm_a_node(binary: Path, rounds: int) -> None:
     """Covers console handshakes on both ports, and TLS on the HTTP port. The log is searched for panics."""
     rng = random.Random(3)
-    with security.authority("server") as directory, secured_node(binary, **security.tls_settings(directory)) as node:
+    with (
+        security.certificate_authority("server") as directory,
+        secured_node(binary, **security.tls_settings(directory)) as node,
+    ):
         port = int(node.settings["CHRONIK_HTTP_PORT"])
         http = f"{node.host}:{port}"
         for address, prefix in ((node.bootstrap, CONSOLE_PREFIX), (http, CONSOLE_PREFIX), (http, b"")):
@@ -216,7 +223,7 @@ def test_malformed_console_and_https_handshakes_do_not_harm_a_node(binary: Path,
             hello_count = sum(response.startswith(b"\x16\3\3") for response in received)
             expect(f"some reach the ServerHello, after {prefix!r} at {address}", hello_count > 10, True)
         with connect(node, directory) as connection:
-            expect("authentication afterwards", log_in(connection, "admin", PASSWORD), 0)
+            expect("authentication afterwards", authenticate(connection, "admin", PASSWORD), 0)
         context = ssl.create_default_context(cafile=directory / "ca.pem")
         with closing(HTTPSConnection(node.host, port, timeout=60, context=context)) as browser:
             browser.request("GET", "/health/live")
@@ -226,19 +233,19 @@ def test_malformed_console_and_https_handshakes_do_not_harm_a_node(binary: Path,
 def is_served(node: Chronik, ca_directory: Path | None = None, store: Path | None = None) -> bool:
     """Return whether a client without SASL authentication gets a Metadata response."""
     with suppress(wire.Closed, ssl.SSLError), connect(node, ca_directory, store) as connection:
-        connection.ask(wire.METADATA, 1, wire.array())
+        connection.request(wire.METADATA, 1, wire.array())
         return True
     return False
 
 
 def test_transition_mode_accepts_and_counts_unauthenticated_connections(binary: Path) -> None:
     with (
-        security.authority("server") as directory,
+        security.certificate_authority("server") as directory,
         secured_node(binary, **security.tls_settings(directory), CHRONIK_SECURITY="transition") as node,
     ):
         unsecured_count = partial(security.metric, node, "chronik_connections_unsecured_total")
         with connect(node, directory) as admin:
-            expect("admin", log_in(admin, "admin", PASSWORD), 0)
+            expect("admin", authenticate(admin, "admin", PASSWORD), 0)
             wire.new_topic(admin, "orders")
         expect("unsecured connections after an authenticated one", unsecured_count(), 0)
         for count, ca_directory in enumerate([None, directory], 1):
@@ -284,10 +291,13 @@ def test_security_stays_off_once_it_is_disabled(binary: Path) -> None:
 
 
 def test_client_certificate_replaces_a_password(binary: Path) -> None:
-    with security.authority("server", "alice") as directory, security.authority("alice") as foreign:
+    with (
+        security.certificate_authority("server", "alice") as directory,
+        security.certificate_authority("alice") as foreign,
+    ):
         settings = security.tls_settings(directory) | {"CHRONIK_TLS_CLIENT_CA": str(directory / "ca.pem")}
         with secured_node(binary, **settings) as node, connect(node, directory) as admin:
-            expect("a password without a certificate", log_in(admin, "admin", PASSWORD), 0)
+            expect("a password without a certificate", authenticate(admin, "admin", PASSWORD), 0)
             for topic in ("hers", "orders"):
                 wire.new_topic(admin, topic)
             eventually("alice has an ACL", lambda: security.create_acl(admin, "CN=alice", "hers") == 0)
@@ -302,7 +312,7 @@ def test_stored_credentials_are_readable_only_by_the_owner(binary: Path) -> None
     """The mode is also corrected if the directory was readable before, as after a restore."""
     with secured_node(binary) as node:
         with connect(node) as admin:
-            expect("admin", log_in(admin, "admin", PASSWORD), 0)
+            expect("admin", authenticate(admin, "admin", PASSWORD), 0)
             salted = set_user(admin, "alice", "hers")
         node.stop()
         stored_key = hashlib.sha256(hmac.digest(salted, b"Client Key", "sha256")).digest()
@@ -328,19 +338,22 @@ def test_log_names_the_setting_that_a_misconfigured_client_lacks(binary: Path) -
         with connect(node) as connection:
             connection.raw(metadata_request)
             await_line(node, r"from 127\.0\.0\.1:.*set its security.protocol to .*sasl.mechanism")
-    with security.authority("server") as directory, secured_node(binary, **security.tls_settings(directory)) as node:
+    with (
+        security.certificate_authority("server") as directory,
+        secured_node(binary, **security.tls_settings(directory)) as node,
+    ):
         send_and_close(node.bootstrap, metadata_request)
         await_line(node, r"from 127\.0\.0\.1:.*set security.protocol=SASL_SSL in")
 
 
 def test_four_byte_token_after_a_v0_handshake_is_accepted(binary: Path) -> None:
     with secured_node(binary) as node, connect(node) as admin:
-        expect("admin", log_in(admin, "admin", PASSWORD), 0)
+        expect("admin", authenticate(admin, "admin", PASSWORD), 0)
         set_user(admin, "a", "b")
         with connect(node) as connection:
             for frame in sasl_frames("PLAIN", [b"\0a\0b"], 0):
                 connection.frame(frame)
-                response = connection.answer()
+                response = connection.receive()
             expect("the response", response.data, b"")
             expect("a request of this user", wire.fetch(connection, "orders")[0], TOPIC_AUTHORIZATION_FAILED)
 
@@ -350,7 +363,7 @@ def test_requests_pipelined_behind_authentication_are_answered_in_order(binary: 
     settings = {"CHRONIK_CONNECTIONS_MAX_REAUTH_MS": "600000", "CHRONIK_SUPER_USERS": "User:alice"}
     produce = [request(wire.PRODUCE, 7, wire.produce_body("orders", wire.batch(b"value").encode()))] * 20
     with secured_node(binary, **settings) as node, connect(node) as admin:
-        expect("admin", log_in(admin, "admin", PASSWORD), 0)
+        expect("admin", authenticate(admin, "admin", PASSWORD), 0)
         wire.new_topic(admin, "orders")
         offsets = []
 
@@ -358,7 +371,7 @@ def test_requests_pipelined_behind_authentication_are_answered_in_order(binary: 
             frames = [*before, *sasl_frames("PLAIN", [f"\0alice\0{password}".encode()]), *produce]
             connection.raw(b"".join(sized(frame) for frame in frames))
             for frame in frames:
-                key, reader = wire.Reader(frame).i16(), connection.answer()
+                key, reader = wire.Reader(frame).i16(), connection.receive()
                 expect("the API of the next response", reader.i32(), key)
                 if key == wire.PRODUCE:
                     reader.i32(), reader.string(), reader.i32(), reader.i32()
@@ -382,37 +395,37 @@ def test_java_producer_survives_ten_reauthentications(binary: Path, kafka_libs: 
     with secured_node(binary, CHRONIK_CONNECTIONS_MAX_REAUTH_MS="3000") as node:
         file = node.data_dir.with_name("admin.properties")
         own = "security.protocol=SASL_PLAINTEXT\nretries=0\nenable.idempotence=false\n"
-        file.write_text(own + security.java_log_in("SCRAM-SHA-256", "admin", PASSWORD))
+        file.write_text(own + security.java_sasl_properties("SCRAM-SHA-256", "admin", PASSWORD))
         load = ["--topic", "orders", "--max-messages", "800", "--throughput", "20", "--command-config", str(file)]
         sasl_messages = kafka_tools.run(kafka_libs, kafka_tools.VERIFIABLE_PRODUCER, node.bootstrap, *load)
         expect("acknowledged records", sasl_messages.count("producer_send_success"), 800)
         expect(
             "ten authentications beyond those of two connections",
-            security.log_ins(node, "SCRAM-SHA-256", "success") >= 12,
+            security.authentication_count(node, "SCRAM-SHA-256", "success") >= 12,
             True,
         )
 
 
 def test_changes_and_denials_are_in_the_audit_log(binary: Path) -> None:
     with secured_node(binary, CHRONIK_LOG="warn,audit=info") as node, connect(node) as admin:
-        expect("admin", log_in(admin, "admin", PASSWORD), 0)
+        expect("admin", authenticate(admin, "admin", PASSWORD), 0)
         set_user(admin, "alice", "hers")
         wire.new_topic(admin, "orders")
         grow_topic(admin, "orders", 2)
         config = wire.i8(2) + wire.string("orders") + wire.array(wire.string("retention.ms") + wire.string("5"))
-        admin.ask(ALTER_CONFIGS, 1, wire.array(config) + wire.i8(0))
+        admin.request(ALTER_CONFIGS, 1, wire.array(config) + wire.i8(0))
         security.create_acl(admin, "bob", "orders")
         wire.delete_topic(admin, "orders")
         expect("a quota", security.set_quota(admin, "user", "bob", "producer_byte_rate", 5), 0)
         with connect(node) as impatient:
-            expect("admin", log_in(impatient, "admin", PASSWORD), 0)
+            expect("admin", authenticate(impatient, "admin", PASSWORD), 0)
             # A client deletes all ACLs and disconnects without waiting for the response.
             any_kind, any_name = wire.i8(1), wire.string(None)
             impatient.send(DELETE_ACLS, 1, wire.array((any_kind + any_name) * 2 + any_name + any_kind * 2))
         with connect(node) as connection:
-            expect("an unknown user", log_in(connection, "eve\nforged", "guess"), SASL_AUTHENTICATION_FAILED)
+            expect("an unknown user", authenticate(connection, "eve\nforged", "guess"), SASL_AUTHENTICATION_FAILED)
         with connect(node) as connection:
-            expect("alice", log_in(connection, "alice", "hers"), 0)
+            expect("alice", authenticate(connection, "alice", "hers"), 0)
             wire.create_topic(connection, "hers")
         changes = ["Set the SCRAM-SHA-256 password of user 'alice'", "Added the ACL", "Removed the ACL"]
         changes += ["Created topic", "Extended topic", "Deleted topic", "Config retention.ms", "producer_byte_rate"]
@@ -432,11 +445,11 @@ def test_http_port_serves_only_health_without_authentication(binary: Path) -> No
 
 def test_secrets_appear_in_no_log_metric_response_or_file(binary: Path) -> None:
     alice_password, wrong = "the-password-of-alice", "a-mistyped-password"
-    with security.authority("server") as directory:
+    with security.certificate_authority("server") as directory:
         key = (directory / "server.key").read_text()
         tls = {"CHRONIK_TLS_CERT": str(directory / "server.pem"), "CHRONIK_SSL_KEYSTORE_KEY": key}
         with secured_node(binary, **tls, CHRONIK_LOG="trace") as node, connect(node, directory) as admin:
-            expect("admin", log_in(admin, "admin", PASSWORD), 0)
+            expect("admin", authenticate(admin, "admin", PASSWORD), 0)
             salted = set_user(admin, "alice", alice_password)
             seen = {}
             for number, message in enumerate(
@@ -445,9 +458,9 @@ def test_secrets_appear_in_no_log_metric_response_or_file(binary: Path) -> None:
                 with connect(node, directory) as connection:
                     for frame in sasl_frames("PLAIN", [message.encode()]):
                         connection.frame(frame)
-                        seen[f"response {number}"] = connection.answer().data
+                        seen[f"response {number}"] = connection.receive().data
             of_broker = wire.array(wire.i8(4) + wire.string("1") + wire.i32(-1)) + wire.i8(1)
-            seen["configs"] = admin.ask(DESCRIBE_CONFIGS, 1, of_broker).data
+            seen["configs"] = admin.request(DESCRIBE_CONFIGS, 1, of_broker).data
             expect("the configs name the key", b"ssl.keystore.key" in seen["configs"], True)
             seen |= {path: security.page(node, path).encode() for path in ("/metrics", "/cluster")}
             node.stop()

@@ -57,7 +57,7 @@ class AclTools:
         """Write one record as a user, and return the tool's output."""
         arguments = ["--bootstrap-server", self.broker.bootstrap, "--topic", topic]
         arguments += ["--command-config", self.user(user), "--command-property", "max.block.ms=60000"]
-        arguments += kafka_tools.PATIENT_PRODUCER
+        arguments += kafka_tools.LONG_REQUEST_TIMEOUT
         _, output, errors = kafka_tools.call(self.libs, PRODUCER, *arguments, given="value\n")
         return output + errors
 
@@ -152,7 +152,7 @@ def test_client_that_ignores_the_throttle_time_is_limited_anyway(
 def test_client_over_its_request_quota_is_throttled(binary: Path) -> None:
     """The quota is a millionth of a thread: ten seconds of it are less than one request takes."""
     with (
-        security.authority() as directory,
+        security.certificate_authority() as directory,
         security.broker(binary, directory, {}) as node,
         wire.Connection(node.bootstrap) as connection,
     ):
@@ -160,10 +160,10 @@ def test_client_over_its_request_quota_is_throttled(binary: Path) -> None:
             "a quota", lambda: security.set_quota(connection, "client-id", None, "request_percentage", 1e-4) == 0
         )
         eventually(
-            "a response has the maximum throttle time", lambda: connection.ask(LIST_GROUPS, 1, b"").i32() == 1_000
+            "a response has the maximum throttle time", lambda: connection.request(LIST_GROUPS, 1, b"").i32() == 1_000
         )
         begin = time.monotonic()
-        waits_ms = [connection.ask(LIST_GROUPS, 1, b"").i32() for _ in range(3)]
+        waits_ms = [connection.request(LIST_GROUPS, 1, b"").i32() for _ in range(3)]
         took_s = time.monotonic() - begin
     expect("the throttle times", waits_ms, [1_000] * 3)
     # The first throttle began before the clock was read.
@@ -172,13 +172,17 @@ def test_client_over_its_request_quota_is_throttled(binary: Path) -> None:
 
 def test_address_over_its_connection_rate_is_disconnected(binary: Path) -> None:
     """A burst of ten seconds of the rate is accepted."""
-    with security.authority() as directory, security.broker(binary, directory, {}) as node, ExitStack() as stack:
+    with (
+        security.certificate_authority() as directory,
+        security.broker(binary, directory, {}) as node,
+        ExitStack() as stack,
+    ):
         admin = stack.enter_context(wire.Connection(node.bootstrap))
         eventually("a quota", lambda: security.set_quota(admin, "ip", node.host, "connection_creation_rate", 1) == 0)
         served_count = 0
         for connection in [stack.enter_context(wire.Connection(node.bootstrap)) for _ in range(100)]:
             with suppress(wire.Closed):
-                connection.ask(wire.API_VERSIONS, 0, b"")
+                connection.request(wire.API_VERSIONS, 0, b"")
                 served_count += 1
         expect(f"{served_count} of 100 are served", BURST_S <= served_count < 100, True)
         security.await_line(node, "connection_creation_rate\\)")
@@ -197,7 +201,7 @@ def test_replicas_stay_in_sync_while_clients_exhaust_every_limit(binary: Path, s
         security.start_cluster(cluster)
         admin = stack.enter_context(leader.connect(90))
         if secured:
-            expect("authentication", security.log_in(admin, "admin", security.PASSWORD), 0)
+            expect("authentication", security.authenticate(admin, "admin", security.PASSWORD), 0)
         eventually("a quota", lambda: security.set_quota(admin, "client-id", None, "consumer_byte_rate", 1_000) == 0)
         eventually("the topic", lambda: create_topics(admin, {"copied": (3, 3)})["copied"][0] in (0, TOPIC_EXISTS))
         megabyte = wire.batch(bytes(1_000_000)).encode()

@@ -14,7 +14,7 @@ from token_issuer import Issuer
 
 from checks import expect
 from cluster import eventually
-from security import PASSWORD, authority, broker
+from security import PASSWORD, broker, certificate_authority
 
 pytestmark = pytest.mark.chronik_only
 
@@ -46,7 +46,7 @@ def is_written(address: str, token: Callable[[], tuple[str, float]], value: str)
 
 
 def test_tokens_are_accepted_once_the_issuer_is_reachable(binary: Path) -> None:
-    with authority("server") as directory:
+    with certificate_authority("server") as directory:
         issuer = Issuer(directory)
         port, keys_port = free_ports(2)
         settings = {

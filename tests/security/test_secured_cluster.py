@@ -92,7 +92,7 @@ def restart(binary: Path, node: Node, settings: dict[str, str], start_count: int
 
     def is_in_sync() -> bool:
         with node.connect() as connection:
-            expect("authentication", security.log_in(connection, "admin", password), 0)
+            expect("authentication", security.authenticate(connection, "admin", password), 0)
             return all(len(one.isr) == 3 for topic in metadata(connection).topics.values() for one in topic)
 
     eventually(f"node {node.node_id} is in sync", is_in_sync)
@@ -172,7 +172,7 @@ def test_two_rolling_restarts_secure_a_running_cluster(binary: Path) -> None:
 
 def test_certificate_rotation_under_load_causes_no_error(binary: Path, is_long: bool) -> None:
     with (
-        security.authority("server") as directory,
+        security.certificate_authority("server") as directory,
         security.broker(binary, directory, security.tls_settings(directory)) as node,
     ):
         settings = {"security.protocol": "SSL", "ssl.ca.location": str(directory / "ca.pem")}

@@ -28,7 +28,7 @@ import wire
 from checks import expect
 from cluster import eventually
 from daemon import Chronik
-from security import JAAS, PASSWORD, authority, broker, java_log_in, log_ins
+from security import JAAS, PASSWORD, authentication_count, broker, certificate_authority, java_sasl_properties
 
 pytestmark = pytest.mark.chronik_only
 
@@ -80,7 +80,7 @@ def java(node: Chronik, variables: dict[str, str], tool: str, *arguments: str) -
         if variable in variables:
             text += f"ssl.{store}.type=PEM\nssl.{store}.location={variables[variable]}\n"
     if "KAFKA_MECHANISM" in variables:
-        text += java_log_in(variables["KAFKA_MECHANISM"], "alice", variables["KAFKA_PASSWORD"])
+        text += java_sasl_properties(variables["KAFKA_MECHANISM"], "alice", variables["KAFKA_PASSWORD"])
     file = node.data_dir.with_name("client.properties")
     file.write_text(text)
     topic = variables["KAFKA_TOPIC"]
@@ -93,7 +93,7 @@ def java(node: Chronik, variables: dict[str, str], tool: str, *arguments: str) -
 def round_trip(node: Chronik, client: str, variables: dict[str, str]) -> str:
     """Return the record that a client reads back."""
     if client == "java":
-        java(node, variables, "ConsoleProducer", *kafka_tools.PATIENT_PRODUCER)
+        java(node, variables, "ConsoleProducer", *kafka_tools.LONG_REQUEST_TIMEOUT)
         first = ["--partition", "0", "--offset", "0", "--max-messages", "1"]
         return java(node, variables, "consumer.ConsoleConsumer", *first)[1]
     run = partial(
@@ -123,7 +123,7 @@ def assert_rejected(node: Chronik, client: str, variables: dict[str, str], refus
 def refusals(node: Chronik, mechanism: str) -> float:
     """Return how often a node has rejected a password of this mechanism or, without a mechanism, a certificate."""
     if mechanism:
-        return log_ins(node, mechanism, "failure")
+        return authentication_count(node, mechanism, "failure")
     return node.log_path.read_text().count("invalid peer certificate")
 
 
@@ -134,7 +134,7 @@ def test_client_connects_only_with_valid_credentials(binary: Path, is_long: bool
         if is_long
         else [pair for pair in DEFAULT_COMBINATIONS if client != "rskafka" or "SSL" not in pair[0]]
     )
-    with authority("server", "alice") as directory, authority("alice") as foreign:
+    with certificate_authority("server", "alice") as directory, certificate_authority("alice") as foreign:
         ports = dict(zip(PROTOCOLS, free_ports(4), strict=True))
         listeners = ",".join(f"{protocol}://localhost:{port}" for protocol, port in ports.items())
         users = f'{JAAS.format("plain.PlainLoginModule")} user_alice="{PASSWORD}";'

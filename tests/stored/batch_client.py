@@ -128,7 +128,7 @@ class Client:
         body = wire.i32(-1) + wire.array(wire.string(topic) + partitions)
 
         def list_offsets(leader: wire.Connection) -> tuple[int, int]:
-            reader = leader.ask(wire.LIST_OFFSETS, 1, body)
+            reader = leader.request(wire.LIST_OFFSETS, 1, body)
             reader.i32(), reader.string(), reader.i32(), reader.i32()
             code, _ = reader.i16(), reader.i64()
             return code, reader.i64()
@@ -162,7 +162,7 @@ class Client:
 
         def is_loaded() -> bool:
             nonlocal code, producer
-            reader = self.any().ask(wire.INIT_PRODUCER_ID, 0, wire.string(None) + wire.i32(60_000))
+            reader = self.any().request(wire.INIT_PRODUCER_ID, 0, wire.string(None) + wire.i32(60_000))
             reader.i32()
             code, producer = reader.i16(), Producer(reader.i64(), reader.i16(), 0)
             return code != COORDINATOR_LOAD_IN_PROGRESS

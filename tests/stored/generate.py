@@ -119,7 +119,7 @@ class Populator:
         ]
         resource = wire.i8(kind.value) + wire.string(name) + wire.array(*changes)
         # A per-broker change must be sent to that broker. The first node has id 1.
-        reader = self.client.any().ask(INCREMENTAL_ALTER_CONFIGS, 0, wire.array(resource) + wire.i8(0))
+        reader = self.client.any().request(INCREMENTAL_ALTER_CONFIGS, 0, wire.array(resource) + wire.i8(0))
         reader.i32(), reader.i32()
         if (code := reader.i16()) != 0:
             raise RuntimeError(f"alter {kind.name} {name!r}: error {code}, {reader.string()}")
@@ -241,7 +241,7 @@ class Populator:
         for kind, entity, bytes_per_s in [("user", "alice", 1e9), ("client-id", None, 2.5e9)]:
             named = wire.array(wire.string(kind) + wire.string(entity))
             quota = wire.array(wire.string("producer_byte_rate") + struct.pack(">d", bytes_per_s) + wire.i8(0))
-            reader = self.client.any().ask(ALTER_CLIENT_QUOTAS, 0, wire.array(named + quota) + wire.i8(0))
+            reader = self.client.any().request(ALTER_CLIENT_QUOTAS, 0, wire.array(named + quota) + wire.i8(0))
             reader.i32(), reader.i32()
             if (code := reader.i16()) != 0:
                 raise RuntimeError(f"a quota for {kind} {entity}: error {code}, {reader.string()}")

@@ -85,7 +85,7 @@ def _users(admin: Any) -> Contents:
 
 def _quotas(client: Client) -> Contents:
     """Return the quotas of each entity."""
-    reader = client.any().ask(wire.DESCRIBE_CLIENT_QUOTAS, 0, wire.array() + wire.i8(0))
+    reader = client.any().request(wire.DESCRIBE_CLIENT_QUOTAS, 0, wire.array() + wire.i8(0))
     reader.i32(), reader.i16(), reader.string()
     found: Contents = {}
     for _ in range(max(reader.i32(), 0)):

@@ -13,7 +13,7 @@ from batch_client import Client, Record, encode
 import wire
 from checks import expect
 from cluster import Cluster, Node, create_topics, eventually
-from security import CREATE_ACLS, PASSWORD, SECRET, create_acl, log_in
+from security import CREATE_ACLS, PASSWORD, SECRET, authenticate, create_acl
 
 pytestmark = pytest.mark.chronik_only
 
@@ -122,7 +122,7 @@ def test_acls_are_rejected_until_the_last_node_is_upgraded(old_binary: Path, bin
         for node in cluster.running():
             if node.binary == new:
                 with node.connect() as connection:
-                    expect("authentication", log_in(connection, "admin", PASSWORD), 0)
+                    expect("authentication", authenticate(connection, "admin", PASSWORD), 0)
                     codes.add(create_acl(connection, "alice", "before"))
         return codes
 

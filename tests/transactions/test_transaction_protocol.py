@@ -39,7 +39,7 @@ class Producer:
         """Send until the error is not retriable. Return the error code after `skipped` int32 fields, and the reader."""
         deadline = time.monotonic() + 60
         while True:
-            reader = self.connection.ask(key, version, body)
+            reader = self.connection.request(key, version, body)
             for _ in range(skipped):
                 reader.i32()
             code = reader.i16()
@@ -70,7 +70,7 @@ class Producer:
         body = compact_string(self.name) + self.identity() + wire.compact_array(*topics_data) + wire.NO_TAGS
         deadline = time.monotonic() + 60
         while True:
-            reader = self.connection.ask(ADD_PARTITIONS, version, body)
+            reader = self.connection.request(ADD_PARTITIONS, version, body)
             reader.i32()
             codes = {}
             for _ in range(reader.uvarint() - 1):
@@ -108,7 +108,9 @@ class Producer:
         head = compact_string(self.name) + wire.i16(-1) + wire.i32(10_000)
         deadline = time.monotonic() + 60
         while True:
-            reader = self.connection.ask(wire.PRODUCE, version, head + wire.compact_array(topic_data) + wire.NO_TAGS)
+            reader = self.connection.request(
+                wire.PRODUCE, version, head + wire.compact_array(topic_data) + wire.NO_TAGS
+            )
             reader.uvarint(), reader.compact_bytes(), reader.uvarint(), reader.i32()
             code = reader.i16()
             # Produce reports a loading or busy coordinator as NOT_ENOUGH_REPLICAS (KIP-890).
@@ -132,7 +134,7 @@ class Producer:
         )
         deadline = time.monotonic() + 60
         while True:
-            reader = self.connection.ask(COMMIT_OFFSETS, version, body)
+            reader = self.connection.request(COMMIT_OFFSETS, version, body)
             reader.i32(), reader.uvarint(), reader.compact_bytes(), reader.uvarint(), reader.i32()
             code = reader.i16()
             if code not in RETRIABLE or time.monotonic() > deadline:
@@ -142,7 +144,7 @@ class Producer:
         """Send OffsetFetch v7 with `RequireStable`, and return the offset and the error code of the partition."""
         topic_data = compact_string(topic) + wire.compact_array(wire.i32(0)) + wire.NO_TAGS
         body = compact_string(group) + wire.compact_array(topic_data) + wire.i8(1) + wire.NO_TAGS
-        reader = self.connection.ask(FETCH_OFFSETS, 7, body)
+        reader = self.connection.request(FETCH_OFFSETS, 7, body)
         reader.i32()
         if reader.uvarint() == 1:
             # There are no topics, only a group-level error.
@@ -162,7 +164,7 @@ def producer(connection: wire.Connection) -> Producer:
     """Return an initialized producer with a new transactional id."""
     initialized = Producer(connection, topic_name("transactional"))
     # This creates `__transaction_state`.
-    connection.ask(wire.FIND_COORDINATOR, 1, wire.string(initialized.name) + wire.i8(1))
+    connection.request(wire.FIND_COORDINATOR, 1, wire.string(initialized.name) + wire.i8(1))
     expect("InitProducerId", initialized.init(), NONE)
     return initialized
 
@@ -259,7 +261,7 @@ def test_transactional_offsets_become_visible_on_commit(connection: wire.Connect
     wire.new_topic(connection, topic)
     client = producer(connection)
     # This creates `__consumer_offsets`.
-    connection.ask(wire.FIND_COORDINATOR, 1, wire.string(topic) + wire.i8(0))
+    connection.request(wire.FIND_COORDINATOR, 1, wire.string(topic) + wire.i8(0))
     deadline = time.monotonic() + 60
     while client.committed(topic, topic) != (-1, NONE):
         expect("the group coordinator is available", time.monotonic() < deadline, True)

@@ -14,7 +14,7 @@ from aiokafka.admin import AIOKafkaAdminClient, NewTopic
 from aiokafka.coordinator.assignors.roundrobin import RoundRobinPartitionAssignor
 from aiokafka.coordinator.assignors.sticky.sticky_assignor import StickyPartitionAssignor
 from aiokafka.errors import CommitFailedError, IllegalStateError
-from group_scenarios import GROUP_CONFIGS, GroupTests, Place
+from group_scenarios import GROUP_CONFIGS, GroupTests, Position
 
 pytestmark = pytest.mark.broker_configs(GROUP_CONFIGS)
 
@@ -37,7 +37,7 @@ class AioMember:
         self.consumer = AIOKafkaConsumer(topic, **settings)
         await self.consumer.start()
 
-    def poll(self) -> list[Place]:
+    def poll(self) -> list[Position]:
         polled = self.run(self.consumer.getmany(timeout_ms=500, max_records=200))
         return [(message.partition, message.offset) for messages in polled.values() for message in messages]
 

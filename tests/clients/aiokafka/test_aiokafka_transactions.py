@@ -39,7 +39,7 @@ async def transform(bootstrap: str, source: str, target: str) -> None:
             await producer.commit_transaction()
             if message.value == VALUES[-1]:
                 break
-        # aiokafka does not ask for stable offsets, and the last marker may be under way.
+        # aiokafka does not request stable offsets, and the last marker may still be in flight.
         while await member.committed(place) != len(VALUES):
             await asyncio.sleep(0.05)
     async with AIOKafkaConsumer(target, **reading) as reader:

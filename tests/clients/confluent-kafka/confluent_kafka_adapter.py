@@ -19,8 +19,8 @@ from scenarios import KafkaError
 TIMEOUT_S = 30.0
 
 
-def asked(call: Callable[[], Any]) -> Any:
-    """Run one call; its error becomes the protocol's code."""
+def translate_errors(call: Callable[[], Any]) -> Any:
+    """Run a call, and convert the client's exception to `KafkaError`."""
     try:
         return call()
     except KafkaException as error:
@@ -28,9 +28,9 @@ def asked(call: Callable[[], Any]) -> Any:
 
 
 def only_result(futures: dict[Any, Future[Any]]) -> Any:
-    """The answer of an admin call about one thing."""
+    """Return the result of an admin call for a single resource."""
     (future,) = futures.values()
-    return asked(lambda: future.result(timeout=TIMEOUT_S))
+    return translate_errors(lambda: future.result(timeout=TIMEOUT_S))
 
 
 class Confluent:
@@ -46,9 +46,9 @@ class Confluent:
         self.admin = AdminClient({"bootstrap.servers": bootstrap})
 
     def create_topic(self, topic: str, partitions: int, replication: int, configs: dict[str, str]) -> None:
-        # librdkafka itself refuses 0 partitions, with its own error code.
+        # librdkafka itself rejects 0 partitions, with its own error code.
         if partitions == 0:
-            raise KafkaError(scenarios.ERROR_INVALID_PARTITIONS, "refused by the client")
+            raise KafkaError(scenarios.ERROR_INVALID_PARTITIONS, "rejected by the client")
         only_result(self.admin.create_topics([NewTopic(topic, partitions, replication, config=configs)]))
 
     def delete_topic(self, topic: str) -> None:
@@ -58,7 +58,7 @@ class Confluent:
         only_result(self.admin.create_partitions([NewPartitions(topic, partitions)]))
 
     def topics(self) -> dict[str, int]:
-        found = asked(lambda: self.admin.list_topics(timeout=TIMEOUT_S)).topics
+        found = translate_errors(lambda: self.admin.list_topics(timeout=TIMEOUT_S)).topics
         return {name: len(about.partitions) for name, about in found.items()}
 
     def topic_configs(self, topic: str) -> dict[str, str]:
@@ -86,7 +86,7 @@ class Confluent:
         only_result(self.admin.delete_records([TopicPartition(topic, partition, before_offset)]))
 
     def broker_count(self) -> int:
-        described = asked(lambda: self.admin.describe_cluster().result(timeout=TIMEOUT_S))
+        described = translate_errors(lambda: self.admin.describe_cluster().result(timeout=TIMEOUT_S))
         return len(described.nodes)
 
     def produce(
@@ -98,7 +98,7 @@ class Confluent:
                 "compression.type": compression,
                 "acks": acks,
                 "enable.idempotence": idempotent,
-                # Without sequence numbers a retry may overtake the batch behind it.
+                # Without sequence numbers a retry may reorder batches.
                 "max.in.flight.requests.per.connection": 5 if idempotent else 1,
                 "linger.ms": 20,
                 "message.max.bytes": 4 * scenarios.MAX_MESSAGE_BYTES,
@@ -138,7 +138,7 @@ class Confluent:
         return Consumer(
             {
                 "bootstrap.servers": self.bootstrap,
-                # librdkafka wants a name even where no group is used.
+                # librdkafka requires a group id even for manual assignment.
                 "group.id": "unused",
                 "enable.auto.commit": False,
                 "auto.offset.reset": "error",
@@ -172,7 +172,9 @@ class Confluent:
     def offsets(self, topic: str, partition: int) -> tuple[int, int]:
         consumer = self.consumer()
         try:
-            return asked(lambda: consumer.get_watermark_offsets(TopicPartition(topic, partition), timeout=TIMEOUT_S))
+            return translate_errors(
+                lambda: consumer.get_watermark_offsets(TopicPartition(topic, partition), timeout=TIMEOUT_S)
+            )
         finally:
             consumer.close()
 
@@ -180,7 +182,7 @@ class Confluent:
         consumer = self.consumer()
         try:
             asking = [TopicPartition(topic, partition, timestamp_ms)]
-            (answer,) = asked(lambda: consumer.offsets_for_times(asking, timeout=TIMEOUT_S))
-            return answer.offset if answer.offset >= 0 else None
+            (response,) = translate_errors(lambda: consumer.offsets_for_times(asking, timeout=TIMEOUT_S))
+            return response.offset if response.offset >= 0 else None
         finally:
             consumer.close()

@@ -6,7 +6,7 @@ import group_scenarios
 import pytest
 from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
 from confluent_kafka_adapter import Confluent
-from group_scenarios import GROUP_CONFIGS, GroupTests, Place
+from group_scenarios import GROUP_CONFIGS, GroupTests, Position
 
 from data import Record
 
@@ -20,7 +20,7 @@ class ConfluentMember:
         self.consumer = Consumer(settings)
         self.consumer.subscribe([topic])
 
-    def poll(self) -> list[Place]:
+    def poll(self) -> list[Position]:
         messages = self.consumer.consume(200, timeout=0.5)
         for message in messages:
             if message.error():

@@ -1,4 +1,4 @@
-"""confluent-kafka (librdkafka) with transactions: all of one is read, or nothing."""
+"""Transactions with confluent-kafka (librdkafka): a consumer reads all records of a transaction or none."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from collections import Counter
 import pytest
 from confluent_kafka import Consumer, IsolationLevel, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import OffsetSpec
-from confluent_kafka_adapter import TIMEOUT_S, Confluent, asked
+from confluent_kafka_adapter import TIMEOUT_S, Confluent, translate_errors
 
 from checks import expect
 from data import topic_name
@@ -18,14 +18,14 @@ PARTITIONS = 3
 
 
 def producer(bootstrap: str, transactional_id: str) -> Producer:
-    """A producer that has taken over its id."""
+    """Return an initialized transactional producer."""
     made = Producer({"bootstrap.servers": bootstrap, "transactional.id": transactional_id, "linger.ms": 0})
     made.init_transactions(TIMEOUT_S)
     return made
 
 
 def consumer(bootstrap: str, isolation: str, group: str | None = None) -> Consumer:
-    """A consumer that begins where nothing is committed at the beginning."""
+    """Return a consumer that starts at the earliest offset if the group has no commit."""
     return Consumer(
         {
             "bootstrap.servers": bootstrap,
@@ -63,17 +63,17 @@ def admin(bootstrap: str) -> Confluent:
 
 
 def new_topic(client: Confluent, purpose: str) -> str:
-    """A topic of this suite."""
+    """Create a topic."""
     topic = topic_name(purpose)
     client.create_topic(topic, PARTITIONS, 1, {})
     return topic
 
 
 def end_offset(client: Confluent, topic: str, partition: int, isolation: IsolationLevel) -> int:
-    """Where a partition ends for such consumers."""
+    """Return a partition's end offset for an isolation level."""
     place = TopicPartition(topic, partition)
-    (told,) = client.admin.list_offsets({place: OffsetSpec.latest()}, isolation_level=isolation).values()
-    return int(asked(lambda: told.result(TIMEOUT_S)).offset)
+    (reported,) = client.admin.list_offsets({place: OffsetSpec.latest()}, isolation_level=isolation).values()
+    return int(translate_errors(lambda: reported.result(TIMEOUT_S)).offset)
 
 
 def test_read_committed_hides_aborted_transactions(bootstrap: str, admin: Confluent) -> None:
@@ -94,18 +94,18 @@ def test_read_committed_hides_aborted_transactions(bootstrap: str, admin: Conflu
         else:
             client.commit_transaction(TIMEOUT_S)
             committed.update(values)
-    expect("what is committed", read_all(bootstrap, topic, "read_committed"), committed)
-    expect("what is there", read_all(bootstrap, topic, "read_uncommitted"), everything)
+    expect("read_committed", read_all(bootstrap, topic, "read_committed"), committed)
+    expect("read_uncommitted", read_all(bootstrap, topic, "read_uncommitted"), everything)
 
 
 def test_open_transaction_holds_back_the_last_stable_offset(bootstrap: str, admin: Confluent) -> None:
-    """The last stable offset stands at the first open transaction, and goes on with its end."""
+    """The last stable offset stays at the first open transaction until that transaction ends."""
     topic = new_topic(admin, "open")
     first, second = producer(bootstrap, f"{topic}-1"), producer(bootstrap, f"{topic}-2")
     for client in (first, second):
         client.begin_transaction()
         client.produce(topic, b"value", partition=0)
-        expect("records that are not sent", client.flush(TIMEOUT_S), 0)
+        expect("unsent records", client.flush(TIMEOUT_S), 0)
     ends = [
         end_offset(admin, topic, 0, level) for level in (IsolationLevel.READ_COMMITTED, IsolationLevel.READ_UNCOMMITTED)
     ]
@@ -117,7 +117,7 @@ def test_open_transaction_holds_back_the_last_stable_offset(bootstrap: str, admi
 
 
 def test_new_producer_fences_the_old_one(bootstrap: str, admin: Confluent) -> None:
-    """Whoever takes over an id aborts what was open, and keeps its producer out."""
+    """A producer that initializes a transactional id aborts its open transaction and fences the old producer."""
     topic = new_topic(admin, "fenced")
     older = producer(bootstrap, topic)
     older.begin_transaction()
@@ -143,7 +143,7 @@ def test_consume_transform_produce_is_exactly_once(bootstrap: str, admin: Conflu
     filler = Producer({"bootstrap.servers": bootstrap})
     for index, value in enumerate(values):
         filler.produce(source, value, partition=index % PARTITIONS)
-    expect("records that are not sent", filler.flush(TIMEOUT_S), 0)
+    expect("unsent records", filler.flush(TIMEOUT_S), 0)
     chance = random.Random(7)
     client = producer(bootstrap, f"{target}-{uuid.uuid4().hex[:6]}")
     reader = consumer(bootstrap, "read_committed", group)
@@ -160,7 +160,7 @@ def test_consume_transform_produce_is_exactly_once(bootstrap: str, admin: Conflu
         client.send_offsets_to_transaction(places, reader.consumer_group_metadata(), TIMEOUT_S)
         if chance.randrange(4) == 0:
             client.abort_transaction(TIMEOUT_S)
-            # What is committed tells where to go on.
+            # Rewind to the committed offsets.
             for place in reader.committed(reader.assignment(), TIMEOUT_S):
                 reader.seek(TopicPartition(source, place.partition, max(place.offset, 0)))
         else:

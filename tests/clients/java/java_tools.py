@@ -40,33 +40,33 @@ class Tools:
         kafka_tools.start(self.libs)
 
     def start(self, tool: str, *arguments: str) -> subprocess.Popen[bytes]:
-        """One tool that runs until it is told to end."""
+        """Start a tool that runs until it is terminated."""
         command = kafka_tools.command(self.libs, TOOLS[tool], "--bootstrap-server", self.bootstrap, *arguments)
         return subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL)
 
     def run(self, tool: str, *arguments: str, given: str = "", code: int | None = 0) -> str:
-        """One tool; what it printed, both streams where the exit code is not to be 0. With `None` it may be any."""
+        """Run a tool and check its exit code, unless `code` is `None`. Return stdout, and stderr unless `code` is 0."""
         ended, output, errors = kafka_tools.call(self.libs, TOOLS[tool], *arguments, given=given)
-        said = f"{output}\n{errors}"
+        both = f"{output}\n{errors}"
         if code is not None:
-            expect(f"exit code of {tool} {' '.join(arguments)} ({' '.join(said.split())[-600:]})", ended, code)
-        return output if code == 0 else said
+            expect(f"exit code of {tool} {' '.join(arguments)} ({' '.join(both.split())[-600:]})", ended, code)
+        return output if code == 0 else both
 
-    def ask(self, tool: str, *arguments: str, given: str = "", code: int | None = 0) -> str:
-        """One tool that takes --bootstrap-server."""
+    def call(self, tool: str, *arguments: str, given: str = "", code: int | None = 0) -> str:
+        """Like `run`, with --bootstrap-server added."""
         return self.run(tool, "--bootstrap-server", self.bootstrap, *arguments, given=given, code=code)
 
     def create(self, purpose: str, partitions: int = 1, *settings: str) -> str:
         topic = topic_name(purpose)
         configs = [word for setting in settings for word in ("--config", setting)]
-        self.ask("kafka-topics", "--create", "--topic", topic, "--partitions", str(partitions), *configs)
+        self.call("kafka-topics", "--create", "--topic", topic, "--partitions", str(partitions), *configs)
         return topic
 
     def consume(self, topic: str, count: int, *arguments: str) -> list[str]:
         places = ["--partition", "0", "--offset", "earliest", "--max-messages", str(count), "--timeout-ms", "20000"]
-        return self.ask("kafka-console-consumer", "--topic", topic, *places, *arguments).splitlines()
+        return self.call("kafka-console-consumer", "--topic", topic, *places, *arguments).splitlines()
 
 
-def has(what: str, text: str, pattern: str) -> None:
+def assert_matches(label: str, text: str, pattern: str) -> None:
     if not re.search(pattern, text, re.MULTILINE):
-        raise AssertionError(f"{what}: no {pattern!r} in {text[:800]!r}")
+        raise AssertionError(f"{label}: no {pattern!r} in {text[:800]!r}")

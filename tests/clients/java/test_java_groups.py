@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 from group_scenarios import GROUP_CONFIGS
-from java_tools import Tools, has
+from java_tools import Tools, assert_matches
 
 from checks import expect
 
@@ -20,19 +20,19 @@ pytestmark = pytest.mark.broker_configs(GROUP_CONFIGS)
 def filled(tools: Tools, purpose: str, count: int) -> str:
     """A topic of one partition with numbered lines."""
     topic = tools.create(purpose)
-    tools.ask("kafka-console-producer", "--topic", topic, given="".join(f"{number}\n" for number in range(count)))
+    tools.call("kafka-console-producer", "--topic", topic, given="".join(f"{number}\n" for number in range(count)))
     return topic
 
 
 def consume_in_group(tools: Tools, topic: str, group: str, count: int) -> list[str]:
     settings = ["--topic", topic, "--group", group, "--from-beginning", "--max-messages", str(count)]
-    return tools.ask("kafka-console-consumer", *settings, "--timeout-ms", "40000").split()
+    return tools.call("kafka-console-consumer", *settings, "--timeout-ms", "40000").split()
 
 
 def committed(tools: Tools, group: str) -> tuple[int, int, int]:
     """Committed offset, end and lag of the only partition."""
-    said = tools.ask("kafka-consumer-groups", "--describe", "--group", group)
-    (line,) = [line.split() for line in said.splitlines() if line.startswith(group)]
+    output = tools.call("kafka-consumer-groups", "--describe", "--group", group)
+    (line,) = [line.split() for line in output.splitlines() if line.startswith(group)]
     return int(line[3]), int(line[4]), int(line[5])
 
 
@@ -42,15 +42,15 @@ def test_console_consumer_resumes_from_the_committed_offset(tools: Tools) -> Non
     expect("committed, end, lag", committed(tools, topic), (40, 100, 60))
     expect("the rest", consume_in_group(tools, topic, topic, 60), [str(number) for number in range(40, 100)])
     expect("committed, end, lag", committed(tools, topic), (100, 100, 0))
-    has("list", tools.ask("kafka-consumer-groups", "--list"), f"^{topic}$")
-    state = tools.ask("kafka-consumer-groups", "--describe", "--state", "--group", topic)
-    has("state", state, rf"^{topic}\s+\S+\s+\(\d+\)\s+.*Empty\s+0|^{topic}\s+.*Empty")
+    assert_matches("list", tools.call("kafka-consumer-groups", "--list"), f"^{topic}$")
+    state = tools.call("kafka-consumer-groups", "--describe", "--state", "--group", topic)
+    assert_matches("state", state, rf"^{topic}\s+\S+\s+\(\d+\)\s+.*Empty\s+0|^{topic}\s+.*Empty")
 
 
 def reset(tools: Tools, group: str, *how: str, mode: str = "--execute") -> dict[tuple[str, int], int]:
     """Reset a group's offsets; the new ones, as the tool shows them, by topic and partition."""
-    said = tools.ask("kafka-consumer-groups", "--reset-offsets", "--group", group, *how, mode)
-    lines = [line.split() for line in said.splitlines() if line.startswith(group)]
+    output = tools.call("kafka-consumer-groups", "--reset-offsets", "--group", group, *how, mode)
+    lines = [line.split() for line in output.splitlines() if line.startswith(group)]
     return {(line[1], int(line[2])): int(line[3]) for line in lines}
 
 
@@ -80,7 +80,7 @@ def test_reset_offsets_by_duration_file_and_partition(tools: Tools) -> None:
     topic = filled(tools, "java-reset-more", 50)
     consume_in_group(tools, topic, topic, 50)
     expect("--by-duration of a day", reset(tools, topic, "--all-topics", "--by-duration", "P1D"), {(topic, 0): 0})
-    exported = tools.ask(
+    exported = tools.call(
         *["kafka-consumer-groups", "--reset-offsets", "--group", topic, "--all-topics"],
         *["--to-current", "--dry-run", "--export"],
     )
@@ -96,7 +96,6 @@ def test_reset_offsets_by_duration_file_and_partition(tools: Tools) -> None:
 
 
 def test_active_group_is_described_and_cannot_be_deleted_or_reset(tools: Tools) -> None:
-    """What --describe shows of a group in use, and what is refused meanwhile."""
     topic = filled(tools, "java-shown", 10)
     member = tools.start("kafka-console-consumer", "--topic", topic, "--group", topic, "--from-beginning")
     try:
@@ -104,24 +103,26 @@ def test_active_group_is_described_and_cannot_be_deleted_or_reset(tools: Tools) 
         while not re.search(rf"^{topic}.*Stable\s+1$", state(tools, topic), re.MULTILINE):
             if time.monotonic() > deadline:
                 raise AssertionError(f"the group is not Stable: {state(tools, topic)}")
-        said = tools.ask("kafka-consumer-groups", "--describe", "--members", "--verbose", "--group", topic)
-        has("members", said, rf"^{topic}\s+console-consumer-\S+\s+/127.0.0.1\s+console-consumer\s+1\s+.*{topic}.*0")
-        said = tools.ask("kafka-consumer-groups", "--describe", "--offsets", "--verbose", "--group", topic)
-        has("offsets", said, rf"^{topic}\s+{topic}\s+0\s+.*console-consumer-\S+\s+/127.0.0.1")
-        said = tools.ask("kafka-consumer-groups", "--list", "--state")
-        has("list with states", said, rf"^{topic}\s+.*Stable")
-        said = tools.ask("kafka-consumer-groups", "--list", "--state", "stable")
-        has("list of Stable ones", said, rf"^{topic}\b")
-        if topic in tools.ask("kafka-consumer-groups", "--list", "--state", "empty"):
+        output = tools.call("kafka-consumer-groups", "--describe", "--members", "--verbose", "--group", topic)
+        assert_matches(
+            "members", output, rf"^{topic}\s+console-consumer-\S+\s+/127.0.0.1\s+console-consumer\s+1\s+.*{topic}.*0"
+        )
+        output = tools.call("kafka-consumer-groups", "--describe", "--offsets", "--verbose", "--group", topic)
+        assert_matches("offsets", output, rf"^{topic}\s+{topic}\s+0\s+.*console-consumer-\S+\s+/127.0.0.1")
+        output = tools.call("kafka-consumer-groups", "--list", "--state")
+        assert_matches("list with states", output, rf"^{topic}\s+.*Stable")
+        output = tools.call("kafka-consumer-groups", "--list", "--state", "stable")
+        assert_matches("list of Stable ones", output, rf"^{topic}\b")
+        if topic in tools.call("kafka-consumer-groups", "--list", "--state", "empty"):
             raise AssertionError("a group in use is listed as empty")
-        said = tools.ask("kafka-consumer-groups", "--delete", "--group", topic)
-        has("delete of a group in use", said, "GroupNotEmptyException|not empty")
-        said = tools.ask("kafka-consumer-groups", "--delete-offsets", "--group", topic, "--topic", topic)
-        has("delete of offsets in use", said, "subscribed to")
-        refused = ["--reset-offsets", "--group", topic, "--topic", topic, "--to-earliest", "--execute"]
-        # The tool says why and ends with 0 or 1, by version.
-        said = tools.ask("kafka-consumer-groups", *refused, code=None)
-        has("reset of a group in use", said, "inactive")
+        output = tools.call("kafka-consumer-groups", "--delete", "--group", topic)
+        assert_matches("delete of a group in use", output, "GroupNotEmptyException|not empty")
+        output = tools.call("kafka-consumer-groups", "--delete-offsets", "--group", topic, "--topic", topic)
+        assert_matches("delete of offsets in use", output, "subscribed to")
+        reset_arguments = ["--reset-offsets", "--group", topic, "--topic", topic, "--to-earliest", "--execute"]
+        # The tool prints the reason and exits with code 0 or 1, depending on its version.
+        output = tools.call("kafka-consumer-groups", *reset_arguments, code=None)
+        assert_matches("reset of a group in use", output, "inactive")
     finally:
         member.terminate()
         member.wait()
@@ -129,26 +130,28 @@ def test_active_group_is_described_and_cannot_be_deleted_or_reset(tools: Tools) 
 
 
 def state(tools: Tools, group: str) -> str:
-    return tools.ask("kafka-consumer-groups", "--describe", "--state", "--group", group)
+    return tools.call("kafka-consumer-groups", "--describe", "--state", "--group", group)
 
 
 def test_offsets_and_empty_group_can_be_deleted(tools: Tools) -> None:
     topic = filled(tools, "java-delete", 5)
     consume_in_group(tools, topic, topic, 5)
-    said = tools.ask("kafka-consumer-groups", "--delete-offsets", "--group", topic, "--topic", topic)
-    has("delete-offsets", said, rf"{topic}\s+0\s+Successful")
+    output = tools.call("kafka-consumer-groups", "--delete-offsets", "--group", topic, "--topic", topic)
+    assert_matches("delete-offsets", output, rf"{topic}\s+0\s+Successful")
     consume_in_group(tools, topic, topic, 5)
-    tools.ask("kafka-consumer-groups", "--delete", "--group", topic)
-    expect("still listed", topic in tools.ask("kafka-consumer-groups", "--list").split(), False)
-    # The tool's exit code is 0 all the same.
-    has("an unknown group", tools.ask("kafka-consumer-groups", "--delete", "--group", topic), "GroupIdNotFound")
+    tools.call("kafka-consumer-groups", "--delete", "--group", topic)
+    expect("still listed", topic in tools.call("kafka-consumer-groups", "--list").split(), False)
+    # The tool still exits with code 0.
+    assert_matches(
+        "an unknown group", tools.call("kafka-consumer-groups", "--delete", "--group", topic), "GroupIdNotFound"
+    )
 
 
 def test_verifiable_consumer_commits_in_order(tools: Tools) -> None:
     topic = filled(tools, "java-verifiable-consumer", 2000)
     settings = ["--topic", topic, "--group-id", topic, "--max-messages", "2000", "--reset-policy", "earliest"]
-    said = tools.ask("kafka-verifiable-consumer", *settings)
-    events = [json.loads(line) for line in said.splitlines() if line.startswith("{")]
+    output = tools.call("kafka-verifiable-consumer", *settings)
+    events = [json.loads(line) for line in output.splitlines() if line.startswith("{")]
     expect("consumed", sum(event["count"] for event in events if event["name"] == "records_consumed"), 2000)
     offsets = [
         place["offset"] for event in events if event["name"] == "offsets_committed" for place in event["offsets"]
@@ -160,8 +163,8 @@ def test_verifiable_consumer_commits_in_order(tools: Tools) -> None:
 def test_consumer_perf_test_reads_all_records(tools: Tools) -> None:
     topic = filled(tools, "java-consumer-perf", 5000)
     # By default it gives up after 10 s, in which it also joins its group.
-    said = tools.ask("kafka-consumer-perf-test", "--topic", topic, "--num-records", "5000", "--timeout", "60000")
-    (numbers,) = [line.split(", ") for line in said.splitlines() if re.match(r"\d{4}-\d\d-\d\d", line)]
+    output = tools.call("kafka-consumer-perf-test", "--topic", topic, "--num-records", "5000", "--timeout", "60000")
+    (numbers,) = [line.split(", ") for line in output.splitlines() if re.match(r"\d{4}-\d\d-\d\d", line)]
     expect("records", int(numbers[4]), 5000)
 
 
@@ -172,8 +175,10 @@ def test_kafka_formatters_read_the_offsets_topic(tools: Tools) -> None:
     time.sleep(1)
     formatter = ["--formatter", "org.apache.kafka.tools.consumer.OffsetsMessageFormatter"]
     settings = ["--topic", "__consumer_offsets", "--from-beginning", "--timeout-ms", "15000", *formatter]
-    said = tools.ask("kafka-console-consumer", *settings)
-    has("a commit of this group", said, rf'"group":"{topic}".*"topic":"{topic}".*"offset":5')
+    output = tools.call("kafka-console-consumer", *settings)
+    assert_matches("a commit of this group", output, rf'"group":"{topic}".*"topic":"{topic}".*"offset":5')
     settings[-1] = "org.apache.kafka.tools.consumer.GroupMetadataMessageFormatter"
-    said = tools.ask("kafka-console-consumer", *settings)
-    has("a generation of this group", said, rf'"group":"{topic}".*"protocolType":"consumer","generation":1,')
+    output = tools.call("kafka-console-consumer", *settings)
+    assert_matches(
+        "a generation of this group", output, rf'"group":"{topic}".*"protocolType":"consumer","generation":1,'
+    )

@@ -1,7 +1,7 @@
-"""Kafka Streams with `exactly_once_v2`: its own smoke test, whose application is killed in the middle and started anew.
+"""Kafka Streams with `exactly_once_v2`: its own smoke test, whose application is killed in the middle and restarted.
 
-The driver writes records for a minute and a half, and then holds the results of aggregations, windows and joins against
-what it has written: with `exactly_once_v2` each record counts once.
+The driver writes records for a minute and a half, and then verifies the results of aggregations, windows and joins
+against those records: with `exactly_once_v2` each record counts once.
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ from kafka_tools import JAVA
 from prerequisites import jars
 
 SMOKE_TEST = "org.apache.kafka.streams.tests.StreamsSmokeTest"
-# Those that the driver writes to and reads from.
+# The topics that the driver writes to and reads from.
 TOPICS = ["echo", "data", "min", "min-suppressed", "min-raw", "max", "sum", "sws-raw", "sws-suppressed"]
 TOPICS += ["dif", "cnt", "avg", "tagg"]
 PARTITIONS = 5
-# The first application works for so long, in seconds.
+# How long the first application runs before it is killed.
 KILLED_AFTER_S = 40
 TIMEOUT_S = 600
 
@@ -56,8 +56,8 @@ def test_streams_counts_each_record_once_across_a_crash(bootstrap: str) -> None:
         properties.write_text(f"bootstrap.servers={bootstrap}\nprocessing.guarantee=exactly_once_v2\n")
         first = Application(java, directory, bootstrap, 1)
         others = []
-        said = directory / "driver.log"
-        with said.open("wb") as log:
+        output = directory / "driver.log"
+        with output.open("wb") as log:
             driver = subprocess.Popen(
                 [*java, SMOKE_TEST, str(properties), "run"], stdin=subprocess.DEVNULL, stdout=log, stderr=log
             )
@@ -66,10 +66,10 @@ def test_streams_counts_each_record_once_across_a_crash(bootstrap: str) -> None:
             first.process.kill()
             others.append(Application(java, directory, bootstrap, 2))
             code = driver.wait(TIMEOUT_S)
-            text = said.read_text(errors="replace")
+            text = output.read_text(errors="replace")
             if code != 0 or "SUCCESS" not in text or "FAILURE" in text:
                 applications = "".join(each.log_path.read_text(errors="replace")[-2000:] for each in [first, *others])
-                raise AssertionError(f"the driver ended with {code}: {text[-3000:]}\n{applications}")
+                raise AssertionError(f"the driver exited with code {code}: {text[-3000:]}\n{applications}")
         finally:
             for process in [driver, first.process, *[other.process for other in others]]:
                 process.kill()

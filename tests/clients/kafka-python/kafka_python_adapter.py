@@ -19,7 +19,7 @@ from data import Record
 from scenarios import KafkaError
 
 TIMEOUT_S = 30.0
-# By Kafka's numbers.
+# Indexed by Kafka's source id.
 CONFIG_SOURCES = [
     "UNKNOWN",
     "DYNAMIC_TOPIC_CONFIG",
@@ -29,12 +29,12 @@ CONFIG_SOURCES = [
     "DEFAULT_CONFIG",
 ]
 OLD = kafka.__version__.startswith("2.0.")
-# Each client of 2.0.2 finds out anew what the broker speaks, and gives up or guesses wrongly after 2 s, unless told.
-PATIENT: dict[str, Any] = {"api_version_auto_timeout_ms": 30_000} if OLD else {}
+# Each 2.0.2 client probes the broker version. By default it gives up or guesses wrongly after 2 s.
+LONG_TIMEOUTS: dict[str, Any] = {"api_version_auto_timeout_ms": 30_000} if OLD else {}
 
 
-def asked(call: Callable[[], Any]) -> Any:
-    """Run one call; its error becomes the protocol's code."""
+def translate_errors(call: Callable[[], Any]) -> Any:
+    """Run a call, and convert the client's exception to `KafkaError`."""
     try:
         return call()
     except ClientError as error:
@@ -51,53 +51,55 @@ class KafkaPython:
 
     def __init__(self, bootstrap: str) -> None:
         self.bootstrap = bootstrap
-        self.admin = KafkaAdminClient(bootstrap_servers=bootstrap, **PATIENT)
+        self.admin = KafkaAdminClient(bootstrap_servers=bootstrap, **LONG_TIMEOUTS)
 
     def create_topic(self, topic: str, partitions: int, replication: int, configs: dict[str, str]) -> None:
         new = NewTopic(topic, partitions, replication, topic_configs=configs)
-        asked(lambda: self.admin.create_topics([new]))
+        translate_errors(lambda: self.admin.create_topics([new]))
 
     def delete_topic(self, topic: str) -> None:
-        asked(lambda: self.admin.delete_topics([topic]))
+        translate_errors(lambda: self.admin.delete_topics([topic]))
 
     def grow_topic(self, topic: str, partitions: int) -> None:
-        asked(lambda: self.admin.create_partitions({topic: NewPartitions(partitions)}))
+        translate_errors(lambda: self.admin.create_partitions({topic: NewPartitions(partitions)}))
 
     def topics(self) -> dict[str, int]:
         name = "topic" if OLD else "name"
-        return {about[name]: len(about["partitions"]) for about in asked(self.admin.describe_topics)}
+        return {about[name]: len(about["partitions"]) for about in translate_errors(self.admin.describe_topics)}
 
     def topic_configs(self, topic: str) -> dict[str, str]:
         resource = ConfigResource(ConfigResourceType.TOPIC, topic)
         settings = {} if OLD else {"config_filter": "all"}
-        answer = asked(lambda: self.admin.describe_configs([resource], **settings))
+        response = translate_errors(lambda: self.admin.describe_configs([resource], **settings))
         if OLD:
-            ((_code, _text, _type, _name, entries),) = answer[0].resources
+            ((_code, _text, _type, _name, entries),) = response[0].resources
             return {entry[0]: entry[1] for entry in entries}
-        return {name: about["value"] for name, about in answer["topic"][topic].items()}
+        return {name: about["value"] for name, about in response["topic"][topic].items()}
 
     def alter(self, kind: str, name: str, changes: list[Change]) -> None:
         configs = {key: (operation, value) for operation, key, value in changes}
         resource = ConfigResource(kind, name, configs)
-        answer = asked(lambda: self.admin.alter_configs([resource], raise_on_unknown=False, incremental=True))
-        self.raise_refusal(answer[kind][name])
+        response = translate_errors(
+            lambda: self.admin.alter_configs([resource], raise_on_unknown=False, incremental=True)
+        )
+        self.raise_error(response[kind][name])
 
     def replace(self, topic: str, configs: dict[str, str]) -> None:
         resource = ConfigResource(ConfigResourceType.TOPIC, topic, configs)
         if OLD:
-            answer = asked(lambda: self.admin.alter_configs([resource]))
-            ((code, text, _type, _name),) = answer.resources
+            response = translate_errors(lambda: self.admin.alter_configs([resource]))
+            ((code, text, _type, _name),) = response.resources
             if code != 0:
                 raise KafkaError(code, text)
             return
-        # The client itself would add all that is set already.
+        # The public method would add the configs that are already set.
         replacing = self.admin._send_alter_configs_requests([resource], incremental=False)
-        answer = asked(lambda: self.admin._manager.run(lambda: replacing))
-        self.raise_refusal(answer["topic"][topic])
+        response = translate_errors(lambda: self.admin._manager.run(lambda: replacing))
+        self.raise_error(response["topic"][topic])
 
     @staticmethod
-    def raise_refusal(result: str) -> None:
-        """Errors of single resources come as text, such as `[Error 40] InvalidConfigurationError: …`."""
+    def raise_error(result: str) -> None:
+        """Per-resource errors are strings, such as `[Error 40] InvalidConfigurationError: …`."""
         if result != "OK":
             code = re.search(r"\[Error (\d+)\]", result)
             raise KafkaError(int(code.group(1)) if code else -1, result)
@@ -105,33 +107,35 @@ class KafkaPython:
     def described(self, kind: str, name: str) -> dict[str, tuple[str | None, int]]:
         resource = ConfigResource(ConfigResourceType[kind.upper()], name)
         if OLD:
-            answer = asked(lambda: self.admin.describe_configs([resource], include_synonyms=True))
-            ((_code, _text, _type, _name, entries),) = answer[0].resources
+            response = translate_errors(lambda: self.admin.describe_configs([resource], include_synonyms=True))
+            ((_code, _text, _type, _name, entries),) = response[0].resources
             return {entry[0]: (entry[1], entry[3]) for entry in entries}
-        answer = asked(lambda: self.admin.describe_configs([resource], include_synonyms=True, config_filter="all"))
+        response = translate_errors(
+            lambda: self.admin.describe_configs([resource], include_synonyms=True, config_filter="all")
+        )
         return {
             key: (about["value"], CONFIG_SOURCES.index(about["config_source"]))
-            for key, about in answer[kind][name].items()
+            for key, about in response[kind][name].items()
         }
 
     def delete_records(self, topic: str, partition: int, before_offset: int) -> None:
         if OLD:
             pytest.skip("this version has no delete_records")
-        asked(lambda: self.admin.delete_records({TopicPartition(topic, partition): before_offset}))
+        translate_errors(lambda: self.admin.delete_records({TopicPartition(topic, partition): before_offset}))
 
     def broker_count(self) -> int:
-        return len(asked(self.admin.describe_cluster)["brokers"])
+        return len(translate_errors(self.admin.describe_cluster)["brokers"])
 
     def produce(
         self, topic: str, records: list[Record], compression: str = "none", acks: int = -1, idempotent: bool = False
     ) -> list[int]:
-        settings: dict[str, Any] = PATIENT if OLD else {"enable_idempotence": idempotent}
+        settings: dict[str, Any] = LONG_TIMEOUTS if OLD else {"enable_idempotence": idempotent}
         producer = KafkaProducer(
             bootstrap_servers=self.bootstrap,
             compression_type=None if compression == "none" else compression,
             acks="all" if acks == -1 else acks,
             linger_ms=20,
-            # Without sequence numbers a retry may overtake the batch behind it.
+            # Without sequence numbers a retry may reorder batches.
             max_in_flight_requests_per_connection=5 if idempotent else 1,
             retries=10,
             max_request_size=4 * scenarios.MAX_MESSAGE_BYTES,
@@ -150,7 +154,7 @@ class KafkaPython:
                 for record in records
             ]
             producer.flush(timeout=TIMEOUT_S)
-            return [asked(lambda future=future: future.get(timeout=TIMEOUT_S)).offset for future in sent]
+            return [translate_errors(lambda future=future: future.get(timeout=TIMEOUT_S)).offset for future in sent]
         finally:
             producer.close(timeout=TIMEOUT_S)
 
@@ -160,7 +164,7 @@ class KafkaPython:
             enable_auto_commit=False,
             auto_offset_reset="none",
             check_crcs=True,
-            **PATIENT,
+            **LONG_TIMEOUTS,
         )
 
     def consume(self, topic: str, partition: int, offset: int, count: int) -> list[tuple[int, Record]]:
@@ -170,9 +174,9 @@ class KafkaPython:
         place = TopicPartition(topic, partition)
         try:
             consumer.assign([place])
-            asked(lambda: consumer.seek(place, offset))
+            translate_errors(lambda: consumer.seek(place, offset))
             while len(consumed) < count and time.monotonic() < deadline:
-                polled = asked(lambda: consumer.poll(timeout_ms=1000, max_records=count - len(consumed)))
+                polled = translate_errors(lambda: consumer.poll(timeout_ms=1000, max_records=count - len(consumed)))
                 for message in polled.get(place, []):
                     record = Record(
                         value=message.value,
@@ -190,8 +194,8 @@ class KafkaPython:
         consumer = self.consumer()
         place = TopicPartition(topic, partition)
         try:
-            earliest = asked(lambda: consumer.beginning_offsets([place]))[place]
-            return earliest, asked(lambda: consumer.end_offsets([place]))[place]
+            earliest = translate_errors(lambda: consumer.beginning_offsets([place]))[place]
+            return earliest, translate_errors(lambda: consumer.end_offsets([place]))[place]
         finally:
             consumer.close()
 
@@ -199,7 +203,7 @@ class KafkaPython:
         consumer = self.consumer()
         place = TopicPartition(topic, partition)
         try:
-            found = asked(lambda: consumer.offsets_for_times({place: timestamp_ms}))[place]
+            found = translate_errors(lambda: consumer.offsets_for_times({place: timestamp_ms}))[place]
             return None if found is None or found.offset < 0 else found.offset
         finally:
             consumer.close()

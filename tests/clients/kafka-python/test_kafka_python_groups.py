@@ -6,7 +6,7 @@ import contextlib
 
 import group_scenarios
 import pytest
-from group_scenarios import GROUP_CONFIGS, GroupTests, Place
+from group_scenarios import GROUP_CONFIGS, GroupTests, Position
 from kafka import KafkaConsumer, TopicPartition
 from kafka.coordinator.assignors.range import RangePartitionAssignor
 from kafka.coordinator.assignors.roundrobin import RoundRobinPartitionAssignor
@@ -15,7 +15,7 @@ from kafka.errors import CommitFailedError, IllegalGenerationError, RebalanceInP
 from kafka_python_adapter import OLD, KafkaPython
 
 from data import Record
-from kafka_python_join import take_up_join
+from kafka_python_join import resume_join
 
 pytestmark = pytest.mark.broker_configs(GROUP_CONFIGS)
 
@@ -34,9 +34,9 @@ class KafkaPythonMember:
     def __init__(self, consumer: KafkaConsumer) -> None:
         self.consumer = consumer
 
-    def poll(self) -> list[Place]:
+    def poll(self) -> list[Position]:
         polled = self.consumer.poll(timeout_ms=500, max_records=200)
-        take_up_join(self.consumer)
+        resume_join(self.consumer)
         return [(message.partition, message.offset) for messages in polled.values() for message in messages]
 
     def commit(self) -> None:

@@ -1,4 +1,4 @@
-"""kcat, as people use it in a shell: produce, consume, query, list."""
+"""Produce, consume, query and metadata tests with kcat."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ CODECS = ["none", "gzip", "snappy", "lz4", "zstd"]
 
 
 def kcat(bootstrap: str, *arguments: str, given: bytes = b"", code: int = 0) -> bytes:
-    """Run kcat; the result is what it printed on standard output."""
+    """Run kcat, check its exit code and return its standard output."""
     done = subprocess.run(
         [program("kcat"), "-b", bootstrap, *arguments], input=given, capture_output=True, timeout=TIMEOUT_S, check=False
     )
@@ -35,11 +35,11 @@ def test_codec_round_trip(bootstrap: str, name: str) -> None:
     lines = [f"key{index}|value {index} {'x' * (index % 90)}" for index in range(5000)]
     given = "\n".join(lines).encode()
     kcat(bootstrap, "-P", "-t", topic, "-p", "0", "-z", name, "-K", "|", given=given)
-    expect("what comes back", consume(bootstrap, topic, "%k|%s\\n"), given + b"\n")
-    # librdkafka leaves a codec out, without a word, where the broker's version ranges do not promise it.
-    # (It also leaves out what would not become smaller, such as a first batch of one message.)
+    expect("consumed records", consume(bootstrap, topic, "%k|%s\\n"), given + b"\n")
+    # librdkafka silently skips compression if the broker's API versions do not imply support for the codec.
+    # It also skips batches that would not shrink, such as a first batch of one message.
     if name == "lz4" and FIND_COORDINATOR not in advertised_keys(bootstrap):
-        pytest.skip("librdkafka compresses by LZ4 only where FindCoordinator is advertised")
+        pytest.skip("librdkafka uses LZ4 only if FindCoordinator is advertised")
     expect("codec of the stored batches", codecs_of_batches(bootstrap, topic) | {0}, {0, CODECS.index(name)})
 
 
@@ -91,7 +91,7 @@ def test_idempotent_produce_round_trip(bootstrap: str) -> None:
     topic = topic_name("kcat-idempotent")
     given = "\n".join(str(i) for i in range(3000)).encode()
     kcat(bootstrap, "-P", "-t", topic, "-p", "0", "-X", "enable.idempotence=true", given=given)
-    expect("what comes back", consume(bootstrap, topic, "%s\\n"), given + b"\n")
+    expect("consumed records", consume(bootstrap, topic, "%s\\n"), given + b"\n")
 
 
 def test_record_over_the_size_limit_fails(bootstrap: str) -> None:

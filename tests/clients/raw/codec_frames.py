@@ -1,7 +1,7 @@
-"""What streams of each codec a batch may come in: those that Kafka's own consumers read.
+"""Compressed streams of each codec, and whether a broker must accept them: only if Kafka's consumers can read them.
 
-Each case is a stream made by hand around the same two records. A broker that takes one of the others stores a batch at
-which Java consumers stop for ever.
+Each stream is built by hand around the same two records. A broker that accepts an unreadable stream stores a batch
+that blocks Java consumers permanently.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ PRIMES = 2654435761, 2246822519, 3266489917, 668265263, 374761393
 Case = tuple[str, bytes, bool]
 
 
-def _turned(value: int, bits: int) -> int:
+def _rotate_left(value: int, bits: int) -> int:
     return (value << bits | value >> (32 - bits)) & MASK
 
 
@@ -33,15 +33,15 @@ def xxh32(data: bytes) -> int:
         lanes = [(p1 + p2) & MASK, p2, 0, -p1 & MASK]
         for start in range(0, at, 16):
             for lane, word in enumerate(struct.unpack_from("<4I", data, start)):
-                lanes[lane] = _turned((lanes[lane] + word * p2) & MASK, 13) * p1 & MASK
-        value = sum(_turned(lane, bits) for lane, bits in zip(lanes, (1, 7, 12, 18), strict=True))
+                lanes[lane] = _rotate_left((lanes[lane] + word * p2) & MASK, 13) * p1 & MASK
+        value = sum(_rotate_left(lane, bits) for lane, bits in zip(lanes, (1, 7, 12, 18), strict=True))
     value = (value + len(data)) & MASK
     while at + 4 <= len(data):
         (word,) = struct.unpack_from("<I", data, at)
-        value = _turned((value + word * p3) & MASK, 17) * p4 & MASK
+        value = _rotate_left((value + word * p3) & MASK, 17) * p4 & MASK
         at += 4
     for byte in data[at:]:
-        value = _turned((value + byte * p5) & MASK, 11) * p1 & MASK
+        value = _rotate_left((value + byte * p5) & MASK, 11) * p1 & MASK
     value = (value ^ value >> 15) * p2 & MASK
     value = (value ^ value >> 13) * p3 & MASK
     return value ^ value >> 16
@@ -64,7 +64,7 @@ def packed(data: bytes, *, is_checked: bool = False) -> bytes:
 
 
 def repeating(literals: int) -> bytes:
-    """A block of an LZ4 frame with a run of one value, told by a match, and that many literals behind it."""
+    """A block of an LZ4 frame with a run of one value, encoded as a match, followed by `literals` literals."""
     records = record(0, b"a") + record(1, b"b" * 40)
     start = records.index(b"b" * 40) + 1
     match = len(records) - start - literals
@@ -77,7 +77,7 @@ def repeating(literals: int) -> bytes:
 def lz4(
     blocks: bytes, flags: int = 0x60, size: int = 0x40, fields: bytes = b"", wrong: int = 0, end: bytes = bytes(4)
 ) -> bytes:
-    """An LZ4 frame; `wrong` is what is added to the checksum of its header."""
+    """An LZ4 frame; `wrong` is added to its header checksum."""
     descriptor = bytes([flags, size]) + fields
     check = (xxh32(descriptor) >> 8) + wrong & 0xFF
     return b"\x04\x22\x4d\x18" + descriptor + bytes([check]) + blocks + end
@@ -133,7 +133,7 @@ def lz4_cases() -> Iterator[Case]:
 
 
 def gzip(data: bytes, flags: int = 0, fields: bytes = b"", crc: int = 0, size: int = 0) -> bytes:
-    """A gzip member; `crc` and `size` are what is wrong with its end."""
+    """A gzip member; `crc` and `size` are XORed into its trailer."""
     deflate = zlib.compressobj(1, zlib.DEFLATED, -15)
     body = deflate.compress(data) + deflate.flush()
     head = b"\x1f\x8b\x08" + bytes([flags]) + bytes(6) + fields
@@ -250,7 +250,7 @@ CASES = {"gzip": gzip_cases, "snappy": snappy_cases, "lz4": lz4_cases, "zstd": z
 
 
 if __name__ == "__main__":
-    # The same table for the tests of crates/chronik-protocol, which have long blocks of their own.
+    # Print the table for the tests of crates/chronik-protocol, which have long blocks of their own.
     for name, cases in CASES.items():
-        for what, stream, is_taken in [case for case in cases() if len(case[1]) < 1000]:
-            print(name, "taken" if is_taken else "refused", stream.hex() or "-", what)
+        for label, stream, is_accepted in [case for case in cases() if len(case[1]) < 1000]:
+            print(name, "taken" if is_accepted else "refused", stream.hex() or "-", label)

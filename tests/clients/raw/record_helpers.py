@@ -14,8 +14,8 @@ GOOD = record(0, b"a") + record(1, b"b")
 
 
 def produce_v8(connection: Connection, topic: str, records: bytes) -> tuple[int, list[int], bool]:
-    """Error code, indexes of the records at fault, and whether there is a text."""
-    reader = connection.ask(PRODUCE, 8, produce_body(topic, records))
+    """Return the error code, the indexes of the invalid records, and whether there is an error message."""
+    reader = connection.request(PRODUCE, 8, produce_body(topic, records))
     reader.i32(), reader.string(), reader.i32(), reader.i32()
     code = reader.i16()
     reader.i64(), reader.i64(), reader.i64()
@@ -27,7 +27,7 @@ def produce_v8(connection: Connection, topic: str, records: bytes) -> tuple[int,
 
 
 def topic_with(connection: Connection, **configs: str) -> str:
-    """A new topic of one partition that answers."""
+    """Create a topic with one partition and wait until it has a leader."""
     topic = topic_name("raw-records")
     settings = {name.replace("_", "."): value for name, value in configs.items()}
     expect("create", create_topic(connection, topic, configs=settings), 0)

@@ -1,4 +1,4 @@
-"""Sequence numbers of idempotent producers, said by hand."""
+"""Sequence numbers of idempotent producers, sent as raw requests."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ OUT_OF_ORDER_SEQUENCE, DUPLICATE_SEQUENCE, INVALID_PRODUCER_EPOCH = 45, 46, 47
 def init_producer_id(connection: Connection) -> tuple[int, int]:
     """A new producer id and its epoch."""
     for _ in range(100):
-        reader = connection.ask(INIT_PRODUCER_ID, 0, string(None) + i32(60_000))
+        reader = connection.request(INIT_PRODUCER_ID, 0, string(None) + i32(60_000))
         reader.i32()
         code, producer_id, epoch = reader.i16(), reader.i64(), reader.i16()
-        # COORDINATOR_LOAD_IN_PROGRESS and its like pass.
+        # COORDINATOR_LOAD_IN_PROGRESS and the other coordinator errors are transient.
         if code not in (14, 15, 16):
             break
     expect("InitProducerId", code, 0)
@@ -44,7 +44,7 @@ def test_duplicates_are_ignored_and_sequence_gaps_rejected(bootstrap: str) -> No
         expect("sequences 0–1 again", produce(connection, topic, numbered(me, 0, b"a", b"b")), (0, 0))
         expect("sequence 2 again", produce(connection, topic, numbered(me, 2, b"c")), (0, 2))
         expect("sequence 9", produce(connection, topic, numbered(me, 9, b"z"))[0], OUT_OF_ORDER_SEQUENCE)
-        # The same place with other bounds is no duplicate.
+        # A batch with the same first sequence but another length is not a duplicate.
         expect("sequences 0–2", produce(connection, topic, numbered(me, 0, b"a", b"b", b"c"))[0], OUT_OF_ORDER_SEQUENCE)
         expect("sequence 3", produce(connection, topic, numbered(me, 3, b"d")), (0, 3))
         expect("high watermark", fetch(connection, topic)[1], 4)
@@ -61,7 +61,7 @@ def test_last_five_batches_are_deduplicated(bootstrap: str) -> None:
         for sequence in range(3, 8):
             expect("duplicate", produce(connection, topic, numbered(me, sequence, b"x")), (0, sequence))
         # Kafka cannot tell a batch that has left this window from one that is out of order. Chronik can (ADR 12), and
-        # says what clients take for a success.
+        # returns DUPLICATE_SEQUENCE_NUMBER, which clients treat as success.
         code, offset = produce(connection, topic, numbered(me, 2, b"x"))
         expect("too old", (code in (OUT_OF_ORDER_SEQUENCE, DUPLICATE_SEQUENCE), offset), (True, -1))
         expect("too new", produce(connection, topic, numbered(me, 9, b"x"))[0], OUT_OF_ORDER_SEQUENCE)
@@ -83,7 +83,7 @@ def test_new_producer_epoch_fences_the_old_one(bootstrap: str) -> None:
 
 
 def test_unknown_producer_may_start_at_any_sequence(bootstrap: str) -> None:
-    # Kafka takes any first sequence of a producer that it does not know: its records may have been deleted.
+    # Kafka accepts any first sequence of a producer that it does not know: its records may have been deleted.
     topic = topic_name("raw-unknown-producer")
     with Connection(bootstrap) as connection:
         new_topic(connection, topic)

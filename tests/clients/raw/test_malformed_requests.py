@@ -1,4 +1,4 @@
-"""Frames that lie about themselves: noise, lengths, counts, slow and silent peers."""
+"""Malformed frames (random bytes, wrong lengths and counts), and clients that are slow or never read."""
 
 from __future__ import annotations
 
@@ -40,22 +40,22 @@ from wire import (
 INT32_MAX = 0x7FFF_FFFF
 
 
-def expect_closed(what: str, connection: Connection) -> None:
-    """Nothing but the end of the connection may come."""
+def expect_closed(label: str, connection: Connection) -> None:
+    """Assert that the broker closes the connection without a response."""
     try:
-        answer = connection.answer()
+        response = connection.receive()
     except Closed:
         return
     except TimeoutError:
-        raise AssertionError(f"{what}: the connection is still open") from None
-    raise AssertionError(f"{what}: answered {answer.data[:100].hex()}, want a closed connection")
+        raise AssertionError(f"{label}: the connection is still open") from None
+    raise AssertionError(f"{label}: got {response.data[:100].hex()}, want a closed connection")
 
 
-def closes(bootstrap: str, what: str, key: int, version: int, body: bytes) -> None:
-    """A request with a good header whose body must cost it the connection."""
+def closes(bootstrap: str, label: str, key: int, version: int, body: bytes) -> None:
+    """Send a body with a valid header, and assert that the broker closes the connection."""
     with Connection(bootstrap) as connection:
         connection.send(key, version, body)
-        expect_closed(what, connection)
+        expect_closed(label, connection)
 
 
 def test_broker_survives_random_bytes(bootstrap: str) -> None:
@@ -70,21 +70,21 @@ def test_broker_survives_random_frames(bootstrap: str) -> None:
     for _ in range(300):
         with Connection(bootstrap, timeout_s=0.02) as connection, contextlib.suppress(Closed, TimeoutError):
             connection.frame(noise.randbytes(noise.randrange(0, 400)))
-            connection.answer()
+            connection.receive()
 
 
 def test_broker_survives_random_request_bodies(bootstrap: str) -> None:
-    # A good header with a known key, so that the noise reaches the decoder of each message.
+    # A valid header with a known key, so that the noise reaches the decoder of each message.
     noise = random.Random(6)
     keys = [PRODUCE, FETCH, LIST_OFFSETS, METADATA, API_VERSIONS, 21, 22, 23, 32, 35, 37, 60, 61, 75]
     for _ in range(400):
         with Connection(bootstrap, timeout_s=0.02) as connection, contextlib.suppress(Closed, TimeoutError):
             connection.send(noise.choice(keys), noise.randrange(0, 14), noise.randbytes(noise.randrange(0, 200)))
-            connection.answer()
+            connection.receive()
 
 
 def test_broker_survives_a_changed_byte_at_every_position(bootstrap: str) -> None:
-    # Good requests with one byte changed at every place.
+    # Change one byte of a valid request, at each position in turn.
     noise = random.Random(7)
     topic = topic_name("raw-changed")
     for key, version, body in [
@@ -97,7 +97,7 @@ def test_broker_survives_a_changed_byte_at_every_position(bootstrap: str) -> Non
             changed[place] ^= noise.randrange(1, 256)
             with Connection(bootstrap, timeout_s=0.02) as connection, contextlib.suppress(Closed, TimeoutError):
                 connection.send(key, version, bytes(changed))
-                connection.answer()
+                connection.receive()
 
 
 def test_invalid_frame_length_closes_the_connection(bootstrap: str) -> None:
@@ -161,7 +161,7 @@ def test_invalid_string_length_closes_the_connection(bootstrap: str) -> None:
 def test_unknown_tagged_field_is_ignored(bootstrap: str) -> None:
     with Connection(bootstrap) as connection:
         tagged = uvarint(1) + uvarint(77) + uvarint(3) + b"abc"
-        reader = connection.ask(API_VERSIONS, 3, compact_string("raw-suite") + compact_string("1.0") + tagged)
+        reader = connection.request(API_VERSIONS, 3, compact_string("raw-suite") + compact_string("1.0") + tagged)
         expect("error", reader.i16(), 0)
 
 
@@ -173,7 +173,7 @@ def test_unknown_api_or_version_closes_the_connection(bootstrap: str) -> None:
 
 
 def test_produce_before_v3_closes_the_connection(bootstrap: str) -> None:
-    # The range of ApiVersions begins at 0 for the sake of old librdkafka; the versions are gone all the same.
+    # ApiVersions advertises Produce from v0 for old librdkafka, but v0 to v2 are not supported.
     for version in (0, 1, 2):
         body = i16(1) + i32(1000) + array(string("t") + array(i32(0) + i32(0)))
         closes(bootstrap, f"Produce v{version}", PRODUCE, version, body)
@@ -185,11 +185,11 @@ def test_request_sent_byte_by_byte_is_served(bootstrap: str) -> None:
         for byte in i32(len(frame)) + frame:
             connection.raw(bytes([byte]))
             time.sleep(0.005)
-        expect("correlation id", connection.answer().i32(), 9)
+        expect("correlation id", connection.receive().i32(), 9)
 
 
 def test_pipelined_responses_keep_request_order(bootstrap: str) -> None:
-    # Answers come in the order of the requests, also behind one that waits.
+    # The order also holds after a fetch that waits.
     topic = topic_name("raw-pipeline")
     with Connection(bootstrap) as connection:
         new_topic(connection, topic)
@@ -203,11 +203,11 @@ def test_pipelined_responses_keep_request_order(bootstrap: str) -> None:
                 sent.append(connection.send(API_VERSIONS, 0, b""))
             else:
                 sent.append(connection.send(API_VERSIONS, 3, compact_string("a") + compact_string("1") + NO_TAGS))
-        expect("correlation ids", [connection.answer().i32() for _ in sent], sent)
+        expect("correlation ids", [connection.receive().i32() for _ in sent], sent)
 
 
 def test_client_that_never_reads_does_not_block_others(bootstrap: str) -> None:
-    # Asks for much and reads nothing: its own problem, not that of the next connection.
+    # This client fetches a lot and reads nothing. The next connection must still be served.
     with Connection(bootstrap) as setup:
         topic = topic_name("raw-deaf")
         new_topic(setup, topic)
@@ -223,15 +223,15 @@ def test_broker_serves_500_connections(bootstrap: str) -> None:
     connections = [Connection(bootstrap) for _ in range(500)]
     try:
         for connection in connections[::50]:
-            expect("error", connection.ask(API_VERSIONS, 0, b"").i16(), 0)
+            expect("error", connection.request(API_VERSIONS, 0, b"").i16(), 0)
     finally:
         for connection in connections:
             connection.socket.close()
 
 
 def test_broker_survives_a_decompression_bomb(bootstrap: str) -> None:
-    # 1 GB of zeros in 1 MB of gzip, as one record. Kafka takes it: it never holds the whole.
-    # Whatever the answer, it comes in time, and the broker keeps its memory.
+    # 1 GB of zeros in 1 MB of gzip, as one record. Kafka accepts it, because it decompresses as a stream.
+    # Either outcome is allowed, but the broker must respond in time and not run out of memory.
     topic = topic_name("raw-bomb")
     size = 1_000_000_000
     head = i8(0) + varint(0) + varint(0) + varint(-1) + varint(size)
@@ -251,18 +251,18 @@ def test_broker_survives_a_decompression_bomb(bootstrap: str) -> None:
         if time.monotonic() - started > 45:
             raise AssertionError("the bomb held its connection for more than 45 s")
         expect("high watermark", fetch(connection, topic)[1], 1 if code == 0 else 0)
-        # Tools that look into the log afterwards do unpack it whole.
+        # Delete the topic: tools that inspect the log later would decompress the whole record.
         expect("delete", delete_topic(connection, topic), 0)
 
 
-# One member of a gzip stream with 10 MB of zeros: members may follow one another.
+# One member of a gzip stream with 10 MB of zeros: members can be concatenated.
 _ZEROS = gzip.compress(bytes(10_000_000), 9)
 
 
 def test_garbage_in_a_compressed_batch_gets_a_response(bootstrap: str) -> None:
-    # Kafka unpacks every batch and refuses this one with UNKNOWN_SERVER_ERROR (-1). A broker that does not
-    # unpack takes it, as bytes whose CRC is right. Either way it is answered, and what is in the log can
-    # be fetched.
+    # Kafka decompresses every batch and rejects this one with UNKNOWN_SERVER_ERROR (-1). A broker that does not
+    # decompress accepts it, because the CRC is valid. Either way the broker must respond, and the log must
+    # remain readable.
     topic = topic_name("raw-garbage")
     with Connection(bootstrap) as connection:
         new_topic(connection, topic)

@@ -1,6 +1,6 @@
-"""Batches whose header is right and whose records are not, in every codec; what topics ask of records.
+"""Batches with a valid header and invalid records, in every codec, and record checks that depend on topic configs.
 
-The codecs are written by hand, as frames that store their bytes: nothing else can be made to lie as precisely.
+The compressed streams are built by hand from uncompressed blocks, which gives exact control over the invalid bytes.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ UNKNOWN_SERVER_ERROR, MESSAGE_TOO_LARGE, INVALID_TIMESTAMP, INVALID_RECORD = -1,
 
 
 def _xxh32(data: bytes) -> int:
-    """xxHash of fewer than 16 bytes: what an LZ4 frame's header needs."""
+    """xxHash of fewer than 16 bytes: enough for an LZ4 frame header."""
     mask, p2, p3, p5 = 0xFFFFFFFF, 2246822519, 3266489917, 374761393
     value = (p5 + len(data)) & mask
     for byte in data:
@@ -53,7 +53,7 @@ def stored(codec: str, data: bytes) -> bytes:
     if codec == "gzip":
         return gzip.compress(data, 1)
     if codec == "snappy":
-        # One literal behind the length of it all, in a stream as snappy-java writes it.
+        # The total length and then one literal, in a stream as snappy-java writes it.
         length, literal = b"", len(data)
         while literal >= 0x80:
             length += bytes([literal & 0x7F | 0x80])
@@ -92,18 +92,18 @@ def sized(fields: bytes) -> bytes:
     return varint(len(fields)) + fields
 
 
-def refused(connection: Connection, topic: str, what: str, records: bytes, code: int) -> None:
-    """A produce that must be refused without naming a record, and must leave nothing in the log."""
+def assert_rejected(connection: Connection, topic: str, label: str, records: bytes, code: int) -> None:
+    """Assert that a produce fails with this code, names no record and appends nothing."""
     before = fetch(connection, topic)[1]
-    expect(what, produce_v8(connection, topic, records)[:2], (code, []))
-    expect(f"{what}: high watermark", fetch(connection, topic)[1], before)
+    expect(label, produce_v8(connection, topic, records)[:2], (code, []))
+    expect(f"{label}: high watermark", fetch(connection, topic)[1], before)
 
 
 def test_malformed_records_are_rejected(bootstrap: str) -> None:
-    lies = [
+    invalid_batches = [
         ("more records than there are", GOOD, 3),
         ("fewer records than there are", GOOD, 1),
-        ("bytes behind the last record", GOOD + b"xx", 2),
+        ("bytes after the last record", GOOD + b"xx", 2),
         ("a negative length", varint(-5) + GOOD, 2),
         ("a record longer than its fields", sized(body() + b"zz"), 1),
         ("a record shorter than its fields", sized(body()[:-3]), 1),
@@ -112,19 +112,19 @@ def test_malformed_records_are_rejected(bootstrap: str) -> None:
         ("headers that are not there", sized(body(tail=varint(5))), 1),
         ("a key longer than the record", sized(i8(0) + varint(0) + varint(0) + varint(100) + b"k"), 1),
         ("a record of no bytes", b"\x00", 1),
-        ("no records where one is said", b"", 1),
+        ("no records with a count of 1", b"", 1),
     ]
     with Connection(bootstrap) as connection:
         topic = topic_with(connection)
         for codec in CODECS:
             expect(f"{codec}: good", produce_v8(connection, topic, packed(codec, GOOD, 2)), (0, [], False))
-            for what, records, count in lies:
-                refused(connection, topic, f"{codec}: {what}", packed(codec, records, count), INVALID_RECORD)
+            for label, records, count in invalid_batches:
+                assert_rejected(connection, topic, f"{codec}: {label}", packed(codec, records, count), INVALID_RECORD)
             for deltas in [(1,), (0, 0), (0, 2)]:
-                # Kafka lets these pass where nothing is compressed.
+                # Kafka accepts these in uncompressed batches.
                 if codec != "none":
-                    lie = b"".join(sized(body(delta)) for delta in deltas)
-                    code, indexes, _ = produce_v8(connection, topic, packed(codec, lie, len(deltas)))
+                    invalid = b"".join(sized(body(delta)) for delta in deltas)
+                    code, indexes, _ = produce_v8(connection, topic, packed(codec, invalid, len(deltas)))
                     expect(f"{codec}: offsets {deltas}", (code != 0, indexes), (True, []))
 
 
@@ -135,12 +135,12 @@ def test_invalid_compressed_streams_are_rejected(bootstrap: str) -> None:
         for codec in [codec for codec in CODECS if codec != "none"]:
             stream = stored(codec, GOOD)
             half = stream[: len(stream) // 2]
-            for what, data in [("garbage", b"garbage garbage"), ("cut", stream[:-3]), ("half", half)]:
+            for label, data in [("garbage", b"garbage garbage"), ("cut", stream[:-3]), ("half", half)]:
                 good = Batch(data, 2, CODECS[codec], base_timestamp_ms=now_ms, max_timestamp_ms=now_ms)
-                refused(connection, topic, f"{codec}: {what}", good.encode(), UNKNOWN_SERVER_ERROR)
+                assert_rejected(connection, topic, f"{codec}: {label}", good.encode(), UNKNOWN_SERVER_ERROR)
         for number in (5, 7):
             unknown = replace(batch(b"a"), attributes=number).encode()
-            refused(connection, topic, f"codec {number}", unknown, UNKNOWN_SERVER_ERROR)
+            assert_rejected(connection, topic, f"codec {number}", unknown, UNKNOWN_SERVER_ERROR)
 
 
 def test_wrong_max_timestamp_is_corrected(bootstrap: str) -> None:
@@ -148,11 +148,11 @@ def test_wrong_max_timestamp_is_corrected(bootstrap: str) -> None:
         topic = topic_with(connection)
         now_ms = int(time.time() * 1000)
         for offset, codec in enumerate(CODECS):
-            # The header's largest timestamp is put right: lookups by time rely on it.
-            lie = packed(codec, record(0, b"a"), 1, base_timestamp_ms=now_ms + offset, max_timestamp_ms=1)
-            expect(f"{codec}: produce", produce(connection, topic, lie), (0, offset))
-            asked = i32(-1) + array(string(topic) + array(i32(0) + i64(now_ms + offset)))
-            reader = connection.ask(LIST_OFFSETS, 1, asked)
+            # The broker corrects the header's max timestamp: lookups by time rely on it.
+            invalid = packed(codec, record(0, b"a"), 1, base_timestamp_ms=now_ms + offset, max_timestamp_ms=1)
+            expect(f"{codec}: produce", produce(connection, topic, invalid), (0, offset))
+            requested = i32(-1) + array(string(topic) + array(i32(0) + i64(now_ms + offset)))
+            reader = connection.request(LIST_OFFSETS, 1, requested)
             reader.i32(), reader.string(), reader.i32(), reader.i32()
             expect(f"{codec}: lookup", (reader.i16(), reader.i64(), reader.i64()), (0, now_ms + offset, offset))
 
@@ -164,21 +164,21 @@ def test_each_record_timestamp_is_validated(bootstrap: str) -> None:
         topic = topic_with(connection, message_timestamp_before_max_ms=str(week_ms))
         late = sized(body()) + sized(body(1, stamp=week_ms)) + sized(body(2)) + sized(body(3, stamp=-2 * week_ms))
         for codec, number in CODECS.items():
-            answer = produce_v8(connection, topic, packed(codec, late, 4))
-            expect(f"{codec}: next week and the week before last", answer, (INVALID_TIMESTAMP, [1, 3], True))
-            answer = produce_v8(connection, topic, packed(codec, GOOD, 2, base_timestamp_ms=-1, max_timestamp_ms=-1))
-            expect(f"{codec}: no timestamps", answer, (0, [], False))
-            answer = produce_v8(connection, topic, packed(codec, GOOD, 2, attributes=number | 8))
-            expect(f"{codec}: the broker's type", answer, (0, [], False))
+            response = produce_v8(connection, topic, packed(codec, late, 4))
+            expect(f"{codec}: next week and the week before last", response, (INVALID_TIMESTAMP, [1, 3], True))
+            response = produce_v8(connection, topic, packed(codec, GOOD, 2, base_timestamp_ms=-1, max_timestamp_ms=-1))
+            expect(f"{codec}: no timestamps", response, (0, [], False))
+            response = produce_v8(connection, topic, packed(codec, GOOD, 2, attributes=number | 8))
+            expect(f"{codec}: the broker's type", response, (0, [], False))
         topic = topic_with(connection, message_timestamp_type="LogAppendTime", message_timestamp_before_max_ms="1")
         for codec, number in CODECS.items():
             old = packed(codec, GOOD, 2, base_timestamp_ms=5, max_timestamp_ms=5)
-            reader = connection.ask(PRODUCE, 7, produce_body(topic, old))
+            reader = connection.request(PRODUCE, 7, produce_body(topic, old))
             reader.i32(), reader.string(), reader.i32(), reader.i32()
             code, _, stamp = reader.i16(), reader.i64(), reader.i64()
             expect(f"{codec}: log append time", (code, now_ms - 5000 <= stamp), (0, True))
-            answer = produce_v8(connection, topic, packed(codec, GOOD, 2, attributes=number | 8))
-            expect(f"{codec}: log append time of the producer", answer, (INVALID_TIMESTAMP, [0, 1], True))
+            response = produce_v8(connection, topic, packed(codec, GOOD, 2, attributes=number | 8))
+            expect(f"{codec}: log append time of the producer", response, (INVALID_TIMESTAMP, [0, 1], True))
 
 
 def test_compacted_topic_rejects_records_without_keys(bootstrap: str) -> None:
@@ -187,8 +187,8 @@ def test_compacted_topic_rejects_records_without_keys(bootstrap: str) -> None:
         for policy in ("compact", "compact,delete"):
             topic = topic_with(connection, cleanup_policy=policy)
             for codec in CODECS:
-                answer = produce_v8(connection, topic, packed(codec, mixed, 4))
-                expect(f"{policy}, {codec}: no key", answer, (INVALID_RECORD, [1, 3], True))
+                response = produce_v8(connection, topic, packed(codec, mixed, 4))
+                expect(f"{policy}, {codec}: no key", response, (INVALID_RECORD, [1, 3], True))
                 expect(f"{policy}, {codec}: keys", produce(connection, topic, packed(codec, GOOD, 2))[0], 0)
             expect(f"{policy}: high watermark", fetch(connection, topic)[1], 2 * len(CODECS))
 
@@ -205,7 +205,7 @@ def test_batches_are_stored_in_the_topic_codec(bootstrap: str) -> None:
                 codec_kept = struct.unpack_from(">h", kept, 21)[0] & 7
                 expect(f"{codec} to {name}: codec", codec_kept, CODECS[codec] if number < 0 else number)
                 if codec_kept == CODECS[codec]:
-                    expect(f"{codec} to {name}: as it came", kept[16:], sent[16:])
+                    expect(f"{codec} to {name}: stored unchanged", kept[16:], sent[16:])
                 elif codec_kept == 0:
                     expect(f"{codec} to {name}: records", kept[61:], GOOD)
 
@@ -219,8 +219,8 @@ def test_size_limit_applies_before_and_after_recompression(bootstrap: str) -> No
             now_ms = int(time.time() * 1000)
             small = Batch(tight, 1, 1, base_timestamp_ms=now_ms, max_timestamp_ms=now_ms).encode()
             expect(f"{compression}: compressed", produce(connection, topic, small)[0], code)
-            answer = produce(connection, topic, packed("none", large, 1))[0]
-            expect(f"{compression}: not compressed", answer, MESSAGE_TOO_LARGE)
+            response = produce(connection, topic, packed("none", large, 1))[0]
+            expect(f"{compression}: not compressed", response, MESSAGE_TOO_LARGE)
 
 
 def test_last_entry_wins_if_a_request_repeats_a_partition(bootstrap: str) -> None:
@@ -240,20 +240,20 @@ def test_last_entry_wins_if_a_request_repeats_a_partition(bootstrap: str) -> Non
             ([entry(one, records(first), records(last))], 1),
             ([entry(one, records(first)), entry(other, records(first)), entry(one, records(last))], 2),
         ]:
-            reader = connection.ask(PRODUCE, 7, string(None) + i16(-1) + i32(10_000) + array(*topics))
-            answered = 0
+            reader = connection.request(PRODUCE, 7, string(None) + i16(-1) + i32(10_000) + array(*topics))
+            returned = 0
             for _ in range(reader.i32()):
                 reader.string()
                 for _ in range(reader.i32()):
                     expect("index and error", (reader.i32(), reader.i16()), (0, 0))
                     reader.take(24)
-                    answered += 1
-            expect("number of answers", answered, min(len(topics), 2))
+                    returned += 1
+            expect("number of responses", returned, min(len(topics), 2))
             code, high_watermark, kept = fetch(connection, one)
-            expect("what is kept", (code, high_watermark, kept.count(b"the last one")), (0, end, end))
+            expect("stored records", (code, high_watermark, kept.count(b"the last one")), (0, end, end))
         head = i32(-1) + i32(0) + i32(1) + i32(1 << 20) + i8(0) + i32(0) + i32(-1)
-        asked = array(entry(one, place(0), place(1)), entry(one, place(2)))
-        reader = connection.ask(FETCH, 10, head + asked + array())
+        requested = array(entry(one, place(0), place(1)), entry(one, place(2)))
+        reader = connection.request(FETCH, 10, head + requested + array())
         reader.i32(), reader.i16(), reader.i32()
         expect("topics of a fetch", (reader.i32(), reader.string(), reader.i32()), (1, one, 1))
         reader.take(4 + 2 + 8 + 8 + 8 + 4)

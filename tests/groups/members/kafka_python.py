@@ -12,7 +12,7 @@ from kafka.coordinator.assignors.sticky.sticky_assignor import StickyPartitionAs
 from kafka.errors import KafkaError
 from member_events import Member
 
-from kafka_python_join import take_up_join
+from kafka_python_join import resume_join
 
 ASSIGNORS = {
     "range": RangePartitionAssignor,
@@ -59,7 +59,7 @@ def main() -> None:
     consumer.subscribe([member.topic], listener=Listener(member, consumer))
     while not member.leaves:
         polled = consumer.poll(timeout_ms=200, max_records=500)
-        take_up_join(consumer)
+        resume_join(consumer)
         member.consumed((m.partition, m.offset) for messages in polled.values() for m in messages)
         if polled:
             # If partitions moved meanwhile, their new owner reads the records again.
