@@ -1,6 +1,6 @@
-"""Holds who may know whom: the crates, and the top modules of the broker.
+"""Holds who may know whom: the crates, and the top modules of the broker and the server.
 
-edges.py, from the top of the repository
+`test_edges.py` runs the checks.
 
 A crate or a module uses those of lower layers only, so that a change of one is no concern of those below it. Where a
 new edge is wanted, it is wanted here too.
@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import re
 import subprocess
-import sys
 from pathlib import Path
 
 # From the lowest. What stands in one layer does not know each other.
@@ -20,7 +19,7 @@ CRATES = [
     ["metadata"],
     ["log", "raft", "controller", "coordinator", "identity", "client"],
     ["broker", "admin", "bench"],
-    ["cli", "console"],
+    ["cli", "console", "net"],
     ["server", "sim"],
 ]
 BROKER = [
@@ -37,6 +36,16 @@ BROKER = [
 COMPOSITION = {"assembly", "broker", "quorum_lease"}
 # The broker's top module. It may use every other module, and it alone may use `chronik-raft`.
 BROKER_TOP = "node"
+SERVER = [
+    ["os", "http_client", "node_sources"],
+    ["memory"],
+    ["config"],
+    ["client_limits", "health", "logging", "quorum"],
+    ["metrics", "threads"],
+    ["http", "peers", "replica_client"],
+    ["process"],
+    ["node"],
+]
 
 Edges = dict[str, set[str]]
 
@@ -103,17 +112,3 @@ def broker_violations(root: Path) -> list[str]:
     edges = {name: used - COMPOSITION if name in COMPOSITION else used for name, used in module_edges(root).items()}
     layers = [*BROKER, sorted(COMPOSITION), ["api"], [BROKER_TOP]]
     return forbidden(edges, layers, set()) + raft_users(root)
-
-
-def main() -> int:
-    """Check the edges, and the check itself by an edge that leads up."""
-    assert forbidden({"a": {"b"}, "b": {"a"}}, [["a"], ["b"]], set()) == ["a uses b, which is not below it"]
-    found = [f"crate {words}" for words in forbidden(crate_edges(), CRATES, set())]
-    found += broker_violations(Path("crates/chronik-broker/src"))
-    for words in found:
-        print(f"{words}; see tests/structure/edges.py")
-    return 1 if found else 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())

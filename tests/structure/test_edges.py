@@ -25,3 +25,7 @@ def test_broker_modules_depend_only_on_lower_layers() -> None:
 
 def test_upward_dependency_is_detected() -> None:
     assert edges.forbidden({"a": {"b"}, "b": {"a"}}, [["a"], ["b"]], set()) == ["a uses b, which is not below it"]
+
+
+def test_server_modules_depend_only_on_lower_layers() -> None:
+    assert edges.forbidden(edges.module_edges(Path("crates/chronik-server/src")), edges.SERVER, set()) == []

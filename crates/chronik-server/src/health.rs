@@ -15,8 +15,8 @@ use chronik_metadata::MetadataLog as _;
 use chronik_types::MonotonicMs;
 use serde_json::{Value, json};
 
-use crate::metrics::NodeSources;
-use crate::signals::Stop;
+use crate::node_sources::NodeSources;
+use crate::os::signals::Stop;
 use in_sync::ReplicaCountsCache;
 
 /// A node this many metadata entries behind what it knows to be decided is not ready. An idle node is behind by none;

@@ -19,25 +19,24 @@ use chronik_broker::{
 use chronik_identity::Process;
 use chronik_log::{Cleaner, CleanerOptions, ManagerOptions};
 use chronik_metadata::{FORMAT_VERSION_MAX, MetadataImage, MetadataLog as _, ProposeError};
+use chronik_net::{Clock, LiveLimits, Service};
 use chronik_raft::{NoPeers, RaftConfig, RaftTimeouts, Transport};
 use chronik_types::{DiskId, MonotonicMs, Now};
 use tokio::time::sleep;
 
 use crate::client_limits::ClientLimits;
-use crate::clock::Clock;
 use crate::config::ExternalListeners;
 use crate::health::{Health, Step};
-use crate::metrics::NodeSources;
-use crate::net::{LiveLimits, Service};
-use crate::open_files::FileShares;
+use crate::node_sources::NodeSources;
+use crate::os::open_files::FileShares;
+use crate::os::{allocator, idle_cores, system};
 use crate::peers::{Disagreement, Identity, PeerLinks, PeerNetwork, ReplicaGuard};
-use crate::process::{self, ClusterContext, Context, NotReady, OnFailure};
+use crate::process::{self, ClusterContext, Context, NotReady};
 use crate::replica_client::{Prover, ReplicaClient, Timeouts};
 use crate::threads::{
-    DiskWatch, MetadataThread, OnPanic, Waker, Worker, monitor_disk, start_cleaner, start_disk_watch,
-    start_metadata, start_passwords, start_token_keys,
+    DiskWatch, MetadataThread, OnFailure, OnPanic, Waker, Worker, monitor_disk, start_cleaner,
+    start_disk_watch, start_metadata, start_passwords, start_token_keys,
 };
-use crate::{idle_cores, system};
 
 /// How often a node that waits for its cluster looks again, in milliseconds.
 const READY_CHECK_MS: u64 = 20;
@@ -74,6 +73,10 @@ impl Service for BrokerService {
 
     fn connection_delay_ms(&self, now: MonotonicMs, from: IpAddr) -> Option<u64> {
         self.broker.connection_delay_ms(now, from)
+    }
+
+    fn expect_frame(&self, frame_bytes: usize) {
+        allocator::expect_frame(frame_bytes);
     }
 
     fn has_quotas(&self) -> bool {

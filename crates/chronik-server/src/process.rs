@@ -12,23 +12,24 @@ use std::sync::Arc;
 use std::sync::mpsc::RecvTimeoutError;
 use std::time::Duration;
 
+use chronik_net::tls::{LiveTls, TlsError};
+use chronik_net::{Clock, Entrance, Listener, LiveLimits, Service, Socket, SocketOptions};
 use chronik_types::Now;
 use chronik_types::log_event::PROGRESS;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 
-use crate::clock::Clock;
 use crate::config::{self, Command, Config, ConsoleAccess, ExternalListeners, LogFormat, SecurityMode};
 use crate::health::Step;
-use crate::http::{self, HealthCheck, Site};
+use crate::http::{self, Site};
+use crate::http_client::{HealthCheck, Url};
 use crate::logging::{ProcessLoggers, write_to};
 use crate::memory::{self, MIB, MemoryLimits};
 use crate::metrics::{Host, Telemetry};
-use crate::net::{self, Entrance, Listener, LiveLimits, Service, Socket, SocketOptions};
-use crate::signals::{self, Stop};
-use crate::threads::{OnPanic, Worker};
-use crate::tls::{LiveTls, TlsError};
-use crate::{allocator, foreign, logging, peers, quorum, system};
+use crate::os::signals::{self, Stop};
+use crate::os::{allocator, foreign_data, system};
+use crate::threads::{OnFailure, OnPanic, Worker};
+use crate::{logging, peers, quorum};
 
 /// How long requests that have been read may take to finish once the process is to end. Kafka clients' fetches
 /// wait for half a second by default.
@@ -68,9 +69,6 @@ pub struct Context {
     /// What changes the log levels, where the process has logging.
     pub loggers: Option<ProcessLoggers>,
 }
-
-/// Called when a node cannot do its work any more.
-pub type OnFailure = Arc<dyn Fn() + Send + Sync>;
 
 /// What a node of a cluster is opened with beside the rest.
 pub struct ClusterContext {
@@ -175,7 +173,7 @@ pub fn run(
 }
 
 /// Prints what a node says of itself.
-fn check_health(url: &http::Url) -> ExitCode {
+fn check_health(url: &Url) -> ExitCode {
     match HealthCheck::run(url) {
         Ok(check) => {
             // Whoever runs this looks at the exit code; nobody may be reading.
@@ -238,7 +236,7 @@ fn start_and_wait(
     // Dropped last.
     let (_running, ended) = std::sync::mpsc::channel::<()>();
     // Before anything else, so that nothing else is said: a Kafka that runs there has the ports too.
-    foreign::check(&config.data_dir)?;
+    foreign_data::check(&config.data_dir)?;
     let memory_source = fit_to_memory(&mut config);
     let memory = config.memory();
     let clock = Clock::start();
@@ -276,7 +274,8 @@ fn start_and_wait(
         .enable_all()
         .build()?;
     runtime.spawn(memory::trim_near_limit(memory.total));
-    let sockets = runtime.block_on(net::bind(&config.bind.0, config.kafka_port, config.socket_options()))?;
+    let sockets =
+        runtime.block_on(chronik_net::bind(&config.bind.0, config.kafka_port, config.socket_options()))?;
     let addresses: Vec<SocketAddr> = sockets.iter().filter_map(|socket| socket.local_addr().ok()).collect();
     let kafka_port = addresses.first().map_or(config.kafka_port, SocketAddr::port);
     let cluster = match &config.place {
@@ -288,7 +287,7 @@ fn start_and_wait(
                 .thread_name("peers")
                 .enable_all()
                 .build()?;
-            let sockets = peer_runtime.block_on(net::bind(&config.bind.0, own.raft_port, options))?;
+            let sockets = peer_runtime.block_on(chronik_net::bind(&config.bind.0, own.raft_port, options))?;
             // What is copied is written to the disk on threads of its own, as many as clients have: where a log is cut, or
             // `flush.messages` is set, they wait for syncs.
             let replica_runtime = tokio::runtime::Builder::new_multi_thread()
@@ -320,7 +319,7 @@ fn start_and_wait(
             mechanisms: settings.mechanisms,
             is_login_optional: settings.is_lenient,
             nodes: Some((config.node_id, proof.clone())),
-            creation_rate: settings.creation_rate.map(|rate| Arc::new(net::CreationRate::new(rate))),
+            creation_rate: settings.creation_rate.map(|rate| Arc::new(chronik_net::CreationRate::new(rate))),
             console_keys: console_keys.clone(),
         };
         Ok::<_, TlsError>(Arc::new(entrance))
@@ -333,7 +332,7 @@ fn start_and_wait(
         let options = SocketOptions { port_variable: EXTERNAL_LISTENERS, ..config.socket_options() };
         let name: Arc<str> = external.name.as_str().into();
         let host = external.bind.as_ref().unwrap_or(&config.bind.0);
-        let bound = runtime.block_on(net::bind(host, external.port, options))?;
+        let bound = runtime.block_on(chronik_net::bind(host, external.port, options))?;
         let entrance = next_entrance()?;
         let socket =
             |socket| Socket { name: Some(Arc::clone(&name)), entrance: Arc::clone(&entrance), socket };

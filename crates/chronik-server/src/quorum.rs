@@ -11,7 +11,7 @@ use chronik_raft::QuorumRecovery;
 use chronik_raft::inspect::summarize_log;
 
 use crate::config::Config;
-use crate::system::DataDirError;
+use crate::os::system::DataDirError;
 
 /// What an operator is told of the node that would run with these settings.
 pub(crate) fn describe(config: &Config) -> Result<String, Box<dyn Error>> {

@@ -5,7 +5,7 @@
 //! failure closes the connection, and the next request opens another: the broker paces them. A task that panics ends the
 //! process, as a thread does: its lane would fetch nothing any more, and nobody would be told.
 //!
-//! In a secured cluster both ends prove first that they are nodes of it (`tls::replica_door`).
+//! In a secured cluster both ends prove first that they are nodes of it (`tls::replica_handshake`).
 
 use std::collections::BTreeMap;
 use std::io;
@@ -14,6 +14,9 @@ use std::time::Duration;
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use chronik_broker::{Lane, PeerAnswer, PeerClient, PeerError};
+use chronik_net::panic_text;
+use chronik_net::tls::replica_handshake::{self, NotOpened};
+use chronik_net::tls::{NodeProof, Stream};
 use chronik_types::NodeId;
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -22,9 +25,7 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use crate::threads::{OnPanic, panic_text};
-use crate::tls::replica_door::{self, NotOpened};
-use crate::tls::{NodeProof, Stream};
+use crate::threads::OnPanic;
 
 /// What a task is called where it is told that it has panicked.
 const TASK_NAME: &str = "replica-fetcher";
@@ -83,7 +84,7 @@ impl Prover {
         };
         let socket = dial().await?;
         let Some(keys) = self.proof.keys() else { return Ok(Stream::Plain(socket)) };
-        let opening = async { Ok(replica_door::open(socket, keys, self.own_id, to).await) };
+        let opening = async { Ok(replica_handshake::open(socket, keys, self.own_id, to).await) };
         match limited(PROOF_MAX, opening).await? {
             Ok(stream) => Ok(stream),
             Err(NotOpened::NotSecured(_)) if !self.proof.is_wanted_of_all() => {

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use chronik_broker::{Connection, ConnectionId, Reply, ResponsePart};
+use chronik_net::{Clock, Service};
 use chronik_protocol::frame;
 use chronik_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use chronik_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
@@ -15,10 +16,8 @@ use chronik_protocol::messages::{
     CreateTopicsRequest, CreateTopicsResponse, Message, ProduceRequest, ProduceResponse,
 };
 use chronik_protocol::records::{BatchBuilder, BatchOptions};
-use chronik_server::clock::Clock;
 use chronik_server::config::{self, Command};
 use chronik_server::metrics::Telemetry;
-use chronik_server::net::Service;
 use chronik_server::node;
 use chronik_server::process::{Context, Node};
 

@@ -1,7 +1,6 @@
 //! Whole processes: this test's own executable runs again as a node with a toy service.
-#![expect(clippy::unwrap_used, clippy::expect_used, reason = "a test's helpers fail the test")]
+#![expect(clippy::unwrap_used, reason = "a test's helpers fail the test")]
 
-#[expect(unreachable_pub, dead_code, reason = "each test file uses a part of it")]
 mod toy;
 
 use std::error::Error;
@@ -11,8 +10,8 @@ use std::path::Path;
 use std::process::{Child, ChildStdout, Command, ExitStatus, Stdio};
 use std::sync::Arc;
 
+use chronik_server::os::system::DataDirError;
 use chronik_server::process::{Context, Node, run};
-use chronik_server::system::DataDirError;
 use chronik_server::threads::{Waker, Worker};
 use chronik_types::Now;
 use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process, setrlimit};

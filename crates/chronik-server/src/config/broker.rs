@@ -6,8 +6,8 @@ use chronik_broker::config::{
     Allowed, BalanceConfig, BrokerConfig, BrokerConfigEntry, BrokerValues, ClusterNode, ConfigType,
     ExternalEndpoint, GroupConfig, TOPIC_CONFIGS, TransactionConfig, is_kafka_broker_config,
 };
-
 use chronik_log::{CleanerOptions, ManagerOptions, ScrubberOptions};
+use chronik_net::{Limits, NODE_CONNECTIONS_PER_PEER, SocketOptions};
 use chronik_types::DiskId;
 
 use super::external::ExternalListeners;
@@ -15,8 +15,7 @@ use super::load::Origin;
 use super::options::{Config, OPTIONS, OptionSpec};
 use super::peers::{Peer, is_loopback};
 use super::value::ValueType;
-use crate::net::{Limits, NODE_CONNECTIONS_PER_PEER, SocketOptions};
-use crate::open_files::FileShares;
+use crate::os::open_files::FileShares;
 
 /// The name of the listener that every node has.
 const MAIN_LISTENER: &str = "PLAINTEXT";

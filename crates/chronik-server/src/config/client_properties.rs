@@ -2,9 +2,10 @@
 
 use std::fmt::Write as _;
 
+use chronik_net::tls::Pem;
+
 use super::load::ConfigError;
 use super::options::Config;
-use crate::tls::Pem;
 
 impl Config {
     /// What `--command-config` takes, for the user `admin`.

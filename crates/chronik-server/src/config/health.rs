@@ -11,7 +11,7 @@ use std::path::Path;
 use super::load::ConfigError;
 use super::value::Host;
 use super::{CONFIG_VARIABLE, PROPERTIES_VARIABLE, read_values};
-use crate::http::Url;
+use crate::http_client::Url;
 
 /// The port that is asked where nothing names one; the examples and the container image use it.
 const DEFAULT_HTTP_PORT: u16 = 9644;

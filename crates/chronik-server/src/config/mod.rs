@@ -28,7 +28,7 @@ use std::path::{Path, PathBuf};
 
 use chronik_broker::config::{BrokerRule, TOPIC_CONFIGS};
 
-use crate::http::Url;
+use crate::http_client::Url;
 
 pub use advertise::{Advertise, AdvertiseError};
 pub use cluster::REMEMBERED;
@@ -40,6 +40,7 @@ pub use options::{Config, OPTIONS, OptionSpec, RunTimeChange, option};
 pub(crate) use peers::is_loopback;
 pub use peers::{Peer, Peers, PeersError};
 pub use security::ListenerSettings;
+pub(crate) use tokens::TokenSettings;
 pub use value::{
     CleanupPolicies, CompressionType, ConsoleAccess, Host, LogFilter, LogFormat, SecurityMode, StoreType,
     TimestampType, ValueType,

@@ -7,6 +7,7 @@
 use std::path::PathBuf;
 
 use chronik_broker::config::TOPIC_CONFIGS;
+use chronik_net::tls::{ClientAuth, PrincipalRules};
 use chronik_security::Secret;
 use chronik_types::NodeId;
 
@@ -19,7 +20,6 @@ use super::value::{
     CleanupPolicies, CompressionType, ConsoleAccess, Host, LogFilter, LogFormat, SecurityMode, StoreType,
     TimestampType, Value, ValueType,
 };
-use crate::tls::{ClientAuth, PrincipalRules};
 
 /// What there is to know of one setting.
 #[derive(Clone, Copy, Debug)]

@@ -13,12 +13,12 @@ use std::io;
 use std::path::Path;
 
 use chronik_broker::config::{Authorization, SecurityConfig};
+use chronik_net::tls::{NodeKeys, NodeProof, admin_password, metrics_token};
 use chronik_security::{JaasEntry, Principal, Secret};
 
 use super::load::{ConfigError, Written};
 use super::options::{Config, option};
 use super::value::SecurityMode;
-use crate::tls::{NodeKeys, NodeProof, admin_password, metrics_token};
 
 /// The user of the configuration.
 const ADMIN: &str = "admin";

@@ -12,6 +12,8 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use chronik_net::Mechanisms;
+use chronik_net::tls::{self, ClientAuth, Pem, PrincipalRules, TlsSettings};
 use chronik_security::{Mechanism, Secret};
 
 use super::external::ExternalListeners;
@@ -19,8 +21,6 @@ use super::listeners::Described;
 use super::load::{ConfigError, Written};
 use super::options::{Config, option};
 use super::value::SecurityMode;
-use crate::net::Mechanisms;
-use crate::tls::{self, ClientAuth, Pem, PrincipalRules, TlsSettings};
 
 /// What stands before a setting for one listener.
 pub(super) const OF_LISTENER: &str = "listener.name.";

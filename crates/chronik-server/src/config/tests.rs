@@ -1,7 +1,7 @@
+use chronik_net::tls::NodeProof;
 use chronik_security::Mechanism;
 
 use super::*;
-use crate::tls::NodeProof;
 
 fn run_with(flags: &[&str], variables: &[(&str, &str)], file: Option<&str>) -> Result<Command, ConfigError> {
     run_with_bytes(flags, variables, file.map(str::as_bytes))

@@ -2,13 +2,23 @@
 
 use super::load::ConfigError;
 use super::options::Config;
-use crate::threads::TokenSettings;
 use chronik_security::TokenRules;
 
 /// Where the keys are that check them.
 const URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
 const AUDIENCE: &str = "sasl.oauthbearer.expected.audience";
 const ISSUER: &str = "sasl.oauthbearer.expected.issuer";
+
+/// The location of the OAUTHBEARER signing keys, and the rules that tokens must meet.
+#[derive(Clone, Debug)]
+pub(crate) struct TokenSettings {
+    /// `file:/path` or `https://host/path`.
+    pub(crate) url: String,
+    /// A PEM file with the CAs to trust for `url`. Without it, the system's CAs are trusted.
+    pub(crate) roots: Option<String>,
+    /// The claims that a token must have.
+    pub(crate) rules: TokenRules,
+}
 
 impl Config {
     /// Whose tokens let clients in, and what they have to say.

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use chronik_net::tls::{ClientAuth, PrincipalRules};
 use chronik_security::Secret;
 use chronik_types::NodeId;
 
@@ -9,7 +10,6 @@ use super::advertise::Advertise;
 use super::contacts::Contacts;
 use super::external::ExternalListeners;
 use super::peers::Peers;
-use crate::tls::{ClientAuth, PrincipalRules};
 
 /// A kind of value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

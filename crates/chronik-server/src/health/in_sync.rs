@@ -13,7 +13,7 @@ use serde_json::json;
 use tokio::sync::oneshot;
 
 use super::{Health, Readiness};
-use crate::metrics::NodeSources;
+use crate::node_sources::NodeSources;
 
 /// How long a probe waits for the controller to confirm the metadata, in milliseconds. It takes one round trip.
 const CONFIRMATION_MS_MAX: u64 = 2_000;

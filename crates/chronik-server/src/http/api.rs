@@ -11,11 +11,11 @@ use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue, ORIGIN, SET_COOKIE
 use hyper::{Method, Request};
 use serde_json::{Value, json};
 
+use super::anonymous;
 use super::console::{self, respond};
 use super::login::{Logins, Session};
 use super::routes::Answer as Response;
 use super::site::Site;
-use super::strangers;
 use super::transport::Caller;
 
 /// Bytes of a change: a record may have as many.
@@ -115,7 +115,7 @@ async fn admit_program(
     let refusal = || Answer::refusal(401, "Log in with a user and a password of this cluster.");
     let with_token = site.telemetry.as_ref().filter(|telemetry| telemetry.token().is_some());
     if caller.is_node
-        || with_token.is_some_and(|telemetry| strangers::is_trusted(telemetry, request.headers()))
+        || with_token.is_some_and(|telemetry| anonymous::is_trusted(telemetry, request.headers()))
     {
         let asked = chronik_console::Request {
             path: request.uri().path(),
@@ -123,7 +123,7 @@ async fn admit_program(
         };
         return if site.has_client_config || Console::is_report(asked) { Ok(None) } else { Err(refusal()) };
     }
-    let login = request.headers().get(AUTHORIZATION).and_then(strangers::shown_login).ok_or_else(refusal)?;
+    let login = request.headers().get(AUTHORIZATION).and_then(anonymous::shown_login).ok_or_else(refusal)?;
     logins.log_in(caller, login, false).await.map(Some)
 }
 

@@ -6,7 +6,7 @@ use chronik_metadata::{MetadataImage, MetadataLog as _, PartitionImage, TopicIma
 use chronik_types::{NodeId, PartitionIndex};
 use serde_json::{Value, json};
 
-use crate::metrics::NodeSources;
+use crate::node_sources::NodeSources;
 
 /// The most moves that one answer lists; `moving_partitions` counts all.
 const MOVES_MAX: usize = 1_000;

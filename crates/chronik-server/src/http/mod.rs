@@ -5,16 +5,15 @@
 //! connections, header bytes and the time of the whole exchange. A page of the console that stays open has a connection of
 //! another kind, over which it hears of changes.
 
+mod anonymous;
 mod api;
 mod body;
-mod client;
 mod cluster;
 mod console;
 mod key;
 mod login;
 mod routes;
 mod site;
-mod strangers;
 mod transport;
 
 use std::convert::Infallible;
@@ -23,6 +22,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use chronik_net::{BindError, SocketOptions};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -31,16 +31,13 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
-use crate::net::{self, BindError, SocketOptions};
+use crate::os::open_files::HTTP_CONNECTIONS_MAX;
 use crate::threads::{OnPanic, Worker};
 
-pub use client::{CheckError, HealthCheck, Url};
 pub use key::Key;
 pub use site::{Site, serve_console};
 pub use transport::console_keys;
 
-/// Connections that are served at once; more wait to be accepted.
-pub const CONNECTIONS_MAX: usize = 64;
 /// Bytes of a request's line and headers.
 pub const HEADER_BYTES_MAX: usize = 16 * 1024;
 /// Headers of a request.
@@ -71,8 +68,9 @@ pub struct HttpPort {
 pub fn open(host: &str, port: u16) -> Result<HttpPort, Box<dyn std::error::Error>> {
     let runtime = Builder::new_current_thread().enable_all().build()?;
     let options = SocketOptions { port_variable: HTTP_PORT, ..SocketOptions::default() };
-    let sockets =
-        runtime.block_on(net::bind(host, port, options)).map_err(|error: BindError| Box::new(error))?;
+    let sockets = runtime
+        .block_on(chronik_net::bind(host, port, options))
+        .map_err(|error: BindError| Box::new(error))?;
     Ok(HttpPort { runtime, sockets })
 }
 
@@ -111,7 +109,7 @@ impl HttpPort {
         let body = move || {
             runtime.block_on(async move {
                 let streams = Arc::new(Semaphore::new(STREAMS_MAX));
-                let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+                let permits = Arc::new(Semaphore::new(HTTP_CONNECTIONS_MAX));
                 if let Some((tls, telemetry)) = site.transports.tls.clone().zip(site.telemetry.as_ref()) {
                     tokio::spawn(tls.follow(*telemetry.clock()));
                 }

@@ -13,11 +13,11 @@ use serde_json::{Value, json};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
+use super::anonymous;
 use super::api;
 use super::body::AnswerBody;
 use super::console;
 use super::site::Site;
-use super::strangers;
 use super::transport::Caller;
 use crate::health::{Readiness, Step};
 use crate::metrics::{OPENMETRICS, PLAIN, Telemetry};
@@ -52,7 +52,7 @@ pub(super) async fn answer(site: &Site, request: Request<Incoming>, caller: Call
     if let Some(telemetry) = &site.telemetry
         && (is_of_node || site.logins.is_none())
         && !caller.is_node
-        && !strangers::is_trusted(telemetry, request.headers())
+        && !anonymous::is_trusted(telemetry, request.headers())
     {
         return (for_stranger(telemetry, &request).await, false);
     }
@@ -107,10 +107,10 @@ pub(super) async fn answer(site: &Site, request: Request<Incoming>, caller: Call
 /// What somebody is told who does not show the token that this node wants.
 async fn for_stranger(telemetry: &Arc<Telemetry>, request: &Request<Incoming>) -> Answer {
     match request.uri().path() {
-        "/health/live" => strangers::verdict(&live(telemetry).await),
-        "/health/ready" => strangers::verdict(&ready(telemetry)),
-        "/health/in-sync" => strangers::verdict(&in_sync(telemetry).await),
-        _ => strangers::refusal(),
+        "/health/live" => anonymous::verdict(&live(telemetry).await),
+        "/health/ready" => anonymous::verdict(&ready(telemetry)),
+        "/health/in-sync" => anonymous::verdict(&in_sync(telemetry).await),
+        _ => anonymous::refusal(),
     }
 }
 

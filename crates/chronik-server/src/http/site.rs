@@ -9,6 +9,8 @@ use chronik_broker::{Connection, Introduction};
 use chronik_client::{Address, Bootstrap, Security, Visitor, parse_properties};
 use chronik_console::{Access, Console, Entry, Guard, Surroundings};
 use chronik_metadata::MetadataLog as _;
+use chronik_net::tls::{ClientAuth, LiveTls, TlsSettings};
+use chronik_net::{ApiStats, Clock, LATENCY_BOUNDS_US, Socket};
 use chronik_security::{Mechanism, Principal, Secret};
 use chronik_types::TimestampMs;
 use parking_lot::Mutex;
@@ -16,15 +18,12 @@ use parking_lot::Mutex;
 use super::key::Key;
 use super::login::{Logins, security_of};
 use super::transport::Transports;
-use crate::clock::Clock;
 use crate::config::{Config, ConsoleAccess};
 use crate::health::Step;
 use crate::logging;
-use crate::metrics::{ApiStats, LATENCY_BOUNDS_US, Telemetry};
-use crate::net::Socket;
-use crate::system;
+use crate::metrics::Telemetry;
+use crate::os::system;
 use crate::threads::OnPanic;
-use crate::tls::{ClientAuth, LiveTls, TlsSettings};
 
 /// Produce, by its number in the protocol.
 const PRODUCE: i16 = 0;

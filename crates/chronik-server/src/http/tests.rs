@@ -3,9 +3,11 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
+use chronik_net::Clock;
+
 use super::*;
-use crate::clock::Clock;
 use crate::health::Step;
+use crate::http_client::{HealthCheck, Url};
 use crate::metrics::Telemetry;
 
 struct Server {
@@ -118,7 +120,7 @@ fn hostile_bytes_are_refused_and_do_no_harm() {
 fn silent_connections_do_not_keep_others_out_for_ever() {
     let server = server();
     let silent: Vec<TcpStream> =
-        (0..CONNECTIONS_MAX).map(|_| TcpStream::connect(server.address).expect("it listens")).collect();
+        (0..HTTP_CONNECTIONS_MAX).map(|_| TcpStream::connect(server.address).expect("it listens")).collect();
     // Served once the first of them have been cut off.
     assert!(server.check("/").is_healthy);
     drop(silent);

@@ -4,11 +4,11 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use chronik_net::tls::{LiveTls, NodeKeys, NodeProof, Stream, TlsStream, console_handshake};
 use tokio::net::TcpStream;
 
 use super::key::Key;
 use crate::config::Config;
-use crate::tls::{LiveTls, NodeKeys, NodeProof, Stream, TlsStream, visitor_door};
 
 /// The first byte of TLS.
 const TLS_HANDSHAKE: u8 = 0x16;
@@ -44,7 +44,9 @@ impl Transports {
             ([TLS_HANDSHAKE], Some(tls), _) => {
                 (Stream::Tls(Box::new(TlsStream::accept(socket, tls.config()).await?)), false)
             }
-            ([visitor_door::BEGINNING], _, Some(keys)) => (visitor_door::admit(socket, keys).await?.0, true),
+            ([console_handshake::BEGINNING], _, Some(keys)) => {
+                (console_handshake::admit(socket, keys).await?.0, true)
+            }
             _ => (Stream::Plain(socket), false),
         };
         let is_encrypted = matches!(stream, Stream::Tls(_));

@@ -7,14 +7,13 @@ use std::fmt::Debug;
 use std::sync::Arc;
 
 use chronik_admin::{Event, EventKind, iso_time};
+use chronik_net::Clock;
 use chronik_types::log_event::{PROGRESS, REBALANCE_STARTED, RebalanceCause};
 use parking_lot::Mutex;
 use tracing::field::{Field, Visit};
 use tracing::{Level, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::layer::Context;
-
-use crate::clock::Clock;
 
 /// The capacity of the list, which then takes about 400 kB.
 const EVENTS_MAX: usize = 2_000;

@@ -15,6 +15,7 @@ use std::io;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use chronik_net::Clock;
 use chronik_types::TimestampMs;
 use jiff::Timestamp;
 use tracing::field::{Field, Visit};
@@ -23,7 +24,6 @@ use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::layer::{Context, SubscriberExt as _};
 use tracing_subscriber::{Layer, Registry, reload};
 
-use crate::clock::Clock;
 use crate::config::{LogFilter, LogFormat};
 
 pub use events::RecentEvents;

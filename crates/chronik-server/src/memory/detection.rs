@@ -3,7 +3,7 @@
 use rustix::process::{Resource, getrlimit};
 
 use super::{MEMORY_BYTES_MIN, MIB, pool_threads_max};
-use crate::system;
+use crate::os::system;
 
 /// The stack of a thread. Process limits count all of it, used or not.
 const STACK_BYTES: u64 = 2 * MIB;

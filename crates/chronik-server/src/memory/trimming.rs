@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use super::MIB;
-use crate::{allocator, system};
+use crate::os::{allocator, system};
 
 /// The fastest growth that is noticed in time, in bytes per millisecond. A process far below its limit is checked seldom.
 const GROWTH_BYTES_PER_MS: u64 = MIB;

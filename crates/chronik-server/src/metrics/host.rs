@@ -4,12 +4,13 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::path::Path;
 
+use chronik_net::Socket;
+use chronik_net::tls::ClientAuth;
+
 use super::exposition::Exposition;
 use crate::config::ListenerSettings;
 use crate::memory::MemoryShares;
-use crate::net::Socket;
-use crate::system::{self, cgroup_limit, read_text as read};
-use crate::tls::ClientAuth;
+use crate::os::system::{self, cgroup_limit, read_text as read};
 
 /// What is settled when the process starts.
 #[derive(Debug)]

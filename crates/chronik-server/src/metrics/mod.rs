@@ -19,7 +19,6 @@ mod idle;
 mod partitions;
 mod process;
 mod rebalances;
-mod requests;
 mod rights;
 mod rows;
 mod security;
@@ -30,47 +29,27 @@ use std::fmt;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use chronik_broker::{Broker, DenialCounts};
+use chronik_broker::DenialCounts;
 use chronik_disk::DiskState;
-use chronik_log::LogManager;
-use chronik_raft::RaftHandle;
+use chronik_net::tls::LiveTls;
+use chronik_net::{Clock, Gauges, RequestStats};
 use chronik_security::Secret;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::registry::Registry;
 use tokio::runtime::RuntimeMetrics;
 
-use crate::clock::Clock;
 use crate::health::Health;
-use crate::net::Gauges;
-use crate::tls::LiveTls;
+use crate::node_sources::NodeSources;
 
 pub use exposition::{OPENMETRICS, PLAIN};
 pub(crate) use host::Host;
-pub use requests::{API_KEYS_MAX, ApiStats, LATENCY_BOUNDS_US, Outcome, RequestStats};
 pub use rows::SeriesLimits;
 
 use bounds::RemoteBounds;
 use exposition::Exposition;
 use idle::Idle;
 use rows::Omitted;
-
-/// The parts of a node that are asked at each scrape.
-#[derive(Clone)]
-pub struct NodeSources {
-    /// The broker.
-    pub broker: Arc<Broker>,
-    /// Its logs.
-    pub logs: Arc<LogManager>,
-    /// Its metadata log.
-    pub metadata: RaftHandle,
-}
-
-impl fmt::Debug for NodeSources {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("NodeSources").finish_non_exhaustive()
-    }
-}
 
 /// All that is told of this process. It is there before the node is, and learns of its parts as they come.
 #[derive(Debug)]

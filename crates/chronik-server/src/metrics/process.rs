@@ -7,7 +7,8 @@ use chronik_disk::DiskState;
 use super::Telemetry;
 use super::exposition::Exposition;
 use crate::health::Step;
-use crate::{logging, system};
+use crate::logging;
+use crate::os::system;
 
 pub(super) fn tell(into: &mut Exposition<'_>, telemetry: &Telemetry) -> fmt::Result {
     into.gauges("chronik_build_info", "1 for the version that runs.", |sample| {

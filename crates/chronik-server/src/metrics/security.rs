@@ -3,10 +3,11 @@
 use std::fmt;
 use std::sync::Arc;
 
+use chronik_net::Gauges;
+use chronik_net::tls::LiveTls;
+
 use super::NodeSources;
 use super::exposition::Exposition;
-use crate::net::Gauges;
-use crate::tls::LiveTls;
 
 pub(super) fn tell(
     into: &mut Exposition<'_>,

@@ -5,10 +5,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use chronik_broker::OFFERS;
+use chronik_net::{ApiStats, Gauges, LATENCY_BOUNDS_US, RequestStats};
 
 use super::exposition::Exposition;
-use super::requests::{ApiStats, LATENCY_BOUNDS_US, RequestStats};
-use crate::net::Gauges;
 
 /// The name that requests of unknown APIs are told under.
 const UNKNOWN: &str = "Unknown";

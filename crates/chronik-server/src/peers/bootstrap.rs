@@ -7,6 +7,7 @@ use std::time::Duration;
 use chronik_broker::node::METADATA_DIR;
 use chronik_disk::{Disk as _, RealDisk};
 use chronik_identity::{Bootstrap, Probe, Survey};
+use chronik_net::tls::NodeProof;
 use chronik_types::DiskId;
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -17,11 +18,11 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::addresses::Addresses;
 use super::handshake::{self, About, Greeting, HandshakeError, Hello, Refusal, RefusalKind, Stream};
-use super::incoming::{ACCEPT_PAUSE_MS, HELLO_MS_MAX, STRANGERS_MAX, hear};
+use super::incoming::{ACCEPT_PAUSE_MS, HELLO_MS_MAX, hear};
 use super::outgoing::NotConnected;
 use super::probe::{PROBE_MS_MAX, classify, request};
 use crate::config::{Config, Peer};
-use crate::tls::NodeProof;
+use crate::os::open_files::STRANGERS_MAX;
 
 /// How often the survey is evaluated, in milliseconds.
 const DECIDE_MS: u64 = 5;

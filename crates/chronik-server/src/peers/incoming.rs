@@ -7,6 +7,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use chronik_net::tls::{self, NodeProof};
 use chronik_raft::{MESSAGE_BYTES_MAX, PROPOSAL_BYTES_MAX};
 use tokio::io::{AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
@@ -20,14 +21,10 @@ use super::handshake::{
 use super::outgoing::{SNAPSHOT_TAKEN, set_up};
 use super::validation::{record_address, validate};
 use super::{Shared, checks, join, requests};
-use crate::tls::{self, NodeProof};
+use crate::os::open_files::{CONNECTIONS_PER_PEER_MAX, STRANGERS_MAX};
 
 /// How long whoever connects may take to say who it is, in milliseconds.
 pub(super) const HELLO_MS_MAX: u64 = 2_000;
-/// Connections for each peer: its messages, a snapshot, a few requests, and as many that are about to be replaced.
-pub(crate) const CONNECTIONS_PER_PEER_MAX: usize = 16;
-/// Connections beside those, for whoever has not said yet who it is.
-pub(crate) const STRANGERS_MAX: usize = 32;
 /// The largest message beside a snapshot: one entry of the greatest size, and its surroundings.
 const FRAME_BYTES_MAX: usize = 2 * PROPOSAL_BYTES_MAX;
 /// Messages smaller than this share a system call.

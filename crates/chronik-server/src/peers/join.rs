@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use chronik_identity::check_admission;
 use chronik_metadata::{AdmitNode, CommandBatch, CommandError, MemberImage, MetadataLog as _, ProposeError};
+use chronik_net::tls::Stream;
 use chronik_types::DiskId;
 use tokio::io::AsyncWriteExt as _;
 use tokio::sync::oneshot;
@@ -24,7 +25,6 @@ use super::handshake::{self, About, HandshakeError, Hello, Refusal, RefusalKind}
 use super::outgoing::{ADMISSION_MS_MAX, NotConnected, ask_to_join};
 use super::probe::{probe, try_probe};
 use crate::config::{Contact, Peer, Peers};
-use crate::tls::Stream;
 
 /// How long a leader tries to reach a node that wants to join, in milliseconds. A name server may learn its name only now, and
 /// a wrong address is to be refused within 5 s.

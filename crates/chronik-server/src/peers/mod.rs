@@ -32,21 +32,19 @@ use std::time::Duration;
 
 use chronik_identity::{AddressChange, Process};
 use chronik_metadata::{MetadataImage, MetadataLog as _};
+use chronik_net::tls::NodeProof;
+use chronik_net::{Clock, Service, canonical};
 use chronik_raft::RaftHandle;
 use chronik_types::{BrokerEpoch, DiskId, NodeId};
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, watch};
 
-use crate::clock::Clock;
 use crate::config::{Contact, Peer, Peers};
-use crate::net::{Service, canonical};
-use crate::process::OnFailure;
-use crate::tls::NodeProof;
+use crate::threads::OnFailure;
 use addresses::Addresses;
 pub(crate) use bootstrap::find_cluster;
 use handshake::{Refusal, RefusalKind, Stream};
-pub(crate) use incoming::{CONNECTIONS_PER_PEER_MAX, STRANGERS_MAX};
 use links::Links;
 pub use links::PeerTransport;
 pub(crate) use replica_guard::ReplicaGuard;

@@ -16,6 +16,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use chronik_net::canonical;
+use chronik_net::tls::{self, NodeProof, is_of_another_secret};
 use chronik_types::NodeId;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufWriter};
 use tokio::net::TcpStream;
@@ -29,8 +31,6 @@ use super::handshake::{
 use super::link::Link;
 use super::{Shared, checks};
 use crate::config::{Contact, Peer};
-use crate::net::canonical;
-use crate::tls::{self, NodeProof, is_of_another_secret};
 
 /// The pause after the first attempt that failed; it doubles up to [`PAUSE_MS_MAX`].
 const PAUSE_MS_MIN: u64 = 20;

@@ -4,6 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use chronik_identity::{NodeStatus, Probe};
+use chronik_net::tls::NodeProof;
 use tokio::time::timeout;
 
 use super::Shared;
@@ -11,7 +12,6 @@ use super::frame::read_frame;
 use super::handshake::{self, Greeting, HandshakeError, Hello, Stream};
 use super::outgoing::{NotConnected, hello, prove};
 use crate::config::{Contact, Peer};
-use crate::tls::NodeProof;
 
 /// How long a probe may take, in milliseconds. Another node's handshake may wait for two of them.
 pub(super) const PROBE_MS_MAX: u64 = 800;

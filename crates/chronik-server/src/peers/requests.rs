@@ -9,6 +9,7 @@ use chronik_broker::{
     Access, Answered, Connection, ConnectionId, ControllerLink, Reply, Response, ResponsePart,
 };
 use chronik_metadata::MetadataLog as _;
+use chronik_net::tls;
 use chronik_types::NodeId;
 use tokio::io::AsyncWriteExt as _;
 use tokio::sync::oneshot;
@@ -18,7 +19,6 @@ use super::frame::{FrameError, read_frame, write_frame};
 use super::handshake::Stream;
 use super::outgoing::connect_or_fail;
 use super::{PeerNetwork, Shared};
-use crate::tls;
 
 /// How long an answer may take, in milliseconds. What is asked is known to the other node.
 const ANSWER_MS_MAX: u64 = 5_000;

@@ -7,16 +7,16 @@ use chronik_broker::{Connection, Reply, Responder, Response, ResponsePart};
 use chronik_disk::SimDisk;
 use chronik_identity::Probe;
 use chronik_metadata::{AdmitNode, Command, CommandBatch, ForgetNode, MemberImage, SetClusterId};
+use chronik_net::tls::NodeKeys;
+use chronik_net::{SocketOptions, bind};
 use chronik_raft::{NoPeers, RaftConfig, RaftDriver};
 use chronik_types::{MonotonicMs, Now};
+use handshake::{About, Greeting, Hello, RefusalKind, introduce};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use super::frame::{FrameError, read_frame, write_frame};
 use super::*;
-use crate::net::{SocketOptions, bind};
-use crate::tls::NodeKeys;
-use handshake::{About, Greeting, Hello, RefusalKind, introduce};
 
 /// How long a test waits for something that must happen.
 const PATIENCE: Duration = Duration::from_secs(20);

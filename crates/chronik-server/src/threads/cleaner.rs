@@ -3,10 +3,10 @@
 use std::io;
 
 use chronik_log::CleanerWorker;
+use chronik_net::Clock;
 use chronik_types::{MonotonicMs, Now};
 
 use super::worker::{Duty, OnPanic, Waker, Worker};
-use crate::clock::Clock;
 
 /// Starts a thread that drives `worker`. It works in small steps, so that it is stopped soon whatever it does; what was
 /// begun then is begun anew after the next start.

@@ -7,13 +7,13 @@ use std::sync::Arc;
 
 use chronik_broker::Broker;
 use chronik_disk::{DISK_CHECK_MS, DiskHealth, DiskHealthOptions, DiskState, RealDisk};
+use chronik_net::Clock;
 use chronik_raft::RaftHandle;
 use chronik_types::{MonotonicMs, Now};
 
 use super::worker::{Duty, OnPanic, Waker, Worker};
-use crate::clock::Clock;
 use crate::config::Config;
-use crate::runtime_disk::RuntimeDisk;
+use crate::os::runtime_disk::RuntimeDisk;
 use disconnect::disconnect_clients;
 
 /// The pause between two rounds of disconnecting clients from a node whose disk has stalled, in milliseconds.

@@ -6,12 +6,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use chronik_disk::DiskLock;
+use chronik_net::Clock;
 use chronik_raft::{RaftDriver, RaftError, RaftHandle};
 
+use super::OnFailure;
 use super::worker::{OnPanic, Worker};
-use crate::clock::Clock;
 use crate::health::Health;
-use crate::process::OnFailure;
 
 /// What the thread drives, and what it holds while it does.
 pub struct MetadataThread {

@@ -11,7 +11,5 @@ pub use cleaner::start_cleaner;
 pub(crate) use disk_health::{DiskWatch, monitor_disk, start_disk_watch};
 pub use metadata::{MetadataThread, start_metadata};
 pub(crate) use passwords::start_passwords;
-pub(crate) use token_keys::{TokenSettings, start_token_keys};
-pub use worker::{Duty, OnPanic, Waker, Worker};
-
-pub(crate) use worker::panic_text;
+pub(crate) use token_keys::start_token_keys;
+pub use worker::{Duty, OnFailure, OnPanic, Waker, Worker};

@@ -10,8 +10,10 @@ use std::time::Duration;
 
 use chronik_broker::TokenCheck;
 use chronik_client::{Deadline, https_get};
-use chronik_security::{Failure, TokenError, TokenKeys, TokenRules};
+use chronik_security::{Failure, TokenError, TokenKeys};
 use parking_lot::RwLock;
+
+use crate::config::TokenSettings;
 
 /// How often keys are read without a reason.
 const READ_EVERY: Duration = Duration::from_hours(1);
@@ -23,17 +25,6 @@ const RETRY_MIN: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(10);
 /// How long a server may take for its keys.
 const FETCH_MAX: Duration = Duration::from_secs(10);
-
-/// Where the keys are, and what tokens must say.
-#[derive(Clone, Debug)]
-pub(crate) struct TokenSettings {
-    /// `file:/path` or `https://host/path`.
-    pub(crate) url: String,
-    /// A PEM file of certificates by which the server is trusted; without one those of the system count.
-    pub(crate) roots: Option<String>,
-    /// What tokens must say.
-    pub(crate) rules: TokenRules,
-}
 
 /// Starts the thread that reads keys, and gives what checks tokens with them. The thread ends with the process.
 pub(crate) fn start_token_keys(settings: TokenSettings) -> io::Result<TokenCheck> {

@@ -3,17 +3,15 @@
 //! Everything that happens outside of requests has this one form: timers, upkeep of logs, group syncs and the
 //! metadata log differ only in what they do when they run, and in when they want to run next.
 
-use std::any::Any;
 use std::fmt;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
+use chronik_net::{Clock, panic_text};
 use chronik_types::{MonotonicMs, Now};
 use parking_lot::{Condvar, Mutex};
-
-use crate::clock::Clock;
 
 /// What a thread does.
 pub trait Duty: Send + 'static {
@@ -33,6 +31,9 @@ impl<F: FnMut(Now) -> Option<MonotonicMs> + Send + 'static> Duty for F {
 /// Told when a duty has panicked, by the name of its thread. The process cannot go on without any of its duties:
 /// without timers parked requests stay for ever, without the metadata log nothing is decided.
 pub type OnPanic = Arc<dyn Fn(&'static str, &str) + Send + Sync>;
+
+/// Starts a graceful shutdown because the node can no longer do its work.
+pub type OnFailure = Arc<dyn Fn() + Send + Sync>;
 
 /// Wakes a [`Worker`]; cheap to clone and to call from any thread.
 #[derive(Clone, Debug, Default)]
@@ -187,12 +188,6 @@ impl Drop for Worker {
     fn drop(&mut self) {
         self.end();
     }
-}
-
-/// What a panic said.
-pub(crate) fn panic_text(panic: &(dyn Any + Send)) -> String {
-    let text = panic.downcast_ref::<&str>().map(|text| (*text).to_owned());
-    text.or_else(|| panic.downcast_ref::<String>().cloned()).unwrap_or_else(|| "no message".to_owned())
 }
 
 #[cfg(test)]

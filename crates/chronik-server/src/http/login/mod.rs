@@ -9,6 +9,7 @@ use std::sync::Arc;
 use chronik_client::{Security, Visitor};
 use chronik_console::{Answer, Console};
 use chronik_metadata::MetadataLog as _;
+use chronik_net::tls::NodeKeys;
 use chronik_security::{PlainLogin, Principal, ScramMechanism};
 use hyper::HeaderMap;
 use parking_lot::Mutex;
@@ -18,7 +19,6 @@ use super::key::Key;
 use super::transport::Caller;
 use crate::health::Step;
 use crate::metrics::Telemetry;
-use crate::tls::NodeKeys;
 use failures::Failures;
 use sessions::{Credentials, Sessions};
 
@@ -176,8 +176,8 @@ mod tests {
     use chronik_console::{Access, Entry};
 
     use super::*;
-    use crate::clock::Clock;
     use crate::http::site::NoNode;
+    use chronik_net::Clock;
 
     #[test]
     fn passwords_are_taken_over_tls_or_loopback_unless_the_operator_allows_more() {

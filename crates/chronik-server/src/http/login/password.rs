@@ -6,12 +6,11 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use chronik_broker::{Access, Broker, Connection, ConnectionId, Reply};
+use chronik_net::Clock;
 use chronik_protocol::frame::{FRAME_LENGTH_BYTES, encode_request};
 use chronik_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use chronik_security::{Mechanism, PlainLogin, Principal};
 use tokio::sync::oneshot;
-
-use crate::clock::Clock;
 
 /// What stands for the listener in the audit log.
 const LISTENER: &str = "the console";

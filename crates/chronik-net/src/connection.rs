@@ -1,0 +1,576 @@
+//! One client's connection: a future that reads requests, has them run, and sends the answers.
+
+mod deadlines;
+mod receiving;
+
+use std::future::poll_fn;
+use std::net::SocketAddr;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::BytesMut;
+use chronik_broker::{Access, Connection, ConnectionId, Reply};
+use chronik_security::Principal;
+use chronik_types::MonotonicMs;
+use tokio::net::TcpStream;
+use tokio::time::Instant;
+
+use crate::admission_queue::{Guest, Lobby};
+use crate::budget::Admission;
+use crate::budgets::{Budgets, Peer};
+use crate::clock::Clock;
+use crate::close_reason::CloseReason;
+use crate::creation_rate;
+use crate::limits::{BYTES_PER_TURN_MAX, Limits, REQUESTS_PER_TURN_MAX, UNPROVED_REQUESTS_MAX};
+use crate::listener_security::Entrance;
+use crate::live::LiveLimits;
+use crate::log_rate_limiter::LogGate;
+use crate::outbox::{Outbox, Taken};
+use crate::panic::panic_text;
+use crate::permit::Seat;
+use crate::registry::{Phase, Place};
+use crate::sender::Sender;
+use crate::service::Service;
+use crate::stats::{Outcome, RequestStats};
+use crate::tls::Stream;
+
+use deadlines::Deadlines;
+use receiving::{LARGE_FRAME_BYTES, PartialFrame, Receiver};
+
+/// What clients ask before they log in: `SaslHandshake`, `ApiVersions` and `SaslAuthenticate`.
+const BEFORE_LOGIN: [i16; 3] = [17, 18, SASL_AUTHENTICATE];
+
+/// The API key of `SaslAuthenticate`, under which its messages count without a header too.
+const SASL_AUTHENTICATE: i16 = 36;
+
+/// The authentication timeout is extended to this time for as long as the broker owes the client a response.
+const NEXT_LOGIN_REQUEST: Duration = Duration::from_secs(1);
+
+/// What all connections share.
+pub(crate) struct Shared {
+    pub(crate) service: Arc<dyn Service>,
+    pub(crate) limits: Limits,
+    pub(crate) live: Arc<LiveLimits>,
+    pub(crate) budgets: Arc<Budgets>,
+    pub(crate) clock: Clock,
+    pub(crate) stats: Arc<RequestStats>,
+    /// Who has yet to prove who he is.
+    pub(crate) unproved: Arc<Lobby>,
+    /// Connections that wait for a rate of new connections.
+    pub(crate) throttled: Arc<Lobby>,
+    /// Clients that asked for something without having logged in, although they could have.
+    pub(crate) unsecured_count: Arc<AtomicU64>,
+    /// Lets through some of the lines about clients that misbehave.
+    pub(crate) client_faults: LogGate,
+}
+
+impl Shared {
+    /// Counts somebody who was sent away, and has it told unless others were told just now.
+    pub(crate) fn refuse(&self, tell: impl FnOnce()) {
+        self.stats.refused();
+        self.client_faults.log(self.clock.monotonic(), tell);
+    }
+}
+
+/// Somebody who has been accepted.
+pub(crate) struct Accepted {
+    pub(crate) stream: TcpStream,
+    pub(crate) origin: Origin,
+}
+
+/// The way that somebody has come.
+pub(crate) struct Origin {
+    /// The address on this side.
+    pub(crate) local: SocketAddr,
+    pub(crate) peer: SocketAddr,
+    /// The listener's name.
+    pub(crate) listener: Option<Arc<str>>,
+    /// What the listener asks.
+    pub(crate) entrance: Arc<Entrance>,
+}
+
+impl Origin {
+    fn connection(&self, id: ConnectionId) -> Connection {
+        Connection::new(id, self.local, self.peer).by_listener(self.listener.clone())
+    }
+}
+
+/// Runs a connection until it ends.
+pub(crate) async fn run(shared: Arc<Shared>, place: Place, seat: Seat, accepted: Accepted) {
+    let passed = creation_rate::pass(&shared, &accepted).await;
+    let Accepted { stream, origin } = accepted;
+    if let Err(reason) = passed {
+        return log_end(&shared, &place, &origin.connection(place.id()), &reason);
+    }
+    if origin.entrance.is_open() {
+        let connection = Arc::new(origin.connection(place.id()));
+        return serve(Task::new(shared, place, seat, Stream::Plain(stream), connection)).await;
+    }
+    let guest = shared.unproved.enter();
+    let begun_at = Instant::now();
+    let admitting = origin.entrance.admit(stream, shared.limits.proof_ms_max);
+    let admitted = tokio::select! {
+        biased;
+        admitted = admitting => admitted,
+        () = guest.sent_away() => Err(CloseReason::Displaced),
+    };
+    match admitted {
+        Ok(admitted) => run_admitted(shared, place, seat, origin, admitted, Some((guest, begun_at))).await,
+        Err(reason) => log_end(&shared, &place, &origin.connection(place.id()), &reason),
+    }
+}
+
+/// Runs the connection of somebody who has been let in by the listener. A client may have to log in yet, and gives way to others until
+/// it has.
+pub(crate) async fn run_admitted(
+    shared: Arc<Shared>,
+    mut place: Place,
+    mut seat: Seat,
+    origin: Origin,
+    (stream, access): (Stream, Access),
+    guest: Option<(Guest, Instant)>,
+) {
+    if access.node.is_some() {
+        seat.pass_to_node();
+        place.pass_to_node();
+    }
+    let patience = Duration::from_millis(shared.limits.proof_ms_max);
+    let connection = Arc::new(origin.connection(place.id()).with_access(access));
+    let mut task = Task::new(shared, place, seat, stream, connection);
+    if task.connection.access.node.is_some() {
+        task.peer = Peer::Node;
+    }
+    task.believes_nodes = origin.entrance.believes_nodes();
+    if task.is_unproved()
+        && let Some((guest, begun_at)) = guest
+    {
+        let sent_away = Box::pin(guest.sent_away());
+        task.unproved = Some(Unproved {
+            until: begun_at + patience,
+            requests_left: UNPROVED_REQUESTS_MAX,
+            sent_away,
+            _guest: guest,
+        });
+    }
+    serve(task).await;
+}
+
+async fn serve(mut task: Task) {
+    task.shared.stats.opened(&task.connection);
+    let reason = loop {
+        match poll_fn(|cx| task.poll_turn(cx)).await {
+            // A task that wakes itself instead has tokio wake another thread, to take it over.
+            Ok(()) => tokio::task::yield_now().await,
+            Err(reason) => break reason,
+        }
+    };
+    log_end(&task.shared, &task.place, &task.connection, &reason);
+}
+
+fn log_end(shared: &Shared, place: &Place, connection: &Connection, reason: &CloseReason) {
+    let (id, peer) = (connection.id, connection.peer);
+    match reason {
+        CloseReason::Displaced | CloseReason::CreationRate if place.phase() != Phase::Open => {
+            log_end(shared, place, connection, &CloseReason::ShuttingDown);
+        }
+        CloseReason::ClientClosed
+        | CloseReason::Receive(_)
+        | CloseReason::Send(_)
+        | CloseReason::Idle(_)
+        | CloseReason::Ended
+        | CloseReason::ShuttingDown => tracing::debug!("Closed connection {id} from {peer}: {reason}"),
+        CloseReason::FrameTooLong { .. }
+        | CloseReason::FrameTooShort { .. }
+        | CloseReason::FirstFrameTooLong { .. }
+        | CloseReason::OtherProtocol { .. }
+        | CloseReason::Handshake(_)
+        | CloseReason::UnknownSubject(_)
+        | CloseReason::Unproved(_)
+        | CloseReason::Displaced
+        | CloseReason::SlowSender
+        | CloseReason::SlowReader(_)
+        | CloseReason::AddressQuota
+        | CloseReason::CreationRate
+        | CloseReason::UnprovedRequests
+        | CloseReason::Broker(_)
+        | CloseReason::Unanswered => shared.client_faults.log(shared.clock.monotonic(), || {
+            tracing::warn!("Closed connection {id} from {peer}: {reason}");
+        }),
+        CloseReason::HandlerPanicked(_) => tracing::error!("Closed connection {id} from {peer}: {reason}"),
+    }
+}
+
+struct Task {
+    shared: Arc<Shared>,
+    place: Place,
+    seat: Seat,
+    peer: Peer,
+    /// Whether words alone make somebody a node.
+    believes_nodes: bool,
+    /// Whether the client may come in without a log-in, and has not been told of for that.
+    is_noted_without_login: bool,
+    /// Set until the client has logged in, where it has to.
+    unproved: Option<Unproved>,
+    connection: Arc<Connection>,
+    outbox: Arc<Outbox>,
+    stream: Stream,
+    sender: Sender,
+    receiver: Receiver,
+    /// Why the connection ends once everything before has been sent.
+    closing: Option<CloseReason>,
+    deadlines: Deadlines,
+}
+
+/// Somebody who has yet to log in.
+struct Unproved {
+    /// When his time is over.
+    until: Instant,
+    requests_left: usize,
+    /// He has to give way to others.
+    sent_away: Pin<Box<dyn Future<Output = ()> + Send>>,
+    _guest: Guest,
+}
+
+/// What one turn of a connection on its thread has used up.
+#[derive(Default)]
+struct Turn {
+    requests: usize,
+    bytes: usize,
+}
+
+impl Turn {
+    fn is_over(&self) -> bool {
+        self.requests >= REQUESTS_PER_TURN_MAX || self.bytes >= BYTES_PER_TURN_MAX
+    }
+}
+
+impl Task {
+    fn new(
+        shared: Arc<Shared>,
+        place: Place,
+        seat: Seat,
+        stream: Stream,
+        connection: Arc<Connection>,
+    ) -> Self {
+        let now = Instant::now();
+        let sender = Sender::new(Arc::clone(&shared.budgets.file_chunks), shared.limits.file_send);
+        let idle = Duration::from_millis(shared.limits.idle_ms_max);
+        Self {
+            outbox: Arc::clone(place.outbox()),
+            place,
+            seat,
+            peer: Peer::Unknown,
+            believes_nodes: true,
+            is_noted_without_login: !connection.access.is_login_optional,
+            unproved: None,
+            connection,
+            stream,
+            sender,
+            receiver: Receiver::default(),
+            closing: None,
+            deadlines: Deadlines {
+                sleep: Box::pin(tokio::time::sleep(idle)),
+                active_at: now,
+                sent_at: now,
+                frame_since: None,
+            },
+            shared,
+        }
+    }
+
+    /// Whether the client has yet to say who it is.
+    fn is_unproved(&self) -> bool {
+        !self.connection.is_open(self.shared.clock.monotonic())
+    }
+
+    /// Sees to whether somebody has logged in who has to, and has not taken too long.
+    fn poll_proof(&mut self, cx: &mut Context<'_>) -> Result<(), CloseReason> {
+        let is_proved = !self.is_unproved();
+        let Some(unproved) = self.unproved.as_mut().filter(|_| !is_proved) else {
+            self.unproved = None;
+            return Ok(());
+        };
+        if unproved.sent_away.as_mut().poll(cx).is_ready() {
+            return Err(CloseReason::Displaced);
+        }
+        if self.outbox.open_count() > 0 {
+            // The client waits for the broker, for example for a password hash, and needs time to send its next request.
+            unproved.until = unproved.until.max(Instant::now() + NEXT_LOGIN_REQUEST);
+        }
+        let is_late = unproved.until <= Instant::now();
+        if is_late { Err(CloseReason::Unproved(self.shared.limits.proof_ms_max)) } else { Ok(()) }
+    }
+
+    /// Does all that can be done now; `Ready` where its turn on the thread is over first.
+    fn poll_turn(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), CloseReason>> {
+        let mut turn = Turn::default();
+        loop {
+            let collected = self.collect();
+            if self.unproved.is_some() {
+                self.poll_proof(cx)?;
+            }
+            let sent = self.poll_send(cx)?;
+            self.check_end()?;
+            // After the answers of this turn have been sent.
+            if turn.is_over() {
+                return Poll::Ready(Ok(()));
+            }
+            self.run_held(cx)?;
+            // Read once for the socket and the timer: a mute that ended between the two would leave neither to wake the task.
+            let muted_ms = self.muted_ms();
+            let received = muted_ms == 0
+                && self.closing.is_none()
+                && self.place.phase() == Phase::Open
+                && self.has_room()
+                && self.poll_receive(cx, &mut turn)?;
+            if collected || sent || received {
+                continue;
+            }
+            if !self.poll_deadlines(cx, muted_ms)? && self.outbox.sleep(cx.waker(), self.can_take()) {
+                return Poll::Pending;
+            }
+        }
+    }
+
+    /// Moves the answers that are ready to the sender.
+    fn collect(&mut self) -> bool {
+        let mut any = false;
+        while self.can_take()
+            && let Some(taken) = self.outbox.take_front()
+        {
+            any = true;
+            match taken {
+                Taken::Response(response, lease) => {
+                    self.receiver.proved = true;
+                    if self.sender.is_empty() {
+                        self.deadlines.sent_at = Instant::now();
+                    }
+                    self.sender.push(response, lease);
+                }
+                Taken::Last(response, lease, reason) => {
+                    self.sender.push(response, lease);
+                    self.closing = Some(CloseReason::Broker(reason));
+                }
+                Taken::Nothing => self.receiver.proved = true,
+                Taken::Close(reason) => self.closing = Some(CloseReason::Broker(reason)),
+                Taken::Dropped => self.closing = Some(CloseReason::Unanswered),
+            }
+        }
+        any
+    }
+
+    /// Whether the sender has room for another answer.
+    fn can_take(&self) -> bool {
+        self.closing.is_none() && self.sender.queued_bytes() < self.shared.limits.unsent_bytes_max
+    }
+
+    fn poll_send(&mut self, cx: &mut Context<'_>) -> Result<bool, CloseReason> {
+        if self.sender.is_empty() {
+            return Ok(false);
+        }
+        match self.sender.poll_send(&mut self.stream, cx) {
+            Poll::Pending => Ok(false),
+            Poll::Ready(Err(error)) => Err(CloseReason::Send(error)),
+            Poll::Ready(Ok(_)) => {
+                let now = Instant::now();
+                self.deadlines.sent_at = now;
+                self.deadlines.active_at = now;
+                Ok(true)
+            }
+        }
+    }
+
+    /// Whether the connection has come to its end.
+    fn check_end(&mut self) -> Result<(), CloseReason> {
+        let phase = self.place.phase();
+        if phase == Phase::Aborting {
+            return Err(CloseReason::ShuttingDown);
+        }
+        if !self.sender.is_empty() {
+            return Ok(());
+        }
+        if let Some(reason) = self.closing.take() {
+            return Err(reason);
+        }
+        let is_quiet = self.outbox.open_count() == 0 && self.receiver.held.is_none();
+        if phase == Phase::Draining && is_quiet {
+            return Err(CloseReason::ShuttingDown);
+        }
+        if self.outbox.is_ending() && is_quiet && self.receiver.is_empty() {
+            return Err(CloseReason::Ended);
+        }
+        Ok(())
+    }
+
+    /// Whether this connection may have another request worked on.
+    fn has_room(&self) -> bool {
+        if self.muted_ms() != 0 {
+            return false;
+        }
+        let limits = &self.shared.limits;
+        let unsent_bytes = self.sender.queued_bytes().saturating_add(self.outbox.answered_bytes());
+        unsent_bytes < limits.unsent_bytes_max
+            && self.outbox.open_count() < limits.requests_in_flight_max
+            && self.receiver.held.is_none()
+            && !self.waits_for_replication()
+    }
+
+    /// Whether the next request must wait for this connection's earlier ones, because too much is uncommitted. A frame that has
+    /// begun is read to its end, since it holds request memory.
+    fn waits_for_replication(&self) -> bool {
+        self.outbox.open_count() > 0
+            && self.receiver.frame.is_none()
+            && self.receiver.waiting.is_none()
+            && self.shared.budgets.uncommitted.is_spent()
+    }
+
+    /// For how long nothing is read, since the client has spent more than its quotas, in milliseconds.
+    fn muted_ms(&self) -> u64 {
+        let until = self.connection.muted_until();
+        if until == MonotonicMs(0) { 0 } else { until.since_ms(self.shared.clock.monotonic()) }
+    }
+
+    fn finish_frame(&mut self, turn: &mut Turn) -> Result<(), CloseReason> {
+        let Some(frame) = self.receiver.frame.take() else { return Ok(()) };
+        self.receiver.after_large = frame.length >= LARGE_FRAME_BYTES;
+        self.deadlines.frame_since = None;
+        self.deadlines.active_at = Instant::now();
+        turn.requests += 1;
+        if self.outbox.open_count() > 0
+            && self.shared.service.waits_for_earlier(&self.connection, &frame.bytes)
+            || self.may_be_delayed(&frame)
+        {
+            self.receiver.held = Some(frame);
+            return Ok(());
+        }
+        self.run(frame, self.deadlines.active_at)
+    }
+
+    /// Tells of a client that will be refused once everybody has to log in.
+    fn note_without_login(&mut self, api_key: i16) {
+        if BEFORE_LOGIN.contains(&api_key) {
+            return;
+        }
+        self.is_noted_without_login = true;
+        if *self.connection.principal() == Principal::anonymous() {
+            self.shared.unsecured_count.fetch_add(1, Ordering::Relaxed);
+            self.shared.client_faults.log(self.shared.clock.monotonic(), || {
+                let peer = self.connection.peer;
+                tracing::info!("A client from {peer} has not logged in; it is refused once CHRONIK_SECURITY=transition is gone");
+            });
+        }
+    }
+
+    /// Whether a request may have to wait until other clients have read their responses. Authentication never does.
+    fn may_be_delayed(&self, frame: &PartialFrame) -> bool {
+        self.shared.budgets.may_delay(self.peer, api_key_of(&frame.bytes), frame.length as u64)
+            && !self.connection.expects_token()
+    }
+
+    /// Runs the held request once those before it have their responses, and there is memory for its own.
+    fn run_held(&mut self, cx: &mut Context<'_>) -> Result<(), CloseReason> {
+        if self.closing.is_some() || self.outbox.open_count() > 0 {
+            return Ok(());
+        }
+        // All waiting connections are woken at once, so each checks again: those before it may have spent the budget.
+        while self.receiver.held.as_ref().is_some_and(|frame| self.may_be_delayed(frame)) {
+            if let Some(waiting) = &mut self.receiver.response_wait
+                && Pin::new(waiting).poll(cx).is_pending()
+            {
+                return Ok(());
+            }
+            match self.shared.budgets.responses.acquire(0) {
+                Admission::Granted(_) => break,
+                Admission::Waiting(waiting) => self.receiver.response_wait = Some(waiting),
+            }
+        }
+        self.receiver.response_wait = None;
+        self.receiver.held.take().map_or(Ok(()), |frame| self.run(frame, Instant::now()))
+    }
+
+    fn run(
+        &mut self,
+        PartialFrame { bytes, lease, length }: PartialFrame,
+        began_at: Instant,
+    ) -> Result<(), CloseReason> {
+        if let Some(unproved) = &mut self.unproved {
+            unproved.requests_left =
+                unproved.requests_left.checked_sub(1).ok_or(CloseReason::UnprovedRequests)?;
+        }
+        if !self.is_noted_without_login {
+            self.note_without_login(api_key_of(&bytes));
+        }
+        let ticket = self.outbox.open(self.shared.budgets.response_lease(self.peer));
+        let now = self.shared.clock.now_at(began_at.into_std());
+        let has_quotas = self.shared.service.has_quotas();
+        let ran = catch_unwind(AssertUnwindSafe(|| {
+            let api_key =
+                if self.connection.expects_token() { SASL_AUTHENTICATE } else { api_key_of(&bytes) };
+            let counted = Counted {
+                stats: Arc::clone(&self.shared.stats),
+                api_key,
+                request_bytes: bytes.len() as u64,
+                arrived_at: self.deadlines.active_at,
+            };
+            let responder = Box::new(move |reply| {
+                counted.end(&reply);
+                ticket.answer(reply);
+            });
+            self.shared.service.handle(now, &self.connection, bytes, responder);
+        }));
+        // A node's request may wait for another node's, as a transaction marker does for a fetch, so it keeps no request memory either.
+        if self.connection.take_frame_released() || self.peer == Peer::Node {
+            drop(lease);
+            self.outbox.hold_until_response(self.shared.budgets.uncommitted.count(length as u64));
+        } else {
+            self.outbox.hold_until_response(lease);
+        }
+        if has_quotas {
+            self.shared.service.spent(now, &self.connection, began_at.elapsed());
+        }
+        if self.unproved.is_some() && !self.is_unproved() {
+            // Requests that came in one read with the end of the log-in are a client's.
+            self.unproved = None;
+        }
+        ran.map_err(|panic| CloseReason::HandlerPanicked(panic_text(panic.as_ref())))
+    }
+}
+
+/// The API that a frame asks for. Every one is long enough for its key; one that were not would be counted with the unknown ones.
+fn api_key_of(frame: &BytesMut) -> i16 {
+    frame.first_chunk().map_or(-1, |key| i16::from_be_bytes(*key))
+}
+
+/// What the counters need to know of a request once it ends.
+struct Counted {
+    stats: Arc<RequestStats>,
+    api_key: i16,
+    request_bytes: u64,
+    arrived_at: Instant,
+}
+
+impl Counted {
+    fn end(self, reply: &Reply) {
+        let (outcome, response_bytes) = match reply {
+            Reply::Response(response) => (Outcome::Answered, response.len_bytes()),
+            Reply::Last(response, _) => (Outcome::Closed, response.len_bytes()),
+            Reply::Nothing => (Outcome::Answered, 0),
+            Reply::Close(_) => (Outcome::Closed, 0),
+        };
+        let latency = self.arrived_at.elapsed();
+        self.stats.ended(self.api_key, outcome, latency, self.request_bytes, response_bytes);
+    }
+}
+
+impl Drop for Task {
+    fn drop(&mut self) {
+        self.outbox.close();
+        self.connection.mark_closed();
+        let now = self.shared.clock.now();
+        self.shared.service.connection_closed(now, &self.connection);
+    }
+}

@@ -1,0 +1,39 @@
+//! Sockets: accepting clients, reading their requests, sending the answers in order.
+//!
+//! One task per connection does all of it on one thread: read what has arrived, have the broker run each request
+//! to completion, write the answers that are ready. Nothing is handed to another task on the way.
+
+mod admission_queue;
+mod budget;
+mod budgets;
+mod clock;
+mod close_reason;
+mod connection;
+mod creation_rate;
+mod file_region;
+mod limits;
+mod listener;
+mod listener_security;
+mod live;
+mod log_rate_limiter;
+mod outbox;
+mod panic;
+mod permit;
+mod registry;
+mod sender;
+mod service;
+mod stats;
+pub mod tls;
+
+pub use admission_queue::LOBBY_MAX;
+pub use budget::{Admission, Budget, Lease, SMALL_FRAME_BYTES_MAX};
+pub use clock::Clock;
+pub use creation_rate::CreationRate;
+pub use file_region::{Reading, read_now};
+pub use limits::*;
+pub use listener::{BindError, Gauges, Listener, Socket, SocketOptions, bind, canonical};
+pub use listener_security::{Entrance, Mechanisms};
+pub use live::LiveLimits;
+pub use panic::panic_text;
+pub use service::Service;
+pub use stats::{API_KEYS_MAX, ApiStats, LATENCY_BOUNDS_US, Outcome, RequestStats};

@@ -1,0 +1,30 @@
+//! How a node takes a connection of a console that asks for a [`Visitor`].
+
+use std::io;
+
+use chronik_broker::Access;
+use chronik_client::Visitor;
+use tokio::io::AsyncReadExt as _;
+use tokio::net::TcpStream;
+
+use super::{NodeKeys, Stream};
+
+/// The first byte of such a connection.
+pub const BEGINNING: u8 = Visitor::BEGINNING;
+
+/// Has the console prove that it belongs to the cluster, and hears for whom it asks.
+pub async fn admit(mut socket: TcpStream, keys: &NodeKeys) -> io::Result<(Stream, Access)> {
+    socket.read_u8().await?;
+    let mut stream = keys.accept(socket).await?;
+    let mut introduction = vec![0; usize::from(stream.read_u16().await?)];
+    stream.read_exact(&mut introduction).await?;
+    let Visitor { principal, address } = Visitor::parse(&introduction)
+        .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "it names no visitor of a console"))?;
+    let access = Access {
+        certified: Some(principal),
+        visitor_address: Some(address),
+        is_encrypted: true,
+        ..Access::default()
+    };
+    Ok((stream, access))
+}

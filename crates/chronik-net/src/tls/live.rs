@@ -1,0 +1,132 @@
+//! The certificate that a listener shows, which follows its files: whoever renews it need not restart anything.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use parking_lot::RwLock;
+use rustls::ServerConfig;
+
+use super::files::{Loaded, TlsError, TlsSettings};
+use crate::clock::Clock;
+
+/// How often the files are read, in milliseconds. Their content is compared, as Kubernetes changes what links lead to.
+const LOOK_MS: u64 = 10_000;
+/// How long before its end a certificate is spoken of, in seconds.
+const WARNED_BEFORE_S: i64 = 14 * DAY_S;
+/// How often it is spoken of.
+const DAY_S: i64 = 86_400;
+
+/// TLS of one listener.
+#[derive(Debug)]
+pub struct LiveTls {
+    /// What the listener is called where it is spoken of.
+    listener: String,
+    settings: TlsSettings,
+    loaded: RwLock<Loaded>,
+    /// The files have something else that cannot be used.
+    is_refused: AtomicBool,
+}
+
+impl LiveTls {
+    /// Reads the files.
+    pub fn open(listener: String, settings: TlsSettings) -> Result<Arc<Self>, TlsError> {
+        // There is nothing that they could be equal to.
+        let loaded = settings.load(None)?.ok_or_else(|| TlsError::Missing {
+            place: settings.chain.to_string(),
+            what: "certificate",
+            detail: None,
+        })?;
+        Ok(Arc::new(Self {
+            listener,
+            settings,
+            loaded: RwLock::new(loaded),
+            is_refused: AtomicBool::new(false),
+        }))
+    }
+
+    /// What the next client is served by.
+    pub fn config(&self) -> Arc<ServerConfig> {
+        Arc::clone(&self.loaded.read().config)
+    }
+
+    /// The listener's name.
+    pub fn listener(&self) -> &str {
+        &self.listener
+    }
+
+    /// When the first certificate of the chain ends, in seconds since 1970.
+    pub fn expires_at_s(&self) -> i64 {
+        self.loaded.read().expires_at_s
+    }
+
+    /// Whether the files have something that cannot be used.
+    pub fn is_refused(&self) -> bool {
+        self.is_refused.load(Ordering::Relaxed)
+    }
+
+    /// Takes what the files have; `false` where that is nothing new. What cannot be used is passed over, and the certificate before it
+    /// shown on.
+    pub fn reload(&self) -> Result<bool, TlsError> {
+        let last = self.loaded.read().clone();
+        let loaded = self.settings.load(Some(&last));
+        self.is_refused.store(loaded.is_err(), Ordering::Relaxed);
+        let Some(loaded) = loaded? else { return Ok(false) };
+        *self.loaded.write() = loaded;
+        Ok(true)
+    }
+
+    /// Follows the files for as long as the runtime runs.
+    pub async fn follow(self: Arc<Self>, clock: Clock) {
+        let mut last_error = None;
+        let mut warned_at_s = None;
+        loop {
+            let now_s = clock.now().wall.0 / 1_000;
+            let left_s = self.expires_at_s().saturating_sub(now_s);
+            if left_s < WARNED_BEFORE_S && warned_at_s.is_none_or(|at_s| at_s + DAY_S <= now_s) {
+                warned_at_s = Some(now_s);
+                self.warn(left_s);
+            }
+            tokio::time::sleep(Duration::from_millis(LOOK_MS)).await;
+            let tls = Arc::clone(&self);
+            let Ok(outcome) = tokio::task::spawn_blocking(move || tls.reload()).await else { return };
+            match outcome {
+                Ok(is_new) => {
+                    if is_new {
+                        tracing::info!(
+                            "Listener {} shows the certificate that {} has now",
+                            self.listener,
+                            self.settings.chain
+                        );
+                        warned_at_s = None;
+                    }
+                    last_error = None;
+                }
+                Err(error) => {
+                    let text = error.to_string();
+                    if last_error.as_ref() != Some(&text) {
+                        tracing::warn!(
+                            "Listener {} goes on with the certificate that it has: {text}",
+                            self.listener
+                        );
+                        last_error = Some(text);
+                    }
+                }
+            }
+        }
+    }
+
+    fn warn(&self, left_s: i64) {
+        let Self { listener, settings: TlsSettings { chain, .. }, .. } = self;
+        if left_s < 0 {
+            tracing::warn!(
+                "The certificate of listener {listener} has expired: clients refuse it. Renew {chain}"
+            );
+        } else {
+            tracing::warn!(
+                "The certificate of listener {listener} expires in {} days: renew {chain}",
+                left_s / DAY_S
+            );
+        }
+    }
+}

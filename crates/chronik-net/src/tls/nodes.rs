@@ -1,0 +1,325 @@
+//! How the nodes of a cluster prove to each other that they know its secret: by TLS 1.3 with keys that are made from it (RFC 7250).
+//!
+//! There is no certificate, no name, and nothing that ends one day and stops replication: whoever has the secret is a node. The secret
+//! itself never travels. Several may be known while one takes the place of another: the first is used, and all are accepted.
+
+use std::io;
+use std::sync::Arc;
+
+use chronik_security::{Secret, digits};
+use ring::hkdf::{HKDF_SHA256, Salt};
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{AlwaysResolvesClientRawPublicKeys, Resumption};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
+use rustls::pki_types::{
+    CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, ServerName, SubjectPublicKeyInfoDer, UnixTime,
+};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::server::{AlwaysResolvesServerRawPublicKeys, NoServerSessionStorage};
+use rustls::sign::CertifiedKey;
+use rustls::version::TLS13;
+use rustls::{
+    CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, Error, ServerConfig,
+    SignatureScheme,
+};
+use tokio::net::TcpStream;
+
+use super::{Stream, TlsStream, shared_provider};
+
+/// What is made from the secret, each good for one thing: who knows one learns nothing of another.
+const NODE_KEY: &[u8] = b"node key";
+const ADMIN_PASSWORD: &[u8] = b"password of admin";
+const METRICS_TOKEN: &[u8] = b"token for metrics";
+/// What the secret is mixed with first.
+const SALT: &[u8] = b"chronik";
+
+/// What stands before the 32 bytes of an Ed25519 key in PKCS #8.
+const PKCS8: [u8; 16] = [0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 0x22, 4, 0x20];
+/// TLS wants a name, and nobody looks at it.
+const NAME: &str = "chronik";
+
+/// What a secret makes for one purpose.
+fn derive(secret: &Secret, purpose: &[u8]) -> [u8; 32] {
+    let mut key = [0; 32];
+    let mixed = Salt::new(HKDF_SHA256, SALT).extract(secret.expose().as_bytes());
+    mixed
+        .expand(&[purpose], HKDF_SHA256)
+        .and_then(|made| made.fill(&mut key))
+        .expect("32 bytes are one block");
+    key
+}
+
+/// The same as letters and digits, of more than 128 bits.
+fn text(secret: &Secret, purpose: &[u8]) -> Secret {
+    Secret::from(digits(&derive(secret, purpose)).as_str())
+}
+
+/// The password of the user `admin` where nobody has set one.
+pub fn admin_password(secret: &Secret) -> Secret {
+    text(secret, ADMIN_PASSWORD)
+}
+
+/// What reads metrics where nobody has set a token.
+pub fn metrics_token(secret: &Secret) -> Secret {
+    text(secret, METRICS_TOKEN)
+}
+
+/// Both ends of connections between nodes.
+#[derive(Clone, Debug)]
+pub struct NodeKeys {
+    client: Arc<ClientConfig>,
+    server: Arc<ServerConfig>,
+}
+
+impl NodeKeys {
+    /// Keys made from the first secret; nodes with one of the others are taken too.
+    pub fn new(secrets: &[Secret]) -> Result<Self, Error> {
+        let provider = shared_provider(&[]);
+        let keys = secrets.iter().map(|secret| {
+            let pkcs8 = [PKCS8.as_slice(), &derive(secret, NODE_KEY)].concat();
+            let key = provider
+                .key_provider
+                .load_private_key(PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(pkcs8)))?;
+            let public = key.public_key().ok_or(Error::General("a key without a public half".to_owned()))?;
+            // The type stands for a public key here.
+            let public = CertificateDer::from(public.to_vec());
+            Ok(Arc::new(CertifiedKey::new(vec![public], key)))
+        });
+        let keys: Vec<Arc<CertifiedKey>> = keys.collect::<Result<_, Error>>()?;
+        let own = keys.first().ok_or(Error::NoCertificatesPresented)?;
+        let known = Arc::new(KnownKeys {
+            keys: keys.iter().flat_map(|key| key.cert.clone()).collect(),
+            algorithms: provider.signature_verification_algorithms,
+        });
+        let mut client = ClientConfig::builder_with_provider(Arc::clone(&provider))
+            .with_protocol_versions(&[&TLS13])?
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::clone(&known) as Arc<dyn ServerCertVerifier>)
+            .with_client_cert_resolver(Arc::new(AlwaysResolvesClientRawPublicKeys::new(Arc::clone(own))));
+        client.resumption = Resumption::disabled();
+        client.enable_sni = false;
+        let mut server = ServerConfig::builder_with_provider(provider)
+            .with_protocol_versions(&[&TLS13])?
+            .with_client_cert_verifier(known)
+            .with_cert_resolver(Arc::new(AlwaysResolvesServerRawPublicKeys::new(Arc::clone(own))));
+        // Whatever can be read on a connection for messages is its end, so that nothing is said unasked.
+        server.session_storage = Arc::new(NoServerSessionStorage {});
+        server.send_tls13_tickets = 0;
+        Ok(Self { client: Arc::new(client), server: Arc::new(server) })
+    }
+
+    /// The end that dials, for the console's client.
+    pub fn client_config(&self) -> Arc<ClientConfig> {
+        Arc::clone(&self.client)
+    }
+
+    /// Proves itself to a node that has been dialled, and has the node do the same.
+    pub async fn connect(&self, socket: TcpStream) -> io::Result<Stream> {
+        let name = ServerName::try_from(NAME).map_err(io::Error::other)?;
+        let stream = TlsStream::connect(socket, Arc::clone(&self.client), name).await?;
+        Ok(Stream::Tls(Box::new(stream)))
+    }
+
+    /// The same for a node that has dialled.
+    pub async fn accept(&self, socket: TcpStream) -> io::Result<Stream> {
+        let stream = TlsStream::accept(socket, Arc::clone(&self.server)).await?;
+        Ok(Stream::Tls(Box::new(stream)))
+    }
+}
+
+/// How a node proves to others that it belongs to their cluster.
+#[derive(Clone, Debug, Default)]
+pub enum NodeProof {
+    /// Not at all: whoever reaches the ports may be a node.
+    #[default]
+    None,
+    /// To those that want it, and it speaks with the others too: for the time in which all get the secret.
+    Offered(NodeKeys),
+    /// To all, and it speaks with nobody who does not do the same.
+    Wanted(NodeKeys),
+}
+
+impl NodeProof {
+    /// What proves it.
+    pub fn keys(&self) -> Option<&NodeKeys> {
+        match self {
+            Self::None => None,
+            Self::Offered(keys) | Self::Wanted(keys) => Some(keys),
+        }
+    }
+
+    /// Whether nobody is a node who has not proved it.
+    pub fn is_wanted_of_all(&self) -> bool {
+        matches!(self, Self::Wanted(_))
+    }
+}
+
+/// Whether a connection has failed since one end does not know the secret of the other.
+pub fn is_of_another_secret(error: &io::Error) -> bool {
+    let error = error.get_ref().and_then(|error| error.downcast_ref::<Error>());
+    matches!(error, Some(Error::InvalidCertificate(_) | Error::AlertReceived(_)))
+}
+
+/// Takes whoever has one of the keys.
+#[derive(Debug)]
+struct KnownKeys {
+    keys: Vec<CertificateDer<'static>>,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl KnownKeys {
+    fn check_key(&self, shown: &CertificateDer<'_>) -> Result<(), Error> {
+        let is_known = self.keys.iter().any(|key| key == shown);
+        if is_known { Ok(()) } else { Err(CertificateError::ApplicationVerificationFailure.into()) }
+    }
+
+    fn check_signature(
+        &self,
+        message: &[u8],
+        key: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        let key = SubjectPublicKeyInfoDer::from(key.as_ref());
+        verify_tls13_signature_with_raw_key(message, &key, signature, &self.algorithms)
+    }
+}
+
+/// Nodes speak TLS 1.3 only.
+fn older() -> Result<HandshakeSignatureValid, Error> {
+    Err(Error::General("nodes do not speak TLS 1.2".to_owned()))
+}
+
+impl ServerCertVerifier for KnownKeys {
+    fn verify_server_cert(
+        &self,
+        key: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        self.check_key(key).map(|()| ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        older()
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        key: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.check_signature(message, key, signature)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        vec![SignatureScheme::ED25519]
+    }
+
+    fn requires_raw_public_keys(&self) -> bool {
+        true
+    }
+}
+
+impl ClientCertVerifier for KnownKeys {
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &[]
+    }
+
+    fn verify_client_cert(
+        &self,
+        key: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        self.check_key(key).map(|()| ClientCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        older()
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        key: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.check_signature(message, key, signature)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        vec![SignatureScheme::ED25519]
+    }
+
+    fn requires_raw_public_keys(&self) -> bool {
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    fn keys(secrets: &[&str]) -> NodeKeys {
+        NodeKeys::new(&secrets.iter().map(|secret| Secret::from(*secret)).collect::<Vec<_>>()).expect("keys")
+    }
+
+    /// Whether two nodes understand each other, the one that dials first.
+    fn meet(dialler: &[&str], other: &[&str]) -> Result<(), bool> {
+        let (dialler, other) = (keys(dialler), keys(other));
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+        runtime
+            .block_on(async {
+                let listener = TcpListener::bind("127.0.0.1:0").await?;
+                let socket = TcpStream::connect(listener.local_addr()?).await?;
+                let answering = tokio::spawn(async move {
+                    let mut stream = other.accept(listener.accept().await?.0).await?;
+                    stream.write_u32(7).await?;
+                    stream.flush().await
+                });
+                let mut stream = dialler.connect(socket).await?;
+                assert_eq!(stream.read_u32().await?, 7);
+                answering.await.expect("no panic")
+            })
+            .map_err(|error: io::Error| is_of_another_secret(&error))
+    }
+
+    #[test]
+    fn whoever_knows_the_secret_is_a_node_and_nobody_else() {
+        assert_eq!(meet(&["a"], &["a"]), Ok(()));
+        assert_eq!(meet(&["a"], &["b"]), Err(true));
+        // One takes the place of the other: all nodes know both before one uses the new one.
+        assert_eq!(meet(&["old", "new"], &["old"]), Ok(()));
+        assert_eq!(meet(&["new", "old"], &["old", "new"]), Ok(()));
+        assert_eq!(meet(&["new"], &["new", "old"]), Ok(()));
+        assert_eq!(meet(&["new", "old"], &["old"]), Err(true), "one of them does not know the new one");
+        assert_eq!(meet(&["old"], &["new", "old"]), Err(true));
+    }
+
+    #[test]
+    fn what_is_made_from_a_secret_tells_nothing_of_it_and_stays_the_same() {
+        let secret = Secret::from("a secret of the cluster, long enough");
+        let (password, token) = (admin_password(&secret), metrics_token(&secret));
+        assert_eq!((password.expose().len(), token.expose().len()), (26, 26));
+        assert_ne!(password.expose(), token.expose());
+        // Other versions make the same, or a rolling upgrade would part the nodes and lock out clients.
+        assert_eq!(password.expose(), "5fi33aa1cqdr39kcn46foc8y0y");
+        assert!(!format!("{:?}", keys(&["a"])).contains("304"));
+    }
+}

@@ -1,0 +1,579 @@
+//! What a connection reads from and writes to: a socket, plain or encrypted by TLS.
+//!
+//! Bytes are decrypted in a buffer that the connections of a thread share, and encrypted into another, so that an idle
+//! connection owns no buffer.
+
+use std::cell::Cell;
+use std::fmt;
+use std::future::poll_fn;
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use bytes::{Buf as _, BytesMut};
+use rustls::client::{ClientConnectionData, UnbufferedClientConnection};
+use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::server::{ServerConnectionData, UnbufferedServerConnection};
+use rustls::unbuffered::{
+    ConnectionState, EncodeError, EncryptError, InsufficientSizeError, UnbufferedStatus,
+};
+use rustls::{ClientConfig, ServerConfig};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+
+/// What is read from a socket and decrypted at a time: eight records of the largest size.
+const INCOMING_BYTES: usize = 8 * RECORD_BYTES_MAX;
+/// The largest record, with all that encrypting adds to its 16 KiB.
+const RECORD_BYTES_MAX: usize = (16 << 10) + 256;
+/// What is encrypted at a time and leaves in one system call: eight records.
+const PLAIN_BYTES_MAX: usize = 8 * (16 << 10);
+
+thread_local! {
+    static INCOMING: Cell<Option<Box<[u8]>>> = const { Cell::new(None) };
+    static OUTGOING: Cell<Option<Vec<u8>>> = const { Cell::new(None) };
+    static GATHERED: Cell<Option<Vec<u8>>> = const { Cell::new(None) };
+}
+
+/// A connection of either kind.
+#[derive(Debug)]
+pub enum Stream {
+    /// What is written travels as it is.
+    Plain(TcpStream),
+    /// What is written is encrypted. As with OpenSSL, whoever is told to wait offers the same bytes again.
+    Tls(Box<TlsStream>),
+}
+
+impl Stream {
+    /// The socket below.
+    pub fn socket(&self) -> &TcpStream {
+        match self {
+            Self::Plain(socket) => socket,
+            Self::Tls(stream) => &stream.socket,
+        }
+    }
+}
+
+impl AsyncRead for Stream {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            Self::Plain(socket) => Pin::new(socket).poll_read(cx, buffer),
+            Self::Tls(stream) => stream.poll_read(cx, buffer),
+        }
+    }
+}
+
+impl AsyncWrite for Stream {
+    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        match self.get_mut() {
+            Self::Plain(socket) => Pin::new(socket).poll_write(cx, bytes),
+            Self::Tls(stream) => stream.poll_write(cx, &[IoSlice::new(bytes)]),
+        }
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        match self.get_mut() {
+            Self::Plain(socket) => Pin::new(socket).poll_write_vectored(cx, slices),
+            Self::Tls(stream) => stream.poll_write(cx, slices),
+        }
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            Self::Plain(socket) => Pin::new(socket).poll_flush(cx),
+            Self::Tls(stream) => stream.outgoing.poll_send(&mut stream.socket, cx),
+        }
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            Self::Plain(socket) => Pin::new(socket).poll_shutdown(cx),
+            Self::Tls(stream) => {
+                stream.say_goodbye();
+                ready!(stream.outgoing.poll_send(&mut stream.socket, cx))?;
+                Pin::new(&mut stream.socket).poll_shutdown(cx)
+            }
+        }
+    }
+}
+
+/// A socket with TLS on it.
+#[derive(Debug)]
+pub struct TlsStream {
+    socket: TcpStream,
+    session: Session,
+    /// Records that have come and are not decrypted: the beginning of one, or more than there was room for.
+    undecrypted: BytesMut,
+    /// Whether there may be a whole record among them.
+    may_have_record: bool,
+    /// What has been decrypted and not yet read.
+    plain: Vec<u8>,
+    /// How much of that has been read.
+    plain_read: usize,
+    outgoing: Outgoing,
+    /// How many of the bytes that are offered for writing lie encrypted in `outgoing`.
+    accepted: usize,
+    /// The other side has said that nothing more comes.
+    has_ended: bool,
+    has_said_goodbye: bool,
+}
+
+/// Either end of a connection.
+enum Session {
+    Server(UnbufferedServerConnection),
+    Client(UnbufferedClientConnection),
+}
+
+/// Bytes for the socket: records, in order.
+#[derive(Debug, Default)]
+struct Outgoing {
+    bytes: Vec<u8>,
+    sent: usize,
+}
+
+impl Outgoing {
+    fn is_empty(&self) -> bool {
+        self.bytes.is_empty()
+    }
+
+    /// Has `write` fill room at the end, which is told how much it needs when there is too little.
+    fn append(&mut self, mut write: impl FnMut(&mut [u8]) -> Result<usize, Option<usize>>) -> io::Result<()> {
+        if self.is_empty() {
+            // A connection may be dropped by a thread that ends, and has nothing to lend any more.
+            self.bytes = OUTGOING.try_with(Cell::take).ok().flatten().unwrap_or_default();
+        }
+        let start = self.bytes.len();
+        let mut room = 0;
+        loop {
+            self.bytes.resize(start + room, 0);
+            match write(self.bytes.get_mut(start..).unwrap_or_default()) {
+                Ok(written) => {
+                    self.bytes.truncate(start + written);
+                    return Ok(());
+                }
+                Err(Some(required)) if room < required => room = required,
+                Err(_) => {
+                    self.bytes.truncate(start);
+                    return Err(io::Error::other("the keys of the connection are used up"));
+                }
+            }
+        }
+    }
+
+    fn poll_send(&mut self, socket: &mut TcpStream, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while let Some(rest) = self.bytes.get(self.sent..).filter(|rest| !rest.is_empty()) {
+            match ready!(Pin::new(&mut *socket).poll_write(cx, rest))? {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                written => self.sent += written,
+            }
+        }
+        self.sent = 0;
+        if self.bytes.capacity() > 0 {
+            let mut bytes = std::mem::take(&mut self.bytes);
+            bytes.clear();
+            OUTGOING.set(Some(bytes));
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+/// Where a connection stands once all that has come is dealt with.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Step {
+    /// There may be more to deal with.
+    GoesOn,
+    /// More has to come. What was to be encrypted is.
+    Done,
+    /// More has to come before anything can be encrypted.
+    Greeting,
+    /// The other side sends nothing more.
+    Ended,
+}
+
+/// What is to be said as soon as it can be.
+#[derive(Clone, Copy, Debug)]
+enum Words<'a> {
+    None,
+    Data(&'a [u8]),
+    /// Nothing follows.
+    Goodbye,
+}
+
+/// What the two ends have in common; rustls has a type for each.
+trait Records {
+    type Data;
+    fn process<'c, 'i>(&'c mut self, incoming: &'i mut [u8]) -> UnbufferedStatus<'c, 'i, Self::Data>;
+}
+
+impl Records for UnbufferedServerConnection {
+    type Data = ServerConnectionData;
+    fn process<'c, 'i>(&'c mut self, incoming: &'i mut [u8]) -> UnbufferedStatus<'c, 'i, Self::Data> {
+        self.process_tls_records(incoming)
+    }
+}
+
+impl Records for UnbufferedClientConnection {
+    type Data = ClientConnectionData;
+    fn process<'c, 'i>(&'c mut self, incoming: &'i mut [u8]) -> UnbufferedStatus<'c, 'i, Self::Data> {
+        self.process_tls_records(incoming)
+    }
+}
+
+/// Deals with the next record. Gives how many bytes of `incoming` are done with too.
+fn step<R: Records>(
+    records: &mut R,
+    incoming: &mut [u8],
+    outgoing: &mut Outgoing,
+    words: Words<'_>,
+    take: &mut dyn FnMut(&[u8]),
+) -> (usize, io::Result<Step>) {
+    let UnbufferedStatus { mut discard, state } = records.process(incoming);
+    let outcome = match state {
+        Err(error) => Err(io::Error::new(io::ErrorKind::InvalidData, error)),
+        Ok(ConnectionState::EncodeTlsData(mut data)) => outgoing
+            .append(|room| {
+                data.encode(room).map_err(|error| match error {
+                    EncodeError::InsufficientSize(InsufficientSizeError { required_size }) => {
+                        Some(required_size)
+                    }
+                    EncodeError::AlreadyEncoded => None,
+                })
+            })
+            .map(|()| Step::GoesOn),
+        Ok(ConnectionState::TransmitTlsData(data)) => {
+            // It lies in `outgoing`, and leaves before everything that is encrypted later.
+            data.done();
+            Ok(Step::GoesOn)
+        }
+        Ok(ConnectionState::ReadTraffic(mut traffic)) => {
+            let mut outcome = Ok(Step::GoesOn);
+            while let Some(record) = traffic.next_record() {
+                match record {
+                    Ok(record) => {
+                        discard += record.discard;
+                        take(record.payload);
+                    }
+                    Err(error) => outcome = Err(io::Error::new(io::ErrorKind::InvalidData, error)),
+                }
+            }
+            outcome
+        }
+        Ok(ConnectionState::WriteTraffic(mut traffic)) => {
+            let encrypted = |written: Result<usize, EncryptError>| {
+                written.map_err(|error| match error {
+                    EncryptError::InsufficientSize(InsufficientSizeError { required_size }) => {
+                        Some(required_size)
+                    }
+                    EncryptError::EncryptExhausted => None,
+                })
+            };
+            let said = match words {
+                Words::None => Ok(()),
+                Words::Data(plain) => outgoing.append(|room| encrypted(traffic.encrypt(plain, room))),
+                Words::Goodbye => outgoing.append(|room| encrypted(traffic.queue_close_notify(room))),
+            };
+            said.map(|()| Step::Done)
+        }
+        Ok(ConnectionState::BlockedHandshake) => Ok(Step::Greeting),
+        Ok(ConnectionState::PeerClosed | ConnectionState::Closed) => Ok(Step::Ended),
+        Ok(_) => Err(io::Error::new(io::ErrorKind::InvalidData, "data came before the handshake")),
+    };
+    (discard, outcome)
+}
+
+impl fmt::Debug for Session {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Server(_) => "Server",
+            Self::Client(_) => "Client",
+        })
+    }
+}
+
+impl Session {
+    fn step(
+        &mut self,
+        incoming: &mut [u8],
+        outgoing: &mut Outgoing,
+        words: Words<'_>,
+        take: &mut dyn FnMut(&[u8]),
+    ) -> (usize, io::Result<Step>) {
+        match self {
+            Self::Server(records) => step(records, incoming, outgoing, words, take),
+            Self::Client(records) => step(records, incoming, outgoing, words, take),
+        }
+    }
+
+    fn wants_write(&self) -> bool {
+        match self {
+            Self::Server(records) => records.wants_write(),
+            Self::Client(records) => records.wants_write(),
+        }
+    }
+
+    fn is_handshaking(&self) -> bool {
+        match self {
+            Self::Server(records) => records.is_handshaking(),
+            Self::Client(records) => records.is_handshaking(),
+        }
+    }
+}
+
+impl TlsStream {
+    /// Lets a client in. Whoever is there has sent the first byte of a handshake, and gets an alert where it fails.
+    pub async fn accept(socket: TcpStream, config: Arc<ServerConfig>) -> io::Result<Self> {
+        let session = UnbufferedServerConnection::new(config).map_err(io::Error::other)?;
+        Self::open(socket, Session::Server(session)).await
+    }
+
+    /// Begins to speak with a server. The name is for certificates.
+    pub async fn connect(
+        socket: TcpStream,
+        config: Arc<ClientConfig>,
+        name: ServerName<'static>,
+    ) -> io::Result<Self> {
+        let session = UnbufferedClientConnection::new(config, name).map_err(io::Error::other)?;
+        Self::open(socket, Session::Client(session)).await
+    }
+
+    async fn open(socket: TcpStream, session: Session) -> io::Result<Self> {
+        let mut stream = Self {
+            socket,
+            session,
+            undecrypted: BytesMut::new(),
+            // A client speaks first.
+            may_have_record: true,
+            plain: Vec::new(),
+            plain_read: 0,
+            outgoing: Outgoing::default(),
+            accepted: 0,
+            has_ended: false,
+            has_said_goodbye: false,
+        };
+        poll_fn(|cx| stream.poll_open(cx)).await?;
+        Ok(stream)
+    }
+
+    /// What the other side has proved to be: a certificate and those that vouch for it, or a public key.
+    pub(crate) fn peer_certificates(&self) -> Option<&[CertificateDer<'static>]> {
+        match &self.session {
+            Session::Server(records) => records.peer_certificates(),
+            Session::Client(records) => records.peer_certificates(),
+        }
+    }
+
+    fn poll_open(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while self.session.is_handshaking() {
+            if self.has_ended {
+                return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into()));
+            }
+            ready!(self.poll_turn(cx, &mut ReadBuf::new(&mut [])))?;
+        }
+        self.outgoing.poll_send(&mut self.socket, cx)
+    }
+
+    fn poll_read(&mut self, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let filled = buffer.filled().len();
+        loop {
+            let rest = self.plain.get(self.plain_read..).unwrap_or_default();
+            let taken = rest.len().min(buffer.remaining());
+            buffer.put_slice(rest.get(..taken).unwrap_or_default());
+            self.plain_read += taken;
+            if self.plain_read == self.plain.len() {
+                (self.plain, self.plain_read) = (Vec::new(), 0);
+            }
+            if filled < buffer.filled().len() || self.has_ended || buffer.remaining() == 0 {
+                return Poll::Ready(Ok(()));
+            }
+            ready!(self.poll_turn(cx, buffer))?;
+        }
+    }
+
+    /// Decrypts what has come. What `buffer` has no room for is kept in `plain`.
+    fn poll_turn(&mut self, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        // Answers to what has come before go out meanwhile, and need not be waited for.
+        if !self.outgoing.is_empty()
+            && let Poll::Ready(sent) = self.outgoing.poll_send(&mut self.socket, cx)
+        {
+            sent?;
+            if 0 < self.accepted {
+                // Whoever has offered these bytes waits to hear that they are gone, and the socket wakes nobody for it any more.
+                cx.waker().wake_by_ref();
+            }
+        }
+        let mut shared = INCOMING.take().unwrap_or_else(|| vec![0; INCOMING_BYTES].into_boxed_slice());
+        let outcome = self.poll_incoming(cx, &mut shared, buffer);
+        INCOMING.set(Some(shared));
+        if matches!(outcome, Poll::Ready(Err(_)))
+            && let Poll::Ready(Err(error)) = self.outgoing.poll_send(&mut self.socket, cx)
+        {
+            tracing::trace!("An alert was not sent: {error}");
+        }
+        outcome
+    }
+
+    fn poll_incoming(
+        &mut self,
+        cx: &mut Context<'_>,
+        shared: &mut [u8],
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        if self.may_have_record {
+            // Records that are left over are decrypted where they lie: to read eight one at a time would copy 28 otherwise.
+            let mut kept = std::mem::take(&mut self.undecrypted);
+            let rest_bytes = self.decrypt(&mut kept, buffer)?.len();
+            if rest_bytes != 0 {
+                kept.advance(kept.len() - rest_bytes);
+                // The beginning of a record may wait for long, and is not to hold the memory of eight.
+                self.undecrypted = if self.may_have_record { kept } else { BytesMut::from(kept.as_ref()) };
+            }
+            return Poll::Ready(Ok(()));
+        }
+        let mut incoming = ReadBuf::new(shared);
+        incoming.put_slice(&self.undecrypted);
+        if incoming.remaining() == 0 {
+            let text = "a handshake comes in more pieces than there is room for";
+            return Poll::Ready(Err(io::Error::new(io::ErrorKind::InvalidData, text)));
+        }
+        ready!(Pin::new(&mut self.socket).poll_read(cx, &mut incoming))?;
+        if incoming.filled().len() == self.undecrypted.len() {
+            // Requests carry their length, so a connection that ends without `close_notify` cannot pass for a whole request.
+            self.has_ended = true;
+            return Poll::Ready(Ok(()));
+        }
+        self.undecrypted = BytesMut::new();
+        self.undecrypted = BytesMut::from(self.decrypt(incoming.filled_mut(), buffer)?);
+        Poll::Ready(Ok(()))
+    }
+
+    /// Decrypts records until `buffer` is full, and gives what is left of them.
+    fn decrypt<'r>(&mut self, mut rest: &'r mut [u8], buffer: &mut ReadBuf<'_>) -> io::Result<&'r [u8]> {
+        let plain = &mut self.plain;
+        let is_full = Cell::new(false);
+        let mut take = |bytes: &[u8]| {
+            let (now, later) = bytes.split_at(bytes.len().min(buffer.remaining()));
+            buffer.put_slice(now);
+            plain.extend_from_slice(later);
+            is_full.set(buffer.remaining() == 0);
+        };
+        loop {
+            let (done, outcome) = self.session.step(rest, &mut self.outgoing, Words::None, &mut take);
+            rest = std::mem::take(&mut rest).get_mut(done..).unwrap_or_default();
+            let step = match outcome {
+                Ok(step) => step,
+                Err(error) => {
+                    // Only the alert is taken out: one step more would have rustls read records of a session that has failed.
+                    // The session still refers to what is left of them.
+                    let mut alerting = Ok(Step::GoesOn);
+                    while self.session.wants_write() && matches!(alerting, Ok(Step::GoesOn)) {
+                        let done;
+                        (done, alerting) =
+                            self.session.step(rest, &mut self.outgoing, Words::None, &mut take);
+                        rest = std::mem::take(&mut rest).get_mut(done..).unwrap_or_default();
+                    }
+                    // And nothing more is to be asked of it.
+                    (self.has_ended, self.has_said_goodbye) = (true, true);
+                    return Err(error);
+                }
+            };
+            self.may_have_record = match step {
+                Step::GoesOn if is_full.get() => true,
+                Step::GoesOn => continue,
+                Step::Done | Step::Greeting => false,
+                Step::Ended => {
+                    self.has_ended = true;
+                    false
+                }
+            };
+            return Ok(rest);
+        }
+    }
+
+    fn poll_write(&mut self, cx: &mut Context<'_>, slices: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
+        if self.accepted == 0 {
+            let mut gathered = GATHERED.take().unwrap_or_default();
+            let accepted = self.encrypt(slices, &mut gathered);
+            gathered.clear();
+            GATHERED.set(Some(gathered));
+            self.accepted = accepted?;
+        }
+        ready!(self.outgoing.poll_send(&mut self.socket, cx))?;
+        Poll::Ready(Ok(std::mem::take(&mut self.accepted)))
+    }
+
+    /// Encrypts as much as is sent at a time. Small pieces are put together in `gathered` first, to travel in one record.
+    fn encrypt(&mut self, slices: &[IoSlice<'_>], gathered: &mut Vec<u8>) -> io::Result<usize> {
+        let first =
+            slices.iter().find(|slice| !slice.is_empty()).and_then(|slice| slice.get(..PLAIN_BYTES_MAX));
+        let plain = if let Some(first) = first {
+            first
+        } else {
+            for slice in slices {
+                let room = PLAIN_BYTES_MAX - gathered.len();
+                gathered.extend_from_slice(slice.get(..room.min(slice.len())).unwrap_or_default());
+            }
+            gathered.as_slice()
+        };
+        if !plain.is_empty() {
+            self.say(Words::Data(plain))?;
+        }
+        Ok(plain.len())
+    }
+
+    /// Puts words behind what waits to be sent. What has come and is in the way is decrypted first.
+    fn say(&mut self, words: Words<'_>) -> io::Result<()> {
+        let mut undecrypted = std::mem::take(&mut self.undecrypted);
+        let mut done = 0;
+        let outcome = loop {
+            let rest = undecrypted.get_mut(done..).unwrap_or_default();
+            let mut take = |bytes: &[u8]| self.plain.extend_from_slice(bytes);
+            let (step_done, outcome) = self.session.step(rest, &mut self.outgoing, words, &mut take);
+            done += step_done;
+            match outcome {
+                Ok(Step::GoesOn) => {}
+                Ok(Step::Done) => break Ok(()),
+                Ok(Step::Ended) if !self.has_ended => self.has_ended = true,
+                Ok(Step::Greeting | Step::Ended) => break Err(io::ErrorKind::BrokenPipe.into()),
+                Err(error) => break Err(error),
+            }
+        };
+        undecrypted.advance(done.min(undecrypted.len()));
+        self.undecrypted = undecrypted;
+        if outcome.is_err() {
+            (self.has_ended, self.has_said_goodbye) = (true, true);
+        }
+        outcome
+    }
+
+    fn say_goodbye(&mut self) {
+        if !self.has_said_goodbye && !self.session.is_handshaking() {
+            self.has_said_goodbye = true;
+            if let Err(error) = self.say(Words::Goodbye) {
+                tracing::trace!("A connection ends without a goodbye: {error}");
+            }
+        }
+    }
+}
+
+impl Drop for TlsStream {
+    /// Clients of OpenSSL take a connection that ends without a goodbye for broken.
+    fn drop(&mut self) {
+        if self.outgoing.is_empty() {
+            self.say_goodbye();
+            // It is gone where the socket is full.
+            drop(self.socket.try_write(&self.outgoing.bytes));
+        }
+    }
+}

@@ -1,0 +1,402 @@
+//! TLS on a listener over loopback, with a toy service behind it, certificates of the `openssl` command and rustls' own client.
+#![expect(clippy::unwrap_used, clippy::expect_used, reason = "a test's helpers fail the test")]
+
+#[expect(unreachable_pub, dead_code, reason = "each test file uses a part of it")]
+mod toy;
+
+use std::io::{self, Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::sync::Arc;
+
+use bytes::{Buf as _, BufMut as _};
+use chronik_disk::{Disk as _, OpenMode, RealDisk};
+use chronik_net::tls::{ClientAuth, LiveTls, Pem, PrincipalRules, TlsSettings};
+use chronik_net::{Entrance, FileSend, Limits, Mechanisms, UNPROVED_REQUESTS_MAX};
+use chronik_security::Mechanism;
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned, SupportedProtocolVersion};
+use tempfile::TempDir;
+use toy::{Client, ECHO, LARGE, PATIENCE, REGION, Server, eventually, frame, pattern};
+
+/// A folder with an authority and the certificates that it has signed.
+struct Authority(TempDir);
+
+impl Authority {
+    fn new() -> Self {
+        let authority = Self(TempDir::new().unwrap());
+        authority.openssl("req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 30 -keyout ca.key -out ca.pem -subj /CN=authority");
+        authority
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    fn openssl(&self, arguments: &str) {
+        let run = Command::new("openssl")
+            .args(arguments.split(' '))
+            .current_dir(self.0.path())
+            .stderr(Stdio::piped())
+            .output()
+            .expect("the openssl command");
+        assert!(run.status.success(), "openssl {arguments}: {}", String::from_utf8_lossy(&run.stderr));
+    }
+
+    /// Writes `NAME.key` and `NAME.pem`, valid for so many days.
+    fn sign(&self, name: &str, subject: &str, days: u32) {
+        write(
+            &self.path("extensions"),
+            "subjectAltName=DNS:localhost,IP:127.0.0.1\nbasicConstraints=CA:FALSE\n",
+        );
+        self.openssl(&format!(
+            "req -new -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout {name}.key -out {name}.csr -subj {subject}"
+        ));
+        self.openssl(&format!(
+            "x509 -req -in {name}.csr -CA ca.pem -CAkey ca.key -CAcreateserial -days {days} -extfile extensions -out {name}.pem"
+        ));
+    }
+
+    fn settings(&self, name: &str, client_auth: ClientAuth) -> TlsSettings {
+        TlsSettings {
+            chain: Pem::File(self.path(&format!("{name}.pem"))),
+            key: Pem::File(self.path(&format!("{name}.key"))),
+            client_ca: Some(Pem::File(self.path("ca.pem"))),
+            client_auth,
+            versions: rustls::ALL_VERSIONS.to_vec(),
+            cipher_suites: Vec::new(),
+        }
+    }
+
+    fn certificate(&self, name: &str) -> CertificateDer<'static> {
+        CertificateDer::from_pem_file(self.path(&format!("{name}.pem"))).unwrap()
+    }
+}
+
+#[expect(clippy::disallowed_methods, reason = "what another program would write")]
+fn write(path: &Path, contents: &str) {
+    std::fs::write(path, contents).unwrap();
+}
+
+fn copy(from: &Path, to: &Path) {
+    std::fs::copy(from, to).unwrap();
+}
+
+/// A listener with the certificate `server`.
+fn server(
+    authority: &Authority,
+    limits: Limits,
+    client_auth: ClientAuth,
+    rules: &str,
+) -> (Server, Arc<LiveTls>) {
+    authority.sign("server", "/CN=server", 20);
+    let tls = LiveTls::open("TEST".to_owned(), authority.settings("server", client_auth)).unwrap();
+    let rules: PrincipalRules = rules.parse().unwrap();
+    let entrance = Entrance { tls: Some(Arc::clone(&tls)), rules: Some(rules), ..Entrance::default() };
+    (Server::start_with("127.0.0.1", limits, &Arc::new(entrance)), tls)
+}
+
+type Encrypted = StreamOwned<ClientConnection, TcpStream>;
+
+#[expect(deprecated, reason = "the server's provider")]
+fn provider() -> Arc<CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
+}
+
+/// Connects with the certificate of this name, if there is one.
+fn connect(
+    authority: &Authority,
+    address: SocketAddr,
+    version: &'static SupportedProtocolVersion,
+    name: Option<&str>,
+) -> io::Result<Encrypted> {
+    let mut roots = RootCertStore::empty();
+    roots.add(authority.certificate("ca")).unwrap();
+    let builder = ClientConfig::builder_with_provider(provider())
+        .with_protocol_versions(&[version])
+        .unwrap()
+        .with_root_certificates(roots);
+    let config = match name {
+        None => builder.with_no_client_auth(),
+        Some(name) => {
+            let key = PrivateKeyDer::from_pem_file(authority.path(&format!("{name}.key"))).unwrap();
+            builder.with_client_auth_cert(vec![authority.certificate(name)], key).unwrap()
+        }
+    };
+    let socket = TcpStream::connect(address)?;
+    socket.set_read_timeout(Some(PATIENCE))?;
+    let session = ClientConnection::new(Arc::new(config), "localhost".try_into().unwrap()).unwrap();
+    let mut stream = StreamOwned::new(session, socket);
+    while stream.conn.is_handshaking() {
+        stream.conn.complete_io(&mut stream.sock)?;
+    }
+    Ok(stream)
+}
+
+fn receive(stream: &mut impl Read) -> io::Result<(i32, Vec<u8>)> {
+    let mut head = [0; 8];
+    stream.read_exact(&mut head)?;
+    let (mut length, mut correlation) = head.split_at(4);
+    let mut body = vec![0; usize::try_from(length.get_i32() - 4).unwrap()];
+    stream.read_exact(&mut body)?;
+    Ok((correlation.get_i32(), body))
+}
+
+fn echo(stream: &mut Encrypted, body: &[u8]) -> io::Result<()> {
+    stream.write_all(&frame(ECHO, 7, body))?;
+    assert_eq!(receive(stream)?, (7, body.to_vec()));
+    Ok(())
+}
+
+#[test]
+fn requests_and_answers_of_all_sizes_travel_in_either_version() {
+    let authority = Authority::new();
+    let (server, _) = server(&authority, Limits::default(), ClientAuth::None, "");
+    for version in rustls::ALL_VERSIONS {
+        let mut stream = connect(&authority, server.address, version, None).unwrap();
+        for len in [0, 1, 63, 64, 65, 16_383, 16_384, 16_385, 65_536, 131_071, 400_000, 3_000_000] {
+            echo(&mut stream, &pattern(len, len)).unwrap();
+        }
+        let burst: Vec<u8> = (0..500)
+            .flat_map(|n: i32| frame(ECHO, n, &pattern(5, usize::try_from(n).unwrap() * 7)))
+            .collect();
+        stream.write_all(&burst).unwrap();
+        for n in 0..500 {
+            assert_eq!(receive(&mut stream).unwrap(), (n, pattern(5, usize::try_from(n).unwrap() * 7)));
+        }
+    }
+    let connections = server.toy.connections.lock();
+    assert!(connections.iter().all(|connection| connection.access.is_encrypted));
+    assert_eq!(connections[0].principal().to_string(), "User:ANONYMOUS");
+}
+
+#[test]
+fn a_client_that_reads_late_gets_everything_in_order() {
+    let authority = Authority::new();
+    let (server, _) = server(&authority, Limits::default(), ClientAuth::None, "");
+    let mut stream = connect(&authority, server.address, &rustls::version::TLS13, None).unwrap();
+    let lens = [9_000_000, 10, 2_000_000, 0, 5_000_000];
+    for (n, len) in (0..).zip(lens) {
+        stream.write_all(&frame(LARGE, n, &i32::to_be_bytes(len))).unwrap();
+    }
+    // There is no room for a second answer beside the first.
+    eventually("the first has run", || server.toy.handled() == 1);
+    for (n, len) in (0..).zip(lens) {
+        assert_eq!(receive(&mut stream).unwrap(), (n, pattern(0, usize::try_from(len).unwrap())));
+    }
+}
+
+#[test]
+fn regions_of_files_are_encrypted_whichever_way_plain_ones_are_sent() {
+    let authority = Authority::new();
+    let path = authority.path("segment");
+    let contents = pattern(0, 900_000);
+    RealDisk.open(&path, OpenMode::Create).unwrap().write_all_at(&contents, 0).unwrap();
+    for file_send in [FileSend::Copy, FileSend::Sendfile] {
+        let (server, _) = server(&authority, Limits { file_send, ..Limits::default() }, ClientAuth::None, "");
+        *server.toy.file.lock() = Some(RealDisk.open(&path, OpenMode::Read).unwrap());
+        let mut stream = connect(&authority, server.address, &rustls::version::TLS13, None).unwrap();
+        let mut body = Vec::new();
+        body.put_i64(10);
+        body.put_i64(800_000);
+        stream.write_all(&frame(REGION, 1, &body)).unwrap();
+        let (_, answer) = receive(&mut stream).unwrap();
+        assert!(answer == [&contents[10..800_010], b"end"].concat(), "{file_send:?}");
+    }
+}
+
+#[test]
+fn whoever_speaks_another_protocol_than_the_listener_gets_no_byte() {
+    let authority = Authority::new();
+    let (encrypted, _) = server(&authority, Limits::default(), ClientAuth::None, "");
+    let mut plain_client = encrypted.connect();
+    plain_client.send(ECHO, 1, b"hello");
+    plain_client.assert_closed();
+    assert_eq!(encrypted.toy.handled(), 0);
+
+    let plain = Server::start(Limits::default());
+    let mut first_words = Client::connect(plain.address);
+    // A handshake's record, as far as it goes.
+    first_words.stream.write_all(&[0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3]).unwrap();
+    first_words.assert_closed();
+    assert!(connect(&authority, plain.address, &rustls::version::TLS13, None).is_err());
+    plain.assert_alive();
+}
+
+#[test]
+fn a_certificate_says_who_a_client_is() {
+    let authority = Authority::new();
+    let rules = "RULE:^CN=(.*?),OU=eng$/$1/L,DEFAULT";
+    let (required, _) = server(&authority, Limits::default(), ClientAuth::Required, rules);
+    authority.sign("alice", "/OU=eng/CN=Alice", 20);
+    authority.sign("bob", "/OU=ops/CN=Bob", 20);
+    for version in rustls::ALL_VERSIONS {
+        for (name, user) in [("alice", "User:alice"), ("bob", "User:CN=Bob,OU=ops")] {
+            let mut stream = connect(&authority, required.address, version, Some(name)).unwrap();
+            echo(&mut stream, b"hello").unwrap();
+            assert_eq!(required.toy.connections.lock().last().unwrap().principal().to_string(), user);
+        }
+        // With TLS 1.3 a client learns of it when it reads.
+        let refused = |name| {
+            connect(&authority, required.address, version, name)
+                .and_then(|mut stream| echo(&mut stream, b"x"))
+                .is_err()
+        };
+        assert!(refused(None), "nobody shows a certificate");
+        let other = Authority::new();
+        other.sign("alice", "/OU=eng/CN=Alice", 20);
+        copy(&other.path("alice.pem"), &authority.path("forged.pem"));
+        copy(&other.path("alice.key"), &authority.path("forged.key"));
+        assert!(refused(Some("forged")), "another authority has signed it");
+    }
+    let (strict, _) =
+        server(&authority, Limits::default(), ClientAuth::Requested, "RULE:CN=Alice,OU=eng/alice/");
+    let ask = |name| {
+        connect(&authority, strict.address, &rustls::version::TLS13, name)
+            .and_then(|mut stream| echo(&mut stream, b"x"))
+    };
+    assert!(ask(None).is_ok() && ask(Some("alice")).is_ok());
+    assert!(ask(Some("bob")).is_err(), "no rule names a user");
+}
+
+#[test]
+fn a_renewed_certificate_is_shown_as_soon_as_its_key_fits() {
+    let authority = Authority::new();
+    let (server, tls) = server(&authority, Limits::default(), ClientAuth::None, "");
+    let shown = || {
+        let stream = connect(&authority, server.address, &rustls::version::TLS13, None).unwrap();
+        stream.conn.peer_certificates().unwrap().first().unwrap().clone().into_owned()
+    };
+    let (old, expiry) = (authority.certificate("server"), tls.expires_at_s());
+    let mut open = connect(&authority, server.address, &rustls::version::TLS13, None).unwrap();
+    assert!(shown() == old && !tls.reload().unwrap());
+
+    authority.sign("renewed", "/CN=renewed", 25);
+    copy(&authority.path("renewed.pem"), &authority.path("server.pem"));
+    let error = tls.reload().unwrap_err().to_string();
+    assert!(error.contains("server.pem") && error.contains("server.key"), "{error}");
+    assert!(shown() == old && tls.is_refused());
+
+    copy(&authority.path("renewed.key"), &authority.path("server.key"));
+    assert!(tls.reload().unwrap() && !tls.is_refused());
+    assert!(shown() == authority.certificate("renewed"));
+    assert_eq!((tls.expires_at_s() - expiry) / 86_400, 5);
+    echo(&mut open, b"still there").unwrap();
+}
+
+#[test]
+fn files_of_other_forms_are_refused_with_what_converts_them() {
+    let authority = Authority::new();
+    authority.sign("server", "/CN=server", 20);
+    authority.openssl("pkcs12 -export -in server.pem -inkey server.key -passout pass:secret -out server.p12");
+    authority.openssl("pkey -in server.key -aes128 -passout pass:secret -out encrypted.key");
+    let refused = |chain: &str, key: &str| {
+        let settings = TlsSettings {
+            chain: Pem::File(authority.path(chain)),
+            key: Pem::File(authority.path(key)),
+            ..authority.settings("server", ClientAuth::None)
+        };
+        LiveTls::open("TEST".to_owned(), settings).unwrap_err().to_string()
+    };
+    for (chain, key, part) in [
+        ("server.p12", "server.p12", "openssl pkcs12 -in"),
+        ("server.pem", "encrypted.key", "openssl pkey -in"),
+        ("server.key", "server.key", "no certificate"),
+        ("server.pem", "server.pem", "no private key"),
+        ("server.pem", "ca.key", "cannot be used"),
+        ("gone.pem", "server.key", "cannot read"),
+    ] {
+        let error = refused(chain, key);
+        assert!(error.contains(part) && !error.contains("secret"), "{chain} {key}: {error}");
+    }
+}
+
+#[test]
+fn silent_clients_keep_nobody_out() {
+    let authority = Authority::new();
+    let limits = Limits { unproved_max: 3, ..Limits::default() };
+    let (server, _) = server(&authority, limits, ClientAuth::None, "");
+    let mut silent: Vec<Client> = Vec::new();
+    for _ in 0..10 {
+        silent.push(server.connect());
+        let mut stream = connect(&authority, server.address, &rustls::version::TLS13, None).unwrap();
+        echo(&mut stream, b"hello").unwrap();
+    }
+    silent[0].assert_closed();
+
+    let limits = Limits { proof_ms_max: 50, ..Limits::default() };
+    let (hasty, _) = self::server(&authority, limits, ClientAuth::None, "");
+    hasty.connect().assert_closed();
+}
+
+/// A listener on which clients log in. The toy knows no log-in, so that nobody ever has.
+fn with_login(limits: Limits) -> Server {
+    let mechanisms: Arc<[Mechanism]> = Arc::new([Mechanism::Plain]);
+    let mechanisms = Mechanisms { encrypted: Arc::clone(&mechanisms), plain: mechanisms };
+    let entrance = Entrance { mechanisms, ..Entrance::default() };
+    Server::start_with("127.0.0.1", limits, &Arc::new(entrance))
+}
+
+#[test]
+fn who_has_not_logged_in_gets_memory_for_what_he_has_sent_only() {
+    let server = with_login(Limits::default());
+    let mut liar = server.connect();
+    liar.stream.write_all(&[0x7f, 0xff, 0xff, 0xff, 0, 18, 0, 0]).unwrap();
+    liar.assert_closed();
+    let mut announcing: Vec<Client> = (0..20).map(|_| server.connect()).collect();
+    for client in &mut announcing {
+        client.stream.write_all(&60_000_i32.to_be_bytes()).unwrap();
+        client.stream.write_all(&[0; 100]).unwrap();
+    }
+    // Whoever comes after them is heard.
+    server.assert_alive();
+    // That response may count for a moment after the client has read it.
+    eventually("no memory is held", || server.listener().bytes_in_flight() == 0);
+    let mut longer = server.connect();
+    longer.stream.write_all(&frame(ECHO, 1, &pattern(0, 70_000))).unwrap_or_default();
+    longer.assert_closed();
+    // What is not too long is taken, however it comes.
+    let mut slow = server.connect();
+    let request = frame(ECHO, 7, &pattern(0, 50_000));
+    for part in request.chunks(3_000) {
+        slow.stream.write_all(part).unwrap();
+    }
+    assert_eq!(slow.receive(), (7, pattern(0, 50_000)));
+}
+
+#[test]
+fn who_does_not_log_in_is_sent_away_in_time_or_for_the_next() {
+    let hasty = with_login(Limits { proof_ms_max: 200, ..Limits::default() });
+    let mut client = hasty.connect();
+    client.send(ECHO, 1, b"hello");
+    assert_eq!(client.receive().0, 1);
+    client.assert_closed();
+
+    let small = with_login(Limits { unproved_max: 2, ..Limits::default() });
+    let mut clients: Vec<Client> = (0..3)
+        .map(|n| {
+            let mut client = small.connect();
+            client.send(ECHO, n, b"hello");
+            assert_eq!(client.receive().0, n);
+            client
+        })
+        .collect();
+    clients[0].assert_closed();
+    clients[2].send(ECHO, 9, b"still there");
+    assert_eq!(clients[2].receive().0, 9);
+}
+
+#[test]
+fn requests_before_a_log_in_are_bounded() {
+    let server = with_login(Limits { proof_ms_max: 600_000, ..Limits::default() });
+    let mut client = server.connect();
+    for _ in 0..UNPROVED_REQUESTS_MAX {
+        client.send(ECHO, 1, b"");
+        client.receive();
+    }
+    client.send(ECHO, 2, b"");
+    client.assert_closed();
+}

@@ -1,0 +1,200 @@
+//! Whether a data directory holds what another system has written: Kafka's `log.dirs`, which a `server.properties` names, or
+//! anything else.
+//!
+//! A start on such a directory is refused before anything is opened for writing, and no byte of it changes. What Chronik has made
+//! tells by itself: its first act in a directory is to make `raft` there, and the files of its logs have names of their own,
+//! so that a node whose metadata log was lost is known too.
+//!
+//! | found | the start |
+//! |---|---|
+//! | `raft`, empty or with a file of the metadata log | goes on |
+//! | Kafka's `meta.properties` | is refused |
+//! | a journal or checkpoint of Chronik's logs, a registration | goes on |
+//! | a checkpoint of Kafka's, or a directory with something in it | is refused |
+//! | nothing, other files, what a file system keeps on a volume | goes on |
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use chronik_broker::LastLife;
+use chronik_broker::node::{METADATA_DIR, METADATA_LOCK};
+use chronik_disk::{DirEntry, Disk, RealDisk};
+use chronik_log::{KAFKAS_PROPERTIES, is_chroniks_own, is_kafkas_checkpoint};
+
+use crate::os::system::DataDirError;
+
+/// Where Kafka 3.3 and later keep their metadata.
+const KAFKAS_METADATA: &str = "__cluster_metadata-0";
+/// The file that Kafka and Chronik hold locked while they use a log directory.
+const LOCK: &str = ".lock";
+
+/// Refuses a data directory that another system has written to, or that a running process has locked. Nothing is written, and
+/// what is not there is not made.
+pub(crate) fn check(path: &Path) -> Result<(), DataDirError> {
+    let disk: Arc<dyn Disk> = Arc::new(RealDisk);
+    let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+    let holder = RealDisk.lock_holder(&path.join(LOCK));
+    // A directory that is not there is made, and one that cannot be read is refused, when it is prepared.
+    match find(&disk, &path) {
+        Ok(Some(Foreign { system, evidence })) => {
+            Err(DataDirError::Foreign { path, system, evidence, holder })
+        }
+        Ok(None) | Err(_) if holder.is_some() => Err(DataDirError::Locked { path, holder }),
+        // Whose it is cannot be told. The first directory that is not there, or is a file, is refused or made later.
+        Err(source) if !matches!(source.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
+            Err(DataDirError::Unreadable { path, source })
+        }
+        Ok(None) | Err(_) => Ok(()),
+    }
+}
+
+/// What shows that a directory is another system's.
+#[derive(Debug, PartialEq, Eq)]
+struct Foreign {
+    system: &'static str,
+    evidence: String,
+}
+
+fn find(disk: &Arc<dyn Disk>, path: &Path) -> io::Result<Option<Foreign>> {
+    let entries = disk.read_dir(path)?;
+    let has = |name: &str| entries.iter().any(|entry| entry.name == name);
+    let kafkas = |evidence: &str| Ok(Some(Foreign { system: "Apache Kafka", evidence: evidence.to_owned() }));
+    if has(METADATA_DIR) && is_metadata_dir(disk, &path.join(METADATA_DIR)) {
+        return Ok(None);
+    }
+    // Once `raft` is removed from a directory that both have used, Kafka starts there, and what is in it is Kafka's.
+    if has(KAFKAS_PROPERTIES) {
+        return kafkas(KAFKAS_PROPERTIES);
+    }
+    let is_own = |entry: &DirEntry| !entry.is_dir && is_chroniks_own(&entry.name);
+    if entries.iter().any(is_own)
+        || LastLife::new(Arc::clone(disk), path, String::new()).disk_epoch().is_some()
+    {
+        return Ok(None);
+    }
+    if has(KAFKAS_METADATA) {
+        return kafkas(KAFKAS_METADATA);
+    }
+    if let Some(found) = entries.iter().find(|entry| !entry.is_dir && is_kafkas_checkpoint(&entry.name)) {
+        return kafkas(&found.name);
+    }
+    let holds_something = |entry: &&DirEntry| {
+        let is_empty = || {
+            let entries = disk.read_dir(&path.join(&entry.name));
+            entries.is_ok_and(|entries| entries.iter().all(|entry| is_of_the_volume(&entry.name)))
+        };
+        entry.is_dir && !is_of_the_volume(&entry.name) && !is_empty()
+    };
+    let other = entries.iter().find(holds_something);
+    Ok(other.map(|entry| Foreign { system: "another program", evidence: entry.name.clone() }))
+}
+
+/// Whether a directory called `raft` is Chronik's: other systems have one too. A process that is killed in its first moment
+/// leaves nothing in it.
+fn is_metadata_dir(disk: &Arc<dyn Disk>, path: &Path) -> bool {
+    let is_own = |name: &str| name == METADATA_LOCK || chronik_raft::is_store_file(name);
+    disk.read_dir(path).is_ok_and(|entries| {
+        // It may be a volume of its own.
+        entries.iter().all(|entry| is_of_the_volume(&entry.name))
+            || entries.iter().any(|entry| is_own(&entry.name))
+    })
+}
+
+/// Whether file systems and those who mount them keep directories of this name on a volume: `lost+found`, `.snapshot`, `@eaDir`.
+fn is_of_the_volume(name: &str) -> bool {
+    name.starts_with(['.', '@', '#', '$']) || ["lost+found", "System Volume Information"].contains(&name)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::PathBuf;
+
+    use chronik_disk::SimDisk;
+
+    use super::*;
+
+    /// What is said of a directory with these entries; a name that ends in a slash is a directory.
+    fn check(entries: &[&str]) -> Option<(&'static str, String)> {
+        let disk: Arc<dyn Disk> = Arc::new(SimDisk::new());
+        let data_dir = PathBuf::from("/data");
+        disk.create_dir_all(&data_dir).expect("a directory");
+        for entry in entries {
+            let path = data_dir.join(entry);
+            if entry.ends_with('/') {
+                disk.create_dir_all(&path).expect("a directory");
+                continue;
+            }
+            disk.create_dir_all(path.parent().expect("it is in a directory")).expect("a directory");
+            disk.replace_file(&path, b"x").expect("a file");
+        }
+        let before = disk.read_dir(&data_dir).expect("it is there");
+        let found = find(&disk, &data_dir).expect("it can be read");
+        assert_eq!(disk.read_dir(&data_dir).expect("it is there"), before);
+        found.map(|Foreign { system, evidence }| (system, evidence))
+    }
+
+    fn is_refused(entries: &[&str], system: &'static str, evidence: &str) {
+        assert_eq!(check(entries), Some((system, evidence.to_owned())), "{entries:?}");
+    }
+
+    #[test]
+    fn what_kafka_has_written_is_kafkas() {
+        const LOG: &str = "orders-0/00000000000000000000.log";
+        let kraft =
+            [".lock", "bootstrap.checkpoint", "meta.properties", "__cluster_metadata-0/quorum-state", LOG];
+        is_refused(&kraft, "Apache Kafka", "meta.properties");
+        is_refused(&["meta.properties"], "Apache Kafka", "meta.properties");
+        // Of the time of ZooKeeper, and before there was a `meta.properties`.
+        is_refused(&["cleaner-offset-checkpoint", "meta.properties", LOG], "Apache Kafka", "meta.properties");
+        is_refused(&["replication-offset-checkpoint", LOG], "Apache Kafka", "replication-offset-checkpoint");
+        is_refused(&["__cluster_metadata-0/quorum-state"], "Apache Kafka", "__cluster_metadata-0");
+        // Chronik was there, and Kafka has come back.
+        is_refused(&["chronik-journal-1", "meta.properties", LOG], "Apache Kafka", "meta.properties");
+    }
+
+    #[test]
+    fn what_others_have_written_is_theirs() {
+        for (entries, evidence) in [
+            (&["orders-0/00000000000000000000.log"][..], "orders-0"),
+            (&["config_cache.yaml", "pid.lock", "redpanda/controller/0_0/0-1-v1.log"], "redpanda"),
+            (&["version-2/log.1"], "version-2"),
+            (&["PG_VERSION", "base/1/112"], "base"),
+            (&["raft/raft.db", "vault.db"], "raft"),
+            (&["backup-2024/all.tar"], "backup-2024"),
+        ] {
+            is_refused(entries, "another program", evidence);
+        }
+    }
+
+    #[test]
+    fn what_chronik_has_made_is_its_own_in_every_state() {
+        for entries in [
+            // A process that was killed in its first moments.
+            &["raft/"][..],
+            &["raft/.lock"],
+            &["raft/.lock", "raft/wal-0000000001.tmp"],
+            // Kafka's files are left behind by a start of an earlier build on its directory.
+            &["raft/wal-0000000001", "meta.properties", "orders-0.00ff-stray/00000000000000000000.log"],
+            &["raft/snapshot-00000000000000000100-0000000002.bin", "orders-0/partition.metadata"],
+            // The metadata log is lost.
+            &["chronik-journal-3", "orders-0/partition.metadata"],
+            &["chronik-checkpoint", "replication-offset-checkpoint", "orders-0/partition.metadata"],
+            &["chronik-checkpoint.recent", "orders-0/partition.metadata"],
+        ] {
+            assert_eq!(check(entries), None, "{entries:?}");
+        }
+    }
+
+    #[test]
+    fn a_volume_with_nothing_on_it_is_taken() {
+        for entries in [
+            &[][..],
+            &[".gitkeep", ".lock"],
+            &["lost+found/#1234", ".Trash-1000/files", "@eaDir/x", "README.txt"],
+            &["backup-2024/"],
+        ] {
+            assert_eq!(check(entries), None, "{entries:?}");
+        }
+    }
+}

@@ -1,0 +1,9 @@
+//! The interface to the operating system: the data directory, resource limits, signals, the allocator and CPU load.
+
+pub(crate) mod allocator;
+pub(crate) mod foreign_data;
+pub(crate) mod idle_cores;
+pub(crate) mod open_files;
+pub(crate) mod runtime_disk;
+pub mod signals;
+pub mod system;
