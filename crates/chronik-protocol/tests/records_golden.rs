@@ -219,11 +219,9 @@ fn our_batches() -> Vec<(String, BytesMut)> {
 }
 
 #[test]
+#[ignore = "needs Kafka's jars in KAFKA_LIBS; scripts/test runs it"]
 fn what_we_write_kafka_reads() {
-    let Ok(libs) = std::env::var("KAFKA_LIBS") else {
-        eprintln!("skipped: set KAFKA_LIBS to the libs directory of Apache Kafka 4.3.1 to run this");
-        return;
-    };
+    let libs = std::env::var("KAFKA_LIBS").expect("set KAFKA_LIBS to the directory of Apache Kafka's jars");
     let mut text = String::new();
     let batches = our_batches();
     for (name, batch) in &batches {

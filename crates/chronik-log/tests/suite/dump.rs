@@ -1,6 +1,6 @@
 //! Kafka's own tool reads every file that is written, and finds nothing wrong.
 //!
-//! Runs where `KAFKA_LIBS` names the directory with the jars of Apache Kafka 4.3.1, and says so where it does not.
+//! These tests are ignored by default: they need `KAFKA_LIBS`, the directory of the jars of Apache Kafka 4.3.1.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -54,11 +54,9 @@ fn faults(libs: &str, dirs: &[PathBuf], extra: &[&str]) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs Kafka's jars in KAFKA_LIBS; scripts/test runs it"]
 fn kafkas_tool_finds_nothing_wrong() {
-    let Ok(libs) = std::env::var("KAFKA_LIBS") else {
-        println!("skipped: KAFKA_LIBS is not set");
-        return;
-    };
+    let libs = std::env::var("KAFKA_LIBS").expect("set KAFKA_LIBS to the directory of Apache Kafka's jars");
     let temp = tempfile::tempdir().unwrap();
     let dirs = ["plain-0", "zstd-0", "stamped-0"].map(|name| temp.path().join(name));
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);
@@ -120,11 +118,9 @@ fn kafkas_tool_finds_nothing_wrong() {
 
 /// The index of aborted transactions, as Kafka's own code reads it.
 #[test]
+#[ignore = "needs Kafka's jars in KAFKA_LIBS; scripts/test runs it"]
 fn kafkas_tool_reads_the_index_of_aborted_transactions() {
-    let Ok(libs) = std::env::var("KAFKA_LIBS") else {
-        println!("skipped: KAFKA_LIBS is not set");
-        return;
-    };
+    let libs = std::env::var("KAFKA_LIBS").expect("set KAFKA_LIBS to the directory of Apache Kafka's jars");
     let temp = tempfile::tempdir().unwrap();
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);
     let config = Arc::new(LogConfig::default());
