@@ -116,7 +116,7 @@ def pipelined(
 def expect_reported(node: Chronik, setting: str) -> None:
     """Check that the refusals are counted, and logged with the name of the setting."""
     expect("refusals are counted", metric(node, f'chronik_limit_refusals_total{{setting="{setting}"}}') > 0, True)
-    await_line(node, rf"Refused .*{re.escape(setting)}=\d+ is reached; .* or raise the limit")
+    await_line(node, rf"(?:Refused|Rejected) .*{re.escape(setting)}=\d+ is reached; .* or raise the limit")
     print(f"# {setting}: {memory_mb(node, 'VmRSS')} MB resident", flush=True)
 
 

@@ -100,7 +100,7 @@ def test_rolling_restart_loses_no_record_and_logs_each_change_once(binary: Path)
         }
         expect("changes that are not logged", changes.unlogged_changes(logs, found_leaders), [])
         lines = list(changes.logged_changes(logs))
-        expect("both leader and ISR changes are logged", {line.is_leaders for line in lines}, {True, False})
+        expect("both leader and ISR changes are logged", {line.is_leader_change for line in lines}, {True, False})
         causes = {line.cause for line in lines if line.what.startswith("Leader of")}
         planned = {f"broker {node.node_id} is stopping" for node in cluster.nodes} | {"it is the preferred leader"}
         expect("unexpected causes", sorted(causes - planned), [])
