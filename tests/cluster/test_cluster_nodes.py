@@ -24,6 +24,7 @@ from kafka.admin import KafkaAdminClient, NewTopic
 from ports import free_ports
 
 import kafka_tools
+import log_messages
 import prerequisites
 import wire
 from checks import expect
@@ -211,7 +212,7 @@ def test_required_log_lines_are_written_once(cluster: Cluster) -> None:
                 assert_logged(node, fragment, 1)
         assert_logged(node, skipped, 0 if node is leader else 1)
         if node is not leader:
-            expect("followers propose nothing", lines_of(node.log(), "Proposed Raft metadata"), [])
+            expect("followers propose nothing", lines_of(node.log(), log_messages.METADATA_PROPOSED), [])
 
 
 def test_any_node_handles_topic_requests(cluster: Cluster) -> None:

@@ -22,6 +22,7 @@ import pytest
 from small_disk import SmallDisk
 from workload import PARTITIONS, Member, Producer, read_all
 
+import log_messages
 import prerequisites
 import wire
 from checks import expect
@@ -327,7 +328,7 @@ def test_node_with_a_slow_disk_keeps_its_partitions(binary: Path, is_long: bool)
         with slow(node), node.connect() as connection:
             for _ in range(100 if is_long else 30):
                 expect("produce", wire.produce(connection, TOPIC, wire.batch(b"value").encode())[0], 0)
-        expect("stalls", node.log().count("the disk has stalled"), 0)
+        expect("stalls", node.log().count(log_messages.DISK_STALLED), 0)
 
 
 def leader_of(cluster: Cluster, topic: str, index: int) -> Node:

@@ -18,7 +18,8 @@ from ports import free_ports
 import wire
 from checks import expect
 from cluster import Cluster, Node, await_same_segments, eventually, is_up, write_everywhere
-from security import READY, SECRET
+from log_messages import READY
+from security import SECRET
 
 pytestmark = pytest.mark.chronik_only
 

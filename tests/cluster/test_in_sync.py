@@ -21,6 +21,7 @@ from leader_tracking import produce_body as flexible_produce_body
 from network import Network
 
 import kafka_tools
+import log_messages
 import wire
 from checks import expect
 from cluster import Cluster, Node, await_leader, await_same_segments, create_topics, eventually
@@ -119,7 +120,7 @@ def test_lagging_follower_leaves_the_isr_and_rejoins(binary: Path) -> None:
         for what in ("fallen behind", "caught up"):
             lines = [line for line in logs.splitlines() if f"ISR of {topic}-{index} is now" in line and what in line]
             expect(f"log lines with {what!r}", len(lines), 1)
-        expect("a broker was fenced", "Fencing broker" in logs, False)
+        expect("a broker was fenced", log_messages.FENCING_BROKER in logs, False)
         verified_load.await_equal_replicas(cluster, topic)
 
 
@@ -367,7 +368,7 @@ def test_eligible_replica_is_elected_with_all_acknowledged_records(binary: Path,
         lines = line.findall(logged)
         print(f"# logged causes: {lines}", flush=True)
         expect("log lines of the election", len(lines), 1)
-        expect("an unclean election is logged", "unclean election" in logged, False)
+        expect("an unclean election is logged", log_messages.UNCLEAN_ELECTION in logged, False)
         last.spawn()
         last.wait_until_ready()
         await_converged(replica_set, [last, early, eligible], acknowledged)

@@ -17,6 +17,7 @@ from pathlib import Path
 import probes
 import pytest
 
+import log_messages
 import wire
 from checks import expect
 from cluster import Cluster, Node, Partition, create_topics, eventually
@@ -26,9 +27,10 @@ pytestmark = pytest.mark.chronik_only
 TOPIC = "many"
 PROBE = "probe"
 # The second wording of each is that of the older release in the upgrade test.
-LOST_CONTACT = re.compile("lost contact with the metadata quorum|has no contact with a majority")
+# The second alternative of each is the wording of the previous release, which the upgrade test runs.
+LOST_CONTACT = re.compile(f"{log_messages.QUORUM_LEASE_LOST}|has no contact with a majority")
 HANDED_OVER = r"Handed over (?:all leaderships|everything that this node led) in (\d+) ms"
-FENCED = re.compile(r"broker (\d+) is fenced")
+FENCED = re.compile(rf"broker (\d+){log_messages.BROKER_IS_FENCED}")
 RECORD = wire.batch(b"value").encode()
 
 
@@ -199,7 +201,7 @@ def test_rolling_restart_hands_over_all_partitions(
                 if handover is None:
                     raise AssertionError(f"node {node.node_id} has not handed over\n{node.log_tail()}")
                 print(f"# handover: {handover[1]} ms; shutdown: {time.monotonic() - began:.1f} s", flush=True)
-                expect("the logs were left unclosed", "could not be closed" in log, False)
+                expect("the logs were left unclosed", log_messages.LOGS_NOT_CLOSED in log, False)
                 writer.write_everywhere(f"all partitions are written to without node {node.node_id}")
                 node.binary = binary
                 node.spawn()

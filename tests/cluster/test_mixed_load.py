@@ -33,6 +33,7 @@ from mixed_load_clients import (
 )
 from small_disk import SmallDisk
 
+import log_messages
 from checks import expect
 from cluster import Cluster, Node, create_topics, eventually
 
@@ -44,8 +45,7 @@ STEADY, STEADY_PARTITIONS = "steady", 6
 LEDGER, LEDGER_PARTITIONS = "ledger", 12
 # Only a cluster that is stuck takes this long for a step.
 STEP_TIMEOUT_S = 600.0
-FENCED = re.compile(r"broker (\d+) is fenced")
-LEASE_LOST = "has no contact with a majority"
+FENCED = re.compile(rf"broker (\d+){log_messages.BROKER_IS_FENCED}")
 
 
 @dataclass(frozen=True)
@@ -178,7 +178,9 @@ class Run:
             fenced = {int(node_id) for node_id in FENCED.findall(log)}
             expect(f"{name}: healthy nodes that node {node.node_id} fenced", fenced & healthy, set())
             if node is not affected:
-                expect(f"{name}: node {node.node_id} lost its quorum lease", LEASE_LOST in log, False)
+                expect(
+                    f"{name}: node {node.node_id} lost its quorum lease", log_messages.QUORUM_LEASE_LOST in log, False
+                )
         print(f"# {name}: {time.monotonic() - began:.0f} s, peak RSS {self.peak_rss_bytes >> 20} MiB", flush=True)
 
     def kill(self, node: Node, role: str) -> None:

@@ -35,6 +35,7 @@ from console_driver import (
 from playwright.sync_api import Browser, Page
 from ports import free_ports
 
+import log_messages
 import wire
 from checks import expect
 from cluster import Cluster, eventually
@@ -442,7 +443,7 @@ def test_reset_of_an_active_group_is_rejected_and_names_its_members(
         page.keyboard.press("Enter")
         page.get_by_role("alert").get_by_text("stop its consumers first: search-1").wait_for()
         check_both_themes(page, "a form with an error")
-        expect("success messages", page.get_by_text("Reset search to").count(), 0)
+        expect("success messages", page.get_by_text(log_messages.GROUP_RESET.format(group="search")).count(), 0)
 
 
 def test_group_page_shows_the_cause_of_a_rebalance(console: Console) -> None:

@@ -20,6 +20,7 @@ from console_driver import PHONE, Console, check_accessibility, screenshot, them
 from playwright.sync_api import Browser, Page
 from ports import free_port, free_ports
 
+import log_messages
 from checks import expect
 from cluster import Cluster, eventually, retried
 from daemon import Chronik
@@ -236,7 +237,9 @@ def test_user_sees_only_resources_that_acls_allow(secured: Secured) -> None:
     expect("leaks", [path for path in LISTS if "vault" in alice.text(path)], [])
     expect("clients of others", "User:admin" in alice.text("clients") + alice.text("clients?own=1"), False)
     expect(
-        "nodes that logged a denial", [node.node_id for node in secured.cluster.nodes if "is denied" in node.log()], []
+        "nodes that logged a denial",
+        [node.node_id for node in secured.cluster.nodes if log_messages.ACCESS_DENIED in node.log()],
+        [],
     )
     for path in (
         "topics/vault",

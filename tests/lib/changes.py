@@ -7,6 +7,8 @@ from collections import defaultdict
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+import log_messages
+
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
@@ -79,7 +81,7 @@ def wrongly_logged(logs: dict[int, Path], topics: list[str] | None = None) -> li
         if topics is not None and line.name.rpartition("-")[0] not in topics:
             continue
         changes[line.change].append(line)
-        if "has no leader" in line.what and line.cause.startswith("it was elected"):
+        if "has no leader" in line.what and line.cause.startswith(log_messages.ELECTED):
             errors.append(f"node {line.node} logged an election as the reason why {line.name} has no leader")
     if not any(line.is_leader_change for lines in changes.values() for line in lines):
         # Without this check, a changed log format would make every other check pass.

@@ -17,11 +17,11 @@ import wire
 from checks import expect
 from cluster import Cluster, eventually
 from daemon import Chronik
+from log_messages import READY
 
 SECRET = "a secret of the tests that is long enough for a cluster"
 PASSWORD = "correct-horse-battery-staple"
 METRICS_TOKEN = "a-token-that-reads-the-metrics-of-tests"
-READY = "is ready for Kafka clients"
 JAAS = "org.apache.kafka.common.security.{} required"
 NEW_KEY = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
 SASL_HANDSHAKE, CREATE_ACLS, SASL_AUTHENTICATE, ALTER_CLIENT_QUOTAS = 17, 30, 36, 49

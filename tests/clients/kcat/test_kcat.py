@@ -38,8 +38,8 @@ def test_codec_round_trip(bootstrap: str, name: str) -> None:
     expect("consumed records", consume(bootstrap, topic, "%k|%s\\n"), given + b"\n")
     # librdkafka silently skips compression if the broker's API versions do not imply support for the codec.
     # It also skips batches that would not shrink, such as a first batch of one message.
-    if name == "lz4" and FIND_COORDINATOR not in advertised_keys(bootstrap):
-        pytest.skip("librdkafka uses LZ4 only if FindCoordinator is advertised")
+    if name == "lz4":
+        assert FIND_COORDINATOR in advertised_keys(bootstrap), "librdkafka uses LZ4 only if FindCoordinator is listed"
     expect("codec of the stored batches", codecs_of_batches(bootstrap, topic) | {0}, {0, CODECS.index(name)})
 
 
