@@ -1,4 +1,4 @@
-//! `groups`: does each group with a lag have members that read its partitions?
+//! The `groups` check: finds groups with lag but no members, idle or stalled consumers, and repeated rebalances.
 
 use super::{Finding, Subject};
 use crate::doctor::SecondLook;
@@ -9,9 +9,10 @@ use crate::text::{grouped, shell_word};
 use crate::time::parse_moment;
 
 const CHECK: &str = "groups";
-/// Groups that are named one by one; of more only the number is told.
+/// The maximum number of groups reported individually. The rest are only counted.
 const NAMED_MAX: usize = 3;
-/// So many rebalances within so many minutes are trouble, where the start of its members does not explain them.
+/// A group is reported after this many rebalances within `RECENT_MINUTES`, unless its members starting up explains
+/// them.
 const REBALANCES_MIN: usize = 5;
 const RECENT_MINUTES: i64 = 5;
 
@@ -44,16 +45,16 @@ pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
     findings
 }
 
-/// Groups with members that do not get on: some have nothing to do, stand still, or were overtaken by retention.
+/// Reports active groups with idle members, stalled members, or committed offsets that retention has deleted.
 pub(super) fn check_movement(snapshot: &Snapshot, second: &SecondLook) -> Vec<Finding> {
     let mut findings = Vec::new();
     for group in snapshot.groups.groups.iter().filter(|group| !group.members.is_empty()) {
         let id = &group.id;
         let idle = group.members.iter().filter(|member| member.partitions.is_empty()).count();
-        // The members of a group such as Kafka Connect's never have partitions.
+        // In some groups, such as Kafka Connect's, no member ever has partitions.
         if group.state == "Stable" && idle > 0 && idle < group.members.len() {
             let (members, busy) = (group.members.len(), group.members.len() - idle);
-            let sentence = format!("{id} has {members} members, and partitions for {busy} of them");
+            let sentence = format!("{id} has {members} members, but partitions are assigned to only {busy}");
             let finding = Finding::warning(CHECK, sentence).advise("add partitions, or run fewer consumers");
             findings.push(finding.about(Subject::Group(id.clone())));
         }
@@ -66,8 +67,10 @@ pub(super) fn check_movement(snapshot: &Snapshot, second: &SecondLook) -> Vec<Fi
             });
             if let Some(partition) = stands {
                 let name = &member.client_id;
-                let sentence =
-                    format!("{name} of {id} holds {partition}, which has more for it, and does not move");
+                let sentence = format!(
+                    "consumer {name} of {id} is stalled: it has lag on {partition}, but its committed offset \
+                     is not advancing"
+                );
                 let advice = format!("chronik consume --next {}", shell_word(id));
                 let finding = Finding::warning(CHECK, sentence).advise(advice);
                 findings.push(finding.about(Subject::Group(id.clone())));
@@ -88,7 +91,7 @@ pub(super) fn check_movement(snapshot: &Snapshot, second: &SecondLook) -> Vec<Fi
     findings
 }
 
-/// Groups that rebalance again and again, or at both looks.
+/// Reports groups that rebalance repeatedly, or that are rebalancing in both samples.
 pub(super) fn check_rebalances(snapshot: &Snapshot, second: &SecondLook) -> Vec<Finding> {
     let since = second.began.0.saturating_sub(RECENT_MINUTES * 60_000);
     let is_rebalancing = |group: &GatheredGroup| {
@@ -110,7 +113,7 @@ pub(super) fn check_rebalances(snapshot: &Snapshot, second: &SecondLook) -> Vec<
         } else {
             return None;
         };
-        let cause = causes.last().map(|cause| format!("; the last cause: {cause}")).unwrap_or_default();
+        let cause = causes.last().map(|cause| format!("; latest cause: {cause}")).unwrap_or_default();
         let command = if causes.is_empty() { "group describe" } else { "events" };
         let finding = Finding::warning(CHECK, format!("{id} {trouble}{cause}"));
         Some(
