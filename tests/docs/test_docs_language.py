@@ -1,7 +1,6 @@
 """Documentation and sources use standard Kafka terms.
 
-The list holds only phrases that are never the best choice, so a match always calls for a rewrite. ADRs are historical
-records and are exempt.
+The list holds only phrases that are never the best choice, so a match always calls for a rewrite.
 """
 
 from __future__ import annotations
@@ -58,7 +57,7 @@ def assert_standard_terms(files: list[Path]) -> None:
 
 
 def test_documentation_uses_standard_terms() -> None:
-    assert_standard_terms(tracked_files("*.md", "docs/monitoring", "Dockerfile", "docker-compose*", ":!docs/adr/0*"))
+    assert_standard_terms(tracked_files("*.md", "docs/monitoring", "Dockerfile", "docker-compose*"))
 
 
 def test_phrases_match_across_comment_lines_but_not_inside_words() -> None:
