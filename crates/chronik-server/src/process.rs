@@ -12,16 +12,17 @@ use std::sync::Arc;
 use std::sync::mpsc::RecvTimeoutError;
 use std::time::Duration;
 
-use chronik_net::tls::{LiveTls, TlsError};
-use chronik_net::{Clock, Entrance, Listener, LiveLimits, Service, Socket, SocketOptions};
+use chronik_net::tls::{LiveTls, NodeProof, TlsError};
+use chronik_net::{Clock, Entrance, Limits, Listener, LiveLimits, Service, Socket, SocketOptions};
 use chronik_types::Now;
 use chronik_types::log_event::PROGRESS;
 use tokio::net::TcpListener;
+use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::mpsc;
 
 use crate::config::{self, Command, Config, ConsoleAccess, ExternalListeners, LogFormat, SecurityMode};
 use crate::health::Step;
-use crate::http::{self, Site};
+use crate::http::{self, HttpPort, Site};
 use crate::http_client::{HealthCheck, Url};
 use crate::logging::{ProcessLoggers, write_to};
 use crate::memory::{self, MIB, MemoryLimits};
@@ -41,7 +42,7 @@ const EXTERNAL_LISTENERS: &str = "CHRONIK_EXTERNAL_LISTENERS";
 const RAFT_PORT: &str = "CHRONIK_CLUSTER_PEERS on every node";
 
 /// What a process has beyond `shutdown.timeout.ms` for its last words, in milliseconds.
-const LAST_MS: u64 = 500;
+const WATCHDOG_GRACE_MS: u64 = 500;
 
 /// The exit code when the process cannot start or go on.
 const EXIT_FAILURE: u8 = 1;
@@ -75,9 +76,9 @@ pub struct ClusterContext {
     /// The Raft port, listening already.
     pub sockets: Vec<TcpListener>,
     /// What runs the connections over which this node copies records.
-    pub runtime: tokio::runtime::Handle,
+    pub runtime: Handle,
     /// What runs the connections of the Raft port.
-    pub peer_runtime: tokio::runtime::Handle,
+    pub peer_runtime: Handle,
     /// The existing cluster that was found for an empty data directory.
     pub found_cluster_id: Option<String>,
 }
@@ -157,14 +158,14 @@ pub fn run(
         Ok(Command::Health(url)) => return check_health(&url),
         Ok(Command::Quorum(config)) => return describe_quorum(&config),
         Err(error) => {
-            complain(&error);
+            print_error(&error);
             return ExitCode::from(EXIT_USAGE);
         }
     };
     let code = match start_and_wait(config, open) {
         Ok(code) => code,
         Err(error) => {
-            complain(error.as_ref());
+            print_error(error.as_ref());
             ExitCode::from(EXIT_FAILURE)
         }
     };
@@ -181,7 +182,7 @@ fn check_health(url: &Url) -> ExitCode {
             if check.is_healthy { ExitCode::SUCCESS } else { ExitCode::from(EXIT_FAILURE) }
         }
         Err(error) => {
-            complain(&error);
+            print_error(&error);
             ExitCode::from(EXIT_FAILURE)
         }
     }
@@ -194,14 +195,14 @@ fn describe_quorum(config: &Config) -> ExitCode {
     match written {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            complain(error.as_ref());
+            print_error(error.as_ref());
             ExitCode::from(EXIT_FAILURE)
         }
     }
 }
 
 /// One line on standard error, behind all that was logged, with all causes that the error's own text leaves out.
-fn complain(error: &dyn Error) {
+fn print_error(error: &dyn Error) {
     let mut line = format!("chronik-server: {error}");
     let mut source = error.source();
     while let Some(cause) = source {
@@ -229,25 +230,115 @@ fn complain(error: &dyn Error) {
     }
 }
 
+/// Runs the phases of the process in order: bind, open the node, serve, shut down.
 fn start_and_wait(
     mut config: Config,
     open: impl FnOnce(Context) -> Result<Node, Box<dyn Error>>,
 ) -> Result<ExitCode, Box<dyn Error>> {
-    // Dropped last.
-    let (_running, ended) = std::sync::mpsc::channel::<()>();
-    // Before anything else, so that nothing else is said: a Kafka that runs there has the ports too.
+    // Dropped last, which cancels the shutdown watchdog.
+    let (_running, finished) = std::sync::mpsc::channel::<()>();
+    // This check comes first: if Kafka runs on this directory, a port conflict would hide the real cause.
     foreign_data::check(&config.data_dir)?;
     let memory_source = fit_to_memory(&mut config);
     let memory = config.memory();
     let clock = Clock::start();
     let loggers = Some(logging::start(&config.log, config.log_format, clock)?);
+    log_configuration(&config, memory_source);
+    let (stop_sender, mut stops) = mpsc::unbounded_channel();
+    signals::start(stop_sender.clone())?;
+    let open_files_max = system::raise_open_files_limit();
+
+    let (runtime, threads) = start_network_runtime(&config)?;
+    let sockets =
+        runtime.block_on(chronik_net::bind(&config.bind.0, config.kafka_port, config.socket_options()))?;
+    let addresses: Vec<SocketAddr> = sockets.iter().filter_map(|socket| socket.local_addr().ok()).collect();
+    let kafka_port = addresses.first().map_or(config.kafka_port, SocketAddr::port);
+    let (mut cluster, cluster_runtimes) = bind_raft_port(&config, threads)?.unzip();
+    let Listeners { sockets, certificates, proof } = bind_listeners(&config, &runtime, sockets)?;
+    let http = bind_http(&mut config)?;
+    let data_dir = system::prepare_data_dir(&config.data_dir)?;
+
+    let (on_failure, on_panic) = failure_handlers(stop_sender);
+    let telemetry = Telemetry::new(clock, threads);
+    telemetry
+        .set_host(Host::new(&data_dir, &sockets, &config.listener_settings()?, memory), runtime.metrics());
+    if let Some(token) = config.token_for_metrics() {
+        telemetry.set_token(token);
+    }
+    for certificate in &certificates {
+        runtime.spawn(Arc::clone(certificate).follow(clock));
+    }
+    telemetry.set_certificates(certificates);
+    let (http_worker, console_url) =
+        http.map(|http| serve_http(http, &config, &sockets, &telemetry, &on_panic)).transpose()?.unzip();
+
+    if let Some(cluster) = &mut cluster {
+        let finding = peers::find_cluster(&config, &cluster.sockets, &proof);
+        match runtime.block_on(unless_stopped(finding, &mut stops)) {
+            Ok(found) => cluster.found_cluster_id = found,
+            Err(Stop::Signal(_)) => return Ok(ExitCode::SUCCESS),
+            Err(Stop::Failed | Stop::Removed) => return Ok(ExitCode::from(EXIT_FAILURE)),
+        }
+    }
+    let limits = config.limits(open_files_max);
+    let stop_ms_max = config.shutdown_timeout_ms;
+    let banner = Banner::new(&config, &addresses, console_url.flatten(), data_dir);
+    let node = open(Context {
+        config,
+        kafka_port,
+        clock,
+        open_files_max,
+        on_panic,
+        on_failure,
+        telemetry: Arc::clone(&telemetry),
+        cluster,
+        loggers,
+    })?;
+
+    let mut lifecycle = Lifecycle { runtime: &runtime, stops: &mut stops, telemetry: &telemetry, clock };
+    let (listener, reason) = match lifecycle.wait_until_ready(node.ready) {
+        Ok(()) => {
+            let listener = lifecycle.start_serving(sockets, limits, &node.service, node.listening);
+            banner.print();
+            (Some(listener), lifecycle.wait_for_stop(node.removed))
+        }
+        Err(reason) => (None, reason),
+    };
+
+    let stop_requested_at = clock.monotonic();
+    let code = match reason {
+        Stop::Signal(_) | Stop::Removed => 0,
+        Stop::Failed => EXIT_FAILURE,
+    };
+    if reason != Stop::Removed {
+        start_shutdown_watchdog(finished, code, stop_ms_max)?;
+        telemetry.health.enter(Step::Stopping);
+    }
+    lifecycle.stop_serving(reason, listener, &*node.service, node.leaving);
+    let time_left_ms = stop_ms_max.saturating_sub(clock.monotonic().since_ms(stop_requested_at));
+    close_node(time_left_ms, stop_ms_max, node.workers, node.shut_down, clock)
+        .map_err(|error| -> Box<dyn Error> { error })?;
+    if reason == Stop::Removed {
+        // A removed node waits for a signal. If it exited, its supervisor would restart it in a loop.
+        runtime.block_on(stops.recv());
+    }
+    // Until now, health checks have reported that the node is stopping.
+    drop(http_worker);
+    runtime.shutdown_background();
+    cluster_runtimes.into_iter().flatten().for_each(Runtime::shutdown_background);
+    tracing::info!(name: PROGRESS, "Shut down");
+    Ok(ExitCode::from(code))
+}
+
+/// Logs the version, the memory budget and warnings about the configuration.
+fn log_configuration(config: &Config, memory_source: &str) {
     tracing::info!(
         name: PROGRESS,
         "Chronik {} starts as node {}; all times in this log are UTC",
         env!("CARGO_PKG_VERSION"),
         config.node_id
     );
-    tracing::info!(name: PROGRESS, "Memory budget: {} MiB, from {memory_source}", memory.total / MIB);
+    tracing::info!(name: PROGRESS, "Memory budget: {} MiB, from {memory_source}", config.memory().total / MIB);
     for warning in config.values.warnings() {
         tracing::warn!(name: PROGRESS, "{warning}");
     }
@@ -261,54 +352,72 @@ fn start_and_wait(
              and CHRONIK_TLS_KEY"
         );
     }
-    let (stops, mut stopped) = mpsc::unbounded_channel();
-    signals::start(stops.clone())?;
-    let open_files_max = system::raise_open_files_limit();
+}
 
-    let pool_threads_max = memory::pool_threads_max(memory.total);
+/// Starts the runtime for client connections. Returns it with its number of worker threads.
+fn start_network_runtime(config: &Config) -> io::Result<(Runtime, usize)> {
+    let memory_bytes = config.memory().total;
+    let pool_threads_max = memory::pool_threads_max(memory_bytes);
     let threads = config.num_network_threads.unwrap_or_else(|| system::core_count().min(pool_threads_max));
-    let runtime = tokio::runtime::Builder::new_multi_thread()
+    let runtime = Builder::new_multi_thread()
         .worker_threads(threads)
         .max_blocking_threads(BLOCKING_THREADS_MAX.min(pool_threads_max))
         .thread_name("network")
         .enable_all()
         .build()?;
-    runtime.spawn(memory::trim_near_limit(memory.total));
-    let sockets =
-        runtime.block_on(chronik_net::bind(&config.bind.0, config.kafka_port, config.socket_options()))?;
-    let addresses: Vec<SocketAddr> = sockets.iter().filter_map(|socket| socket.local_addr().ok()).collect();
-    let kafka_port = addresses.first().map_or(config.kafka_port, SocketAddr::port);
-    let cluster = match &config.place {
-        None => None,
-        Some(own) => {
-            let options = SocketOptions { port_variable: RAFT_PORT, ..SocketOptions::default() };
-            let peer_runtime = tokio::runtime::Builder::new_multi_thread()
-                .worker_threads(PEER_THREADS)
-                .thread_name("peers")
-                .enable_all()
-                .build()?;
-            let sockets = peer_runtime.block_on(chronik_net::bind(&config.bind.0, own.raft_port, options))?;
-            // What is copied is written to the disk on threads of its own, as many as clients have: where a log is cut, or
-            // `flush.messages` is set, they wait for syncs.
-            let replica_runtime = tokio::runtime::Builder::new_multi_thread()
-                .worker_threads(threads)
-                .thread_name("replicas")
-                .enable_all()
-                .build()?;
-            let context = ClusterContext {
-                sockets,
-                runtime: replica_runtime.handle().clone(),
-                peer_runtime: peer_runtime.handle().clone(),
-                found_cluster_id: None,
-            };
-            Some((context, [peer_runtime, replica_runtime]))
-        }
+    runtime.spawn(memory::trim_near_limit(memory_bytes));
+    Ok((runtime, threads))
+}
+
+/// The runtimes of the Raft port and of replication.
+type ClusterRuntimes = [Runtime; 2];
+
+/// Binds the Raft port and starts the cluster's runtimes. Returns `None` for a single node.
+fn bind_raft_port(
+    config: &Config,
+    network_threads: usize,
+) -> Result<Option<(ClusterContext, ClusterRuntimes)>, Box<dyn Error>> {
+    let Some(own) = &config.place else { return Ok(None) };
+    let options = SocketOptions { port_variable: RAFT_PORT, ..SocketOptions::default() };
+    let peer_runtime =
+        Builder::new_multi_thread().worker_threads(PEER_THREADS).thread_name("peers").enable_all().build()?;
+    let sockets = peer_runtime.block_on(chronik_net::bind(&config.bind.0, own.raft_port, options))?;
+    // Followers append on their own threads, because they wait for fsync when a log is truncated or
+    // `flush.messages` is set.
+    let replica_runtime = Builder::new_multi_thread()
+        .worker_threads(network_threads)
+        .thread_name("replicas")
+        .enable_all()
+        .build()?;
+    let context = ClusterContext {
+        sockets,
+        runtime: replica_runtime.handle().clone(),
+        peer_runtime: peer_runtime.handle().clone(),
+        found_cluster_id: None,
     };
-    let (mut cluster, cluster_runtimes) = cluster.unzip();
+    Ok(Some((context, [peer_runtime, replica_runtime])))
+}
+
+/// The Kafka listeners, bound but not yet accepting.
+struct Listeners {
+    sockets: Vec<Socket>,
+    /// The certificates of the listeners that use TLS.
+    certificates: Vec<Arc<LiveTls>>,
+    /// How nodes authenticate each other.
+    proof: NodeProof,
+}
+
+/// Loads each listener's security settings and binds the external listeners. `main_sockets` are those of the main
+/// listener.
+fn bind_listeners(
+    config: &Config,
+    runtime: &Runtime,
+    main_sockets: Vec<TcpListener>,
+) -> Result<Listeners, Box<dyn Error>> {
     let listener_settings = config.listener_settings()?;
     let mut certificates = Vec::new();
     let proof = config.node_proof()?;
-    let console_keys = http::console_keys(&config, &proof);
+    let console_keys = http::console_keys(config, &proof);
     let mut entrances = listener_settings.into_iter().map(|settings| {
         let tls = settings.tls.map(|tls| LiveTls::open(settings.shown, tls)).transpose()?;
         certificates.extend(tls.clone());
@@ -327,7 +436,7 @@ fn start_and_wait(
     let mut next_entrance = || entrances.next().transpose().map(Option::unwrap_or_default);
     let entrance = next_entrance()?;
     let socket = |socket| Socket { name: None, entrance: Arc::clone(&entrance), socket };
-    let mut sockets: Vec<Socket> = sockets.into_iter().map(socket).collect();
+    let mut sockets: Vec<Socket> = main_sockets.into_iter().map(socket).collect();
     for external in config.external_listeners.iter().flat_map(ExternalListeners::as_slice) {
         let options = SocketOptions { port_variable: EXTERNAL_LISTENERS, ..config.socket_options() };
         let name: Arc<str> = external.name.as_str().into();
@@ -338,20 +447,27 @@ fn start_and_wait(
             |socket| Socket { name: Some(Arc::clone(&name)), entrance: Arc::clone(&entrance), socket };
         sockets.extend(bound.into_iter().map(socket));
     }
+    Ok(Listeners { sockets, certificates, proof })
+}
+
+/// Binds the HTTP port, if there is one, and records it in `config`, where other nodes and tools look it up.
+fn bind_http(config: &mut Config) -> Result<Option<HttpPort>, Box<dyn Error>> {
     let http = match config.http_port {
         None if config.console == Some(ConsoleAccess::Off) => None,
         None => http::open_default(),
         Some(port) => Some(http::open(&config.http_bind.as_ref().unwrap_or(&config.bind).0, port)?),
     };
-    // Others ask the cluster where this port is.
     if let Some(address) = http.as_ref().and_then(|http| http.addresses().into_iter().next()) {
         config.values.choose("http.port", address.port().to_string());
     }
-    let data_dir = system::prepare_data_dir(&config.data_dir)?;
+    Ok(http)
+}
 
+/// Returns the callbacks with which a failed or panicked component starts a shutdown.
+fn failure_handlers(stops: mpsc::UnboundedSender<Stop>) -> (OnFailure, OnPanic) {
     let on_failure: OnFailure = Arc::new(move || {
         if stops.send(Stop::Failed).is_err() {
-            tracing::debug!("The process is ending already");
+            tracing::debug!("The process is already shutting down");
         }
     });
     let failed = Arc::clone(&on_failure);
@@ -359,137 +475,115 @@ fn start_and_wait(
         tracing::error!(name: PROGRESS, "Thread '{name}' panicked and this node cannot go on without it: {text}");
         failed();
     });
-    let telemetry = Telemetry::new(clock, threads);
-    telemetry
-        .set_host(Host::new(&data_dir, &sockets, &config.listener_settings()?, memory), runtime.metrics());
-    if let Some(token) = config.token_for_metrics() {
-        telemetry.set_token(token);
+    (on_failure, on_panic)
+}
+
+/// Starts serving HTTP. Returns the thread, and the console's URL if the console is enabled.
+fn serve_http(
+    http: HttpPort,
+    config: &Config,
+    sockets: &[Socket],
+    telemetry: &Arc<Telemetry>,
+    on_panic: &OnPanic,
+) -> Result<(Worker, Option<String>), Box<dyn Error>> {
+    let listening: Vec<String> = http.addresses().iter().map(ToString::to_string).collect();
+    let is_loopback = http.addresses().iter().all(|address| address.ip().is_loopback());
+    let site = Site::of_node(config, is_loopback, sockets, telemetry)?;
+    let key = site.key.as_ref().map(|key| format!("/{}", key.query())).unwrap_or_default();
+    let console_url = http.url().filter(|_| site.console.is_some()).map(|url| url + &key);
+    let worker = http.serve(site, Arc::clone(on_panic))?;
+    tracing::info!(name: PROGRESS, "Health and metrics over HTTP on {}", listening.join(", "));
+    Ok((worker, console_url))
+}
+
+/// Runs `future` until it completes or a stop is requested. If both are ready, `future` wins.
+async fn unless_stopped<T>(
+    future: impl Future<Output = T>,
+    stops: &mut mpsc::UnboundedReceiver<Stop>,
+) -> Result<T, Stop> {
+    tokio::select! {
+        biased;
+        output = future => Ok(output),
+        stop = stops.recv() => Err(stop.unwrap_or(Stop::Failed)),
     }
-    for certificate in &certificates {
-        runtime.spawn(Arc::clone(certificate).follow(clock));
-    }
-    telemetry.set_certificates(certificates);
-    let mut console_url = None;
-    let http_worker = match http {
-        None => None,
-        Some(http) => {
-            let listening: Vec<String> = http.addresses().iter().map(ToString::to_string).collect();
-            let is_loopback = http.addresses().iter().all(|address| address.ip().is_loopback());
-            let site = Site::of_node(&config, is_loopback, &sockets, &telemetry)?;
-            let key = site.key.as_ref().map(|key| format!("/{}", key.query())).unwrap_or_default();
-            console_url = http.url().filter(|_| site.console.is_some()).map(|url| url + &key);
-            let worker = http.serve(site, Arc::clone(&on_panic))?;
-            tracing::info!(name: PROGRESS, "Health and metrics over HTTP on {}", listening.join(", "));
-            Some(worker)
+}
+
+/// The phases of an open node, from waiting for readiness to closing the last connection.
+struct Lifecycle<'a> {
+    runtime: &'a Runtime,
+    stops: &'a mut mpsc::UnboundedReceiver<Stop>,
+    telemetry: &'a Telemetry,
+    clock: Clock,
+}
+
+impl Lifecycle<'_> {
+    /// Waits until the node may serve. A cluster node waits for its peers without a timeout, but can be stopped.
+    fn wait_until_ready(&mut self, ready: Ready) -> Result<(), Stop> {
+        match self.runtime.block_on(unless_stopped(ready, self.stops))? {
+            Ok(()) => Ok(()),
+            Err(NotReady::Removed(text)) => Err(self.telemetry.health.removed(text)),
+            Err(NotReady::Failed(error)) => {
+                print_error(error.as_ref());
+                Err(Stop::Failed)
+            }
         }
-    };
-    if let Some(cluster) = &mut cluster {
-        let finding = peers::find_cluster(&config, &cluster.sockets, &proof);
-        let found = runtime.block_on(async {
+    }
+
+    /// Starts accepting clients.
+    fn start_serving(
+        &self,
+        sockets: Vec<Socket>,
+        limits: Limits,
+        service: &Arc<dyn Service>,
+        listening: Listening,
+    ) -> Listener {
+        let listener = {
+            let _runtime = self.runtime.enter();
+            let stats = Arc::clone(&self.telemetry.requests);
+            Listener::start(sockets, limits, Arc::clone(service), stats, self.clock)
+        };
+        listening(Arc::clone(listener.live_limits()));
+        self.telemetry.set_sockets(listener.gauges());
+        self.telemetry.health.enter(Step::Serving);
+        listener
+    }
+
+    /// Waits for a signal, a failure or the node's removal from its cluster.
+    fn wait_for_stop(&mut self, removed: Removed) -> Stop {
+        self.runtime.block_on(async {
             tokio::select! {
                 biased;
-                found = finding => Ok(found),
-                stop = stopped.recv() => Err(stop),
+                reason = self.stops.recv() => reason.unwrap_or(Stop::Failed),
+                text = removed => self.telemetry.health.removed(text),
             }
-        });
-        match found {
-            Ok(found) => cluster.found_cluster_id = found,
-            Err(Some(Stop::Signal(_))) => return Ok(ExitCode::SUCCESS),
-            Err(_) => return Ok(ExitCode::from(EXIT_FAILURE)),
-        }
+        })
     }
-    let limits = config.limits(open_files_max);
-    let stop_ms_max = config.shutdown_timeout_ms;
-    let start_up = StartUp::of(&config, &addresses, console_url, data_dir);
-    let node = open(Context {
-        config,
-        kafka_port,
-        clock,
-        open_files_max,
-        on_panic,
-        on_failure,
-        telemetry: Arc::clone(&telemetry),
-        cluster,
-        loggers,
-    })?;
-    // A node of a cluster waits for the others as long as it takes; it can be told to end meanwhile.
-    let ready = runtime.block_on(async {
-        tokio::select! {
-            biased;
-            ready = node.ready => Ok(ready),
-            stop = stopped.recv() => Err(stop),
+
+    /// Hands over leaderships, completes parked requests and drains the connections. `listener` is `None` if the node
+    /// never served.
+    fn stop_serving(
+        &mut self,
+        reason: Stop,
+        listener: Option<Listener>,
+        service: &dyn Service,
+        leaving: Leaving,
+    ) {
+        tracing::info!(name: PROGRESS, "Shutting down: {reason}");
+        if listener.is_some() && reason != Stop::Removed {
+            // A second stop request skips the rest of the handover.
+            self.runtime.block_on(unless_stopped(leaving, self.stops)).unwrap_or(());
         }
-    });
-    let (listener, reason) = match ready {
-        Ok(Ok(())) => {
-            let listener = {
-                let _runtime = runtime.enter();
-                let stats = Arc::clone(&telemetry.requests);
-                Listener::start(sockets, limits, Arc::clone(&node.service), stats, clock)
-            };
-            (node.listening)(Arc::clone(listener.live_limits()));
-            telemetry.set_sockets(listener.gauges());
-            telemetry.health.enter(Step::Serving);
-            start_up.tell();
-            let reason = runtime.block_on(async {
-                tokio::select! {
-                    biased;
-                    reason = stopped.recv() => reason.unwrap_or(Stop::Failed),
-                    text = node.removed => telemetry.health.removed(text),
-                }
-            });
-            (Some(listener), reason)
-        }
-        Ok(Err(NotReady::Removed(text))) => (None, telemetry.health.removed(text)),
-        Ok(Err(NotReady::Failed(error))) => {
-            complain(error.as_ref());
-            (None, Stop::Failed)
-        }
-        Err(reason) => (None, reason.unwrap_or(Stop::Failed)),
-    };
-    let told_to_stop = clock.monotonic();
-    let code = match reason {
-        Stop::Signal(_) | Stop::Removed => 0,
-        Stop::Failed => EXIT_FAILURE,
-    };
-    if reason != Stop::Removed {
-        end_at_last(ended, code, stop_ms_max)?;
-        telemetry.health.enter(Step::Stopping);
-    }
-    tracing::info!(name: PROGRESS, "Shutting down: {reason}");
-    if listener.is_some() && reason != Stop::Removed {
-        // Told to end once more, it ends at once.
-        runtime.block_on(async {
-            tokio::select! {
-                biased;
-                () = node.leaving => {}
-                _ = stopped.recv() => {}
+        service.stopping(self.clock.now());
+        if let Some(listener) = listener {
+            let aborted = self.runtime.block_on(listener.shut_down(Duration::from_millis(DRAIN_MS_MAX)));
+            if aborted > 0 {
+                tracing::info!(
+                    name: PROGRESS,
+                    "Closed {aborted} connections with requests that did not finish in {DRAIN_MS_MAX} ms"
+                );
             }
-        });
-    }
-    node.service.stopping(clock.now());
-    if let Some(listener) = listener {
-        let cut_off = runtime.block_on(listener.shut_down(Duration::from_millis(DRAIN_MS_MAX)));
-        if cut_off > 0 {
-            tracing::info!(
-                name: PROGRESS,
-                "Closed {cut_off} connections with requests that did not finish in {DRAIN_MS_MAX} ms"
-            );
         }
     }
-    let time_left_ms = stop_ms_max.saturating_sub(clock.monotonic().since_ms(told_to_stop));
-    let ended = end_within(time_left_ms, stop_ms_max, node.workers, node.shut_down, clock);
-    ended.map_err(|error| -> Box<dyn Error> { error })?;
-    if reason == Stop::Removed {
-        // Whoever supervises the process would start it again and again.
-        runtime.block_on(stopped.recv());
-    }
-    // Up to here it says that this node is stopping.
-    drop(http_worker);
-    runtime.shutdown_background();
-    cluster_runtimes.into_iter().flatten().for_each(tokio::runtime::Runtime::shutdown_background);
-    tracing::info!(name: PROGRESS, "Shut down");
-    Ok(ExitCode::from(code))
 }
 
 /// Sizes the settings and the allocator for the available memory, before any thread starts. Returns the name of the limit that applies.
@@ -505,8 +599,12 @@ fn fit_to_memory(config: &mut Config) -> &'static str {
 
 /// Ends the process if it has not ended by itself soon after `stop_ms_max`: threads that are blocked in a disk write keep
 /// requests from completing, and the network's timeouts from firing.
-fn end_at_last(ended: std::sync::mpsc::Receiver<()>, code: u8, stop_ms_max: u64) -> io::Result<()> {
-    let patience = Duration::from_millis(stop_ms_max.saturating_add(LAST_MS));
+fn start_shutdown_watchdog(
+    ended: std::sync::mpsc::Receiver<()>,
+    code: u8,
+    stop_ms_max: u64,
+) -> io::Result<()> {
+    let patience = Duration::from_millis(stop_ms_max.saturating_add(WATCHDOG_GRACE_MS));
     std::thread::Builder::new().name("last-resort".to_owned()).spawn(move || {
         if ended.recv_timeout(patience) == Err(RecvTimeoutError::Timeout) {
             tracing::warn!(name: PROGRESS, "The disk keeps this process from ending in good order; it ends without");
@@ -519,7 +617,7 @@ fn end_at_last(ended: std::sync::mpsc::Receiver<()>, code: u8, stop_ms_max: u64)
 
 /// Ends a node's threads and closes what is open. Where the disk takes longer for that than there is time, the process ends
 /// without: the next one takes this one for killed, and loses nothing by that.
-fn end_within(
+fn close_node(
     time_left_ms: u64,
     stop_ms_max: u64,
     workers: Vec<Worker>,
@@ -556,7 +654,7 @@ const PEER_THREADS: usize = 2;
 const BLOCKING_THREADS_MAX: usize = 16;
 
 /// What a user is told when the node is ready.
-struct StartUp {
+struct Banner {
     node_id: i32,
     format: LogFormat,
     listening: String,
@@ -567,8 +665,13 @@ struct StartUp {
     data_dir: PathBuf,
 }
 
-impl StartUp {
-    fn of(config: &Config, addresses: &[SocketAddr], console_url: Option<String>, data_dir: PathBuf) -> Self {
+impl Banner {
+    fn new(
+        config: &Config,
+        addresses: &[SocketAddr],
+        console_url: Option<String>,
+        data_dir: PathBuf,
+    ) -> Self {
         let everywhere = addresses.iter().any(|address| address.ip().is_unspecified());
         let port = addresses.first().map_or(config.kafka_port, SocketAddr::port);
         let first = addresses.first().map(ToString::to_string).unwrap_or_default();
@@ -593,7 +696,7 @@ impl StartUp {
         }
     }
 
-    fn tell(&self) {
+    fn print(&self) {
         let Self { node_id, listening, address, console_url, data_dir, .. } = self;
         match self.format {
             LogFormat::Text => {
