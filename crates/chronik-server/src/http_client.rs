@@ -1,24 +1,20 @@
-//! `chronik-server health`: asks a node's HTTP port whether it is ready, for places that have no other client.
+//! The client for `chronik-server health`, which checks a node's HTTP port from images that have no `curl`.
 
 use std::fmt;
-use std::io::{self, Read as _, Write as _};
-use std::net::{TcpStream, ToSocketAddrs as _};
 use std::str::FromStr;
 use std::time::Duration;
 
+use chronik_client::{Address, ClientError, Deadline, Security, http_get};
 use thiserror::Error;
 
-/// How long the node may take for anything.
+/// The timeout of one check.
 const TIMEOUT: Duration = Duration::from_secs(12);
-/// The longest answer that is read, in bytes.
-const ANSWER_BYTES_MAX: u64 = 64 * 1024;
 
-/// An address of the form `http://host:port/path`.
+/// A URL of the form `http://host:port/path`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Url {
-    /// Host and port.
-    authority: String,
-    /// The path, with its slash.
+    address: Address,
+    /// The path, with its leading slash.
     path: String,
 }
 
@@ -32,12 +28,14 @@ impl FromStr for Url {
             Some((authority, path)) => (authority, format!("/{path}")),
             None => (rest, "/health/ready".to_owned()),
         };
-        let port = authority.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
+        let (host, port) = authority.rsplit_once(':').ok_or_else(form)?;
+        let port = port.parse().map_err(|_| form())?;
         let is_clean = |text: &str| text.bytes().all(|byte| byte.is_ascii_graphic());
-        if port.is_none() || authority.starts_with(':') || !is_clean(authority) || !is_clean(&path) {
+        if authority.starts_with(':') || !is_clean(authority) || !is_clean(&path) {
             return Err(form());
         }
-        Ok(Self { authority: authority.to_owned(), path })
+        let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
+        Ok(Self { address: Address { host, port }, path })
     }
 }
 
@@ -51,72 +49,41 @@ impl Url {
 
 impl fmt::Display for Url {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "http://{}{}", self.authority, self.path)
+        write!(f, "http://{}{}", self.address, self.path)
     }
 }
 
-/// Why it is not known how the node is.
+/// The reason a health check got no response.
 #[derive(Debug, Error)]
 pub enum CheckError {
-    /// Nobody answers there.
-    #[error("cannot ask http://{authority}: {source}")]
-    Unreachable {
-        /// Host and port.
-        authority: String,
-        /// What the operating system says.
-        #[source]
-        source: io::Error,
-    },
-    /// What answers is no HTTP server.
-    #[error("http://{authority} does not speak HTTP")]
-    NotHttp {
-        /// Host and port.
-        authority: String,
-    },
+    /// The connection failed or timed out.
+    #[error(transparent)]
+    Unreachable(ClientError),
+    /// The peer closed the connection without an HTTP response.
+    #[error("http://{0} does not speak HTTP")]
+    NotHttp(Address),
 }
 
-/// What a node answered.
+/// A node's response to a health check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HealthCheck {
-    /// Whether the answer was 200.
+    /// Whether the status was 200.
     pub is_healthy: bool,
-    /// What it said.
+    /// The response body.
     pub body: String,
 }
 
 impl HealthCheck {
-    /// Asks once.
+    /// Sends one request.
     pub fn run(url: &Url) -> Result<Self, CheckError> {
-        let authority = url.authority.clone();
-        let text = exchange(url)
-            .map_err(|source| CheckError::Unreachable { authority: authority.clone(), source })?;
-        let (head, body) = text.split_once("\r\n\r\n").unwrap_or((&text, ""));
-        let status =
-            head.strip_prefix("HTTP/1.").and_then(|rest| rest.get(2..5)).and_then(|code| code.parse().ok());
-        let status: u16 = status.ok_or(CheckError::NotHttp { authority })?;
-        Ok(Self { is_healthy: status == 200, body: body.trim_end().to_owned() })
-    }
-}
-
-fn exchange(url: &Url) -> io::Result<String> {
-    let mut last = io::Error::from(io::ErrorKind::NotFound);
-    for address in url.authority.to_socket_addrs()? {
-        match TcpStream::connect_timeout(&address, TIMEOUT) {
-            Ok(stream) => return ask(stream, url),
-            Err(error) => last = error,
+        match http_get(&url.address, &url.path, &Security::default(), Deadline::after(TIMEOUT)) {
+            Ok(response) => {
+                Ok(Self { is_healthy: response.status == 200, body: response.body.trim_end().to_owned() })
+            }
+            Err(ClientError::Closed { address, .. }) => Err(CheckError::NotHttp(address)),
+            Err(error) => Err(CheckError::Unreachable(error)),
         }
     }
-    Err(last)
-}
-
-fn ask(mut stream: TcpStream, url: &Url) -> io::Result<String> {
-    stream.set_read_timeout(Some(TIMEOUT))?;
-    stream.set_write_timeout(Some(TIMEOUT))?;
-    let Url { authority, path } = url;
-    write!(stream, "GET {path} HTTP/1.1\r\nHost: {authority}\r\nConnection: close\r\n\r\n")?;
-    let mut answer = Vec::new();
-    stream.take(ANSWER_BYTES_MAX).read_to_end(&mut answer)?;
-    Ok(String::from_utf8_lossy(&answer).into_owned())
 }
 
 #[cfg(test)]
@@ -124,8 +91,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn urls() {
-        let parsed = |text: &str| text.parse::<Url>().map(|url| (url.authority, url.path));
+    fn urls_are_parsed_or_rejected() {
+        let parsed = |text: &str| text.parse::<Url>().map(|url| (url.address.to_string(), url.path));
         let ready = |authority: &str| Ok((authority.to_owned(), "/health/ready".to_owned()));
         assert_eq!(parsed("http://localhost:9644"), ready("localhost:9644"));
         assert_eq!(parsed("http://[::1]:9644/health/ready"), ready("[::1]:9644"));
