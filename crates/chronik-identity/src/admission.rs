@@ -1,9 +1,78 @@
 //! Whether the controller admits a node that requests to join.
 
-use chronik_metadata::MetadataImage;
+use std::net::Ipv6Addr;
+
+use chronik_metadata::{MemberImage, MetadataImage, QuorumState};
 
 use crate::validation::runs_on_other_disk;
 use crate::{About, Peer, Probe, Refusal, RefusalKind};
+
+/// The controller's next step for a join request that it has not refused.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct JoinPlan<'a> {
+    /// The cluster that the node joins.
+    pub cluster_id: &'a str,
+    /// The member record that the node needs.
+    pub member: MemberImage,
+    /// The current member with the node's id. If it equals `member`, the node is already admitted. Otherwise the
+    /// controller runs [`check_admission`], checks that the node is reachable, and proposes `member`.
+    pub existing: Option<&'a MemberImage>,
+}
+
+/// Decides whether the local node may process a join request. `node_cluster_id` is the cluster that the joining node's data
+/// directory belongs to. A node that is not the controller refuses with the controller's address.
+pub fn plan_join<'a>(
+    image: &'a MetadataImage,
+    quorum: &QuorumState,
+    node: &About,
+    node_cluster_id: Option<&str>,
+) -> Result<JoinPlan<'a>, Refusal> {
+    let retry_later = |text| Err(Refusal::new(RefusalKind::NotYet, text));
+    let Peer { id, ref host, kafka_port, raft_port } = node.place;
+    let Some(cluster_id) = image.cluster_id() else {
+        return retry_later("its cluster is not bootstrapped yet");
+    };
+    if node_cluster_id.is_some_and(|theirs| theirs != cluster_id) {
+        let text = format!(
+            "the data directory of node {id} belongs to another cluster than {cluster_id}; set CHRONIK_DATA_DIR to an empty \
+             directory to have the node join"
+        );
+        return Err(Refusal::new(RefusalKind::Cluster, text));
+    }
+    if image.members().len() == 0 {
+        return retry_later(
+            "some nodes of its cluster run a version that cannot admit nodes: upgrade them first",
+        );
+    }
+    if image.is_removed(node.disk_id) {
+        return Err(Refusal::removed(id));
+    }
+    if !quorum.is_leader {
+        return match quorum.leader.and_then(|leader| image.member(leader)) {
+            Some(leader) => Err(Refusal::new(RefusalKind::Elsewhere, redirect_address(leader))),
+            None => retry_later("its cluster has no leader at the moment"),
+        };
+    }
+    if image.applied_term() < quorum.term {
+        return retry_later("its cluster has a new leader, which has not applied the whole log yet");
+    }
+    let existing = image.member(id).map(|member| &**member);
+    if existing.is_none() && node_cluster_id.is_some() {
+        // The node was unregistered before it had reported its disk id.
+        return Err(Refusal::removed(id));
+    }
+    let member = MemberImage { id, disk_id: node.disk_id, host: host.clone(), kafka_port, raft_port };
+    Ok(JoinPlan { cluster_id, member, existing })
+}
+
+/// Formats the controller's Raft address for the joining node to parse, with brackets around an IPv6 host.
+fn redirect_address(MemberImage { host, raft_port, .. }: &MemberImage) -> String {
+    if host.parse::<Ipv6Addr>().is_ok() {
+        format!("[{host}]:{raft_port}")
+    } else {
+        format!("{host}:{raft_port}")
+    }
+}
 
 /// Checks a node's id and ports against the members. `member` is the address and the probe of the member with the node's id, if
 /// there is one.
@@ -47,7 +116,16 @@ fn is_same_host(one: &str, other: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use chronik_types::{DiskId, NodeId};
+
     use super::*;
+
+    #[test]
+    fn redirect_puts_an_ipv6_host_in_brackets() {
+        let (id, host) = (NodeId(1), "::1".to_owned());
+        let member = MemberImage { id, disk_id: DiskId::UNKNOWN, host, kafka_port: 1, raft_port: 2 };
+        assert_eq!(redirect_address(&member), "[::1]:2");
+    }
 
     #[test]
     fn the_names_of_localhost_are_one_host() {

@@ -10,7 +10,7 @@
 //! | Has one node moved, or the whole cluster? Where are the members dialled? | [`IdentityFile`] |
 //! | Is another process running as this node? | [`check_duplicate`] |
 //! | Is a connection accepted? | [`validate`], then [`verify`] |
-//! | May a node join? | [`check_admission`] |
+//! | May a node join? | [`plan_join`], then [`check_admission`] |
 //! | Two clusters have met: which one stops? | [`resolve_conflict`] |
 
 mod addresses;
@@ -23,7 +23,7 @@ mod status;
 mod validation;
 
 pub use addresses::{AddressChange, IdentityFile};
-pub use admission::check_admission;
+pub use admission::{JoinPlan, check_admission, plan_join};
 pub use bootstrap::{Bootstrap, LISTEN_MS, Survey, check_rejoin};
 pub use conflict::{CONFLICT_FILE, Resolution, resolve_conflict};
 pub use peer::{Peer, format_peers, parse_peers};

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use chronik_metadata::{
     AdmitNode, Command, CommandBatch, Endpoint, FenceBroker, InMemoryMetadata, MemberImage, MetadataImage,
-    MetadataLog as _, QuorumState, RegisterBroker, SetFormatVersion, UnfenceBroker,
+    MetadataLog as _, QuorumState, RegisterBroker, SetClusterId, SetFormatVersion, UnfenceBroker,
 };
-use chronik_types::{BrokerEpoch, DiskId, NodeId};
+use chronik_types::{BrokerEpoch, DiskId, NodeId, Term};
 
 use super::*;
 
@@ -330,6 +330,50 @@ fn a_start_is_refused_if_another_process_has_the_id_in_the_same_cluster() {
     assert!(!check(twin.probed_by(&node)) && !check(twin.found(None)));
     assert!(check(node.probed_by(&node)) && check(Probe::Absent) && check(empty_node()));
     assert!(check(Node { cluster_id: Some("d"), ..twin }.probed_by(&node)));
+}
+
+/// Plans the join of node `id` with disk 9. Returns the id of the member that it would replace.
+fn plan(node: &Node, id: i32, cluster_id: Option<&str>) -> Result<Option<NodeId>, Refusal> {
+    let about = About { disk_id: disk(9), place: at(id, "new") };
+    plan_join(&node.image(), &node.quorum, &about, cluster_id)
+        .map(|plan| plan.existing.map(|member| member.id))
+}
+
+fn controller() -> Node {
+    let mut node = Node::member(1);
+    node.apply(SetClusterId::new("c".to_owned()));
+    node.quorum.is_leader = true;
+    node.quorum.term = node.image().applied_term();
+    node
+}
+
+#[test]
+fn only_an_up_to_date_controller_plans_a_join() {
+    let kind = |node: &Node| plan(node, 4, None).unwrap_err().kind;
+    let mut node = controller();
+    assert_eq!(plan(&node, 4, None), Ok(None));
+    assert_eq!(plan(&node, 3, None), Ok(Some(NodeId(3))));
+    node.quorum.term = Term(node.quorum.term.0 + 1);
+    assert_eq!(kind(&node), RefusalKind::NotYet, "a controller that has not applied its own term");
+    node.quorum = QuorumState::default();
+    assert_eq!(kind(&node), RefusalKind::NotYet, "no controller");
+    node.quorum.leader = Some(NodeId(2));
+    assert_eq!(plan(&node, 4, None), Err(Refusal::new(RefusalKind::Elsewhere, "n2:2")));
+}
+
+#[test]
+fn join_waits_for_a_cluster_id_and_for_member_records() {
+    let node = Node { quorum: controller().quorum, ..Node::new(1, "c", &[], &[]) };
+    assert!(plan(&node, 4, None).unwrap_err().text.contains("not bootstrapped"));
+    node.apply(SetClusterId::new("c".to_owned()));
+    assert!(plan(&node, 4, None).unwrap_err().text.contains("upgrade them first"));
+}
+
+#[test]
+fn join_is_refused_for_another_cluster_or_an_unregistered_member() {
+    let node = controller();
+    assert_eq!(plan(&node, 4, Some("d")).unwrap_err().kind, RefusalKind::Cluster);
+    assert_eq!(plan(&node, 4, Some("c")), Err(Refusal::removed(NodeId(4))));
 }
 
 #[test]

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_identity::check_admission;
+use chronik_identity::{JoinPlan, check_admission, plan_join};
 use chronik_metadata::{AdmitNode, CommandBatch, CommandError, MemberImage, MetadataLog as _, ProposeError};
 use chronik_net::tls::Stream;
 use chronik_types::DiskId;
@@ -173,58 +173,20 @@ fn refuse<T>(kind: RefusalKind, text: String) -> Result<T, Refusal> {
 async fn admit(shared: &Arc<Shared>, hello: &Hello) -> Result<Welcome, Refusal> {
     let (image, quorum) = (shared.raft.image(), shared.raft.quorum());
     let Some(about) = &hello.about else { return not_yet("it speaks an older version") };
-    let Some(cluster_id) = image.cluster_id() else {
-        return not_yet("its cluster has not begun");
-    };
-    if hello.cluster_id.as_ref().is_some_and(|theirs| theirs != cluster_id) {
-        let text = format!(
-            "the data directory of node {} belongs to another cluster than {cluster_id}; set CHRONIK_DATA_DIR to an empty \
-             directory to have the node join",
-            hello.from
-        );
-        return refuse(RefusalKind::Cluster, text);
-    }
-    if !shared.has_members() {
-        return not_yet(
-            "some nodes of its cluster are of a version that takes nobody in: upgrade them first",
-        );
-    }
-    if image.is_removed(about.disk_id) {
-        return Err(Refusal::removed(hello.from));
-    }
-    if !quorum.is_leader {
-        let leader = quorum.leader.and_then(|leader| image.member(leader));
-        let Some(leader) = leader else { return not_yet("its cluster has no leader at the moment") };
-        let contact = Contact { host: leader.host.clone(), raft_port: leader.raft_port };
-        return refuse(RefusalKind::Elsewhere, contact.to_string());
-    }
-    if image.applied_term() < quorum.term {
-        return not_yet("its cluster has a new leader, which does not know everything yet");
-    }
-    let known = image.member(hello.from).cloned();
-    if known.is_none() && hello.cluster_id.is_some() {
-        // It was forgotten before it had said which disk it has.
-        return Err(Refusal::removed(hello.from));
-    }
-    let member = MemberImage {
-        id: hello.from,
-        disk_id: about.disk_id,
-        host: about.place.host.clone(),
-        kafka_port: about.place.kafka_port,
-        raft_port: about.place.raft_port,
-    };
-    if known.as_deref() != Some(&member) {
+    let JoinPlan { cluster_id, member, existing } =
+        plan_join(&image, &quorum, about, hello.cluster_id.as_deref())?;
+    if existing != Some(&member) {
         // The links follow the metadata a moment later: a member that has just been admitted has none yet.
         let address = |known: &MemberImage| {
             shared.links.get(known.id).map_or_else(|| Peer::of(known), |link| link.place())
         };
-        let probed = match known.as_deref().filter(|known| known.disk_id != member.disk_id).map(address) {
+        let probed = match existing.filter(|known| known.disk_id != member.disk_id).map(address) {
             Some(address) => Some((probe(shared, &address).await, address)),
             None => None,
         };
         check_admission(&image, about, probed.as_ref().map(|(probe, address)| (address, probe)))?;
         reach(shared, about).await?;
-        let replaced = known.map_or(DiskId::UNKNOWN, |known| known.disk_id);
+        let replaced = existing.map_or(DiskId::UNKNOWN, |known| known.disk_id);
         write_down(shared, quorum.term, &member, replaced).await?;
         tracing::info!("Node {} at {}:{} joins the cluster", member.id, member.host, member.raft_port);
     }
