@@ -8,25 +8,28 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use chronik_broker::config::BrokerValues;
+use chronik_broker::config::{BrokerConfig, BrokerValues};
 use chronik_broker::node::{
-    Duty, Entry, METADATA_DIR, Node, NodeParts, OpenMetadata, OpenMetadataError, open_metadata_with_timeouts,
+    Duty, Entry, METADATA_DIR, Node, NodeParts, OpenMetadata, OpenMetadataError, Wake,
+    open_metadata_with_timeouts,
 };
 use chronik_broker::{
-    Broker, Connection, Connections, ControllerLink, NoPeerClient, Recovery, Responder, is_from_node,
-    waits_for_earlier,
+    Broker, Connection, Connections, ControllerLink, NoPeerClient, PeerClient, Recovered, Recovery,
+    Responder, is_from_node, waits_for_earlier,
 };
+use chronik_disk::Disk;
 use chronik_identity::Process;
 use chronik_log::{Cleaner, CleanerOptions, ManagerOptions};
 use chronik_metadata::{FORMAT_VERSION_MAX, MetadataImage, MetadataLog as _, ProposeError};
 use chronik_net::{Clock, LiveLimits, Service};
-use chronik_raft::{NoPeers, RaftConfig, RaftTimeouts, Transport};
-use chronik_types::{DiskId, MonotonicMs, Now};
+use chronik_raft::{NoPeers, RaftConfig, RaftHandle, RaftTimeouts, Transport};
+use chronik_types::{DiskId, LogIndex, MonotonicMs, Now, Term};
 use tokio::time::sleep;
 
 use crate::client_limits::ClientLimits;
-use crate::config::ExternalListeners;
+use crate::config::{Config, ExternalListeners};
 use crate::health::{Health, Step};
+use crate::metrics::Telemetry;
 use crate::node_sources::NodeSources;
 use crate::os::open_files::FileShares;
 use crate::os::{allocator, idle_cores, system};
@@ -109,7 +112,8 @@ impl chronik_broker::Clock for BrokerClock {
     }
 }
 
-/// Opens everything that lies in the data directory and starts what runs beside the connections.
+/// Opens the data directory and starts the node's threads. The phases run in order: metadata log, log recovery, broker,
+/// Raft port, background workers.
 pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
     let Context {
         mut config,
@@ -124,48 +128,15 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
     } = context;
     let disk_health = monitor_disk(&config);
     let disk = disk_health.disk();
-    let data_dir = config.data_dir.clone();
     let mut broker_config = config.broker(kafka_port);
+    let env = Environment { clock, open_files_max, on_panic, on_failure, telemetry };
 
-    let found_cluster_id = cluster.as_ref().and_then(|cluster| cluster.found_cluster_id.clone());
-    let open_links = |own| PeerLinks::open(&data_dir, own, config.cluster_peers.as_ref(), found_cluster_id);
-    let links = config.place.as_ref().map(open_links).transpose()?;
-    let transport: Box<dyn Transport> = match &links {
-        Some(links) => Box::new(links.transport()),
-        None => Box::new(NoPeers),
-    };
-    let timeouts = config.raft_timeouts()?;
-    let opened = open_metadata_with_timeouts(
-        &disk,
-        &data_dir,
-        raft_config(&config, &timeouts, links.as_ref())?,
-        timeouts,
-        transport,
-        clock.monotonic(),
-    );
-    let OpenMetadata { driver, handle: raft, replayed_to, lock } = opened.map_err(in_words)?;
-    if let Some(text) = config.is_open_by_accident().filter(|_| raft.image().is_secured()) {
-        return Err(text.into());
-    }
-    if let Some(links) = &links {
-        links.add_known_nodes(config.remembered.as_ref(), &raft.image());
-    }
-    // It holds what is kept of passwords.
-    system::keep_private(&data_dir.join(METADATA_DIR))?;
-    let disk_id = raft.disk_id();
-    broker_config.disk_id = disk_id;
-    let health = Arc::clone(&telemetry.health);
-    let on_superseded = Arc::clone(&on_failure);
-    let thread = MetadataThread { driver, handle: raft.clone(), clock, health, lock, on_superseded };
-    let metadata_worker = start_metadata(thread, Arc::clone(&on_panic))?;
-
+    let Metadata { raft, replayed_to, links, worker: metadata_worker } =
+        env.open_metadata(&config, &disk, cluster.as_ref())?;
+    broker_config.disk_id = raft.disk_id();
     config.take_from_run_time(&broker_config.topic_values.at(&raft.image(), config.node_id));
-    let options = manager_options(&config, open_files_max);
-    let recovery =
-        Recovery::begin(Arc::clone(&disk), data_dir, options, &broker_config, raft.image(), clock.now())?;
-    recover(&recovery, config.num_recovery_threads_per_data_dir, clock, &telemetry.health);
-    let recovered =
-        recovery.finish(clock.now(), offline_listener(cluster.is_some(), Arc::clone(&on_failure)));
+
+    let recovered = env.recover_logs(&config, &broker_config, &disk, &raft, cluster.is_some())?;
     let process = Process {
         id: system::random_seed()?.first_chunk().copied().map_or(0, u128::from_le_bytes),
         registration: recovered.disk_epoch,
@@ -173,8 +144,6 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
     };
 
     let wakers: Arc<[Waker]> = Duty::ALL.iter().map(|_| Waker::new()).collect();
-    let woken = Arc::clone(&wakers);
-    let members = links.clone();
     let node = Arc::new(Node::start(NodeParts {
         config: broker_config,
         recovered,
@@ -182,42 +151,18 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
         metadata: Arc::new(raft.clone()),
         replayed_to,
         peers: match cluster.as_ref().zip(links.as_ref()) {
-            Some((cluster, links)) => Arc::new(ReplicaGuard::new(
-                Arc::new(ReplicaClient::new(
-                    cluster.runtime.clone(),
-                    REPLICA_RESPONSE_BYTES_MAX,
-                    Timeouts {
-                        fetch_wait: Duration::from_millis(
-                            u64::try_from(config.replica_fetch_wait_max_ms).unwrap_or(0),
-                        ),
-                        socket: Duration::from_millis(config.replica_socket_timeout_ms),
-                    },
-                    Prover { own_id: config.node_id, proof: config.node_proof()? },
-                    Arc::clone(&on_panic),
-                )),
-                links,
-                raft.clone(),
-                cluster.runtime.clone(),
-            )),
+            Some((cluster, links)) => env.peer_client(&config, cluster, links, &raft)?,
             None => Arc::new(NoPeerClient),
         },
         clock: Arc::new(BrokerClock(clock)),
         seed: system::random_seed()?,
-        wake: Arc::new(move |duty, at| {
-            // It is called with each change of the metadata.
-            if let Some(links) = members.as_ref().filter(|_| duty == Duty::Controller) {
-                links.members_changed();
-            }
-            if let Some(waker) = woken.get(duty as usize) {
-                waker.wake_at(at);
-            }
-        }),
+        wake: wake_callback(Arc::clone(&wakers), links.clone()),
     }));
     let broker = Arc::clone(&node.broker);
     if let Some(loggers) = loggers {
         broker.set_loggers(Box::new(loggers));
     }
-    telemetry.set_node(NodeSources {
+    env.telemetry.set_node(NodeSources {
         broker: Arc::clone(&broker),
         logs: Arc::clone(&node.logs),
         metadata: raft.clone(),
@@ -232,27 +177,15 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
         controller: wakers.get(Duty::Controller as usize).cloned().unwrap_or_default(),
         client_ports: external_ports.chain([kafka_port]).collect(),
     };
-    let disk_workers = start_disk_watch(disk_watch, clock, &on_panic)?;
+    let disk_workers = start_disk_watch(disk_watch, clock, &env.on_panic)?;
 
     let metadata = raft.clone();
     let is_secured = move || metadata.image().is_secured();
 
-    // The other nodes are heard only now: what they send changes the metadata, and everyone listens to that already.
-    let network = match (links, &config.place, cluster) {
-        (Some(links), Some(place), Some(ClusterContext { sockets, peer_runtime, .. })) => {
-            let _runtime = peer_runtime.enter();
-            let identity = Identity {
-                place: place.clone(),
-                disk_id,
-                peers: config.cluster_peers.clone(),
-                contacts: config.cluster_join.clone().map_or_else(Vec::new, |contacts| contacts.0),
-                peer_count: config.peer_count(),
-                process,
-                proof: config.node_proof()?,
-            };
-            Some(Arc::new(PeerNetwork::start(sockets, &links, identity, raft, clock, on_failure)))
-        }
-        _ => None,
+    // The Raft port starts only now: messages from peers change the metadata, so every listener must be registered first.
+    let network = match links.zip(cluster) {
+        Some((links, cluster)) => env.start_peer_network(&config, cluster, &links, process, raft)?,
+        None => None,
     };
     let service: Arc<dyn Service> = Arc::new(BrokerService { broker: Arc::clone(&broker) });
     if let Some(network) = &network {
@@ -269,47 +202,209 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
     let removed = Box::pin(removed(network.clone()));
     let leaving = Box::pin(leave(Arc::clone(&node), clock, network, config.controlled_shutdown_timeout_ms));
 
-    let (passwords, password_worker) = start_passwords(Arc::clone(&on_panic))?;
-    broker.set_password_worker(passwords);
-    broker.followers.set_idle_gauge(idle_cores::gauge());
-    if let Some(settings) = config.token_settings() {
-        broker.set_token_check(start_token_keys(settings)?);
-    }
-    let mut workers = vec![password_worker];
+    let mut workers = vec![env.start_authentication(&config, &broker)?];
     workers.extend(disk_workers);
-    for (duty, waker) in Duty::ALL.into_iter().zip(wakers.iter()) {
-        let node = Arc::clone(&node);
-        let run = move |now| node.run(duty, now);
-        workers.push(Worker::start(duty.name(), clock, waker.clone(), run, Arc::clone(&on_panic))?);
-    }
+    workers.extend(env.start_tasks(&node, &wakers)?);
     workers.push(metadata_worker);
-    let cleaners_at_start = config.cleaner_options(hash_secret()?);
-    let replicas = Arc::clone(&node.broker.followers);
-    let cleaner = Cleaner::with_replicas(Arc::clone(&node.logs), cleaners_at_start.clone(), replicas);
-    let cleaners = start_cleaners(&config, &cleaner, clock, &on_panic)?;
-    let cleaner_wakers: Vec<Waker> = cleaners.iter().map(|worker| worker.waker().clone()).collect();
-    workers.extend(cleaners);
+    let listening = env.start_cleaning(&config, &node, &mut workers)?;
 
-    let at_start = config.limits(open_files_max);
-    let client_limits = ClientLimits::new(&config, broker.limits());
-    let listening = move |limits: Arc<LiveLimits>| {
-        broker.set_values_listener(Box::new(move |values| {
-            limits.follow(&at_start, values);
-            client_limits.follow(values);
-            if cleaner.update_options(cleaner_options_in_force(&cleaners_at_start, values)) {
-                cleaner_wakers.iter().for_each(Waker::wake);
-            }
-        }));
-    };
+    let shut_down = Box::new(move |now| Ok(node.shut_down(now)?));
+    Ok(process::Node { service, ready, removed, leaving, workers, listening, shut_down })
+}
 
-    Ok(process::Node {
-        listening: Box::new(listening),
-        service,
-        ready,
-        removed,
-        leaving,
-        workers,
-        shut_down: Box::new(move |now| Ok(node.shut_down(now)?)),
+/// The parts of the process that the phases of [`open`] share.
+struct Environment {
+    clock: Clock,
+    open_files_max: Option<u64>,
+    on_panic: OnPanic,
+    on_failure: OnFailure,
+    telemetry: Arc<Telemetry>,
+}
+
+/// The open metadata log.
+struct Metadata {
+    raft: RaftHandle,
+    /// The last entry that was replayed from disk.
+    replayed_to: (LogIndex, Term),
+    /// The links to the other nodes; `None` for a single node.
+    links: Option<PeerLinks>,
+    /// The metadata thread.
+    worker: Worker,
+}
+
+impl Environment {
+    /// Locks the data directory, replays the metadata log and starts the metadata thread.
+    fn open_metadata(
+        &self,
+        config: &Config,
+        disk: &Arc<dyn Disk>,
+        cluster: Option<&ClusterContext>,
+    ) -> Result<Metadata, Box<dyn Error>> {
+        let (clock, data_dir) = (self.clock, &config.data_dir);
+        let found_cluster_id = cluster.and_then(|cluster| cluster.found_cluster_id.clone());
+        let open_links =
+            |own| PeerLinks::open(data_dir, own, config.cluster_peers.as_ref(), found_cluster_id);
+        let links = config.place.as_ref().map(open_links).transpose()?;
+        let transport: Box<dyn Transport> = match &links {
+            Some(links) => Box::new(links.transport()),
+            None => Box::new(NoPeers),
+        };
+        let timeouts = config.raft_timeouts()?;
+        let opened = open_metadata_with_timeouts(
+            disk,
+            data_dir,
+            raft_config(config, &timeouts, links.as_ref())?,
+            timeouts,
+            transport,
+            clock.monotonic(),
+        );
+        let OpenMetadata { driver, handle: raft, replayed_to, lock } = opened.map_err(in_words)?;
+        if let Some(text) = config.is_open_by_accident().filter(|_| raft.image().is_secured()) {
+            return Err(text.into());
+        }
+        if let Some(links) = &links {
+            links.add_known_nodes(config.remembered.as_ref(), &raft.image());
+        }
+        // The metadata log contains the SCRAM credentials.
+        system::keep_private(&data_dir.join(METADATA_DIR))?;
+        let health = Arc::clone(&self.telemetry.health);
+        let on_superseded = Arc::clone(&self.on_failure);
+        let thread = MetadataThread { driver, handle: raft.clone(), clock, health, lock, on_superseded };
+        let worker = start_metadata(thread, Arc::clone(&self.on_panic))?;
+        Ok(Metadata { raft, replayed_to, links, worker })
+    }
+
+    /// Opens and recovers the partition logs.
+    fn recover_logs(
+        &self,
+        config: &Config,
+        broker_config: &BrokerConfig,
+        disk: &Arc<dyn Disk>,
+        raft: &RaftHandle,
+        is_clustered: bool,
+    ) -> Result<Recovered, Box<dyn Error>> {
+        let (clock, data_dir) = (self.clock, config.data_dir.clone());
+        let options = manager_options(config, self.open_files_max);
+        let recovery =
+            Recovery::begin(Arc::clone(disk), data_dir, options, broker_config, raft.image(), clock.now())?;
+        recover(&recovery, config.num_recovery_threads_per_data_dir, clock, &self.telemetry.health);
+        Ok(recovery.finish(clock.now(), offline_listener(is_clustered, Arc::clone(&self.on_failure))))
+    }
+
+    /// Builds the client for requests to other brokers.
+    fn peer_client(
+        &self,
+        config: &Config,
+        cluster: &ClusterContext,
+        links: &PeerLinks,
+        raft: &RaftHandle,
+    ) -> Result<Arc<dyn PeerClient>, Box<dyn Error>> {
+        let timeouts = Timeouts {
+            fetch_wait: Duration::from_millis(u64::try_from(config.replica_fetch_wait_max_ms).unwrap_or(0)),
+            socket: Duration::from_millis(config.replica_socket_timeout_ms),
+        };
+        let client = ReplicaClient::new(
+            cluster.runtime.clone(),
+            REPLICA_RESPONSE_BYTES_MAX,
+            timeouts,
+            Prover { own_id: config.node_id, proof: config.node_proof()? },
+            Arc::clone(&self.on_panic),
+        );
+        Ok(Arc::new(ReplicaGuard::new(Arc::new(client), links, raft.clone(), cluster.runtime.clone())))
+    }
+
+    /// Starts serving the Raft port and connecting to peers. Returns `None` for a single node.
+    fn start_peer_network(
+        &self,
+        config: &Config,
+        cluster: ClusterContext,
+        links: &PeerLinks,
+        process: Process,
+        raft: RaftHandle,
+    ) -> Result<Option<Arc<PeerNetwork>>, Box<dyn Error>> {
+        let Some(place) = &config.place else { return Ok(None) };
+        let _runtime = cluster.peer_runtime.enter();
+        let identity = Identity {
+            place: place.clone(),
+            disk_id: raft.disk_id(),
+            peers: config.cluster_peers.clone(),
+            contacts: config.cluster_join.clone().map_or_else(Vec::new, |contacts| contacts.0),
+            peer_count: config.peer_count(),
+            process,
+            proof: config.node_proof()?,
+        };
+        let on_failure = Arc::clone(&self.on_failure);
+        Ok(Some(Arc::new(PeerNetwork::start(cluster.sockets, links, identity, raft, self.clock, on_failure))))
+    }
+
+    /// Starts the password thread, which it returns, and the thread that loads the keys for OAUTHBEARER.
+    fn start_authentication(&self, config: &Config, broker: &Broker) -> Result<Worker, Box<dyn Error>> {
+        let (passwords, worker) = start_passwords(Arc::clone(&self.on_panic))?;
+        broker.set_password_worker(passwords);
+        if let Some(settings) = config.token_settings() {
+            broker.set_token_check(start_token_keys(settings)?);
+        }
+        Ok(worker)
+    }
+
+    /// Starts one thread for each of the node's background tasks.
+    fn start_tasks(&self, node: &Arc<Node>, wakers: &[Waker]) -> Result<Vec<Worker>, Box<dyn Error>> {
+        node.broker.followers.set_idle_gauge(idle_cores::gauge());
+        let mut workers = Vec::new();
+        for (task, waker) in Duty::ALL.into_iter().zip(wakers) {
+            let node = Arc::clone(node);
+            let run = move |now| node.run(task, now);
+            workers.push(Worker::start(
+                task.name(),
+                self.clock,
+                waker.clone(),
+                run,
+                Arc::clone(&self.on_panic),
+            )?);
+        }
+        Ok(workers)
+    }
+
+    /// Starts the log cleaner's threads and adds them to `workers`. Returns the callback that subscribes the cleaner and the
+    /// connection limits to dynamic broker configs.
+    fn start_cleaning(
+        &self,
+        config: &Config,
+        node: &Node,
+        workers: &mut Vec<Worker>,
+    ) -> Result<process::Listening, Box<dyn Error>> {
+        let cleaners_at_start = config.cleaner_options(hash_secret()?);
+        let replicas = Arc::clone(&node.broker.followers);
+        let cleaner = Cleaner::with_replicas(Arc::clone(&node.logs), cleaners_at_start.clone(), replicas);
+        let cleaners = start_cleaners(config, &cleaner, self.clock, &self.on_panic)?;
+        let cleaner_wakers: Vec<Waker> = cleaners.iter().map(|worker| worker.waker().clone()).collect();
+        workers.extend(cleaners);
+
+        let broker = Arc::clone(&node.broker);
+        let at_start = config.limits(self.open_files_max);
+        let client_limits = ClientLimits::new(config, broker.limits());
+        Ok(Box::new(move |limits: Arc<LiveLimits>| {
+            broker.set_values_listener(Box::new(move |values| {
+                limits.follow(&at_start, values);
+                client_limits.follow(values);
+                if cleaner.update_options(cleaner_options_in_force(&cleaners_at_start, values)) {
+                    cleaner_wakers.iter().for_each(Waker::wake);
+                }
+            }));
+        }))
+    }
+}
+
+/// Returns the callback with which the node wakes its background tasks.
+fn wake_callback(wakers: Arc<[Waker]>, links: Option<PeerLinks>) -> Wake {
+    Arc::new(move |task, at| {
+        // The controller task is woken on every metadata change.
+        if let Some(links) = links.as_ref().filter(|_| task == Duty::Controller) {
+            links.members_changed();
+        }
+        if let Some(waker) = wakers.get(task as usize) {
+            waker.wake_at(at);
+        }
     })
 }
 
@@ -341,7 +436,7 @@ fn cleaner_options_in_force(at_start: &CleanerOptions, values: &BrokerValues) ->
 
 /// Starts the threads that compact logs, if any are wanted.
 fn start_cleaners(
-    config: &crate::config::Config,
+    config: &Config,
     cleaner: &Arc<Cleaner>,
     clock: Clock,
     on_panic: &OnPanic,
@@ -355,7 +450,7 @@ fn start_cleaners(
 
 /// What this node of the metadata quorum is told.
 fn raft_config(
-    config: &crate::config::Config,
+    config: &Config,
     timeouts: &RaftTimeouts,
     links: Option<&PeerLinks>,
 ) -> Result<RaftConfig, Box<dyn Error>> {
@@ -393,7 +488,7 @@ fn in_words(error: OpenMetadataError) -> Box<dyn Error> {
 }
 
 /// What the logs of a process that may have `open_files_max` files open are told.
-fn manager_options(config: &crate::config::Config, open_files_max: Option<u64>) -> ManagerOptions {
+fn manager_options(config: &Config, open_files_max: Option<u64>) -> ManagerOptions {
     let options = ManagerOptions { boot_id: system::boot_id(), ..config.manager_options() };
     let shares = FileShares::of(open_files_max, config.peer_count());
     ManagerOptions {
