@@ -1,27 +1,15 @@
-//! What certificates say beside what TLS itself looks at: whose they are, as Java writes it, and until when they are valid.
+//! Reads a certificate's subject, in Java's format, and its expiry time.
 //!
-//! The signatures of a client's certificate have been checked when its subject is read. So this only walks over DER: elements of
-//! a tag, a length and a content, one in the other.
+//! rustls has verified a client's certificate before its subject is read. Only the two fields are decoded:
+//! `x509_cert::Certificate` rejects some certificates that rustls accepts (long serial numbers, `UniversalString`
+//! values), and it sorts multi-valued RDNs. Either would change the principal that ACLs match.
 
 use std::fmt::Write as _;
 
-/// The types of elements that are looked at.
-mod tag {
-    pub(super) const OID: u8 = 0x06;
-    pub(super) const UTF8_STRING: u8 = 0x0c;
-    pub(super) const PRINTABLE_STRING: u8 = 0x13;
-    pub(super) const T61_STRING: u8 = 0x14;
-    pub(super) const IA5_STRING: u8 = 0x16;
-    pub(super) const UTC_TIME: u8 = 0x17;
-    pub(super) const GENERALIZED_TIME: u8 = 0x18;
-    pub(super) const GENERAL_STRING: u8 = 0x1b;
-    pub(super) const BMP_STRING: u8 = 0x1e;
-    pub(super) const SEQUENCE: u8 = 0x30;
-    pub(super) const SET: u8 = 0x31;
-    pub(super) const VERSION: u8 = 0xa0;
-}
+use x509_cert::der::{AnyRef, Decode as _, Tag, Tagged as _};
+use x509_cert::time::Time;
 
-/// The attributes that RFC 2253 has names for, by the content of their ids. Java writes all others as numbers.
+/// The attribute types that RFC 2253 names, by encoded OID. Java writes all others as dotted numbers.
 const NAMES: [(&[u8], &str); 9] = [
     (&[0x55, 4, 3], "CN"),
     (&[0x55, 4, 6], "C"),
@@ -34,88 +22,60 @@ const NAMES: [(&[u8], &str); 9] = [
     (&[0x09, 0x92, 0x26, 0x89, 0x93, 0xf2, 0x2c, 0x64, 1, 1], "UID"),
 ];
 
-/// What stands after a backslash.
+/// The characters that are escaped with a backslash.
 const ESCAPED: &str = ",=+<>#;\"\\";
 
-/// Seconds of a day.
-const DAY_S: i64 = 86_400;
-
-/// What is read of a certificate.
+/// The fields of a certificate that the broker uses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Certificate {
-    /// Whose it is, as Java's `X500Principal.getName()` writes it: `CN=alice,OU=eng,C=US`.
+    /// The subject, as Java's `X500Principal.getName()` writes it: `CN=alice,OU=eng,C=US`.
     pub(crate) subject: String,
-    /// The last second in which it is valid, since 1970.
+    /// The last second of validity, as Unix time.
     pub(crate) not_after_s: i64,
 }
 
 impl Certificate {
-    /// Reads a certificate in DER; `None` where it is none.
+    /// Parses a DER certificate. Returns `None` if it is malformed.
     pub(crate) fn read(der: &[u8]) -> Option<Self> {
-        let mut certificate = content(&mut &*der, tag::SEQUENCE)?;
-        let mut fields = content(&mut certificate, tag::SEQUENCE)?;
-        if fields.first() == Some(&tag::VERSION) {
-            Element::take(&mut fields)?;
+        let mut certificate = content(&mut &*der, Tag::Sequence)?;
+        let mut fields = content(&mut certificate, Tag::Sequence)?;
+        // The version is optional and precedes the serial number.
+        if next(&mut fields)?.tag().is_context_specific() {
+            next(&mut fields)?;
         }
-        let (_serial, _algorithm, _issuer) =
-            (Element::take(&mut fields)?, Element::take(&mut fields)?, Element::take(&mut fields)?);
-        let mut validity = content(&mut fields, tag::SEQUENCE)?;
-        Element::take(&mut validity)?;
-        let not_after_s = seconds(&Element::take(&mut validity)?)?;
-        Some(Self { subject: name(content(&mut fields, tag::SEQUENCE)?)?, not_after_s })
+        let (_algorithm, _issuer) = (next(&mut fields)?, next(&mut fields)?);
+        let mut validity = content(&mut fields, Tag::Sequence)?;
+        let _not_before = next(&mut validity)?;
+        let not_after_s = unix_seconds(validity)?;
+        Some(Self { subject: name(content(&mut fields, Tag::Sequence)?)?, not_after_s })
     }
 }
 
-/// One element.
-struct Element<'a> {
-    tag: u8,
-    content: &'a [u8],
-    /// The element with its tag and length.
-    whole: &'a [u8],
+/// Takes the next DER element from `input`.
+fn next<'a>(input: &mut &'a [u8]) -> Option<AnyRef<'a>> {
+    let (element, rest) = AnyRef::from_der_partial(input).ok()?;
+    *input = rest;
+    Some(element)
 }
 
-impl<'a> Element<'a> {
-    fn take(input: &mut &'a [u8]) -> Option<Self> {
-        let all = *input;
-        let (tag, rest) = all.split_first()?;
-        let (first, mut rest) = rest.split_first()?;
-        let len_bytes = if *first < 0x80 {
-            usize::from(*first)
-        } else {
-            let digit_count = usize::from(*first & 0x7f);
-            // A longer one is no certificate's.
-            if !(1..=4).contains(&digit_count) {
-                return None;
-            }
-            let (digits, after) = rest.split_at_checked(digit_count)?;
-            rest = after;
-            digits.iter().fold(0, |len_bytes, digit| (len_bytes << 8) | usize::from(*digit))
-        };
-        let (content, after) = rest.split_at_checked(len_bytes)?;
-        *input = after;
-        Some(Self { tag: *tag, content, whole: all.get(..all.len() - after.len())? })
-    }
+/// Takes the next element and returns its content, if it has this tag.
+fn content<'a>(input: &mut &'a [u8], tag: Tag) -> Option<&'a [u8]> {
+    next(input).filter(|element| element.tag() == tag).map(AnyRef::value)
 }
 
-/// The content of the next element, which has to be of this type.
-fn content<'a>(input: &mut &'a [u8], tag: u8) -> Option<&'a [u8]> {
-    Element::take(input).filter(|element| element.tag == tag).map(|element| element.content)
-}
-
-/// A name as RFC 2253 writes it, the last part first.
+/// Formats a distinguished name as in RFC 2253, last RDN first.
 fn name(mut parts: &[u8]) -> Option<String> {
     let mut texts = Vec::new();
     while !parts.is_empty() {
-        let mut attributes = content(&mut parts, tag::SET)?;
+        let mut attributes = content(&mut parts, Tag::Set)?;
         let mut text = String::new();
         while !attributes.is_empty() {
-            let mut attribute = content(&mut attributes, tag::SEQUENCE)?;
-            let id = content(&mut attribute, tag::OID)?;
-            let value = Element::take(&mut attribute)?;
+            let mut attribute = content(&mut attributes, Tag::Sequence)?;
+            let id = content(&mut attribute, Tag::ObjectIdentifier)?;
             if !text.is_empty() {
                 text.push('+');
             }
-            write_attribute(&mut text, id, &value)?;
+            write_attribute(&mut text, id, attribute)?;
         }
         texts.push(text);
     }
@@ -123,28 +83,29 @@ fn name(mut parts: &[u8]) -> Option<String> {
     Some(texts.join(","))
 }
 
-fn write_attribute(text: &mut String, id: &[u8], value: &Element<'_>) -> Option<()> {
+/// Writes `type=value`. `value` is the DER encoding, which is written in hexadecimal unless it is a string of a named type.
+fn write_attribute(text: &mut String, id: &[u8], value: &[u8]) -> Option<()> {
+    const STRING_TAGS: [Tag; 6] = [
+        Tag::Utf8String,
+        Tag::PrintableString,
+        Tag::TeletexString,
+        Tag::Ia5String,
+        Tag::GeneralString,
+        Tag::BmpString,
+    ];
     let known = NAMES.iter().find(|(known, _)| *known == id);
-    let is_text = matches!(
-        value.tag,
-        tag::UTF8_STRING
-            | tag::PRINTABLE_STRING
-            | tag::T61_STRING
-            | tag::IA5_STRING
-            | tag::GENERAL_STRING
-            | tag::BMP_STRING
-    );
+    let string = next(&mut &*value).filter(|value| STRING_TAGS.contains(&value.tag()));
     match known {
         Some((_, name)) => text.push_str(name),
         None => write_id(text, id)?,
     }
     text.push('=');
-    if known.is_none() || !is_text {
+    let (Some(_), Some(string)) = (known, string) else {
         text.push('#');
-        return value.whole.iter().try_for_each(|byte| write!(text, "{byte:02x}").ok());
-    }
-    // Java takes every kind of text for UTF-8.
-    let plain = String::from_utf8_lossy(value.content);
+        return value.iter().try_for_each(|byte| write!(text, "{byte:02x}").ok());
+    };
+    // Java decodes every string type as UTF-8.
+    let plain = String::from_utf8_lossy(string.value());
     let is_blank = |char: char| matches!(char, ' ' | '\r');
     let inner = plain.trim_matches(is_blank);
     let lead = plain.len() - plain.trim_start_matches(is_blank).len();
@@ -162,7 +123,8 @@ fn write_attribute(text: &mut String, id: &[u8], value: &Element<'_>) -> Option<
     Some(())
 }
 
-/// An id as numbers with dots between them: the first byte holds two of them, and each further number has 7 bits in a byte.
+/// Writes an OID in dotted form. Arcs have 7 bits per byte, and the first encoded number holds two arcs.
+/// `ObjectIdentifier` is not used, because it limits arcs to 32 bits.
 fn write_id(text: &mut String, id: &[u8]) -> Option<()> {
     let mut number: u64 = 0;
     let mut is_first = true;
@@ -182,35 +144,10 @@ fn write_id(text: &mut String, id: &[u8]) -> Option<()> {
     (!is_first).then_some(())
 }
 
-/// A time as seconds since 1970.
-fn seconds(time: &Element<'_>) -> Option<i64> {
-    let digits = time.content.strip_suffix(b"Z")?;
-    if !digits.iter().all(u8::is_ascii_digit) {
-        return None;
-    }
-    let number = |range: std::ops::Range<usize>| {
-        digits.get(range).map(|digits| digits.iter().fold(0, |sum, digit| sum * 10 + i64::from(digit - b'0')))
-    };
-    let (year, rest) = match time.tag {
-        // Two digits stand for 1950 to 2049.
-        tag::UTC_TIME => (number(0..2).map(|year| if year < 50 { 2_000 + year } else { 1_900 + year })?, 2),
-        tag::GENERALIZED_TIME => (number(0..4)?, 4),
-        _ => return None,
-    };
-    let part = |index: usize| number(rest + 2 * index..rest + 2 * index + 2);
-    let (month, day) = (part(0)?, part(1)?);
-    if !(1..=12).contains(&month) {
-        return None;
-    }
-    // Years begin in March here, so that a leap day is a year's last: 153 days are five months, of which three have 31.
-    let (year, month) = if month < 3 { (year - 1, month + 9) } else { (year, month - 3) };
-    let leap_days = year / 4 - year / 100 + year / 400;
-    let days = 365 * year + leap_days + (153 * month + 2) / 5 + day - 1 - DAYS_TO_1970;
-    Some(days * DAY_S + part(2)? * 3_600 + part(3)? * 60 + part(4)?)
+/// Converts a DER time to Unix time.
+fn unix_seconds(der: &[u8]) -> Option<i64> {
+    Time::from_der(der).ok()?.to_unix_duration().as_secs().try_into().ok()
 }
-
-/// Days from the first of March of the year 0 to the first of January 1970.
-const DAYS_TO_1970: i64 = 719_468;
 
 #[cfg(test)]
 mod tests {
@@ -227,10 +164,10 @@ mod tests {
     }
 
     fn subject(hex: &str) -> Option<String> {
-        name(content(&mut bytes(hex).as_slice(), tag::SEQUENCE)?)
+        name(content(&mut bytes(hex).as_slice(), Tag::Sequence)?)
     }
 
-    /// Names that OpenSSL has made, and what Java 17 prints of them.
+    /// The names were generated by OpenSSL, and the expected strings by Java 17.
     #[test]
     fn names_are_written_as_java_writes_them() {
         for (hex, expected) in [
@@ -257,20 +194,31 @@ mod tests {
     }
 
     #[test]
+    fn unsorted_attributes_and_universal_strings_are_kept() {
+        let unsorted = "301f311d300f060a0992268993f22c6401010c0137300a06035504030c03626f62";
+        assert_eq!(subject(unsorted).as_deref(), Some("UID=7+CN=bob"));
+        assert_eq!(subject("300f310d300b06035504031c0400000061").as_deref(), Some("CN=#1c0400000061"));
+    }
+
+    #[test]
     fn times_are_seconds_since_1970() {
-        let read = |tag, text: &str| seconds(&Element { tag, content: text.as_bytes(), whole: &[] });
-        assert_eq!(read(tag::UTC_TIME, "700101000000Z"), Some(0));
-        assert_eq!(read(tag::UTC_TIME, "240229123456Z"), Some(1_709_210_096));
-        assert_eq!(read(tag::GENERALIZED_TIME, "20500301000000Z"), Some(2_529_705_600));
-        assert_eq!(read(tag::GENERALIZED_TIME, "99991231235959Z"), Some(253_402_300_799));
+        const UTC_TIME: u8 = 0x17;
+        const GENERALIZED_TIME: u8 = 0x18;
+        let read = |tag: u8, text: &str| {
+            unix_seconds(&[&[tag, u8::try_from(text.len()).unwrap()], text.as_bytes()].concat())
+        };
+        assert_eq!(read(UTC_TIME, "700101000000Z"), Some(0));
+        assert_eq!(read(UTC_TIME, "240229123456Z"), Some(1_709_210_096));
+        assert_eq!(read(GENERALIZED_TIME, "20500301000000Z"), Some(2_529_705_600));
+        assert_eq!(read(GENERALIZED_TIME, "99991231235959Z"), Some(253_402_300_799));
         for text in ["", "Z", "7001010000Z", "701301000000Z", "700101000000", "70010100000xZ"] {
-            assert_eq!(read(tag::UTC_TIME, text), None, "{text}");
+            assert_eq!(read(UTC_TIME, text), None, "{text}");
         }
     }
 
     proptest! {
         #[test]
-        fn no_bytes_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
+        fn arbitrary_bytes_do_not_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
             drop(Certificate::read(&bytes));
             drop(name(&bytes));
         }
