@@ -129,7 +129,7 @@ def test_up_starts_three_nodes(script: Launcher) -> None:
 
 def test_second_up_changes_nothing(launcher: Launcher) -> None:
     before = [launcher.pid(node) for node in NODES]
-    expect("output", launcher.ok("up").count("runs already"), 3)
+    expect("output", launcher.ok("up").count("is already running"), 3)
     expect("process ids", [launcher.pid(node) for node in NODES], before)
     launcher.await_status(3)
 
@@ -139,7 +139,7 @@ def test_killed_node_can_be_started_again(launcher: Launcher) -> None:
     launcher.ok("kill", "2")
     expect("the process is running", alive(pid), False)
     code, output = launcher.call("status")
-    expect("status", (code, "node 2: does not run" in output), (1, True))
+    expect("status", (code, "node 2: not running" in output), (1, True))
     expect("exit code of a second kill", launcher.call("kill", "2")[0], 1)
     expect("the node is ready again", "node 2 is ready" in launcher.ok("start", "2"), True)
     eventually("the node logs that it is unfenced", lambda: "has been unfenced" in launcher.ok("logs", "2"))
@@ -149,13 +149,13 @@ def test_killed_node_can_be_started_again(launcher: Launcher) -> None:
 def test_roll_restarts_every_node_and_needs_all_nodes_running(launcher: Launcher) -> None:
     before = [launcher.pid(node) for node in NODES]
     output = launcher.ok("roll")
-    expect("last line", output.splitlines()[-1], "all nodes are restarted, and all replicas in sync")
+    expect("last line", output.splitlines()[-1], "all nodes are restarted and all replicas are in sync")
     after = [launcher.pid(node) for node in NODES]
     expect("every process is new", [old != new for old, new in zip(before, after, strict=True)], [True] * 3)
     expect("handed over", launcher.ok("logs", "1").count("Handed over all leaderships") >= 1, True)
     launcher.ok("stop", "3")
     code, output = launcher.call("roll")
-    expect("roll with a stopped node", (code, "node 3 does not run" in output), (1, True))
+    expect("roll with a stopped node", (code, "node 3 is not running" in output), (1, True))
     launcher.ok("start", "3")
 
 
@@ -291,12 +291,12 @@ def test_unrelated_process_with_a_reused_pid_is_not_killed(launcher: Launcher) -
 @pytest.mark.parametrize(
     ("arguments", "settings", "message"),
     [
-        pytest.param(("kill", "4"), {}, "Say one of 1 2 3", id="unknown-node"),
-        pytest.param(("start",), {}, "Say one of 1 2 3", id="missing-node"),
+        pytest.param(("kill", "4"), {}, "specify one of these nodes: 1 2 3", id="unknown-node"),
+        pytest.param(("start",), {}, "specify one of these nodes: 1 2 3", id="missing-node"),
         pytest.param(("nonsense",), {}, "scripts/cluster up", id="unknown-command"),
         pytest.param(("up",), {"KAFKA_BASE_PORT": "x"}, "'x' is not a valid port", id="invalid-port"),
         pytest.param(("up",), {"CHRONIK_BINARY": "/nonexistent"}, "CHRONIK_BINARY is '/nonexistent'", id="no-binary"),
-        pytest.param(("down", "--now"), {}, "-v or nothing", id="unknown-option"),
+        pytest.param(("down", "--now"), {}, "only the option -v", id="unknown-option"),
     ],
 )
 def test_usage_error_is_explained(
@@ -322,4 +322,4 @@ def test_down_stops_all_nodes_and_deletes_data_only_with_v(launcher: Launcher) -
     launcher.ok("up")
     launcher.ok("down", "-v")
     expect("files left after down -v", list(launcher.directory.iterdir()), [])
-    expect("output of a second down", launcher.ok("down").count("does not run"), 3)
+    expect("output of a second down", launcher.ok("down").count("is not running"), 3)
