@@ -152,8 +152,8 @@ lint_scripts() {
     shellcheck --external-sources scripts/test scripts/cluster scripts/lib/*.sh tests/docs/stage.sh .ci/run
     "$tools/ruff" check --no-cache tests
     "$tools/ruff" format --no-cache --check tests
-    # mypy checks helpers and programs, not test modules. The client libraries are not installed in its environment.
-    mapfile -t sources < <(find tests -maxdepth 2 -name '*.py' ! -name 'test_*' ! -name conftest.py)
+    # mypy needs unique module names. The client libraries are not installed in its environment.
+    mapfile -t sources < <(find tests -maxdepth 3 -name '*.py' ! -name conftest.py ! -name secured.py)
     "$tools/mypy" --cache-dir "$CACHE/mypy" --disable-error-code import-not-found "${sources[@]}"
     unformatted=$(gofmt -l tests/clients/go)
     if [ -n "$unformatted" ]; then

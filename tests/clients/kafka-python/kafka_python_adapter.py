@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import time
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 import kafka
@@ -154,7 +155,7 @@ class KafkaPython:
                 for record in records
             ]
             producer.flush(timeout=TIMEOUT_S)
-            return [translate_errors(lambda future=future: future.get(timeout=TIMEOUT_S)).offset for future in sent]
+            return [translate_errors(partial(future.get, timeout=TIMEOUT_S)).offset for future in sent]
         finally:
             producer.close(timeout=TIMEOUT_S)
 

@@ -249,7 +249,7 @@ def test_fetch_error_codes(bootstrap: str) -> None:
 def test_fetch_session_returns_only_changes(bootstrap: str) -> None:
     topic = topic_name("raw-session")
 
-    def ask(connection: Connection, session: int, epoch: int, offset: int | None) -> tuple[int, int, int]:
+    def session_fetch(connection: Connection, session: int, epoch: int, offset: int | None) -> tuple[int, int, int]:
         """Error, session id and number of partitions in the response."""
         head = i32(-1) + i32(100) + i32(1) + i32(1 << 20) + i8(0) + i32(session) + i32(epoch)
         places = (
@@ -263,18 +263,18 @@ def test_fetch_session_returns_only_changes(bootstrap: str) -> None:
     with Connection(bootstrap) as connection:
         new_topic(connection, topic)
         produce(connection, topic, batch(b"a").encode())
-        code, session, count = ask(connection, 0, 0, 0)
+        code, session, count = session_fetch(connection, 0, 0, 0)
         expect("a new session", (code, count), (0, 1))
         if session == 0:
             # A broker may decline sessions; then every fetch is a full one.
             return
-        expect("from offset 1", ask(connection, session, 1, 1), (0, session, 0))
-        expect("nothing new", ask(connection, session, 2, None), (0, session, 0))
+        expect("from offset 1", session_fetch(connection, session, 1, 1), (0, session, 0))
+        expect("nothing new", session_fetch(connection, session, 2, None), (0, session, 0))
         produce(connection, topic, batch(b"b").encode())
-        expect("something new", ask(connection, session, 3, None), (0, session, 1))
-        expect("a wrong epoch", ask(connection, session, 9, None)[0], INVALID_FETCH_SESSION_EPOCH)
-        ask(connection, session, -1, None)
-        expect("a closed session", ask(connection, session, 4, None)[0], FETCH_SESSION_ID_NOT_FOUND)
+        expect("something new", session_fetch(connection, session, 3, None), (0, session, 1))
+        expect("a wrong epoch", session_fetch(connection, session, 9, None)[0], INVALID_FETCH_SESSION_EPOCH)
+        session_fetch(connection, session, -1, None)
+        expect("a closed session", session_fetch(connection, session, 4, None)[0], FETCH_SESSION_ID_NOT_FOUND)
 
 
 def test_create_topics_error_codes(bootstrap: str) -> None:
@@ -325,8 +325,8 @@ def test_admin_request_with_zero_timeout_changes_nothing(bootstrap: str) -> None
             reader = connection.request(
                 DELETE_TOPICS, 5, compact_array(compact_string(old)) + i32(timeout_ms) + NO_TAGS
             )
-            response = (reader.i32(), reader.uvarint(), reader.compact_bytes(), reader.i16(), reader.uvarint())
-            expect(f"delete in {timeout_ms} ms", response, (0, 2, old.encode(), REQUEST_TIMED_OUT, 0))
+            deleted = (reader.i32(), reader.uvarint(), reader.compact_bytes(), reader.i16(), reader.uvarint())
+            expect(f"delete in {timeout_ms} ms", deleted, (0, 2, old.encode(), REQUEST_TIMED_OUT, 0))
             reader = connection.request(ELECT_LEADERS, 1, i8(0) + array(string(old) + array(i32(0))) + i32(timeout_ms))
             expect(f"elect in {timeout_ms} ms", (reader.i32(), reader.i16()), (0, REQUEST_TIMED_OUT))
         # If the broker had started the change anyway, it would complete before this request does.
