@@ -167,17 +167,17 @@ install_docker() {
     install_apt debootstrap debootstrap || true
 }
 
-# Prints the released chronik-server for upgrade tests: CHRONIK_OLD_BINARY, else the one that --long builds, if any.
+# Prints the released chronik-server for upgrade tests: CHRONIK_OLD_BINARY, else the one that this run builds, if any.
 old_binary() {
     if [ -n "${CHRONIK_OLD_BINARY:-}" ]; then
         echo "$CHRONIK_OLD_BINARY"
-    elif [ "$PROFILE" = release ]; then
+    elif [ -n "$builds_old_binary" ]; then
         echo "$CACHE/old/target/debug/chronik-server"
     fi
 }
 
 build_old_binary() (
-    if [ "$PROFILE" != release ] || [ -n "${CHRONIK_OLD_BINARY:-}" ]; then return; fi
+    if [ -z "$builds_old_binary" ] || [ -n "${CHRONIK_OLD_BINARY:-}" ]; then return; fi
     lock "old-binary"
     mkdir -p "$CACHE/old/$OLD_COMMIT"
     git archive "$OLD_COMMIT" | tar -x -C "$CACHE/old/$OLD_COMMIT"

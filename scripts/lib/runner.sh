@@ -146,9 +146,9 @@ run_suite() {
     rm "$log.cpu"
     duration="$((SECONDS - started)) s, CPU $((user + system)) s"
     totals=$(pytest_totals "$log")
-    # A program exits with code 77 if it cannot apply, after a line that starts with "skip".
-    if [ $code = 77 ] || [[ $code = 0 && -n $totals && $totals != *passed* ]]; then
-        echo "SKIP $name ($(sed -nE 's/^(skip|SKIPPED \[[0-9]+\] [^ ]+) //p' "$log" | tail -n 1))"
+    # pytest also exits with code 0 if it skipped every test.
+    if [[ $code = 0 && -n $totals && $totals != *passed* ]]; then
+        echo "SKIP $name ($(sed -nE 's/^SKIPPED \[[0-9]+\] [^ ]+ //p' "$log" | tail -n 1))"
         echo "skipped $name" >>"$OUTCOMES"
         return
     fi
