@@ -155,7 +155,7 @@ class Tool:
 
 
 def printed(done: subprocess.CompletedProcess[bytes]) -> str:
-    """Both outputs of a run, for the message of a failure."""
+    """Return stdout and stderr of a run, for a failure message."""
     return (done.stderr[:PRINTED_MAX] + done.stdout[:PRINTED_MAX]).decode(errors="replace")
 
 

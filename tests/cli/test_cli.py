@@ -40,7 +40,7 @@ def make_topic(tool: Tool, purpose: str, *words: str) -> str:
 
 @contextmanager
 def member(bootstrap: str, group: str, topic: str) -> Iterator[Consumer]:
-    """A consumer that has joined a group and read something."""
+    """A consumer that has joined a group and read at least one record."""
     settings = {
         "bootstrap.servers": bootstrap,
         "group.id": group,
@@ -58,7 +58,7 @@ def member(bootstrap: str, group: str, topic: str) -> Iterator[Consumer]:
 
 
 def stored(tool: Tool, directory: str) -> tuple[str, Path]:
-    """A topic with two batches of one size, and a copy of its segment below a new directory."""
+    """Create a topic with two batches of equal size, and copy its segment into a new directory."""
     name, home = make_topic(tool, "cli-stored", "-p", "1"), Path(tool.directory.name)
     for value in "ab":
         tool.text("produce", name, value, "-k", "k", "-H", "h=1")
@@ -108,7 +108,7 @@ def test_status_shows_the_verdict_and_nodes(tool: Tool) -> None:
 
 
 def test_every_help_example_works(tool: Tool) -> None:
-    """Every example in the help works, and each command has JSON."""
+    """Every example in the help works, and each command supports JSON output."""
     page = tool.text("commands-docs")
     committed = (ROOT / "docs/commands.md").read_text()
     expect("docs/commands.md is up to date", page == committed, True)
@@ -452,7 +452,7 @@ def test_large_records_are_sent_up_to_the_topic_limit(tool: Tool) -> None:
 
 
 def test_group_reset_is_rejected_while_it_has_members(tool: Tool) -> None:
-    """A group with members is not reset, and they are named."""
+    """The error names the group's members."""
     name = make_topic(tool, "cli-reset", "-p", "1")
     tool.raw("produce", name, given=b"x\n" * 20)
     group = topic_name("cli-running")

@@ -56,13 +56,13 @@ def listener(response: bytes | None) -> Iterator[int]:
 
 
 def own_http_port() -> dict[str, str]:
-    """Settings for an HTTP port that no other test takes: the ten default ones may all be in use."""
+    """Return settings for a free HTTP port, because the ten default ports may all be in use."""
     return {"CHRONIK_HTTP_PORT": str(free_port()), "CHRONIK_HTTP_BIND": "127.0.0.1"}
 
 
 @contextmanager
 def one_node(binary: Path, kind: type[Chronik] = Chronik, **settings: str) -> Iterator[tuple[Chronik, Tool]]:
-    """A node with some settings, and the tool for it."""
+    """Start a node with the given settings, and provide the CLI for it."""
     with tempfile.TemporaryDirectory(prefix="chronik-cli-") as directory:
         node = kind(binary, Path(directory) / "data")
         node.settings |= own_http_port() | settings
@@ -74,7 +74,7 @@ def one_node(binary: Path, kind: type[Chronik] = Chronik, **settings: str) -> It
 
 
 def found(tool: Tool, *checks: str) -> list[tuple[str, str]]:
-    """Check and level of the findings of doctor, once it has reached the HTTP port in time."""
+    """Return the check and level of each doctor finding, from a run that reached the HTTP port in time."""
     examination: dict[str, Any] = {}
 
     def is_complete() -> bool:
@@ -301,7 +301,7 @@ def test_doctor_reports_a_duplicate_advertised_address(binary: Path) -> None:
 
 
 class AtSecondAddress(Chronik):
-    """A node that listens at 127.0.0.2 alone."""
+    """A node that listens only on 127.0.0.2."""
 
     def start(self) -> None:
         self.host = "127.0.0.2"
@@ -310,7 +310,7 @@ class AtSecondAddress(Chronik):
 
 
 def test_doctor_reports_an_unreachable_bootstrap_address(binary: Path) -> None:
-    """One of the given addresses works, and doctor names what is wrong with the other."""
+    """One of the given addresses works, and doctor reports the problem with the other."""
     with one_node(binary, AtSecondAddress) as (node, tool):
         closed = f"127.0.0.1:{free_port()}"
         findings = tool.json("doctor", "reach", "-b", f"{node.bootstrap},{closed}", code=10)["findings"]

@@ -41,7 +41,7 @@ SHORT_STALL_TIMEOUT_MS = 3_000
 TOPIC, TRANSACTIONS_TOPIC = "orders", "payments"
 # Clients must resume well before their request timeouts and the replica lag limit of 30 s would take effect.
 TAKE_OVER_S = 25
-# Longer than the interval of preferred leader elections, and than a node needs to recover.
+# Longer than the interval of preferred leader elections, and longer than a node needs to recover.
 STABLE_S = 6
 DELETE_RECORDS = 21
 

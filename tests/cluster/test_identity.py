@@ -43,7 +43,7 @@ def wipe(node: Node) -> None:
 
 
 def assert_start_is_refused(node: Node, *parts: str) -> None:
-    """Start a node that must exit with one line that has all parts, without ever being ready."""
+    """Start a node that must exit before it is ready, with a one-line error that contains all the given fragments."""
     position = node.log_size() if node.log_path.exists() else 0
     node.spawn()
     eventually(f"node {node.node_id} exits or is ready", lambda: not node.alive() or READY in node.log_since(position))
@@ -54,12 +54,12 @@ def assert_start_is_refused(node: Node, *parts: str) -> None:
 
 
 def await_line(node: Node, position: int, *alternatives: str) -> None:
-    """Wait until a node has logged one of these after a position in its log."""
+    """Wait until a node logs one of the given fragments after a position in its log."""
     eventually(f"one of {alternatives}", lambda: any(words in node.log_since(position) for words in alternatives))
 
 
 def await_exit(node: Node, words: str) -> None:
-    """Wait until a running node has exited with these words in its log."""
+    """Wait until a running node exits, with the given text in its log."""
     eventually(f"node {node.node_id} exits", lambda: not node.alive(), 30.0)
     expect(f"node {node.node_id} has logged '{words}'", words in node.log(), True)
 
@@ -221,7 +221,7 @@ def test_two_nodes_lead_all_partitions_if_the_third_is_lost_in_a_full_outage(clu
         node.pause()
     for node in cluster.nodes:
         node.kill()
-    # The port of a host that is down refuses nothing, so its broker is fenced only after the session timeout.
+    # A host that is down does not refuse connections, so its broker is fenced only after the session timeout.
     with socket.create_server(("127.0.0.1", cluster.raft_ports[0])):
         for node in others:
             node.spawn()

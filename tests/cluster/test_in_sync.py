@@ -351,7 +351,7 @@ def test_eligible_replica_is_elected_with_all_acknowledged_records(binary: Path,
         expect("acks=1 is accepted", replica_set.write(value=b"never committed", acks=1), (0, len(acknowledged)))
         expect("the record is not committed", replica_set.read()[:2], (0, len(acknowledged)))
         last.kill()
-        # Three of the five nodes are there again, and the replica among them lacks records.
+        # Three of the five nodes are online again, and the only replica among them lacks records.
         early.spawn()
         early.wait_until_ready()
         await_described(cluster.running(), topic, -1, [last.node_id], [eligible.node_id])

@@ -393,7 +393,7 @@ def repair_count(node: Node) -> int:
 
 
 def fill(cluster: Cluster) -> None:
-    """Write a lot to every partition of `bulk`."""
+    """Write a large amount of data to every partition of `bulk`."""
     # The batch can be reused: its CRC covers neither the offset nor the leader epoch.
     records = wire.batch(bytes(BULK_BATCH_BYTES)).encode()
 

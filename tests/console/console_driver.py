@@ -14,7 +14,7 @@ from checks import expect
 from prerequisites import installed
 
 AXE = Path(__file__).parent / "node_modules/axe-core/axe.min.js"
-# Nine hours ahead of UTC, all year.
+# UTC+9, without daylight saving time.
 ZONE = "Asia/Tokyo"
 DESKTOP, PHONE = (1240, 860), (390, 800)
 # The timeout of every browser action.

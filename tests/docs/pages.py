@@ -17,7 +17,9 @@ NO_COMMANDS = {"text", "toml", "yaml", "json", "properties", "ini", "nginx"}
 # A fenced block, or an indented block after an empty line.
 BLOCK = re.compile(r"^ *```(\w*)\n((?s:.*?))^ *```$|(?<=\n\n)((?:    .*\n)+)", re.M)
 # Commands that would reach outside the test's directory and network, unless their rule prepares for them.
-BEYOND = re.compile(r"\b(?:docker|ssh|sudo|systemctl|kubectl|cargo|pip|npm|scripts/test)\b|~/| /(?:usr|etc|var)/")
+EXTERNAL_COMMAND = re.compile(
+    r"\b(?:docker|ssh|sudo|systemctl|kubectl|cargo|pip|npm|scripts/test)\b|~/| /(?:usr|etc|var)/"
+)
 
 
 @dataclass
@@ -50,7 +52,7 @@ class Block:
 
     def lacks_rule(self) -> bool:
         """Whether the block can neither run here nor is assigned to another suite."""
-        can_run = self.language in SHELL and (self.rule.beyond or not BEYOND.search(self.text))
+        can_run = self.language in SHELL and (self.rule.beyond or not EXTERNAL_COMMAND.search(self.text))
         return not (can_run or self.rule.file or self.is_left_out())
 
     def is_long(self) -> bool:

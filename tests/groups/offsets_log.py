@@ -20,7 +20,7 @@ class GroupLog:
     commits: list[tuple[str, int, int]] = field(default_factory=list)
     """Topic, partition, offset."""
     generations: list[tuple[int, int, dict[str, bytes]]] = field(default_factory=list)
-    """Generation; when it was written, in milliseconds; member id and assignment."""
+    """A generation, its timestamp in milliseconds, and each member's id and assignment."""
 
 
 class Reader:

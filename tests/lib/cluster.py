@@ -133,7 +133,7 @@ class Described:
 
 
 def unfenced_nodes(connection: wire.Connection) -> list[int]:
-    """The nodes that are not fenced, by DescribeCluster v0."""
+    """Return the unfenced nodes, from DescribeCluster v0."""
     reader = connection.request(wire.DESCRIBE_CLUSTER, 0, wire.i8(0) + wire.NO_TAGS)
     reader.i32()
     if (code := reader.i16()) != 0:
@@ -147,7 +147,7 @@ def unfenced_nodes(connection: wire.Connection) -> list[int]:
 
 
 def topic_id(connection: wire.Connection, topic: str) -> bytes:
-    """The id of a topic, by Metadata v12."""
+    """Return the id of a topic, from Metadata v12."""
     wanted = bytes(16) + wire.compact_string(topic) + wire.NO_TAGS
     reader = connection.request(wire.METADATA, 12, wire.compact_array(wanted) + wire.i8(0) + wire.i8(0) + wire.NO_TAGS)
     reader.i32()
@@ -161,7 +161,7 @@ def topic_id(connection: wire.Connection, topic: str) -> bytes:
 
 
 def describe_topic(connection: wire.Connection, topic: str) -> list[Described]:
-    """DescribeTopicPartitions v0 of one topic."""
+    """Describe one topic with DescribeTopicPartitions v0."""
     wanted = wire.compact_array(wire.compact_string(topic) + wire.NO_TAGS)
     # No cursor.
     reader = connection.request(
@@ -199,7 +199,7 @@ def create_topics(
 
 
 def delete_topics(connection: wire.Connection, names: list[str]) -> dict[str, int]:
-    """DeleteTopics v1; error codes by name."""
+    """Send DeleteTopics v1, and return the error code of each topic."""
     body = wire.array(*[wire.string(name) for name in names]) + wire.i32(30_000)
     reader = connection.request(wire.DELETE_TOPICS, 1, body)
     reader.i32()
@@ -211,7 +211,7 @@ def delete_topics(connection: wire.Connection, names: list[str]) -> dict[str, in
 
 
 def reassign(connection: wire.Connection, topic: str, index: int, replicas: list[int]) -> int:
-    """AlterPartitionReassignments v0 of one partition; the error code."""
+    """Send AlterPartitionReassignments v0 for one partition, and return the error code."""
     nodes = wire.compact_array(*[wire.i32(node) for node in replicas])
     partitions = wire.compact_array(wire.i32(index) + nodes + wire.NO_TAGS)
     topics = wire.compact_array(wire.compact_string(topic) + partitions + wire.NO_TAGS)
@@ -224,7 +224,7 @@ def reassign(connection: wire.Connection, topic: str, index: int, replicas: list
 
 
 def grow_topic(connection: wire.Connection, name: str, partitions: int) -> int:
-    """CreatePartitions v0; the error code."""
+    """Send CreatePartitions v0, and return the error code."""
     wanted = wire.string(name) + wire.i32(partitions) + wire.i32(-1)
     reader = connection.request(37, 0, wire.array(wanted) + wire.i32(30_000) + wire.i8(0))
     reader.i32(), reader.i32(), reader.string()

@@ -13,7 +13,7 @@ FILES_PER_RUN = 400
 SUFFIXES = [".log", ".index", ".timeindex", ".txnindex", ".snapshot"]
 # The tool prints no payloads, so any match is its own message. It reports every segment that does not start at offset 0
 # as non-consecutive ("-1 is followed by 20"), so only a gap between two real offsets counts.
-WRONG = re.compile(
+ERROR_LINE = re.compile(
     r"isvalid: false|timestamp mismatch|out of order|Mismatches in|^\s*\d+ is followed by|"
     r"Exception|corrupt|Unexpected|invalid bytes|does not match|not found",
     re.IGNORECASE,
@@ -22,8 +22,8 @@ WRONG = re.compile(
 
 def dump(files: list[Path]) -> str:
     """Return the tool's standard output and standard error for these files."""
-    asked = ["--deep-iteration", "--files", ",".join(map(str, files))]
-    code, output, errors = kafka_tools.call(kafka_libs(), kafka_tools.DUMP_LOG, *asked)
+    arguments = ["--deep-iteration", "--files", ",".join(map(str, files))]
+    code, output, errors = kafka_tools.call(kafka_libs(), kafka_tools.DUMP_LOG, *arguments)
     return output + errors if code == 0 else f"{output}{errors}\nException: exit code {code}"
 
 
@@ -51,7 +51,7 @@ def check(directories: list[Path]) -> list[str]:
         for line in dump(files).splitlines():
             if line.startswith("Dumping "):
                 about = line.removeprefix("Dumping ")
-            elif WRONG.search(line):
+            elif ERROR_LINE.search(line):
                 complaints.append(f"{about}: {line[:300]}")
     if not any(group for group in groups):
         complaints.append(f"no log file under {', '.join(map(str, directories))}")

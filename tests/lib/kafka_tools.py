@@ -99,8 +99,8 @@ def call(libs: Path, main: str, *arguments: str, given: str = "") -> tuple[int, 
             (code,) = struct.unpack(">i", response.read(4))
             output, errors = _text(response), _text(response)
         except (TimeoutError, struct.error) as error:
-            asked = f"{main} {' '.join(arguments)}"
-            raise AssertionError(f"{asked}: no response from the JVM for Kafka's tools: {error!r}") from error
+            command_line = f"{main} {' '.join(arguments)}"
+            raise AssertionError(f"{command_line}: no response from the JVM for Kafka's tools: {error!r}") from error
     return code, output, errors
 
 

@@ -13,7 +13,7 @@ from cluster import Node, eventually
 
 
 def enable(nodes: Iterable[Node]) -> None:
-    """Give each node an HTTP port of its own, before it starts."""
+    """Give each node its own HTTP port. Call this before the nodes start."""
     for node in nodes:
         node.settings.setdefault("CHRONIK_HTTP_PORT", str(free_port()))
 

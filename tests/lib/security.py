@@ -101,7 +101,7 @@ def await_line(node: Chronik, pattern: str) -> None:
 
 
 def page(node: Chronik, path: str) -> str:
-    """A page of the HTTP port of a node that `broker` has started."""
+    """Fetch a page from the HTTP port of a node that `broker` started."""
     url = f"http://127.0.0.1:{node.settings['CHRONIK_HTTP_PORT']}{path}"
     request = urllib.request.Request(url, headers={"Authorization": f"Bearer {METRICS_TOKEN}"})
     with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=60) as response:
@@ -131,7 +131,7 @@ def authenticate(connection: wire.Connection, user: str, password: str) -> int:
 
 
 def create_acl(connection: wire.Connection, user: str, topic: str) -> int:
-    """Allow a user everything on a topic, by CreateAcls v1; the error code."""
+    """Allow a user all operations on a topic with CreateAcls v1. Return the error code."""
     of_topic, literal, everything, allow = wire.i8(2), wire.i8(3), wire.i8(2), wire.i8(3)
     acl = of_topic + wire.string(topic) + literal + wire.string(f"User:{user}") + wire.string("*") + everything + allow
     reader = connection.request(CREATE_ACLS, 1, wire.array(acl))

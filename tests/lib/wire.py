@@ -150,7 +150,7 @@ class Reader:
 
 @dataclass
 class Batch:
-    """A record batch of version 2 in which every field can be wrong."""
+    """A version 2 record batch. Tests can set any field to an invalid value."""
 
     records: bytes
     count: int
@@ -274,7 +274,7 @@ def fetch_body(topic: str, partition: int, offset: int, wait_ms: int = 0, sessio
 def produce(
     connection: Connection, topic: str, records: bytes | None, version: int = 7, **settings: Any
 ) -> tuple[int, int]:
-    """Produce to one partition; its error code and base offset."""
+    """Produce to one partition. Return the error code and base offset."""
     reader = connection.request(PRODUCE, version, produce_body(topic, records, **settings))
     reader.i32(), reader.string(), reader.i32(), reader.i32()
     return reader.i16(), reader.i64()
@@ -304,7 +304,7 @@ def fetch(
 
 
 def create_topic(connection: Connection, topic: str, partitions: int = 1, configs: dict[str, str] | None = None) -> int:
-    """CreateTopics v2; the error code of the topic."""
+    """Send CreateTopics v2, and return the topic's error code."""
     settings = array(*[string(name) + string(value) for name, value in (configs or {}).items()])
     wanted = string(topic) + i32(partitions) + i16(1) + array() + settings
     reader = connection.request(CREATE_TOPICS, 2, array(wanted) + i32(10_000) + i8(0))
@@ -313,7 +313,7 @@ def create_topic(connection: Connection, topic: str, partitions: int = 1, config
 
 
 def delete_topic(connection: Connection, topic: str) -> int:
-    """DeleteTopics v1; the error code of the topic."""
+    """Send DeleteTopics v1, and return the topic's error code."""
     reader = connection.request(DELETE_TOPICS, 1, array(string(topic)) + i32(10_000))
     reader.i32(), reader.i32(), reader.string()
     return reader.i16()

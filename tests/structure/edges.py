@@ -1,9 +1,7 @@
-"""Holds who may know whom: the crates, and the top modules of the broker and the server.
+"""Defines the layers of the crates, and of the top-level modules of the broker and the server.
 
+A crate or module may use only those in lower layers. If a change needs a new dependency, update the layers here.
 `test_edges.py` runs the checks.
-
-A crate or a module uses those of lower layers only, so that a change of one is no concern of those below it. Where a
-new edge is wanted, it is wanted here too.
 """
 
 from __future__ import annotations
@@ -12,7 +10,7 @@ import re
 import subprocess
 from pathlib import Path
 
-# From the lowest. What stands in one layer does not know each other.
+# Layers, lowest first. Members of the same layer must not use each other.
 CRATES = [
     ["types", "disk", "protocol-gen"],
     ["protocol", "assignment", "security", "replication"],
@@ -32,7 +30,7 @@ BROKER = [
     ["transactions"],
     ["controller"],
 ]
-# They put the parts together, and know each other.
+# These modules assemble the broker, and may use each other.
 COMPOSITION = {"assembly", "broker", "quorum_lease"}
 # The broker's top module. It may use every other module, and it alone may use `chronik-raft`.
 BROKER_TOP = "node"
@@ -51,10 +49,10 @@ Edges = dict[str, set[str]]
 
 
 def forbidden(edges: Edges, layers: list[list[str]], top: set[str]) -> list[str]:
-    """The edges that do not lead to a lower layer, in words."""
+    """Describe each dependency that does not point to a lower layer."""
     layer_of = {name: depth for depth, names in enumerate(layers) for name in names}
     layer_of |= dict.fromkeys(top, len(layers))
-    found = [f"{name} stands in no layer" for name in sorted(edges) if name not in layer_of]
+    found = [f"{name} is in no layer" for name in sorted(edges) if name not in layer_of]
     for name, used in sorted(edges.items()):
         for other in sorted(used - {name}):
             if name in top and other in top:
@@ -65,7 +63,7 @@ def forbidden(edges: Edges, layers: list[list[str]], top: set[str]) -> list[str]
 
 
 def crate_edges() -> Edges:
-    """What each crate depends on, tests aside."""
+    """Return the dependencies of each crate, without its dev-dependencies."""
     edges = {}
     for manifest in Path("crates").glob("*/Cargo.toml"):
         section = re.search(r"^\[dependencies\]\n(.*?)(?:^\[|\Z)", manifest.read_text(), re.M | re.S)
@@ -75,7 +73,7 @@ def crate_edges() -> Edges:
 
 
 def module_edges(root: Path) -> Edges:
-    """What the top modules of a crate use of each other, by paths that begin at the crate; tests and comments aside."""
+    """Return the dependencies among a crate's top-level modules, from `crate::` paths outside tests and comments."""
     lib = (root / "lib.rs").read_text()
     modules = set(re.findall(r"^(?:pub )?mod (\w+);", lib, re.M)) - {"tests"}
     exported = {
@@ -98,7 +96,7 @@ def module_edges(root: Path) -> Edges:
 
 
 def raft_users(root: Path) -> list[str]:
-    """The broker's files outside its top module that use `chronik-raft`; tests and comments aside."""
+    """Report the broker's files outside its top module that use `chronik-raft`, ignoring tests and comments."""
     return [
         f"{path} uses chronik-raft, which only the module {BROKER_TOP} may"
         for path in sorted(root.rglob("*.rs"))
@@ -108,7 +106,7 @@ def raft_users(root: Path) -> list[str]:
 
 
 def broker_violations(root: Path) -> list[str]:
-    """The forbidden edges between the broker's modules, and from them to `chronik-raft`."""
+    """Report forbidden dependencies among the broker's modules, and on `chronik-raft`."""
     edges = {name: used - COMPOSITION if name in COMPOSITION else used for name, used in module_edges(root).items()}
     layers = [*BROKER, sorted(COMPOSITION), ["api"], [BROKER_TOP]]
     return forbidden(edges, layers, set()) + raft_users(root)

@@ -1,4 +1,4 @@
-"""aiokafka: the shared group scenarios, each member with an event loop of its own."""
+"""The shared group tests with aiokafka. Each member has its own event loop."""
 
 from __future__ import annotations
 
@@ -103,7 +103,7 @@ class AioGroups:
         return AioMember(topic, settings)
 
     def committed(self, group: str, topic: str, partitions: int) -> dict[int, int]:
-        async def ask() -> dict[int, int]:
+        async def fetch_offsets() -> dict[int, int]:
             admin = AIOKafkaAdminClient(bootstrap_servers=self.bootstrap)
             await admin.start()
             try:
@@ -113,7 +113,7 @@ class AioGroups:
             finally:
                 await admin.close()
 
-        return asyncio.run(ask())
+        return asyncio.run(fetch_offsets())
 
 
 @pytest.fixture(scope="module")

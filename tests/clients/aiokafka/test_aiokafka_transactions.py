@@ -47,7 +47,7 @@ async def transform(bootstrap: str, source: str, target: str) -> None:
 
 
 def test_consume_transform_produce_is_exactly_once(bootstrap: str) -> None:
-    """Each record of the source is in the target once, in capitals."""
+    """Each source record appears once in the target, in upper case."""
     source, target = topic_name("source"), topic_name("target")
     with wire.Connection(bootstrap, TIMEOUT_S) as connection:
         for topic in (source, target):

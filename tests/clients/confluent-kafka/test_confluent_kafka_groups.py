@@ -1,4 +1,4 @@
-"""confluent-kafka (librdkafka) in groups of the classic protocol."""
+"""Consumer group tests with confluent-kafka (librdkafka), using the classic protocol."""
 
 from __future__ import annotations
 

@@ -39,7 +39,7 @@ def consumer(bootstrap: str, isolation: str, group: str | None = None) -> Consum
 
 
 def read_all(bootstrap: str, topic: str, isolation: str) -> Counter[bytes]:
-    """How often each value can be read."""
+    """Count the occurrences of each readable value."""
     reader = consumer(bootstrap, isolation)
     reader.assign([TopicPartition(topic, partition, 0) for partition in range(PARTITIONS)])
     found: Counter[bytes] = Counter()
@@ -77,7 +77,7 @@ def end_offset(client: Confluent, topic: str, partition: int, isolation: Isolati
 
 
 def test_read_committed_hides_aborted_transactions(bootstrap: str, admin: Confluent) -> None:
-    """Of thirty transactions over all partitions every third one is aborted."""
+    """Runs thirty transactions over all partitions, and aborts every third."""
     topic = new_topic(admin, "transactions")
     client = producer(bootstrap, topic)
     committed: Counter[bytes] = Counter()
@@ -137,7 +137,7 @@ def test_new_producer_fences_the_old_one(bootstrap: str, admin: Confluent) -> No
 
 
 def test_consume_transform_produce_is_exactly_once(bootstrap: str, admin: Confluent) -> None:
-    """Records are copied with their offsets in one transaction, of which every fourth is aborted."""
+    """Each transaction copies records and commits their offsets. Every fourth transaction is aborted."""
     source, target, group = new_topic(admin, "source"), new_topic(admin, "target"), topic_name("copiers")
     values = [f"record {index}".encode() for index in range(600)]
     filler = Producer({"bootstrap.servers": bootstrap})

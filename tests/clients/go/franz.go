@@ -215,9 +215,9 @@ func franzOffsets(bootstrap string) error {
 		if _, err := admin.DeleteRecords(ctx, kadm.Offsets{topic: {0: kadm.Offset{Topic: topic, Partition: 0, At: 5}}}); err != nil {
 			return err
 		}
-		asks := []struct {
+		queries := []struct {
 			what string
-			ask  func() (kadm.ListedOffsets, error)
+			list func() (kadm.ListedOffsets, error)
 			want int64
 		}{
 			{"start", func() (kadm.ListedOffsets, error) { return admin.ListStartOffsets(ctx, topic) }, 5},
@@ -228,8 +228,8 @@ func franzOffsets(bootstrap string) error {
 				return admin.ListOffsetsAfterMilli(ctx, baseTimestampMs+11_500, topic)
 			}, 12},
 		}
-		for _, a := range asks {
-			listed, err := a.ask()
+		for _, a := range queries {
+			listed, err := a.list()
 			if err == nil {
 				err = listed.Error()
 			}

@@ -57,14 +57,14 @@ func produceLoad(ctx context.Context, client *kgo.Client, recordBytes, count int
 	value := make([]byte, recordBytes)
 	rand.New(rand.NewSource(1)).Read(value)
 	var failure atomic.Pointer[error]
-	told := func(_ *kgo.Record, err error) {
+	onDelivery := func(_ *kgo.Record, err error) {
 		if err != nil {
 			kept := err
 			failure.Store(&kept)
 		}
 	}
 	for range count {
-		client.Produce(context.Background(), &kgo.Record{Value: value}, told)
+		client.Produce(context.Background(), &kgo.Record{Value: value}, onDelivery)
 	}
 	if err := client.Flush(ctx); err != nil || failure.Load() == nil {
 		return err

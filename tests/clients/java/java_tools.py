@@ -1,4 +1,4 @@
-"""The command line tools of Apache Kafka 4.3.1 by the names of their scripts, against one broker."""
+"""Runs the command-line tools of Apache Kafka 4.3.1 against one broker, by the names of their scripts."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Kafka's tools for groups: console and verifiable consumers, kafka-consumer-groups with its resets."""
+"""Tests with Kafka's group tools: the console and verifiable consumers, and kafka-consumer-groups."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def test_console_consumer_resumes_from_the_committed_offset(tools: Tools) -> Non
 
 
 def reset(tools: Tools, group: str, *how: str, mode: str = "--execute") -> dict[tuple[str, int], int]:
-    """Reset a group's offsets; the new ones, as the tool shows them, by topic and partition."""
+    """Reset a group's offsets. Return the new offsets that the tool prints, by topic and partition."""
     output = tools.call("kafka-consumer-groups", "--reset-offsets", "--group", group, *how, mode)
     lines = [line.split() for line in output.splitlines() if line.startswith(group)]
     return {(line[1], int(line[2])): int(line[3]) for line in lines}
@@ -162,7 +162,7 @@ def test_verifiable_consumer_commits_in_order(tools: Tools) -> None:
 
 def test_consumer_perf_test_reads_all_records(tools: Tools) -> None:
     topic = filled(tools, "java-consumer-perf", 5000)
-    # By default it gives up after 10 s, in which it also joins its group.
+    # The default timeout is 10 s, which includes joining the group.
     output = tools.call("kafka-consumer-perf-test", "--topic", topic, "--num-records", "5000", "--timeout", "60000")
     (numbers,) = [line.split(", ") for line in output.splitlines() if re.match(r"\d{4}-\d\d-\d\d", line)]
     expect("records", int(numbers[4]), 5000)

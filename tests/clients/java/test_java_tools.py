@@ -1,4 +1,4 @@
-"""The command line tools of Apache Kafka 4.3.1, unmodified, as the scripts in its bin directory start them."""
+"""Tests with the unmodified command-line tools of Apache Kafka 4.3.1, started as its own scripts start them."""
 
 from __future__ import annotations
 

@@ -157,7 +157,7 @@ def broker_id(tools: Tools) -> str:
 
 # Keep this test last: it makes the coordinators forget all transactional ids.
 def test_hanging_transaction_is_found_and_aborted(tools: Tools) -> None:
-    """With `__transaction_state` deleted no coordinator knows an open transaction: the tool finds it, and ends it."""
+    """After `__transaction_state` is deleted, an open transaction hangs. The tool finds and aborts it."""
     topic = tools.create("java-orphaned")
     producer_id, _ = leave_open(tools, topic)
 

@@ -30,7 +30,7 @@ def consumer(bootstrap: str, group: str) -> KafkaConsumer:
 
 
 def test_consume_transform_produce_is_exactly_once(bootstrap: str) -> None:
-    """A member copies each record in capitals in a transaction. Every third is aborted, and its record read again."""
+    """A member copies each record, in upper case, in a transaction. Every third is aborted and then retried."""
     source, target = topic_name("source"), topic_name("target")
     values = [f"record {number}".encode() for number in range(8)]
     with wire.Connection(bootstrap, TIMEOUT_S) as connection:

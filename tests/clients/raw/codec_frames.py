@@ -101,7 +101,7 @@ def lz4_cases() -> Iterator[Case]:
     yield "a dictionary", lz4(blocks, flags=0x61, fields=u32(1)), False
     yield "a reserved flag", lz4(blocks, flags=0x62), False
     yield "a wrong checksum of the header", lz4(blocks, wrong=1), False
-    # As Kafka's clients wrote it before message format 1: with the magic number.
+    # Before message format 1, Kafka's clients included the magic number in the header checksum.
     old = xxh32(whole[:6]) >> 8 & 0xFF
     yield "the old checksum of the header", whole[:6] + bytes([old]) + whole[7:], False
     yield "its size", lz4(blocks, flags=0x68, fields=struct.pack("<Q", len(GOOD))), True
@@ -213,7 +213,7 @@ def snappy_cases() -> Iterator[Case]:
     yield "a block that is cut behind", whole + chunk(literal(b"abc"))[:-1], False
     yield "a negative length behind", whole + b"\xff\xff\xff\xff", False
     yield "garbage behind", whole + b"garbage garbage", False
-    yield "a block longer than it says", snappy(uvarint(3) + literal(GOOD)[1:]), False
+    yield "a block longer than its declared length", snappy(uvarint(3) + literal(GOOD)[1:]), False
     yield "half a header", whole[:8], False
     yield "a header alone", whole[:16], False
     yield "no stream", b"", False

@@ -49,7 +49,7 @@ def _xxh32(data: bytes) -> int:
 
 
 def stored(codec: str, data: bytes) -> bytes:
-    """The bytes as a stream of the codec."""
+    """Compress bytes with a codec."""
     if codec == "gzip":
         return gzip.compress(data, 1)
     if codec == "snappy":

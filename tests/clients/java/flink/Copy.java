@@ -39,7 +39,7 @@ public final class Copy {
         environment.fromSource(source, WatermarkStrategy.noWatermarks(), "source")
             .map(value -> {
                 if (Files.deleteIfExists(Path.of(directory, "fail"))) {
-                    throw new IllegalStateException("the suite has asked for a failure");
+                    throw new IllegalStateException("failure injected by the test");
                 }
                 return value;
             })
