@@ -169,9 +169,11 @@ def test_majority_is_counted_among_voters_not_the_peer_list(binary: Path) -> Non
         cluster.start()
         cluster.stop()
         one, two, foreign = cluster.nodes
-        # Another cluster has the third address from now on.
+        # Another cluster has the third address from now on. Its node needs another id: as node 3, it would detect a
+        # second cluster and exit after the first connection, possibly before the other node has connected.
         shutil.rmtree(foreign.data_dir)
-        foreign.settings["CHRONIK_CLUSTER_PEERS"] = cluster.peers.split(",")[2]
+        address = cluster.peers.split(",")[2].rpartition("@")[2]
+        foreign.settings |= {"CHRONIK_NODE_ID": "9", "CHRONIK_CLUSTER_PEERS": f"9@{address}"}
         foreign.start()
         foreign.stop()
         unused = "".join(",{}@localhost:{}:{}".format(node_id, *free_ports(2)) for node_id in (4, 5))
@@ -185,7 +187,7 @@ def test_majority_is_counted_among_voters_not_the_peer_list(binary: Path) -> Non
         )
         # Twice the time that a rejected node waits for a majority.
         time.sleep(2)
-        expect("both keep running", [one.alive(), two.alive()], [True, True])
+        expect("running nodes", [node.alive() for node in (one, two, foreign)], [True] * 3)
 
 
 def test_all_nodes_restart_at_new_addresses(cluster: Cluster) -> None:
