@@ -62,7 +62,7 @@ fn a_topic_that_is_deleted_meanwhile_keeps_back_no_offsets_of_others() {
 
 /// Joins `group` with the given client id, retrying until the coordinator has loaded.
 fn join(client: &Client, client_id: &str, group: &str) {
-    let find = FindCoordinatorRequest { coordinator_keys: vec![group.to_owned()], ..Default::default() };
+    let find = FindCoordinatorRequest { key: group.to_owned(), ..Default::default() };
     let request = JoinGroupRequest {
         group_id: group.to_owned(),
         session_timeout_ms: 300_000,
