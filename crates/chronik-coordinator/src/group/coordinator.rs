@@ -110,7 +110,7 @@ impl Coordinator for GroupCoordinator {
             Replayed::Other(key_type) => {
                 tracing::debug!(
                     key_type,
-                    "passed over a record of __consumer_offsets that is no classic group's"
+                    "skipped a record of __consumer_offsets that does not belong to a classic group"
                 );
             }
         }
@@ -182,7 +182,7 @@ impl Coordinator for GroupCoordinator {
         let refusal = append_error(error);
         if !pending.changes.groups.is_empty() {
             // A failed commit of offsets is not logged here: its client repeats it for as long as the disk is full.
-            tracing::warn!(write = write.0, %error, "what happened to a group could not be written");
+            tracing::warn!(write = write.0, %error, "cannot write group metadata");
         }
         for key in &pending.changes.offsets {
             self.offsets.revert(key, write);

@@ -288,7 +288,7 @@ impl Coordinator for TransactionCoordinator {
         let Some(mut pending) = self.writes.pending.remove(&write) else { return fx };
         self.timers.cancel(&Timer::Write(write));
         let refusal = append_error(error);
-        tracing::warn!(write = write.0, %error, "what happened to a transaction could not be written");
+        tracing::warn!(write = write.0, %error, "cannot write transaction state");
         self.env(now, &mut fx).refuse_held(&mut pending, refusal);
         for change in pending.changes {
             self.give_up(now, &change.id, refusal, &mut fx);
@@ -660,7 +660,7 @@ impl TransactionCoordinator {
                 transactional_id = &**id,
                 producer_id = transaction.producer.id.get(),
                 timeout_ms = transaction.timeout_ms,
-                "aborting a transaction that has taken longer than its timeout"
+                "aborting a transaction that exceeded its timeout"
             );
         }
         self.decide(now, id, Cause::TimeOut, None, fx);

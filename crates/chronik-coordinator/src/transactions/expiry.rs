@@ -32,7 +32,7 @@ impl TransactionCoordinator {
             .map(|(id, _)| Change { id: Arc::clone(id), next: None, taken_over: None, timed_out: None })
             .collect();
         if !changes.is_empty() {
-            tracing::info!(count = changes.len(), "forgetting transactional ids that have not been used");
+            tracing::info!(count = changes.len(), "expiring unused transactional ids");
         }
         let longest_id = changes.iter().map(|change| change.id.len()).max().unwrap_or(0);
         let batch_len = EXPIRY_BATCH_BYTES_MAX / (RECORD_OVERHEAD_BYTES + KEY_OVERHEAD_BYTES + longest_id);

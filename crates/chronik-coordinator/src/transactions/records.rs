@@ -34,7 +34,7 @@ pub enum TransactionReplayError {
         source: DecodeError,
     },
     /// No transaction can be in this state.
-    #[error("transactional id {id} has a state with the number {status} in __transaction_state")]
+    #[error("transactional id {id} has the unknown state {status} in __transaction_state")]
     Status {
         /// Whose record it is.
         id: String,

@@ -261,7 +261,7 @@ impl Join<'_> {
     /// Lets a static member take over the place of its instance id.
     fn replace(self, group: &mut Group, env: &mut Env<'_>, old_id: &str, new_id: &Arc<str>) {
         let instance = self.request.group_instance_id.as_deref().unwrap_or_default();
-        tracing::info!(group = %group.id, instance, old = old_id, new = %new_id, "a static member came back");
+        tracing::info!(group = %group.id, instance, old = old_id, new = %new_id, "a static member rejoined with a new member id");
         let leader = group.leader.as_deref().unwrap_or_default().to_owned();
         let Some(before) = group.replace_static(env, old_id, new_id) else { return };
         group.refresh_session(env, new_id);

@@ -68,7 +68,7 @@ fn leave(
         let was_pending = group.is_pending(&member.member_id);
         let error = match leave_one(group, env, member) {
             Ok(_) if was_pending => {
-                tracing::info!(group = %group.id, member = member.member_id, "a member id was given back");
+                tracing::info!(group = %group.id, member = member.member_id, "a pending member left");
                 ErrorCode::None
             }
             Ok(id) => {
@@ -90,7 +90,7 @@ fn leave(
         }
         State::PreparingRebalance => {
             if !left.is_empty() {
-                tracing::info!(group = %group.id, members = %left.join(", "), "members left in a rebalance");
+                tracing::info!(group = %group.id, members = %left.join(", "), "members left during a rebalance");
             }
             group.maybe_complete_join_phase(env)
         }

@@ -59,7 +59,7 @@ impl GroupCoordinator {
     }
 
     /// Writes offsets that are allowed to their group, and has them wait for the end of a transaction if they belong to one.
-    #[expect(clippy::too_many_arguments, reason = "two requests have this in common")]
+    #[expect(clippy::too_many_arguments, reason = "shared by OffsetCommit and TxnOffsetCommit")]
     pub(super) fn commit_offsets(
         &mut self,
         now: Now,
@@ -118,10 +118,7 @@ fn check_commit(
     let generation = request.generation_id_or_member_epoch;
     let Some(group) = group else {
         return if generation < 0 {
-            tracing::info!(
-                group = request.group_id,
-                "a group without members begins with a committed offset"
-            );
+            tracing::info!(group = request.group_id, "creating a simple group for an offset commit");
             Ok(())
         } else if context.api_version >= GROUP_NOT_FOUND_VERSION {
             Err(ErrorCode::GroupIdNotFound)

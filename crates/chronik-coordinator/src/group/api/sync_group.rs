@@ -111,7 +111,7 @@ fn write_assignment(group: &mut Group, env: &mut Env<'_>, request: &SyncGroupReq
         if assignment.is_none() {
             tracing::warn!(
                 group = %group.id, generation = group.generation, member = %member.id,
-                "the leader assigned nothing to a member"
+                "the leader sent no assignment for a member"
             );
         }
         assignments.insert(Arc::clone(&member.id), assignment.unwrap_or_default());

@@ -107,7 +107,7 @@ impl Group {
             self.remove(env, id, ErrorCode::UnknownMemberId);
         }
         if !absent.is_empty() {
-            tracing::info!(group = %self.id, members = ?absent, "put out members that did not join again in time");
+            tracing::info!(group = %self.id, members = ?absent, "removed members that did not rejoin in time");
         }
         if !self.members.is_empty() && !self.elect_joined_leader() {
             // Only static members are left and none of them is here.
@@ -147,7 +147,7 @@ impl Group {
         }
         let joined = self.members().find(|member| member.awaiting_join.is_some());
         let Some(id) = joined.map(|member| Arc::clone(&member.id)) else { return false };
-        tracing::info!(group = %self.id, leader = %id, "elected another leader; the last one did not join");
+        tracing::info!(group = %self.id, leader = %id, "elected a new group leader; the previous one did not rejoin");
         self.leader = Some(id);
         true
     }
@@ -247,13 +247,13 @@ impl Group {
     /// A session timer has gone off.
     pub(crate) fn session_timeout(&mut self, env: &mut Env<'_>, member_id: &str) {
         if self.is_pending(member_id) {
-            tracing::info!(group = %self.id, member = member_id, "a member id was handed out and never used");
+            tracing::info!(group = %self.id, member = member_id, "a pending member expired without joining");
             self.remove(env, member_id, ErrorCode::UnknownMemberId);
             self.maybe_complete_join_phase_after_removal(env);
         } else if self.member(member_id).is_some_and(|member| !member.is_excused()) {
             self.remove(env, member_id, ErrorCode::UnknownMemberId);
             if self.is(State::PreparingRebalance) {
-                tracing::info!(group = %self.id, member = member_id, "a member's session has ended in a rebalance");
+                tracing::info!(group = %self.id, member = member_id, "a member's session expired during a rebalance");
                 self.maybe_complete_join_phase_after_removal(env);
             } else {
                 let reason = format!("the session of member {member_id} expired");

@@ -280,7 +280,7 @@ impl Group {
                 Some(current) if &**current != member_id => {
                     tracing::info!(
                         group = %self.id, member = member_id, instance = instance_id, current = %current,
-                        "fenced a member whose group instance id another member has taken over"
+                        "fenced a member whose group instance id was taken over by another member"
                     );
                     return Err(ErrorCode::FencedInstanceId);
                 }
@@ -538,7 +538,7 @@ impl Group {
             State::CompletingRebalance | State::Empty => self.state == State::PreparingRebalance,
             State::Stable => self.state == State::CompletingRebalance,
         };
-        assert!(legal, "group {}: no way from {} to {to}", self.id, self.state);
+        assert!(legal, "group {}: invalid transition from {} to {to}", self.id, self.state);
         if matches!(to, State::Stable | State::Empty) {
             self.forget_departures();
         }
