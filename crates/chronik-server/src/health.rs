@@ -1,8 +1,8 @@
-//! Whether this node lives, and whether it is ready for clients.
+//! Liveness and readiness.
 //!
-//! A node lives while its metadata thread still turns; nothing else can stop unnoticed, because a thread that panics
-//! ends the process. It is ready once it has recovered its logs, is registered and in service, and knows what the
-//! cluster has decided.
+//! A node is live while its metadata thread makes progress. No other thread can stop unnoticed, because a panic ends
+//! the process. A node is ready once it has recovered its logs, is registered and unfenced, and has applied the
+//! committed metadata.
 
 mod in_sync;
 
@@ -19,11 +19,11 @@ use crate::node_sources::NodeSources;
 use crate::os::signals::Stop;
 use in_sync::ReplicaCountsCache;
 
-/// A node this many metadata entries behind what it knows to be decided is not ready. An idle node is behind by none;
-/// one that follows a busy controller by some dozens.
+/// A node that has this many committed metadata entries left to apply is not ready. An idle node has none; a follower
+/// of a busy controller has a few dozen.
 pub const ENTRIES_BEHIND_MAX: u64 = 1_000;
 
-/// How far the life of the node has come.
+/// The lifecycle phase of the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Step {
     /// The metadata log is read.
@@ -34,11 +34,11 @@ pub enum Step {
     Registering,
     /// Clients are served.
     Serving,
-    /// The process is about to end.
+    /// The process is shutting down.
     Stopping,
 }
 
-/// How far this node has come; set by whoever brings it there.
+/// The node's lifecycle state, updated by the code that starts and stops it.
 #[derive(Default)]
 pub struct Health {
     step: AtomicU8,
@@ -48,7 +48,7 @@ pub struct Health {
     /// One more than the time, so that 0 is never.
     turned_at_ms: AtomicU64,
     wake_metadata: OnceLock<Box<dyn Fn() + Send + Sync>>,
-    /// What to do about a node that was removed from its cluster.
+    /// Instructions for the operator, if the node was removed from its cluster.
     removal: OnceLock<String>,
     replica_counts: ReplicaCountsCache,
 }
@@ -60,12 +60,12 @@ impl fmt::Debug for Health {
 }
 
 impl Health {
-    /// Goes on to a later step; steps are never taken back.
+    /// Advances to a later phase. The phase never moves backwards.
     pub fn enter(&self, step: Step) {
         self.step.fetch_max(step as u8, Ordering::Relaxed);
     }
 
-    /// Where the node is.
+    /// The current phase.
     pub fn step(&self) -> Step {
         match self.step.load(Ordering::Relaxed) {
             0 => Step::OpeningMetadata,
@@ -76,43 +76,43 @@ impl Health {
         }
     }
 
-    /// Says how many partitions there are to recover.
+    /// Sets the number of partitions to recover.
     pub fn recovering(&self, partition_count: usize) {
         self.to_recover_count.store(partition_count, Ordering::Relaxed);
         self.enter(Step::RecoveringLogs);
     }
 
-    /// Says that one more of them has been recovered.
+    /// Counts one recovered partition.
     pub fn recovered_one(&self) {
         self.recovered_count.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// The cluster has removed this node, which lives on to say what to do about that.
+    /// Records that the cluster has removed this node. The process keeps running to report what to do.
     pub fn removed(&self, text: String) -> Stop {
-        tracing::warn!("This node serves no more: {text}");
+        tracing::warn!("This node has stopped serving: {text}");
         // It is removed once.
         drop(self.removal.set(text));
         self.enter(Step::Stopping);
         Stop::Removed
     }
 
-    /// How many partitions have been recovered, and how many there are in all.
+    /// The number of recovered partitions, and the total.
     pub fn recovery(&self) -> (usize, usize) {
         (self.recovered_count.load(Ordering::Relaxed), self.to_recover_count.load(Ordering::Relaxed))
     }
 
-    /// Says that the metadata thread has turned.
+    /// Records an iteration of the metadata thread.
     pub fn metadata_turned(&self, now: MonotonicMs) {
         self.turned_at_ms.fetch_max(now.0.saturating_add(1), Ordering::Relaxed);
     }
 
-    /// Says how to have the metadata thread turn. Only the first call counts.
+    /// Sets the callback that wakes the metadata thread. Later calls are ignored.
     pub fn set_metadata_waker(&self, wake: Box<dyn Fn() + Send + Sync>) {
         // There is one metadata thread.
         drop(self.wake_metadata.set(wake));
     }
 
-    /// Asks the metadata thread to turn; false where there is none yet.
+    /// Wakes the metadata thread. Returns false if it has not started.
     pub fn ask_metadata(&self) -> bool {
         let wake = self.wake_metadata.get();
         if let Some(wake) = wake {
@@ -137,14 +137,14 @@ impl Health {
             }
             (Step::Stopping, _) => Some(match self.removal.get() {
                 Some(text) => ("removed", text.clone()),
-                None => ("stopping", "the process is about to end".to_owned()),
+                None => ("stopping", "the process is shutting down".to_owned()),
             }),
             (Step::Registering | Step::Serving, None) => {
-                Some(("starting", "the broker is being put together".to_owned()))
+                Some(("starting", "the broker is starting".to_owned()))
             }
             (Step::Registering, Some(node)) => Some(not_in_service(node).unwrap_or((
                 "registering",
-                "the broker is registered and waits for its cluster to be set up".to_owned(),
+                "the broker is registered and is waiting for the cluster to be initialized".to_owned(),
             ))),
             (Step::Serving, Some(node)) => not_in_service(node),
         };
@@ -179,12 +179,12 @@ impl Health {
     }
 }
 
-/// The answer to whether a node is ready.
+/// The result of a readiness check.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Readiness {
     /// Whether it is.
     pub is_ready: bool,
-    /// What is told, with the reason where it is not.
+    /// The response body, with the reason if the node is not ready.
     pub body: Value,
 }
 
@@ -205,7 +205,7 @@ fn not_in_service(node: &NodeSources) -> Option<(&'static str, String)> {
     }
     let quorum = node.metadata.quorum();
     if quorum.leader.is_none() {
-        let message = "no controller is known: no majority of the cluster's voters is reached";
+        let message = "no controller is known: a majority of the voters is unreachable";
         return Some(("no_controller", message.to_owned()));
     }
     match node.broker.cluster.registration(&image) {
@@ -213,7 +213,7 @@ fn not_in_service(node: &NodeSources) -> Option<(&'static str, String)> {
             return Some(("not_registered", "the broker is not registered in its cluster yet".to_owned()));
         }
         Some(true) => {
-            return Some(("fenced", "the controller has taken the broker out of service".to_owned()));
+            return Some(("fenced", "the controller has fenced the broker".to_owned()));
         }
         Some(false) => {}
     }

@@ -1,4 +1,4 @@
-//! The address that clients are told to connect to.
+//! The address advertised to clients.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr};
@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use thiserror::Error;
 
-/// A host, and a port where it is not the one that is listened on.
+/// A host, and a port if it differs from the listening port.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Advertise {
     /// A name or an address; an IPv6 address without brackets.
@@ -15,23 +15,23 @@ pub struct Advertise {
     pub port: Option<u16>,
 }
 
-/// Why a text is no address to advertise.
+/// Why a string is not a valid advertised address.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum AdvertiseError {
     /// `PLAINTEXT://…`, as Kafka writes listeners.
-    #[error("it takes no protocol")]
+    #[error("a protocol prefix is not allowed")]
     Protocol,
     /// Several addresses.
-    #[error("it takes one address")]
+    #[error("only one address is allowed")]
     Several,
     /// Not a port.
-    #[error("'{0}' is no port from 1 to 65535")]
+    #[error("'{0}' is not a port from 1 to 65535")]
     Port(String),
     /// Not a host.
-    #[error("'{0}' is no host name or IP address")]
+    #[error("'{0}' is not a host name or IP address")]
     Host(String),
     /// An address such as 0.0.0.0.
-    #[error("no client can connect to '{0}', which stands for all addresses")]
+    #[error("no client can connect to '{0}', which is a wildcard address")]
     Unspecified(IpAddr),
 }
 

@@ -1,4 +1,4 @@
-//! What the broker and the connection layer are told of the settings.
+//! Derives the configuration of the broker, the logs and the network layer from the settings.
 
 use std::str::FromStr;
 
@@ -23,12 +23,12 @@ const MAIN_LISTENER: &str = "PLAINTEXT";
 const MINUTE_MS: i64 = 60_000;
 /// Milliseconds of an hour.
 const HOUR_MS: i64 = 3_600_000;
-/// What a node without others shows as 1, whatever it is set to: its topics get one replica. What is set holds for the
-/// topics that are created once there are more nodes.
+/// Settings that a standalone node reports as 1, because its topics get one replica. The configured value applies to
+/// topics created once there are more nodes.
 const REPLICATION_FACTORS: &[&str] = &["replication.factor", "offsets.topic.replication.factor"];
 
 impl Config {
-    /// What the broker is told. `kafka_port` is the port that is really listened on.
+    /// The broker's configuration. `kafka_port` is the port that was actually bound.
     pub fn broker(&self, kafka_port: u16) -> BrokerConfig {
         BrokerConfig {
             node_id: self.node_id,
@@ -102,7 +102,7 @@ impl Config {
         }
     }
 
-    /// Takes what was set at run time and is in force from this start on.
+    /// Applies the dynamic configs that take effect at startup.
     pub fn take_from_run_time(&mut self, values: &BrokerValues) {
         fn take<T: FromStr>(values: &BrokerValues, name: &str, setting: &mut T) {
             if let Some(value) = values.get(name).and_then(|value| value.parse().ok()) {
@@ -124,7 +124,7 @@ impl Config {
         self.known_nodes().into_iter().map(node).collect()
     }
 
-    /// What the coordinator of groups is told.
+    /// The group coordinator's configuration.
     fn groups(&self) -> GroupConfig {
         GroupConfig {
             group_min_session_timeout_ms: self.group_min_session_timeout_ms,
@@ -133,13 +133,13 @@ impl Config {
             group_max_size: self.group_max_size,
             offsets_commit_timeout_ms: self.offsets_commit_timeout_ms,
             offset_metadata_bytes_max: self.offset_metadata_max_bytes,
-            offsets_retention_ms: longer_ms(self.offsets_retention_minutes, MINUTE_MS),
+            offsets_retention_ms: to_ms(self.offsets_retention_minutes, MINUTE_MS),
             offsets_retention_check_interval_ms: self.offsets_retention_check_interval_ms,
             ..GroupConfig::default()
         }
     }
 
-    /// What bounds the connections of a process that may have `open_files_max` files open.
+    /// The connection limits of a process that may open `open_files_max` files.
     pub fn limits(&self, open_files_max: Option<u64>) -> Limits {
         let by_files = FileShares::of(open_files_max, self.peer_count()).clients;
         let memory = self.memory();
@@ -158,13 +158,13 @@ impl Config {
             node_request_bytes_max: memory.node_requests,
             response_bytes_max: memory.response_records + memory.response_metadata,
             file_chunk_bytes_max: memory.file_chunks,
-            // Nobody is idle for longer than a 64-bit number of milliseconds.
+            // A negative value disables the timeout.
             idle_ms_max: u64::try_from(self.connections_max_idle_ms).unwrap_or(i64::MAX.unsigned_abs()),
             ..Limits::default()
         }
     }
 
-    /// What the logs are told.
+    /// The log manager's options.
     pub fn manager_options(&self) -> ManagerOptions {
         ManagerOptions {
             retention_check_interval_ms: self.log_retention_check_interval_ms,
@@ -174,7 +174,7 @@ impl Config {
         }
     }
 
-    /// What the cleaner is told; keys are hashed with `hash_secret`.
+    /// The log cleaner's options. Keys are hashed with `hash_secret`.
     pub fn cleaner_options(&self, hash_secret: [u64; 2]) -> CleanerOptions {
         CleanerOptions {
             thread_count: self.log_cleaner_threads,
@@ -201,23 +201,23 @@ impl Config {
     pub fn retention_ms(&self) -> i64 {
         self.log_retention_ms.unwrap_or_else(|| {
             match (self.log_retention_minutes, self.log_retention_hours) {
-                (Some(minutes), _) => longer_ms(minutes, MINUTE_MS),
-                (None, hours) => longer_ms(hours, HOUR_MS),
+                (Some(minutes), _) => to_ms(minutes, MINUTE_MS),
+                (None, hours) => to_ms(hours, HOUR_MS),
             }
         })
     }
 
     /// How long a segment is written to, in milliseconds, from the finer of the two settings.
     pub fn roll_ms(&self) -> i64 {
-        self.log_roll_ms.unwrap_or_else(|| longer_ms(self.log_roll_hours, HOUR_MS))
+        self.log_roll_ms.unwrap_or_else(|| to_ms(self.log_roll_hours, HOUR_MS))
     }
 
     /// By how much rolling is varied, in milliseconds, from the finer of the two settings.
     pub fn roll_jitter_ms(&self) -> i64 {
-        self.log_roll_jitter_ms.unwrap_or_else(|| longer_ms(self.log_roll_jitter_hours, HOUR_MS))
+        self.log_roll_jitter_ms.unwrap_or_else(|| to_ms(self.log_roll_jitter_hours, HOUR_MS))
     }
 
-    /// What topics that set nothing get from this node, as far as anybody set it here.
+    /// The topic config defaults that are set explicitly on this node.
     fn topic_values(&self) -> BrokerValues {
         let mut topic_values: BrokerValues = TOPIC_CONFIGS
             .iter()
@@ -240,8 +240,8 @@ impl Config {
         topic_values
     }
 
-    /// Where the other nodes fetch records from this one: what the list of peers says. Where only this node's own list calls it
-    /// `localhost`, the others would find themselves there, and are told what clients are told.
+    /// The address from which other nodes replicate: this node's entry in the peer list. If only this node's own list
+    /// names it `localhost`, the others would reach themselves there, so they get the advertised address.
     fn replication_address(&self) -> Option<(String, u16)> {
         let own = self.place.as_ref()?;
         let is_found =
@@ -249,8 +249,7 @@ impl Config {
         is_found.then(|| (own.host.clone(), own.kafka_port))
     }
 
-    /// Where this node listens, what it advertises, and where its logs are, by the names under which Kafka's tools look for
-    /// them.
+    /// This node's listeners, advertised listeners and log directory, under the names that Kafka's tools expect.
     fn address_entries(&self, kafka_port: u16) -> [BrokerConfigEntry; 3] {
         let values = &self.values;
         let external = || self.external_listeners.iter().flat_map(ExternalListeners::as_slice);
@@ -275,7 +274,7 @@ impl Config {
         let further = external()
             .filter_map(|one| one.advertised.as_ref().map(|(host, port)| listener(&one.name, host, *port)));
         let advertised = own.chain(further).collect::<Vec<_>>().join(",");
-        // Where Kafka's own setting is in force it is shown as it was written.
+        // If Kafka's own setting is in effect, show it as it was written.
         let as_written = |name: &str, made_of: &[&str]| {
             let is_in_force = made_of.iter().all(|setting| values.written(setting).name == name);
             values.kafka_listeners(name).filter(|_| is_in_force).map(str::to_owned)
@@ -295,20 +294,20 @@ impl Config {
                 "listeners",
                 as_written("listeners", &["bind", "kafka.port"]).unwrap_or(listeners),
                 &["bind", "kafka.port", "external.listeners", "cluster.peers"],
-                "Where this broker listens, as bind, kafka.port and external.listeners say.",
+                "The listeners of this broker, derived from bind, kafka.port and external.listeners.",
             ),
             entry(
                 "advertised.listeners",
                 as_written("advertised.listeners", &["advertise"]).unwrap_or(advertised),
                 &["advertise", "external.listeners", "cluster.peers"],
-                "What clients are told of this broker, as advertise and external.listeners say. Without a value they are told \
-                 the address that they have dialled.",
+                "The addresses advertised to clients, derived from advertise and external.listeners. If \
+                 empty, a client is given the address that it connected to.",
             ),
             entry(
                 "log.dirs",
                 self.data_dir.display().to_string(),
                 &["data.dir"],
-                "The directory of the logs, which is data.dir.",
+                "The log directory; the same as data.dir.",
             ),
         ]
     }
@@ -343,7 +342,7 @@ impl Config {
                 | ValueType::LogFilter
                 | ValueType::OneOf(_) => ConfigType::String,
             },
-            // What those behind topic configs may be is known to the broker.
+            // The broker already knows the valid values of topic config defaults.
             dynamic: spec.run_time_change().and_then(|_| allowed(spec)),
             documentation: spec.doc_line(),
         }
@@ -378,8 +377,8 @@ fn allowed(spec: &OptionSpec) -> Option<Allowed> {
     }
 }
 
-/// A number of minutes or hours in milliseconds; −1 stays what it is.
-fn longer_ms(count: i32, unit_ms: i64) -> i64 {
+/// Converts minutes or hours to milliseconds; −1 is preserved.
+fn to_ms(count: i32, unit_ms: i64) -> i64 {
     if count < 0 { -1 } else { i64::from(count).saturating_mul(unit_ms) }
 }
 

@@ -1,4 +1,4 @@
-//! The file that clients of a secured node need.
+//! Generates the client properties file for a secured node.
 
 use std::fmt::Write as _;
 
@@ -8,7 +8,7 @@ use super::load::ConfigError;
 use super::options::Config;
 
 impl Config {
-    /// What `--command-config` takes, for the user `admin`.
+    /// The contents of a `--command-config` file for the user `admin`.
     pub(super) fn client_properties(&self) -> Result<String, ConfigError> {
         self.check_secured()?;
         let main = self.listener_settings()?.into_iter().next();
@@ -23,7 +23,7 @@ impl Config {
         let mut text = format!("security.protocol={protocol}\n");
         if let Some(password) = password {
             let quoted = password.expose().replace('\\', "\\\\").replace('"', "\\\"");
-            // What Java reads of a property file takes one of each two backslashes away.
+            // Java's properties parser removes one level of backslashes.
             let quoted = quoted.replace('\\', "\\\\");
             write_all(
                 &mut text,
@@ -37,7 +37,7 @@ impl Config {
             write_all(
                 &mut text,
                 format_args!(
-                    "# The file of the authority does as well, and stays good when the certificate is renewed.\n\
+                    "# The CA certificate also works here, and stays valid when the certificate is renewed.\n\
                      ssl.truststore.type=PEM\nssl.truststore.location={}\n",
                     chain.display()
                 ),
@@ -47,7 +47,7 @@ impl Config {
             write_all(
                 &mut text,
                 format_args!(
-                    "# Metrics over HTTP want this header: Authorization: Bearer {}\n",
+                    "# Metrics over HTTP require this header: Authorization: Bearer {}\n",
                     token.expose()
                 ),
             );

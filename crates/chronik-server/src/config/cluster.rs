@@ -1,8 +1,8 @@
-//! What makes a node part of a cluster: settings that need one another, and where the node is for the others.
+//! Validates the cluster settings against each other, and determines the address at which other nodes reach this one.
 //!
-//! The list of peers says where a new node is. Once the cluster has begun, its metadata does, and a node remembers that beside its
-//! metadata log. A place in the list is an id only while the cluster is founded: of `n1,n2,n3,n4` node 2 is removed, and whoever
-//! writes `n1,n3,n4` then must not make node 3 take n4's name and ports for its own.
+//! A new node takes its address from the peer list. After bootstrap the metadata is authoritative, and the node
+//! persists its address next to the metadata log. A position in the list implies an id only during bootstrap: if node 2
+//! is removed from `n1,n2,n3,n4` and the list becomes `n1,n3,n4`, node 3 must not adopt n4's host and ports.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -16,10 +16,10 @@ use super::peers::{Peer, Peers};
 /// The file below the data directory that remembers the cluster's nodes: their list in the form of `cluster.peers`.
 pub const REMEMBERED: &str = "raft/members";
 
-/// Where Linux tells the machine's name.
+/// The file that holds the host name on Linux.
 const HOST_NAME: &str = "/proc/sys/kernel/hostname";
 
-/// How many others a cluster may get before its nodes restart: files and connections are set aside for so many at least.
+/// The minimum number of other nodes to reserve files and connections for, so that a cluster can grow without restarts.
 const PEERS_PLANNED: usize = 4;
 
 impl Config {
@@ -32,18 +32,18 @@ impl Config {
     pub(super) fn check_cluster(&self) -> Result<(), ConfigError> {
         let values = &self.values;
         let written = |name: &str| values.written(name);
-        // How the setting would be written in the place where its partner stands.
+        // Spells a setting's name in the form of the source (flag, variable or file) that set its counterpart.
         let partner = |of: &str, name: &str| Written { origin: written(of).origin, name: name.to_owned() };
         if self.cluster_join.is_some() && values.is_set("cluster.enabled") && !self.cluster_enabled {
             return refuse(format!(
-                "{} is set, but {} is 'false'; leave one of them out",
+                "{} is set, but {} is 'false'; remove one of them",
                 written("cluster.join"),
                 written("cluster.enabled"),
             ));
         }
         let Some(peers) = &self.cluster_peers else {
             if self.cluster_join.is_some() {
-                return self.check_id("cluster.join", "a number that no other node of the cluster has");
+                return self.check_id("cluster.join", "an id that is unique in the cluster");
             }
             if self.cluster_enabled {
                 return refuse(format!(
@@ -55,8 +55,8 @@ impl Config {
             }
             if values.is_set("raft.port") {
                 return refuse(format!(
-                    "{} is '{}', but a single node has no such port; leave it out, or set {} to true and {} to the \
-                     list of nodes",
+                    "{} is '{}', but a single node has no Raft port; remove it, or set {} to true and {} to \
+                     the list of nodes",
                     written("raft.port"),
                     self.raft_port,
                     partner("raft.port", "cluster.enabled"),
@@ -67,16 +67,16 @@ impl Config {
         };
         if !self.has_others() {
             return refuse(format!(
-                "{} is '{peers}', but {} is not true; set it to true for a cluster, or leave out the list for a \
+                "{} is '{peers}', but {} is not true; set it to true for a cluster, or remove the list for a \
                  single node",
                 written("cluster.peers"),
                 partner("cluster.peers", "cluster.enabled"),
             ));
         }
-        self.check_id("cluster.peers", &format!("which node of the list this is, one of {}", ids_of(peers)))
+        self.check_id("cluster.peers", &format!("this node's id in the list, one of {}", ids_of(peers)))
     }
 
-    /// Nodes that all take the default id would be one.
+    /// Requires an explicit id; nodes that all used the default would collide.
     fn check_id(&self, because_of: &str, wanted: &str) -> Result<(), ConfigError> {
         let values = &self.values;
         if values.written("node.id").origin != Origin::Default {
@@ -86,13 +86,14 @@ impl Config {
         let shown = self.cluster_peers.as_ref().map_or_else(|| text.to_owned(), Peers::to_string);
         let because = values.written(because_of);
         refuse(format!(
-            "{} is not set, but {because} is '{shown}'; it should say {wanted}",
+            "{} is not set, but {because} is '{shown}'; set it to {wanted}",
             Written { origin: because.origin.clone(), name: "node.id".to_owned() },
         ))
     }
 
-    /// Finds out where this node is for the others, and fills in what nobody has set. `read` reads what the data directory remembers.
-    pub(super) fn take_place(
+    /// Determines this node's address and fills in the unset settings. `read` reads the peers persisted in the data
+    /// directory.
+    pub(super) fn resolve_address(
         &mut self,
         mut read: impl FnMut(&Path) -> io::Result<Vec<u8>>,
     ) -> Result<(), ConfigError> {
@@ -100,8 +101,8 @@ impl Config {
             return Ok(());
         }
         if !self.values.is_set("data.dir") {
-            // Nodes that are started from one directory must not share their data. It lies beside the directory of a
-            // single node and not within, where it would look like a partition.
+            // Nodes started from one working directory must not share their data. The directory is a sibling of a
+            // standalone node's, because inside that it would look like a partition.
             let mut name = std::mem::take(&mut self.data_dir).into_os_string();
             name.push(format!("-{}", self.node_id));
             self.data_dir = PathBuf::from(name);
@@ -111,7 +112,7 @@ impl Config {
         self.remembered = remembered.and_then(|text| Peers::of_members(text.trim()));
         let machine = || read(Path::new(HOST_NAME)).ok().and_then(|name| String::from_utf8(name).ok());
         let own = self.find_place(machine)?;
-        // Checked before: where it is set, it is the same, or the list has a listener of its own.
+        // Already validated: an explicit port is the same, or the listed port has its own listener.
         if !self.values.is_set("kafka.port") {
             self.kafka_port = own.kafka_port;
         }
@@ -162,14 +163,14 @@ impl Config {
         };
         let Some(host) = host else {
             return refuse(format!(
-                "{} is set, but this machine has no name at which the other nodes could reach it; set \
+                "{} is set, but this machine has no host name that other nodes can reach; set \
                  CHRONIK_ADVERTISE to its address",
                 self.values.written("cluster.join")
             ));
         };
         if self.kafka_port == 0 {
             return refuse(format!(
-                "{} is '0', but other nodes have to know the port of one that joins them; give it a number",
+                "{} is '0', but a joining node needs a fixed port; set a port number",
                 self.values.written("kafka.port")
             ));
         }
@@ -178,12 +179,12 @@ impl Config {
 
     fn refuse_stranger(&self) -> Result<Peer, ConfigError> {
         let Some(peers) = &self.cluster_peers else {
-            return refuse(format!("{} says nothing of this node", self.values.written("cluster.peers")));
+            return refuse(format!("{} does not list this node", self.values.written("cluster.peers")));
         };
         refuse(format!(
-            "{} is '{}', but {} is '{peers}', which has the nodes {}; write one of these, add this node to the list as \
-             {}@host:kafka_port:raft_port, or set CHRONIK_CLUSTER_JOIN to host:raft_port of a node whose cluster it is \
-             to join",
+            "{} is '{}', but {} is '{peers}', which has the nodes {}; use one of these ids, add this node to \
+             the list as {}@host:kafka_port:raft_port, or set CHRONIK_CLUSTER_JOIN to host:raft_port of a \
+             node in the cluster to join",
             self.values.written("node.id"),
             self.node_id,
             self.values.written("cluster.peers"),
@@ -207,8 +208,7 @@ impl Config {
                     .any(|listener| listener.port == listed_port);
             if self.values.is_set(name) && own_port != listed_port && !is_served {
                 return refuse(format!(
-                    "{} is '{own_port}', but {} gives node {} port {listed_port}; they should be the same, or {} \
-                     be left out",
+                    "{} is '{own_port}', but {} gives node {} port {listed_port}; make them equal, or remove {}",
                     written(name),
                     written("cluster.peers"),
                     self.node_id,
@@ -219,14 +219,14 @@ impl Config {
         Ok(())
     }
 
-    /// How many other nodes there are to be room for.
+    /// The number of other nodes to reserve resources for.
     pub fn peer_count(&self) -> usize {
         let count = |peers: &Option<Peers>| peers.as_ref().map_or(0, |peers| peers.as_slice().len());
         let others = count(&self.cluster_peers).max(count(&self.remembered)).saturating_sub(1);
         if self.place.is_some() { others.max(PEERS_PLANNED) } else { 0 }
     }
 
-    /// The nodes that this one knows of from its start, itself among them.
+    /// The nodes known at startup, including this one.
     pub fn known_nodes(&self) -> Vec<Peer> {
         let Some(own) = &self.place else { return Vec::new() };
         let known = self.remembered.as_ref().or(self.cluster_peers.as_ref());

@@ -1,4 +1,4 @@
-//! The nodes that a new one asks to be taken into their cluster.
+//! The value of `cluster.join`: the nodes that a new node asks for admission.
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,7 +6,7 @@ use std::str::FromStr;
 use super::advertise::Advertise;
 use super::peers::Peer;
 
-/// Where a node is asked: its port for the metadata log.
+/// The host and Raft port of a node.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Contact {
     /// A name or an address; an IPv6 address without brackets.
@@ -16,7 +16,7 @@ pub struct Contact {
 }
 
 impl Contact {
-    /// Where a node of the cluster is asked.
+    /// The contact address of a peer.
     pub fn of(peer: &Peer) -> Self {
         Self { host: peer.host.clone(), raft_port: peer.raft_port }
     }
@@ -41,7 +41,7 @@ impl FromStr for Contact {
     }
 }
 
-/// Some of them, of which one has to answer.
+/// A list of contacts, of which at least one must respond.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Contacts(pub Vec<Contact>);
 

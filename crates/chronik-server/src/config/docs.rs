@@ -1,4 +1,4 @@
-//! The command line, its help, and `docs/configuration.md`, all made from the table of settings.
+//! The command line, its help and `docs/configuration.md`, all generated from the table of settings.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -14,32 +14,32 @@ use super::load::{ConfigError, nearest, translated_names};
 use super::options::{OPTIONS, OptionSpec, RunTimeChange, flag_name, option};
 use super::value::ValueType;
 
-/// What the command line says.
+/// The parsed command line.
 #[derive(Debug)]
 pub(super) enum Arguments {
-    /// To print this.
+    /// Print this text and exit.
     Print(String),
-    /// To ask a node how it is, at this address.
+    /// Check the health of the node at this URL.
     HealthAt { url: String, is_in_sync_check: bool },
-    /// To ask the node that would run with these flags how it is.
+    /// Check the health of the node that these flags configure.
     Health { flags: BTreeMap<String, String>, is_in_sync_check: bool },
-    /// To tell what the node that would run with these flags has of the metadata.
+    /// Show the metadata state of the node that these flags configure.
     Quorum(BTreeMap<String, String>),
-    /// To print what clients of the node need that would run with these flags.
+    /// Print client properties for the node that these flags configure.
     ClientProperties(BTreeMap<String, String>),
-    /// To run with these flags, by the names of their settings.
+    /// Run with these flags, keyed by setting name.
     Flags(BTreeMap<String, String>),
 }
 
 /// The hidden subcommand that prints `docs/configuration.md`.
 const CONFIG_DOCS: &str = "config-docs";
-/// The subcommand that asks a node how it is.
+/// The subcommand that checks a node's health.
 const HEALTH: &str = "health";
-/// The subcommand that prints a file for clients.
+/// The subcommand that prints a client properties file.
 pub(super) const CLIENT_PROPERTIES: &str = "client-properties";
-/// The subcommand that tells what a node that does not run has of the metadata,
+/// The subcommand that shows the metadata state of a stopped node.
 pub(super) const QUORUM: &str = "quorum";
-/// and the settings that say where that is.
+/// The settings that locate that metadata.
 const QUORUM_SETTINGS: [&str; 2] = ["data.dir", "node.id"];
 
 fn command() -> Command {
@@ -47,39 +47,40 @@ fn command() -> Command {
         .long("config")
         .value_name("FILE")
         .value_parser(NonEmptyStringValueParser::new())
-        .help("A TOML file of settings. [env: CHRONIK_CONFIG]");
+        .help("Read settings from a TOML file. [env: CHRONIK_CONFIG]");
     let properties = Arg::new("properties")
         .long("properties")
         .value_name("FILE")
         .value_parser(NonEmptyStringValueParser::new())
         .help(
-            "A server.properties of Kafka; settings that Chronik does not have are named and passed over. \
+            "Read settings from a Kafka server.properties file; unsupported settings are logged and ignored. \
              [env: CHRONIK_PROPERTIES]",
         );
     let of_http_port = health::SETTINGS.iter().filter_map(|name| option(name));
     let mut command = Command::new("chronik-server")
         .version(env!("CARGO_PKG_VERSION"))
-        .about("A Kafka-compatible broker. Without any setting it serves clients on port 9092 and keeps its data in ./chronik-data.")
+        .about("A Kafka-compatible broker. By default it serves clients on port 9092 and stores its data in \
+         ./chronik-data.")
         .after_help(
-            "Each setting can also be given by its environment variable or in the file. A flag comes before a \
-             variable, a variable before the file.\n\n\
-             With a word this program is a tool for operators: chronik-server status. A link to it that is named \
-             chronik is always the tool, and chronik --help lists its commands.",
+            "Each setting can also be set by its environment variable or in a file. Flags override variables, and \
+             variables override the file.\n\n\
+             This program also includes the admin CLI, as in: chronik-server status. A link to it named chronik \
+             always runs the CLI, and chronik --help lists its commands.",
         )
         .disable_help_subcommand(true)
         .max_term_width(110)
         .subcommand(Command::new(CONFIG_DOCS).hide(true))
         .subcommand(
             Command::new(HEALTH)
-                .about("Asks a node whether it is ready; the exit code is 0 if so, and else 1.")
+                .about("Check whether a node is ready; exit with 0 if it is, otherwise with 1.")
                 .arg(
                     Arg::new("url")
                         .long("url")
                         .value_name("URL")
                         .value_parser(NonEmptyStringValueParser::new())
                         .help(
-                            "What to ask. [default: http://localhost:9644/health/ready, or where the settings \
-                             have the node listen]",
+                            "The URL to check. [default: http://localhost:9644/health/ready, or the \
+                             configured HTTP address]",
                         ),
                 )
                 .arg(Arg::new("in-sync").long("in-sync").action(ArgAction::SetTrue).help(
@@ -90,14 +91,14 @@ fn command() -> Command {
         )
         .subcommand(
             Command::new(QUORUM)
-                .about("Tells what a node that does not run has of its cluster's metadata, to recover a lost majority.")
+                .about("Show the metadata state of a stopped node, to recover from the loss of a majority.")
                 .args([config.clone(), properties.clone()])
                 .args(QUORUM_SETTINGS.iter().filter_map(|name| option(name)).map(|spec| argument(spec, spec.name))),
         )
         .subcommand(
             Command::new(CLIENT_PROPERTIES)
                 .about(
-                    "Prints what --command-config of Kafka's tools and of chronik takes, for the user admin of a node with the same settings.",
+                    "Print the admin user's client properties, for --command-config in chronik and Kafka's tools.",
                 )
                 .args([config.clone(), properties.clone()]),
         )
@@ -185,14 +186,14 @@ pub(super) fn parse_arguments(
     Ok(Arguments::Flags(flags_of(&matches, names)))
 }
 
-/// Those of the flags that are given.
+/// The flags among `names` that are present.
 fn flags_of(matches: &ArgMatches, names: impl Iterator<Item = &'static str>) -> BTreeMap<String, String> {
     names
         .filter_map(|name| matches.get_one::<String>(name).map(|value| (name.to_owned(), value.clone())))
         .collect()
 }
 
-/// What is wrong with the command line, on one line.
+/// Converts a clap error into a one-line error.
 fn one_line(error: &clap::Error) -> ConfigError {
     let argument =
         match error.get(ContextKind::InvalidArg).or_else(|| error.get(ContextKind::InvalidSubcommand)) {
@@ -212,31 +213,31 @@ fn one_line(error: &clap::Error) -> ConfigError {
 /// `docs/configuration.md`.
 pub fn markdown() -> String {
     let mut text = String::from(
-        "<!-- Made by `chronik-server config-docs` from the table in crates/chronik-server/src/config/options.rs. -->\n\
+        "<!-- Generated by `chronik-server config-docs` from crates/chronik-server/src/config/options.rs. -->\n\
          # Configuration\n\n\
-         Chronik runs without any setting. Each setting can be given in four ways; a flag comes before an environment\n\
-         variable, a variable before a file, and a file before the default:\n\n\
-         - a flag: `chronik-server --num-partitions 6`\n\
-         - an environment variable: `CHRONIK_NUM_PARTITIONS=6`\n\
-         - a line `num.partitions = 6` in a TOML file that `--config FILE` or `CHRONIK_CONFIG` names\n\
-         - a line `num.partitions=6` in a `server.properties` of Kafka that `--properties FILE` or `CHRONIK_PROPERTIES`\n  \
-           names, behind the TOML file\n\n\
-         The flag is the setting's name with dashes for dots. The variable is the name in capitals with underscores for\n\
-         dots, after `CHRONIK_`; an empty one counts as unset. An unknown name or an impossible value stops the start\n\
-         with one line that says what it should be, but for a `server.properties`, where what Chronik does not have is\n\
-         named in the log and passed over. Those settings that Apache Kafka has too have Kafka's names and meanings.\n\n\
-         Blanks around a value do not count, nor does the carriage return in which lines from Windows end. Files are UTF-8\n\
-         or UTF-16. A `server.properties` that is neither is read as Java reads it, as ISO-8859-1.\n\n\
-         All settings are read at start. Those marked as changeable can be set at run time too, for one broker or as the\n\
-         default of all, with `kafka-configs.sh --alter --entity-type brokers`. What a topic sets itself comes first, then\n\
-         what was set for this broker, for all brokers, at start, and the default.\n\n\
-         Kafka's `log.dirs` (one directory) is read as `data.dir`, and its settings of listeners together as `bind`,\n\
-         `kafka.port`, `advertise` and `external.listeners`: every listener that is not the controller's listens, and its\n\
-         clients are told what `advertised.listeners` has for its name. Its protocol is PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL,\n\
-         by its name or by `listener.security.protocol.map`. In a file `listener.name.external.` before a setting `ssl.`,\n\
-         `sasl.enabled.mechanisms`, `sasl.jaas.config` or `max.connection.creation.rate` sets that for the listener EXTERNAL alone;\n\
-         before a check of tokens or `connections.max.reauth.ms` it stops the start, unless all listeners have that value. With a\n\
-         `server.properties` an unset `num.partitions` is 1, as in Kafka.\n",
+         Chronik runs without any configuration. A setting has four possible sources, in order of precedence:\n\n\
+         1. A flag: `chronik-server --num-partitions 6`\n\
+         2. An environment variable: `CHRONIK_NUM_PARTITIONS=6`\n\
+         3. A TOML file, named by `--config FILE` or `CHRONIK_CONFIG`: `num.partitions = 6`\n\
+         4. A Kafka `server.properties`, named by `--properties FILE` or `CHRONIK_PROPERTIES`: `num.partitions=6`\n\n\
+         The flag is the setting's name with dashes for dots. The variable is `CHRONIK_` and the name in upper case,\n\
+         with underscores for dots; an empty variable counts as unset. An unknown name or an invalid value fails at\n\
+         startup with a one-line error that shows the expected form. In a `server.properties`, unsupported settings\n\
+         are logged and ignored instead. Settings that also exist in Apache Kafka have Kafka's names and meanings.\n\n\
+         Whitespace around a value is ignored, including Windows line endings. Files may be UTF-8 or UTF-16. A\n\
+         `server.properties` that is neither is read as ISO-8859-1, as in Java.\n\n\
+         All settings are read at startup. Those marked below can also be changed at run time (dynamic configs), for\n\
+         one broker or as the cluster default, with `kafka-configs.sh --alter --entity-type brokers`. The order of\n\
+         precedence is: topic config, dynamic broker config, dynamic cluster default, startup setting, default.\n\n\
+         Kafka's settings are translated as follows:\n\n\
+         - `log.dirs` (a single directory) is read as `data.dir`.\n\
+         - The listener settings are read as `bind`, `kafka.port`, `advertise` and `external.listeners`. Every listener\n  \
+         except the controller's is opened, and advertises its entry in `advertised.listeners`. Its name or\n  \
+         `listener.security.protocol.map` sets its protocol: PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL.\n\
+         - In a file, the prefix `listener.name.external.` applies an `ssl.` setting, `sasl.enabled.mechanisms`,\n  \
+         `sasl.jaas.config` or `max.connection.creation.rate` to the listener EXTERNAL only. On a token validation\n  \
+         setting or `connections.max.reauth.ms` the prefix fails at startup, unless all listeners have that value.\n\
+         - With a `server.properties`, `num.partitions` defaults to 1, as in Kafka.\n",
     );
     let mut section = "";
     for spec in OPTIONS {
@@ -254,17 +255,19 @@ pub fn markdown() -> String {
             write_all(&mut text, format_args!("- Kafka's {which}: `{alias}`\n"));
         }
         write_all(&mut text, format_args!("- Value: {}\n", spec.form()));
-        let default = if spec.default.is_empty() {
+        let default = if spec.default.is_empty() || spec.default_shown.is_some() {
             spec.default_text().to_owned()
         } else {
             format!("`{}`", spec.default)
         };
         write_all(&mut text, format_args!("- Default: {default}\n"));
         text.push_str(match spec.run_time_change() {
-            Some(RunTimeChange::AtOnce) => "- Can be changed at run time\n",
-            Some(RunTimeChange::AtNextStart) => "- Can be changed at run time, from the next start on\n",
+            Some(RunTimeChange::Immediate) => "- Can be changed at run time\n",
+            Some(RunTimeChange::AfterRestart) => {
+                "- Can be changed at run time; takes effect after a restart\n"
+            }
             Some(RunTimeChange::Accepted) => {
-                "- A change at run time is accepted, as by Kafka, and has no effect\n"
+                "- A change at run time is accepted, as in Kafka, but has no effect\n"
             }
             None => "",
         });

@@ -1,5 +1,5 @@
-//! Further listeners for clients that reach this node by another way than the other nodes do, such as through a
-//! published container port.
+//! Additional listeners, for clients that reach this node by a different route than other nodes do, such as a published
+//! container port.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -11,7 +11,7 @@ use super::advertise::{Advertise, AdvertiseError};
 
 /// The name of the listener that every node has.
 const MAIN: &str = "PLAINTEXT";
-/// More listeners than this serve nobody.
+/// The maximum number of additional listeners.
 const LISTENERS_MAX: usize = 8;
 /// The longest name.
 const NAME_BYTES_MAX: usize = 64;
@@ -19,13 +19,13 @@ const NAME_BYTES_MAX: usize = 64;
 /// One further listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExternalListener {
-    /// Its name. Clients that come by it are told the addresses that the nodes advertise for the same name.
+    /// The listener name. Its clients receive the addresses that the nodes advertise under the same name.
     pub name: String,
-    /// The address that is listened on; `None` for that of the node's first listener.
+    /// The address to listen on; `None` for that of the main listener.
     pub bind: Option<String>,
     /// The port that is listened on.
     pub port: u16,
-    /// The host and the port that its clients are told; `None` for those that the client dialled.
+    /// The advertised host and port; `None` for the address that the client connected to.
     pub advertised: Option<(String, u16)>,
 }
 
@@ -40,38 +40,38 @@ impl ExternalListeners {
     }
 }
 
-/// Why a text is no list of listeners.
+/// Why a string is not a valid listener list.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ExternalError {
     /// Not the right parts.
     #[error("'{0}' is not of the form NAME:port=host:port or NAME:address:port=host:port")]
     Form(String),
     /// Not a name.
-    #[error("'{0}' is no name; one has up to {NAME_BYTES_MAX} of A-Z, 0-9, - and _")]
+    #[error("'{0}' is not a listener name; use up to {NAME_BYTES_MAX} of A-Z, 0-9, - and _")]
     Name(String),
-    /// The name of the listener that there is anyway.
+    /// The name is reserved for the main listener.
     #[error("{MAIN} is the name of the listener at kafka.port")]
     Main,
     /// Not an address of this machine.
-    #[error("'{0}' is no IP address or host name to listen on")]
+    #[error("'{0}' is not an IP address or host name to listen on")]
     Bind(String),
     /// Not a port.
-    #[error("'{0}' is no port from 1 to 65535")]
+    #[error("'{0}' is not a port from 1 to 65535")]
     Port(String),
     /// Not an address.
     #[error("'{text}': {source}")]
     Advertise {
-        /// What was written.
+        /// The input.
         text: String,
-        /// What is wrong with it.
+        /// The cause.
         #[source]
         source: AdvertiseError,
     },
-    /// The same twice.
-    #[error("'{0}' is there twice")]
-    Twice(String),
+    /// A duplicate.
+    #[error("'{0}' is listed twice")]
+    Duplicate(String),
     /// Too many.
-    #[error("there are more than {LISTENERS_MAX}")]
+    #[error("there are more than {LISTENERS_MAX} listeners")]
     TooMany,
 }
 
@@ -86,10 +86,10 @@ impl FromStr for ExternalListeners {
         let (mut names, mut ports) = (BTreeSet::new(), BTreeSet::new());
         for listener in &listeners {
             if !names.insert(&listener.name) {
-                return Err(ExternalError::Twice(listener.name.clone()));
+                return Err(ExternalError::Duplicate(listener.name.clone()));
             }
             if !ports.insert(listener.port) {
-                return Err(ExternalError::Twice(listener.port.to_string()));
+                return Err(ExternalError::Duplicate(listener.port.to_string()));
             }
         }
         Ok(Self(listeners))
@@ -144,7 +144,7 @@ fn parse_bind(text: &str) -> Result<String, ExternalError> {
 mod tests {
     use super::*;
 
-    /// Listeners as `name bind port host port`, with a dash for what is not said.
+    /// Expects listeners as `name bind port host port`, with a dash for an absent part.
     fn check(text: &str, expected: Result<&[&str], &str>) {
         match (text.parse::<ExternalListeners>(), expected) {
             (Ok(parsed), Ok(expected)) => {

@@ -1,7 +1,7 @@
-//! Which node `chronik-server health` asks: the one that the same settings would start.
+//! Determines the URL that `chronik-server health` checks: that of the node that the same settings would start.
 //!
-//! Only the settings of the HTTP port are looked at. A setting that would stop a node's start does not keep anybody from
-//! asking one that runs.
+//! Only the settings of the HTTP port are read, so an invalid setting that would prevent a start does not prevent
+//! checking a running node.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,10 +13,10 @@ use super::value::Host;
 use super::{CONFIG_VARIABLE, PROPERTIES_VARIABLE, read_values};
 use crate::http_client::Url;
 
-/// The port that is asked where nothing names one; the examples and the container image use it.
+/// The port to check if none is configured. The examples and the container image use it.
 const DEFAULT_HTTP_PORT: u16 = 9644;
 
-/// The settings that say where a node's HTTP port is. `listeners`, as Kafka has it, sets `bind` too.
+/// The settings that locate the HTTP port. Kafka's `listeners` also sets `bind`.
 pub(super) const SETTINGS: [&str; 3] = ["http.port", "http.bind", "bind"];
 /// The variables that are looked at.
 const VARIABLES: [&str; 9] = [
@@ -31,7 +31,7 @@ const VARIABLES: [&str; 9] = [
     PROPERTIES_VARIABLE,
 ];
 
-/// The address to ask, by the flags, variables and files that say where the node listens.
+/// The URL to check, derived from flags, variables and files.
 pub(super) fn url(
     mut flags: BTreeMap<String, String>,
     mut variables: BTreeMap<String, String>,
@@ -41,7 +41,7 @@ pub(super) fn url(
     let values = if let Ok(values) = read_values(flags.clone(), &variables, read) {
         values
     } else {
-        // The node that runs has read its files before somebody made a mistake in them.
+        // The files may have become invalid after the running node read them.
         flags.retain(|name, _| name != "config" && name != "properties");
         variables.retain(|name, _| name != CONFIG_VARIABLE && name != PROPERTIES_VARIABLE);
         read_values(flags, &variables, |_| Err(io::ErrorKind::NotFound.into()))?
@@ -56,8 +56,7 @@ pub(super) fn url(
     url.parse().map_err(ConfigError::Arguments)
 }
 
-/// The host by which this machine reaches what listens on `host`. What listens on all addresses is at home on the loopback
-/// ones too.
+/// The host at which this machine reaches a listener bound to `host`. A wildcard address maps to loopback.
 fn reachable(host: &str) -> String {
     match host.parse::<IpAddr>() {
         Ok(address) if address.is_unspecified() => "localhost".to_owned(),
@@ -72,7 +71,7 @@ mod tests {
 
     use crate::config::{Command, load};
 
-    /// What `chronik-server health` asks with these words behind it, these variables, and this file.
+    /// The URL that `chronik-server health` checks, given these arguments, variables and file.
     fn asked(arguments: &[&str], variables: &[(&str, &str)], file: &str) -> String {
         let arguments = ["chronik-server", "health"].iter().chain(arguments).map(OsString::from);
         let variables = variables.iter().map(|(name, value)| (name.into(), value.into()));
@@ -98,7 +97,7 @@ mod tests {
         ] {
             assert_eq!(asked(&[], &[port, ("CHRONIK_HTTP_BIND", bind)], ""), ready(&format!("{host}:81")));
             assert_eq!(asked(&["--http-bind", bind], &[port], ""), ready(&format!("{host}:81")));
-            // Without an address of its own the port listens where clients connect.
+            // Without `http.bind`, the port listens on the clients' address.
             assert_eq!(asked(&[], &[port, ("CHRONIK_BIND", bind)], ""), ready(&format!("{host}:81")));
             let file = format!("http.port = 82\nhttp.bind = \"{bind}\"");
             assert_eq!(asked(&["--config", "f"], &[], &file), ready(&format!("{host}:82")));

@@ -1,8 +1,8 @@
-//! Kafka's listeners in Chronik's words.
+//! Translates Kafka's listener settings to Chronik's.
 //!
-//! Kafka says in four settings together where a broker listens and what clients are told; here that is `bind`, `kafka.port`,
-//! `advertise` and, for every listener but one, `external.listeners`. What Chronik would serve less protected than the setting
-//! promises stops the start.
+//! Kafka defines listeners and advertised addresses in four settings. They map to `bind`, `kafka.port`, `advertise`
+//! and, for all listeners but one, `external.listeners`. Startup fails if Chronik would serve a listener with less
+//! protection than configured.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,14 +19,14 @@ pub(super) const LISTENER_SETTINGS: &[&str] = &[ADVERTISED, CONTROLLERS, PROTOCO
 
 /// The name of the listener that every node has.
 const PLAINTEXT: &str = "PLAINTEXT";
-/// What takes a listener for the controller's where `controller.listener.names` is not set.
+/// The name of the controller listener if `controller.listener.names` is not set.
 const CONTROLLER: &str = "CONTROLLER";
 
-/// What has been written of listeners so far, in places of rising rank.
+/// The listener settings read so far, from sources of increasing precedence.
 #[derive(Clone, Debug, Default)]
 pub(super) struct KafkaListeners {
     settings: BTreeMap<&'static str, (String, Written)>,
-    /// What the place that is being read says itself.
+    /// The settings that the current source has set.
     new: BTreeSet<&'static str>,
 }
 
@@ -39,20 +39,20 @@ struct Listener {
     port: u16,
 }
 
-/// What Kafka's settings say of a listener.
-pub(super) struct Described {
+/// A listener as Kafka's settings define it.
+pub(super) struct ListenerDefinition {
     /// In capitals.
     pub(super) name: String,
     pub(super) protocol: Protocol,
-    /// What names it.
+    /// The setting that names it.
     pub(super) written: Written,
 }
 
-/// A setting of Chronik, its value, and what it was made of.
+/// A Chronik setting, its value, and the Kafka setting that it was derived from.
 pub(super) type Translated = (&'static str, String, Written);
 
 impl KafkaListeners {
-    /// Notes a setting; `false` if it is none of listeners.
+    /// Records a setting. Returns false if it is not a listener setting.
     pub(super) fn set(&mut self, written: &Written, text: &str) -> bool {
         let Some(&name) = LISTENER_SETTINGS.iter().find(|name| **name == written.name) else { return false };
         self.settings.insert(name, (text.trim().to_owned(), written.clone()));
@@ -65,8 +65,8 @@ impl KafkaListeners {
         self.settings.get(name).map(|(text, _)| text.as_str()).filter(|text| !text.is_empty())
     }
 
-    /// What the settings come to, as far as the place that has just been read says something new.
-    pub(super) fn end_place(&mut self) -> Result<Vec<Translated>, ConfigError> {
+    /// Returns the translated settings that the source just read has changed.
+    pub(super) fn end_source(&mut self) -> Result<Vec<Translated>, ConfigError> {
         let new = std::mem::take(&mut self.new);
         let (listeners, mut advertised) = (self.in_order()?, self.parse(ADVERTISED)?);
         let main_advertised = match listeners.first() {
@@ -117,8 +117,8 @@ impl KafkaListeners {
         Ok(listeners)
     }
 
-    /// What Kafka's settings say of a listener, if anything. `None` is the listener that every node has.
-    pub(super) fn described(&self, listener: Option<&str>) -> Option<Described> {
+    /// Kafka's definition of a listener, if any. Pass `None` for the main listener.
+    pub(super) fn described(&self, listener: Option<&str>) -> Option<ListenerDefinition> {
         let found = |setting| {
             let mut list =
                 if setting == LISTENERS { self.in_order() } else { self.parse(setting) }.ok()?.into_iter();
@@ -130,16 +130,17 @@ impl KafkaListeners {
         [LISTENERS, ADVERTISED].into_iter().find_map(|setting| {
             let name = found(setting)?.name;
             let protocol = Protocol::named(&self.protocol_name(&name))?;
-            Some(Described { name, protocol, written: self.settings.get(setting)?.1.clone() })
+            Some(ListenerDefinition { name, protocol, written: self.settings.get(setting)?.1.clone() })
         })
     }
 
-    /// Whether the place that is being read names the listeners anew, so that those of earlier places are gone.
+    /// Whether the current source sets `listeners`, replacing those of earlier sources.
     pub(super) fn are_replaced(&self) -> bool {
         self.new.contains(LISTENERS)
     }
 
-    /// Finds what cannot be served as it is meant, once all places have been read: one of higher rank may have put it right.
+    /// Rejects listeners that cannot be served as configured. Runs after all sources are read, since a later one may
+    /// override an error.
     pub(super) fn check(&self) -> Result<(), ConfigError> {
         let (listeners, advertised) = (self.parse(LISTENERS)?, self.parse(ADVERTISED)?);
         self.check_protocols(LISTENERS, &listeners)?;
@@ -170,7 +171,7 @@ impl KafkaListeners {
         }
         let mut names = BTreeSet::new();
         if let Some(twice) = clients.iter().find(|one| !names.insert(one.name.clone())) {
-            return Err(refuse(Some(format!("{} is there twice", twice.name))));
+            return Err(refuse(Some(format!("{} is listed twice", twice.name))));
         }
         Ok(clients)
     }
@@ -180,7 +181,7 @@ impl KafkaListeners {
         controllers.split(',').any(|controller| controller.trim().eq_ignore_ascii_case(name))
     }
 
-    /// The protocol of a listener: what the map says, and otherwise its name.
+    /// The protocol of a listener: its entry in the protocol map, or else its name.
     fn protocol_name(&self, listener: &str) -> String {
         let map = self.text(PROTOCOLS).unwrap_or_default();
         let mut mapped = map.split(',').filter_map(|entry| entry.trim().split_once(':'));
@@ -195,15 +196,15 @@ impl KafkaListeners {
             let protocol = self.protocol_name(name);
             if Protocol::named(&protocol).is_none() {
                 return Err(ConfigError::Unprotected(format!(
-                    "{written} has the listener {name} with the protocol {protocol}, which there is not; map it to PLAINTEXT, SSL, \
-                     SASL_PLAINTEXT or SASL_SSL in {PROTOCOLS}"
+                    "{written} has the listener {name} with the unknown protocol {protocol}; map it to \
+                     PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL in {PROTOCOLS}"
                 )));
             }
         }
         Ok(())
     }
 
-    /// What is advertised must be listened on, as in Kafka.
+    /// Every advertised listener must exist, as in Kafka.
     fn check_names(&self, listeners: &[Listener], advertised: &[Listener]) -> Result<(), ConfigError> {
         let unknown = advertised.iter().find(|told| !listeners.iter().any(|one| one.name == told.name));
         let (Some(unknown), false) = (unknown, listeners.is_empty()) else { return Ok(()) };
@@ -244,7 +245,7 @@ mod tests {
             let written = Written { name: (*name).to_owned(), origin: Origin::File(PathBuf::from("x")) };
             assert!(listeners.set(&written, text), "{name}");
         }
-        let translated = listeners.end_place().map_err(|error| error.to_string())?;
+        let translated = listeners.end_source().map_err(|error| error.to_string())?;
         listeners.check().map_err(|error| error.to_string())?;
         let shown = translated.into_iter().map(|(name, text, _)| format!("{name}={text}"));
         Ok(shown.collect::<Vec<_>>().join(" "))
@@ -298,16 +299,16 @@ mod tests {
         let mut listeners = KafkaListeners::default();
         let written = |name: &str, origin| Written { name: name.to_owned(), origin };
         listeners.set(&written(LISTENERS, Origin::File(PathBuf::from("x"))), "PLAINTEXT://:1");
-        assert_eq!(listeners.end_place().expect("possible").len(), 2);
-        assert!(listeners.end_place().expect("possible").is_empty());
+        assert_eq!(listeners.end_source().expect("possible").len(), 2);
+        assert!(listeners.end_source().expect("possible").is_empty());
         let by_variable = written(ADVERTISED, Origin::Environment);
         listeners.set(&by_variable, "PLAINTEXT://host:2");
-        let translated = listeners.end_place().expect("possible");
+        let translated = listeners.end_source().expect("possible");
         assert_eq!(translated, [("advertise", "host:2".to_owned(), by_variable)]);
         let further = written(LISTENERS, Origin::Flag);
         listeners.set(&further, "PLAINTEXT://:1,OTHER://:3");
         listeners.set(&written(PROTOCOLS, Origin::Flag), "OTHER:PLAINTEXT");
-        let translated = listeners.end_place().expect("possible");
+        let translated = listeners.end_source().expect("possible");
         assert!(translated.iter().all(|(_, _, written)| *written == further), "{translated:?}");
     }
 

@@ -1,4 +1,4 @@
-//! Where values come from: flags, then environment variables, then the file, then defaults.
+//! Reads and merges the sources of settings. Flags override variables, which override files and defaults.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,13 +7,13 @@ use std::path::{Path, PathBuf};
 use chronik_broker::config::{is_kafka_broker_config, kafka_broker_configs};
 use thiserror::Error;
 
-use super::listeners::{Described, KafkaListeners, LISTENER_SETTINGS};
+use super::listeners::{KafkaListeners, LISTENER_SETTINGS, ListenerDefinition};
 use super::options::{OPTIONS, OptionSpec, env_name, flag_name, option};
 use super::secured::is_jaas;
-use super::security::{is_for_listener, refuse_code};
+use super::security::{is_for_listener, reject_plugin};
 use super::value::Value;
 
-/// Who set a value.
+/// The source of a value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Origin {
     /// The built-in default.
@@ -31,7 +31,7 @@ pub enum Origin {
 pub struct Written {
     /// The name that was used: the setting's own or Kafka's.
     pub name: String,
-    /// Where it was used.
+    /// Its source.
     pub origin: Origin,
 }
 
@@ -46,36 +46,36 @@ impl fmt::Display for Written {
     }
 }
 
-/// Why the settings cannot be used. Each is one line that says what to change.
+/// Why the settings are invalid. Each message is one line that includes the remedy.
 #[derive(Debug, Error)]
 pub enum ConfigError {
     /// A value that the setting cannot have.
     #[error("{written} is '{value}', and should be {form}{}", detail.as_ref().map(|detail| format!(" ({detail})")).unwrap_or_default())]
     Value {
-        /// Which setting, and where.
+        /// The setting and its source.
         written: Written,
-        /// What it is.
+        /// The value.
         value: String,
-        /// What it should look like.
+        /// The expected form.
         form: String,
-        /// What is wrong with it, where the form does not tell.
+        /// The specific problem, if the form does not make it obvious.
         detail: Option<String>,
     },
     /// A setting that does not exist.
-    #[error("{written} is no setting of Chronik{}; chronik-server --help lists them", did_you_mean(suggestion.as_deref()))]
+    #[error("{written} is not a Chronik setting{}; chronik-server --help lists them", did_you_mean(suggestion.as_deref()))]
     Unknown {
-        /// What was written.
+        /// The name as written.
         written: String,
-        /// What may have been meant.
+        /// A similar valid name.
         suggestion: Option<String>,
     },
     /// A setting that only Kafka has.
-    #[error("{written} is a setting of Kafka that Chronik does not have; leave it out")]
+    #[error("{written} is a Kafka setting that Chronik does not support; remove it")]
     NotHere {
-        /// What was written.
+        /// The name as written.
         written: String,
     },
-    /// A variable that is no text.
+    /// An environment variable that is not valid UTF-8.
     #[error("{name} is not valid UTF-8; save the file that sets it as UTF-8")]
     NotText {
         /// The variable or flag.
@@ -87,9 +87,9 @@ pub enum ConfigError {
     /// A setting that promises a protection that Chronik does not have.
     #[error("{0}")]
     Unprotected(String),
-    /// Kafka's name and Chronik's for one setting, in one place.
-    #[error("{first} and {second} set the same thing; leave one of them out")]
-    Twice {
+    /// One source sets both a setting and its alias.
+    #[error("{first} and {second} are the same setting; remove one of them")]
+    Duplicate {
         /// One of them.
         first: Written,
         /// The other.
@@ -102,11 +102,11 @@ pub enum ConfigError {
         path: PathBuf,
         /// The flag or variable that names it.
         named_by: &'static str,
-        /// What the operating system says.
+        /// The operating system's error.
         #[source]
         source: std::io::Error,
     },
-    /// A file in an encoding that nothing tells.
+    /// A file in an unrecognized encoding.
     #[error("cannot decode {}: {cause}; save it as UTF-8", path.display())]
     Encoding {
         /// The file.
@@ -114,18 +114,18 @@ pub enum ConfigError {
         /// Why decoding failed.
         cause: chronik_cli::text_file::EncodingError,
     },
-    /// A file that is no TOML.
+    /// A file with a syntax error.
     #[error("{}{}: {message}; a line should look like num.partitions = 3", path.display(), line.map(|line| format!(", line {line}")).unwrap_or_default())]
     Syntax {
         /// The file.
         path: PathBuf,
         /// The line, counted from 1.
         line: Option<usize>,
-        /// What is wrong.
+        /// The parser's message.
         message: String,
     },
-    /// A command line that makes no sense.
-    #[error("{0}; chronik-server --help shows what it takes")]
+    /// An invalid command line.
+    #[error("{0}; chronik-server --help lists the options")]
     Arguments(String),
 }
 
@@ -133,27 +133,27 @@ fn did_you_mean(suggestion: Option<&str>) -> String {
     suggestion.map(|suggestion| format!("; did you mean {suggestion}?")).unwrap_or_default()
 }
 
-/// All settings as text, and who set them.
+/// All settings as strings, with their sources.
 #[derive(Clone, Default)]
 pub struct Values {
     set: BTreeMap<&'static str, (String, Written)>,
-    /// What is set for one listener, by its whole name.
+    /// Per-listener settings, by full name.
     of_listeners: BTreeMap<String, (String, Written)>,
-    /// Defaults that a place brings along, where they are others than the table's.
+    /// Defaults that a source implies, overriding those of the table.
     defaults: BTreeMap<&'static str, &'static str>,
     listeners: KafkaListeners,
     warnings: Vec<String>,
 }
 
-/// Kafka's name for `data.dir` that would take several directories.
+/// Kafka's multi-directory equivalent of `data.dir`.
 const LOG_DIRS: &str = "log.dirs";
 
-/// Kafka's settings that no single setting of Chronik's corresponds to; they can be used in the same places.
+/// Kafka settings without a one-to-one equivalent. They are accepted in all sources.
 pub(super) fn translated_names() -> impl Iterator<Item = &'static str> {
     LISTENER_SETTINGS.iter().copied().chain([LOG_DIRS])
 }
 
-/// Some of the texts are secrets.
+/// Omits the values, some of which are secrets.
 impl fmt::Debug for Values {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_set().entries(self.set.keys()).entries(self.of_listeners.keys()).finish()
@@ -161,13 +161,13 @@ impl fmt::Debug for Values {
 }
 
 impl Values {
-    /// The text of a setting, its default included; `None` where it has neither.
+    /// The value of a setting, or else its default; `None` if it has neither.
     pub fn text(&self, spec: &OptionSpec) -> Option<&str> {
         let text = self.set.get(spec.name).map_or(self.default_of(spec), |(text, _)| text);
         (!text.is_empty()).then_some(text)
     }
 
-    /// The value where nobody sets one; empty where there is none.
+    /// The default of a setting; empty if there is none.
     pub fn default_of(&self, spec: &OptionSpec) -> &'static str {
         self.defaults.get(spec.name).copied().unwrap_or(spec.default)
     }
@@ -177,7 +177,7 @@ impl Values {
         self.defaults.insert(name, text);
     }
 
-    /// Notes what the process has chosen itself where nobody sets anything.
+    /// Records a value that the process chose for an unset setting.
     pub fn choose(&mut self, name: &'static str, text: String) {
         let written = Written { name: name.to_owned(), origin: Origin::Default };
         self.set.entry(name).or_insert((text, written));
@@ -188,7 +188,7 @@ impl Values {
         self.listeners.text(name)
     }
 
-    /// What is set for one listener, by the whole name `listener.name.NAME.SETTING`.
+    /// A per-listener setting, by its full name `listener.name.NAME.SETTING`.
     pub(super) fn of_listener(&self, name: &str) -> Option<(&str, Written)> {
         let (text, written) = self.of_listeners.get(name).filter(|(text, _)| !text.is_empty())?;
         Some((text, written.clone()))
@@ -200,12 +200,12 @@ impl Values {
         all.map(|(text, written)| (text.as_str(), written))
     }
 
-    /// What Kafka's settings say of a listener, if anything. `None` is the listener that every node has.
-    pub(super) fn described(&self, listener: Option<&str>) -> Option<Described> {
+    /// Kafka's definition of a listener, if any. Pass `None` for the main listener.
+    pub(super) fn described(&self, listener: Option<&str>) -> Option<ListenerDefinition> {
         self.listeners.described(listener)
     }
 
-    /// Who set it.
+    /// The name and source under which a setting was set.
     pub fn written(&self, name: &str) -> Written {
         match self.set.get(name) {
             Some((_, written)) => written.clone(),
@@ -213,12 +213,12 @@ impl Values {
         }
     }
 
-    /// Whether anybody set it.
+    /// Whether the setting was set explicitly.
     pub fn is_set(&self, name: &str) -> bool {
         self.set.contains_key(name)
     }
 
-    /// What was passed over, in sentences for the log.
+    /// Log messages about ignored settings.
     pub fn warnings(&self) -> &[String] {
         &self.warnings
     }
@@ -227,17 +227,17 @@ impl Values {
         self.warnings.push(warning);
     }
 
-    /// Sets what a place of higher rank than all before has to say. `name` is a setting's own name or Kafka's.
+    /// Sets a value from a source that overrides all earlier ones. `name` is a setting's name or alias.
     ///
-    /// Blanks around the text do not count, as with Kafka. A script or env file from Windows ends each line, and so the
-    /// last value of it, in a carriage return: `/data\r` is `/data`.
+    /// Surrounding whitespace is trimmed, as in Kafka. This includes the carriage return from a Windows script or env
+    /// file: `/data\r` is `/data`.
     pub(super) fn set(&mut self, name: &str, origin: Origin, text: &str) -> Result<(), ConfigError> {
         let text = text.trim().to_owned();
         let written = Written { name: name.to_owned(), origin };
         if self.listeners.set(&written, &text) {
             return Ok(());
         }
-        refuse_code(&written, &text)?;
+        reject_plugin(&written, &text)?;
         if is_for_listener(name) || is_jaas(&written) {
             self.of_listeners.insert(name.to_owned(), (text, written));
             return Ok(());
@@ -247,7 +247,7 @@ impl Values {
                 return Err(ConfigError::Value {
                     written,
                     value: text,
-                    form: "one directory, as Chronik keeps everything that it has in one".to_owned(),
+                    form: "a single directory; Chronik does not support several log directories".to_owned(),
                     detail: None,
                 });
             }
@@ -263,19 +263,19 @@ impl Values {
         if let Some((_, first)) = self.set.get(name)
             && first.origin == written.origin
         {
-            return Err(ConfigError::Twice { first: first.clone(), second: written });
+            return Err(ConfigError::Duplicate { first: first.clone(), second: written });
         }
         self.set.insert(name, (text, written));
         Ok(())
     }
 
-    /// Called when a place has been read: Kafka's settings of listeners mean something only together.
-    pub(super) fn end_place(&mut self) -> Result<(), ConfigError> {
+    /// Call after each source, since Kafka's listener settings can only be translated together.
+    pub(super) fn end_source(&mut self) -> Result<(), ConfigError> {
         let is_kafkas = |(_, written): &(String, Written)| LISTENER_SETTINGS.contains(&written.name.as_str());
         if self.listeners.are_replaced() && self.set.get("external.listeners").is_some_and(is_kafkas) {
             self.set.remove("external.listeners");
         }
-        for (name, text, written) in self.listeners.end_place()? {
+        for (name, text, written) in self.listeners.end_source()? {
             self.put(name, written, text)?;
         }
         Ok(())
@@ -283,7 +283,7 @@ impl Values {
 
     /// Called when all places have been read.
     pub(super) fn end(&mut self) -> Result<(), ConfigError> {
-        self.end_place()?;
+        self.end_source()?;
         self.listeners.check()
     }
 
@@ -293,13 +293,13 @@ impl Values {
         T::parse(found.text, found.spec.range).map_err(|detail| found.refusal(detail))
     }
 
-    /// The value of a setting; `None` where it is refused, and the reason is added to `refusals`.
-    pub(super) fn parse_or_note<T: Value>(
+    /// Parses a setting. On failure, returns `None` and adds the error to `errors`.
+    pub(super) fn parse_or_record<T: Value>(
         &self,
         name: &'static str,
-        refusals: &mut Vec<ConfigError>,
+        errors: &mut Vec<ConfigError>,
     ) -> Option<T> {
-        self.parse(name).map_err(|refusal| refusals.push(refusal)).ok()
+        self.parse(name).map_err(|refusal| errors.push(refusal)).ok()
     }
 
     fn find(&self, name: &'static str) -> Result<Found<'_>, ConfigError> {
@@ -307,7 +307,7 @@ impl Values {
             return Err(ConfigError::Arguments(format!("{name} is not in the table of settings")));
         };
         let (text, written) = match self.set.get(name) {
-            // An empty text unsets; in an environment that others fill there may be no other way.
+            // An empty value unsets the setting; in a managed environment there may be no other way.
             Some((text, _)) if text.is_empty() => (self.default_of(spec), None),
             Some((text, written)) => (text.as_str(), Some(written)),
             None => (self.default_of(spec), None),
@@ -316,7 +316,7 @@ impl Values {
     }
 }
 
-/// The text of a setting, and where it was written unless it is the default.
+/// The value of a setting, and its source unless it is the default.
 struct Found<'a> {
     spec: &'static OptionSpec,
     text: &'a str,
@@ -344,8 +344,8 @@ fn unknown_in_file(written: &Written) -> ConfigError {
     ConfigError::Unknown { written: written.to_string(), suggestion: nearest(&written.name, names) }
 }
 
-/// Takes the settings out of a TOML file. Names may be written as they are, `log.segment.bytes = 1`, also where
-/// one begins with another, which plain TOML would refuse.
+/// Reads the settings from a TOML file. Dotted names need no quotes (`log.segment.bytes = 1`), even if one is a prefix
+/// of another, which plain TOML rejects.
 pub(super) fn read_file(values: &mut Values, path: &Path, text: &str) -> Result<(), ConfigError> {
     let table: toml::Table = quote_names(text).parse().map_err(|error: toml::de::Error| {
         let line = error
@@ -363,7 +363,7 @@ pub(super) fn read_file(values: &mut Values, path: &Path, text: &str) -> Result<
     for (name, value) in flat {
         values.set(&name, Origin::File(path.to_owned()), &plain_text(value))?;
     }
-    values.end_place()
+    values.end_source()
 }
 
 fn plain_text(value: toml::Value) -> String {
@@ -411,7 +411,7 @@ fn quote_names(text: &str) -> String {
     quoted
 }
 
-/// Takes the settings out of environment variables.
+/// Reads the settings from environment variables.
 pub(super) fn read_environment(
     values: &mut Values,
     variables: &BTreeMap<String, String>,
@@ -443,11 +443,11 @@ pub(super) fn read_environment(
         };
         values.set(name, Origin::Environment, value)?;
     }
-    values.end_place()
+    values.end_source()
 }
 
-/// Whether Kubernetes set this variable: it gives every container the addresses of all services by their names,
-/// and a service named `chronik` or `chronik-node-1` makes them look like settings.
+/// Whether Kubernetes set this variable. It injects the address of every service into each container, so a service
+/// named `chronik` or `chronik-node-1` produces variables that look like settings.
 fn is_service_link(variable: &str, value: &str) -> bool {
     let is_url = value.starts_with("tcp://") || value.starts_with("udp://");
     variable.ends_with("_SERVICE_HOST")
@@ -464,7 +464,7 @@ fn is_service_link(variable: &str, value: &str) -> bool {
         })
 }
 
-/// The candidate that takes the fewest changes to get from `name`, if those are few.
+/// The candidate with the smallest edit distance from `name`, if that distance is small.
 pub(super) fn nearest(name: &str, candidates: impl Iterator<Item = String>) -> Option<String> {
     let distance_max = (name.len() / 4).clamp(2, 6);
     candidates

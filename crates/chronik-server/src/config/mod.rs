@@ -52,19 +52,19 @@ pub const CONFIG_VARIABLE: &str = "CHRONIK_CONFIG";
 /// The variable that names a property file of Kafka's.
 pub const PROPERTIES_VARIABLE: &str = "CHRONIK_PROPERTIES";
 
-/// What a connection must at least be left without a request, in milliseconds: what Kafka takes to answer a wrong password.
+/// The lower bound of the idle timeout, in milliseconds: Kafka's delay before it rejects a wrong password.
 const IDLE_MS_MIN: i64 = 100;
 
-/// What the command line asks for.
+/// The action that the command line selects.
 #[derive(Debug)]
 pub enum Command {
     /// Run a node.
     Run(Box<Config>),
-    /// Print a text and end.
+    /// Print text and exit.
     Print(String),
-    /// Ask a node how it is, and end.
+    /// Check a node's health and exit.
     Health(Url),
-    /// Tell what the node has of the metadata, and end.
+    /// Show the node's metadata state and exit.
     Quorum(Box<Config>),
 }
 
@@ -96,7 +96,7 @@ pub fn load(
     }
     config.check()?;
     config.derive_timeouts()?;
-    config.take_place(read)?;
+    config.resolve_address(read)?;
     config.check_secured()?;
     config.check_security()?;
     let config = Box::new(config);
@@ -116,7 +116,7 @@ fn chronik_variables(
     Ok(variables)
 }
 
-/// Puts together what flags, variables and the files that they name say.
+/// Merges the flags, the variables and the files that they name.
 fn read_values(
     flags: BTreeMap<String, String>,
     variables: &BTreeMap<String, String>,
@@ -134,7 +134,7 @@ fn read_values(
     let mut open = |path: &Path, named_by| {
         read(path).map_err(|source| ConfigError::File { path: path.to_owned(), named_by, source })
     };
-    // What was written for Chronik comes before what was written for Kafka.
+    // The TOML file overrides the Kafka properties file, so it is read second.
     if let Some((path, named_by)) = named("properties", "--properties", PROPERTIES_VARIABLE) {
         let text = encoding::properties_text(&path, &open(&path, named_by)?)?;
         properties::read_properties(&mut values, &path, &text)?;
@@ -175,7 +175,7 @@ impl Config {
         let (min, max) = (self.log_cleaner_min_compaction_lag_ms, self.log_cleaner_max_compaction_lag_ms);
         if max < min {
             return Err(ConfigError::Contradiction(format!(
-                "{} is '{min}', but {} is '{max}'; the shortest time must not be longer than the longest",
+                "{} is '{min}', but {} is '{max}'; the minimum must not exceed the maximum",
                 written("log.cleaner.min.compaction.lag.ms"),
                 written("log.cleaner.max.compaction.lag.ms"),
             )));
@@ -185,7 +185,7 @@ impl Config {
             && self.min_insync_replicas > i32::from(self.replication_factor)
         {
             return Err(ConfigError::Contradiction(format!(
-                "{} is '{}', but {} is '{}'; no topic could be written to with acks=all",
+                "{} is '{}', but {} is '{}'; every write with acks=all would fail",
                 written("min.insync.replicas"),
                 self.min_insync_replicas,
                 written("replication.factor"),
@@ -197,7 +197,7 @@ impl Config {
 }
 
 impl Config {
-    /// No time at all would empty every topic, as which nobody can mean it.
+    /// Rejects a retention of zero, which would empty every topic.
     fn check_retention(&self) -> Result<(), ConfigError> {
         let units = ["log.retention.ms", "log.retention.minutes", "log.retention.hours"];
         let is_given = |name: &&str| {
@@ -208,7 +208,7 @@ impl Config {
             Some(name) if self.retention_ms() == 0 => Err(ConfigError::Value {
                 written: self.values.written(name),
                 value: "0".to_owned(),
-                form: "a time from 1 up, or -1 to keep records for ever".to_owned(),
+                form: "at least 1, or -1 for unlimited retention".to_owned(),
                 detail: None,
             }),
             _ => Ok(()),
@@ -221,20 +221,20 @@ impl Config {
             return Err(ConfigError::Value {
                 written: self.values.written("connections.max.idle.ms"),
                 value: self.connections_max_idle_ms.to_string(),
-                form: format!("a time of more than {IDLE_MS_MIN}, or -1 to close no connection"),
+                form: format!("more than {IDLE_MS_MIN}, or -1 to keep idle connections open"),
                 detail: None,
             });
         }
         Ok(())
     }
 
-    /// The rules of Kafka's for two numbers, where somebody has set one of them.
+    /// Applies Kafka's rules for pairs of numeric settings, if one of the pair is set.
     fn check_numbers_together(&self) -> Result<(), ConfigError> {
         let values = &self.values;
         let number = |name: &str| {
-            // Kafka sets no limit by default, and Chronik's own default gives way to a longer request.
-            let is_judged = name != "queued.max.request.bytes" || values.is_set(name);
-            option(name).filter(|_| is_judged).and_then(|spec| values.text(spec)?.parse::<i64>().ok())
+            // Kafka has no limit by default, and Chronik's default admits a larger request.
+            let is_checked = name != "queued.max.request.bytes" || values.is_set(name);
+            option(name).filter(|_| is_checked).and_then(|spec| values.text(spec)?.parse::<i64>().ok())
         };
         let is_set = |rule: &&BrokerRule| rule.names.iter().any(|name| values.is_set(name));
         let Some(rule) = BrokerRule::broken(number).find(is_set) else { return Ok(()) };

@@ -1,8 +1,8 @@
-//! Every setting, once: name, type, range, default and meaning.
+//! The table of all settings: name, type, range, default and description.
 //!
 //! Flags, environment variables, the file, `--help`, `docs/configuration.md` and the fields of [`Config`] are all
-//! made from this one table. Settings that Kafka has keep Kafka's names, meanings and, where nothing speaks
-//! against it, Kafka's defaults.
+//! generated from this table. Settings that also exist in Kafka keep their names and meanings, and usually their
+//! defaults.
 
 use std::path::PathBuf;
 
@@ -21,24 +21,24 @@ use super::value::{
     TimestampType, Value, ValueType,
 };
 
-/// What there is to know of one setting.
+/// The definition of one setting.
 #[derive(Clone, Copy, Debug)]
 pub struct OptionSpec {
     /// Its name, as in the file.
     pub name: &'static str,
-    /// Kafka's name for it, where that is another; it can be used in the same places.
+    /// Kafka's name for it, if different. The alias is accepted wherever the name is.
     pub alias: Option<&'static str>,
-    /// The heading under which it is explained.
+    /// Its heading in the help and the documentation.
     pub section: &'static str,
-    /// The default as text; empty where there is none.
+    /// The default as text; empty if there is none.
     pub default: &'static str,
-    /// What stands for an empty default in the documentation.
+    /// The description of the default in the documentation, if `default` alone would mislead.
     pub default_shown: Option<&'static str>,
-    /// The smallest and the largest number, where a number it is.
+    /// The minimum and maximum of a numeric setting.
     pub range: (i64, i64),
-    /// What it does.
+    /// Its description.
     pub doc: &'static str,
-    /// What kind of value it takes.
+    /// The type of its value.
     pub value_type: ValueType,
 }
 
@@ -65,27 +65,27 @@ macro_rules! options {
             },
         )+)+];
 
-        /// The settings in force.
+        /// The effective settings.
         #[derive(Clone, Debug)]
         pub struct Config {
             $($(
                 $(#[doc = $doc])+
                 pub $field: $type,
             )+)+
-            /// Where each value came from, and what it is as text.
+            /// The source and the text of each value.
             pub values: Values,
-            /// Where the other nodes reach this one; none for a node that is to have no others.
+            /// The address at which other nodes reach this one; `None` for a standalone node.
             pub place: Option<Peer>,
-            /// The cluster's nodes as this one's data directory remembers them.
+            /// The cluster's nodes as persisted in the data directory.
             pub remembered: Option<Peers>,
         }
 
         impl Config {
             pub(super) fn from_values(values: Values) -> Result<Self, super::ConfigError> {
                 // A `?` for each setting would get its own code to drop all earlier ones: 255 kB in all.
-                let mut refusals = Vec::new();
-                let parsed = ($($(values.parse_or_note($name, &mut refusals),)+)+);
-                let ($($(Some($field),)+)+) = parsed else { return Err(refusals.remove(0)) };
+                let mut errors = Vec::new();
+                let parsed = ($($(values.parse_or_record($name, &mut errors),)+)+);
+                let ($($(Some($field),)+)+) = parsed else { return Err(errors.remove(0)) };
                 Ok(Self { $($($field,)+)+ values, place: None, remembered: None })
             }
         }
@@ -103,51 +103,57 @@ const LONG: i64 = i64::MAX;
 
 options! {
     "Node" {
-        /// The number of this node, which no other node of the cluster has.
+        /// The id of this node. It must be unique in the cluster.
         "node.id" node_id: NodeId = "1" in 0..=INT, alias "broker.id";
-        /// Where this node stands, such as a data centre; the replicas of a partition are spread over racks.
+        /// The rack of this node, such as a data centre. The replicas of a partition are spread across racks.
         "rack" rack: Option<String> = "", alias "broker.rack";
-        /// The directory that holds everything that this node keeps. It is created where there is none. In a cluster the
-        /// default ends in the node's id, as in `./chronik-data-1`, so that several nodes can be started from one place.
-        /// A directory that another system has written to, such as Kafka's `log.dirs`, is left as it is, and the start is
-        /// refused: name an empty one.
+        /// The directory for all data of this node; it is created if missing. In a cluster the default ends in the node
+        /// id, as in `./chronik-data-1`, so that several nodes can start from one working directory. If another system
+        /// has written to the directory, such as Kafka to its `log.dirs`, the node leaves it untouched and refuses to
+        /// start: use an empty directory.
         "data.dir" data_dir: PathBuf = "./chronik-data", alias "log.dir";
         /// The memory that this process may use, in bytes. All caches and buffers are sized from it; `operations.md` lists their shares.
         /// The page cache and the kernel's socket buffers are not included. Set it if several nodes share a machine.
         "memory.bytes" memory_bytes: Option<u64> = "" in 16_777_216..=LONG, shown "the lowest of the cgroup limit, the process limits and physical memory";
     }
     "Cluster" {
-        /// Whether this node is part of a cluster. It then needs `node.id` and `cluster.peers` or `cluster.join` too.
+        /// Whether this node is part of a cluster. Requires `node.id`, and `cluster.peers` or `cluster.join`.
         "cluster.enabled" cluster_enabled: bool = "false";
-        /// The cluster's first nodes as `host:kafka_port:raft_port`, separated by commas, the same on all of them. Their
-        /// ids count from 1 in the order of the list; `3@host:9092:9093` names an id. Hosts are names or addresses that
-        /// the other nodes, and clients where `advertise` is unset, can reach. Once the cluster has begun, its metadata says
-        /// who belongs to it and where: the list is then only where a node asks for the others, and may be older or newer.
+        /// The initial nodes of the cluster, as a comma-separated list of `host:kafka_port:raft_port` that is the same
+        /// on all of them. Node ids count from 1 in list order; `3@host:9092:9093` sets an id explicitly. The hosts
+        /// must be reachable by the other nodes, and by clients unless `advertise` is set. After bootstrap the cluster
+        /// metadata defines the members and their addresses; the list then only serves to find the cluster, and may
+        /// differ from the actual membership.
         "cluster.peers" cluster_peers: Option<Peers> = "";
-        /// Nodes of a running cluster that this one is to join, as `host:raft_port`, separated by commas: one of them has to
-        /// answer. The node needs a `node.id` that no other has. It never begins a cluster by itself, but waits for one. Where
-        /// `cluster.peers` does not name it, the others reach it at the host of `advertise`, or else at the machine's name.
+        /// Nodes of a running cluster to join, as a comma-separated list of `host:raft_port`; at least one must
+        /// respond. Requires a unique `node.id`. The node waits for the cluster and never bootstraps one. Unless
+        /// `cluster.peers` lists this node, the others reach it at the host in `advertise`, or else at the machine's
+        /// host name.
         "cluster.join" cluster_join: Option<Contacts> = "";
-        /// The port on which the nodes of a cluster agree on metadata.
-        "raft.port" raft_port: u16 = "9093" in 1..=65_535, shown "the port that `cluster.peers` gives this node";
-        /// How many nodes vote on metadata at the most; the others follow it without a vote. As many as an election needs vote, an
-        /// odd number: 3 of 4 nodes, 5 of 6. More survive more failures at once, and each change of metadata waits for more disks.
+        /// The port for traffic between nodes, including the Raft metadata quorum.
+        "raft.port" raft_port: u16 = "9093" in 1..=65_535, shown "this node's port in `cluster.peers`, otherwise 9093";
+        /// The maximum number of voters in the metadata quorum; the other nodes are learners. The number of voters is
+        /// kept odd: 3 of 4 nodes, 5 of 6. More voters tolerate more simultaneous failures, but each metadata change
+        /// waits for more disks.
         "cluster.voters.max" cluster_voters_max: usize = "5" in 1..=15;
-        /// Whether this node votes although its disk has lost metadata that the cluster counts on. A node with a new disk gets
-        /// its vote back by itself once another has sent it everything. Set this only where more disks are gone for good than
-        /// a majority can spare, so that no leader is found any more: what only those had is lost then. Remove it afterwards.
+        /// Whether this node votes even though its disk has lost metadata that the cluster relies on. A node with a new
+        /// disk regains its vote automatically once it has caught up. Set this only if so many disks are permanently
+        /// lost that no leader can be elected; metadata that only those disks held is then lost. Unset it afterwards.
         "vote.after.loss" vote_after_loss: bool = "false";
-        /// The id of the cluster, to have this node decide alone after a majority of the cluster is lost for good.
-        /// `chronik-server quorum` says which node is to, and what to write. It ends if another has more, or if the majority is
-        /// there. The same value has an effect once. Never use it while the lost nodes may come back together.
+        /// Set to the cluster id to make this node the only voter after a majority of the nodes is permanently lost.
+        /// `chronik-server quorum` shows which node to use and the value to set. The node exits if another node has
+        /// newer metadata or if a majority is available. A given value takes effect only once. Never use it if the lost
+        /// nodes might return together.
         "quorum.recover" quorum_recover: Option<String> = "";
-        /// Whether the cluster moves partitions by itself: to nodes that join, off nodes that are gone or are to leave, and to more
-        /// nodes where they have fewer replicas than they were to have. What is under way goes on when this is turned off.
+        /// Whether the cluster reassigns partitions automatically: to new nodes, away from lost or decommissioned
+        /// nodes, and to more nodes if a partition has fewer replicas than intended. Turning it off does not cancel
+        /// reassignments in progress.
         "cluster.balance.enabled" cluster_balance_enabled: bool = "true";
-        /// How long a node may be away, in milliseconds, until other nodes get its replicas.
+        /// How long a node may be offline before its replicas are reassigned to other nodes, in milliseconds.
         "cluster.replace.after.ms" cluster_replace_after_ms: u64 = "900000" in 1_000..=LONG;
-        /// How much a node sends, and how much it takes in, of partitions that move to other nodes, in bytes per second. A node
-        /// whose cores are busy takes in less. A throttle of `kafka-reassign-partitions.sh` takes its place. Set it for all brokers alike.
+        /// The reassignment throttle: how much a node sends, and how much it receives, in bytes per second. A node with
+        /// busy CPUs receives less. A throttle set by `kafka-reassign-partitions.sh` overrides it. Set the same value
+        /// on all brokers.
         "cluster.move.bytes.per.second" cluster_move_bytes_per_second: u64 = "50000000" in 1..=LONG;
     }
     "Timeouts" {
@@ -165,7 +171,7 @@ options! {
         /// How long a voter waits for the controller before it starts an election, in milliseconds; less than `quorum.lease.ms`. If
         /// unset, it is at most a third of that, and at least 200. Kafka's default is 1000.
         "controller.quorum.election.timeout.ms" controller_quorum_election_timeout_ms: u64 = "500" in 200..=INT;
-        /// How long a node that shuts down waits for the handover of its leaderships, in milliseconds; less than
+        /// How long a node that shuts down waits for the transfer of its leaderships, in milliseconds; less than
         /// `shutdown.timeout.ms`. If unset, it is at most half of that.
         "controlled.shutdown.timeout.ms" controlled_shutdown_timeout_ms: u64 = "1500" in 100..=INT;
         /// How long a graceful shutdown may take, in milliseconds. After that the process exits without closing its logs, and the
@@ -174,69 +180,72 @@ options! {
         "shutdown.timeout.ms" shutdown_timeout_ms: u64 = "8000" in 1_000..=INT;
     }
     "Network" {
-        /// The address or host name to listen on. `::` stands for all addresses, IPv4 and IPv6.
+        /// The address or host name to listen on. `::` means all IPv4 and IPv6 addresses.
         "bind" bind: Host = "::";
-        /// The port for Kafka clients. 0 has the system choose one, which the start-up message then shows. In a cluster
-        /// the default is the port that `cluster.peers` gives this node.
+        /// The port for Kafka clients. 0 picks a free port, which the startup message shows. In a cluster the default
+        /// is this node's port in `cluster.peers`.
         "kafka.port" kafka_port: u16 = "9092" in 0..=65_535;
-        /// The address that clients are told to connect to, as `host` or `host:port`. Unset, each client of a single node
-        /// is told the address that it has dialled, which is right unless something between rewrites addresses, as a
-        /// published container port does; in a cluster all are told the host and port that `cluster.peers` gives.
-        "advertise" advertise: Option<Advertise> = "", shown "the address that the client dialled";
-        /// Further listeners, each as `NAME:port=host:port`: the port to listen on, and what clients who come by it
-        /// are told of this node. Such a client is told of every node what that node advertises for the same name.
-        /// It serves clients outside of the network that the nodes share, as with published container ports. An address
-        /// before the port, `NAME:10.0.0.1:port=host:port`, is listened on instead of `bind`; without `=host:port` clients are
-        /// told the address that they have dialled.
+        /// The address advertised to clients, as `host` or `host:port`. If unset, a single node advertises to each
+        /// client the address that the client connected to, which works unless addresses are translated, as with a
+        /// published container port. A cluster node advertises its host and port from `cluster.peers`.
+        "advertise" advertise: Option<Advertise> = "", shown "the address that the client connected to";
+        /// Additional listeners, each as `NAME:port=host:port`: the port to listen on, and the address advertised to
+        /// its clients. These clients receive every node's advertised address for the same listener name. Use it for
+        /// clients outside the nodes' network, as with published container ports. `NAME:10.0.0.1:port=host:port`
+        /// listens on that address instead of `bind`. Without `=host:port`, the address that the client connected to is
+        /// advertised.
         "external.listeners" external_listeners: Option<ExternalListeners> = "";
-        /// The port for operators: the console, `/cluster`, the `/health` routes and `/metrics` over HTTP. Unset, it is
-        /// 9644 of this machine's own address 127.0.0.1, or the next that is free up to 9653; 0 has the system choose one, which the
-        /// log then shows.
-        "http.port" http_port: Option<u16> = "" in 0..=65_535, shown "9644 on 127.0.0.1 alone";
-        /// The address or host name that the HTTP port listens on. Where strangers reach `bind` and the cluster is not secured,
-        /// set this to an address that they do not.
+        /// The HTTP port for the console, `/cluster`, the `/health` routes and `/metrics`. If unset, the node listens
+        /// on 127.0.0.1, on the first free port from 9644 to 9653. 0 picks a free port, which the log shows.
+        "http.port" http_port: Option<u16> = "" in 0..=65_535, shown "9644, on 127.0.0.1 only";
+        /// The address or host name that the HTTP port listens on. If untrusted clients can reach `bind` and the
+        /// cluster is not secured, set this to an address that they cannot reach.
         "http.bind" http_bind: Option<Host> = "", shown "`bind`";
-        /// Names by which browsers reach the HTTP port, separated by commas, beside addresses, `localhost` and what `advertise` says.
-        /// Without TLS the console answers to no other name, or a web page could read it through the browser of who may see it.
+        /// Comma-separated host names that browsers may use for the HTTP port, in addition to IP addresses, `localhost`
+        /// and the host in `advertise`. Without TLS the console rejects all other names, so that a web page cannot read
+        /// it through a user's browser (DNS rebinding).
         "http.hosts" http_hosts: Option<String> = "";
-        /// What the console on the HTTP port shows: `read` is everything, `metadata` leaves out keys, values and headers of records,
-        /// and with `off` there is none. With `write` topics and groups can be changed too: as the ACLs allow where visitors log in,
-        /// and elsewhere by the link with a key that the start message shows. Unset, it is `read` where the cluster has a log-in or the
-        /// port listens on the loopback address alone, and passwords are taken over TLS or loopback only. Set, they are taken in clear text too.
-        "console" console: Option<ConsoleAccess> = "", shown "`read` with a log-in or on the loopback address, else `off`";
-        /// A file with settings of Kafka's clients, such as `security.protocol` and `ssl.keystore.location`, by which the console connects
-        /// for visitors who do not log in: where the cluster knows its clients by certificates alone, and for programs that show `metrics.token`.
+        /// The access level of the web console. `read` shows everything, `metadata` hides record keys, values and
+        /// headers, and `off` disables the console. `write` also allows changes to topics and groups: subject to ACLs
+        /// if users authenticate, and otherwise through the link with a key in the startup message. If unset, it is
+        /// `read` if the cluster requires authentication or the port listens only on loopback, and passwords are
+        /// accepted only over TLS or loopback. If set, passwords are also accepted over plain HTTP.
+        "console" console: Option<ConsoleAccess> = "", shown "`read` with authentication or on loopback, otherwise `off`";
+        /// A Kafka client properties file, with settings such as `security.protocol` and `ssl.keystore.location`. The
+        /// console connects with it for users who do not log in: if the cluster authenticates clients only by
+        /// certificate, and for programs that present `metrics.token`.
         "console.client.config" console_client_config: Option<PathBuf> = "";
-        /// The threads that serve connections.
+        /// The number of threads that serve connections.
         "num.network.threads" num_network_threads: Option<usize> = "" in 1..=1024, shown "the number of cores, but at most one per 64 MiB of `memory.bytes`";
-        /// The longest request that is accepted, in bytes; a longer one closes its connection. The default is lowered to a quarter of
-        /// `memory.bytes`.
+        /// The maximum size of a request, in bytes. A larger request closes its connection. The default is lowered to a
+        /// quarter of `memory.bytes`.
         "socket.request.max.bytes" socket_request_max_bytes: usize = "104857600" in 1024..=INT;
         /// The memory for client requests that are being received or processed, over all connections, in bytes. If it is spent, sockets
         /// are not read until some is free again. Responses and the requests of other nodes have their own budgets. -1 sets no limit.
         /// The default is lowered to an eighth of `memory.bytes`.
         "queued.max.request.bytes" queued_max_request_bytes: i64 = "268435456" in -1..=LONG;
-        /// How many clients may be connected; more wait until one leaves. The limit on open files lowers it. Other nodes of the
-        /// cluster do not count, and always come in.
+        /// The maximum number of client connections; further clients wait until one closes. The open file limit may
+        /// lower it. Connections from other nodes do not count and are always accepted.
         "max.connections" max_connections: usize = "2147483647" in 1..=INT;
-        /// How many clients may be connected from one address; more are refused.
+        /// The maximum number of client connections from one IP address; further connections are rejected.
         "max.connections.per.ip" max_connections_per_ip: u32 = "2147483647" in 1..=INT;
-        /// How many connections clients may open in a second, and ten times as many at once after a rest; more wait for their turn.
-        /// Other nodes of the cluster do not count. In a file `listener.name.NAME.` before it sets a further rate for one listener.
+        /// The maximum number of new client connections per second, with bursts of ten times as many after an idle
+        /// period; further connections wait. Connections from other nodes do not count. In a file, the prefix
+        /// `listener.name.NAME.` sets an additional limit for one listener.
         "max.connection.creation.rate" max_connection_creation_rate: u32 = "2147483647" in 0..=INT;
-        /// A connection on which nothing happens for this long is closed, in milliseconds. -1 closes none.
+        /// How long a connection may be idle before it is closed, in milliseconds. -1 disables the timeout.
         "connections.max.idle.ms" connections_max_idle_ms: i64 = "600000" in -1..=LONG;
-        /// How many clients may stand in line to be accepted; the operating system may lower it.
+        /// The maximum number of connections waiting to be accepted. The operating system may lower it.
         "socket.listen.backlog.size" socket_listen_backlog_size: u32 = "1024" in 1..=INT;
         /// The send buffer of each connection in bytes. -1 leaves it to the operating system, which adapts it.
         "socket.send.buffer.bytes" socket_send_buffer_bytes: i64 = "-1" in -1..=INT;
         /// The receive buffer of each connection in bytes. -1 leaves it to the operating system, which adapts it.
         "socket.receive.buffer.bytes" socket_receive_buffer_bytes: i64 = "-1" in -1..=INT;
-        /// The largest answer to one fetch, in bytes; a single batch that is larger is still sent.
+        /// The maximum size of a fetch response, in bytes. A single larger batch is still returned.
         "fetch.max.bytes" fetch_max_bytes: i32 = "57671680" in 1024..=INT;
         /// How many incremental fetch sessions are kept (KIP-227).
         "max.incremental.fetch.session.cache.slots" max_incremental_fetch_session_cache_slots: usize = "1000" in 0..=INT;
-        /// How many partitions one answer to `DescribeTopicPartitions` holds at most (KIP-966).
+        /// The maximum number of partitions in one `DescribeTopicPartitions` response (KIP-966).
         "max.request.partition.size.limit" max_request_partition_size_limit: i32 = "2000" in 1..=INT;
     }
     "Limits" {
@@ -265,271 +274,275 @@ options! {
         "max.producer.states" max_producer_states: u64 = "20000000" in 1..=LONG;
     }
     "Security" {
-        /// What the nodes of a cluster know and nobody else: at least 32 characters, such as `openssl rand -base64 32` prints, the same on
-        /// all. It alone secures a cluster: nodes prove it to each other, clients log in, and may do what ACLs allow. Several may stand
-        /// here, with commas between them, while one takes the place of another: the first is used, and all are accepted.
+        /// The shared secret of the cluster: at least 32 characters, such as the output of `openssl rand -base64 32`,
+        /// and the same on all nodes. Setting it secures the cluster: nodes authenticate each other, clients must
+        /// authenticate, and ACLs are enforced. For secret rotation, list several secrets separated by commas: the
+        /// first is used, and all are accepted.
         "cluster.secret" cluster_secret: Option<Secret> = "";
-        /// A file with that secret, in its place.
+        /// A file that contains the secret, instead of `cluster.secret`.
         "cluster.secret.file" cluster_secret_file: Option<PathBuf> = "";
-        /// The password of the user `admin`, who may do everything. A node without others needs only this to be secured.
-        "admin.password" admin_password: Option<Secret> = "", shown "made from the secret; `chronik-server client-properties` prints it";
-        /// A file with that password, in its place.
+        /// The password of the super user `admin`. This setting alone secures a single node.
+        "admin.password" admin_password: Option<Secret> = "", shown "derived from the cluster secret; `chronik-server client-properties` prints it";
+        /// A file that contains the password, instead of `admin.password`.
         "admin.password.file" admin_password_file: Option<PathBuf> = "";
-        /// What reads metrics and `/cluster` of a secured node over HTTP, as `Authorization: Bearer TOKEN`. Strangers are told a verdict on
-        /// its health only.
-        "metrics.token" metrics_token: Option<Secret> = "", shown "made from the secret; `chronik-server client-properties` prints it";
-        /// A file with that token, in its place.
+        /// The token for reading metrics and `/cluster` from a secured node, sent as `Authorization: Bearer TOKEN`.
+        /// Unauthenticated clients get only the health status.
+        "metrics.token" metrics_token: Option<Secret> = "", shown "derived from the cluster secret; `chronik-server client-properties` prints it";
+        /// A file that contains the token, instead of `metrics.token`.
         "metrics.token.file" metrics_token_file: Option<PathBuf> = "";
-        /// Whether the settings for that are in force. With `transition` whoever does not prove who he is comes in all the same, so that
-        /// nodes and clients can learn it one after the other. `off` opens a cluster that was secured.
+        /// Whether authentication and authorization are enforced. `transition` also accepts unauthenticated
+        /// connections, so that nodes and clients can be migrated one at a time. `off` disables security on a cluster
+        /// that was secured.
         "security" security: Option<SecurityMode> = "", shown "`enforced` with a secret or a password";
-        /// How clients may log in: `SCRAM-SHA-512`, `SCRAM-SHA-256`, `PLAIN` and `OAUTHBEARER`.
-        "sasl.enabled.mechanisms" sasl_enabled_mechanisms: Option<String> = "", shown "both SCRAM, and over TLS PLAIN too, and OAUTHBEARER if it is set up";
-        /// Where an issuer of tokens publishes its keys, as `https://…` or `file:/…`: clients may log in by OAUTHBEARER with tokens that
-        /// it has signed. They are read again each hour, and when a token names another key.
+        /// The enabled SASL mechanisms: any of `SCRAM-SHA-512`, `SCRAM-SHA-256`, `PLAIN` and `OAUTHBEARER`.
+        "sasl.enabled.mechanisms" sasl_enabled_mechanisms: Option<String> = "", shown "both SCRAM mechanisms, PLAIN over TLS, and OAUTHBEARER if configured";
+        /// The token issuer's JWKS endpoint, as `https://…` or `file:/…`. Clients can authenticate by OAUTHBEARER with
+        /// tokens signed by its keys. The keys are reloaded every hour, and when a token names an unknown key.
         "sasl.oauthbearer.jwks.endpoint.url" sasl_oauthbearer_jwks_endpoint_url: Option<String> = "";
-        /// A PEM file of the authorities by which that server is trusted.
-        "sasl.oauthbearer.jwks.ca" sasl_oauthbearer_jwks_ca: Option<PathBuf> = "", shown "those of the system";
-        /// For whom tokens have to be: one of these must be in their `aud`.
+        /// A PEM file with the CA certificates used to verify the JWKS endpoint.
+        "sasl.oauthbearer.jwks.ca" sasl_oauthbearer_jwks_ca: Option<PathBuf> = "", shown "the system's CA certificates";
+        /// The accepted token audiences. A token's `aud` claim must contain one of them.
         "sasl.oauthbearer.expected.audience" sasl_oauthbearer_expected_audience: Option<String> = "";
-        /// By whom tokens have to be: their `iss`.
+        /// The accepted token issuer, compared with the `iss` claim.
         "sasl.oauthbearer.expected.issuer" sasl_oauthbearer_expected_issuer: Option<String> = "";
-        /// What in a token names the user.
+        /// The token claim that holds the user name.
         "sasl.oauthbearer.sub.claim.name" sasl_oauthbearer_sub_claim_name: String = "sub";
-        /// How far the clocks of this node and of the issuer may differ, in seconds.
+        /// The allowed clock skew between this node and the token issuer, in seconds.
         "sasl.oauthbearer.clock.skew.seconds" sasl_oauthbearer_clock_skew_seconds: u32 = "30" in 0..=3_600;
-        /// After how long clients have to log in again, in milliseconds; they do so by themselves. 0 asks for none (KIP-368).
+        /// How long a SASL session lasts before the client must re-authenticate, in milliseconds. Clients do so
+        /// automatically. 0 disables re-authentication (KIP-368).
         "connections.max.reauth.ms" connections_max_reauth_ms: u64 = "0" in 0..=LONG;
-        /// How long a client waits for the answer that it is not let in, in milliseconds.
+        /// The delay before a client is notified of failed authentication, in milliseconds.
         "connection.failed.authentication.delay.ms" connection_failed_authentication_delay_ms: u64 = "100" in 0..=INT;
-        /// Who may do everything whatever ACLs say, as `User:alice;User:bob`.
+        /// The principals that bypass all ACLs, as `User:alice;User:bob`.
         "super.users" super_users: Option<String> = "";
-        /// Kafka's name for having ACLs decide where there is no secret. Only its `StandardAuthorizer` can be meant.
+        /// Kafka's setting to enable ACL authorization without a cluster secret. Only Kafka's `StandardAuthorizer` is
+        /// accepted.
         "authorizer.class.name" authorizer_class_name: Option<String> = "";
-        /// Whether everybody may do everything with what no ACL names.
+        /// Whether all users have full access to resources that no ACL matches.
         "allow.everyone.if.no.acl.found" allow_everyone_if_no_acl_found: bool = "false";
-        /// A PEM file with the certificate that clients are shown, and behind it those that vouch for it. Clients then speak TLS, and
-        /// set `security.protocol=SSL`. The file is read again when it changes.
+        /// A PEM file with the server certificate, followed by its intermediate certificates. Enables TLS for clients,
+        /// which then set `security.protocol=SSL`. The file is reloaded when it changes.
         "tls.cert" tls_cert: Option<PathBuf> = "";
-        /// A PEM file with the key of that certificate, without a password.
+        /// A PEM file with the unencrypted private key for `tls.cert`.
         "tls.key" tls_key: Option<PathBuf> = "";
-        /// A PEM file of authorities. Each client has to show a certificate of theirs, whose subject is its user.
+        /// A PEM file with CA certificates for mutual TLS. Each client must present a certificate issued by one of
+        /// them; its subject is the client's principal.
         "tls.client.ca" tls_client_ca: Option<PathBuf> = "";
-        /// A PEM file with both the certificate and its key, for listeners with the protocol SSL.
+        /// A PEM file with both the certificate and its private key, for listeners with the SSL protocol.
         "ssl.keystore.location" ssl_keystore_location: Option<PathBuf> = "";
-        /// The format of that file. Others than PEM stop the start, which says what converts them.
+        /// The format of the key store. Any format other than PEM fails at startup, with instructions for converting
+        /// it.
         "ssl.keystore.type" ssl_keystore_type: StoreType = "PEM";
-        /// The certificate itself in PEM form, in place of a file.
+        /// The certificate chain in PEM format, instead of a file.
         "ssl.keystore.certificate.chain" ssl_keystore_certificate_chain: Option<Secret> = "";
-        /// Its key itself in PEM form, in place of a file.
+        /// The private key in PEM format, instead of a file.
         "ssl.keystore.key" ssl_keystore_key: Option<Secret> = "";
-        /// A PEM file of the authorities whose certificates clients may show.
+        /// A PEM file with the CA certificates used to verify client certificates.
         "ssl.truststore.location" ssl_truststore_location: Option<PathBuf> = "";
-        /// The format of that file, as with `ssl.keystore.type`.
+        /// The format of the trust store; see `ssl.keystore.type`.
         "ssl.truststore.type" ssl_truststore_type: StoreType = "PEM";
-        /// The authorities themselves in PEM form, in place of a file.
+        /// The CA certificates in PEM format, instead of a file.
         "ssl.truststore.certificates" ssl_truststore_certificates: Option<Secret> = "";
-        /// Whether clients show certificates. With `requested` whoever shows none is `User:ANONYMOUS`.
+        /// Whether clients authenticate with a certificate. With `requested`, a client without one is `User:ANONYMOUS`.
         "ssl.client.auth" ssl_client_auth: Option<ClientAuth> = "", shown "`required` with `tls.client.ca`, otherwise `none`";
-        /// Which user a certificate's subject stands for: `RULE:pattern/replacement/` with `L` or `U` behind it for small or capital
-        /// letters, or `DEFAULT` for the subject itself, separated by commas. The first pattern that matches the whole subject counts.
-        /// Where none does, the client is refused.
+        /// Comma-separated rules that map a certificate's subject to a user name: `RULE:pattern/replacement/`,
+        /// optionally followed by `L` or `U` for lower or upper case, or `DEFAULT` for the subject itself. The first
+        /// pattern that matches the whole subject applies. If none matches, the client is rejected.
         "ssl.principal.mapping.rules" ssl_principal_mapping_rules: PrincipalRules = "DEFAULT";
-        /// The versions of TLS that clients may speak.
+        /// The enabled TLS versions.
         "ssl.enabled.protocols" ssl_enabled_protocols: String = "TLSv1.2,TLSv1.3";
-        /// The ciphers that clients may use, by Java's names. Those that Chronik lacks are passed over.
-        "ssl.cipher.suites" ssl_cipher_suites: Option<String> = "", shown "all that are secure";
+        /// The enabled cipher suites, by their Java names. Unsupported suites are ignored.
+        "ssl.cipher.suites" ssl_cipher_suites: Option<String> = "", shown "all secure suites";
     }
     "Topics" {
-        /// The partitions of a topic that is created without saying how many.
+        /// The default number of partitions of a new topic.
         "num.partitions" num_partitions: i32 = "3" in 1..=INT;
-        /// The replicas of each partition of a topic that is created without saying how many; never more than there
-        /// are nodes.
+        /// The default replication factor of a new topic, capped at the number of nodes.
         "replication.factor" replication_factor: i16 = "3" in 1..=32_767, alias "default.replication.factor";
-        /// How many replicas must have a record before a producer with `acks=all` is told so.
+        /// The minimum number of in-sync replicas for a write with `acks=all` to succeed.
         "min.insync.replicas" min_insync_replicas: i32 = "1" in 1..=INT;
-        /// Whether partitions go back to their first replica by themselves, some seconds after that is in service and in sync
-        /// again. `kafka-leader-election.sh` gives them back where this is off.
+        /// Whether leadership returns to the preferred replica automatically, a few seconds after that replica is
+        /// active and in sync again. If disabled, use `kafka-leader-election.sh`.
         "auto.leader.rebalance.enable" auto_leader_rebalance_enable: bool = "true";
-        /// How long a replica may be behind its leader before it leaves the ISR, in milliseconds.
+        /// How long a follower may lag behind its leader before it is removed from the ISR, in milliseconds.
         "replica.lag.time.max.ms" replica_lag_time_max_ms: u64 = "30000" in 1..=LONG;
-        /// How long a leader may hold the fetch of a follower while there is nothing new, in milliseconds.
+        /// How long a leader may hold a follower's fetch while there is no new data, in milliseconds.
         "replica.fetch.wait.max.ms" replica_fetch_wait_max_ms: i32 = "500" in 1..=INT;
-        /// What a follower takes of one partition at a time, in bytes; a single batch that is larger is still taken.
+        /// The maximum bytes per partition in a follower's fetch. A single larger batch is still returned.
         "replica.fetch.max.bytes" replica_fetch_max_bytes: i32 = "1048576" in 1..=INT;
-        /// What a follower takes at a time, in bytes; a single batch that is larger is still taken. The default is lowered so that
-        /// the fetches from all leaders fit a sixteenth of `memory.bytes`.
+        /// The maximum size of the response to a follower's fetch, in bytes. A single larger batch is still returned.
+        /// The default is lowered so that the fetches from all leaders fit in a sixteenth of `memory.bytes`.
         "replica.fetch.response.max.bytes" replica_fetch_response_max_bytes: i32 = "10485760" in 1..=INT;
         /// How long a follower waits for a silent leader, beyond `replica.fetch.wait.max.ms`, before it reconnects, in milliseconds.
         /// An unreachable host is detected within a few seconds regardless.
         "replica.socket.timeout.ms" replica_socket_timeout_ms: u64 = "30000" in 1..=INT;
-        /// Whether a topic that a client asks for and that does not exist is created.
+        /// Whether a topic is created automatically when a client first uses it.
         "auto.create.topics.enable" auto_create_topics_enable: bool = "true";
         /// Whether clients may delete topics.
         "delete.topic.enable" delete_topic_enable: bool = "true";
         /// The largest record batch that a producer may send, in bytes, as it is stored.
         "message.max.bytes" message_max_bytes: i32 = "1048588" in 0..=INT;
-        /// How batches are stored: as the producer compressed them (`producer`), without compression (`uncompressed`), or
-        /// with one codec.
+        /// The compression of stored batches: the producer's (`producer`), none (`uncompressed`), or a specific codec.
         "compression.type" compression_type: CompressionType = "producer";
-        /// The level of gzip where `compression.type` has the broker compress, 1 to 9. -1 leaves it to gzip.
+        /// The gzip level, 1 to 9, if `compression.type` makes the broker compress. -1 is gzip's default.
         "compression.gzip.level" compression_gzip_level: i32 = "-1" in -1..=9;
-        /// The level of lz4 where `compression.type` has the broker compress.
+        /// Accepted for compatibility with Kafka. It has no effect: Chronik's LZ4 encoder has a single level.
         "compression.lz4.level" compression_lz4_level: i32 = "9" in 1..=17;
-        /// The level of zstd where `compression.type` has the broker compress.
+        /// The zstd level, if `compression.type` makes the broker compress.
         "compression.zstd.level" compression_zstd_level: i32 = "3" in -131_072..=22;
-        /// Whether a replica that was not in sync may lead when no other is left, at the price of losing records.
+        /// Whether an out-of-sync replica may become leader if no in-sync replica is available. This can lose records.
         "unclean.leader.election.enable" unclean_leader_election_enable: bool = "false";
         /// Whether record timestamps are the producer's (`CreateTime`) or the broker's (`LogAppendTime`).
         "log.message.timestamp.type" log_message_timestamp_type: TimestampType = "CreateTime";
-        /// How far before the broker's clock a record's timestamp may lie, in milliseconds.
+        /// How much earlier than the broker's clock a record's timestamp may be, in milliseconds.
         "log.message.timestamp.before.max.ms" log_message_timestamp_before_max_ms: i64 = "9223372036854775807" in 0..=LONG;
-        /// How far after the broker's clock a record's timestamp may lie, in milliseconds.
+        /// How much later than the broker's clock a record's timestamp may be, in milliseconds.
         "log.message.timestamp.after.max.ms" log_message_timestamp_after_max_ms: i64 = "3600000" in 0..=LONG;
-        /// How long a producer that sends nothing is remembered, for telling its duplicates, in milliseconds.
+        /// How long the state of an idle producer is kept to detect duplicates, in milliseconds.
         "producer.id.expiration.ms" producer_id_expiration_ms: i32 = "86400000" in 1..=INT;
     }
     "Groups" {
-        /// How long a group that was empty waits for more members after the first, in milliseconds.
+        /// How long the first rebalance of an empty group waits for more members, in milliseconds.
         "group.initial.rebalance.delay.ms" group_initial_rebalance_delay_ms: u64 = "3000" in 0..=INT;
-        /// The shortest session timeout that a member may ask for, in milliseconds.
+        /// The minimum session timeout that a member may request, in milliseconds.
         "group.min.session.timeout.ms" group_min_session_timeout_ms: i32 = "6000" in 1..=INT;
-        /// The longest session timeout that a member may ask for, in milliseconds.
+        /// The maximum session timeout that a member may request, in milliseconds.
         "group.max.session.timeout.ms" group_max_session_timeout_ms: i32 = "1800000" in 1..=INT;
-        /// The most members of one group.
+        /// The maximum number of members in one group.
         "group.max.size" group_max_size: usize = "2147483647" in 1..=INT;
-        /// The longest metadata that may be committed with an offset.
+        /// The maximum size of the metadata committed with an offset.
         "offset.metadata.max.bytes" offset_metadata_max_bytes: usize = "4096" in 0..=INT;
-        /// How long a request of a group waits for what it writes to be replicated, in milliseconds.
+        /// How long an offset commit or another group request waits for its records to be replicated, in milliseconds.
         "offsets.commit.timeout.ms" offsets_commit_timeout_ms: u64 = "5000" in 1..=INT;
         /// How long the offsets of a group are kept once it has no members, in minutes.
         "offsets.retention.minutes" offsets_retention_minutes: i32 = "10080" in 1..=INT;
-        /// How often to look for offsets that are kept no longer, in milliseconds.
+        /// How often to check for expired offsets, in milliseconds.
         "offsets.retention.check.interval.ms" offsets_retention_check_interval_ms: u64 = "600000" in 1..=LONG;
-        /// The partitions of `__consumer_offsets`. It is created when the first group is looked for, and the number
-        /// must not change afterwards.
+        /// The number of partitions of `__consumer_offsets`. The topic is created on the first lookup of a group
+        /// coordinator; do not change the number afterwards.
         "offsets.topic.num.partitions" offsets_topic_num_partitions: i32 = "50" in 1..=INT;
-        /// The replicas of each partition of `__consumer_offsets`; never more than there are nodes.
+        /// The replication factor of `__consumer_offsets`, capped at the number of nodes.
         "offsets.topic.replication.factor" offsets_topic_replication_factor: i16 = "3" in 1..=32_767;
         /// The size of the segments of `__consumer_offsets`, in bytes.
         "offsets.topic.segment.bytes" offsets_topic_segment_bytes: i32 = "104857600" in 1_048_576..=INT;
     }
     "Transactions" {
-        /// The longest timeout that a producer may ask for, in milliseconds. A transaction that takes longer than its timeout is
-        /// aborted.
+        /// The maximum transaction timeout that a producer may request, in milliseconds. A transaction that exceeds its
+        /// timeout is aborted.
         "transaction.max.timeout.ms" transaction_max_timeout_ms: i32 = "900000" in 1..=INT;
-        /// After how long without a transaction a transactional id is forgotten, in milliseconds.
+        /// How long a transactional id may be unused before it expires, in milliseconds.
         "transactional.id.expiration.ms" transactional_id_expiration_ms: i32 = "604800000" in 1..=INT;
-        /// How often to look for such ids, in milliseconds.
+        /// How often to check for expired transactional ids, in milliseconds.
         "transaction.remove.expired.transaction.cleanup.interval.ms" transaction_remove_expired_transaction_cleanup_interval_ms: u64 = "3600000" in 1..=INT;
-        /// The partitions of `__transaction_state`. It is created when the first transactional id is looked for, and the number
-        /// must not change afterwards.
+        /// The number of partitions of `__transaction_state`. The topic is created on the first lookup of a transaction
+        /// coordinator; do not change the number afterwards.
         "transaction.state.log.num.partitions" transaction_state_log_num_partitions: i32 = "50" in 1..=INT;
-        /// The replicas of each partition of `__transaction_state`; never more than there are nodes.
+        /// The replication factor of `__transaction_state`, capped at the number of nodes.
         "transaction.state.log.replication.factor" transaction_state_log_replication_factor: i16 = "3" in 1..=32_767;
-        /// How many of them must be in sync for transactions to go on.
+        /// The minimum number of in-sync replicas of `__transaction_state` for transactions to proceed.
         "transaction.state.log.min.isr" transaction_state_log_min_isr: i32 = "2" in 1..=INT;
         /// The size of the segments of `__transaction_state`, in bytes.
         "transaction.state.log.segment.bytes" transaction_state_log_segment_bytes: i32 = "104857600" in 1_048_576..=INT;
     }
     "Storage" {
-        /// What becomes of old data: `delete` removes it, `compact` keeps the newest record of each key, and
-        /// `compact,delete` does both.
+        /// The default cleanup policy: `delete` removes old segments, `compact` keeps the latest record of each key,
+        /// and `compact,delete` does both.
         "log.cleanup.policy" log_cleanup_policy: CleanupPolicies = "delete";
-        /// How long records are kept, in milliseconds; -1 keeps them for ever. Comes before the same in minutes.
+        /// How long records are retained, in milliseconds; -1 sets no limit. Overrides `log.retention.minutes`.
         "log.retention.ms" log_retention_ms: Option<i64> = "" in -1..=LONG, shown "log.retention.minutes";
-        /// How long records are kept, in minutes; -1 keeps them for ever. Comes before the same in hours.
+        /// How long records are retained, in minutes; -1 sets no limit. Overrides `log.retention.hours`.
         "log.retention.minutes" log_retention_minutes: Option<i32> = "" in -1..=INT, shown "log.retention.hours";
-        /// How long records are kept, in hours; -1 keeps them for ever.
+        /// How long records are retained, in hours; -1 sets no limit.
         "log.retention.hours" log_retention_hours: i32 = "168" in -1..=INT;
-        /// How much of a partition is kept, in bytes; -1 sets no limit.
+        /// How much of a partition is retained, in bytes; -1 sets no limit.
         "log.retention.bytes" log_retention_bytes: i64 = "-1" in -1..=LONG;
-        /// How often to look for data that is kept no longer, in milliseconds.
+        /// How often to check for segments that are past their retention, in milliseconds.
         "log.retention.check.interval.ms" log_retention_check_interval_ms: u64 = "300000" in 1..=LONG;
         /// How long a disk operation may make no progress before the disk counts as stalled, in milliseconds. The node then reports
         /// not ready, and other in-sync replicas take over its partitions until the disk responds again.
         "disk.stall.timeout.ms" disk_stall_timeout_ms: u64 = "10000" in 1_000..=LONG;
-        /// A segment file of this many bytes is followed by a new one.
+        /// The size at which a new segment is rolled, in bytes.
         "log.segment.bytes" log_segment_bytes: i32 = "1073741824" in 1_048_576..=INT;
-        /// A segment with records is followed by a new one after this time, in milliseconds. Comes before the same in
-        /// hours.
+        /// The age at which a non-empty segment is rolled, in milliseconds. Overrides `log.roll.hours`.
         "log.roll.ms" log_roll_ms: Option<i64> = "" in 1..=LONG, shown "log.roll.hours";
-        /// A segment with records is followed by a new one after this time, in hours.
+        /// The age at which a non-empty segment is rolled, in hours.
         "log.roll.hours" log_roll_hours: i32 = "168" in 1..=INT;
-        /// By how much at most the time of rolling is varied, in milliseconds. Comes before the same in hours.
+        /// The maximum random jitter of the roll time, in milliseconds. Overrides `log.roll.jitter.hours`.
         "log.roll.jitter.ms" log_roll_jitter_ms: Option<i64> = "" in 0..=LONG, shown "log.roll.jitter.hours";
-        /// By how much at most the time of rolling is varied, in hours.
+        /// The maximum random jitter of the roll time, in hours.
         "log.roll.jitter.hours" log_roll_jitter_hours: i32 = "0" in 0..=INT;
-        /// How many bytes of log lie between two entries of an index.
+        /// The number of log bytes between two index entries.
         "log.index.interval.bytes" log_index_interval_bytes: i32 = "4096" in 0..=INT;
         /// The largest index file, in bytes.
         "log.index.size.max.bytes" log_index_size_max_bytes: i32 = "10485760" in 4..=INT;
-        /// How long the file of a removed segment stays, in milliseconds.
+        /// The delay before the files of a removed segment are deleted, in milliseconds.
         "log.segment.delete.delay.ms" log_segment_delete_delay_ms: i64 = "60000" in 0..=LONG;
-        /// After how many records a partition is synced to disk.
+        /// The number of records after which a partition is flushed to disk (fsync).
         "log.flush.interval.messages" log_flush_interval_messages: i64 = "9223372036854775807" in 1..=LONG;
-        /// After how long a partition is synced to disk, in milliseconds. Unset, the operating system decides.
+        /// The time after which a partition is flushed to disk (fsync), in milliseconds. If unset, the operating system
+        /// decides.
         "log.flush.interval.ms" log_flush_interval_ms: Option<i64> = "" in 0..=LONG, shown "never";
-        /// Whether compacted topics are cleaned.
+        /// Whether the log cleaner runs. Compaction requires it.
         "log.cleaner.enable" log_cleaner_enable: bool = "true";
-        /// The threads that clean compacted topics.
+        /// The number of log cleaner threads.
         "log.cleaner.threads" log_cleaner_threads: usize = "1" in 1..=1024;
-        /// How long the cleaner rests when there is nothing to clean, in milliseconds.
+        /// How long the cleaner sleeps when there is nothing to compact, in milliseconds.
         "log.cleaner.backoff.ms" log_cleaner_backoff_ms: u64 = "15000" in 0..=LONG;
-        /// The memory for the keys of what is being cleaned, over all threads, in bytes. The default is lowered to a sixteenth of
-        /// `memory.bytes`.
+        /// The total memory for deduplicating keys, over all cleaner threads, in bytes. The default is lowered to a
+        /// sixteenth of `memory.bytes`.
         "log.cleaner.dedupe.buffer.size" log_cleaner_dedupe_buffer_size: u64 = "134217728" in 0..=LONG;
-        /// The memory for reading and writing what is being cleaned, over all threads, in bytes.
+        /// The total memory for IO buffers, over all cleaner threads, in bytes.
         "log.cleaner.io.buffer.size" log_cleaner_io_buffer_size: usize = "524288" in 0..=INT;
-        /// How full the memory for keys may become.
+        /// The maximum load factor of the deduplication buffer.
         "log.cleaner.io.buffer.load.factor" log_cleaner_io_buffer_load_factor: f64 = "0.9" in 0..=1;
         /// How much the cleaner may read and write, in bytes per second.
         "log.cleaner.io.max.bytes.per.second" log_cleaner_io_max_bytes_per_second: f64 = "1.7976931348623157e308" in 0..=LONG;
-        /// The share of a compacted partition that must be uncleaned before it is cleaned.
+        /// The minimum ratio of uncompacted to total bytes at which a partition is compacted.
         "log.cleaner.min.cleanable.ratio" log_cleaner_min_cleanable_ratio: f64 = "0.5" in 0..=1;
-        /// How long a record of a compacted topic stays uncleaned at least, in milliseconds.
+        /// The minimum time that a record stays uncompacted, in milliseconds.
         "log.cleaner.min.compaction.lag.ms" log_cleaner_min_compaction_lag_ms: i64 = "0" in 0..=LONG;
-        /// How long a record of a compacted topic stays uncleaned at most, in milliseconds.
+        /// The maximum time that a record stays uncompacted, in milliseconds.
         "log.cleaner.max.compaction.lag.ms" log_cleaner_max_compaction_lag_ms: i64 = "9223372036854775807" in 1..=LONG;
-        /// How long delete markers of compacted topics are kept, in milliseconds.
+        /// How long tombstones are retained in compacted topics, in milliseconds.
         "log.cleaner.delete.retention.ms" log_cleaner_delete_retention_ms: i64 = "86400000" in 0..=LONG;
-        /// How often everything on the disk is read and held against its checksums, in milliseconds, beginning at start.
-        /// What is damaged there is repaired with what another replica has.
+        /// How often all stored data is verified against its checksums, in milliseconds; the first scrub begins at
+        /// startup. Corrupt data is repaired from another replica.
         "log.scrub.interval.ms" log_scrub_interval_ms: u64 = "86400000" in 1..=LONG;
-        /// How much is read for that, in bytes per second.
+        /// The maximum read rate of the scrub, in bytes per second.
         "log.scrub.max.bytes.per.second" log_scrub_max_bytes_per_second: f64 = "16777216" in 1..=LONG;
-        /// The threads that check partitions at start.
+        /// The number of threads that recover partitions at startup.
         "num.recovery.threads.per.data.dir" num_recovery_threads_per_data_dir: usize = "2" in 1..=1024;
     }
     "Diagnostics" {
-        /// What is logged: a level (`error`, `warn`, `info`, `debug`, `trace`, `off`) or a list such as
+        /// The log level (`error`, `warn`, `info`, `debug`, `trace`, `off`), or a list of levels by logger such as
         /// `info,chronik_log=debug`.
         "log" log: LogFilter = "info";
-        /// How log lines look: `text`, in Kafka's layout, or `json`, one object a line.
+        /// The log format: `text` (Kafka's layout) or `json` (one object per line).
         "log.format" log_format: LogFormat = "text";
     }
 }
 
-/// What a change at run time does.
+/// When a dynamic config change takes effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RunTimeChange {
-    /// It is in force at once.
-    AtOnce,
-    /// It is in force from the next start on.
-    AtNextStart,
-    /// It is accepted, as by Kafka, and changes nothing.
+    /// Immediately.
+    Immediate,
+    /// After a restart.
+    AfterRestart,
+    /// Never: the change is accepted, as in Kafka, but ignored.
     Accepted,
 }
 
-/// What can be changed at run time and is in force from the next start on.
-const CHANGED_AT_NEXT_START: &[&str] =
+/// Dynamic configs that take effect after a restart.
+const DYNAMIC_AFTER_RESTART: &[&str] =
     &["log.cleaner.threads", "num.recovery.threads.per.data.dir", "producer.id.expiration.ms"];
 
-/// What Kafka changes at run time, and is settled here before anything is known of that.
+/// Configs that are dynamic in Kafka, but that Chronik applies before it has read the dynamic configs.
 const ACCEPTED_AT_RUN_TIME: &[&str] = &["num.network.threads"];
 
-/// What can be changed at run time beside the defaults of topic configs.
-const CHANGED_AT_ONCE: &[&str] = &[
+/// Dynamic configs that take effect immediately, in addition to the defaults of topic configs.
+const DYNAMIC: &[&str] = &[
     "cluster.balance.enabled",
     "cluster.move.bytes.per.second",
     "cluster.replace.after.ms",
@@ -561,12 +574,12 @@ impl OptionSpec {
         flag_name(self.name)
     }
 
-    /// Whether its value is shown to nobody.
+    /// Whether its value must never be displayed.
     pub fn is_secret(&self) -> bool {
         self.value_type == ValueType::Secret
     }
 
-    /// What a value should look like.
+    /// Describes the valid values.
     pub fn form(&self) -> String {
         self.value_type.form(self.range)
     }
@@ -576,13 +589,13 @@ impl OptionSpec {
         self.doc.split_whitespace().collect::<Vec<_>>().join(" ")
     }
 
-    /// What a change at run time does; `None` where there can be none.
+    /// When a dynamic change takes effect; `None` if the setting is read-only.
     pub fn run_time_change(&self) -> Option<RunTimeChange> {
-        let is_behind_topics = || TOPIC_CONFIGS.iter().any(|def| def.broker_synonym == Some(self.name));
-        if CHANGED_AT_ONCE.contains(&self.name) || is_behind_topics() {
-            Some(RunTimeChange::AtOnce)
-        } else if CHANGED_AT_NEXT_START.contains(&self.name) {
-            Some(RunTimeChange::AtNextStart)
+        let is_topic_default = || TOPIC_CONFIGS.iter().any(|def| def.broker_synonym == Some(self.name));
+        if DYNAMIC.contains(&self.name) || is_topic_default() {
+            Some(RunTimeChange::Immediate)
+        } else if DYNAMIC_AFTER_RESTART.contains(&self.name) {
+            Some(RunTimeChange::AfterRestart)
         } else if ACCEPTED_AT_RUN_TIME.contains(&self.name) {
             Some(RunTimeChange::Accepted)
         } else {

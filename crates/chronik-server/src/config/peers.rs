@@ -1,4 +1,4 @@
-//! The list of a cluster's first nodes.
+//! The value of `cluster.peers`: the initial nodes of a cluster.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -17,15 +17,14 @@ use super::advertise::parse_host;
 pub struct Peers(Vec<Peer>);
 
 impl fmt::Display for Peers {
-    /// The list as it can be written in a configuration, with every id named, in one form for all lists that mean
-    /// the same.
+    /// The canonical form of the list, with explicit ids. It is a valid setting, and equal for equivalent lists.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&format_peers(&self.0))
     }
 }
 
 impl From<Vec<Peer>> for Peers {
-    /// Each node stands for itself: two of one id are not looked for.
+    /// Does not check for duplicate ids.
     fn from(mut peers: Vec<Peer>) -> Self {
         peers.sort_by_key(|peer| peer.id);
         Self(peers)
@@ -49,7 +48,7 @@ impl Peers {
     }
 }
 
-/// Why a text is no list of peers.
+/// Why a string is not a valid peer list.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum PeersError {
     /// Nothing between two commas.
@@ -65,7 +64,7 @@ pub enum PeersError {
         entry: String,
     },
     /// Not a host.
-    #[error("'{host}' in '{entry}' is no host name or IP address")]
+    #[error("'{host}' in '{entry}' is not a host name or IP address")]
     Host {
         /// The part in question.
         host: String,
@@ -73,7 +72,7 @@ pub enum PeersError {
         entry: String,
     },
     /// Not a port.
-    #[error("'{port}' in '{entry}' is no port from 1 to 65535")]
+    #[error("'{port}' in '{entry}' is not a port from 1 to 65535")]
     Port {
         /// The part in question.
         port: String,
@@ -81,7 +80,7 @@ pub enum PeersError {
         entry: String,
     },
     /// Not an id.
-    #[error("'{id}' in '{entry}' is no node id from 0 to 2147483647")]
+    #[error("'{id}' in '{entry}' is not a node id from 0 to 2147483647")]
     Id {
         /// The part in question.
         id: String,
@@ -89,7 +88,7 @@ pub enum PeersError {
         entry: String,
     },
     /// Two nodes of one id.
-    #[error("node id {id} stands for both '{first}' and '{second}'")]
+    #[error("node id {id} is used by both '{first}' and '{second}'")]
     SameId {
         /// The id.
         id: NodeId,
@@ -99,7 +98,7 @@ pub enum PeersError {
         second: String,
     },
     /// One port for two purposes.
-    #[error("port {port} of {host} is given twice")]
+    #[error("port {port} of {host} is listed twice")]
     SamePort {
         /// The host.
         host: String,
@@ -163,14 +162,14 @@ fn parse_peer(place: i64, entry: &str) -> Result<Peer, PeersError> {
             .ok_or_else(|| PeersError::Port { port: text.to_owned(), entry: entry.to_owned() })
     };
     let (kafka_port, raft_port) = (port(kafka_port)?, port(raft_port)?);
-    // Names are the same in any case, and lists are compared between nodes.
+    // Host names are case-insensitive, and nodes compare their lists.
     let host = parse_host(host)
         .ok_or_else(|| PeersError::Host { host: host.to_owned(), entry: entry.to_owned() })?
         .to_ascii_lowercase();
     Ok(Peer { id: NodeId(id), host, kafka_port, raft_port })
 }
 
-/// Whether a host means the machine that looks for it.
+/// Whether a host is a loopback name or address.
 pub(crate) fn is_loopback(host: &str) -> bool {
     host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
 }

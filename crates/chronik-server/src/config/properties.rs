@@ -1,7 +1,7 @@
-//! Kafka's `server.properties`: the syntax of Java's property files, and what Chronik makes of the settings.
+//! Reads settings from a Kafka `server.properties`.
 //!
-//! A file that was written for Kafka holds settings that Chronik does not have. They are named and passed over, so that
-//! a broker can be tried with the file that is there. A setting that Chronik has must be possible.
+//! Unsupported settings are logged and ignored, so that Chronik can be tried with an existing file. Supported settings
+//! must have valid values.
 
 use std::path::Path;
 
@@ -11,13 +11,13 @@ use chronik_client::parse_properties;
 use super::load::{ConfigError, Origin, Values, Written, translated_names};
 use super::options::option;
 use super::secured::is_jaas;
-use super::security::{is_for_listener, refuse_code, refuse_for_listener};
+use super::security::{is_for_listener, reject_per_listener, reject_plugin};
 use super::timeouts::{KAFKA_TIMEOUTS, check_kafka_timeouts};
 
-/// Defaults of Kafka's that whoever writes a file for Kafka counts on, where Chronik's are others.
-const KAFKAS_DEFAULTS: [(&str, &str); 1] = [("num.partitions", "1")];
+/// Kafka's defaults that differ from Chronik's, and that a file written for Kafka relies on.
+const KAFKA_DEFAULTS: [(&str, &str); 1] = [("num.partitions", "1")];
 
-/// Takes the settings out of a property file.
+/// Reads the settings from a properties file.
 pub(super) fn read_properties(values: &mut Values, path: &Path, text: &str) -> Result<(), ConfigError> {
     let properties = parse_properties(text).map_err(|(line, message)| ConfigError::Syntax {
         path: path.to_owned(),
@@ -25,14 +25,14 @@ pub(super) fn read_properties(values: &mut Values, path: &Path, text: &str) -> R
         message,
     })?;
     let written = |name: &str| Written { name: name.to_owned(), origin: Origin::File(path.to_owned()) };
-    for (name, default) in KAFKAS_DEFAULTS {
+    for (name, default) in KAFKA_DEFAULTS {
         values.set_default(name, default);
     }
     if let (Some(node_id), Some(broker_id)) = (properties.get("node.id"), properties.get("broker.id"))
         && node_id.trim() != broker_id.trim()
     {
         return Err(ConfigError::Contradiction(format!(
-            "{} is '{node_id}', but {} is '{broker_id}'; they should be the same, or one be left out",
+            "{} is '{node_id}', but {} is '{broker_id}'; make them equal, or remove one",
             written("node.id"),
             written("broker.id"),
         )));
@@ -49,7 +49,7 @@ pub(super) fn read_properties(values: &mut Values, path: &Path, text: &str) -> R
             continue;
         }
         let value = value.trim();
-        // Kafka's newer name for the same thing comes first where both are there.
+        // If both names are present, Kafka's newer one wins.
         let newer = match name.as_str() {
             "broker.id" => Some("node.id"),
             "log.dir" => Some("log.dirs"),
@@ -58,31 +58,31 @@ pub(super) fn read_properties(values: &mut Values, path: &Path, text: &str) -> R
         if newer.is_some_and(|newer| properties.contains_key(newer)) {
             continue;
         }
-        refuse_code(&written(name), value)?;
-        refuse_for_listener(&written(name), value, |name| properties.get(name).map(|text| text.trim()))?;
+        reject_plugin(&written(name), value)?;
+        reject_per_listener(&written(name), value, |name| properties.get(name).map(|text| text.trim()))?;
         let is_known = option(name).is_some() || translated_names().any(|translated| translated == name);
         if is_known || is_for_listener(name) || is_jaas(&written(name)) {
             values.set(name, Origin::File(path.to_owned()), value)?;
         } else if is_kafka_broker_config(name) {
             values.warn(format!(
-                "{} sets {name}, which Kafka knows and Chronik does not have; it has no effect",
+                "{} sets {name}, a Kafka setting that Chronik does not support; it has no effect",
                 path.display()
             ));
         } else {
             values.warn(format!(
-                "{} sets {name}, which is no setting of Chronik or Kafka; it has no effect",
+                "{} sets {name}, which is not a Chronik or Kafka setting; it has no effect",
                 path.display()
             ));
         }
     }
-    values.end_place()
+    values.end_source()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// Java refuses the first three, and takes half a character, which no path or name can have.
+    /// Java rejects the first three. It accepts a lone surrogate, which no path or name can contain.
     #[test]
     fn escapes_that_are_no_characters_are_told_with_their_line() {
         for escape in ["\\users", "\\u00e", "\\u+041", "\\ud83d."] {

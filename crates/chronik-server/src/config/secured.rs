@@ -1,13 +1,13 @@
-//! Whether a node is secured, and who may do what then.
+//! Derives the node's security mode, users and authorization from the settings.
 //!
-//! | set | nodes | clients | ACLs |
+//! | Setting | Nodes | Clients | ACLs |
 //! |---|---|---|---|
-//! | nothing | believe each other | may do everything | none |
-//! | `cluster.secret` | prove that they know it | log in | decide |
-//! | `admin.password` on a node without others | | log in | decide |
-//! | `authorizer.class.name` on a node without others | | as its listeners say | decide |
+//! | none | trust each other | have full access | not used |
+//! | `cluster.secret` | authenticate with it | authenticate | enforced |
+//! | `admin.password` on a standalone node | | authenticate | enforced |
+//! | `authorizer.class.name` on a standalone node | | as the listeners require | enforced |
 //!
-//! `security=transition` asks for all of that, and lets those come in too who do not do it yet.
+//! `security=transition` offers all of this, but also accepts unauthenticated connections.
 
 use std::io;
 use std::path::Path;
@@ -22,20 +22,20 @@ use super::value::SecurityMode;
 
 /// The user of the configuration.
 const ADMIN: &str = "admin";
-/// Whoever connects is shown a public key made from the secret, and could try short ones without asking anybody.
+/// Any peer can obtain a public key derived from the secret, so a short secret could be brute-forced offline.
 const SECRET_CHARS_MIN: usize = 32;
-/// Kafka's class of which Chronik does the same.
+/// The Kafka authorizer whose behaviour Chronik implements.
 const AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
-/// What may stand in `sasl.jaas.config`: the users of PLAIN, and what only a client would need.
+/// The login modules accepted in `sasl.jaas.config`: PLAIN for its users, and one that only a client would need.
 const LOGIN_MODULES: [&str; 2] = [
     "org.apache.kafka.common.security.plain.PlainLoginModule",
     "org.apache.kafka.common.security.scram.ScramLoginModule",
 ];
-/// What stands before a user's name there.
+/// The prefix of a user name in `sasl.jaas.config`.
 const JAAS_USER: &str = "user_";
 
-/// Reads a secret that stands in a file.
-fn take_secret(
+/// Reads a secret from a file.
+fn read_secret(
     config: &Config,
     setting: &'static str,
     (text, path): (Option<&Secret>, Option<&Path>),
@@ -44,14 +44,14 @@ fn take_secret(
     let Some(path) = path else { return Ok(text.cloned()) };
     let written = config.values.written(&format!("{setting}.file"));
     if text.is_some() {
-        return Err(ConfigError::Twice { first: config.values.written(setting), second: written });
+        return Err(ConfigError::Duplicate { first: config.values.written(setting), second: written });
     }
     let refuse = |what: &str| {
         Err(ConfigError::Contradiction(format!("{written} is '{}', which {what}", path.display())))
     };
     match read(path).map(String::from_utf8) {
         Err(error) => refuse(&format!("cannot be read: {error}")),
-        Ok(Err(_)) => refuse("is no text"),
+        Ok(Err(_)) => refuse("is not a text file"),
         Ok(Ok(text)) if text.trim().is_empty() => refuse("is empty"),
         Ok(Ok(text)) => Ok(Some(Secret::from(text.trim()))),
     }
@@ -64,11 +64,11 @@ impl Config {
         mut read: impl FnMut(&Path) -> io::Result<Vec<u8>>,
     ) -> Result<(), ConfigError> {
         let secret = (self.cluster_secret.as_ref(), self.cluster_secret_file.as_deref());
-        self.cluster_secret = take_secret(self, "cluster.secret", secret, &mut read)?;
+        self.cluster_secret = read_secret(self, "cluster.secret", secret, &mut read)?;
         let password = (self.admin_password.as_ref(), self.admin_password_file.as_deref());
-        self.admin_password = take_secret(self, "admin.password", password, &mut read)?;
+        self.admin_password = read_secret(self, "admin.password", password, &mut read)?;
         let token = (self.metrics_token.as_ref(), self.metrics_token_file.as_deref());
-        self.metrics_token = take_secret(self, "metrics.token", token, &mut read)?;
+        self.metrics_token = read_secret(self, "metrics.token", token, &mut read)?;
         Ok(())
     }
 
@@ -78,13 +78,13 @@ impl Config {
         all.map(str::trim).filter(|secret| !secret.is_empty()).map(Secret::from).collect()
     }
 
-    /// Whether nodes and clients prove who they are.
+    /// Whether nodes and clients must authenticate.
     pub fn security_mode(&self) -> SecurityMode {
         let is_wanted = self.cluster_secret.is_some() || self.admin_password.is_some();
         self.security.unwrap_or(if is_wanted { SecurityMode::Enforced } else { SecurityMode::Off })
     }
 
-    /// The password of `admin`, where there is such a user.
+    /// The password of `admin`, if that user exists.
     pub fn password_of_admin(&self) -> Option<Secret> {
         if self.security_mode() == SecurityMode::Off {
             return None;
@@ -92,7 +92,7 @@ impl Config {
         self.admin_password.clone().or_else(|| self.secrets().first().map(admin_password))
     }
 
-    /// What whoever reads metrics has to show, if anything.
+    /// The token required to read metrics, if any.
     pub fn token_for_metrics(&self) -> Option<Secret> {
         if self.security_mode() == SecurityMode::Off && self.metrics_token.is_none() {
             return None;
@@ -111,7 +111,7 @@ impl Config {
         }
     }
 
-    /// What the broker is told.
+    /// The broker's security configuration.
     pub(super) fn security_config(&self) -> SecurityConfig {
         let admin = self.password_of_admin().map(|password| (ADMIN.to_owned(), password));
         let named = self
@@ -134,7 +134,7 @@ impl Config {
             failed_login_delay_ms: self.connection_failed_authentication_delay_ms,
             noted: match self.security_mode() {
                 SecurityMode::Enforced => Some(true),
-                // Only whoever says so opens a cluster that was secured.
+                // Only an explicit `security=off` disables security on a secured cluster.
                 SecurityMode::Off => self.security.map(|_| false),
                 SecurityMode::Transition => None,
             },
@@ -147,13 +147,14 @@ impl Config {
         for (text, written) in self.values.jaas_configs() {
             let refuse = |what: &str| {
                 ConfigError::Unprotected(format!(
-                    "{written} {what}; Chronik reads users of it, as in {} required user_alice=\"her password\";",
+                    "{written} {what}; Chronik reads only users from it, as in {} required user_alice=\"her \
+                     password\";",
                     LOGIN_MODULES[0]
                 ))
             };
-            let entry = JaasEntry::parse(text).ok_or_else(|| refuse("cannot be read"))?;
+            let entry = JaasEntry::parse(text).ok_or_else(|| refuse("cannot be parsed"))?;
             if !LOGIN_MODULES.contains(&entry.module.as_str()) {
-                return Err(refuse("names a login module that Chronik does not have"));
+                return Err(refuse("names a login module that Chronik does not support"));
             }
             users.extend(
                 entry.options.into_iter().filter_map(|(name, password)| {
@@ -172,7 +173,8 @@ impl Config {
             let count = secret.expose().chars().count();
             if count < SECRET_CHARS_MIN {
                 return refuse(format!(
-                    "{} has {count} characters and needs {SECRET_CHARS_MIN}, or it could be guessed; make one with: openssl rand -base64 32",
+                    "{} has {count} characters, but needs at least {SECRET_CHARS_MIN}; generate one with: \
+                     openssl rand -base64 32",
                     written("cluster.secret")
                 ));
             }
@@ -183,15 +185,16 @@ impl Config {
             && !is_wanted
         {
             return refuse(format!(
-                "{} is '{}', but there is nothing to prove; set CHRONIK_CLUSTER_SECRET, the same on every node",
+                "{} is '{}', but no secret is configured; set CHRONIK_CLUSTER_SECRET to the same value on \
+                 every node",
                 written("security"),
                 mode.as_str()
             ));
         }
         if let Some(class) = self.authorizer_class_name.as_ref().filter(|class| *class != AUTHORIZER) {
             return refuse(format!(
-                "{} is '{class}', but Chronik does what {AUTHORIZER} does; set it to that, or take the line out if only clients \
-                 that you trust can reach this node",
+                "{} is '{class}', but Chronik supports only {AUTHORIZER}; set it to that, or remove the line \
+                 if only trusted clients can reach this node",
                 written("authorizer.class.name")
             ));
         }
@@ -203,8 +206,8 @@ impl Config {
             by.into_iter().find(|(_, is_set)| *is_set && self.has_others() && !has_secret)
         {
             return refuse(format!(
-                "{} is set, but whoever reaches the ports of this cluster could pose as one of its nodes; set CHRONIK_CLUSTER_SECRET too, \
-                 the same on every node",
+                "{} is set, but any host that reaches this cluster's ports could impersonate a node; also \
+                 set CHRONIK_CLUSTER_SECRET, to the same value on every node",
                 written(name)
             ));
         }
@@ -225,20 +228,21 @@ impl Config {
         self.jaas_users().map(drop)
     }
 
-    /// Whether anybody could log in who is known from the start.
+    /// Whether the settings define at least one user.
     pub(super) fn has_users(&self) -> bool {
         self.password_of_admin().is_some() || self.jaas_users().is_ok_and(|users| !users.is_empty())
     }
 
-    /// What to say of a node without the settings that a secured cluster has.
+    /// The error for a node of a secured cluster that lacks the security settings.
     pub fn is_open_by_accident(&self) -> Option<String> {
         let is_meant = self.security_mode() != SecurityMode::Off || self.security.is_some();
         (!is_meant).then(|| {
             let setting = if self.has_others() { "cluster.secret" } else { "admin.password" };
             let name = option(setting).map(super::OptionSpec::env_name).unwrap_or_default();
             format!(
-                "what this node keeps is secured, but neither CHRONIK_CLUSTER_SECRET nor CHRONIK_ADMIN_PASSWORD is set any more; set \
-                 {name} to what it was, or CHRONIK_SECURITY=off to open everything to everybody"
+                "the data directory belongs to a secured node, but neither CHRONIK_CLUSTER_SECRET nor \
+                 CHRONIK_ADMIN_PASSWORD is set; set {name} to its previous value, or set CHRONIK_SECURITY=off \
+                 to disable authentication and authorization"
             )
         })
     }

@@ -1,12 +1,12 @@
-//! How clients are let in: what each listener asks of them, by Chronik's settings and by Kafka's.
+//! Derives each listener's TLS and SASL configuration from Chronik's and Kafka's settings.
 //!
-//! | a listener | speaks |
+//! | Listener | Protocol |
 //! |---|---|
-//! | that Kafka's `listeners` names | what `listener.security.protocol.map` says, or else its own name |
-//! | that only Chronik's settings have | TLS where `tls.cert` is set |
+//! | named in Kafka's `listeners` | from `listener.security.protocol.map`, or else its own name |
+//! | defined only by Chronik's settings | TLS if `tls.cert` is set |
 //!
-//! A setting with a listener's name before it, `listener.name.external.ssl.client.auth`, comes before the one for all. What would
-//! be served less protected than a setting promises stops the start.
+//! A per-listener setting, such as `listener.name.external.ssl.client.auth`, overrides the general one. Startup fails
+//! if a listener would have less protection than configured.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -17,30 +17,30 @@ use chronik_net::tls::{self, ClientAuth, Pem, PrincipalRules, TlsSettings};
 use chronik_security::{Mechanism, Secret};
 
 use super::external::ExternalListeners;
-use super::listeners::Described;
+use super::listeners::ListenerDefinition;
 use super::load::{ConfigError, Written};
 use super::options::{Config, option};
 use super::value::SecurityMode;
 
-/// What stands before a setting for one listener.
-pub(super) const OF_LISTENER: &str = "listener.name.";
+/// The prefix of a per-listener setting.
+pub(super) const LISTENER_PREFIX: &str = "listener.name.";
 
-/// The settings that there are for one listener too, by how they begin.
-const FOR_ONE_LISTENER: [&str; 3] = ["ssl.", "sasl.enabled.mechanisms", CREATION_RATE];
-/// The settings that protect, and that Kafka has for one listener too while Chronik has not, by how they begin.
-const FOR_WHOLE_NODE: [&str; 2] = ["sasl.oauthbearer.", "connections.max.reauth.ms"];
-/// A listener's value of this setting holds beside the node's, and not in its place.
+/// The prefixes of the settings that can be set per listener.
+const PER_LISTENER: [&str; 3] = ["ssl.", "sasl.enabled.mechanisms", CREATION_RATE];
+/// The prefixes of security settings that Kafka supports per listener, but Chronik only per node.
+const PER_NODE: [&str; 2] = ["sasl.oauthbearer.", "connections.max.reauth.ms"];
+/// A listener's value for this setting applies in addition to the node's.
 const CREATION_RATE: &str = "max.connection.creation.rate";
 
-/// Settings of Kafka's that name code of its user's, which would decide who comes in.
-const CODE: [&str; 4] = [
+/// Kafka settings that name a Java plugin which controls access.
+const PLUGIN_SETTINGS: [&str; 4] = [
     "principal.builder.class",
     "sasl.oauthbearer.jwt.validator.class",
     "sasl.server.callback.handler.class",
     "ssl.engine.factory.class",
 ];
-/// Kafka's own classes for these, which do what Chronik does.
-const KAFKAS_CODE: [&str; 3] =
+/// Kafka's built-in classes for those settings, whose behaviour Chronik implements.
+const KAFKA_BUILTIN_CLASSES: [&str; 3] =
     ["DefaultKafkaPrincipalBuilder", ".DefaultJwtValidator", ".BrokerJwtValidator"];
 
 /// How a listener talks with clients, by Kafka's names.
@@ -84,41 +84,42 @@ impl fmt::Display for Protocol {
     }
 }
 
-/// What a listener asks of whoever comes by it.
+/// The security requirements of one listener.
 #[derive(Clone, Debug)]
 pub struct ListenerSettings {
-    /// The name under which it is known to the other nodes; `None` for the listener that every node has.
+    /// The name that other nodes know it by; `None` for the main listener.
     pub name: Option<Arc<str>>,
-    /// What it is called in logs.
+    /// Its name in logs.
     pub shown: String,
     /// How it speaks TLS, if it does.
     pub tls: Option<TlsSettings>,
-    /// Which users clients are by their certificates, where these say it.
+    /// The principal mapping rules, if certificates determine the principal.
     pub rules: Option<PrincipalRules>,
-    /// How clients log in.
+    /// The enabled SASL mechanisms.
     pub mechanisms: Mechanisms,
-    /// Clients may come without TLS and without logging in, for the time in which they learn it.
+    /// Whether clients may connect without TLS and authentication, during a transition.
     pub is_lenient: bool,
     /// How many connections clients may open in a second, if the listener has a rate of its own.
     pub creation_rate: Option<u32>,
 }
 
-/// Refuses what Chronik could only pass over, and what would protect a Kafka.
-pub(super) fn refuse_code(written: &Written, text: &str) -> Result<(), ConfigError> {
-    let name = written.name.strip_prefix(OF_LISTENER).unwrap_or(&written.name);
-    let is_code = CODE.iter().any(|code| name.ends_with(code));
-    if is_code && !text.is_empty() && !KAFKAS_CODE.iter().any(|class| text.ends_with(class)) {
+/// Rejects a plugin setting that protects a Kafka broker, since Chronik could only ignore it.
+pub(super) fn reject_plugin(written: &Written, text: &str) -> Result<(), ConfigError> {
+    let name = written.name.strip_prefix(LISTENER_PREFIX).unwrap_or(&written.name);
+    let is_code = PLUGIN_SETTINGS.iter().any(|code| name.ends_with(code));
+    if is_code && !text.is_empty() && !KAFKA_BUILTIN_CLASSES.iter().any(|class| text.ends_with(class)) {
         return Err(ConfigError::Unprotected(format!(
-            "{written} is '{text}', but Chronik runs no Java, and would let in whoever that refuses; take the line out if \
-             nobody relies on it"
+            "{written} is '{text}', but Chronik cannot run Java plugins and would accept clients that this \
+             class rejects; remove the line if nothing relies on it"
         )));
     }
     Ok(())
 }
 
-/// Refuses a listener's own check of tokens or limit of sessions. Chronik has these for the whole node, and would let in more.
-/// `for_all` gives what the same file says for all listeners; a line that repeats that, or sets nothing, is let be.
-pub(super) fn refuse_for_listener<'a>(
+/// Rejects per-listener token validation or session limits: Chronik applies them per node, and would accept more
+/// clients than intended. `for_all` returns the same file's general value. A line that repeats it or is empty is
+/// accepted.
+pub(super) fn reject_per_listener<'a>(
     written: &Written,
     text: &str,
     for_all: impl Fn(&str) -> Option<&'a str>,
@@ -127,21 +128,22 @@ pub(super) fn refuse_for_listener<'a>(
         let sets_nothing = text.is_empty() || (setting, text) == ("connections.max.reauth.ms", "0");
         !sets_nothing && for_all(setting) != Some(text)
     };
-    let name = written.name.strip_prefix(OF_LISTENER).unwrap_or_default();
-    let mut settings = FOR_WHOLE_NODE.iter().filter_map(|start| name.get(name.rfind(start)?..));
+    let name = written.name.strip_prefix(LISTENER_PREFIX).unwrap_or_default();
+    let mut settings = PER_NODE.iter().filter_map(|start| name.get(name.rfind(start)?..));
     match settings.find(|setting| option(setting).is_some() && is_lost(setting)) {
         Some(setting) => Err(ConfigError::Unprotected(format!(
-            "{written} is for one listener, but Chronik has this setting for all listeners together; write it as {setting}"
+            "{written} is for one listener, but Chronik applies this setting to all listeners; set {setting} \
+             instead"
         ))),
         None => Ok(()),
     }
 }
 
-/// Whether there is a setting of this name for one listener.
+/// Whether `name` is a supported per-listener setting.
 pub(super) fn is_for_listener(name: &str) -> bool {
-    let setting = name.strip_prefix(OF_LISTENER).and_then(|rest| rest.split_once('.'));
+    let setting = name.strip_prefix(LISTENER_PREFIX).and_then(|rest| rest.split_once('.'));
     setting.is_some_and(|(_, setting)| {
-        FOR_ONE_LISTENER.iter().any(|known| setting.starts_with(known)) && option(setting).is_some()
+        PER_LISTENER.iter().any(|known| setting.starts_with(known)) && option(setting).is_some()
     })
 }
 
@@ -155,7 +157,7 @@ struct View<'a> {
 impl View<'_> {
     /// The text of a setting that has this listener's name before it.
     fn own_text(&self, name: &str) -> Option<(&str, Written)> {
-        self.config.values.of_listener(&format!("{OF_LISTENER}{}.{name}", self.kafka_name.as_ref()?))
+        self.config.values.of_listener(&format!("{LISTENER_PREFIX}{}.{name}", self.kafka_name.as_ref()?))
     }
 
     fn creation_rate(&self) -> Result<Option<u32>, ConfigError> {
@@ -163,12 +165,12 @@ impl View<'_> {
         text.parse().map(Some).map_err(|_| ConfigError::Value {
             written,
             value: text.to_owned(),
-            form: "a number of connections a second".to_owned(),
+            form: "a number of connections per second".to_owned(),
             detail: None,
         })
     }
 
-    /// The text of a setting and who wrote it, where somebody has.
+    /// The value and source of a setting, if it is set.
     fn text(&self, name: &str) -> Option<(&str, Written)> {
         let values = &self.config.values;
         self.own_text(name).or_else(|| {
@@ -185,7 +187,7 @@ impl View<'_> {
         self.text(name).map(|(text, written)| Pem::Setting(written.to_string(), Secret::from(text)))
     }
 
-    /// The words of a list, each as what `read` makes of it.
+    /// Parses each item of a list with `read`.
     fn list<T>(&self, name: &str, read: impl Fn(&str) -> Option<T>) -> Result<Vec<T>, ConfigError> {
         let Some((text, written)) = self.text(name) else { return Ok(Vec::new()) };
         let known: Vec<T> = text.split(',').filter_map(|word| read(word.trim())).collect();
@@ -194,7 +196,7 @@ impl View<'_> {
                 written,
                 value: text.to_owned(),
                 form: option(name).map(super::OptionSpec::form).unwrap_or_default(),
-                detail: Some("Chronik knows none of them".to_owned()),
+                detail: Some("Chronik supports none of them".to_owned()),
             });
         }
         Ok(known)
@@ -214,7 +216,7 @@ impl View<'_> {
 
     fn client_auth(&self, has_ca: bool) -> Result<ClientAuth, ConfigError> {
         let Some((text, written)) = self.text("ssl.client.auth") else {
-            // Whoever names authorities wants their certificates, or a password in their place where there are passwords.
+            // A configured CA makes client certificates required, or optional if passwords are an alternative.
             return Ok(match has_ca && self.config.tls_client_ca.is_some() {
                 false => ClientAuth::None,
                 true if self.config.security_mode() == SecurityMode::Off => ClientAuth::Required,
@@ -236,20 +238,20 @@ impl View<'_> {
         };
         if auth != ClientAuth::None && !has_ca {
             return Err(ConfigError::Contradiction(format!(
-                "{written} is '{text}', but nothing says whose certificates clients may have; set CHRONIK_TLS_CLIENT_CA or \
-                 ssl.truststore.location to a PEM file of the authorities"
+                "{written} is '{text}', but no CA is configured for client certificates; set \
+                 CHRONIK_TLS_CLIENT_CA or ssl.truststore.location to a PEM file with CA certificates"
             )));
         }
         Ok(auth)
     }
 
-    /// How clients log in. A password in clear text is for connections that are encrypted, unless somebody names PLAIN.
+    /// The enabled SASL mechanisms. PLAIN is offered only over TLS, unless it is listed explicitly.
     fn mechanisms(&self) -> Result<Mechanisms, ConfigError> {
         let has_tokens = self.config.token_settings().is_some();
         let named: Vec<Mechanism> = self.list("sasl.enabled.mechanisms", |name| name.parse().ok())?;
         if named.contains(&Mechanism::OAuthBearer) && !has_tokens {
             return Err(ConfigError::Contradiction(format!(
-                "{} names OAUTHBEARER, but nothing says whose tokens count; set sasl.oauthbearer.jwks.endpoint.url",
+                "{} includes OAUTHBEARER, but no token issuer is configured; set sasl.oauthbearer.jwks.endpoint.url",
                 self.config.values.written("sasl.enabled.mechanisms")
             )));
         }
@@ -295,7 +297,7 @@ impl View<'_> {
 }
 
 impl Config {
-    /// What each listener asks of clients, the one that every node has first.
+    /// The security requirements of each listener, the main listener first.
     pub fn listener_settings(&self) -> Result<Vec<ListenerSettings>, ConfigError> {
         let further = self.external_listeners.iter().flat_map(ExternalListeners::as_slice);
         let names = std::iter::once(None).chain(further.map(|listener| Some(listener.name.as_str())));
@@ -308,7 +310,7 @@ impl Config {
         let shown = kafka_name.or(name).unwrap_or("PLAINTEXT");
         let view = View { config: self, kafka_name: kafka_name.map(str::to_ascii_lowercase) };
         let (is_encrypted, because) = match &known {
-            Some(Described { name, protocol, written }) => (
+            Some(ListenerDefinition { name, protocol, written }) => (
                 protocol.is_encrypted(),
                 format!("{written} has the listener {name} with the protocol {protocol}"),
             ),
@@ -320,7 +322,8 @@ impl Config {
         let has_login = mode != SecurityMode::Off || protocol.is_some_and(Protocol::has_login);
         if has_login && !self.has_users() {
             return Err(ConfigError::Unprotected(format!(
-                "{because}, but there is nobody who could log in; set CHRONIK_ADMIN_PASSWORD, or CHRONIK_CLUSTER_SECRET in a cluster"
+                "{because}, but there is no user to authenticate as; set CHRONIK_ADMIN_PASSWORD, or \
+                 CHRONIK_CLUSTER_SECRET in a cluster"
             )));
         }
         let rules = view.rules()?;
@@ -328,7 +331,7 @@ impl Config {
             name: name.map(Arc::from),
             shown: shown.to_owned(),
             tls,
-            // With SASL_SSL the user is who has logged in, as in Kafka.
+            // With SASL_SSL the principal comes from SASL, as in Kafka.
             rules: (protocol != Some(Protocol::SaslSsl)).then_some(rules),
             mechanisms: if has_login { view.mechanisms()? } else { Mechanisms::default() },
             is_lenient: mode == SecurityMode::Transition,
@@ -347,7 +350,7 @@ impl Config {
                 && are_all_plain
             {
                 let why = if self.tls_cert.is_some() {
-                    "no listener has the protocol SSL; map one to it in listener.security.protocol.map, or leave out listeners"
+                    "no listener has the protocol SSL; map one to it in listener.security.protocol.map, or remove listeners"
                 } else {
                     "there is no certificate; set CHRONIK_TLS_CERT to a PEM file too"
                 };
@@ -357,8 +360,8 @@ impl Config {
         let is_guarded = |main: &ListenerSettings| main.tls.is_some() || !main.mechanisms.plain.is_empty();
         if self.has_others() && self.cluster_secret.is_none() && listeners.first().is_some_and(is_guarded) {
             return Err(ConfigError::Unprotected(
-                "the nodes of this cluster reach each other by the first listener, and have nothing to prove there who they are; set \
-                 CHRONIK_CLUSTER_SECRET, the same on every node"
+                "the nodes of this cluster connect to each other through the first listener, and cannot \
+                 authenticate there; set CHRONIK_CLUSTER_SECRET to the same value on every node"
                     .to_owned(),
             ));
         }

@@ -173,7 +173,7 @@ fn kafkas_names_of_what_chronik_splits_work_everywhere() {
     assert!(given.log_cleanup_policy.compact && given.log_cleanup_policy.delete);
     assert_eq!(config(&["--config=x"], &[], Some("log.dirs = \"/y\"")).data_dir, PathBuf::from("/y"));
     stops(&[], &[("CHRONIK_LISTENERS", "SASL_SSL://:9000")], None, &["CHRONIK_LISTENERS", "no certificate"]);
-    // What only Kafka has cannot be meant to have no effect.
+    // An unsupported Kafka setting must not be ignored silently.
     let only_kafka = "is a setting of Kafka that Chronik does not have";
     stops(&[], &[("CHRONIK_NUM_IO_THREADS", "8")], None, &["CHRONIK_NUM_IO_THREADS", only_kafka]);
     stops(&["--config=x"], &[], Some("num.io.threads = 8"), &["num.io.threads in x", only_kafka]);
@@ -191,7 +191,7 @@ fn a_property_file_of_kafkas_is_taken_for_what_chronik_knows() {
     assert_eq!(by_variable.values.written("num.partitions").origin, Origin::File("s.properties".into()));
     stops(&["--properties=p"], &[], Some("num.partitions=x"), &["num.partitions in p", "'x'"]);
     stops(&["--properties=p"], &[], None, &["--properties"]);
-    // A file for Chronik comes before one for Kafka; both may be there.
+    // Both files may be given; the TOML file overrides the properties file.
     let both = load(["chronik-server", "--config=a", "--properties=b"].map(OsString::from), [], |path| {
         Ok(if path == Path::new("a") { "num.partitions = 5" } else { "num.partitions = 6\nnode.id=4" }.into())
     });
@@ -434,7 +434,7 @@ fn a_node_joins_with_its_id_and_an_address() {
     );
 }
 
-/// Of four nodes the second has left, and the list says so: node 3 must not take the fourth's place for its own.
+/// Node 2 of four was removed from the cluster and the list. Node 3 must not adopt node 4's address.
 #[test]
 fn a_node_that_knows_its_cluster_is_not_moved_by_a_list_that_has_become_shorter() {
     let members = "1@n1:1:2,3@n3:1:2,4@n4:1:2";
@@ -580,7 +580,7 @@ fn the_committed_page_is_the_one_that_the_table_makes() {
     );
 }
 
-/// Each listener's name, and what it speaks: the certificate's place, the authorities', and whether clients show certificates.
+/// Each listener's name and TLS setup: certificate, CA and client authentication.
 fn spoken(config: &Config) -> String {
     let shown = |listener: ListenerSettings| {
         let tls = listener.tls.map_or("plain".to_owned(), |tls| {
@@ -700,7 +700,7 @@ fn nothing_starts_less_protected_than_its_settings_promise() {
 
 const SECRET: &str = "a secret of the cluster that is long enough";
 
-/// What a configuration comes to: nodes, ACLs, users, and how clients log in with and without TLS.
+/// Summarizes a configuration: node authentication, ACLs, users, and SASL mechanisms with and without TLS.
 fn guarded(config: &Config) -> String {
     let security = config.broker(9092).security;
     let nodes = match config.node_proof().unwrap() {

@@ -65,7 +65,8 @@ impl Config {
         }
         if shutdown_ms <= handover_ms {
             return Err(ConfigError::Contradiction(format!(
-                "{} is '{handover_ms}', but {} is '{shutdown_ms}'; the handover is part of the shutdown, so give it less time",
+                "{} is '{handover_ms}', but {} is '{shutdown_ms}'; leadership transfer is part of the \
+                 shutdown, so its timeout must be shorter",
                 self.values.written(HANDOVER),
                 self.values.written(SHUTDOWN),
             )));

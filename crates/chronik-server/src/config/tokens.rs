@@ -1,10 +1,10 @@
-//! What the settings say of tokens that somebody else has signed.
+//! The settings for validating OAUTHBEARER tokens.
 
 use super::load::ConfigError;
 use super::options::Config;
 use chronik_security::TokenRules;
 
-/// Where the keys are that check them.
+/// The setting that locates the signing keys.
 const URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
 const AUDIENCE: &str = "sasl.oauthbearer.expected.audience";
 const ISSUER: &str = "sasl.oauthbearer.expected.issuer";
@@ -21,7 +21,7 @@ pub(crate) struct TokenSettings {
 }
 
 impl Config {
-    /// Whose tokens let clients in, and what they have to say.
+    /// The accepted issuer, its keys and the required claims, if configured.
     pub(crate) fn token_settings(&self) -> Option<TokenSettings> {
         let text = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
         let audiences = text(&self.sasl_oauthbearer_expected_audience).unwrap_or_default();
@@ -52,8 +52,8 @@ impl Config {
         let missing = [(AUDIENCE, rules.audiences.is_empty()), (ISSUER, rules.issuer.is_none())];
         match missing.into_iter().find(|(_, is_missing)| *is_missing) {
             Some((name, _)) => Err(ConfigError::Unprotected(format!(
-                "{written} is set, but {name} is not, and tokens that its issuer made for other systems would let in whoever has one; set it \
-                 to what yours say"
+                "{written} is set, but {name} is not, so tokens issued for other systems would be accepted; \
+                 set it to the value in your tokens"
             ))),
             None => Ok(()),
         }

@@ -1,4 +1,4 @@
-//! The kinds of values that settings take, each parsed once into a type of its own.
+//! The value types of settings, and their parsers.
 
 use std::path::PathBuf;
 
@@ -20,7 +20,7 @@ pub enum ValueType {
     Integer,
     /// Any text.
     Text,
-    /// A text that is shown to nobody: not in logs, errors or answers.
+    /// A string that never appears in logs, errors or responses.
     Secret,
     /// Rules for the names of users.
     PrincipalRules,
@@ -47,16 +47,16 @@ pub enum ValueType {
 }
 
 impl ValueType {
-    /// What a value should look like, to complete "should be …".
+    /// Describes the valid values, to complete "should be …".
     pub fn form(self, range: (i64, i64)) -> String {
         match self {
             Self::Boolean => "true or false".to_owned(),
             Self::Integer => match range {
-                (min, i64::MAX) => format!("a whole number from {min} up"),
-                (min, max) => format!("a whole number from {min} to {max}"),
+                (min, i64::MAX) => format!("an integer of at least {min}"),
+                (min, max) => format!("an integer from {min} to {max}"),
             },
-            Self::Text => "a text without control characters".to_owned(),
-            Self::Secret => "a text, which is shown to nobody".to_owned(),
+            Self::Text => "a string without control characters".to_owned(),
+            Self::Secret => "a secret string, which is never displayed".to_owned(),
             Self::PrincipalRules => "a list of DEFAULT and RULE:pattern/replacement/".to_owned(),
             Self::Path => "a path".to_owned(),
             Self::Host => "an IP address or a host name, such as 127.0.0.1 or ::".to_owned(),
@@ -76,14 +76,14 @@ impl ValueType {
             Self::OneOf(words) => words.join(" or "),
             Self::ListOf(words) => format!("a list of {}", words.join(" and ")),
             Self::Number => match range {
-                (min, i64::MAX) => format!("a number from {min} up"),
+                (min, i64::MAX) => format!("a number of at least {min}"),
                 (min, max) => format!("a number from {min} to {max}"),
             },
         }
     }
 }
 
-/// Why a text is no value of its kind: what is wrong with it, where that is not obvious from the form.
+/// A parse failure, with details if the expected form does not make the problem obvious.
 pub(super) type Invalid = Option<String>;
 
 /// A type that settings have.
@@ -120,7 +120,7 @@ impl Value for f64 {
         let number: Self = text.parse().map_err(|_| None)?;
         #[expect(clippy::cast_precision_loss, reason = "bounds are small numbers or no bounds")]
         let (min, max) = (min as Self, max as Self);
-        // No number counts as within bounds that is none.
+        // NaN is never within bounds.
         let is_within = min <= number && (number <= max || max >= 1e18);
         if is_within && number.is_finite() { Ok(number) } else { Err(None) }
     }
@@ -230,7 +230,7 @@ pub struct LogFilter(pub tracing_subscriber::filter::Targets);
 impl Value for LogFilter {
     const TYPE: ValueType = ValueType::LogFilter;
     fn parse(text: &str, _range: (i64, i64)) -> Result<Self, Invalid> {
-        // A bare word that is no level would be taken for the name of a module and turn all other lines off.
+        // A bare word that is not a level would be read as a module name, and disable all other logging.
         for part in text.split(',') {
             let level = part.rsplit('=').next().unwrap_or(part);
             level.trim().parse::<tracing_subscriber::filter::LevelFilter>().map_err(|_| None)?;
@@ -277,13 +277,13 @@ impl Value for ClientAuth {
 }
 
 words! {
-    /// Whether nodes and clients prove who they are.
+    /// Whether nodes and clients must authenticate.
     SecurityMode {
         /// All have to.
         Enforced = "enforced",
-        /// They may, for the time in which they learn it.
+        /// Authentication is optional, while nodes and clients are migrated.
         Transition = "transition",
-        /// Nobody does.
+        /// Authentication is disabled.
         Off = "off",
     }
 }
@@ -301,7 +301,7 @@ words! {
 }
 
 words! {
-    /// How log lines look.
+    /// The format of log lines.
     LogFormat {
         /// In Kafka's layout.
         Text = "text",
@@ -311,15 +311,15 @@ words! {
 }
 
 words! {
-    /// What the console shows.
+    /// The access level of the console.
     ConsoleAccess {
-        /// There is none.
+        /// The console is disabled.
         Off = "off",
         /// Everything but records.
         Metadata = "metadata",
         /// Everything.
         Read = "read",
-        /// Everything, and changes are made for who comes by the link that the start prints.
+        /// Everything is shown, and changes are allowed through the link printed at startup.
         Write = "write",
     }
 }
@@ -352,7 +352,7 @@ words! {
     }
 }
 
-/// What becomes of old data. Neither keeps everything.
+/// The cleanup policies of a log. With neither, all data is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CleanupPolicies {
     /// It is removed.

@@ -70,7 +70,7 @@ impl Health {
         out_of_sync(local, "no_controller", &message)
     }
 
-    /// The same by this node's image, which may be stale.
+    /// The same check against this node's image, which may be stale.
     fn in_sync_locally(&self, node: Option<&NodeSources>) -> Readiness {
         let mut result = self.readiness(node);
         let counts =

@@ -1,7 +1,7 @@
-//! The process's log levels, as Kafka's tools see and change them (KIP-412).
+//! The log levels of the process, as Kafka's tools read and change them (KIP-412).
 //!
-//! A logger is a part of the program: one of the crates, or a module within one, such as `chronik_broker::groups`. The
-//! root logger stands for everything. Levels are not stored: the next start begins with what `log` says.
+//! A logger is `audit`, a crate, or a module such as `chronik_broker::groups`. The root logger covers everything.
+//! Changes are not persisted: after a restart the `log` setting applies again.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -40,7 +40,7 @@ struct State {
 }
 
 impl ProcessLoggers {
-    /// Begins with the levels of `filter`; `reload` puts another filter in its place.
+    /// Starts with the levels of `filter`. `reload` installs a new filter.
     pub fn new(filter: &Targets, reload: Reload) -> Self {
         let mut set: BTreeMap<String, LogLevel> =
             filter.iter().map(|(target, level)| (target.to_owned(), from_filter(level))).collect();
@@ -80,7 +80,7 @@ impl Loggers for ProcessLoggers {
         }
         (self.0.reload)(renamed::expand(&to_targets(&set)));
         for (name, level) in changes {
-            let level = level.map_or("that of the logger above", LogLevel::name);
+            let level = level.map_or("inherited from its parent", LogLevel::name);
             tracing::info!("The level of logger {name} is now {level}");
         }
     }
@@ -105,7 +105,7 @@ fn from_filter(level: LevelFilter) -> LogLevel {
     }
 }
 
-/// Nothing is logged as fatal, so that level lets through what errors do not reach: nothing.
+/// Chronik logs nothing at the FATAL level, so it is the same as OFF.
 fn to_filter(level: LogLevel) -> LevelFilter {
     match level {
         LogLevel::Off | LogLevel::Fatal => LevelFilter::OFF,

@@ -1,9 +1,9 @@
-//! Log lines, as text in Kafka's layout or as JSON.
+//! Logging, as text in Kafka's layout or as JSON.
 //!
 //! `[2025-04-02 16:59:09,621] INFO Created topic 'orders' topic=orders (chronik_broker::api::create_topics)`
 //!
-//! Times are UTC. Lines go to standard output, where containers and service managers collect them, by a thread of its own
-//! (`output.rs`).
+//! Times are UTC. A dedicated thread (`output`) writes the lines to standard output, where containers and service
+//! managers collect them. `loggers` changes levels at run time, and `events` keeps the node's event list.
 
 mod events;
 mod loggers;
@@ -33,19 +33,20 @@ pub(crate) use output::write_to;
 use events::EventRecorder;
 use output::LogOutput;
 
-/// How long the end of the process waits for who reads its log, in milliseconds.
+/// How long the exiting process waits for queued lines to be written, in milliseconds.
 pub const FLUSH_MS_MAX: u64 = 1_000;
 
-/// The way to standard output, once logging has begun.
+/// The queue for standard output; set by [`start`].
 static OUTPUT: OnceLock<LogOutput> = OnceLock::new();
 
-/// What this process has told of the cluster lately.
+/// The event list of this process.
 pub fn recent_events() -> &'static Arc<RecentEvents> {
     static EVENTS: OnceLock<Arc<RecentEvents>> = OnceLock::new();
     EVENTS.get_or_init(Arc::default)
 }
 
-/// Sets up logging for the whole process. Only the first call has an effect. Gives what changes the levels later.
+/// Sets up logging for the whole process, and returns the handle that changes levels. Only the first call has an
+/// effect.
 pub fn start(filter: &LogFilter, format: LogFormat, clock: Clock) -> io::Result<ProcessLoggers> {
     let sink = Box::new(|bytes: &[u8]| write_to(io::stdout(), bytes));
     let notice = Box::new(move |count| dropped_line(format, clock.now().wall, count));
@@ -59,21 +60,21 @@ pub fn start(filter: &LogFilter, format: LogFormat, clock: Clock) -> io::Result<
         let name = thread.name().unwrap_or("?").to_owned();
         tracing::error!("Thread '{name}' panicked: {panic}");
         if name == "main" {
-            // The process ends with it.
+            // A panic on the main thread ends the process.
             flush();
         }
     }));
     Ok(loggers)
 }
 
-/// Writes a text to standard output, behind all lines before it. Never waits for who reads it.
+/// Queues text for standard output, after all earlier lines. Never blocks.
 pub(crate) fn print(text: String) {
     if let Some(output) = OUTPUT.get() {
         output.write(text);
     }
 }
 
-/// Waits until who reads the log has all of it, but no longer than [`FLUSH_MS_MAX`].
+/// Waits up to [`FLUSH_MS_MAX`] for all queued lines to be written.
 pub(crate) fn flush() {
     if let Some(output) = OUTPUT.get() {
         output.flush(Duration::from_millis(FLUSH_MS_MAX));
@@ -85,10 +86,10 @@ pub(crate) fn dropped_line_count() -> u64 {
     OUTPUT.get().map_or(0, LogOutput::dropped_count)
 }
 
-/// The line that stands where so many are missing.
+/// The notice that replaces `count` dropped lines.
 fn dropped_line(format: LogFormat, now: TimestampMs, count: u64) -> String {
     let time = LogTime::of(now);
-    let message = format!("{count} lines were dropped here, because nobody was reading this log");
+    let message = format!("{count} lines were dropped here because standard output was blocked");
     let target = module_path!();
     match format {
         LogFormat::Text => format!("[{time}] WARN {message} ({target})\n"),
@@ -102,7 +103,7 @@ fn dropped_line(format: LogFormat, now: TimestampMs, count: u64) -> String {
     }
 }
 
-/// What writes the lines that the filter lets through, and what changes the filter.
+/// Builds the subscriber, and the handle that changes its filter.
 fn reloadable<W: Fn(String) + Send + Sync + 'static>(
     filter: &LogFilter,
     lines: Lines<W>,
@@ -295,7 +296,7 @@ mod tests {
     #[test]
     fn missing_lines_are_told_as_a_line() {
         let at = TimestampMs(1_743_613_149_621);
-        let text = "3 lines were dropped here, because nobody was reading this log";
+        let text = "3 lines were dropped here because standard output was blocked";
         let expected = format!("[2025-04-02 16:59:09,621] WARN {text} (chronik_server::logging)\n");
         assert_eq!(dropped_line(LogFormat::Text, at, 3), expected);
         let line = dropped_line(LogFormat::Json, at, 3);

@@ -1,8 +1,8 @@
-//! Where log lines go: a queue, and a thread of its own that writes them.
+//! A bounded queue of log lines, and the thread that writes them.
 //!
-//! Whoever logs never waits for who reads the log. A terminal stopped with Ctrl-S, or a collector that hangs at the other
-//! end of a pipe, holds up this thread alone. Lines beyond [`QUEUED_BYTES_MAX`] are dropped and counted, and a notice
-//! stands in their place once writing goes on.
+//! Logging never blocks. A terminal stopped with Ctrl-S, or a hung collector at the other end of a pipe, blocks only
+//! the writer thread. Lines beyond [`QUEUED_BYTES_MAX`] are dropped and counted, and a notice is written in their place
+//! once output resumes.
 
 use std::collections::VecDeque;
 use std::io;
@@ -14,15 +14,15 @@ use std::time::Duration;
 use parking_lot::{Condvar, Mutex};
 use rustix::io::Errno;
 
-/// Bytes of lines that wait to be written: about forty thousand lines, which is minutes of a busy node. A line that comes
-/// to an empty queue is taken however long it is.
+/// The capacity of the queue: about 40,000 lines, or several minutes of a busy node. An empty queue accepts a line of
+/// any length.
 pub(crate) const QUEUED_BYTES_MAX: usize = 4 << 20;
-/// The pause before another attempt at an output that takes nothing now and does not wait.
+/// The delay before retrying a non-blocking output that is full.
 const FULL_PAUSE: Duration = Duration::from_millis(10);
 
-/// Takes bytes, or says why it does not. It may wait.
+/// Writes bytes to the output. It may block.
 pub(crate) type Sink = Box<dyn FnMut(&[u8]) + Send>;
-/// What is written in the place of so many dropped lines.
+/// Formats the notice for a number of dropped lines.
 pub(crate) type Notice = Box<dyn Fn(u64) -> String + Send>;
 
 /// A queue of lines, and the thread that writes them.
@@ -33,7 +33,7 @@ struct Shared {
     state: Mutex<State>,
     /// Something is queued, for the thread.
     queued: Condvar,
-    /// All that was queued is written, for whoever waits for that.
+    /// Signalled when everything queued has been written.
     written: Condvar,
     dropped_count: AtomicU64,
 }
@@ -42,8 +42,8 @@ struct Shared {
 struct State {
     lines: VecDeque<String>,
     lines_bytes: usize,
-    /// Lines dropped behind those that are queued. While there are any, no further line is taken: the notice stands where
-    /// lines are missing.
+    /// Lines dropped after the queued ones. While this is non-zero all new lines are dropped too, so that the notice
+    /// marks the exact position of the gap.
     dropped_count: u64,
     is_writing: bool,
 }
@@ -64,7 +64,7 @@ impl LogOutput {
         Ok(Self(shared))
     }
 
-    /// Has a line written, or drops it where too many wait. Never waits for the output.
+    /// Queues a line, or drops it if the queue is full. Never waits for the output.
     pub(crate) fn write(&self, line: String) {
         let mut state = self.0.state.lock();
         let is_full = !state.lines.is_empty() && QUEUED_BYTES_MAX < state.lines_bytes + line.len();
@@ -116,8 +116,8 @@ fn write_all_lines(shared: &Shared, mut sink: Sink, notice: &Notice) {
     }
 }
 
-/// Writes to standard output or standard error. What cannot be written is given up, as where the reader has gone
-/// (`chronik-server | head -1`): the process goes on without its log.
+/// Writes to standard output or standard error. Errors are ignored, so the process keeps running if the reader has
+/// exited (`chronik-server | head -1`).
 pub(crate) fn write_to(output: impl AsFd, mut bytes: &[u8]) {
     while !bytes.is_empty() {
         match rustix::io::write(&output, bytes) {
@@ -138,7 +138,7 @@ mod tests {
 
     const PATIENCE: Duration = Duration::from_secs(30);
 
-    /// An output whose reader takes one line at a time, when told to.
+    /// An output that blocks until the test receives each line.
     fn read_by_hand() -> (LogOutput, mpsc::Receiver<String>) {
         let (sender, reader) = mpsc::sync_channel(0);
         let sink = Box::new(move |line: &[u8]| {
@@ -158,7 +158,7 @@ mod tests {
         while !output.0.state.lock().is_writing {
             std::thread::yield_now();
         }
-        // Nobody reads: the thread stands still with the first line, and the queue takes two.
+        // The writer thread is blocked on the first line, and the queue holds two more.
         for name in ["a", "b", "c"] {
             output.write(long(name));
         }

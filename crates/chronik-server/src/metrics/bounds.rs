@@ -1,7 +1,7 @@
-//! Where partitions begin and end that other nodes lead, for the lag of groups that this node coordinates.
+//! Start offsets and high watermarks of remote partitions, for the lag of groups that this node coordinates.
 //!
-//! Their leaders are asked while somebody scrapes, at most every [`PAUSE_MS`], and answer over connections of their own. A
-//! scrape waits for them for a moment; what has not come by then is told by what came last.
+//! A scrape requests them from the leaders, at most every [`PAUSE_MS`], over dedicated connections. It waits briefly,
+//! and uses the previous values for responses that are late.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,33 +13,33 @@ use parking_lot::Mutex;
 
 use super::NodeSources;
 
-/// The shortest time between two questions to the same leaders.
+/// The minimum time between two requests to the same leaders.
 const PAUSE_MS: u64 = 5_000;
 
-/// What the leaders have told; it holds no more partitions than one scrape tells of.
+/// The latest responses of the leaders, limited to the partitions of one scrape.
 #[derive(Debug, Default)]
 pub(super) struct RemoteBounds(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
     known: BTreeMap<TopicPartition, PartitionBounds>,
-    asked_at: Option<MonotonicMs>,
-    /// Leaders that have not answered yet. Each is asked one question at a time.
+    requested_at: Option<MonotonicMs>,
+    /// Leaders with a request in flight; at most one request each.
     asked: BTreeSet<NodeId>,
 }
 
 impl RemoteBounds {
-    /// What was told last of a partition.
+    /// The last known bounds of a partition.
     pub(super) fn get(&self, partition: &TopicPartition) -> Option<PartitionBounds> {
         self.0.lock().known.get(partition).copied()
     }
 
-    /// Whether all that were asked have answered.
+    /// Whether no request is in flight.
     pub(super) fn is_settled(&self) -> bool {
         self.0.lock().asked.is_empty()
     }
 
-    /// Asks the leaders of these partitions, unless that was done a moment ago; forgets all others.
+    /// Requests the bounds of these partitions, unless that was done recently, and drops those of all others.
     pub(super) fn refresh(
         self: &Arc<Self>,
         now: MonotonicMs,
@@ -51,10 +51,10 @@ impl RemoteBounds {
         {
             let mut state = self.0.lock();
             state.known.retain(|partition, _| wanted.contains(partition));
-            if state.asked_at.is_some_and(|asked_at| now.since_ms(asked_at) < PAUSE_MS) {
+            if state.requested_at.is_some_and(|requested_at| now.since_ms(requested_at) < PAUSE_MS) {
                 return;
             }
-            state.asked_at = Some(now);
+            state.requested_at = Some(now);
             for partition in wanted {
                 let leader = image.partition(partition).and_then(|state| state.leader);
                 if let Some(leader) = leader.filter(|leader| !state.asked.contains(leader)) {

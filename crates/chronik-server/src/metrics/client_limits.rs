@@ -5,7 +5,7 @@ use std::fmt;
 use super::NodeSources;
 use super::exposition::Exposition;
 
-pub(super) fn tell(into: &mut Exposition<'_>, node: &NodeSources) -> fmt::Result {
+pub(super) fn collect(into: &mut Exposition<'_>, node: &NodeSources) -> fmt::Result {
     let limits = node.broker.limits();
     let gauge = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
     into.gauges(
@@ -19,7 +19,7 @@ pub(super) fn tell(into: &mut Exposition<'_>, node: &NodeSources) -> fmt::Result
     )?;
     into.gauges(
         "chronik_limit_used",
-        "How much of each limit is in use; for limits per request or per partition, the highest value since the start.",
+        "How much of each limit is in use; for limits per request or per partition, the highest value since startup.",
         |sample| limits.iter().try_for_each(|limit| sample(&[("setting", limit.kind().setting())], gauge(limit.used()))),
     )?;
     into.counters(

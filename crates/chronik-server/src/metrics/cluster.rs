@@ -1,4 +1,4 @@
-//! The cluster as this node sees it: brokers, the quorum, and where partitions are.
+//! Cluster metrics from this node's view: brokers, the metadata quorum and partition placement.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,7 +11,7 @@ use super::NodeSources;
 use super::exposition::Exposition;
 use super::process::seconds;
 
-/// What a look at all partitions gives.
+/// Totals over all partitions.
 #[derive(Default)]
 struct Placement {
     by_node: BTreeMap<NodeId, NodeShare>,
@@ -83,16 +83,16 @@ impl Placement {
     }
 }
 
-pub(super) fn tell(into: &mut Exposition<'_>, node: &NodeSources) -> fmt::Result {
+pub(super) fn collect(into: &mut Exposition<'_>, node: &NodeSources) -> fmt::Result {
     let image = node.metadata.image();
     let placement = Placement::of(node, &image);
-    tell_brokers(into, node, &image)?;
-    tell_quorum(into, node, &image)?;
-    tell_controller(into, node, &image, &placement)?;
-    tell_replicas(into, node, &placement)
+    collect_brokers(into, node, &image)?;
+    collect_quorum(into, node, &image)?;
+    collect_controller(into, node, &image, &placement)?;
+    collect_replicas(into, node, &placement)
 }
 
-fn tell_brokers(into: &mut Exposition<'_>, node: &NodeSources, image: &MetadataImage) -> fmt::Result {
+fn collect_brokers(into: &mut Exposition<'_>, node: &NodeSources, image: &MetadataImage) -> fmt::Result {
     let is_controller = node.metadata.is_leader();
     let fenced_count = image.brokers().filter(|broker| broker.fenced).count();
     into.gauge(
@@ -100,11 +100,11 @@ fn tell_brokers(into: &mut Exposition<'_>, node: &NodeSources, image: &MetadataI
         "Brokers that have registered, fenced ones included.",
         image.brokers().count(),
     )?;
-    into.gauge("chronik_brokers_fenced", "Registered brokers that are out of service.", fenced_count)?;
-    into.gauges("kafka_brokers", "Brokers in service; told by the controller.", |sample| {
+    into.gauge("chronik_brokers_fenced", "Registered brokers that are fenced.", fenced_count)?;
+    into.gauges("kafka_brokers", "Active brokers; reported by the controller.", |sample| {
         if is_controller { sample(&[], image.live_brokers().count()) } else { Ok(()) }
     })?;
-    into.gauges("kafka_broker_info", "1 for each broker in service; told by the controller.", |sample| {
+    into.gauges("kafka_broker_info", "1 for each active broker; reported by the controller.", |sample| {
         for broker in image.live_brokers().filter(|_| is_controller) {
             let Some(endpoint) = broker.endpoints.first() else { continue };
             let address = format!("{}:{}", endpoint.host, endpoint.port);
@@ -112,7 +112,7 @@ fn tell_brokers(into: &mut Exposition<'_>, node: &NodeSources, image: &MetadataI
         }
         Ok(())
     })?;
-    into.gauges("kafka_topic_partitions", "Partitions of a topic; told by the controller.", |sample| {
+    into.gauges("kafka_topic_partitions", "Partitions of a topic; reported by the controller.", |sample| {
         for topic in image.topics().filter(|_| is_controller).take(super::SeriesLimits::default().topics_max)
         {
             sample(&[("topic", &topic.name)], topic.partition_count())?;
@@ -121,21 +121,13 @@ fn tell_brokers(into: &mut Exposition<'_>, node: &NodeSources, image: &MetadataI
     })
 }
 
-fn tell_quorum(into: &mut Exposition<'_>, node: &NodeSources, image: &MetadataImage) -> fmt::Result {
+fn collect_quorum(into: &mut Exposition<'_>, node: &NodeSources, image: &MetadataImage) -> fmt::Result {
     let quorum = node.metadata.quorum();
     let leader = quorum.leader.map_or(-1, |leader| i64::from(leader.get()));
-    into.gauge(
-        "chronik_controller_id",
-        "The node that leads the metadata log, -1 where none is known.",
-        leader,
-    )?;
-    into.gauge(
-        "chronik_raft_is_leader",
-        "1 where this node leads the metadata log.",
-        u64::from(quorum.is_leader),
-    )?;
+    into.gauge("chronik_controller_id", "The id of the Raft leader, or -1 if unknown.", leader)?;
+    into.gauge("chronik_raft_is_leader", "1 if this node is the Raft leader.", u64::from(quorum.is_leader))?;
     into.gauge("chronik_raft_term", "The term of the metadata log.", quorum.term.get())?;
-    // The same by the names that Kafka's own dashboards ask for.
+    // The same values, under the names that Kafka dashboards use.
     into.gauge("kafka_server_raftmetrics_current_leader", "As chronik_controller_id.", leader)?;
     into.gauge("kafka_server_raftmetrics_current_epoch", "As chronik_raft_term.", quorum.term.get())?;
     let commit_index = quorum.commit_index.get();
@@ -148,7 +140,7 @@ fn tell_quorum(into: &mut Exposition<'_>, node: &NodeSources, image: &MetadataIm
     )?;
     into.gauges(
         "kafka_server_raftmetrics_current_state",
-        "1 for what this node is in the quorum.",
+        "1 for this node's role in the quorum.",
         |sample| {
             let own = node.broker.cluster.node_id();
             let state = match () {
@@ -161,18 +153,18 @@ fn tell_quorum(into: &mut Exposition<'_>, node: &NodeSources, image: &MetadataIm
     )?;
     into.gauge(
         "chronik_raft_commit_index",
-        "The last metadata entry known to be decided.",
+        "The last metadata entry known to be committed.",
         quorum.commit_index.get(),
     )?;
     into.gauge(
         "chronik_raft_applied_index",
-        "The last metadata entry applied here.",
+        "The last metadata entry applied on this node.",
         quorum.applied_index.get(),
     )?;
-    into.gauge("chronik_raft_voters", "Nodes that vote on metadata.", quorum.voters.len())?;
+    into.gauge("chronik_raft_voters", "Voters in the metadata quorum.", quorum.voters.len())?;
     into.gauge(
         "chronik_raft_learners",
-        "Nodes that follow the metadata without a vote.",
+        "Learners (non-voting nodes) in the metadata quorum.",
         quorum.learners.len(),
     )?;
     let metrics = node.metadata.metrics();
@@ -193,18 +185,18 @@ fn tell_quorum(into: &mut Exposition<'_>, node: &NodeSources, image: &MetadataIm
     )?;
     into.counter(
         "chronik_raft_snapshots_installed",
-        "Snapshots of the metadata taken from a leader.",
+        "Metadata snapshots installed from a leader.",
         metrics.snapshots_installed_count,
     )?;
     into.gauge("chronik_raft_log_bytes", "The size of the metadata log on disk.", metrics.log_bytes)?;
     into.gauge(
         "chronik_raft_proposals_in_flight",
-        "Changes of the metadata that this node waits for.",
+        "Metadata proposals of this node that are in flight.",
         metrics.proposals_in_flight_count,
     )?;
     into.histograms(
         "chronik_raft_proposal_duration_seconds",
-        "From a change proposed on this node to its being applied here, refused ones included.",
+        "Time from proposing a metadata change to applying it on this node, including rejected proposals.",
         |sample| {
             let bounds = LATENCY_BUCKETS_MS.iter().map(|ms| seconds(*ms)).chain([f64::INFINITY]);
             let classes: Vec<(f64, u64)> = bounds.zip(metrics.proposal_latency_ms.counts).collect();
@@ -213,7 +205,7 @@ fn tell_quorum(into: &mut Exposition<'_>, node: &NodeSources, image: &MetadataIm
     )?;
     into.gauges(
         "chronik_raft_replica_lag",
-        "Metadata entries that a node's log is behind the leader's; told by the leader.",
+        "Metadata entries by which a node lags behind the leader; reported by the leader.",
         |sample| {
             let end = quorum.replicas.iter().map(|replica| replica.log_end_index.get()).max().unwrap_or(0);
             quorum.replicas.iter().try_for_each(|replica| {
@@ -223,12 +215,12 @@ fn tell_quorum(into: &mut Exposition<'_>, node: &NodeSources, image: &MetadataIm
     )?;
     into.gauge(
         "chronik_metadata_config_resources",
-        "Resources with configs of their own.",
+        "Resources with config overrides.",
         image.config_resources().count(),
     )
 }
 
-fn tell_controller(
+fn collect_controller(
     into: &mut Exposition<'_>,
     node: &NodeSources,
     image: &MetadataImage,
@@ -241,14 +233,14 @@ fn tell_controller(
             "1 on the node that is the controller.",
             usize::from(node.metadata.is_leader()),
         ),
-        ("activebrokercount", "Brokers in service.", image.live_brokers().count()),
-        ("fencedbrokercount", "Registered brokers that are out of service.", fenced_count),
+        ("activebrokercount", "Active brokers.", image.live_brokers().count()),
+        ("fencedbrokercount", "Registered brokers that are fenced.", fenced_count),
         ("globaltopiccount", "Topics of the cluster.", image.topic_count()),
         ("globalpartitioncount", "Partitions of the cluster.", placement.partition_count),
         ("offlinepartitionscount", "Partitions without a leader.", placement.leaderless_count),
         (
             "preferredreplicaimbalancecount",
-            "Partitions whose leader is not the first of their replicas.",
+            "Partitions whose leader is not the preferred replica.",
             placement.not_preferred_count,
         ),
     ];
@@ -258,34 +250,34 @@ fn tell_controller(
     let changes = node.broker.partition_changes();
     into.counter(
         "chronik_partition_elections",
-        "Partitions of the cluster that got another leader while this process ran.",
+        "Partition leader changes in the cluster since this process started.",
         changes.elections,
     )?;
     into.counter(
         "kafka_controller_controllerstats_uncleanleaderelections",
-        "Partitions that got a leader which was not in sync while this process ran.",
+        "Unclean leader elections in the cluster since this process started.",
         changes.unclean_elections,
     )?;
     into.counter(
         "kafka_server_replicamanager_isrshrinks",
-        "Times that replicas left the ISR of a partition of the cluster.",
+        "ISR shrinks in the cluster.",
         changes.isr_shrinks,
     )?;
     into.counter(
         "kafka_server_replicamanager_isrexpands",
-        "Times that replicas came back into the ISR of a partition of the cluster.",
+        "ISR expansions in the cluster.",
         changes.isr_expands,
     )
 }
 
-fn tell_moves(into: &mut Exposition<'_>, node: &NodeSources) -> fmt::Result {
+fn collect_reassignments(into: &mut Exposition<'_>, node: &NodeSources) -> fmt::Result {
     let image = node.metadata.image();
     let is_automatic =
         |state: &PartitionImage| state.moving.as_ref().is_some_and(|moving| moving.is_automatic);
     let automatic_count = image.moving().filter(|(_, _, state)| is_automatic(state)).count();
     into.gauges(
         "chronik_moves",
-        "Partitions of the cluster that move to other nodes, by who has begun it.",
+        "Partitions of the cluster that are being reassigned, by initiator.",
         |sample| {
             sample(&[("begun_by", "cluster")], automatic_count)?;
             sample(&[("begun_by", "operator")], image.moving_count() - automatic_count)
@@ -293,45 +285,57 @@ fn tell_moves(into: &mut Exposition<'_>, node: &NodeSources) -> fmt::Result {
     )?;
     into.gauge(
         "chronik_move_bytes_left",
-        "What is still to be copied of partitions led here that move to other nodes.",
+        "Bytes still to be copied for reassignments of partitions led by this node.",
         node.broker.bytes_to_copy().into_values().fold(0, u64::saturating_add),
     )
 }
 
-fn tell_replicas(into: &mut Exposition<'_>, node: &NodeSources, placement: &Placement) -> fmt::Result {
-    tell_moves(into, node)?;
+fn collect_replicas(into: &mut Exposition<'_>, node: &NodeSources, placement: &Placement) -> fmt::Result {
+    collect_reassignments(into, node)?;
     let own = placement.by_node.get(&node.broker.cluster.node_id());
     let gauges: [(&str, &str, usize); 7] = [
         ("partitioncount", "Replicas on this node.", own.map_or(0, |share| share.replicas)),
         ("leadercount", "Partitions that this node leads.", own.map_or(0, |share| share.leaders)),
         (
             "underreplicatedpartitions",
-            "Partitions led here with fewer replicas in sync than there are.",
+            "Under-replicated partitions led by this node.",
             placement.led.under_replicated,
         ),
         (
             "underminisrpartitioncount",
-            "Partitions led here with fewer replicas in sync than min.insync.replicas.",
+            "Partitions led by this node with fewer in-sync replicas than min.insync.replicas.",
             placement.led.under_min_isr,
         ),
         (
             "atminisrpartitioncount",
-            "Partitions led here with just min.insync.replicas in sync.",
+            "Partitions led by this node with exactly min.insync.replicas in-sync replicas.",
             placement.led.at_min_isr,
         ),
-        ("reassigningpartitions", "Partitions led here that move to other nodes.", placement.led.moving),
-        ("offlinereplicacount", "Replicas here whose log could not be recovered.", node.logs.failed().len()),
+        (
+            "reassigningpartitions",
+            "Partitions led by this node that are being reassigned.",
+            placement.led.moving,
+        ),
+        (
+            "offlinereplicacount",
+            "Replicas on this node whose log could not be recovered.",
+            node.logs.failed().len(),
+        ),
     ];
     for (name, help, value) in gauges {
         into.gauge(&format!("kafka_server_replicamanager_{name}"), help, value)?;
     }
     into.gauge(
         "chronik_unreached_leaders",
-        "Brokers whose records this node follows and has been unable to fetch for some seconds.",
+        "Leaders that this node has been unable to fetch from for several seconds.",
         node.broker.followers.unreached_leader_count(),
     )?;
     into.gauge("chronik_replicas", "Replicas of all partitions of the cluster.", placement.replica_count)?;
-    into.gauge("chronik_in_sync_replicas", "Those of them that are in sync.", placement.in_sync_count)?;
+    into.gauge(
+        "chronik_in_sync_replicas",
+        "In-sync replicas of all partitions of the cluster.",
+        placement.in_sync_count,
+    )?;
     let shares: [ShareFamily; 3] = [
         ("chronik_node_replicas", "Replicas assigned to a node.", |share| share.replicas),
         ("chronik_node_leaders", "Partitions that a node leads.", |share| share.leaders),

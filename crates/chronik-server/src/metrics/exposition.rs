@@ -1,19 +1,19 @@
-//! Writing metrics down: families of samples for `prometheus-client`, and its text for readers of the older format.
+//! Helpers that write metric families with `prometheus-client`, and conversion to the older Prometheus text format.
 
 use std::fmt;
 
 use prometheus_client::encoding::{DescriptorEncoder, EncodeCounterValue, EncodeGaugeValue, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 
-/// The content type of what `prometheus-client` writes.
+/// The content type of `prometheus-client`'s output.
 pub const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-/// The content type of the older format, which every reader knows.
+/// The content type of the older format, which every scraper supports.
 pub const PLAIN: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// Name and value of each label of a sample.
 pub(super) type Labels<'a> = &'a [(&'static str, &'a str)];
 
-/// Where a collector writes to.
+/// The output of a collector.
 pub(super) struct Exposition<'a> {
     encoder: DescriptorEncoder<'a>,
 }
@@ -23,7 +23,7 @@ impl<'a> Exposition<'a> {
         Self { encoder }
     }
 
-    /// A family of gauges; `write` is called with what takes its samples.
+    /// Writes a family of gauges. `write` receives a callback for its samples.
     pub(super) fn gauges<V: EncodeGaugeValue>(
         &mut self,
         name: &str,
@@ -86,8 +86,8 @@ impl<'a> Exposition<'a> {
     }
 }
 
-/// Turns the `OpenMetrics` text into the older format. They differ in little: there, a counter's name has its `_total`
-/// in the lines that describe it too, and nothing marks the end.
+/// Converts `OpenMetrics` text to the older format, in which a counter's HELP and TYPE lines include the `_total`
+/// suffix, and there is no end marker.
 pub(super) fn plain(openmetrics: &str) -> String {
     let mut text = String::with_capacity(openmetrics.len() + 4096);
     let mut lines = openmetrics.lines().peekable();

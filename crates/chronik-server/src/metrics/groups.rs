@@ -1,9 +1,9 @@
-//! Groups, told by their coordinator: members, committed offsets and lag.
+//! Consumer group metrics, reported by each group's coordinator: members, committed offsets and lag.
 //!
-//! Lag is the high watermark of a partition less what the group has committed. Where this node has no replica, the leader
-//! has been asked (`bounds.rs`); what none has told is left out, and counted. Partitions of which a group has committed
-//! nothing, though it has of others of the topic, have no lag: a reader may begin at their first record or behind the last.
-//! The records in them are told apart.
+//! Lag is a partition's high watermark minus the committed offset. If this node has no replica, the value comes from
+//! the leader (`bounds.rs`); unknown values are omitted and counted. A partition without a committed offset has no lag,
+//! because a consumer may start at either end. If the group has offsets for other partitions of the topic, its records
+//! are reported in a separate metric.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -39,7 +39,7 @@ struct UncommittedRow {
     record_count: i64,
 }
 
-/// What one scrape tells of groups.
+/// The group data of one scrape.
 #[derive(Default)]
 struct Rows {
     groups: Vec<GroupRow>,
@@ -47,7 +47,7 @@ struct Rows {
     uncommitted: Vec<UncommittedRow>,
 }
 
-/// What knows where partitions begin and end.
+/// The sources of partition bounds.
 struct Sources<'a> {
     node: &'a NodeSources,
     image: &'a MetadataImage,
@@ -55,7 +55,7 @@ struct Sources<'a> {
 }
 
 /// The partitions of topics that groups of this node read, of which this node has no replica.
-pub(super) fn led_elsewhere(node: &NodeSources, limits: &SeriesLimits) -> BTreeSet<TopicPartition> {
+pub(super) fn remote_partitions(node: &NodeSources, limits: &SeriesLimits) -> BTreeSet<TopicPartition> {
     let image = node.metadata.image();
     let own = node.broker.cluster.node_id();
     let offsets = node.broker.groups.stats().into_iter().flat_map(|group| group.offsets);
@@ -71,7 +71,7 @@ pub(super) fn led_elsewhere(node: &NodeSources, limits: &SeriesLimits) -> BTreeS
     found
 }
 
-pub(super) fn tell(
+pub(super) fn collect(
     into: &mut Exposition<'_>,
     node: &NodeSources,
     remote: &RemoteBounds,
@@ -96,7 +96,7 @@ pub(super) fn tell(
     by_partition(
         into,
         "kafka_consumergroup_current_offset",
-        "What a group has committed for a partition.",
+        "The committed offset of a group for a partition.",
         &offsets,
         |row| Some(row.offset),
     )?;
@@ -110,7 +110,7 @@ pub(super) fn tell(
     by_topic(
         into,
         "kafka_consumergroup_current_offset_sum",
-        "What a group has committed, over a topic.",
+        "The sum of a group's committed offsets over a topic.",
         &offsets,
         |row| Some(row.offset),
     )?;
@@ -123,7 +123,8 @@ pub(super) fn tell(
     )?;
     into.gauges(
         "chronik_consumergroup_uncommitted_records",
-        "Records in the partitions of a topic of which a group has committed nothing, though it has of others.",
+        "Records in partitions without a committed offset, in topics for which the group has other committed \
+         offsets.",
         |sample| {
             for row in &uncommitted {
                 sample(&[("consumergroup", &row.group), ("topic", &row.topic)], row.record_count)?;
@@ -173,13 +174,13 @@ fn rows(sources: &Sources<'_>, limits: &SeriesLimits, omitted: &mut Omitted) -> 
 }
 
 impl Sources<'_> {
-    /// Where a partition begins and ends, if this node knows.
+    /// The start offset and high watermark of a partition, if known.
     fn bounds(&self, name: &TopicPartition) -> Option<PartitionBounds> {
         let state = self.image.partition(name)?;
         if !state.replicas.contains(&self.node.broker.cluster.node_id()) {
             return self.remote.get(name);
         }
-        // Nobody has written to a partition without a log.
+        // A partition without a log has never been written to.
         let log = self.node.logs.get(name);
         Some(log.map_or(PartitionBounds { log_start_offset: 0, high_watermark: 0 }, |log| PartitionBounds {
             log_start_offset: log.log_start_offset().get(),
@@ -187,8 +188,8 @@ impl Sources<'_> {
         }))
     }
 
-    /// The records in those partitions of a topic of which a group has committed nothing, if there are such partitions, and of
-    /// how many it is not known. `committed` are its others.
+    /// Sums the records in the partitions of a topic that are not in `committed`, if there are any. Also returns the
+    /// number of those partitions whose bounds are unknown.
     fn uncommitted(
         &self,
         group: &Arc<str>,
@@ -235,7 +236,7 @@ fn by_partition(
     })
 }
 
-/// Rows of one group and topic stand together, so a sum is told as soon as another begins.
+/// Writes one sum per group and topic. Their rows must be adjacent.
 fn by_topic(
     into: &mut Exposition<'_>,
     name: &str,

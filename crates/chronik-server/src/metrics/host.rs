@@ -1,4 +1,4 @@
-//! Where the process runs: the file system of its data, its listeners, and the limits of its control group.
+//! Host metrics: the file system of the data directory, the listeners and the cgroup limits.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -12,7 +12,7 @@ use crate::config::ListenerSettings;
 use crate::memory::MemoryShares;
 use crate::os::system::{self, cgroup_limit, read_text as read};
 
-/// What is settled when the process starts.
+/// Facts that are fixed at startup.
 #[derive(Debug)]
 pub(crate) struct Host {
     file_system: Option<String>,
@@ -38,13 +38,13 @@ impl Host {
     }
 }
 
-pub(super) fn tell(into: &mut Exposition<'_>, host: &Host) -> fmt::Result {
+pub(super) fn collect(into: &mut Exposition<'_>, host: &Host) -> fmt::Result {
     if let Some(name) = &host.file_system {
         into.gauges("chronik_data_dir_info", "1 for the file system of the data directory.", |sample| {
             sample(&[("file_system", name)], 1_u64)
         })?;
     }
-    into.gauges("chronik_listener_requires_login", "1 where clients have to authenticate.", |sample| {
+    into.gauges("chronik_listener_requires_login", "1 if clients have to authenticate.", |sample| {
         host.listeners.iter().try_for_each(|(address, is_required)| {
             sample(&[("address", &address.to_string())], u64::from(*is_required))
         })
@@ -55,10 +55,10 @@ pub(super) fn tell(into: &mut Exposition<'_>, host: &Host) -> fmt::Result {
         host.memory.total,
     )?;
     if let Some(bytes) = system::cgroup_memory_limit() {
-        into.gauge("chronik_memory_limit_bytes", "Memory that the control group may use.", bytes)?;
+        into.gauge("chronik_memory_limit_bytes", "The cgroup memory limit.", bytes)?;
     }
     if let Some(count) = cgroup_limit(read, "pids", ["pids.max"; 2]) {
-        into.gauge("chronik_threads_limit", "Threads that the control group may have.", count)?;
+        into.gauge("chronik_threads_limit", "The cgroup thread limit.", count)?;
     }
     let io = read(Path::new("/proc/self/io")).unwrap_or_default();
     for (name, help, field) in [
@@ -82,7 +82,7 @@ fn requires_login(settings: &ListenerSettings) -> bool {
     is_asked && !settings.is_lenient
 }
 
-/// The type of the innermost mount that holds a path; of two at one place the later hides the earlier.
+/// The type of the innermost mount that contains `path`. A later mount at the same mount point hides an earlier one.
 fn file_system(mounts: &str, path: &Path) -> Option<String> {
     let holding = mounts.lines().filter_map(|line| {
         let mut fields = line.split(' ').skip(1);

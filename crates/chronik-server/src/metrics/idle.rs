@@ -1,4 +1,4 @@
-//! The share of time in which the network threads have nothing to do.
+//! The idle ratio of the network threads.
 
 use std::fmt;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use tokio::runtime::RuntimeMetrics;
 
 use super::exposition::Exposition;
 
-/// The shortest time that a share is taken over: two scrapers may come right after each other.
+/// The minimum measurement window, since two scrapers may arrive back to back.
 const WINDOW_MIN: Duration = Duration::from_secs(1);
 
 /// The network threads, and how they stood at the last scrape.
@@ -32,7 +32,7 @@ impl Idle {
         Self { runtime, last: Mutex::new(Reading { at: now, busy: Duration::ZERO, idle_share: 1.0 }) }
     }
 
-    pub(super) fn tell(&self, into: &mut Exposition<'_>, now: MonotonicMs) -> fmt::Result {
+    pub(super) fn collect(&self, into: &mut Exposition<'_>, now: MonotonicMs) -> fmt::Result {
         let mut last = self.last.lock();
         let window = Duration::from_millis(now.since_ms(last.at));
         if window >= WINDOW_MIN {

@@ -1,14 +1,15 @@
-//! What Prometheus is told of this node.
+//! Prometheus metrics.
 //!
-//! Counters lie where things are counted, as plain atomic numbers; a scrape reads them, and whatever else it tells is
-//! read from the metadata image and the logs at that moment. Nothing is kept up to date between scrapes.
+//! Counters are plain atomics, owned by the code that counts. A scrape reads them, and computes everything else from
+//! the metadata image and the logs. Nothing is maintained between scrapes.
 //!
-//! Names come from three places, so that dashboards that exist keep working: those that a JMX exporter gives to Kafka's
-//! own metrics (`kafka_server_…`, `kafka_controller_…`, `kafka_network_…`, `kafka_log_…`), those of `kafka_exporter`
-//! (`kafka_brokers`, `kafka_topic_…`, `kafka_consumergroup_…`), and `chronik_…` for the rest. What `kafka_exporter` tells
-//! of a whole cluster is told here by one node each: a partition's series by its leader, a group's by its coordinator,
-//! the others by the controller. So the nodes of a cluster together tell each thing once.
+//! To keep existing dashboards working, names follow the JMX exporter's names for Kafka's metrics (`kafka_server_…`,
+//! `kafka_controller_…`, `kafka_network_…`, `kafka_log_…`) and those of `kafka_exporter` (`kafka_brokers`,
+//! `kafka_topic_…`, `kafka_consumergroup_…`). The rest are `chronik_…`. Exactly one node reports each of
+//! `kafka_exporter`'s cluster-wide series: the leader for a partition, the coordinator for a group, and the controller
+//! for the others.
 
+mod authorization;
 mod bounds;
 mod client_limits;
 mod cluster;
@@ -19,7 +20,6 @@ mod idle;
 mod partitions;
 mod process;
 mod rebalances;
-mod rights;
 mod rows;
 mod security;
 mod sockets;
@@ -51,10 +51,10 @@ use exposition::Exposition;
 use idle::Idle;
 use rows::Omitted;
 
-/// All that is told of this process. It is there before the node is, and learns of its parts as they come.
+/// The sources of this process's metrics and health. Created before the node; components register as they start.
 #[derive(Debug)]
 pub struct Telemetry {
-    /// How far the node has come.
+    /// The node's lifecycle state.
     pub health: Arc<Health>,
     /// The counters of connections and requests.
     pub requests: Arc<RequestStats>,
@@ -68,18 +68,18 @@ pub struct Telemetry {
     remote_bounds: Arc<RemoteBounds>,
 }
 
-/// How long a scrape waits for leaders that say where their partitions end, in milliseconds.
-const LEADERS_MS_MAX: u64 = 250;
-/// The pause between two looks whether they have, in milliseconds.
-const LOOK_MS: u64 = 2;
+/// How long a scrape waits for the partition bounds from other leaders, in milliseconds.
+const LEADER_WAIT_MS_MAX: u64 = 250;
+/// The poll interval during that wait, in milliseconds.
+const POLL_INTERVAL_MS: u64 = 2;
 
 impl Telemetry {
-    /// Of a process that serves its connections with so many threads.
+    /// Creates the telemetry of a process with this many network threads.
     pub fn new(clock: Clock, network_thread_count: usize) -> Arc<Self> {
         Self::with_limits(clock, network_thread_count, SeriesLimits::default())
     }
 
-    /// The same, with other bounds on what is told.
+    /// Like [`Self::new`], with custom series limits.
     pub fn with_limits(clock: Clock, network_thread_count: usize, limits: SeriesLimits) -> Arc<Self> {
         Arc::new(Self {
             health: Arc::default(),
@@ -95,41 +95,41 @@ impl Telemetry {
         })
     }
 
-    /// Learns where the process runs, and of its network threads. Only the first call counts.
+    /// Registers the host facts and the network runtime. Later calls are ignored.
     pub(crate) fn set_host(&self, host: Host, network: RuntimeMetrics) {
         self.host.get_or_init(|| (host, Idle::new(network, self.clock.monotonic())));
     }
 
-    /// Learns of the node. Only the first call counts.
+    /// Registers the node. Later calls are ignored.
     pub fn set_node(&self, node: NodeSources) {
         // There is one node in a process.
         drop(self.node.set(node));
     }
 
-    /// Learns of the sockets. Only the first call counts.
+    /// Registers the connection gauges. Later calls are ignored.
     pub fn set_sockets(&self, sockets: Gauges) {
         // There is one listener in a process.
         drop(self.sockets.set(sockets));
     }
 
-    /// Learns of the listeners that speak TLS. Only the first call counts.
+    /// Registers the TLS listeners. Later calls are ignored.
     pub fn set_certificates(&self, certificates: Vec<Arc<LiveTls>>) {
         // They are opened once.
         drop(self.certificates.set(certificates));
     }
 
-    /// Has whoever wants more than a verdict show this. Only the first call counts.
+    /// Requires this token for everything but the health status. Later calls are ignored.
     pub fn set_token(&self, token: Secret) {
         // It is read from the settings once.
         drop(self.token.set(token));
     }
 
-    /// What whoever wants more than a verdict has to show, if anything.
+    /// The token required for everything but the health status, if any.
     pub fn token(&self) -> Option<&Secret> {
         self.token.get()
     }
 
-    /// The node, once it is there.
+    /// The node, once it has started.
     pub fn node(&self) -> Option<&NodeSources> {
         self.node.get()
     }
@@ -144,14 +144,16 @@ impl Telemetry {
         &self.clock
     }
 
-    /// Has other nodes say where the partitions end that groups of this node read from them, and waits for that a moment.
+    /// Requests the bounds of remote partitions that this node's groups consume, and waits briefly for them.
     pub async fn ask_leaders(&self) {
         let Some(node) = self.node.get() else { return };
-        let wanted = groups::led_elsewhere(node, &self.limits);
-        let asked_at = self.clock.monotonic();
-        self.remote_bounds.refresh(asked_at, node, &wanted);
-        while !self.remote_bounds.is_settled() && self.clock.monotonic().since_ms(asked_at) < LEADERS_MS_MAX {
-            tokio::time::sleep(Duration::from_millis(LOOK_MS)).await;
+        let wanted = groups::remote_partitions(node, &self.limits);
+        let requested_at = self.clock.monotonic();
+        self.remote_bounds.refresh(requested_at, node, &wanted);
+        while !self.remote_bounds.is_settled()
+            && self.clock.monotonic().since_ms(requested_at) < LEADER_WAIT_MS_MAX
+        {
+            tokio::time::sleep(Duration::from_millis(POLL_INTERVAL_MS)).await;
         }
     }
 
@@ -160,7 +162,7 @@ impl Telemetry {
         Self::encode(NodeCollector { telemetry: Arc::clone(self), has_broker_series: true }, as_openmetrics)
     }
 
-    /// The same without the series of the broker and its logs, whose locks a stalled disk can hold.
+    /// Like [`Self::expose`], without the series of the broker and its logs, whose locks a stalled disk can hold.
     pub(crate) fn expose_process(self: &Arc<Self>, as_openmetrics: bool) -> Result<String, fmt::Error> {
         Self::encode(NodeCollector { telemetry: Arc::clone(self), has_broker_series: false }, as_openmetrics)
     }
@@ -184,27 +186,27 @@ impl Collector for NodeCollector {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let telemetry = &*self.telemetry;
         let mut into = Exposition::new(encoder);
-        process::tell(&mut into, telemetry)?;
+        process::collect(&mut into, telemetry)?;
         if let Some((host, idle)) = telemetry.host.get() {
-            host::tell(&mut into, host)?;
-            idle.tell(&mut into, telemetry.clock.monotonic())?;
+            host::collect(&mut into, host)?;
+            idle.collect(&mut into, telemetry.clock.monotonic())?;
         }
-        rebalances::tell(&mut into, telemetry.node())?;
-        sockets::tell(&mut into, &telemetry.requests, telemetry.sockets.get())?;
-        security::tell(
+        rebalances::collect(&mut into, telemetry.node())?;
+        sockets::collect(&mut into, &telemetry.requests, telemetry.sockets.get())?;
+        security::collect(
             &mut into,
             telemetry.sockets.get(),
             telemetry.certificates.get().map_or(&[], Vec::as_slice),
         )?;
         let Some(node) = telemetry.node().filter(|_| self.has_broker_series) else { return Ok(()) };
         let mut omitted = Omitted::default();
-        cluster::tell(&mut into, node)?;
-        rights::tell(&mut into, node)?;
-        client_limits::tell(&mut into, node)?;
-        security::tell_logins(&mut into, node)?;
-        traffic::tell(&mut into, node, &telemetry.limits, &mut omitted)?;
-        partitions::tell(&mut into, node, &telemetry.limits, &mut omitted)?;
-        groups::tell(&mut into, node, &telemetry.remote_bounds, &telemetry.limits, &mut omitted)?;
-        omitted.tell(&mut into)
+        cluster::collect(&mut into, node)?;
+        authorization::collect(&mut into, node)?;
+        client_limits::collect(&mut into, node)?;
+        security::collect_authentications(&mut into, node)?;
+        traffic::collect(&mut into, node, &telemetry.limits, &mut omitted)?;
+        partitions::collect(&mut into, node, &telemetry.limits, &mut omitted)?;
+        groups::collect(&mut into, node, &telemetry.remote_bounds, &telemetry.limits, &mut omitted)?;
+        omitted.collect(&mut into)
     }
 }

@@ -1,4 +1,4 @@
-//! Partitions: what `kafka_exporter` tells of each, told by its leader, and the logs on this node.
+//! Partition metrics: `kafka_exporter`'s series, reported by each leader, and those of the local logs.
 
 use std::fmt;
 use std::sync::Arc;
@@ -26,54 +26,44 @@ struct Row {
 type Family = (&'static str, &'static str, fn(&Row) -> Option<i64>);
 
 const FAMILIES: [Family; 12] = [
-    (
-        "kafka_topic_partition_current_offset",
-        "The end of what may be read of a partition: its high watermark.",
-        |row| row.leads.then(|| row.log.as_ref().map_or(0, |log| log.high_watermark().get())),
-    ),
-    ("kafka_topic_partition_oldest_offset", "The first offset that a partition still has.", |row| {
+    ("kafka_topic_partition_current_offset", "The high watermark of a partition.", |row| {
+        row.leads.then(|| row.log.as_ref().map_or(0, |log| log.high_watermark().get()))
+    }),
+    ("kafka_topic_partition_oldest_offset", "The log start offset of a partition.", |row| {
         row.leads.then(|| row.log.as_ref().map_or(0, |log| log.log_start_offset().get()))
     }),
-    ("kafka_topic_partition_leader", "The node that leads a partition, -1 where none does.", |row| {
+    ("kafka_topic_partition_leader", "The leader of a partition, or -1 if it has none.", |row| {
         Some(row.state.leader.map_or(-1, |leader| i64::from(leader.get())))
     }),
-    (
-        "kafka_topic_partition_leader_is_preferred",
-        "1 where the leader is the first of the replicas.",
-        |row| {
-            Some(i64::from(
-                row.state.leader.is_some() && row.state.leader == row.state.replicas.first().copied(),
-            ))
-        },
-    ),
+    ("kafka_topic_partition_leader_is_preferred", "1 if the leader is the preferred replica.", |row| {
+        Some(i64::from(row.state.leader.is_some() && row.state.leader == row.state.replicas.first().copied()))
+    }),
     ("kafka_topic_partition_replicas", "Replicas of a partition.", |row| count(row.state.replicas.len())),
     ("kafka_topic_partition_in_sync_replica", "Replicas of a partition that are in sync.", |row| {
         count(row.state.isr.len())
     }),
-    (
-        "kafka_topic_partition_under_replicated_partition",
-        "1 where fewer replicas are in sync than there are.",
-        |row| Some(i64::from(row.state.isr.len() < row.state.settled_count())),
-    ),
+    ("kafka_topic_partition_under_replicated_partition", "1 if the partition is under-replicated.", |row| {
+        Some(i64::from(row.state.isr.len() < row.state.settled_count()))
+    }),
     (
         "kafka_cluster_partition_replicascount",
-        "As kafka_topic_partition_replicas, by Kafka's own name.",
+        "The same as kafka_topic_partition_replicas, under Kafka's name.",
         |row| count(row.state.replicas.len()),
     ),
     (
         "kafka_cluster_partition_underminisr",
-        "1 where a partition refuses acks=all, as fewer replicas are in sync than min.insync.replicas.",
+        "1 if the partition has fewer in-sync replicas than min.insync.replicas and rejects acks=all.",
         |row| Some(i64::from(row.state.isr.len() < row.min_in_sync)),
     ),
-    ("kafka_cluster_partition_atminisr", "1 where it would with one replica less.", |row| {
-        Some(i64::from(row.state.isr.len() == row.min_in_sync))
-    }),
     (
-        "chronik_topic_partition_replica_lag",
-        "Records that the replica of a partition lacks which is furthest behind its leader.",
-        |row| row.leads.then(|| i64::try_from(row.replica_lag.unwrap_or(0)).unwrap_or(i64::MAX)),
+        "kafka_cluster_partition_atminisr",
+        "1 if the partition has exactly min.insync.replicas in-sync replicas.",
+        |row| Some(i64::from(row.state.isr.len() == row.min_in_sync)),
     ),
-    ("chronik_topic_partition_leader_epoch", "Counts the leaders of a partition.", |row| {
+    ("chronik_topic_partition_replica_lag", "The lag of a partition's slowest replica, in records.", |row| {
+        row.leads.then(|| i64::try_from(row.replica_lag.unwrap_or(0)).unwrap_or(i64::MAX))
+    }),
+    ("chronik_topic_partition_leader_epoch", "The leader epoch of a partition.", |row| {
         Some(i64::from(row.state.leader_epoch.get()))
     }),
 ];
@@ -82,7 +72,7 @@ fn count(count: usize) -> Option<i64> {
     i64::try_from(count).ok()
 }
 
-pub(super) fn tell(
+pub(super) fn collect(
     into: &mut Exposition<'_>,
     node: &NodeSources,
     limits: &SeriesLimits,
@@ -98,10 +88,10 @@ pub(super) fn tell(
             Ok(())
         })?;
     }
-    tell_logs(into, node, limits, omitted)
+    collect_logs(into, node, limits, omitted)
 }
 
-/// The partitions that this node tells of: those that it leads, and those without a leader if it is the controller.
+/// The partitions that this node reports: those that it leads, and leaderless ones if it is the controller.
 fn rows(node: &NodeSources, limits: &SeriesLimits, omitted: &mut Omitted) -> Vec<Row> {
     let image = node.metadata.image();
     let own: NodeId = node.broker.cluster.node_id();
@@ -135,7 +125,7 @@ fn rows(node: &NodeSources, limits: &SeriesLimits, omitted: &mut Omitted) -> Vec
     rows
 }
 
-fn tell_logs(
+fn collect_logs(
     into: &mut Exposition<'_>,
     node: &NodeSources,
     limits: &SeriesLimits,
@@ -166,16 +156,20 @@ fn tell_logs(
     let counters: [(&str, &str, u64); 15] = [
         ("chronik_log_appended_batches", "Batches appended.", stats.appended_batch_count),
         ("chronik_log_appended_bytes", "Bytes appended.", stats.appended_bytes),
-        ("chronik_log_append_writes", "Writes that appended them.", stats.append_write_count),
-        ("chronik_log_duplicate_batches", "Batches that were there already.", stats.duplicate_batch_count),
-        ("chronik_log_memory_reads", "Reads answered from memory.", stats.read_from_memory_count),
-        ("chronik_log_file_reads", "Reads answered from files.", stats.read_from_file_count),
+        ("chronik_log_append_writes", "Write calls that appended batches.", stats.append_write_count),
+        (
+            "chronik_log_duplicate_batches",
+            "Duplicate batches from idempotent producers.",
+            stats.duplicate_batch_count,
+        ),
+        ("chronik_log_memory_reads", "Reads served from memory.", stats.read_from_memory_count),
+        ("chronik_log_file_reads", "Reads served from files.", stats.read_from_file_count),
         ("chronik_log_rolled_segments", "Segments rolled.", stats.rolled_segment_count),
         ("chronik_log_deleted_segments", "Segments deleted.", stats.deleted_segment_count),
         ("chronik_log_syncs", "Files synced to disk.", stats.sync_count),
-        ("chronik_log_scrubbed_bytes", "Bytes held against their checksums.", stats.scrubbed_bytes),
-        ("chronik_log_damaged_batches", "Batches found damaged on the disk.", stats.damaged_batch_count),
-        ("chronik_log_repairs", "Damaged places repaired from another replica.", stats.repaired_batch_count),
+        ("chronik_log_scrubbed_bytes", "Bytes verified against their checksums.", stats.scrubbed_bytes),
+        ("chronik_log_damaged_batches", "Corrupt batches found on disk.", stats.damaged_batch_count),
+        ("chronik_log_repairs", "Corrupt ranges repaired from another replica.", stats.repaired_batch_count),
         ("chronik_log_compactions", "Completed passes of the log cleaner.", stats.clean_count),
         ("chronik_log_checkpoints", "Checkpoints written.", stats.checkpoint_count),
         ("chronik_log_disk_full", "Appends refused because the disk was full.", stats.disk_full_count),

@@ -1,4 +1,4 @@
-//! The process: its version, its age, and what it uses of the machine.
+//! Process metrics: version, start time and resource usage.
 
 use std::fmt;
 
@@ -10,8 +10,8 @@ use crate::health::Step;
 use crate::logging;
 use crate::os::system;
 
-pub(super) fn tell(into: &mut Exposition<'_>, telemetry: &Telemetry) -> fmt::Result {
-    into.gauges("chronik_build_info", "1 for the version that runs.", |sample| {
+pub(super) fn collect(into: &mut Exposition<'_>, telemetry: &Telemetry) -> fmt::Result {
+    into.gauges("chronik_build_info", "1 for the running version.", |sample| {
         sample(&[("version", env!("CARGO_PKG_VERSION"))], 1_u64)
     })?;
     let is_serving = telemetry.health.step() == Step::Serving;
@@ -24,11 +24,11 @@ pub(super) fn tell(into: &mut Exposition<'_>, telemetry: &Telemetry) -> fmt::Res
     }
     let (recovered, to_recover) = telemetry.health.recovery();
     into.gauge("chronik_recovery_partitions", "Partitions that had to be recovered at start.", to_recover)?;
-    into.gauge("chronik_recovery_partitions_done", "Those of them that have been.", recovered)?;
+    into.gauge("chronik_recovery_partitions_done", "Partitions recovered so far at startup.", recovered)?;
 
     into.counter(
         "chronik_log_lines_dropped",
-        "Lines of this process's own log that were dropped, because standard output took no more.",
+        "Log lines dropped because standard output was blocked.",
         logging::dropped_line_count(),
     )?;
     let now = telemetry.clock.now();
@@ -43,11 +43,11 @@ pub(super) fn tell(into: &mut Exposition<'_>, telemetry: &Telemetry) -> fmt::Res
         into.counters("process_cpu_seconds", "Processor time used.", |sample| sample(&[], seconds(cpu_ms)))?;
     }
     let gauges = [
-        ("process_resident_memory_bytes", "Memory in use.", usage.resident_bytes),
+        ("process_resident_memory_bytes", "Resident memory.", usage.resident_bytes),
         ("process_virtual_memory_bytes", "Memory mapped.", usage.virtual_bytes),
         ("process_threads", "Threads.", usage.thread_count),
         ("process_open_fds", "Open file descriptors.", usage.open_file_count),
-        ("process_max_fds", "How many file descriptors may be open.", usage.open_files_max),
+        ("process_max_fds", "The limit on open file descriptors.", usage.open_files_max),
     ];
     for (name, help, value) in gauges {
         if let Some(value) = value {

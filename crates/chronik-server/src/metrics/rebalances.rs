@@ -8,7 +8,7 @@ use super::NodeSources;
 use super::exposition::Exposition;
 
 /// Writes the counters, which are zero until the node has started. Takes no lock, so a stalled disk cannot block it.
-pub(super) fn tell(into: &mut Exposition<'_>, node: Option<&NodeSources>) -> fmt::Result {
+pub(super) fn collect(into: &mut Exposition<'_>, node: Option<&NodeSources>) -> fmt::Result {
     let counts = node.map(|node| node.broker.groups.rebalance_counts());
     into.counters(
         "chronik_consumergroup_rebalances",

@@ -1,23 +1,23 @@
-//! How much is told, and what is left out.
+//! Limits on the number of series, and counts of omitted ones.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 use super::exposition::Exposition;
 
-/// Bounds on what one scrape tells. What is beyond them is left out, from the end of the order of names, so that the
-/// same series are told each time; `chronik_metrics_omitted` says how many things that were.
+/// Limits for one scrape. The names that sort last are omitted, so that every scrape has the same series.
+/// `chronik_metrics_omitted` counts them.
 #[derive(Clone, Debug)]
 pub struct SeriesLimits {
     /// Topics with series of their own: 8 series each.
     pub topics_max: usize,
-    /// Partitions with series of their own: 8 series each, which makes some 4 MB of text.
+    /// The maximum number of partitions with their own series. Each has 8, for about 4 MB of text in total.
     pub partitions_max: usize,
     /// Groups with series of their own.
     pub groups_max: usize,
     /// Partitions of groups with series of their own, all groups together.
     pub group_partitions_max: usize,
-    /// The longest name of a group that is told, in bytes; Kafka's own tools and consoles stay well below it.
+    /// The maximum length of a reported group id, in bytes. Kafka's tools and consoles stay well below it.
     pub label_bytes_max: usize,
 }
 
@@ -43,10 +43,10 @@ impl Omitted {
         *self.0.entry(kind).or_default() += count as u64;
     }
 
-    pub(super) fn tell(&self, into: &mut Exposition<'_>) -> fmt::Result {
+    pub(super) fn collect(&self, into: &mut Exposition<'_>) -> fmt::Result {
         into.gauges(
             "chronik_metrics_omitted",
-            "Things without series of their own at this scrape, because there are more than are told.",
+            "Objects left out of this scrape because of the series limits.",
             |sample| {
                 for (kind, count) in &self.0 {
                     sample(&[("kind", kind)], *count)?;

@@ -1,4 +1,4 @@
-//! Until when the certificates of listeners are valid, and who comes in without a proof while one is asked for.
+//! Security metrics: certificate expiry, authentications and unauthenticated connections.
 
 use std::fmt;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use chronik_net::tls::LiveTls;
 use super::NodeSources;
 use super::exposition::Exposition;
 
-pub(super) fn tell(
+pub(super) fn collect(
     into: &mut Exposition<'_>,
     sockets: Option<&Gauges>,
     certificates: &[Arc<LiveTls>],
@@ -17,7 +17,7 @@ pub(super) fn tell(
     if let Some(sockets) = sockets {
         into.counter(
             "chronik_connections_unsecured",
-            "Clients that have not logged in although they can; they are refused once CHRONIK_SECURITY=transition is gone.",
+            "Unauthenticated clients that will be rejected once CHRONIK_SECURITY=transition is removed.",
             sockets.unsecured_count(),
         )?;
     }
@@ -26,7 +26,7 @@ pub(super) fn tell(
     }
     into.gauges(
         "chronik_tls_certificate_expiry_timestamp_seconds",
-        "When the first certificate that a listener shows ends, in seconds since 1970.",
+        "The expiry time of a listener's first certificate, in seconds since 1970.",
         |sample| {
             certificates
                 .iter()
@@ -35,7 +35,7 @@ pub(super) fn tell(
     )?;
     into.gauges(
         "chronik_tls_certificate_refused",
-        "Whether the files have a certificate that cannot be used, so that the one before it is shown on.",
+        "1 if the certificate on disk is unusable, so that the previous one is still served.",
         |sample| {
             certificates
                 .iter()
@@ -45,12 +45,12 @@ pub(super) fn tell(
 }
 
 /// How many clients have logged in, and how many were refused.
-pub(super) fn tell_logins(into: &mut Exposition<'_>, node: &NodeSources) -> fmt::Result {
+pub(super) fn collect_authentications(into: &mut Exposition<'_>, node: &NodeSources) -> fmt::Result {
     let counts = node.broker.login_counts();
     if counts.is_empty() {
         return Ok(());
     }
-    into.counters("chronik_authentication", "Log-ins of clients, by how they came to end.", |sample| {
+    into.counters("chronik_authentication", "Client authentications, by outcome.", |sample| {
         counts.iter().try_for_each(|((mechanism, is_in), count)| {
             let result = if *is_in { "success" } else { "failure" };
             sample(&[("mechanism", mechanism.name()), ("result", result)], *count)

@@ -9,10 +9,10 @@ use chronik_net::{ApiStats, Gauges, LATENCY_BOUNDS_US, RequestStats};
 
 use super::exposition::Exposition;
 
-/// The name that requests of unknown APIs are told under.
+/// The label for requests of unknown APIs.
 const UNKNOWN: &str = "Unknown";
 
-/// Libraries of clients that have a series, those with most connections first.
+/// The maximum number of client libraries with a series. Those with the most connections are kept.
 const LIBRARIES_MAX: usize = 20;
 /// Characters of a library's name, and of its version.
 const LIBRARY_CHARS_MAX: usize = 64;
@@ -20,12 +20,16 @@ const LIBRARY_CHARS_MAX: usize = 64;
 /// Name, help and value of a family.
 type Family = (&'static str, &'static str, fn(&ApiStats) -> u64);
 
-pub(super) fn tell(into: &mut Exposition<'_>, stats: &RequestStats, sockets: Option<&Gauges>) -> fmt::Result {
+pub(super) fn collect(
+    into: &mut Exposition<'_>,
+    stats: &RequestStats,
+    sockets: Option<&Gauges>,
+) -> fmt::Result {
     let (accepted, refused) = stats.connections();
-    into.counter("chronik_connections_accepted", "Clients that were let in.", accepted)?;
+    into.counter("chronik_connections_accepted", "Client connections accepted.", accepted)?;
     into.counter(
         "chronik_connections_refused",
-        "Clients sent away by max.connections.per.ip or max.connections.",
+        "Client connections rejected by max.connections.per.ip or max.connections.",
         refused,
     )?;
     if let Some(sockets) = sockets {
@@ -43,7 +47,7 @@ pub(super) fn tell(into: &mut Exposition<'_>, stats: &RequestStats, sockets: Opt
         )?;
         into.gauge(
             "chronik_request_memory_max_bytes",
-            "What they may come to (queued.max.request.bytes).",
+            "The budget for client requests (queued.max.request.bytes).",
             sockets.bytes_in_flight_max(),
         )?;
         into.gauge(
@@ -63,11 +67,11 @@ pub(super) fn tell(into: &mut Exposition<'_>, stats: &RequestStats, sockets: Opt
             sockets.response_bytes_max(),
         )?;
     }
-    tell_libraries(into, stats)?;
-    tell_requests(into, stats)
+    collect_libraries(into, stats)?;
+    collect_requests(into, stats)
 }
 
-fn tell_libraries(into: &mut Exposition<'_>, stats: &RequestStats) -> fmt::Result {
+fn collect_libraries(into: &mut Exposition<'_>, stats: &RequestStats) -> fmt::Result {
     let label = |text: &str| text.chars().take(LIBRARY_CHARS_MAX).collect::<String>();
     let mut counts: BTreeMap<(String, String), u64> = BTreeMap::new();
     for connection in stats.open() {
@@ -77,14 +81,14 @@ fn tell_libraries(into: &mut Exposition<'_>, stats: &RequestStats) -> fmt::Resul
     }
     let mut counts: Vec<_> = counts.into_iter().collect();
     counts.sort_by_key(|(_, count)| Reverse(*count));
-    into.gauges("chronik_clients", "Connections by the library that the client names.", |sample| {
+    into.gauges("chronik_clients", "Connections by client software name and version.", |sample| {
         counts.iter().take(LIBRARIES_MAX).try_for_each(|((software, version), count)| {
             sample(&[("software", software), ("version", version)], *count)
         })
     })
 }
 
-fn tell_requests(into: &mut Exposition<'_>, stats: &RequestStats) -> fmt::Result {
+fn collect_requests(into: &mut Exposition<'_>, stats: &RequestStats) -> fmt::Result {
     let offered = OFFERS.iter().map(|offer| (offer.api_key.name(), Some(offer.api_key as i16)));
     let apis: Vec<(&str, ApiStats)> = offered
         .chain([(UNKNOWN, None)])
@@ -92,10 +96,12 @@ fn tell_requests(into: &mut Exposition<'_>, stats: &RequestStats) -> fmt::Result
         .filter(|(_, stats)| stats.requests > 0)
         .collect();
     let counters: [Family; 4] = [
-        ("kafka_network_requestmetrics_requests", "Requests that have ended.", |stats| stats.requests),
-        ("chronik_requests_closed", "Requests over which the connection was closed.", |stats| stats.closed),
+        ("kafka_network_requestmetrics_requests", "Completed requests.", |stats| stats.requests),
+        ("chronik_requests_closed", "Requests that caused their connection to be closed.", |stats| {
+            stats.closed
+        }),
         ("chronik_request_bytes", "Bytes of requests.", |stats| stats.request_bytes),
-        ("chronik_response_bytes", "Bytes of answers.", |stats| stats.response_bytes),
+        ("chronik_response_bytes", "Bytes of responses.", |stats| stats.response_bytes),
     ];
     for (name, help, value) in counters {
         into.counters(name, help, |sample| {
@@ -104,7 +110,7 @@ fn tell_requests(into: &mut Exposition<'_>, stats: &RequestStats) -> fmt::Result
     }
     into.histograms(
         "chronik_request_duration_seconds",
-        "From the end of a request to its answer, waiting for records included.",
+        "Time from receiving a request to its response, including any wait for records.",
         |sample| {
             for (api, stats) in &apis {
                 let bounds = LATENCY_BOUNDS_US.iter().map(|us| seconds(*us)).chain([f64::INFINITY]);

@@ -1,4 +1,4 @@
-//! What clients write and read, as Kafka's `BrokerTopicMetrics`: in all, and by topic.
+//! Produce and fetch traffic, as in Kafka's `BrokerTopicMetrics`: in total and by topic.
 
 use std::fmt;
 
@@ -14,12 +14,10 @@ type Family = (&'static str, &'static str, fn(&Traffic) -> u64);
 const FAMILIES: [Family; 7] = [
     ("messagesin", "Records appended.", |traffic| traffic.messages_in),
     ("bytesin", "Bytes of record batches appended.", |traffic| traffic.bytes_in),
-    ("bytesout", "Bytes of record batches given to consumers.", |traffic| traffic.bytes_out),
-    (
-        "totalproducerequests",
-        "Batches that were to be appended, one for each partition of a request.",
-        |traffic| traffic.produce_requests,
-    ),
+    ("bytesout", "Bytes of record batches sent to consumers.", |traffic| traffic.bytes_out),
+    ("totalproducerequests", "Append attempts, one for each partition of a produce request.", |traffic| {
+        traffic.produce_requests
+    }),
     ("failedproducerequests", "Batches that could not be appended.", |traffic| {
         traffic.failed_produce_requests
     }),
@@ -27,7 +25,7 @@ const FAMILIES: [Family; 7] = [
     ("failedfetchrequests", "Reads that failed.", |traffic| traffic.failed_fetch_requests),
 ];
 
-pub(super) fn tell(
+pub(super) fn collect(
     into: &mut Exposition<'_>,
     node: &NodeSources,
     limits: &SeriesLimits,

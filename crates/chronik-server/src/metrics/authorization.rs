@@ -1,4 +1,4 @@
-//! How often clients were refused what no ACL lets them have.
+//! Counts of operations denied by ACLs.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -6,7 +6,7 @@ use std::fmt;
 use super::exposition::Exposition;
 use super::{DenialCounts, NodeSources};
 
-pub(super) fn tell(into: &mut Exposition<'_>, node: &NodeSources) -> fmt::Result {
+pub(super) fn collect(into: &mut Exposition<'_>, node: &NodeSources) -> fmt::Result {
     let DenialCounts { denied, would_deny } = node.broker.denial_counts();
     let mut count = |name: &str, help: &str, counts: &BTreeMap<&str, u64>| {
         if counts.is_empty() {
@@ -16,10 +16,10 @@ pub(super) fn tell(into: &mut Exposition<'_>, node: &NodeSources) -> fmt::Result
             counts.iter().try_for_each(|(operation, count)| sample(&[("operation", operation)], *count))
         })
     };
-    count("chronik_authorization_denied", "Operations that ACLs did not let clients do.", &denied)?;
+    count("chronik_authorization_denied", "Operations denied by ACLs.", &denied)?;
     count(
         "chronik_authorization_would_deny",
-        "Operations that clients have done although no ACL lets them: they will be refused once the switch to a secured cluster is over.",
+        "Operations allowed in audit-only mode that ACLs will deny once security is enforced.",
         &would_deny,
     )
 }
