@@ -26,13 +26,13 @@ pub const ENTRIES_BEHIND_MAX: u64 = 1_000;
 /// The lifecycle phase of the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Step {
-    /// The metadata log is read.
+    /// The metadata log is being read.
     OpeningMetadata,
-    /// The partitions' logs are recovered.
+    /// The partition logs are being recovered.
     RecoveringLogs,
-    /// The node waits for its cluster and to be registered in it.
+    /// The node is waiting to reach its cluster and register.
     Registering,
-    /// Clients are served.
+    /// The node serves clients.
     Serving,
     /// The process is shutting down.
     Stopping,
@@ -44,9 +44,8 @@ pub struct Health {
     step: AtomicU8,
     recovered_count: AtomicUsize,
     to_recover_count: AtomicUsize,
-    /// When the metadata thread last turned, in milliseconds of the monotonic clock.
-    /// One more than the time, so that 0 is never.
-    turned_at_ms: AtomicU64,
+    /// The monotonic time of the metadata thread's last iteration, in milliseconds, plus one so that 0 means never.
+    last_iteration_ms: AtomicU64,
     wake_metadata: OnceLock<Box<dyn Fn() + Send + Sync>>,
     /// Instructions for the operator, if the node was removed from its cluster.
     removal: OnceLock<String>,
@@ -90,7 +89,7 @@ impl Health {
     /// Records that the cluster has removed this node. The process keeps running to report what to do.
     pub fn removed(&self, text: String) -> Stop {
         tracing::warn!("This node has stopped serving: {text}");
-        // It is removed once.
+        // Only the first removal message is kept.
         drop(self.removal.set(text));
         self.enter(Step::Stopping);
         Stop::Removed
@@ -103,7 +102,7 @@ impl Health {
 
     /// Records an iteration of the metadata thread.
     pub fn metadata_turned(&self, now: MonotonicMs) {
-        self.turned_at_ms.fetch_max(now.0.saturating_add(1), Ordering::Relaxed);
+        self.last_iteration_ms.fetch_max(now.0.saturating_add(1), Ordering::Relaxed);
     }
 
     /// Sets the callback that wakes the metadata thread. Later calls are ignored.
@@ -121,9 +120,9 @@ impl Health {
         wake.is_some()
     }
 
-    /// Whether the metadata thread has turned at `moment` or later.
+    /// Whether the metadata thread has run an iteration at `moment` or later.
     pub fn has_turned_since(&self, moment: MonotonicMs) -> bool {
-        moment.0 < self.turned_at_ms.load(Ordering::Relaxed)
+        moment.0 < self.last_iteration_ms.load(Ordering::Relaxed)
     }
 
     /// Whether the node is ready for clients.
@@ -142,11 +141,11 @@ impl Health {
             (Step::Registering | Step::Serving, None) => {
                 Some(("starting", "the broker is starting".to_owned()))
             }
-            (Step::Registering, Some(node)) => Some(not_in_service(node).unwrap_or((
+            (Step::Registering, Some(node)) => Some(unready_reason(node).unwrap_or((
                 "registering",
                 "the broker is registered and is waiting for the cluster to be initialized".to_owned(),
             ))),
-            (Step::Serving, Some(node)) => not_in_service(node),
+            (Step::Serving, Some(node)) => unready_reason(node),
         };
         let mut body = json!({ "recovery": recovery });
         if let Some(fields) = body.as_object_mut() {
@@ -182,14 +181,14 @@ impl Health {
 /// The result of a readiness check.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Readiness {
-    /// Whether it is.
+    /// Whether the node is ready.
     pub is_ready: bool,
     /// The response body, with the reason if the node is not ready.
     pub body: Value,
 }
 
-/// Why clients must not be sent to a node that runs, if so: a word for machines and a sentence for people.
-fn not_in_service(node: &NodeSources) -> Option<(&'static str, String)> {
+/// Why a running node is not ready, if it is not: a machine-readable reason and a message.
+fn unready_reason(node: &NodeSources) -> Option<(&'static str, String)> {
     let image = node.metadata.image();
     match node.broker.cluster.disk_state() {
         DiskState::Stalled => {

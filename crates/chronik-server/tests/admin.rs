@@ -1,4 +1,4 @@
-//! What the command line and the console ask, put to the real binary.
+//! Runs the admin operations of the CLI and the console against the server binary.
 #![expect(clippy::unwrap_used, reason = "a test's helpers fail the test")]
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
@@ -16,7 +16,7 @@ use chronik_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use chronik_protocol::messages::{FindCoordinatorRequest, JoinGroupRequest, JoinGroupResponse};
 use chronik_types::log_event::RebalanceCause;
 
-/// A single node that ends with the test.
+/// A standalone node that is killed when the test ends.
 struct Node {
     process: Child,
     _directory: tempfile::TempDir,
@@ -28,7 +28,7 @@ impl Drop for Node {
     }
 }
 
-fn patience() -> Deadline {
+fn deadline() -> Deadline {
     Deadline::after(Duration::from_mins(1))
 }
 
@@ -46,17 +46,17 @@ fn start() -> (Node, Client) {
     let line = lines.find(|line| line.contains("Address ")).unwrap();
     let addresses = parse_addresses(line.split_whitespace().nth(1).unwrap(), 0).unwrap();
     let bootstrap = Bootstrap { addresses, origin: "the test".to_owned(), security: Arc::default() };
-    (node, Client::connect(&bootstrap, patience()).unwrap())
+    (node, Client::connect(&bootstrap, deadline()).unwrap())
 }
 
 #[test]
-fn a_topic_that_is_deleted_meanwhile_keeps_back_no_offsets_of_others() {
+fn topic_deleted_during_a_lookup_does_not_hide_other_offsets() {
     let (_node, client) = start();
     let names = ["gone", "kept"].map(str::to_owned);
-    create_topics(&client, &names, Some(1), None, &[], false, patience()).unwrap();
-    let layout = Layout::of(&client, &names, patience()).unwrap();
-    delete_topics(&client, &names[..1], patience()).unwrap();
-    let ends = offsets_at(&client, &layout, layout.ids(), Place::End, patience()).unwrap();
+    create_topics(&client, &names, Some(1), None, &[], false, deadline()).unwrap();
+    let layout = Layout::of(&client, &names, deadline()).unwrap();
+    delete_topics(&client, &names[..1], deadline()).unwrap();
+    let ends = offsets_at(&client, &layout, layout.ids(), Place::End, deadline()).unwrap();
     assert_eq!(ends.keys().map(ToString::to_string).collect::<Vec<_>>(), ["kept-0"]);
 }
 
@@ -75,7 +75,7 @@ fn join(client: &Client, client_id: &str, group: &str) {
     let version = 3;
     let mut socket = TcpStream::connect(client.nodes()[0].address.to_string()).unwrap();
     socket.set_read_timeout(Some(Duration::from_mins(1))).unwrap();
-    let deadline = patience();
+    let deadline = deadline();
     loop {
         // The first lookup creates `__consumer_offsets`. A lookup after the deadline fails the test.
         client.any(&find, deadline).unwrap();
@@ -99,15 +99,15 @@ fn client_id_with_a_semicolon_does_not_change_the_rebalance_cause() {
 
     let node = client.nodes().remove(0);
     let mut configs =
-        describe_configs(&client, &[Resource::Node(node.id)], Some(&["http.port"]), patience()).unwrap();
+        describe_configs(&client, &[Resource::Node(node.id)], Some(&["http.port"]), deadline()).unwrap();
     let port = configs.remove(0).unwrap().remove(0).value.unwrap().parse().unwrap();
     let address = Address { port, ..node.address };
-    let metrics = http_get(&address, "/metrics", client.security(), patience()).unwrap().body;
+    let metrics = http_get(&address, "/metrics", client.security(), deadline()).unwrap().body;
     let counted = metrics.lines().filter(|line| line.starts_with("chronik_consumergroup_rebalances_total"));
     let counted: Vec<&str> = counted.filter(|line| !line.ends_with(" 0")).collect();
     assert_eq!(counted, [r#"chronik_consumergroup_rebalances_total{cause="joined"} 1"#]);
 
-    let events = events(&client, patience()).unwrap().events;
+    let events = events(&client, deadline()).unwrap().events;
     let event = events.iter().find(|event| event.kind == Some(EventKind::RebalanceStarted)).unwrap();
     assert_eq!((event.about.as_deref(), event.cause), (Some("billing"), Some(RebalanceCause::Joined)));
     assert!(

@@ -84,7 +84,7 @@ fn split_port(text: &str) -> (&str, Option<&str>) {
     }
 }
 
-/// A host name, an IPv4 address, or an IPv6 address with or without brackets, which it loses.
+/// Parses a host name, an IPv4 address, or an IPv6 address with optional brackets, which are removed.
 pub(super) fn parse_host(text: &str) -> Option<String> {
     let bracketed = text.strip_prefix('[').and_then(|text| text.strip_suffix(']'));
     if let Some(address) = bracketed {
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn hosts_with_and_without_a_port() {
+    fn parses_hosts_with_and_without_a_port() {
         check("broker1", Ok(("broker1", None, "broker1")));
         check(
             "broker1.example.com:9093",
@@ -125,17 +125,17 @@ mod tests {
         check("::1", Ok(("::1", None, "[::1]")));
         check("[fe80::1]:9092", Ok(("fe80::1", Some(9092), "[fe80::1]:9092")));
         check("[::1]", Ok(("::1", None, "[::1]")));
-        check("", Err("no host name"));
-        check(":9092", Err("no host name"));
-        check("a b", Err("no host name"));
-        check("host:", Err("no port"));
-        check("host:0", Err("no port"));
-        check("host:65536", Err("no port"));
-        check("host:http", Err("no port"));
+        check("", Err("not a host name"));
+        check(":9092", Err("not a host name"));
+        check("a b", Err("not a host name"));
+        check("host:", Err("not a port"));
+        check("host:0", Err("not a port"));
+        check("host:65536", Err("not a port"));
+        check("host:http", Err("not a port"));
         check("PLAINTEXT://host:9092", Err("protocol"));
         check("a:1,b:2", Err("one address"));
-        check("0.0.0.0:9092", Err("stands for all"));
-        check("::", Err("stands for all"));
-        check("[nonsense]:1", Err("no host name"));
+        check("0.0.0.0:9092", Err("wildcard address"));
+        check("::", Err("wildcard address"));
+        check("[nonsense]:1", Err("not a host name"));
     }
 }

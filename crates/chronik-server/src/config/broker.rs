@@ -19,9 +19,9 @@ use crate::os::open_files::FileShares;
 
 /// The name of the listener that every node has.
 const MAIN_LISTENER: &str = "PLAINTEXT";
-/// Milliseconds of a minute.
+/// Milliseconds per minute.
 const MINUTE_MS: i64 = 60_000;
-/// Milliseconds of an hour.
+/// Milliseconds per hour.
 const HOUR_MS: i64 = 3_600_000;
 /// Settings that a standalone node reports as 1, because its topics get one replica. The configured value applies to
 /// topics created once there are more nodes.
@@ -42,7 +42,7 @@ impl Config {
                     port: listener.advertised.as_ref().map_or(listener.port, |(_, port)| *port),
                 })
                 .collect(),
-            // It is read when the data directory is opened.
+            // The real id is read when the data directory is opened.
             disk_id: DiskId::UNKNOWN,
             recovers_quorum: self.quorum_recover.is_some(),
             cluster_nodes: self.cluster_nodes(),
@@ -187,7 +187,7 @@ impl Config {
         }
     }
 
-    /// How sockets are set up.
+    /// The socket options of the listeners.
     pub fn socket_options(&self) -> SocketOptions {
         SocketOptions {
             backlog: self.socket_listen_backlog_size,
@@ -197,7 +197,7 @@ impl Config {
         }
     }
 
-    /// How long records are kept, in milliseconds, from the finest of the three settings that is given.
+    /// The retention time in milliseconds, from the finest of the three settings that is set.
     pub fn retention_ms(&self) -> i64 {
         self.log_retention_ms.unwrap_or_else(|| {
             match (self.log_retention_minutes, self.log_retention_hours) {
@@ -207,12 +207,12 @@ impl Config {
         })
     }
 
-    /// How long a segment is written to, in milliseconds, from the finer of the two settings.
+    /// The segment roll time in milliseconds, from the finer of the two settings.
     pub fn roll_ms(&self) -> i64 {
         self.log_roll_ms.unwrap_or_else(|| to_ms(self.log_roll_hours, HOUR_MS))
     }
 
-    /// By how much rolling is varied, in milliseconds, from the finer of the two settings.
+    /// The jitter of the roll time in milliseconds, from the finer of the two settings.
     pub fn roll_jitter_ms(&self) -> i64 {
         self.log_roll_jitter_ms.unwrap_or_else(|| to_ms(self.log_roll_jitter_hours, HOUR_MS))
     }
@@ -261,19 +261,19 @@ impl Config {
             };
             format!("{name}://{host}:{port}")
         };
-        // Kafka writes nothing for "all addresses".
+        // Kafka writes an empty host for the wildcard address.
         let bound = |host: &str| if host == "::" { String::new() } else { host.to_owned() };
         let own = listener(MAIN_LISTENER, &bound(&self.bind.0), kafka_port);
-        let further = external()
+        let additional = external()
             .map(|one| listener(&one.name, &bound(one.bind.as_ref().unwrap_or(&self.bind.0)), one.port));
-        let listeners = std::iter::once(own).chain(further).collect::<Vec<_>>().join(",");
+        let listeners = std::iter::once(own).chain(additional).collect::<Vec<_>>().join(",");
         let own = self
             .advertise
             .iter()
-            .map(|told| listener(MAIN_LISTENER, &told.host, told.port.unwrap_or(kafka_port)));
-        let further = external()
+            .map(|address| listener(MAIN_LISTENER, &address.host, address.port.unwrap_or(kafka_port)));
+        let additional = external()
             .filter_map(|one| one.advertised.as_ref().map(|(host, port)| listener(&one.name, host, *port)));
-        let advertised = own.chain(further).collect::<Vec<_>>().join(",");
+        let advertised = own.chain(additional).collect::<Vec<_>>().join(",");
         // If Kafka's own setting is in effect, show it as it was written.
         let as_written = |name: &str, made_of: &[&str]| {
             let is_in_force = made_of.iter().all(|setting| values.written(setting).name == name);
@@ -349,7 +349,7 @@ impl Config {
     }
 }
 
-/// Which values a number may be given at run time.
+/// The valid values of a dynamic config.
 fn allowed(spec: &OptionSpec) -> Option<Allowed> {
     let (min, max) = spec.range;
     match spec.value_type {
@@ -398,7 +398,7 @@ mod tests {
     }
 
     #[test]
-    fn topics_get_what_was_set_and_nothing_else() {
+    fn topic_defaults_contain_only_explicit_settings() {
         let values = |flags: &[&str]| {
             let values = config(flags).broker(9092).topic_values;
             let shown = values.layers().flat_map(|(_, layer)| layer);
@@ -422,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn defaults_are_those_of_the_topic_configs() {
+    fn setting_defaults_match_topic_config_defaults() {
         let config = config(&[]);
         for def in TOPIC_CONFIGS {
             let Some(spec) = def.broker_synonym.and_then(crate::config::option) else { continue };
@@ -438,21 +438,21 @@ mod tests {
     }
 
     #[test]
-    fn what_can_change_at_run_time_is_told_with_its_bounds() {
-        let told = config(&[]).broker(9092);
+    fn dynamic_configs_are_described_with_their_ranges() {
+        let broker = config(&[]).broker(9092);
         for spec in OPTIONS.iter().filter(|spec| spec.run_time_change().is_some()) {
-            let entry = told.entries.iter().find(|entry| entry.name == spec.name);
+            let entry = broker.entries.iter().find(|entry| entry.name == spec.name);
             let allowed = entry.and_then(|entry| entry.dynamic);
             let default = if spec.default.is_empty() { "5" } else { spec.default };
             let normalized = allowed.map(|allowed| allowed.normalize(spec.name, default));
             assert!(matches!(normalized, Some(Ok(_))), "{}: {normalized:?}", spec.name);
         }
-        let fixed = told.entries.iter().find(|entry| entry.name == "num.partitions");
+        let fixed = broker.entries.iter().find(|entry| entry.name == "num.partitions");
         assert_eq!(fixed.and_then(|entry| entry.dynamic), None);
     }
 
     #[test]
-    fn a_node_without_others_shows_the_replicas_that_its_topics_get() {
+    fn standalone_node_reports_a_replication_factor_of_one() {
         let shown = |flags: &[&str], name: &str| {
             let broker = config(flags).broker(9092);
             let entry = broker.entries.iter().find(|entry| entry.name == name).expect("there");
@@ -471,7 +471,7 @@ mod tests {
     }
 
     #[test]
-    fn the_broker_is_told_in_kafkas_words() {
+    fn entries_use_kafkas_names() {
         let broker = config(&["--rack=r", "--advertise=h"]).broker(7);
         assert_eq!(broker.advertised, Some(("h".to_owned(), 7)));
         let entry = |name: &str| broker.entries.iter().find(|entry| entry.name == name).cloned();
@@ -483,14 +483,14 @@ mod tests {
     }
 
     #[test]
-    fn groups_are_told_what_is_set_and_kafkas_defaults() {
+    fn group_config_has_explicit_settings_and_kafkas_defaults() {
         assert_eq!(config(&[]).broker(1).groups, GroupConfig::default());
         let groups = config(&["--offsets-retention-minutes=2", "--group-max-size=3"]).broker(1).groups;
         assert_eq!((groups.offsets_retention_ms, groups.group_max_size), (120_000, 3));
     }
 
     #[test]
-    fn limits_follow_the_settings_and_the_open_files() {
+    fn connection_limits_follow_settings_and_the_open_file_limit() {
         let limits = config(&["--queued-max-request-bytes=-1"]).limits(Some(1000));
         assert_eq!((limits.connections_max, limits.node_connections_max), (654, 0));
         assert!(limits.bytes_in_flight_max > u64::MAX / 4);

@@ -13,7 +13,7 @@ impl Config {
         self.check_secured()?;
         let main = self.listener_settings()?.into_iter().next();
         let tls = main.and_then(|main| main.tls);
-        let password = self.password_of_admin();
+        let password = self.admin_user_password();
         let protocol = match (tls.is_some(), password.is_some()) {
             (false, false) => "PLAINTEXT",
             (true, false) => "SSL",

@@ -9,11 +9,11 @@ use std::path::{Path, PathBuf};
 
 use super::advertise::{Advertise, parse_host};
 use super::external::ExternalListeners;
-use super::load::{ConfigError, Origin, Written};
+use super::load::{ConfigError, Origin, SettingSource};
 use super::options::{Config, option};
 use super::peers::{Peer, Peers};
 
-/// The file below the data directory that remembers the cluster's nodes: their list in the form of `cluster.peers`.
+/// The file below the data directory that persists the cluster's members, in the format of `cluster.peers`.
 pub const REMEMBERED: &str = "raft/members";
 
 /// The file that holds the host name on Linux.
@@ -23,19 +23,20 @@ const HOST_NAME: &str = "/proc/sys/kernel/hostname";
 const PEERS_PLANNED: usize = 4;
 
 impl Config {
-    /// Whether this node has others, or is to have some.
+    /// Whether this node is configured as part of a cluster.
     pub fn has_others(&self) -> bool {
         self.cluster_enabled || self.cluster_join.is_some()
     }
 
-    /// Finds half a cluster configuration.
+    /// Rejects an incomplete or contradictory cluster configuration.
     pub(super) fn check_cluster(&self) -> Result<(), ConfigError> {
         let values = &self.values;
         let written = |name: &str| values.written(name);
         // Spells a setting's name in the form of the source (flag, variable or file) that set its counterpart.
-        let partner = |of: &str, name: &str| Written { origin: written(of).origin, name: name.to_owned() };
+        let partner =
+            |of: &str, name: &str| SettingSource { origin: written(of).origin, name: name.to_owned() };
         if self.cluster_join.is_some() && values.is_set("cluster.enabled") && !self.cluster_enabled {
-            return refuse(format!(
+            return contradiction(format!(
                 "{} is set, but {} is 'false'; remove one of them",
                 written("cluster.join"),
                 written("cluster.enabled"),
@@ -46,7 +47,7 @@ impl Config {
                 return self.check_id("cluster.join", "an id that is unique in the cluster");
             }
             if self.cluster_enabled {
-                return refuse(format!(
+                return contradiction(format!(
                     "{} is 'true', but {} is not set; it should list all nodes of the cluster as \
                      host:kafka_port:raft_port, such as node1:9092:9093,node2:9092:9093,node3:9092:9093",
                     written("cluster.enabled"),
@@ -54,7 +55,7 @@ impl Config {
                 ));
             }
             if values.is_set("raft.port") {
-                return refuse(format!(
+                return contradiction(format!(
                     "{} is '{}', but a single node has no Raft port; remove it, or set {} to true and {} to \
                      the list of nodes",
                     written("raft.port"),
@@ -66,7 +67,7 @@ impl Config {
             return Ok(());
         };
         if !self.has_others() {
-            return refuse(format!(
+            return contradiction(format!(
                 "{} is '{peers}', but {} is not true; set it to true for a cluster, or remove the list for a \
                  single node",
                 written("cluster.peers"),
@@ -85,9 +86,9 @@ impl Config {
         let text = option(because_of).and_then(|spec| values.text(spec)).unwrap_or_default();
         let shown = self.cluster_peers.as_ref().map_or_else(|| text.to_owned(), Peers::to_string);
         let because = values.written(because_of);
-        refuse(format!(
+        contradiction(format!(
             "{} is not set, but {because} is '{shown}'; set it to {wanted}",
-            Written { origin: because.origin.clone(), name: "node.id".to_owned() },
+            SettingSource { origin: because.origin.clone(), name: "node.id".to_owned() },
         ))
     }
 
@@ -111,7 +112,7 @@ impl Config {
         let remembered = remembered.and_then(|text| String::from_utf8(text).ok());
         self.remembered = remembered.and_then(|text| Peers::of_members(text.trim()));
         let machine = || read(Path::new(HOST_NAME)).ok().and_then(|name| String::from_utf8(name).ok());
-        let own = self.find_place(machine)?;
+        let own = self.find_own_address(machine)?;
         // Already validated: an explicit port is the same, or the listed port has its own listener.
         if !self.values.is_set("kafka.port") {
             self.kafka_port = own.kafka_port;
@@ -124,8 +125,8 @@ impl Config {
         Ok(())
     }
 
-    /// This node in the list of peers, unless that is another by now.
-    fn believed(&self) -> Option<&Peer> {
+    /// This node's entry in the peer list, unless its id is only implied and its address belongs to another member.
+    fn listed_self(&self) -> Option<&Peer> {
         let listed = self.cluster_peers.as_ref()?.get(self.node_id)?;
         let others = self.remembered.iter().flat_map(Peers::as_slice).filter(|peer| peer.id != self.node_id);
         let is_anothers = |other: &Peer| (&other.host, other.raft_port) == (&listed.host, listed.raft_port);
@@ -137,8 +138,8 @@ impl Config {
         (!others.into_iter().any(is_anothers) || is_named()).then_some(listed)
     }
 
-    fn find_place(&self, machine: impl FnOnce() -> Option<String>) -> Result<Peer, ConfigError> {
-        if let Some(listed) = self.believed() {
+    fn find_own_address(&self, machine: impl FnOnce() -> Option<String>) -> Result<Peer, ConfigError> {
+        if let Some(listed) = self.listed_self() {
             return self.check_ports(listed).map(|()| listed.clone());
         }
         let known = self.remembered.as_ref().and_then(|peers| peers.get(self.node_id));
@@ -155,21 +156,21 @@ impl Config {
             });
         }
         if self.cluster_join.is_none() {
-            return self.refuse_stranger();
+            return self.reject_unlisted_node();
         }
         let host = match &self.advertise {
             Some(advertise) => Some(advertise.host.clone()),
             None => machine().and_then(|name| parse_host(name.trim())),
         };
         let Some(host) = host else {
-            return refuse(format!(
+            return contradiction(format!(
                 "{} is set, but this machine has no host name that other nodes can reach; set \
                  CHRONIK_ADVERTISE to its address",
                 self.values.written("cluster.join")
             ));
         };
         if self.kafka_port == 0 {
-            return refuse(format!(
+            return contradiction(format!(
                 "{} is '0', but a joining node needs a fixed port; set a port number",
                 self.values.written("kafka.port")
             ));
@@ -177,11 +178,14 @@ impl Config {
         Ok(Peer { id: self.node_id, host, kafka_port: self.kafka_port, raft_port: self.raft_port })
     }
 
-    fn refuse_stranger(&self) -> Result<Peer, ConfigError> {
+    fn reject_unlisted_node(&self) -> Result<Peer, ConfigError> {
         let Some(peers) = &self.cluster_peers else {
-            return refuse(format!("{} does not list this node", self.values.written("cluster.peers")));
+            return contradiction(format!(
+                "{} does not list this node",
+                self.values.written("cluster.peers")
+            ));
         };
-        refuse(format!(
+        contradiction(format!(
             "{} is '{}', but {} is '{peers}', which has the nodes {}; use one of these ids, add this node to \
              the list as {}@host:kafka_port:raft_port, or set CHRONIK_CLUSTER_JOIN to host:raft_port of a \
              node in the cluster to join",
@@ -193,7 +197,7 @@ impl Config {
         ))
     }
 
-    /// Finds ports that contradict this node's own entry in the list.
+    /// Rejects ports that contradict this node's entry in the peer list.
     fn check_ports(&self, own: &Peer) -> Result<(), ConfigError> {
         let written = |name: &str| self.values.written(name);
         for (name, own_port, listed_port) in
@@ -207,7 +211,7 @@ impl Config {
                     .flat_map(ExternalListeners::as_slice)
                     .any(|listener| listener.port == listed_port);
             if self.values.is_set(name) && own_port != listed_port && !is_served {
-                return refuse(format!(
+                return contradiction(format!(
                     "{} is '{own_port}', but {} gives node {} port {listed_port}; make them equal, or remove {}",
                     written(name),
                     written("cluster.peers"),
@@ -237,7 +241,7 @@ impl Config {
     }
 }
 
-fn refuse<T>(text: String) -> Result<T, ConfigError> {
+fn contradiction<T>(text: String) -> Result<T, ConfigError> {
     Err(ConfigError::Contradiction(text))
 }
 

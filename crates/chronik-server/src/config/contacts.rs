@@ -58,13 +58,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_has_a_host_and_a_port() {
+    fn each_contact_needs_a_host_and_a_port() {
         let shown = |text: &str| {
             let contacts = text.parse::<Contacts>();
             contacts.map(|Contacts(all)| all.iter().map(ToString::to_string).collect::<Vec<_>>().join(" "))
         };
         assert_eq!(shown("node1:9093, [::1]:9193").as_deref(), Ok("node1:9093 [::1]:9193"));
-        for (text, part) in [("node1", "has no port"), ("node1:9093,", "host name"), ("a:b", "no port")] {
+        for (text, part) in [("node1", "has no port"), ("node1:9093,", "host name"), ("a:b", "not a port")] {
             assert!(shown(text).unwrap_err().contains(part), "{text}");
         }
     }

@@ -31,7 +31,7 @@ mod tests {
     }
 
     #[test]
-    fn unicode_is_read_in_all_its_encodings() {
+    fn utf8_and_utf16_are_decoded_with_or_without_a_bom() {
         let marked = format!("\u{feff}{TEXT}");
         for bytes in [
             TEXT.into(),

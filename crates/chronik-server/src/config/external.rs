@@ -13,28 +13,28 @@ use super::advertise::{Advertise, AdvertiseError};
 const MAIN: &str = "PLAINTEXT";
 /// The maximum number of additional listeners.
 const LISTENERS_MAX: usize = 8;
-/// The longest name.
+/// The maximum length of a listener name.
 const NAME_BYTES_MAX: usize = 64;
 
-/// One further listener.
+/// An additional listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExternalListener {
     /// The listener name. Its clients receive the addresses that the nodes advertise under the same name.
     pub name: String,
     /// The address to listen on; `None` for that of the main listener.
     pub bind: Option<String>,
-    /// The port that is listened on.
+    /// The port to listen on.
     pub port: u16,
     /// The advertised host and port; `None` for the address that the client connected to.
     pub advertised: Option<(String, u16)>,
 }
 
-/// All of them.
+/// The value of `external.listeners`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ExternalListeners(Vec<ExternalListener>);
 
 impl ExternalListeners {
-    /// One by one.
+    /// The listeners, in the configured order.
     pub fn as_slice(&self) -> &[ExternalListener] {
         &self.0
     }
@@ -43,22 +43,22 @@ impl ExternalListeners {
 /// Why a string is not a valid listener list.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ExternalError {
-    /// Not the right parts.
+    /// The entry is malformed.
     #[error("'{0}' is not of the form NAME:port=host:port or NAME:address:port=host:port")]
     Form(String),
-    /// Not a name.
+    /// The listener name is invalid.
     #[error("'{0}' is not a listener name; use up to {NAME_BYTES_MAX} of A-Z, 0-9, - and _")]
     Name(String),
     /// The name is reserved for the main listener.
     #[error("{MAIN} is the name of the listener at kafka.port")]
     Main,
-    /// Not an address of this machine.
+    /// The bind address is invalid.
     #[error("'{0}' is not an IP address or host name to listen on")]
     Bind(String),
-    /// Not a port.
+    /// The port is invalid.
     #[error("'{0}' is not a port from 1 to 65535")]
     Port(String),
-    /// Not an address.
+    /// The advertised address is invalid.
     #[error("'{text}': {source}")]
     Advertise {
         /// The input.
@@ -67,10 +67,10 @@ pub enum ExternalError {
         #[source]
         source: AdvertiseError,
     },
-    /// A duplicate.
+    /// Two listeners have the same name or port.
     #[error("'{0}' is listed twice")]
     Duplicate(String),
-    /// Too many.
+    /// The list has too many listeners.
     #[error("there are more than {LISTENERS_MAX} listeners")]
     TooMany,
 }
@@ -102,7 +102,7 @@ fn parse_one(entry: &str) -> Result<ExternalListener, ExternalError> {
         Some((listener, advertised)) => (listener, Some(advertised)),
         None => (entry.trim(), None),
     };
-    let (name, place) = listener.split_once(':').ok_or_else(form)?;
+    let (name, endpoint) = listener.split_once(':').ok_or_else(form)?;
     let is_name = !name.is_empty()
         && name.len() <= NAME_BYTES_MAX
         && name
@@ -114,9 +114,9 @@ fn parse_one(entry: &str) -> Result<ExternalListener, ExternalError> {
     if name == MAIN {
         return Err(ExternalError::Main);
     }
-    let (bind, port) = match place.rsplit_once(':') {
+    let (bind, port) = match endpoint.rsplit_once(':') {
         Some((bind, port)) => (Some(parse_bind(bind)?), port),
-        None => (None, place),
+        None => (None, endpoint),
     };
     let port =
         port.parse().ok().filter(|port| *port != 0).ok_or_else(|| ExternalError::Port(port.to_owned()))?;
@@ -150,8 +150,8 @@ mod tests {
             (Ok(parsed), Ok(expected)) => {
                 let shown = |one: &ExternalListener| {
                     let bind = one.bind.as_deref().unwrap_or("-");
-                    let told = one.advertised.as_ref().map(|(host, port)| format!("{host} {port}"));
-                    format!("{} {bind} {} {}", one.name, one.port, told.as_deref().unwrap_or("-"))
+                    let address = one.advertised.as_ref().map(|(host, port)| format!("{host} {port}"));
+                    format!("{} {bind} {} {}", one.name, one.port, address.as_deref().unwrap_or("-"))
                 };
                 let found: Vec<String> = parsed.as_slice().iter().map(shown).collect();
                 assert_eq!(found, expected, "{text}");
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn listeners() {
+    fn parses_valid_lists_and_explains_invalid_ones() {
         check("EXTERNAL:19092=localhost:9093", Ok(&["EXTERNAL - 19092 localhost 9093"]));
         check("A:1=h:2, B_2:3=[::1]:4", Ok(&["A - 1 h 2", "B_2 - 3 ::1 4"]));
         check("A:10.0.0.1:1=h:2,B:[::]:3,C:4", Ok(&["A 10.0.0.1 1 h 2", "B :: 3 -", "C - 4 -"]));
@@ -170,13 +170,13 @@ mod tests {
         check("", Err("form"));
         check("EXTERNAL=localhost:1", Err("form"));
         check("EXTERNAL:1=localhost", Err("form"));
-        check("external:1=localhost:1", Err("no name"));
+        check("external:1=localhost:1", Err("not a listener name"));
         check("PLAINTEXT:1=localhost:1", Err("kafka.port"));
-        check("EXTERNAL:0=localhost:1", Err("no port"));
-        check("EXTERNAL:1=local host:1", Err("no host name"));
-        check("EXTERNAL:1=0.0.0.0:1", Err("stands for all"));
-        check("A:1=h:1,A:2=h:1", Err("'A' is there twice"));
-        check("A:1=h:1,B:1=h:1", Err("'1' is there twice"));
+        check("EXTERNAL:0=localhost:1", Err("not a port"));
+        check("EXTERNAL:1=local host:1", Err("not a host name"));
+        check("EXTERNAL:1=0.0.0.0:1", Err("wildcard address"));
+        check("A:1=h:1,A:2=h:1", Err("'A' is listed twice"));
+        check("A:1=h:1,B:1=h:1", Err("'1' is listed twice"));
         check(&["A:1=h:1"; 9].join(","), Err("more than"));
     }
 }

@@ -18,7 +18,7 @@ const DEFAULT_HTTP_PORT: u16 = 9644;
 
 /// The settings that locate the HTTP port. Kafka's `listeners` also sets `bind`.
 pub(super) const SETTINGS: [&str; 3] = ["http.port", "http.bind", "bind"];
-/// The variables that are looked at.
+/// The environment variables that the health command reads.
 const VARIABLES: [&str; 9] = [
     "CHRONIK_HTTP_PORT",
     "CHRONIK_HTTP_BIND",
@@ -72,7 +72,7 @@ mod tests {
     use crate::config::{Command, load};
 
     /// The URL that `chronik-server health` checks, given these arguments, variables and file.
-    fn asked(arguments: &[&str], variables: &[(&str, &str)], file: &str) -> String {
+    fn checked_url(arguments: &[&str], variables: &[(&str, &str)], file: &str) -> String {
         let arguments = ["chronik-server", "health"].iter().chain(arguments).map(OsString::from);
         let variables = variables.iter().map(|(name, value)| (name.into(), value.into()));
         match load(arguments, variables, |_| Ok(file.as_bytes().to_owned())) {
@@ -82,12 +82,12 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_asked_where_its_settings_have_it_listen() {
+    fn checks_the_configured_http_address() {
         let ready = |authority: &str| format!("http://{authority}/health/ready");
         let port = ("CHRONIK_HTTP_PORT", "81");
-        assert_eq!(asked(&[], &[], ""), ready("localhost:9644"));
-        assert_eq!(asked(&[], &[port], ""), ready("localhost:81"));
-        assert_eq!(asked(&[], &[("CHRONIK_HTTP_PORT", "")], ""), ready("localhost:9644"));
+        assert_eq!(checked_url(&[], &[], ""), ready("localhost:9644"));
+        assert_eq!(checked_url(&[], &[port], ""), ready("localhost:81"));
+        assert_eq!(checked_url(&[], &[("CHRONIK_HTTP_PORT", "")], ""), ready("localhost:9644"));
         for (bind, host) in [
             ("127.0.0.9", "127.0.0.9"),
             ("0.0.0.0", "localhost"),
@@ -95,28 +95,34 @@ mod tests {
             ("[::1]", "[::1]"),
             ("node1", "node1"),
         ] {
-            assert_eq!(asked(&[], &[port, ("CHRONIK_HTTP_BIND", bind)], ""), ready(&format!("{host}:81")));
-            assert_eq!(asked(&["--http-bind", bind], &[port], ""), ready(&format!("{host}:81")));
+            assert_eq!(
+                checked_url(&[], &[port, ("CHRONIK_HTTP_BIND", bind)], ""),
+                ready(&format!("{host}:81"))
+            );
+            assert_eq!(checked_url(&["--http-bind", bind], &[port], ""), ready(&format!("{host}:81")));
             // Without `http.bind`, the port listens on the clients' address.
-            assert_eq!(asked(&[], &[port, ("CHRONIK_BIND", bind)], ""), ready(&format!("{host}:81")));
+            assert_eq!(checked_url(&[], &[port, ("CHRONIK_BIND", bind)], ""), ready(&format!("{host}:81")));
             let file = format!("http.port = 82\nhttp.bind = \"{bind}\"");
-            assert_eq!(asked(&["--config", "f"], &[], &file), ready(&format!("{host}:82")));
-            assert_eq!(asked(&[], &[port, ("CHRONIK_CONFIG", "f")], &file), ready(&format!("{host}:81")));
+            assert_eq!(checked_url(&["--config", "f"], &[], &file), ready(&format!("{host}:82")));
+            assert_eq!(
+                checked_url(&[], &[port, ("CHRONIK_CONFIG", "f")], &file),
+                ready(&format!("{host}:81"))
+            );
         }
         let both = [("CHRONIK_BIND", "127.0.0.1"), ("CHRONIK_HTTP_BIND", "127.0.0.2")];
-        assert_eq!(asked(&["--http-port=83"], &both, ""), ready("127.0.0.2:83"));
-        assert_eq!(asked(&["--url", "http://h:1"], &both, ""), ready("h:1"));
+        assert_eq!(checked_url(&["--http-port=83"], &both, ""), ready("127.0.0.2:83"));
+        assert_eq!(checked_url(&["--url", "http://h:1"], &both, ""), ready("h:1"));
     }
 
     #[test]
     fn the_in_sync_flag_selects_its_route() {
-        assert_eq!(asked(&["--in-sync"], &[], ""), "http://localhost:9644/health/in-sync");
-        assert_eq!(asked(&["--in-sync", "--url", "http://h:1"], &[], ""), "http://h:1/health/in-sync");
+        assert_eq!(checked_url(&["--in-sync"], &[], ""), "http://localhost:9644/health/in-sync");
+        assert_eq!(checked_url(&["--in-sync", "--url", "http://h:1"], &[], ""), "http://h:1/health/in-sync");
     }
 
     #[test]
-    fn what_else_is_set_keeps_nobody_from_asking() {
+    fn unrelated_invalid_settings_are_ignored() {
         let others = [("CHRONIK_NO_SUCH_SETTING", "1"), ("CHRONIK_CLUSTER_ENABLED", "true")];
-        assert_eq!(asked(&[], &others, ""), "http://localhost:9644/health/ready");
+        assert_eq!(checked_url(&[], &others, ""), "http://localhost:9644/health/ready");
     }
 }

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::load::{ConfigError, Written};
+use super::load::{ConfigError, SettingSource};
 use super::security::Protocol;
 
 const LISTENERS: &str = "listeners";
@@ -25,7 +25,7 @@ const CONTROLLER: &str = "CONTROLLER";
 /// The listener settings read so far, from sources of increasing precedence.
 #[derive(Clone, Debug, Default)]
 pub(super) struct KafkaListeners {
-    settings: BTreeMap<&'static str, (String, Written)>,
+    settings: BTreeMap<&'static str, (String, SettingSource)>,
     /// The settings that the current source has set.
     new: BTreeSet<&'static str>,
 }
@@ -33,7 +33,7 @@ pub(super) struct KafkaListeners {
 /// One listener as `NAME://host:port`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Listener {
-    /// In capitals, as Kafka compares names.
+    /// In upper case, as Kafka compares names.
     name: String,
     host: String,
     port: u16,
@@ -41,19 +41,19 @@ struct Listener {
 
 /// A listener as Kafka's settings define it.
 pub(super) struct ListenerDefinition {
-    /// In capitals.
+    /// In upper case.
     pub(super) name: String,
     pub(super) protocol: Protocol,
     /// The setting that names it.
-    pub(super) written: Written,
+    pub(super) written: SettingSource,
 }
 
 /// A Chronik setting, its value, and the Kafka setting that it was derived from.
-pub(super) type Translated = (&'static str, String, Written);
+pub(super) type Translated = (&'static str, String, SettingSource);
 
 impl KafkaListeners {
     /// Records a setting. Returns false if it is not a listener setting.
-    pub(super) fn set(&mut self, written: &Written, text: &str) -> bool {
+    pub(super) fn set(&mut self, written: &SettingSource, text: &str) -> bool {
         let Some(&name) = LISTENER_SETTINGS.iter().find(|name| **name == written.name) else { return false };
         self.settings.insert(name, (text.trim().to_owned(), written.clone()));
         self.new.insert(name);
@@ -96,18 +96,19 @@ impl KafkaListeners {
         }
         let newest = [LISTENERS, ADVERTISED].into_iter().find(|name| new.contains(name));
         if let Some(newest) = newest.filter(|_| listeners.len() > 1) {
-            let further = listeners.iter().skip(1).map(|listener| {
+            let additional = listeners.iter().skip(1).map(|listener| {
                 let host = if listener.host.is_empty() { "::" } else { listener.host.as_str() };
-                let told = advertised.iter().find(|one| one.name == listener.name);
-                let told = told.map(|told| format!("={}:{}", told.host, told.port)).unwrap_or_default();
-                format!("{}:{}:{}{told}", listener.name, bracketed(host), listener.port)
+                let address = advertised.iter().find(|one| one.name == listener.name);
+                let address =
+                    address.map(|address| format!("={}:{}", address.host, address.port)).unwrap_or_default();
+                format!("{}:{}:{}{address}", listener.name, bracketed(host), listener.port)
             });
-            put(newest, "external.listeners", further.collect::<Vec<_>>().join(","));
+            put(newest, "external.listeners", additional.collect::<Vec<_>>().join(","));
         }
         Ok(translated)
     }
 
-    /// The listeners for clients, the one that every node has first.
+    /// The client listeners, the main listener first.
     fn in_order(&self) -> Result<Vec<Listener>, ConfigError> {
         let mut listeners = self.parse(LISTENERS)?;
         if let Some(main) = listeners.iter().position(|one| one.name == PLAINTEXT) {
@@ -118,7 +119,7 @@ impl KafkaListeners {
     }
 
     /// Kafka's definition of a listener, if any. Pass `None` for the main listener.
-    pub(super) fn described(&self, listener: Option<&str>) -> Option<ListenerDefinition> {
+    pub(super) fn listener_definition(&self, listener: Option<&str>) -> Option<ListenerDefinition> {
         let found = |setting| {
             let mut list =
                 if setting == LISTENERS { self.in_order() } else { self.parse(setting) }.ok()?.into_iter();
@@ -148,7 +149,7 @@ impl KafkaListeners {
         self.check_names(&listeners, &advertised)
     }
 
-    /// The listeners for clients of one of the two lists.
+    /// Parses `listeners` or `advertised.listeners`, and returns the client listeners.
     fn parse(&self, name: &'static str) -> Result<Vec<Listener>, ConfigError> {
         let Some((text, written)) = self.settings.get(name).filter(|(text, _)| !text.is_empty()) else {
             return Ok(Vec::new());
@@ -164,7 +165,7 @@ impl KafkaListeners {
         let clients: Vec<Listener> = all
             .ok_or_else(|| refuse(None))?
             .into_iter()
-            .filter(|one| !self.is_controllers(&one.name))
+            .filter(|one| !self.is_controller_listener(&one.name))
             .collect();
         if clients.is_empty() {
             return Err(refuse(None));
@@ -176,7 +177,7 @@ impl KafkaListeners {
         Ok(clients)
     }
 
-    fn is_controllers(&self, name: &str) -> bool {
+    fn is_controller_listener(&self, name: &str) -> bool {
         let controllers = self.text(CONTROLLERS).unwrap_or(CONTROLLER);
         controllers.split(',').any(|controller| controller.trim().eq_ignore_ascii_case(name))
     }
@@ -189,7 +190,7 @@ impl KafkaListeners {
         found.map_or(listener, |(_, protocol)| protocol.trim()).to_ascii_uppercase()
     }
 
-    /// A listener that is not understood would be served less protected than it is meant.
+    /// Rejects unknown protocols, which would otherwise be served with less protection than intended.
     fn check_protocols(&self, setting: &str, listeners: &[Listener]) -> Result<(), ConfigError> {
         let Some((_, written)) = self.settings.get(setting) else { return Ok(()) };
         for Listener { name, .. } in listeners {
@@ -206,7 +207,7 @@ impl KafkaListeners {
 
     /// Every advertised listener must exist, as in Kafka.
     fn check_names(&self, listeners: &[Listener], advertised: &[Listener]) -> Result<(), ConfigError> {
-        let unknown = advertised.iter().find(|told| !listeners.iter().any(|one| one.name == told.name));
+        let unknown = advertised.iter().find(|address| !listeners.iter().any(|one| one.name == address.name));
         let (Some(unknown), false) = (unknown, listeners.is_empty()) else { return Ok(()) };
         let written =
             |name: &str| self.settings.get(name).map(|(_, written)| written.to_string()).unwrap_or_default();
@@ -242,7 +243,8 @@ mod tests {
     fn read(settings: &[(&str, &str)]) -> Result<String, String> {
         let mut listeners = KafkaListeners::default();
         for (name, text) in settings {
-            let written = Written { name: (*name).to_owned(), origin: Origin::File(PathBuf::from("x")) };
+            let written =
+                SettingSource { name: (*name).to_owned(), origin: Origin::File(PathBuf::from("x")) };
             assert!(listeners.set(&written, text), "{name}");
         }
         let translated = listeners.end_source().map_err(|error| error.to_string())?;
@@ -261,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn one_listener_is_an_address_and_a_port() {
+    fn single_listener_maps_to_bind_and_port() {
         check(&[(LISTENERS, "PLAINTEXT://:9095")], "bind=:: kafka.port=9095");
         check(&[(LISTENERS, "")], "");
         check(&[(ADVERTISED, "PLAINTEXT://host:1000")], "advertise=host:1000");
@@ -275,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn every_listener_listens_and_is_advertised_by_its_name() {
+    fn listeners_and_advertised_listeners_are_matched_by_name() {
         let map = (PROTOCOLS, "INSIDE:PLAINTEXT,OUTSIDE:PLAINTEXT,PLAINTEXT:PLAINTEXT");
         let listeners = (LISTENERS, "INSIDE://:9092,OUTSIDE://10.0.0.1:9094");
         check(
@@ -287,7 +289,7 @@ mod tests {
             "bind=:: kafka.port=9092 external.listeners=OUTSIDE:10.0.0.1:9094=b:2",
         );
         check(&[listeners, map], "bind=:: kafka.port=9092 external.listeners=OUTSIDE:10.0.0.1:9094");
-        // The name that every node has belongs to the first listener.
+        // `PLAINTEXT` is always the main listener.
         check(
             &[(LISTENERS, "INSIDE://:1,PLAINTEXT://:2"), map, (ADVERTISED, "INSIDE://a:3,PLAINTEXT://b:4")],
             "bind=:: kafka.port=2 advertise=b:4 external.listeners=INSIDE:[::]:1=a:3",
@@ -295,9 +297,9 @@ mod tests {
     }
 
     #[test]
-    fn a_place_of_higher_rank_changes_only_what_it_names() {
+    fn later_source_changes_only_the_settings_it_names() {
         let mut listeners = KafkaListeners::default();
-        let written = |name: &str, origin| Written { name: name.to_owned(), origin };
+        let written = |name: &str, origin| SettingSource { name: name.to_owned(), origin };
         listeners.set(&written(LISTENERS, Origin::File(PathBuf::from("x"))), "PLAINTEXT://:1");
         assert_eq!(listeners.end_source().expect("possible").len(), 2);
         assert!(listeners.end_source().expect("possible").is_empty());
@@ -305,27 +307,27 @@ mod tests {
         listeners.set(&by_variable, "PLAINTEXT://host:2");
         let translated = listeners.end_source().expect("possible");
         assert_eq!(translated, [("advertise", "host:2".to_owned(), by_variable)]);
-        let further = written(LISTENERS, Origin::Flag);
-        listeners.set(&further, "PLAINTEXT://:1,OTHER://:3");
+        let additional = written(LISTENERS, Origin::Flag);
+        listeners.set(&additional, "PLAINTEXT://:1,OTHER://:3");
         listeners.set(&written(PROTOCOLS, Origin::Flag), "OTHER:PLAINTEXT");
         let translated = listeners.end_source().expect("possible");
-        assert!(translated.iter().all(|(_, _, written)| *written == further), "{translated:?}");
+        assert!(translated.iter().all(|(_, _, written)| *written == additional), "{translated:?}");
     }
 
     #[test]
-    fn what_cannot_be_served_as_it_is_meant_is_refused() {
+    fn invalid_listeners_are_rejected() {
         refused(
             &[(LISTENERS, "PLAINTEXT://:9092,OTHER://:9093")],
             &["listeners in x has the listener OTHER", "map it to PLAINTEXT"],
         );
         refused(
             &[(LISTENERS, "CLIENTS://:9092"), (PROTOCOLS, "CLIENTS:SASL")],
-            &["CLIENTS with the protocol SASL"],
+            &["CLIENTS with the unknown protocol SASL"],
         );
         refused(&[(ADVERTISED, "OTHER://host:1")], &["advertised.listeners in x"]);
         refused(&[(LISTENERS, "PLAINTEXT://:port")], &["listeners in x is 'PLAINTEXT://:port'"]);
         refused(&[(LISTENERS, "CONTROLLER://:9093")], &["with a listener for clients"]);
-        refused(&[(LISTENERS, "PLAINTEXT://:1,plaintext://:2")], &["PLAINTEXT is there twice"]);
+        refused(&[(LISTENERS, "PLAINTEXT://:1,plaintext://:2")], &["PLAINTEXT is listed twice"]);
         refused(
             &[(LISTENERS, "PLAINTEXT://:1"), (ADVERTISED, "OTHER://h:1"), (PROTOCOLS, "OTHER:PLAINTEXT")],
             &["advertised.listeners in x has the listener OTHER", "among PLAINTEXT"],

@@ -26,16 +26,16 @@ pub enum Origin {
     Flag,
 }
 
-/// A setting as its user wrote it, to be found again in an error.
+/// The name and source of a setting, so that an error shows it as the user wrote it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Written {
+pub struct SettingSource {
     /// The name that was used: the setting's own or Kafka's.
     pub name: String,
     /// Its source.
     pub origin: Origin,
 }
 
-impl fmt::Display for Written {
+impl fmt::Display for SettingSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.origin {
             Origin::Default => write!(f, "the default of {}", self.name),
@@ -53,7 +53,7 @@ pub enum ConfigError {
     #[error("{written} is '{value}', and should be {form}{}", detail.as_ref().map(|detail| format!(" ({detail})")).unwrap_or_default())]
     Value {
         /// The setting and its source.
-        written: Written,
+        written: SettingSource,
         /// The value.
         value: String,
         /// The expected form.
@@ -71,29 +71,29 @@ pub enum ConfigError {
     },
     /// A setting that only Kafka has.
     #[error("{written} is a Kafka setting that Chronik does not support; remove it")]
-    NotHere {
+    Unsupported {
         /// The name as written.
         written: String,
     },
     /// An environment variable that is not valid UTF-8.
     #[error("{name} is not valid UTF-8; save the file that sets it as UTF-8")]
-    NotText {
+    NotUtf8 {
         /// The variable or flag.
         name: String,
     },
     /// Two settings that contradict each other.
     #[error("{0}")]
     Contradiction(String),
-    /// A setting that promises a protection that Chronik does not have.
+    /// A security setting that Chronik cannot enforce as configured.
     #[error("{0}")]
     Unprotected(String),
     /// One source sets both a setting and its alias.
     #[error("{first} and {second} are the same setting; remove one of them")]
     Duplicate {
         /// One of them.
-        first: Written,
+        first: SettingSource,
         /// The other.
-        second: Written,
+        second: SettingSource,
     },
     /// A file that cannot be read.
     #[error("cannot read the configuration file {} ({named_by}): {source}", path.display())]
@@ -136,9 +136,9 @@ fn did_you_mean(suggestion: Option<&str>) -> String {
 /// All settings as strings, with their sources.
 #[derive(Clone, Default)]
 pub struct Values {
-    set: BTreeMap<&'static str, (String, Written)>,
+    set: BTreeMap<&'static str, (String, SettingSource)>,
     /// Per-listener settings, by full name.
-    of_listeners: BTreeMap<String, (String, Written)>,
+    per_listener: BTreeMap<String, (String, SettingSource)>,
     /// Defaults that a source implies, overriding those of the table.
     defaults: BTreeMap<&'static str, &'static str>,
     listeners: KafkaListeners,
@@ -156,7 +156,7 @@ pub(super) fn translated_names() -> impl Iterator<Item = &'static str> {
 /// Omits the values, some of which are secrets.
 impl fmt::Debug for Values {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_set().entries(self.set.keys()).entries(self.of_listeners.keys()).finish()
+        f.debug_set().entries(self.set.keys()).entries(self.per_listener.keys()).finish()
     }
 }
 
@@ -179,37 +179,37 @@ impl Values {
 
     /// Records a value that the process chose for an unset setting.
     pub fn choose(&mut self, name: &'static str, text: String) {
-        let written = Written { name: name.to_owned(), origin: Origin::Default };
+        let written = SettingSource { name: name.to_owned(), origin: Origin::Default };
         self.set.entry(name).or_insert((text, written));
     }
 
-    /// One of Kafka's settings of listeners, as it was written.
+    /// The original text of one of Kafka's listener settings.
     pub fn kafka_listeners(&self, name: &str) -> Option<&str> {
         self.listeners.text(name)
     }
 
     /// A per-listener setting, by its full name `listener.name.NAME.SETTING`.
-    pub(super) fn of_listener(&self, name: &str) -> Option<(&str, Written)> {
-        let (text, written) = self.of_listeners.get(name).filter(|(text, _)| !text.is_empty())?;
+    pub(super) fn listener_setting(&self, name: &str) -> Option<(&str, SettingSource)> {
+        let (text, written) = self.per_listener.get(name).filter(|(text, _)| !text.is_empty())?;
         Some((text, written.clone()))
     }
 
-    /// The users that Kafka's settings name.
-    pub(super) fn jaas_configs(&self) -> impl Iterator<Item = (&str, &Written)> {
-        let all = self.of_listeners.values().filter(|(text, written)| is_jaas(written) && !text.is_empty());
+    /// All `sasl.jaas.config` values.
+    pub(super) fn jaas_configs(&self) -> impl Iterator<Item = (&str, &SettingSource)> {
+        let all = self.per_listener.values().filter(|(text, written)| is_jaas(written) && !text.is_empty());
         all.map(|(text, written)| (text.as_str(), written))
     }
 
     /// Kafka's definition of a listener, if any. Pass `None` for the main listener.
-    pub(super) fn described(&self, listener: Option<&str>) -> Option<ListenerDefinition> {
-        self.listeners.described(listener)
+    pub(super) fn listener_definition(&self, listener: Option<&str>) -> Option<ListenerDefinition> {
+        self.listeners.listener_definition(listener)
     }
 
     /// The name and source under which a setting was set.
-    pub fn written(&self, name: &str) -> Written {
+    pub fn written(&self, name: &str) -> SettingSource {
         match self.set.get(name) {
             Some((_, written)) => written.clone(),
-            None => Written { name: name.to_owned(), origin: Origin::Default },
+            None => SettingSource { name: name.to_owned(), origin: Origin::Default },
         }
     }
 
@@ -233,13 +233,13 @@ impl Values {
     /// file: `/data\r` is `/data`.
     pub(super) fn set(&mut self, name: &str, origin: Origin, text: &str) -> Result<(), ConfigError> {
         let text = text.trim().to_owned();
-        let written = Written { name: name.to_owned(), origin };
+        let written = SettingSource { name: name.to_owned(), origin };
         if self.listeners.set(&written, &text) {
             return Ok(());
         }
         reject_plugin(&written, &text)?;
         if is_for_listener(name) || is_jaas(&written) {
-            self.of_listeners.insert(name.to_owned(), (text, written));
+            self.per_listener.insert(name.to_owned(), (text, written));
             return Ok(());
         }
         if name == LOG_DIRS {
@@ -259,7 +259,7 @@ impl Values {
         }
     }
 
-    fn put(&mut self, name: &'static str, written: Written, text: String) -> Result<(), ConfigError> {
+    fn put(&mut self, name: &'static str, written: SettingSource, text: String) -> Result<(), ConfigError> {
         if let Some((_, first)) = self.set.get(name)
             && first.origin == written.origin
         {
@@ -271,7 +271,8 @@ impl Values {
 
     /// Call after each source, since Kafka's listener settings can only be translated together.
     pub(super) fn end_source(&mut self) -> Result<(), ConfigError> {
-        let is_kafkas = |(_, written): &(String, Written)| LISTENER_SETTINGS.contains(&written.name.as_str());
+        let is_kafkas =
+            |(_, written): &(String, SettingSource)| LISTENER_SETTINGS.contains(&written.name.as_str());
         if self.listeners.are_replaced() && self.set.get("external.listeners").is_some_and(is_kafkas) {
             self.set.remove("external.listeners");
         }
@@ -281,7 +282,7 @@ impl Values {
         Ok(())
     }
 
-    /// Called when all places have been read.
+    /// Call after the last source.
     pub(super) fn end(&mut self) -> Result<(), ConfigError> {
         self.end_source()?;
         self.listeners.check()
@@ -320,13 +321,13 @@ impl Values {
 struct Found<'a> {
     spec: &'static OptionSpec,
     text: &'a str,
-    written: Option<&'a Written>,
+    written: Option<&'a SettingSource>,
 }
 
 impl Found<'_> {
     #[cold]
     fn refusal(&self, detail: Option<String>) -> ConfigError {
-        let by_default = || Written { name: self.spec.name.to_owned(), origin: Origin::Default };
+        let by_default = || SettingSource { name: self.spec.name.to_owned(), origin: Origin::Default };
         ConfigError::Value {
             written: self.written.cloned().unwrap_or_else(by_default),
             value: if self.spec.is_secret() { "***".to_owned() } else { self.text.to_owned() },
@@ -336,9 +337,9 @@ impl Found<'_> {
     }
 }
 
-fn unknown_in_file(written: &Written) -> ConfigError {
+fn unknown_in_file(written: &SettingSource) -> ConfigError {
     if is_kafka_broker_config(&written.name) {
-        return ConfigError::NotHere { written: written.to_string() };
+        return ConfigError::Unsupported { written: written.to_string() };
     }
     let names = OPTIONS.iter().map(|spec| spec.name.to_owned());
     ConfigError::Unknown { written: written.to_string(), suggestion: nearest(&written.name, names) }
@@ -389,7 +390,7 @@ fn flatten(prefix: &str, table: toml::Table, flat: &mut Vec<(String, toml::Value
     }
 }
 
-/// Puts the bare names at the beginning of lines into quotes, so that their dots do not open tables.
+/// Quotes the bare names at the start of lines, so that their dots do not open tables.
 fn quote_names(text: &str) -> String {
     let mut quoted = String::with_capacity(text.len());
     for line in text.split_inclusive('\n') {
@@ -436,7 +437,7 @@ pub(super) fn read_environment(
         }
         let Some(name) = names.get(variable) else {
             if kafka_broker_configs().iter().any(|name| env_name(name) == *variable) {
-                return Err(ConfigError::NotHere { written: variable.clone() });
+                return Err(ConfigError::Unsupported { written: variable.clone() });
             }
             let suggestion = nearest(variable, names.keys().cloned());
             return Err(ConfigError::Unknown { written: variable.clone(), suggestion });
@@ -491,7 +492,7 @@ mod tests {
     }
 
     #[test]
-    fn what_kubernetes_sets_is_no_setting() {
+    fn kubernetes_service_variables_are_ignored() {
         for (variable, value) in [
             ("CHRONIK_SERVICE_HOST", "10.0.0.1"),
             ("CHRONIK_SERVICE_PORT", "9092"),

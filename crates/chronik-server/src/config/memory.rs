@@ -3,13 +3,13 @@
 use super::options::Config;
 use crate::memory::{MIB, MemoryShares};
 
-/// Replica fetches that are in flight to one leader: for partitions in sync, for those that catch up, and for reassignments.
+/// Replica fetches in flight to one leader: one each for in-sync partitions, lagging partitions and reassignments.
 const FETCHES_PER_LEADER: u64 = 3;
 
 /// A cleaner thread needs more than 1 MiB, as in Kafka.
 const DEDUPE_BYTES_PER_THREAD_MIN: u64 = 2 * MIB;
 
-/// A group takes up to 2 KiB beside its members and offsets, so groups get up to 1/16 of the memory.
+/// A group takes up to 2 KiB without its members and offsets, so groups get up to 1/16 of the memory.
 const MEMORY_PER_GROUP: u64 = 32 << 10;
 /// A transactional id takes about 512 bytes: 1/32 of the memory.
 const MEMORY_PER_TRANSACTIONAL_ID: u64 = 16 << 10;
@@ -17,7 +17,8 @@ const MEMORY_PER_TRANSACTIONAL_ID: u64 = 16 << 10;
 const MEMORY_PER_PRODUCER_STATE: u64 = 3 << 10;
 
 impl Config {
-    /// The shares of `memory.bytes`. Without the setting they are the largest, until the process has detected its limit at start.
+    /// The shares of `memory.bytes`. If it is unset, each share is at its maximum until the process has detected its
+    /// limit at startup.
     pub fn memory(&self) -> MemoryShares {
         MemoryShares::of(self.memory_bytes.unwrap_or(u64::MAX))
     }
@@ -27,7 +28,7 @@ impl Config {
         let total = *self.memory_bytes.get_or_insert(available_bytes);
         self.values.choose("memory.bytes", total.to_string());
         let shares = self.memory();
-        // A node that starts alone may get peers later.
+        // A standalone node may get peers later.
         let replica_fetch = shares.replica_fetches / (FETCHES_PER_LEADER * self.peer_count().max(2) as u64);
         let dedupe = shares.cleaner_dedupe.max(DEDUPE_BYTES_PER_THREAD_MIN * self.log_cleaner_threads as u64);
         // An operator who allows large batches needs requests that hold them.
@@ -107,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_large_machine_keeps_the_documented_defaults() {
+    fn large_machine_keeps_the_documented_defaults() {
         assert_eq!(sizes(&fitted(&[], 2_048 * MIB)), [256, 100, 128, 10, 128]);
     }
 

@@ -35,7 +35,7 @@ pub use cluster::REMEMBERED;
 pub use contacts::{Contact, Contacts};
 pub use docs::markdown;
 pub use external::{ExternalError, ExternalListener, ExternalListeners};
-pub use load::{ConfigError, Origin, Values, Written};
+pub use load::{ConfigError, Origin, SettingSource, Values};
 pub use options::{Config, OPTIONS, OptionSpec, RunTimeChange, option};
 pub(crate) use peers::is_loopback;
 pub use peers::{Peer, Peers, PeersError};
@@ -49,7 +49,7 @@ pub use value::{
 /// The variable that names the configuration file.
 pub const CONFIG_VARIABLE: &str = "CHRONIK_CONFIG";
 
-/// The variable that names a property file of Kafka's.
+/// The variable that names a Kafka properties file.
 pub const PROPERTIES_VARIABLE: &str = "CHRONIK_PROPERTIES";
 
 /// The lower bound of the idle timeout, in milliseconds: Kafka's delay before it rejects a wrong password.
@@ -90,7 +90,7 @@ pub fn load(
     };
     let variables = chronik_variables(environment)?;
     let mut config = Config::from_values(read_values(flags, &variables, &mut read)?)?;
-    config.take_secrets(&mut read)?;
+    config.read_secret_files(&mut read)?;
     if word == docs::CLIENT_PROPERTIES {
         return config.client_properties().map(Command::Print);
     }
@@ -110,7 +110,7 @@ fn chronik_variables(
     let mut variables = BTreeMap::new();
     for (name, value) in environment {
         let Some(name) = name.to_str().filter(|name| name.starts_with("CHRONIK_")) else { continue };
-        let value = value.into_string().map_err(|_| ConfigError::NotText { name: name.to_owned() })?;
+        let value = value.into_string().map_err(|_| ConfigError::NotUtf8 { name: name.to_owned() })?;
         variables.insert(name.to_owned(), value);
     }
     Ok(variables)
@@ -154,7 +154,7 @@ fn read_values(
 }
 
 impl Config {
-    /// Finds values that are possible one by one and not together.
+    /// Rejects values that are valid individually but not in combination.
     fn check(&self) -> Result<(), ConfigError> {
         self.check_cluster()?;
         let values = &self.values;
@@ -215,7 +215,7 @@ impl Config {
         }
     }
 
-    /// A client needs some time to send something.
+    /// Rejects an idle timeout that leaves a client no time to send a request.
     fn check_idle_time(&self) -> Result<(), ConfigError> {
         if (0..=IDLE_MS_MIN).contains(&self.connections_max_idle_ms) {
             return Err(ConfigError::Value {

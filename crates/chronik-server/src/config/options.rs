@@ -82,7 +82,8 @@ macro_rules! options {
 
         impl Config {
             pub(super) fn from_values(values: Values) -> Result<Self, super::ConfigError> {
-                // A `?` for each setting would get its own code to drop all earlier ones: 255 kB in all.
+                // Errors are collected because a `?` per setting would generate code to drop all earlier values each
+                // time: 255 kB in total.
                 let mut errors = Vec::new();
                 let parsed = ($($(values.parse_or_record($name, &mut errors),)+)+);
                 let ($($(Some($field),)+)+) = parsed else { return Err(errors.remove(0)) };
@@ -112,8 +113,9 @@ options! {
         /// has written to the directory, such as Kafka to its `log.dirs`, the node leaves it untouched and refuses to
         /// start: use an empty directory.
         "data.dir" data_dir: PathBuf = "./chronik-data", alias "log.dir";
-        /// The memory that this process may use, in bytes. All caches and buffers are sized from it; `operations.md` lists their shares.
-        /// The page cache and the kernel's socket buffers are not included. Set it if several nodes share a machine.
+        /// The memory that this process may use, in bytes. All caches and buffers are sized from it; `operations.md`
+        /// lists their shares. The page cache and the kernel's socket buffers are not included. Set it if several nodes
+        /// share a machine.
         "memory.bytes" memory_bytes: Option<u64> = "" in 16_777_216..=LONG, shown "the lowest of the cgroup limit, the process limits and physical memory";
     }
     "Cluster" {
@@ -157,26 +159,26 @@ options! {
         "cluster.move.bytes.per.second" cluster_move_bytes_per_second: u64 = "50000000" in 1..=LONG;
     }
     "Timeouts" {
-        /// How long the controller waits for a broker's heartbeat before it fences the broker, in milliseconds. A killed
-        /// process is detected sooner, by its closed port. Set the same value on all nodes. If unset, it grows with the next three
-        /// settings. Kafka's default is 9000.
+        /// How long the controller waits for a broker's heartbeat before it fences the broker, in milliseconds. A
+        /// killed process is detected sooner, by its closed port. Set the same value on all nodes. If unset, it grows
+        /// with the next three settings. Kafka's default is 9000.
         "broker.session.timeout.ms" broker_session_timeout_ms: u64 = "1800" in 500..=INT;
-        /// How often a broker sends a heartbeat to the controller, in milliseconds; at most half of `broker.session.timeout.ms`. If
-        /// unset, it is at most a sixth of that. Kafka's default is 2000.
+        /// How often a broker sends a heartbeat to the controller, in milliseconds; at most half of
+        /// `broker.session.timeout.ms`. If unset, it is at most a sixth of that. Kafka's default is 2000.
         "broker.heartbeat.interval.ms" broker_heartbeat_interval_ms: u64 = "300" in 10..=INT;
-        /// How long a node without contact with a majority keeps leading replicated partitions, in milliseconds. It must end before the
-        /// controller fences the node: the maximum, and the value if unset, is `broker.session.timeout.ms` minus
-        /// `broker.heartbeat.interval.ms`.
+        /// How long a node that cannot reach a majority keeps leading replicated partitions, in milliseconds. The lease
+        /// must expire before the controller fences the node: the maximum, and the value if unset, is
+        /// `broker.session.timeout.ms` minus `broker.heartbeat.interval.ms`.
         "quorum.lease.ms" quorum_lease_ms: u64 = "1500" in 250..=INT;
-        /// How long a voter waits for the controller before it starts an election, in milliseconds; less than `quorum.lease.ms`. If
-        /// unset, it is at most a third of that, and at least 200. Kafka's default is 1000.
+        /// How long a voter waits for the controller before it starts an election, in milliseconds; less than
+        /// `quorum.lease.ms`. If unset, it is at most a third of that, and at least 200. Kafka's default is 1000.
         "controller.quorum.election.timeout.ms" controller_quorum_election_timeout_ms: u64 = "500" in 200..=INT;
         /// How long a node that shuts down waits for the transfer of its leaderships, in milliseconds; less than
         /// `shutdown.timeout.ms`. If unset, it is at most half of that.
         "controlled.shutdown.timeout.ms" controlled_shutdown_timeout_ms: u64 = "1500" in 100..=INT;
-        /// How long a graceful shutdown may take, in milliseconds. After that the process exits without closing its logs, and the
-        /// next start validates them. Keep it two seconds below the supervisor's limit, which is 10 s in Docker. If unset, it grows
-        /// with `controlled.shutdown.timeout.ms`.
+        /// How long a graceful shutdown may take, in milliseconds. After that the process exits without closing its
+        /// logs, and the next start validates them. Keep it two seconds below the supervisor's limit, which is 10 s in
+        /// Docker. If unset, it grows with `controlled.shutdown.timeout.ms`.
         "shutdown.timeout.ms" shutdown_timeout_ms: u64 = "8000" in 1_000..=INT;
     }
     "Network" {
@@ -220,9 +222,9 @@ options! {
         /// The maximum size of a request, in bytes. A larger request closes its connection. The default is lowered to a
         /// quarter of `memory.bytes`.
         "socket.request.max.bytes" socket_request_max_bytes: usize = "104857600" in 1024..=INT;
-        /// The memory for client requests that are being received or processed, over all connections, in bytes. If it is spent, sockets
-        /// are not read until some is free again. Responses and the requests of other nodes have their own budgets. -1 sets no limit.
-        /// The default is lowered to an eighth of `memory.bytes`.
+        /// The memory for client requests that are being received or processed, over all connections, in bytes. While
+        /// it is exhausted, sockets are not read. Responses and the requests of other nodes have their own budgets. -1
+        /// sets no limit. The default is lowered to an eighth of `memory.bytes`.
         "queued.max.request.bytes" queued_max_request_bytes: i64 = "268435456" in -1..=LONG;
         /// The maximum number of client connections; further clients wait until one closes. The open file limit may
         /// lower it. Connections from other nodes do not count and are always accepted.
@@ -249,28 +251,29 @@ options! {
         "max.request.partition.size.limit" max_request_partition_size_limit: i32 = "2000" in 1..=INT;
     }
     "Limits" {
-        /// The most memory that processing one request may take, in bytes. It is estimated from the request's lists: about 130
-        /// bytes for each partition of an `OffsetFetch`, and 450 for each other entry. Records do not count. A larger request is refused.
-        /// The default is lowered to 1/8 of `memory.bytes`.
+        /// The maximum memory for processing one request, in bytes. It is estimated from the request's lists: about 130
+        /// bytes for each partition of an `OffsetFetch`, and 450 for each other entry. Records do not count. A larger
+        /// request is rejected. The default is lowered to 1/8 of `memory.bytes`.
         "max.request.memory.bytes" max_request_memory_bytes: u64 = "134217728" in 1_048_576..=LONG;
-        /// The most groups that this node coordinates. New groups are refused beyond it. The default is lowered to one per 32 KiB of
-        /// `memory.bytes`.
+        /// The maximum number of groups that this node coordinates; further groups are rejected. The default is lowered
+        /// to one per 32 KiB of `memory.bytes`.
         "max.groups" max_groups: u64 = "200000" in 1..=LONG;
-        /// The memory of group members with their metadata and assignments, in bytes, at which new groups are refused. Existing groups
-        /// can grow up to twice this value. The default is lowered to 1/16 of `memory.bytes`.
+        /// The memory of group members, with their metadata and assignments, at which new groups are rejected, in
+        /// bytes. Existing groups can grow up to twice this value. The default is lowered to 1/16 of `memory.bytes`.
         "max.group.members.bytes" max_group_members_bytes: u64 = "1073741824" in 1..=LONG;
-        /// The memory of committed offsets, in bytes, at which new groups are refused. An offset counts about 300 bytes and its metadata.
-        /// Existing groups can add offsets up to twice this value, and can always update the ones that they have. The default is lowered
-        /// to 1/16 of `memory.bytes`.
+        /// The memory of committed offsets at which new groups are rejected, in bytes. An offset counts as about 300
+        /// bytes plus its metadata. Existing groups can add offsets up to twice this value, and can always update their
+        /// existing offsets. The default is lowered to 1/16 of `memory.bytes`.
         "max.group.offsets.bytes" max_group_offsets_bytes: u64 = "2147483648" in 1..=LONG;
-        /// The most transactional ids that this node coordinates. New ids are refused beyond it. The default is lowered to one per 16 KiB
-        /// of `memory.bytes`.
+        /// The maximum number of transactional ids that this node coordinates; further ids are rejected. The default is
+        /// lowered to one per 16 KiB of `memory.bytes`.
         "max.transactional.ids" max_transactional_ids: u64 = "200000" in 1..=LONG;
-        /// The most producer ids that one partition remembers. Its leader refuses batches of new producers beyond it.
+        /// The maximum number of producer ids that one partition tracks. Its leader rejects batches from further
+        /// producers.
         "max.producers.per.partition" max_producers_per_partition: u64 = "200000" in 1..=LONG;
-        /// The most producer ids that all replicas on this node remember together; a producer counts once for each partition that it
-        /// writes to. Beyond it, leaders refuse producers that are new to a partition. The default is lowered to one per 3 KiB of
-        /// `memory.bytes`.
+        /// The maximum number of producer ids that all replicas on this node track in total; a producer counts once for
+        /// each partition that it writes to. At the limit, leaders reject producers that are new to a partition. The
+        /// default is lowered to one per 3 KiB of `memory.bytes`.
         "max.producer.states" max_producer_states: u64 = "20000000" in 1..=LONG;
     }
     "Security" {
@@ -374,8 +377,8 @@ options! {
         /// The maximum size of the response to a follower's fetch, in bytes. A single larger batch is still returned.
         /// The default is lowered so that the fetches from all leaders fit in a sixteenth of `memory.bytes`.
         "replica.fetch.response.max.bytes" replica_fetch_response_max_bytes: i32 = "10485760" in 1..=INT;
-        /// How long a follower waits for a silent leader, beyond `replica.fetch.wait.max.ms`, before it reconnects, in milliseconds.
-        /// An unreachable host is detected within a few seconds regardless.
+        /// How long a follower waits for an unresponsive leader, beyond `replica.fetch.wait.max.ms`, before it
+        /// reconnects, in milliseconds. An unreachable host is detected within a few seconds regardless.
         "replica.socket.timeout.ms" replica_socket_timeout_ms: u64 = "30000" in 1..=INT;
         /// Whether a topic is created automatically when a client first uses it.
         "auto.create.topics.enable" auto_create_topics_enable: bool = "true";
@@ -459,8 +462,8 @@ options! {
         "log.retention.bytes" log_retention_bytes: i64 = "-1" in -1..=LONG;
         /// How often to check for segments that are past their retention, in milliseconds.
         "log.retention.check.interval.ms" log_retention_check_interval_ms: u64 = "300000" in 1..=LONG;
-        /// How long a disk operation may make no progress before the disk counts as stalled, in milliseconds. The node then reports
-        /// not ready, and other in-sync replicas take over its partitions until the disk responds again.
+        /// How long a disk operation may make no progress before the disk counts as stalled, in milliseconds. The node
+        /// then reports not ready, and other in-sync replicas take over its partitions until the disk responds again.
         "disk.stall.timeout.ms" disk_stall_timeout_ms: u64 = "10000" in 1_000..=LONG;
         /// The size at which a new segment is rolled, in bytes.
         "log.segment.bytes" log_segment_bytes: i32 = "1073741824" in 1_048_576..=INT;

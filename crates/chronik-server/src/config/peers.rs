@@ -12,7 +12,7 @@ use thiserror::Error;
 
 use super::advertise::parse_host;
 
-/// The first nodes of a cluster, in the order of their ids.
+/// The initial nodes of a cluster, sorted by id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peers(Vec<Peer>);
 
@@ -32,12 +32,12 @@ impl From<Vec<Peer>> for Peers {
 }
 
 impl Peers {
-    /// Reads the members of a cluster as a node has written them. Two of them may share an address.
+    /// Parses the member list that a node has persisted. Two members may share an address.
     pub(crate) fn of_members(text: &str) -> Option<Self> {
         parse_peers(text).map(Self::from)
     }
 
-    /// The nodes by id.
+    /// The nodes, sorted by id.
     pub fn as_slice(&self) -> &[Peer] {
         &self.0
     }
@@ -51,43 +51,43 @@ impl Peers {
 /// Why a string is not a valid peer list.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum PeersError {
-    /// Nothing between two commas.
-    #[error("entry {place} is empty")]
+    /// An entry is empty.
+    #[error("entry {position} is empty")]
     Empty {
         /// Counted from 1.
-        place: usize,
+        position: usize,
     },
-    /// Not three parts.
+    /// An entry does not have three parts.
     #[error("'{entry}' is not of the form host:kafka_port:raft_port")]
     Form {
         /// The entry.
         entry: String,
     },
-    /// Not a host.
+    /// A host is invalid.
     #[error("'{host}' in '{entry}' is not a host name or IP address")]
     Host {
-        /// The part in question.
+        /// The invalid host.
         host: String,
         /// The entry.
         entry: String,
     },
-    /// Not a port.
+    /// A port is invalid.
     #[error("'{port}' in '{entry}' is not a port from 1 to 65535")]
     Port {
-        /// The part in question.
+        /// The invalid port.
         port: String,
         /// The entry.
         entry: String,
     },
-    /// Not an id.
+    /// A node id is invalid.
     #[error("'{id}' in '{entry}' is not a node id from 0 to 2147483647")]
     Id {
-        /// The part in question.
+        /// The invalid id.
         id: String,
         /// The entry.
         entry: String,
     },
-    /// Two nodes of one id.
+    /// Two nodes have the same id.
     #[error("node id {id} is used by both '{first}' and '{second}'")]
     SameId {
         /// The id.
@@ -97,7 +97,7 @@ pub enum PeersError {
         /// The later entry.
         second: String,
     },
-    /// One port for two purposes.
+    /// A port of one host is used twice.
     #[error("port {port} of {host} is listed twice")]
     SamePort {
         /// The host.
@@ -112,8 +112,8 @@ impl FromStr for Peers {
 
     fn from_str(text: &str) -> Result<Self, PeersError> {
         let mut by_id: BTreeMap<NodeId, (Peer, &str)> = BTreeMap::new();
-        for (place, entry) in (1..).zip(text.split(',').map(str::trim)) {
-            let peer = parse_peer(place, entry)?;
+        for (position, entry) in (1..).zip(text.split(',').map(str::trim)) {
+            let peer = parse_peer(position, entry)?;
             if let Some((_, first)) = by_id.get(&peer.id) {
                 return Err(PeersError::SameId {
                     id: peer.id,
@@ -136,13 +136,13 @@ impl FromStr for Peers {
     }
 }
 
-fn parse_peer(place: i64, entry: &str) -> Result<Peer, PeersError> {
+fn parse_peer(position: i64, entry: &str) -> Result<Peer, PeersError> {
     if entry.is_empty() {
-        return Err(PeersError::Empty { place: usize::try_from(place).unwrap_or(usize::MAX) });
+        return Err(PeersError::Empty { position: usize::try_from(position).unwrap_or(usize::MAX) });
     }
     let (id, address) = match entry.split_once('@') {
         Some((id, address)) => (id.to_owned(), address),
-        None => (place.to_string(), entry),
+        None => (position.to_string(), entry),
     };
     let id = id
         .parse::<i32>()
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_count_from_one_unless_they_are_named() {
+    fn ids_count_from_one_unless_explicit() {
         check(
             "localhost:9092:9192,localhost:9093:9193,localhost:9094:9194",
             Ok("1=localhost:9092:9192 2=localhost:9093:9193 3=localhost:9094:9194"),
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_that_mean_the_same_look_the_same() {
+    fn equivalent_lists_have_the_same_canonical_form() {
         let one: Peers = "a:1:2,b:1:2,7@[::1]:3:4".parse().unwrap();
         let other: Peers = "7@[::1]:3:4, 2@B:1:2 ,1@a:1:2".parse().unwrap();
         assert_eq!(one.to_string(), "1@a:1:2,2@b:1:2,7@[::1]:3:4");
@@ -214,24 +214,24 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named() {
+    fn errors_name_the_invalid_part() {
         check("", Err("entry 1 is empty"));
         check("a:1:2,", Err("entry 2 is empty"));
         check("a:1", Err("'a:1' is not of the form"));
         check("a", Err("form"));
         check("a:1:2:3", Err("form"));
         check("::1:1:2", Err("form"));
-        check(":1:2", Err("no host name"));
-        check("a b:1:2", Err("no host name"));
-        check("a:0:2", Err("'0' in 'a:0:2' is no port"));
-        check("a:1:65536", Err("no port"));
-        check("a:x:1", Err("no port"));
-        check("2147483648@a:1:2", Err("no node id from 0 to 2147483647"));
-        check("4294967297@a:1:2", Err("no node id"));
-        check("-1@a:1:2", Err("no node id"));
-        check("2@a:1:2,b:1:2", Err("node id 2 stands for both '2@a:1:2' and 'b:1:2'"));
-        check("a:1:2,A:3:1", Err("port 1 of a is given twice"));
-        check("a:1:1", Err("port 1 of a is given twice"));
+        check(":1:2", Err("not a host name"));
+        check("a b:1:2", Err("not a host name"));
+        check("a:0:2", Err("'0' in 'a:0:2' is not a port"));
+        check("a:1:65536", Err("not a port"));
+        check("a:x:1", Err("not a port"));
+        check("2147483648@a:1:2", Err("not a node id from 0 to 2147483647"));
+        check("4294967297@a:1:2", Err("not a node id"));
+        check("-1@a:1:2", Err("not a node id"));
+        check("2@a:1:2,b:1:2", Err("node id 2 is used by both '2@a:1:2' and 'b:1:2'"));
+        check("a:1:2,A:3:1", Err("port 1 of a is listed twice"));
+        check("a:1:1", Err("port 1 of a is listed twice"));
         check("a:1:2,b:1:2", Ok("1=a:1:2 2=b:1:2"));
     }
 }

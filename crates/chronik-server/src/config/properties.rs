@@ -8,7 +8,7 @@ use std::path::Path;
 use chronik_broker::config::is_kafka_broker_config;
 use chronik_client::parse_properties;
 
-use super::load::{ConfigError, Origin, Values, Written, translated_names};
+use super::load::{ConfigError, Origin, SettingSource, Values, translated_names};
 use super::options::option;
 use super::secured::is_jaas;
 use super::security::{is_for_listener, reject_per_listener, reject_plugin};
@@ -24,7 +24,7 @@ pub(super) fn read_properties(values: &mut Values, path: &Path, text: &str) -> R
         line: Some(line),
         message,
     })?;
-    let written = |name: &str| Written { name: name.to_owned(), origin: Origin::File(path.to_owned()) };
+    let written = |name: &str| SettingSource { name: name.to_owned(), origin: Origin::File(path.to_owned()) };
     for (name, default) in KAFKA_DEFAULTS {
         values.set_default(name, default);
     }
@@ -84,7 +84,7 @@ mod tests {
 
     /// Java rejects the first three. It accepts a lone surrogate, which no path or name can contain.
     #[test]
-    fn escapes_that_are_no_characters_are_told_with_their_line() {
+    fn invalid_unicode_escapes_are_reported_with_their_line() {
         for escape in ["\\users", "\\u00e", "\\u+041", "\\ud83d."] {
             let text = format!("a=1\nb=\\\n2\nlog.dirs={escape}\n");
             let error = read_properties(&mut Values::default(), Path::new("x"), &text).expect_err(escape);
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn what_kafka_has_and_chronik_has_not_is_named() {
+    fn unsupported_settings_cause_a_warning() {
         let mut values = Values::default();
         let text = "num.io.threads=8\nnum.partition=3\nnum.partitions=4 \nnode.id=7\nbroker.id=7\nlog.dirs=/a\nlog.dir=/b\n";
         read_properties(&mut values, Path::new("x.properties"), text).expect("possible");
@@ -102,12 +102,15 @@ mod tests {
         assert_eq!(shown("node.id").as_deref(), Some("7"));
         assert_eq!(shown("data.dir").as_deref(), Some("/a"));
         let [first, second] = values.warnings() else { panic!("{:?}", values.warnings()) };
-        assert!(first.contains("x.properties sets num.io.threads, which Kafka knows"), "{first}");
-        assert!(second.contains("x.properties sets num.partition, which is no setting"), "{second}");
+        assert!(first.contains("x.properties sets num.io.threads, a Kafka setting"), "{first}");
+        assert!(
+            second.contains("x.properties sets num.partition, which is not a Chronik or Kafka setting"),
+            "{second}"
+        );
     }
 
     #[test]
-    fn what_kafka_would_refuse_or_protect_is_refused() {
+    fn invalid_or_unenforceable_settings_are_rejected() {
         let refused = |text: &str, parts: &[&str]| {
             let error = read_properties(&mut Values::default(), Path::new("x"), text).expect_err(text);
             let line = error.to_string();
@@ -117,11 +120,11 @@ mod tests {
         };
         for setting in ["sasl.oauthbearer.expected.audience", "connections.max.reauth.ms"] {
             let line = format!("listener.name.outside.oauthbearer.{setting}=1");
-            refused(&line, &["for one listener", &format!("write it as {setting}")]);
+            refused(&line, &["for one listener", &format!("set {setting} instead")]);
             read_properties(&mut Values::default(), Path::new("x"), &format!("{line}\n{setting}=1"))
                 .expect("the same");
         }
-        refused("sasl.oauthbearer.jwt.validator.class=com.example.Strict", &["runs no Java"]);
+        refused("sasl.oauthbearer.jwt.validator.class=com.example.Strict", &["cannot run Java"]);
         refused("log.dirs=/a,/b", &["log.dirs in x"]);
         refused("node.id=7\nbroker.id=8", &["node.id in x is '7'", "broker.id in x is '8'"]);
     }

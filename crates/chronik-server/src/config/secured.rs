@@ -16,11 +16,11 @@ use chronik_broker::config::{Authorization, SecurityConfig};
 use chronik_net::tls::{NodeKeys, NodeProof, admin_password, metrics_token};
 use chronik_security::{JaasEntry, Principal, Secret};
 
-use super::load::{ConfigError, Written};
+use super::load::{ConfigError, SettingSource};
 use super::options::{Config, option};
 use super::value::SecurityMode;
 
-/// The user of the configuration.
+/// The name of the built-in super user.
 const ADMIN: &str = "admin";
 /// Any peer can obtain a public key derived from the secret, so a short secret could be brute-forced offline.
 const SECRET_CHARS_MIN: usize = 32;
@@ -59,7 +59,7 @@ fn read_secret(
 
 impl Config {
     /// Reads the files that hold secrets.
-    pub(super) fn take_secrets(
+    pub(super) fn read_secret_files(
         &mut self,
         mut read: impl FnMut(&Path) -> io::Result<Vec<u8>>,
     ) -> Result<(), ConfigError> {
@@ -72,7 +72,7 @@ impl Config {
         Ok(())
     }
 
-    /// The cluster's secrets, the one in use first.
+    /// The cluster secrets. The first is used, and all are accepted.
     fn secrets(&self) -> Vec<Secret> {
         let all = self.cluster_secret.iter().flat_map(|text| text.expose().split(','));
         all.map(str::trim).filter(|secret| !secret.is_empty()).map(Secret::from).collect()
@@ -85,7 +85,7 @@ impl Config {
     }
 
     /// The password of `admin`, if that user exists.
-    pub fn password_of_admin(&self) -> Option<Secret> {
+    pub fn admin_user_password(&self) -> Option<Secret> {
         if self.security_mode() == SecurityMode::Off {
             return None;
         }
@@ -100,7 +100,7 @@ impl Config {
         self.metrics_token.clone().or_else(|| self.secrets().first().map(metrics_token))
     }
 
-    /// How this node proves to others that it belongs to the cluster.
+    /// How this node authenticates to other nodes.
     pub fn node_proof(&self) -> Result<NodeProof, rustls::Error> {
         let secrets = self.secrets();
         match self.security_mode() {
@@ -113,7 +113,7 @@ impl Config {
 
     /// The broker's security configuration.
     pub(super) fn security_config(&self) -> SecurityConfig {
-        let admin = self.password_of_admin().map(|password| (ADMIN.to_owned(), password));
+        let admin = self.admin_user_password().map(|password| (ADMIN.to_owned(), password));
         let named = self
             .super_users
             .iter()
@@ -141,7 +141,7 @@ impl Config {
         }
     }
 
-    /// The users that `sasl.jaas.config` names for PLAIN.
+    /// The PLAIN users that `sasl.jaas.config` defines.
     fn jaas_users(&self) -> Result<Vec<(String, Secret)>, ConfigError> {
         let mut users = Vec::new();
         for (text, written) in self.values.jaas_configs() {
@@ -165,7 +165,7 @@ impl Config {
         Ok(users)
     }
 
-    /// Finds half a protection.
+    /// Rejects incomplete or invalid security settings.
     pub(super) fn check_secured(&self) -> Result<(), ConfigError> {
         let written = |name: &str| self.values.written(name);
         let refuse = |text: String| Err(ConfigError::Unprotected(text));
@@ -230,10 +230,11 @@ impl Config {
 
     /// Whether the settings define at least one user.
     pub(super) fn has_users(&self) -> bool {
-        self.password_of_admin().is_some() || self.jaas_users().is_ok_and(|users| !users.is_empty())
+        self.admin_user_password().is_some() || self.jaas_users().is_ok_and(|users| !users.is_empty())
     }
 
-    /// The error for a node of a secured cluster that lacks the security settings.
+    /// The error to report if the data directory belongs to a secured node; `None` if security is configured or
+    /// explicitly off.
     pub fn is_open_by_accident(&self) -> Option<String> {
         let is_meant = self.security_mode() != SecurityMode::Off || self.security.is_some();
         (!is_meant).then(|| {
@@ -248,7 +249,7 @@ impl Config {
     }
 }
 
-/// Whether this names users of a mechanism.
-pub(super) fn is_jaas(written: &Written) -> bool {
+/// Whether the setting is a `sasl.jaas.config`, with or without a prefix.
+pub(super) fn is_jaas(written: &SettingSource) -> bool {
     written.name == "sasl.jaas.config" || written.name.ends_with(".sasl.jaas.config")
 }

@@ -18,7 +18,7 @@ use chronik_security::{Mechanism, Secret};
 
 use super::external::ExternalListeners;
 use super::listeners::ListenerDefinition;
-use super::load::{ConfigError, Written};
+use super::load::{ConfigError, SettingSource};
 use super::options::{Config, option};
 use super::value::SecurityMode;
 
@@ -43,7 +43,7 @@ const PLUGIN_SETTINGS: [&str; 4] = [
 const KAFKA_BUILTIN_CLASSES: [&str; 3] =
     ["DefaultKafkaPrincipalBuilder", ".DefaultJwtValidator", ".BrokerJwtValidator"];
 
-/// How a listener talks with clients, by Kafka's names.
+/// A listener's security protocol, by Kafka's names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Protocol {
     Plaintext,
@@ -60,7 +60,7 @@ impl Protocol {
         (Self::SaslSsl, "SASL_SSL"),
     ];
 
-    /// The protocol of this name, in whatever letters.
+    /// The protocol with this name, ignoring case.
     pub(super) fn named(name: &str) -> Option<Self> {
         Self::ALL
             .into_iter()
@@ -72,7 +72,7 @@ impl Protocol {
         matches!(self, Self::Ssl | Self::SaslSsl)
     }
 
-    fn has_login(self) -> bool {
+    fn uses_sasl(self) -> bool {
         matches!(self, Self::SaslPlaintext | Self::SaslSsl)
     }
 }
@@ -91,7 +91,7 @@ pub struct ListenerSettings {
     pub name: Option<Arc<str>>,
     /// Its name in logs.
     pub shown: String,
-    /// How it speaks TLS, if it does.
+    /// Its TLS settings, if it uses TLS.
     pub tls: Option<TlsSettings>,
     /// The principal mapping rules, if certificates determine the principal.
     pub rules: Option<PrincipalRules>,
@@ -99,15 +99,15 @@ pub struct ListenerSettings {
     pub mechanisms: Mechanisms,
     /// Whether clients may connect without TLS and authentication, during a transition.
     pub is_lenient: bool,
-    /// How many connections clients may open in a second, if the listener has a rate of its own.
+    /// The maximum number of new connections per second, if the listener has its own limit.
     pub creation_rate: Option<u32>,
 }
 
 /// Rejects a plugin setting that protects a Kafka broker, since Chronik could only ignore it.
-pub(super) fn reject_plugin(written: &Written, text: &str) -> Result<(), ConfigError> {
+pub(super) fn reject_plugin(written: &SettingSource, text: &str) -> Result<(), ConfigError> {
     let name = written.name.strip_prefix(LISTENER_PREFIX).unwrap_or(&written.name);
-    let is_code = PLUGIN_SETTINGS.iter().any(|code| name.ends_with(code));
-    if is_code && !text.is_empty() && !KAFKA_BUILTIN_CLASSES.iter().any(|class| text.ends_with(class)) {
+    let is_plugin = PLUGIN_SETTINGS.iter().any(|code| name.ends_with(code));
+    if is_plugin && !text.is_empty() && !KAFKA_BUILTIN_CLASSES.iter().any(|class| text.ends_with(class)) {
         return Err(ConfigError::Unprotected(format!(
             "{written} is '{text}', but Chronik cannot run Java plugins and would accept clients that this \
              class rejects; remove the line if nothing relies on it"
@@ -120,7 +120,7 @@ pub(super) fn reject_plugin(written: &Written, text: &str) -> Result<(), ConfigE
 /// clients than intended. `for_all` returns the same file's general value. A line that repeats it or is empty is
 /// accepted.
 pub(super) fn reject_per_listener<'a>(
-    written: &Written,
+    written: &SettingSource,
     text: &str,
     for_all: impl Fn(&str) -> Option<&'a str>,
 ) -> Result<(), ConfigError> {
@@ -147,17 +147,17 @@ pub(super) fn is_for_listener(name: &str) -> bool {
     })
 }
 
-/// The settings as one listener sees them.
-struct View<'a> {
+/// The settings that apply to one listener.
+struct ListenerView<'a> {
     config: &'a Config,
-    /// Kafka's name of the listener, in small letters.
+    /// Kafka's name of the listener, in lower case.
     kafka_name: Option<String>,
 }
 
-impl View<'_> {
-    /// The text of a setting that has this listener's name before it.
-    fn own_text(&self, name: &str) -> Option<(&str, Written)> {
-        self.config.values.of_listener(&format!("{LISTENER_PREFIX}{}.{name}", self.kafka_name.as_ref()?))
+impl ListenerView<'_> {
+    /// The value and source of a setting with this listener's prefix.
+    fn own_text(&self, name: &str) -> Option<(&str, SettingSource)> {
+        self.config.values.listener_setting(&format!("{LISTENER_PREFIX}{}.{name}", self.kafka_name.as_ref()?))
     }
 
     fn creation_rate(&self) -> Result<Option<u32>, ConfigError> {
@@ -171,7 +171,7 @@ impl View<'_> {
     }
 
     /// The value and source of a setting, if it is set.
-    fn text(&self, name: &str) -> Option<(&str, Written)> {
+    fn text(&self, name: &str) -> Option<(&str, SettingSource)> {
         let values = &self.config.values;
         self.own_text(name).or_else(|| {
             let text = option(name).filter(|_| values.is_set(name)).and_then(|spec| values.text(spec))?;
@@ -260,12 +260,12 @@ impl View<'_> {
             return Ok(Mechanisms { encrypted: Arc::clone(&all), plain: all });
         }
         let by_default = |is_encrypted: bool| {
-            let is_meant = |mechanism: &Mechanism| match mechanism {
+            let is_enabled = |mechanism: &Mechanism| match mechanism {
                 Mechanism::Scram(_) => true,
                 Mechanism::Plain => is_encrypted,
                 Mechanism::OAuthBearer => is_encrypted && has_tokens,
             };
-            Mechanism::ALL.into_iter().filter(is_meant).collect()
+            Mechanism::ALL.into_iter().filter(is_enabled).collect()
         };
         Ok(Mechanisms { encrypted: by_default(true), plain: by_default(false) })
     }
@@ -299,16 +299,16 @@ impl View<'_> {
 impl Config {
     /// The security requirements of each listener, the main listener first.
     pub fn listener_settings(&self) -> Result<Vec<ListenerSettings>, ConfigError> {
-        let further = self.external_listeners.iter().flat_map(ExternalListeners::as_slice);
-        let names = std::iter::once(None).chain(further.map(|listener| Some(listener.name.as_str())));
+        let additional = self.external_listeners.iter().flat_map(ExternalListeners::as_slice);
+        let names = std::iter::once(None).chain(additional.map(|listener| Some(listener.name.as_str())));
         names.map(|name| self.settings_of(name)).collect()
     }
 
     fn settings_of(&self, name: Option<&str>) -> Result<ListenerSettings, ConfigError> {
-        let known = self.values.described(name);
+        let known = self.values.listener_definition(name);
         let kafka_name = known.as_ref().map(|known| known.name.as_str());
         let shown = kafka_name.or(name).unwrap_or("PLAINTEXT");
-        let view = View { config: self, kafka_name: kafka_name.map(str::to_ascii_lowercase) };
+        let view = ListenerView { config: self, kafka_name: kafka_name.map(str::to_ascii_lowercase) };
         let (is_encrypted, because) = match &known {
             Some(ListenerDefinition { name, protocol, written }) => (
                 protocol.is_encrypted(),
@@ -319,8 +319,8 @@ impl Config {
         let tls = if is_encrypted { Some(view.tls(&because)?) } else { None };
         let protocol = known.as_ref().map(|known| known.protocol);
         let mode = self.security_mode();
-        let has_login = mode != SecurityMode::Off || protocol.is_some_and(Protocol::has_login);
-        if has_login && !self.has_users() {
+        let uses_sasl = mode != SecurityMode::Off || protocol.is_some_and(Protocol::uses_sasl);
+        if uses_sasl && !self.has_users() {
             return Err(ConfigError::Unprotected(format!(
                 "{because}, but there is no user to authenticate as; set CHRONIK_ADMIN_PASSWORD, or \
                  CHRONIK_CLUSTER_SECRET in a cluster"
@@ -333,13 +333,13 @@ impl Config {
             tls,
             // With SASL_SSL the principal comes from SASL, as in Kafka.
             rules: (protocol != Some(Protocol::SaslSsl)).then_some(rules),
-            mechanisms: if has_login { view.mechanisms()? } else { Mechanisms::default() },
+            mechanisms: if uses_sasl { view.mechanisms()? } else { Mechanisms::default() },
             is_lenient: mode == SecurityMode::Transition,
             creation_rate: view.creation_rate()?,
         })
     }
 
-    /// Finds settings that would protect less than they promise.
+    /// Rejects TLS settings that no listener uses, and a secured first listener in a cluster without a secret.
     pub(super) fn check_security(&self) -> Result<(), ConfigError> {
         let listeners = self.listener_settings()?;
         let written = |name: &str| self.values.written(name);
@@ -357,8 +357,8 @@ impl Config {
                 return Err(ConfigError::Unprotected(format!("{} is set, but {why}", written(name))));
             }
         }
-        let is_guarded = |main: &ListenerSettings| main.tls.is_some() || !main.mechanisms.plain.is_empty();
-        if self.has_others() && self.cluster_secret.is_none() && listeners.first().is_some_and(is_guarded) {
+        let is_secured = |main: &ListenerSettings| main.tls.is_some() || !main.mechanisms.plain.is_empty();
+        if self.has_others() && self.cluster_secret.is_none() && listeners.first().is_some_and(is_secured) {
             return Err(ConfigError::Unprotected(
                 "the nodes of this cluster connect to each other through the first listener, and cannot \
                  authenticate there; set CHRONIK_CLUSTER_SECRET to the same value on every node"

@@ -30,8 +30,8 @@ fn config(flags: &[&str], variables: &[(&str, &str)], file: Option<&str>) -> Con
     }
 }
 
-/// Checks that the start stops with one line that holds all of `parts`.
-fn stops(flags: &[&str], variables: &[(&str, &str)], file: Option<&str>, parts: &[&str]) {
+/// Asserts that loading fails with a one-line error that contains all of `parts`.
+fn assert_rejected(flags: &[&str], variables: &[(&str, &str)], file: Option<&str>, parts: &[&str]) {
     match run_with(flags, variables, file) {
         Err(error) => {
             let line = error.to_string();
@@ -40,12 +40,12 @@ fn stops(flags: &[&str], variables: &[(&str, &str)], file: Option<&str>, parts: 
                 assert!(line.contains(part), "'{line}' lacks '{part}'");
             }
         }
-        Ok(command) => panic!("{flags:?} {variables:?} {file:?} was taken: {command:?}"),
+        Ok(command) => panic!("{flags:?} {variables:?} {file:?} was accepted: {command:?}"),
     }
 }
 
 #[test]
-fn nothing_need_be_set() {
+fn defaults_need_no_settings() {
     let config = config(&[], &[], None);
     assert_eq!((config.kafka_port, config.node_id.0, config.num_partitions), (9092, 1, 3));
     assert_eq!(config.data_dir, PathBuf::from("./chronik-data"));
@@ -54,7 +54,7 @@ fn nothing_need_be_set() {
 }
 
 #[test]
-fn every_default_lies_within_its_own_range_and_names_are_unique() {
+fn defaults_are_valid_and_names_are_unique() {
     let mut names = Vec::new();
     for spec in OPTIONS {
         // A single node has no Raft port to set.
@@ -72,7 +72,7 @@ fn every_default_lies_within_its_own_range_and_names_are_unique() {
 }
 
 #[test]
-fn a_flag_comes_before_a_variable_before_the_file_before_the_default() {
+fn precedence_is_flag_then_variable_then_file_then_default() {
     let file = Some("num.partitions = 7\nkafka.port = 7777\nrack = \"file\"");
     let variables = [("CHRONIK_NUM_PARTITIONS", "8"), ("CHRONIK_KAFKA_PORT", "8888")];
     let config = config(&["--num-partitions", "9", "--config", "x.toml"], &variables, file);
@@ -87,15 +87,15 @@ fn a_flag_comes_before_a_variable_before_the_file_before_the_default() {
 }
 
 #[test]
-fn the_file_may_be_named_by_a_variable() {
+fn config_file_can_be_named_by_a_variable() {
     assert_eq!(config(&[], &[("CHRONIK_CONFIG", "y.toml")], Some("node.id = 5")).node_id.0, 5);
     assert_eq!(config(&[], &[("CHRONIK_CONFIG", "")], None).node_id.0, 1);
-    stops(&[], &[("CHRONIK_CONFIG", "y.toml")], None, &["y.toml", "CHRONIK_CONFIG"]);
-    stops(&["--config", "z.toml"], &[], None, &["z.toml", "--config"]);
+    assert_rejected(&[], &[("CHRONIK_CONFIG", "y.toml")], None, &["y.toml", "CHRONIK_CONFIG"]);
+    assert_rejected(&["--config", "z.toml"], &[], None, &["z.toml", "--config"]);
 }
 
 #[test]
-fn carriage_returns_and_blanks_around_values_do_not_count() {
+fn whitespace_and_carriage_returns_around_values_are_trimmed() {
     let variables = [
         ("CHRONIK_DATA_DIR", "/data\r"),
         ("CHRONIK_KAFKA_PORT", " 9095 \r"),
@@ -118,7 +118,7 @@ fn carriage_returns_and_blanks_around_values_do_not_count() {
 }
 
 #[test]
-fn files_may_be_saved_in_any_encoding_that_tells_itself_and_properties_in_javas() {
+fn files_can_be_utf8_or_utf16_and_properties_also_latin1() {
     let rack = |flag: &str, bytes: &[u8]| match run_with_bytes(&[flag], &[], Some(bytes)) {
         Ok(Command::Run(config)) => config.rack.clone(),
         other => panic!("{other:?}"),
@@ -140,25 +140,25 @@ fn files_may_be_saved_in_any_encoding_that_tells_itself_and_properties_in_javas(
 }
 
 #[test]
-fn every_setting_can_be_given_in_all_three_ways_and_by_kafkas_name() {
+fn kafka_alias_works_as_flag_variable_and_in_a_file() {
     assert_eq!(config(&["--broker-rack", "a"], &[], None).rack.as_deref(), Some("a"));
     assert_eq!(config(&["--broker.rack=a"], &[], None).rack.as_deref(), Some("a"));
     assert_eq!(config(&[], &[("CHRONIK_BROKER_RACK", "a")], None).rack.as_deref(), Some("a"));
     let file = "default.replication.factor = 2\n[log]\nsegment.bytes = 1048576\n";
     let config = config(&["--config=x"], &[], Some(file));
     assert_eq!((config.replication_factor, config.log_segment_bytes), (2, 1_048_576));
-    stops(
+    assert_rejected(
         &[],
         &[("CHRONIK_RACK", "a"), ("CHRONIK_BROKER_RACK", "b")],
         None,
-        &["CHRONIK_RACK", "CHRONIK_BROKER_RACK", "leave one"],
+        &["CHRONIK_RACK", "CHRONIK_BROKER_RACK", "remove one"],
     );
-    // In different places they are one setting, and the usual order of rank decides.
+    // In different sources a name and its alias are one setting, and the usual precedence applies.
     assert_eq!(self::config(&["--rack=b"], &[("CHRONIK_BROKER_RACK", "a")], None).rack.as_deref(), Some("b"));
 }
 
 #[test]
-fn kafkas_names_of_what_chronik_splits_work_everywhere() {
+fn translated_kafka_settings_work_in_every_source() {
     let variables = [
         ("CHRONIK_LISTENERS", "PLAINTEXT://127.0.0.1:9000"),
         ("CHRONIK_LOG_DIRS", "/x"),
@@ -172,15 +172,20 @@ fn kafkas_names_of_what_chronik_splits_work_everywhere() {
     assert_eq!(given.advertise.map(|advertise| advertise.to_string()).as_deref(), Some("host:1"));
     assert!(given.log_cleanup_policy.compact && given.log_cleanup_policy.delete);
     assert_eq!(config(&["--config=x"], &[], Some("log.dirs = \"/y\"")).data_dir, PathBuf::from("/y"));
-    stops(&[], &[("CHRONIK_LISTENERS", "SASL_SSL://:9000")], None, &["CHRONIK_LISTENERS", "no certificate"]);
+    assert_rejected(
+        &[],
+        &[("CHRONIK_LISTENERS", "SASL_SSL://:9000")],
+        None,
+        &["CHRONIK_LISTENERS", "no certificate"],
+    );
     // An unsupported Kafka setting must not be ignored silently.
-    let only_kafka = "is a setting of Kafka that Chronik does not have";
-    stops(&[], &[("CHRONIK_NUM_IO_THREADS", "8")], None, &["CHRONIK_NUM_IO_THREADS", only_kafka]);
-    stops(&["--config=x"], &[], Some("num.io.threads = 8"), &["num.io.threads in x", only_kafka]);
+    let only_kafka = "is a Kafka setting that Chronik does not support";
+    assert_rejected(&[], &[("CHRONIK_NUM_IO_THREADS", "8")], None, &["CHRONIK_NUM_IO_THREADS", only_kafka]);
+    assert_rejected(&["--config=x"], &[], Some("num.io.threads = 8"), &["num.io.threads in x", only_kafka]);
 }
 
 #[test]
-fn a_property_file_of_kafkas_is_taken_for_what_chronik_knows() {
+fn properties_file_applies_supported_settings_and_warns_of_others() {
     let file = Some("num.partitions=7\nnum.io.threads=8\nfetch.max.bytes = 2000\n");
     let variables = [("CHRONIK_FETCH_MAX_BYTES", "3000")];
     let given = config(&["--properties", "s.properties"], &variables, file);
@@ -189,8 +194,8 @@ fn a_property_file_of_kafkas_is_taken_for_what_chronik_knows() {
     assert!(given.values.warnings()[0].contains("num.io.threads"));
     let by_variable = config(&[], &[("CHRONIK_PROPERTIES", "s.properties")], file);
     assert_eq!(by_variable.values.written("num.partitions").origin, Origin::File("s.properties".into()));
-    stops(&["--properties=p"], &[], Some("num.partitions=x"), &["num.partitions in p", "'x'"]);
-    stops(&["--properties=p"], &[], None, &["--properties"]);
+    assert_rejected(&["--properties=p"], &[], Some("num.partitions=x"), &["num.partitions in p", "'x'"]);
+    assert_rejected(&["--properties=p"], &[], None, &["--properties"]);
     // Both files may be given; the TOML file overrides the properties file.
     let both = load(["chronik-server", "--config=a", "--properties=b"].map(OsString::from), [], |path| {
         Ok(if path == Path::new("a") { "num.partitions = 5" } else { "num.partitions = 6\nnode.id=4" }.into())
@@ -202,7 +207,7 @@ fn a_property_file_of_kafkas_is_taken_for_what_chronik_knows() {
 }
 
 #[test]
-fn booleans_may_stand_alone_as_flags() {
+fn boolean_flag_without_a_value_is_true() {
     assert!(!config(&["--auto-create-topics-enable", "false"], &[], None).auto_create_topics_enable);
     let file = Some("auto.create.topics.enable = false");
     assert!(config(&["--auto-create-topics-enable", "--config=x"], &[], file).auto_create_topics_enable);
@@ -210,59 +215,94 @@ fn booleans_may_stand_alone_as_flags() {
 }
 
 #[test]
-fn negative_numbers_and_an_empty_variable() {
+fn negative_numbers_parse_and_an_empty_variable_is_unset() {
     assert_eq!(config(&["--log-retention-ms", "-1"], &[], None).log_retention_ms, Some(-1));
     assert_eq!(config(&[], &[("CHRONIK_NODE_ID", "")], None).node_id.0, 1);
 }
 
 #[test]
-fn impossible_values_are_named_with_the_form_that_they_should_have() {
-    let whole = "a whole number from 0 to 65535";
+fn invalid_value_error_names_the_setting_and_the_expected_form() {
+    let expected = "an integer from 0 to 65535";
     for value in ["99999", "-1", "9092.5", "http", "0x10", "90 92"] {
-        stops(
+        assert_rejected(
             &[],
             &[("CHRONIK_KAFKA_PORT", value)],
             None,
-            &["CHRONIK_KAFKA_PORT", &format!("'{value}'"), whole],
+            &["CHRONIK_KAFKA_PORT", &format!("'{value}'"), expected],
         );
     }
-    stops(&["--kafka-port", "99999"], &[], None, &["--kafka-port", "'99999'", whole]);
-    stops(&["--config=c.toml"], &[], Some("kafka.port = 99999"), &["kafka.port in c.toml", "'99999'", whole]);
-    stops(&["--config=c.toml"], &[], Some("kafka.port = true"), &["kafka.port in c.toml", "'true'", whole]);
-    stops(&[], &[("CHRONIK_NODE_ID", "2147483648")], None, &["CHRONIK_NODE_ID", "from 0 to 2147483647"]);
-    stops(&[], &[("CHRONIK_NODE_ID", "4294967297")], None, &["CHRONIK_NODE_ID", "from 0 to 2147483647"]);
-    stops(
+    assert_rejected(&["--kafka-port", "99999"], &[], None, &["--kafka-port", "'99999'", expected]);
+    assert_rejected(
+        &["--config=c.toml"],
+        &[],
+        Some("kafka.port = 99999"),
+        &["kafka.port in c.toml", "'99999'", expected],
+    );
+    assert_rejected(
+        &["--config=c.toml"],
+        &[],
+        Some("kafka.port = true"),
+        &["kafka.port in c.toml", "'true'", expected],
+    );
+    assert_rejected(
+        &[],
+        &[("CHRONIK_NODE_ID", "2147483648")],
+        None,
+        &["CHRONIK_NODE_ID", "from 0 to 2147483647"],
+    );
+    assert_rejected(
+        &[],
+        &[("CHRONIK_NODE_ID", "4294967297")],
+        None,
+        &["CHRONIK_NODE_ID", "from 0 to 2147483647"],
+    );
+    assert_rejected(
         &[],
         &[("CHRONIK_CLUSTER_ENABLED", "yes")],
         None,
         &["CHRONIK_CLUSTER_ENABLED", "'yes'", "true or false"],
     );
-    stops(&[], &[("CHRONIK_LOG", "loud")], None, &["CHRONIK_LOG", "'loud'", "debug"]);
-    stops(&[], &[("CHRONIK_LOG_FORMAT", "xml")], None, &["CHRONIK_LOG_FORMAT", "'xml'", "text or json"]);
-    stops(
+    assert_rejected(&[], &[("CHRONIK_LOG", "loud")], None, &["CHRONIK_LOG", "'loud'", "debug"]);
+    assert_rejected(
+        &[],
+        &[("CHRONIK_LOG_FORMAT", "xml")],
+        None,
+        &["CHRONIK_LOG_FORMAT", "'xml'", "text or json"],
+    );
+    assert_rejected(
         &[],
         &[("CHRONIK_ADVERTISE", "0.0.0.0:9092")],
         None,
-        &["CHRONIK_ADVERTISE", "host:port", "stands for all"],
+        &["CHRONIK_ADVERTISE", "host:port", "wildcard address"],
     );
-    stops(&[], &[("CHRONIK_BIND", "not a host")], None, &["CHRONIK_BIND", "'not a host'"]);
-    stops(&[], &[("CHRONIK_LOG_SEGMENT_BYTES", "100")], None, &["CHRONIK_LOG_SEGMENT_BYTES", "from 1048576"]);
+    assert_rejected(&[], &[("CHRONIK_BIND", "not a host")], None, &["CHRONIK_BIND", "'not a host'"]);
+    assert_rejected(
+        &[],
+        &[("CHRONIK_LOG_SEGMENT_BYTES", "100")],
+        None,
+        &["CHRONIK_LOG_SEGMENT_BYTES", "from 1048576"],
+    );
     for value in ["shred", "compact,", "compact,shred"] {
         let parts = ["CHRONIK_LOG_CLEANUP_POLICY", "a list of compact and delete"];
-        stops(&[], &[("CHRONIK_LOG_CLEANUP_POLICY", value)], None, &parts);
+        assert_rejected(&[], &[("CHRONIK_LOG_CLEANUP_POLICY", value)], None, &parts);
     }
-    stops(&["--compression-gzip-level=0"], &[], None, &["--compression-gzip-level", "between 1 and 9"]);
+    assert_rejected(
+        &["--compression-gzip-level=0"],
+        &[],
+        None,
+        &["--compression-gzip-level", "between 1 and 9"],
+    );
     for value in ["1.5", "-1", "NaN", "half"] {
         let flag = format!("--log-cleaner-min-cleanable-ratio={value}");
-        stops(&[&flag], &[], None, &["--log-cleaner-min-cleanable-ratio", "a number from 0 to 1"]);
+        assert_rejected(&[&flag], &[], None, &["--log-cleaner-min-cleanable-ratio", "a number from 0 to 1"]);
     }
-    stops(
+    assert_rejected(
         &["--log-cleaner-min-compaction-lag-ms=10"],
         &[("CHRONIK_LOG_CLEANER_MAX_COMPACTION_LAG_MS", "9")],
         None,
         &["--log-cleaner-min-compaction-lag-ms", "CHRONIK_LOG_CLEANER_MAX_COMPACTION_LAG_MS"],
     );
-    stops(
+    assert_rejected(
         &[],
         &[("CHRONIK_CLUSTER_PEERS", "node1:9092"), ("CHRONIK_CLUSTER_ENABLED", "true")],
         None,
@@ -271,36 +311,56 @@ fn impossible_values_are_named_with_the_form_that_they_should_have() {
 }
 
 #[test]
-fn unknown_names_are_named_with_what_may_have_been_meant() {
-    stops(
+fn unknown_name_error_suggests_the_nearest_setting() {
+    assert_rejected(
         &[],
         &[("CHRONIK_KAFKA_PROT", "1")],
         None,
         &["CHRONIK_KAFKA_PROT", "did you mean CHRONIK_KAFKA_PORT?"],
     );
-    stops(&[], &[("CHRONIK_XYZZY", "1")], None, &["CHRONIK_XYZZY is no setting"]);
-    stops(&["--kafka-prot", "1"], &[], None, &["--kafka-prot", "did you mean --kafka-port?"]);
-    stops(&["start"], &[], None, &["start"]);
-    stops(
+    assert_rejected(&[], &[("CHRONIK_XYZZY", "1")], None, &["CHRONIK_XYZZY is not a Chronik setting"]);
+    assert_rejected(&["--kafka-prot", "1"], &[], None, &["--kafka-prot", "did you mean --kafka-port?"]);
+    assert_rejected(&["start"], &[], None, &["start"]);
+    assert_rejected(
         &["--config=c.toml"],
         &[],
         Some("num.partition = 1"),
         &["num.partition in c.toml", "did you mean num.partitions?"],
     );
-    stops(&["--config=c.toml"], &[], Some("[kafka]\nport = 1\nhost = 2"), &["kafka.host in c.toml"]);
+    assert_rejected(
+        &["--config=c.toml"],
+        &[],
+        Some("[kafka]\nport = 1\nhost = 2"),
+        &["kafka.host in c.toml"],
+    );
 }
 
 #[test]
-fn a_broken_file_is_named_with_its_line() {
-    stops(&["--config=c.toml"], &[], Some("kafka.port = 1\nrack = no quotes\n"), &["c.toml, line 2"]);
-    stops(&["--config=c.toml"], &[], Some("kafka.port = 1\n\nkafka.port = 2\n"), &["c.toml, line 3"]);
-    stops(&["--config=c.toml"], &[], Some("kafka.port\n"), &["c.toml, line 1", "num.partitions = 3"]);
+fn syntax_error_names_the_file_and_line() {
+    assert_rejected(
+        &["--config=c.toml"],
+        &[],
+        Some("kafka.port = 1\nrack = no quotes\n"),
+        &["c.toml, line 2"],
+    );
+    assert_rejected(
+        &["--config=c.toml"],
+        &[],
+        Some("kafka.port = 1\n\nkafka.port = 2\n"),
+        &["c.toml, line 3"],
+    );
+    assert_rejected(
+        &["--config=c.toml"],
+        &[],
+        Some("kafka.port\n"),
+        &["c.toml, line 1", "num.partitions = 3"],
+    );
 }
 
 #[test]
-fn a_command_line_that_lacks_a_value_is_told() {
-    stops(&["--kafka-port"], &[], None, &["--kafka-port"]);
-    stops(&["--rack", "a", "--rack", "b"], &[], None, &["--rack"]);
+fn missing_or_repeated_flag_value_is_rejected() {
+    assert_rejected(&["--kafka-port"], &[], None, &["--kafka-port"]);
+    assert_rejected(&["--rack", "a", "--rack", "b"], &[], None, &["--rack"]);
 }
 
 const PEERS: (&str, &str) = ("CHRONIK_CLUSTER_PEERS", "a:9092:9093,b:9092:9093");
@@ -308,8 +368,8 @@ const ENABLED: (&str, &str) = ("CHRONIK_CLUSTER_ENABLED", "true");
 const NODE_2: (&str, &str) = ("CHRONIK_NODE_ID", "2");
 
 #[test]
-fn half_a_cluster_is_refused() {
-    stops(
+fn incomplete_cluster_settings_are_rejected() {
+    assert_rejected(
         &[],
         &[ENABLED, NODE_2],
         None,
@@ -319,20 +379,25 @@ fn half_a_cluster_is_refused() {
             "host:kafka_port:raft_port",
         ],
     );
-    stops(
+    assert_rejected(
         &[],
         &[PEERS, NODE_2],
         None,
         &["CHRONIK_CLUSTER_PEERS is '1@a:9092:9093,2@b:9092:9093'", "CHRONIK_CLUSTER_ENABLED is not true"],
     );
-    stops(
+    assert_rejected(
         &[],
         &[PEERS, ENABLED],
         None,
         &["CHRONIK_NODE_ID is not set", "CHRONIK_CLUSTER_PEERS", "one of 1, 2"],
     );
-    stops(&[], &[("CHRONIK_RAFT_PORT", "7")], None, &["CHRONIK_RAFT_PORT is '7'", "CHRONIK_CLUSTER_PEERS"]);
-    stops(
+    assert_rejected(
+        &[],
+        &[("CHRONIK_RAFT_PORT", "7")],
+        None,
+        &["CHRONIK_RAFT_PORT is '7'", "CHRONIK_CLUSTER_PEERS"],
+    );
+    assert_rejected(
         &["--cluster-enabled=true"],
         &[],
         None,
@@ -341,41 +406,41 @@ fn half_a_cluster_is_refused() {
 }
 
 #[test]
-fn a_node_must_be_what_the_list_says() {
-    stops(
+fn node_id_and_ports_must_match_the_peer_list() {
+    assert_rejected(
         &[],
         &[PEERS, ENABLED, ("CHRONIK_NODE_ID", "3")],
         None,
         &["CHRONIK_NODE_ID is '3'", "the nodes 1, 2", "3@host:kafka_port:raft_port"],
     );
-    stops(
+    assert_rejected(
         &[],
         &[PEERS, ENABLED, ("CHRONIK_NODE_ID", "2147483648")],
         None,
         &["CHRONIK_NODE_ID is '2147483648'", "from 0 to 2147483647"],
     );
-    stops(
+    assert_rejected(
         &[],
         &[PEERS, ENABLED, NODE_2, ("CHRONIK_KAFKA_PORT", "9094")],
         None,
         &["CHRONIK_KAFKA_PORT is '9094'", "9092"],
     );
-    stops(
+    assert_rejected(
         &[],
         &[PEERS, ENABLED, NODE_2, ("CHRONIK_RAFT_PORT", "9094")],
         None,
         &["CHRONIK_RAFT_PORT is '9094'", "9093"],
     );
-    stops(
+    assert_rejected(
         &[],
         &[("CHRONIK_CLUSTER_PEERS", "a:1:2,a:3:2"), ENABLED, NODE_2],
         None,
-        &["CHRONIK_CLUSTER_PEERS is 'a:1:2,a:3:2'", "port 2 of a is given twice"],
+        &["CHRONIK_CLUSTER_PEERS is 'a:1:2,a:3:2'", "port 2 of a is listed twice"],
     );
 }
 
 #[test]
-fn the_list_fills_in_what_is_not_set() {
+fn peer_list_supplies_unset_ports_and_address() {
     let listed = config(&[], &[("CHRONIK_CLUSTER_PEERS", "a:1:2,b:3:4"), ENABLED, NODE_2], None);
     assert_eq!((listed.kafka_port, listed.raft_port), (3, 4));
     assert_eq!(listed.advertise.as_ref().map(ToString::to_string).as_deref(), Some("b:3"));
@@ -393,8 +458,8 @@ fn the_list_fills_in_what_is_not_set() {
     assert_eq!(single.data_dir, Path::new("./chronik-data"));
 }
 
-/// The settings of a node whose data directory remembers these nodes.
-fn remembering(variables: &[(&str, &str)], members: &str) -> Result<Config, ConfigError> {
+/// Loads the settings of a node whose data directory holds this member list.
+fn load_with_members(variables: &[(&str, &str)], members: &str) -> Result<Config, ConfigError> {
     let environment = variables.iter().map(|(name, value)| (name.into(), value.into()));
     let read = |path: &Path| match path.to_str() {
         Some("./chronik-data-3/raft/members") => Ok(members.as_bytes().to_vec()),
@@ -408,10 +473,10 @@ fn remembering(variables: &[(&str, &str)], members: &str) -> Result<Config, Conf
 }
 
 #[test]
-fn a_node_joins_with_its_id_and_an_address() {
+fn joining_node_needs_an_id_and_derives_its_address() {
     let place = |variables: &[(&str, &str)]| {
         let join = [("CHRONIK_CLUSTER_JOIN", "node1:9093"), ("CHRONIK_NODE_ID", "4")];
-        let config = remembering(&[&join, variables].concat(), "").unwrap();
+        let config = load_with_members(&[&join, variables].concat(), "").unwrap();
         config.place.map(|place| place.to_string()).unwrap()
     };
     assert_eq!(place(&[]), "4@machine:9092:9093");
@@ -419,14 +484,19 @@ fn a_node_joins_with_its_id_and_an_address() {
     // As in a compose file, where all nodes have a list in common.
     assert_eq!(place(&[PEERS, ENABLED]), "4@machine:9092:9093");
     assert_eq!(place(&[ENABLED, ("CHRONIK_CLUSTER_PEERS", "a:1:2,4@d:3:4")]), "4@d:3:4");
-    stops(
+    assert_rejected(
         &["--cluster-join=node1:9093"],
         &[],
         None,
-        &["--node-id is not set", "no other node of the cluster has"],
+        &["--node-id is not set", "unique in the cluster"],
     );
-    stops(&["--cluster-join=node1"], &[NODE_2], None, &["--cluster-join is 'node1'", "host:raft_port"]);
-    stops(
+    assert_rejected(
+        &["--cluster-join=node1"],
+        &[NODE_2],
+        None,
+        &["--cluster-join is 'node1'", "host:raft_port"],
+    );
+    assert_rejected(
         &["--cluster-join=node1:9093"],
         &[NODE_2, ("CHRONIK_CLUSTER_ENABLED", "false")],
         None,
@@ -436,23 +506,23 @@ fn a_node_joins_with_its_id_and_an_address() {
 
 /// Node 2 of four was removed from the cluster and the list. Node 3 must not adopt node 4's address.
 #[test]
-fn a_node_that_knows_its_cluster_is_not_moved_by_a_list_that_has_become_shorter() {
+fn shortened_peer_list_does_not_change_a_members_address() {
     let members = "1@n1:1:2,3@n3:1:2,4@n4:1:2";
     let place = |list: &str| {
         let variables = [("CHRONIK_CLUSTER_PEERS", list), ENABLED, ("CHRONIK_NODE_ID", "3")];
-        remembering(&variables, members).unwrap().place.unwrap().to_string()
+        load_with_members(&variables, members).unwrap().place.unwrap().to_string()
     };
     assert_eq!(place("n1:1:2,n3:1:2,n4:1:2"), "3@n3:1:2");
-    assert_eq!(place("n1:1:2"), "3@n3:1:2", "a list without it");
-    assert_eq!(place("n1:1:2,n2:1:2,elsewhere:3:4"), "3@elsewhere:3:4", "it has moved");
-    assert_eq!(place("n1:1:2,3@n4:1:2"), "3@n4:1:2", "that is written");
+    assert_eq!(place("n1:1:2"), "3@n3:1:2", "the list omits the node");
+    assert_eq!(place("n1:1:2,n2:1:2,elsewhere:3:4"), "3@elsewhere:3:4", "the node has moved");
+    assert_eq!(place("n1:1:2,3@n4:1:2"), "3@n4:1:2", "the id is explicit");
     let unknown = [("CHRONIK_CLUSTER_PEERS", "n1:1:2"), ENABLED, ("CHRONIK_NODE_ID", "3")];
-    assert!(remembering(&unknown, "").unwrap_err().to_string().contains("CHRONIK_CLUSTER_JOIN"));
+    assert!(load_with_members(&unknown, "").unwrap_err().to_string().contains("CHRONIK_CLUSTER_JOIN"));
 }
 
 #[test]
-fn contradictions_are_told() {
-    stops(
+fn min_isr_above_the_replication_factor_is_rejected() {
+    assert_rejected(
         &["--min-insync-replicas", "3"],
         &[("CHRONIK_REPLICATION_FACTOR", "2")],
         None,
@@ -461,11 +531,11 @@ fn contradictions_are_told() {
 }
 
 #[test]
-fn what_kafka_refuses_is_refused() {
+fn values_that_kafka_rejects_are_rejected() {
     for (flag, parts) in [
-        ("--log-retention-ms=0", ["--log-retention-ms is '0'", "from 1 up, or -1"]),
-        ("--log-retention-minutes=0", ["--log-retention-minutes is '0'", "from 1 up, or -1"]),
-        ("--log-retention-hours=0", ["--log-retention-hours is '0'", "from 1 up, or -1"]),
+        ("--log-retention-ms=0", ["--log-retention-ms is '0'", "at least 1, or -1"]),
+        ("--log-retention-minutes=0", ["--log-retention-minutes is '0'", "at least 1, or -1"]),
+        ("--log-retention-hours=0", ["--log-retention-hours is '0'", "at least 1, or -1"]),
         ("--max-connections-per-ip=0", ["--max-connections-per-ip is '0'", "from 1 to"]),
         ("--connections-max-idle-ms=100", ["--connections-max-idle-ms is '100'", "more than 100, or -1"]),
         (
@@ -482,19 +552,19 @@ fn what_kafka_refuses_is_refused() {
             ["--queued-max-request-bytes is '5000'", "socket.request.max.bytes"],
         ),
     ] {
-        stops(&[flag], &[], None, &parts);
+        assert_rejected(&[flag], &[], None, &parts);
     }
-    // The finest unit is the one that counts.
+    // The finest unit takes precedence.
     assert_eq!(config(&["--log-retention-hours=0", "--log-retention-ms=5"], &[], None).retention_ms(), 5);
     let generous = config(&["--socket-request-max-bytes=500000000"], &[], None);
-    assert_eq!(generous.queued_max_request_bytes, 268_435_456, "a long request takes what there is");
+    assert_eq!(generous.queued_max_request_bytes, 268_435_456, "the default budget is kept");
     let limits =
         config(&["--queued-max-request-bytes=0", "--connections-max-idle-ms=-1"], &[], None).limits(None);
     assert!(limits.bytes_in_flight_max > u64::MAX / 4 && limits.idle_ms_max > u64::MAX / 4);
 }
 
 #[test]
-fn a_property_file_brings_kafkas_number_of_partitions() {
+fn properties_file_defaults_to_one_partition_as_in_kafka() {
     let flags = ["--properties=p"];
     assert_eq!(config(&flags, &[], Some("broker.id=4")).num_partitions, 1);
     assert_eq!(config(&flags, &[], Some("num.partitions=6")).num_partitions, 6);
@@ -510,7 +580,7 @@ fn a_property_file_brings_kafkas_number_of_partitions() {
 }
 
 #[test]
-fn all_listeners_of_a_property_file_listen() {
+fn all_client_listeners_of_a_properties_file_are_opened() {
     let file = "listeners=IN://:9092,OUT://10.0.0.1:9094,CONTROLLER://:9093\ncontroller.listener.names=CONTROLLER\n\
                 listener.security.protocol.map=IN:PLAINTEXT,OUT:PLAINTEXT,CONTROLLER:PLAINTEXT\n\
                 advertised.listeners=OUT://outside:1,IN://inside:2\n";
@@ -526,11 +596,16 @@ fn all_listeners_of_a_property_file_listen() {
     };
     assert_eq!(external, [expected]);
     assert!(given.values.warnings().is_empty(), "{:?}", given.values.warnings());
-    stops(&["--properties=p"], &[], Some("listeners=SASL_SSL://:9092"), &["SASL_SSL", "no certificate"]);
+    assert_rejected(
+        &["--properties=p"],
+        &[],
+        Some("listeners=SASL_SSL://:9092"),
+        &["SASL_SSL", "no certificate"],
+    );
 }
 
 #[test]
-fn tools_find_addresses_and_directories_under_kafkas_names() {
+fn addresses_and_directories_are_described_under_kafkas_names() {
     let shown = |config: &Config, name: &str| {
         let entry = config.broker(9092).entries.into_iter().find(|entry| entry.name == name).expect(name);
         assert!(entry.dynamic.is_none() && entry.default.is_none(), "{name}");
@@ -569,19 +644,19 @@ fn help_and_version_are_printed() {
 }
 
 #[test]
-#[expect(clippy::disallowed_methods, reason = "the committed page is compared with the table")]
-fn the_committed_page_is_the_one_that_the_table_makes() {
+#[expect(clippy::disallowed_methods, reason = "the test reads the committed page")]
+fn committed_documentation_matches_the_settings_table() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/configuration.md");
     let committed = std::fs::read_to_string(path).unwrap_or_default();
     assert!(
         committed == markdown(),
-        "docs/configuration.md is out of date; make it anew with \
+        "docs/configuration.md is out of date; regenerate it with \
          `cargo run -p chronik-server -- config-docs > docs/configuration.md`"
     );
 }
 
 /// Each listener's name and TLS setup: certificate, CA and client authentication.
-fn spoken(config: &Config) -> String {
+fn tls_summary(config: &Config) -> String {
     let shown = |listener: ListenerSettings| {
         let tls = listener.tls.map_or("plain".to_owned(), |tls| {
             let ca = tls.client_ca.map_or("-".to_owned(), |ca| ca.to_string());
@@ -593,22 +668,22 @@ fn spoken(config: &Config) -> String {
 }
 
 #[test]
-fn a_certificate_has_all_listeners_speak_tls() {
+fn certificate_enables_tls_on_all_listeners() {
     let files = [("CHRONIK_TLS_CERT", "/c"), ("CHRONIK_TLS_KEY", "/k")];
-    assert_eq!(spoken(&config(&[], &[], None)), "PLAINTEXT: plain");
-    assert_eq!(spoken(&config(&[], &files, None)), "PLAINTEXT: /c /k - None");
+    assert_eq!(tls_summary(&config(&[], &[], None)), "PLAINTEXT: plain");
+    assert_eq!(tls_summary(&config(&[], &files, None)), "PLAINTEXT: /c /k - None");
     let further = ["--external-listeners=OUT:9094=h:1"];
-    assert_eq!(spoken(&config(&further, &files, None)), "PLAINTEXT: /c /k - None; OUT: /c /k - None");
+    assert_eq!(tls_summary(&config(&further, &files, None)), "PLAINTEXT: /c /k - None; OUT: /c /k - None");
     let with_ca = [files.as_slice(), &[("CHRONIK_TLS_CLIENT_CA", "/ca")]].concat();
-    assert_eq!(spoken(&config(&[], &with_ca, None)), "PLAINTEXT: /c /k /ca Required");
+    assert_eq!(tls_summary(&config(&[], &with_ca, None)), "PLAINTEXT: /c /k /ca Required");
     assert_eq!(
-        spoken(&config(&["--ssl-client-auth=requested"], &with_ca, None)),
+        tls_summary(&config(&["--ssl-client-auth=requested"], &with_ca, None)),
         "PLAINTEXT: /c /k /ca Requested"
     );
 }
 
 #[test]
-fn kafkas_listeners_speak_what_their_protocol_says() {
+fn kafka_listeners_use_their_mapped_protocol() {
     let file = "listeners=PLAINTEXT://:9092,OUTSIDE://:9094,INSIDE://:9095\n\
                 listener.security.protocol.map=OUTSIDE:SSL,INSIDE:ssl\n\
                 ssl.keystore.type=PEM\nssl.keystore.location=/store\nssl.truststore.location=/trust\n\
@@ -616,19 +691,22 @@ fn kafkas_listeners_speak_what_their_protocol_says() {
                 ssl.keystore.password=hunter2\nssl.protocol=TLS\n";
     let given = config(&["--properties=p"], &[], Some(file));
     assert_eq!(
-        spoken(&given),
+        tls_summary(&given),
         "PLAINTEXT: plain; OUTSIDE: /store /store /trust None; INSIDE: /own /own /trust Required"
     );
     // An empty map from a compose file counts as unset.
     let empty = [("CHRONIK_LISTENER_SECURITY_PROTOCOL_MAP", ""), ("CHRONIK_LISTENERS", "PLAINTEXT://:9092")];
-    assert_eq!(spoken(&config(&[], &empty, None)), "PLAINTEXT: plain");
+    assert_eq!(tls_summary(&config(&[], &empty, None)), "PLAINTEXT: plain");
     let inline = [
         ("CHRONIK_LISTENERS", "SSL://:9092"),
         ("CHRONIK_SSL_KEYSTORE_KEY", "-----BEGIN PRIVATE KEY-----\nhunter2\n-----END PRIVATE KEY-----"),
         ("CHRONIK_SSL_KEYSTORE_CERTIFICATE_CHAIN", "-----BEGIN CERTIFICATE----- x -----END CERTIFICATE-----"),
     ];
     let given = config(&[], &inline, None);
-    assert_eq!(spoken(&given), "SSL: CHRONIK_SSL_KEYSTORE_CERTIFICATE_CHAIN CHRONIK_SSL_KEYSTORE_KEY - None");
+    assert_eq!(
+        tls_summary(&given),
+        "SSL: CHRONIK_SSL_KEYSTORE_CERTIFICATE_CHAIN CHRONIK_SSL_KEYSTORE_KEY - None"
+    );
     assert!(!format!("{given:?}").contains("hunter2"));
     let entry =
         given.broker(9092).entries.into_iter().find(|entry| entry.name == "ssl.keystore.key").unwrap();
@@ -642,11 +720,16 @@ fn the_node_and_each_listener_have_a_creation_rate() {
     let given = config(&["--properties=p"], &[], Some(file));
     let own: Vec<_> = given.listener_settings().unwrap().iter().map(|one| one.creation_rate).collect();
     assert_eq!((given.limits(None).creation_rate_max, own), (50, vec![None, Some(7)]));
-    stops(&["--properties=p"], &[], Some(&format!("{file}x")), &["listener.name.out.max", "a second"]);
+    assert_rejected(
+        &["--properties=p"],
+        &[],
+        Some(&format!("{file}x")),
+        &["listener.name.out.max", "per second"],
+    );
 }
 
 #[test]
-fn tokens_are_taken_only_where_it_is_said_whose_and_for_whom() {
+fn oauthbearer_requires_a_key_url_an_audience_and_an_issuer() {
     let url = "sasl.oauthbearer.jwks.endpoint.url=https://idp/keys\n";
     let rules = "sasl.oauthbearer.expected.audience=kafka\nsasl.oauthbearer.expected.issuer=idp\n";
     let file = |text: &str| format!("listeners=SASL_PLAINTEXT://:9092\nadmin.password=hunter2\n{text}");
@@ -654,21 +737,21 @@ fn tokens_are_taken_only_where_it_is_said_whose_and_for_whom() {
         (url.to_owned(), "sasl.oauthbearer.expected.audience"),
         (format!("{url}sasl.oauthbearer.expected.audience=kafka"), "sasl.oauthbearer.expected.issuer"),
         (format!("{rules}sasl.oauthbearer.jwks.endpoint.url=http://idp/keys"), "https://issuer/keys"),
-        ("sasl.enabled.mechanisms=OAUTHBEARER".to_owned(), "whose tokens count"),
+        ("sasl.enabled.mechanisms=OAUTHBEARER".to_owned(), "no token issuer"),
     ] {
-        stops(&["--properties=p"], &[], Some(&file(&text)), &[part]);
+        assert_rejected(&["--properties=p"], &[], Some(&file(&text)), &[part]);
     }
-    let whole = config(
+    let complete = config(
         &["--properties=p"],
         &[],
         Some(&file(&format!("{url}{rules}sasl.enabled.mechanisms=OAUTHBEARER"))),
     );
-    assert_eq!(guarded(&whole), "believed Enforced admin OAUTHBEARER OAUTHBEARER");
+    assert_eq!(security_summary(&complete), "trusted Enforced admin OAUTHBEARER OAUTHBEARER");
 }
 
 #[test]
-fn nothing_starts_less_protected_than_its_settings_promise() {
-    let refused = |file: &str, parts: &[&str]| stops(&["--properties=p"], &[], Some(file), parts);
+fn unenforceable_security_settings_prevent_startup() {
+    let refused = |file: &str, parts: &[&str]| assert_rejected(&["--properties=p"], &[], Some(file), parts);
     refused("listeners=SSL://:9092", &["listeners in p", "no certificate", "CHRONIK_TLS_CERT"]);
     refused("tls.cert=/c", &["tls.cert in p", "no key"]);
     refused("tls.client.ca=/ca", &["tls.client.ca in p", "no certificate"]);
@@ -676,7 +759,7 @@ fn nothing_starts_less_protected_than_its_settings_promise() {
     let with_store = "listeners=SSL://:9092\nssl.keystore.location=/s\n";
     refused(
         &format!("{with_store}ssl.client.auth=required"),
-        &["ssl.client.auth in p", "whose certificates"],
+        &["ssl.client.auth in p", "no CA is configured"],
     );
     refused(
         &format!("{with_store}listener.name.ssl.ssl.client.auth=maybe"),
@@ -684,29 +767,32 @@ fn nothing_starts_less_protected_than_its_settings_promise() {
     );
     refused(
         &format!("{with_store}ssl.enabled.protocols=TLSv1.1"),
-        &["ssl.enabled.protocols in p", "knows none"],
+        &["ssl.enabled.protocols in p", "supports none"],
     );
     for class in [
         "principal.builder.class",
         "ssl.engine.factory.class",
         "listener.name.ssl.plain.sasl.server.callback.handler.class",
     ] {
-        refused(&format!("{with_store}{class}=com.example.Mine"), &[class, "no Java"]);
+        refused(&format!("{with_store}{class}=com.example.Mine"), &[class, "cannot run Java"]);
     }
-    refused("listeners=SASL_SSL://:9092\nssl.keystore.location=/s", &["SASL_SSL", "nobody who could log in"]);
+    refused(
+        "listeners=SASL_SSL://:9092\nssl.keystore.location=/s",
+        &["SASL_SSL", "no user to authenticate as"],
+    );
     let cluster = "cluster.enabled=true\nnode.id=1\ncluster.peers=a:1:2,b:1:2,c:1:2\ntls.cert=/c\ntls.key=/k";
-    refused(cluster, &["nodes of this cluster reach each other", "CHRONIK_CLUSTER_SECRET"]);
+    refused(cluster, &["nodes of this cluster connect to each other", "CHRONIK_CLUSTER_SECRET"]);
 }
 
 const SECRET: &str = "a secret of the cluster that is long enough";
 
 /// Summarizes a configuration: node authentication, ACLs, users, and SASL mechanisms with and without TLS.
-fn guarded(config: &Config) -> String {
+fn security_summary(config: &Config) -> String {
     let security = config.broker(9092).security;
     let nodes = match config.node_proof().unwrap() {
-        NodeProof::None => "believed",
-        NodeProof::Offered(_) => "offer",
-        NodeProof::Wanted(_) => "prove",
+        NodeProof::None => "trusted",
+        NodeProof::Offered(_) => "optional",
+        NodeProof::Wanted(_) => "required",
     };
     let users: Vec<&str> = security.users.iter().map(|(user, _)| user.as_str()).collect();
     let names =
@@ -724,29 +810,35 @@ fn guarded(config: &Config) -> String {
 #[test]
 fn one_secret_secures_nodes_and_clients() {
     let secret = ("CHRONIK_CLUSTER_SECRET", SECRET);
-    assert_eq!(guarded(&config(&[], &[], None)), "believed Off   ");
+    assert_eq!(security_summary(&config(&[], &[], None)), "trusted Off   ");
     let scram = "SCRAM-SHA-512+SCRAM-SHA-256";
-    assert_eq!(guarded(&config(&[], &[secret], None)), format!("prove Enforced admin {scram}+PLAIN {scram}"));
+    assert_eq!(
+        security_summary(&config(&[], &[secret], None)),
+        format!("required Enforced admin {scram}+PLAIN {scram}")
+    );
     let transition = config(&[], &[secret, ("CHRONIK_SECURITY", "transition")], None);
-    assert_eq!(guarded(&transition), format!("offer Rehearsed admin {scram}+PLAIN {scram}"));
+    assert_eq!(security_summary(&transition), format!("optional Rehearsed admin {scram}+PLAIN {scram}"));
     assert!(transition.listener_settings().unwrap()[0].is_lenient);
     let off = config(&[], &[secret, ("CHRONIK_SECURITY", "off")], None);
-    assert_eq!((guarded(&off).as_str(), off.broker(1).security.noted), ("believed Off   ", Some(false)));
+    assert_eq!(
+        (security_summary(&off).as_str(), off.broker(1).security.noted),
+        ("trusted Off   ", Some(false))
+    );
     let password = config(&[], &[("CHRONIK_ADMIN_PASSWORD", "hunter2")], None);
-    assert_eq!(guarded(&password), format!("believed Enforced admin {scram}+PLAIN {scram}"));
-    assert_eq!(password.password_of_admin().unwrap().expose(), "hunter2");
-    // An empty one is unset, as in a compose file.
+    assert_eq!(security_summary(&password), format!("trusted Enforced admin {scram}+PLAIN {scram}"));
+    assert_eq!(password.admin_user_password().unwrap().expose(), "hunter2");
+    // An empty secret counts as unset, as in a compose file.
     let empty = config(&[], &[("CHRONIK_CLUSTER_SECRET", "")], None);
     assert!(empty.is_open_by_accident().is_some() && off.is_open_by_accident().is_none());
     let file = [("CHRONIK_CLUSTER_SECRET_FILE", "/run/secrets/chronik")];
     assert_eq!(
-        config(&[], &file, Some(&format!("{SECRET}\n"))).password_of_admin().unwrap().expose(),
-        config(&[], &[secret], None).password_of_admin().unwrap().expose()
+        config(&[], &file, Some(&format!("{SECRET}\n"))).admin_user_password().unwrap().expose(),
+        config(&[], &[secret], None).admin_user_password().unwrap().expose()
     );
 }
 
 #[test]
-fn kafkas_settings_of_users_are_read() {
+fn jaas_users_and_super_users_are_read() {
     let module = "org.apache.kafka.common.security.plain.PlainLoginModule required";
     let file = format!(
         "listeners=SASL_PLAINTEXT://:9092\nsasl.enabled.mechanisms=PLAIN,GSSAPI\n\
@@ -754,21 +846,21 @@ fn kafkas_settings_of_users_are_read() {
          authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\nsuper.users=User:alice;User:bob\n"
     );
     let given = config(&["--properties=p"], &[], Some(&file));
-    assert_eq!(guarded(&given), "believed Enforced alice+bob PLAIN PLAIN");
+    assert_eq!(security_summary(&given), "trusted Enforced alice+bob PLAIN PLAIN");
     assert_eq!(given.broker(1).security.super_users.len(), 2);
     assert!(!format!("{given:?}{:?}", given.broker(1).security).contains("hunter2"));
 }
 
 #[test]
-fn half_a_protection_is_refused_and_no_secret_is_shown() {
+fn incomplete_security_settings_are_rejected_without_showing_secrets() {
     let refused = |file: &str, parts: &[&str]| {
-        stops(&["--properties=p"], &[], Some(file), parts);
+        assert_rejected(&["--properties=p"], &[], Some(file), parts);
         let line = run_with(&["--properties=p"], &[], Some(file)).unwrap_err().to_string();
         assert!(!line.contains("hunter2"), "{line}");
     };
     refused("cluster.secret=hunter2", &["cluster.secret in p", "7 characters", "openssl rand"]);
     refused(&format!("cluster.secret={SECRET},hunter2"), &["7 characters"]);
-    refused("security=enforced", &["security in p", "nothing to prove"]);
+    refused("security=enforced", &["security in p", "no secret is configured"]);
     refused(
         "admin.password=hunter2\nadmin.password.file=/f",
         &["admin.password in p", "admin.password.file"],
@@ -779,18 +871,18 @@ fn half_a_protection_is_refused_and_no_secret_is_shown() {
         "listener.name.x.plain.sasl.jaas.config=com.sun.JndiLoginModule required user_x=\"hunter2\";",
         &["login module"],
     );
-    refused("listener.name.x.plain.sasl.jaas.config=user_x=\"hunter2", &["cannot be read"]);
+    refused("listener.name.x.plain.sasl.jaas.config=user_x=\"hunter2", &["cannot be parsed"]);
     let cluster = "cluster.enabled=true\nnode.id=1\ncluster.peers=a:1:2,b:1:2,c:1:2\n";
     for lone in [
         "admin.password=hunter2",
         "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     ] {
-        refused(&format!("{cluster}{lone}"), &["could pose as one of its nodes", "CHRONIK_CLUSTER_SECRET"]);
+        refused(&format!("{cluster}{lone}"), &["could impersonate a node", "CHRONIK_CLUSTER_SECRET"]);
     }
 }
 
 #[test]
-fn clients_are_told_how_to_log_in() {
+fn client_properties_contain_protocol_credentials_and_truststore() {
     let print = |variables: &[(&str, &str)]| match run_with(&["client-properties"], variables, None) {
         Ok(Command::Print(text)) => text,
         other => panic!("{other:?}"),

@@ -17,8 +17,8 @@ const SHUTDOWN: &str = "shutdown.timeout.ms";
 /// The timeouts that a `server.properties` written for Kafka may hold.
 pub(super) const KAFKA_TIMEOUTS: [&str; 3] = [SESSION, HEARTBEAT, ELECTION];
 
-/// The time that a shutdown has after the handover if only one of the two limits is set, in milliseconds: the difference of
-/// the defaults.
+/// The time reserved for shutdown after the leadership transfer if only one of the two timeouts is set, in
+/// milliseconds: the difference of their defaults.
 const AFTER_HANDOVER_MS: u64 = 6_500;
 
 impl Config {
@@ -34,7 +34,7 @@ impl Config {
         RaftTimeouts::derive(settings).map_err(|error| ConfigError::Contradiction(error.to_string()))
     }
 
-    /// Replaces the defaults of unset timeouts by the values that follow from the set ones.
+    /// Replaces the defaults of unset timeouts with values derived from the explicit ones.
     pub(super) fn derive_timeouts(&mut self) -> Result<(), ConfigError> {
         let timeouts = self.raft_timeouts()?;
         let (handover_ms, shutdown_ms) = self.shutdown_limits()?;
@@ -54,7 +54,7 @@ impl Config {
         Ok(())
     }
 
-    /// The time limits of the handover and of the whole shutdown, in milliseconds.
+    /// The timeouts of the leadership transfer and of the whole shutdown, in milliseconds.
     fn shutdown_limits(&self) -> Result<(u64, u64), ConfigError> {
         let (handover_ms, shutdown_ms) = (self.controlled_shutdown_timeout_ms, self.shutdown_timeout_ms);
         if !self.values.is_set(SHUTDOWN) {
@@ -75,8 +75,8 @@ impl Config {
     }
 }
 
-/// Checks the [`KAFKA_TIMEOUTS`] of a property file, and returns the reason if they cannot be used. Earlier releases ignored
-/// them, so such a file must not stop the start.
+/// Checks the [`KAFKA_TIMEOUTS`] of a properties file, and returns the reason if they are unusable. Earlier releases
+/// ignored them, so such a file must not prevent startup.
 pub(super) fn check_kafka_timeouts(properties: &BTreeMap<String, String>) -> Result<(), String> {
     let number = |name: &str| {
         let (Some(text), Some(spec)) = (properties.get(name), option(name)) else { return Ok(None) };
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn the_default_settings_are_the_default_timeouts() {
+    fn default_settings_match_the_default_timeouts() {
         let config = loaded("", "").unwrap();
         assert_eq!(config.raft_timeouts().unwrap(), RaftTimeouts::default());
         assert!(
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn one_shutdown_limit_moves_the_other() {
+    fn setting_one_shutdown_timeout_adjusts_the_other() {
         let limits = |flags: &str| {
             let config = loaded(flags, "").unwrap();
             (config.controlled_shutdown_timeout_ms, config.shutdown_timeout_ms)

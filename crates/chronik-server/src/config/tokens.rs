@@ -41,7 +41,7 @@ impl Config {
         })
     }
 
-    /// Finds settings by which tokens would be taken that are meant for others.
+    /// Rejects settings that would accept tokens issued for other systems.
     pub(super) fn check_tokens(&self) -> Result<(), ConfigError> {
         let Some(TokenSettings { url, rules, .. }) = self.token_settings() else { return Ok(()) };
         let written = self.values.written(URL);

@@ -22,7 +22,7 @@ pub enum ValueType {
     Text,
     /// A string that never appears in logs, errors or responses.
     Secret,
-    /// Rules for the names of users.
+    /// Rules that map certificate subjects to user names.
     PrincipalRules,
     /// A path.
     Path,
@@ -38,11 +38,11 @@ pub enum ValueType {
     ExternalListeners,
     /// A filter of log lines.
     LogFilter,
-    /// One of these words.
+    /// One of these keywords.
     OneOf(&'static [&'static str]),
-    /// Some of these words, separated by commas.
+    /// A comma-separated list of these keywords.
     ListOf(&'static [&'static str]),
-    /// A number that need not be whole, within the setting's range.
+    /// A floating-point number within the setting's range.
     Number,
 }
 
@@ -86,13 +86,13 @@ impl ValueType {
 /// A parse failure, with details if the expected form does not make the problem obvious.
 pub(super) type Invalid = Option<String>;
 
-/// A type that settings have.
+/// A type that a setting can have.
 pub(super) trait Value: Sized {
     /// The kind of text that it is parsed from.
     const TYPE: ValueType;
     /// The smallest and largest number of the type.
     const RANGE: (i64, i64) = (i64::MIN, i64::MAX);
-    /// Reads the text. Numbers are within `range`.
+    /// Parses the text. Numbers must be within `range`.
     fn parse(text: &str, range: (i64, i64)) -> Result<Self, Invalid>;
 }
 
@@ -223,7 +223,7 @@ impl Value for Host {
     }
 }
 
-/// Which log lines are written.
+/// The log levels, by logger.
 #[derive(Clone, Debug)]
 pub struct LogFilter(pub tracing_subscriber::filter::Targets);
 
@@ -239,7 +239,7 @@ impl Value for LogFilter {
     }
 }
 
-macro_rules! words {
+macro_rules! keyword_enum {
     ($(#[$doc:meta])* $name:ident { $($(#[$variant_doc:meta])* $variant:ident = $word:literal,)+ }) => {
         $(#[$doc])*
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -256,7 +256,7 @@ macro_rules! words {
         }
 
         impl $name {
-            /// The word for it.
+            /// The keyword of this value.
             pub const fn as_str(self) -> &'static str {
                 match self { $(Self::$variant => $word,)+ }
             }
@@ -276,10 +276,10 @@ impl Value for ClientAuth {
     }
 }
 
-words! {
+keyword_enum! {
     /// Whether nodes and clients must authenticate.
     SecurityMode {
-        /// All have to.
+        /// Authentication is required.
         Enforced = "enforced",
         /// Authentication is optional, while nodes and clients are migrated.
         Transition = "transition",
@@ -288,29 +288,29 @@ words! {
     }
 }
 
-words! {
+keyword_enum! {
     /// The format of certificates and keys.
     StoreType {
-        /// Text.
+        /// PEM text.
         Pem = "PEM",
-        /// Java's, which is converted first.
+        /// A Java key store, which the operator must convert to PEM.
         Jks = "JKS",
-        /// PKCS #12, which is converted first.
+        /// PKCS #12, which the operator must convert to PEM.
         Pkcs12 = "PKCS12",
     }
 }
 
-words! {
+keyword_enum! {
     /// The format of log lines.
     LogFormat {
         /// In Kafka's layout.
         Text = "text",
-        /// One JSON object a line.
+        /// One JSON object per line.
         Json = "json",
     }
 }
 
-words! {
+keyword_enum! {
     /// The access level of the console.
     ConsoleAccess {
         /// The console is disabled.
@@ -324,8 +324,8 @@ words! {
     }
 }
 
-words! {
-    /// Whose clock stamps records.
+keyword_enum! {
+    /// The source of record timestamps.
     TimestampType {
         /// The producer's.
         CreateTime = "CreateTime",
@@ -334,7 +334,7 @@ words! {
     }
 }
 
-words! {
+keyword_enum! {
     /// How batches are stored.
     CompressionType {
         /// As the producer compressed them.
@@ -355,7 +355,7 @@ words! {
 /// The cleanup policies of a log. With neither, all data is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CleanupPolicies {
-    /// It is removed.
+    /// Old segments are deleted.
     pub delete: bool,
     /// The newest record of each key is kept.
     pub compact: bool,

@@ -1,7 +1,7 @@
-//! Whether this node is in the ISR of each of its partitions: the condition that a rolling procedure waits for.
+//! Whether this node is in the ISR of each of its partitions: the condition that a rolling restart waits for.
 //!
-//! A positive result comes only from an image that is as new as the cluster's. A node that has just restarted, was paused or is
-//! cut off can hold an image that still lists it in ISRs that it has left.
+//! A positive result requires a metadata image that is confirmed to be current. A node that has just restarted, was
+//! paused or is partitioned from the cluster can hold a stale image that lists it in ISRs that it has left.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,7 +28,7 @@ struct ReplicaCounts {
 impl ReplicaCounts {
     fn of(image: &MetadataImage, node: NodeId) -> Self {
         let is_active = |node: &NodeId| image.broker(*node).is_some_and(|broker| broker.is_active());
-        // An election that the controller has yet to propose counts: a replaced disk leaves its partitions without a leader briefly.
+        // A pending election counts as a leader: a replaced disk leaves its partitions leaderless briefly.
         let has_leader = |state: &PartitionImage| {
             state.leader.is_some() || state.isr.iter().chain(state.elr.iter()).any(is_active)
         };
@@ -123,7 +123,7 @@ mod tests {
     const PARTITION: PartitionIndex = PartitionIndex(0);
 
     #[test]
-    fn a_replica_outside_the_isr_counts_if_the_partition_has_a_leader_or_is_about_to() {
+    fn replica_outside_the_isr_counts_if_a_leader_exists_or_can_be_elected() {
         let log = InMemoryMetadata::new(NodeId(1));
         let cache = ReplicaCountsCache::default();
         let apply = |commands: Vec<Command>| {

@@ -29,7 +29,7 @@ const TOP_LEVEL: &[&str] = &[
 
 type Reload = Box<dyn Fn(Targets) + Send + Sync>;
 
-/// The levels that are set, and the filter that follows them.
+/// The configured levels, and the filter built from them.
 #[derive(Clone)]
 pub struct ProcessLoggers(Arc<State>);
 
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn levels_follow_the_filter_and_the_filter_follows_them() {
+    fn levels_and_filter_stay_consistent() {
         let reloaded: Arc<Mutex<Option<Targets>>> = Arc::default();
         let sink = Arc::clone(&reloaded);
         let reload = Box::new(move |filter| *sink.lock() = Some(filter));

@@ -50,10 +50,10 @@ pub fn recent_events() -> &'static Arc<RecentEvents> {
 pub fn start(filter: &LogFilter, format: LogFormat, clock: Clock) -> io::Result<ProcessLoggers> {
     let sink = Box::new(|bytes: &[u8]| write_to(io::stdout(), bytes));
     let notice = Box::new(move |count| dropped_line(format, clock.now().wall, count));
-    // A test in the same process may have been first.
+    // A test in the same process may have set it already.
     drop(OUTPUT.set(LogOutput::start(sink, notice)?));
     let (subscriber, loggers) = reloadable(filter, Lines { format, clock, write: print });
-    // A test in the same process may have been first.
+    // A test in the same process may have set it already.
     drop(tracing::subscriber::set_global_default(subscriber));
     std::panic::set_hook(Box::new(|panic| {
         let thread = std::thread::current();
@@ -81,7 +81,7 @@ pub(crate) fn flush() {
     }
 }
 
-/// How many lines were dropped because standard output took no more.
+/// The number of lines dropped because standard output was blocked.
 pub(crate) fn dropped_line_count() -> u64 {
     OUTPUT.get().map_or(0, LogOutput::dropped_count)
 }
@@ -143,7 +143,7 @@ fn text_line(now: TimestampMs, event: &Event<'_>) -> String {
     event.record(&mut fields);
     let metadata = event.metadata();
     let time = LogTime::of(now);
-    // One event is one line, whatever clients put into the names that it shows.
+    // Keep each event on one line, even if a client-supplied name contains line breaks.
     let message = fields.message.replace(['\n', '\r'], " ");
     format!("[{time}] {} {message}{} ({})\n", metadata.level(), fields.others, metadata.target())
 }
@@ -249,7 +249,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dates() {
+    fn timestamps_use_kafkas_layout() {
         for (ms, expected) in [
             (0, "1970-01-01 00:00:00,000"),
             (1_743_613_149_621, "2025-04-02 16:59:09,621"),
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn text_lines_look_like_kafkas() {
+    fn text_lines_use_kafkas_layout() {
         let lines = logged(LogFormat::Text, "info", || {
             tracing::info!(topic = "orders", partition = 3, "Created topic '{}'", "or\nders");
             tracing::debug!("not shown");
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn missing_lines_are_told_as_a_line() {
+    fn dropped_lines_notice_is_a_valid_log_line() {
         let at = TimestampMs(1_743_613_149_621);
         let text = "3 lines were dropped here because standard output was blocked";
         let expected = format!("[2025-04-02 16:59:09,621] WARN {text} (chronik_server::logging)\n");
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn levels_change_at_once() {
+    fn level_changes_apply_immediately() {
         let lines = Arc::new(Mutex::new(Vec::new()));
         let sink = Arc::clone(&lines);
         let write = move |line: String| sink.lock().push(line);

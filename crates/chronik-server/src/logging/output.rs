@@ -31,7 +31,7 @@ pub(crate) struct LogOutput(Arc<Shared>);
 #[derive(Default)]
 struct Shared {
     state: Mutex<State>,
-    /// Something is queued, for the thread.
+    /// Signalled when a line is queued.
     queued: Condvar,
     /// Signalled when everything queued has been written.
     written: Condvar,
@@ -82,13 +82,13 @@ impl LogOutput {
         }
     }
 
-    /// Waits until everything is written, but no longer than this.
-    pub(crate) fn flush(&self, patience: Duration) {
+    /// Waits up to `timeout` until all queued lines are written.
+    pub(crate) fn flush(&self, timeout: Duration) {
         let mut state = self.0.state.lock();
-        self.0.written.wait_while_for(&mut state, |state| !state.is_idle(), patience);
+        self.0.written.wait_while_for(&mut state, |state| !state.is_idle(), timeout);
     }
 
-    /// How many lines have been dropped since the process began.
+    /// The number of lines dropped since startup.
     pub(crate) fn dropped_count(&self) -> u64 {
         self.0.dropped_count.load(Ordering::Relaxed)
     }
@@ -123,7 +123,7 @@ pub(crate) fn write_to(output: impl AsFd, mut bytes: &[u8]) {
         match rustix::io::write(&output, bytes) {
             Ok(written) => bytes = bytes.get(written..).unwrap_or_default(),
             Err(Errno::INTR) => {}
-            // Another process that shares a terminal or a pipe may have set it so.
+            // Another process that shares the terminal or pipe may have made it non-blocking.
             Err(Errno::AGAIN) => std::thread::park_timeout(FULL_PAUSE),
             Err(_) => return,
         }
@@ -136,10 +136,10 @@ mod tests {
 
     use super::*;
 
-    const PATIENCE: Duration = Duration::from_secs(30);
+    const TIMEOUT: Duration = Duration::from_secs(30);
 
     /// An output that blocks until the test receives each line.
-    fn read_by_hand() -> (LogOutput, mpsc::Receiver<String>) {
+    fn blocking_output() -> (LogOutput, mpsc::Receiver<String>) {
         let (sender, reader) = mpsc::sync_channel(0);
         let sink = Box::new(move |line: &[u8]| {
             // The reader is gone at the end of a test.
@@ -150,10 +150,10 @@ mod tests {
     }
 
     #[test]
-    fn who_logs_never_waits_and_missing_lines_are_counted_where_they_are_missing() {
-        let (output, reader) = read_by_hand();
+    fn blocked_output_drops_lines_and_marks_the_gap() {
+        let (output, reader) = blocking_output();
         let long = |name: &str| format!("{name}{}", " ".repeat(QUEUED_BYTES_MAX / 2 - name.len()));
-        let next = || reader.recv_timeout(PATIENCE).unwrap().trim_end().to_owned();
+        let next = || reader.recv_timeout(TIMEOUT).unwrap().trim_end().to_owned();
         output.write("first".to_owned());
         while !output.0.state.lock().is_writing {
             std::thread::yield_now();
@@ -168,15 +168,15 @@ mod tests {
         assert_eq!([next(), next(), next(), next()], ["first", "a", "b", "2 dropped"]);
         output.write("after".to_owned());
         assert_eq!(next(), "after");
-        output.flush(PATIENCE);
+        output.flush(TIMEOUT);
         assert!(output.0.state.lock().is_idle());
         assert_eq!(output.dropped_count(), 2);
     }
 
     #[test]
-    fn a_line_is_taken_however_long_it_is() {
-        let (output, reader) = read_by_hand();
+    fn empty_queue_accepts_a_line_of_any_length() {
+        let (output, reader) = blocking_output();
         output.write("x".repeat(2 * QUEUED_BYTES_MAX));
-        assert_eq!(reader.recv_timeout(PATIENCE).unwrap().len(), 2 * QUEUED_BYTES_MAX);
+        assert_eq!(reader.recv_timeout(TIMEOUT).unwrap().len(), 2 * QUEUED_BYTES_MAX);
     }
 }

@@ -14,7 +14,7 @@ const POOLS: u64 = 3;
 /// Assumed if the system reports no limit and no physical memory.
 const UNKNOWN_BYTES: u64 = 4_096 * MIB;
 
-/// A limit of the process, and how much of it was in use at start.
+/// A resource limit of the process, and its usage at startup.
 #[derive(Clone, Copy, Debug)]
 struct ProcessLimit {
     limit_bytes: u64,
@@ -27,7 +27,8 @@ impl ProcessLimit {
         Some(Self { limit_bytes, used_bytes: system::read_size("/proc/self/status", field).unwrap_or(0) })
     }
 
-    /// What is left for the heap once all threads run. A quarter of that is kept for gaps between allocations, which count too.
+    /// The bytes left for the heap once all threads run. A quarter of the remainder is reserved for fragmentation,
+    /// which counts against the limit too.
     fn heap_bytes(self, pool_threads: usize) -> u64 {
         let pool_threads = pool_threads.min(pool_threads_max(self.limit_bytes)) as u64;
         let stack_bytes = (SINGLE_THREADS + POOLS * pool_threads) * STACK_BYTES;
@@ -45,7 +46,7 @@ pub(crate) struct MemoryLimits {
 }
 
 impl MemoryLimits {
-    /// Asks the operating system. Called before threads are started.
+    /// Reads the limits from the operating system. Call it before starting threads.
     pub(crate) fn detect() -> Self {
         Self {
             cgroup: system::cgroup_memory_limit(),
@@ -55,12 +56,13 @@ impl MemoryLimits {
         }
     }
 
-    /// The limit on the address space, which also counts what the allocator only reserves.
+    /// The address space limit, which also counts memory that the allocator has only reserved.
     pub(crate) fn address_space_bytes(&self) -> Option<u64> {
         self.address_space.map(|limit| limit.limit_bytes)
     }
 
-    /// The memory available to a process with up to `pool_threads` threads in each pool, and the name of the limit that decides.
+    /// The memory available to a process with up to `pool_threads` threads in each pool, and the name of the lowest
+    /// limit.
     pub(crate) fn available(&self, pool_threads: usize) -> (u64, &'static str) {
         let heap = |limit: Option<ProcessLimit>| limit.map(|limit| limit.heap_bytes(pool_threads));
         let limits = [
@@ -83,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_lowest_limit_decides_and_process_limits_pay_for_stacks() {
+    fn lowest_limit_applies_and_stacks_count_against_process_limits() {
         let mut limits = MemoryLimits { physical: Some(8_192 * MIB), ..MemoryLimits::default() };
         assert_eq!(limits.available(16), (8_192 * MIB, "physical memory"));
         limits.cgroup = Some(512 * MIB);

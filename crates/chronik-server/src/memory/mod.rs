@@ -1,7 +1,7 @@
 //! Divides `memory.bytes` among the caches and budgets (ADR 30).
 //!
-//! Each share is a fraction of the setting, up to a size beyond which more memory brings nothing. The rest is left for what grows with the
-//! cluster: metadata, partitions, producer state, coordinators and connections.
+//! Each share is a fraction of the setting, capped at a size beyond which more memory does not help. The remainder is
+//! for state that grows with the cluster: metadata, partitions, producer state, coordinators and connections.
 
 mod detection;
 mod trimming;
@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_shares_leave_a_third_of_the_memory_for_cluster_state() {
+    fn shares_leave_a_third_of_the_memory_for_cluster_state() {
         for total in [MEMORY_BYTES_MIN, 128 * MIB, 512 * MIB, 4_096 * MIB] {
             let shares = MemoryShares::of(total);
             // Small requests may use a quarter more.

@@ -1,13 +1,15 @@
 //! Returns free memory to the operating system if the process nears `memory.bytes`.
 //!
-//! The budgets bound what is allocated. Free memory between live allocations stays resident too, until the allocator is told to trim.
+//! The budgets limit allocated memory. Free memory between live allocations also stays resident until the allocator is
+//! trimmed.
 
 use std::time::Duration;
 
 use super::MIB;
 use crate::os::{allocator, system};
 
-/// The fastest growth that is noticed in time, in bytes per millisecond. A process far below its limit is checked seldom.
+/// The fastest growth that is detected in time, in bytes per millisecond. A process far below its limit is checked
+/// rarely.
 const GROWTH_BYTES_PER_MS: u64 = MIB;
 /// The shortest and the longest pause between two checks.
 const PAUSE_MS_MIN: u64 = 100;
@@ -15,7 +17,8 @@ const PAUSE_MS_MAX: u64 = 10_000;
 /// The pause after a trim that left the process near its limit: the memory is in use, and another trim would find little.
 const PAUSE_MS_IN_USE: u64 = 1_000;
 
-/// Trims whenever more than three quarters of `memory_bytes` are resident, and warns if that leaves the process above the setting.
+/// Trims whenever more than three quarters of `memory_bytes` are resident, and warns if the process still exceeds the
+/// setting.
 pub(crate) async fn trim_near_limit(memory_bytes: u64) {
     let resident_bytes = || system::read_size("/proc/self/status", "VmRSS");
     let threshold = memory_bytes / 4 * 3;

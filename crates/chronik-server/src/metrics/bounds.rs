@@ -1,6 +1,6 @@
 //! Start offsets and high watermarks of remote partitions, for the lag of groups that this node coordinates.
 //!
-//! A scrape requests them from the leaders, at most every [`PAUSE_MS`], over dedicated connections. It waits briefly,
+//! A scrape requests them from the leaders, at most every [`REFRESH_INTERVAL_MS`], over dedicated connections. It waits briefly,
 //! and uses the previous values for responses that are late.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use super::NodeSources;
 
 /// The minimum time between two requests to the same leaders.
-const PAUSE_MS: u64 = 5_000;
+const REFRESH_INTERVAL_MS: u64 = 5_000;
 
 /// The latest responses of the leaders, limited to the partitions of one scrape.
 #[derive(Debug, Default)]
@@ -25,7 +25,7 @@ struct State {
     known: BTreeMap<TopicPartition, PartitionBounds>,
     requested_at: Option<MonotonicMs>,
     /// Leaders with a request in flight; at most one request each.
-    asked: BTreeSet<NodeId>,
+    in_flight: BTreeSet<NodeId>,
 }
 
 impl RemoteBounds {
@@ -36,7 +36,7 @@ impl RemoteBounds {
 
     /// Whether no request is in flight.
     pub(super) fn is_settled(&self) -> bool {
-        self.0.lock().asked.is_empty()
+        self.0.lock().in_flight.is_empty()
     }
 
     /// Requests the bounds of these partitions, unless that was done recently, and drops those of all others.
@@ -51,26 +51,27 @@ impl RemoteBounds {
         {
             let mut state = self.0.lock();
             state.known.retain(|partition, _| wanted.contains(partition));
-            if state.requested_at.is_some_and(|requested_at| now.since_ms(requested_at) < PAUSE_MS) {
+            if state.requested_at.is_some_and(|requested_at| now.since_ms(requested_at) < REFRESH_INTERVAL_MS)
+            {
                 return;
             }
             state.requested_at = Some(now);
             for partition in wanted {
                 let leader = image.partition(partition).and_then(|state| state.leader);
-                if let Some(leader) = leader.filter(|leader| !state.asked.contains(leader)) {
+                if let Some(leader) = leader.filter(|leader| !state.in_flight.contains(leader)) {
                     by_leader.entry(leader).or_default().push(partition.clone());
                 }
             }
-            state.asked.extend(by_leader.keys());
+            state.in_flight.extend(by_leader.keys());
         }
         for (leader, partitions) in by_leader {
             let bounds = Arc::clone(self);
-            let told = move |told: BTreeMap<TopicPartition, PartitionBounds>| {
+            let on_response = move |received: BTreeMap<TopicPartition, PartitionBounds>| {
                 let mut state = bounds.0.lock();
-                state.known.extend(told);
-                state.asked.remove(&leader);
+                state.known.extend(received);
+                state.in_flight.remove(&leader);
             };
-            node.broker.followers.ask_bounds(leader, &partitions.into(), Box::new(told));
+            node.broker.followers.ask_bounds(leader, &partitions.into(), Box::new(on_response));
         }
     }
 }

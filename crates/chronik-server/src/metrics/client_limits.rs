@@ -24,7 +24,7 @@ pub(super) fn collect(into: &mut Exposition<'_>, node: &NodeSources) -> fmt::Res
     )?;
     into.counters(
         "chronik_limit_refusals",
-        "Requests, batches and offsets that each limit has refused.",
+        "Requests, batches and offsets that each limit has rejected.",
         |sample| {
             limits
                 .iter()

@@ -14,30 +14,30 @@ use super::process::seconds;
 /// Totals over all partitions.
 #[derive(Default)]
 struct Placement {
-    by_node: BTreeMap<NodeId, NodeShare>,
+    by_node: BTreeMap<NodeId, NodeCounts>,
     partition_count: usize,
     replica_count: usize,
     in_sync_count: usize,
     leaderless_count: usize,
     not_preferred_count: usize,
-    /// Of the partitions that this node leads.
-    led: Led,
+    /// Counts over the partitions that this node leads.
+    led: LedPartitions,
 }
 
-/// How many of each a node has.
+/// The numbers of replicas, leaderships and in-sync replicas on one node.
 #[derive(Default)]
-struct NodeShare {
+struct NodeCounts {
     replicas: usize,
     leaders: usize,
     in_sync: usize,
 }
 
 /// Name, help and value of a family.
-type ShareFamily = (&'static str, &'static str, fn(&NodeShare) -> usize);
+type NodeFamily = (&'static str, &'static str, fn(&NodeCounts) -> usize);
 
-/// How many partitions are so.
+/// The numbers of partitions in each state, among those that this node leads.
 #[derive(Default)]
-struct Led {
+struct LedPartitions {
     under_replicated: usize,
     under_min_isr: usize,
     at_min_isr: usize,
@@ -336,7 +336,7 @@ fn collect_replicas(into: &mut Exposition<'_>, node: &NodeSources, placement: &P
         "In-sync replicas of all partitions of the cluster.",
         placement.in_sync_count,
     )?;
-    let shares: [ShareFamily; 3] = [
+    let shares: [NodeFamily; 3] = [
         ("chronik_node_replicas", "Replicas assigned to a node.", |share| share.replicas),
         ("chronik_node_leaders", "Partitions that a node leads.", |share| share.leaders),
         ("chronik_node_in_sync_replicas", "Replicas on a node that are in sync.", |share| share.in_sync),

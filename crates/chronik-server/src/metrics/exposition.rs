@@ -23,7 +23,7 @@ impl<'a> Exposition<'a> {
         Self { encoder }
     }
 
-    /// Writes a family of gauges. `write` receives a callback for its samples.
+    /// Writes a family of gauges. `samples` receives a callback that writes one sample.
     pub(super) fn gauges<V: EncodeGaugeValue>(
         &mut self,
         name: &str,
@@ -67,7 +67,7 @@ impl<'a> Exposition<'a> {
         self.counters(name, help, |sample| sample(&[], value))
     }
 
-    /// A family of histograms. Each sample is its sum and the number in each class, with the class's upper bound.
+    /// A family of histograms. Each sample is its sum, and the upper bound and count of each bucket.
     pub(super) fn histograms(
         &mut self,
         name: &str,
@@ -99,7 +99,7 @@ pub(super) fn plain(openmetrics: &str) -> String {
             push(&mut text, &[line]);
             continue;
         };
-        // The type follows the help, and says whether the name is a counter's.
+        // The TYPE line follows the HELP line, and shows whether the metric is a counter.
         let (name, help) = description.split_once(' ').unwrap_or((description, ""));
         let kind =
             lines.peek().and_then(|next| next.strip_prefix("# TYPE ")).and_then(|next| next.split_once(' '));
@@ -125,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_older_format_has_total_in_the_description() {
+    fn older_format_adds_total_to_help_and_type_lines() {
         let openmetrics = "# HELP a Counts.\n# TYPE a counter\na_total{x=\"# EOF\"} 1\n# HELP b Shows.\n\
                            # TYPE b gauge\nb 2\n# EOF\n";
         let expected = "# HELP a_total Counts.\n# TYPE a_total counter\na_total{x=\"# EOF\"} 1\n\

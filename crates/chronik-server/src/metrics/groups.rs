@@ -32,7 +32,7 @@ struct OffsetRow {
     lag: Option<i64>,
 }
 
-/// Records of a topic in partitions of which a group has committed nothing.
+/// The records of a topic in the partitions for which a group has no committed offset.
 struct UncommittedRow {
     group: Arc<str>,
     topic: Arc<str>,
@@ -54,7 +54,7 @@ struct Sources<'a> {
     remote: &'a RemoteBounds,
 }
 
-/// The partitions of topics that groups of this node read, of which this node has no replica.
+/// The partitions that have no replica on this node, in topics that this node's groups consume.
 pub(super) fn remote_partitions(node: &NodeSources, limits: &SeriesLimits) -> BTreeSet<TopicPartition> {
     let image = node.metadata.image();
     let own = node.broker.cluster.node_id();
@@ -140,7 +140,7 @@ fn rows(sources: &Sources<'_>, limits: &SeriesLimits, omitted: &mut Omitted) -> 
     stats.retain(|group| group.group_id.len() <= limits.label_bytes_max);
     stats.sort_by(|one, other| one.group_id.cmp(&other.group_id));
     stats.truncate(limits.groups_max);
-    omitted.note("group", all_count - stats.len());
+    omitted.add("group", all_count - stats.len());
 
     let mut rows = Rows::default();
     let (mut offset_count, mut unknown_count) = (0, 0);
@@ -168,8 +168,8 @@ fn rows(sources: &Sources<'_>, limits: &SeriesLimits, omitted: &mut Omitted) -> 
             member_count: group.member_count,
         });
     }
-    omitted.note("group_partition", offset_count - rows.offsets.len());
-    omitted.note("group_lag", unknown_count);
+    omitted.add("group_partition", offset_count - rows.offsets.len());
+    omitted.add("group_lag", unknown_count);
     rows
 }
 

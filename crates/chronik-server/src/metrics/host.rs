@@ -16,7 +16,7 @@ use crate::os::system::{self, cgroup_limit, read_text as read};
 #[derive(Debug)]
 pub(crate) struct Host {
     file_system: Option<String>,
-    /// The addresses for clients, and whether a client has to authenticate there.
+    /// The address of each listener, and whether it requires authentication.
     listeners: Vec<(SocketAddr, bool)>,
     memory: MemoryShares,
 }
@@ -30,7 +30,7 @@ impl Host {
     ) -> Self {
         let listeners = sockets.iter().filter_map(|socket| {
             let settings = settings.iter().find(|settings| settings.name == socket.name)?;
-            Some((socket.socket.local_addr().ok()?, requires_login(settings)))
+            Some((socket.socket.local_addr().ok()?, requires_authentication(settings)))
         });
         let mounts = read(Path::new("/proc/self/mounts")).unwrap_or_default();
         let file_system = data_dir.canonicalize().ok().and_then(|path| file_system(&mounts, &path));
@@ -72,22 +72,22 @@ pub(super) fn collect(into: &mut Exposition<'_>, host: &Host) -> fmt::Result {
     Ok(())
 }
 
-fn requires_login(settings: &ListenerSettings) -> bool {
-    let is_asked = match &settings.tls {
+fn requires_authentication(settings: &ListenerSettings) -> bool {
+    let authenticates = match &settings.tls {
         Some(tls) => {
             matches!(tls.client_auth, ClientAuth::Required) || !settings.mechanisms.encrypted.is_empty()
         }
         None => !settings.mechanisms.plain.is_empty(),
     };
-    is_asked && !settings.is_lenient
+    authenticates && !settings.is_lenient
 }
 
 /// The type of the innermost mount that contains `path`. A later mount at the same mount point hides an earlier one.
 fn file_system(mounts: &str, path: &Path) -> Option<String> {
     let holding = mounts.lines().filter_map(|line| {
         let mut fields = line.split(' ').skip(1);
-        let (place, kind) = (fields.next()?.replace(r"\040", " "), fields.next()?);
-        path.starts_with(&place).then_some((place.len(), kind))
+        let (mount_point, kind) = (fields.next()?.replace(r"\040", " "), fields.next()?);
+        path.starts_with(&mount_point).then_some((mount_point.len(), kind))
     });
     holding.max_by_key(|(length, _)| *length).map(|(_, kind)| kind.to_owned())
 }
@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_innermost_mount_holds_the_data() {
+    fn innermost_mount_determines_the_file_system() {
         let mounts =
             "overlay / overlay rw\n/dev/a /my\\040data xfs rw\n/dev/b /var ext4 rw\nnone /var tmpfs rw\n";
         for (path, wanted) in [("/my data/a", "xfs"), ("/various", "overlay"), ("/var/lib", "tmpfs")] {

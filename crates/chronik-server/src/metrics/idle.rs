@@ -12,7 +12,7 @@ use super::exposition::Exposition;
 /// The minimum measurement window, since two scrapers may arrive back to back.
 const WINDOW_MIN: Duration = Duration::from_secs(1);
 
-/// The network threads, and how they stood at the last scrape.
+/// The network runtime, and its reading at the last scrape.
 #[derive(Debug)]
 pub(super) struct Idle {
     runtime: RuntimeMetrics,
@@ -22,7 +22,7 @@ pub(super) struct Idle {
 #[derive(Debug)]
 struct Reading {
     at: MonotonicMs,
-    /// The mean of the threads since the start.
+    /// The mean busy time of the threads since startup.
     busy: Duration,
     idle_share: f64,
 }
@@ -43,7 +43,7 @@ impl Idle {
             let idle_share = window.saturating_sub(busy.saturating_sub(last.busy)).div_duration_f64(window);
             *last = Reading { at: now, busy, idle_share };
         }
-        // Kafka has two pools where the network threads do both jobs.
+        // Kafka has separate network and request handler pools; here the network threads do both jobs.
         let help = "Share of time since the last scrape in which the network threads were idle, from 0 to 1.";
         into.gauge("kafka_network_socketserver_networkprocessoravgidle_percent", help, last.idle_share)?;
         into.gauge(

@@ -114,13 +114,13 @@ impl Telemetry {
 
     /// Registers the TLS listeners. Later calls are ignored.
     pub fn set_certificates(&self, certificates: Vec<Arc<LiveTls>>) {
-        // They are opened once.
+        // The listeners are opened only once.
         drop(self.certificates.set(certificates));
     }
 
     /// Requires this token for everything but the health status. Later calls are ignored.
     pub fn set_token(&self, token: Secret) {
-        // It is read from the settings once.
+        // The settings are read only once.
         drop(self.token.set(token));
     }
 
@@ -157,7 +157,7 @@ impl Telemetry {
         }
     }
 
-    /// Writes everything down, in the `OpenMetrics` format or in the older one.
+    /// Renders all metrics, in the `OpenMetrics` format or the older Prometheus text format.
     pub fn expose(self: &Arc<Self>, as_openmetrics: bool) -> Result<String, fmt::Error> {
         Self::encode(NodeCollector { telemetry: Arc::clone(self), has_broker_series: true }, as_openmetrics)
     }

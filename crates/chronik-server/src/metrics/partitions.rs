@@ -17,7 +17,7 @@ struct Row {
     state: Arc<PartitionImage>,
     log: Option<Arc<Log>>,
     leads: bool,
-    /// Replicas that have to be in sync for `acks=all`.
+    /// The number of in-sync replicas that `acks=all` requires.
     min_in_sync: usize,
     replica_lag: Option<u64>,
 }
@@ -97,7 +97,7 @@ fn rows(node: &NodeSources, limits: &SeriesLimits, omitted: &mut Omitted) -> Vec
     let own: NodeId = node.broker.cluster.node_id();
     let is_controller = node.metadata.is_leader();
     let mut rows = Vec::new();
-    let mut told_count = 0;
+    let mut total_count = 0;
     for topic in image.topics() {
         let min_in_sync = node.broker.cluster.min_insync_replicas_of(&image, topic);
         for (index, state) in topic.partitions() {
@@ -105,7 +105,7 @@ fn rows(node: &NodeSources, limits: &SeriesLimits, omitted: &mut Omitted) -> Vec
             if !leads && (state.leader.is_some() || !is_controller) {
                 continue;
             }
-            told_count += 1;
+            total_count += 1;
             if limits.partitions_max <= rows.len() {
                 continue;
             }
@@ -121,7 +121,7 @@ fn rows(node: &NodeSources, limits: &SeriesLimits, omitted: &mut Omitted) -> Vec
             });
         }
     }
-    omitted.note("topic_partition", told_count - rows.len());
+    omitted.add("topic_partition", total_count - rows.len());
     rows
 }
 
@@ -132,7 +132,7 @@ fn collect_logs(
     omitted: &mut Omitted,
 ) -> fmt::Result {
     let logs = node.logs.logs();
-    omitted.note("log", logs.len().saturating_sub(limits.partitions_max));
+    omitted.add("log", logs.len().saturating_sub(limits.partitions_max));
     into.gauges("kafka_log_log_size", "Bytes of a partition's log on this node.", |sample| {
         for log in logs.iter().take(limits.partitions_max) {
             let name = log.topic_partition();
@@ -172,7 +172,7 @@ fn collect_logs(
         ("chronik_log_repairs", "Corrupt ranges repaired from another replica.", stats.repaired_batch_count),
         ("chronik_log_compactions", "Completed passes of the log cleaner.", stats.clean_count),
         ("chronik_log_checkpoints", "Checkpoints written.", stats.checkpoint_count),
-        ("chronik_log_disk_full", "Appends refused because the disk was full.", stats.disk_full_count),
+        ("chronik_log_disk_full", "Appends rejected because the disk was full.", stats.disk_full_count),
     ];
     for (name, help, value) in counters {
         into.counter(name, help, value)?;

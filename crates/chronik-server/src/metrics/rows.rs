@@ -33,13 +33,13 @@ impl Default for SeriesLimits {
     }
 }
 
-/// How many things were left out, by kind.
+/// The numbers of omitted objects, by kind.
 #[derive(Debug, Default)]
 pub(super) struct Omitted(BTreeMap<&'static str, u64>);
 
 impl Omitted {
-    /// Notes that `count` things of a kind were left out.
-    pub(super) fn note(&mut self, kind: &'static str, count: usize) {
+    /// Adds `count` omitted objects of a kind.
+    pub(super) fn add(&mut self, kind: &'static str, count: usize) {
         *self.0.entry(kind).or_default() += count as u64;
     }
 

@@ -44,15 +44,15 @@ pub(super) fn collect(
     )
 }
 
-/// How many clients have logged in, and how many were refused.
+/// Writes the counts of successful and failed authentications.
 pub(super) fn collect_authentications(into: &mut Exposition<'_>, node: &NodeSources) -> fmt::Result {
     let counts = node.broker.login_counts();
     if counts.is_empty() {
         return Ok(());
     }
     into.counters("chronik_authentication", "Client authentications, by outcome.", |sample| {
-        counts.iter().try_for_each(|((mechanism, is_in), count)| {
-            let result = if *is_in { "success" } else { "failure" };
+        counts.iter().try_for_each(|((mechanism, succeeded), count)| {
+            let result = if *succeeded { "success" } else { "failure" };
             sample(&[("mechanism", mechanism.name()), ("result", result)], *count)
         })
     })

@@ -14,7 +14,7 @@ const UNKNOWN: &str = "Unknown";
 
 /// The maximum number of client libraries with a series. Those with the most connections are kept.
 const LIBRARIES_MAX: usize = 20;
-/// Characters of a library's name, and of its version.
+/// The maximum length of a library's name, and of its version.
 const LIBRARY_CHARS_MAX: usize = 64;
 
 /// Name, help and value of a family.

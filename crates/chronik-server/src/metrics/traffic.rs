@@ -32,7 +32,7 @@ pub(super) fn collect(
     omitted: &mut Omitted,
 ) -> fmt::Result {
     let traffic = node.broker.partitions.traffic();
-    omitted.note("topic", traffic.topics.len().saturating_sub(limits.topics_max));
+    omitted.add("topic", traffic.topics.len().saturating_sub(limits.topics_max));
     for (name, help, value) in FAMILIES {
         into.counters(&format!("kafka_server_brokertopicmetrics_{name}"), help, |sample| {
             sample(&[], value(&traffic.total))?;
