@@ -1,13 +1,13 @@
-//! Which partition of an internal topic holds the state of a group or another thing with a name.
+//! Maps a group id or transactional id to a partition of its internal topic.
 
-/// The partition, of `partition_count`, whose leader coordinates `key`, such as a group id; `FindCoordinator` answers with that
-/// leader. The hash is Java's `String.hashCode`, as in Kafka, so that a topic that Kafka has written can be taken over. `None`
-/// where `partition_count` is not positive.
+/// The partition whose leader coordinates `key`, such as a group id; `FindCoordinator` returns that leader. The hash is
+/// Java's `String.hashCode`, as in Kafka, so that a topic written by Kafka can be taken over. Returns `None` if
+/// `partition_count` is not positive.
 pub fn partition_for(key: &str, partition_count: i32) -> Option<i32> {
     if partition_count <= 0 {
         return None;
     }
-    // Kafka's `Utils.abs` maps the one int without a positive counterpart to 0.
+    // Kafka's `Utils.abs` maps `i32::MIN` to 0.
     java_hash(key).checked_abs().unwrap_or(0).checked_rem(partition_count)
 }
 
@@ -21,7 +21,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hashes_are_javas() {
+    fn hash_matches_javas_string_hash_code() {
         // Printed by `"…".hashCode()` of a JVM.
         for (text, hash) in [
             ("", 0),
@@ -37,7 +37,7 @@ mod tests {
     }
 
     #[test]
-    fn the_hash_without_a_positive_counterpart_lands_in_partition_0() {
+    fn minimum_hash_maps_to_partition_0() {
         assert_eq!(partition_for("polygenelubricants", 50), Some(0));
         assert_eq!(partition_for("a", 50), Some(47));
         assert_eq!(partition_for("a", 1), Some(0));

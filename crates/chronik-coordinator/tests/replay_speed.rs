@@ -1,5 +1,5 @@
-//! How long a coordinator takes to come up. The figure is printed, not asserted:
-//! `cargo test --release -p chronik-coordinator --test replay_speed -- --nocapture`.
+//! Measures how long a coordinator takes to load. The time is printed, not asserted: `cargo test --release -p
+//! chronik-coordinator --test replay_speed -- --nocapture`.
 
 mod common;
 
@@ -16,7 +16,7 @@ use chronik_types::Now;
 use common::{SUBSCRIBED_TO_T0, replayed};
 
 const GROUPS: usize = 1_000;
-/// An unoptimized build takes a part of them: it shows that the test works, and says nothing about speed.
+/// A debug build uses fewer offsets: it only checks that the test works.
 const OFFSETS: usize = if cfg!(debug_assertions) { 5_000 } else { 100_000 };
 
 #[test]
@@ -25,7 +25,7 @@ fn a_thousand_groups_with_a_hundred_thousand_offsets_are_replayed() {
     log.extend((0..GROUPS).map(group));
     #[expect(
         clippy::disallowed_methods,
-        reason = "this test measures, and asserts nothing of what it measures"
+        reason = "the elapsed time is only printed"
     )]
     let start = Instant::now();
     let mut coordinator = replayed(&log, &GroupConfig::default(), 0);

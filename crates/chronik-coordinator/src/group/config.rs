@@ -3,16 +3,16 @@
 use crate::group::limits::GroupLimits;
 use crate::group::rebalance::RebalanceCounts;
 
-/// Limits and delays of the group coordinator. Each field names the broker config that it carries.
+/// Limits and delays of the group coordinator. Each field's comment names its broker config.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupConfig {
-    /// `group.min.session.timeout.ms`: a `JoinGroup` below it is refused with `INVALID_SESSION_TIMEOUT`.
+    /// `group.min.session.timeout.ms`: a `JoinGroup` below it is rejected with `INVALID_SESSION_TIMEOUT`.
     pub group_min_session_timeout_ms: i32,
-    /// `group.max.session.timeout.ms`: a `JoinGroup` above it is refused with `INVALID_SESSION_TIMEOUT`.
+    /// `group.max.session.timeout.ms`: a `JoinGroup` above it is rejected with `INVALID_SESSION_TIMEOUT`.
     pub group_max_session_timeout_ms: i32,
     /// `group.initial.rebalance.delay.ms`: how long an empty group waits for more members after the first.
     pub group_initial_rebalance_delay_ms: u64,
-    /// `group.max.size`: the most members of one group.
+    /// `group.max.size`: the maximum number of members in one group.
     pub group_max_size: usize,
     /// `offsets.commit.timeout.ms`: how long a reply waits for its records to be committed.
     pub offsets_commit_timeout_ms: u64,
@@ -20,10 +20,10 @@ pub struct GroupConfig {
     pub offset_metadata_bytes_max: usize,
     /// `offsets.retention.minutes`, in milliseconds (KIP-211).
     pub offsets_retention_ms: i64,
-    /// `offsets.retention.check.interval.ms`: how often expired offsets and empty groups are looked for.
+    /// `offsets.retention.check.interval.ms`: how often to check for expired offsets and empty groups.
     pub offsets_retention_check_interval_ms: u64,
-    /// How long a new member may wait in its first rebalance before it is taken for gone. Kafka fixes it at
-    /// five minutes: a client that gave up during a long rebalance must not hold its place for ever.
+    /// How long a new member may wait in its first rebalance before it is evicted. Kafka fixes this at five minutes, so
+    /// that a client that gave up during a long rebalance does not stay in the group forever.
     pub new_member_join_timeout_ms: u64,
     /// The limits that all group coordinators of the node share.
     pub limits: GroupLimits,
@@ -49,25 +49,25 @@ impl Default for GroupConfig {
     }
 }
 
-/// The most member ids that one group hands out (KIP-394) without having seen them used. Each is a timer and a
-/// string that any client can ask for, so there must be an end to it; 10,000 is far beyond any real group.
+/// The maximum number of pending member ids (KIP-394) per group. Any client can request one, and each costs a timer and
+/// a string. 10,000 is far beyond any real group.
 pub(crate) const PENDING_MEMBERS_MAX: usize = 10_000;
 
-/// The most writes that may wait for their commit. A shard that reaches it has lost its replicas for seconds;
-/// clients are told to try again rather than queue without end.
+/// The maximum number of uncommitted writes. A shard only reaches it if replication has stalled for seconds; clients
+/// then get a retriable error instead of queueing without bound.
 pub(crate) const PENDING_WRITES_MAX: usize = 20_000;
 
-/// How long after a failed append the metadata of an emptied group is written again.
+/// The delay before retrying a failed write of an emptied group's metadata or of departures.
 pub(crate) const EMPTY_METADATA_RETRY_MS: u64 = 5_000;
 
-/// How long the log is not told of further departures from a group, in milliseconds for each member that is left: their
-/// record is as long as there are members. Where a thousand leave one after the other within three seconds it is written some
-/// five times and not a thousand; a group of three waits for 3 ms.
+/// The minimum time between two departure writes, in milliseconds per remaining member, because the record grows with
+/// the group. If a thousand members leave one by one within three seconds, it is written about five times instead of a
+/// thousand. A group of three waits 3 ms.
 pub(crate) const DEPARTURE_MS_PER_MEMBER: u64 = 1;
 
-/// How long after a rebalance a group is at rest, in milliseconds. Its members ask for the offsets that are committed first. A
-/// consumer of librdkafka (2.16) whose coordinator moves in that moment may read nothing any more, and send no heartbeat.
+/// How long after a rebalance a group counts as safe to move, in milliseconds. Its members first fetch their committed
+/// offsets. A librdkafka (2.16) consumer whose coordinator moves at that moment may stop fetching and heartbeating.
 pub(crate) const REST_MS: u64 = 2_000;
 
-/// The longest client reason that is logged (KIP-800 has clients cut it there too).
+/// The maximum length of a logged client reason. KIP-800 has clients truncate it to the same length.
 pub(crate) const REASON_CHARS_MAX: usize = 255;

@@ -1,5 +1,5 @@
-//! The coordinator of all groups of one partition of `__consumer_offsets`: loading, commits, timers. What each
-//! request means is in [`api`](crate::group::api).
+//! The coordinator of all groups of one partition of `__consumer_offsets`: loading, commits and timers. The request
+//! handlers are in [`api`](crate::group::api).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -35,7 +35,7 @@ pub struct GroupCoordinator {
     pub(crate) producers: BTreeMap<ProducerId, (ProducerEpoch, u64)>,
 }
 
-/// Borrows everything but the groups and the offsets, which the caller holds apart.
+/// Borrows everything except the groups and offsets, so that the caller can borrow those separately.
 macro_rules! env {
     ($coordinator:expr, $now:expr, $fx:expr) => {
         crate::group::env::Env {
@@ -58,7 +58,7 @@ impl Coordinator for GroupCoordinator {
     type ReplayError = ReplayError;
     type Errand = std::convert::Infallible;
 
-    /// `seed` makes member ids.
+    /// `seed` seeds the generator of member ids.
     fn new(config: GroupConfig, seed: u64) -> Self {
         Self {
             phase: Phase::Loading,
@@ -72,7 +72,7 @@ impl Coordinator for GroupCoordinator {
         }
     }
 
-    /// Timers that run keep their time, but for the look for expired offsets, which comes after the new interval.
+    /// Running timers keep their deadlines, except the offset expiry check, which is rescheduled with the new interval.
     fn set_config(&mut self, now: Now, config: GroupConfig) {
         let before = self.config.offsets_retention_check_interval_ms;
         let is_rescheduled = before != config.offsets_retention_check_interval_ms;
@@ -82,7 +82,7 @@ impl Coordinator for GroupCoordinator {
         }
     }
 
-    /// Records of types that this coordinator does not keep are passed over.
+    /// Records of unsupported types are skipped.
     fn replay(
         &mut self,
         offset: Offset,
@@ -121,7 +121,7 @@ impl Coordinator for GroupCoordinator {
         self.offsets.end_transaction(producer.id, marker.control_type == ControlType::Commit);
     }
 
-    /// Every member has its session timeout to be heard of.
+    /// Starts the session timer of every loaded member.
     fn loaded(&mut self, now: Now) -> Effects {
         let mut fx = Effects::default();
         self.phase = Phase::Active;
@@ -181,13 +181,13 @@ impl Coordinator for GroupCoordinator {
         self.timers.cancel(&Timer::Write(write));
         let refusal = append_error(error);
         if !pending.changes.groups.is_empty() {
-            // A failed commit of offsets is not logged here: its client repeats it for as long as the disk is full.
+            // A failed offset commit is not logged here, because its client retries for as long as the disk is full.
             tracing::warn!(write = write.0, %error, "cannot write group metadata");
         }
         for key in &pending.changes.offsets {
             self.offsets.revert(key, write);
         }
-        // A coordinator that is deposed will not write it later: the member has to tell the next one.
+        // A deposed coordinator will not retry the write, so the member must send its `LeaveGroup` to the next one.
         if has_departed(&pending) && refusal != ErrorCode::NotCoordinator {
             fx.completions.append(&mut pending.held);
         }
@@ -225,18 +225,17 @@ impl Coordinator for GroupCoordinator {
 }
 
 impl GroupCoordinator {
-    /// Whether another coordinator may take over without any client's noticing: no group is in a rebalance, or about to begin
-    /// one.
+    /// Whether another coordinator can take over without disturbing any client: no group is rebalancing or about to.
     pub fn is_at_rest(&self, now: Now) -> bool {
         self.phase == Phase::Active && self.groups.values().all(|group| group.is_at_rest(now.monotonic))
     }
 
-    /// Why a request cannot be served at the moment, if so.
+    /// Fails if requests cannot be served now.
     pub(crate) fn check_serving(&self) -> Result<(), ErrorCode> {
         self.phase.check_serving()
     }
 
-    /// Why a request that may write cannot be served at the moment, if so.
+    /// Fails if requests that write cannot be served now.
     pub(crate) fn check_writing(&self) -> Result<(), ErrorCode> {
         self.check_serving()?;
         if self.writes.pending.len() < PENDING_WRITES_MAX {
@@ -373,7 +372,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// Offsets may be committed for a group without members, which is known from then on (a "simple" group).
+    /// Creates a "simple" group, which has offsets but no members, unless the group exists.
     pub(crate) fn ensure_group(&mut self, id: &Arc<str>) {
         if !self.groups.contains_key(id) {
             self.groups.insert(Arc::clone(id), Group::new(Arc::clone(id), None));
@@ -381,21 +380,21 @@ impl GroupCoordinator {
         }
     }
 
-    /// Counts a group toward the limits as it is now.
+    /// Updates a group's usage of the limits.
     pub(crate) fn update_usage(&mut self, id: &str) {
         if let Some(group) = self.groups.get_mut(id) {
             group.update_usage(&self.config.limits);
         }
     }
 
-    /// Offsets expire with their group. If some outlive the group's tombstone, the group is made anew for them.
+    /// Offsets are expired through their group, so the group is recreated if any offsets outlive its tombstone.
     fn ensure_group_of_offsets(&mut self, id: &Arc<str>) {
         if self.offsets.has_any(id) {
             self.ensure_group(id);
         }
     }
 
-    // --- time -------------------------------------------------------------------------------------------------
+    // --- timers -----------------------------------------------------------------------------------------------
 
     fn fire(&mut self, now: Now, timer: Timer, fx: &mut Effects) {
         match timer {
@@ -437,8 +436,8 @@ impl GroupCoordinator {
         }
     }
 
-    /// The replies that wait for a write are refused, since its commit takes too long. The write may be committed yet, so
-    /// nothing is rolled back; but a group that waits for its assignment begins another rebalance.
+    /// Fails the responses that wait for a write whose commit has timed out. The write may still commit, so nothing is
+    /// rolled back, but a group that waits for its assignment starts another rebalance.
     fn write_timeout(&mut self, now: Now, id: WriteId, fx: &mut Effects) {
         let mut env = env!(self, now, *fx);
         let Some(mut pending) = env.writes.pending.remove(&id) else { return };
@@ -477,13 +476,13 @@ impl GroupCoordinator {
     }
 }
 
-/// Whether the write records that members have left. They have left even if it fails, so their replies are not turned into
-/// refusals, upon which they would leave again.
+/// Whether the write records departures. The members have left even if it fails, so their responses are not turned into
+/// errors, which would make them retry.
 fn has_departed(pending: &PendingWrite) -> bool {
     pending.changes.groups.iter().any(|change| matches!(change, Change::Departed { .. }))
 }
 
-/// A `JoinGroup` that cannot be granted; Kafka names the member in most of them.
+/// A `JoinGroup` error response. Kafka includes the member id in most of them.
 pub(crate) fn join_refusal(member_id: &str, error: ErrorCode) -> JoinGroupResponse {
     JoinGroupResponse { error_code: error.code(), member_id: member_id.to_owned(), ..Default::default() }
 }
@@ -495,9 +494,9 @@ pub(crate) fn refuse_assignment(group: &mut Group, env: &mut Env<'_>, error: Err
     group.prepare_rebalance(env, &Trigger::new(RebalanceCause::Other, reason));
 }
 
-/// Answers a static member that has taken its old place. From version 9 on a leading member's client is told not to assign
-/// partitions anew (KIP-814). An older client is told the id that the leader had before, so that it does not take itself for
-/// the leader, and assigns nothing either.
+/// Responds to a static member that has replaced its previous incarnation. From version 9, a leader is instructed to
+/// skip the assignment (KIP-814). An older client receives the previous leader id, so that it does not consider itself
+/// the leader and assigns nothing either.
 fn answer_replaced(group: &mut Group, env: &mut Env<'_>, waiter: Waiter, id: &str, last_leader: String) {
     let mut response = group.join_response(id);
     if waiter.api_version >= 9 {

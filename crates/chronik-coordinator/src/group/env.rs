@@ -1,4 +1,4 @@
-//! What a group may reach beside itself, and what takes place with the commit of a write.
+//! The context that a group uses during a call, and the changes that the commit of a write applies.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,9 +12,9 @@ use crate::group::timers::Timer;
 use crate::runtime::WriteId;
 use crate::{GroupConfig, GroupCoordinator, Response, runtime};
 
-/// The surroundings of a group during one call.
+/// The context of a group during one call.
 pub(crate) type Env<'a> = runtime::Env<'a, GroupCoordinator>;
-/// What a call to the group coordinator brings about.
+/// The effects of a call to the group coordinator.
 pub(crate) type Effects = runtime::Effects<Response>;
 /// A write of groups or offsets that is neither committed nor failed.
 pub(crate) type PendingWrite = runtime::PendingWrite<Changes, Response>;
@@ -28,15 +28,15 @@ impl runtime::Parts for GroupCoordinator {
     }
 }
 
-/// What takes place with the commit of a write.
+/// The changes that the commit of a write applies.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Changes {
     /// Slots in which the write has staged a value.
     pub(crate) offsets: Vec<OffsetKey>,
-    /// Whose transaction ends in this partition, and whether it is committed.
+    /// The producer whose transaction ends in this partition, and whether the transaction commits.
     pub(crate) ends: Option<(ProducerId, bool)>,
     pub(crate) groups: Vec<Change>,
-    /// The write that holds the reply, if this is an earlier part of the same request.
+    /// The write that holds the response, if this is an earlier part of the same request.
     pub(crate) last_part: Option<WriteId>,
 }
 
@@ -46,20 +46,21 @@ impl From<Vec<Change>> for Changes {
     }
 }
 
-/// What is to happen to a group once a write is decided.
+/// A change to a group, applied if its write commits and rolled back if it fails.
 #[derive(Clone, Debug)]
 pub(crate) enum Change {
-    /// The group exists from now on. `member_id` is the one whose `JoinGroup` made it.
+    /// The group is created. `member_id` is the member whose `JoinGroup` created it.
     Created { group: Arc<str>, member_id: Option<Arc<str>> },
-    /// The group has no members any more.
+    /// The group has become empty.
     Emptied { group: Arc<str> },
-    /// Members have gone, and their partitions are not assigned to the others yet.
+    /// Members have departed, and their partitions are not reassigned yet.
     Departed { group: Arc<str> },
-    /// The group is gone.
+    /// The group is deleted.
     Deleted { group: Arc<str> },
     /// The leader's assignment for a generation.
     Assigned { group: Arc<str>, generation: i32, assignments: BTreeMap<Arc<str>, Bytes> },
-    /// A static member has a new id. `before` is the member under its old id, and `leader` the id of the group's leader then.
+    /// A static member has a new id. `before` is the member under its old id, and `leader` the group leader's id at
+    /// that time.
     Replaced { group: Arc<str>, generation: i32, new_id: Arc<str>, before: Box<Member>, leader: String },
 }
 

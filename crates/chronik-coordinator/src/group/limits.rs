@@ -1,16 +1,16 @@
-//! Limits on the groups, members and offsets that all group coordinators of a node hold together (ADR 35).
+//! Limits on the total groups, members and offsets of all group coordinators of a node (ADR 35).
 //!
-//! Only requests are checked. A load takes whatever the log contains.
+//! Only requests are checked. A load accepts everything in the log.
 
 use std::sync::Arc;
 
 use chronik_types::{ErrorCode, Limit, LimitKind, MonotonicMs};
 
-/// Existing groups may grow to this multiple of a limit. They keep working while new groups are refused, and after this node has
-/// taken over the groups of another.
+/// Existing groups may grow to this multiple of a limit, so that they keep working while new groups are rejected, and
+/// after this node has taken over another's groups.
 const EXISTING_GROUPS_FACTOR: u64 = 2;
 
-/// The limits, which clones share.
+/// The limits. Clones share them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupLimits {
     /// `max.groups`.
@@ -41,7 +41,7 @@ impl GroupLimits {
         }
     }
 
-    /// Checks that the members of a group may take `bytes` more.
+    /// Checks that a group's members may use `bytes` more.
     pub(crate) fn admit_members(&self, now: MonotonicMs, group: &str, bytes: u64) -> Result<(), ErrorCode> {
         if may_grow(&self.members, bytes) {
             Ok(())
@@ -50,7 +50,7 @@ impl GroupLimits {
         }
     }
 
-    /// Checks that the offsets of a group may take `bytes` more.
+    /// Checks that a group's offsets may use `bytes` more.
     pub(crate) fn admit_offsets(&self, now: MonotonicMs, group: &str, bytes: u64) -> Result<(), ErrorCode> {
         if may_grow(&self.offsets, bytes) {
             Ok(())

@@ -1,10 +1,10 @@
-//! Names for members that have none yet.
+//! Generates member ids.
 
-/// The longest prefix of a member id. The whole must fit a string of the protocol, which has 32,767 bytes.
+/// The maximum prefix of a member id. The whole id must fit in a protocol string, which holds 32,767 bytes.
 const PREFIX_BYTES_MAX: usize = 32_000;
 
-/// Makes member ids as Kafka does: the client id (or the group instance id) and a random UUID. The randomness
-/// is a seeded sequence, so that a simulation repeats itself; the broker seeds each shard from the system.
+/// Generates member ids as Kafka does: the client id (or group instance id) and a random UUID. The generator is seeded,
+/// so that simulations are reproducible; the broker seeds each shard from the operating system.
 #[derive(Clone, Debug)]
 pub(crate) struct MemberIds {
     state: u64,
@@ -15,7 +15,7 @@ impl MemberIds {
         Self { state: seed }
     }
 
-    /// `prefix`, a dash and a version 4 UUID. A prefix too long for an id to be sent is cut.
+    /// Returns `prefix`, a dash and a version 4 UUID. An overlong prefix is truncated.
     pub(crate) fn next(&mut self, prefix: &str) -> String {
         let mut length = prefix.len().min(PREFIX_BYTES_MAX);
         while !prefix.is_char_boundary(length) {
@@ -34,7 +34,7 @@ impl MemberIds {
         )
     }
 
-    /// One step of `SplitMix64`, whose period is 2^64: no id repeats within a shard's life.
+    /// One step of `SplitMix64`, whose period is 2^64, so no id repeats while a shard is loaded.
     fn next_u64(&mut self) -> u64 {
         self.state = self.state.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.state;
@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_have_the_shape_of_a_version_4_uuid_and_differ() {
+    fn ids_are_distinct_version_4_uuids() {
         let mut ids = MemberIds::new(7);
         let mut seen = BTreeSet::new();
         for _ in 0..1_000 {
@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn a_prefix_is_cut_where_the_id_could_not_be_sent() {
+    fn overlong_prefix_is_truncated() {
         for prefix in ["x".repeat(32_767), "é".repeat(16_383), "日".repeat(10_922)] {
             let id = MemberIds::new(1).next(&prefix);
             assert!(id.len() <= 32_037 && id.len() > 32_000);

@@ -1,4 +1,5 @@
-//! Writes of offsets and tombstones. A request whose records exceed one batch is written in several, and its reply waits for all.
+//! Writes of offsets and tombstones. A request whose records exceed one batch is split into several writes, and its
+//! response waits for all of them.
 
 use std::sync::Arc;
 
@@ -33,8 +34,9 @@ fn add_record(parts: &mut Vec<Part>, record: Record, bytes_max: usize) -> &mut P
 }
 
 impl GroupCoordinator {
-    /// Writes values of offsets and then tombstones of groups. Nothing changes until they are committed. Returns the last write,
-    /// which fails the reply if any other fails. The offsets of a `producer`'s transaction are admitted as one batch, and not split.
+    /// Writes offsets and then group tombstones. Nothing changes until they are committed. Returns the last write; a
+    /// response that waits for it also fails if an earlier write fails. The offsets of a `producer`'s transaction are
+    /// admitted as one batch, and are not split.
     pub(crate) fn write_offsets(
         &mut self,
         now: Now,
@@ -85,7 +87,7 @@ impl GroupCoordinator {
         write
     }
 
-    /// Refuses the reply that waits for `last`, because an earlier part of its request has failed (GROUP-1).
+    /// Fails the response that waits for `last`, because an earlier part of its request has failed (GROUP-1).
     pub(crate) fn refuse_last_part(&mut self, now: Now, last: WriteId, error: ErrorCode, fx: &mut Effects) {
         let mut env = env!(self, now, *fx);
         if let Some(mut pending) = env.writes.pending.remove(&last) {

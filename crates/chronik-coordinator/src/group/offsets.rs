@@ -1,10 +1,10 @@
-//! The committed offsets of a shard, with what is on its way to be committed.
+//! The offsets of a shard: committed, staged and transactional.
 //!
-//! Each partition of a group has a slot with three sides. Readers see the committed side only. Writers stage a
-//! new value (or a tombstone) under the id of the write that carries it; the commit of that write moves the value
-//! over, its failure drops it. An offset that belongs to a transaction goes to the third side then, and waits there for the
-//! transaction's end (KIP-447). Whoever must know what the log will say once everything in flight has landed, such
-//! as `DeleteGroups`, which has to leave nothing behind, looks at all of them.
+//! Each partition of a group has a slot with three parts. Readers see only the committed value. A writer stages a new
+//! value or tombstone under the id of its write; the write's commit applies the value, and its failure drops it. A
+//! transactional offset moves to the third part instead, and stays pending until the transaction ends (KIP-447).
+//! Operations that must account for everything in flight read all three: `DeleteGroups`, for example, must leave no
+//! offset behind.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -13,28 +13,29 @@ use chronik_types::{Limit, Offset, ProducerId, TimestampMs, TopicId, Usage};
 
 use crate::runtime::WriteId;
 
-/// The estimated memory of a slot beside names and metadata, in bytes.
+/// The estimated memory of a slot, excluding names and metadata, in bytes.
 const SLOT_BYTES: usize = 280;
 /// The same for the maps that hold the slots of one topic of one group.
 const TOPIC_BYTES: u64 = 700;
-/// Metadata up to this length may replace shorter metadata whatever the limit, in bytes. Kafka Streams commits about 20.
+/// Metadata up to this length, in bytes, may replace shorter metadata regardless of the limit. Kafka Streams commits
+/// about 20.
 const FREE_METADATA_BYTES: usize = 128;
 
 /// An offset that a group has committed for a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct CommittedOffset {
     pub(crate) offset: i64,
-    /// −1 where the client gave none.
+    /// −1 if the client sent none.
     pub(crate) leader_epoch: i32,
     pub(crate) metadata: Box<str>,
     pub(crate) commit_timestamp: TimestampMs,
-    /// Set by `OffsetCommit` up to version 4 only; else the broker's retention decides.
+    /// Set only by `OffsetCommit` up to version 4. Otherwise the broker's retention applies.
     pub(crate) expire_timestamp: Option<TimestampMs>,
-    /// Zero where the client named the topic only.
+    /// Zero if the client identified the topic by name.
     pub(crate) topic_id: TopicId,
 }
 
-/// The name of a slot.
+/// The key of a slot.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct OffsetKey {
     pub(crate) group: Arc<str>,
@@ -43,30 +44,31 @@ pub(crate) struct OffsetKey {
 }
 
 impl OffsetKey {
-    /// What the slot counts without its values, in bytes. Its names are shared in memory, but each record of it repeats them.
+    /// The size that a slot counts as without its values, in bytes. Its names are shared in memory, but each of its
+    /// records repeats them.
     fn slot_bytes(&self) -> u64 {
         (SLOT_BYTES + self.group.len() + self.topic.len()) as u64
     }
 }
 
-/// What a record makes of a slot.
+/// The effect of a record on a slot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Value {
-    /// This is the offset; `None` deletes it.
+    /// Sets the offset, or deletes it if `None`.
     Plain(Option<CommittedOffset>),
-    /// This is the offset if the transaction of the producer is committed.
+    /// Sets the offset if the producer's transaction commits.
     Open(ProducerId, CommittedOffset),
 }
 
 #[derive(Clone, Debug, Default)]
 struct Slot {
     committed: Option<CommittedOffset>,
-    /// Where the record of that stands. Say that a transaction writes offset 7 at 100, and a plain commit offset 9 at 101: when
-    /// the transaction is committed after that, the offset stays 9.
+    /// The log offset of the committed value's record. Example: a transaction writes offset 7 at log offset 100, and a
+    /// plain commit writes 9 at 101. When the transaction commits later, the offset stays 9.
     committed_at: Offset,
     /// In the order of the write ids. Bounded by the shard's bound on writes in flight.
     staged: VecDeque<(WriteId, Value)>,
-    /// The newest offset of each open transaction, and where its record stands.
+    /// The newest offset of each open transaction, with the log offset of its record.
     open: Vec<(ProducerId, Offset, CommittedOffset)>,
 }
 
@@ -100,14 +102,14 @@ pub(crate) struct Offsets {
 }
 
 impl Offsets {
-    /// No slots; those that are added count toward `limit`.
+    /// Creates an empty store whose slots count toward `limit`.
     pub(crate) fn counted_toward(limit: &Arc<Limit>) -> Self {
         let mut offsets = Self::default();
         offsets.usage.attach(limit);
         offsets
     }
 
-    /// How much more memory a commit with `metadata` needs, in bytes.
+    /// The additional memory that a commit with `metadata` needs, in bytes.
     pub(crate) fn growth_bytes(&self, key: &OffsetKey, metadata: &str) -> u64 {
         let Some(slot) = self.slot(&key.group, &key.topic, key.partition) else {
             return key.slot_bytes() + metadata.len() as u64;
@@ -127,8 +129,8 @@ impl Offsets {
             self.groups.entry(Arc::clone(&key.group)).or_default().entry(Arc::clone(&key.topic)).or_default();
             self.usage.change(0, TOPIC_BYTES);
         }
-        let topics = self.groups.get_mut(&key.group).expect("the group was put there above");
-        let partitions = topics.get_mut(&key.topic).expect("the topic was put there above");
+        let topics = self.groups.get_mut(&key.group).expect("the group was inserted above");
+        let partitions = topics.get_mut(&key.topic).expect("the topic was inserted above");
         partitions.entry(key.partition).or_insert_with(|| {
             self.usage.change(0, key.slot_bytes());
             Box::default()
@@ -166,12 +168,12 @@ impl Offsets {
         }
     }
 
-    /// What readers see.
+    /// The committed offset, which readers see.
     pub(crate) fn committed(&self, group: &str, topic: &str, partition: i32) -> Option<&CommittedOffset> {
         self.slot(group, topic, partition)?.committed.as_ref()
     }
 
-    /// Whether a value of the partition is still on its way.
+    /// Whether the partition has a staged or transactional offset.
     pub(crate) fn is_unstable(&self, group: &str, topic: &str, partition: i32) -> bool {
         self.slot(group, topic, partition).is_some_and(|slot| !slot.is_stable())
     }
@@ -191,7 +193,7 @@ impl Offsets {
         self.groups.keys().cloned().collect()
     }
 
-    /// The slots of a group by topic and partition: the committed offset, and whether another is on its way.
+    /// A group's slots by topic and partition: the committed offset, and whether another is pending.
     pub(crate) fn of_group(
         &self,
         group: &str,
@@ -216,27 +218,28 @@ impl Offsets {
         })
     }
 
-    /// Notes what `write` will make of a slot.
+    /// Stages the value that `write` carries.
     pub(crate) fn stage(&mut self, key: &OffsetKey, write: WriteId, value: Value) {
         self.slot_mut(key).staged.push_back((write, value));
     }
 
-    /// `write` is committed, and stands at `at`. A value of the same write that was staged later wins, as it does in the log.
+    /// Applies the values of `write`, which is committed at log offset `at`. Within one write the later value wins, as
+    /// in the log.
     pub(crate) fn commit(&mut self, key: &OffsetKey, write: WriteId, at: Offset) {
-        // Writes are committed in their order, so that this one's values are the first.
+        // Writes commit in order, so this write's values are at the front.
         while let Some((_, value)) = self.slot_mut(key).staged.pop_front_if(|(id, _)| *id == write) {
             self.place(key, at, value);
         }
         self.drop_if_vacant(key);
     }
 
-    /// `write` is not in the log.
+    /// Drops the values of a failed write.
     pub(crate) fn revert(&mut self, key: &OffsetKey, write: WriteId) {
         self.slot_mut(key).staged.retain(|(id, _)| *id != write);
         self.drop_if_vacant(key);
     }
 
-    /// What a committed record says, read back from the log.
+    /// Applies a committed record that was read from the log.
     pub(crate) fn replay(&mut self, key: &OffsetKey, at: Offset, value: Value) {
         self.place(key, at, value);
         self.drop_if_vacant(key);
@@ -246,7 +249,8 @@ impl Offsets {
         match value {
             Value::Plain(value) => {
                 let dropped = self.change_values(key, |slot| {
-                    // What is deleted does not come back with the end of a transaction.
+                    // A tombstone also drops transactional offsets, so that a later commit marker cannot restore the
+                    // offset.
                     let dropped = if value.is_none() { std::mem::take(&mut slot.open) } else { Vec::new() };
                     slot.committed = value;
                     slot.committed_at = at;
@@ -275,7 +279,7 @@ impl Offsets {
         }
     }
 
-    /// The transaction of a producer has ended. Gives the slots in which it had an offset.
+    /// Ends a producer's transaction. Returns the slots in which it had an offset.
     pub(crate) fn end_transaction(&mut self, producer: ProducerId, commits: bool) -> BTreeSet<OffsetKey> {
         let keys = self.open.remove(&producer).unwrap_or_default();
         for key in &keys {
@@ -293,7 +297,7 @@ impl Offsets {
         keys
     }
 
-    /// Forgets everything.
+    /// Removes all slots.
     pub(crate) fn clear(&mut self) {
         self.groups.clear();
         self.open.clear();
@@ -325,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn a_staged_offset_is_seen_once_its_write_is_committed() {
+    fn staged_offset_is_visible_once_its_write_commits() {
         let mut offsets = Offsets::default();
         offsets.stage(&key(0), WriteId(1), Value::Plain(Some(at(10))));
         offsets.stage(&key(0), WriteId(2), Value::Plain(Some(at(20))));
@@ -340,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_write_leaves_no_trace() {
+    fn failed_write_leaves_the_slot_unchanged() {
         let mut offsets = Offsets::default();
         offsets.stage(&key(0), WriteId(1), Value::Plain(Some(at(10))));
         offsets.revert(&key(0), WriteId(1));
@@ -356,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn of_two_values_in_one_write_the_later_wins() {
+    fn later_value_in_one_write_wins() {
         let mut offsets = Offsets::default();
         offsets.stage(&key(0), WriteId(1), Value::Plain(Some(at(10))));
         offsets.stage(&key(0), WriteId(1), Value::Plain(Some(at(11))));
@@ -365,9 +369,9 @@ mod tests {
         assert_eq!(offsets.keys().collect::<Vec<_>>(), [key(0)]);
     }
 
-    /// Points 38 and 39 of what clones get wrong with transactions.
+    /// A transactional offset is invisible until its marker, and does not override a later commit.
     #[test]
-    fn an_offset_in_a_transaction_waits_for_its_end_and_the_log_decides_between_two() {
+    fn transactional_offset_applies_on_commit_unless_a_later_record_exists() {
         let (one, other) = (ProducerId(1), ProducerId(2));
         let mut offsets = Offsets::default();
         offsets.replay(&key(0), Offset(0), Value::Plain(Some(at(5))));
@@ -375,7 +379,7 @@ mod tests {
         offsets.commit(&key(0), WriteId(1), Offset(1));
         assert_eq!(seen(&offsets, 0), Some(5));
         assert!(offsets.is_unstable("g", "t", 0));
-        // A plain commit that came later stays.
+        // The plain commit is later in the log, so it wins.
         offsets.replay(&key(0), Offset(2), Value::Plain(Some(at(11))));
         offsets.replay(&key(0), Offset(3), Value::Open(other, at(12)));
         assert_eq!(offsets.end_transaction(one, true), BTreeSet::from([key(0)]));
@@ -390,7 +394,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_deleted_does_not_come_back_with_a_transaction() {
+    fn committing_a_transaction_does_not_restore_a_deleted_offset() {
         let mut offsets = Offsets::default();
         offsets.replay(&key(0), Offset(0), Value::Open(ProducerId(1), at(10)));
         assert!(offsets.has_any("g"));

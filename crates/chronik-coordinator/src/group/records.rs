@@ -1,8 +1,8 @@
-//! The records of `__consumer_offsets`, in Kafka's own format, so that Kafka's tools read them and a log written
-//! by Kafka is taken over as it is.
+//! The records of `__consumer_offsets`, in Kafka's format, so that Kafka's tools can read them and a log written by
+//! Kafka can be loaded unchanged.
 //!
-//! A key is its type (two bytes) and a message of version 0; a value is its version (two bytes) and the message.
-//! Written are the versions that Kafka 4.3.1 writes; read are all.
+//! A key is its type (two bytes) and a message of version 0; a value is its version (two bytes) and the message. All
+//! versions are read, and those of Kafka 4.3.1 are written.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,23 +36,23 @@ const GROUP_VALUE: i16 = 3;
 /// Why a record of `__consumer_offsets` could not be read.
 #[derive(Debug, thiserror::Error)]
 pub enum ReplayError {
-    /// The key is broken.
+    /// The key is malformed.
     #[error("reading the key of a record of __consumer_offsets")]
     Key(#[source] DecodeError),
-    /// The value is broken.
+    /// The value is malformed.
     #[error("reading the value of the {kind} record of group {group} in __consumer_offsets")]
     Value {
-        /// Whose record it is.
+        /// The group id.
         group: String,
-        /// What it should be.
+        /// The kind of record.
         kind: &'static str,
-        /// What is wrong with it.
+        /// The decoding error.
         #[source]
         source: DecodeError,
     },
 }
 
-/// What a record says.
+/// A decoded record.
 #[derive(Debug)]
 pub(crate) enum Replayed {
     Offset(OffsetKey, Option<CommittedOffset>),
@@ -124,7 +124,7 @@ fn group(id: String, value: GroupMetadataValue) -> Group {
         session_timeout_ms: member.session_timeout,
         protocols: vec![Protocol {
             name: protocol_name.clone(),
-            // Copied: a member must not hold on to the chunk of log that it was read from.
+            // Copied, so that a member does not keep the log chunk alive.
             metadata: Bytes::copy_from_slice(&member.subscription),
         }],
         assignment: Bytes::copy_from_slice(&member.assignment),
@@ -160,7 +160,7 @@ pub(crate) fn group_metadata_record(group: &Group, assignments: &BTreeMap<Arc<st
     members_record(group, group.leader.as_deref(), group.members(), assignments)
 }
 
-/// The record of a group with `members` in place of its own; Kafka wants `leader` to be one of them.
+/// The record of a group with `members` instead of its own. Kafka requires `leader` to be one of them.
 pub(crate) fn members_record<'a>(
     group: &Group,
     leader: Option<&str>,
@@ -189,7 +189,7 @@ pub(crate) fn members_record<'a>(
     Record { key: group_key(&group.id), value: Some(encode(GROUP_VALUE, &value, GROUP_VALUE)) }
 }
 
-/// The record that a new group begins with: nobody is in it yet.
+/// The first record of a new group, which has no members.
 pub(crate) fn new_group_record(group: &Group) -> Record {
     let value = GroupMetadataValue {
         generation: group.generation,
@@ -321,13 +321,13 @@ mod tests {
     }
 
     #[test]
-    fn records_of_other_kinds_of_groups_are_passed_over() {
+    fn records_of_other_group_types_are_skipped() {
         let key = Bytes::from_static(b"\0\x03\0\x01g");
         assert!(matches!(read_record(&key, None).unwrap(), Replayed::Other(3)));
     }
 
     #[test]
-    fn broken_records_are_errors() {
+    fn malformed_records_are_errors() {
         for name in ["offset-v4", "offset-v1", "group-v3", "group-v4", "group-v0"] {
             let record = golden(name);
             let value = record.value.unwrap();
@@ -338,7 +338,7 @@ mod tests {
                 let cut = value.slice(..length);
                 assert!(read_record(&record.key, Some(&cut)).is_err(), "{name}: value of {length}");
             }
-            // Any bit may be wrong; that must not do more harm than a wrong value.
+            // A flipped bit may change a value, but must not cause a panic.
             for at in 0..value.len() * 8 {
                 let mut flipped = value.to_vec();
                 flipped[at / 8] ^= 1 << (at % 8);

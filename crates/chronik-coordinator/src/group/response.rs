@@ -1,4 +1,4 @@
-//! The answers of the group coordinator.
+//! The responses of the group coordinator.
 
 use chronik_protocol::messages::delete_groups_response::DeletableGroupResult;
 use chronik_protocol::messages::{
@@ -9,7 +9,7 @@ use chronik_types::ErrorCode;
 
 use crate::runtime::Refuse;
 
-/// An answer, by API.
+/// A response, by API.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Response {
     /// To `JoinGroup`.
@@ -26,11 +26,11 @@ pub enum Response {
     TxnOffsetCommit(TxnOffsetCommitResponse),
     /// To the marker that ends a transaction in this partition.
     Ended(ErrorCode),
-    /// To a `TxnOffsetCommit` that its client has given up. It is not answered, and its connection is closed.
+    /// To a `TxnOffsetCommit` that its client has abandoned. The broker sends no response, and closes the connection.
     Overtaken,
     /// To `OffsetDelete`.
     OffsetDelete(OffsetDeleteResponse),
-    /// To this shard's share of a `DeleteGroups`.
+    /// To this shard's part of a `DeleteGroups`.
     DeleteGroups(Vec<DeletableGroupResult>),
 }
 

@@ -1,26 +1,26 @@
-//! What metrics tell of groups: their members and how far they have read.
+//! Group statistics for metrics: members and committed offsets.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::group::coordinator::GroupCoordinator;
 
-/// One group at one moment.
+/// A snapshot of one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupStats {
     /// Its id.
     pub group_id: Arc<str>,
-    /// The name of its state, as `ListGroups` tells it.
+    /// The name of its state, as in `ListGroups`.
     pub state: &'static str,
-    /// Its members.
+    /// The number of members.
     pub member_count: usize,
     /// The offsets that it has committed, by topic and partition.
     pub offsets: Vec<(Arc<str>, i32, i64)>,
 }
 
 impl GroupCoordinator {
-    /// The groups of this shard in the order of their ids, those that only commit offsets among them; none while the
-    /// shard is not serving.
+    /// The groups of this shard, sorted by id, including those that only commit offsets. Empty while the shard is not
+    /// serving.
     pub fn group_stats(&self) -> Vec<GroupStats> {
         if self.check_serving().is_err() {
             return Vec::new();

@@ -1,25 +1,25 @@
-//! What happens to groups only because time passes.
+//! The timers of the group coordinator.
 
 use std::sync::Arc;
 
 use crate::runtime::WriteId;
 
-/// What a timer is about. A group, a member or a write has one timer of each kind.
+/// The key of a timer. A group, member or write has at most one timer of each kind.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Timer {
-    /// A member has not been heard of for its session timeout.
+    /// A member's session has expired.
     Session { group: Arc<str>, member: Arc<str> },
-    /// The join phase has lasted for its delay or its timeout.
+    /// The join phase has reached its initial delay or its timeout.
     Join { group: Arc<str> },
-    /// The sync phase has lasted for its timeout.
+    /// The sync phase has timed out.
     Sync { group: Arc<str> },
-    /// The metadata of an emptied group is to be written again.
+    /// Retry writing the metadata of an emptied group.
     EmptyMetadata { group: Arc<str> },
-    /// The log is to be told that members have gone.
+    /// Write the group's departures.
     Departures { group: Arc<str> },
-    /// The commit of a write takes too long for the replies that wait for it.
+    /// A write was not committed in time for the responses that wait for it.
     Write(WriteId),
-    /// Expired offsets are to be looked for.
+    /// Check for expired offsets.
     Expiry,
 }
 

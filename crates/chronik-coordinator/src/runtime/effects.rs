@@ -1,4 +1,4 @@
-//! What a call to a coordinator brings about.
+//! The writes and responses that a call to a coordinator returns.
 
 use bytes::Bytes;
 use chronik_protocol::records::EndTxnMarker;
@@ -6,14 +6,14 @@ use chronik_types::{ProducerEpoch, ProducerId};
 
 use super::{RequestId, Waiter};
 
-/// Numbers the writes of one coordinator in the order in which they must stand in its log.
+/// Identifies a write of one coordinator. Writes must be appended in the order of their ids.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WriteId(pub u64);
 
-/// One record of an internal topic, in Kafka's own format. The broker stamps it with the time.
+/// One record of an internal topic, in Kafka's format. The broker sets its timestamp.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// What compaction goes by.
+    /// The compaction key.
     pub key: Bytes,
     /// `None` is a tombstone.
     pub value: Option<Bytes>,
@@ -24,25 +24,25 @@ pub struct Record {
 pub struct Producer {
     /// The producer id.
     pub id: ProducerId,
-    /// The epoch of the id.
+    /// The producer epoch.
     pub epoch: ProducerEpoch,
 }
 
-/// What one batch of the log holds.
+/// The contents of one batch of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Batch {
-    /// At least one record. They are in the log together, or none of them is.
+    /// One or more records, appended atomically.
     Records {
-        /// Given where the records count only once its transaction is committed.
+        /// The producer, if the records take effect only when its transaction commits.
         producer: Option<Producer>,
         /// The records.
         records: Vec<Record>,
     },
-    /// The end of a transaction in this partition.
+    /// A marker that ends a transaction in this partition.
     Marker {
-        /// Whose transaction ends.
+        /// The producer of the transaction.
         producer: Producer,
-        /// How it ends.
+        /// Commit or abort.
         marker: EndTxnMarker,
     },
 }
@@ -53,12 +53,12 @@ impl From<Vec<Record>> for Batch {
     }
 }
 
-/// A batch that the broker is to append.
+/// A batch for the broker to append.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Write {
-    /// What the broker calls it when it is committed or has failed.
+    /// The id with which the broker reports its commit or failure.
     pub id: WriteId,
-    /// What it holds.
+    /// The batch.
     pub batch: Batch,
 }
 
@@ -72,24 +72,24 @@ impl Write {
     }
 }
 
-/// The answer to one request.
+/// The response to one request.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Completion<R> {
     /// The request.
     pub request_id: RequestId,
-    /// Its answer, in the form that the request's version asks for.
+    /// The response, in the format of the request's version.
     pub response: R,
 }
 
-/// What a call to a coordinator brings about. The broker appends the writes in their order, then sends the
-/// completions; it calls [`committed`](crate::Coordinator::committed) or [`failed`](crate::Coordinator::failed) for every
-/// write, each of which has effects of its own.
+/// The result of a call to a coordinator. The broker appends the writes in order, then sends the completions. For every
+/// write it calls [`committed`](crate::Coordinator::committed) or [`failed`](crate::Coordinator::failed), which return
+/// further effects.
 #[derive(Clone, Debug, PartialEq)]
 #[must_use = "writes must be appended and completions sent"]
 pub struct Effects<R> {
     /// Batches to append, in the order of their ids.
     pub writes: Vec<Write>,
-    /// Answers to send.
+    /// Responses to send.
     pub completions: Vec<Completion<R>>,
 }
 

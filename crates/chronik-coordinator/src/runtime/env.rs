@@ -1,4 +1,4 @@
-//! The surroundings of a coordinator's state during one call, and the writes that are on their way.
+//! The context of one call to a coordinator, and the coordinator's uncommitted writes.
 
 use std::collections::BTreeMap;
 
@@ -6,35 +6,35 @@ use chronik_types::{ErrorCode, Now};
 
 use super::{Batch, Completion, Coordinator, Effects, Timers, Waiter, Write, WriteId};
 
-/// What a coordinator fills [`Env`] with.
+/// The types that a coordinator uses with [`Env`].
 pub(crate) trait Parts: Coordinator<Response: Refuse> {
-    /// What a timer is about. Each write has one, which ends the wait for its commit.
+    /// The key of a timer. Each write has a timer, which limits the wait for its commit.
     type Timer: Clone + Ord + From<WriteId>;
-    /// What takes place with the commit of a write.
+    /// The changes that the commit of a write applies.
     type Changes;
 
-    /// How long an answer waits for its records to be committed, in milliseconds.
+    /// How long a response waits for its records to be committed, in milliseconds.
     fn write_timeout_ms(config: &Self::Config) -> u64;
 }
 
-/// An answer that can be turned into a refusal.
+/// A response that can be converted into an error response.
 pub(crate) trait Refuse {
-    /// This answer turned into a refusal, as when its records could not be written.
+    /// Converts the response into an error response, for example because its records could not be written.
     fn refused(self, error: ErrorCode) -> Self;
 }
 
 /// A write that is neither committed nor failed.
 #[derive(Clone, Debug)]
 pub(crate) struct PendingWrite<C, R> {
-    /// Answers that are given once it is committed.
+    /// Responses to send once it is committed.
     pub(crate) held: Vec<Completion<R>>,
-    /// What takes place with its commit.
+    /// The changes that its commit applies.
     pub(crate) changes: C,
-    /// Set once its commit has taken too long: every request that waits for it from now on is refused with this.
+    /// Set once its commit has timed out. Any later request that would wait for it fails with this error.
     pub(crate) refusal: Option<ErrorCode>,
 }
 
-/// The writes of a coordinator that are on their way, by id.
+/// The uncommitted writes of a coordinator, by id.
 #[derive(Clone, Debug)]
 pub(crate) struct Writes<C, R> {
     next: u64,
@@ -47,7 +47,7 @@ impl<C, R> Default for Writes<C, R> {
     }
 }
 
-/// The surroundings of a coordinator's state during one call: the time, the settings, the timers, the log, the answers.
+/// The context of one call: the time, the settings, the timers, the pending writes and the effects.
 pub(crate) struct Env<'a, P: Parts> {
     pub(crate) now: Now,
     pub(crate) config: &'a P::Config,
@@ -57,7 +57,7 @@ pub(crate) struct Env<'a, P: Parts> {
 }
 
 impl<P: Parts> Env<'_, P> {
-    /// Sends a batch to the log; `changes` take place when it is committed.
+    /// Queues a batch for the log. `changes` are applied when it is committed.
     pub(crate) fn write(&mut self, batch: impl Into<Batch>, changes: impl Into<P::Changes>) -> WriteId {
         let id = WriteId(self.writes.next);
         self.writes.next += 1;
@@ -69,7 +69,7 @@ impl<P: Parts> Env<'_, P> {
         id
     }
 
-    /// Gives an answer, once `write` is committed if there is one (GROUP-1).
+    /// Sends a response, after `write` is committed if there is one (GROUP-1).
     pub(crate) fn reply_after(&mut self, write: Option<WriteId>, waiter: Waiter, response: P::Response) {
         let answer = Completion { request_id: waiter.request_id, response };
         match write {
@@ -78,8 +78,8 @@ impl<P: Parts> Env<'_, P> {
         }
     }
 
-    /// Keeps an answer until `write` is committed. It is given at once if the write is committed or has failed already, and
-    /// refused at once if earlier answers have waited for the write in vain.
+    /// Holds a response until `write` is committed. The response is sent immediately if the write has already committed
+    /// or failed, and fails immediately if the write has timed out.
     pub(crate) fn hold(&mut self, write: WriteId, answer: Completion<P::Response>) {
         let Some(pending) = self.writes.pending.get_mut(&write) else {
             self.fx.completions.push(answer);
@@ -94,7 +94,7 @@ impl<P: Parts> Env<'_, P> {
         }
     }
 
-    /// Refuses every answer that waits for `pending`.
+    /// Fails every response that waits for `pending`.
     pub(crate) fn refuse_held(
         &mut self,
         pending: &mut PendingWrite<P::Changes, P::Response>,
@@ -107,8 +107,8 @@ impl<P: Parts> Env<'_, P> {
     }
 }
 
-/// What the client is told when its records could not be written, as Kafka translates it: an error that makes
-/// it look for the coordinator again or try again, never one about a partition that it does not know of.
+/// Translates an append error for the client, as Kafka does. The result makes the client retry or look up the
+/// coordinator again, and never refers to the internal partition, which the client does not know.
 pub(crate) fn append_error(error: ErrorCode) -> ErrorCode {
     if matches!(
         error,

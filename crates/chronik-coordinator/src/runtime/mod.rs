@@ -1,10 +1,10 @@
-//! What every coordinator has in common, whatever it coordinates.
+//! The interface and building blocks that all coordinators share.
 //!
-//! A coordinator is a state machine behind one partition of an internal topic, such as `__consumer_offsets`. The broker
-//! that leads the partition drives it through [`Coordinator`]: it reads the partition's log into it, calls it under a lock
-//! with requests and with the time, and carries out the [`Effects`] of each call.
+//! A coordinator is a state machine backed by one partition of an internal topic, such as `__consumer_offsets`. The
+//! broker that leads the partition drives it through [`Coordinator`]: it replays the partition's log, calls the
+//! coordinator under a lock with requests and the time, and executes the [`Effects`] of each call.
 //!
-//! [`Env`], [`Timers`] and [`Writes`] are what a coordinator is built from.
+//! Coordinators are built from [`Env`], [`Timers`] and [`Writes`].
 
 mod effects;
 mod env;
@@ -26,46 +26,46 @@ pub(crate) use timers::Timers;
 
 /// The size at which the records of a request are split into batches, in bytes: just below the default `max.message.bytes`.
 pub(crate) const BATCH_BYTES_MAX: usize = 1_040_000;
-/// The same for the tombstones of an expiry, which must also succeed with a much lower `max.message.bytes`.
+/// The same for expiry tombstones, which must also succeed with a much lower `max.message.bytes`.
 pub(crate) const EXPIRY_BATCH_BYTES_MAX: usize = 100_000;
-/// The most that a record takes in a batch beside its key and value, in bytes.
+/// The maximum overhead of a record in a batch, excluding its key and value, in bytes.
 pub(crate) const RECORD_OVERHEAD_BYTES: usize = 15;
 
 /// The coordinator of one partition of an internal topic.
 ///
-/// # One way to hold state
+/// # Durable state
 ///
-/// The log is the truth: a coordinator that has replayed the committed log knows all that the one before it knew. That is
-/// easiest to keep where [`replay`](Self::replay) is the only function that changes durable state. Such a coordinator keeps
-/// the records of each [`Write`] until [`committed`](Self::committed) tells where they are, and then replays them itself.
-/// Say that a write of two records is committed at offset 40: it replays the records at 40 and 41, as a load would. Classic
-/// groups are older than this rule: they apply a change of their own instead, which `replay` has to agree with.
+/// The log is the source of truth: a coordinator that has replayed the committed log has all of its predecessor's
+/// durable state. This is easiest to guarantee if only [`replay`](Self::replay) changes durable state. Such a
+/// coordinator keeps the records of each [`Write`] until [`committed`](Self::committed) reports their offset, and then
+/// replays them. For example, if a write of two records commits at offset 40, it replays them at 40 and 41, as a load
+/// would. Classic groups are an exception: they apply a separate change, which must match the result of `replay`.
 pub trait Coordinator: Send + Sized + 'static {
     /// The internal topic whose partitions hold the state.
     const TOPIC: &'static str;
-    /// What is coordinated, as log lines call it: `groups`.
+    /// The coordinator's subject in log lines, such as `groups`.
     const KIND: &'static str;
-    /// What a load brings back, as log lines call it: `groups and offsets`.
+    /// The loaded state in log lines, such as `groups and offsets`.
     const STATE: &'static str;
     /// The settings.
     type Config: Clone + Send + Sync;
-    /// The answer to a request.
+    /// The response to a request.
     type Response: Send;
     /// Why a record could not be read.
     type ReplayError: std::error::Error;
-    /// What it takes beside the log, such as a request to another broker; [`Infallible`](std::convert::Infallible) where that is
-    /// nothing.
+    /// Work outside the log, such as a request to another broker; [`Infallible`](std::convert::Infallible) if there is
+    /// none.
     type Errand: Send;
 
-    /// A coordinator that has read nothing yet, and refuses requests with `COORDINATOR_LOAD_IN_PROGRESS`. `seed` is for its
-    /// random choices; no two coordinators get the same one.
+    /// Creates an empty coordinator, which rejects requests with `COORDINATOR_LOAD_IN_PROGRESS`. `seed` seeds its
+    /// random choices, and differs for every coordinator.
     fn new(config: Self::Config, seed: u64) -> Self;
 
-    /// Puts other settings in force.
+    /// Applies new settings.
     fn set_config(&mut self, now: Now, config: Self::Config);
 
-    /// Takes in one committed record of the log. Records come in the order of their offsets. `producer` is given where the
-    /// record belongs to a transaction, whose marker decides on it. A record that cannot be read is passed over.
+    /// Applies one committed record. Records arrive in offset order. `producer` is set if the record belongs to a
+    /// transaction, whose marker decides whether it takes effect. An unreadable record is skipped.
     fn replay(
         &mut self,
         offset: Offset,
@@ -73,35 +73,35 @@ pub trait Coordinator: Send + Sized + 'static {
         record: &Record,
     ) -> Result<(), Self::ReplayError>;
 
-    /// Takes in the marker that ends a transaction of `producer` in this partition.
+    /// Applies the marker that ends a transaction of `producer` in this partition.
     fn replay_marker(&mut self, offset: Offset, producer: Producer, marker: EndTxnMarker);
 
-    /// The whole log has been replayed: requests are served from now on.
+    /// Starts serving requests, after the whole log has been replayed.
     fn loaded(&mut self, now: Now) -> Effects<Self::Response>;
 
-    /// This broker does not lead the partition any more: every request that waits is refused with `NOT_COORDINATOR`, and so
-    /// is every later one. Nothing is written.
+    /// Stops serving, because this broker no longer leads the partition. Waiting and later requests fail with
+    /// `NOT_COORDINATOR`. Nothing is written.
     fn unload(&mut self) -> Effects<Self::Response>;
 
-    /// `write` is committed, and its batch begins at `first_offset`. Called once for each write that has not failed, in the
-    /// order of their ids.
+    /// Reports that `write` is committed, with its batch at `first_offset`. Called once for each write that has not
+    /// failed, in the order of their ids.
     fn committed(&mut self, now: Now, write: WriteId, first_offset: Offset) -> Effects<Self::Response>;
 
-    /// `write` is not in the log and never will be; `error` says why. It is `DUPLICATE_SEQUENCE_NUMBER` for the marker of a
-    /// transaction that has ended already.
+    /// Reports that `write` is not in the log and never will be. `error` is `DUPLICATE_SEQUENCE_NUMBER` for the marker
+    /// of a transaction that has already ended.
     fn failed(&mut self, now: Now, write: WriteId, error: ErrorCode) -> Effects<Self::Response>;
 
-    /// The topics with these names have been deleted.
+    /// Reports that the topics with these names were deleted.
     fn topics_deleted(&mut self, now: Now, names: &BTreeSet<String>) -> Effects<Self::Response>;
 
-    /// When [`poll`](Self::poll) has something to do next.
+    /// The time at which to call [`poll`](Self::poll) next.
     fn next_deadline(&self) -> Option<MonotonicMs>;
 
-    /// Does everything whose time has come.
+    /// Fires all timers that are due.
     fn poll(&mut self, now: Now) -> Effects<Self::Response>;
 
-    /// What is to be done beside the log since this was asked last. The outcome of each errand is told by a method of the
-    /// coordinator's own.
+    /// Takes the external actions requested since the last call. The broker reports each outcome through a method
+    /// specific to the coordinator.
     fn take_errands(&mut self) -> Vec<Self::Errand> {
         Vec::new()
     }

@@ -14,7 +14,7 @@ pub(crate) enum Phase {
 }
 
 impl Phase {
-    /// Why a request cannot be served at the moment, if so.
+    /// Fails if requests cannot be served now.
     pub(crate) fn check_serving(self) -> Result<(), ErrorCode> {
         match self {
             Self::Loading => Err(ErrorCode::CoordinatorLoadInProgress),

@@ -1,22 +1,22 @@
-//! What a coordinator is told of a request beside its body.
+//! The context of a request to a coordinator.
 
-/// Names one request of the broker, so that its answer can find the way back. The broker chooses it; the
-/// coordinator answers each request exactly once.
+/// Identifies a request, so that the broker can route its response. The broker chooses the id, and the coordinator
+/// completes each request exactly once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RequestId(pub u64);
 
-/// What the coordinator needs to know about a request beside its body.
+/// The request's header fields and connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestContext {
-    /// Where the answer goes.
+    /// The id for routing the response.
     pub request_id: RequestId,
-    /// The version of the request's message, which decides on the answer's form.
+    /// The request's API version, which determines the format of the response.
     pub api_version: i16,
-    /// The client id of the request header, empty where it is null.
+    /// The client id of the request header; empty if it is null.
     pub client_id: String,
     /// The client's address as Kafka shows it: a slash and the IP address.
     pub client_host: String,
-    /// The connection that the request came over. Of two connections of a client the later one has the higher number.
+    /// The number of the request's connection. A client's later connection has a higher number.
     pub connection: u64,
 }
 
@@ -26,7 +26,7 @@ impl RequestContext {
     }
 }
 
-/// A request that is answered later, and its version.
+/// A request that waits for its response, and its API version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Waiter {
     pub(crate) request_id: RequestId,

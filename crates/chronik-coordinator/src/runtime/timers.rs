@@ -1,10 +1,10 @@
-//! Everything that a coordinator does only because time passes, in one ordered set.
+//! The timers of a coordinator, ordered by deadline.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_types::MonotonicMs;
 
-/// Deadlines, by time and by key. A key says what its timer is about.
+/// Deadlines, indexed by time and by key.
 #[derive(Clone, Debug)]
 pub(crate) struct Timers<K> {
     by_deadline: BTreeSet<(MonotonicMs, K)>,
@@ -18,7 +18,7 @@ impl<K> Default for Timers<K> {
 }
 
 impl<K: Clone + Ord> Timers<K> {
-    /// Sets the timer of `key` to go off at `deadline`, and no longer at any time that it was set to before.
+    /// Sets the timer of `key` to fire at `deadline`, replacing any earlier setting.
     pub(crate) fn schedule(&mut self, key: K, deadline: MonotonicMs) {
         if let Some(previous) = self.deadlines.insert(key.clone(), deadline) {
             self.by_deadline.remove(&(previous, key.clone()));
@@ -26,14 +26,14 @@ impl<K: Clone + Ord> Timers<K> {
         self.by_deadline.insert((deadline, key));
     }
 
-    /// Forgets the timer of `key`.
+    /// Cancels the timer of `key`.
     pub(crate) fn cancel(&mut self, key: &K) {
         if let Some(deadline) = self.deadlines.remove(key) {
             self.by_deadline.remove(&(deadline, key.clone()));
         }
     }
 
-    /// When the timer of `key` goes off, if there is one.
+    /// The deadline of `key`, if it has a timer.
     pub(crate) fn deadline(&self, key: &K) -> Option<MonotonicMs> {
         self.deadlines.get(key).copied()
     }
@@ -43,7 +43,7 @@ impl<K: Clone + Ord> Timers<K> {
         self.by_deadline.first().map(|(deadline, _)| *deadline)
     }
 
-    /// Takes out the earliest timer, if its time has come.
+    /// Removes and returns the earliest timer, if it is due.
     pub(crate) fn pop_due(&mut self, now: MonotonicMs) -> Option<K> {
         if self.next_deadline()? > now {
             return None;
@@ -53,7 +53,7 @@ impl<K: Clone + Ord> Timers<K> {
         Some(key)
     }
 
-    /// Forgets every timer.
+    /// Cancels all timers.
     pub(crate) fn clear(&mut self) {
         self.by_deadline.clear();
         self.deadlines.clear();
@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_timer_goes_off_once_at_its_latest_set_time() {
+    fn rescheduled_timer_fires_once_at_its_new_deadline() {
         let mut timers = Timers::default();
         timers.schedule("join", MonotonicMs(10));
         timers.schedule("expiry", MonotonicMs(20));

@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use chronik_types::{Limit, LimitKind};
 
-/// Limits of the transaction coordinator. Each field names the broker config that it carries.
+/// Limits of the transaction coordinator. Each field's comment names its broker config.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TransactionConfig {
-    /// `transaction.max.timeout.ms`: an `InitProducerId` above it is refused with `INVALID_TRANSACTION_TIMEOUT`.
+    /// `transaction.max.timeout.ms`: an `InitProducerId` above it is rejected with `INVALID_TRANSACTION_TIMEOUT`.
     pub transaction_max_timeout_ms: i32,
-    /// `transactional.id.expiration.ms`: an id that has done nothing for so long is forgotten.
+    /// `transactional.id.expiration.ms`: an id that is unused for this long expires.
     pub transactional_id_expiration_ms: i64,
-    /// `transaction.remove.expired.transaction.cleanup.interval.ms`: how often such ids are looked for.
+    /// `transaction.remove.expired.transaction.cleanup.interval.ms`: how often to check for expired ids.
     pub expiration_check_interval_ms: u64,
     /// `max.transactional.ids`, which all transaction coordinators of the node share.
     pub id_limit: Arc<Limit>,
@@ -28,18 +28,19 @@ impl Default for TransactionConfig {
     }
 }
 
-/// How long a request waits for a transition that is under way, in milliseconds. Its answer holds up those behind it on the
-/// connection, so it must be short; a transition takes two writes and the way to the partitions' leaders in between.
+/// How long a request waits for a pending transition, in milliseconds. It blocks later responses on its connection, so
+/// this must be short. A transition takes two writes, with a round trip to the partition leaders in between.
 pub(crate) const PARK_MS: u64 = 100;
 
-/// The most requests that wait for one id. A client has one under way; the others belong to twins and to its own past.
+/// The maximum number of requests parked for one id. A client has one in flight; the others are abandoned retries, or
+/// come from other producers with the same id.
 pub(crate) const PARKED_MAX: usize = 16;
 
-/// The most writes that may wait for their commit. A shard that reaches it has lost its replicas for seconds.
+/// The maximum number of uncommitted writes. A shard only reaches it if replication has stalled for seconds.
 pub(crate) const PENDING_WRITES_MAX: usize = 20_000;
 
-/// How long an answer waits for its record to be committed, in milliseconds. Kafka's clients ask again after 30 seconds.
+/// How long a response waits for its record to be committed, in milliseconds. Kafka's clients retry after 30 seconds.
 pub(crate) const WRITE_TIMEOUT_MS: u64 = 5_000;
 
-/// How long after a failed write the coordinator tries again what no client asks for: to end a transaction.
+/// The delay before the coordinator retries a failed write that no client will retry: a timeout abort or a completion.
 pub(crate) const RETRY_MS: u64 = 500;

@@ -1,5 +1,5 @@
-//! The coordinator of all transactional ids of one partition of `__transaction_state`: who is asked when, what is written,
-//! and what it takes beside the log. What may follow what is in [`transitions`](super::transitions).
+//! The coordinator of all transactional ids of one partition of `__transaction_state`. It queues requests, writes
+//! records and requests external actions. The transition rules are in [`transitions`](super::transitions).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -17,55 +17,54 @@ use super::response::{Form, TransactionResponse};
 use super::transaction::{Partitions, Status, Transaction};
 use super::transitions::{Event, Step, step};
 
-/// What a call to the transaction coordinator brings about.
+/// The effects of a call to the transaction coordinator.
 pub(crate) type Effects = runtime::Effects<TransactionResponse>;
 
-/// What the coordinator cannot do by its log.
+/// An action outside the log that the broker performs for the coordinator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Errand {
-    /// A producer id that nobody has had, for [`TransactionCoordinator::producer_id`].
+    /// Allocate a new producer id, and pass it to [`TransactionCoordinator::producer_id`].
     ProducerId {
-        /// Names the wish.
+        /// Identifies this allocation.
         ticket: u64,
     },
-    /// Markers for [`TransactionCoordinator::markers_placed`].
+    /// Write markers, and report them to [`TransactionCoordinator::markers_placed`].
     Markers(Markers),
-    /// The end of a connection, once everything that has come over it is answered. The producer behind it has let the time of its
-    /// transaction pass, or another coordinator goes on with that. It may wait for what never comes, and looks around when a connection
-    /// ends.
+    /// Close a connection once all of its requests are answered. Its producer's transaction has timed out, or has moved
+    /// to another coordinator. The producer may be waiting indefinitely, and a disconnect makes it check its state.
     EndConnection(u64),
 }
 
-/// The end of a transaction, on its way to the partitions that it has reached.
+/// The markers that end a transaction in its partitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Markers {
-    /// Names this end: the offset after the record that decides it. A later transaction of the same id has a higher number,
-    /// also when another coordinator ends it.
+    /// Identifies this set of markers: the offset after the record that decided the outcome. A later transaction of the
+    /// same id has a higher number, even under another coordinator.
     pub number: u64,
-    /// Whose transaction it is.
+    /// The transactional id.
     pub transactional_id: Arc<str>,
     /// The producer, with the epoch that the markers carry.
     pub producer: Producer,
-    /// How it ends.
+    /// True to commit, false to abort.
     pub commits: bool,
     /// 2 where the markers' epoch is higher than that of the records.
     pub transaction_version: i16,
-    /// Where markers are to be written.
+    /// The partitions that need a marker.
     pub partitions: Partitions,
 }
 
-/// What a timer is about.
+/// The key of a timer.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Timer {
-    /// A transaction has taken as long as it may.
+    /// A transaction has exceeded its timeout.
     TimeOut(Arc<str>),
-    /// The end of a transaction could not be written down.
+    /// Retry writing the completion of a transaction.
     Complete(Arc<str>),
-    /// Requests have waited for an id as long as they may.
+    /// Requests parked for an id have reached their deadline.
     Parked(Arc<str>),
-    /// The commit of a write takes too long for the replies that wait for it.
+    /// A write was not committed in time for the responses that wait for it.
     Write(WriteId),
-    /// Expired ids are to be looked for.
+    /// Check for expired ids.
     Expiry,
 }
 
@@ -75,15 +74,14 @@ impl From<WriteId> for Timer {
     }
 }
 
-/// What an id becomes with the commit of a write; `None` when it is forgotten.
+/// The state of an id after a write commits. `next` is `None` if the id is removed.
 #[derive(Clone, Debug)]
 pub(crate) struct Change {
     pub(crate) id: Arc<str>,
     pub(crate) next: Option<Transaction>,
-    /// Given where another producer takes over: the connection over which it has asked. It may be older than that of the
-    /// producer that it fences.
+    /// If a new producer takes over, its connection. It may be older than the connection of the fenced producer.
     pub(crate) taken_over: Option<u64>,
-    /// Given where a transaction has taken too long: the connection over which its producer has last asked, 0 if none is known.
+    /// If the transaction timed out, the connection of its producer's last request, or 0 if unknown.
     pub(crate) timed_out: Option<u64>,
 }
 
@@ -96,19 +94,19 @@ impl runtime::Parts for TransactionCoordinator {
     }
 }
 
-/// A request that waits for its turn or for a producer id.
+/// A request that waits for a pending transition or for a producer id.
 #[derive(Clone, Debug)]
 pub(super) struct Request {
     pub(super) waiter: Waiter,
     pub(super) form: Form,
     pub(super) event: Event,
-    /// The connection that it came over.
+    /// The connection that it arrived on.
     pub(super) connection: u64,
-    /// It hears `CONCURRENT_TRANSACTIONS` then.
+    /// When it fails with `CONCURRENT_TRANSACTIONS` if it is still parked.
     pub(super) deadline: MonotonicMs,
 }
 
-/// What has an id looked at.
+/// The trigger of a state transition.
 #[derive(Clone, Debug)]
 enum Cause {
     Request(Request),
@@ -116,7 +114,7 @@ enum Cause {
     Ended,
 }
 
-/// A transition that is under way.
+/// What a pending transition waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Pending {
     Write,
@@ -126,18 +124,18 @@ pub(super) enum Pending {
 /// One transactional id.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Entry {
-    /// What the committed log says; `None` until its first record is committed.
+    /// The committed state; `None` until its first record is committed.
     pub(super) transaction: Option<Transaction>,
-    /// Where the record stands that says so.
+    /// The log offset of that state's record.
     recorded_at: Offset,
     pub(super) pending: Option<Pending>,
-    /// Requests that wait for the transition under way, in their order. At most [`PARKED_MAX`].
+    /// Requests that wait for the pending transition, in order. At most [`PARKED_MAX`].
     parked: VecDeque<Request>,
-    /// The partitions whose markers are not placed yet.
+    /// The partitions whose markers are not written yet.
     unmarked: Partitions,
-    /// The newest connection over which its producer has asked something.
+    /// The newest connection on which its producer has sent a request.
     connection: u64,
-    /// What it counts toward `max.transactional.ids`.
+    /// Its usage of `max.transactional.ids`.
     usage: Usage,
 }
 
@@ -165,11 +163,11 @@ pub struct TransactionCoordinator {
     pub(super) timers: Timers<Timer>,
     writes: Writes<Vec<Change>, TransactionResponse>,
     errands: Vec<Errand>,
-    /// Wishes for producer ids: for whom, and why.
+    /// Producer id allocations in flight, by ticket: the transactional id and the cause.
     awaiting: BTreeMap<u64, (Arc<str>, Cause)>,
-    /// Ends whose markers are under way.
+    /// The ids whose markers are in flight, by [`Markers::number`].
     endings: BTreeMap<u64, Arc<str>>,
-    /// Numbers wishes. It begins at the coordinator's seed, so that what is told of an earlier one's is passed over.
+    /// The next ticket. It starts at the coordinator's seed, so that results for an earlier coordinator are ignored.
     next_ticket: u64,
 }
 
@@ -221,10 +219,10 @@ impl Coordinator for TransactionCoordinator {
         Ok(())
     }
 
-    /// Nobody writes transactions here.
+    /// This topic has no transactional records.
     fn replay_marker(&mut self, _offset: Offset, _producer: Producer, _marker: EndTxnMarker) {}
 
-    /// Open transactions keep what is left of their time by the wall clock, and those that were ending go on with it.
+    /// Open transactions keep their remaining time by the wall clock, and prepared transactions resume writing markers.
     fn loaded(&mut self, now: Now) -> Effects {
         let mut fx = Effects::default();
         self.phase = Phase::Active;
@@ -234,7 +232,7 @@ impl Coordinator for TransactionCoordinator {
             if let Some(transaction) = transaction.filter(|transaction| transaction.status == Status::Ongoing)
             {
                 let left_ms = transaction.deadline().get().saturating_sub(now.wall.get());
-                // The clock of the coordinator before may have been another one.
+                // The previous coordinator's clock may have differed.
                 let left_ms = left_ms.clamp(0, transaction.timeout_ms.max(0).into());
                 let deadline = now.monotonic.plus_ms(u64::try_from(left_ms).unwrap_or(0));
                 self.timers.schedule(Timer::TimeOut(id), deadline);
@@ -258,7 +256,7 @@ impl Coordinator for TransactionCoordinator {
         }
         self.errands.clear();
         for (id, entry) in std::mem::take(&mut self.entries) {
-            // The next coordinator does not know the connection, and its producer may not ask there by itself.
+            // The next coordinator does not know the connection, and the producer may not contact it unprompted.
             if entry.status() == Some(Status::Ongoing) && entry.connection != 0 {
                 self.errands.push(Errand::EndConnection(entry.connection));
             }
@@ -296,7 +294,7 @@ impl Coordinator for TransactionCoordinator {
         fx
     }
 
-    /// Changes nothing: whoever places the markers knows which topics there are when it comes to that.
+    /// Does nothing: the broker checks which topics exist when it writes the markers.
     fn topics_deleted(&mut self, _now: Now, _names: &BTreeSet<String>) -> Effects {
         Effects::default()
     }
@@ -328,7 +326,7 @@ impl Coordinator for TransactionCoordinator {
 }
 
 impl TransactionCoordinator {
-    /// A producer id that was wished for, or why there is none.
+    /// Reports the result of a producer id allocation.
     pub fn producer_id(
         &mut self,
         now: Now,
@@ -355,9 +353,11 @@ impl TransactionCoordinator {
         fx
     }
 
-    /// Markers of an end that this coordinator has asked for are committed in these partitions, or their topics are gone. Told again it
-    /// changes nothing. What an earlier coordinator has asked for counts for nothing: partitions take the markers of this one for new
-    /// ones, and must have them before the next transaction begins.
+    /// Reports that the markers with this number are committed in these partitions, or that their topics are deleted.
+    /// The call is idempotent.
+    ///
+    /// Markers that an earlier coordinator requested do not count: partitions treat this coordinator's markers as new,
+    /// so they must be written before the next transaction begins.
     pub fn markers_placed(
         &mut self,
         now: Now,
@@ -377,12 +377,12 @@ impl TransactionCoordinator {
         fx
     }
 
-    /// Whether an end still waits for markers. Where it does not, nobody need place them.
+    /// Whether the markers with this number are still needed.
     pub fn awaits_markers(&self, number: u64) -> bool {
         self.endings.contains_key(&number)
     }
 
-    /// Why a request cannot be served at the moment, if so.
+    /// Fails if requests cannot be served now.
     pub(super) fn check_serving(&self) -> Result<(), ErrorCode> {
         self.phase.check_serving()
     }
@@ -441,9 +441,11 @@ impl TransactionCoordinator {
         runtime::Env { now, config: &self.config, timers: &mut self.timers, writes: &mut self.writes, fx }
     }
 
-    /// Whether a client has given this request up. Say that an `EndTxn` is held up on connection 3, and its client asks again on
-    /// connection 4, is answered and begins the next transaction, with the same epoch. When the first `EndTxn` arrives after all
-    /// it must not end that one. Where each end raises the epoch, the epoch tells.
+    /// Whether the client has abandoned this request and continued on a newer connection.
+    ///
+    /// Example: an `EndTxn` is delayed on connection 3. The client retries on connection 4, succeeds, and begins the
+    /// next transaction with the same epoch. The delayed `EndTxn` must not end that transaction. If every `EndTxn`
+    /// bumps the epoch, the epoch already detects this.
     fn is_overtaken(&mut self, id: &str, request: &Request) -> bool {
         let Some(producer) = request.event.producer_of_one_epoch() else { return false };
         let Some(entry) = self.entries.get_mut(id) else { return false };
@@ -454,7 +456,7 @@ impl TransactionCoordinator {
         request.connection < std::mem::replace(&mut entry.connection, newest)
     }
 
-    /// Looks at what `cause` means for the id as it is, and does that.
+    /// Computes the transition that `cause` triggers in the id's current state, and executes it.
     fn decide(&mut self, now: Now, id: &Arc<str>, cause: Cause, fresh: Option<ProducerId>, fx: &mut Effects) {
         if let Cause::Request(request) = &cause
             && self.is_overtaken(id, request)
@@ -512,7 +514,7 @@ impl TransactionCoordinator {
         }
     }
 
-    /// Writes down what ids become, which are pending until that is decided.
+    /// Writes the next state of ids, and marks them as pending until the write commits or fails.
     pub(super) fn write(&mut self, now: Now, changes: Vec<Change>, fx: &mut Effects) -> WriteId {
         for change in &changes {
             self.entry(&change.id).pending = Some(Pending::Write);
@@ -522,7 +524,7 @@ impl TransactionCoordinator {
         self.env(now, fx).write(records, changes)
     }
 
-    /// Has a request wait for the transition that is under way.
+    /// Parks a request until the pending transition ends.
     fn park(&mut self, id: &Arc<str>, request: Request, is_first: bool, fx: &mut Effects) {
         let entry = self.entry(id);
         if entry.parked.len() >= PARKED_MAX {
@@ -539,7 +541,7 @@ impl TransactionCoordinator {
         }
     }
 
-    /// Those who have waited for an id long enough hear so.
+    /// Fails the parked requests of an id that have reached their deadline.
     fn send_away(&mut self, now: Now, id: &Arc<str>, fx: &mut Effects) {
         let Some(entry) = self.entries.get_mut(id) else { return };
         let (due, waiting): (VecDeque<_>, VecDeque<_>) = std::mem::take(&mut entry.parked)
@@ -554,7 +556,7 @@ impl TransactionCoordinator {
         }
     }
 
-    /// The record of a transition is committed, in a batch that begins at this offset.
+    /// Applies a transition whose record is committed in the batch at `first_offset`.
     fn apply(
         &mut self,
         now: Now,
@@ -580,7 +582,7 @@ impl TransactionCoordinator {
         self.settle(now, &id, fx);
     }
 
-    /// Sends for the markers of an end that is decided.
+    /// Requests the markers of a prepared transaction.
     fn begin_ending(&mut self, now: Now, id: &Arc<str>, fx: &mut Effects) {
         let Some(entry) = self.entries.get_mut(id) else { return };
         let Some(transaction) =
@@ -605,7 +607,7 @@ impl TransactionCoordinator {
         }));
     }
 
-    /// A transition has ended: those who waited for it have their turn, until one of them begins another.
+    /// After a transition, runs the parked requests until one of them starts another.
     fn settle(&mut self, now: Now, id: &Arc<str>, fx: &mut Effects) {
         while let Some(entry) = self.entries.get_mut(id)
             && !entry.is_busy()
@@ -621,7 +623,7 @@ impl TransactionCoordinator {
         }
     }
 
-    /// A transition has not taken place. Those who waited for it hear why, and what no client asks for is tried again.
+    /// After a failed transition, fails the parked requests, and schedules a retry if no client will retry.
     fn give_up(&mut self, now: Now, id: &Arc<str>, error: ErrorCode, fx: &mut Effects) {
         let Some(entry) = self.entries.get_mut(id) else { return };
         entry.pending = None;
@@ -651,7 +653,7 @@ impl TransactionCoordinator {
             return;
         };
         if entry.pending.is_some() {
-            // It may be ending already, or its producer may be adding partitions for ever.
+            // Check again later: the transaction may be ending already, or its producer may keep adding partitions.
             self.timers.schedule(Timer::TimeOut(Arc::clone(id)), now.monotonic.plus_ms(RETRY_MS));
             return;
         }
@@ -666,7 +668,8 @@ impl TransactionCoordinator {
         self.decide(now, id, Cause::TimeOut, None, fx);
     }
 
-    /// The replies that wait for a write are refused, since its commit takes too long. It counts when it is committed after all.
+    /// Fails the responses that wait for a write whose commit has timed out. The write still takes effect if it
+    /// commits.
     fn write_timeout(&mut self, now: Now, write: WriteId, fx: &mut Effects) {
         let mut env = self.env(now, fx);
         let Some(mut pending) = env.writes.pending.remove(&write) else { return };
@@ -677,7 +680,7 @@ impl TransactionCoordinator {
     }
 }
 
-/// Answers a request at once.
+/// Responds to a request immediately.
 fn answer(id: &str, request: Request, outcome: Result<Producer, ErrorCode>, fx: &mut Effects) {
     let Request { waiter, form, .. } = request;
     fx.complete(waiter, form.answer(id, waiter, outcome));

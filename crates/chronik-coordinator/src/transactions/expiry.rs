@@ -1,4 +1,4 @@
-//! Transactional ids that nobody uses any more.
+//! Expiry of unused transactional ids.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use crate::runtime::{EXPIRY_BATCH_BYTES_MAX, RECORD_OVERHEAD_BYTES};
 
 use super::coordinator::{Change, Effects, Entry, Timer, TransactionCoordinator};
 
-/// The key of a tombstone beside its transactional id, in bytes: a version and a length.
+/// The size of a tombstone's key without its transactional id, in bytes: a version and a length.
 const KEY_OVERHEAD_BYTES: usize = 4;
 
 impl TransactionCoordinator {
@@ -17,8 +17,8 @@ impl TransactionCoordinator {
         self.timers.schedule(Timer::Expiry, deadline);
     }
 
-    /// Forgets ids that have done nothing for `transactional.id.expiration.ms`. One that has anything open is kept however old
-    /// it is: nobody else knows where its markers belong.
+    /// Removes ids that were unused for `transactional.id.expiration.ms`. An id with an incomplete transaction never
+    /// expires, because only its record lists the partitions that need markers.
     pub(super) fn expire(&mut self, now: Now, fx: &mut Effects) {
         let oldest = now.wall.get().saturating_sub(self.config.transactional_id_expiration_ms);
         let has_expired = |entry: &Entry| {

@@ -1,20 +1,21 @@
-//! Kafka's transaction coordinator (KIP-98, KIP-890): who may write under a transactional id, and which partitions its
-//! transaction has reached.
+//! Kafka's transaction coordinator (KIP-98, KIP-890). It tracks the current producer of each transactional id, and the
+//! partitions of its transaction.
 //!
-//! [`TransactionCoordinator`] holds the ids of one partition of `__transaction_state`. What may follow what is one function,
-//! [`transitions::step`]; `coordinator` decides when it is asked, and writes what it says. The state changes when the record of
-//! a transition is committed, and a load replays the same records.
+//! [`TransactionCoordinator`] holds the ids of one partition of `__transaction_state`. The transition rules are one
+//! pure function, [`transitions::step`]; `coordinator` calls it and writes the result. The state changes when a
+//! transition's record is committed, and a load replays the same records.
 //!
-//! # Beside the log
+//! # External actions
 //!
-//! A transaction ends in each of its partitions by a marker, and some transitions need a new producer id. Both take other
-//! brokers, so the coordinator asks for them as [`Errand`]s, and is told the outcome by
+//! A transaction ends with a marker in each of its partitions, and some transitions need a new producer id. Both
+//! involve other brokers, so the coordinator requests them as [`Errand`]s. The broker reports the outcome through
 //! [`markers_placed`](TransactionCoordinator::markers_placed) and [`producer_id`](TransactionCoordinator::producer_id).
 //!
-//! # Nobody is sent away for a moment
+//! # Concurrent requests wait briefly
 //!
-//! Kafka tells whoever comes while a transition is under way `CONCURRENT_TRANSACTIONS`, and clients pause before they come
-//! again. Here they wait for up to [`PARK_MS`](config::PARK_MS), and hear that only then.
+//! While a transition is pending, Kafka rejects requests with `CONCURRENT_TRANSACTIONS`, and clients back off before
+//! they retry. Chronik parks such requests for up to [`PARK_MS`](config::PARK_MS), and returns that error only
+//! afterwards.
 
 mod api;
 mod config;

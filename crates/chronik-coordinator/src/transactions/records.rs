@@ -1,5 +1,5 @@
-//! The records of `__transaction_state`, in Kafka's own format: `DumpLogSegments --transaction-log-decoder` reads them, and a
-//! log written by Kafka is taken over as it is.
+//! The records of `__transaction_state`, in Kafka's format: `DumpLogSegments --transaction-log-decoder` reads them, and
+//! a log written by Kafka can be loaded unchanged.
 
 use std::sync::Arc;
 
@@ -15,30 +15,30 @@ use super::transaction::{Partitions, Status, Transaction};
 
 /// The version of a key.
 const KEY: i16 = 0;
-/// The version of a value that is written. Kafka reads it from 3.8 on, whatever `transaction.version` says.
+/// The version in which values are written. Kafka 3.8 and later read it, regardless of `transaction.version`.
 const VALUE: i16 = 1;
 
 /// Why a record of `__transaction_state` could not be read.
 #[derive(Debug, thiserror::Error)]
 pub enum TransactionReplayError {
-    /// The key is broken.
+    /// The key is malformed.
     #[error("reading the key of a record of __transaction_state")]
     Key(#[source] DecodeError),
-    /// The value is broken.
+    /// The value is malformed.
     #[error("reading the record of transactional id {id} in __transaction_state")]
     Value {
-        /// Whose record it is.
+        /// The transactional id.
         id: String,
-        /// What is wrong with it.
+        /// The decoding error.
         #[source]
         source: DecodeError,
     },
-    /// No transaction can be in this state.
+    /// The transaction state is unknown.
     #[error("transactional id {id} has the unknown state {status} in __transaction_state")]
     Status {
-        /// Whose record it is.
+        /// The transactional id.
         id: String,
-        /// The number.
+        /// The number of the state.
         status: i8,
     },
 }
@@ -80,7 +80,7 @@ fn encode<M: Message>(version: i16, message: &M) -> Bytes {
     writer.into_bytes()
 }
 
-/// Reads a record: the id, and what it says of it.
+/// Decodes a record into its id and state; `None` for a tombstone.
 pub(crate) fn read_record(
     record: &Record,
 ) -> Result<(Arc<str>, Option<Transaction>), TransactionReplayError> {

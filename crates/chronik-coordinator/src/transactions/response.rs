@@ -1,4 +1,4 @@
-//! The answers of the transaction coordinator.
+//! The responses of the transaction coordinator.
 
 use chronik_protocol::messages::add_partitions_to_txn_response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResult, AddPartitionsToTxnTopicResult,
@@ -10,7 +10,7 @@ use crate::runtime::{Producer, Refuse, Waiter};
 
 use super::transaction::Partitions;
 
-/// An answer, by API.
+/// A response, by API.
 #[derive(Clone, Debug, PartialEq)]
 pub enum TransactionResponse {
     /// To `InitProducerId`.
@@ -21,12 +21,12 @@ pub enum TransactionResponse {
     AddOffsetsToTxn(AddOffsetsToTxnResponse),
     /// To `EndTxn`.
     EndTxn(EndTxnResponse),
-    /// To a request that its client has given up, see [`crate::TransactionCoordinator`]. It is not answered, and its connection
-    /// is closed.
+    /// To a request that its client has abandoned; see [`crate::TransactionCoordinator`]. The broker sends no response,
+    /// and closes the connection.
     Overtaken,
 }
 
-/// What a request is answered with, whatever comes of it.
+/// The kind of response that a request needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Form {
     InitProducerId,
@@ -36,7 +36,7 @@ pub(crate) enum Form {
 }
 
 impl Form {
-    /// The first version whose clients know `PRODUCER_FENCED`; others take `INVALID_PRODUCER_EPOCH` for it.
+    /// The first version that supports `PRODUCER_FENCED`. Older versions get `INVALID_PRODUCER_EPOCH` instead.
     fn knows_fencing_from(&self) -> i16 {
         match self {
             Self::InitProducerId => 4,
@@ -44,7 +44,7 @@ impl Form {
         }
     }
 
-    /// The answer to a request of `id`: who may write from here on, or why it is refused.
+    /// Builds the response to a request for `id`, from the current producer or an error.
     pub(crate) fn answer(
         self,
         id: &str,

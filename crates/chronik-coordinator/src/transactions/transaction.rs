@@ -1,4 +1,4 @@
-//! What is known of one transactional id.
+//! The state of one transactional id.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use crate::runtime::Producer;
 pub struct Partitions(BTreeMap<Arc<str>, BTreeSet<i32>>);
 
 impl Partitions {
-    /// Adds a partition. False if it was there.
+    /// Adds a partition. Returns false if it was already present.
     pub fn insert(&mut self, topic: &str, partition: i32) -> bool {
         match self.0.get_mut(topic) {
             Some(of_topic) => of_topic.insert(partition),
@@ -20,7 +20,7 @@ impl Partitions {
         }
     }
 
-    /// Takes a partition out. False if it was not there.
+    /// Removes a partition. Returns false if it was not present.
     pub fn remove(&mut self, topic: &str, partition: i32) -> bool {
         let Some(of_topic) = self.0.get_mut(topic) else { return false };
         let was_there = of_topic.remove(&partition);
@@ -30,17 +30,17 @@ impl Partitions {
         was_there
     }
 
-    /// Whether the partition is there.
+    /// Whether the partition is present.
     pub fn contains(&self, topic: &str, partition: i32) -> bool {
         self.0.get(topic).is_some_and(|of_topic| of_topic.contains(&partition))
     }
 
-    /// Whether there is none.
+    /// Whether the set is empty.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Each topic with its partitions, in the order of the names.
+    /// Each topic with its partitions, sorted by name.
     pub fn topics(&self) -> impl Iterator<Item = (&Arc<str>, &BTreeSet<i32>)> {
         self.0.iter()
     }
@@ -64,7 +64,7 @@ impl Partitions {
     }
 }
 
-/// The state of a transaction. The numbers are those of the log, and the names those that `DescribeTransactions` tells.
+/// The state of a transaction. The numbers are those in the log, and the names those in `DescribeTransactions`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Status {
     Empty = 0,
@@ -100,52 +100,52 @@ impl Status {
         }
     }
 
-    /// Whether the end of the transaction is decided, and has not reached all of its partitions.
+    /// Whether the outcome is decided, but not all markers are written.
     pub(crate) fn is_ending(self) -> bool {
         matches!(self, Self::PrepareCommit | Self::PrepareAbort)
     }
 
-    /// Whether no partition has anything open.
+    /// Whether no transaction is open or waiting for markers.
     pub(crate) fn is_at_rest(self) -> bool {
         matches!(self, Self::Empty | Self::CompleteCommit | Self::CompleteAbort)
     }
 }
 
-/// What the record of a transactional id says.
+/// The state in the record of a transactional id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Transaction {
-    /// Who may write.
+    /// The current producer id and epoch.
     pub(crate) producer: Producer,
     /// The producer id before the last transition.
     pub(crate) previous_producer_id: ProducerId,
-    /// The id that takes over when the transaction has ended, since the epochs of this one are used up.
+    /// The producer id that takes over after this transaction, because the current id's epochs are exhausted.
     pub(crate) next_producer_id: ProducerId,
-    /// The epoch that the producer had before it was raised for it. A producer that names it has not heard of the newer one.
-    /// None where somebody else has taken over since.
+    /// The producer's epoch before the last bump. A request with this epoch is a retry from a producer that has not
+    /// received the new one. `NONE` if another producer has taken over since.
     pub(crate) last_epoch: ProducerEpoch,
-    /// How long a transaction may take.
+    /// The transaction timeout.
     pub(crate) timeout_ms: i32,
     pub(crate) status: Status,
-    /// Where markers are to be written.
+    /// The partitions of the transaction, which need markers.
     pub(crate) partitions: Partitions,
     /// When the last record was written.
     pub(crate) updated: TimestampMs,
-    /// When the transaction began; −1 where there has been none.
+    /// When the transaction began; −1 if there has been none.
     pub(crate) started: TimestampMs,
-    /// The version of transactions that its client speaks: 2 where each end raises the epoch (KIP-890), else 0.
+    /// The client's transaction version: 2 if every `EndTxn` bumps the epoch (KIP-890), otherwise 0.
     pub(crate) client_version: i16,
 }
 
-/// The last epoch but one, and so the last that is given to a producer: the coordinator needs one more to fence it.
+/// The highest epoch that a producer receives. The coordinator needs one more to fence it.
 pub(crate) const LAST_GIVEN_EPOCH: ProducerEpoch = ProducerEpoch(i16::MAX - 1);
 
 impl Transaction {
-    /// Whether the next raise would leave no epoch to fence with.
+    /// Whether another bump would leave no epoch for fencing.
     pub(crate) fn is_exhausted(&self) -> bool {
         LAST_GIVEN_EPOCH <= self.producer.epoch
     }
 
-    /// When the transaction must have ended, by the wall clock.
+    /// When the transaction times out, by the wall clock.
     pub(crate) fn deadline(&self) -> TimestampMs {
         TimestampMs(self.started.get().saturating_add(self.timeout_ms.into()))
     }

@@ -1,13 +1,13 @@
-//! What may follow what: Kafka's rules for transactional ids, as one function from a state and an event to the next record.
+//! Kafka's state transitions for transactional ids, as one function from a state and an event to the next record.
 //!
-//! | From → to | By |
+//! | From → to | Trigger |
 //! |---|---|
-//! | nothing, Empty, Complete* → Empty | `InitProducerId` |
+//! | none, Empty, Complete* → Empty | `InitProducerId` |
 //! | Empty, Complete* → Ongoing, Ongoing → Ongoing | a partition is added |
 //! | Ongoing → Prepare* | `EndTxn` |
-//! | Ongoing → `PrepareAbort` | its time is up, or `InitProducerId`: both raise the epoch once, which keeps its producer out |
-//! | Empty, Complete* → `PrepareAbort` | `EndTxn` of version 5, whose client cannot know whether anything was added |
-//! | Prepare* → Complete* | every partition has its marker |
+//! | Ongoing → `PrepareAbort` | a timeout or `InitProducerId`; both bump the epoch once, which fences the producer |
+//! | Empty, Complete* → `PrepareAbort` | `EndTxn` version 5, whose client cannot know whether a partition was added |
+//! | Prepare* → Complete* | all markers are written |
 
 use chronik_types::{ErrorCode, ProducerEpoch, ProducerId, TimestampMs};
 
@@ -15,29 +15,29 @@ use crate::runtime::Producer;
 
 use super::transaction::{LAST_GIVEN_EPOCH, Partitions, Status, Transaction};
 
-/// The first version of transactions in which each end raises the producer's epoch (KIP-890).
+/// The first transaction version in which every `EndTxn` bumps the producer's epoch (KIP-890).
 pub(crate) const RAISES_EPOCH_FROM: i16 = 2;
 
-/// The epoch of a producer id that nobody has used.
+/// The epoch of a new producer id.
 const FIRST_EPOCH: ProducerEpoch = ProducerEpoch(0);
 
-/// What happens to a transactional id.
+/// An input to the state machine of a transactional id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Event {
-    /// A producer begins. One that goes on after an error names who it has been (KIP-360).
+    /// A producer initializes. One that recovers from an error sends its current id and epoch (KIP-360).
     Init { expected: Option<Producer>, timeout_ms: i32 },
     /// A producer writes to partitions, or is about to.
     Add { producer: Producer, partitions: Partitions, client_version: i16 },
     /// A producer ends its transaction.
     End { producer: Producer, commits: bool, client_version: i16 },
-    /// The transaction has taken longer than its producer has said.
+    /// The transaction has exceeded its timeout.
     TimeOut,
-    /// Every partition has its marker.
+    /// All markers are written.
     Ended,
 }
 
 impl Event {
-    /// The producer of a request that does not tell its transaction from the next one, since both have the same epoch.
+    /// The producer, if the request cannot distinguish its transaction from the next because both have the same epoch.
     pub(crate) fn producer_of_one_epoch(&self) -> Option<Producer> {
         match self {
             Self::Add { producer, client_version, .. } | Self::End { producer, client_version, .. } => {
@@ -48,23 +48,23 @@ impl Event {
     }
 }
 
-/// What follows from an event.
+/// The outcome of an event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// The request is refused, and nothing changes.
+    /// The request is rejected, and nothing changes.
     Refuse(ErrorCode),
-    /// It is so already. The producer is who may write from here on.
+    /// The request succeeds without a write. Holds the current producer.
     Grant(Producer),
-    /// The request is granted once this is committed. The producer is who may write from then on.
+    /// The request succeeds once this state is committed. Holds the producer from then on.
     Write(Transaction, Producer),
-    /// An open transaction is aborted first, by this; then the event is looked at again.
+    /// This state aborts the open transaction first; then the event is evaluated again.
     AbortFirst(Transaction),
-    /// It takes a producer id that nobody has had.
+    /// A new producer id must be allocated first.
     NeedsProducerId,
 }
 
-/// What follows from `event`, where `current` is committed and `is_pending` says that another transition is under way.
-/// `fresh` is a producer id that nobody has had, after [`Step::NeedsProducerId`].
+/// Computes the outcome of `event`. `current` is the committed state, and `is_pending` is true if another transition is
+/// in flight. `fresh` is a new producer id, allocated after [`Step::NeedsProducerId`].
 pub(crate) fn step(
     current: Option<&Transaction>,
     is_pending: bool,
@@ -100,7 +100,7 @@ pub(crate) fn step(
     decided.unwrap_or_else(Step::Refuse)
 }
 
-/// The circumstances of an event.
+/// The context of an event.
 struct At {
     is_pending: bool,
     fresh: Option<ProducerId>,
@@ -114,7 +114,7 @@ fn granted(next: Transaction) -> Step {
     Step::Write(next, producer)
 }
 
-/// Who may write once the transaction has ended.
+/// The producer after the transaction has ended.
 fn after_end(transaction: &Transaction) -> Producer {
     if transaction.next_producer_id == ProducerId::NONE {
         transaction.producer
@@ -132,7 +132,7 @@ impl At {
         }
     }
 
-    /// The record that follows `current`, with everything that stays.
+    /// The record that follows `current`, with all other fields carried over.
     fn next(&self, current: &Transaction, status: Status) -> Transaction {
         Transaction {
             status,
@@ -159,7 +159,7 @@ impl At {
     }
 
     fn init(&self, current: &Transaction, expected: Option<Producer>, timeout_ms: i32) -> Decision {
-        // First: a client that has just been given another id must not be fenced by its own past.
+        // Check this first, so that a client whose new id is still being written is not fenced by its old state.
         if self.is_pending {
             return Err(ErrorCode::ConcurrentTransactions);
         }
@@ -172,11 +172,12 @@ impl At {
         }
         self.check_settled(current)?;
         if current.status == Status::Ongoing {
-            // Only who was given the epoch in force has begun it. Kafka 4.3.1 aborts it for whoever had an earlier one, too: both are fenced.
+            // Only the holder of the current epoch can have begun the transaction. Kafka 4.3.1 also aborts it for a
+            // producer with an earlier epoch, which fences both.
             if expected.is_some_and(|expected| expected != current.producer) {
                 return Err(ErrorCode::ProducerFenced);
             }
-            // In the name of nobody: the producer before can write no more.
+            // Abort with an epoch that no producer holds, which fences the previous producer.
             return Ok(self.raise(current, false).map_or(Step::NeedsProducerId, Step::AbortFirst));
         }
         let mut next = Transaction {
@@ -198,7 +199,7 @@ impl At {
         } else if expected != Some(current.last_epoch) {
             return Err(ErrorCode::ProducerFenced);
         }
-        // Else the answer to an earlier request was lost, and is given again.
+        // Otherwise this is a retry after a lost response, and gets the same result.
         Ok(granted(next))
     }
 
@@ -253,24 +254,24 @@ impl At {
         }
     }
 
-    /// `EndTxn` of a client that is given another epoch with the answer. One that names the epoch before has not heard of it.
+    /// `EndTxn` of a client that receives a bumped epoch in the response. A request with the previous epoch is a retry.
     fn end_and_raise(&self, current: &Transaction, producer: Producer, commits: bool) -> Decision {
-        // First: the client may have an id already that is only being written.
+        // Check this first: the client may already have an id that is still being written.
         if self.is_pending {
             return Err(ErrorCode::ConcurrentTransactions);
         }
         if producer.id != current.producer.id && producer.id != current.previous_producer_id {
             return Err(ErrorCode::InvalidProducerIdMapping);
         }
-        // By the epoch that was raised for it, and not by the one below the current: that may have been given to another
-        // producer since, which has fenced this one.
+        // Compare with the epoch that was bumped for this producer, not with the current epoch minus one: the current
+        // epoch may belong to another producer that has since fenced this one.
         let is_retry = producer.epoch != ProducerEpoch::NONE && producer.epoch == current.last_epoch;
         let is_current = producer == current.producer;
         match (current.status, commits) {
             (Status::Ongoing, _) if is_current => {
                 Ok(self.raise(current, commits).map_or(Step::NeedsProducerId, granted))
             }
-            // Nothing was added, or everything was refused: there is nothing to abort, and the epoch is raised all the same.
+            // No partition was added, or all were rejected. There is nothing to abort, but the epoch is still bumped.
             (Status::Empty | Status::CompleteCommit | Status::CompleteAbort, false) if is_current => {
                 let next = self.raise(current, false);
                 let next = next.map(|next| Transaction { started: self.now, ..next });
@@ -288,13 +289,14 @@ impl At {
             (Status::PrepareCommit | Status::CompleteCommit, false) if is_retry => {
                 Err(ErrorCode::InvalidTxnState)
             }
-            // Also a commit that meets an abort: time was up, and the producer has been fenced by that. Kafka 4.3.1 tells it
-            // `INVALID_TXN_STATE`.
+            // This includes a commit after a timeout abort, which has fenced the producer. Kafka 4.3.1 returns
+            // `INVALID_TXN_STATE` in that case.
             _ => Err(ErrorCode::ProducerFenced),
         }
     }
 
-    /// The end of a transaction with a raised epoch, which its markers carry too. `None` where it takes a new producer id.
+    /// The prepared state with a bumped epoch, which the markers also carry. `None` if a new producer id is needed
+    /// first.
     fn raise(&self, current: &Transaction, commits: bool) -> Option<Transaction> {
         let mut next = self.next(current, prepared(commits));
         if current.is_exhausted() {
@@ -321,7 +323,7 @@ impl At {
     }
 }
 
-/// Whether a request comes from who may write.
+/// Checks that a request comes from the current producer.
 pub(crate) fn check_producer(current: &Transaction, producer: Producer) -> Result<(), ErrorCode> {
     if producer.id != current.producer.id {
         Err(ErrorCode::InvalidProducerIdMapping)
@@ -336,7 +338,8 @@ fn prepared(commits: bool) -> Status {
     if commits { Status::PrepareCommit } else { Status::PrepareAbort }
 }
 
-/// The next epoch. The last one of all follows itself: Kafka 4.0 could leave an id there, which has to be ended somehow.
+/// The next epoch. It saturates at the maximum, because Kafka 4.0 could leave an id there with a transaction that must
+/// still be ended.
 fn raised(epoch: ProducerEpoch) -> ProducerEpoch {
     ProducerEpoch(epoch.get().saturating_add(1))
 }

@@ -1,4 +1,4 @@
-//! A broker around one coordinator, reduced to a log and a clock.
+//! A minimal broker for one group coordinator: an in-memory log and a manual clock.
 #![allow(dead_code, reason = "each test binary uses a part of it")]
 
 use std::collections::{BTreeMap, VecDeque};
@@ -26,12 +26,12 @@ use chronik_types::{ErrorCode, MonotonicMs, Now, Offset, TimestampMs, TopicId};
 /// The wall clock when the monotonic one is at 0.
 pub(crate) const START_MS: i64 = 1_700_000_000_000;
 
-/// The error of this number.
+/// The error with this code.
 pub(crate) fn error(code: i16) -> ErrorCode {
     ErrorCode::from_code(code).expect("the coordinator knows Kafka's errors")
 }
 
-/// Topics `t0`, `t1`, … exist, with 100 partitions and ids 1, 2, …; no other does.
+/// The topics `t0` to `t49`, with 100 partitions each and the ids 1 to 50.
 pub(crate) struct TestTopics;
 
 impl Topics for TestTopics {
@@ -54,20 +54,20 @@ pub(crate) struct Harness {
     pub(crate) coordinator: GroupCoordinator,
     pub(crate) config: GroupConfig,
     pub(crate) now: Now,
-    /// What is committed.
+    /// The committed records.
     pub(crate) log: Vec<Record>,
-    /// What is appended and not yet committed.
+    /// The writes that are appended but not yet committed.
     pub(crate) appended: VecDeque<Write>,
-    /// Whether an append is committed at once.
+    /// Whether appends are committed immediately.
     pub(crate) commits_at_once: bool,
-    /// What the next append fails with.
+    /// The error with which the next append fails.
     pub(crate) append_error: Option<ErrorCode>,
     pub(crate) answers: BTreeMap<RequestId, Response>,
     next_request: u64,
     pub(crate) api_version: i16,
 }
 
-/// The versions that today's clients speak.
+/// The `JoinGroup` version of current clients.
 pub(crate) const LATEST: i16 = 9;
 
 impl Harness {
@@ -126,7 +126,7 @@ impl Harness {
     /// Commits everything that is appended.
     pub(crate) fn commit_all(&mut self) {
         while let Some(write) = self.appended.pop_front() {
-            let first_offset = Offset(i64::try_from(self.log.len()).expect("a test does not write for ages"));
+            let first_offset = Offset(i64::try_from(self.log.len()).expect("the log length fits in i64"));
             self.log.extend_from_slice(write.records());
             let effects = self.coordinator.committed(self.now, write.id, first_offset);
             self.carry_out(effects);
@@ -141,7 +141,7 @@ impl Harness {
         }
     }
 
-    /// Lets time pass, with every timer at its time.
+    /// Advances the clock, and fires each timer at its deadline.
     pub(crate) fn advance(&mut self, ms: u64) {
         let end = self.now.monotonic.plus_ms(ms);
         while let Some(deadline) = self.coordinator.next_deadline()
@@ -155,11 +155,11 @@ impl Harness {
     }
 
     pub(crate) fn set_time(&mut self, to: MonotonicMs) {
-        let passed = i64::try_from(to.since_ms(self.now.monotonic)).expect("a test does not last for ages");
+        let passed = i64::try_from(to.since_ms(self.now.monotonic)).expect("the elapsed time fits in i64");
         self.now = Now { monotonic: to, wall: TimestampMs(self.now.wall.get() + passed) };
     }
 
-    /// Another coordinator takes over with what is committed.
+    /// Replaces the coordinator with one that has replayed the committed log.
     pub(crate) fn fail_over(&mut self) {
         let effects = self.coordinator.unload();
         self.carry_out(effects);
@@ -189,7 +189,7 @@ impl Harness {
         }
     }
 
-    /// Joins with a fresh id, handshake included; the answer comes later.
+    /// Gets a new member id and joins with it. The response to that join comes later.
     pub(crate) fn send_new(&mut self, join: &Join<'_>) -> (RequestId, String) {
         let first = self.send_join(join);
         let response = self.joined(first);
@@ -348,7 +348,7 @@ impl Harness {
         self.coordinator.describe_group(5, group).group_state
     }
 
-    // --- whole stories ----------------------------------------------------------------------------------------
+    // --- scenarios --------------------------------------------------------------------------------------------
 
     /// A group of `count` dynamic members, Stable, each with the assignment `part of <id>`. The first is the
     /// leader; the generation is 1.
@@ -371,7 +371,7 @@ impl Harness {
         members
     }
 
-    /// Takes a generation to Stable; the first member leads.
+    /// Syncs all members, which makes the generation Stable. The first member is the leader.
     pub(crate) fn settle(&mut self, group: &str, generation: i32, members: &[String]) {
         let parts: Vec<String> = members.iter().map(|id| format!("part of {id}")).collect();
         let assignments: Vec<(&str, &str)> =
@@ -390,11 +390,11 @@ impl Harness {
     }
 }
 
-/// The coordinator that `log` makes, not yet serving.
+/// A coordinator that has replayed `log`, and is not serving yet.
 pub(crate) fn replayed(log: &[Record], config: &GroupConfig, seed: u64) -> GroupCoordinator {
     let mut coordinator = GroupCoordinator::new(config.clone(), seed.wrapping_add(1_000_003));
     for (offset, record) in (0..).map(Offset).zip(log) {
-        coordinator.replay(offset, None, record).expect("it reads what it has written");
+        coordinator.replay(offset, None, record).expect("the coordinator can replay its own records");
     }
     coordinator
 }

@@ -32,7 +32,7 @@ fn groups_are_listed_by_state_and_type() {
 }
 
 #[test]
-fn a_group_is_described_with_its_members() {
+fn describe_returns_the_group_and_its_members() {
     let mut harness = Harness::new();
     let members = harness.stable_group("g", 2);
     let group = harness.coordinator.describe_group(6, "g");
@@ -51,7 +51,7 @@ fn a_group_is_described_with_its_members() {
 }
 
 #[test]
-fn a_group_that_does_not_exist_is_dead_or_not_found() {
+fn missing_group_is_dead_or_not_found() {
     let harness = Harness::new();
     let group = harness.coordinator.describe_group(5, "g");
     assert_eq!((group.group_state.as_str(), group.error_code), ("Dead", 0));
@@ -77,14 +77,14 @@ fn only_groups_without_members_can_be_deleted() {
     assert_eq!((harness.fetched("g", "t0", 0), harness.fetched("simple", "t0", 0)), (5, -1));
     harness.send_leave("g", &[(&members[0], None)]);
     let delete = harness.delete_groups(&["g", "g"]);
-    assert_eq!(harness.deleted(delete), [ErrorCode::None], "a name that is given twice counts once");
+    assert_eq!(harness.deleted(delete), [ErrorCode::None], "a duplicate name has one result");
     harness.fail_over();
     assert_eq!(listed(&harness, &[], &[]), [""; 0]);
     assert_eq!(harness.fetched("g", "t0", 0), -1);
 }
 
 #[test]
-fn a_deletion_shows_once_it_is_in_the_log() {
+fn deletion_is_visible_only_after_commit() {
     let mut harness = Harness::new();
     harness.commit(&Commit { offset: 5, ..Commit::default() });
     harness.commits_at_once = false;
@@ -101,7 +101,7 @@ fn a_deletion_shows_once_it_is_in_the_log() {
 }
 
 #[test]
-fn a_deletion_takes_what_is_on_its_way_with_it() {
+fn deletion_includes_uncommitted_offsets() {
     let mut harness = Harness::new();
     harness.commit(&Commit { offset: 5, ..Commit::default() });
     harness.commits_at_once = false;
@@ -116,7 +116,7 @@ fn a_deletion_takes_what_is_on_its_way_with_it() {
 }
 
 #[test]
-fn a_group_that_is_used_again_while_it_is_deleted_lives_on() {
+fn group_reused_during_its_deletion_survives() {
     let mut harness = Harness::new();
     harness.commit(&Commit { offset: 5, ..Commit::default() });
     harness.commits_at_once = false;
@@ -125,7 +125,7 @@ fn a_group_that_is_used_again_while_it_is_deleted_lives_on() {
     harness.commit_all();
     harness.commits_at_once = true;
     let id = harness.joined(join).member_id;
-    assert_eq!(harness.fetched("g", "t0", 0), -1, "what it had committed before is gone");
+    assert_eq!(harness.fetched("g", "t0", 0), -1, "the earlier offset is deleted");
     let join = harness.send_join(&Join { member_id: &id, ..Join::default() });
     harness.advance(3_000);
     assert_eq!(harness.joined(join).error_code, 0);
@@ -146,7 +146,7 @@ fn a_group_that_is_used_again_while_it_is_deleted_lives_on() {
 }
 
 #[test]
-fn metrics_are_told_of_members_and_offsets() {
+fn stats_report_members_and_offsets() {
     let mut harness = Harness::new();
     harness.stable_group("a", 2);
     harness.commit(&Commit { group: "b", ..Commit::default() });

@@ -1,4 +1,4 @@
-//! How new groups come into the log, and what happens when they do not.
+//! The first record of a new group, and writes that fail or time out.
 
 use chronik_coordinator::Coordinator as _;
 use chronik_types::ErrorCode;
@@ -6,7 +6,7 @@ use chronik_types::ErrorCode;
 use crate::common::{Harness, Join};
 
 #[test]
-fn a_new_group_shows_once_it_is_in_the_log() {
+fn new_group_is_visible_only_after_commit() {
     let mut harness = Harness::new();
     harness.commits_at_once = false;
     let join = harness.send_join(&Join::default());
@@ -21,26 +21,26 @@ fn a_new_group_shows_once_it_is_in_the_log() {
 }
 
 #[test]
-fn a_group_whose_first_record_fails_is_not_there() {
+fn group_is_not_created_if_its_first_record_fails() {
     let mut harness = Harness::new();
     harness.append_error = Some(ErrorCode::NotEnoughReplicas);
     let join = harness.send_join(&Join::default());
     assert_eq!(harness.joined(join).error_code, ErrorCode::CoordinatorNotAvailable.code());
     assert_eq!(harness.state("g"), "Dead");
 
-    // The same for a member that was taken in at once.
+    // The same for a static member, which is added without a second round trip.
     harness.append_error = Some(ErrorCode::NotLeaderOrFollower);
     let join = harness.send_join(&Join { instance: Some("one"), ..Join::default() });
     assert_eq!(harness.joined(join).error_code, ErrorCode::NotCoordinator.code());
     assert_eq!(harness.state("g"), "Dead");
     harness.advance(100_000);
     assert_eq!(harness.state("g"), "Dead");
-    // And the name is free.
+    // The group id can be used again.
     harness.stable_group("g", 2);
 }
 
 #[test]
-fn members_that_came_meanwhile_stay_when_the_first_record_fails() {
+fn later_members_stay_if_the_first_record_fails() {
     let mut harness = Harness::new();
     harness.commits_at_once = false;
     let first = harness.send_join(&Join { instance: Some("one"), ..Join::default() });
@@ -57,7 +57,7 @@ fn members_that_came_meanwhile_stay_when_the_first_record_fails() {
 }
 
 #[test]
-fn an_answer_never_overtakes_the_groups_first_record() {
+fn join_response_waits_for_the_groups_first_record() {
     let mut harness = Harness::new();
     harness.config.group_initial_rebalance_delay_ms = 0;
     harness.fail_over();
@@ -70,7 +70,7 @@ fn an_answer_never_overtakes_the_groups_first_record() {
 }
 
 #[test]
-fn a_first_record_that_fails_late_takes_its_generation_with_it() {
+fn late_failure_of_the_first_record_ends_the_generation() {
     for others in [0, 1] {
         let mut harness = Harness::new();
         harness.config.group_initial_rebalance_delay_ms = 0;
@@ -88,7 +88,7 @@ fn a_first_record_that_fails_late_takes_its_generation_with_it() {
             assert_eq!(harness.state("g"), "Empty");
             continue;
         };
-        // The other one's answer waited for the same record; it has a place all the same and is called back.
+        // The second member's response waited for the same record. It stays in the group, and must rejoin.
         assert_eq!(harness.joined(second).error_code, ErrorCode::CoordinatorNotAvailable.code());
         assert_eq!(harness.state("g"), "PreparingRebalance");
         let back = harness.send_join(&Join { instance: Some("two"), ..Join::default() });
@@ -99,7 +99,7 @@ fn a_first_record_that_fails_late_takes_its_generation_with_it() {
 }
 
 #[test]
-fn everyone_who_waits_for_a_commit_hears_that_the_coordinator_has_moved() {
+fn unload_fails_waiting_requests_with_not_coordinator() {
     let mut harness = Harness::new();
     let members = harness.stable_group("g", 1);
     harness.commits_at_once = false;
@@ -113,7 +113,7 @@ fn everyone_who_waits_for_a_commit_hears_that_the_coordinator_has_moved() {
 }
 
 #[test]
-fn a_log_that_commits_nothing_is_not_written_to_without_end() {
+fn pending_writes_are_bounded_if_nothing_commits() {
     let mut harness = Harness::new();
     let members = harness.stable_group("g", 1);
     harness.commits_at_once = false;
@@ -126,7 +126,7 @@ fn a_log_that_commits_nothing_is_not_written_to_without_end() {
     assert_eq!(
         harness.heartbeat("g", 1, &members[0]),
         ErrorCode::None,
-        "who writes nothing is not disturbed"
+        "requests that write nothing still succeed"
     );
     harness.commit_all();
     let granted = harness.send_commit(&commit);
@@ -135,10 +135,10 @@ fn a_log_that_commits_nothing_is_not_written_to_without_end() {
 }
 
 #[test]
-fn nobody_begins_to_wait_for_a_write_that_has_taken_too_long() {
+fn request_fails_instead_of_waiting_for_a_timed_out_write() {
     let mut harness = Harness::new();
     harness.commits_at_once = false;
-    // Version 3 has no handshake: the join makes the group.
+    // Version 3 has no `MEMBER_ID_REQUIRED` round trip, so the first join creates the group.
     harness.api_version = 3;
     let first = harness.send_join(&Join::default());
     harness
@@ -147,5 +147,5 @@ fn nobody_begins_to_wait_for_a_write_that_has_taken_too_long() {
     let second = harness.send_join(&Join::default());
     harness.advance(harness.config.group_initial_rebalance_delay_ms * 2);
     let refused = harness.answer(second).is_some();
-    assert!(refused, "it waits for the group's first record, and nothing will ever end that wait");
+    assert!(refused, "the join would wait forever for the group's first record");
 }

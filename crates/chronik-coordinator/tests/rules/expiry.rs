@@ -1,4 +1,4 @@
-//! Offsets and groups that nobody needs any more (KIP-211).
+//! Expiry of unused offsets and groups (KIP-211).
 
 use std::collections::BTreeSet;
 
@@ -9,9 +9,9 @@ use crate::common::{Commit, Harness, Join};
 
 const DAY_MS: u64 = 86_400_000;
 
-/// Replication point 15.
+/// Retention counts from when the group became empty, not from the commit.
 #[test]
-fn the_clock_starts_when_the_group_empties() {
+fn retention_starts_when_the_group_becomes_empty() {
     let mut harness = Harness::new();
     let members = harness.stable_group("g", 1);
     harness.commit(&Commit { generation: 1, member_id: &members[0], offset: 5, ..Commit::default() });
@@ -20,14 +20,14 @@ fn the_clock_starts_when_the_group_empties() {
     assert_eq!(harness.fetched("g", "t0", 0), 5);
     harness.advance(600_000);
     assert_eq!(harness.fetched("g", "t0", 0), -1);
-    assert_eq!(harness.state("g"), "Dead", "with nothing left it goes");
+    assert_eq!(harness.state("g"), "Dead", "a group without offsets is deleted");
     harness.fail_over();
     assert_eq!((harness.state("g").as_str(), harness.fetched("g", "t0", 0)), ("Dead", -1));
 }
 
-/// Replication point 15.
+/// The time at which the group became empty is in the log.
 #[test]
-fn the_clock_survives_a_failover() {
+fn retention_start_survives_a_failover() {
     let mut harness = Harness::new();
     let members = harness.stable_group("g", 1);
     harness.commit(&Commit { generation: 1, member_id: &members[0], offset: 5, ..Commit::default() });
@@ -39,7 +39,7 @@ fn the_clock_survives_a_failover() {
 }
 
 #[test]
-fn consumers_keep_the_offsets_of_what_they_subscribe_to() {
+fn offsets_of_subscribed_topics_do_not_expire() {
     let mut harness = Harness::new();
     let join = Join { session_timeout_ms: 1_800_000, ..Join::default() };
     let (request, member) = harness.send_new(&join);
@@ -59,7 +59,7 @@ fn consumers_keep_the_offsets_of_what_they_subscribe_to() {
 }
 
 #[test]
-fn members_that_cannot_be_read_keep_every_offset() {
+fn no_offset_expires_if_subscriptions_are_unreadable() {
     for (protocol_type, metadata) in [("connect", &b"\0"[..]), ("consumer", &b"\0"[..])] {
         let mut harness = Harness::new();
         let protocols = [("range", metadata)];
@@ -79,7 +79,7 @@ fn members_that_cannot_be_read_keep_every_offset() {
 }
 
 #[test]
-fn a_group_that_never_had_members_counts_from_the_commit() {
+fn retention_of_a_simple_group_starts_at_the_commit() {
     let mut harness = Harness::new();
     harness.commit(&Commit { offset: 5, ..Commit::default() });
     harness.advance(4 * DAY_MS);
@@ -91,7 +91,7 @@ fn a_group_that_never_had_members_counts_from_the_commit() {
 }
 
 #[test]
-fn an_offset_may_bring_its_own_time() {
+fn offset_with_its_own_retention_time_uses_that() {
     let mut harness = Harness::new();
     let commit = Commit { api_version: 4, retention_ms: 3_600_000, offset: 5, ..Commit::default() };
     harness.commit(&commit);
@@ -103,7 +103,7 @@ fn an_offset_may_bring_its_own_time() {
 }
 
 #[test]
-fn an_offset_on_its_way_is_not_expired_from_under_it() {
+fn offset_with_a_pending_commit_does_not_expire() {
     let mut harness = Harness::new();
     harness.commit(&Commit { offset: 5, ..Commit::default() });
     harness.advance(7 * DAY_MS - 1_000);
@@ -118,7 +118,7 @@ fn an_offset_on_its_way_is_not_expired_from_under_it() {
 }
 
 #[test]
-fn a_group_that_hands_out_an_id_is_not_over() {
+fn group_with_a_pending_member_does_not_expire() {
     let mut harness = Harness::new();
     harness.advance(600_000 - 1_000);
     let join = harness.send_join(&Join::default());
@@ -130,7 +130,7 @@ fn a_group_that_hands_out_an_id_is_not_over() {
 }
 
 #[test]
-fn offsets_of_deleted_topics_go_at_once() {
+fn offsets_of_deleted_topics_are_removed_immediately() {
     let mut harness = Harness::new();
     let members = harness.stable_group("g", 1);
     for topic in ["t0", "t1"] {
@@ -146,7 +146,7 @@ fn offsets_of_deleted_topics_go_at_once() {
 }
 
 #[test]
-fn a_large_sweep_is_written_in_parts() {
+fn large_expiry_is_split_into_batches() {
     let mut harness = Harness::new();
     for partition in 0..100 {
         for topic in 0..45 {
@@ -159,7 +159,7 @@ fn a_large_sweep_is_written_in_parts() {
     harness.advance(7 * DAY_MS + 600_000);
     let sizes: Vec<usize> = harness.appended.iter().map(|write| write.records().len()).collect();
     assert_eq!(sizes, [3_464, 1_037], "4,500 offsets and the group, in batches of up to 100 kB");
-    // A part that fails keeps its offsets, and the group that they need to expire with.
+    // If a batch fails, its offsets remain, and so does the group through which they expire.
     let failed = harness.appended.remove(0).unwrap();
     let effects = harness.coordinator.failed(harness.now, failed.id, ErrorCode::NotEnoughReplicas);
     harness.carry_out(effects);

@@ -11,11 +11,11 @@ fn join_error(harness: &mut Harness, join: &Join<'_>) -> ErrorCode {
 }
 
 #[test]
-fn bad_requests_are_refused() {
+fn invalid_joins_are_rejected() {
     let mut harness = Harness::new();
     let check = |harness: &mut Harness, join: &Join<'_>, expected: ErrorCode| {
         assert_eq!(join_error(harness, join), expected);
-        assert_eq!(harness.state("g"), "Dead", "a refused join leaves no group behind");
+        assert_eq!(harness.state("g"), "Dead", "a rejected join leaves no group behind");
     };
     check(&mut harness, &Join { group: "", ..Join::default() }, ErrorCode::InvalidGroupId);
     let too_short = Join { session_timeout_ms: 5_999, ..Join::default() };
@@ -31,7 +31,7 @@ fn bad_requests_are_refused() {
 }
 
 #[test]
-fn a_dynamic_member_is_sent_away_with_an_id_from_version_4_on() {
+fn dynamic_member_gets_member_id_required_from_version_4() {
     let mut harness = Harness::new();
     harness.api_version = 4;
     let id = harness.send_join(&Join::default());
@@ -49,7 +49,7 @@ fn a_dynamic_member_is_sent_away_with_an_id_from_version_4_on() {
 }
 
 #[test]
-fn an_id_that_is_never_used_is_forgotten() {
+fn unused_pending_member_id_expires() {
     let mut harness = Harness::new();
     let first = harness.send_join(&Join::default());
     let pending = harness.joined(first).member_id;
@@ -61,12 +61,12 @@ fn an_id_that_is_never_used_is_forgotten() {
 }
 
 #[test]
-fn an_id_that_was_handed_out_holds_the_join_phase() {
+fn join_phase_waits_for_a_pending_member() {
     let mut harness = Harness::new();
     let members = harness.stable_group("g", 1);
     let first = harness.send_join(&Join::default());
     let pending = harness.joined(first).member_id;
-    // The leader joins again; the group waits for the member that was told to come back.
+    // The leader rejoins, and the group waits for the pending member.
     let again = harness.send_join(&Join { member_id: &members[0], ..Join::default() });
     assert!(harness.answer(again).is_none());
     let join = harness.send_join(&Join { member_id: &pending, ..Join::default() });
@@ -75,14 +75,14 @@ fn an_id_that_was_handed_out_holds_the_join_phase() {
 }
 
 #[test]
-fn members_that_start_together_end_up_in_one_generation() {
+fn members_that_start_together_join_one_generation() {
     let mut harness = Harness::new();
     let (first, first_id) = harness.send_new(&Join::default());
     harness.advance(2_999);
     assert!(harness.answer(first).is_none());
     let (second, second_id) = harness.send_new(&Join::default());
     harness.advance(1);
-    assert!(harness.answer(first).is_none(), "a member that comes late in the delay starts it again");
+    assert!(harness.answer(first).is_none(), "a new member extends the delay");
     harness.advance(3_000);
     let (first, second) = (harness.joined(first), harness.joined(second));
     assert_eq!((first.generation_id, second.generation_id), (1, 1));
@@ -92,14 +92,14 @@ fn members_that_start_together_end_up_in_one_generation() {
     let mut expected = [first_id.as_str(), second_id.as_str()];
     expected.sort_unstable();
     assert_eq!(named, expected);
-    assert!(second.members.is_empty(), "only the leader learns who the members are");
+    assert!(second.members.is_empty(), "only the leader gets the member list");
     assert_eq!(first.protocol_type.as_deref(), Some("consumer"));
     assert_eq!(first.protocol_name.as_deref(), Some("range"));
     assert_eq!(harness.state("g"), "CompletingRebalance");
 }
 
 #[test]
-fn the_initial_delay_ends_with_the_rebalance_timeout() {
+fn initial_delay_is_capped_by_the_rebalance_timeout() {
     let mut harness = Harness::new();
     let join = Join { rebalance_timeout_ms: 7_000, ..Join::default() };
     let (first, _) = harness.send_new(&join);
@@ -113,7 +113,7 @@ fn the_initial_delay_ends_with_the_rebalance_timeout() {
 }
 
 #[test]
-fn without_an_initial_delay_the_first_generation_begins_at_once() {
+fn without_an_initial_delay_the_first_generation_starts_immediately() {
     let mut harness =
         Harness::with(GroupConfig { group_initial_rebalance_delay_ms: 0, ..Default::default() });
     let (join, _) = harness.send_new(&Join::default());
@@ -122,7 +122,7 @@ fn without_an_initial_delay_the_first_generation_begins_at_once() {
 }
 
 #[test]
-fn the_protocol_that_all_know_and_most_prefer_is_chosen() {
+fn common_protocol_with_the_most_votes_is_selected() {
     let mut harness = Harness::new();
     let protocols: [&[(&str, &[u8])]; 3] = [
         &[("range", b""), ("sticky", b"1"), ("roundrobin", b"")],
@@ -145,7 +145,7 @@ fn the_protocol_that_all_know_and_most_prefer_is_chosen() {
 }
 
 #[test]
-fn a_new_member_makes_the_others_join_again() {
+fn new_member_makes_the_others_rejoin() {
     let mut harness = Harness::new();
     let members = harness.stable_group("g", 2);
     let (new, new_id) = harness.send_new(&Join::default());
@@ -162,7 +162,7 @@ fn a_new_member_makes_the_others_join_again() {
 }
 
 #[test]
-fn members_that_do_not_join_again_in_time_are_put_out() {
+fn members_that_do_not_rejoin_in_time_are_evicted() {
     let mut harness = Harness::new();
     let members = harness.stable_group("g", 3);
     let join = Join { rebalance_timeout_ms: 60_000, ..Join::default() };
@@ -183,7 +183,7 @@ fn members_that_do_not_join_again_in_time_are_put_out() {
 }
 
 #[test]
-fn a_known_member_that_joins_again_unchanged_is_told_where_it_is() {
+fn unchanged_follower_that_rejoins_gets_the_current_generation() {
     let mut harness = Harness::new();
     let members = harness.stable_group("g", 2);
     let follower = harness.send_join(&Join { member_id: &members[1], ..Join::default() });
@@ -192,7 +192,7 @@ fn a_known_member_that_joins_again_unchanged_is_told_where_it_is() {
     assert!(response.members.is_empty());
     assert_eq!(harness.state("g"), "Stable");
 
-    // With other metadata it means a rebalance.
+    // Changed metadata triggers a rebalance.
     let changed = Join { member_id: &members[1], protocols: &[("range", b"more")], ..Join::default() };
     let id = harness.send_join(&changed);
     assert!(harness.answer(id).is_none());
@@ -200,7 +200,7 @@ fn a_known_member_that_joins_again_unchanged_is_told_where_it_is() {
 }
 
 #[test]
-fn a_leader_that_joins_again_means_a_rebalance() {
+fn rejoining_leader_triggers_a_rebalance() {
     let mut harness = Harness::new();
     let members = harness.stable_group("g", 2);
     let leader = harness.send_join(&Join { member_id: &members[0], ..Join::default() });
@@ -209,7 +209,7 @@ fn a_leader_that_joins_again_means_a_rebalance() {
 }
 
 #[test]
-fn a_join_that_is_repeated_while_members_sync_gets_the_same_answer() {
+fn join_retried_during_the_sync_phase_gets_the_same_response() {
     let mut harness = Harness::new();
     let (join, id) = harness.send_new(&Join::default());
     harness.advance(3_000);
@@ -223,7 +223,7 @@ fn a_join_that_is_repeated_while_members_sync_gets_the_same_answer() {
 }
 
 #[test]
-fn of_two_joins_in_one_name_the_earlier_is_told_to_try_again() {
+fn second_join_of_a_member_fails_the_first_with_a_retriable_error() {
     let mut harness = Harness::new();
     let (first, id) = harness.send_new(&Join::default());
     let second = harness.send_join(&Join { member_id: &id, ..Join::default() });
@@ -233,16 +233,16 @@ fn of_two_joins_in_one_name_the_earlier_is_told_to_try_again() {
 }
 
 #[test]
-fn a_full_group_takes_no_more_members() {
+fn full_group_rejects_new_members() {
     let mut harness = Harness::with(GroupConfig { group_max_size: 2, ..GroupConfig::default() });
     let members = harness.stable_group("g", 2);
     assert_eq!(join_error(&mut harness, &Join::default()), ErrorCode::GroupMaxSizeReached);
     let member = harness.send_join(&Join { member_id: &members[1], ..Join::default() });
-    assert_eq!(harness.joined(member).error_code, 0, "whoever is in stays in");
+    assert_eq!(harness.joined(member).error_code, 0, "existing members are accepted");
 }
 
 #[test]
-fn a_group_that_is_loaded_too_large_keeps_as_many_as_it_may() {
+fn oversized_loaded_group_shrinks_to_the_limit() {
     let mut harness = Harness::new();
     let members = harness.stable_group("g", 3);
     harness.config.group_max_size = 2;
@@ -267,7 +267,7 @@ fn version_0_uses_the_session_timeout_for_rebalances() {
     let sync = harness.send_sync("g", 1, &member, &[(&member, "all")]);
     assert_eq!(harness.synced(sync).error_code, 0);
     let second = harness.send_join(&join);
-    // The first member only sends heartbeats and is put out after its session timeout.
+    // The first member only sends heartbeats, and is evicted after its session timeout.
     harness.advance(5_000);
     assert_eq!(harness.heartbeat("g", 1, &member), ErrorCode::RebalanceInProgress);
     assert!(harness.answer(second).is_none());
@@ -276,7 +276,7 @@ fn version_0_uses_the_session_timeout_for_rebalances() {
 }
 
 #[test]
-fn a_loading_or_unloaded_coordinator_refuses() {
+fn loading_or_unloaded_coordinator_rejects_requests() {
     let mut harness = Harness::new();
     let members = harness.stable_group("g", 1);
     let (join, _) = harness.send_new(&Join::default());
@@ -288,10 +288,10 @@ fn a_loading_or_unloaded_coordinator_refuses() {
 
     harness.coordinator = crate::common::replayed(&harness.log, &harness.config, 9);
     assert_eq!(join_error(&mut harness, &Join::default()), ErrorCode::CoordinatorLoadInProgress);
-    assert_eq!(harness.heartbeat("g", 1, &members[0]), ErrorCode::None, "no harm done while loading");
+    assert_eq!(harness.heartbeat("g", 1, &members[0]), ErrorCode::None, "heartbeats succeed while loading");
     let sync = harness.send_sync("g", 1, &members[0], &[]);
     let told = error(harness.synced(sync).error_code);
-    assert_eq!(told, ErrorCode::RebalanceInProgress, "Java's consumer joins again, and gives up at a load");
+    assert_eq!(told, ErrorCode::RebalanceInProgress, "the Java consumer treats a load error as fatal");
     let effects = harness.coordinator.loaded(harness.now);
     harness.carry_out(effects);
     assert_eq!(harness.heartbeat("g", 1, &members[0]), ErrorCode::None);

@@ -27,7 +27,7 @@ fn used(harness: &Harness) -> [u64; 3] {
 }
 
 #[test]
-fn at_the_group_limit_only_new_groups_are_refused_until_one_is_deleted() {
+fn at_the_group_limit_only_new_groups_are_rejected_until_one_is_deleted() {
     let mut harness = Harness::new();
     harness.config.limits.groups.set_max(2);
     harness.stable_group("a", 1);
@@ -43,7 +43,7 @@ fn at_the_group_limit_only_new_groups_are_refused_until_one_is_deleted() {
 }
 
 #[test]
-fn state_above_the_limits_is_loaded_and_counted_and_expiry_returns_all_of_it() {
+fn state_above_the_limits_is_loaded_and_counted_and_expiry_releases_it() {
     let mut harness = Harness::new();
     let members = harness.stable_group("a", 2);
     let commit =
@@ -81,7 +81,7 @@ fn existing_groups_add_offsets_up_to_twice_the_limit_and_always_replace_them() {
 }
 
 #[test]
-fn member_metadata_and_assignments_are_bounded_and_leaving_returns_them() {
+fn member_metadata_and_assignments_are_bounded_and_leaving_releases_them() {
     let mut harness = Harness::new();
     harness.config.limits.members.set_max(10_000);
     let members = harness.stable_group("g", 1);
@@ -100,7 +100,7 @@ fn member_metadata_and_assignments_are_bounded_and_leaving_returns_them() {
     harness.send_leave("g", &[(&members[0], None)]);
     assert_eq!(used(&harness)[1], 0);
     let refused = (0..100).find(|_| join(&mut harness, &Join::default()) == REFUSED);
-    assert!(refused.is_some(), "member ids that are never used count too");
+    assert!(refused.is_some(), "pending member ids count too");
     harness.advance(10_001);
     assert_eq!(used(&harness)[1], 0);
 }
@@ -142,7 +142,7 @@ fn large_commits_and_deletions_are_split_into_batches_that_the_log_accepts() {
 
 /// GROUP-1.
 #[test]
-fn a_split_commit_is_refused_if_its_first_batch_fails() {
+fn split_commit_fails_if_its_first_batch_fails() {
     let mut harness = Harness::new();
     harness.append_error = Some(ErrorCode::NotEnoughReplicas);
     let (_, request) = send_large_commit(&mut harness);
@@ -153,7 +153,7 @@ fn a_split_commit_is_refused_if_its_first_batch_fails() {
 }
 
 #[test]
-fn an_offset_with_metadata_is_returned_once_however_often_it_is_named() {
+fn offset_with_metadata_is_returned_once_however_often_it_is_requested() {
     let mut harness = Harness::new();
     harness.commit(&Commit { metadata: "note", ..Commit::default() });
     let topic = OffsetFetchRequestTopics {

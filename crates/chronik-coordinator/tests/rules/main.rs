@@ -1,4 +1,4 @@
-//! Every rule of the classic protocol, one test a rule, with Kafka's own error codes.
+//! The rules of the classic group protocol, one test per rule, with Kafka's error codes.
 
 #[path = "../common/mod.rs"]
 mod common;

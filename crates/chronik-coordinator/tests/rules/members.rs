@@ -6,7 +6,7 @@ use chronik_types::ErrorCode;
 use crate::common::{Harness, Join};
 
 #[test]
-fn a_heartbeat_must_come_from_a_member_of_the_generation() {
+fn heartbeat_must_come_from_a_member_of_the_generation() {
     let mut harness = Harness::new();
     assert_eq!(harness.heartbeat("", 1, "who"), ErrorCode::InvalidGroupId);
     assert_eq!(harness.heartbeat("g", 1, "who"), ErrorCode::UnknownMemberId);
@@ -17,7 +17,7 @@ fn a_heartbeat_must_come_from_a_member_of_the_generation() {
 }
 
 #[test]
-fn heartbeats_keep_a_session_and_silence_ends_it() {
+fn session_expires_without_heartbeats() {
     let mut harness = Harness::new();
     let members = harness.stable_group("g", 2);
     for _ in 0..5 {
@@ -36,7 +36,7 @@ fn heartbeats_keep_a_session_and_silence_ends_it() {
 }
 
 #[test]
-fn a_member_that_waits_for_the_coordinator_owes_no_heartbeat() {
+fn member_with_a_parked_request_needs_no_heartbeat() {
     let mut harness = Harness::new();
     let members = harness.stable_group("g", 2);
     let waiting = harness.send_join(&Join { member_id: &members[0], ..Join::default() });
@@ -51,7 +51,7 @@ fn a_member_that_waits_for_the_coordinator_owes_no_heartbeat() {
 }
 
 #[test]
-fn a_new_member_that_waits_too_long_is_taken_for_gone() {
+fn new_member_that_waits_too_long_is_evicted() {
     let mut harness = Harness::new();
     let join = Join { rebalance_timeout_ms: 1_000_000, ..Join::default() };
     let (request, old) = harness.send_new(&join);
@@ -70,7 +70,7 @@ fn a_new_member_that_waits_too_long_is_taken_for_gone() {
 }
 
 #[test]
-fn sessions_begin_anew_with_a_new_coordinator() {
+fn sessions_restart_after_a_failover() {
     let mut harness = Harness::new();
     let members = harness.stable_group("g", 2);
     harness.advance(9_000);
@@ -82,7 +82,7 @@ fn sessions_begin_anew_with_a_new_coordinator() {
 }
 
 #[test]
-fn when_the_last_member_leaves_the_group_is_empty_and_the_log_says_so() {
+fn last_member_leaving_persists_an_empty_group() {
     let mut harness = Harness::new();
     let members = harness.stable_group("g", 2);
     let leave = harness.send_leave("g", &[(&members[0], None), ("who", None)]);
@@ -103,7 +103,7 @@ fn when_the_last_member_leaves_the_group_is_empty_and_the_log_says_so() {
 }
 
 #[test]
-fn a_departure_from_a_group_of_one_is_answered_once_it_is_in_the_log() {
+fn leave_of_the_only_member_is_answered_after_commit() {
     let mut harness = Harness::new();
     let members = harness.stable_group("g", 1);
     harness.commits_at_once = false;
@@ -112,7 +112,7 @@ fn a_departure_from_a_group_of_one_is_answered_once_it_is_in_the_log() {
     harness.commit_all();
     assert_eq!(harness.left(leave).members[0].error_code, 0);
 
-    // One that cannot be written is refused, and what it says is written a little later.
+    // If the write fails, the leave gets an error, and the write is retried later.
     let mut harness = Harness::new();
     let members = harness.stable_group("g", 1);
     harness.append_error = Some(ErrorCode::NotEnoughReplicas);
@@ -147,7 +147,7 @@ fn up_to_version_2_a_leave_names_one_member() {
 }
 
 #[test]
-fn a_leave_for_nobody_known_is_refused() {
+fn leave_of_an_unknown_group_or_member_is_rejected() {
     let mut harness = Harness::new();
     let leave = harness.send_leave("", &[("who", None)]);
     assert_eq!(harness.left(leave).error_code, ErrorCode::InvalidGroupId.code());
@@ -158,7 +158,7 @@ fn a_leave_for_nobody_known_is_refused() {
 }
 
 #[test]
-fn an_id_that_was_handed_out_can_be_given_back() {
+fn pending_member_can_leave_without_a_rebalance() {
     let mut harness = Harness::new();
     harness.stable_group("g", 1);
     let first = harness.send_join(&Join::default());
@@ -167,11 +167,11 @@ fn an_id_that_was_handed_out_can_be_given_back() {
     assert_eq!(harness.left(leave).members[0].error_code, 0);
     let join = harness.send_join(&Join { member_id: &pending, ..Join::default() });
     assert_eq!(harness.joined(join).error_code, ErrorCode::UnknownMemberId.code());
-    assert_eq!(harness.state("g"), "Stable", "nobody else noticed");
+    assert_eq!(harness.state("g"), "Stable", "no rebalance started");
 }
 
 #[test]
-fn a_member_that_leaves_while_it_waits_hears_that_it_is_unknown() {
+fn leaving_fails_the_members_parked_requests_with_unknown_member_id() {
     let mut harness = Harness::new();
     let (join, id) = harness.send_new(&Join::default());
     harness.send_leave("g", &[(&id, None)]);
@@ -187,7 +187,7 @@ fn a_member_that_leaves_while_it_waits_hears_that_it_is_unknown() {
 }
 
 #[test]
-fn a_member_that_leaves_while_it_waits_is_not_waited_for() {
+fn join_phase_does_not_wait_for_a_member_that_left() {
     let mut harness = Harness::new();
     let members = harness.stable_group("g", 3);
     let leaving = harness.send_join(&Join {
@@ -201,12 +201,12 @@ fn a_member_that_leaves_while_it_waits_is_not_waited_for() {
     assert!(harness.answer(first).is_none());
     let second = harness.send_join(&Join { member_id: &members[2], ..Join::default() });
     for join in [first, second] {
-        assert_eq!(harness.joined(join).generation_id, 2, "with the last member the phase is over");
+        assert_eq!(harness.joined(join).generation_id, 2, "the last join completes the phase");
     }
 }
 
 #[test]
-fn a_session_begins_with_the_answer_to_a_join() {
+fn session_starts_with_the_join_response() {
     let mut harness = Harness::new();
     let (join, id) = harness.send_new(&Join::default());
     harness.advance(3_000);
@@ -218,9 +218,10 @@ fn a_session_begins_with_the_answer_to_a_join() {
     assert_eq!(harness.heartbeat("g", 1, &id), ErrorCode::UnknownMemberId);
 }
 
-/// As on Kafka: clients that send heartbeats only once they have their part are heard of here for the first time since the join.
+/// As in Kafka. Some clients send heartbeats only once they have their assignment, so this is their first request since
+/// the join.
 #[test]
-fn a_late_sync_begins_a_session() {
+fn late_sync_restarts_the_session() {
     let mut harness = Harness::new();
     let join = Join::default();
     let joins: Vec<_> = (0..2).map(|_| harness.send_new(&join)).collect();
@@ -231,7 +232,7 @@ fn a_late_sync_begins_a_session() {
     let follower = joins.iter().map(|(_, id)| id.clone()).find(|id| *id != leader).unwrap();
     let led = harness.send_sync("g", 1, &leader, &[(&leader, "one"), (&follower, "two")]);
     assert_eq!(harness.synced(led).assignment, "one");
-    // When the rebalance ended is known by who is heard: sessions last ten seconds from there.
+    // Sessions started when the join phase ended, and last ten seconds.
     let beat = |harness: &mut Harness, ms: u64| {
         for _ in 0..ms / 500 {
             harness.advance(500);
@@ -242,5 +243,5 @@ fn a_late_sync_begins_a_session() {
     let late = harness.send_sync("g", 1, &follower, &[]);
     assert_eq!((harness.synced(late).error_code, harness.synced(late).assignment), (0, "two".into()));
     beat(&mut harness, 6_000);
-    assert_eq!(harness.heartbeat("g", 1, &follower), ErrorCode::None, "it was heard six seconds ago");
+    assert_eq!(harness.heartbeat("g", 1, &follower), ErrorCode::None, "it synced six seconds ago");
 }

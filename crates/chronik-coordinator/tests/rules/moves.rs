@@ -1,4 +1,4 @@
-//! What a group looks like to the coordinator that takes over from another.
+//! The state of a group after a coordinator failover.
 
 use chronik_coordinator::{Coordinator as _, GroupConfig};
 use chronik_types::{ErrorCode, TimestampMs};
@@ -8,7 +8,7 @@ use crate::common::{Harness, Join};
 /// The session timeout of all members here, in milliseconds.
 const SESSION_MS: u64 = 10_000;
 
-/// Members join again under their ids, and the generation that they are told of.
+/// Rejoins the members, and returns their generation if all of them got a response.
 fn join_again(harness: &mut Harness, members: &[String]) -> Option<i32> {
     let joins: Vec<_> =
         members.iter().map(|id| harness.send_join(&Join { member_id: id, ..Join::default() })).collect();
@@ -20,7 +20,7 @@ fn join_again(harness: &mut Harness, members: &[String]) -> Option<i32> {
 }
 
 #[test]
-fn who_has_left_is_not_waited_for_by_the_next_coordinator() {
+fn next_coordinator_does_not_wait_for_a_member_that_left() {
     let mut harness = Harness::new();
     let members = harness.stable_group("g", 3);
     let leave = harness.send_leave("g", &[(&members[2], None)]);
@@ -28,13 +28,13 @@ fn who_has_left_is_not_waited_for_by_the_next_coordinator() {
     harness.advance(0);
     harness.fail_over();
     harness.advance(1);
-    // The partitions of the third are nobody's, and the others are told to share them out.
+    // The third member's partitions have no owner, so the others must rebalance.
     assert_eq!(harness.heartbeat("g", 1, &members[0]), ErrorCode::RebalanceInProgress);
     assert_eq!(join_again(&mut harness, &members[..2]), Some(2));
 }
 
 #[test]
-fn who_has_left_stays_left_over_a_second_move() {
+fn departure_survives_two_failovers() {
     let mut harness = Harness::new();
     let members = harness.stable_group("g", 3);
     harness.send_leave("g", &[(&members[2], None)]);
@@ -47,7 +47,7 @@ fn who_has_left_stays_left_over_a_second_move() {
 }
 
 #[test]
-fn whose_session_has_ended_is_not_waited_for_by_the_next_coordinator() {
+fn next_coordinator_does_not_wait_for_an_expired_member() {
     let mut harness = Harness::new();
     let members = harness.stable_group("g", 3);
     harness.advance(SESSION_MS - 1);
@@ -62,12 +62,12 @@ fn whose_session_has_ended_is_not_waited_for_by_the_next_coordinator() {
 }
 
 #[test]
-fn who_did_not_join_again_is_not_waited_for_while_the_leader_assigns() {
+fn failover_in_the_sync_phase_does_not_wait_for_an_evicted_member() {
     let mut harness = Harness::new();
     let members = harness.stable_group("g", 3);
     harness.send_leave("g", &[(&members[2], None)]);
     harness.send_join(&Join { member_id: &members[0], ..Join::default() });
-    // The second tells that it lives, and does not join within the rebalance timeout.
+    // The second member sends heartbeats, but does not rejoin within the rebalance timeout.
     for _ in 0..12 {
         harness.advance(5_000);
         harness.heartbeat("g", 1, &members[1]);
@@ -84,20 +84,20 @@ fn who_did_not_join_again_is_not_waited_for_while_the_leader_assigns() {
 }
 
 #[test]
-fn a_member_that_is_slow_keeps_its_session_over_a_move() {
+fn slow_member_keeps_its_session_across_a_failover() {
     let mut harness = Harness::new();
     let members = harness.stable_group("g", 3);
     harness.send_leave("g", &[(&members[2], None)]);
     harness.advance(0);
     harness.fail_over();
     harness.advance(1);
-    assert_eq!(join_again(&mut harness, &members[..1]), None, "the second has all of its session");
+    assert_eq!(join_again(&mut harness, &members[..1]), None, "the second member has a full session");
     harness.advance(SESSION_MS - 2);
     assert_eq!(join_again(&mut harness, &members[..2]), Some(2));
 }
 
 #[test]
-fn a_departure_is_answered_once_it_is_in_the_log() {
+fn leave_is_answered_after_the_departure_is_committed() {
     let mut harness = Harness::new();
     let members = harness.stable_group("g", 3);
     harness.commits_at_once = false;
@@ -108,7 +108,7 @@ fn a_departure_is_answered_once_it_is_in_the_log() {
 }
 
 #[test]
-fn the_log_is_told_of_many_departures_at_once() {
+fn many_departures_are_coalesced_into_few_records() {
     let config = GroupConfig { group_initial_rebalance_delay_ms: 0, ..GroupConfig::default() };
     let mut harness = Harness::with(config);
     let members = harness.stable_group("g", 101);
@@ -125,7 +125,7 @@ fn the_log_is_told_of_many_departures_at_once() {
 }
 
 #[test]
-fn a_departure_that_a_deposed_coordinator_cannot_write_is_refused() {
+fn leave_fails_if_a_deposed_coordinator_cannot_write_it() {
     let mut harness = Harness::new();
     let members = harness.stable_group("g", 3);
     harness.append_error = Some(ErrorCode::NotLeaderOrFollower);
@@ -133,7 +133,7 @@ fn a_departure_that_a_deposed_coordinator_cannot_write_is_refused() {
     assert_eq!(
         harness.left(leave).error_code,
         ErrorCode::NotCoordinator.code(),
-        "the next one would wait for it"
+        "the next coordinator would wait for the member"
     );
 }
 
@@ -143,7 +143,7 @@ fn departures_that_cannot_be_written_are_written_later() {
     let members = harness.stable_group("g", 3);
     harness.append_error = Some(ErrorCode::NotEnoughReplicas);
     let leave = harness.send_leave("g", &[(&members[2], None)]);
-    // It has left, and would be unknown if it asked again.
+    // The member has left, and a retry would get `UNKNOWN_MEMBER_ID`.
     assert_eq!(harness.left(leave).members[0].error_code, 0);
     harness.advance(5_000);
     harness.fail_over();
@@ -152,7 +152,7 @@ fn departures_that_cannot_be_written_are_written_later() {
 }
 
 #[test]
-fn a_group_that_is_done_with_a_departure_says_no_more_of_it() {
+fn completed_rebalance_clears_the_departure() {
     let mut harness = Harness::new();
     let members = harness.stable_group("g", 3);
     harness.send_leave("g", &[(&members[2], None)]);
@@ -164,44 +164,45 @@ fn a_group_that_is_done_with_a_departure_says_no_more_of_it() {
     assert_eq!(harness.log.len(), before);
     harness.fail_over();
     harness.advance(1_000);
-    assert_eq!(harness.heartbeat("g", 2, &members[0]), ErrorCode::None, "nothing is left to share out");
+    assert_eq!(harness.heartbeat("g", 2, &members[0]), ErrorCode::None, "no rebalance is pending");
 }
 
 #[test]
-fn groups_are_at_rest_when_another_coordinator_would_know_all_of_them() {
+fn groups_are_quiescent_only_if_a_failover_disturbs_no_member() {
     let mut harness = Harness::new();
     assert!(harness.is_at_rest());
     let first = harness.send_join(&Join::default());
-    assert!(!harness.is_at_rest(), "a member is about to come back with its id");
+    assert!(!harness.is_at_rest(), "a pending member is about to rejoin");
     let id = harness.joined(first).member_id;
     harness.send_join(&Join { member_id: &id, ..Join::default() });
     harness.advance(3_000);
-    assert!(!harness.is_at_rest(), "the leader has to assign");
+    assert!(!harness.is_at_rest(), "the assignment is pending");
     harness.settle("g", 1, std::slice::from_ref(&id));
-    assert!(!harness.is_at_rest(), "it asks where to go on");
+    assert!(!harness.is_at_rest(), "the member is fetching its offsets");
     harness.advance(2_000);
     assert!(harness.is_at_rest());
     harness.fail_over();
     harness.advance(2_000);
-    assert!(!harness.is_at_rest(), "it may have gone while nobody listened");
+    assert!(!harness.is_at_rest(), "the member may have left during the failover");
     assert_eq!(harness.heartbeat("g", 1, &id), ErrorCode::None);
     assert!(harness.is_at_rest());
     let leave = harness.send_leave("g", &[(&id, None)]);
     assert_eq!(harness.left(leave).error_code, 0);
-    assert!(harness.is_at_rest(), "an empty group is the same everywhere");
+    assert!(harness.is_at_rest(), "an empty group has no member to disturb");
     drop(harness.coordinator.unload());
     assert!(!harness.is_at_rest());
 }
 
-/// A clock that is an hour fast is put right a second after a rebalance: the group is at rest two seconds after that, not an hour.
+/// The wall clock is corrected by an hour, one second after a rebalance. The group must still be quiescent two seconds
+/// after the rebalance.
 #[test]
-fn a_wall_clock_that_is_put_right_keeps_no_group_from_rest() {
+fn wall_clock_jump_does_not_affect_quiescence() {
     for off_by_ms in [-3_600_000, 3_600_000] {
         let mut harness = Harness::new();
         harness.stable_group("g", 2);
         harness.advance(1_000);
         harness.now.wall = TimestampMs(harness.now.wall.get() + off_by_ms);
-        assert!(!harness.is_at_rest(), "{off_by_ms}: they ask where to go on");
+        assert!(!harness.is_at_rest(), "{off_by_ms}: the members are fetching their offsets");
         harness.now.monotonic = harness.now.monotonic.plus_ms(1_000);
         assert!(harness.is_at_rest(), "{off_by_ms}");
     }

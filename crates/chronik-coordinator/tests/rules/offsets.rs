@@ -13,7 +13,7 @@ use chronik_types::{ErrorCode, TopicId};
 use crate::common::{Commit, Harness, Join, TestTopics, error};
 
 #[test]
-fn an_offset_is_fetched_as_it_was_committed() {
+fn fetch_returns_the_committed_offset() {
     let mut harness = Harness::new();
     assert_eq!(harness.fetched("g", "t0", 0), -1);
     assert_eq!(
@@ -31,7 +31,7 @@ fn an_offset_is_fetched_as_it_was_committed() {
 }
 
 #[test]
-fn a_commit_is_answered_and_seen_once_it_is_in_the_log() {
+fn offset_is_acknowledged_and_visible_only_after_commit() {
     let mut harness = Harness::new();
     harness.commit(&Commit { offset: 1, ..Commit::default() });
     harness.commits_at_once = false;
@@ -42,9 +42,9 @@ fn a_commit_is_answered_and_seen_once_it_is_in_the_log() {
     assert_eq!(harness.fetched("g", "t0", 0), 2);
 }
 
-/// Replication point 14. Offsets that wait for their transaction will be pending in the same way.
+/// Offsets of an open transaction are pending in the same way.
 #[test]
-fn kip_447_a_stable_offset_is_refused_while_another_is_pending() {
+fn kip_447_require_stable_rejects_a_partition_with_a_pending_offset() {
     let mut harness = Harness::new();
     harness.commit(&Commit { offset: 1, ..Commit::default() });
     harness.commit(&Commit { offset: 7, topic: "t1", ..Commit::default() });
@@ -58,18 +58,18 @@ fn kip_447_a_stable_offset_is_refused_while_another_is_pending() {
     let (one, all) = (fetch_of("g", "t0"), OffsetFetchRequestGroup { topics: None, ..fetch_of("g", "t0") });
     let (pending, other) = ((-1, ErrorCode::UnstableOffsetCommit), (7, ErrorCode::None));
     assert_eq!(fetched(&harness, &one, true), [pending]);
-    assert_eq!(fetched(&harness, &all, true), [pending, other], "only where one is pending");
+    assert_eq!(fetched(&harness, &all, true), [pending, other], "only the pending partition fails");
     assert_eq!(
         fetched(&harness, &one, false),
         [(1, ErrorCode::None)],
-        "who does not ask for it has the last one"
+        "without require_stable, the committed offset is returned"
     );
     harness.commit_all();
     assert_eq!(fetched(&harness, &all, true), [(2, ErrorCode::None), other]);
 }
 
 #[test]
-fn a_commit_that_cannot_be_written_leaves_the_offset_as_it_was() {
+fn failed_commit_leaves_the_offset_unchanged() {
     let mut harness = Harness::new();
     harness.commit(&Commit { offset: 1, ..Commit::default() });
     harness.append_error = Some(ErrorCode::NotEnoughReplicas);
@@ -79,11 +79,11 @@ fn a_commit_that_cannot_be_written_leaves_the_offset_as_it_was() {
     harness.append_error = Some(ErrorCode::NotLeaderOrFollower);
     let error = harness.commit(&Commit { group: "new", offset: 2, ..Commit::default() });
     assert_eq!(error, ErrorCode::NotCoordinator);
-    assert_eq!(harness.state("new"), "Dead", "no group begins with a commit that failed");
+    assert_eq!(harness.state("new"), "Dead", "a failed commit creates no group");
 }
 
 #[test]
-fn a_commit_that_takes_too_long_is_refused_and_may_count_later() {
+fn timed_out_commit_fails_but_may_take_effect_later() {
     let mut harness = Harness::new();
     harness.commits_at_once = false;
     let id = harness.send_commit(&Commit { offset: 7, ..Commit::default() });
@@ -94,7 +94,7 @@ fn a_commit_that_takes_too_long_is_refused_and_may_count_later() {
 }
 
 #[test]
-fn a_member_commits_in_its_generation() {
+fn member_commits_only_in_its_generation() {
     let mut harness = Harness::new();
     let members = harness.stable_group("g", 2);
     let good = Commit { generation: 1, member_id: &members[0], offset: 5, ..Commit::default() };
@@ -108,7 +108,7 @@ fn a_member_commits_in_its_generation() {
     check(&mut harness, Commit { instance: Some("one"), ..good.clone() }, ErrorCode::UnknownMemberId);
     let simple = Commit { generation: -1, member_id: "", ..good.clone() };
     check(&mut harness, simple, ErrorCode::UnknownMemberId);
-    // During the join phase it may still commit what it did before.
+    // During the join phase it may still commit in the old generation.
     let (_, _) = harness.send_new(&Join::default());
     check(&mut harness, good.clone(), ErrorCode::None);
     for member_id in &members {
@@ -120,7 +120,7 @@ fn a_member_commits_in_its_generation() {
 }
 
 #[test]
-fn a_group_that_does_not_exist_has_no_generation() {
+fn commit_with_a_generation_fails_for_a_missing_group() {
     let mut harness = Harness::new();
     let commit = Commit { generation: 3, member_id: "who", ..Commit::default() };
     assert_eq!(harness.commit(&Commit { api_version: 8, ..commit.clone() }), ErrorCode::IllegalGeneration);
@@ -128,7 +128,7 @@ fn a_group_that_does_not_exist_has_no_generation() {
 }
 
 #[test]
-fn an_empty_group_takes_commits_without_a_generation() {
+fn empty_group_accepts_commits_without_a_generation() {
     let mut harness = Harness::new();
     let members = harness.stable_group("g", 1);
     harness.send_leave("g", &[(&members[0], None)]);
@@ -139,7 +139,7 @@ fn an_empty_group_takes_commits_without_a_generation() {
 }
 
 #[test]
-fn a_commit_keeps_a_session() {
+fn commit_keeps_the_session_alive() {
     let mut harness = Harness::new();
     let members = harness.stable_group("g", 1);
     for offset in 0..5 {
@@ -213,7 +213,7 @@ fn fetch_of(group: &str, topic: &str) -> OffsetFetchRequestGroup {
 }
 
 #[test]
-fn every_version_of_a_fetch_means_the_same() {
+fn all_fetch_versions_return_the_same_offsets() {
     let mut harness = Harness::new();
     harness.commit(&Commit { offset: 3, ..Commit::default() });
     harness.commit(&Commit { offset: 4, topic: "t1", partition: 5, ..Commit::default() });
@@ -246,7 +246,7 @@ fn every_version_of_a_fetch_means_the_same() {
 }
 
 #[test]
-fn a_coordinator_that_is_gone_refuses_fetches_in_the_way_of_the_version() {
+fn unloaded_coordinator_fails_fetches_in_each_versions_format() {
     let mut harness = Harness::new();
     drop(harness.coordinator.unload());
     let request = fetch_of("g", "t0");
@@ -295,7 +295,7 @@ fn offsets_of_topics_that_are_not_consumed_can_be_deleted() {
     let none = ErrorCode::None;
     assert_eq!(delete_offsets(&mut harness, "g", "t0", 0), (none, Some(ErrorCode::GroupSubscribedToTopic)));
     assert_eq!(delete_offsets(&mut harness, "g", "t1", 0), (none, Some(none)));
-    assert_eq!(delete_offsets(&mut harness, "g", "t1", 0), (none, Some(none)), "again does no harm");
+    assert_eq!(delete_offsets(&mut harness, "g", "t1", 0), (none, Some(none)), "deletion is idempotent");
     let unknown = ErrorCode::UnknownTopicOrPartition;
     assert_eq!(delete_offsets(&mut harness, "g", "missing", 0), (none, Some(unknown)));
     assert_eq!((harness.fetched("g", "t0", 0), harness.fetched("g", "t1", 0)), (5, -1));
@@ -307,7 +307,7 @@ fn offsets_of_topics_that_are_not_consumed_can_be_deleted() {
 }
 
 #[test]
-fn of_members_that_are_no_consumers_nothing_is_known() {
+fn offsets_of_an_active_non_consumer_group_cannot_be_deleted() {
     let mut harness = Harness::new();
     let join = Join { protocol_type: "connect", ..Join::default() };
     let (request, member) = harness.send_new(&join);

@@ -14,11 +14,11 @@ const STATIC: Join<'static> = Join {
     rebalance_timeout_ms: 60_000,
 };
 
-/// A stable group of the instances `one`, which leads, and `two`; gives their member ids.
+/// Creates a stable group of the instances `one` (the leader) and `two`, and returns their member ids.
 fn stable_pair(harness: &mut Harness) -> Vec<String> {
     let one = harness.send_join(&STATIC);
     let two = harness.send_join(&Join { instance: Some("two"), ..STATIC });
-    assert!(harness.answer(one).is_none(), "a static member needs no handshake");
+    assert!(harness.answer(one).is_none(), "a static member gets no MEMBER_ID_REQUIRED");
     harness.advance(9_000);
     let members = vec![harness.joined(one).member_id, harness.joined(two).member_id];
     assert!(members[0].starts_with("one-"));
@@ -28,7 +28,7 @@ fn stable_pair(harness: &mut Harness) -> Vec<String> {
 }
 
 #[test]
-fn a_static_member_comes_back_to_its_place_without_a_rebalance() {
+fn restarted_static_member_rejoins_without_a_rebalance() {
     let mut harness = Harness::new();
     let members = stable_pair(&mut harness);
     harness.commits_at_once = false;
@@ -43,7 +43,7 @@ fn a_static_member_comes_back_to_its_place_without_a_rebalance() {
     assert_eq!(
         harness.heartbeat_as("g", 1, &members[1], Some("two")),
         ErrorCode::FencedInstanceId,
-        "the member that it was is fenced"
+        "the old member id is fenced"
     );
     let sync = harness.send_sync("g", 1, &response.member_id, &[]);
     assert_eq!(harness.synced(sync).assignment, format!("part of {}", members[1]).into_bytes());
@@ -52,7 +52,7 @@ fn a_static_member_comes_back_to_its_place_without_a_rebalance() {
 }
 
 #[test]
-fn a_leader_that_comes_back_is_told_not_to_assign_anew() {
+fn restarted_static_leader_skips_the_assignment() {
     let mut harness = Harness::new();
     let members = stable_pair(&mut harness);
     let back = harness.send_join(&STATIC);
@@ -61,7 +61,7 @@ fn a_leader_that_comes_back_is_told_not_to_assign_anew() {
     assert!(response.skip_assignment);
     assert_eq!(response.members.len(), 2);
 
-    // Below version 9 it must not take itself for the leader.
+    // Before version 9 it must not consider itself the leader.
     harness.api_version = 8;
     let back = harness.send_join(&STATIC);
     let older = harness.joined(back);
@@ -69,14 +69,14 @@ fn a_leader_that_comes_back_is_told_not_to_assign_anew() {
     assert_ne!(older.leader, older.member_id);
     assert!(older.members.is_empty() && !older.skip_assignment);
     assert_ne!(older.member_id, members[0]);
-    // It leads all the same: joining again with its id starts a rebalance.
+    // It is still the leader: rejoining with its id starts a rebalance.
     let again = harness.send_join(&Join { member_id: &older.member_id, ..STATIC });
     assert!(harness.answer(again).is_none());
     assert_eq!(harness.state("g"), "PreparingRebalance");
 }
 
 #[test]
-fn a_replacement_that_cannot_be_written_is_undone() {
+fn replacement_is_rolled_back_if_its_write_fails() {
     let mut harness = Harness::new();
     let members = stable_pair(&mut harness);
     harness.append_error = Some(ErrorCode::NotLeaderOrFollower);
@@ -85,14 +85,14 @@ fn a_replacement_that_cannot_be_written_is_undone() {
     assert_eq!(harness.heartbeat_as("g", 1, &members[0], Some("one")), ErrorCode::None);
     let sync = harness.send_sync("g", 1, &members[0], &[]);
     assert_eq!(harness.synced(sync).assignment, format!("part of {}", members[0]).into_bytes());
-    // It leads again, too.
+    // The old member is the leader again, too.
     let again = harness.send_join(&Join { member_id: &members[0], ..STATIC });
     assert!(harness.answer(again).is_none());
     assert_eq!(harness.state("g"), "PreparingRebalance");
 }
 
 #[test]
-fn a_replacement_is_watched_however_long_its_record_takes() {
+fn replacement_has_a_session_timer_even_if_its_write_is_slow() {
     let mut harness = Harness::new();
     let members = stable_pair(&mut harness);
     for is_committed_late in [true, false] {
@@ -112,13 +112,13 @@ fn a_replacement_is_watched_however_long_its_record_takes() {
         }
         assert_eq!(harness.state("g"), "Stable");
     }
-    // It never sends a heartbeat, and its session ends.
+    // It never sends a heartbeat, so its session expires.
     harness.advance(6_000);
     assert_eq!(harness.state("g"), "PreparingRebalance");
 }
 
 #[test]
-fn a_replacement_that_changes_the_chosen_protocol_means_a_rebalance() {
+fn replacement_that_changes_the_selected_protocol_triggers_a_rebalance() {
     let mut harness = Harness::new();
     let both: &[(&str, &[u8])] = &[("range", b""), ("sticky", b"")];
     let one = harness.send_join(&Join { protocols: both, ..STATIC });
@@ -132,7 +132,7 @@ fn a_replacement_that_changes_the_chosen_protocol_means_a_rebalance() {
 }
 
 #[test]
-fn a_replacement_during_a_rebalance_takes_over_who_waits() {
+fn replacement_during_a_rebalance_fences_the_parked_join() {
     let mut harness = Harness::new();
     let members = stable_pair(&mut harness);
     let waiting = harness.send_join(&Join { member_id: &members[0], ..STATIC });
@@ -149,7 +149,7 @@ fn a_replacement_during_a_rebalance_takes_over_who_waits() {
 }
 
 #[test]
-fn a_replacement_while_members_sync_means_a_rebalance() {
+fn replacement_during_the_sync_phase_triggers_a_rebalance() {
     let mut harness = Harness::new();
     harness.send_join(&STATIC);
     let two = harness.send_join(&Join { instance: Some("two"), ..STATIC });
@@ -163,14 +163,14 @@ fn a_replacement_while_members_sync_means_a_rebalance() {
 }
 
 #[test]
-fn a_replacement_syncs_in_the_place_of_whom_it_replaces() {
+fn replacement_syncs_instead_of_the_replaced_member() {
     let mut harness = Harness::new();
     let join = Join { rebalance_timeout_ms: 8_000, session_timeout_ms: 60_000, ..STATIC };
     let one = harness.send_join(&join);
     harness.send_join(&Join { instance: Some("two"), ..join.clone() });
     harness.advance(6_000);
     let one = harness.joined(one).member_id;
-    // Instance two is gone before it has synced, and another comes for it.
+    // Instance two restarts before it has synced.
     let sync = harness.send_sync("g", 1, &one, &[(&one, "all")]);
     assert_eq!(harness.synced(sync).error_code, 0);
     let back = harness.send_join(&Join { instance: Some("two"), ..join });
@@ -178,11 +178,11 @@ fn a_replacement_syncs_in_the_place_of_whom_it_replaces() {
     let sync = harness.send_sync("g", 1, &two, &[]);
     assert_eq!(harness.synced(sync).error_code, 0);
     harness.advance(20_000);
-    assert_eq!(harness.state("g"), "Stable", "nobody is late");
+    assert_eq!(harness.state("g"), "Stable", "no member missed the sync timeout");
 }
 
 #[test]
-fn whoever_uses_a_taken_instance_is_fenced() {
+fn member_with_another_members_instance_id_is_fenced() {
     let mut harness = Harness::new();
     let members = stable_pair(&mut harness);
     let wrong = harness.send_join(&Join { member_id: &members[0], instance: Some("two"), ..STATIC });
@@ -196,7 +196,7 @@ fn whoever_uses_a_taken_instance_is_fenced() {
 }
 
 #[test]
-fn a_static_member_is_put_out_by_its_instance_alone() {
+fn static_member_can_be_removed_by_instance_id_alone() {
     let mut harness = Harness::new();
     let members = stable_pair(&mut harness);
     let leave = harness.send_leave("g", &[("", Some("two"))]);
@@ -207,12 +207,12 @@ fn a_static_member_is_put_out_by_its_instance_alone() {
 }
 
 #[test]
-fn a_static_member_keeps_its_place_through_a_rebalance_that_it_misses() {
+fn static_member_stays_in_the_group_if_it_misses_a_rebalance() {
     let mut harness = Harness::new();
     let members = stable_pair(&mut harness);
     let join = Join { member_id: &members[0], session_timeout_ms: 120_000, ..STATIC };
     let two = Join { member_id: &members[1], instance: Some("two"), session_timeout_ms: 120_000, ..STATIC };
-    // Both take long sessions over into generation 2.
+    // Both members enter generation 2 with long sessions.
     let first = harness.send_join(&join);
     harness.send_join(&two);
     assert_eq!(harness.joined(first).generation_id, 2);
@@ -221,7 +221,7 @@ fn a_static_member_keeps_its_place_through_a_rebalance_that_it_misses() {
     let first = harness.send_join(&join);
     harness.advance(60_000);
     let response = harness.joined(first);
-    assert_eq!((response.generation_id, response.members.len()), (3, 2), "it is still assigned to");
+    assert_eq!((response.generation_id, response.members.len()), (3, 2), "the absent member is still listed");
     let sync = harness.send_sync("g", 3, &members[0], &[(&members[0], "a"), (&members[1], "b")]);
     assert_eq!(harness.synced(sync).error_code, 0);
     let sync = harness.send_sync("g", 3, &members[1], &[]);
@@ -229,7 +229,7 @@ fn a_static_member_keeps_its_place_through_a_rebalance_that_it_misses() {
 }
 
 #[test]
-fn a_group_of_static_members_that_are_all_away_waits_for_them() {
+fn group_waits_if_all_its_static_members_are_offline() {
     let mut harness = Harness::new();
     let members = stable_pair(&mut harness);
     let join = Join { session_timeout_ms: 600_000, rebalance_timeout_ms: 20_000, ..STATIC };
@@ -237,7 +237,7 @@ fn a_group_of_static_members_that_are_all_away_waits_for_them() {
         harness.send_join(&Join { member_id: id, instance: Some(instance), ..join.clone() });
     }
     harness.settle("g", 2, &members);
-    // A dynamic member comes and goes, and nobody joins again.
+    // A dynamic member joins and leaves, and no static member rejoins.
     let (request, passing) = harness.send_new(&Join { rebalance_timeout_ms: 20_000, ..Join::default() });
     harness.send_leave("g", &[(&passing, None)]);
     assert_eq!(harness.joined(request).error_code, ErrorCode::UnknownMemberId.code());

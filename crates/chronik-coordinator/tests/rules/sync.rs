@@ -11,7 +11,7 @@ fn sync_error(harness: &mut Harness, generation: i32, member: &str) -> ErrorCode
 }
 
 #[test]
-fn a_sync_must_come_from_a_member_of_the_generation() {
+fn sync_must_come_from_a_member_of_the_generation() {
     let mut harness = Harness::new();
     assert_eq!(sync_error(&mut harness, 1, "who"), ErrorCode::UnknownMemberId);
     let members = harness.stable_group("g", 2);
@@ -20,7 +20,7 @@ fn a_sync_must_come_from_a_member_of_the_generation() {
     assert_eq!(sync_error(&mut harness, 2, &members[0]), ErrorCode::IllegalGeneration);
     let id = harness.send_sync("", 1, &members[0], &[]);
     assert_eq!(harness.synced(id).error_code, ErrorCode::InvalidGroupId.code());
-    // In a stable group it gets its part again.
+    // In a stable group the member gets its assignment again.
     let id = harness.send_sync("g", 1, &members[1], &[]);
     assert_eq!(harness.synced(id).assignment, format!("part of {}", members[1]).into_bytes());
 
@@ -54,7 +54,7 @@ fn from_version_5_on_a_sync_must_name_the_groups_protocol() {
 }
 
 #[test]
-fn followers_wait_for_the_leader_and_its_record() {
+fn followers_wait_until_the_leaders_assignment_is_committed() {
     let mut harness = Harness::new();
     let (first, leader) = harness.send_new(&Join::default());
     let (_, follower) = harness.send_new(&Join::default());
@@ -70,13 +70,13 @@ fn followers_wait_for_the_leader_and_its_record() {
     harness.commit_all();
     assert_eq!(&harness.synced(follower_sync).assignment[..], b"all");
     let response = harness.synced(leader_sync);
-    assert!(response.assignment.is_empty(), "whoever the leader leaves out owns nothing");
+    assert!(response.assignment.is_empty(), "an omitted member gets an empty assignment");
     assert_eq!(response.protocol_name.as_deref(), Some("range"));
     assert_eq!(harness.state("g"), "Stable");
 }
 
 #[test]
-fn an_assignment_that_cannot_be_written_means_another_rebalance() {
+fn failed_assignment_write_triggers_another_rebalance() {
     for (append_error, answer) in [
         (ErrorCode::NotEnoughReplicas, ErrorCode::CoordinatorNotAvailable),
         (ErrorCode::NotLeaderOrFollower, ErrorCode::NotCoordinator),
@@ -99,7 +99,7 @@ fn an_assignment_that_cannot_be_written_means_another_rebalance() {
 }
 
 #[test]
-fn an_assignment_that_is_not_committed_in_time_is_given_up() {
+fn assignment_not_committed_in_time_is_abandoned() {
     let mut harness = Harness::new();
     let (_, leader) = harness.send_new(&Join::default());
     harness.advance(3_000);
@@ -110,7 +110,7 @@ fn an_assignment_that_is_not_committed_in_time_is_given_up() {
     harness.advance(1);
     assert_eq!(harness.synced(sync).error_code, ErrorCode::CoordinatorNotAvailable.code());
     assert_eq!(harness.state("g"), "PreparingRebalance");
-    // When it is committed after all, the group has moved on.
+    // A late commit changes nothing, because the next rebalance has started.
     harness.commit_all();
     assert_eq!(harness.state("g"), "PreparingRebalance");
     harness.commits_at_once = true;
@@ -119,7 +119,7 @@ fn an_assignment_that_is_not_committed_in_time_is_given_up() {
 }
 
 #[test]
-fn whoever_does_not_sync_in_time_is_put_out() {
+fn member_that_does_not_sync_in_time_is_evicted() {
     let mut harness = Harness::new();
     let join = Join { rebalance_timeout_ms: 8_000, ..Join::default() };
     let (_, leader) = harness.send_new(&join);
@@ -136,7 +136,7 @@ fn whoever_does_not_sync_in_time_is_put_out() {
 }
 
 #[test]
-fn a_leader_that_does_not_sync_is_replaced() {
+fn leader_that_does_not_sync_is_replaced() {
     let mut harness = Harness::new();
     let join = Join { rebalance_timeout_ms: 8_000, session_timeout_ms: 60_000, ..Join::default() };
     let (_, leader) = harness.send_new(&join);
@@ -152,7 +152,7 @@ fn a_leader_that_does_not_sync_is_replaced() {
 }
 
 #[test]
-fn a_rebalance_during_the_sync_phase_sends_everyone_back() {
+fn rebalance_during_the_sync_phase_fails_parked_syncs() {
     let mut harness = Harness::new();
     let (_, leader) = harness.send_new(&Join::default());
     let (_, follower) = harness.send_new(&Join::default());
@@ -167,7 +167,7 @@ fn a_rebalance_during_the_sync_phase_sends_everyone_back() {
 }
 
 #[test]
-fn a_sync_that_is_repeated_replaces_the_first() {
+fn retried_sync_replaces_the_first() {
     let mut harness = Harness::new();
     let (_, leader) = harness.send_new(&Join::default());
     harness.advance(3_000);
@@ -175,7 +175,7 @@ fn a_sync_that_is_repeated_replaces_the_first() {
     let first = harness.send_sync("g", 1, &leader, &[(&leader, "all")]);
     let second = harness.send_sync("g", 1, &leader, &[(&leader, "all")]);
     assert_eq!(harness.synced(first).error_code, ErrorCode::RebalanceInProgress.code());
-    assert_eq!(harness.appended.len(), 1, "one assignment a generation");
+    assert_eq!(harness.appended.len(), 1, "one assignment per generation");
     harness.commit_all();
     assert_eq!(&harness.synced(second).assignment[..], b"all");
 }

@@ -1,4 +1,4 @@
-//! Offsets that are committed with a transaction. The points are those of what clones get wrong.
+//! Offsets that are committed as part of a transaction.
 
 use chronik_coordinator::{Coordinator as _, Producer, Response};
 use chronik_protocol::messages::TxnOffsetCommitRequest;
@@ -14,7 +14,7 @@ const PRODUCER: Producer = Producer { id: ProducerId(7), epoch: ProducerEpoch(0)
 const COMMIT: EndTxnMarker = EndTxnMarker { control_type: ControlType::Commit, coordinator_epoch: 3 };
 const ABORT: EndTxnMarker = EndTxnMarker { control_type: ControlType::Abort, coordinator_epoch: 3 };
 
-/// A commit of partition 0 of `t0`, for a member of a generation or for nobody.
+/// Commits partition 0 of `t0` in a transaction, with or without a member and generation.
 fn commit(harness: &mut Harness, offset: i64, generation_id: i32, member_id: &str) -> ErrorCode {
     let context = harness.context_v(3);
     let request = TxnOffsetCommitRequest {
@@ -49,9 +49,9 @@ fn end(harness: &mut Harness, marker: EndTxnMarker) {
     assert_eq!(harness.answer(context.request_id), Some(&Response::Ended(ErrorCode::None)));
 }
 
-/// Points 28 and 38.
+/// A repeated commit or marker changes nothing.
 #[test]
-fn offsets_of_a_transaction_are_seen_with_its_end() {
+fn transactional_offsets_are_visible_only_after_a_commit_marker() {
     let mut harness = Harness::new();
     for _ in 0..2 {
         assert_eq!(commit(&mut harness, 5, -1, ""), ErrorCode::None);
@@ -66,9 +66,9 @@ fn offsets_of_a_transaction_are_seen_with_its_end() {
     assert_eq!(harness.fetched("g", "t0", 0), 5);
 }
 
-/// Point 38, while a shard loads.
+/// An offset without a marker is still pending after a load.
 #[test]
-fn a_load_knows_which_offsets_wait_for_their_transaction() {
+fn replay_restores_pending_transactional_offsets() {
     let mut harness = Harness::new();
     commit(&mut harness, 5, -1, "");
     for (marker, offset) in [(None, -1), (Some(ABORT), -1), (Some(COMMIT), 5)] {
@@ -85,25 +85,25 @@ fn a_load_knows_which_offsets_wait_for_their_transaction() {
     }
 }
 
-/// Point 40 (KIP-447).
+/// KIP-447.
 #[test]
-fn members_of_an_old_generation_commit_nothing() {
+fn stale_member_cannot_commit_transactional_offsets() {
     let mut harness = Harness::new();
     assert_eq!(commit(&mut harness, 5, 3, "gone"), ErrorCode::IllegalGeneration);
     let members = harness.stable_group("g", 1);
     assert_eq!(commit(&mut harness, 5, 0, &members[0]), ErrorCode::IllegalGeneration);
     assert_eq!(commit(&mut harness, 5, 1, "stranger"), ErrorCode::UnknownMemberId);
     assert_eq!(commit(&mut harness, 5, 1, &members[0]), ErrorCode::None);
-    assert_eq!(commit(&mut harness, 5, -1, ""), ErrorCode::None, "a producer that knows no members");
-    // The group waits for its assignment, and takes what was worked off before.
+    assert_eq!(commit(&mut harness, 5, -1, ""), ErrorCode::None, "a producer without group metadata");
+    // While the group waits for its assignment, it accepts offsets of records that were already processed.
     harness.send_join(&Join { member_id: &members[0], ..Join::default() });
     assert_eq!(harness.state("g"), "CompletingRebalance");
     assert_eq!(commit(&mut harness, 6, 2, &members[0]), ErrorCode::None);
 }
 
-/// Point 41.
+/// Otherwise the commit marker would find no offsets to apply.
 #[test]
-fn a_group_with_an_open_transaction_does_not_expire() {
+fn group_with_an_open_transaction_does_not_expire() {
     let mut harness = Harness::new();
     commit(&mut harness, 5, -1, "");
     let retention_ms = u64::try_from(harness.config.offsets_retention_ms).unwrap();
@@ -113,9 +113,9 @@ fn a_group_with_an_open_transaction_does_not_expire() {
     assert_eq!(harness.fetched("g", "t0", 0), 5);
 }
 
-/// Point 1, for offsets.
+/// The offset counterpart of a delayed `EndTxn` (KAFKA-17754).
 #[test]
-fn offsets_that_come_late_do_not_take_the_group_back() {
+fn delayed_transactional_commit_does_not_rewind_the_group() {
     let mut harness = Harness::new();
     let mut send = |connection, producer_epoch| {
         let mut context = harness.context_v(3);
@@ -133,7 +133,7 @@ fn offsets_that_come_late_do_not_take_the_group_back() {
         harness.answer(context.request_id) == Some(&Response::Overtaken)
     };
     assert_eq!([send(3, 0), send(4, 0), send(3, 0), send(4, 0)], [false, false, true, false]);
-    // Whoever takes over may have an older connection.
+    // The producer that takes over may have an older connection.
     assert_eq!([send(2, 1), send(1, 1)], [false, true]);
 }
 

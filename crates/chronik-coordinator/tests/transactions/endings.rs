@@ -1,4 +1,4 @@
-//! A transaction that is to end ends, whatever becomes of its coordinator, and once.
+//! A decided transaction completes exactly once, even across coordinator failovers.
 
 use std::collections::BTreeSet;
 
@@ -8,9 +8,9 @@ use crate::harness::{
     COMPLETE_ABORT, COMPLETE_COMMIT, EMPTY, Harness, ONGOING, PREPARE_COMMIT, TIMEOUT_MS, value,
 };
 
-/// Point 2.
+/// The client retries because the response was lost.
 #[test]
-fn an_end_whose_answer_was_lost_is_answered_the_same_again_also_by_the_next_coordinator() {
+fn retried_end_txn_gets_the_same_response_even_after_a_failover() {
     for version in [4, 5] {
         let mut harness = Harness::new();
         let producer = harness.init(None).unwrap();
@@ -24,7 +24,7 @@ fn an_end_whose_answer_was_lost_is_answered_the_same_again_also_by_the_next_coor
 
 /// The same for `InitProducerId`: Kafka's next coordinator fences the client instead (KAFKA-20357).
 #[test]
-fn a_producer_that_goes_on_is_given_its_epoch_again_also_by_the_next_coordinator() {
+fn retried_epoch_bump_gets_the_same_epoch_even_after_a_failover() {
     let mut harness = Harness::new();
     let first = harness.init(None).unwrap();
     let next = harness.init(Some(first)).unwrap();
@@ -34,9 +34,9 @@ fn a_producer_that_goes_on_is_given_its_epoch_again_also_by_the_next_coordinator
     assert_eq!(harness.init(Some(first)), Ok(next));
 }
 
-/// Point 11.
+/// A coordinator may fail between the decision and the last marker.
 #[test]
-fn each_coordinator_goes_on_with_an_end_until_all_markers_are_placed() {
+fn each_new_coordinator_resumes_writing_markers() {
     let mut harness = Harness::new();
     let producer = harness.init(None).unwrap();
     harness.add(3, producer, 0).unwrap();
@@ -48,12 +48,12 @@ fn each_coordinator_goes_on_with_an_end_until_all_markers_are_placed() {
         harness.fail_over();
         let markers = harness.markers.pop().unwrap();
         assert!(markers.commits);
-        assert_eq!(markers.partitions.iter().count(), 2, "nobody remembers which have arrived");
+        assert_eq!(markers.partitions.iter().count(), 2, "progress is not persisted");
         assert_eq!(harness.state().0, PREPARE_COMMIT);
         numbers.insert(markers.number);
         harness.markers.push(markers);
     }
-    assert_eq!(numbers.len(), 1, "it is one end");
+    assert_eq!(numbers.len(), 1, "the markers keep their number");
     let markers = harness.markers.pop().unwrap();
     let effects = harness.coordinator.markers_placed(harness.now, markers.number, &markers.partitions);
     harness.carry_out(effects);
@@ -61,7 +61,7 @@ fn each_coordinator_goes_on_with_an_end_until_all_markers_are_placed() {
 }
 
 #[test]
-fn an_end_that_cannot_be_written_down_is_written_later() {
+fn failed_completion_write_is_retried() {
     let mut harness = Harness::new();
     let producer = harness.init(None).unwrap();
     harness.add(3, producer, 0).unwrap();
@@ -74,9 +74,9 @@ fn an_end_that_cannot_be_written_down_is_written_later() {
     assert_eq!(harness.state().0, COMPLETE_COMMIT);
 }
 
-/// Point 29.
+/// A client cannot know whether a partition was added, so it may abort an empty transaction.
 #[test]
-fn an_abort_of_nothing_is_served_and_a_commit_of_nothing_is_not() {
+fn empty_transaction_can_be_aborted_but_not_committed() {
     let mut harness = Harness::new();
     let producer = harness.init(None).unwrap();
     assert_eq!(harness.end(5, producer, true), Err(InvalidTxnState));
@@ -85,9 +85,9 @@ fn an_abort_of_nothing_is_served_and_a_commit_of_nothing_is_not() {
     assert_eq!(harness.state(), (COMPLETE_ABORT, next));
 }
 
-/// librdkafka may wait in `send_offsets_to_transaction` for a broker that is gone, until one of its connections ends.
+/// librdkafka may wait in `send_offsets_to_transaction` for a dead broker until one of its connections closes.
 #[test]
-fn the_connection_of_a_producer_ends_where_its_transaction_does_or_moves_without_it() {
+fn producers_connection_is_closed_on_timeout_or_failover_of_an_open_transaction() {
     let mut harness = Harness::new();
     harness.connection = 5;
     let producer = harness.init(None).unwrap();
@@ -101,7 +101,7 @@ fn the_connection_of_a_producer_ends_where_its_transaction_does_or_moves_without
     assert_eq!(harness.ended_connections, [0; 0]);
     harness.advance(1);
     assert_eq!((harness.state().0, &*harness.ended_connections), (COMPLETE_ABORT, &[6][..]));
-    // Who takes over knows of none, so that it ends with the coordinator before.
+    // The next coordinator does not know the connection, so the previous one closes it.
     let producer = harness.init(None).unwrap();
     harness.fail_over();
     assert_eq!(harness.ended_connections, [6], "no transaction is open");
@@ -112,25 +112,25 @@ fn the_connection_of_a_producer_ends_where_its_transaction_does_or_moves_without
     assert_eq!((harness.state().0, harness.ended_connections.len()), (COMPLETE_ABORT, 2));
 }
 
-/// Points 7 and 8.
+/// The abort bumps the epoch once, and the producer can recover with `InitProducerId`.
 #[test]
-fn a_transaction_that_takes_too_long_is_aborted_and_its_producer_fenced() {
+fn timed_out_transaction_is_aborted_and_its_producer_fenced() {
     for (end, add) in [(4, 3), (5, 5)] {
         let mut harness = Harness::new();
         let producer = harness.init(None).unwrap();
         harness.add(add, producer, 0).unwrap();
         harness.advance(TIMEOUT_MS.unsigned_abs().into());
-        assert_eq!(harness.state(), (COMPLETE_ABORT, (producer.0, 1)), "the epoch is raised once");
+        assert_eq!(harness.state(), (COMPLETE_ABORT, (producer.0, 1)), "the epoch is bumped once");
         assert_eq!(harness.end(end, producer, true), Err(ProducerFenced));
         assert_eq!(harness.add(3, producer, 0), Err(ProducerFenced));
-        // The client may go on, since nobody has taken over.
+        // The client may continue, because no other producer has taken over.
         assert_eq!(harness.init(Some(producer)), Ok((producer.0, 1)));
     }
 }
 
-/// Point 45.
+/// A failover neither restarts nor shortens the timeout.
 #[test]
-fn after_a_load_a_transaction_has_what_is_left_of_its_time() {
+fn loaded_transaction_keeps_its_remaining_time() {
     let mut harness = Harness::new();
     let producer = harness.init(None).unwrap();
     harness.add(3, producer, 0).unwrap();
@@ -140,7 +140,7 @@ fn after_a_load_a_transaction_has_what_is_left_of_its_time() {
     assert_eq!(harness.state().0, ONGOING);
     harness.advance(1);
     assert_eq!(harness.state().0, COMPLETE_ABORT);
-    // By another clock it may have begun tomorrow.
+    // By the previous coordinator's clock, it may have started in the future.
     let mut begun = value(ONGOING, 5);
     begun.transaction_start_timestamp_ms += 86_400_000;
     let mut harness = Harness::with(&begun);
@@ -148,16 +148,16 @@ fn after_a_load_a_transaction_has_what_is_left_of_its_time() {
     assert_eq!(harness.state().0, COMPLETE_ABORT);
 }
 
-/// Point 4.
+/// Epochs can run out in `EndTxn`, in a timeout abort and in `InitProducerId`.
 #[test]
-fn an_id_whose_epochs_are_used_up_goes_on_with_another_producer_id() {
+fn exhausted_epoch_rotates_the_producer_id() {
     let last = i16::MAX - 1;
     let mut harness = Harness::with(&value(ONGOING, last));
     let next = harness.end(5, (7, last), true).unwrap();
     assert_ne!(next.0, 7);
     assert_eq!(next.1, 0);
     assert_eq!(harness.state(), (COMPLETE_COMMIT, next));
-    assert_eq!(harness.end(5, (7, last), true), Ok(next), "its answer may have been lost");
+    assert_eq!(harness.end(5, (7, last), true), Ok(next), "a retry gets the same response");
 
     let mut harness = Harness::with(&value(ONGOING, last));
     harness.advance(TIMEOUT_MS.unsigned_abs().into());
@@ -171,7 +171,7 @@ fn an_id_whose_epochs_are_used_up_goes_on_with_another_producer_id() {
     assert_ne!(after_init.0, 7);
 }
 
-/// Point 44: the level of the cluster changes nothing for a transaction that has begun.
+/// The client's request version decides, not the cluster's `transaction.version`.
 #[test]
 fn markers_carry_the_epoch_that_their_client_expects() {
     for (version, add, epoch, transaction_version) in [(4, 3, 0, 0), (5, 5, 1, 2)] {
@@ -187,7 +187,7 @@ fn markers_carry_the_epoch_that_their_client_expects() {
 }
 
 #[test]
-fn a_wall_clock_that_jumps_moves_no_timeout() {
+fn wall_clock_jump_does_not_affect_the_timeout() {
     for jump_ms in [86_400_000, -86_400_000] {
         let mut harness = Harness::new();
         let producer = harness.init(None).unwrap();

@@ -1,16 +1,16 @@
-//! Ids that nobody uses are forgotten, and no others.
+//! Only unused transactional ids expire.
 
 use chronik_types::ErrorCode::InvalidProducerIdMapping;
 
 use crate::harness::{Harness, ID, ONGOING, PREPARE_COMMIT};
 
-/// `transactional.id.expiration.ms`, and the time between two looks.
+/// `transactional.id.expiration.ms`, and the interval of the expiry check.
 const EXPIRATION_MS: u64 = 604_800_000;
 const LOOK_MS: u64 = 3_600_000;
 
-/// Point 9.
+/// The producer must initialize again, and gets a new producer id.
 #[test]
-fn an_id_that_has_expired_is_unknown_to_whoever_still_uses_it() {
+fn expired_id_is_unknown_to_its_old_producer() {
     let mut harness = Harness::new();
     let producer = harness.init(None).unwrap();
     harness.advance(EXPIRATION_MS - 1);
@@ -20,12 +20,12 @@ fn an_id_that_has_expired_is_unknown_to_whoever_still_uses_it() {
     assert_eq!(harness.add(3, producer, 0), Err(InvalidProducerIdMapping));
     assert_eq!(harness.end(4, producer, true), Err(InvalidProducerIdMapping));
     let next = harness.init(None).unwrap();
-    assert_ne!(next.0, producer.0, "nobody remembers the epochs of the first");
+    assert_ne!(next.0, producer.0, "the old id's epoch is lost");
 }
 
-/// Point 10.
+/// Only the id's record lists the partitions that still need markers.
 #[test]
-fn an_id_with_anything_open_never_expires_and_a_tombstone_on_its_way_is_waited_for() {
+fn incomplete_transaction_never_expires_and_requests_wait_for_a_pending_tombstone() {
     let mut harness = Harness::new();
     let producer = harness.init(None).unwrap();
     harness.add(3, producer, 0).unwrap();
@@ -37,7 +37,7 @@ fn an_id_with_anything_open_never_expires_and_a_tombstone_on_its_way_is_waited_f
     harness.commits_at_once = false;
     harness.advance(EXPIRATION_MS + LOOK_MS);
     let init = harness.send_init(5, None);
-    assert!(!harness.answers.contains_key(&init), "{ID} may be forgotten with the next commit");
+    assert!(!harness.answers.contains_key(&init), "{ID} has a pending tombstone");
     harness.commits_at_once = true;
     harness.commit_all();
     let next = harness.answer(init).unwrap();

@@ -1,23 +1,23 @@
-//! Of all who use a transactional id only the last can write.
+//! Only the newest producer of a transactional id can write.
 
 use chronik_types::ErrorCode::{ConcurrentTransactions, CoordinatorNotAvailable, ProducerFenced};
 
 use crate::harness::{COMPLETE_ABORT, Harness, ONGOING, PATIENCE_MS};
 
 #[test]
-fn whoever_begins_ends_the_transaction_of_the_one_before() {
+fn new_producer_aborts_its_predecessors_transaction() {
     let mut harness = Harness::new();
     let old = harness.init(None).unwrap();
     harness.add(3, old, 0).unwrap();
     let new = harness.init(None).unwrap();
-    assert_eq!(new, (old.0, 2), "the epoch between keeps the old one out, and is given to nobody");
+    assert_eq!(new, (old.0, 2), "epoch 1 only fences the old producer");
     assert_eq!(harness.add(3, old, 0), Err(ProducerFenced));
     harness.add(3, new, 0).unwrap();
 }
 
-/// Point 5.
+/// Otherwise repeated failures would exhaust the epochs.
 #[test]
-fn a_fence_that_cannot_be_written_uses_no_epoch() {
+fn failed_fencing_write_consumes_no_epoch() {
     let mut harness = Harness::new();
     let old = harness.init(None).unwrap();
     harness.add(3, old, 0).unwrap();
@@ -35,9 +35,9 @@ fn a_fence_that_cannot_be_written_uses_no_epoch() {
     assert_eq!(harness.init(None), Ok((old.0, 2)));
 }
 
-/// Point 6.
+/// The requests wait for each other's writes.
 #[test]
-fn of_two_that_begin_at_once_no_two_have_the_same_epoch() {
+fn concurrent_initializations_get_distinct_epochs() {
     let mut harness = Harness::new();
     harness.commits_at_once = false;
     let asked: Vec<_> = (0..3).map(|_| harness.send_init(5, None)).collect();
@@ -48,9 +48,9 @@ fn of_two_that_begin_at_once_no_two_have_the_same_epoch() {
     assert_eq!(epochs, [0, 1, 2]);
 }
 
-/// Point 3: a client that has just been given another producer id is not fenced by its own past.
+/// A client that has just received a new producer id must not be fenced by its old state.
 #[test]
-fn a_transition_under_way_is_looked_at_before_producer_and_epoch() {
+fn pending_transition_is_checked_before_producer_and_epoch() {
     let last = i16::MAX - 1;
     let mut harness = Harness::with(&crate::harness::value(ONGOING, last));
     harness.places_at_once = false;
@@ -58,13 +58,13 @@ fn a_transition_under_way_is_looked_at_before_producer_and_epoch() {
     harness.commits_at_once = false;
     harness.place_all();
     let add = harness.send_add(5, next, 0);
-    assert!(!harness.answers.contains_key(&add), "the record with the new id is on its way");
+    assert!(!harness.answers.contains_key(&add), "the record with the new id is uncommitted");
     harness.commit_all();
     harness.answer(add).unwrap();
 }
 
 #[test]
-fn a_fenced_producer_that_ends_again_is_not_given_the_epoch_of_its_successor() {
+fn fenced_producers_end_txn_does_not_get_its_successors_epoch() {
     let mut harness = Harness::new();
     let old = harness.init(None).unwrap();
     let new = harness.init(None).unwrap();
@@ -73,15 +73,15 @@ fn a_fenced_producer_that_ends_again_is_not_given_the_epoch_of_its_successor() {
     assert_eq!(harness.end(5, old, false), Err(ProducerFenced));
 }
 
-/// On Kafka 4.3.1 it aborts that transaction, and both are fenced.
+/// Kafka 4.3.1 aborts that transaction, which fences both producers.
 #[test]
-fn a_fenced_producer_that_goes_on_leaves_the_transaction_of_its_successor_alone() {
+fn fenced_producers_init_does_not_abort_its_successors_transaction() {
     let mut harness = Harness::new();
     let old = harness.init(None).unwrap();
     let new = harness.init(None).unwrap();
     harness.add(3, new, 0).unwrap();
     assert_eq!(harness.init(Some(old)), Err(ProducerFenced));
     assert_eq!(harness.state(), (ONGOING, new));
-    // Who has it open may still abort it in this way, and goes on.
+    // The transaction's own producer may still abort it this way, and continue.
     assert_eq!(harness.init(Some(new)), Ok((new.0, new.1 + 1)));
 }

@@ -1,5 +1,5 @@
-//! A broker around one transaction coordinator, reduced to a log and a clock. Producer ids are given out at once, and markers
-//! are placed at once, unless a test keeps them back.
+//! A minimal broker for one transaction coordinator: an in-memory log and a manual clock. Producer ids are allocated
+//! immediately, and so are markers written, unless a test holds them back.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -21,9 +21,9 @@ use chronik_types::{ErrorCode, MonotonicMs, Now, Offset, ProducerId, TimestampMs
 pub(crate) const START_MS: i64 = 1_700_000_000_000;
 /// The one transactional id of most tests.
 pub(crate) const ID: &str = "payments";
-/// What producers ask for, in milliseconds.
+/// The transaction timeout that producers request, in milliseconds.
 pub(crate) const TIMEOUT_MS: i32 = 60_000;
-/// A request is sent away after this, in milliseconds, when another transition goes on for ever.
+/// How long a request stays parked behind a pending transition, in milliseconds.
 pub(crate) const PATIENCE_MS: u64 = 100;
 
 /// Why reading and writing the log cannot fail.
@@ -31,7 +31,7 @@ const READABLE: &str = "the coordinator writes what Kafka's schemas can read";
 
 /// A producer id with its epoch.
 pub(crate) type Producer = (i64, i16);
-/// What a request is answered with: who may write from then on, or why not.
+/// The result of a request: the current producer, or an error.
 pub(crate) type Answer = Result<Producer, ErrorCode>;
 
 /// The numbers of the states in the log.
@@ -45,19 +45,19 @@ pub(crate) const COMPLETE_ABORT: i8 = 5;
 pub(crate) struct Harness {
     pub(crate) coordinator: TransactionCoordinator,
     pub(crate) now: Now,
-    /// What is committed.
+    /// The committed records.
     pub(crate) log: Vec<Record>,
-    /// What is appended and not yet committed.
+    /// The writes that are appended but not yet committed.
     pub(crate) appended: VecDeque<Write>,
     pub(crate) commits_at_once: bool,
-    /// What the next append fails with.
+    /// The error with which the next append fails.
     pub(crate) append_error: Option<ErrorCode>,
     pub(crate) answers: BTreeMap<RequestId, TransactionResponse>,
-    /// Markers that nobody has placed yet.
+    /// Markers that are requested but not yet written.
     pub(crate) markers: Vec<Markers>,
     pub(crate) places_at_once: bool,
     pub(crate) connection: u64,
-    /// Those that were to end.
+    /// The connections that the coordinator asked to close.
     pub(crate) ended_connections: Vec<u64>,
     next_request: u64,
     next_producer_id: i64,
@@ -87,7 +87,7 @@ impl Harness {
         harness
     }
 
-    /// A coordinator that has read this of [`ID`].
+    /// A coordinator that has loaded this state for [`ID`].
     pub(crate) fn with(value: &TransactionLogValue) -> Self {
         let mut harness = Self::new();
         harness.log.push(record(value));
@@ -95,7 +95,7 @@ impl Harness {
         harness
     }
 
-    /// Another coordinator takes over, with what is committed.
+    /// Replaces the coordinator with one that has replayed the committed log.
     pub(crate) fn fail_over(&mut self) {
         let effects = self.coordinator.unload();
         self.carry_out(effects);
@@ -104,7 +104,7 @@ impl Harness {
         self.incarnation += 1_000_000;
         self.coordinator = TransactionCoordinator::new(TransactionConfig::default(), self.incarnation);
         for (offset, record) in (0..).map(Offset).zip(&self.log) {
-            self.coordinator.replay(offset, None, record).expect("it reads what it has written");
+            self.coordinator.replay(offset, None, record).expect("the coordinator can replay its own records");
         }
         let effects = self.coordinator.loaded(self.now);
         self.carry_out(effects);
@@ -157,14 +157,14 @@ impl Harness {
 
     pub(crate) fn commit_all(&mut self) {
         while let Some(write) = self.appended.pop_front() {
-            let offset = Offset(i64::try_from(self.log.len()).expect("a test does not write for ages"));
+            let offset = Offset(i64::try_from(self.log.len()).expect("the log length fits in i64"));
             self.log.extend(write.records().iter().cloned());
             let effects = self.coordinator.committed(self.now, write.id, offset);
             self.carry_out(effects);
         }
     }
 
-    /// Every partition has its markers.
+    /// Reports all requested markers as written.
     pub(crate) fn place_all(&mut self) {
         for markers in std::mem::take(&mut self.markers) {
             let effects = self.coordinator.markers_placed(self.now, markers.number, &markers.partitions);
@@ -207,7 +207,7 @@ impl Harness {
         self.send_partition(version, producer, partition, false)
     }
 
-    /// Asks as the leader of a partition does, before it takes the first records of a transaction.
+    /// Verifies a partition, as its leader does before it appends the first records of a transaction.
     pub(crate) fn verify(&mut self, producer: Producer, partition: i32) -> ErrorCode {
         let request = self.send_partition(4, producer, partition, true);
         self.answer(request).map_or_else(|error| error, |_| ErrorCode::None)
@@ -247,7 +247,7 @@ impl Harness {
         context.request_id
     }
 
-    /// The answer to a request that has one.
+    /// Takes the response to a completed request.
     pub(crate) fn answer(&mut self, request: RequestId) -> Answer {
         let answer = self.answers.remove(&request).expect("the request is answered");
         let (error, producer) = match answer {
@@ -261,7 +261,7 @@ impl Harness {
             TransactionResponse::AddPartitionsToTxn(answer) => {
                 (answer.topic_results[0].results_by_partition[0].partition_error_code, (-1, -1))
             }
-            TransactionResponse::Overtaken => panic!("the client has given the request up"),
+            TransactionResponse::Overtaken => panic!("the request was dropped as abandoned"),
         };
         let error = ErrorCode::from_code(error).expect("the coordinator knows Kafka's errors");
         if error.is_none() { Ok(producer) } else { Err(error) }
@@ -282,7 +282,7 @@ impl Harness {
         self.answer(request)
     }
 
-    /// The newest record of [`ID`]; `None` where that is a tombstone.
+    /// The newest record of [`ID`]; `None` if that is a tombstone.
     pub(crate) fn last(&self) -> Option<TransactionLogValue> {
         let value = self.log.last().expect("something is written").value.as_ref()?;
         let mut reader = Reader::new(value);
@@ -290,14 +290,14 @@ impl Harness {
         Some(TransactionLogValue::decode(&mut reader, version).expect(READABLE))
     }
 
-    /// The state that the log has the id in, and who may write.
+    /// The id's state and producer in the log.
     pub(crate) fn state(&self) -> (i8, Producer) {
         let value = self.last().expect("the id is there");
         (value.transaction_status, (value.producer_id, value.producer_epoch))
     }
 }
 
-/// What the log says of an id whose producer is (7, `epoch`), and had the epoch before until that was raised for it.
+/// A record whose producer is (7, `epoch`), bumped from the previous epoch.
 pub(crate) fn value(status: i8, epoch: i16) -> TransactionLogValue {
     TransactionLogValue {
         producer_id: 7,

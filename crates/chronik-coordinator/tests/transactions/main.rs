@@ -1,4 +1,4 @@
-//! Every rule of transactions, one test a rule, with Kafka's own error codes.
+//! The rules of the transaction coordinator, one test per rule, with Kafka's error codes.
 
 mod harness;
 

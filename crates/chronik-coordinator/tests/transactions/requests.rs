@@ -1,4 +1,4 @@
-//! What a request is told, by its version and by the state that it meets.
+//! The response to each request, by API version and transaction state.
 
 use chronik_coordinator::{Coordinator as _, TransactionConfig, TransactionCoordinator, TransactionResponse};
 use chronik_protocol::messages::InitProducerIdRequest;
@@ -15,20 +15,20 @@ use crate::harness::{
 };
 
 #[test]
-fn a_transaction_goes_from_its_first_partition_to_its_end() {
+fn transaction_completes_under_both_protocol_versions() {
     let mut harness = Harness::new();
     let first = harness.init(None).unwrap();
     assert_eq!(first.1, 0);
-    // A client of the first protocol keeps its epoch.
+    // A client of the original protocol keeps its epoch.
     harness.add(3, first, 0).unwrap();
     harness.add(3, first, 1).unwrap();
     let written = harness.log.len();
     harness.add(3, first, 1).unwrap();
-    assert_eq!(harness.log.len(), written, "a partition that is there already is not written again");
+    assert_eq!(harness.log.len(), written, "a partition that is already added is not written again");
     assert_eq!(harness.state(), (ONGOING, first));
     harness.end(4, first, true).unwrap();
     assert_eq!(harness.state(), (COMPLETE_COMMIT, first));
-    // One of the second protocol has another with each end (KIP-890).
+    // A client of transaction version 2 gets a new epoch with each `EndTxn` (KIP-890).
     harness.add(5, first, 0).unwrap();
     let next = (first.0, 1);
     assert_eq!(harness.end(5, first, false), Ok(next));
@@ -36,7 +36,7 @@ fn a_transaction_goes_from_its_first_partition_to_its_end() {
 }
 
 #[test]
-fn the_answer_to_an_end_waits_for_the_decision_and_not_for_markers() {
+fn end_txn_response_waits_for_the_decision_but_not_for_markers() {
     let mut harness = Harness::new();
     let producer = harness.init(None).unwrap();
     harness.add(3, producer, 0).unwrap();
@@ -49,12 +49,12 @@ fn the_answer_to_an_end_waits_for_the_decision_and_not_for_markers() {
     assert_eq!(harness.markers.len(), 1);
 }
 
-/// The tables of `EndTxn`: what a client hears in each state that its transaction may be in.
+/// The result of `EndTxn` in each transaction state.
 #[test]
-fn an_end_is_answered_by_the_state_that_it_meets() {
+fn end_txn_result_depends_on_the_transaction_state() {
     let raised: Answer = Ok((7, 6));
     let again: Answer = Ok((7, 5));
-    // For the state: an abort and a commit of a client whose epoch is the one before, and of one that has the current epoch.
+    // Columns: abort and commit with the previous epoch, then abort and commit with the current epoch.
     let table = [
         (EMPTY, [Err(ProducerFenced), Err(ProducerFenced), raised, Err(InvalidTxnState)]),
         (COMPLETE_ABORT, [again, Err(ProducerFenced), raised, Err(InvalidTxnState)]),
@@ -97,7 +97,7 @@ fn an_end_is_answered_by_the_state_that_it_meets() {
     }
 }
 
-/// An id in this state, whose markers nobody places.
+/// An id in this state, whose markers are never written.
 fn stuck(status: i8) -> Harness {
     let mut harness = Harness::new();
     harness.places_at_once = false;
@@ -115,7 +115,7 @@ fn stuck(status: i8) -> Harness {
 }
 
 #[test]
-fn who_is_fenced_hears_so_in_the_words_of_its_version() {
+fn fencing_error_depends_on_the_request_version() {
     let mut harness = Harness::new();
     let old = harness.init(None).unwrap();
     harness.init(None).unwrap();
@@ -130,7 +130,7 @@ fn who_is_fenced_hears_so_in_the_words_of_its_version() {
 }
 
 #[test]
-fn a_leader_learns_whether_a_partition_is_in_the_transaction() {
+fn verification_reports_whether_a_partition_is_in_the_transaction() {
     let mut harness = Harness::new();
     let producer = harness.init(None).unwrap();
     harness.add(3, producer, 0).unwrap();
@@ -141,7 +141,7 @@ fn a_leader_learns_whether_a_partition_is_in_the_transaction() {
 }
 
 #[test]
-fn what_is_wrong_with_a_request_is_told_before_anything_is_looked_at() {
+fn invalid_init_producer_id_is_rejected_without_a_write() {
     let mut harness = Harness::new();
     assert_eq!(harness.init(Some((5, -1))), Err(InvalidRequest));
     for timeout_ms in [0, -1, 900_001] {
@@ -161,7 +161,7 @@ fn what_is_wrong_with_a_request_is_told_before_anything_is_looked_at() {
 }
 
 #[test]
-fn a_coordinator_that_loads_or_is_deposed_says_so() {
+fn loading_or_unloaded_coordinator_rejects_requests() {
     let mut harness = Harness::new();
     let producer = harness.init(None).unwrap();
     harness.add(3, producer, 0).unwrap();
@@ -178,7 +178,7 @@ fn a_coordinator_that_loads_or_is_deposed_says_so() {
 }
 
 #[test]
-fn what_cannot_be_written_is_refused_and_has_not_happened() {
+fn failed_write_fails_the_request_and_changes_nothing() {
     let mut harness = Harness::new();
     let producer = harness.init(None).unwrap();
     harness.append_error = Some(ErrorCode::NotEnoughReplicas);
@@ -187,14 +187,14 @@ fn what_cannot_be_written_is_refused_and_has_not_happened() {
     harness.add(3, producer, 0).unwrap();
 }
 
-/// Point 1 of what clones get wrong: KAFKA-17754.
+/// KAFKA-17754.
 #[test]
-fn an_end_that_was_held_up_does_not_end_the_next_transaction() {
+fn delayed_end_txn_does_not_end_the_next_transaction() {
     let mut harness = Harness::new();
     harness.connection = 3;
     let producer = harness.init(None).unwrap();
     harness.add(3, producer, 0).unwrap();
-    // Its EndTxn is held up, so the client connects anew and sends it again.
+    // Its EndTxn is delayed, so the client reconnects and retries.
     harness.connection = 4;
     harness.end(4, producer, true).unwrap();
     harness.add(3, producer, 1).unwrap();
@@ -206,14 +206,14 @@ fn an_end_that_was_held_up_does_not_end_the_next_transaction() {
 }
 
 #[test]
-fn a_producer_may_have_connected_before_the_one_that_it_fences() {
+fn new_producer_may_have_an_older_connection_than_the_fenced_one() {
     let mut harness = Harness::new();
     harness.connection = 8;
     let first = harness.init(None).unwrap();
     harness.connection = 3;
     harness.commits_at_once = false;
     let asked = harness.send_init(5, None);
-    // The first one goes on until it is fenced.
+    // The first producer continues until it is fenced.
     harness.connection = 9;
     let add = harness.send_add(3, first, 0);
     harness.commit_all();
@@ -225,17 +225,17 @@ fn a_producer_may_have_connected_before_the_one_that_it_fences() {
 }
 
 #[test]
-fn requests_for_one_id_wait_for_each_other_instead_of_being_sent_away() {
+fn concurrent_request_is_parked_before_it_is_rejected() {
     let mut harness = Harness::new();
     let producer = harness.init(None).unwrap();
     harness.add(3, producer, 0).unwrap();
     harness.places_at_once = false;
     harness.end(4, producer, true).unwrap();
     let add = harness.send_add(3, producer, 0);
-    assert!(!harness.answers.contains_key(&add), "the markers are under way");
+    assert!(!harness.answers.contains_key(&add), "the markers are in flight");
     harness.place_all();
     harness.answer(add).unwrap();
-    // Nobody waits for ever.
+    // The wait is bounded.
     harness.end(4, producer, true).unwrap();
     let add = harness.send_add(3, producer, 0);
     harness.advance(PATIENCE_MS);
@@ -243,7 +243,7 @@ fn requests_for_one_id_wait_for_each_other_instead_of_being_sent_away() {
 }
 
 #[test]
-fn a_coordinator_without_replicas_answers_all_the_same() {
+fn request_fails_if_its_write_never_commits() {
     let mut harness = Harness::new();
     harness.commits_at_once = false;
     let asked = harness.send_init(5, None);

@@ -1,6 +1,6 @@
-//! `DeleteGroups` (42), versions 0–2: ends groups that have no members, with all of their offsets.
+//! `DeleteGroups` (42), versions 0–2: deletes empty groups and all of their offsets.
 //!
-//! A request may name groups of several shards; the broker takes it apart and puts the answers together.
+//! A request may name groups of several shards; the broker splits it and merges the responses.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::group::response::Response;
 use crate::runtime::{BATCH_BYTES_MAX, RequestContext, WriteId};
 
 impl GroupCoordinator {
-    /// Handles this shard's share of a `DeleteGroups`.
+    /// Handles this shard's part of a `DeleteGroups`.
     pub fn delete_groups(&mut self, now: Now, context: &RequestContext, group_ids: &[String]) -> Effects {
         let mut fx = Effects::default();
         let mut seen: BTreeSet<&str> = BTreeSet::new();
@@ -47,7 +47,7 @@ impl GroupCoordinator {
         if group.is(State::Empty) { Ok(Arc::clone(&group.id)) } else { Err(ErrorCode::NonEmptyGroup) }
     }
 
-    /// Every offset that the group has or is about to have.
+    /// The keys of all offsets of the group, including uncommitted ones.
     pub(crate) fn offset_keys(&self, id: &Arc<str>) -> Vec<OffsetKey> {
         let slots = self.offsets.of_group(id);
         slots
@@ -59,8 +59,8 @@ impl GroupCoordinator {
             .collect()
     }
 
-    /// Sends tombstones of offsets and then of groups to the log. Nothing changes until they are
-    /// committed; a group that is used again before lives on.
+    /// Writes tombstones for offsets and then for groups. Nothing changes until they are committed; a group that is
+    /// used again before then survives.
     pub(crate) fn write_tombstones(
         &mut self,
         now: Now,

@@ -6,11 +6,11 @@ use chronik_types::ErrorCode;
 use crate::group::classic::{Group, Member, State};
 use crate::group::coordinator::GroupCoordinator;
 
-/// The first version that says that a group does not exist (KIP-1043); older ones show it as Dead.
+/// The first version that returns `GROUP_ID_NOT_FOUND` (KIP-1043). Older versions show a missing group as Dead.
 const GROUP_NOT_FOUND_VERSION: i16 = 6;
 
 impl GroupCoordinator {
-    /// Describes one group. Who may do what with it is for the broker to add.
+    /// Describes one group. The broker adds the authorized operations.
     pub fn describe_group(&self, api_version: i16, group_id: &str) -> DescribedGroup {
         if let Err(error) = self.check_serving() {
             return DescribedGroup {
@@ -38,7 +38,7 @@ impl GroupCoordinator {
 }
 
 fn describe(group: &Group) -> DescribedGroup {
-    // What the members say under the protocol means something once the group has settled on it.
+    // Member metadata is only meaningful once the group is stable on a protocol.
     let protocol_name = group.protocol_name.as_deref().filter(|_| group.is(State::Stable));
     let member = |member: &Member| member.describe(protocol_name);
     DescribedGroup {

@@ -1,4 +1,4 @@
-//! Heartbeat (12), versions 0–4: keeps a member's session, and tells it of a rebalance.
+//! Heartbeat (12), versions 0–4: keeps a member's session alive, and notifies it of a rebalance.
 
 use chronik_protocol::messages::{HeartbeatRequest, HeartbeatResponse};
 use chronik_types::{ErrorCode, Now};
@@ -14,7 +14,7 @@ impl GroupCoordinator {
     pub fn heartbeat(&mut self, now: Now, context: &RequestContext, request: &HeartbeatRequest) -> Effects {
         let mut fx = Effects::default();
         let error = match self.check_heartbeat(request) {
-            // A member cannot help it that its coordinator is loading, and its session begins afterwards.
+            // Heartbeats succeed while the coordinator is loading; sessions start once the load completes.
             Err(ErrorCode::CoordinatorLoadInProgress) => ErrorCode::None,
             Err(error) => error,
             Ok(state) => {

@@ -1,10 +1,10 @@
 //! `JoinGroup` (11), versions 0–9.
 //!
-//! A dynamic member without an id is given one and sent away with `MEMBER_ID_REQUIRED` from version 4 on (KIP-394),
-//! so that a client which never hears the answer leaves no ghost behind. A static member (version 5, KIP-345)
-//! takes the place of whoever had its instance id before; while the group is Stable and its protocol stays, that
-//! happens without a rebalance, once it is in the log. Every other way in leads to a rebalance, and the answer
-//! comes when it is over.
+//! From version 4, a dynamic member without an id receives one with `MEMBER_ID_REQUIRED` and must rejoin with it
+//! (KIP-394), so a client that never receives the response leaves no stale member behind. A static member (version 5,
+//! KIP-345) replaces the previous member with its instance id. If the group is Stable and its protocol does not change,
+//! the replacement needs no rebalance and takes effect once it is committed. Any other new member triggers a rebalance,
+//! and gets its response when the join phase ends.
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ use crate::group::rebalance::{Trigger, client_reason};
 use crate::group::records::{group_metadata_record, new_group_record};
 use crate::runtime::RequestContext;
 
-/// The first version whose dynamic members must come back with the id that they are given.
+/// The first version in which a dynamic member must rejoin with the id that it is given.
 const KNOWN_MEMBER_ID_VERSION: i16 = 4;
 
 impl GroupCoordinator {
@@ -36,7 +36,7 @@ impl GroupCoordinator {
             return fx;
         }
         let id: Arc<str> = request.group_id.as_str().into();
-        // A group whose tombstone is on its way counts as gone: what comes after it in the log begins anew.
+        // A group with an uncommitted tombstone counts as deleted: later records in the log start a new group.
         let is_new = self.groups.get(&id).is_none_or(|group| group.tombstone_write.is_some());
         if is_new && !request.member_id.is_empty() {
             let refusal = join_refusal(&request.member_id, ErrorCode::UnknownMemberId);
@@ -56,7 +56,7 @@ impl GroupCoordinator {
             group.tombstone_write = None;
             create(group, &mut env);
         } else if is_new && group.tombstone_write.is_none() {
-            // Nobody got in, so there is no group.
+            // The join was rejected, so the group is not created.
             self.groups.remove(&id);
         }
         self.update_usage(&id);
@@ -78,11 +78,11 @@ impl GroupCoordinator {
     }
 }
 
-/// The most protocols that a member may offer. Clients offer a handful; choosing among them compares each with those of
-/// all members.
+/// The maximum number of protocols per member. Clients offer a handful, and protocol selection compares each with the
+/// protocols of all members.
 const PROTOCOLS_MAX: usize = 100;
 
-/// Writes a new group to the log. What its first request was answered waits for that.
+/// Writes a new group to the log, and holds the responses to its first request until that is committed.
 fn create(group: &mut Group, env: &mut Env<'_>) {
     let member_id = group.members().map(|member| &member.id).chain(group.pending_ids()).next().cloned();
     let change = Change::Created { group: Arc::clone(&group.id), member_id };
@@ -94,7 +94,7 @@ fn create(group: &mut Group, env: &mut Env<'_>) {
     }
 }
 
-/// One `JoinGroup` at work on its group.
+/// One `JoinGroup` request being applied to its group.
 struct Join<'a> {
     context: &'a RequestContext,
     request: &'a JoinGroupRequest,
@@ -123,7 +123,7 @@ impl Join<'_> {
         }
     }
 
-    /// How much more memory the group's members take after this request, in bytes.
+    /// The additional memory that the group's members need after this request, in bytes.
     fn growth_bytes(&self, group: &Group) -> u64 {
         let instance_id = self.request.group_instance_id.as_deref();
         let static_id = instance_id.and_then(|id| group.static_member_id(id));
@@ -135,13 +135,13 @@ impl Join<'_> {
                 bytes + member_bytes(instance_id.unwrap_or(&self.context.client_id))
             }
             None if group.is_pending(member_id) => bytes,
-            // It is refused with `UNKNOWN_MEMBER_ID`.
+            // The request is rejected with `UNKNOWN_MEMBER_ID`.
             None => 0,
         }
     }
 
-    /// Whether the group has room. Whoever is in keeps their place, except that of a group which has become too
-    /// large only as many may join again as it may hold.
+    /// Whether `group.max.size` admits the member. Existing members stay, except that in a rebalance of an oversized
+    /// group only as many as the limit may rejoin.
     fn fits(&self, group: &Group, env: &Env<'_>) -> bool {
         let member = group.member(&self.request.member_id);
         match group.state() {
@@ -169,7 +169,7 @@ impl Join<'_> {
         }
     }
 
-    /// Gives a member an id to come back with.
+    /// Assigns a member id, with which the client must rejoin.
     fn hand_out(&self, group: &mut Group, env: &mut Env<'_>, member_id: Arc<str>) {
         if group.pending_member_count() >= PENDING_MEMBERS_MAX {
             // Retriable, because pending ids are used or expire within a session timeout.
@@ -184,7 +184,7 @@ impl Join<'_> {
 
     fn join_pending(self, group: &mut Group, env: &mut Env<'_>) {
         if self.request.group_instance_id.is_some() {
-            // Ids are handed out to dynamic members only; no client that follows the protocol comes here.
+            // Only dynamic members get pending ids, so this is a protocol violation.
             self.refuse(env, &self.request.member_id, ErrorCode::UnknownServerError);
         } else {
             let member_id: Arc<str> = self.request.member_id.as_str().into();
@@ -203,7 +203,7 @@ impl Join<'_> {
             State::Empty => return self.refuse(env, member_id, ErrorCode::UnknownMemberId),
             // A rebalance is in progress, so this trigger is never used.
             State::PreparingRebalance => (RebalanceCause::Rejoined, String::new()),
-            // Its last JoinGroup's answer may have been lost; the generation is still the one to be in.
+            // The previous JoinGroup response may have been lost, and the generation is still current.
             State::CompletingRebalance if is_unchanged => return self.repeat(group, env),
             State::Stable if is_unchanged && !group.is_leader(member_id) => return self.repeat(group, env),
             State::Stable if group.is_leader(member_id) => {
@@ -219,14 +219,14 @@ impl Join<'_> {
         group.rebalance_or_complete(env, &trigger);
     }
 
-    /// Tells a member of the current generation once more that it is in it.
+    /// Resends the `JoinGroup` response of the current generation.
     fn repeat(&self, group: &Group, env: &mut Env<'_>) {
         let waiter = self.context.waiter();
         let answer = join_answer(waiter, group.join_response(&self.request.member_id));
         env.reply_after(group.creation_write, waiter, answer);
     }
 
-    /// Takes a new member in.
+    /// Adds a new member.
     fn add(self, group: &mut Group, env: &mut Env<'_>, member_id: &Arc<str>) {
         let request = self.request;
         let instance = request.group_instance_id.as_deref();
@@ -258,7 +258,7 @@ impl Join<'_> {
         group.rebalance_or_complete(env, &trigger);
     }
 
-    /// Lets a static member take over the place of its instance id.
+    /// Replaces the static member that has the same instance id.
     fn replace(self, group: &mut Group, env: &mut Env<'_>, old_id: &str, new_id: &Arc<str>) {
         let instance = self.request.group_instance_id.as_deref().unwrap_or_default();
         tracing::info!(group = %group.id, instance, old = old_id, new = %new_id, "a static member rejoined with a new member id");
@@ -289,7 +289,7 @@ impl Join<'_> {
         }
     }
 
-    /// Takes over what the request says of a member, and parks it.
+    /// Updates a member from the request, and parks the request.
     fn update(self, group: &mut Group, env: &mut Env<'_>, member_id: &str) {
         let rebalance_timeout_ms = self.rebalance_timeout_ms();
         if let Some(member) = group.member_mut(member_id) {
@@ -300,7 +300,7 @@ impl Join<'_> {
         group.await_join(env, member_id, self.context.waiter());
     }
 
-    /// Version 0 has no rebalance timeout: the session timeout served for both.
+    /// Version 0 has no rebalance timeout, and uses the session timeout instead.
     fn rebalance_timeout_ms(&self) -> i32 {
         if self.context.api_version == 0 {
             self.request.session_timeout_ms

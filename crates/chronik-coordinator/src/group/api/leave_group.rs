@@ -1,5 +1,5 @@
-//! `LeaveGroup` (13), versions 0–5. From version 3 on one request may name several members, static ones by their
-//! instance id alone (KIP-345).
+//! `LeaveGroup` (13), versions 0–5. From version 3 a request may name several members, and may identify static members
+//! by instance id alone (KIP-345).
 
 use std::sync::Arc;
 
@@ -81,7 +81,7 @@ fn leave(
         };
         members.push(outcome(member, error));
     }
-    // An id that was never used has no part in the generation: giving it back disturbs nobody (Kafka rebalances).
+    // A pending member is not part of the generation, so its leaving triggers no rebalance. Kafka does rebalance.
     let write = match group.state() {
         State::Stable | State::CompletingRebalance if left.is_empty() => None,
         State::Stable | State::CompletingRebalance => {
@@ -96,7 +96,7 @@ fn leave(
         }
         State::Empty => None,
     };
-    // Who is told that it has left is not waited for by another coordinator.
+    // Persist the departure before responding, so that the next coordinator does not wait for the member.
     let write = write.or_else(|| group.hurry_departures(env));
     (members, write)
 }
@@ -124,7 +124,7 @@ fn outcome(member: &MemberIdentity, error: ErrorCode) -> MemberResponse {
     }
 }
 
-/// Before version 3 the one member's error is the request's.
+/// Builds the response for a version. Before version 3, the single member's error is the top-level error.
 fn in_form(api_version: i16, members: Vec<MemberResponse>) -> LeaveGroupResponse {
     if api_version < BATCH_VERSION {
         let error_code = members.first().map_or(0, |member| member.error_code);

@@ -9,8 +9,8 @@ use crate::group::coordinator::GroupCoordinator;
 const CLASSIC: &str = "classic";
 
 impl GroupCoordinator {
-    /// Lists the groups that are in one of `states` and of one of `types`; an empty filter lets all pass. Names
-    /// are compared without regard to case, and unknown ones match nothing.
+    /// Lists the groups that are in one of `states` and of one of `types`; an empty filter matches all. Names are
+    /// compared ignoring case, and unknown names match nothing.
     pub fn list_groups(&self, states: &[String], types: &[String]) -> Result<Vec<ListedGroup>, ErrorCode> {
         self.check_serving()?;
         if !types.is_empty() && !types.iter().any(|name| name.trim().eq_ignore_ascii_case(CLASSIC)) {

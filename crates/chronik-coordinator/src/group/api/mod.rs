@@ -1,4 +1,4 @@
-//! What each request means, one file an API.
+//! The request handlers of the group coordinator, one file per API.
 
 mod delete_groups;
 mod describe_groups;

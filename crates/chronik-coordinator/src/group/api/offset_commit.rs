@@ -1,8 +1,8 @@
 //! `OffsetCommit` (8), versions 2–10.
 //!
-//! A member commits in its generation. Without a generation (−1) and a member id it is an admin tool, or a
-//! consumer that assigns its partitions itself, and may commit while the group has no members; a group that does
-//! not exist comes to be by it (a "simple" group). Version 10 names topics by id.
+//! A member commits in its current generation. A request without a generation (−1) or member id comes from an admin
+//! tool or a consumer with manual assignment. It is accepted while the group has no members, and creates the group if
+//! needed (a "simple" group). Version 10 names topics by id.
 
 use std::sync::Arc;
 
@@ -26,7 +26,7 @@ use crate::runtime::{BATCH_BYTES_MAX, Producer, RequestContext, WriteId};
 
 /// The first version that names topics by id.
 const TOPIC_ID_VERSION: i16 = 10;
-/// The first version that may hear that the group does not exist.
+/// The first version that can return `GROUP_ID_NOT_FOUND`.
 const GROUP_NOT_FOUND_VERSION: i16 = 9;
 
 impl GroupCoordinator {
@@ -58,7 +58,7 @@ impl GroupCoordinator {
         if is_new { self.config.limits.admit_group(now.monotonic, id) } else { Ok(()) }
     }
 
-    /// Writes offsets that are allowed to their group, and has them wait for the end of a transaction if they belong to one.
+    /// Writes the offsets if `checked` is `Ok`. Transactional offsets stay pending until their transaction ends.
     #[expect(clippy::too_many_arguments, reason = "shared by OffsetCommit and TxnOffsetCommit")]
     pub(super) fn commit_offsets(
         &mut self,
@@ -109,7 +109,7 @@ impl GroupCoordinator {
     }
 }
 
-/// Who may commit, by Kafka's rules.
+/// Validates the committer, by Kafka's rules.
 fn check_commit(
     group: Option<&Group>,
     context: &RequestContext,
@@ -138,13 +138,13 @@ fn check_commit(
         return Err(ErrorCode::UnknownMemberId);
     }
     if group.is(State::CompletingRebalance) {
-        // It has heard of the new generation but owns nothing in it yet.
+        // The member knows the new generation, but has no assignment in it yet.
         return Err(ErrorCode::RebalanceInProgress);
     }
     Ok(())
 }
 
-/// Committing is a sign of life.
+/// A commit counts as a heartbeat.
 fn refresh_committer(group: &mut Group, env: &mut Env<'_>, request: &OffsetCommitRequest) {
     if matches!(group.state(), State::Stable | State::PreparingRebalance) {
         group.refresh_session(env, &request.member_id);
@@ -167,7 +167,7 @@ fn refuse_topic(topic: &OffsetCommitRequestTopic, error: ErrorCode) -> OffsetCom
     }
 }
 
-/// One commit that is allowed to its group.
+/// The state of one `OffsetCommit` while its partitions are validated.
 struct Commit<'a> {
     group: Arc<str>,
     now: Now,
@@ -182,7 +182,7 @@ struct Commit<'a> {
 }
 
 impl Commit<'_> {
-    /// The name of a topic that the client may commit offsets of, whether it exists or not.
+    /// Resolves a topic's name and checks authorization. A topic given by name need not exist.
     fn name_of(&self, topic: &OffsetCommitRequestTopic) -> Result<Arc<str>, ErrorCode> {
         let name: Arc<str> = if self.by_id {
             self.topics.name_of(topic.topic_id).ok_or(ErrorCode::UnknownTopicId)?
@@ -253,7 +253,7 @@ impl Commit<'_> {
         };
         let committed = CommittedOffset {
             offset: partition.committed_offset,
-            // Anything below 0 says that there is none.
+            // Any negative epoch means that there is none.
             leader_epoch: partition.committed_leader_epoch.max(-1),
             metadata: partition.committed_metadata.as_deref().unwrap_or_default().into(),
             commit_timestamp: self.now.wall,

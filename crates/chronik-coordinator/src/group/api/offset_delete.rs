@@ -79,7 +79,7 @@ impl GroupCoordinator {
             return Err(ErrorCode::InvalidGroupId);
         }
         let group = self.groups.get(request.group_id.as_str()).ok_or(ErrorCode::GroupIdNotFound)?;
-        // Only of consumers does the coordinator know which topics they use.
+        // The coordinator knows the subscribed topics only for the consumer protocol type.
         if group.is(State::Empty) || group.uses_consumer_protocol() {
             Ok(group)
         } else {

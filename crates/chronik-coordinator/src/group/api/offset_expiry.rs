@@ -1,14 +1,14 @@
-//! Offsets that nobody needs any more (KIP-211), and the groups that are left with nothing.
+//! Expiry of unused offsets (KIP-211), and of groups that have no members or offsets left.
 //!
-//! | group | offsets that expire | counted from |
+//! | Group | Offsets that expire | Counted from |
 //! |---|---|---|
-//! | without members, had some | all | when the group emptied |
-//! | Stable, of consumers whose topics are known | those of topics that nobody subscribes to | the commit |
+//! | empty, had members | all | when the group became empty |
+//! | Stable, consumers with known subscriptions | those of unsubscribed topics | the commit |
 //! | never had members | all | the commit |
-//! | rebalancing, or of members that cannot be read | none | |
+//! | rebalancing, or subscriptions unreadable | none | |
 //!
-//! An offset that brought its own time (`OffsetCommit` up to version 4) expires by that alone. Offsets of a deleted
-//! topic go at once.
+//! An offset with its own retention time (`OffsetCommit` up to version 4) uses that time instead. Offsets of a deleted
+//! topic are removed immediately.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ impl GroupCoordinator {
         self.timers.schedule(Timer::Expiry, now.monotonic.plus_ms(interval_ms));
     }
 
-    /// Writes tombstones for what has expired.
+    /// Writes tombstones for expired offsets and groups.
     pub(crate) fn expire(&mut self, now: Now, fx: &mut Effects) {
         let mut offsets: Vec<OffsetKey> = Vec::new();
         let mut groups: Vec<Arc<str>> = Vec::new();
@@ -59,7 +59,7 @@ impl GroupCoordinator {
         self.write_tombstones(now, offsets, groups, EXPIRY_BATCH_BYTES_MAX, fx);
     }
 
-    /// Writes tombstones for the offsets of deleted topics, which mean nothing any more.
+    /// Writes tombstones for the offsets of deleted topics.
     pub(crate) fn delete_offsets_of_topics(&mut self, now: Now, names: &BTreeSet<String>, fx: &mut Effects) {
         let offsets: Vec<OffsetKey> = self.offsets.keys().filter(|key| names.contains(&*key.topic)).collect();
         if !offsets.is_empty() {

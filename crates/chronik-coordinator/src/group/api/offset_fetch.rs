@@ -1,8 +1,7 @@
-//! `OffsetFetch` (9), versions 1–10. A partition without a committed offset is answered with −1 and no error.
+//! `OffsetFetch` (9), versions 1–10. A partition without a committed offset returns −1 and no error.
 //!
-//! From version 8 on a request names several groups, which may live in several shards: the broker takes it apart
-//! with [`offset_fetch_groups`], asks each group's shard, and puts the answer together with
-//! [`offset_fetch_response`].
+//! From version 8 a request names several groups, which may be in different shards. The broker splits it with
+//! [`offset_fetch_groups`], queries each group's shard, and merges the results with [`offset_fetch_response`].
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,7 +27,7 @@ const TOPIC_ID_VERSION: i16 = 10;
 /// The first version with an error for the whole group.
 const GROUP_ERROR_VERSION: i16 = 2;
 
-/// The groups that a request asks for, in the form of its latest version.
+/// The groups of a request, converted to the latest version's format.
 pub fn offset_fetch_groups(request: OffsetFetchRequest, api_version: i16) -> Vec<OffsetFetchRequestGroup> {
     if api_version >= BATCH_VERSION {
         return request.groups;
@@ -44,7 +43,7 @@ pub fn offset_fetch_groups(request: OffsetFetchRequest, api_version: i16) -> Vec
     vec![OffsetFetchRequestGroup { group_id: request.group_id, topics, ..Default::default() }]
 }
 
-/// The answer of `groups` in the form of a version. Below version 8 there is one group.
+/// Builds the response for a version. Before version 8 there is only one group.
 pub fn offset_fetch_response(groups: Vec<OffsetFetchResponseGroup>, api_version: i16) -> OffsetFetchResponse {
     if api_version >= BATCH_VERSION {
         return OffsetFetchResponse { groups, ..Default::default() };
@@ -53,7 +52,7 @@ pub fn offset_fetch_response(groups: Vec<OffsetFetchResponseGroup>, api_version:
     let partition = |partition: OffsetFetchResponsePartitions| OffsetFetchResponsePartition {
         partition_index: partition.partition_index,
         committed_offset: partition.committed_offset,
-        // Older versions have no place for it.
+        // Older versions lack this field.
         committed_leader_epoch: if api_version < 5 { -1 } else { partition.committed_leader_epoch },
         metadata: partition.metadata,
         error_code: partition.error_code,
@@ -70,8 +69,8 @@ pub fn offset_fetch_response(groups: Vec<OffsetFetchResponseGroup>, api_version:
 }
 
 impl GroupCoordinator {
-    /// Answers for one group. `require_stable` (version 7, KIP-447) refuses a partition with
-    /// `UNSTABLE_OFFSET_COMMIT` while another offset is on its way to be committed.
+    /// Fetches the offsets of one group. With `require_stable` (version 7, KIP-447), a partition with a pending offset
+    /// returns `UNSTABLE_OFFSET_COMMIT`.
     pub fn offset_fetch(
         &self,
         api_version: i16,
@@ -103,8 +102,8 @@ impl GroupCoordinator {
         OffsetFetchResponseGroup { group_id: request.group_id.clone(), topics, ..Default::default() }
     }
 
-    /// An offset with metadata is returned once however often it is named: 4 bytes of a request must not become 4 kB of its response.
-    /// `with_metadata` has those that were returned.
+    /// Fetches the offsets of one topic. An offset with metadata is returned only once, however often it is requested,
+    /// so that 4 request bytes cannot become 4 kB of response. `with_metadata` tracks those already returned.
     fn fetch_topic(
         &self,
         group: &str,
@@ -166,13 +165,13 @@ impl GroupCoordinator {
                 }),
             }
         }
-        // A topic that does not exist any more has no id to be named by.
+        // A deleted topic has no id, so a response by id omits it.
         answer.retain(|topic| (!by_id || topic.topic_id != TopicId::ZERO) && topics.is_allowed(&topic.name));
         answer
     }
 }
 
-/// An offset that was committed by topic id does not hold for another topic of the same name.
+/// An offset committed by topic id does not apply to a recreated topic of the same name.
 fn is_of_topic(committed: &CommittedOffset, asked: TopicId) -> bool {
     asked == TopicId::ZERO || committed.topic_id == TopicId::ZERO || committed.topic_id == asked
 }
@@ -197,7 +196,7 @@ fn none(partition_index: i32, error: ErrorCode) -> OffsetFetchResponsePartitions
     }
 }
 
-/// The answer for a group of which the client hears nothing else. Version 1 can name an error with partitions only.
+/// The error response for one group. Version 1 has no group-level error, so the error is set on each partition.
 pub fn refuse_offset_fetch(
     request: &OffsetFetchRequestGroup,
     api_version: i16,

@@ -1,6 +1,6 @@
 //! `SyncGroup` (14), versions 0–5.
 //!
-//! Followers wait; the leader brings everyone's assignment, which is answered once it is in the log.
+//! The group leader sends the assignment of all members. Requests are parked until that assignment is committed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,8 +30,8 @@ impl GroupCoordinator {
         let group = match group {
             Ok(group) => group,
             Err(error) => {
-                // The rebalance under way was lost with the coordinator before. Java's consumer takes a load for the end of
-                // everything here, and joins again where it hears of another rebalance.
+                // A rebalance in progress was lost with the previous coordinator. The Java consumer treats
+                // `COORDINATOR_LOAD_IN_PROGRESS` as fatal here, but rejoins on `REBALANCE_IN_PROGRESS`.
                 let is_loading = error == ErrorCode::CoordinatorLoadInProgress;
                 let error = if is_loading { ErrorCode::RebalanceInProgress } else { error };
                 complete_sync_error(&mut fx, waiter, error);
@@ -60,7 +60,7 @@ impl GroupCoordinator {
     }
 
     fn check_sync(&self, context: &RequestContext, request: &SyncGroupRequest) -> Result<(), ErrorCode> {
-        // The client must name what it takes the group's protocol to be (KIP-559).
+        // The client must send the protocol type and name that it expects (KIP-559).
         let names_protocol = request.protocol_type.is_some() && request.protocol_name.is_some();
         if context.api_version >= NAMED_PROTOCOL_VERSION && !names_protocol {
             return Err(ErrorCode::InconsistentGroupProtocol);
@@ -86,7 +86,7 @@ impl GroupCoordinator {
     }
 }
 
-/// Parks a `SyncGroup` until there is an assignment. An earlier one in the same name has been given up.
+/// Parks a `SyncGroup` until there is an assignment. An earlier request of the same member is superseded.
 fn park(group: &mut Group, env: &mut Env<'_>, context: &RequestContext, member_id: &str) {
     if let Some(member) = group.member_mut(member_id)
         && let Some(previous) = member.awaiting_sync.replace(context.waiter())
@@ -97,8 +97,7 @@ fn park(group: &mut Group, env: &mut Env<'_>, context: &RequestContext, member_i
     group.settle_sync_timer(env);
 }
 
-/// Sends the leader's assignment to the log. Members that it leaves out own nothing; others that it names are
-/// not in this generation.
+/// Writes the leader's assignment. Members that it omits get an empty assignment, and unknown members are ignored.
 fn write_assignment(group: &mut Group, env: &mut Env<'_>, request: &SyncGroupRequest) {
     let mut given: BTreeMap<&str, &Bytes> = BTreeMap::new();
     for assignment in &request.assignments {
@@ -106,7 +105,7 @@ fn write_assignment(group: &mut Group, env: &mut Env<'_>, request: &SyncGroupReq
     }
     let mut assignments = BTreeMap::new();
     for member in group.members() {
-        // Copied, so that the group does not hold on to the leader's frame.
+        // Copied, so that the group does not keep the leader's request buffer alive.
         let assignment = given.get(&*member.id).map(|assignment| Bytes::copy_from_slice(assignment));
         if assignment.is_none() {
             tracing::warn!(

@@ -1,7 +1,7 @@
-//! `TxnOffsetCommit` (28), versions 0–5: offsets that are committed with a transaction (KIP-98, KIP-447), and the markers that
-//! end it.
+//! `TxnOffsetCommit` (28), versions 0–5: offsets committed as part of a transaction (KIP-98, KIP-447), and the markers
+//! that end the transaction.
 //!
-//! The broker has asked the coordinator of transactions whether the group's partition is in the transaction before it comes here.
+//! The broker has already verified with the transaction coordinator that the group's partition is in the transaction.
 
 use chronik_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -22,9 +22,9 @@ use crate::group::response::Response;
 use crate::group::topics::Topics;
 use crate::runtime::{Batch, Producer, RequestContext, RequestId, Waiter};
 
-/// The first version whose clients get another epoch with each transaction, by which late requests are known.
+/// The first version whose clients bump the epoch with each transaction, so that the epoch identifies late requests.
 const RAISES_EPOCH_FROM: i16 = 5;
-/// How many producers are remembered with their connections; a late request of an older one is not told from others.
+/// The maximum number of producers whose connections are tracked. Late requests of older producers are not detected.
 const PRODUCERS_MAX: usize = 10_000;
 
 impl GroupCoordinator {
@@ -56,9 +56,10 @@ impl GroupCoordinator {
         fx
     }
 
-    /// Whether a producer has gone on over a newer connection. Say that a commit of offset 10 is held up on connection 3, and its client
-    /// commits 10 and then 20 over connection 4, in two transactions of one epoch. The first one, which arrives then, would take the
-    /// group back.
+    /// Whether the producer has already sent a request over a newer connection.
+    ///
+    /// Example: a commit of offset 10 is delayed on connection 3. The client commits 10 and then 20 over connection 4,
+    /// in two transactions with the same epoch. Accepting the delayed request would rewind the group.
     fn is_overtaken(&mut self, producer: Producer, connection: u64) -> bool {
         let newest = self.producers.entry(producer.id).or_insert((producer.epoch, connection));
         if newest.0 < producer.epoch {
@@ -67,13 +68,13 @@ impl GroupCoordinator {
         let is_overtaken = newest.0 == producer.epoch && connection < newest.1;
         newest.1 = newest.1.max(connection);
         while PRODUCERS_MAX < self.producers.len() {
-            // Ids are given in their order: this one is the oldest.
+            // Producer ids are allocated in ascending order, so the first is the oldest.
             self.producers.pop_first();
         }
         is_overtaken
     }
 
-    /// Ends the transaction of a producer in this partition. The answer comes when the marker is committed.
+    /// Ends a producer's transaction in this partition. The response is sent when the marker is committed.
     pub fn end_transaction(
         &mut self,
         now: Now,
@@ -94,8 +95,8 @@ impl GroupCoordinator {
     }
 }
 
-/// Who may commit, by Kafka's rules. A producer that does not say for which member it writes may do so whoever is in the group,
-/// and one that does may also while the group waits for its assignment.
+/// Validates the committer, by Kafka's rules. A producer that names no member may commit whatever the group's
+/// membership. One that names a member may also commit while the group waits for its assignment.
 fn check_commit(group: Option<&Group>, request: &TxnOffsetCommitRequest) -> Result<(), ErrorCode> {
     let generation = request.generation_id;
     let Some(group) = group else {
@@ -110,7 +111,7 @@ fn check_commit(group: Option<&Group>, request: &TxnOffsetCommitRequest) -> Resu
     if generation == group.generation { Ok(()) } else { Err(ErrorCode::IllegalGeneration) }
 }
 
-/// The same offsets as a request without transaction has them.
+/// Converts the request to an `OffsetCommit` with the same offsets.
 fn plain(request: &TxnOffsetCommitRequest) -> OffsetCommitRequest {
     let topics = request.topics.iter().map(|topic| OffsetCommitRequestTopic {
         name: topic.name.clone(),

@@ -1,14 +1,16 @@
-//! Who has gone stays gone, whoever coordinates the group next.
+//! Persists member departures during a rebalance, so that the next coordinator does not wait for departed members.
 //!
-//! Kafka writes a group's metadata when a rebalance ends. A coordinator that takes over in the middle of one reads who was in
-//! the last generation, and waits for those that have left since until their sessions end.
+//! Kafka writes a group's metadata only when a rebalance ends. A coordinator that takes over during a rebalance loads
+//! the members of the last generation, and waits for those that have since left until their sessions expire.
 //!
-//! So the log is told of departures while a rebalance lasts, in Kafka's own record: the members that are left, and one that
-//! has gone, with a session of a millisecond. Whatever coordinator reads that puts the latter out as soon as it serves, which
-//! begins the rebalance that is due, and waits for nobody but the others; Kafka's own and those of earlier releases do too.
+//! Chronik therefore records departures during the rebalance, in Kafka's own record format: the remaining members, plus
+//! one departed member with a session timeout of 1 ms. Any coordinator that loads the record, including Kafka and
+//! earlier releases, expires that member immediately. This starts the pending rebalance, which waits only for the
+//! remaining members.
 //!
-//! Of members 1, 2 and 3 of generation 7, 3 leaves, and the log says: generation 7, members 1 and 2 with what they have, 3
-//! with a session of 1 ms. When 1 and 2 have joined again, generation 8 is written as ever, without a word of 3.
+//! Example: generation 7 has members 1, 2 and 3, and 3 leaves. The record has generation 7, members 1 and 2 with their
+//! assignments, and member 3 with a session of 1 ms. Once 1 and 2 have rejoined, generation 8 is written as usual,
+//! without 3.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,22 +24,22 @@ use crate::group::records::members_record;
 use crate::group::timers::Timer;
 use crate::runtime::WriteId;
 
-/// The session of a member that has gone, in milliseconds: the shortest that there is.
+/// The session timeout recorded for a departed member, in milliseconds: the shortest possible.
 const GONE_SESSION_MS: i32 = 1;
 
-/// What the log does not know of departures.
+/// The departures since the group's members were last written.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Departures {
-    /// The last member that has gone since the group's members were written. One is enough to begin a rebalance.
+    /// The last member that departed. One is enough to trigger a rebalance.
     last: Option<Member>,
-    /// The log has not been told.
+    /// Whether a departure has yet to be written.
     is_news: bool,
-    /// When the log was last told, and by which write.
+    /// The time and id of the last departure write.
     told: Option<(MonotonicMs, WriteId)>,
 }
 
 impl Group {
-    /// A member has left or was put out. New ones are in no log yet.
+    /// Records that a member left or was evicted. New members are skipped, because they are not in the log yet.
     pub(super) fn note_departure(&mut self, env: &mut Env<'_>, member: Member) {
         if member.is_new {
             return;
@@ -48,20 +50,21 @@ impl Group {
         env.timers.schedule(self.departures_timer(), self.next_departures_at(env.now.monotonic));
     }
 
-    /// When the log may be told again.
+    /// The earliest time for the next departure write.
     fn next_departures_at(&self, now: MonotonicMs) -> MonotonicMs {
         let count = u64::try_from(self.members.len()).unwrap_or(u64::MAX);
         let pause_ms = count.saturating_mul(DEPARTURE_MS_PER_MEMBER);
         self.departures.told.map_or(now, |(at, _)| at.plus_ms(pause_ms)).max(now)
     }
 
-    /// The group's members are in the log as they are.
+    /// Clears the departures, because the log has the group's current members.
     pub(super) fn forget_departures(&mut self) {
         self.departures.last = None;
     }
 
-    /// Tells the log at once who has gone, unless it was told a moment ago: then the timer does. Gives the last write that says
-    /// so, for the answer to a member that leaves. One that asks again, since its first answer was lost, waits for it too.
+    /// Writes the departures now, unless the last write was too recent, in which case the timer writes them. Returns
+    /// the last departure write, which a `LeaveGroup` response waits for. A retry after a lost response waits for it
+    /// too.
     pub(crate) fn hurry_departures(&mut self, env: &mut Env<'_>) -> Option<WriteId> {
         if self.next_departures_at(env.now.monotonic) <= env.now.monotonic {
             self.write_departures(env);
@@ -69,20 +72,20 @@ impl Group {
         self.departures.told.map(|(_, write)| write)
     }
 
-    /// Tells the log who has gone, unless it knows by now.
+    /// Writes the departures, if any are unwritten.
     pub(crate) fn write_departures(&mut self, env: &mut Env<'_>) {
         let Some(gone) = self.departures.last.as_ref().filter(|_| self.departures.is_news) else { return };
         let assignments = match self.state {
             State::PreparingRebalance => self.assignments(),
-            // What members had was another generation's.
+            // The members' assignments belong to an earlier generation.
             State::CompletingRebalance if self.assignment_write.is_none() => BTreeMap::new(),
             State::CompletingRebalance => {
-                // The members are on their way to the log, and may not get there.
+                // The assignment write with the current members is in flight, and may fail.
                 return self.retry_departures(env);
             }
             State::Stable | State::Empty => return,
         };
-        // New members may not know their ids yet, and would be waited for in vain.
+        // Omit new members: they may not know their ids yet, so the next coordinator would wait for them in vain.
         let known = || self.members().filter(|member| !member.is_new);
         let leader =
             known().find(|member| self.is_leader(&member.id)).or_else(|| known().next()).unwrap_or(gone);
@@ -94,7 +97,7 @@ impl Group {
         self.departures.is_news = false;
     }
 
-    /// The log could not be told of departures: it is told a little later.
+    /// Schedules another attempt to write the departures.
     pub(crate) fn retry_departures(&mut self, env: &mut Env<'_>) {
         self.departures.is_news = true;
         env.timers.schedule(self.departures_timer(), env.now.monotonic.plus_ms(EMPTY_METADATA_RETRY_MS));

@@ -1,4 +1,4 @@
-//! How a group gets from one generation to the next.
+//! Rebalancing: the join and sync phases that take a group from one generation to the next.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::group::timers::Timer;
 use crate::runtime::WriteId;
 
 impl Group {
-    /// Starts a rebalance where none is running, else sees whether the running one is complete.
+    /// Starts a rebalance if none is in progress. Otherwise completes the join phase if possible.
     pub(crate) fn rebalance_or_complete(&mut self, env: &mut Env<'_>, trigger: &Trigger) -> Option<WriteId> {
         if self.is(State::PreparingRebalance) {
             self.maybe_complete_join_phase(env)
@@ -27,8 +27,8 @@ impl Group {
         }
     }
 
-    /// Opens the join phase. An empty group waits for its initial delay, so that members which start together
-    /// end up in one generation; any other goes on as soon as all of its members have joined again.
+    /// Starts the join phase. An empty group waits for the initial delay, so that members that start together join the
+    /// same generation. Any other group proceeds as soon as all of its members have rejoined.
     pub(crate) fn prepare_rebalance(&mut self, env: &mut Env<'_>, trigger: &Trigger) -> Option<WriteId> {
         if self.is(State::CompletingRebalance) {
             self.abandon_assignment(env, ErrorCode::RebalanceInProgress);
@@ -62,7 +62,7 @@ impl Group {
         }
     }
 
-    /// Ends the join phase if everyone is there; a group that was empty sits out its initial delay all the same.
+    /// Completes the join phase if all members have joined. A group that was empty still waits out its initial delay.
     pub(crate) fn maybe_complete_join_phase(&mut self, env: &mut Env<'_>) -> Option<WriteId> {
         let complete = self.is(State::PreparingRebalance)
             && self.previous_state != State::Empty
@@ -70,14 +70,14 @@ impl Group {
         if complete { self.complete_join_phase(env) } else { None }
     }
 
-    /// A member has joined during the initial delay, which makes the delay start again.
+    /// Records a new member, which extends the initial delay if that is running.
     pub(crate) fn note_new_member(&mut self) {
         if self.is(State::PreparingRebalance) && self.previous_state == State::Empty {
             self.new_member_added = true;
         }
     }
 
-    /// The join timer has gone off.
+    /// Handles the expiry of the join timer.
     pub(crate) fn join_timeout(&mut self, env: &mut Env<'_>) {
         if !self.is(State::PreparingRebalance) {
             return;
@@ -96,8 +96,8 @@ impl Group {
         self.complete_join_phase(env);
     }
 
-    /// Ends the join phase: puts out the dynamic members that did not join again, begins the next generation and
-    /// answers everyone. Static members keep their place until their session ends.
+    /// Completes the join phase: evicts the dynamic members that did not rejoin, starts the next generation and
+    /// responds to all joins. Static members stay until their sessions expire.
     fn complete_join_phase(&mut self, env: &mut Env<'_>) -> Option<WriteId> {
         env.timers.cancel(&self.join_timer());
         let absent = |member: &&Member| member.awaiting_join.is_none() && member.instance_id.is_none();
@@ -110,7 +110,7 @@ impl Group {
             tracing::info!(group = %self.id, members = ?absent, "removed members that did not rejoin in time");
         }
         if !self.members.is_empty() && !self.elect_joined_leader() {
-            // Only static members are left and none of them is here.
+            // Only static members remain, and none of them has rejoined.
             let deadline = env.now.monotonic.plus_ms(self.rebalance_timeout_ms().max(1));
             env.timers.schedule(self.join_timer(), deadline);
             return None;
@@ -118,7 +118,7 @@ impl Group {
         self.initial_delay = None;
         self.new_member_added = false;
         self.assignment_write = None;
-        // A generation that runs out of numbers starts again where a new group does.
+        // On overflow the generation restarts at 1, like that of a new group.
         self.generation = self.generation.checked_add(1).unwrap_or(1);
         self.protocol_name = self.select_protocol();
         self.subscribed_topics = self.compute_subscribed_topics();
@@ -139,7 +139,7 @@ impl Group {
         None
     }
 
-    /// Makes sure that the leader is among those who have joined; false where nobody has.
+    /// Ensures that the leader is a member that has rejoined. Returns false if none has.
     fn elect_joined_leader(&mut self) -> bool {
         let leader = self.leader.as_deref().and_then(|id| self.members.get(id));
         if leader.is_some_and(|member| member.awaiting_join.is_some()) {
@@ -156,7 +156,7 @@ impl Group {
         let ids: Vec<Arc<str>> = self.members.keys().cloned().collect();
         for id in ids {
             if let Some(waiter) = self.take_awaiting_join(&id) {
-                // A group that is not in the log yet must not tell anyone that they are in it.
+                // Hold the response until the group's first record is committed.
                 let answer = join_answer(waiter, self.join_response(&id));
                 env.reply_after(self.creation_write, waiter, answer);
             }
@@ -168,20 +168,20 @@ impl Group {
         }
     }
 
-    /// Writes that the group has no members any more.
+    /// Writes the metadata of a group that has become empty.
     pub(crate) fn write_empty_metadata(&mut self, env: &mut Env<'_>) -> WriteId {
         let record = group_metadata_record(self, &BTreeMap::new());
         env.write(vec![record], vec![Change::Emptied { group: Arc::clone(&self.id) }])
     }
 
-    /// The metadata of the emptied group is not in the log: the offsets' clock would not be there after a
-    /// failover, so it is written again a little later.
+    /// Schedules another attempt to write the metadata of an emptied group. Without that record, the start time of
+    /// offset retention would be lost in a failover.
     pub(crate) fn retry_empty_metadata(&self, env: &mut Env<'_>) {
         let deadline = env.now.monotonic.plus_ms(EMPTY_METADATA_RETRY_MS);
         env.timers.schedule(Timer::EmptyMetadata { group: Arc::clone(&self.id) }, deadline);
     }
 
-    /// The leader's assignment is committed: everyone learns their part.
+    /// Applies the leader's committed assignment, and responds to the parked `SyncGroup` requests.
     pub(crate) fn assign(&mut self, env: &mut Env<'_>, assignments: &BTreeMap<Arc<str>, Bytes>) {
         self.assignment_write = None;
         let ids: Vec<Arc<str>> = self.members.keys().cloned().collect();
@@ -200,7 +200,7 @@ impl Group {
         );
     }
 
-    /// What a member of a settled generation is told when it syncs.
+    /// The `SyncGroup` response for a member of a stable generation.
     pub(crate) fn sync_response(&self, member_id: &str) -> SyncGroupResponse {
         SyncGroupResponse {
             protocol_type: self.protocol_type.clone(),
@@ -214,7 +214,7 @@ impl Group {
         }
     }
 
-    /// There will be no assignment in this generation.
+    /// Abandons this generation's assignment, and fails the parked `SyncGroup` requests with `error`.
     pub(crate) fn abandon_assignment(&mut self, env: &mut Env<'_>, error: ErrorCode) {
         self.assignment_write = None;
         let mut answered = Vec::new();
@@ -230,7 +230,7 @@ impl Group {
         }
     }
 
-    /// The sync timer has gone off: whoever has not synced is put out.
+    /// Handles the expiry of the sync timer: evicts the members that have not synced.
     pub(crate) fn sync_timeout(&mut self, env: &mut Env<'_>) {
         let syncing = matches!(self.state, State::CompletingRebalance | State::Stable);
         if !syncing || self.has_all_synced() {
@@ -244,7 +244,7 @@ impl Group {
         self.prepare_rebalance(env, &Trigger::new(RebalanceCause::Timeout, reason));
     }
 
-    /// A session timer has gone off.
+    /// Handles the expiry of a member's session timer.
     pub(crate) fn session_timeout(&mut self, env: &mut Env<'_>, member_id: &str) {
         if self.is_pending(member_id) {
             tracing::info!(group = %self.id, member = member_id, "a pending member expired without joining");
@@ -262,8 +262,8 @@ impl Group {
         }
     }
 
-    /// With one member fewer, the rest may be complete. Unlike a departure, this ends an initial delay too, as
-    /// in Kafka: nobody who could still join is known of.
+    /// Completes the join phase if all remaining members have joined. Unlike `LeaveGroup`, this also ends an initial
+    /// delay, as in Kafka, because no known member is left to wait for.
     pub(crate) fn maybe_complete_join_phase_after_removal(&mut self, env: &mut Env<'_>) -> Option<WriteId> {
         if self.is(State::PreparingRebalance) && self.has_all_joined() {
             self.complete_join_phase(env)

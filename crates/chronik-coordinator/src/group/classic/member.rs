@@ -9,7 +9,7 @@ use chronik_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 
 use crate::runtime::Waiter;
 
-/// A protocol (for consumers, an assignor) that a member can follow, with what it tells the others under it.
+/// A protocol (for consumers, an assignor) that a member supports, with the member's metadata for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Protocol {
     pub(crate) name: String,
@@ -21,14 +21,14 @@ impl Protocol {
     pub(crate) fn from_request(protocols: &[JoinGroupRequestProtocol]) -> Vec<Self> {
         let protocol = |protocol: &JoinGroupRequestProtocol| Self {
             name: protocol.name.clone(),
-            // The frame is let go: a member outlives its request by days.
+            // Copied, so that a long-lived member does not keep the request buffer alive.
             metadata: Bytes::copy_from_slice(&protocol.metadata),
         };
         protocols.iter().map(protocol).collect()
     }
 }
 
-/// A member that has joined. Ids that were handed out but not yet used are no members.
+/// A member that has joined. Pending member ids are not members.
 #[derive(Clone, Debug)]
 pub(crate) struct Member {
     pub(crate) id: Arc<str>,
@@ -38,7 +38,7 @@ pub(crate) struct Member {
     pub(crate) client_host: String,
     pub(crate) rebalance_timeout_ms: i32,
     pub(crate) session_timeout_ms: i32,
-    /// In order of preference. After a replay, only the one that was chosen.
+    /// In order of preference. After a replay, only the selected protocol.
     pub(crate) protocols: Vec<Protocol>,
     /// Empty until the leader's assignment is committed.
     pub(crate) assignment: Bytes,
@@ -46,19 +46,19 @@ pub(crate) struct Member {
     pub(crate) awaiting_join: Option<Waiter>,
     /// A `SyncGroup` that waits for the leader's assignment.
     pub(crate) awaiting_sync: Option<Waiter>,
-    /// It has joined and no rebalance has ended since. A new member that waits may still be taken for gone.
+    /// Whether no join phase has completed since it joined. A new member can expire even while its request is parked.
     pub(crate) is_new: bool,
-    /// This coordinator has heard of it. One that was read from the log may have gone before.
+    /// Whether this coordinator has received a request from it. A member loaded from the log may already be gone.
     pub(crate) is_heard: bool,
 }
 
 impl Member {
-    /// Whether it waits for the coordinator, and so owes it no heartbeat.
+    /// Whether it is exempt from its session timeout, because it is waiting for the coordinator.
     pub(crate) fn is_excused(&self) -> bool {
         !self.is_new && (self.awaiting_join.is_some() || self.awaiting_sync.is_some())
     }
 
-    /// What it says under the protocol `name`; empty where it does not know it.
+    /// Its metadata for the protocol `name`; empty if it does not support the protocol.
     pub(crate) fn metadata(&self, name: &str) -> Bytes {
         self.protocols
             .iter()
@@ -67,12 +67,12 @@ impl Member {
             .unwrap_or_default()
     }
 
-    /// Its favourite among `candidates`.
+    /// Its most preferred protocol among `candidates`.
     pub(crate) fn vote<'a>(&'a self, candidates: &BTreeSet<&str>) -> Option<&'a str> {
         self.protocols.iter().map(|protocol| protocol.name.as_str()).find(|name| candidates.contains(name))
     }
 
-    /// How `DescribeGroups` shows it. `protocol_name` is given in the state Stable only, as in Kafka.
+    /// Its entry in a `DescribeGroups` response. `protocol_name` is given only in the Stable state, as in Kafka.
     pub(crate) fn describe(&self, protocol_name: Option<&str>) -> DescribedGroupMember {
         DescribedGroupMember {
             member_id: self.id.to_string(),

@@ -1,22 +1,22 @@
-//! One group under the classic protocol: who is in it, and how far its rebalance has come.
+//! The state machine of one group under the classic protocol: its membership and rebalance state.
 //!
-//! | from | on | to |
+//! | From | On | To |
 //! |---|---|---|
 //! | Empty | the first member joins | `PreparingRebalance`, for the initial delay |
-//! | `PreparingRebalance` | every member has joined again, or the rebalance timeout is over | `CompletingRebalance`, generation + 1; every waiting `JoinGroup` is answered |
+//! | `PreparingRebalance` | all members have rejoined, or the rebalance timeout expires | `CompletingRebalance`, generation + 1; parked `JoinGroup`s complete |
 //! | `PreparingRebalance` | the same, with no member left | Empty, generation + 1; the group's metadata is written |
-//! | `CompletingRebalance` | the leader's assignment is committed | Stable; every waiting `SyncGroup` is answered |
-//! | `CompletingRebalance` | a member joins, leaves, fails or does not sync in time; the assignment cannot be written | `PreparingRebalance`; waiting `SyncGroups` get `REBALANCE_IN_PROGRESS` |
-//! | Stable | a member joins, leaves, fails or does not sync in time; the leader joins again; a member changes its metadata | `PreparingRebalance` |
-//! | Stable | a static member comes back under a new id and the chosen protocol stays | Stable; the metadata is written |
-//! | (nothing) | replay of metadata with members, without members | Stable, Empty |
-//! | any | the shard is unloaded | (gone); every waiter gets `NOT_COORDINATOR` |
-//! | Empty | `DeleteGroups`, or nothing left to remember | (gone), once the tombstone is committed |
+//! | `CompletingRebalance` | the leader's assignment is committed | Stable; parked `SyncGroup`s complete |
+//! | `CompletingRebalance` | a member joins, leaves, fails or does not sync in time; the assignment cannot be written | `PreparingRebalance`; parked `SyncGroup`s get `REBALANCE_IN_PROGRESS` |
+//! | Stable | a member joins, leaves, fails or does not sync in time; the leader rejoins; a member changes its metadata | `PreparingRebalance` |
+//! | Stable | a static member rejoins with a new id and the selected protocol is unchanged | Stable; the metadata is written |
+//! | (none) | replay of metadata with members, or without | Stable, or Empty |
+//! | any | the shard is unloaded | (removed); parked requests get `NOT_COORDINATOR` |
+//! | Empty | `DeleteGroups`, or all offsets have expired | (removed), once the tombstone is committed |
 //!
-//! Kafka's state Dead is a group that is not there.
+//! Kafka's Dead state corresponds to a group that does not exist.
 //!
-//! A group in memory is more than the log knows: generations that never reached Stable, member ids handed out,
-//! who waits. All of that may be lost; a new coordinator starts from the last metadata, and clients join again.
+//! Some state exists only in memory: generations that never became Stable, pending member ids and parked requests. A
+//! failover loses it. The new coordinator starts from the last metadata record, and clients rejoin.
 
 mod departures;
 mod join_phase;
@@ -45,7 +45,7 @@ use crate::group::response::Response;
 use crate::group::timers::Timer;
 use crate::runtime::{Waiter, WriteId};
 
-/// Where a group stands; see the table above.
+/// The state of a group; see the table above.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum State {
     Empty,
@@ -72,12 +72,12 @@ impl fmt::Display for State {
     }
 }
 
-/// What is left of the initial delay.
+/// The progress of the initial rebalance delay.
 #[derive(Clone, Copy, Debug)]
 struct InitialDelay {
-    /// How long the part that runs now is.
+    /// The length of the current round of the delay.
     delay_ms: u64,
-    /// How much more may be added to it.
+    /// The maximum time by which the delay can still be extended.
     remaining_ms: u64,
 }
 
@@ -87,34 +87,34 @@ pub(crate) struct Group {
     pub(crate) id: Arc<str>,
     state: State,
     previous_state: State,
-    /// When it came into this state; the clock of offset expiry in the state Empty. `None` for groups that have
-    /// only ever committed offsets.
+    /// When the group entered this state. In the Empty state, offset retention counts from here. `None` for a group
+    /// that has only ever committed offsets.
     pub(crate) state_timestamp: Option<TimestampMs>,
-    /// The same by this coordinator's own clock, which nobody puts right; when it was loaded, where it was not there before.
+    /// The same time on this coordinator's monotonic clock, or the load time if the state was loaded from the log.
     state_since: MonotonicMs,
     pub(crate) protocol_type: Option<String>,
     pub(crate) protocol_name: Option<String>,
     pub(crate) generation: i32,
     pub(crate) leader: Option<Arc<str>>,
     members: BTreeMap<Arc<str>, Member>,
-    /// Which member stands behind each group instance id.
+    /// The current member id of each group instance id.
     static_members: BTreeMap<Arc<str>, Arc<str>>,
-    /// Ids that were handed out and not yet used (KIP-394).
+    /// Member ids that were assigned but not yet used to join (KIP-394).
     pending_members: BTreeSet<Arc<str>>,
     /// Members of this generation that have not synced yet.
     pending_sync: BTreeSet<Arc<str>>,
-    /// Known once a generation of consumers has begun.
+    /// The topics that the members subscribe to. Known once a generation of consumers has started.
     subscribed_topics: Option<BTreeSet<String>>,
     awaiting_join_count: usize,
     initial_delay: Option<InitialDelay>,
     new_member_added: bool,
     departures: Departures,
     usage: GroupUsage,
-    /// The write that is to make the group exist. Until then it is not listed.
+    /// The uncommitted write that creates the group. The group is not listed until it commits.
     pub(crate) creation_write: Option<WriteId>,
     /// The write of the leader's assignment in this generation.
     pub(crate) assignment_write: Option<WriteId>,
-    /// The write that is to end the group, unless it is used again before.
+    /// The uncommitted write that deletes the group, unless the group is used again first.
     pub(crate) tombstone_write: Option<WriteId>,
 }
 
@@ -146,10 +146,10 @@ impl Group {
         }
     }
 
-    /// The group as its last metadata in the log has it.
+    /// Builds the group from its last metadata record.
     pub(crate) fn replayed(mut self, members: Vec<Member>) -> Self {
         for member in members {
-            // A log that names an instance twice is none that a coordinator wrote; the later member wins.
+            // No coordinator writes an instance id twice. If a record does have duplicates, the later member wins.
             self.add(member);
         }
         self.state = if self.members.is_empty() { State::Empty } else { State::Stable };
@@ -158,7 +158,7 @@ impl Group {
         self
     }
 
-    // --- what it is -------------------------------------------------------------------------------------------
+    // --- state ------------------------------------------------------------------------------------------------
 
     pub(crate) fn state(&self) -> State {
         self.state
@@ -168,7 +168,7 @@ impl Group {
         self.state == state
     }
 
-    /// Nobody is in it and nobody has been told to come back.
+    /// Whether the group has neither members nor pending members.
     pub(crate) fn is_deserted(&self) -> bool {
         self.members.is_empty() && self.pending_members.is_empty()
     }
@@ -209,13 +209,13 @@ impl Group {
         self.pending_members.len()
     }
 
-    /// The ids that were handed out and not yet used.
+    /// The pending member ids.
     pub(crate) fn pending_ids(&self) -> impl Iterator<Item = &Arc<str>> {
         self.pending_members.iter()
     }
 
-    /// Whether nothing is under way that another coordinator would not know of, nor about to be: nobody joins, everyone in
-    /// the group has been heard of, and has had the time to ask where to go on.
+    /// Whether a failover would disturb no member: no rebalance is in progress or imminent, every member has contacted
+    /// this coordinator, and the members have had time to fetch their committed offsets.
     pub(crate) fn is_at_rest(&self, now: MonotonicMs) -> bool {
         let is_settled = match self.state {
             State::PreparingRebalance | State::CompletingRebalance => false,
@@ -255,7 +255,8 @@ impl Group {
         self.subscribed_topics.is_some()
     }
 
-    /// Whether offsets of `topic` are in use. A group of consumers that cannot be read is taken to use them all.
+    /// Whether offsets of `topic` are in use. If the consumers' subscriptions are unreadable, all topics count as in
+    /// use.
     pub(crate) fn is_subscribed_to(&self, topic: &str) -> bool {
         match &self.subscribed_topics {
             Some(topics) => topics.contains(topic),
@@ -263,12 +264,12 @@ impl Group {
         }
     }
 
-    /// Whether the log may know the group; until then it is not shown.
+    /// Whether the group is listed and described: not while the write that creates it is in flight.
     pub(crate) fn is_visible(&self) -> bool {
         self.creation_write.is_none()
     }
 
-    /// Whether `member_id` is a member, and the one behind `instance_id` if that is given.
+    /// Checks that `member_id` is a member and, if `instance_id` is given, the current member of that instance.
     pub(crate) fn validate_member(
         &self,
         member_id: &str,
@@ -297,7 +298,7 @@ impl Group {
         self.members().all(|member| member.protocols.iter().any(|protocol| protocol.name == name))
     }
 
-    /// Whether a member with these protocols fits in.
+    /// Whether a member with these protocols is compatible with the group.
     pub(crate) fn supports(&self, protocol_type: &str, protocols: &[Protocol]) -> bool {
         if self.is(State::Empty) {
             return !protocol_type.is_empty() && !protocols.is_empty();
@@ -306,8 +307,8 @@ impl Group {
             && protocols.iter().any(|protocol| self.all_support(&protocol.name))
     }
 
-    /// The protocol that most members like best, of those that all of them support. Equal votes go to the first
-    /// name in the alphabet, so that every coordinator decides alike.
+    /// Selects the protocol with the most votes, among those that all members support. Ties go to the first name in
+    /// alphabetical order, so that the choice is deterministic.
     pub(crate) fn select_protocol(&self) -> Option<String> {
         let first = self.members.values().next()?;
         let names = first.protocols.iter().map(|protocol| protocol.name.as_str());
@@ -335,9 +336,9 @@ impl Group {
         Some(topics)
     }
 
-    // --- who is in it -----------------------------------------------------------------------------------------
+    // --- membership -------------------------------------------------------------------------------------------
 
-    /// Takes a member in. The first one settles the group's protocol type and leads it.
+    /// Adds a member. The first member becomes the leader.
     pub(crate) fn add(&mut self, member: Member) {
         if let Some(instance_id) = &member.instance_id {
             self.static_members.insert(Arc::clone(instance_id), Arc::clone(&member.id));
@@ -352,7 +353,7 @@ impl Group {
         }
     }
 
-    /// Puts a member or a pending id out, with `error` for whoever waits in its name, and forgets its timers.
+    /// Removes a member or pending member, fails its parked requests with `error`, and cancels its session timer.
     pub(crate) fn remove(&mut self, env: &mut Env<'_>, member_id: &str, error: ErrorCode) {
         env.timers.cancel(&self.session_timer(member_id));
         self.remove_pending(member_id);
@@ -380,8 +381,8 @@ impl Group {
         self.note_departure(env, member);
     }
 
-    /// Gives a static member another id, in its place in the group; whoever waits under the old id is fenced.
-    /// Returns the member as it was.
+    /// Gives a static member a new id, and fences requests parked under the old one. Returns the member's previous
+    /// state.
     pub(crate) fn replace_static(
         &mut self,
         env: &mut Env<'_>,
@@ -409,7 +410,7 @@ impl Group {
         if let Some(instance_id) = &member.instance_id {
             self.static_members.insert(Arc::clone(instance_id), Arc::clone(new_id));
         }
-        // Its place among those that still have to sync is the new member's now.
+        // If the old member had yet to sync, the new one must.
         if self.pending_sync.remove(old_id) {
             self.pending_sync.insert(Arc::clone(new_id));
         }
@@ -419,8 +420,8 @@ impl Group {
         Some(before)
     }
 
-    /// Parks a `JoinGroup`. One that was parked before in the same name is told to try again: its sender has
-    /// given it up, and answers leave a connection in order.
+    /// Parks a `JoinGroup`. An earlier parked request of the same member gets a retriable error: its sender has
+    /// abandoned it, and it would block later responses on its connection.
     pub(crate) fn await_join(&mut self, env: &mut Env<'_>, member_id: &str, waiter: Waiter) {
         let Some(member) = self.members.get_mut(member_id) else { return };
         member.is_heard = true;
@@ -444,7 +445,7 @@ impl Group {
         Some(waiter)
     }
 
-    /// Takes everything that is parked: the member, its `JoinGroup` and its `SyncGroup`.
+    /// Takes each member's parked `JoinGroup` and `SyncGroup`.
     pub(crate) fn take_waiters(&mut self) -> Vec<(Arc<str>, Option<Waiter>, Option<Waiter>)> {
         self.awaiting_join_count = 0;
         let waiters = |member: &mut Member| {
@@ -453,16 +454,16 @@ impl Group {
         self.members.values_mut().map(waiters).collect()
     }
 
-    /// Puts a static member back as it was; its id is a member's.
+    /// Restores the previous state of a static member. Its id must be that of a current member.
     pub(crate) fn restore(&mut self, before: Member) {
         if let Some(member) = self.members.get_mut(&before.id) {
             *member = before;
         }
     }
 
-    // --- what it says -----------------------------------------------------------------------------------------
+    // --- responses and timers ---------------------------------------------------------------------------------
 
-    /// The members as the leader is told of them.
+    /// The member list in the leader's `JoinGroup` response.
     pub(crate) fn members_for_leader(&self) -> Vec<JoinGroupResponseMember> {
         let protocol_name = self.protocol_name.as_deref().unwrap_or_default();
         let member = |member: &Member| JoinGroupResponseMember {
@@ -473,7 +474,7 @@ impl Group {
         self.members().map(member).collect()
     }
 
-    /// What a member of the current generation is told; the leader learns who the members are.
+    /// The `JoinGroup` response for a member of the current generation. The leader also gets the member list.
     pub(crate) fn join_response(&self, member_id: &str) -> JoinGroupResponse {
         JoinGroupResponse {
             generation_id: self.generation,
@@ -495,7 +496,7 @@ impl Group {
         Timer::Session { group: Arc::clone(&self.id), member: member_id.into() }
     }
 
-    /// Forgets the timers of the group itself. Those of its members go with the members.
+    /// Cancels the group's own timers. A member's timer is cancelled when the member is removed.
     pub(crate) fn cancel_timers(&self, env: &mut Env<'_>) {
         env.timers.cancel(&self.join_timer());
         env.timers.cancel(&self.sync_timer());
@@ -511,21 +512,21 @@ impl Group {
         Timer::Sync { group: Arc::clone(&self.id) }
     }
 
-    /// A member was heard of: starts its session anew.
+    /// Records a request from a member, and restarts its session timer.
     pub(crate) fn refresh_session(&mut self, env: &mut Env<'_>, member_id: &str) {
         let Some(member) = self.members.get_mut(member_id) else { return };
         member.is_heard = true;
         self.start_session(env, member_id);
     }
 
-    /// Gives a member its session timeout to be heard of.
+    /// Starts a member's session timer.
     pub(crate) fn start_session(&self, env: &mut Env<'_>, member_id: &str) {
         let Some(member) = self.members.get(member_id) else { return };
         let timeout_ms = u64::try_from(member.session_timeout_ms).unwrap_or(0);
         env.timers.schedule(self.session_timer(member_id), env.now.monotonic.plus_ms(timeout_ms));
     }
 
-    /// The sync phase needs no watching once everyone has synced.
+    /// Cancels the sync timer if all members have synced.
     pub(crate) fn settle_sync_timer(&self, env: &mut Env<'_>) {
         if self.has_all_synced() {
             env.timers.cancel(&self.sync_timer());
@@ -548,26 +549,27 @@ impl Group {
         self.state_since = env.now.monotonic;
     }
 
-    /// The coordinator has read the group from the log. How long it has been as it is there, another machine's clock has said.
+    /// Records the load time as the start of the state, because the stored timestamp comes from another machine's
+    /// clock.
     pub(crate) fn note_load(&mut self, now: MonotonicMs) {
         self.state_since = now;
     }
 }
 
-/// A `JoinGroup`'s answer in the form of its version: a missing protocol name is null from version 7 on, and empty
-/// before (KIP-559).
+/// Adapts a `JoinGroup` response to its version: a missing protocol name is null from version 7, and empty before
+/// (KIP-559).
 pub(crate) fn join_answer(waiter: Waiter, mut response: JoinGroupResponse) -> Response {
     let name = response.protocol_name.take().filter(|name| !name.is_empty());
     response.protocol_name = if waiter.api_version < 7 { Some(name.unwrap_or_default()) } else { name };
     Response::JoinGroup(response)
 }
 
-/// Answers a `JoinGroup`.
+/// Responds to a `JoinGroup`.
 pub(crate) fn complete_join(fx: &mut Effects, waiter: Waiter, response: JoinGroupResponse) {
     fx.complete(waiter, join_answer(waiter, response));
 }
 
-/// Refuses a `SyncGroup`.
+/// Responds to a `SyncGroup` with an error.
 pub(crate) fn complete_sync_error(fx: &mut Effects, waiter: Waiter, error: ErrorCode) {
     let response = SyncGroupResponse { error_code: error.code(), ..Default::default() };
     fx.complete(waiter, Response::SyncGroup(response));

@@ -1,14 +1,14 @@
-//! Which topics a consumer says that it is subscribed to.
+//! Parses the topics from a consumer's subscription.
 //!
-//! The coordinator is blind to what members tell each other, with this one exception: `OffsetDelete` and offset
-//! expiry must spare the topics that a group is consuming. All versions of the consumer protocol begin alike.
+//! Member metadata is otherwise opaque to the coordinator, but `OffsetDelete` and offset expiry must keep the offsets
+//! of subscribed topics. All versions of the consumer protocol start with the same fields.
 
 use std::collections::BTreeSet;
 
 /// The protocol type of consumers.
 pub(crate) const CONSUMER_PROTOCOL_TYPE: &str = "consumer";
 
-/// Adds the topics of one member's subscription to `topics`; `None` where its bytes make no sense.
+/// Adds the topics of one member's subscription to `topics`. Returns `None` if the subscription is malformed.
 pub(crate) fn read_topics(subscription: &[u8], topics: &mut BTreeSet<String>) -> Option<()> {
     let (version, rest) = read_i16(subscription)?;
     if version < 0 {
@@ -16,7 +16,7 @@ pub(crate) fn read_topics(subscription: &[u8], topics: &mut BTreeSet<String>) ->
     }
     let (count, mut rest) = rest.split_first_chunk::<4>()?;
     let count = usize::try_from(i32::from_be_bytes(*count)).ok()?;
-    // A topic takes at least its two bytes of length, so a hostile count ends the loop by running dry.
+    // Each topic takes at least two bytes, so an inflated count ends the loop when the input runs out.
     for _ in 0..count {
         let (length, tail) = read_i16(rest)?;
         let (name, tail) = tail.split_at_checked(usize::try_from(length).ok()?)?;
@@ -42,14 +42,14 @@ mod tests {
     }
 
     #[test]
-    fn topics_are_read_and_what_follows_is_not() {
+    fn reads_topics_and_ignores_trailing_fields() {
         let two = b"\0\x03\0\0\0\x02\0\x01b\0\x01a\xff\xff\xff\xff\0\0\0\0";
         assert_eq!(topics(two), Some(vec!["a".to_owned(), "b".to_owned()]));
         assert_eq!(topics(b"\0\0\0\0\0\0"), Some(vec![]));
     }
 
     #[test]
-    fn nonsense_is_nothing_at_any_length() {
+    fn malformed_or_truncated_subscription_is_rejected() {
         let two = b"\0\0\0\0\0\x02\0\x01b\0\x01a";
         for length in 0..two.len() {
             assert_eq!(topics(&two[..length]), None, "{length}");

@@ -1,5 +1,5 @@
-//! The memory that a group counts toward the limits of its node. The constants are estimates that include the maps and timers that
-//! hold each item.
+//! The memory that a group counts toward its node's limits. The constants are estimates that include the map entries
+//! and timers of each item.
 
 use std::sync::Arc;
 
@@ -8,11 +8,11 @@ use chronik_types::{Limit, Usage};
 use super::{Group, Member, Protocol};
 use crate::group::limits::GroupLimits;
 
-/// A group that has members, beside them, in bytes.
+/// The overhead of a group that has members, excluding the members, in bytes.
 const ACTIVE_GROUP_BYTES: usize = 2_048;
-/// A member or a pending member id, beside its strings and metadata, in bytes.
+/// The overhead of a member or pending member, excluding its strings and metadata, in bytes.
 const MEMBER_BYTES: usize = 768;
-/// A protocol or a subscribed topic, beside its name and metadata, in bytes.
+/// The overhead of a protocol or subscribed topic, excluding its name and metadata, in bytes.
 const ITEM_BYTES: usize = 80;
 /// Copies of a member id: its own, and those in timers.
 const ID_COPY_COUNT: usize = 3;
@@ -43,7 +43,7 @@ fn total_bytes(member: &Member) -> u64 {
 }
 
 impl Group {
-    /// Remembers a member id that was handed out.
+    /// Adds a pending member id.
     pub(crate) fn add_pending(&mut self, member_id: Arc<str>) {
         let bytes = member_bytes(&member_id);
         if self.pending_members.insert(member_id) {
@@ -51,14 +51,14 @@ impl Group {
         }
     }
 
-    /// Forgets a member id that was handed out, if it is one.
+    /// Removes a pending member id, if present.
     pub(super) fn remove_pending(&mut self, member_id: &str) {
         if self.pending_members.remove(member_id) {
             self.usage.pending_bytes -= member_bytes(member_id);
         }
     }
 
-    /// Updates the usage after the group was created or its members have changed. Dropping the group returns it.
+    /// Updates the usage after the group was created or its members have changed. Dropping the group releases it.
     pub(crate) fn update_usage(&mut self, limits: &GroupLimits) {
         let members: u64 = self.members().map(total_bytes).sum();
         let pending = self.usage.pending_bytes;

@@ -1,5 +1,5 @@
-//! `AddOffsetsToTxn` (25), versions 0–4: a transaction is about to commit offsets of a group, and so reaches the group's
-//! partition of `__consumer_offsets`.
+//! `AddOffsetsToTxn` (25), versions 0–4: adds a group's partition of `__consumer_offsets` to a transaction that is
+//! about to commit offsets.
 
 use chronik_protocol::messages::AddOffsetsToTxnRequest;
 use chronik_types::{Now, ProducerEpoch, ProducerId};

@@ -1,5 +1,5 @@
-//! `AddPartitionsToTxn` (24), versions 0–5: a transaction reaches further partitions. Up to version 3 clients send it; from
-//! version 4 on the leaders of partitions, which may also ask whether a partition is in the transaction.
+//! `AddPartitionsToTxn` (24), versions 0–5: adds partitions to a transaction. Clients send versions up to 3. Partition
+//! leaders send later versions, which can also verify that a partition is in the transaction.
 
 use chronik_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTransaction;
 use chronik_types::{ErrorCode, Now, ProducerEpoch, ProducerId};
@@ -10,7 +10,7 @@ use crate::transactions::response::{Form, TransactionResponse, partition_results
 use crate::transactions::transaction::Partitions;
 use crate::transactions::transitions::{Event, RAISES_EPOCH_FROM, check_producer};
 
-/// The first version that leaders of partitions send.
+/// The first version that partition leaders send.
 const FROM_LEADERS: i16 = 4;
 
 impl TransactionCoordinator {
@@ -30,7 +30,8 @@ impl TransactionCoordinator {
                 partitions.insert(&topic.name, *partition);
             }
         }
-        // A marker in a coordinator's own log would be answered under that coordinator's lock.
+        // Reject `__transaction_state` itself: a marker in a coordinator's own log would complete under that
+        // coordinator's lock.
         let is_own = request.topics.iter().any(|topic| topic.name == Self::TOPIC);
         if request.verify_only || is_own {
             let mut fx = Effects::default();
@@ -49,8 +50,8 @@ impl TransactionCoordinator {
         self.ask(now, context, id, form, Event::Add { producer, partitions, client_version })
     }
 
-    /// The partitions of a producer's transaction. A transition that is under way changes nothing about them: whoever asks looks
-    /// again when the records are appended.
+    /// The partitions of a producer's transaction. A pending transition is ignored, because the partition leader checks
+    /// again when it appends the records.
     fn verify(&self, id: &str, producer: Producer) -> Result<&Partitions, ErrorCode> {
         self.check_serving()?;
         if id.is_empty() {

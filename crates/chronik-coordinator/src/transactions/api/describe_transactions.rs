@@ -1,4 +1,4 @@
-//! `DescribeTransactions` (65), version 0: what the coordinator knows of an id (KIP-664).
+//! `DescribeTransactions` (65), version 0: the state of a transactional id (KIP-664).
 
 use chronik_protocol::messages::describe_transactions_response::{TopicData, TransactionState};
 use chronik_types::ErrorCode;

@@ -1,5 +1,5 @@
-//! `EndTxn` (26), versions 0–5: a transaction is committed or aborted. The answer comes when that is decided, before any
-//! partition has its marker. From version 5 on it carries the producer's next epoch (KIP-890).
+//! `EndTxn` (26), versions 0–5: commits or aborts a transaction. The response is sent once the decision is committed,
+//! before the markers are written. From version 5 it carries the producer's next epoch (KIP-890).
 
 use chronik_protocol::messages::EndTxnRequest;
 use chronik_types::{Now, ProducerEpoch, ProducerId};
@@ -9,7 +9,7 @@ use crate::transactions::coordinator::TransactionCoordinator;
 use crate::transactions::response::{Form, TransactionResponse};
 use crate::transactions::transitions::{Event, RAISES_EPOCH_FROM};
 
-/// The first version whose clients take another epoch from the answer.
+/// The first version whose clients take a bumped epoch from the response.
 const RAISING: i16 = 5;
 
 impl TransactionCoordinator {

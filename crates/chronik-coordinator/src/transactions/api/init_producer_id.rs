@@ -1,4 +1,5 @@
-//! `InitProducerId` (22) of a transactional id, versions 0–5: its producer takes over, and all before it are fenced.
+//! `InitProducerId` (22) with a transactional id, versions 0–5: the producer takes over the id and fences all earlier
+//! producers.
 
 use chronik_protocol::messages::InitProducerIdRequest;
 use chronik_types::{ErrorCode, Now, ProducerEpoch, ProducerId};

@@ -1,4 +1,4 @@
-//! `ListTransactions` (66), versions 0–2: this shard's share of the ids and what state they are in (KIP-664, KIP-994).
+//! `ListTransactions` (66), versions 0–2: this shard's transactional ids and their states (KIP-664, KIP-994).
 
 use std::collections::BTreeSet;
 
@@ -8,14 +8,14 @@ use chronik_types::{ErrorCode, Now, ProducerId};
 use crate::transactions::coordinator::TransactionCoordinator;
 use crate::transactions::transaction::{Status, Transaction};
 
-/// A state as filters name it.
+/// A transaction state in a filter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TransactionStateName(Option<Status>);
 
 impl TransactionStateName {
-    /// The state with this name; `None` where Kafka knows none.
+    /// The state with this name; `None` if Kafka has no such state.
     pub fn parse(name: &str) -> Option<Self> {
-        // Kafka's coordinators have these two in memory only, so that nothing is ever found in them.
+        // These two states exist only in the memory of Kafka's coordinator, so they are valid but match nothing.
         if matches!(name, "Dead" | "PrepareEpochFence") {
             return Some(Self(None));
         }
@@ -26,15 +26,15 @@ impl TransactionStateName {
     }
 }
 
-/// Which transactions are asked for.
+/// Selects the transactions to list.
 pub struct TransactionFilter<'a> {
-    /// Those in one of these states; `None` for all.
+    /// The states to include; `None` for all.
     pub states: Option<BTreeSet<TransactionStateName>>,
-    /// Those of one of these producers; all where it is empty.
+    /// The producers to include; empty for all.
     pub producer_ids: BTreeSet<ProducerId>,
-    /// Those that began longer ago than this, in milliseconds; all where it is negative.
+    /// Includes only transactions that started more than this many milliseconds ago; negative for all.
     pub duration_ms: i64,
-    /// Whether an id is asked for.
+    /// Whether to include a transactional id.
     pub matches: &'a dyn Fn(&str) -> bool,
 }
 
@@ -50,7 +50,7 @@ impl TransactionFilter<'_> {
 }
 
 impl TransactionCoordinator {
-    /// The ids that `filter` lets through, in their order.
+    /// The transactions that match `filter`, sorted by id.
     pub fn list_transactions(
         &self,
         now: Now,

@@ -1,4 +1,4 @@
-//! One file for each request to the transaction coordinator.
+//! The request handlers of the transaction coordinator, one file per API.
 
 mod add_offsets_to_txn;
 mod add_partitions_to_txn;
