@@ -23,10 +23,7 @@ const OFFSETS: usize = if cfg!(debug_assertions) { 5_000 } else { 100_000 };
 fn a_thousand_groups_with_a_hundred_thousand_offsets_are_replayed() {
     let mut log: Vec<Record> = (0..OFFSETS).map(offset).collect();
     log.extend((0..GROUPS).map(group));
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "the elapsed time is only printed"
-    )]
+    #[expect(clippy::disallowed_methods, reason = "the elapsed time is only printed")]
     let start = Instant::now();
     let mut coordinator = replayed(&log, &GroupConfig::default(), 0);
     drop(coordinator.loaded(Now::default()));

@@ -67,7 +67,7 @@ pub(crate) const DEPARTURE_MS_PER_MEMBER: u64 = 1;
 
 /// How long after a rebalance a group counts as safe to move, in milliseconds. Its members first fetch their committed
 /// offsets. A librdkafka (2.16) consumer whose coordinator moves at that moment may stop fetching and heartbeating.
-pub(crate) const REST_MS: u64 = 2_000;
+pub(crate) const QUIESCENT_AFTER_MS: u64 = 2_000;
 
 /// The maximum length of a logged client reason. KIP-800 has clients truncate it to the same length.
 pub(crate) const REASON_CHARS_MAX: usize = 255;

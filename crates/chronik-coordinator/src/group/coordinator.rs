@@ -131,7 +131,7 @@ impl Coordinator for GroupCoordinator {
         }
         let mut env = env!(self, now, fx);
         for group in self.groups.values_mut() {
-            group.note_load(now.monotonic);
+            group.record_load(now.monotonic);
             let ids: Vec<Arc<str>> = group.members().map(|member| Arc::clone(&member.id)).collect();
             for id in ids {
                 group.start_session(&mut env, &id);
@@ -148,12 +148,12 @@ impl Coordinator for GroupCoordinator {
         let mut fx = Effects::default();
         let mut env = env!(self, Now::default(), fx);
         for mut pending in std::mem::take(&mut env.writes.pending).into_values() {
-            env.refuse_held(&mut pending, ErrorCode::NotCoordinator);
+            env.fail_held(&mut pending, ErrorCode::NotCoordinator);
         }
         for group in self.groups.values_mut() {
             for (id, join, sync) in group.take_waiters() {
                 if let Some(waiter) = join {
-                    complete_join(env.fx, waiter, join_refusal(&id, ErrorCode::NotCoordinator));
+                    complete_join(env.fx, waiter, join_error(&id, ErrorCode::NotCoordinator));
                 }
                 if let Some(waiter) = sync {
                     complete_sync_error(env.fx, waiter, ErrorCode::NotCoordinator);
@@ -179,7 +179,7 @@ impl Coordinator for GroupCoordinator {
         let mut fx = Effects::default();
         let Some(mut pending) = self.writes.pending.remove(&write) else { return fx };
         self.timers.cancel(&Timer::Write(write));
-        let refusal = append_error(error);
+        let client_error = append_error(error);
         if !pending.changes.groups.is_empty() {
             // A failed offset commit is not logged here, because its client retries for as long as the disk is full.
             tracing::warn!(write = write.0, %error, "cannot write group metadata");
@@ -188,18 +188,18 @@ impl Coordinator for GroupCoordinator {
             self.offsets.revert(key, write);
         }
         // A deposed coordinator will not retry the write, so the member must send its `LeaveGroup` to the next one.
-        if has_departed(&pending) && refusal != ErrorCode::NotCoordinator {
+        if has_departed(&pending) && client_error != ErrorCode::NotCoordinator {
             fx.completions.append(&mut pending.held);
         }
         for change in std::mem::take(&mut pending.changes.groups) {
             let group = Arc::clone(change.group());
-            self.roll_back(now, write, change, refusal, &mut fx);
+            self.roll_back(now, write, change, client_error, &mut fx);
             self.update_usage(&group);
         }
         if let Some(last) = pending.changes.last_part {
-            self.refuse_last_part(now, last, refusal, &mut fx);
+            self.fail_last_part(now, last, client_error, &mut fx);
         }
-        env!(self, now, fx).refuse_held(&mut pending, refusal);
+        env!(self, now, fx).fail_held(&mut pending, client_error);
         fx
     }
 
@@ -227,7 +227,7 @@ impl Coordinator for GroupCoordinator {
 impl GroupCoordinator {
     /// Whether another coordinator can take over without disturbing any client: no group is rebalancing or about to.
     pub fn is_at_rest(&self, now: Now) -> bool {
-        self.phase == Phase::Active && self.groups.values().all(|group| group.is_at_rest(now.monotonic))
+        self.phase == Phase::Active && self.groups.values().all(|group| group.is_quiescent(now.monotonic))
     }
 
     /// Fails if requests cannot be served now.
@@ -298,7 +298,7 @@ impl GroupCoordinator {
                     && group.generation == generation
                     && let Some(waiter) = group.take_awaiting_join(&new_id)
                 {
-                    answer_replaced(group, &mut env, waiter, &new_id, leader);
+                    complete_replaced_join(group, &mut env, waiter, &new_id, leader);
                 }
             }
         }
@@ -324,7 +324,7 @@ impl GroupCoordinator {
                         group.maybe_complete_join_phase(&mut env);
                     }
                 }
-                if group.is_deserted() && group.generation == 0 {
+                if group.is_unoccupied() && group.generation == 0 {
                     group.cancel_timers(&mut env);
                     self.groups.remove(&id);
                 }
@@ -353,7 +353,7 @@ impl GroupCoordinator {
                     && group.is(State::CompletingRebalance)
                     && group.generation == generation
                 {
-                    refuse_assignment(group, &mut env, error);
+                    fail_assignment(group, &mut env, error);
                 }
             }
             Change::Replaced { group, generation, new_id, before, .. } => {
@@ -362,7 +362,7 @@ impl GroupCoordinator {
                     && group.generation == generation
                     && let Some(waiter) = group.take_awaiting_join(&new_id)
                 {
-                    complete_join(env.fx, waiter, join_refusal("", error));
+                    complete_join(env.fx, waiter, join_error("", error));
                     let old_id = Arc::clone(&before.id);
                     group.replace_static(&mut env, &new_id, &old_id);
                     group.restore(*before);
@@ -441,12 +441,12 @@ impl GroupCoordinator {
     fn write_timeout(&mut self, now: Now, id: WriteId, fx: &mut Effects) {
         let mut env = env!(self, now, *fx);
         let Some(mut pending) = env.writes.pending.remove(&id) else { return };
-        let refusal = append_error(ErrorCode::RequestTimedOut);
+        let client_error = append_error(ErrorCode::RequestTimedOut);
         if has_departed(&pending) {
             env.fx.completions.append(&mut pending.held);
         }
-        env.refuse_held(&mut pending, refusal);
-        pending.refusal = Some(refusal);
+        env.fail_held(&mut pending, client_error);
+        pending.client_error = Some(client_error);
         for change in &pending.changes.groups {
             match change {
                 Change::Assigned { group, generation, .. } => {
@@ -454,7 +454,7 @@ impl GroupCoordinator {
                         && group.is(State::CompletingRebalance)
                         && group.generation == *generation
                     {
-                        refuse_assignment(group, &mut env, refusal);
+                        fail_assignment(group, &mut env, client_error);
                     }
                 }
                 Change::Replaced { group, new_id, .. } => {
@@ -462,7 +462,7 @@ impl GroupCoordinator {
                         && group.is(State::Stable)
                         && let Some(waiter) = group.take_awaiting_join(new_id)
                     {
-                        complete_join(env.fx, waiter, join_refusal("", refusal));
+                        complete_join(env.fx, waiter, join_error("", client_error));
                         group.refresh_session(&mut env, new_id);
                     }
                 }
@@ -483,12 +483,12 @@ fn has_departed(pending: &PendingWrite) -> bool {
 }
 
 /// A `JoinGroup` error response. Kafka includes the member id in most of them.
-pub(crate) fn join_refusal(member_id: &str, error: ErrorCode) -> JoinGroupResponse {
+pub(crate) fn join_error(member_id: &str, error: ErrorCode) -> JoinGroupResponse {
     JoinGroupResponse { error_code: error.code(), member_id: member_id.to_owned(), ..Default::default() }
 }
 
 /// Ends a generation without an assignment, and starts the next rebalance.
-pub(crate) fn refuse_assignment(group: &mut Group, env: &mut Env<'_>, error: ErrorCode) {
+pub(crate) fn fail_assignment(group: &mut Group, env: &mut Env<'_>, error: ErrorCode) {
     group.abandon_assignment(env, error);
     let reason = format!("{error} while storing the group's assignment");
     group.prepare_rebalance(env, &Trigger::new(RebalanceCause::Other, reason));
@@ -497,7 +497,13 @@ pub(crate) fn refuse_assignment(group: &mut Group, env: &mut Env<'_>, error: Err
 /// Responds to a static member that has replaced its previous incarnation. From version 9, a leader is instructed to
 /// skip the assignment (KIP-814). An older client receives the previous leader id, so that it does not consider itself
 /// the leader and assigns nothing either.
-fn answer_replaced(group: &mut Group, env: &mut Env<'_>, waiter: Waiter, id: &str, last_leader: String) {
+fn complete_replaced_join(
+    group: &mut Group,
+    env: &mut Env<'_>,
+    waiter: Waiter,
+    id: &str,
+    last_leader: String,
+) {
     let mut response = group.join_response(id);
     if waiter.api_version >= 9 {
         response.skip_assignment = group.is_leader(id);

@@ -19,7 +19,7 @@ pub(crate) type Effects = runtime::Effects<Response>;
 /// A write of groups or offsets that is neither committed nor failed.
 pub(crate) type PendingWrite = runtime::PendingWrite<Changes, Response>;
 
-impl runtime::Parts for GroupCoordinator {
+impl runtime::CoordinatorTypes for GroupCoordinator {
     type Timer = Timer;
     type Changes = Changes;
 

@@ -64,6 +64,6 @@ fn may_grow(limit: &Limit, bytes: u64) -> bool {
     bytes == 0 || limit.used().saturating_add(bytes) <= limit.max().saturating_mul(EXISTING_GROUPS_FACTOR)
 }
 
-fn refuse(limit: &Limit, now: MonotonicMs, group: &str, what: &str) -> ErrorCode {
-    limit.refuse(now, |reached| tracing::warn!(group, "Refused {what}: {reached}")).error_code()
+fn refuse(limit: &Limit, now: MonotonicMs, group: &str, subject: &str) -> ErrorCode {
+    limit.refuse(now, |reached| tracing::warn!(group, "Refused {subject}: {reached}")).error_code()
 }

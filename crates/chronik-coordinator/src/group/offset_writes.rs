@@ -88,10 +88,10 @@ impl GroupCoordinator {
     }
 
     /// Fails the response that waits for `last`, because an earlier part of its request has failed (GROUP-1).
-    pub(crate) fn refuse_last_part(&mut self, now: Now, last: WriteId, error: ErrorCode, fx: &mut Effects) {
+    pub(crate) fn fail_last_part(&mut self, now: Now, last: WriteId, error: ErrorCode, fx: &mut Effects) {
         let mut env = env!(self, now, *fx);
         if let Some(mut pending) = env.writes.pending.remove(&last) {
-            env.refuse_held(&mut pending, error);
+            env.fail_held(&mut pending, error);
             env.writes.pending.insert(last, pending);
         }
     }

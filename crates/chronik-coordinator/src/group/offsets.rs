@@ -228,7 +228,7 @@ impl Offsets {
     pub(crate) fn commit(&mut self, key: &OffsetKey, write: WriteId, at: Offset) {
         // Writes commit in order, so this write's values are at the front.
         while let Some((_, value)) = self.slot_mut(key).staged.pop_front_if(|(id, _)| *id == write) {
-            self.place(key, at, value);
+            self.apply(key, at, value);
         }
         self.drop_if_vacant(key);
     }
@@ -241,11 +241,11 @@ impl Offsets {
 
     /// Applies a committed record that was read from the log.
     pub(crate) fn replay(&mut self, key: &OffsetKey, at: Offset, value: Value) {
-        self.place(key, at, value);
+        self.apply(key, at, value);
         self.drop_if_vacant(key);
     }
 
-    fn place(&mut self, key: &OffsetKey, at: Offset, value: Value) {
+    fn apply(&mut self, key: &OffsetKey, at: Offset, value: Value) {
         match value {
             Value::Plain(value) => {
                 let dropped = self.change_values(key, |slot| {
@@ -257,7 +257,7 @@ impl Offsets {
                     dropped
                 });
                 for (producer, ..) in dropped {
-                    self.forget_open(producer, key);
+                    self.remove_open(producer, key);
                 }
             }
             Value::Open(producer, value) => {
@@ -270,7 +270,7 @@ impl Offsets {
         }
     }
 
-    fn forget_open(&mut self, producer: ProducerId, key: &OffsetKey) {
+    fn remove_open(&mut self, producer: ProducerId, key: &OffsetKey) {
         if let Some(keys) = self.open.get_mut(&producer) {
             keys.remove(key);
             if keys.is_empty() {

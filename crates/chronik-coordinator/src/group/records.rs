@@ -131,7 +131,7 @@ fn group(id: String, value: GroupMetadataValue) -> Group {
         awaiting_join: None,
         awaiting_sync: None,
         is_new: false,
-        is_heard: false,
+        has_contacted: false,
     };
     group.replayed(value.members.into_iter().map(member).collect())
 }

@@ -7,7 +7,7 @@ use chronik_protocol::messages::{
 };
 use chronik_types::ErrorCode;
 
-use crate::runtime::Refuse;
+use crate::runtime::IntoError;
 
 /// A response, by API.
 #[derive(Clone, Debug, PartialEq)]
@@ -34,8 +34,8 @@ pub enum Response {
     DeleteGroups(Vec<DeletableGroupResult>),
 }
 
-impl Refuse for Response {
-    fn refused(mut self, error: ErrorCode) -> Self {
+impl IntoError for Response {
+    fn into_error(mut self, error: ErrorCode) -> Self {
         let code = error.code();
         match &mut self {
             Self::JoinGroup(response) => {

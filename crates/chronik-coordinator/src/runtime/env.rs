@@ -7,7 +7,7 @@ use chronik_types::{ErrorCode, Now};
 use super::{Batch, Completion, Coordinator, Effects, Timers, Waiter, Write, WriteId};
 
 /// The types that a coordinator uses with [`Env`].
-pub(crate) trait Parts: Coordinator<Response: Refuse> {
+pub(crate) trait CoordinatorTypes: Coordinator<Response: IntoError> {
     /// The key of a timer. Each write has a timer, which limits the wait for its commit.
     type Timer: Clone + Ord + From<WriteId>;
     /// The changes that the commit of a write applies.
@@ -18,9 +18,9 @@ pub(crate) trait Parts: Coordinator<Response: Refuse> {
 }
 
 /// A response that can be converted into an error response.
-pub(crate) trait Refuse {
+pub(crate) trait IntoError {
     /// Converts the response into an error response, for example because its records could not be written.
-    fn refused(self, error: ErrorCode) -> Self;
+    fn into_error(self, error: ErrorCode) -> Self;
 }
 
 /// A write that is neither committed nor failed.
@@ -31,7 +31,7 @@ pub(crate) struct PendingWrite<C, R> {
     /// The changes that its commit applies.
     pub(crate) changes: C,
     /// Set once its commit has timed out. Any later request that would wait for it fails with this error.
-    pub(crate) refusal: Option<ErrorCode>,
+    pub(crate) client_error: Option<ErrorCode>,
 }
 
 /// The uncommitted writes of a coordinator, by id.
@@ -48,7 +48,7 @@ impl<C, R> Default for Writes<C, R> {
 }
 
 /// The context of one call: the time, the settings, the timers, the pending writes and the effects.
-pub(crate) struct Env<'a, P: Parts> {
+pub(crate) struct Env<'a, P: CoordinatorTypes> {
     pub(crate) now: Now,
     pub(crate) config: &'a P::Config,
     pub(crate) timers: &'a mut Timers<P::Timer>,
@@ -56,12 +56,12 @@ pub(crate) struct Env<'a, P: Parts> {
     pub(crate) fx: &'a mut Effects<P::Response>,
 }
 
-impl<P: Parts> Env<'_, P> {
+impl<P: CoordinatorTypes> Env<'_, P> {
     /// Queues a batch for the log. `changes` are applied when it is committed.
     pub(crate) fn write(&mut self, batch: impl Into<Batch>, changes: impl Into<P::Changes>) -> WriteId {
         let id = WriteId(self.writes.next);
         self.writes.next += 1;
-        let pending = PendingWrite { held: Vec::new(), changes: changes.into(), refusal: None };
+        let pending = PendingWrite { held: Vec::new(), changes: changes.into(), client_error: None };
         self.writes.pending.insert(id, pending);
         let deadline = self.now.monotonic.plus_ms(P::write_timeout_ms(self.config));
         self.timers.schedule(id.into(), deadline);
@@ -71,38 +71,38 @@ impl<P: Parts> Env<'_, P> {
 
     /// Sends a response, after `write` is committed if there is one (GROUP-1).
     pub(crate) fn reply_after(&mut self, write: Option<WriteId>, waiter: Waiter, response: P::Response) {
-        let answer = Completion { request_id: waiter.request_id, response };
+        let completion = Completion { request_id: waiter.request_id, response };
         match write {
-            Some(write) => self.hold(write, answer),
-            None => self.fx.completions.push(answer),
+            Some(write) => self.hold(write, completion),
+            None => self.fx.completions.push(completion),
         }
     }
 
     /// Holds a response until `write` is committed. The response is sent immediately if the write has already committed
     /// or failed, and fails immediately if the write has timed out.
-    pub(crate) fn hold(&mut self, write: WriteId, answer: Completion<P::Response>) {
+    pub(crate) fn hold(&mut self, write: WriteId, completion: Completion<P::Response>) {
         let Some(pending) = self.writes.pending.get_mut(&write) else {
-            self.fx.completions.push(answer);
+            self.fx.completions.push(completion);
             return;
         };
-        match pending.refusal {
-            None => pending.held.push(answer),
+        match pending.client_error {
+            None => pending.held.push(completion),
             Some(error) => {
-                let response = answer.response.refused(error);
-                self.fx.completions.push(Completion { response, ..answer });
+                let response = completion.response.into_error(error);
+                self.fx.completions.push(Completion { response, ..completion });
             }
         }
     }
 
     /// Fails every response that waits for `pending`.
-    pub(crate) fn refuse_held(
+    pub(crate) fn fail_held(
         &mut self,
         pending: &mut PendingWrite<P::Changes, P::Response>,
         error: ErrorCode,
     ) {
-        for answer in pending.held.drain(..) {
-            let response = answer.response.refused(error);
-            self.fx.completions.push(Completion { response, ..answer });
+        for completion in pending.held.drain(..) {
+            let response = completion.response.into_error(error);
+            self.fx.completions.push(Completion { response, ..completion });
         }
     }
 }

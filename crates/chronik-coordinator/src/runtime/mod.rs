@@ -18,7 +18,7 @@ use chronik_protocol::records::EndTxnMarker;
 use chronik_types::{ErrorCode, MonotonicMs, Now, Offset};
 
 pub use effects::{Batch, Completion, Effects, Producer, Record, Write, WriteId};
-pub(crate) use env::{Env, Parts, PendingWrite, Refuse, Writes, append_error};
+pub(crate) use env::{CoordinatorTypes, Env, IntoError, PendingWrite, Writes, append_error};
 pub(crate) use phase::Phase;
 pub(crate) use request::Waiter;
 pub use request::{RequestContext, RequestId};

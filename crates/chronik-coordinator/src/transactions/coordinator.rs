@@ -13,7 +13,7 @@ use crate::runtime::{
 
 use super::config::{PARK_MS, PARKED_MAX, PENDING_WRITES_MAX, RETRY_MS, TransactionConfig, WRITE_TIMEOUT_MS};
 use super::records::{TransactionReplayError, read_record, record};
-use super::response::{Form, TransactionResponse};
+use super::response::{ResponseKind, TransactionResponse};
 use super::transaction::{Partitions, Status, Transaction};
 use super::transitions::{Event, Step, step};
 
@@ -85,7 +85,7 @@ pub(crate) struct Change {
     pub(crate) timed_out: Option<u64>,
 }
 
-impl runtime::Parts for TransactionCoordinator {
+impl runtime::CoordinatorTypes for TransactionCoordinator {
     type Timer = Timer;
     type Changes = Vec<Change>;
 
@@ -98,7 +98,7 @@ impl runtime::Parts for TransactionCoordinator {
 #[derive(Clone, Debug)]
 pub(super) struct Request {
     pub(super) waiter: Waiter,
-    pub(super) form: Form,
+    pub(super) kind: ResponseKind,
     pub(super) event: Event,
     /// The connection that it arrived on.
     pub(super) connection: u64,
@@ -247,11 +247,11 @@ impl Coordinator for TransactionCoordinator {
         let mut fx = Effects::default();
         let mut env = self.env(Now::default(), &mut fx);
         for mut pending in std::mem::take(&mut env.writes.pending).into_values() {
-            env.refuse_held(&mut pending, ErrorCode::NotCoordinator);
+            env.fail_held(&mut pending, ErrorCode::NotCoordinator);
         }
         for (id, cause) in std::mem::take(&mut self.awaiting).into_values() {
             if let Cause::Request(request) = cause {
-                answer(&id, request, Err(ErrorCode::NotCoordinator), &mut fx);
+                respond(&id, request, Err(ErrorCode::NotCoordinator), &mut fx);
             }
         }
         self.errands.clear();
@@ -261,7 +261,7 @@ impl Coordinator for TransactionCoordinator {
                 self.errands.push(Errand::EndConnection(entry.connection));
             }
             for request in entry.parked {
-                answer(&id, request, Err(ErrorCode::NotCoordinator), &mut fx);
+                respond(&id, request, Err(ErrorCode::NotCoordinator), &mut fx);
             }
         }
         self.phase = Phase::Unloaded;
@@ -285,11 +285,11 @@ impl Coordinator for TransactionCoordinator {
         let mut fx = Effects::default();
         let Some(mut pending) = self.writes.pending.remove(&write) else { return fx };
         self.timers.cancel(&Timer::Write(write));
-        let refusal = append_error(error);
+        let client_error = append_error(error);
         tracing::warn!(write = write.0, %error, "cannot write transaction state");
-        self.env(now, &mut fx).refuse_held(&mut pending, refusal);
+        self.env(now, &mut fx).fail_held(&mut pending, client_error);
         for change in pending.changes {
-            self.give_up(now, &change.id, refusal, &mut fx);
+            self.fail_transition(now, &change.id, client_error, &mut fx);
         }
         fx
     }
@@ -309,7 +309,7 @@ impl Coordinator for TransactionCoordinator {
             match timer {
                 Timer::TimeOut(id) => self.time_out(now, &id, &mut fx),
                 Timer::Complete(id) => self.decide(now, &id, Cause::Ended, None, &mut fx),
-                Timer::Parked(id) => self.send_away(now, &id, &mut fx),
+                Timer::Parked(id) => self.expire_parked(now, &id, &mut fx),
                 Timer::Write(write) => self.write_timeout(now, write, &mut fx),
                 Timer::Expiry => {
                     self.schedule_expiry(now);
@@ -341,13 +341,13 @@ impl TransactionCoordinator {
         match producer_id {
             Ok(producer_id) => {
                 self.decide(now, &id, cause, Some(producer_id), &mut fx);
-                self.settle(now, &id, &mut fx);
+                self.run_parked(now, &id, &mut fx);
             }
             Err(error) => {
                 if let Cause::Request(request) = cause {
-                    answer(&id, request, Err(error), &mut fx);
+                    respond(&id, request, Err(error), &mut fx);
                 }
-                self.give_up(now, &id, error, &mut fx);
+                self.fail_transition(now, &id, error, &mut fx);
             }
         }
         fx
@@ -388,18 +388,18 @@ impl TransactionCoordinator {
     }
 
     /// Handles a request that may write.
-    pub(super) fn ask(
+    pub(super) fn handle(
         &mut self,
         now: Now,
         context: &RequestContext,
         id: &str,
-        form: Form,
+        kind: ResponseKind,
         event: Event,
     ) -> Effects {
         let mut fx = Effects::default();
         let deadline = now.monotonic.plus_ms(PARK_MS);
         let request =
-            Request { waiter: context.waiter(), form, event, connection: context.connection, deadline };
+            Request { waiter: context.waiter(), kind, event, connection: context.connection, deadline };
         let is_full = self.writes.pending.len() >= PENDING_WRITES_MAX;
         let checked = match self.check_serving() {
             Ok(()) if id.is_empty() => Err(ErrorCode::InvalidRequest),
@@ -408,7 +408,7 @@ impl TransactionCoordinator {
             other => other,
         };
         if let Err(error) = checked {
-            answer(id, request, Err(error), &mut fx);
+            respond(id, request, Err(error), &mut fx);
             return fx;
         }
         let id = self.entries.get_key_value(id).map_or_else(|| id.into(), |(id, _)| Arc::clone(id));
@@ -446,8 +446,8 @@ impl TransactionCoordinator {
     /// Example: an `EndTxn` is delayed on connection 3. The client retries on connection 4, succeeds, and begins the
     /// next transaction with the same epoch. The delayed `EndTxn` must not end that transaction. If every `EndTxn`
     /// bumps the epoch, the epoch already detects this.
-    fn is_overtaken(&mut self, id: &str, request: &Request) -> bool {
-        let Some(producer) = request.event.producer_of_one_epoch() else { return false };
+    fn is_superseded(&mut self, id: &str, request: &Request) -> bool {
+        let Some(producer) = request.event.producer_without_epoch_bump() else { return false };
         let Some(entry) = self.entries.get_mut(id) else { return false };
         if entry.transaction.as_ref().is_none_or(|transaction| transaction.producer != producer) {
             return false;
@@ -459,7 +459,7 @@ impl TransactionCoordinator {
     /// Computes the transition that `cause` triggers in the id's current state, and executes it.
     fn decide(&mut self, now: Now, id: &Arc<str>, cause: Cause, fresh: Option<ProducerId>, fx: &mut Effects) {
         if let Cause::Request(request) = &cause
-            && self.is_overtaken(id, request)
+            && self.is_superseded(id, request)
         {
             fx.complete(request.waiter, TransactionResponse::Overtaken);
             return;
@@ -474,12 +474,12 @@ impl TransactionCoordinator {
         let current = entry.and_then(|entry| entry.transaction.as_ref());
         let decided = step(current, is_pending, event, fresh, now.wall);
         match (decided, cause) {
-            (Step::Refuse(ErrorCode::ConcurrentTransactions), Cause::Request(request)) => {
+            (Step::Reject(ErrorCode::ConcurrentTransactions), Cause::Request(request)) => {
                 self.park(id, request, false, fx);
             }
-            (Step::Refuse(error), Cause::Request(request)) => answer(id, request, Err(error), fx),
-            (Step::Grant(producer), Cause::Request(request)) => answer(id, request, Ok(producer), fx),
-            (Step::Refuse(_) | Step::Grant(_), Cause::TimeOut | Cause::Ended) => {}
+            (Step::Reject(error), Cause::Request(request)) => respond(id, request, Err(error), fx),
+            (Step::Grant(producer), Cause::Request(request)) => respond(id, request, Ok(producer), fx),
+            (Step::Reject(_) | Step::Grant(_), Cause::TimeOut | Cause::Ended) => {}
             (Step::Write(next, producer), cause) => {
                 let taken_over = match &cause {
                     Cause::Request(request) if matches!(request.event, Event::Init { .. }) => {
@@ -491,8 +491,8 @@ impl TransactionCoordinator {
                 let timed_out = matches!(cause, Cause::TimeOut).then_some(connection);
                 let change = Change { id: Arc::clone(id), next: Some(next), taken_over, timed_out };
                 let write = self.write(now, vec![change], fx);
-                if let Cause::Request(Request { waiter, form, .. }) = cause {
-                    let response = form.answer(id, waiter, Ok(producer));
+                if let Cause::Request(Request { waiter, kind, .. }) = cause {
+                    let response = kind.respond(id, waiter, Ok(producer));
                     self.env(now, fx).reply_after(Some(write), waiter, response);
                 }
             }
@@ -528,7 +528,7 @@ impl TransactionCoordinator {
     fn park(&mut self, id: &Arc<str>, request: Request, is_first: bool, fx: &mut Effects) {
         let entry = self.entry(id);
         if entry.parked.len() >= PARKED_MAX {
-            answer(id, request, Err(ErrorCode::ConcurrentTransactions), fx);
+            respond(id, request, Err(ErrorCode::ConcurrentTransactions), fx);
             return;
         }
         if is_first {
@@ -542,7 +542,7 @@ impl TransactionCoordinator {
     }
 
     /// Fails the parked requests of an id that have reached their deadline.
-    fn send_away(&mut self, now: Now, id: &Arc<str>, fx: &mut Effects) {
+    fn expire_parked(&mut self, now: Now, id: &Arc<str>, fx: &mut Effects) {
         let Some(entry) = self.entries.get_mut(id) else { return };
         let (due, waiting): (VecDeque<_>, VecDeque<_>) = std::mem::take(&mut entry.parked)
             .into_iter()
@@ -552,7 +552,7 @@ impl TransactionCoordinator {
             self.timers.schedule(Timer::Parked(Arc::clone(id)), deadline);
         }
         for request in due {
-            answer(id, request, Err(ErrorCode::ConcurrentTransactions), fx);
+            respond(id, request, Err(ErrorCode::ConcurrentTransactions), fx);
         }
     }
 
@@ -579,7 +579,7 @@ impl TransactionCoordinator {
             self.timers.cancel(&Timer::TimeOut(Arc::clone(&id)));
             self.begin_ending(now, &id, fx);
         }
-        self.settle(now, &id, fx);
+        self.run_parked(now, &id, fx);
     }
 
     /// Requests the markers of a prepared transaction.
@@ -608,7 +608,7 @@ impl TransactionCoordinator {
     }
 
     /// After a transition, runs the parked requests until one of them starts another.
-    fn settle(&mut self, now: Now, id: &Arc<str>, fx: &mut Effects) {
+    fn run_parked(&mut self, now: Now, id: &Arc<str>, fx: &mut Effects) {
         while let Some(entry) = self.entries.get_mut(id)
             && !entry.is_busy()
         {
@@ -624,11 +624,11 @@ impl TransactionCoordinator {
     }
 
     /// After a failed transition, fails the parked requests, and schedules a retry if no client will retry.
-    fn give_up(&mut self, now: Now, id: &Arc<str>, error: ErrorCode, fx: &mut Effects) {
+    fn fail_transition(&mut self, now: Now, id: &Arc<str>, error: ErrorCode, fx: &mut Effects) {
         let Some(entry) = self.entries.get_mut(id) else { return };
         entry.pending = None;
         for request in std::mem::take(&mut entry.parked) {
-            answer(id, request, Err(error), fx);
+            respond(id, request, Err(error), fx);
         }
         let retry = match entry.status() {
             Some(Status::Ongoing) => self
@@ -673,15 +673,15 @@ impl TransactionCoordinator {
     fn write_timeout(&mut self, now: Now, write: WriteId, fx: &mut Effects) {
         let mut env = self.env(now, fx);
         let Some(mut pending) = env.writes.pending.remove(&write) else { return };
-        let refusal = append_error(ErrorCode::RequestTimedOut);
-        env.refuse_held(&mut pending, refusal);
-        pending.refusal = Some(refusal);
+        let client_error = append_error(ErrorCode::RequestTimedOut);
+        env.fail_held(&mut pending, client_error);
+        pending.client_error = Some(client_error);
         env.writes.pending.insert(write, pending);
     }
 }
 
 /// Responds to a request immediately.
-fn answer(id: &str, request: Request, outcome: Result<Producer, ErrorCode>, fx: &mut Effects) {
-    let Request { waiter, form, .. } = request;
-    fx.complete(waiter, form.answer(id, waiter, outcome));
+fn respond(id: &str, request: Request, outcome: Result<Producer, ErrorCode>, fx: &mut Effects) {
+    let Request { waiter, kind, .. } = request;
+    fx.complete(waiter, kind.respond(id, waiter, outcome));
 }

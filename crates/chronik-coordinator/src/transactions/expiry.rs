@@ -24,7 +24,7 @@ impl TransactionCoordinator {
         let has_expired = |entry: &Entry| {
             let transaction = entry.transaction.as_ref().filter(|_| entry.pending.is_none());
             transaction.is_some_and(|transaction| {
-                transaction.status.is_at_rest() && transaction.updated.get() <= oldest
+                transaction.status.is_idle() && transaction.updated.get() <= oldest
             })
         };
         let expired = self.entries.iter().filter(|(_, entry)| has_expired(entry));

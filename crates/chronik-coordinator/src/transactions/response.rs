@@ -6,7 +6,7 @@ use chronik_protocol::messages::add_partitions_to_txn_response::{
 use chronik_protocol::messages::{AddOffsetsToTxnResponse, EndTxnResponse, InitProducerIdResponse};
 use chronik_types::{ErrorCode, ProducerEpoch, ProducerId};
 
-use crate::runtime::{Producer, Refuse, Waiter};
+use crate::runtime::{IntoError, Producer, Waiter};
 
 use super::transaction::Partitions;
 
@@ -28,16 +28,16 @@ pub enum TransactionResponse {
 
 /// The kind of response that a request needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Form {
+pub(crate) enum ResponseKind {
     InitProducerId,
     AddPartitionsToTxn(Partitions),
     AddOffsetsToTxn,
     EndTxn,
 }
 
-impl Form {
+impl ResponseKind {
     /// The first version that supports `PRODUCER_FENCED`. Older versions get `INVALID_PRODUCER_EPOCH` instead.
-    fn knows_fencing_from(&self) -> i16 {
+    fn producer_fenced_version(&self) -> i16 {
         match self {
             Self::InitProducerId => 4,
             Self::AddPartitionsToTxn(_) | Self::AddOffsetsToTxn | Self::EndTxn => 2,
@@ -45,7 +45,7 @@ impl Form {
     }
 
     /// Builds the response to a request for `id`, from the current producer or an error.
-    pub(crate) fn answer(
+    pub(crate) fn respond(
         self,
         id: &str,
         waiter: Waiter,
@@ -53,7 +53,7 @@ impl Form {
     ) -> TransactionResponse {
         let error = match outcome {
             Ok(_) => ErrorCode::None,
-            Err(ErrorCode::ProducerFenced) if waiter.api_version < self.knows_fencing_from() => {
+            Err(ErrorCode::ProducerFenced) if waiter.api_version < self.producer_fenced_version() => {
                 ErrorCode::InvalidProducerEpoch
             }
             Err(error) => error,
@@ -103,8 +103,8 @@ pub(crate) fn partition_results(
     AddPartitionsToTxnResult { transactional_id: id.to_owned(), topic_results: topic_results.collect() }
 }
 
-impl Refuse for TransactionResponse {
-    fn refused(mut self, error: ErrorCode) -> Self {
+impl IntoError for TransactionResponse {
+    fn into_error(mut self, error: ErrorCode) -> Self {
         let code = error.code();
         match &mut self {
             Self::InitProducerId(response) => {

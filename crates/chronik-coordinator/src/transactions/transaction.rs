@@ -106,7 +106,7 @@ impl Status {
     }
 
     /// Whether no transaction is open or waiting for markers.
-    pub(crate) fn is_at_rest(self) -> bool {
+    pub(crate) fn is_idle(self) -> bool {
         matches!(self, Self::Empty | Self::CompleteCommit | Self::CompleteAbort)
     }
 }
@@ -137,12 +137,12 @@ pub(crate) struct Transaction {
 }
 
 /// The highest epoch that a producer receives. The coordinator needs one more to fence it.
-pub(crate) const LAST_GIVEN_EPOCH: ProducerEpoch = ProducerEpoch(i16::MAX - 1);
+pub(crate) const PRODUCER_EPOCH_MAX: ProducerEpoch = ProducerEpoch(i16::MAX - 1);
 
 impl Transaction {
     /// Whether another bump would leave no epoch for fencing.
     pub(crate) fn is_exhausted(&self) -> bool {
-        LAST_GIVEN_EPOCH <= self.producer.epoch
+        PRODUCER_EPOCH_MAX <= self.producer.epoch
     }
 
     /// When the transaction times out, by the wall clock.

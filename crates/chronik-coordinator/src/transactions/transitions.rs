@@ -13,10 +13,10 @@ use chronik_types::{ErrorCode, ProducerEpoch, ProducerId, TimestampMs};
 
 use crate::runtime::Producer;
 
-use super::transaction::{LAST_GIVEN_EPOCH, Partitions, Status, Transaction};
+use super::transaction::{PRODUCER_EPOCH_MAX, Partitions, Status, Transaction};
 
 /// The first transaction version in which every `EndTxn` bumps the producer's epoch (KIP-890).
-pub(crate) const RAISES_EPOCH_FROM: i16 = 2;
+pub(crate) const BUMPS_EPOCH_FROM: i16 = 2;
 
 /// The epoch of a new producer id.
 const FIRST_EPOCH: ProducerEpoch = ProducerEpoch(0);
@@ -38,10 +38,10 @@ pub(crate) enum Event {
 
 impl Event {
     /// The producer, if the request cannot distinguish its transaction from the next because both have the same epoch.
-    pub(crate) fn producer_of_one_epoch(&self) -> Option<Producer> {
+    pub(crate) fn producer_without_epoch_bump(&self) -> Option<Producer> {
         match self {
             Self::Add { producer, client_version, .. } | Self::End { producer, client_version, .. } => {
-                (*client_version < RAISES_EPOCH_FROM).then_some(*producer)
+                (*client_version < BUMPS_EPOCH_FROM).then_some(*producer)
             }
             Self::Init { .. } | Self::TimeOut | Self::Ended => None,
         }
@@ -52,7 +52,7 @@ impl Event {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
     /// The request is rejected, and nothing changes.
-    Refuse(ErrorCode),
+    Reject(ErrorCode),
     /// The request succeeds without a write. Holds the current producer.
     Grant(Producer),
     /// The request succeeds once this state is committed. Holds the producer from then on.
@@ -72,36 +72,36 @@ pub(crate) fn step(
     fresh: Option<ProducerId>,
     now: TimestampMs,
 ) -> Step {
-    let at = At { is_pending, fresh, now };
+    let context = EventContext { is_pending, fresh, now };
     let Some(current) = current else {
         return match event {
-            _ if is_pending => Step::Refuse(ErrorCode::ConcurrentTransactions),
-            Event::Init { timeout_ms, .. } => at.first(*timeout_ms),
+            _ if is_pending => Step::Reject(ErrorCode::ConcurrentTransactions),
+            Event::Init { timeout_ms, .. } => context.first(*timeout_ms),
             Event::Add { .. } | Event::End { .. } | Event::TimeOut | Event::Ended => {
-                Step::Refuse(ErrorCode::InvalidProducerIdMapping)
+                Step::Reject(ErrorCode::InvalidProducerIdMapping)
             }
         };
     };
     let decided = match event {
-        Event::Init { expected, timeout_ms } => at.init(current, *expected, *timeout_ms),
+        Event::Init { expected, timeout_ms } => context.init(current, *expected, *timeout_ms),
         Event::Add { producer, partitions, client_version } => {
-            at.add(current, *producer, partitions, *client_version)
+            context.add(current, *producer, partitions, *client_version)
         }
-        Event::End { producer, commits, client_version } if *client_version < RAISES_EPOCH_FROM => {
-            at.end(current, *producer, *commits)
+        Event::End { producer, commits, client_version } if *client_version < BUMPS_EPOCH_FROM => {
+            context.end(current, *producer, *commits)
         }
-        Event::End { producer, commits, .. } => at.end_and_raise(current, *producer, *commits),
+        Event::End { producer, commits, .. } => context.end_and_bump(current, *producer, *commits),
         Event::TimeOut if !is_pending && current.status == Status::Ongoing => {
-            Ok(at.raise(current, false).map_or(Step::NeedsProducerId, granted))
+            Ok(context.prepare_with_bump(current, false).map_or(Step::NeedsProducerId, granted))
         }
-        Event::Ended if !is_pending && current.status.is_ending() => Ok(at.complete(current)),
+        Event::Ended if !is_pending && current.status.is_ending() => Ok(context.complete(current)),
         Event::TimeOut | Event::Ended => Err(ErrorCode::ConcurrentTransactions),
     };
-    decided.unwrap_or_else(Step::Refuse)
+    decided.unwrap_or_else(Step::Reject)
 }
 
 /// The context of an event.
-struct At {
+struct EventContext {
     is_pending: bool,
     fresh: Option<ProducerId>,
     now: TimestampMs,
@@ -123,7 +123,7 @@ fn after_end(transaction: &Transaction) -> Producer {
     }
 }
 
-impl At {
+impl EventContext {
     fn check_settled(&self, current: &Transaction) -> Result<(), ErrorCode> {
         if self.is_pending || current.status.is_ending() {
             Err(ErrorCode::ConcurrentTransactions)
@@ -165,7 +165,7 @@ impl At {
         }
         let is_known = |expected: Producer| {
             expected.id == current.producer.id
-                || (expected.id == current.previous_producer_id && LAST_GIVEN_EPOCH <= expected.epoch)
+                || (expected.id == current.previous_producer_id && PRODUCER_EPOCH_MAX <= expected.epoch)
         };
         if !expected.is_none_or(is_known) {
             return Err(ErrorCode::ProducerFenced);
@@ -178,7 +178,9 @@ impl At {
                 return Err(ErrorCode::ProducerFenced);
             }
             // Abort with an epoch that no producer holds, which fences the previous producer.
-            return Ok(self.raise(current, false).map_or(Step::NeedsProducerId, Step::AbortFirst));
+            return Ok(self
+                .prepare_with_bump(current, false)
+                .map_or(Step::NeedsProducerId, Step::AbortFirst));
         }
         let mut next = Transaction {
             timeout_ms,
@@ -194,7 +196,7 @@ impl At {
                 let Some(id) = self.fresh else { return Ok(Step::NeedsProducerId) };
                 next.producer = Producer { id, epoch: FIRST_EPOCH };
             } else {
-                next.producer.epoch = raised(epoch);
+                next.producer.epoch = bumped(epoch);
             }
         } else if expected != Some(current.last_epoch) {
             return Err(ErrorCode::ProducerFenced);
@@ -255,7 +257,7 @@ impl At {
     }
 
     /// `EndTxn` of a client that receives a bumped epoch in the response. A request with the previous epoch is a retry.
-    fn end_and_raise(&self, current: &Transaction, producer: Producer, commits: bool) -> Decision {
+    fn end_and_bump(&self, current: &Transaction, producer: Producer, commits: bool) -> Decision {
         // Check this first: the client may already have an id that is still being written.
         if self.is_pending {
             return Err(ErrorCode::ConcurrentTransactions);
@@ -269,11 +271,11 @@ impl At {
         let is_current = producer == current.producer;
         match (current.status, commits) {
             (Status::Ongoing, _) if is_current => {
-                Ok(self.raise(current, commits).map_or(Step::NeedsProducerId, granted))
+                Ok(self.prepare_with_bump(current, commits).map_or(Step::NeedsProducerId, granted))
             }
             // No partition was added, or all were rejected. There is nothing to abort, but the epoch is still bumped.
             (Status::Empty | Status::CompleteCommit | Status::CompleteAbort, false) if is_current => {
-                let next = self.raise(current, false);
+                let next = self.prepare_with_bump(current, false);
                 let next = next.map(|next| Transaction { started: self.now, ..next });
                 Ok(next.map_or(Step::NeedsProducerId, granted))
             }
@@ -297,14 +299,14 @@ impl At {
 
     /// The prepared state with a bumped epoch, which the markers also carry. `None` if a new producer id is needed
     /// first.
-    fn raise(&self, current: &Transaction, commits: bool) -> Option<Transaction> {
+    fn prepare_with_bump(&self, current: &Transaction, commits: bool) -> Option<Transaction> {
         let mut next = self.next(current, prepared(commits));
         if current.is_exhausted() {
             next.next_producer_id = self.fresh?;
         }
         next.last_epoch = current.producer.epoch;
-        next.producer.epoch = raised(current.producer.epoch);
-        next.client_version = RAISES_EPOCH_FROM;
+        next.producer.epoch = bumped(current.producer.epoch);
+        next.client_version = BUMPS_EPOCH_FROM;
         Some(next)
     }
 
@@ -340,6 +342,6 @@ fn prepared(commits: bool) -> Status {
 
 /// The next epoch. It saturates at the maximum, because Kafka 4.0 could leave an id there with a transaction that must
 /// still be ended.
-fn raised(epoch: ProducerEpoch) -> ProducerEpoch {
+fn bumped(epoch: ProducerEpoch) -> ProducerEpoch {
     ProducerEpoch(epoch.get().saturating_add(1))
 }

@@ -59,10 +59,10 @@ pub(crate) struct Harness {
     /// The writes that are appended but not yet committed.
     pub(crate) appended: VecDeque<Write>,
     /// Whether appends are committed immediately.
-    pub(crate) commits_at_once: bool,
+    pub(crate) auto_commit: bool,
     /// The error with which the next append fails.
     pub(crate) append_error: Option<ErrorCode>,
-    pub(crate) answers: BTreeMap<RequestId, Response>,
+    pub(crate) responses: BTreeMap<RequestId, Response>,
     next_request: u64,
     pub(crate) api_version: i16,
 }
@@ -82,14 +82,14 @@ impl Harness {
             now: Now { monotonic: MonotonicMs(0), wall: TimestampMs(START_MS) },
             log: Vec::new(),
             appended: VecDeque::new(),
-            commits_at_once: true,
+            auto_commit: true,
             append_error: None,
-            answers: BTreeMap::new(),
+            responses: BTreeMap::new(),
             next_request: 0,
             api_version: LATEST,
         };
         let effects = harness.coordinator.loaded(harness.now);
-        harness.carry_out(effects);
+        harness.execute(effects);
         harness
     }
 
@@ -104,19 +104,19 @@ impl Harness {
         }
     }
 
-    pub(crate) fn carry_out(&mut self, effects: Effects<Response>) {
+    pub(crate) fn execute(&mut self, effects: Effects<Response>) {
         for completion in effects.completions {
-            let previous = self.answers.insert(completion.request_id, completion.response);
+            let previous = self.responses.insert(completion.request_id, completion.response);
             assert!(previous.is_none(), "request {:?} was answered twice", completion.request_id);
         }
         for write in effects.writes {
             assert!(!write.records().is_empty() || matches!(write.batch, Batch::Marker { .. }));
             if let Some(error) = self.append_error.take() {
                 let effects = self.coordinator.failed(self.now, write.id, error);
-                self.carry_out(effects);
+                self.execute(effects);
             } else {
                 self.appended.push_back(write);
-                if self.commits_at_once {
+                if self.auto_commit {
                     self.commit_all();
                 }
             }
@@ -129,7 +129,7 @@ impl Harness {
             let first_offset = Offset(i64::try_from(self.log.len()).expect("the log length fits in i64"));
             self.log.extend_from_slice(write.records());
             let effects = self.coordinator.committed(self.now, write.id, first_offset);
-            self.carry_out(effects);
+            self.execute(effects);
         }
     }
 
@@ -137,7 +137,7 @@ impl Harness {
     pub(crate) fn fail_all(&mut self, error: ErrorCode) {
         while let Some(write) = self.appended.pop_front() {
             let effects = self.coordinator.failed(self.now, write.id, error);
-            self.carry_out(effects);
+            self.execute(effects);
         }
     }
 
@@ -149,7 +149,7 @@ impl Harness {
         {
             self.set_time(deadline.max(self.now.monotonic));
             let effects = self.coordinator.poll(self.now);
-            self.carry_out(effects);
+            self.execute(effects);
         }
         self.set_time(end);
     }
@@ -162,15 +162,15 @@ impl Harness {
     /// Replaces the coordinator with one that has replayed the committed log.
     pub(crate) fn fail_over(&mut self) {
         let effects = self.coordinator.unload();
-        self.carry_out(effects);
+        self.execute(effects);
         self.appended.clear();
         self.coordinator = replayed(&self.log, &self.config, self.next_request);
         let effects = self.coordinator.loaded(self.now);
-        self.carry_out(effects);
+        self.execute(effects);
     }
 
-    pub(crate) fn answer(&self, id: RequestId) -> Option<&Response> {
-        self.answers.get(&id)
+    pub(crate) fn response(&self, id: RequestId) -> Option<&Response> {
+        self.responses.get(&id)
     }
 
     // --- requests ---------------------------------------------------------------------------------------------
@@ -178,14 +178,14 @@ impl Harness {
     pub(crate) fn send_join(&mut self, join: &Join<'_>) -> RequestId {
         let context = self.context();
         let effects = self.coordinator.join_group(self.now, &context, &join.request());
-        self.carry_out(effects);
+        self.execute(effects);
         context.request_id
     }
 
     pub(crate) fn joined(&self, id: RequestId) -> JoinGroupResponse {
-        match self.answer(id) {
+        match self.response(id) {
             Some(Response::JoinGroup(response)) => response.clone(),
-            other => panic!("no answer to the join: {other:?}"),
+            other => panic!("no response to the join: {other:?}"),
         }
     }
 
@@ -220,14 +220,14 @@ impl Harness {
             ..Default::default()
         };
         let effects = self.coordinator.sync_group(self.now, &context, &request);
-        self.carry_out(effects);
+        self.execute(effects);
         context.request_id
     }
 
     pub(crate) fn synced(&self, id: RequestId) -> SyncGroupResponse {
-        match self.answer(id) {
+        match self.response(id) {
             Some(Response::SyncGroup(response)) => response.clone(),
-            other => panic!("no answer to the sync: {other:?}"),
+            other => panic!("no response to the sync: {other:?}"),
         }
     }
 
@@ -254,10 +254,10 @@ impl Harness {
             group_instance_id: instance.map(str::to_owned),
         };
         let effects = self.coordinator.heartbeat(self.now, &context, &request);
-        self.carry_out(effects);
-        match self.answer(context.request_id) {
+        self.execute(effects);
+        match self.response(context.request_id) {
             Some(Response::Heartbeat(response)) => error(response.error_code),
-            other => panic!("no answer to the heartbeat: {other:?}"),
+            other => panic!("no response to the heartbeat: {other:?}"),
         }
     }
 
@@ -274,28 +274,28 @@ impl Harness {
             ..Default::default()
         };
         let effects = self.coordinator.leave_group(self.now, &context, &request);
-        self.carry_out(effects);
+        self.execute(effects);
         context.request_id
     }
 
     pub(crate) fn left(&self, id: RequestId) -> LeaveGroupResponse {
-        match self.answer(id) {
+        match self.response(id) {
             Some(Response::LeaveGroup(response)) => response.clone(),
-            other => panic!("no answer to the leave: {other:?}"),
+            other => panic!("no response to the leave: {other:?}"),
         }
     }
 
     pub(crate) fn send_commit(&mut self, commit: &Commit<'_>) -> RequestId {
         let context = self.context_v(commit.api_version);
         let effects = self.coordinator.offset_commit(self.now, &context, &commit.request(), &TestTopics);
-        self.carry_out(effects);
+        self.execute(effects);
         context.request_id
     }
 
     /// The error of the first partition, once there is one.
     pub(crate) fn commit_error(&self, id: RequestId) -> Option<ErrorCode> {
-        let answer = self.answer(id)?;
-        let Response::OffsetCommit(response) = answer else { panic!("no answer to a commit: {answer:?}") };
+        let answer = self.response(id)?;
+        let Response::OffsetCommit(response) = answer else { panic!("no response to a commit: {answer:?}") };
         Some(error(response.topics[0].partitions[0].error_code))
     }
 
@@ -327,16 +327,16 @@ impl Harness {
         let context = self.context_v(2);
         let groups: Vec<String> = groups.iter().map(|&group| group.to_owned()).collect();
         let effects = self.coordinator.delete_groups(self.now, &context, &groups);
-        self.carry_out(effects);
+        self.execute(effects);
         context.request_id
     }
 
     pub(crate) fn deleted(&self, id: RequestId) -> Vec<ErrorCode> {
-        match self.answer(id) {
+        match self.response(id) {
             Some(Response::DeleteGroups(results)) => {
                 results.iter().map(|result| error(result.error_code)).collect()
             }
-            other => panic!("no answer to the delete: {other:?}"),
+            other => panic!("no response to the delete: {other:?}"),
         }
     }
 

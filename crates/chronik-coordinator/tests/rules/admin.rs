@@ -87,9 +87,9 @@ fn only_groups_without_members_can_be_deleted() {
 fn deletion_is_visible_only_after_commit() {
     let mut harness = Harness::new();
     harness.commit(&Commit { offset: 5, ..Commit::default() });
-    harness.commits_at_once = false;
+    harness.auto_commit = false;
     let delete = harness.delete_groups(&["g"]);
-    assert!(harness.answer(delete).is_none(), "GROUP-1");
+    assert!(harness.response(delete).is_none(), "GROUP-1");
     assert_eq!(harness.state("g"), "Empty");
     harness.fail_all(ErrorCode::NotEnoughReplicas);
     assert_eq!(harness.deleted(delete), [ErrorCode::CoordinatorNotAvailable]);
@@ -104,7 +104,7 @@ fn deletion_is_visible_only_after_commit() {
 fn deletion_includes_uncommitted_offsets() {
     let mut harness = Harness::new();
     harness.commit(&Commit { offset: 5, ..Commit::default() });
-    harness.commits_at_once = false;
+    harness.auto_commit = false;
     let commit = harness.send_commit(&Commit { partition: 7, offset: 6, ..Commit::default() });
     let delete = harness.delete_groups(&["g"]);
     harness.commit_all();
@@ -119,11 +119,11 @@ fn deletion_includes_uncommitted_offsets() {
 fn group_reused_during_its_deletion_survives() {
     let mut harness = Harness::new();
     harness.commit(&Commit { offset: 5, ..Commit::default() });
-    harness.commits_at_once = false;
+    harness.auto_commit = false;
     harness.delete_groups(&["g"]);
     let join = harness.send_join(&Join::default());
     harness.commit_all();
-    harness.commits_at_once = true;
+    harness.auto_commit = true;
     let id = harness.joined(join).member_id;
     assert_eq!(harness.fetched("g", "t0", 0), -1, "the earlier offset is deleted");
     let join = harness.send_join(&Join { member_id: &id, ..Join::default() });
@@ -135,7 +135,7 @@ fn group_reused_during_its_deletion_survives() {
 
     // The same with a commit instead of a member.
     harness.commit(&Commit { group: "h", offset: 5, ..Commit::default() });
-    harness.commits_at_once = false;
+    harness.auto_commit = false;
     harness.delete_groups(&["h"]);
     harness.send_commit(&Commit { group: "h", partition: 1, offset: 6, ..Commit::default() });
     harness.commit_all();
@@ -150,8 +150,8 @@ fn stats_report_members_and_offsets() {
     let mut harness = Harness::new();
     harness.stable_group("a", 2);
     harness.commit(&Commit { group: "b", ..Commit::default() });
-    let told = harness.coordinator.group_stats();
-    let groups: Vec<_> = told
+    let actual = harness.coordinator.group_stats();
+    let groups: Vec<_> = actual
         .iter()
         .map(|group| (&*group.group_id, group.state, group.member_count, group.offsets.len()))
         .collect();

@@ -8,9 +8,9 @@ use crate::common::{Harness, Join};
 #[test]
 fn new_group_is_visible_only_after_commit() {
     let mut harness = Harness::new();
-    harness.commits_at_once = false;
+    harness.auto_commit = false;
     let join = harness.send_join(&Join::default());
-    assert!(harness.answer(join).is_none(), "GROUP-1");
+    assert!(harness.response(join).is_none(), "GROUP-1");
     assert_eq!(harness.state("g"), "Dead");
     assert_eq!(harness.coordinator.list_groups(&[], &[]).unwrap(), []);
     harness.commit_all();
@@ -42,12 +42,12 @@ fn group_is_not_created_if_its_first_record_fails() {
 #[test]
 fn later_members_stay_if_the_first_record_fails() {
     let mut harness = Harness::new();
-    harness.commits_at_once = false;
+    harness.auto_commit = false;
     let first = harness.send_join(&Join { instance: Some("one"), ..Join::default() });
     let second = harness.send_join(&Join { instance: Some("two"), ..Join::default() });
     harness.fail_all(ErrorCode::NotEnoughReplicas);
     assert_eq!(harness.joined(first).error_code, ErrorCode::CoordinatorNotAvailable.code());
-    harness.commits_at_once = true;
+    harness.auto_commit = true;
     harness.advance(9_000);
     let response = harness.joined(second);
     assert_eq!((response.generation_id, response.members.len()), (1, 1));
@@ -61,10 +61,10 @@ fn join_response_waits_for_the_groups_first_record() {
     let mut harness = Harness::new();
     harness.config.group_initial_rebalance_delay_ms = 0;
     harness.fail_over();
-    harness.commits_at_once = false;
+    harness.auto_commit = false;
     let join = harness.send_join(&Join { instance: Some("one"), ..Join::default() });
     harness.advance(0);
-    assert!(harness.answer(join).is_none(), "GROUP-1");
+    assert!(harness.response(join).is_none(), "GROUP-1");
     harness.commit_all();
     assert_eq!(harness.joined(join).generation_id, 1);
 }
@@ -75,13 +75,13 @@ fn late_failure_of_the_first_record_ends_the_generation() {
         let mut harness = Harness::new();
         harness.config.group_initial_rebalance_delay_ms = 0;
         harness.fail_over();
-        harness.commits_at_once = false;
+        harness.auto_commit = false;
         let first = harness.send_join(&Join { instance: Some("one"), ..Join::default() });
         let second =
             (others == 1).then(|| harness.send_join(&Join { instance: Some("two"), ..Join::default() }));
         harness.advance(0);
         harness.fail_all(ErrorCode::NotEnoughReplicas);
-        harness.commits_at_once = true;
+        harness.auto_commit = true;
         harness.commit_all();
         assert_eq!(harness.joined(first).error_code, ErrorCode::CoordinatorNotAvailable.code());
         let Some(second) = second else {
@@ -102,11 +102,11 @@ fn late_failure_of_the_first_record_ends_the_generation() {
 fn unload_fails_waiting_requests_with_not_coordinator() {
     let mut harness = Harness::new();
     let members = harness.stable_group("g", 1);
-    harness.commits_at_once = false;
+    harness.auto_commit = false;
     let leave = harness.send_leave("g", &[(&members[0], None)]);
     let commit = harness.send_commit(&crate::common::Commit { group: "h", ..Default::default() });
     let effects = harness.coordinator.unload();
-    harness.carry_out(effects);
+    harness.execute(effects);
     assert_eq!(harness.left(leave).error_code, ErrorCode::NotCoordinator.code());
     assert_eq!(harness.commit_error(commit), Some(ErrorCode::NotCoordinator));
     assert_eq!(harness.coordinator.next_deadline(), None);
@@ -116,7 +116,7 @@ fn unload_fails_waiting_requests_with_not_coordinator() {
 fn pending_writes_are_bounded_if_nothing_commits() {
     let mut harness = Harness::new();
     let members = harness.stable_group("g", 1);
-    harness.commits_at_once = false;
+    harness.auto_commit = false;
     let commit = crate::common::Commit { group: "h", ..Default::default() };
     for _ in 0..20_000 {
         harness.send_commit(&commit);
@@ -137,7 +137,7 @@ fn pending_writes_are_bounded_if_nothing_commits() {
 #[test]
 fn request_fails_instead_of_waiting_for_a_timed_out_write() {
     let mut harness = Harness::new();
-    harness.commits_at_once = false;
+    harness.auto_commit = false;
     // Version 3 has no `MEMBER_ID_REQUIRED` round trip, so the first join creates the group.
     harness.api_version = 3;
     let first = harness.send_join(&Join::default());
@@ -146,6 +146,6 @@ fn request_fails_instead_of_waiting_for_a_timed_out_write() {
     assert_eq!(harness.joined(first).error_code, ErrorCode::CoordinatorNotAvailable.code());
     let second = harness.send_join(&Join::default());
     harness.advance(harness.config.group_initial_rebalance_delay_ms * 2);
-    let refused = harness.answer(second).is_some();
+    let refused = harness.response(second).is_some();
     assert!(refused, "the join would wait forever for the group's first record");
 }

@@ -107,11 +107,11 @@ fn offset_with_a_pending_commit_does_not_expire() {
     let mut harness = Harness::new();
     harness.commit(&Commit { offset: 5, ..Commit::default() });
     harness.advance(7 * DAY_MS - 1_000);
-    harness.commits_at_once = false;
+    harness.auto_commit = false;
     harness.send_commit(&Commit { offset: 6, ..Commit::default() });
     harness.advance(600_000);
     harness.commit_all();
-    harness.commits_at_once = true;
+    harness.auto_commit = true;
     assert_eq!(harness.fetched("g", "t0", 0), 6);
     harness.advance(DAY_MS);
     assert_eq!(harness.fetched("g", "t0", 0), 6);
@@ -139,7 +139,7 @@ fn offsets_of_deleted_topics_are_removed_immediately() {
     }
     let effects =
         harness.coordinator.topics_deleted(harness.now, &BTreeSet::from(["t0".to_owned(), "t9".to_owned()]));
-    harness.carry_out(effects);
+    harness.execute(effects);
     assert_eq!((harness.fetched("g", "t0", 0), harness.fetched("g", "t1", 0)), (-1, 5));
     harness.fail_over();
     assert_eq!((harness.fetched("g", "t0", 0), harness.fetched("g", "t1", 0)), (-1, 5));
@@ -155,14 +155,14 @@ fn large_expiry_is_split_into_batches() {
             assert_eq!(harness.commit(&commit), ErrorCode::None);
         }
     }
-    harness.commits_at_once = false;
+    harness.auto_commit = false;
     harness.advance(7 * DAY_MS + 600_000);
     let sizes: Vec<usize> = harness.appended.iter().map(|write| write.records().len()).collect();
     assert_eq!(sizes, [3_464, 1_037], "4,500 offsets and the group, in batches of up to 100 kB");
     // If a batch fails, its offsets remain, and so does the group through which they expire.
     let failed = harness.appended.remove(0).unwrap();
     let effects = harness.coordinator.failed(harness.now, failed.id, ErrorCode::NotEnoughReplicas);
-    harness.carry_out(effects);
+    harness.execute(effects);
     harness.commit_all();
     assert_eq!(harness.state("g"), "Empty");
     harness.advance(600_000);

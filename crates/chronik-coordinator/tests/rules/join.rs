@@ -43,7 +43,7 @@ fn dynamic_member_gets_member_id_required_from_version_4() {
 
     harness.api_version = 3;
     let id = harness.send_join(&Join { group: "old", ..Join::default() });
-    assert!(harness.answer(id).is_none());
+    assert!(harness.response(id).is_none());
     harness.advance(3_000);
     assert_eq!(harness.joined(id).error_code, 0);
 }
@@ -68,7 +68,7 @@ fn join_phase_waits_for_a_pending_member() {
     let pending = harness.joined(first).member_id;
     // The leader rejoins, and the group waits for the pending member.
     let again = harness.send_join(&Join { member_id: &members[0], ..Join::default() });
-    assert!(harness.answer(again).is_none());
+    assert!(harness.response(again).is_none());
     let join = harness.send_join(&Join { member_id: &pending, ..Join::default() });
     assert_eq!(harness.joined(again).generation_id, 2);
     assert_eq!(harness.joined(join).generation_id, 2);
@@ -79,10 +79,10 @@ fn members_that_start_together_join_one_generation() {
     let mut harness = Harness::new();
     let (first, first_id) = harness.send_new(&Join::default());
     harness.advance(2_999);
-    assert!(harness.answer(first).is_none());
+    assert!(harness.response(first).is_none());
     let (second, second_id) = harness.send_new(&Join::default());
     harness.advance(1);
-    assert!(harness.answer(first).is_none(), "a new member extends the delay");
+    assert!(harness.response(first).is_none(), "a new member extends the delay");
     harness.advance(3_000);
     let (first, second) = (harness.joined(first), harness.joined(second));
     assert_eq!((first.generation_id, second.generation_id), (1, 1));
@@ -106,7 +106,7 @@ fn initial_delay_is_capped_by_the_rebalance_timeout() {
     for _ in 0..3 {
         harness.advance(2_000);
         harness.send_new(&join);
-        assert!(harness.answer(first).is_none());
+        assert!(harness.response(first).is_none());
     }
     harness.advance(1_000);
     assert_eq!(harness.joined(first).members.len(), 4);
@@ -138,8 +138,8 @@ fn common_protocol_with_the_most_votes_is_selected() {
     metadata.sort_unstable();
     assert_eq!(metadata, [b"1", b"2", b"3"]);
 
-    let stranger = Join { protocols: &[("range", b"")], ..Join::default() };
-    assert_eq!(join_error(&mut harness, &stranger), ErrorCode::InconsistentGroupProtocol);
+    let unknown = Join { protocols: &[("range", b"")], ..Join::default() };
+    assert_eq!(join_error(&mut harness, &unknown), ErrorCode::InconsistentGroupProtocol);
     let other_type = Join { protocol_type: "connect", protocols: &[("sticky", b"")], ..Join::default() };
     assert_eq!(join_error(&mut harness, &other_type), ErrorCode::InconsistentGroupProtocol);
 }
@@ -173,7 +173,7 @@ fn members_that_do_not_rejoin_in_time_are_evicted() {
         for member in [&members[0], &members[2]] {
             assert_eq!(harness.heartbeat("g", 1, member), ErrorCode::RebalanceInProgress);
         }
-        assert!(harness.answer(second).is_none());
+        assert!(harness.response(second).is_none());
     }
     harness.advance(5_000);
     let response = harness.joined(second);
@@ -195,7 +195,7 @@ fn unchanged_follower_that_rejoins_gets_the_current_generation() {
     // Changed metadata triggers a rebalance.
     let changed = Join { member_id: &members[1], protocols: &[("range", b"more")], ..Join::default() };
     let id = harness.send_join(&changed);
-    assert!(harness.answer(id).is_none());
+    assert!(harness.response(id).is_none());
     assert_eq!(harness.state("g"), "PreparingRebalance");
 }
 
@@ -204,7 +204,7 @@ fn rejoining_leader_triggers_a_rebalance() {
     let mut harness = Harness::new();
     let members = harness.stable_group("g", 2);
     let leader = harness.send_join(&Join { member_id: &members[0], ..Join::default() });
-    assert!(harness.answer(leader).is_none());
+    assert!(harness.response(leader).is_none());
     assert_eq!(harness.state("g"), "PreparingRebalance");
 }
 
@@ -270,7 +270,7 @@ fn version_0_uses_the_session_timeout_for_rebalances() {
     // The first member only sends heartbeats, and is evicted after its session timeout.
     harness.advance(5_000);
     assert_eq!(harness.heartbeat("g", 1, &member), ErrorCode::RebalanceInProgress);
-    assert!(harness.answer(second).is_none());
+    assert!(harness.response(second).is_none());
     harness.advance(5_000);
     assert_eq!(harness.joined(second).generation_id, 2);
 }
@@ -281,7 +281,7 @@ fn loading_or_unloaded_coordinator_rejects_requests() {
     let members = harness.stable_group("g", 1);
     let (join, _) = harness.send_new(&Join::default());
     let effects = harness.coordinator.unload();
-    harness.carry_out(effects);
+    harness.execute(effects);
     assert_eq!(harness.joined(join).error_code, ErrorCode::NotCoordinator.code());
     assert_eq!(join_error(&mut harness, &Join::default()), ErrorCode::NotCoordinator);
     assert_eq!(harness.heartbeat("g", 1, &members[0]), ErrorCode::NotCoordinator);
@@ -290,9 +290,9 @@ fn loading_or_unloaded_coordinator_rejects_requests() {
     assert_eq!(join_error(&mut harness, &Join::default()), ErrorCode::CoordinatorLoadInProgress);
     assert_eq!(harness.heartbeat("g", 1, &members[0]), ErrorCode::None, "heartbeats succeed while loading");
     let sync = harness.send_sync("g", 1, &members[0], &[]);
-    let told = error(harness.synced(sync).error_code);
-    assert_eq!(told, ErrorCode::RebalanceInProgress, "the Java consumer treats a load error as fatal");
+    let actual = error(harness.synced(sync).error_code);
+    assert_eq!(actual, ErrorCode::RebalanceInProgress, "the Java consumer treats a load error as fatal");
     let effects = harness.coordinator.loaded(harness.now);
-    harness.carry_out(effects);
+    harness.execute(effects);
     assert_eq!(harness.heartbeat("g", 1, &members[0]), ErrorCode::None);
 }

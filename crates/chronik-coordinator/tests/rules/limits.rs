@@ -7,7 +7,7 @@ use chronik_types::ErrorCode;
 use crate::common::{Commit, Harness, Join, TestTopics, error};
 
 const OK: ErrorCode = ErrorCode::None;
-const REFUSED: ErrorCode = ErrorCode::PolicyViolation;
+const REJECTED: ErrorCode = ErrorCode::PolicyViolation;
 /// Longer than `offsets.retention.minutes` and two checks for expired offsets.
 const EXPIRY_MS: u64 = 8 * 86_400_000;
 
@@ -32,13 +32,13 @@ fn at_the_group_limit_only_new_groups_are_rejected_until_one_is_deleted() {
     harness.config.limits.groups.set_max(2);
     harness.stable_group("a", 1);
     assert_eq!(commit_to(&mut harness, "b"), OK);
-    assert_eq!(commit_to(&mut harness, "c"), REFUSED);
-    assert_eq!(join(&mut harness, &Join { group: "c", ..Join::default() }), REFUSED);
+    assert_eq!(commit_to(&mut harness, "c"), REJECTED);
+    assert_eq!(join(&mut harness, &Join { group: "c", ..Join::default() }), REJECTED);
     assert_eq!(harness.config.limits.groups.refused_count(), 2);
     assert_eq!(harness.commit(&Commit { group: "b", partition: 1, ..Commit::default() }), OK);
     assert_eq!(join(&mut harness, &Join { group: "a", ..Join::default() }), ErrorCode::MemberIdRequired);
     harness.delete_groups(&["b"]);
-    assert_eq!(commit_to(&mut harness, &"c".repeat(1_000)), REFUSED, "a long id counts more than once");
+    assert_eq!(commit_to(&mut harness, &"c".repeat(1_000)), REJECTED, "a long id counts more than once");
     assert_eq!(commit_to(&mut harness, "c"), OK);
 }
 
@@ -70,13 +70,13 @@ fn existing_groups_add_offsets_up_to_twice_the_limit_and_always_replace_them() {
     assert_eq!(commit_to(&mut harness, "g"), OK);
     let limit = harness.config.limits.offsets.used();
     harness.config.limits.offsets.set_max(limit);
-    assert_eq!(commit_to(&mut harness, "new"), REFUSED);
+    assert_eq!(commit_to(&mut harness, "new"), REJECTED);
     let refused =
-        (1..100).find(|&partition| harness.commit(&Commit { partition, ..Commit::default() }) == REFUSED);
+        (1..100).find(|&partition| harness.commit(&Commit { partition, ..Commit::default() }) == REJECTED);
     assert!(refused.is_some_and(|partition| 1 < partition), "{refused:?}");
     assert!(harness.config.limits.offsets.used() <= 2 * limit);
     assert_eq!(harness.commit(&Commit { offset: 7, metadata: "short", ..Commit::default() }), OK);
-    assert_eq!(harness.commit(&Commit { metadata: &"x".repeat(4_000), ..Commit::default() }), REFUSED);
+    assert_eq!(harness.commit(&Commit { metadata: &"x".repeat(4_000), ..Commit::default() }), REJECTED);
     assert_eq!(harness.fetched("g", "t0", 0), 7);
 }
 
@@ -90,16 +90,16 @@ fn member_metadata_and_assignments_are_bounded_and_leaving_releases_them() {
     for member_id in ["", &members[0]] {
         assert_eq!(
             join(&mut harness, &Join { member_id, protocols: &protocols, ..Join::default() }),
-            REFUSED
+            REJECTED
         );
     }
     assert_eq!(harness.state("g"), "Stable");
     assert_eq!(join(&mut harness, &Join { member_id: &members[0], ..Join::default() }), OK);
     let sync = harness.send_sync("g", 2, &members[0], &[(&members[0], &large)]);
-    assert_eq!(error(harness.synced(sync).error_code), REFUSED);
+    assert_eq!(error(harness.synced(sync).error_code), REJECTED);
     harness.send_leave("g", &[(&members[0], None)]);
     assert_eq!(used(&harness)[1], 0);
-    let refused = (0..100).find(|_| join(&mut harness, &Join::default()) == REFUSED);
+    let refused = (0..100).find(|_| join(&mut harness, &Join::default()) == REJECTED);
     assert!(refused.is_some(), "pending member ids count too");
     harness.advance(10_001);
     assert_eq!(used(&harness)[1], 0);
@@ -116,14 +116,14 @@ fn send_large_commit(harness: &mut Harness) -> (String, RequestId) {
     }
     let context = harness.context_v(8);
     let effects = harness.coordinator.offset_commit(harness.now, &context, &request, &TestTopics);
-    harness.carry_out(effects);
+    harness.execute(effects);
     (group, context.request_id)
 }
 
 #[test]
 fn large_commits_and_deletions_are_split_into_batches_that_the_log_accepts() {
     let mut harness = Harness::new();
-    harness.commits_at_once = false;
+    harness.auto_commit = false;
     let commit_batches = |harness: &mut Harness| {
         assert_eq!(harness.appended.len(), 3);
         for write in &harness.appended {
@@ -148,7 +148,7 @@ fn split_commit_fails_if_its_first_batch_fails() {
     let (_, request) = send_large_commit(&mut harness);
     assert_eq!(harness.commit_error(request), Some(ErrorCode::CoordinatorNotAvailable));
     let effects = harness.coordinator.unload();
-    harness.carry_out(effects);
+    harness.execute(effects);
     assert_eq!(used(&harness), [0; 3]);
 }
 

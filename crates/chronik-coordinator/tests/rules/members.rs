@@ -45,7 +45,7 @@ fn member_with_a_parked_request_needs_no_heartbeat() {
         harness.advance(5_000);
         assert_eq!(harness.heartbeat("g", 1, &members[1]), ErrorCode::RebalanceInProgress);
     }
-    assert!(harness.answer(waiting).is_none());
+    assert!(harness.response(waiting).is_none());
     harness.send_join(&Join { member_id: &members[1], ..Join::default() });
     assert_eq!(harness.joined(waiting).generation_id, 2);
 }
@@ -64,7 +64,7 @@ fn new_member_that_waits_too_long_is_evicted() {
         harness.advance(5_000);
         assert_eq!(harness.heartbeat("g", 1, &old), ErrorCode::RebalanceInProgress);
     }
-    assert!(harness.answer(new).is_none());
+    assert!(harness.response(new).is_none());
     harness.advance(5_000);
     assert_eq!(harness.joined(new).error_code, ErrorCode::UnknownMemberId.code());
 }
@@ -92,9 +92,9 @@ fn last_member_leaving_persists_an_empty_group() {
     assert_eq!(errors, [0, ErrorCode::UnknownMemberId.code()]);
     assert_eq!(harness.heartbeat("g", 1, &members[1]), ErrorCode::RebalanceInProgress);
 
-    harness.commits_at_once = false;
+    harness.auto_commit = false;
     let leave = harness.send_leave("g", &[(&members[1], None)]);
-    assert!(harness.answer(leave).is_none(), "GROUP-1");
+    assert!(harness.response(leave).is_none(), "GROUP-1");
     harness.commit_all();
     assert_eq!(harness.left(leave).members[0].error_code, 0);
     assert_eq!(harness.state("g"), "Empty");
@@ -106,9 +106,9 @@ fn last_member_leaving_persists_an_empty_group() {
 fn leave_of_the_only_member_is_answered_after_commit() {
     let mut harness = Harness::new();
     let members = harness.stable_group("g", 1);
-    harness.commits_at_once = false;
+    harness.auto_commit = false;
     let leave = harness.send_leave("g", &[(&members[0], None)]);
-    assert!(harness.answer(leave).is_none(), "GROUP-1");
+    assert!(harness.response(leave).is_none(), "GROUP-1");
     harness.commit_all();
     assert_eq!(harness.left(leave).members[0].error_code, 0);
 
@@ -137,7 +137,7 @@ fn up_to_version_2_a_leave_names_one_member() {
             ..LeaveGroupRequest::default()
         };
         let effects = harness.coordinator.leave_group(harness.now, &context, &request);
-        harness.carry_out(effects);
+        harness.execute(effects);
         let response = harness.left(context.request_id);
         assert!(response.members.is_empty());
         response.error_code
@@ -198,7 +198,7 @@ fn join_phase_does_not_wait_for_a_member_that_left() {
     harness.send_leave("g", &[(&members[1], None)]);
     assert_eq!(harness.joined(leaving).error_code, ErrorCode::UnknownMemberId.code());
     let first = harness.send_join(&Join { member_id: &members[0], ..Join::default() });
-    assert!(harness.answer(first).is_none());
+    assert!(harness.response(first).is_none());
     let second = harness.send_join(&Join { member_id: &members[2], ..Join::default() });
     for join in [first, second] {
         assert_eq!(harness.joined(join).generation_id, 2, "the last join completes the phase");

@@ -34,7 +34,7 @@ fn fetch_returns_the_committed_offset() {
 fn offset_is_acknowledged_and_visible_only_after_commit() {
     let mut harness = Harness::new();
     harness.commit(&Commit { offset: 1, ..Commit::default() });
-    harness.commits_at_once = false;
+    harness.auto_commit = false;
     let id = harness.send_commit(&Commit { offset: 2, ..Commit::default() });
     assert_eq!(harness.commit_error(id), None, "GROUP-1");
     harness.commit_all();
@@ -48,7 +48,7 @@ fn kip_447_require_stable_rejects_a_partition_with_a_pending_offset() {
     let mut harness = Harness::new();
     harness.commit(&Commit { offset: 1, ..Commit::default() });
     harness.commit(&Commit { offset: 7, topic: "t1", ..Commit::default() });
-    harness.commits_at_once = false;
+    harness.auto_commit = false;
     harness.send_commit(&Commit { offset: 2, ..Commit::default() });
     let fetched = |harness: &Harness, request: &OffsetFetchRequestGroup, require_stable| {
         let group = harness.coordinator.offset_fetch(8, request, require_stable, &TestTopics);
@@ -85,7 +85,7 @@ fn failed_commit_leaves_the_offset_unchanged() {
 #[test]
 fn timed_out_commit_fails_but_may_take_effect_later() {
     let mut harness = Harness::new();
-    harness.commits_at_once = false;
+    harness.auto_commit = false;
     let id = harness.send_commit(&Commit { offset: 7, ..Commit::default() });
     harness.advance(5_000);
     assert_eq!(harness.commit_error(id), Some(ErrorCode::CoordinatorNotAvailable));
@@ -272,13 +272,13 @@ fn delete_offsets(
         }],
     };
     let effects = harness.coordinator.offset_delete(harness.now, &context, &request, &TestTopics);
-    harness.carry_out(effects);
-    match harness.answer(context.request_id) {
+    harness.execute(effects);
+    match harness.response(context.request_id) {
         Some(Response::OffsetDelete(response)) => (
             error(response.error_code),
             response.topics.first().map(|topic| error(topic.partitions[0].error_code)),
         ),
-        other => panic!("no answer to the delete: {other:?}"),
+        other => panic!("no response to the delete: {other:?}"),
     }
 }
 

@@ -18,7 +18,7 @@ const STATIC: Join<'static> = Join {
 fn stable_pair(harness: &mut Harness) -> Vec<String> {
     let one = harness.send_join(&STATIC);
     let two = harness.send_join(&Join { instance: Some("two"), ..STATIC });
-    assert!(harness.answer(one).is_none(), "a static member gets no MEMBER_ID_REQUIRED");
+    assert!(harness.response(one).is_none(), "a static member gets no MEMBER_ID_REQUIRED");
     harness.advance(9_000);
     let members = vec![harness.joined(one).member_id, harness.joined(two).member_id];
     assert!(members[0].starts_with("one-"));
@@ -31,9 +31,9 @@ fn stable_pair(harness: &mut Harness) -> Vec<String> {
 fn restarted_static_member_rejoins_without_a_rebalance() {
     let mut harness = Harness::new();
     let members = stable_pair(&mut harness);
-    harness.commits_at_once = false;
+    harness.auto_commit = false;
     let back = harness.send_join(&Join { instance: Some("two"), ..STATIC });
-    assert!(harness.answer(back).is_none(), "GROUP-1");
+    assert!(harness.response(back).is_none(), "GROUP-1");
     harness.commit_all();
     let response = harness.joined(back);
     assert_eq!((response.error_code, response.generation_id), (0, 1));
@@ -71,7 +71,7 @@ fn restarted_static_leader_skips_the_assignment() {
     assert_ne!(older.member_id, members[0]);
     // It is still the leader: rejoining with its id starts a rebalance.
     let again = harness.send_join(&Join { member_id: &older.member_id, ..STATIC });
-    assert!(harness.answer(again).is_none());
+    assert!(harness.response(again).is_none());
     assert_eq!(harness.state("g"), "PreparingRebalance");
 }
 
@@ -87,7 +87,7 @@ fn replacement_is_rolled_back_if_its_write_fails() {
     assert_eq!(harness.synced(sync).assignment, format!("part of {}", members[0]).into_bytes());
     // The old member is the leader again, too.
     let again = harness.send_join(&Join { member_id: &members[0], ..STATIC });
-    assert!(harness.answer(again).is_none());
+    assert!(harness.response(again).is_none());
     assert_eq!(harness.state("g"), "PreparingRebalance");
 }
 
@@ -96,7 +96,7 @@ fn replacement_has_a_session_timer_even_if_its_write_is_slow() {
     let mut harness = Harness::new();
     let members = stable_pair(&mut harness);
     for is_committed_late in [true, false] {
-        harness.commits_at_once = false;
+        harness.auto_commit = false;
         harness.config.offsets_commit_timeout_ms = 5_000;
         let back = harness.send_join(&Join { session_timeout_ms: 6_000, instance: Some("two"), ..STATIC });
         harness.advance(4_999);
@@ -106,7 +106,7 @@ fn replacement_has_a_session_timer_even_if_its_write_is_slow() {
             assert_eq!(harness.joined(back).error_code, ErrorCode::CoordinatorNotAvailable.code());
         }
         harness.commit_all();
-        harness.commits_at_once = true;
+        harness.auto_commit = true;
         if is_committed_late {
             assert_eq!(harness.joined(back).error_code, 0);
         }
@@ -158,7 +158,7 @@ fn replacement_during_the_sync_phase_triggers_a_rebalance() {
     let sync = harness.send_sync("g", 1, &two, &[]);
     let back = harness.send_join(&Join { instance: Some("two"), ..STATIC });
     assert_eq!(harness.synced(sync).error_code, ErrorCode::FencedInstanceId.code());
-    assert!(harness.answer(back).is_none());
+    assert!(harness.response(back).is_none());
     assert_eq!(harness.state("g"), "PreparingRebalance");
 }
 

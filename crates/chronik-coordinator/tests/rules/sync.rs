@@ -43,7 +43,7 @@ fn from_version_5_on_a_sync_must_name_the_groups_protocol() {
             ..Default::default()
         };
         let effects = harness.coordinator.sync_group(harness.now, &context, &request);
-        harness.carry_out(effects);
+        harness.execute(effects);
         assert_eq!(harness.synced(context.request_id).error_code, expected.code());
     };
     check(Some("consumer"), Some("range"), ErrorCode::None);
@@ -61,11 +61,11 @@ fn followers_wait_until_the_leaders_assignment_is_committed() {
     harness.advance(9_000);
     assert_eq!(harness.joined(first).leader, leader);
     let follower_sync = harness.send_sync("g", 1, &follower, &[]);
-    assert!(harness.answer(follower_sync).is_none());
-    harness.commits_at_once = false;
+    assert!(harness.response(follower_sync).is_none());
+    harness.auto_commit = false;
     let leader_sync = harness.send_sync("g", 1, &leader, &[(&follower, "all"), ("stranger", "x")]);
-    assert!(harness.answer(follower_sync).is_none(), "GROUP-1");
-    assert!(harness.answer(leader_sync).is_none(), "GROUP-1");
+    assert!(harness.response(follower_sync).is_none(), "GROUP-1");
+    assert!(harness.response(leader_sync).is_none(), "GROUP-1");
     assert_eq!(harness.state("g"), "CompletingRebalance");
     harness.commit_all();
     assert_eq!(&harness.synced(follower_sync).assignment[..], b"all");
@@ -103,17 +103,17 @@ fn assignment_not_committed_in_time_is_abandoned() {
     let mut harness = Harness::new();
     let (_, leader) = harness.send_new(&Join::default());
     harness.advance(3_000);
-    harness.commits_at_once = false;
+    harness.auto_commit = false;
     let sync = harness.send_sync("g", 1, &leader, &[(&leader, "all")]);
     harness.advance(4_999);
-    assert!(harness.answer(sync).is_none());
+    assert!(harness.response(sync).is_none());
     harness.advance(1);
     assert_eq!(harness.synced(sync).error_code, ErrorCode::CoordinatorNotAvailable.code());
     assert_eq!(harness.state("g"), "PreparingRebalance");
     // A late commit changes nothing, because the next rebalance has started.
     harness.commit_all();
     assert_eq!(harness.state("g"), "PreparingRebalance");
-    harness.commits_at_once = true;
+    harness.auto_commit = true;
     let join = harness.send_join(&Join { member_id: &leader, ..Join::default() });
     assert_eq!(harness.joined(join).generation_id, 2);
 }
@@ -171,7 +171,7 @@ fn retried_sync_replaces_the_first() {
     let mut harness = Harness::new();
     let (_, leader) = harness.send_new(&Join::default());
     harness.advance(3_000);
-    harness.commits_at_once = false;
+    harness.auto_commit = false;
     let first = harness.send_sync("g", 1, &leader, &[(&leader, "all")]);
     let second = harness.send_sync("g", 1, &leader, &[(&leader, "all")]);
     assert_eq!(harness.synced(first).error_code, ErrorCode::RebalanceInProgress.code());

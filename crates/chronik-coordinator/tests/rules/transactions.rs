@@ -35,18 +35,18 @@ fn commit(harness: &mut Harness, offset: i64, generation_id: i32, member_id: &st
     };
     let effects =
         harness.coordinator.txn_offset_commit(harness.now, &context, &request, &crate::common::TestTopics);
-    harness.carry_out(effects);
-    match harness.answer(context.request_id) {
+    harness.execute(effects);
+    match harness.response(context.request_id) {
         Some(Response::TxnOffsetCommit(response)) => error(response.topics[0].partitions[0].error_code),
-        other => panic!("no answer to the commit: {other:?}"),
+        other => panic!("no response to the commit: {other:?}"),
     }
 }
 
 fn end(harness: &mut Harness, marker: EndTxnMarker) {
     let context = harness.context();
     let effects = harness.coordinator.end_transaction(harness.now, context.request_id, PRODUCER, marker);
-    harness.carry_out(effects);
-    assert_eq!(harness.answer(context.request_id), Some(&Response::Ended(ErrorCode::None)));
+    harness.execute(effects);
+    assert_eq!(harness.response(context.request_id), Some(&Response::Ended(ErrorCode::None)));
 }
 
 /// A repeated commit or marker changes nothing.
@@ -129,8 +129,8 @@ fn delayed_transactional_commit_does_not_rewind_the_group() {
         };
         let topics = &crate::common::TestTopics;
         let effects = harness.coordinator.txn_offset_commit(harness.now, &context, &request, topics);
-        harness.carry_out(effects);
-        harness.answer(context.request_id) == Some(&Response::Overtaken)
+        harness.execute(effects);
+        harness.response(context.request_id) == Some(&Response::Overtaken)
     };
     assert_eq!([send(3, 0), send(4, 0), send(3, 0), send(4, 0)], [false, false, true, false]);
     // The producer that takes over may have an older connection.

@@ -41,7 +41,7 @@ fn each_new_coordinator_resumes_writing_markers() {
     let producer = harness.init(None).unwrap();
     harness.add(3, producer, 0).unwrap();
     harness.add(3, producer, 1).unwrap();
-    harness.places_at_once = false;
+    harness.auto_write_markers = false;
     harness.end(4, producer, true).unwrap();
     let mut numbers = BTreeSet::new();
     for _ in 0..3 {
@@ -56,7 +56,7 @@ fn each_new_coordinator_resumes_writing_markers() {
     assert_eq!(numbers.len(), 1, "the markers keep their number");
     let markers = harness.markers.pop().unwrap();
     let effects = harness.coordinator.markers_placed(harness.now, markers.number, &markers.partitions);
-    harness.carry_out(effects);
+    harness.execute(effects);
     assert_eq!(harness.state().0, COMPLETE_COMMIT);
 }
 
@@ -65,10 +65,10 @@ fn failed_completion_write_is_retried() {
     let mut harness = Harness::new();
     let producer = harness.init(None).unwrap();
     harness.add(3, producer, 0).unwrap();
-    harness.places_at_once = false;
+    harness.auto_write_markers = false;
     harness.end(4, producer, true).unwrap();
     harness.append_error = Some(chronik_types::ErrorCode::NotEnoughReplicas);
-    harness.place_all();
+    harness.write_all_markers();
     assert_eq!(harness.state().0, PREPARE_COMMIT);
     harness.advance(1_000);
     assert_eq!(harness.state().0, COMPLETE_COMMIT);
@@ -178,7 +178,7 @@ fn markers_carry_the_epoch_that_their_client_expects() {
         let mut harness = Harness::new();
         let producer = harness.init(None).unwrap();
         harness.add(add, producer, 0).unwrap();
-        harness.places_at_once = false;
+        harness.auto_write_markers = false;
         harness.end(version, producer, true).unwrap();
         let markers = &harness.markers[0];
         assert_eq!(markers.producer.epoch.get(), epoch);

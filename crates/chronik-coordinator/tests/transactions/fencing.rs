@@ -2,7 +2,7 @@
 
 use chronik_types::ErrorCode::{ConcurrentTransactions, CoordinatorNotAvailable, ProducerFenced};
 
-use crate::harness::{COMPLETE_ABORT, Harness, ONGOING, PATIENCE_MS};
+use crate::harness::{COMPLETE_ABORT, Harness, ONGOING, PARK_MS};
 
 #[test]
 fn new_producer_aborts_its_predecessors_transaction() {
@@ -26,11 +26,11 @@ fn failed_fencing_write_consumes_no_epoch() {
         assert_eq!(harness.init(None), Err(CoordinatorNotAvailable));
         assert_eq!(harness.state(), (ONGOING, old));
     }
-    harness.places_at_once = false;
-    let asked = harness.send_init(5, None);
-    harness.advance(PATIENCE_MS);
-    assert_eq!(harness.answer(asked), Err(ConcurrentTransactions));
-    harness.place_all();
+    harness.auto_write_markers = false;
+    let request = harness.send_init(5, None);
+    harness.advance(PARK_MS);
+    assert_eq!(harness.response(request), Err(ConcurrentTransactions));
+    harness.write_all_markers();
     assert_eq!(harness.state(), (COMPLETE_ABORT, (old.0, 1)));
     assert_eq!(harness.init(None), Ok((old.0, 2)));
 }
@@ -39,12 +39,12 @@ fn failed_fencing_write_consumes_no_epoch() {
 #[test]
 fn concurrent_initializations_get_distinct_epochs() {
     let mut harness = Harness::new();
-    harness.commits_at_once = false;
-    let asked: Vec<_> = (0..3).map(|_| harness.send_init(5, None)).collect();
+    harness.auto_commit = false;
+    let request: Vec<_> = (0..3).map(|_| harness.send_init(5, None)).collect();
     while !harness.appended.is_empty() {
         harness.commit_all();
     }
-    let epochs: Vec<_> = asked.into_iter().map(|asked| harness.answer(asked).unwrap().1).collect();
+    let epochs: Vec<_> = request.into_iter().map(|request| harness.response(request).unwrap().1).collect();
     assert_eq!(epochs, [0, 1, 2]);
 }
 
@@ -53,14 +53,14 @@ fn concurrent_initializations_get_distinct_epochs() {
 fn pending_transition_is_checked_before_producer_and_epoch() {
     let last = i16::MAX - 1;
     let mut harness = Harness::with(&crate::harness::value(ONGOING, last));
-    harness.places_at_once = false;
+    harness.auto_write_markers = false;
     let next = harness.end(5, (7, last), true).unwrap();
-    harness.commits_at_once = false;
-    harness.place_all();
+    harness.auto_commit = false;
+    harness.write_all_markers();
     let add = harness.send_add(5, next, 0);
-    assert!(!harness.answers.contains_key(&add), "the record with the new id is uncommitted");
+    assert!(!harness.responses.contains_key(&add), "the record with the new id is uncommitted");
     harness.commit_all();
-    harness.answer(add).unwrap();
+    harness.response(add).unwrap();
 }
 
 #[test]

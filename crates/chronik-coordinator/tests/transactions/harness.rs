@@ -24,7 +24,7 @@ pub(crate) const ID: &str = "payments";
 /// The transaction timeout that producers request, in milliseconds.
 pub(crate) const TIMEOUT_MS: i32 = 60_000;
 /// How long a request stays parked behind a pending transition, in milliseconds.
-pub(crate) const PATIENCE_MS: u64 = 100;
+pub(crate) const PARK_MS: u64 = 100;
 
 /// Why reading and writing the log cannot fail.
 const READABLE: &str = "the coordinator writes what Kafka's schemas can read";
@@ -32,7 +32,7 @@ const READABLE: &str = "the coordinator writes what Kafka's schemas can read";
 /// A producer id with its epoch.
 pub(crate) type Producer = (i64, i16);
 /// The result of a request: the current producer, or an error.
-pub(crate) type Answer = Result<Producer, ErrorCode>;
+pub(crate) type RequestResult = Result<Producer, ErrorCode>;
 
 /// The numbers of the states in the log.
 pub(crate) const EMPTY: i8 = 0;
@@ -49,13 +49,13 @@ pub(crate) struct Harness {
     pub(crate) log: Vec<Record>,
     /// The writes that are appended but not yet committed.
     pub(crate) appended: VecDeque<Write>,
-    pub(crate) commits_at_once: bool,
+    pub(crate) auto_commit: bool,
     /// The error with which the next append fails.
     pub(crate) append_error: Option<ErrorCode>,
-    pub(crate) answers: BTreeMap<RequestId, TransactionResponse>,
+    pub(crate) responses: BTreeMap<RequestId, TransactionResponse>,
     /// Markers that are requested but not yet written.
     pub(crate) markers: Vec<Markers>,
-    pub(crate) places_at_once: bool,
+    pub(crate) auto_write_markers: bool,
     pub(crate) connection: u64,
     /// The connections that the coordinator asked to close.
     pub(crate) ended_connections: Vec<u64>,
@@ -71,11 +71,11 @@ impl Harness {
             now: Now { monotonic: MonotonicMs(0), wall: TimestampMs(START_MS) },
             log: Vec::new(),
             appended: VecDeque::new(),
-            commits_at_once: true,
+            auto_commit: true,
             append_error: None,
-            answers: BTreeMap::new(),
+            responses: BTreeMap::new(),
             markers: Vec::new(),
-            places_at_once: true,
+            auto_write_markers: true,
             connection: 1,
             ended_connections: Vec::new(),
             next_request: 0,
@@ -83,7 +83,7 @@ impl Harness {
             incarnation: 0,
         };
         let effects = harness.coordinator.loaded(harness.now);
-        harness.carry_out(effects);
+        harness.execute(effects);
         harness
     }
 
@@ -98,16 +98,18 @@ impl Harness {
     /// Replaces the coordinator with one that has replayed the committed log.
     pub(crate) fn fail_over(&mut self) {
         let effects = self.coordinator.unload();
-        self.carry_out(effects);
+        self.execute(effects);
         self.appended.clear();
         self.markers.clear();
         self.incarnation += 1_000_000;
         self.coordinator = TransactionCoordinator::new(TransactionConfig::default(), self.incarnation);
         for (offset, record) in (0..).map(Offset).zip(&self.log) {
-            self.coordinator.replay(offset, None, record).expect("the coordinator can replay its own records");
+            self.coordinator
+                .replay(offset, None, record)
+                .expect("the coordinator can replay its own records");
         }
         let effects = self.coordinator.loaded(self.now);
-        self.carry_out(effects);
+        self.execute(effects);
     }
 
     pub(crate) fn context(&mut self, api_version: i16) -> RequestContext {
@@ -121,16 +123,16 @@ impl Harness {
         }
     }
 
-    pub(crate) fn carry_out(&mut self, effects: Effects<TransactionResponse>) {
+    pub(crate) fn execute(&mut self, effects: Effects<TransactionResponse>) {
         for completion in effects.completions {
-            let previous = self.answers.insert(completion.request_id, completion.response);
+            let previous = self.responses.insert(completion.request_id, completion.response);
             assert!(previous.is_none(), "request {:?} was answered twice", completion.request_id);
         }
         for write in effects.writes {
             assert!(!write.records().is_empty());
             if let Some(error) = self.append_error.take() {
                 let effects = self.coordinator.failed(self.now, write.id, error);
-                self.carry_out(effects);
+                self.execute(effects);
             } else {
                 self.appended.push_back(write);
             }
@@ -141,17 +143,17 @@ impl Harness {
                     self.next_producer_id += 1;
                     let id = Ok(ProducerId(self.next_producer_id));
                     let effects = self.coordinator.producer_id(self.now, ticket, id);
-                    self.carry_out(effects);
+                    self.execute(effects);
                 }
                 Errand::Markers(markers) => self.markers.push(markers),
                 Errand::EndConnection(connection) => self.ended_connections.push(connection),
             }
         }
-        if self.commits_at_once {
+        if self.auto_commit {
             self.commit_all();
         }
-        if self.places_at_once {
-            self.place_all();
+        if self.auto_write_markers {
+            self.write_all_markers();
         }
     }
 
@@ -160,15 +162,15 @@ impl Harness {
             let offset = Offset(i64::try_from(self.log.len()).expect("the log length fits in i64"));
             self.log.extend(write.records().iter().cloned());
             let effects = self.coordinator.committed(self.now, write.id, offset);
-            self.carry_out(effects);
+            self.execute(effects);
         }
     }
 
     /// Reports all requested markers as written.
-    pub(crate) fn place_all(&mut self) {
+    pub(crate) fn write_all_markers(&mut self) {
         for markers in std::mem::take(&mut self.markers) {
             let effects = self.coordinator.markers_placed(self.now, markers.number, &markers.partitions);
-            self.carry_out(effects);
+            self.execute(effects);
         }
     }
 
@@ -177,7 +179,7 @@ impl Harness {
         while let Some(deadline) = self.coordinator.next_deadline().filter(|deadline| *deadline <= end) {
             self.set_time(deadline);
             let effects = self.coordinator.poll(self.now);
-            self.carry_out(effects);
+            self.execute(effects);
         }
         self.set_time(end);
     }
@@ -199,7 +201,7 @@ impl Harness {
             ..Default::default()
         };
         let effects = self.coordinator.init_producer_id(self.now, &context, &request);
-        self.carry_out(effects);
+        self.execute(effects);
         context.request_id
     }
 
@@ -210,7 +212,7 @@ impl Harness {
     /// Verifies a partition, as its leader does before it appends the first records of a transaction.
     pub(crate) fn verify(&mut self, producer: Producer, partition: i32) -> ErrorCode {
         let request = self.send_partition(4, producer, partition, true);
-        self.answer(request).map_or_else(|error| error, |_| ErrorCode::None)
+        self.response(request).map_or_else(|error| error, |_| ErrorCode::None)
     }
 
     fn send_partition(
@@ -229,7 +231,7 @@ impl Harness {
             topics: vec![AddPartitionsToTxnTopic { name: "orders".to_owned(), partitions: vec![partition] }],
         };
         let effects = self.coordinator.add_partitions_to_txn(self.now, &context, &request);
-        self.carry_out(effects);
+        self.execute(effects);
         context.request_id
     }
 
@@ -243,13 +245,13 @@ impl Harness {
         let transactional_id = ID.to_owned();
         let request = EndTxnRequest { transactional_id, producer_id, producer_epoch, committed };
         let effects = self.coordinator.end_txn(self.now, &context, &request);
-        self.carry_out(effects);
+        self.execute(effects);
         context.request_id
     }
 
     /// Takes the response to a completed request.
-    pub(crate) fn answer(&mut self, request: RequestId) -> Answer {
-        let answer = self.answers.remove(&request).expect("the request is answered");
+    pub(crate) fn response(&mut self, request: RequestId) -> RequestResult {
+        let answer = self.responses.remove(&request).expect("the request is answered");
         let (error, producer) = match answer {
             TransactionResponse::InitProducerId(answer) => {
                 (answer.error_code, (answer.producer_id, answer.producer_epoch))
@@ -267,19 +269,19 @@ impl Harness {
         if error.is_none() { Ok(producer) } else { Err(error) }
     }
 
-    pub(crate) fn init(&mut self, expected: Option<Producer>) -> Answer {
+    pub(crate) fn init(&mut self, expected: Option<Producer>) -> RequestResult {
         let request = self.send_init(5, expected);
-        self.answer(request)
+        self.response(request)
     }
 
-    pub(crate) fn add(&mut self, version: i16, producer: Producer, partition: i32) -> Answer {
+    pub(crate) fn add(&mut self, version: i16, producer: Producer, partition: i32) -> RequestResult {
         let request = self.send_add(version, producer, partition);
-        self.answer(request)
+        self.response(request)
     }
 
-    pub(crate) fn end(&mut self, version: i16, producer: Producer, commits: bool) -> Answer {
+    pub(crate) fn end(&mut self, version: i16, producer: Producer, commits: bool) -> RequestResult {
         let request = self.send_end(version, producer, commits);
-        self.answer(request)
+        self.response(request)
     }
 
     /// The newest record of [`ID`]; `None` if that is a tombstone.

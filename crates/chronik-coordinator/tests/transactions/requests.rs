@@ -10,8 +10,8 @@ use chronik_types::ErrorCode::{
 };
 
 use crate::harness::{
-    Answer, COMPLETE_ABORT, COMPLETE_COMMIT, EMPTY, Harness, ID, ONGOING, PATIENCE_MS, PREPARE_ABORT,
-    PREPARE_COMMIT, value,
+    COMPLETE_ABORT, COMPLETE_COMMIT, EMPTY, Harness, ID, ONGOING, PARK_MS, PREPARE_ABORT, PREPARE_COMMIT,
+    RequestResult, value,
 };
 
 #[test]
@@ -40,11 +40,11 @@ fn end_txn_response_waits_for_the_decision_but_not_for_markers() {
     let mut harness = Harness::new();
     let producer = harness.init(None).unwrap();
     harness.add(3, producer, 0).unwrap();
-    (harness.commits_at_once, harness.places_at_once) = (false, false);
+    (harness.auto_commit, harness.auto_write_markers) = (false, false);
     let end = harness.send_end(4, producer, true);
-    assert!(!harness.answers.contains_key(&end), "GROUP-1");
+    assert!(!harness.responses.contains_key(&end), "GROUP-1");
     harness.commit_all();
-    harness.answer(end).unwrap();
+    harness.response(end).unwrap();
     assert_eq!(harness.state().0, PREPARE_COMMIT);
     assert_eq!(harness.markers.len(), 1);
 }
@@ -52,8 +52,8 @@ fn end_txn_response_waits_for_the_decision_but_not_for_markers() {
 /// The result of `EndTxn` in each transaction state.
 #[test]
 fn end_txn_result_depends_on_the_transaction_state() {
-    let raised: Answer = Ok((7, 6));
-    let again: Answer = Ok((7, 5));
+    let raised: RequestResult = Ok((7, 6));
+    let again: RequestResult = Ok((7, 5));
     // Columns: abort and commit with the previous epoch, then abort and commit with the current epoch.
     let table = [
         (EMPTY, [Err(ProducerFenced), Err(ProducerFenced), raised, Err(InvalidTxnState)]),
@@ -73,8 +73,8 @@ fn end_txn_result_depends_on_the_transaction_state() {
         for ((epoch, commits), expected) in cases.into_iter().zip(expected) {
             let mut harness = stuck(status);
             let end = harness.send_end(5, (7, epoch), commits);
-            harness.advance(PATIENCE_MS);
-            assert_eq!(harness.answer(end), expected, "state {status}, epoch {epoch}, commits: {commits}");
+            harness.advance(PARK_MS);
+            assert_eq!(harness.response(end), expected, "state {status}, epoch {epoch}, commits: {commits}");
         }
         assert_eq!(stuck(status).end(5, (8, 5), true), Err(InvalidProducerIdMapping));
     }
@@ -90,8 +90,8 @@ fn end_txn_result_depends_on_the_transaction_state() {
         for (commits, expected) in [false, true].into_iter().zip(expected) {
             let mut harness = stuck(status);
             let end = harness.send_end(4, (7, 5), commits);
-            harness.advance(PATIENCE_MS);
-            assert_eq!(harness.answer(end), expected, "state {status}, commits: {commits}");
+            harness.advance(PARK_MS);
+            assert_eq!(harness.response(end), expected, "state {status}, commits: {commits}");
         }
         assert_eq!(stuck(status).end(4, (7, 4), true), Err(ProducerFenced));
     }
@@ -100,7 +100,7 @@ fn end_txn_result_depends_on_the_transaction_state() {
 /// An id in this state, whose markers are never written.
 fn stuck(status: i8) -> Harness {
     let mut harness = Harness::new();
-    harness.places_at_once = false;
+    harness.auto_write_markers = false;
     let mut value = value(status, 5);
     if [PREPARE_ABORT, PREPARE_COMMIT].contains(&status) {
         let partitions = chronik_protocol::messages::transaction_log_value::PartitionsSchema {
@@ -123,10 +123,10 @@ fn fencing_error_depends_on_the_request_version() {
     assert_eq!(harness.add(2, old, 0), Err(ProducerFenced));
     assert_eq!(harness.end(1, old, true), Err(InvalidProducerEpoch));
     assert_eq!(harness.end(2, old, true), Err(ProducerFenced));
-    let stranger = Some((old.0 + 100, 0));
-    let asked = harness.send_init(3, stranger);
-    assert_eq!(harness.answer(asked), Err(InvalidProducerEpoch));
-    assert_eq!(harness.init(stranger), Err(ProducerFenced));
+    let unknown = Some((old.0 + 100, 0));
+    let request = harness.send_init(3, unknown);
+    assert_eq!(harness.response(request), Err(InvalidProducerEpoch));
+    assert_eq!(harness.init(unknown), Err(ProducerFenced));
 }
 
 #[test]
@@ -154,8 +154,8 @@ fn invalid_init_producer_id_is_rejected_without_a_write() {
             ..Default::default()
         };
         let effects = harness.coordinator.init_producer_id(harness.now, &context, &request);
-        harness.carry_out(effects);
-        assert_eq!(harness.answer(context.request_id), Err(InvalidTransactionTimeout), "{timeout_ms}");
+        harness.execute(effects);
+        assert_eq!(harness.response(context.request_id), Err(InvalidTransactionTimeout), "{timeout_ms}");
     }
     assert!(harness.log.is_empty());
 }
@@ -165,13 +165,13 @@ fn loading_or_unloaded_coordinator_rejects_requests() {
     let mut harness = Harness::new();
     let producer = harness.init(None).unwrap();
     harness.add(3, producer, 0).unwrap();
-    harness.commits_at_once = false;
+    harness.auto_commit = false;
     let end = harness.send_end(4, producer, true);
     let parked = harness.send_add(3, producer, 1);
     let effects = harness.coordinator.unload();
-    harness.carry_out(effects);
-    assert_eq!(harness.answer(end), Err(NotCoordinator));
-    assert_eq!(harness.answer(parked), Err(NotCoordinator));
+    harness.execute(effects);
+    assert_eq!(harness.response(end), Err(NotCoordinator));
+    assert_eq!(harness.response(parked), Err(NotCoordinator));
     assert_eq!(harness.end(4, producer, true), Err(NotCoordinator));
     harness.coordinator = TransactionCoordinator::new(TransactionConfig::default(), 9);
     assert_eq!(harness.end(4, producer, true), Err(CoordinatorLoadInProgress));
@@ -200,7 +200,7 @@ fn delayed_end_txn_does_not_end_the_next_transaction() {
     harness.add(3, producer, 1).unwrap();
     harness.connection = 3;
     for late in [harness.send_end(4, producer, true), harness.send_add(3, producer, 0)] {
-        assert_eq!(harness.answers.remove(&late), Some(TransactionResponse::Overtaken));
+        assert_eq!(harness.responses.remove(&late), Some(TransactionResponse::Overtaken));
     }
     assert_eq!(harness.state().0, ONGOING);
 }
@@ -211,16 +211,16 @@ fn new_producer_may_have_an_older_connection_than_the_fenced_one() {
     harness.connection = 8;
     let first = harness.init(None).unwrap();
     harness.connection = 3;
-    harness.commits_at_once = false;
-    let asked = harness.send_init(5, None);
+    harness.auto_commit = false;
+    let request = harness.send_init(5, None);
     // The first producer continues until it is fenced.
     harness.connection = 9;
     let add = harness.send_add(3, first, 0);
     harness.commit_all();
-    assert_eq!(harness.answer(add), Err(ProducerFenced));
+    assert_eq!(harness.response(add), Err(ProducerFenced));
     harness.connection = 3;
-    harness.commits_at_once = true;
-    let next = harness.answer(asked).unwrap();
+    harness.auto_commit = true;
+    let next = harness.response(request).unwrap();
     harness.add(3, next, 0).unwrap();
 }
 
@@ -229,24 +229,24 @@ fn concurrent_request_is_parked_before_it_is_rejected() {
     let mut harness = Harness::new();
     let producer = harness.init(None).unwrap();
     harness.add(3, producer, 0).unwrap();
-    harness.places_at_once = false;
+    harness.auto_write_markers = false;
     harness.end(4, producer, true).unwrap();
     let add = harness.send_add(3, producer, 0);
-    assert!(!harness.answers.contains_key(&add), "the markers are in flight");
-    harness.place_all();
-    harness.answer(add).unwrap();
+    assert!(!harness.responses.contains_key(&add), "the markers are in flight");
+    harness.write_all_markers();
+    harness.response(add).unwrap();
     // The wait is bounded.
     harness.end(4, producer, true).unwrap();
     let add = harness.send_add(3, producer, 0);
-    harness.advance(PATIENCE_MS);
-    assert_eq!(harness.answer(add), Err(ConcurrentTransactions));
+    harness.advance(PARK_MS);
+    assert_eq!(harness.response(add), Err(ConcurrentTransactions));
 }
 
 #[test]
 fn request_fails_if_its_write_never_commits() {
     let mut harness = Harness::new();
-    harness.commits_at_once = false;
-    let asked = harness.send_init(5, None);
+    harness.auto_commit = false;
+    let request = harness.send_init(5, None);
     harness.advance(10_000);
-    assert_eq!(harness.answer(asked), Err(CoordinatorNotAvailable));
+    assert_eq!(harness.response(request), Err(CoordinatorNotAvailable));
 }

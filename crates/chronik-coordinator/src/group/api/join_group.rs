@@ -14,10 +14,10 @@ use chronik_types::log_event::RebalanceCause;
 use chronik_types::{ErrorCode, Now};
 
 use crate::group::classic::{
-    Group, Member, Protocol, State, complete_join, join_answer, member_bytes, protocols_bytes,
+    Group, Member, Protocol, State, complete_join, member_bytes, protocols_bytes, versioned_join_response,
 };
 use crate::group::config::PENDING_MEMBERS_MAX;
-use crate::group::coordinator::{GroupCoordinator, env, join_refusal};
+use crate::group::coordinator::{GroupCoordinator, env, join_error};
 use crate::group::env::{Change, Effects, Env};
 use crate::group::member_id::MemberIds;
 use crate::group::rebalance::{Trigger, client_reason};
@@ -32,19 +32,19 @@ impl GroupCoordinator {
     pub fn join_group(&mut self, now: Now, context: &RequestContext, request: &JoinGroupRequest) -> Effects {
         let mut fx = Effects::default();
         if let Err(error) = self.check_join(request) {
-            complete_join(&mut fx, context.waiter(), join_refusal(&request.member_id, error));
+            complete_join(&mut fx, context.waiter(), join_error(&request.member_id, error));
             return fx;
         }
         let id: Arc<str> = request.group_id.as_str().into();
         // A group with an uncommitted tombstone counts as deleted: later records in the log start a new group.
         let is_new = self.groups.get(&id).is_none_or(|group| group.tombstone_write.is_some());
         if is_new && !request.member_id.is_empty() {
-            let refusal = join_refusal(&request.member_id, ErrorCode::UnknownMemberId);
-            complete_join(&mut fx, context.waiter(), refusal);
+            let response = join_error(&request.member_id, ErrorCode::UnknownMemberId);
+            complete_join(&mut fx, context.waiter(), response);
             return fx;
         }
         if is_new && let Err(error) = self.config.limits.admit_group(now.monotonic, &id) {
-            complete_join(&mut fx, context.waiter(), join_refusal("", error));
+            complete_join(&mut fx, context.waiter(), join_error("", error));
             return fx;
         }
         let mut env = env!(self, now, fx);
@@ -52,7 +52,7 @@ impl GroupCoordinator {
             self.groups.entry(Arc::clone(&id)).or_insert_with(|| Group::new(Arc::clone(&id), Some(now.wall)));
         let join = Join { context, request, protocols: Protocol::from_request(&request.protocols) };
         join.run(group, &mut env, &mut self.member_ids);
-        if is_new && !group.is_deserted() {
+        if is_new && !group.is_unoccupied() {
             group.tombstone_write = None;
             create(group, &mut env);
         } else if is_new && group.tombstone_write.is_none() {
@@ -86,11 +86,11 @@ const PROTOCOLS_MAX: usize = 100;
 fn create(group: &mut Group, env: &mut Env<'_>) {
     let member_id = group.members().map(|member| &member.id).chain(group.pending_ids()).next().cloned();
     let change = Change::Created { group: Arc::clone(&group.id), member_id };
-    let answers = std::mem::take(&mut env.fx.completions);
+    let completions = std::mem::take(&mut env.fx.completions);
     let write = env.write(vec![new_group_record(group)], vec![change]);
     group.creation_write = Some(write);
-    for answer in answers {
-        env.hold(write, answer);
+    for response in completions {
+        env.hold(write, response);
     }
 }
 
@@ -107,13 +107,13 @@ impl Join<'_> {
         if !self.fits(group, env) {
             group.remove(env, member_id, ErrorCode::GroupMaxSizeReached);
             group.maybe_complete_join_phase(env);
-            self.refuse(env, "", ErrorCode::GroupMaxSizeReached);
+            self.reject(env, "", ErrorCode::GroupMaxSizeReached);
         } else if !group.supports(&self.request.protocol_type, &self.protocols) {
-            self.refuse(env, member_id, ErrorCode::InconsistentGroupProtocol);
+            self.reject(env, member_id, ErrorCode::InconsistentGroupProtocol);
         } else if let Err(error) =
             env.config.limits.admit_members(env.now.monotonic, &group.id, self.growth_bytes(group))
         {
-            self.refuse(env, member_id, error);
+            self.reject(env, member_id, error);
         } else if member_id.is_empty() {
             self.join_unknown(group, env, ids);
         } else if group.is_pending(member_id) {
@@ -163,29 +163,29 @@ impl Join<'_> {
         match current {
             Some(current) => self.replace(group, env, &current, &member_id),
             None if instance_id.is_none() && self.context.api_version >= KNOWN_MEMBER_ID_VERSION => {
-                self.hand_out(group, env, member_id);
+                self.assign_member_id(group, env, member_id);
             }
             None => self.add(group, env, &member_id),
         }
     }
 
     /// Assigns a member id, with which the client must rejoin.
-    fn hand_out(&self, group: &mut Group, env: &mut Env<'_>, member_id: Arc<str>) {
+    fn assign_member_id(&self, group: &mut Group, env: &mut Env<'_>, member_id: Arc<str>) {
         if group.pending_member_count() >= PENDING_MEMBERS_MAX {
             // Retriable, because pending ids are used or expire within a session timeout.
-            self.refuse(env, "", ErrorCode::CoordinatorLoadInProgress);
+            self.reject(env, "", ErrorCode::CoordinatorLoadInProgress);
             return;
         }
         let timeout_ms = u64::try_from(self.request.session_timeout_ms).unwrap_or(0);
         env.timers.schedule(group.session_timer(&member_id), env.now.monotonic.plus_ms(timeout_ms));
-        self.refuse(env, &member_id, ErrorCode::MemberIdRequired);
+        self.reject(env, &member_id, ErrorCode::MemberIdRequired);
         group.add_pending(member_id);
     }
 
     fn join_pending(self, group: &mut Group, env: &mut Env<'_>) {
         if self.request.group_instance_id.is_some() {
             // Only dynamic members get pending ids, so this is a protocol violation.
-            self.refuse(env, &self.request.member_id, ErrorCode::UnknownServerError);
+            self.reject(env, &self.request.member_id, ErrorCode::UnknownServerError);
         } else {
             let member_id: Arc<str> = self.request.member_id.as_str().into();
             self.add(group, env, &member_id);
@@ -196,11 +196,11 @@ impl Join<'_> {
         let member_id = self.request.member_id.as_str();
         let instance_id = self.request.group_instance_id.as_deref();
         if let Err(error) = group.validate_member(member_id, instance_id) {
-            return self.refuse(env, member_id, error);
+            return self.reject(env, member_id, error);
         }
         let is_unchanged = group.member(member_id).is_some_and(|member| member.protocols == self.protocols);
         let (cause, reason) = match group.state() {
-            State::Empty => return self.refuse(env, member_id, ErrorCode::UnknownMemberId),
+            State::Empty => return self.reject(env, member_id, ErrorCode::UnknownMemberId),
             // A rebalance is in progress, so this trigger is never used.
             State::PreparingRebalance => (RebalanceCause::Rejoined, String::new()),
             // The previous JoinGroup response may have been lost, and the generation is still current.
@@ -222,8 +222,8 @@ impl Join<'_> {
     /// Resends the `JoinGroup` response of the current generation.
     fn repeat(&self, group: &Group, env: &mut Env<'_>) {
         let waiter = self.context.waiter();
-        let answer = join_answer(waiter, group.join_response(&self.request.member_id));
-        env.reply_after(group.creation_write, waiter, answer);
+        let response = versioned_join_response(waiter, group.join_response(&self.request.member_id));
+        env.reply_after(group.creation_write, waiter, response);
     }
 
     /// Adds a new member.
@@ -238,7 +238,7 @@ impl Join<'_> {
         if group.member_count() == 0 {
             group.protocol_type = Some(request.protocol_type.clone());
         }
-        group.note_new_member();
+        group.record_new_member();
         group.add(Member {
             id: Arc::clone(member_id),
             instance_id: instance.map(Arc::from),
@@ -250,7 +250,7 @@ impl Join<'_> {
             awaiting_join: Some(self.context.waiter()),
             awaiting_sync: None,
             is_new: true,
-            is_heard: true,
+            has_contacted: true,
             protocols: self.protocols,
         });
         let deadline = env.now.monotonic.plus_ms(env.config.new_member_join_timeout_ms);
@@ -314,7 +314,7 @@ impl Join<'_> {
         Trigger { cause, reason, client_reason: client_reason(self.request.reason.as_deref()) }
     }
 
-    fn refuse(&self, env: &mut Env<'_>, member_id: &str, error: ErrorCode) {
-        complete_join(env.fx, self.context.waiter(), join_refusal(member_id, error));
+    fn reject(&self, env: &mut Env<'_>, member_id: &str, error: ErrorCode) {
+        complete_join(env.fx, self.context.waiter(), join_error(member_id, error));
     }
 }

@@ -45,7 +45,7 @@ impl GroupCoordinator {
                 (leaving.iter().map(|member| outcome(member, ErrorCode::UnknownMemberId)).collect(), None)
             }
         };
-        let response = Response::LeaveGroup(in_form(context.api_version, members));
+        let response = Response::LeaveGroup(versioned_response(context.api_version, members));
         env.reply_after(write, context.waiter(), response);
         self.update_usage(&request.group_id);
         fx
@@ -97,7 +97,7 @@ fn leave(
         State::Empty => None,
     };
     // Persist the departure before responding, so that the next coordinator does not wait for the member.
-    let write = write.or_else(|| group.hurry_departures(env));
+    let write = write.or_else(|| group.flush_departures(env));
     (members, write)
 }
 
@@ -125,7 +125,7 @@ fn outcome(member: &MemberIdentity, error: ErrorCode) -> MemberResponse {
 }
 
 /// Builds the response for a version. Before version 3, the single member's error is the top-level error.
-fn in_form(api_version: i16, members: Vec<MemberResponse>) -> LeaveGroupResponse {
+fn versioned_response(api_version: i16, members: Vec<MemberResponse>) -> LeaveGroupResponse {
     if api_version < BATCH_VERSION {
         let error_code = members.first().map_or(0, |member| member.error_code);
         LeaveGroupResponse { error_code, ..Default::default() }

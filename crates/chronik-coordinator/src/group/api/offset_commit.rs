@@ -92,7 +92,7 @@ impl GroupCoordinator {
             growth_bytes: 0,
         };
         let answer = |topic| match (commit.name_of(topic), checked) {
-            (Err(error), _) | (_, Err(error)) => refuse_topic(topic, error),
+            (Err(error), _) | (_, Err(error)) => topic_error(topic, error),
             (Ok(name), Ok(())) => commit.topic(&name, topic, &mut staged),
         };
         let response = OffsetCommitResponse {
@@ -155,7 +155,7 @@ fn expire_timestamp(now: Now, retention_time_ms: i64) -> Option<TimestampMs> {
     (retention_time_ms != -1).then(|| TimestampMs(now.wall.get().saturating_add(retention_time_ms)))
 }
 
-fn refuse_topic(topic: &OffsetCommitRequestTopic, error: ErrorCode) -> OffsetCommitResponseTopic {
+fn topic_error(topic: &OffsetCommitRequestTopic, error: ErrorCode) -> OffsetCommitResponseTopic {
     let partition = |partition: &OffsetCommitRequestPartition| OffsetCommitResponsePartition {
         partition_index: partition.partition_index,
         error_code: error.code(),

@@ -34,7 +34,7 @@ impl GroupCoordinator {
         let mut groups: Vec<Arc<str>> = Vec::new();
         for group in self.groups.values() {
             let before = offsets.len();
-            let mut is_bare = true;
+            let mut has_no_offsets = true;
             for (topic, partition, committed, is_unstable) in self.offsets.of_group(&group.id) {
                 let expired = !is_unstable
                     && !group.is_subscribed_to(topic)
@@ -45,14 +45,14 @@ impl GroupCoordinator {
                     let (group, topic) = (Arc::clone(&group.id), Arc::clone(topic));
                     offsets.push(OffsetKey { group, topic, partition });
                 } else {
-                    is_bare = false;
+                    has_no_offsets = false;
                 }
             }
             if before < offsets.len() {
                 tracing::info!(group = %group.id, offsets = offsets.len() - before, "offsets have expired");
             }
-            let is_over = group.is(State::Empty) && group.is_deserted() && group.is_visible();
-            if is_bare && is_over && group.tombstone_write.is_none() {
+            let is_unused = group.is(State::Empty) && group.is_unoccupied() && group.is_visible();
+            if has_no_offsets && is_unused && group.tombstone_write.is_none() {
                 groups.push(Arc::clone(&group.id));
             }
         }

@@ -83,7 +83,7 @@ impl GroupCoordinator {
         }
         let by_id = api_version >= TOPIC_ID_VERSION;
         let topics = match &request.topics {
-            Some(asked) => {
+            Some(requested) => {
                 let mut with_metadata = BTreeSet::new();
                 let topic = |topic| {
                     self.fetch_topic(
@@ -95,7 +95,7 @@ impl GroupCoordinator {
                         &mut with_metadata,
                     )
                 };
-                asked.iter().map(topic).collect()
+                requested.iter().map(topic).collect()
             }
             None => self.fetch_all(&request.group_id, by_id, require_stable, topics),
         };
@@ -107,14 +107,14 @@ impl GroupCoordinator {
     fn fetch_topic(
         &self,
         group: &str,
-        asked: &OffsetFetchRequestTopics,
+        requested: &OffsetFetchRequestTopics,
         by_id: bool,
         require_stable: bool,
         topics: &dyn Topics,
         with_metadata: &mut BTreeSet<(Arc<str>, i32)>,
     ) -> OffsetFetchResponseTopics {
         let name: Option<Arc<str>> =
-            if by_id { topics.name_of(asked.topic_id) } else { Some(asked.name.as_str().into()) };
+            if by_id { topics.name_of(requested.topic_id) } else { Some(requested.name.as_str().into()) };
         let is_allowed = name.as_deref().is_none_or(|name| topics.is_allowed(name));
         let partition = |index: &i32| {
             let Some(name) = &name else { return none(*index, ErrorCode::UnknownTopicId) };
@@ -125,19 +125,19 @@ impl GroupCoordinator {
                 return none(*index, ErrorCode::UnstableOffsetCommit);
             }
             match self.offsets.committed(group, name, *index) {
-                Some(committed) if is_of_topic(committed, asked.topic_id) => found(*index, committed),
+                Some(committed) if is_of_topic(committed, requested.topic_id) => found(*index, committed),
                 _ => none(*index, ErrorCode::None),
             }
         };
-        let mut partitions = Vec::with_capacity(asked.partition_indexes.len());
-        partitions.extend(asked.partition_indexes.iter().map(partition).filter(
+        let mut partitions = Vec::with_capacity(requested.partition_indexes.len());
+        partitions.extend(requested.partition_indexes.iter().map(partition).filter(
             |found: &OffsetFetchResponsePartitions| {
                 let has_metadata = found.metadata.as_ref().is_some_and(|metadata| !metadata.is_empty());
                 let name = name.as_ref().filter(|_| has_metadata);
                 name.is_none_or(|name| with_metadata.insert((Arc::clone(name), found.partition_index)))
             },
         ));
-        OffsetFetchResponseTopics { topic_id: asked.topic_id, partitions, name: asked.name.clone() }
+        OffsetFetchResponseTopics { topic_id: requested.topic_id, partitions, name: requested.name.clone() }
     }
 
     fn fetch_all(
@@ -147,7 +147,7 @@ impl GroupCoordinator {
         require_stable: bool,
         topics: &dyn Topics,
     ) -> Vec<OffsetFetchResponseTopics> {
-        let mut answer: Vec<OffsetFetchResponseTopics> = Vec::new();
+        let mut results: Vec<OffsetFetchResponseTopics> = Vec::new();
         for (name, index, committed, is_unstable) in self.offsets.of_group(group) {
             let partition = if require_stable && is_unstable {
                 none(index, ErrorCode::UnstableOffsetCommit)
@@ -156,9 +156,9 @@ impl GroupCoordinator {
             } else {
                 continue;
             };
-            match answer.last_mut() {
+            match results.last_mut() {
                 Some(topic) if *topic.name == **name => topic.partitions.push(partition),
-                _ => answer.push(OffsetFetchResponseTopics {
+                _ => results.push(OffsetFetchResponseTopics {
                     topic_id: if by_id { topics.id_of(name).unwrap_or(TopicId::ZERO) } else { TopicId::ZERO },
                     partitions: vec![partition],
                     name: name.to_string(),
@@ -166,14 +166,14 @@ impl GroupCoordinator {
             }
         }
         // A deleted topic has no id, so a response by id omits it.
-        answer.retain(|topic| (!by_id || topic.topic_id != TopicId::ZERO) && topics.is_allowed(&topic.name));
-        answer
+        results.retain(|topic| (!by_id || topic.topic_id != TopicId::ZERO) && topics.is_allowed(&topic.name));
+        results
     }
 }
 
 /// An offset committed by topic id does not apply to a recreated topic of the same name.
-fn is_of_topic(committed: &CommittedOffset, asked: TopicId) -> bool {
-    asked == TopicId::ZERO || committed.topic_id == TopicId::ZERO || committed.topic_id == asked
+fn is_of_topic(committed: &CommittedOffset, requested: TopicId) -> bool {
+    requested == TopicId::ZERO || committed.topic_id == TopicId::ZERO || committed.topic_id == requested
 }
 
 fn found(partition_index: i32, committed: &CommittedOffset) -> OffsetFetchResponsePartitions {

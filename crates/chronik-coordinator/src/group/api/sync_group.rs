@@ -10,7 +10,7 @@ use chronik_protocol::messages::SyncGroupRequest;
 use chronik_types::{ErrorCode, Now};
 
 use crate::group::classic::{Group, State, complete_sync_error};
-use crate::group::coordinator::{GroupCoordinator, env, refuse_assignment};
+use crate::group::coordinator::{GroupCoordinator, env, fail_assignment};
 use crate::group::env::{Change, Effects, Env};
 use crate::group::records::group_metadata_record;
 use crate::group::response::Response;
@@ -50,7 +50,7 @@ impl GroupCoordinator {
             }
             State::Stable => {
                 group.remove_pending_sync(&request.member_id);
-                group.settle_sync_timer(&mut env);
+                group.cancel_sync_timer_if_done(&mut env);
                 group.refresh_session(&mut env, &request.member_id);
                 let response = group.sync_response(&request.member_id);
                 env.fx.complete(waiter, Response::SyncGroup(response));
@@ -94,7 +94,7 @@ fn park(group: &mut Group, env: &mut Env<'_>, context: &RequestContext, member_i
         complete_sync_error(env.fx, previous, ErrorCode::RebalanceInProgress);
     }
     group.remove_pending_sync(member_id);
-    group.settle_sync_timer(env);
+    group.cancel_sync_timer_if_done(env);
 }
 
 /// Writes the leader's assignment. Members that it omits get an empty assignment, and unknown members are ignored.
@@ -119,7 +119,7 @@ fn write_assignment(group: &mut Group, env: &mut Env<'_>, request: &SyncGroupReq
     let old_bytes: usize = group.members().map(|member| member.assignment.len()).sum();
     let growth_bytes = new_bytes.saturating_sub(old_bytes) as u64;
     if let Err(error) = env.config.limits.admit_members(env.now.monotonic, &group.id, growth_bytes) {
-        refuse_assignment(group, env, error);
+        fail_assignment(group, env, error);
         group.update_usage(&env.config.limits);
         return;
     }

@@ -23,7 +23,7 @@ use crate::group::topics::Topics;
 use crate::runtime::{Batch, Producer, RequestContext, RequestId, Waiter};
 
 /// The first version whose clients bump the epoch with each transaction, so that the epoch identifies late requests.
-const RAISES_EPOCH_FROM: i16 = 5;
+const BUMPS_EPOCH_FROM: i16 = 5;
 /// The maximum number of producers whose connections are tracked. Late requests of older producers are not detected.
 const PRODUCERS_MAX: usize = 10_000;
 
@@ -39,7 +39,7 @@ impl GroupCoordinator {
         let mut fx = Effects::default();
         let producer =
             Producer { id: ProducerId(request.producer_id), epoch: ProducerEpoch(request.producer_epoch) };
-        if context.api_version < RAISES_EPOCH_FROM && self.is_overtaken(producer, context.connection) {
+        if context.api_version < BUMPS_EPOCH_FROM && self.is_superseded(producer, context.connection) {
             fx.complete(context.waiter(), Response::Overtaken);
             return fx;
         }
@@ -60,18 +60,18 @@ impl GroupCoordinator {
     ///
     /// Example: a commit of offset 10 is delayed on connection 3. The client commits 10 and then 20 over connection 4,
     /// in two transactions with the same epoch. Accepting the delayed request would rewind the group.
-    fn is_overtaken(&mut self, producer: Producer, connection: u64) -> bool {
+    fn is_superseded(&mut self, producer: Producer, connection: u64) -> bool {
         let newest = self.producers.entry(producer.id).or_insert((producer.epoch, connection));
         if newest.0 < producer.epoch {
             *newest = (producer.epoch, connection);
         }
-        let is_overtaken = newest.0 == producer.epoch && connection < newest.1;
+        let is_superseded = newest.0 == producer.epoch && connection < newest.1;
         newest.1 = newest.1.max(connection);
         while PRODUCERS_MAX < self.producers.len() {
             // Producer ids are allocated in ascending order, so the first is the oldest.
             self.producers.pop_first();
         }
-        is_overtaken
+        is_superseded
     }
 
     /// Ends a producer's transaction in this partition. The response is sent when the marker is committed.

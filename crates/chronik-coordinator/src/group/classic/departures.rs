@@ -25,7 +25,7 @@ use crate::group::timers::Timer;
 use crate::runtime::WriteId;
 
 /// The session timeout recorded for a departed member, in milliseconds: the shortest possible.
-const GONE_SESSION_MS: i32 = 1;
+const DEPARTED_SESSION_MS: i32 = 1;
 
 /// The departures since the group's members were last written.
 #[derive(Clone, Debug, Default)]
@@ -33,20 +33,20 @@ pub(super) struct Departures {
     /// The last member that departed. One is enough to trigger a rebalance.
     last: Option<Member>,
     /// Whether a departure has yet to be written.
-    is_news: bool,
+    is_unwritten: bool,
     /// The time and id of the last departure write.
-    told: Option<(MonotonicMs, WriteId)>,
+    last_write: Option<(MonotonicMs, WriteId)>,
 }
 
 impl Group {
     /// Records that a member left or was evicted. New members are skipped, because they are not in the log yet.
-    pub(super) fn note_departure(&mut self, env: &mut Env<'_>, member: Member) {
+    pub(super) fn record_departure(&mut self, env: &mut Env<'_>, member: Member) {
         if member.is_new {
             return;
         }
         self.departures.last =
-            Some(Member { instance_id: None, session_timeout_ms: GONE_SESSION_MS, ..member });
-        self.departures.is_news = true;
+            Some(Member { instance_id: None, session_timeout_ms: DEPARTED_SESSION_MS, ..member });
+        self.departures.is_unwritten = true;
         env.timers.schedule(self.departures_timer(), self.next_departures_at(env.now.monotonic));
     }
 
@@ -54,27 +54,29 @@ impl Group {
     fn next_departures_at(&self, now: MonotonicMs) -> MonotonicMs {
         let count = u64::try_from(self.members.len()).unwrap_or(u64::MAX);
         let pause_ms = count.saturating_mul(DEPARTURE_MS_PER_MEMBER);
-        self.departures.told.map_or(now, |(at, _)| at.plus_ms(pause_ms)).max(now)
+        self.departures.last_write.map_or(now, |(at, _)| at.plus_ms(pause_ms)).max(now)
     }
 
     /// Clears the departures, because the log has the group's current members.
-    pub(super) fn forget_departures(&mut self) {
+    pub(super) fn clear_departures(&mut self) {
         self.departures.last = None;
     }
 
     /// Writes the departures now, unless the last write was too recent, in which case the timer writes them. Returns
     /// the last departure write, which a `LeaveGroup` response waits for. A retry after a lost response waits for it
     /// too.
-    pub(crate) fn hurry_departures(&mut self, env: &mut Env<'_>) -> Option<WriteId> {
+    pub(crate) fn flush_departures(&mut self, env: &mut Env<'_>) -> Option<WriteId> {
         if self.next_departures_at(env.now.monotonic) <= env.now.monotonic {
             self.write_departures(env);
         }
-        self.departures.told.map(|(_, write)| write)
+        self.departures.last_write.map(|(_, write)| write)
     }
 
     /// Writes the departures, if any are unwritten.
     pub(crate) fn write_departures(&mut self, env: &mut Env<'_>) {
-        let Some(gone) = self.departures.last.as_ref().filter(|_| self.departures.is_news) else { return };
+        let Some(departed) = self.departures.last.as_ref().filter(|_| self.departures.is_unwritten) else {
+            return;
+        };
         let assignments = match self.state {
             State::PreparingRebalance => self.assignments(),
             // The members' assignments belong to an earlier generation.
@@ -88,18 +90,18 @@ impl Group {
         // Omit new members: they may not know their ids yet, so the next coordinator would wait for them in vain.
         let known = || self.members().filter(|member| !member.is_new);
         let leader =
-            known().find(|member| self.is_leader(&member.id)).or_else(|| known().next()).unwrap_or(gone);
-        let members = known().chain([gone]);
+            known().find(|member| self.is_leader(&member.id)).or_else(|| known().next()).unwrap_or(departed);
+        let members = known().chain([departed]);
         let record = members_record(self, Some(&leader.id), members, &assignments);
         env.timers.cancel(&self.departures_timer());
         let write = env.write(vec![record], vec![Change::Departed { group: Arc::clone(&self.id) }]);
-        self.departures.told = Some((env.now.monotonic, write));
-        self.departures.is_news = false;
+        self.departures.last_write = Some((env.now.monotonic, write));
+        self.departures.is_unwritten = false;
     }
 
     /// Schedules another attempt to write the departures.
     pub(crate) fn retry_departures(&mut self, env: &mut Env<'_>) {
-        self.departures.is_news = true;
+        self.departures.is_unwritten = true;
         env.timers.schedule(self.departures_timer(), env.now.monotonic.plus_ms(EMPTY_METADATA_RETRY_MS));
     }
 

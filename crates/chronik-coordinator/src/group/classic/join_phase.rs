@@ -8,7 +8,7 @@ use chronik_protocol::messages::SyncGroupResponse;
 use chronik_types::ErrorCode;
 use chronik_types::log_event::{REBALANCE_STARTED, RebalanceCause};
 
-use super::{Group, InitialDelay, Member, State, complete_sync_error, join_answer};
+use super::{Group, InitialDelay, Member, State, complete_sync_error, versioned_join_response};
 use crate::group::config::EMPTY_METADATA_RETRY_MS;
 use crate::group::env::{Change, Env};
 use crate::group::rebalance::Trigger;
@@ -71,7 +71,7 @@ impl Group {
     }
 
     /// Records a new member, which extends the initial delay if that is running.
-    pub(crate) fn note_new_member(&mut self) {
+    pub(crate) fn record_new_member(&mut self) {
         if self.is(State::PreparingRebalance) && self.previous_state == State::Empty {
             self.new_member_added = true;
         }
@@ -133,7 +133,7 @@ impl Group {
             group = %self.id, generation = self.generation, members = self.members.len(),
             protocol = self.protocol_name.as_deref(), "all members have joined"
         );
-        self.answer_joins(env);
+        self.complete_joins(env);
         let deadline = env.now.monotonic.plus_ms(self.rebalance_timeout_ms());
         env.timers.schedule(self.sync_timer(), deadline);
         None
@@ -152,12 +152,12 @@ impl Group {
         true
     }
 
-    fn answer_joins(&mut self, env: &mut Env<'_>) {
+    fn complete_joins(&mut self, env: &mut Env<'_>) {
         let ids: Vec<Arc<str>> = self.members.keys().cloned().collect();
         for id in ids {
             if let Some(waiter) = self.take_awaiting_join(&id) {
                 // Hold the response until the group's first record is committed.
-                let answer = join_answer(waiter, self.join_response(&id));
+                let answer = versioned_join_response(waiter, self.join_response(&id));
                 env.reply_after(self.creation_write, waiter, answer);
             }
             if let Some(member) = self.members.get_mut(&id) {
@@ -250,7 +250,7 @@ impl Group {
             tracing::info!(group = %self.id, member = member_id, "a pending member expired without joining");
             self.remove(env, member_id, ErrorCode::UnknownMemberId);
             self.maybe_complete_join_phase_after_removal(env);
-        } else if self.member(member_id).is_some_and(|member| !member.is_excused()) {
+        } else if self.member(member_id).is_some_and(|member| !member.is_session_exempt()) {
             self.remove(env, member_id, ErrorCode::UnknownMemberId);
             if self.is(State::PreparingRebalance) {
                 tracing::info!(group = %self.id, member = member_id, "a member's session expired during a rebalance");

@@ -49,12 +49,12 @@ pub(crate) struct Member {
     /// Whether no join phase has completed since it joined. A new member can expire even while its request is parked.
     pub(crate) is_new: bool,
     /// Whether this coordinator has received a request from it. A member loaded from the log may already be gone.
-    pub(crate) is_heard: bool,
+    pub(crate) has_contacted: bool,
 }
 
 impl Member {
     /// Whether it is exempt from its session timeout, because it is waiting for the coordinator.
-    pub(crate) fn is_excused(&self) -> bool {
+    pub(crate) fn is_session_exempt(&self) -> bool {
         !self.is_new && (self.awaiting_join.is_some() || self.awaiting_sync.is_some())
     }
 

@@ -39,7 +39,7 @@ pub(crate) use subscription::CONSUMER_PROTOCOL_TYPE;
 use usage::GroupUsage;
 pub(crate) use usage::{member_bytes, protocols_bytes};
 
-use crate::group::config::REST_MS;
+use crate::group::config::QUIESCENT_AFTER_MS;
 use crate::group::env::{Effects, Env};
 use crate::group::response::Response;
 use crate::group::timers::Timer;
@@ -169,7 +169,7 @@ impl Group {
     }
 
     /// Whether the group has neither members nor pending members.
-    pub(crate) fn is_deserted(&self) -> bool {
+    pub(crate) fn is_unoccupied(&self) -> bool {
         self.members.is_empty() && self.pending_members.is_empty()
     }
 
@@ -216,13 +216,13 @@ impl Group {
 
     /// Whether a failover would disturb no member: no rebalance is in progress or imminent, every member has contacted
     /// this coordinator, and the members have had time to fetch their committed offsets.
-    pub(crate) fn is_at_rest(&self, now: MonotonicMs) -> bool {
+    pub(crate) fn is_quiescent(&self, now: MonotonicMs) -> bool {
         let is_settled = match self.state {
             State::PreparingRebalance | State::CompletingRebalance => false,
-            State::Stable => REST_MS <= now.since_ms(self.state_since),
+            State::Stable => QUIESCENT_AFTER_MS <= now.since_ms(self.state_since),
             State::Empty => true,
         };
-        is_settled && self.pending_members.is_empty() && self.members().all(|member| member.is_heard)
+        is_settled && self.pending_members.is_empty() && self.members().all(|member| member.has_contacted)
     }
 
     pub(crate) fn has_all_joined(&self) -> bool {
@@ -378,7 +378,7 @@ impl Group {
         if self.is_leader(member_id) {
             self.leader = self.members.keys().next().cloned();
         }
-        self.note_departure(env, member);
+        self.record_departure(env, member);
     }
 
     /// Gives a static member a new id, and fences requests parked under the old one. Returns the member's previous
@@ -424,7 +424,7 @@ impl Group {
     /// abandoned it, and it would block later responses on its connection.
     pub(crate) fn await_join(&mut self, env: &mut Env<'_>, member_id: &str, waiter: Waiter) {
         let Some(member) = self.members.get_mut(member_id) else { return };
-        member.is_heard = true;
+        member.has_contacted = true;
         match member.awaiting_join.replace(waiter) {
             None => self.awaiting_join_count += 1,
             Some(previous) => {
@@ -515,7 +515,7 @@ impl Group {
     /// Records a request from a member, and restarts its session timer.
     pub(crate) fn refresh_session(&mut self, env: &mut Env<'_>, member_id: &str) {
         let Some(member) = self.members.get_mut(member_id) else { return };
-        member.is_heard = true;
+        member.has_contacted = true;
         self.start_session(env, member_id);
     }
 
@@ -527,7 +527,7 @@ impl Group {
     }
 
     /// Cancels the sync timer if all members have synced.
-    pub(crate) fn settle_sync_timer(&self, env: &mut Env<'_>) {
+    pub(crate) fn cancel_sync_timer_if_done(&self, env: &mut Env<'_>) {
         if self.has_all_synced() {
             env.timers.cancel(&self.sync_timer());
         }
@@ -541,7 +541,7 @@ impl Group {
         };
         assert!(legal, "group {}: invalid transition from {} to {to}", self.id, self.state);
         if matches!(to, State::Stable | State::Empty) {
-            self.forget_departures();
+            self.clear_departures();
         }
         self.previous_state = self.state;
         self.state = to;
@@ -551,14 +551,14 @@ impl Group {
 
     /// Records the load time as the start of the state, because the stored timestamp comes from another machine's
     /// clock.
-    pub(crate) fn note_load(&mut self, now: MonotonicMs) {
+    pub(crate) fn record_load(&mut self, now: MonotonicMs) {
         self.state_since = now;
     }
 }
 
 /// Adapts a `JoinGroup` response to its version: a missing protocol name is null from version 7, and empty before
 /// (KIP-559).
-pub(crate) fn join_answer(waiter: Waiter, mut response: JoinGroupResponse) -> Response {
+pub(crate) fn versioned_join_response(waiter: Waiter, mut response: JoinGroupResponse) -> Response {
     let name = response.protocol_name.take().filter(|name| !name.is_empty());
     response.protocol_name = if waiter.api_version < 7 { Some(name.unwrap_or_default()) } else { name };
     Response::JoinGroup(response)
@@ -566,7 +566,7 @@ pub(crate) fn join_answer(waiter: Waiter, mut response: JoinGroupResponse) -> Re
 
 /// Responds to a `JoinGroup`.
 pub(crate) fn complete_join(fx: &mut Effects, waiter: Waiter, response: JoinGroupResponse) {
-    fx.complete(waiter, join_answer(waiter, response));
+    fx.complete(waiter, versioned_join_response(waiter, response));
 }
 
 /// Responds to a `SyncGroup` with an error.

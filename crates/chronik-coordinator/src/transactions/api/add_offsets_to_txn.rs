@@ -7,7 +7,7 @@ use chronik_types::{Now, ProducerEpoch, ProducerId};
 use crate::GroupCoordinator;
 use crate::runtime::{Coordinator, Effects, Producer, RequestContext};
 use crate::transactions::coordinator::TransactionCoordinator;
-use crate::transactions::response::{Form, TransactionResponse};
+use crate::transactions::response::{ResponseKind, TransactionResponse};
 use crate::transactions::transaction::Partitions;
 use crate::transactions::transitions::Event;
 
@@ -25,6 +25,6 @@ impl TransactionCoordinator {
         let mut partitions = Partitions::default();
         partitions.insert(GroupCoordinator::TOPIC, group_partition);
         let event = Event::Add { producer, partitions, client_version: 0 };
-        self.ask(now, context, &request.transactional_id, Form::AddOffsetsToTxn, event)
+        self.handle(now, context, &request.transactional_id, ResponseKind::AddOffsetsToTxn, event)
     }
 }

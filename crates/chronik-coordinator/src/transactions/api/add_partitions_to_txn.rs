@@ -6,12 +6,12 @@ use chronik_types::{ErrorCode, Now, ProducerEpoch, ProducerId};
 
 use crate::runtime::{Coordinator as _, Effects, Producer, RequestContext};
 use crate::transactions::coordinator::TransactionCoordinator;
-use crate::transactions::response::{Form, TransactionResponse, partition_results};
+use crate::transactions::response::{ResponseKind, TransactionResponse, partition_results};
 use crate::transactions::transaction::Partitions;
-use crate::transactions::transitions::{Event, RAISES_EPOCH_FROM, check_producer};
+use crate::transactions::transitions::{BUMPS_EPOCH_FROM, Event, check_producer};
 
 /// The first version that partition leaders send.
-const FROM_LEADERS: i16 = 4;
+const LEADER_VERSION: i16 = 4;
 
 impl TransactionCoordinator {
     /// Handles one transaction of an `AddPartitionsToTxn`.
@@ -45,9 +45,9 @@ impl TransactionCoordinator {
             fx.complete(context.waiter(), TransactionResponse::AddPartitionsToTxn(result));
             return fx;
         }
-        let client_version = if context.api_version < FROM_LEADERS { 0 } else { RAISES_EPOCH_FROM };
-        let form = Form::AddPartitionsToTxn(partitions.clone());
-        self.ask(now, context, id, form, Event::Add { producer, partitions, client_version })
+        let client_version = if context.api_version < LEADER_VERSION { 0 } else { BUMPS_EPOCH_FROM };
+        let kind = ResponseKind::AddPartitionsToTxn(partitions.clone());
+        self.handle(now, context, id, kind, Event::Add { producer, partitions, client_version })
     }
 
     /// The partitions of a producer's transaction. A pending transition is ignored, because the partition leader checks

@@ -6,11 +6,11 @@ use chronik_types::{Now, ProducerEpoch, ProducerId};
 
 use crate::runtime::{Effects, Producer, RequestContext};
 use crate::transactions::coordinator::TransactionCoordinator;
-use crate::transactions::response::{Form, TransactionResponse};
-use crate::transactions::transitions::{Event, RAISES_EPOCH_FROM};
+use crate::transactions::response::{ResponseKind, TransactionResponse};
+use crate::transactions::transitions::{BUMPS_EPOCH_FROM, Event};
 
 /// The first version whose clients take a bumped epoch from the response.
-const RAISING: i16 = 5;
+const EPOCH_BUMP_VERSION: i16 = 5;
 
 impl TransactionCoordinator {
     /// Handles an `EndTxn`.
@@ -22,8 +22,8 @@ impl TransactionCoordinator {
     ) -> Effects<TransactionResponse> {
         let producer =
             Producer { id: ProducerId(request.producer_id), epoch: ProducerEpoch(request.producer_epoch) };
-        let client_version = if context.api_version < RAISING { 0 } else { RAISES_EPOCH_FROM };
+        let client_version = if context.api_version < EPOCH_BUMP_VERSION { 0 } else { BUMPS_EPOCH_FROM };
         let event = Event::End { producer, commits: request.committed, client_version };
-        self.ask(now, context, &request.transactional_id, Form::EndTxn, event)
+        self.handle(now, context, &request.transactional_id, ResponseKind::EndTxn, event)
     }
 }

@@ -6,7 +6,7 @@ use chronik_types::{ErrorCode, Now, ProducerEpoch, ProducerId};
 
 use crate::runtime::{Effects, Producer, RequestContext};
 use crate::transactions::coordinator::TransactionCoordinator;
-use crate::transactions::response::{Form, TransactionResponse};
+use crate::transactions::response::{ResponseKind, TransactionResponse};
 use crate::transactions::transitions::Event;
 
 impl TransactionCoordinator {
@@ -31,10 +31,13 @@ impl TransactionCoordinator {
         };
         if let Some(error) = refusal {
             let mut fx = Effects::default();
-            fx.complete(context.waiter(), Form::InitProducerId.answer(id, context.waiter(), Err(error)));
+            fx.complete(
+                context.waiter(),
+                ResponseKind::InitProducerId.respond(id, context.waiter(), Err(error)),
+            );
             return fx;
         }
         let event = Event::Init { expected: has_id.then_some(named), timeout_ms };
-        self.ask(now, context, id, Form::InitProducerId, event)
+        self.handle(now, context, id, ResponseKind::InitProducerId, event)
     }
 }

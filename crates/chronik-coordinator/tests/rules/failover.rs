@@ -9,10 +9,10 @@ use crate::common::{Harness, Join};
 const SESSION_MS: u64 = 10_000;
 
 /// Rejoins the members, and returns their generation if all of them got a response.
-fn join_again(harness: &mut Harness, members: &[String]) -> Option<i32> {
+fn rejoin(harness: &mut Harness, members: &[String]) -> Option<i32> {
     let joins: Vec<_> =
         members.iter().map(|id| harness.send_join(&Join { member_id: id, ..Join::default() })).collect();
-    joins.iter().all(|join| harness.answer(*join).is_some()).then(|| {
+    joins.iter().all(|join| harness.response(*join).is_some()).then(|| {
         let generations: Vec<i32> = joins.iter().map(|join| harness.joined(*join).generation_id).collect();
         assert!(generations.windows(2).all(|pair| pair[0] == pair[1]), "{generations:?}");
         generations[0]
@@ -30,7 +30,7 @@ fn next_coordinator_does_not_wait_for_a_member_that_left() {
     harness.advance(1);
     // The third member's partitions have no owner, so the others must rebalance.
     assert_eq!(harness.heartbeat("g", 1, &members[0]), ErrorCode::RebalanceInProgress);
-    assert_eq!(join_again(&mut harness, &members[..2]), Some(2));
+    assert_eq!(rejoin(&mut harness, &members[..2]), Some(2));
 }
 
 #[test]
@@ -43,7 +43,7 @@ fn departure_survives_two_failovers() {
         harness.fail_over();
         harness.advance(1);
     }
-    assert_eq!(join_again(&mut harness, &members[..2]), Some(2));
+    assert_eq!(rejoin(&mut harness, &members[..2]), Some(2));
 }
 
 #[test]
@@ -58,7 +58,7 @@ fn next_coordinator_does_not_wait_for_an_expired_member() {
     assert_eq!(harness.state("g"), "PreparingRebalance");
     harness.fail_over();
     harness.advance(1);
-    assert_eq!(join_again(&mut harness, &members[..2]), Some(2));
+    assert_eq!(rejoin(&mut harness, &members[..2]), Some(2));
 }
 
 #[test]
@@ -77,7 +77,7 @@ fn failover_in_the_sync_phase_does_not_wait_for_an_evicted_member() {
     harness.fail_over();
     harness.advance(1);
     assert_eq!(
-        join_again(&mut harness, &members[..1]),
+        rejoin(&mut harness, &members[..1]),
         Some(3),
         "generation 2 is in the log, and has no assignment"
     );
@@ -91,18 +91,18 @@ fn slow_member_keeps_its_session_across_a_failover() {
     harness.advance(0);
     harness.fail_over();
     harness.advance(1);
-    assert_eq!(join_again(&mut harness, &members[..1]), None, "the second member has a full session");
+    assert_eq!(rejoin(&mut harness, &members[..1]), None, "the second member has a full session");
     harness.advance(SESSION_MS - 2);
-    assert_eq!(join_again(&mut harness, &members[..2]), Some(2));
+    assert_eq!(rejoin(&mut harness, &members[..2]), Some(2));
 }
 
 #[test]
 fn leave_is_answered_after_the_departure_is_committed() {
     let mut harness = Harness::new();
     let members = harness.stable_group("g", 3);
-    harness.commits_at_once = false;
+    harness.auto_commit = false;
     let leave = harness.send_leave("g", &[(&members[2], None)]);
-    assert!(harness.answer(leave).is_none(), "GROUP-1");
+    assert!(harness.response(leave).is_none(), "GROUP-1");
     harness.commit_all();
     assert_eq!(harness.left(leave).members[0].error_code, 0);
 }
@@ -121,7 +121,7 @@ fn many_departures_are_coalesced_into_few_records() {
     assert!((5..25).contains(&count), "{count} records of 100 departures within 300 ms");
     harness.fail_over();
     harness.advance(1);
-    assert_eq!(join_again(&mut harness, &members[..1]), Some(2));
+    assert_eq!(rejoin(&mut harness, &members[..1]), Some(2));
 }
 
 #[test]
@@ -148,7 +148,7 @@ fn departures_that_cannot_be_written_are_written_later() {
     harness.advance(5_000);
     harness.fail_over();
     harness.advance(1);
-    assert_eq!(join_again(&mut harness, &members[..2]), Some(2));
+    assert_eq!(rejoin(&mut harness, &members[..2]), Some(2));
 }
 
 #[test]
@@ -157,7 +157,7 @@ fn completed_rebalance_clears_the_departure() {
     let members = harness.stable_group("g", 3);
     harness.send_leave("g", &[(&members[2], None)]);
     harness.advance(0);
-    assert_eq!(join_again(&mut harness, &members[..2]), Some(2));
+    assert_eq!(rejoin(&mut harness, &members[..2]), Some(2));
     harness.settle("g", 2, &members[..2]);
     let before = harness.log.len();
     harness.advance(1_000);
