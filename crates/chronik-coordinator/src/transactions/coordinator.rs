@@ -162,7 +162,7 @@ pub struct TransactionCoordinator {
     pub(super) entries: BTreeMap<Arc<str>, Entry>,
     pub(super) timers: Timers<Timer>,
     writes: Writes<Vec<Change>, TransactionResponse>,
-    errands: Vec<Errand>,
+    actions: Vec<Errand>,
     /// Producer id allocations in flight, by ticket: the transactional id and the cause.
     awaiting: BTreeMap<u64, (Arc<str>, Cause)>,
     /// The ids whose markers are in flight, by [`Markers::number`].
@@ -187,7 +187,7 @@ impl Coordinator for TransactionCoordinator {
             entries: BTreeMap::new(),
             timers: Timers::default(),
             writes: Writes::default(),
-            errands: Vec::new(),
+            actions: Vec::new(),
             awaiting: BTreeMap::new(),
             endings: BTreeMap::new(),
             next_ticket: seed,
@@ -254,11 +254,11 @@ impl Coordinator for TransactionCoordinator {
                 respond(&id, request, Err(ErrorCode::NotCoordinator), &mut fx);
             }
         }
-        self.errands.clear();
+        self.actions.clear();
         for (id, entry) in std::mem::take(&mut self.entries) {
             // The next coordinator does not know the connection, and the producer may not contact it unprompted.
             if entry.status() == Some(Status::Ongoing) && entry.connection != 0 {
-                self.errands.push(Errand::EndConnection(entry.connection));
+                self.actions.push(Errand::EndConnection(entry.connection));
             }
             for request in entry.parked {
                 respond(&id, request, Err(ErrorCode::NotCoordinator), &mut fx);
@@ -321,7 +321,7 @@ impl Coordinator for TransactionCoordinator {
     }
 
     fn take_errands(&mut self) -> Vec<Errand> {
-        std::mem::take(&mut self.errands)
+        std::mem::take(&mut self.actions)
     }
 }
 
@@ -509,7 +509,7 @@ impl TransactionCoordinator {
                 self.next_ticket = ticket.wrapping_add(1);
                 self.entry(id).pending = Some(Pending::ProducerId);
                 self.awaiting.insert(ticket, (Arc::clone(id), cause));
-                self.errands.push(Errand::ProducerId { ticket });
+                self.actions.push(Errand::ProducerId { ticket });
             }
         }
     }
@@ -564,7 +564,7 @@ impl TransactionCoordinator {
         first_offset: Offset,
         fx: &mut Effects,
     ) {
-        self.errands.extend(timed_out.filter(|connection| *connection != 0).map(Errand::EndConnection));
+        self.actions.extend(timed_out.filter(|connection| *connection != 0).map(Errand::EndConnection));
         let entry = self.entry(&id);
         entry.connection = taken_over.unwrap_or(entry.connection);
         let was_open = entry.status() == Some(Status::Ongoing);
@@ -597,7 +597,7 @@ impl TransactionCoordinator {
         entry.unmarked = transaction.partitions.clone();
         let number = u64::try_from(entry.recorded_at.get()).unwrap_or(0).saturating_add(1);
         self.endings.insert(number, Arc::clone(id));
-        self.errands.push(Errand::Markers(Markers {
+        self.actions.push(Errand::Markers(Markers {
             number,
             transactional_id: Arc::clone(id),
             producer: transaction.producer,

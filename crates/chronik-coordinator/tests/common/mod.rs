@@ -294,8 +294,10 @@ impl Harness {
 
     /// The error of the first partition, once there is one.
     pub(crate) fn commit_error(&self, id: RequestId) -> Option<ErrorCode> {
-        let answer = self.response(id)?;
-        let Response::OffsetCommit(response) = answer else { panic!("no response to a commit: {answer:?}") };
+        let response = self.response(id)?;
+        let Response::OffsetCommit(response) = response else {
+            panic!("no response to a commit: {response:?}")
+        };
         Some(error(response.topics[0].partitions[0].error_code))
     }
 

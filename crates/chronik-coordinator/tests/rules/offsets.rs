@@ -228,8 +228,8 @@ fn all_fetch_versions_return_the_same_offsets() {
         };
         let groups = offset_fetch_groups(request.clone(), api_version);
         assert_eq!(groups.len(), 1);
-        let answer = harness.coordinator.offset_fetch(api_version, &groups[0], false, &TestTopics);
-        let response = offset_fetch_response(vec![answer], api_version);
+        let group = harness.coordinator.offset_fetch(api_version, &groups[0], false, &TestTopics);
+        let response = offset_fetch_response(vec![group], api_version);
         assert_eq!(response.error_code, 0);
         let offsets: Vec<i64> =
             response.topics[0].partitions.iter().map(|partition| partition.committed_offset).collect();

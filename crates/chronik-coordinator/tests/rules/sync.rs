@@ -63,7 +63,7 @@ fn followers_wait_until_the_leaders_assignment_is_committed() {
     let follower_sync = harness.send_sync("g", 1, &follower, &[]);
     assert!(harness.response(follower_sync).is_none());
     harness.auto_commit = false;
-    let leader_sync = harness.send_sync("g", 1, &leader, &[(&follower, "all"), ("stranger", "x")]);
+    let leader_sync = harness.send_sync("g", 1, &leader, &[(&follower, "all"), ("unknown", "x")]);
     assert!(harness.response(follower_sync).is_none(), "GROUP-1");
     assert!(harness.response(leader_sync).is_none(), "GROUP-1");
     assert_eq!(harness.state("g"), "CompletingRebalance");
@@ -77,7 +77,7 @@ fn followers_wait_until_the_leaders_assignment_is_committed() {
 
 #[test]
 fn failed_assignment_write_triggers_another_rebalance() {
-    for (append_error, answer) in [
+    for (append_error, expected) in [
         (ErrorCode::NotEnoughReplicas, ErrorCode::CoordinatorNotAvailable),
         (ErrorCode::NotLeaderOrFollower, ErrorCode::NotCoordinator),
         (ErrorCode::MessageTooLarge, ErrorCode::UnknownServerError),
@@ -91,7 +91,7 @@ fn failed_assignment_write_triggers_another_rebalance() {
         let leader_sync = harness.send_sync("g", 1, &leader, &[(&follower, "all")]);
         for sync in [follower_sync, leader_sync] {
             let response = harness.synced(sync);
-            assert_eq!(response.error_code, answer.code());
+            assert_eq!(response.error_code, expected.code());
             assert!(response.assignment.is_empty());
         }
         assert_eq!(harness.state("g"), "PreparingRebalance");

@@ -92,7 +92,7 @@ fn stale_member_cannot_commit_transactional_offsets() {
     assert_eq!(commit(&mut harness, 5, 3, "gone"), ErrorCode::IllegalGeneration);
     let members = harness.stable_group("g", 1);
     assert_eq!(commit(&mut harness, 5, 0, &members[0]), ErrorCode::IllegalGeneration);
-    assert_eq!(commit(&mut harness, 5, 1, "stranger"), ErrorCode::UnknownMemberId);
+    assert_eq!(commit(&mut harness, 5, 1, "unknown"), ErrorCode::UnknownMemberId);
     assert_eq!(commit(&mut harness, 5, 1, &members[0]), ErrorCode::None);
     assert_eq!(commit(&mut harness, 5, -1, ""), ErrorCode::None, "a producer without group metadata");
     // While the group waits for its assignment, it accepts offsets of records that were already processed.

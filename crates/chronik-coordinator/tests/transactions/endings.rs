@@ -15,10 +15,10 @@ fn retried_end_txn_gets_the_same_response_even_after_a_failover() {
         let mut harness = Harness::new();
         let producer = harness.init(None).unwrap();
         harness.add(version, producer, 0).unwrap();
-        let answered = harness.end(version, producer, true).unwrap();
-        assert_eq!(harness.end(version, producer, true), Ok(answered));
+        let first = harness.end(version, producer, true).unwrap();
+        assert_eq!(harness.end(version, producer, true), Ok(first));
         harness.fail_over();
-        assert_eq!(harness.end(version, producer, true), Ok(answered));
+        assert_eq!(harness.end(version, producer, true), Ok(first));
     }
 }
 

@@ -137,8 +137,8 @@ impl Harness {
                 self.appended.push_back(write);
             }
         }
-        for errand in self.coordinator.take_errands() {
-            match errand {
+        for action in self.coordinator.take_errands() {
+            match action {
                 Errand::ProducerId { ticket } => {
                     self.next_producer_id += 1;
                     let id = Ok(ProducerId(self.next_producer_id));
@@ -251,17 +251,17 @@ impl Harness {
 
     /// Takes the response to a completed request.
     pub(crate) fn response(&mut self, request: RequestId) -> RequestResult {
-        let answer = self.responses.remove(&request).expect("the request is answered");
-        let (error, producer) = match answer {
-            TransactionResponse::InitProducerId(answer) => {
-                (answer.error_code, (answer.producer_id, answer.producer_epoch))
+        let response = self.responses.remove(&request).expect("the request is answered");
+        let (error, producer) = match response {
+            TransactionResponse::InitProducerId(response) => {
+                (response.error_code, (response.producer_id, response.producer_epoch))
             }
-            TransactionResponse::EndTxn(answer) => {
-                (answer.error_code, (answer.producer_id, answer.producer_epoch))
+            TransactionResponse::EndTxn(response) => {
+                (response.error_code, (response.producer_id, response.producer_epoch))
             }
-            TransactionResponse::AddOffsetsToTxn(answer) => (answer.error_code, (-1, -1)),
-            TransactionResponse::AddPartitionsToTxn(answer) => {
-                (answer.topic_results[0].results_by_partition[0].partition_error_code, (-1, -1))
+            TransactionResponse::AddOffsetsToTxn(response) => (response.error_code, (-1, -1)),
+            TransactionResponse::AddPartitionsToTxn(response) => {
+                (response.topic_results[0].results_by_partition[0].partition_error_code, (-1, -1))
             }
             TransactionResponse::Overtaken => panic!("the request was dropped as abandoned"),
         };

@@ -91,12 +91,12 @@ impl GroupCoordinator {
             limits: &self.config.limits,
             growth_bytes: 0,
         };
-        let answer = |topic| match (commit.name_of(topic), checked) {
+        let topic_result = |topic| match (commit.name_of(topic), checked) {
             (Err(error), _) | (_, Err(error)) => topic_error(topic, error),
             (Ok(name), Ok(())) => commit.topic(&name, topic, &mut staged),
         };
         let response = OffsetCommitResponse {
-            topics: request.topics.iter().map(answer).collect(),
+            topics: request.topics.iter().map(topic_result).collect(),
             ..Default::default()
         };
         let value = |value| match producer {

@@ -39,7 +39,7 @@ impl GroupCoordinator {
         };
         // A set, so that a partition that is named many times gets one tombstone.
         let mut deleted: BTreeSet<OffsetKey> = BTreeSet::new();
-        let mut answer = |topic: &OffsetDeleteRequestTopic| {
+        let mut topic_result = |topic: &OffsetDeleteRequestTopic| {
             let is_allowed = topics.is_allowed(&topic.name);
             let partition_count = topics.partition_count(&topic.name);
             let is_used = group.is_subscribed_to(&topic.name);
@@ -65,7 +65,7 @@ impl GroupCoordinator {
                 partitions: topic.partitions.iter().map(partition).collect(),
             }
         };
-        let topics = request.topics.iter().map(&mut answer).collect();
+        let topics = request.topics.iter().map(&mut topic_result).collect();
         let response = OffsetDeleteResponse { topics, ..Default::default() };
         let write =
             self.write_tombstones(now, deleted.into_iter().collect(), Vec::new(), BATCH_BYTES_MAX, &mut fx);

@@ -89,13 +89,13 @@ impl GroupCoordinator {
             let ends = Some((producer.id, marker.control_type == ControlType::Commit));
             env.write(Batch::Marker { producer, marker }, Changes { ends, ..Changes::default() })
         });
-        let answer = Response::Ended(checked.err().unwrap_or(ErrorCode::None));
-        env.reply_after(write, Waiter { request_id, api_version: 0 }, answer);
+        let response = Response::Ended(checked.err().unwrap_or(ErrorCode::None));
+        env.reply_after(write, Waiter { request_id, api_version: 0 }, response);
         fx
     }
 }
 
-/// Validates the committer, by Kafka's rules. A producer that names no member may commit whatever the group's
+/// Validates the committer, by Kafka's rules. A producer that names no member may commit regardless of the group's
 /// membership. One that names a member may also commit while the group waits for its assignment.
 fn check_commit(group: Option<&Group>, request: &TxnOffsetCommitRequest) -> Result<(), ErrorCode> {
     let generation = request.generation_id;

@@ -157,8 +157,8 @@ impl Group {
         for id in ids {
             if let Some(waiter) = self.take_awaiting_join(&id) {
                 // Hold the response until the group's first record is committed.
-                let answer = versioned_join_response(waiter, self.join_response(&id));
-                env.reply_after(self.creation_write, waiter, answer);
+                let response = versioned_join_response(waiter, self.join_response(&id));
+                env.reply_after(self.creation_write, waiter, response);
             }
             if let Some(member) = self.members.get_mut(&id) {
                 member.is_new = false;
@@ -217,15 +217,15 @@ impl Group {
     /// Abandons this generation's assignment, and fails the parked `SyncGroup` requests with `error`.
     pub(crate) fn abandon_assignment(&mut self, env: &mut Env<'_>, error: ErrorCode) {
         self.assignment_write = None;
-        let mut answered = Vec::new();
+        let mut completed = Vec::new();
         for member in self.members.values_mut() {
             member.assignment = Bytes::new();
             if let Some(waiter) = member.awaiting_sync.take() {
                 complete_sync_error(env.fx, waiter, error);
-                answered.push(Arc::clone(&member.id));
+                completed.push(Arc::clone(&member.id));
             }
         }
-        for id in answered {
+        for id in completed {
             self.refresh_session(env, &id);
         }
     }
