@@ -274,7 +274,7 @@ def test_security_stays_off_once_it_is_disabled(binary: Path) -> None:
         node.stop()
         node.settings |= {"CHRONIK_CLUSTER_SECRET": "", "CHRONIK_ADMIN_PASSWORD": ""}
         node.spawn()
-        await_line(node, "CHRONIK_SECURITY=off to open everything")
+        await_line(node, "CHRONIK_SECURITY=off to disable authentication")
         eventually("the node exits", lambda: not node.alive())
         for start_count, mode in enumerate(["off", ""], 2):
             node.stop()

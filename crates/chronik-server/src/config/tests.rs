@@ -817,7 +817,8 @@ fn one_secret_secures_nodes_and_clients() {
         format!("required Enforced admin {scram}+PLAIN {scram}")
     );
     let transition = config(&[], &[secret, ("CHRONIK_SECURITY", "transition")], None);
-    assert_eq!(security_summary(&transition), format!("optional Rehearsed admin {scram}+PLAIN {scram}"));
+    let audit_only = chronik_broker::config::Authorization::Rehearsed;
+    assert_eq!(security_summary(&transition), format!("optional {audit_only:?} admin {scram}+PLAIN {scram}"));
     assert!(transition.listener_settings().unwrap()[0].is_lenient);
     let off = config(&[], &[secret, ("CHRONIK_SECURITY", "off")], None);
     assert_eq!(
