@@ -11,8 +11,12 @@
 pub mod clock;
 pub mod cluster;
 pub mod groups;
+mod harness;
 pub mod identity;
 mod log_lines;
 pub mod rng;
 pub mod trace;
 pub mod transactions;
+mod violation;
+
+pub use violation::{RunResult, Violation};

@@ -6,8 +6,9 @@ use chronik_protocol::wire::Writer;
 use chronik_types::ErrorCode;
 
 use super::client::Stage;
-use super::requests::{Asked, error};
+use super::requests::Asked;
 use super::world::{Sabotage, World};
+use crate::harness::error;
 
 impl World {
     pub(super) fn answer(&mut self, completion: Completion<Response>) -> Result<(), String> {
@@ -28,7 +29,7 @@ impl World {
         }
         let version = if self.sabotage == Some(Sabotage::AnswerInAnotherVersion) { 99 } else { api_version };
         check_form(&response, version)?;
-        self.trace.note(format_args!("answer {}: {response:?}", request_id.0));
+        self.harness.trace.note(format_args!("answer {}: {response:?}", request_id.0));
         let times = if self.sabotage == Some(Sabotage::AnswerTwice) { 2 } else { 1 };
         for _ in 0..times {
             if self.answers.insert(request_id, response.clone()).is_some() {
@@ -50,8 +51,8 @@ impl World {
                 let deletions = self.committed.deletions(group);
                 let last_in_log = self.committed.last_generation(group);
                 let generation = response.generation_id;
-                self.growth.check(self.incarnation, deletions, group, generation, last_in_log)?;
-                self.generations.check(self.incarnation, deletions, group, response)
+                self.growth.check(self.harness.incarnation, deletions, group, generation, last_in_log)?;
+                self.generations.check(self.harness.incarnation, deletions, group, response)
             }
             (Asked::Sync { group, generation, member, owner }, Response::SyncGroup(response)) => {
                 if response.error_code != 0 {

@@ -7,7 +7,7 @@ use chronik_coordinator::{RequestId, Response};
 use chronik_protocol::messages::{JoinGroupResponse, SyncGroupResponse};
 use chronik_types::{ErrorCode, MonotonicMs};
 
-use super::requests::error;
+use crate::harness::error;
 
 /// Where a consumer stands.
 #[derive(Clone, Debug, PartialEq)]

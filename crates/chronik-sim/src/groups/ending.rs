@@ -1,13 +1,14 @@
 //! What must hold at any time, and what must come about once the faults have ended.
 
-use chronik_coordinator::{Coordinator as _, GroupCoordinator};
+use chronik_coordinator::GroupCoordinator;
 use chronik_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use chronik_protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
 use chronik_types::MonotonicMs;
 
 use super::client::{Client, Stage};
 use super::requests::OneTopic;
-use super::world::{PARTITION_COUNT, Sabotage, World};
+use super::world::{PARTITION_COUNT, World};
+use crate::harness::Simulation as _;
 
 /// How many seconds a group may need to find together: two rebalance timeouts and the sessions of members that are
 /// gone.
@@ -20,9 +21,9 @@ fn all_offsets(coordinator: &GroupCoordinator, api_version: i16, group: &str) ->
 
 impl World {
     pub(super) fn check_offsets(&mut self) -> Result<(), String> {
-        let api_version = self.rng.version(2, 10);
+        let api_version = self.harness.rng.version(2, 10);
         for group in &self.groups {
-            let answer = all_offsets(&self.coordinator, api_version, group);
+            let answer = all_offsets(&self.harness.coordinator, api_version, group);
             let found = answer.topics.first().map_or(&[][..], |topic| &topic.partitions);
             for index in 0..i32::from(PARTITION_COUNT) {
                 let partition = found.iter().find(|partition| partition.partition_index == index);
@@ -40,18 +41,14 @@ impl World {
     /// Commits what is on its way, and compares with a coordinator that has read the log.
     pub(super) fn check_replay(&mut self) -> Result<(), String> {
         self.commit_all()?;
-        let mut log = self.log.clone();
-        if self.sabotage == Some(Sabotage::SkipReplayedRecord) {
-            log.pop();
-        }
-        let mut replica = self.replayed(&log, 0)?;
-        drop(replica.loaded(self.clock.now()));
+        let replica = self.harness.load_replica(Self::coordinator_seed(0))?;
         for group in &self.groups {
-            let (ours, theirs) = (all_offsets(&self.coordinator, 8, group), all_offsets(&replica, 8, group));
+            let (ours, theirs) =
+                (all_offsets(&self.harness.coordinator, 8, group), all_offsets(&replica, 8, group));
             if ours != theirs {
                 return Err(format!("REPLAY: {group}: offsets {ours:?} are replayed as {theirs:?}"));
             }
-            let ours = self.coordinator.describe_group(5, group);
+            let ours = self.harness.coordinator.describe_group(5, group);
             let theirs = replica.describe_group(5, group);
             if ours.group_state == "Stable" && ours != theirs {
                 return Err(format!("REPLAY: {group} {ours:?} is replayed as {theirs:?}"));
@@ -62,8 +59,6 @@ impl World {
 
     /// Ends the faults, gives everyone the time to find together, and checks that they have.
     pub(super) fn heal_and_check(&mut self) -> Result<(), String> {
-        self.faults = false;
-        self.trace.note(format_args!("the faults end"));
         for client in &mut self.clients {
             client.away_until = MonotonicMs(0);
         }
@@ -96,8 +91,8 @@ impl World {
     fn check_group_is_whole(&self, group: &str) -> Result<(), String> {
         let of_group: Vec<&Client> = self.clients.iter().filter(|client| client.group == group).collect();
         let members: Vec<&&Client> = of_group.iter().filter(|client| client.stage == Stage::Member).collect();
-        let expected = of_group.len().min(self.config.group_max_size);
-        let state = self.coordinator.describe_group(5, group).group_state;
+        let expected = of_group.len().min(self.harness.config.group_max_size);
+        let state = self.harness.coordinator.describe_group(5, group).group_state;
         if state != "Stable" || members.len() != expected {
             let stages: Vec<_> = of_group.iter().map(|client| &client.stage).collect();
             return Err(format!(

@@ -27,37 +27,10 @@ mod world;
 pub use world::Sabotage;
 use world::World;
 
-/// Random steps of a history, before its faults end.
-pub const STEPS: u64 = 250;
+use crate::RunResult;
+use crate::harness::Simulation as _;
 
-/// A history that broke an invariant.
-#[derive(Clone, Debug)]
-pub struct Violation {
-    /// Which history.
-    pub seed: u64,
-    /// The checker's name, a colon, and what it found.
-    pub finding: String,
-    /// Everything that happened, where it was kept.
-    pub lines: Vec<String>,
-}
-
-/// Lives through the history of `seed`; gives the hash of its trace and its lines, if it is to be traced.
-pub fn run(
-    seed: u64,
-    sabotage: Option<Sabotage>,
-    is_traced: bool,
-) -> Result<(u64, Vec<String>), Box<Violation>> {
-    let mut world = World::new(seed, sabotage, is_traced);
-    let mut live = || {
-        for _ in 0..STEPS {
-            world.step()?;
-        }
-        world.heal_and_check()
-    };
-    let outcome = live();
-    let lines = world.trace.lines().to_vec();
-    match outcome {
-        Ok(()) => Ok((world.trace.hash(), lines)),
-        Err(finding) => Err(Box::new(Violation { seed, finding, lines })),
-    }
+/// Runs the history of `seed`.
+pub fn run(seed: u64, sabotage: Option<Sabotage>, is_traced: bool) -> RunResult {
+    World::new(seed, sabotage, is_traced).run(seed)
 }

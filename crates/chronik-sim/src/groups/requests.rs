@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use chronik_coordinator::{RequestContext, RequestId, Topics};
+use chronik_coordinator::{RequestContext, Topics};
 use chronik_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use chronik_protocol::messages::leave_group_request::MemberIdentity;
 use chronik_protocol::messages::offset_commit_request::{
@@ -15,9 +15,10 @@ use chronik_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use chronik_protocol::messages::{
     HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest, OffsetCommitRequest, SyncGroupRequest,
 };
-use chronik_types::{ErrorCode, TopicId};
+use chronik_types::TopicId;
 
 use super::world::{PARTITION_COUNT, Sabotage, World};
+use crate::harness::{Simulation as _, request_context};
 
 /// The one topic.
 const TOPIC: &str = "t0";
@@ -32,11 +33,6 @@ const LEAVE_LISTS: i16 = 3;
 /// What every member asks for, in milliseconds.
 const SESSION_TIMEOUT_MS: i32 = 10_000;
 const REBALANCE_TIMEOUT_MS: i32 = 20_000;
-
-/// The error of this number.
-pub(super) fn error(code: i16) -> ErrorCode {
-    ErrorCode::from_code(code).expect("the coordinator knows Kafka's errors")
-}
 
 /// The topics of the world: one.
 pub(super) struct OneTopic;
@@ -70,18 +66,11 @@ impl World {
     /// A request under way. Static members exist since the version `static_from`.
     fn ask(&mut self, versions: (i16, i16), static_from: Option<i16>, asked: Asked) -> RequestContext {
         let (first, last) = versions;
-        let api_version = self.rng.version(static_from.unwrap_or(first), last);
-        self.next_request += 1;
-        let request_id = RequestId(self.next_request);
-        self.trace.note(format_args!("request {} v{api_version}: {asked:?}", request_id.0));
+        let api_version = self.harness.rng.version(static_from.unwrap_or(first), last);
+        let request_id = self.harness.next_request_id();
+        self.harness.trace.note(format_args!("request {} v{api_version}: {asked:?}", request_id.0));
         self.asked.insert(request_id, (api_version, asked));
-        RequestContext {
-            request_id,
-            api_version,
-            client_id: "client".to_owned(),
-            client_host: "/127.0.0.1".to_owned(),
-            connection: 0,
-        }
+        request_context(request_id, api_version, 0)
     }
 
     pub(super) fn send_join(&mut self, index: usize) -> Result<(), String> {
@@ -104,8 +93,8 @@ impl World {
         let asked = Asked::Join { group: client.group, is_replacement };
         let context = self.ask((0, 9), client.instance.map(|_| 5), asked);
         self.clients[index].stage = super::client::Stage::Joining(context.request_id);
-        let effects = self.coordinator.join_group(self.clock.now(), &context, &request);
-        self.carry_out(effects)
+        let effects = self.harness.coordinator.join_group(self.harness.clock.now(), &context, &request);
+        self.apply_effects(effects)
     }
 
     pub(super) fn send_sync(
@@ -148,8 +137,8 @@ impl World {
             assignments: parts.into_iter().map(assignment).collect(),
         };
         self.clients[index].stage = super::client::Stage::Syncing(context.request_id);
-        let effects = self.coordinator.sync_group(self.clock.now(), &context, &request);
-        self.carry_out(effects)
+        let effects = self.harness.coordinator.sync_group(self.harness.clock.now(), &context, &request);
+        self.apply_effects(effects)
     }
 
     pub(super) fn send_heartbeat(&mut self, index: usize) -> Result<(), String> {
@@ -163,8 +152,8 @@ impl World {
         let asked = Asked::Heartbeat { client: index, generation: client.generation };
         let static_from = client.instance.as_ref().map(|_| 3);
         let context = self.ask((0, 4), static_from, asked);
-        let effects = self.coordinator.heartbeat(self.clock.now(), &context, &request);
-        self.carry_out(effects)
+        let effects = self.harness.coordinator.heartbeat(self.harness.clock.now(), &context, &request);
+        self.apply_effects(effects)
     }
 
     /// Consumes some more of one partition and commits it. The committed offset is fetched before.
@@ -173,7 +162,7 @@ impl World {
         if owned.is_empty() {
             return self.send_heartbeat(index);
         }
-        let partition = owned[self.rng.index(owned.len())];
+        let partition = owned[self.harness.rng.index(owned.len())];
         let client = self.clients[index].clone();
         let known = client.positions.get(&partition).copied().flatten();
         let position = match known.or_else(|| self.fetch(&client.group, partition)) {
@@ -181,7 +170,7 @@ impl World {
             // Another offset is on its way; it asks again later.
             None => return Ok(()),
         };
-        let offset = position.saturating_add_unsigned(self.rng.below(5));
+        let offset = position.saturating_add_unsigned(self.harness.rng.below(5));
         self.clients[index].positions.insert(partition, Some(offset));
         let asked = Asked::Commit {
             group: client.group.clone(),
@@ -209,8 +198,9 @@ impl World {
                 }],
             }],
         };
-        let effects = self.coordinator.offset_commit(self.clock.now(), &context, &request, &OneTopic);
-        self.carry_out(effects)
+        let effects =
+            self.harness.coordinator.offset_commit(self.harness.clock.now(), &context, &request, &OneTopic);
+        self.apply_effects(effects)
     }
 
     pub(super) fn send_leave(&mut self, index: usize) -> Result<(), String> {
@@ -221,7 +211,7 @@ impl World {
             request.member_id = client.member_id;
         } else {
             // An operator removes a static member by its instance id alone.
-            let by_instance = client.instance.is_some() && self.rng.chance(50);
+            let by_instance = client.instance.is_some() && self.harness.rng.chance(50);
             request.members = vec![MemberIdentity {
                 member_id: if by_instance { String::new() } else { client.member_id },
                 group_instance_id: client.instance,
@@ -229,24 +219,24 @@ impl World {
             }];
         }
         self.clients[index].reset();
-        let effects = self.coordinator.leave_group(self.clock.now(), &context, &request);
-        self.carry_out(effects)
+        let effects = self.harness.coordinator.leave_group(self.harness.clock.now(), &context, &request);
+        self.apply_effects(effects)
     }
 
     pub(super) fn delete_a_group(&mut self) -> Result<(), String> {
-        let group = format!("g{}", self.rng.below(2));
+        let group = format!("g{}", self.harness.rng.below(2));
         let context = self.ask((0, 2), None, Asked::Delete { group: group.clone() });
         // If it is granted its offsets go, now or when the tombstones turn out to have survived.
-        if self.coordinator.describe_group(5, &group).group_state == "Empty" {
+        if self.harness.coordinator.describe_group(5, &group).group_state == "Empty" {
             self.seen.forget(&group);
         }
-        let effects = self.coordinator.delete_groups(self.clock.now(), &context, &[group]);
-        self.carry_out(effects)
+        let effects = self.harness.coordinator.delete_groups(self.harness.clock.now(), &context, &[group]);
+        self.apply_effects(effects)
     }
 
     /// The stable offset of a partition, −1 where there is none; nothing while one is on its way.
     fn fetch(&mut self, group: &str, partition: i32) -> Option<i64> {
-        let api_version = self.rng.version(7, 10);
+        let api_version = self.harness.rng.version(7, 10);
         let by_id = api_version >= IDS_IN_FETCH;
         let request = OffsetFetchRequestGroup {
             group_id: group.to_owned(),
@@ -257,7 +247,7 @@ impl World {
             }]),
             ..Default::default()
         };
-        let answer = self.coordinator.offset_fetch(api_version, &request, true, &OneTopic);
+        let answer = self.harness.coordinator.offset_fetch(api_version, &request, true, &OneTopic);
         let partition = &answer.topics[0].partitions[0];
         (partition.error_code == 0).then_some(partition.committed_offset)
     }

@@ -1,18 +1,14 @@
 //! One history: its actors, its time, and what may happen next.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
-use chronik_coordinator::{
-    Coordinator as _, GroupConfig, GroupCoordinator, Record, RequestId, Response, Write,
-};
-use chronik_types::MonotonicMs;
+use chronik_coordinator::{Completion, GroupConfig, GroupCoordinator, Record, RequestId, Response};
 
 use super::checkers::{CommittedLog, Generations, Growth, Owners, Seen};
 use super::client::{Client, Stage};
 use super::requests::Asked;
-use crate::clock::VirtualClock;
+use crate::harness::{Harness, Simulation};
 use crate::rng::Rng;
-use crate::trace::Trace;
 
 /// Partitions of the one topic that every group consumes.
 pub(super) const PARTITION_COUNT: u8 = 6;
@@ -44,29 +40,17 @@ pub enum Sabotage {
 
 /// One history.
 pub(super) struct World {
-    pub(super) rng: Rng,
     pub(super) sabotage: Option<Sabotage>,
-    pub(super) config: GroupConfig,
-    pub(super) coordinator: GroupCoordinator,
-    /// Counts the coordinators that have led.
-    pub(super) incarnation: u64,
-    pub(super) clock: VirtualClock,
-    /// What is committed.
-    pub(super) log: Vec<Record>,
-    /// What is appended and not yet committed.
-    pub(super) appended: VecDeque<Write>,
+    pub(super) harness: Harness<GroupCoordinator>,
     pub(super) clients: Vec<Client>,
     pub(super) groups: BTreeSet<String>,
-    pub(super) next_request: u64,
     pub(super) asked: BTreeMap<RequestId, (i16, Asked)>,
     pub(super) answers: BTreeMap<RequestId, Response>,
-    pub(super) faults: bool,
     pub(super) committed: CommittedLog,
     pub(super) owners: Owners,
     pub(super) generations: Generations,
     pub(super) growth: Growth,
     pub(super) seen: Seen,
-    pub(super) trace: Trace,
 }
 
 impl World {
@@ -84,70 +68,29 @@ impl World {
                 clients.push(Client::new(format!("g{group}"), instance));
             }
         }
+        let mut harness = Harness::new(rng, config, seed, is_traced);
+        harness.reports_commit_early = sabotage == Some(Sabotage::ReplyBeforeCommit);
+        harness.skips_replayed_record = sabotage == Some(Sabotage::SkipReplayedRecord);
         let mut world = Self {
-            coordinator: GroupCoordinator::new(config.clone(), seed),
-            rng,
             sabotage,
-            config,
-            incarnation: 0,
-            clock: VirtualClock::default(),
-            log: Vec::new(),
-            appended: VecDeque::new(),
+            harness,
             groups: clients.iter().map(|client| client.group.clone()).collect(),
             clients,
-            next_request: 0,
             asked: BTreeMap::new(),
             answers: BTreeMap::new(),
-            faults: true,
             committed: CommittedLog::default(),
             owners: Owners::default(),
             generations: Generations::default(),
             growth: Growth::default(),
             seen: Seen::default(),
-            trace: Trace::new(is_traced),
         };
-        let effects = world.coordinator.loaded(world.clock.now());
-        world.carry_out(effects).expect("nothing happens when an empty log is loaded");
+        world.finish_loading().expect("nothing happens when an empty log is loaded");
         world
     }
 
-    /// Does whatever the seed has next.
-    pub(super) fn step(&mut self) -> Result<(), String> {
-        match self.rng.below(200) {
-            0..154 => self.tick_someone()?,
-            154..172 => {
-                let ms = [10, 200, 1_500, 4_000][self.rng.index(4)];
-                self.advance(ms)?;
-            }
-            172..188 => {
-                let count = self.rng.index(self.appended.len() + 1);
-                self.commit(count)?;
-            }
-            188..190 => {
-                let index = self.rng.index(self.clients.len());
-                let away_ms = self.rng.below(25_000);
-                self.trace.note(format_args!("client {index} crashes, and is back in {away_ms} ms"));
-                let client = &mut self.clients[index];
-                client.away_until = self.clock.now().monotonic.plus_ms(away_ms);
-                client.crash();
-            }
-            190..194 => {
-                let index = self.rng.index(self.clients.len());
-                let away_ms = self.rng.below(40_000);
-                self.trace.note(format_args!("client {index} stalls for {away_ms} ms"));
-                self.clients[index].away_until = self.clock.now().monotonic.plus_ms(away_ms);
-            }
-            194 => self.fail_over(false)?,
-            195 => self.fail_over(true)?,
-            196..198 => self.delete_a_group()?,
-            _ => self.check_replay()?,
-        }
-        self.check_offsets()
-    }
-
     fn tick_someone(&mut self) -> Result<(), String> {
-        let index = self.rng.index(self.clients.len());
-        if self.clients[index].away_until > self.clock.now().monotonic {
+        let index = self.harness.rng.index(self.clients.len());
+        if self.clients[index].away_until > self.harness.clock.now().monotonic {
             return Ok(());
         }
         self.tick(index)
@@ -164,8 +107,8 @@ impl World {
                 }
                 self.clients[index].take(response);
             } else {
-                if self.faults && self.rng.chance(2) {
-                    self.trace.note(format_args!("client {index} loses its connection"));
+                if self.harness.injects_fault(2) {
+                    self.harness.trace.note(format_args!("client {index} loses its connection"));
                     self.clients[index].rejoin();
                 }
                 return Ok(());
@@ -174,10 +117,10 @@ impl World {
         match self.clients[index].stage.clone() {
             Stage::Out => self.send_join(index),
             Stage::Joined { members, assigns } => self.send_sync(index, &members, assigns),
-            Stage::Member => match self.rng.below(100) {
+            Stage::Member => match self.harness.rng.below(100) {
                 0..60 => self.send_commit(index),
-                60..61 if self.faults => self.send_leave(index),
-                61..62 if self.faults => {
+                60..61 if self.harness.faults => self.send_leave(index),
+                61..62 if self.harness.faults => {
                     self.clients[index].metadata = self.clients[index].metadata.wrapping_add(1);
                     self.clients[index].rejoin();
                     Ok(())
@@ -187,23 +130,82 @@ impl World {
             Stage::Joining(_) | Stage::Syncing(_) => Ok(()),
         }
     }
+}
 
-    /// Lets time pass, with every timer of the coordinator at its time.
-    pub(super) fn advance(&mut self, ms: u64) -> Result<(), String> {
-        let end = self.clock.now().monotonic.plus_ms(ms);
-        while let Some(deadline) = self.coordinator.next_deadline()
-            && deadline <= end
-        {
-            self.set_time(deadline);
-            let effects = self.coordinator.poll(self.clock.now());
-            self.carry_out(effects)?;
+impl Simulation for World {
+    type Coordinator = GroupCoordinator;
+    const STEPS: u64 = 250;
+    const TRACES_TIMERS: bool = true;
+
+    fn harness(&mut self) -> &mut Harness<Self::Coordinator> {
+        &mut self.harness
+    }
+
+    fn coordinator_seed(incarnation: u64) -> u64 {
+        // Coordinators with the same seed would generate the same member ids.
+        incarnation.wrapping_add(1_000_003)
+    }
+
+    fn step(&mut self) -> Result<(), String> {
+        match self.harness.rng.below(200) {
+            0..154 => self.tick_someone()?,
+            154..172 => {
+                let ms = [10, 200, 1_500, 4_000][self.harness.rng.index(4)];
+                self.advance(ms)?;
+            }
+            172..188 => self.commit_some()?,
+            188..190 => {
+                let index = self.harness.rng.index(self.clients.len());
+                let away_ms = self.harness.rng.below(25_000);
+                self.harness.trace.note(format_args!("client {index} crashes, and is back in {away_ms} ms"));
+                let client = &mut self.clients[index];
+                client.away_until = self.harness.clock.now().monotonic.plus_ms(away_ms);
+                client.crash();
+            }
+            190..194 => {
+                let index = self.harness.rng.index(self.clients.len());
+                let away_ms = self.harness.rng.below(40_000);
+                self.harness.trace.note(format_args!("client {index} stalls for {away_ms} ms"));
+                self.clients[index].away_until = self.harness.clock.now().monotonic.plus_ms(away_ms);
+            }
+            194 => self.fail_over(false)?,
+            195 => self.fail_over(true)?,
+            196..198 => self.delete_a_group()?,
+            _ => self.check_replay()?,
         }
-        self.set_time(end);
+        self.check_offsets()
+    }
+
+    fn recover_and_check(&mut self) -> Result<(), String> {
+        self.heal_and_check()
+    }
+
+    fn commit(&mut self, count: usize) -> Result<(), String> {
+        self.commit_writes(count)
+    }
+
+    fn on_response(&mut self, completion: Completion<Response>) -> Result<(), String> {
+        self.answer(completion)
+    }
+
+    fn on_record(&mut self, record: &Record) -> Result<(), String> {
+        self.committed.add(record);
         Ok(())
     }
 
-    fn set_time(&mut self, to: MonotonicMs) {
-        self.clock.advance_to(to);
-        self.trace.note(format_args!("it is {} ms", self.clock.now().monotonic.0));
+    fn on_coordinator_crash(&mut self) {
+        for client in &mut self.clients {
+            if client.awaits().is_some_and(|id| !self.answers.contains_key(&id)) {
+                client.rejoin();
+            }
+        }
+        self.asked.retain(|id, _| self.answers.contains_key(id));
+    }
+
+    fn before_replay(&mut self) {
+        if self.sabotage == Some(Sabotage::LoseCommittedOffsets) {
+            let offset = self.harness.log.iter().rposition(|record| record.key[1] == 1);
+            offset.map(|at| self.harness.log.remove(at));
+        }
     }
 }

@@ -21,22 +21,14 @@ mod world;
 pub use world::PlantedBug;
 use world::World;
 
-use crate::groups::Violation;
+use crate::violation::{RunResult, with_trace};
 
 /// The episodes of one history.
 const EPISODES: usize = 3;
 
 /// Runs the history of `seed`. Returns the hash of its trace, and its lines if it is traced.
-pub fn run(
-    seed: u64,
-    bug: Option<PlantedBug>,
-    is_traced: bool,
-) -> Result<(u64, Vec<String>), Box<Violation>> {
+pub fn run(seed: u64, bug: Option<PlantedBug>, is_traced: bool) -> RunResult {
     let mut world = World::new(seed, bug, is_traced);
     let outcome = world.launch().and_then(|()| (0..EPISODES).try_for_each(|_| world.run_episode()));
-    let lines = world.trace.lines().to_vec();
-    match outcome {
-        Ok(()) => Ok((world.trace.hash(), lines)),
-        Err(finding) => Err(Box::new(Violation { seed, finding, lines })),
-    }
+    with_trace(seed, outcome, &world.trace)
 }

@@ -9,14 +9,10 @@ use super::checkers::{COMPLETE_ABORT, COMPLETE_COMMIT, ONGOING, PREPARE_ABORT, P
 use super::client::{Producer, Stage, is_passing};
 use super::requests::{Asked, Sent};
 use super::world::{Sabotage, World};
+use crate::harness::error;
 
 /// What has come of a request: who may write from then on, or why it is refused.
 pub(super) type Outcome = Result<Producer, ErrorCode>;
-
-/// The error of this number.
-pub(super) fn error(code: i16) -> ErrorCode {
-    ErrorCode::from_code(code).expect("the coordinator knows Kafka's errors")
-}
 
 impl World {
     pub(super) fn answer(&mut self, completion: Completion<TransactionResponse>) -> Result<(), String> {
@@ -25,7 +21,7 @@ impl World {
             return Err(format!("ANSWERS: {request_id:?} is answered, and nobody asked"));
         };
         check_form(&response, sent.api_version)?;
-        self.trace.note(format_args!("answer {}: {response:?}", request_id.0));
+        self.harness.trace.note(format_args!("answer {}: {response:?}", request_id.0));
         let outcome = match response {
             TransactionResponse::InitProducerId(answer) => {
                 result(answer.error_code, (answer.producer_id, answer.producer_epoch))
@@ -119,10 +115,10 @@ impl World {
             }
             Err(error) if is_passing(error) => return,
             Err(error) => {
-                self.trace.note(format_args!("client {index} gives up: {error}"));
+                self.harness.trace.note(format_args!("client {index} gives up: {error}"));
                 // Whoever is fenced by a twin stays away for some time, or the two would hinder each other for ever.
-                client.away_until = self.clock.now().monotonic.plus_ms(self.rng.below(3_000));
-                let goes_on = !client.goes_on && self.rng.chance(50);
+                client.away_until = self.harness.clock.now().monotonic.plus_ms(self.harness.rng.below(3_000));
+                let goes_on = !client.goes_on && self.harness.rng.chance(50);
                 client.begin_anew(goes_on);
                 return;
             }

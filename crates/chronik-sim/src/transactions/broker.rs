@@ -1,17 +1,12 @@
 //! The broker around the coordinator: its log, whose appends fail, the errands, and the change of coordinators.
 
-use chronik_coordinator::{
-    Coordinator as _, Effects, Errand, Markers, Record, TransactionCoordinator, TransactionResponse,
-};
-use chronik_types::{ErrorCode, Offset, ProducerId};
+use chronik_coordinator::{Coordinator as _, Errand, Markers};
+use chronik_types::{ErrorCode, ProducerId};
 
 use super::client::Producer;
 use super::partitions::{Partition, number_of};
 use super::world::{Sabotage, World};
-
-/// What an append fails with.
-const APPEND_ERRORS: [ErrorCode; 3] =
-    [ErrorCode::NotEnoughReplicas, ErrorCode::KafkaStorageError, ErrorCode::NotLeaderOrFollower];
+use crate::harness::Simulation as _;
 
 /// Something that takes other brokers, and the coordinator that has asked for it.
 pub(super) struct UnderWay {
@@ -20,48 +15,15 @@ pub(super) struct UnderWay {
 }
 
 impl World {
-    pub(super) fn carry_out(&mut self, effects: Effects<TransactionResponse>) -> Result<(), String> {
-        for completion in effects.completions {
-            self.answer(completion)?;
-        }
-        for write in effects.writes {
-            let id = write.id;
-            if self.faults && self.rng.chance(4) {
-                let error = APPEND_ERRORS[self.rng.index(APPEND_ERRORS.len())];
-                self.trace.note(format_args!("write {} fails: {error}", id.0));
-                let effects = self.coordinator.failed(self.clock.now(), id, error);
-                self.carry_out(effects)?;
-                continue;
-            }
-            self.trace.note(format_args!("write {} of {} records", id.0, write.records().len()));
-            self.appended.push_back(write);
-            if self.sabotage == Some(Sabotage::AnswerBeforeCommit) {
-                let effects = self.coordinator.committed(self.clock.now(), id, Offset(0));
-                self.carry_out(effects)?;
-            }
-        }
-        for errand in self.coordinator.take_errands() {
-            self.under_way.push(UnderWay { coordinator: self.incarnation, errand });
-        }
-        Ok(())
-    }
-
     /// Commits the first `count` writes that are appended.
-    pub(super) fn commit(&mut self, count: usize) -> Result<(), String> {
-        for write in self.appended.drain(..count).collect::<Vec<_>>() {
-            let first_offset = Offset(i64::try_from(self.log.len()).expect("a history is short"));
-            self.keep(write.records())?;
-            self.trace.note(format_args!("write {} is committed", write.id.0));
-            let effects = self.coordinator.committed(self.clock.now(), write.id, first_offset);
-            self.carry_out(effects)?;
-        }
-        Ok(())
-    }
-
-    fn keep(&mut self, records: &[Record]) -> Result<(), String> {
-        for record in records {
-            self.committed.add(record)?;
-            self.log.push(record.clone());
+    pub(super) fn commit_writes(&mut self, count: usize) -> Result<(), String> {
+        for write in self.harness.appended.drain(..count).collect::<Vec<_>>() {
+            let first_offset = self.harness.end_offset();
+            self.persist(&write)?;
+            self.harness.trace.note(format_args!("write {} is committed", write.id.0));
+            let effects =
+                self.harness.coordinator.committed(self.harness.clock.now(), write.id, first_offset);
+            self.apply_effects(effects)?;
         }
         Ok(())
     }
@@ -71,11 +33,11 @@ impl World {
         if self.under_way.is_empty() {
             return Ok(());
         }
-        let index = self.rng.index(self.under_way.len());
+        let index = self.harness.rng.index(self.under_way.len());
         let UnderWay { coordinator, errand } = self.under_way.remove(index);
         match errand {
             Errand::ProducerId { ticket } => {
-                let given = if self.faults && self.rng.chance(10) {
+                let given = if self.harness.injects_fault(10) {
                     Err(ErrorCode::CoordinatorLoadInProgress)
                 } else {
                     if self.sabotage != Some(Sabotage::GiveProducerIdAgain) {
@@ -83,9 +45,9 @@ impl World {
                     }
                     Ok(ProducerId(self.next_producer_id))
                 };
-                self.trace.note(format_args!("for {ticket} there is {given:?}"));
-                let effects = self.coordinator.producer_id(self.clock.now(), ticket, given);
-                self.carry_out(effects)
+                self.harness.trace.note(format_args!("for {ticket} there is {given:?}"));
+                let effects = self.harness.coordinator.producer_id(self.harness.clock.now(), ticket, given);
+                self.apply_effects(effects)
             }
             Errand::Markers(markers) => self.place(coordinator, markers),
             // The clients here wait for nothing else.
@@ -96,17 +58,17 @@ impl World {
     /// A marker arrives at one of its partitions. It may be under way again, and the coordinator may not hear of it.
     fn place(&mut self, coordinator: u64, mut markers: Markers) -> Result<(), String> {
         let all: Vec<i32> = markers.partitions.iter().map(|(topic, index)| number_of(topic, index)).collect();
-        let Some(&number) = all.get(self.rng.index(all.len())) else { return Ok(()) };
-        let is_lost = self.faults && self.rng.chance(20);
+        let Some(&number) = all.get(self.harness.rng.index(all.len())) else { return Ok(()) };
+        let is_lost = self.harness.injects_fault(20);
         let again = markers.clone();
-        if is_lost || self.rng.chance(20) {
+        if is_lost || self.harness.rng.chance(20) {
             let errand = Errand::Markers(again);
             self.under_way.push(UnderWay { coordinator, errand });
         }
-        if is_lost && self.rng.chance(50) {
+        if is_lost && self.harness.rng.chance(50) {
             return Ok(());
         }
-        self.trace.note(format_args!("markers {} of {coordinator} reach {number}", markers.number));
+        self.harness.trace.note(format_args!("markers {} of {coordinator} reach {number}", markers.number));
         if self.sabotage != Some(Sabotage::LoseMarkers) || number != 0 {
             let sabotaged = self.sabotage == Some(Sabotage::TakeOldMarkers);
             let from = if sabotaged { u64::MAX } else { coordinator };
@@ -129,9 +91,10 @@ impl World {
         let (topic, index) = super::partitions::name_of(number);
         placed.insert(topic, index);
         // Whoever places markers tells the coordinator that has asked for them, and no other.
-        if coordinator == self.incarnation {
-            let effects = self.coordinator.markers_placed(self.clock.now(), markers.number, &placed);
-            self.carry_out(effects)?;
+        if coordinator == self.harness.incarnation {
+            let effects =
+                self.harness.coordinator.markers_placed(self.harness.clock.now(), markers.number, &placed);
+            self.apply_effects(effects)?;
         }
         markers.partitions.remove(topic, index);
         if !markers.partitions.is_empty() {
@@ -156,48 +119,5 @@ impl World {
     pub(super) fn open_of(&self, id: &str) -> Vec<u64> {
         let open = self.partitions.values().flat_map(Partition::open);
         open.filter(|transaction| self.transactions.get(transaction).is_some_and(|of| of == id)).collect()
-    }
-
-    /// Another coordinator takes over. What was appended survives up to some point, whether it was committed or not.
-    /// One that is deposed sends everyone away; one that crashes says nothing, and every connection to it breaks.
-    pub(super) fn fail_over(&mut self, crashes: bool) -> Result<(), String> {
-        if crashes {
-            for index in 0..self.clients.len() {
-                let awaits = self.clients[index].awaits;
-                if awaits.is_some_and(|id| !self.answers.contains_key(&id)) {
-                    self.connect(index);
-                }
-            }
-            self.asked.retain(|id, _| self.answers.contains_key(id));
-        } else {
-            let effects = self.coordinator.unload();
-            self.carry_out(effects)?;
-        }
-        // Connections to the coordinator before do not lead to this one.
-        self.late.clear();
-        let survives = self.rng.index(self.appended.len() + 1);
-        let how = if crashes { "crashes" } else { "is deposed" };
-        let appended = self.appended.len();
-        self.trace.note(format_args!("the coordinator {how}; {survives} of {appended} writes survive"));
-        for write in self.appended.drain(..).take(survives).collect::<Vec<_>>() {
-            self.keep(write.records())?;
-        }
-        self.appended.clear();
-        self.incarnation += 1;
-        self.coordinator = self.replayed(&self.log, self.incarnation)?;
-        let effects = self.coordinator.loaded(self.clock.now());
-        self.carry_out(effects)
-    }
-
-    /// The coordinator that `log` makes, not yet serving.
-    pub(super) fn replayed(&self, log: &[Record], seed: u64) -> Result<TransactionCoordinator, String> {
-        // Numbers of different coordinators must not meet.
-        let mut coordinator = TransactionCoordinator::new(self.config.clone(), seed << 32);
-        for (offset, record) in (0..).map(Offset).zip(log) {
-            coordinator
-                .replay(offset, None, record)
-                .map_err(|error| format!("REPLAY: the coordinator wrote what it cannot read: {error}"))?;
-        }
-        Ok(coordinator)
     }
 }

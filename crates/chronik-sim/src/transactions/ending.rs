@@ -1,12 +1,12 @@
 //! What must hold at any time, and what must come about once the faults have ended.
 
-use chronik_coordinator::Coordinator as _;
 use chronik_types::MonotonicMs;
 
 use super::checkers::{ONGOING, PREPARE_ABORT, PREPARE_COMMIT};
 use super::partitions::Partition;
 use super::requests::TIMEOUT_MS;
-use super::world::{Sabotage, World};
+use super::world::World;
+use crate::harness::Simulation as _;
 
 /// How many rounds of everybody's turns each producer may need to commit something.
 const ROUNDS_MAX: u32 = 300;
@@ -16,17 +16,10 @@ const ROUND_MS: u64 = 50;
 impl World {
     /// Commits what is on its way, and compares with a coordinator that has read the log.
     pub(super) fn check_replay(&mut self) -> Result<(), String> {
-        while !self.appended.is_empty() {
-            self.commit(self.appended.len())?;
-        }
-        let mut log = self.log.clone();
-        if self.sabotage == Some(Sabotage::SkipReplayedRecord) {
-            log.pop();
-        }
-        let mut replica = self.replayed(&log, u64::from(u32::MAX))?;
-        drop(replica.loaded(self.clock.now()));
+        self.commit_all()?;
+        let replica = self.harness.load_replica(Self::coordinator_seed(u64::from(u32::MAX)))?;
         for client in &self.clients {
-            let ours = self.coordinator.describe_transaction(&client.id);
+            let ours = self.harness.coordinator.describe_transaction(&client.id);
             let theirs = replica.describe_transaction(&client.id);
             if ours != theirs {
                 return Err(format!("REPLAY: {ours:?} is replayed as {theirs:?}"));
@@ -37,8 +30,6 @@ impl World {
 
     /// Ends the faults, has every producer commit, and checks what has become of all transactions.
     pub(super) fn heal_and_check(&mut self) -> Result<(), String> {
-        self.faults = false;
-        self.trace.note(format_args!("the faults end"));
         let mut ids = std::collections::BTreeSet::new();
         for client in &mut self.clients {
             client.away_until = MonotonicMs(0);
@@ -90,7 +81,7 @@ impl World {
                 self.tick(index)?;
             }
         }
-        self.commit(self.appended.len())?;
+        self.commit(self.harness.appended.len())?;
         for _ in 0..self.under_way.len() {
             self.run_errand()?;
         }

@@ -10,6 +10,7 @@ use chronik_types::ErrorCode;
 use super::client::{Client, Producer, Stage};
 use super::partitions::{OFFSETS, PARTITION_COUNT, name_of};
 use super::world::{Sabotage, World};
+use crate::harness::{Simulation as _, error, request_context};
 
 /// How long the transactions of clients may take, in milliseconds.
 pub(super) const TIMEOUT_MS: i32 = 10_000;
@@ -42,15 +43,15 @@ impl World {
     /// A client does what it has to do next.
     pub(super) fn tick(&mut self, index: usize) -> Result<(), String> {
         let client = &mut self.clients[index];
-        if client.is_retired || client.away_until > self.clock.now().monotonic {
+        if client.is_retired || client.away_until > self.harness.clock.now().monotonic {
             return Ok(());
         }
         if let Some(awaited) = client.awaits {
             if let Some(outcome) = self.answers.get(&awaited).copied() {
                 client.awaits = None;
                 self.take(index, outcome);
-            } else if self.rng.chance(20) {
-                self.trace.note(format_args!("client {index} gives its connection up"));
+            } else if self.harness.rng.chance(20) {
+                self.harness.trace.note(format_args!("client {index} gives its connection up"));
                 self.connect(index);
             } else {
                 return Ok(());
@@ -101,22 +102,23 @@ impl World {
         (first, last): (i16, i16),
         asked: Asked,
     ) -> Result<(), String> {
-        self.next_request += 1;
-        let request_id = RequestId(self.next_request);
+        let request_id = self.harness.next_request_id();
         let connection = if self.sabotage == Some(Sabotage::MixConnections) { 0 } else { client.connection };
-        let api_version = self.rng.version(first, last);
+        let api_version = self.harness.rng.version(first, last);
         let sent = Sent { client: index, life: client.life, connection, request_id, api_version, asked };
-        self.trace.note(format_args!("request {} v{api_version} of {index}: {:?}", request_id.0, sent.asked));
+        self.harness
+            .trace
+            .note(format_args!("request {} v{api_version} of {index}: {:?}", request_id.0, sent.asked));
         self.clients[index].awaits = Some(request_id);
         // An end that comes late does the most harm.
         let held_up = if matches!(sent.asked, Asked::End { .. }) { 3..28 } else { 3..9 };
-        match self.rng.below(100) {
-            0..3 if self.faults => {
-                self.trace.note(format_args!("it is lost"));
+        match self.harness.rng.below(100) {
+            0..3 if self.harness.faults => {
+                self.harness.trace.note(format_args!("it is lost"));
                 Ok(())
             }
-            number if self.faults && held_up.contains(&number) => {
-                self.trace.note(format_args!("it is held up"));
+            number if self.harness.faults && held_up.contains(&number) => {
+                self.harness.trace.note(format_args!("it is held up"));
                 self.late.push(sent);
                 Ok(())
             }
@@ -139,19 +141,13 @@ impl World {
         }
         let effects = self.call(&sent);
         self.asked.insert(sent.request_id, sent);
-        self.carry_out(effects)
+        self.apply_effects(effects)
     }
 
     fn call(&mut self, sent: &Sent) -> Effects<TransactionResponse> {
-        let now = self.clock.now();
+        let now = self.harness.clock.now();
         let transactional_id = self.clients[sent.client].id.clone();
-        let context = RequestContext {
-            request_id: sent.request_id,
-            api_version: sent.api_version,
-            client_id: "client".to_owned(),
-            client_host: "/127.0.0.1".to_owned(),
-            connection: sent.connection,
-        };
+        let context = request_context(sent.request_id, sent.api_version, sent.connection);
         match sent.asked {
             Asked::Init { expected } => {
                 let (producer_id, producer_epoch) = expected.unwrap_or((-1, -1));
@@ -162,22 +158,22 @@ impl World {
                     producer_epoch,
                     ..Default::default()
                 };
-                self.coordinator.init_producer_id(now, &context, &request)
+                self.harness.coordinator.init_producer_id(now, &context, &request)
             }
             Asked::Add { producer: (producer_id, producer_epoch), partition: OFFSETS } => {
                 let group_id = "group".to_owned();
                 let request =
                     AddOffsetsToTxnRequest { transactional_id, producer_id, producer_epoch, group_id };
-                self.coordinator.add_offsets_to_txn(now, &context, &request, 0)
+                self.harness.coordinator.add_offsets_to_txn(now, &context, &request, 0)
             }
             Asked::Add { producer, partition } | Asked::Write { producer, partition, .. } => {
                 let request = partition_of(transactional_id, producer, partition, false);
-                self.coordinator.add_partitions_to_txn(now, &context, &request)
+                self.harness.coordinator.add_partitions_to_txn(now, &context, &request)
             }
             Asked::End { producer: (producer_id, producer_epoch), commits, .. } => {
                 let request =
                     EndTxnRequest { transactional_id, producer_id, producer_epoch, committed: commits };
-                self.coordinator.end_txn(now, &context, &request)
+                self.harness.coordinator.end_txn(now, &context, &request)
             }
         }
     }
@@ -188,25 +184,25 @@ impl World {
         let is_checked = !self.partition(partition).has_open(producer);
         let verified = if is_checked {
             let request = partition_of(id, producer, partition, true);
-            self.next_request += 1;
             let context = RequestContext {
-                request_id: RequestId(self.next_request),
+                request_id: self.harness.next_request_id(),
                 api_version: 4,
                 client_id: String::new(),
                 client_host: String::new(),
                 connection: 0,
             };
-            let effects = self.coordinator.add_partitions_to_txn(self.clock.now(), &context, &request);
+            let effects =
+                self.harness.coordinator.add_partitions_to_txn(self.harness.clock.now(), &context, &request);
             match effects.completions.into_iter().next().map(|completion| completion.response) {
-                Some(TransactionResponse::AddPartitionsToTxn(result)) => super::answers::error(
-                    result.topic_results[0].results_by_partition[0].partition_error_code,
-                ),
+                Some(TransactionResponse::AddPartitionsToTxn(result)) => {
+                    error(result.topic_results[0].results_by_partition[0].partition_error_code)
+                }
                 other => return Err(format!("ANSWERS: a leader's question is answered with {other:?}")),
             }
         } else {
             ErrorCode::None
         };
-        self.trace.note(format_args!("client {index} writes to {partition}: {verified}"));
+        self.harness.trace.note(format_args!("client {index} writes to {partition}: {verified}"));
         match verified {
             ErrorCode::None => {
                 self.append(producer, transaction, partition)?;
@@ -228,11 +224,11 @@ impl World {
     pub(super) fn begin_transaction(&mut self, index: usize) {
         self.next_transaction += 1;
         let first = usize::from(!self.clients[index].raises_epoch);
-        let count = first + self.rng.index(4 - first);
-        let offset = self.rng.index(4);
+        let count = first + self.harness.rng.index(4 - first);
+        let offset = self.harness.rng.index(4);
         let left: Vec<i32> = (0..PARTITION_COUNT).cycle().skip(offset).take(count).collect();
         // Nothing cannot be committed.
-        let commits = !left.is_empty() && (!self.faults || self.rng.chance(75));
+        let commits = !left.is_empty() && (!self.harness.faults || self.harness.rng.chance(75));
         let client = &mut self.clients[index];
         client.stage = Stage::Open;
         client.is_added = false;

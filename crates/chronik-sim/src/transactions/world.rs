@@ -1,9 +1,10 @@
 //! One history: its actors, its time, and what may happen next.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
 use chronik_coordinator::{
-    Coordinator as _, Record, RequestId, TransactionConfig, TransactionCoordinator, Write,
+    Completion, Coordinator as _, Record, RequestId, TransactionConfig, TransactionCoordinator,
+    TransactionResponse,
 };
 
 use super::answers::Outcome;
@@ -12,9 +13,8 @@ use super::checkers::{CommittedLog, Fates, Given};
 use super::client::Client;
 use super::partitions::Partition;
 use super::requests::Sent;
-use crate::clock::VirtualClock;
+use crate::harness::{Harness, Simulation};
 use crate::rng::Rng;
-use crate::trace::Trace;
 
 /// What is broken on purpose, so that a checker bites.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,17 +39,8 @@ pub enum Sabotage {
 
 /// One history.
 pub(super) struct World {
-    pub(super) rng: Rng,
     pub(super) sabotage: Option<Sabotage>,
-    pub(super) config: TransactionConfig,
-    pub(super) coordinator: TransactionCoordinator,
-    /// Counts the coordinators that have led.
-    pub(super) incarnation: u64,
-    pub(super) clock: VirtualClock,
-    /// What is committed.
-    pub(super) log: Vec<Record>,
-    /// What is appended and not yet committed.
-    pub(super) appended: VecDeque<Write>,
+    pub(super) harness: Harness<TransactionCoordinator>,
     pub(super) clients: Vec<Client>,
     /// Requests that are held up.
     pub(super) late: Vec<Sent>,
@@ -59,16 +50,13 @@ pub(super) struct World {
     pub(super) partitions: BTreeMap<i32, Partition>,
     /// Under which id each transaction has begun.
     pub(super) transactions: BTreeMap<u64, String>,
-    pub(super) next_request: u64,
     pub(super) next_connection: u64,
     pub(super) next_transaction: u64,
     pub(super) next_producer_id: i64,
     pub(super) next_marker: u64,
-    pub(super) faults: bool,
     pub(super) committed: CommittedLog,
     pub(super) given: Given,
     pub(super) fates: Fates,
-    pub(super) trace: Trace,
 }
 
 impl World {
@@ -87,15 +75,12 @@ impl World {
                 clients.push(Client::new(format!("id-{id}"), rng.chance(50)));
             }
         }
+        let mut harness = Harness::new(rng, config, 0, is_traced);
+        harness.reports_commit_early = sabotage == Some(Sabotage::AnswerBeforeCommit);
+        harness.skips_replayed_record = sabotage == Some(Sabotage::SkipReplayedRecord);
         let mut world = Self {
-            coordinator: TransactionCoordinator::new(config.clone(), 0),
-            rng,
             sabotage,
-            config,
-            incarnation: 0,
-            clock: VirtualClock::default(),
-            log: Vec::new(),
-            appended: VecDeque::new(),
+            harness,
             clients,
             late: Vec::new(),
             asked: BTreeMap::new(),
@@ -103,59 +88,66 @@ impl World {
             under_way: Vec::new(),
             partitions: BTreeMap::new(),
             transactions: BTreeMap::new(),
-            next_request: 0,
             next_connection: 0,
             next_transaction: 0,
             next_producer_id: 0,
             next_marker: 0,
-            faults: true,
             committed: CommittedLog::default(),
             given: Given::default(),
             fates: Fates::default(),
-            trace: Trace::new(is_traced),
         };
         for index in 0..world.clients.len() {
             world.connect(index);
         }
-        let effects = world.coordinator.loaded(world.clock.now());
-        world.carry_out(effects).expect("nothing happens when an empty log is loaded");
+        world.finish_loading().expect("nothing happens when an empty log is loaded");
         world
     }
+}
 
-    /// Does whatever the seed has next.
-    pub(super) fn step(&mut self) -> Result<(), String> {
-        match self.rng.below(200) {
+impl Simulation for World {
+    type Coordinator = TransactionCoordinator;
+    const STEPS: u64 = 600;
+    const TRACES_TIMERS: bool = false;
+
+    fn harness(&mut self) -> &mut Harness<Self::Coordinator> {
+        &mut self.harness
+    }
+
+    fn coordinator_seed(incarnation: u64) -> u64 {
+        // Different coordinators must not use the same ticket and marker numbers.
+        incarnation << 32
+    }
+
+    fn step(&mut self) -> Result<(), String> {
+        match self.harness.rng.below(200) {
             0..90 => {
-                let index = self.rng.index(self.clients.len());
+                let index = self.harness.rng.index(self.clients.len());
                 self.tick(index)
             }
-            90..130 => {
-                let count = self.rng.index(self.appended.len() + 1);
-                self.commit(count)
-            }
+            90..130 => self.commit_some(),
             130..160 => self.run_errand(),
             160..180 => {
-                let ms = [1, 10, 10, 50, 50, 200, 200, 4_000][self.rng.index(8)];
+                let ms = [1, 10, 10, 50, 50, 200, 200, 4_000][self.harness.rng.index(8)];
                 self.advance(ms)
             }
             180..184 if !self.late.is_empty() => {
-                let index = self.rng.index(self.late.len());
+                let index = self.harness.rng.index(self.late.len());
                 let sent = self.late.remove(index);
-                self.trace.note(format_args!("request {} arrives at last", sent.request_id.0));
+                self.harness.trace.note(format_args!("request {} arrives at last", sent.request_id.0));
                 self.deliver(sent)
             }
             184..187 => {
-                let index = self.rng.index(self.clients.len());
-                self.trace.note(format_args!("client {index} crashes"));
+                let index = self.harness.rng.index(self.clients.len());
+                self.harness.trace.note(format_args!("client {index} crashes"));
                 self.clients[index].crash();
                 self.connect(index);
                 Ok(())
             }
             187..189 => {
-                let index = self.rng.index(self.clients.len());
-                let away_ms = self.rng.below(15_000);
-                self.trace.note(format_args!("client {index} stalls for {away_ms} ms"));
-                self.clients[index].away_until = self.clock.now().monotonic.plus_ms(away_ms);
+                let index = self.harness.rng.index(self.clients.len());
+                let away_ms = self.harness.rng.below(15_000);
+                self.harness.trace.note(format_args!("client {index} stalls for {away_ms} ms"));
+                self.clients[index].away_until = self.harness.clock.now().monotonic.plus_ms(away_ms);
                 Ok(())
             }
             189 => self.fail_over(false),
@@ -165,18 +157,40 @@ impl World {
         }
     }
 
-    /// Lets time pass, with every timer of the coordinator at its time.
-    pub(super) fn advance(&mut self, ms: u64) -> Result<(), String> {
-        let end = self.clock.now().monotonic.plus_ms(ms);
-        while let Some(deadline) = self.coordinator.next_deadline()
-            && deadline <= end
-        {
-            self.clock.advance_to(deadline);
-            let effects = self.coordinator.poll(self.clock.now());
-            self.carry_out(effects)?;
+    fn recover_and_check(&mut self) -> Result<(), String> {
+        self.heal_and_check()
+    }
+
+    fn commit(&mut self, count: usize) -> Result<(), String> {
+        self.commit_writes(count)
+    }
+
+    fn on_response(&mut self, completion: Completion<TransactionResponse>) -> Result<(), String> {
+        self.answer(completion)
+    }
+
+    fn on_record(&mut self, record: &Record) -> Result<(), String> {
+        self.committed.add(record)
+    }
+
+    fn on_coordinator_crash(&mut self) {
+        for index in 0..self.clients.len() {
+            let awaits = self.clients[index].awaits;
+            if awaits.is_some_and(|id| !self.answers.contains_key(&id)) {
+                self.connect(index);
+            }
         }
-        self.clock.advance_to(end);
-        self.trace.note(format_args!("it is {} ms", self.clock.now().monotonic.0));
-        Ok(())
+        self.asked.retain(|id, _| self.answers.contains_key(id));
+    }
+
+    fn before_replay(&mut self) {
+        // Delayed requests were sent to the previous coordinator and cannot reach the new one.
+        self.late.clear();
+    }
+
+    fn after_effects(&mut self) {
+        for errand in self.harness.coordinator.take_errands() {
+            self.under_way.push(UnderWay { coordinator: self.harness.incarnation, errand });
+        }
     }
 }
