@@ -1,15 +1,15 @@
-//! Emits the conversion to and from the JSON form of Kafka's own tools, which tests compare values by.
+//! Generates conversions to and from the JSON format of Kafka's tools. Tests use that format to compare messages.
 
 use crate::rust::{Condition, Scope, mandatory};
 use crate::schema::{Field, Message, Struct};
 use crate::text::{line, lower_first, mentions, snake_case};
 use crate::types::{field_name, is_not_default, is_option};
 
-/// The text of `messages_json.rs`: an implementation of `JsonValue` for every structure.
+/// Generates `messages_json.rs`, which implements `JsonValue` for every structure.
 pub fn json_module(messages: &[Message]) -> String {
     let mut out = String::new();
     for message in messages {
-        // A module of its own, so that defaults can name the structures of this message alone.
+        // Each message gets its own module, so that default expressions resolve to that message's structures.
         let module = snake_case(&message.name);
         line(&mut out, 0, &format!("mod {module} {{"));
         line(&mut out, 1, "use super::prelude::*;");
@@ -56,12 +56,12 @@ fn to_json(to: &mut String, scope: &Scope, owner: &Struct, field: &Field) {
     let differs = is_not_default(field, "self");
     let present = scope.condition(field.versions);
     if !field.ignorable {
-        let refuse = format!("return Err(EncodeError::unsupported({full_name:?}, v).into());");
+        let reject = format!("return Err(EncodeError::unsupported({full_name:?}, v).into());");
         match &present {
             Condition::Always => {}
-            Condition::Never => line(to, 2, &format!("if {differs} {{ {refuse} }}")),
+            Condition::Never => line(to, 2, &format!("if {differs} {{ {reject} }}")),
             Condition::When(condition) => {
-                line(to, 2, &format!("if !({condition}) && {differs} {{ {refuse} }}"));
+                line(to, 2, &format!("if !({condition}) && {differs} {{ {reject} }}"));
             }
         }
     }

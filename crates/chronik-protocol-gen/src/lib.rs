@@ -1,12 +1,12 @@
-//! Turns message schemas into Rust.
+//! Generates Rust code from message schemas.
 //!
-//! A pure function from texts to texts: the build script of `chronik-protocol` reads the files and writes the
-//! results. Nothing here runs in the broker.
+//! The generator does no IO: the build script of `chronik-protocol` reads the schema files and writes the output. This
+//! crate runs only at build time.
 //!
-//! # The notation
+//! # Schema syntax
 //!
-//! A schema says what a message looks like in every version, one line a field; two spaces of indentation open a
-//! nested structure; `#` begins a comment line. Names are Kafka's own.
+//! A schema describes all versions of a message, with one field per line. Two spaces of indentation open a nested
+//! structure, and `#` begins a comment line. Names are the same as in Kafka.
 //!
 //! ```text
 //! request 3 Metadata 0-13 flex 9+
@@ -16,28 +16,28 @@
 //!   AllowAutoTopicCreation bool 4+ default true
 //! ```
 //!
-//! The first line of a message is one of
+//! The first line of a message starts with one of:
 //!
 //! - `request KEY NAME` or `response KEY NAME`: a message of the API with that key;
 //! - `header NAME`: a request or response header;
-//! - `data NAME`: something that is stored or embedded elsewhere;
-//! - `record-key TYPE NAME` or `record-value TYPE NAME`: a coordinator record of that type,
+//! - `data NAME`: a structure that is stored on disk or embedded in another message;
+//! - `record-key TYPE NAME` or `record-value TYPE NAME`: a coordinator record of that type.
 //!
-//! followed by the versions that exist, `flex` and the versions with compact lengths and tagged fields (KIP-482),
-//! or `none`, and `unstable` when the last version is not yet settled.
+//! The line continues with the valid versions, then `flex` and the flexible versions or `none`. Flexible versions have
+//! compact lengths and tagged fields (KIP-482). A final `unstable` marks the latest version as unstable.
 //!
-//! A field is a name, a type, the versions that have it, and then any of
+//! A field has a name, a type, the versions that contain it, and any of these options:
 //!
-//! - `null VERSIONS`: versions in which it may be null;
-//! - `tag NUMBER VERSIONS`: versions in which it is a tagged field, with its tag;
-//! - `default VALUE`: what an absent field means, where that is not zero, false or empty;
-//! - `ignorable`: a value that the version cannot carry is dropped instead of refused;
+//! - `null VERSIONS`: the versions in which it is nullable;
+//! - `tag NUMBER VERSIONS`: its tag, and the versions in which it is a tagged field;
+//! - `default VALUE`: the value of an absent field, if that is not zero, false or empty;
+//! - `ignorable`: encoding a version without the field drops the value instead of failing;
 //! - `inflexible`: its length is never compact.
 //!
-//! Types are `bool int8 int16 int32 int64 uint16 uint32 float64 uuid string bytes records`, the name of a
-//! structure, and `[]T` for an array. A structure's fields follow the first field that uses it, indented; one that
-//! several fields share stands in a `struct NAME VERSIONS` block at the end of its message instead.
-//! Versions are written `3`, `0-7`, `4+`.
+//! Types are `bool int8 int16 int32 int64 uint16 uint32 float64 uuid string bytes records`, the name of a structure,
+//! and `[]T` for an array. A structure's fields are indented below the first field that uses it. A structure that
+//! several fields share is defined in a `struct NAME VERSIONS` block at the end of its message instead. Version ranges
+//! are written `3`, `0-7` or `4+`.
 
 mod json;
 mod rust;

@@ -1,7 +1,7 @@
-//! Emits the structures and their codec.
+//! Generates the message structs and their codecs.
 //!
-//! The emitted code is flat calls into `chronik_protocol::wire`, one line a field wherever possible: compile time
-//! is paid by everyone.
+//! To keep compile times low, the generated code is a flat sequence of calls into `chronik_protocol::wire`, with one
+//! line per field if possible.
 
 use crate::schema::{Field, FieldType, Message, MessageKind, Primitive, Struct, Versions};
 use crate::text::{line, lower_first, mentions, snake_case, write_to};
@@ -12,10 +12,10 @@ use crate::types::{
 
 /// With this attribute a release build compiles a codec only if a crate uses it. Most codecs are used in one direction
 /// or not at all, and optimizing all of them takes longer than optimizing the broker (ADR 36).
-const BUILT_WHERE_USED: &str = "#[cfg_attr(not(debug_assertions), inline)]";
+const INLINE_IN_RELEASE: &str = "#[cfg_attr(not(debug_assertions), inline)]";
 
-/// The text of `messages.rs`: one module per message, a re-export of each message, the macro that lists them and
-/// the table of APIs.
+/// Generates `messages.rs`: a module and a re-export for each message, the macro that lists all messages, and the API
+/// table.
 pub fn rust_module(messages: &[Message]) -> String {
     let mut out = String::new();
     for message in messages {
@@ -52,9 +52,7 @@ fn api_table(out: &mut String, messages: &[Message]) {
         })
         .collect();
     requests.sort_unstable_by_key(|&(key, _)| key);
-    out.push_str(
-        "/// Key, first and last version, last settled version, first flexible version of every API.\n",
-    );
+    out.push_str("/// Per API: key, min and max version, latest stable version, first flexible version.\n");
     out.push_str("pub(crate) const API_TABLE: &[(i16, i16, i16, i16, Option<i16>)] = &[\n");
     for (key, request) in requests {
         let versions = request.versions;
@@ -84,7 +82,7 @@ fn module(out: &mut String, message: &Message) {
         Versions::NONE => String::from("never flexible"),
         versions => format!("flexible {versions}"),
     };
-    let what = match message.kind {
+    let description = match message.kind {
         MessageKind::Request(key) => format!("The request of API {key}"),
         MessageKind::Response(key) => format!("The response of API {key}"),
         MessageKind::Header => "A header".to_owned(),
@@ -93,17 +91,17 @@ fn module(out: &mut String, message: &Message) {
         MessageKind::RecordValue(kind) => format!("The value of coordinator records of type {kind}"),
     };
     let name = &message.name;
-    let about = format!("{what}, versions {}, {flexible}.", message.versions);
-    line(out, 0, &format!("/// `{name}`: {}", lower_first(&about)));
+    let doc = format!("{description}, versions {}, {flexible}.", message.versions);
+    line(out, 0, &format!("/// `{name}`: {}", lower_first(&doc)));
     line(out, 0, &format!("pub mod {} {{", snake_case(name)));
     line(out, 1, "use super::prelude::*;");
     for (position, owner) in message.structs.iter().enumerate() {
-        let about = if position == 0 {
-            about.clone()
+        let doc = if position == 0 {
+            doc.clone()
         } else {
             format!("`{}` within [`{name}`], versions {}.", owner.name, owner.versions)
         };
-        structure(out, message, owner, &about);
+        structure(out, message, owner, &doc);
     }
     message_impl(out, message);
     out.push_str("}\n\n");
@@ -119,7 +117,7 @@ fn message_impl(out: &mut String, message: &Message) {
     let name = &message.name;
     if let MessageKind::RecordKey(kind) | MessageKind::RecordValue(kind) = message.kind {
         line(out, 1, &format!("impl {name} {{"));
-        line(out, 2, "/// The record type, which stands before the key as its version.");
+        line(out, 2, "/// The record type, which is written as the key's version prefix.");
         line(out, 2, &format!("pub const RECORD_TYPE: i16 = {kind};"));
         line(out, 1, "}");
     }
@@ -130,13 +128,13 @@ fn message_impl(out: &mut String, message: &Message) {
     line(out, 2, &format!("const LATEST_STABLE_VERSION: i16 = {};", latest_stable(message)));
     line(out, 2, &format!("const FLEXIBLE_FROM: Option<i16> = {};", flexible_from(message)));
     line(out, 2, &format!("const NAME: &'static str = {name:?};"));
-    line(out, 2, BUILT_WHERE_USED);
+    line(out, 2, INLINE_IN_RELEASE);
     line(
         out,
         2,
         "fn read_fields(r: &mut Reader<'_>, v: i16) -> Result<Self, DecodeError> { Self::read(r, v) }",
     );
-    line(out, 2, BUILT_WHERE_USED);
+    line(out, 2, INLINE_IN_RELEASE);
     line(
         out,
         2,
@@ -149,9 +147,9 @@ fn message_impl(out: &mut String, message: &Message) {
     line(out, 1, "}");
 }
 
-fn structure(out: &mut String, message: &Message, owner: &Struct, about: &str) {
+fn structure(out: &mut String, message: &Message, owner: &Struct, doc: &str) {
     let is_derived = owner.fields.iter().all(has_trivial_default);
-    line(out, 1, &format!("/// {about}"));
+    line(out, 1, &format!("/// {doc}"));
     let derives = if is_derived { "Clone, Debug, Default, PartialEq" } else { "Clone, Debug, PartialEq" };
     line(out, 1, &format!("#[derive({derives})]"));
     line(out, 1, &format!("pub struct {} {{", owner.name));
@@ -177,7 +175,7 @@ fn structure(out: &mut String, message: &Message, owner: &Struct, about: &str) {
     line(out, 1, "}");
 }
 
-/// How one structure sees the versions: its own range, and which of it are flexible.
+/// The versions in which a structure exists, and the flexible ones among them.
 pub(crate) struct Scope {
     pub(crate) versions: Versions,
     pub(crate) flexible: Versions,
@@ -189,7 +187,7 @@ impl Scope {
         Self { versions, flexible: message.flexible.intersect(versions) }
     }
 
-    /// Rust that is true in the flexible versions.
+    /// Returns a Rust expression that is true in the flexible versions.
     fn flex(&self, field: Option<&Field>) -> &'static str {
         if self.flexible.is_empty() || field.is_some_and(|field| field.inflexible) {
             "false"
@@ -200,7 +198,7 @@ impl Scope {
         }
     }
 
-    /// Rust that is true in `versions`, given that `v` is in this scope: `None` for always.
+    /// Returns the condition under which `v` is in `versions`, given that `v` is in this scope.
     pub(crate) fn condition(&self, versions: Versions) -> Condition {
         let inside = versions.intersect(self.versions);
         if inside.is_empty() {
@@ -219,7 +217,7 @@ impl Scope {
     }
 }
 
-/// When something applies.
+/// A condition on the message version.
 pub(crate) enum Condition {
     Always,
     Never,
@@ -227,7 +225,7 @@ pub(crate) enum Condition {
 }
 
 impl Condition {
-    /// As a boolean expression.
+    /// Returns the condition as a boolean Rust expression.
     pub(crate) fn expression(&self) -> String {
         match self {
             Self::Always => "true".to_owned(),
@@ -237,9 +235,9 @@ impl Condition {
     }
 }
 
-/// The versions in which a field stands in its place among the others.
+/// Returns the versions in which `field` is a regular, untagged field.
 pub(crate) fn mandatory(field: &Field) -> Versions {
-    // The parser has checked that the rest is one range.
+    // The parser has checked that the difference is a single range.
     field.versions.without(field.tagged).unwrap_or(Versions::NONE)
 }
 
@@ -277,7 +275,7 @@ fn read(out: &mut String, message: &Message, owner: &Struct) {
     let flex = flex_line(&scope, &body);
     let version = if flex.is_empty() && !mentions(&body, "v") { "_v" } else { "v" };
     let reader = if mentions(&body, "r") { "r" } else { "_r" };
-    line(out, 2, BUILT_WHERE_USED);
+    line(out, 2, INLINE_IN_RELEASE);
     line(
         out,
         2,
@@ -297,8 +295,8 @@ fn write(out: &mut String, message: &Message, owner: &Struct) {
     let mut body = String::new();
     for field in &owner.fields {
         if !field.ignorable {
-            let refuse = format!("return Err(EncodeError::unsupported({:?}, v));", full_name(owner, field));
-            let check = format!("if {} {{ {refuse} }}", is_not_default(field, "self"));
+            let reject = format!("return Err(EncodeError::unsupported({:?}, v));", full_name(owner, field));
+            let check = format!("if {} {{ {reject} }}", is_not_default(field, "self"));
             match scope.condition(field.versions) {
                 Condition::Always => {}
                 Condition::Never => line(&mut body, 3, &check),
@@ -306,7 +304,7 @@ fn write(out: &mut String, message: &Message, owner: &Struct) {
                     line(
                         &mut body,
                         3,
-                        &format!("if !({condition}) && {} {{ {refuse} }}", is_not_default(field, "self")),
+                        &format!("if !({condition}) && {} {{ {reject} }}", is_not_default(field, "self")),
                     );
                 }
             }
@@ -350,7 +348,7 @@ fn write(out: &mut String, message: &Message, owner: &Struct) {
     let flex = flex_line(&scope, &body);
     let version = if flex.is_empty() && !mentions(&body, "v") { "_v" } else { "v" };
     let writer = if mentions(&body, "w") { "w" } else { "_w" };
-    line(out, 2, BUILT_WHERE_USED);
+    line(out, 2, INLINE_IN_RELEASE);
     line(
         out,
         2,
@@ -384,8 +382,8 @@ fn conditional(body: &mut String, depth: usize, condition: &str, statement: &str
     }
 }
 
-/// Reads one value. A tagged field is always compact, and a tagged structure that may be null has a varint before
-/// it where an untagged one has a byte.
+/// Generates the expression that reads one value. A tagged field is always compact. A nullable structure is prefixed
+/// with a varint if it is tagged, and with a byte otherwise.
 fn read_expression(message: &Message, scope: &Scope, field: &Field, tagged: bool) -> String {
     let flex = if tagged { "true" } else { scope.flex(Some(field)) };
     let null = scope.condition(field.nullable).expression();
@@ -433,22 +431,22 @@ fn read_expression(message: &Message, scope: &Scope, field: &Field, tagged: bool
     }
 }
 
-/// Writes one value; ends in `?` when that can fail.
+/// Generates the expression that writes one value. It ends in `?` if the write can fail.
 fn write_expression(scope: &Scope, owner: &Struct, field: &Field, tagged: bool) -> String {
     let flex = if tagged { "true" } else { scope.flex(Some(field)) };
     let null = scope.condition(field.nullable).expression();
-    let place = format!("self.{}", field_name(field));
+    let access = format!("self.{}", field_name(field));
     let full_name = full_name(owner, field);
     match &field.field_type {
         FieldType::Primitive(primitive) => match primitive {
             Primitive::String if is_option(field) => {
-                format!("w.string_opt({place}.as_deref(), {flex}, {null}, {full_name:?})?")
+                format!("w.string_opt({access}.as_deref(), {flex}, {null}, {full_name:?})?")
             }
             Primitive::Bytes | Primitive::Records if is_option(field) => {
-                format!("w.bytes_opt({place}.as_deref(), {flex}, {null}, {full_name:?})?")
+                format!("w.bytes_opt({access}.as_deref(), {flex}, {null}, {full_name:?})?")
             }
             Primitive::String | Primitive::Bytes | Primitive::Records => {
-                format!("w.{}(&{place}, {flex}, {full_name:?})?", primitive_method(*primitive))
+                format!("w.{}(&{access}, {flex}, {full_name:?})?", primitive_method(*primitive))
             }
             Primitive::Bool
             | Primitive::Int8
@@ -458,13 +456,13 @@ fn write_expression(scope: &Scope, owner: &Struct, field: &Field, tagged: bool) 
             | Primitive::Uint16
             | Primitive::Uint32
             | Primitive::Float64
-            | Primitive::Uuid => format!("w.{}({place})", primitive_method(*primitive)),
+            | Primitive::Uuid => format!("w.{}({access})", primitive_method(*primitive)),
         },
         FieldType::Struct(_) if is_option(field) => {
             let writer = if tagged { "tagged_struct_opt" } else { "struct_opt" };
-            format!("w.{writer}({place}.as_ref(), {null}, {full_name:?}, |w, x| x.write(w, v))?")
+            format!("w.{writer}({access}.as_ref(), {null}, {full_name:?}, |w, x| x.write(w, v))?")
         }
-        FieldType::Struct(_) => format!("{place}.write(w, v)?"),
+        FieldType::Struct(_) => format!("{access}.write(w, v)?"),
         FieldType::Array(element) => {
             let element = match &**element {
                 FieldType::Struct(_) => "|w, x| x.write(w, v)".to_owned(),
@@ -477,26 +475,26 @@ fn write_expression(scope: &Scope, owner: &Struct, field: &Field, tagged: bool) 
                 FieldType::Array(_) => unreachable_nested(field),
             };
             if is_option(field) {
-                format!("w.array_opt({place}.as_deref(), {flex}, {null}, {full_name:?}, {element})?")
+                format!("w.array_opt({access}.as_deref(), {flex}, {null}, {full_name:?}, {element})?")
             } else {
-                format!("w.array(&{place}, {flex}, {full_name:?}, {element})?")
+                format!("w.array(&{access}, {flex}, {full_name:?}, {element})?")
             }
         }
     }
 }
 
 fn unreachable_nested(field: &Field) -> String {
-    // Rust that does not compile, with the reason in it: the notation has no way to ask for this.
+    // The schema syntax does not support nested arrays, so generate a compile error that names the field.
     format!("compile_error!(\"the field {} is an array of arrays\")", field.name)
 }
 
-/// The smallest wire size of an array's element, as Rust: a number, or a match on the version.
+/// Generates the minimum encoded size of an array element: a number, or a `match` on the version.
 fn element_size(message: &Message, scope: &Scope, field: &Field, element: &FieldType) -> String {
     let present = scope.versions.intersect(field.versions);
     let mut steps: Vec<(i16, usize)> = Vec::new();
     for version in present.first..=present.last {
         let flexible = Versions { first: version, last: version }.intersect(scope.flexible);
-        // A message of no bytes would make the bound useless, so every element counts as one byte at least.
+        // A size of 0 would leave the element count unbounded, so every element counts as at least one byte.
         let size =
             size_min(message, element, version, !flexible.is_empty() && !field.inflexible, false).max(1);
         match steps.last_mut() {
@@ -518,7 +516,7 @@ fn element_size(message: &Message, scope: &Scope, field: &Field, element: &Field
     }
 }
 
-/// The smallest number of bytes that a value of this type has in this version.
+/// Returns the minimum encoded size of this type in this version, in bytes.
 fn size_min(
     message: &Message,
     field_type: &FieldType,
@@ -581,7 +579,7 @@ mod tests {
     use super::*;
 
     fn emitted(schema: &str) -> String {
-        rust_module(&crate::schema::parse("test", schema).expect("this schema is right"))
+        rust_module(&crate::schema::parse("test", schema).expect("the schema is valid"))
     }
 
     fn check(schema: &str, expected: &[&str]) {
@@ -592,7 +590,7 @@ mod tests {
     }
 
     #[test]
-    fn versions_become_conditions() {
+    fn version_ranges_generate_conditions() {
         check(
             "data X 0-5 flex 3+\n  A int32 0+\n  B int32 2+\n  C string 0-1\n  D bool 2-4 ignorable",
             &[
@@ -611,12 +609,13 @@ mod tests {
     #[test]
     fn tags_are_written_in_ascending_order() {
         let text = emitted("data X 0 flex 0+\n  B int8 0+ tag 1 0+\n  A int8 0+ tag 0 0+");
-        let place = |tag: &str| text.find(&format!("w.tag(&mut tags, {tag},")).expect("the tag is written");
-        assert!(place("0") < place("1"));
+        let position =
+            |tag: &str| text.find(&format!("w.tag(&mut tags, {tag},")).expect("the tag is written");
+        assert!(position("0") < position("1"));
     }
 
     #[test]
-    fn arrays_know_their_smallest_element() {
+    fn arrays_are_read_with_minimum_element_size() {
         check(
             "data X 0-2 flex 2+\n  A []Y 0+\n    B string 0+\n    C int64 1+",
             &["m.a = r.array(flex, match v { ..=0 => 2, _ => 10 }, |r| Y::read(r, v))?;"],
@@ -624,7 +623,7 @@ mod tests {
     }
 
     #[test]
-    fn defaults_are_kafkas() {
+    fn defaults_match_kafka() {
         check(
             "data X 0 flex none\n  A int32 0 default -1\n  B string 0 null 0\n  C string 0 null 0 default null\n  D bool 0 default true",
             &["a: -1,", "b: Some(String::new()),", "c: None,", "d: true,"],

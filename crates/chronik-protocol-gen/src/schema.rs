@@ -1,4 +1,4 @@
-//! What a schema says, and how it is read.
+//! The schema model and its parser.
 
 use std::fmt;
 
@@ -12,15 +12,15 @@ pub struct Versions {
 }
 
 impl Versions {
-    /// No version at all.
+    /// The empty range.
     pub const NONE: Self = Self { first: 0, last: -1 };
 
-    /// Whether no version is in the range.
+    /// Whether the range is empty.
     pub const fn is_empty(self) -> bool {
         self.first > self.last
     }
 
-    /// The versions that both ranges have.
+    /// Returns the versions that are in both ranges.
     #[must_use]
     pub fn intersect(self, other: Self) -> Self {
         let both = Self { first: self.first.max(other.first), last: self.last.min(other.last) };
@@ -32,7 +32,7 @@ impl Versions {
         other.is_empty() || (self.first <= other.first && other.last <= self.last)
     }
 
-    /// This range without `other`, or `None` when what is left is not one range.
+    /// Subtracts `other` from this range. Returns `None` if the result is not a single range.
     pub fn without(self, other: Self) -> Option<Self> {
         let cut = self.intersect(other);
         if cut.is_empty() {
@@ -78,9 +78,9 @@ impl fmt::Display for Versions {
     }
 }
 
-/// A type that needs no structure of its own.
+/// A primitive field type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the names are those of the notation")]
+#[expect(missing_docs, reason = "the variants are named after the schema types")]
 pub enum Primitive {
     Bool,
     Int8,
@@ -129,7 +129,7 @@ impl FieldType {
         })
     }
 
-    /// The structure that this type names, directly or as an array's element.
+    /// Returns the name of the structure that this type is, or is an array of.
     pub fn struct_name(&self) -> Option<&str> {
         match self {
             Self::Struct(name) => Some(name),
@@ -142,38 +142,38 @@ impl FieldType {
 /// One field of a structure.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Field {
-    /// Kafka's name.
+    /// The field's name in Kafka.
     pub name: String,
-    /// Its type.
+    /// The field's type.
     pub field_type: FieldType,
-    /// Versions that have it.
+    /// The versions that contain the field.
     pub versions: Versions,
-    /// Versions in which it may be null.
+    /// The versions in which the field is nullable.
     pub nullable: Versions,
-    /// Versions in which it is a tagged field.
+    /// The versions in which the field is tagged.
     pub tagged: Versions,
-    /// Its tag; meaningless without tagged versions.
+    /// The tag. Unused if `tagged` is empty.
     pub tag: u32,
-    /// The written default; empty for the type's own.
+    /// The default as written in the schema; empty for the type's own default.
     pub default: String,
-    /// Whether a value that a version lacks is dropped.
+    /// Whether encoding a version without this field drops the value instead of failing.
     pub ignorable: bool,
     /// Whether its length is never compact.
     pub inflexible: bool,
 }
 
-/// A structure: a message itself or a part of it.
+/// A message's top-level structure, or a nested one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Struct {
-    /// Kafka's name.
+    /// The structure's name in Kafka.
     pub name: String,
-    /// Versions that have it.
+    /// The versions that contain the structure.
     pub versions: Versions,
     /// Its fields in wire order.
     pub fields: Vec<Field>,
 }
 
-/// What a message is for.
+/// The kind of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MessageKind {
     /// A request of the API with this key.
@@ -182,7 +182,7 @@ pub enum MessageKind {
     Response(i16),
     /// A request or response header.
     Header,
-    /// Something stored or embedded.
+    /// A structure that is stored on disk or embedded in another message.
     Data,
     /// The key of a coordinator record of this type.
     RecordKey(i16),
@@ -193,57 +193,57 @@ pub enum MessageKind {
 /// One message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Message {
-    /// What it is for.
+    /// The kind of message.
     pub kind: MessageKind,
-    /// The name of its top structure, such as `MetadataRequest`.
+    /// The name of the top-level structure, such as `MetadataRequest`.
     pub name: String,
-    /// Versions that exist.
+    /// The valid versions.
     pub versions: Versions,
     /// Versions with compact lengths and tagged fields.
     pub flexible: Versions,
-    /// Whether the last version is not yet settled.
+    /// Whether the latest version is unstable.
     pub is_last_unstable: bool,
     /// Its structures; the first is the message itself.
     pub structs: Vec<Struct>,
 }
 
 impl Message {
-    /// The structure with that name.
+    /// Finds a structure by name.
     pub fn find(&self, name: &str) -> Option<&Struct> {
         self.structs.iter().find(|candidate| candidate.name == name)
     }
 }
 
-/// Why a schema cannot be read, with the place.
+/// A schema parse error and its location.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{file}:{line}: {kind}")]
 pub struct SchemaError {
     /// The file's name as given to [`parse`].
     pub file: String,
-    /// The line, from 1.
+    /// The line number, starting at 1.
     pub line: usize,
-    /// What is wrong there.
+    /// The cause.
     pub kind: SchemaErrorKind,
 }
 
-/// What can be wrong with a line of a schema.
+/// The cause of a [`SchemaError`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SchemaErrorKind {
     /// The indentation is odd, or deeper than the line above allows.
-    #[error("the indentation does not follow from the line above; use two spaces for each level")]
+    #[error("invalid indentation; use two spaces for each level")]
     Indentation,
-    /// The first word opens no kind of message.
+    /// The first word is not a message kind.
     #[error("`{0}` is not request, response, header, data, record-key or record-value")]
     UnknownKind(String),
     /// A word is missing.
-    #[error("the line ends where {0} should stand")]
+    #[error("expected {0}, found the end of the line")]
     Missing(&'static str),
-    /// A word does not mean what its place asks for.
-    #[error("`{word}` is not {expected}")]
+    /// A word is not valid at its position.
+    #[error("expected {expected}, found `{word}`")]
     Word {
         /// The word.
         word: String,
-        /// What its place asks for.
+        /// The expected kind of word.
         expected: &'static str,
     },
     /// A field names a structure that its message does not define.
@@ -252,8 +252,8 @@ pub enum SchemaErrorKind {
     /// Two structures of a message share a name.
     #[error("the structure `{0}` is defined twice")]
     DuplicateStruct(String),
-    /// Tagged versions leave a hole, or are not flexible.
-    #[error("the tagged versions of `{0}` must be flexible and reach one end of its versions")]
+    /// The tagged versions are in the middle of the field's versions, or are not flexible.
+    #[error("the tagged versions of `{0}` must be flexible and include its first or last version")]
     TaggedVersions(String),
     /// A structure contains itself.
     #[error("the structure `{0}` contains itself; messages must have a bounded depth")]
@@ -281,10 +281,10 @@ impl<'a> Line<'a> {
     }
 }
 
-/// Reads one schema file. `file` is its name, for errors.
+/// Parses one schema file. `file` is the name to use in errors.
 pub fn parse(file: &str, text: &str) -> Result<Vec<Message>, SchemaError> {
     let mut messages: Vec<Message> = Vec::new();
-    // Which structure (by position in the message) the lines of each depth belong to.
+    // For each indentation depth, the index in `Message::structs` of the structure that is being defined.
     let mut open: Vec<usize> = Vec::new();
     for (position, raw) in text.lines().enumerate() {
         let number = position.saturating_add(1);
@@ -361,7 +361,7 @@ fn field_line(
     let field = field(line, name)?;
     let depth = line.depth;
     if depth > open.len() {
-        // The first field of a structure that the line above uses and nobody has defined yet.
+        // This is the first field of a new structure, which the previous line uses as its type.
         if depth != open.len().saturating_add(1) {
             return Err(SchemaErrorKind::Indentation);
         }
@@ -445,8 +445,8 @@ fn check(message: &Message) -> Result<(), SchemaErrorKind> {
     Ok(())
 }
 
-/// Whether `target` lies below `owner`. `depth_max` bounds the search: a longer path visits some structure twice,
-/// and that one is found when the search starts from it.
+/// Whether `target` is nested in `owner`. `depth_max` bounds the search: a longer path contains a cycle, which is
+/// detected when the search starts from a structure in that cycle.
 fn reaches(message: &Message, owner: &Struct, target: &str, depth_max: usize) -> bool {
     let Some(depth_max) = depth_max.checked_sub(1) else {
         return false;
@@ -461,18 +461,18 @@ mod tests {
     use super::*;
 
     fn kind_of(text: &str) -> SchemaErrorKind {
-        parse("test", text).expect_err("this schema is wrong").kind
+        parse("test", text).expect_err("the schema is invalid").kind
     }
 
     #[test]
-    fn a_message_is_read() {
+    fn valid_message_is_parsed() {
         let messages = parse(
             "test",
             "# A comment.\nrequest 3 Metadata 0-13 flex 9+ unstable\n  Topics []Topic 0+ null 1+\n    Id uuid 10+ \
              ignorable\n  Epoch int32 9-12 tag 2 9+ default -1\n  Other []Shared 0+\n  struct Shared 0+\n    A bool 2\n",
         )
-        .expect("this schema is right");
-        let [message] = messages.as_slice() else { panic!("one message, not {messages:?}") };
+        .expect("the schema is valid");
+        let [message] = messages.as_slice() else { panic!("expected one message, got {messages:?}") };
         assert_eq!(message.name, "MetadataRequest");
         assert_eq!(message.kind, MessageKind::Request(3));
         assert!(message.is_last_unstable);
@@ -486,7 +486,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_named() {
+    fn invalid_schemas_report_their_error_kind() {
         assert_eq!(kind_of("reqest 3 X 0 flex none"), SchemaErrorKind::UnknownKind("reqest".into()));
         assert_eq!(kind_of("request 3 X 0 flex"), SchemaErrorKind::Missing("versions"));
         assert_eq!(kind_of("data X 0 flex none\n   A bool 0"), SchemaErrorKind::Indentation);

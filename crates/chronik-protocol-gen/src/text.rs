@@ -1,4 +1,4 @@
-//! Words and lines of the emitted Rust.
+//! String helpers for generating Rust source.
 
 use std::fmt::Write as _;
 
@@ -25,7 +25,7 @@ pub(crate) fn lower_first(text: &str) -> String {
     chars.next().map_or_else(String::new, |first| first.to_lowercase().chain(chars).collect())
 }
 
-/// Whether `word` stands in `text` as a word of its own.
+/// Whether `text` contains `word` as a whole identifier.
 pub(crate) fn mentions(text: &str, word: &str) -> bool {
     text.split(|c: char| !c.is_alphanumeric() && c != '_').any(|token| token == word)
 }

@@ -1,11 +1,11 @@
-//! What a field becomes in Rust: its name, its type, its default.
+//! Maps a schema field to its Rust name, type and default value.
 
 use crate::schema::{Field, FieldType, Primitive, Struct};
 use crate::text::{snake_case, write_to};
 
-/// Rust that is true when the field differs from its default.
+/// Generates an expression that is true if the field differs from its default.
 pub(crate) fn is_not_default(field: &Field, object: &str) -> String {
-    let place = format!("{object}.{}", field_name(field));
+    let access = format!("{object}.{}", field_name(field));
     let default = default_value(field);
     let is_counted = match &field.field_type {
         FieldType::Array(_) => true,
@@ -15,22 +15,22 @@ pub(crate) fn is_not_default(field: &Field, object: &str) -> String {
         FieldType::Struct(_) => false,
     };
     if default == "None" {
-        format!("{place}.is_some()")
+        format!("{access}.is_some()")
     } else if is_option(field) && is_counted {
-        format!("{place}.as_ref().is_none_or(|x| !x.is_empty())")
+        format!("{access}.as_ref().is_none_or(|x| !x.is_empty())")
     } else if is_counted && field.default.is_empty() {
-        format!("!{place}.is_empty()")
+        format!("!{access}.is_empty()")
     } else {
         match default.as_str() {
-            "false" => place,
-            "true" => format!("!{place}"),
-            default => format!("{place} != {default}"),
+            "false" => access,
+            "true" => format!("!{access}"),
+            default => format!("{access} != {default}"),
         }
     }
 }
 
 pub(crate) fn is_option(field: &Field) -> bool {
-    // Kafka's default for records is null even where a version does not allow it.
+    // In Kafka a `records` field defaults to null, even in versions in which it is not nullable.
     !field.nullable.is_empty()
         && !matches!(
             field.field_type,
@@ -151,7 +151,7 @@ pub(crate) fn field_doc(field: &Field) -> String {
         write_to(&mut text, &format!("; {} by default", field.default));
     }
     if field.ignorable {
-        text.push_str("; dropped by versions without it");
+        text.push_str("; ignorable");
     }
     text.push('.');
     text

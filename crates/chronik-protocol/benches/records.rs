@@ -1,7 +1,8 @@
-//! Times the hot paths: `cargo bench -p chronik-protocol [-- inspect]`. Prints the best of many rounds; nothing is asserted.
+//! Benchmarks the hot paths: `cargo bench -p chronik-protocol [-- inspect]`. Prints the fastest of many rounds and
+//! asserts nothing.
 #![expect(clippy::disallowed_methods, reason = "a benchmark reads the clock")]
-#![expect(clippy::unwrap_used, clippy::print_stdout, reason = "a benchmark stops or prints")]
-#![expect(clippy::cast_precision_loss, reason = "figures for people")]
+#![expect(clippy::unwrap_used, clippy::print_stdout, reason = "a benchmark prints, and panics on errors")]
+#![expect(clippy::cast_precision_loss, reason = "the results are only displayed")]
 
 use std::hint::black_box;
 use std::time::{Duration, Instant};
@@ -22,7 +23,7 @@ const ROUNDS: u32 = 200;
 const CODECS: [Compression; 5] =
     [Compression::None, Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd];
 
-/// The shortest time of one run of `work`, each on an input of its own.
+/// Returns the shortest duration of `work` over all rounds. Each round gets a fresh input.
 fn best<I, O>(mut input: impl FnMut() -> I, mut work: impl FnMut(I) -> O) -> Duration {
     let round = || {
         let prepared = input();
@@ -40,7 +41,7 @@ fn report(what: &str, bytes: usize, time: Duration) {
     println!("{what:62} {:>10} ns {gigabytes_per_second:8.2} GB/s", time.as_nanos());
 }
 
-/// Values of `value_bytes` for a batch of about `bytes` bytes; they compress like text does.
+/// Generates values of `value_bytes` each for a batch of about `bytes` bytes. They compress about as well as text.
 fn values(bytes: usize, value_bytes: usize) -> Vec<Vec<u8>> {
     let mut state = 1_u64;
     let mut letter = || {
@@ -130,7 +131,7 @@ fn fetch(partitions: usize) {
     report(&format!("fetch response of {partitions} partitions"), partitions * data.len(), time);
 }
 
-/// What a broker spends on a batch that it stores as it came: without looking inside, and with.
+/// Measures the broker's cost for a batch that it stores unchanged, with and without record validation.
 fn inspect(codec: Compression, batch_bytes: usize, value_bytes: usize) {
     let values = values(batch_bytes, value_bytes);
     let records_bytes = batch(&values, Compression::None).len();
@@ -139,24 +140,24 @@ fn inspect(codec: Compression, batch_bytes: usize, value_bytes: usize) {
     let limits = ClientBatchLimits { batch_bytes_max: 1 << 30, produce_version: 13 };
     let verbatim = best(|| (), |()| check_client_batch(&bytes, limits).unwrap());
     report(&label("header and CRC"), records_bytes, verbatim);
-    let look = |bytes: &[u8]| {
+    let validate = |bytes: &[u8]| {
         let header = check_client_batch(bytes, limits).unwrap();
         inspect_records(bytes, &header, &RecordRules::NONE, RECORDS_INFLATED_BYTES_MAX).unwrap()
     };
-    let inspected = best(|| (), |()| look(&bytes));
+    let inspected = best(|| (), |()| validate(&bytes));
     report(&label("header, CRC and records"), records_bytes, inspected);
     let seconds_per_gb = |time: Duration, bytes: usize| time.as_secs_f64() * 1e9 / bytes as f64;
     println!(
-        "{:62} {:.2} s a GB of records, {:.2} s a GB as it came ({:.1} to 1)",
-        label("  looking inside costs"),
+        "{:62} {:.2} s/GB uncompressed, {:.2} s/GB as received (ratio {:.1})",
+        label("  record validation"),
         seconds_per_gb(inspected.saturating_sub(verbatim), records_bytes),
         seconds_per_gb(inspected.saturating_sub(verbatim), bytes.len()),
         records_bytes as f64 / bytes.len() as f64,
     );
 }
 
-/// What a broker spends on a batch that has to be in another codec.
-fn repack(from: Compression, codec: Compression) {
+/// Measures the broker's cost for a batch that it must recompress.
+fn recompression(from: Compression, codec: Compression) {
     let values = values(1 << 20, 1_000);
     let records_bytes = batch(&values, Compression::None).len();
     let bytes = batch(&values, from);
@@ -182,7 +183,7 @@ fn main() {
         }
         for from in CODECS {
             for to in CODECS.into_iter().filter(|&to| to != from) {
-                repack(from, to);
+                recompression(from, to);
             }
         }
         return;

@@ -1,6 +1,6 @@
-//! Which APIs exist, by key and name, and which versions of them this codec speaks.
+//! The Kafka API keys and names, and the versions that this codec supports.
 //!
-//! What the codec speaks is not what a broker offers: the broker advertises the APIs that it has handlers for.
+//! A broker advertises only the APIs for which it has handlers, which is a subset of those listed here.
 
 use std::fmt;
 
@@ -11,16 +11,16 @@ macro_rules! api_keys {
         /// An API of the Kafka protocol.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[repr(i16)]
-        #[expect(missing_docs, reason = "the names are Kafka's")]
+        #[expect(missing_docs, reason = "the variants use Kafka's names")]
         pub enum ApiKey {
             $($name = $key,)*
         }
 
         impl ApiKey {
-            /// Every API that Kafka 4.3.1 still has a number for, in the order of their keys.
+            /// All APIs of Kafka 4.3.1, ordered by key.
             pub const ALL: &'static [Self] = &[$(Self::$name,)*];
 
-            /// The API with that key, or `None` where there is none or Kafka 4.0 dropped it.
+            /// Returns the API with this key, or `None` if the key is unknown or was removed in Kafka 4.0.
             pub const fn from_key(key: i16) -> Option<Self> {
                 match key {
                     $($key => Some(Self::$name),)*
@@ -130,51 +130,51 @@ api_keys! {
     DeleteShareGroupOffsets = 92;
 }
 
-/// The versions of one API that the codec speaks.
+/// The versions of one API that the codec supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ApiVersions {
     /// The API.
     pub api_key: ApiKey,
-    /// The first version.
+    /// The lowest supported version.
     pub min_version: i16,
-    /// The last version, settled or not.
+    /// The highest supported version, which may be unstable.
     pub max_version: i16,
-    /// The last version that Kafka calls stable, which is the last one to advertise.
+    /// The latest version that Kafka marks as stable. Later versions are not advertised.
     pub latest_stable_version: i16,
     /// The first version with compact lengths and tagged fields (KIP-482).
     pub flexible_from: Option<i16>,
 }
 
 impl ApiVersions {
-    /// Whether the codec speaks that version.
+    /// Whether the codec supports `version`.
     pub const fn contains(&self, version: i16) -> bool {
         self.min_version <= version && version <= self.max_version
     }
 
-    /// Whether that version is flexible.
+    /// Whether `version` is flexible.
     pub const fn is_flexible(&self, version: i16) -> bool {
         matches!(self.flexible_from, Some(first) if first <= version)
     }
 
-    /// The version of the header before a request of that version.
+    /// Returns the header version for a request of `version`.
     pub const fn request_header_version(&self, version: i16) -> i16 {
         if self.is_flexible(version) { 2 } else { 1 }
     }
 
-    /// The version of the header before a response of that version. A client that asks for the versions does not
-    /// know yet what its broker speaks, so that answer never has tagged fields in its header (KIP-511).
+    /// Returns the header version for a response of `version`. The header of an `ApiVersions` response never has tagged
+    /// fields, because the client does not yet know which versions the broker supports (KIP-511).
     pub const fn response_header_version(&self, version: i16) -> i16 {
         if self.is_flexible(version) && !matches!(self.api_key, ApiKey::ApiVersions) { 1 } else { 0 }
     }
 }
 
 impl ApiKey {
-    /// The number on the wire.
+    /// The API key on the wire.
     pub const fn key(self) -> i16 {
         self as i16
     }
 
-    /// The versions that the codec speaks, or `None` for an API of Kafka's own controllers that it leaves out.
+    /// Returns the supported versions, or `None` for Kafka's internal controller APIs, which the codec omits.
     pub fn versions(self) -> Option<ApiVersions> {
         let row = API_TABLE.binary_search_by_key(&self.key(), |&(key, ..)| key).ok()?;
         let &(_, min_version, max_version, latest_stable_version, flexible_from) = API_TABLE.get(row)?;
@@ -193,7 +193,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_key_goes_there_and_back() {
+    fn every_key_round_trips() {
         for &api in ApiKey::ALL {
             assert_eq!(ApiKey::from_key(api.key()), Some(api));
         }
@@ -207,12 +207,12 @@ mod tests {
         let missing: Vec<_> =
             API_TABLE.iter().filter(|&&(key, ..)| ApiKey::from_key(key).is_none()).collect();
         assert!(missing.is_empty(), "{missing:?}");
-        assert_eq!(ApiKey::Vote.versions(), None, "Kafka's own quorum is left out");
+        assert_eq!(ApiKey::Vote.versions(), None, "the KRaft quorum APIs are omitted");
     }
 
     #[test]
     fn header_versions_follow_flexibility() {
-        let versions = |api: ApiKey| api.versions().expect("the codec speaks it");
+        let versions = |api: ApiKey| api.versions().expect("the API is supported");
         let metadata = versions(ApiKey::Metadata);
         assert_eq!((metadata.request_header_version(8), metadata.response_header_version(8)), (1, 0));
         assert_eq!((metadata.request_header_version(9), metadata.response_header_version(9)), (2, 1));

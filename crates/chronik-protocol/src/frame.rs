@@ -1,7 +1,7 @@
-//! Frames: a length, a header, a message.
+//! Request and response framing: a size prefix, a header and a message body.
 //!
-//! On the wire every request and response has its length before it, four bytes that do not count themselves. The
-//! functions that decode take a frame without them; those that encode put them in.
+//! The size prefix is a 4-byte length that excludes itself. The decoding functions take a frame without the prefix, and
+//! the encoding functions add it.
 
 use bytes::Bytes;
 
@@ -9,7 +9,7 @@ use crate::api::{ApiKey, ApiVersions};
 use crate::messages::{self, Message};
 use crate::wire::{DecodeError, EncodeError, Reader, Writer};
 
-/// The bytes of the length before each frame.
+/// The length of a frame's size prefix, in bytes.
 pub const FRAME_LENGTH_BYTES: usize = 4;
 
 /// The header of a request.
@@ -17,30 +17,30 @@ pub const FRAME_LENGTH_BYTES: usize = 4;
 pub struct RequestHeader {
     /// The API.
     pub api_key: ApiKey,
-    /// The version of the request, and of its answer.
+    /// The version of the request and its response.
     pub api_version: i16,
-    /// What the client matches the answer by.
+    /// The id that the client uses to match the response to the request.
     pub correlation_id: i32,
-    /// What the client calls itself.
+    /// The client's `client.id`.
     pub client_id: Option<String>,
 }
 
-/// Why a frame is not a request, a response, or cannot become one.
+/// An error in decoding or encoding a frame.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
-    /// No such API. The connection cannot go on: nobody knows what an answer would look like.
-    #[error("the request {correlation_id} has the API key {api_key}, which does not exist")]
+    /// The API key is unknown. The connection must be closed, because the response format is unknown too.
+    #[error("request {correlation_id} has unknown API key {api_key}")]
     UnknownApi {
         /// The key.
         api_key: i16,
         /// The version.
         api_version: i16,
-        /// The correlation id, which stands at the same place in every header.
+        /// The correlation id, which has the same position in every header version.
         correlation_id: i32,
     },
-    /// An API that exists, at a version that does not. For `ApiVersions` the client expects an answer of version 0
-    /// with `UNSUPPORTED_VERSION`; for all others the connection cannot go on.
-    #[error("the request {correlation_id} is {api_key} version {api_version}, which does not exist")]
+    /// The API is known, but the version is not. For `ApiVersions` the client expects a version 0 response with
+    /// `UNSUPPORTED_VERSION`. For any other API the connection must be closed.
+    #[error("request {correlation_id} uses unsupported {api_key} version {api_version}")]
     UnknownVersion {
         /// The API.
         api_key: ApiKey,
@@ -50,35 +50,35 @@ pub enum FrameError {
         correlation_id: i32,
     },
     /// The header is malformed.
-    #[error("the header cannot be decoded")]
+    #[error("cannot decode the header")]
     Header(#[source] DecodeError),
     /// The body is malformed.
-    #[error("{name} version {version} cannot be decoded")]
+    #[error("cannot decode {name} version {version}")]
     Body {
         /// The message.
         name: &'static str,
         /// Its version.
         version: i16,
-        /// What is wrong.
+        /// The cause.
         #[source]
         source: DecodeError,
     },
-    /// The message cannot be written.
-    #[error("{name} version {version} cannot be encoded")]
+    /// The message cannot be encoded.
+    #[error("cannot encode {name} version {version}")]
     Encode {
         /// The message.
         name: &'static str,
         /// Its version.
         version: i16,
-        /// What is wrong.
+        /// The cause.
         #[source]
         source: EncodeError,
     },
 }
 
 impl RequestHeader {
-    /// Reads the header (version 1 or 2, whichever the request's version asks for) and leaves the reader before
-    /// the body.
+    /// Decodes the header (version 1 or 2, depending on the request version) and leaves the reader at the start of the
+    /// body.
     pub fn decode(reader: &mut Reader<'_>) -> Result<Self, FrameError> {
         let mut header = messages::RequestHeader {
             request_api_key: reader.i16().map_err(FrameError::Header)?,
@@ -86,8 +86,8 @@ impl RequestHeader {
             correlation_id: reader.i32().map_err(FrameError::Header)?,
             client_id: None,
         };
-        // Key, version and correlation id stand first in every version of the header, so that an unknown API can
-        // be told from a malformed frame.
+        // Every header version starts with the key, version and correlation id, so an unknown API can be distinguished
+        // from a malformed frame.
         let (api_version, correlation_id) = (header.request_api_version, header.correlation_id);
         let api_key = ApiKey::from_key(header.request_api_key).ok_or(FrameError::UnknownApi {
             api_key: header.request_api_key,
@@ -98,8 +98,8 @@ impl RequestHeader {
             .versions()
             .filter(|versions| versions.contains(api_version))
             .ok_or(FrameError::UnknownVersion { api_key, api_version, correlation_id })?;
-        // The client id keeps its two-byte length in version 2 as well (KIP-482). Kafka lets clients call themselves
-        // by bytes that are not UTF-8, and so do we: the name serves logs and quotas alone.
+        // The client id keeps its two-byte length in header version 2 (KIP-482). Like Kafka, accept a client id that is
+        // not UTF-8: it is used only for logs and quotas.
         header.client_id = reader.string_lossy_opt(false, true).map_err(FrameError::Header)?;
         if versions.is_flexible(api_version) {
             reader.skip_tags().map_err(FrameError::Header)?;
@@ -107,16 +107,16 @@ impl RequestHeader {
         Ok(Self { api_key, api_version, correlation_id, client_id: header.client_id })
     }
 
-    /// The versions of the API that the codec speaks.
+    /// Returns the versions of this API that the codec supports.
     ///
-    /// `None` for an API that the codec leaves out, which a decoded header never has.
+    /// Returns `None` for an API that the codec omits. That never happens for a decoded header.
     pub fn versions(&self) -> Option<ApiVersions> {
         self.api_key.versions()
     }
 }
 
-/// Reads the body of a request that belongs to `header`. Bytes after it are left in the reader: Kafka ignores them,
-/// and so some client may get away with sending them. [`Reader::finish`] makes them an error.
+/// Decodes the request body that follows `header`. Trailing bytes stay in the reader: Kafka ignores them, so some
+/// clients may send them. Call [`Reader::finish`] to reject them.
 pub fn decode_request<M: Message>(reader: &mut Reader<'_>, header: &RequestHeader) -> Result<M, FrameError> {
     decode_body(reader, header.api_version)
 }
@@ -125,7 +125,7 @@ fn decode_body<M: Message>(reader: &mut Reader<'_>, version: i16) -> Result<M, F
     M::decode(reader, version).map_err(|source| FrameError::Body { name: M::NAME, version, source })
 }
 
-/// Writes a request with its length, for clients: tests, and one broker to another.
+/// Encodes a request with its size prefix. Used by clients, including tests and inter-broker requests.
 pub fn encode_request<M: Message>(
     correlation_id: i32,
     client_id: Option<&str>,
@@ -142,7 +142,7 @@ pub fn encode_request<M: Message>(
     encode_frame(&header, header_version, body, version)
 }
 
-/// Writes a response with its length.
+/// Encodes a response with its size prefix.
 pub fn encode_response<M: Message>(correlation_id: i32, body: &M, version: i16) -> Result<Bytes, FrameError> {
     encode_frame(
         &messages::ResponseHeader { correlation_id },
@@ -152,7 +152,7 @@ pub fn encode_response<M: Message>(correlation_id: i32, body: &M, version: i16) 
     )
 }
 
-/// Writes the answer to the request with that header, nearly always in the version of the request.
+/// Encodes the response to the request with `header`. `version` is almost always the request's version.
 pub fn encode_response_frame<M: Message>(
     header: &RequestHeader,
     body: &M,
@@ -161,8 +161,8 @@ pub fn encode_response_frame<M: Message>(
     encode_response(header.correlation_id, body, version)
 }
 
-/// Reads a response whose API and version the caller remembers; gives its correlation id and body. Bytes after the
-/// body are an error.
+/// Decodes a response to a request of a known API and version, and returns its correlation id and body. Trailing bytes
+/// are an error.
 pub fn decode_response<M: Message>(frame: &Bytes, version: i16) -> Result<(i32, M), FrameError> {
     let mut reader = Reader::new(frame);
     let header_version = response_header_version::<M>(version);
@@ -172,7 +172,7 @@ pub fn decode_response<M: Message>(frame: &Bytes, version: i16) -> Result<(i32, 
     Ok((header.correlation_id, body))
 }
 
-/// `ApiVersions` is answered under header version 0 always (KIP-511), all others under what their version asks for.
+/// `ApiVersions` responses always use header version 0 (KIP-511). Other responses use version 1 if they are flexible.
 fn response_header_version<M: Message>(version: i16) -> i16 {
     i16::from(M::is_flexible(version) && M::API_KEY != ApiKey::ApiVersions.key())
 }
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_go_there_and_back() {
+    fn requests_round_trip() {
         for version in MetadataRequest::MIN_VERSION..=MetadataRequest::MAX_VERSION {
             let request = MetadataRequest::default();
             let frame = encode_request(7, Some("client"), &request, version).expect("encodes");
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn responses_go_there_and_back() {
+    fn responses_round_trip() {
         for version in MetadataResponse::MIN_VERSION..=MetadataResponse::MAX_VERSION {
             let response = MetadataResponse { controller_id: 3, ..MetadataResponse::default() };
             let expected =
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn the_answer_about_versions_has_the_oldest_header() {
+    fn api_versions_response_uses_header_version_0() {
         let response = ApiVersionsResponse::default();
         let old = encode_response(1, &response, 0).expect("encodes");
         assert_eq!(old.as_ref(), [0, 0, 0, 10, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0]);
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_is_told_from_malformed() {
+    fn unknown_api_is_distinguished_from_malformed_header() {
         let header = |bytes: &[u8]| RequestHeader::decode(&mut Reader::new(&Bytes::copy_from_slice(bytes)));
         assert_eq!(
             header(&[0, 99, 0, 1, 0, 0, 0, 5]),
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_after_a_request_are_left_to_the_caller() {
+    fn trailing_request_bytes_stay_in_the_reader() {
         let frame = encode_request(1, None, &HeartbeatRequest::default(), 4).expect("encodes");
         let mut longer = body_of(&frame).to_vec();
         longer.push(0);
@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_after_a_response_are_refused() {
+    fn trailing_response_bytes_are_rejected() {
         let frame = encode_response(1, &HeartbeatResponse::default(), 4).expect("encodes");
         let mut longer = body_of(&frame).to_vec();
         longer.push(0);
@@ -302,32 +302,31 @@ mod tests {
     }
 
     #[test]
-    fn a_client_may_call_itself_anything() {
+    fn non_utf8_client_id_is_accepted() {
         let frame = Bytes::from_static(&[0, 12, 0, 0, 0, 0, 0, 5, 0, 2, b'a', 0xff]);
         let header = RequestHeader::decode(&mut Reader::new(&frame)).expect("a header");
         assert_eq!(header.client_id.as_deref(), Some("a\u{fffd}"));
     }
 
     #[test]
-    fn every_cut_and_every_changed_byte_of_a_header_is_survived() {
+    fn truncated_or_corrupt_header_does_not_panic() {
         let frame = encode_request(7, Some("client"), &MetadataRequest::default(), 13).expect("encodes");
         let frame = body_of(&frame);
         // Key, version, correlation id and client id with its length, then the tagged fields.
         let header_bytes = 2 + 2 + 4 + 2 + 6 + 1;
         for end in 0..header_bytes {
             let cut = frame.slice(..end);
-            assert!(RequestHeader::decode(&mut Reader::new(&cut)).is_err(), "cut at {end}");
+            assert!(RequestHeader::decode(&mut Reader::new(&cut)).is_err(), "truncated at {end}");
         }
         for position in 0..header_bytes {
             for byte in 0..=u8::MAX {
                 let mut changed = frame.to_vec();
-                if let Some(place) = changed.get_mut(position) {
-                    *place = byte;
+                if let Some(target) = changed.get_mut(position) {
+                    *target = byte;
                 }
                 let changed = Bytes::from(changed);
                 if let Ok(header) = RequestHeader::decode(&mut Reader::new(&changed)) {
-                    let versions =
-                        header.versions().expect("a decoded header has an API that the codec speaks");
+                    let versions = header.versions().expect("a decoded header has a supported API");
                     assert!(versions.contains(header.api_version), "{header:?}");
                 }
             }

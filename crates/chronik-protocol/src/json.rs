@@ -1,7 +1,7 @@
-//! Messages to and from the JSON form that Kafka's own tools print and read, for tests.
+//! Converts messages to and from the JSON format of Kafka's tools, for tests.
 //!
-//! Names are Kafka's in camel case, bytes are base64, ids read as Kafka prints them. A tagged field appears only
-//! when it differs from its default. Record data is base64 too; Kafka prints its size alone.
+//! Field names are Kafka's, in camel case. Bytes are base64, and UUIDs use Kafka's string form. A tagged field appears
+//! only if it differs from its default. Record data is also base64, whereas Kafka prints only its size.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -12,14 +12,14 @@ use serde_json::{Map, Value};
 use crate::messages::Message;
 use crate::wire::EncodeError;
 
-/// Why a message cannot become JSON, or JSON a message.
+/// An error in converting a message to or from JSON.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JsonError {
-    /// The version cannot carry a value.
-    #[error("the message cannot be expressed in this version")]
+    /// The version cannot represent a field's value.
+    #[error("the message cannot be represented in this version")]
     Encode(#[from] EncodeError),
-    /// The version needs a field that is not there.
-    #[error("{structure} needs the field `{field}` in version {version}")]
+    /// A field that the version requires is missing.
+    #[error("{structure} version {version} requires the field `{field}`")]
     Missing {
         /// The structure.
         structure: &'static str,
@@ -33,20 +33,20 @@ pub enum JsonError {
     Type {
         /// The value.
         value: String,
-        /// What should be there.
+        /// The expected type.
         expected: &'static str,
     },
-    /// A version that the message does not have.
+    /// The message has no such version.
     #[error("{message} has no version {version}")]
     Version {
         /// The message.
         message: &'static str,
-        /// The version asked for.
+        /// The requested version.
         version: i16,
     },
 }
 
-/// The JSON form of `message` in that version.
+/// Converts `message` to JSON in the given version.
 pub fn to_json<M: Message + JsonValue>(message: &M, version: i16) -> Result<Value, JsonError> {
     if M::has_version(version) {
         message.to_json(version)
@@ -55,7 +55,7 @@ pub fn to_json<M: Message + JsonValue>(message: &M, version: i16) -> Result<Valu
     }
 }
 
-/// The message that `node` is the JSON form of in that version.
+/// Parses a message of the given version from JSON.
 pub fn from_json<M: Message + JsonValue>(node: &Value, version: i16) -> Result<M, JsonError> {
     if M::has_version(version) {
         M::from_json(node, version)
@@ -64,11 +64,11 @@ pub fn from_json<M: Message + JsonValue>(node: &Value, version: i16) -> Result<M
     }
 }
 
-/// A value that has a JSON form: every message, and every part of one.
+/// Conversion to and from JSON, implemented for every message and field type.
 pub trait JsonValue: Sized {
-    /// The JSON form in that version.
+    /// Converts the value to JSON in the given version.
     fn to_json(&self, version: i16) -> Result<Value, JsonError>;
-    /// The value that `node` is the JSON form of in that version.
+    /// Parses a value of the given version from JSON.
     fn from_json(node: &Value, version: i16) -> Result<Self, JsonError>;
 }
 
@@ -130,7 +130,7 @@ impl JsonValue for TopicId {
     }
 
     fn from_json(node: &Value, _version: i16) -> Result<Self, JsonError> {
-        node.as_str().and_then(Self::parse).ok_or_else(|| wrong_type(node, "a UUID as Kafka prints it"))
+        node.as_str().and_then(Self::parse).ok_or_else(|| wrong_type(node, "a UUID in Kafka's format"))
     }
 }
 
@@ -165,7 +165,7 @@ impl<T: JsonValue> JsonValue for Option<T> {
     }
 }
 
-/// The JSON form of a field that some versions allow to be null.
+/// Converts a field that is nullable in some versions to JSON.
 pub(crate) fn nullable<T: JsonValue>(
     value: Option<&T>,
     is_nullable: bool,
@@ -179,12 +179,12 @@ pub(crate) fn nullable<T: JsonValue>(
     }
 }
 
-/// `node` as an object.
+/// Returns `node` as an object, or a type error.
 pub(crate) fn object(node: &Value) -> Result<&Map<String, Value>, JsonError> {
     node.as_object().ok_or_else(|| wrong_type(node, "an object"))
 }
 
-/// One field of an object; `None` where the version can go without it.
+/// Parses one field of an object. Returns `None` if the field is absent and optional in this version.
 pub(crate) fn field<T: JsonValue>(
     node: &Map<String, Value>,
     structure: &'static str,
@@ -212,7 +212,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn base64_is_the_usual_one() {
+    fn base64_uses_the_standard_alphabet_and_padding() {
         for (bytes, text) in [
             ("", ""),
             ("f", "Zg=="),

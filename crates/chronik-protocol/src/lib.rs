@@ -1,7 +1,7 @@
-//! Kafka's wire protocol: bytes to values and back.
+//! Encoding and decoding of the Kafka wire protocol.
 //!
-//! This crate knows what a message looks like in every version and what a record batch holds. It never knows
-//! what a request means. No input makes it panic, overflow the stack, or allocate beyond its budget (WIRE-2).
+//! This crate defines the layout of every message version and of record batches. It does not interpret requests. No
+//! input can make it panic, overflow the stack, or allocate beyond its memory budget (WIRE-2).
 #![cfg_attr(not(test), deny(clippy::indexing_slicing, clippy::arithmetic_side_effects))]
 
 pub mod api;

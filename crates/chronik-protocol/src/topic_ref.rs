@@ -1,20 +1,20 @@
-//! What Produce and Fetch have in common: how a topic is named, and where a client is told to go instead.
+//! Types that Produce and Fetch share: topic references and leader hints.
 
 use chronik_types::{LeaderEpoch, NodeId, TopicId};
 
 use crate::wire::{EncodeError, Writer};
 
-/// How a request names a topic and its answer names it back: by name up to version 12, by id from version 13, for
-/// Produce and Fetch alike (KIP-516).
+/// Identifies a topic in a Produce or Fetch request or response: by name up to version 12, and by id from version 13
+/// (KIP-516).
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum TopicRef {
-    /// By name. Nothing says yet that the name is legal.
+    /// By name. The name has not been validated.
     Name(String),
     /// By id.
     Id(TopicId),
 }
 
-/// The first version of Produce and of Fetch that names topics by id.
+/// The first version of Produce and Fetch that identifies topics by id.
 pub const TOPIC_ID_VERSION: i16 = 13;
 
 impl TopicRef {
@@ -39,14 +39,14 @@ impl TopicRef {
 /// The leader of a partition and its epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaderIdAndEpoch {
-    /// The leader, or −1 where there is none.
+    /// The leader, or −1 if there is none.
     pub leader_id: NodeId,
-    /// Its epoch, or −1 where unknown.
+    /// The leader epoch, or −1 if unknown.
     pub leader_epoch: LeaderEpoch,
 }
 
 impl LeaderIdAndEpoch {
-    /// What the protocol leaves out.
+    /// The default value, which is omitted on the wire.
     pub(crate) const UNKNOWN: Self = Self { leader_id: NodeId(-1), leader_epoch: LeaderEpoch::NONE };
 
     pub(crate) fn write(self, writer: &mut Writer) {
@@ -56,7 +56,7 @@ impl LeaderIdAndEpoch {
     }
 }
 
-/// Where to reach a node that a [`LeaderIdAndEpoch`] of the same answer names (KIP-951).
+/// The address of a node that a [`LeaderIdAndEpoch`] in the same response refers to (KIP-951).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeEndpoint {
     /// The node.
@@ -70,9 +70,14 @@ pub struct NodeEndpoint {
 }
 
 impl NodeEndpoint {
-    /// The endpoints as a response's only tagged field, from the version that has them.
-    pub(crate) fn write_all(endpoints: &[Self], writer: &mut Writer, known: bool) -> Result<(), EncodeError> {
-        if !known || endpoints.is_empty() {
+    /// Writes a response's tagged fields. The endpoints are the only one, and are written only if the version has them
+    /// (`is_supported`).
+    pub(crate) fn write_all(
+        endpoints: &[Self],
+        writer: &mut Writer,
+        is_supported: bool,
+    ) -> Result<(), EncodeError> {
+        if !is_supported || endpoints.is_empty() {
             writer.no_tags();
             return Ok(());
         }
@@ -92,7 +97,7 @@ impl NodeEndpoint {
     }
 }
 
-/// The frame's length and the header of a response; [`finish_frame`] puts the length right.
+/// Writes a placeholder size prefix and the response header. [`finish_frame`] fills in the size.
 pub(crate) fn begin_frame(capacity_bytes: usize, correlation_id: i32, flexible: bool) -> Writer {
     let mut writer = Writer::with_capacity(capacity_bytes);
     writer.i32(0);
@@ -103,7 +108,8 @@ pub(crate) fn begin_frame(capacity_bytes: usize, correlation_id: i32, flexible: 
     writer
 }
 
-/// Writes the length of a frame that has `payload_bytes` more bytes than are in the writer.
+/// Fills in the size prefix. `payload_bytes` is the size of the record data that is sent separately from the writer's
+/// bytes.
 pub(crate) fn finish_frame(writer: &mut Writer, payload_bytes: usize) -> Result<(), EncodeError> {
     let length = writer.len().saturating_sub(crate::frame::FRAME_LENGTH_BYTES).saturating_add(payload_bytes);
     let length = i32::try_from(length).map_err(|_| EncodeError::TooLong {

@@ -1,6 +1,6 @@
-//! Every message of every version against the bytes and the JSON that Apache Kafka 4.3.1 makes of it.
+//! Compares every message version with the bytes and JSON that Apache Kafka 4.3.1 produces.
 //!
-//! `tests/golden/generate` made the file; its head tells what the kinds of lines are.
+//! `tests/golden/generate` generates the golden file. The file's header describes the kinds of lines.
 
 mod support;
 
@@ -8,43 +8,43 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use serde_json::Value;
-use support::{Decoded, Golden, Subject, golden, subjects};
+use support::{Decoded, Golden, MessageType, golden, message_types};
 
-/// What is wrong with a line, if anything.
-fn check(subject: &Subject, line: &Golden) -> Result<(), String> {
+/// Checks one golden line, and describes the mismatch if there is one.
+fn check(message_type: &MessageType, line: &Golden) -> Result<(), String> {
     let version = line.version;
     let decode = || {
         let bytes = line.bytes.as_ref().ok_or("a line without bytes")?;
-        (subject.decode)(&mut chronik_protocol::wire::Reader::new(bytes), version)
+        (message_type.decode)(&mut chronik_protocol::wire::Reader::new(bytes), version)
             .map_err(|error| format!("decode: {error}"))
     };
     let json = || serde_json::from_str::<Value>(line.json).map_err(|error| format!("golden JSON: {error}"));
     let same_bytes = |what: &str, message: &dyn Decoded| match (message.encode(version), &line.bytes) {
         (Ok(ours), Some(golden)) if ours == *golden => Ok(()),
         (Err(_), None) => Ok(()),
-        (ours, golden) => Err(format!("{what}: we write {ours:02x?} where Kafka writes {golden:02x?}")),
+        (ours, golden) => Err(format!("{what}: Chronik writes {ours:02x?}, Kafka writes {golden:02x?}")),
     };
     let same_json = |message: &dyn Decoded, version: i16| {
         let ours = message.to_json(version).map_err(|error| format!("to_json: {error}"))?;
         let golden = json()?;
-        if ours == golden { Ok(()) } else { Err(format!("we say {ours} where Kafka says {golden}")) }
+        if ours == golden { Ok(()) } else { Err(format!("Chronik: {ours}, Kafka: {golden}")) }
     };
     match line.kind {
-        "default" => same_bytes("default", &*(subject.default)()),
+        "default" => same_bytes("default", &*(message_type.default)()),
         "low" | "high" | "random" => {
             let decoded = decode()?;
             same_json(&*decoded, version)?;
             same_bytes("decoded", &*decoded)?;
             let built =
-                (subject.from_json)(&json()?, version).map_err(|error| format!("from_json: {error}"))?;
+                (message_type.from_json)(&json()?, version).map_err(|error| format!("from_json: {error}"))?;
             same_bytes("from JSON", &*built)?;
             let (decoded, built) = (decoded.debug(), built.debug());
             if decoded == built { Ok(()) } else { Err(format!("bytes give {decoded}, JSON gives {built}")) }
         }
         "unknown-tag" => same_json(&*decode()?, version),
-        "as-last" => same_json(&*decode()?, subject.max_version),
+        "as-last" => same_json(&*decode()?, message_type.max_version),
         "of-last" => {
-            let built = (subject.from_json)(&json()?, subject.max_version)
+            let built = (message_type.from_json)(&json()?, message_type.max_version)
                 .map_err(|error| format!("from_json: {error}"))?;
             same_bytes("from the last version", &*built)
         }
@@ -53,14 +53,15 @@ fn check(subject: &Subject, line: &Golden) -> Result<(), String> {
 }
 
 #[test]
-fn every_message_is_what_kafka_makes_of_it() {
-    let subjects: BTreeMap<_, _> = subjects().into_iter().map(|subject| (subject.name, subject)).collect();
+fn every_message_matches_kafka() {
+    let message_types: BTreeMap<_, _> =
+        message_types().into_iter().map(|message_type| (message_type.name, message_type)).collect();
     let mut failures = Vec::new();
     let mut line_count = 0_usize;
     for line in golden() {
         line_count += 1;
-        let outcome = match subjects.get(line.message) {
-            Some(subject) => check(subject, &line),
+        let outcome = match message_types.get(line.message) {
+            Some(message_type) => check(message_type, &line),
             None => Err("no such message is generated".to_owned()),
         };
         if let Err(what) = outcome {
@@ -75,10 +76,10 @@ fn every_message_is_what_kafka_makes_of_it() {
 
 #[test]
 fn every_message_and_version_is_in_the_golden_file() {
-    let generated: BTreeSet<_> = subjects()
+    let generated: BTreeSet<_> = message_types()
         .iter()
-        .flat_map(|subject| {
-            (subject.min_version..=subject.max_version).map(|version| (subject.name, version))
+        .flat_map(|message_type| {
+            (message_type.min_version..=message_type.max_version).map(|version| (message_type.name, version))
         })
         .collect();
     for kind in ["default", "low", "high", "random"] {

@@ -1,5 +1,5 @@
-//! The hand-written Fetch against the generated one, over valid and broken bytes, at every version.
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on stops")]
+//! Compares the hand-written Fetch codec with the generated one, on valid and corrupt input, in every version.
+#![expect(clippy::unwrap_used, reason = "test helpers panic on errors")]
 
 use bytes::{Bytes, BytesMut};
 use chronik_protocol::fetch::{
@@ -7,7 +7,7 @@ use chronik_protocol::fetch::{
     FetchTopicResponse, LeaderIdAndEpoch, NodeEndpoint, Payload, Segment, SnapshotId, TopicRef,
 };
 use chronik_protocol::frame::{decode_response, encode_response};
-use chronik_protocol::messages::{Message, fetch_request as generated, fetch_response as answered};
+use chronik_protocol::messages::{Message, fetch_request as generated, fetch_response as generated_response};
 use chronik_protocol::wire::{DecodeError, Reader, Writer};
 use chronik_types::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerId, TopicId};
 
@@ -49,7 +49,7 @@ impl Random {
         (0..self.below(count_max + 1)).map(|_| value(self)).collect()
     }
 
-    /// A topic's name or id, whichever the version has.
+    /// Generates a topic name or id, depending on the version.
     fn topic(&mut self, version: i16) -> (String, TopicId) {
         if version >= 13 { (String::new(), self.id()) } else { (self.text(60), TopicId::ZERO) }
     }
@@ -97,7 +97,7 @@ fn random_request(random: &mut Random, version: i16) -> generated::FetchRequest 
     }
 }
 
-/// What was parsed, in the generated structure.
+/// Converts a parsed request to the generated struct.
 fn as_generated(request: &FetchRequest, version: i16) -> generated::FetchRequest {
     let name = |topic: &TopicRef| match topic {
         TopicRef::Name(name) => (name.clone(), TopicId::ZERO),
@@ -149,7 +149,7 @@ fn as_generated(request: &FetchRequest, version: i16) -> generated::FetchRequest
     }
 }
 
-/// Both readers on the same bytes; they must agree to the last word of an error. Says whether there was a request.
+/// Asserts that both decoders return the same request or the same error. Returns whether decoding succeeded.
 fn check(body: &[u8], version: i16) -> bool {
     let shared = Bytes::copy_from_slice(body);
     let mut reader = Reader::new(&shared);
@@ -158,7 +158,7 @@ fn check(body: &[u8], version: i16) -> bool {
     let found = FetchRequest::parse(&mut Reader::new(&shared), version)
         .map(|request| as_generated(&request, version));
     match (&found, &expected) {
-        // What a structure takes in memory differs.
+        // The two structs have different memory sizes, so their budget errors may differ.
         (Err(DecodeError::Budget { .. }), _) | (_, Err(DecodeError::Budget { .. })) => {}
         _ => assert_eq!(found, expected, "version {version} of {body:02x?}"),
     }
@@ -166,7 +166,7 @@ fn check(body: &[u8], version: i16) -> bool {
 }
 
 #[test]
-fn requests_are_read_like_the_generated_codec_reads_them() {
+fn request_decoding_matches_generated_codec() {
     let mut random = Random(1);
     let mut failures = 0;
     for version in VERSIONS {
@@ -189,13 +189,13 @@ fn requests_are_read_like_the_generated_codec_reads_them() {
             assert!(!check(&longer, version));
         }
     }
-    assert!(failures > 1_000, "the bytes were broken {failures} times only");
+    assert!(failures > 1_000, "only {failures} corrupt inputs were rejected");
     for version in [3, 19] {
         assert!(!check(&[0; 64], version));
     }
 }
 
-/// Record data of which the writer may know nothing but the length.
+/// Record data that exposes only its length to the encoder.
 #[derive(Clone, Debug, PartialEq)]
 struct Opaque(Vec<u8>);
 
@@ -240,7 +240,7 @@ fn random_response(random: &mut Random, version: i16) -> FetchResponse<Opaque> {
                     })
                 }),
                 preferred_read_replica: NodeId(random.i32()),
-                // None, one or several pieces, some of them empty.
+                // Zero to three payloads, some of them empty.
                 records: random.list(3, |random| Opaque(vec![9; random.below(3) * random.below(200)])),
             }),
         }),
@@ -253,10 +253,13 @@ fn random_response(random: &mut Random, version: i16) -> FetchResponse<Opaque> {
     }
 }
 
-/// The same response in the generated structure, without what the version leaves out.
-fn response_as_generated(response: &FetchResponse<Opaque>, version: i16) -> answered::FetchResponse {
+/// Converts a response to the generated struct, without the fields that the version omits.
+fn response_as_generated(
+    response: &FetchResponse<Opaque>,
+    version: i16,
+) -> generated_response::FetchResponse {
     let since = |first| version >= first;
-    let partition = |partition: &FetchPartitionResponse<Opaque>| answered::PartitionData {
+    let partition = |partition: &FetchPartitionResponse<Opaque>| generated_response::PartitionData {
         partition_index: partition.index.get(),
         error_code: partition.error_code.code(),
         high_watermark: partition.high_watermark.get(),
@@ -265,7 +268,7 @@ fn response_as_generated(response: &FetchResponse<Opaque>, version: i16) -> answ
         diverging_epoch: partition
             .diverging_epoch
             .filter(|_| since(12))
-            .map(|diverging| answered::EpochEndOffset {
+            .map(|diverging| generated_response::EpochEndOffset {
                 epoch: diverging.epoch.get(),
                 end_offset: diverging.end_offset.get(),
             })
@@ -273,7 +276,7 @@ fn response_as_generated(response: &FetchResponse<Opaque>, version: i16) -> answ
         current_leader: partition
             .current_leader
             .filter(|_| since(12))
-            .map(|leader| answered::LeaderIdAndEpoch {
+            .map(|leader| generated_response::LeaderIdAndEpoch {
                 leader_id: leader.leader_id.get(),
                 leader_epoch: leader.leader_epoch.get(),
             })
@@ -281,16 +284,17 @@ fn response_as_generated(response: &FetchResponse<Opaque>, version: i16) -> answ
         snapshot_id: partition
             .snapshot_id
             .filter(|_| since(12))
-            .map(|snapshot| answered::SnapshotId {
+            .map(|snapshot| generated_response::SnapshotId {
                 end_offset: snapshot.end_offset.get(),
                 epoch: snapshot.epoch.get(),
             })
             .unwrap_or_default(),
         aborted_transactions: partition.aborted_transactions.as_ref().map(|transactions| {
-            let transactions = transactions.iter().map(|transaction| answered::AbortedTransaction {
-                producer_id: transaction.producer_id.get(),
-                first_offset: transaction.first_offset.get(),
-            });
+            let transactions =
+                transactions.iter().map(|transaction| generated_response::AbortedTransaction {
+                    producer_id: transaction.producer_id.get(),
+                    first_offset: transaction.first_offset.get(),
+                });
             transactions.collect()
         }),
         preferred_read_replica: if since(11) { partition.preferred_read_replica.get() } else { -1 },
@@ -302,9 +306,9 @@ fn response_as_generated(response: &FetchResponse<Opaque>, version: i16) -> answ
             TopicRef::Id(id) => (String::new(), *id),
         };
         let partitions = topic.partitions.iter().map(partition).collect();
-        answered::FetchableTopicResponse { topic: name, topic_id, partitions }
+        generated_response::FetchableTopicResponse { topic: name, topic_id, partitions }
     };
-    answered::FetchResponse {
+    generated_response::FetchResponse {
         throttle_time_ms: response.throttle_time_ms,
         error_code: if since(7) { response.error_code.code() } else { 0 },
         session_id: if since(7) { response.session_id } else { 0 },
@@ -313,7 +317,7 @@ fn response_as_generated(response: &FetchResponse<Opaque>, version: i16) -> answ
             .node_endpoints
             .iter()
             .filter(|_| since(16))
-            .map(|endpoint| answered::NodeEndpoint {
+            .map(|endpoint| generated_response::NodeEndpoint {
                 node_id: endpoint.node_id.get(),
                 host: endpoint.host.clone(),
                 port: endpoint.port,
@@ -341,7 +345,7 @@ fn flatten(segments: &[Segment<Opaque>]) -> Bytes {
 }
 
 #[test]
-fn responses_are_the_bytes_of_the_generated_codec() {
+fn response_encoding_matches_generated_codec() {
     let mut random = Random(2);
     for version in VERSIONS {
         for _ in 0..300 {
@@ -355,7 +359,7 @@ fn responses_are_the_bytes_of_the_generated_codec() {
 }
 
 #[test]
-fn record_data_is_handed_on_and_not_copied() {
+fn record_data_is_not_copied() {
     let data = Bytes::from(vec![1; 100_000]);
     let mut partition = FetchPartitionResponse::error(PartitionIndex(0), ErrorCode::None);
     partition.records = vec![data.slice(..60_000), data.slice(60_000..)];
@@ -368,7 +372,7 @@ fn record_data_is_handed_on_and_not_copied() {
     };
     let segments = response.into_segments(1, 11).unwrap();
     let [Segment::Bytes(head), Segment::Payload(first), Segment::Payload(second)] = &segments[..] else {
-        panic!("a head and two pieces: {segments:?}");
+        panic!("expected a head and two payloads: {segments:?}");
     };
     assert_eq!(first.as_ptr(), data.as_ptr());
     assert_eq!(second.as_ptr(), data.slice(60_000..).as_ptr());
@@ -379,7 +383,7 @@ fn record_data_is_handed_on_and_not_copied() {
 }
 
 #[test]
-fn no_data_is_a_length_of_zero() {
+fn empty_record_data_is_encoded_as_length_zero() {
     for (version, length) in
         [(4, &[0, 0, 0, 0][..]), (11, &[0, 0, 0, 0]), (12, &[1, 0, 0, 0]), (18, &[1, 0, 0, 0])]
     {
@@ -390,13 +394,13 @@ fn no_data_is_a_length_of_zero() {
             ..FetchResponse::default()
         };
         let segments = response.into_segments(1, version).unwrap();
-        let [Segment::Bytes(frame)] = &segments[..] else { panic!("one segment: {segments:?}") };
+        let [Segment::Bytes(frame)] = &segments[..] else { panic!("expected one segment: {segments:?}") };
         // In flexible versions, the tags of partition, topic and response follow.
         assert!(frame.ends_with(length), "version {version}: {frame:02x?}");
     }
 }
 
-/// A file region of more than any frame can hold.
+/// A 1 GiB file region. Two of them exceed the maximum frame size.
 struct Huge;
 
 impl Payload for Huge {
@@ -406,7 +410,7 @@ impl Payload for Huge {
 }
 
 #[test]
-fn more_than_a_frame_can_hold_is_an_error() {
+fn oversized_frame_is_an_error() {
     let response = |count| {
         let partitions = (0..count).map(|index| {
             let mut partition = FetchPartitionResponse::error(PartitionIndex(index), ErrorCode::None);
@@ -423,5 +427,5 @@ fn more_than_a_frame_can_hold_is_an_error() {
     };
     assert!(response(1).into_segments(1, 12).is_ok());
     assert!(response(2).into_segments(1, 12).is_err());
-    assert!(response(0).into_segments(1, 13).is_err(), "version 13 has no names");
+    assert!(response(0).into_segments(1, 13).is_err(), "version 13 requires topic ids");
 }

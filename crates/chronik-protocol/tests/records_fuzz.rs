@@ -1,5 +1,5 @@
-//! Record batches from a hostile sender: no bytes make the readers panic, run on, or hold more than their limit.
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on stops")]
+//! Fuzzes the record batch readers. No input may make them panic, loop forever or exceed their memory limit.
+#![expect(clippy::unwrap_used, reason = "test helpers panic on errors")]
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
@@ -11,42 +11,42 @@ use chronik_protocol::records::{
 use chronik_types::TimestampMs;
 
 const INFLATED_BYTES_MAX: usize = 256 * 1024;
-/// What a reader may hold beyond its limit: twice the limit while the buffer grows, a decoder's own tables, and the two
-/// largest LZ4 blocks.
+/// The peak memory allowed for a reader: twice its limit while the buffer grows, plus the decoder's tables and two LZ4
+/// blocks of maximum size.
 const HELD_BYTES_MAX: usize = 2 * INFLATED_BYTES_MAX + (10 << 20);
 const CODECS: [Compression; 5] =
     [Compression::None, Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd];
 
-/// Counts what the thread holds, and the most that it has held.
-struct Counting;
+/// An allocator that tracks each thread's current and peak memory use.
+struct CountingAllocator;
 
 thread_local! {
     static HELD: Cell<usize> = const { Cell::new(0) };
     static PEAK: Cell<usize> = const { Cell::new(0) };
 }
 
-#[expect(unsafe_code, reason = "an allocator is unsafe to write; this one only counts and passes on")]
-// SAFETY: every call goes to the system's allocator unchanged.
-unsafe impl GlobalAlloc for Counting {
+#[expect(unsafe_code, reason = "the trait is unsafe; this allocator only counts and forwards calls")]
+// SAFETY: every call is forwarded unchanged to the system allocator.
+unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         let held = HELD.get().saturating_add(layout.size());
         HELD.set(held);
         PEAK.set(PEAK.get().max(held));
-        // SAFETY: the caller's promises are passed on.
+        // SAFETY: the caller upholds the contract of `alloc`.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
         HELD.set(HELD.get().saturating_sub(layout.size()));
-        // SAFETY: the caller's promises are passed on.
+        // SAFETY: the caller upholds the contract of `dealloc`.
         unsafe { System.dealloc(pointer, layout) }
     }
 }
 
 #[global_allocator]
-static ALLOCATOR: Counting = Counting;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
-/// Runs `work` and gives the most that it held at any time.
+/// Runs `work` and returns its result and peak memory use.
 fn peak_of<T>(work: impl FnOnce() -> T) -> (T, usize) {
     let before = HELD.get();
     PEAK.set(before);
@@ -77,7 +77,7 @@ fn batch(compression: Compression) -> Vec<u8> {
     builder.finish().unwrap().to_vec()
 }
 
-/// Everything that reads a batch, over bytes that may be anything. Says how many records came out.
+/// Runs every batch reader on arbitrary bytes, and returns the number of records read.
 fn read_all(bytes: &[u8]) -> Result<usize, BatchError> {
     let mut batches = 0;
     for batch in BatchIter::new(bytes) {
@@ -97,7 +97,7 @@ fn read_all(bytes: &[u8]) -> Result<usize, BatchError> {
     if let Ok(header) = inspected
         && i64::from(header.last_offset_delta) + 1 == i64::from(header.record_count)
     {
-        // What is let in can be read by whoever comes next.
+        // Consumers must be able to read every batch that passes validation.
         assert_eq!(all.map(i32::try_from), Ok(Ok(header.record_count)));
     }
     all
@@ -119,21 +119,21 @@ fn check(bytes: &[u8]) -> Result<usize, BatchError> {
     result
 }
 
-/// Whether a broker takes the batch from a client.
-fn is_taken(bytes: &[u8]) -> bool {
+/// Whether the batch passes the broker's record validation.
+fn is_accepted(bytes: &[u8]) -> bool {
     let header = BatchHeader::parse(bytes);
     header.and_then(|header| inspect_records(bytes, &header, &RecordRules::NONE, INFLATED_BYTES_MAX)).is_ok()
 }
 
-/// Holds a batch that is not whole to what each reader promises. Of a stored lz4 frame nothing is read behind the last record
-/// that the header counts.
-fn refuse(bytes: &[u8], codec: Compression, case: usize) {
-    assert!(!is_taken(bytes), "{codec:?} {case}");
+/// Asserts that the readers reject an incomplete batch. A stored lz4 frame is exempt, because it is read only up to the
+/// last record that the header counts.
+fn assert_rejected(bytes: &[u8], codec: Compression, case: usize) {
+    assert!(!is_accepted(bytes), "{codec:?} {case}");
     assert!(check(bytes).is_err() || codec == Compression::Lz4, "{codec:?} {case}");
 }
 
-/// Whether there are records in these bytes does not matter.
-fn survive(bytes: &[u8]) {
+/// Checks only for panics and memory use, and ignores the result.
+fn assert_no_panic(bytes: &[u8]) {
     let _records = check(bytes);
 }
 
@@ -144,12 +144,12 @@ fn truncated_batches_are_errors() {
         assert_eq!(check(&whole), Ok(8));
         for cut in 0..whole.len() {
             assert!(check(&whole[..cut]).is_err());
-            // The header says that all is there, and the records end early.
+            // Fix up the length field, so that the header is consistent but the records end early.
             if cut >= BATCH_HEADER_BYTES {
                 let mut shorter = whole[..cut].to_vec();
                 let length = u32::try_from(cut - 12).unwrap();
                 shorter[8..12].copy_from_slice(&length.to_be_bytes());
-                refuse(&shorter, codec, cut);
+                assert_rejected(&shorter, codec, cut);
             }
         }
     }
@@ -163,24 +163,24 @@ fn flipped_bits_never_panic() {
             for bit in 0..8 {
                 let mut flipped = whole.clone();
                 flipped[position] ^= 1 << bit;
-                // Whatever the records then say, the CRC does not hold.
+                // A flipped bit fails the header or CRC check, even if the records still parse.
                 let limits = ClientBatchLimits { batch_bytes_max: whole.len(), produce_version: 13 };
-                // The leader epoch is the broker's to set, whatever it was.
+                // The exception is the leader epoch, which the broker overwrites.
                 let harmless = (12..16).contains(&position);
                 assert_eq!(check_client_batch(&flipped, limits).is_ok(), harmless, "{codec:?} {position}");
-                survive(&flipped);
+                assert_no_panic(&flipped);
             }
         }
     }
 }
 
 #[test]
-fn counts_that_do_not_fit_are_errors() {
+fn wrong_record_counts_are_errors() {
     for codec in CODECS {
         for (case, count) in [-1, 0, 1, 7, 9, 1_000_000, i32::MAX, i32::MIN].into_iter().enumerate() {
             let mut other = batch(codec);
             other[57..61].copy_from_slice(&i32::to_be_bytes(count));
-            refuse(&other, codec, case);
+            assert_rejected(&other, codec, case);
         }
     }
 }
@@ -198,21 +198,21 @@ fn random_bytes_never_panic() {
             }
             let length = u32::try_from(bytes.len() - 12).unwrap();
             bytes[8..12].copy_from_slice(&length.to_be_bytes());
-            survive(&bytes);
-            survive(&bytes[random.below(bytes.len())..]);
+            assert_no_panic(&bytes);
+            assert_no_panic(&bytes[random.below(bytes.len())..]);
 
             let mut spliced = whole.clone();
             for _ in 0..=random.below(6) {
                 let position = BATCH_HEADER_BYTES + random.below(whole.len() - BATCH_HEADER_BYTES);
                 spliced[position] = [0, 0x7f, 0x80, 0xff, random.byte()][random.below(5)];
             }
-            survive(&spliced);
+            assert_no_panic(&spliced);
         }
     }
 }
 
 #[test]
-fn a_bomb_is_held_to_the_limit() {
+fn decompression_bomb_stays_within_memory_limit() {
     // 64 MiB of zeros as one record's value, in a few kilobytes.
     let zeros = vec![0; 64 << 20];
     for compression in CODECS {
@@ -226,10 +226,13 @@ fn a_bomb_is_held_to_the_limit() {
         let limits = ClientBatchLimits { batch_bytes_max: bomb.len(), produce_version: 13 };
         let (result, peak) = peak_of(|| {
             let header = check_client_batch(&bomb, limits).unwrap();
-            let look = |bytes_max| inspect_records(&bomb, &header, &RecordRules::NONE, bytes_max);
-            assert_eq!(look(INFLATED_BYTES_MAX), Err(BatchError::Inflated { bytes_max: INFLATED_BYTES_MAX }));
-            // Looking at a record of any size takes no more memory than looking at a small one.
-            assert_eq!(look(usize::MAX).unwrap().fault_count, 0);
+            let validate = |bytes_max| inspect_records(&bomb, &header, &RecordRules::NONE, bytes_max);
+            assert_eq!(
+                validate(INFLATED_BYTES_MAX),
+                Err(BatchError::Inflated { bytes_max: INFLATED_BYTES_MAX })
+            );
+            // Validation needs no more memory for a large record than for a small one.
+            assert_eq!(validate(usize::MAX).unwrap().fault_count, 0);
             let mut records = RecordIter::new(&bomb, INFLATED_BYTES_MAX).unwrap();
             let first = records.next_record().unwrap().unwrap();
             assert_eq!(first.value, Some(&b"first"[..]));
@@ -245,7 +248,7 @@ fn a_bomb_is_held_to_the_limit() {
 }
 
 #[test]
-fn a_failure_stays_a_failure() {
+fn record_iter_repeats_its_error() {
     let mut bytes = batch(Compression::None);
     bytes[BATCH_HEADER_BYTES] = 0x01;
     let mut records = RecordIter::new(&bytes, 0).unwrap();

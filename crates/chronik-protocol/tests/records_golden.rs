@@ -1,8 +1,9 @@
-//! Record batches against Kafka's own: what its builder wrote is read equal, and what ours writes its reader reads equal.
+//! Checks record batch compatibility with Kafka in both directions: each side must read the batches that the other
+//! builds.
 //!
-//! `golden/records/records.golden` was written by `golden/records/RecordsGolden.java`. The other direction needs Java:
-//! set `KAFKA_LIBS` to the libs directory of Apache Kafka 4.3.1.
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on stops")]
+//! `golden/records/RecordsGolden.java` generates `golden/records/records.golden`. The other direction needs Java: set
+//! `KAFKA_LIBS` to the libs directory of Apache Kafka 4.3.1.
+#![expect(clippy::unwrap_used, reason = "test helpers panic on errors")]
 
 use std::fmt::Write as _;
 
@@ -27,12 +28,12 @@ struct Case<'a> {
 fn cases() -> Vec<Case<'static>> {
     let mut cases: Vec<Case<'static>> = Vec::new();
     for line in GOLDEN.lines() {
-        match line.split_once(' ').expect("every line has a word and a rest") {
+        match line.split_once(' ').expect("every line has a keyword and a value") {
             ("case", name) => cases.push(Case { name, batch: Vec::new(), description: Vec::new() }),
             ("batch", hex) => cases.last_mut().unwrap().batch = unhex(hex),
             ("header" | "record", _) => cases.last_mut().unwrap().description.push(line),
             ("legacy", _) => {}
-            (other, _) => panic!("unknown word {other}"),
+            (other, _) => panic!("unknown keyword {other}"),
         }
     }
     cases
@@ -58,7 +59,7 @@ fn text(bytes: Option<&[u8]>) -> String {
     }
 }
 
-/// The words of `RecordsGolden.describe`.
+/// Describes a batch in the format of `RecordsGolden.describe`.
 fn describe(batch: &[u8]) -> Result<Vec<String>, BatchError> {
     let header = BatchHeader::parse(batch)?;
     header.check_crc(batch)?;
@@ -72,7 +73,7 @@ fn describe(batch: &[u8]) -> Result<Vec<String>, BatchError> {
         "header offsets={}..{} epoch={} codec={} time={time} max={} producer={} producer_epoch={} \
          sequences={}..{} transactional={} control={} horizon={horizon} count={}",
         header.base_offset,
-        header.last_offset().expect("the last offset is an offset"),
+        header.last_offset().expect("the last offset does not overflow"),
         header.partition_leader_epoch,
         attributes.compression().expect("a known codec").name(),
         header.max_timestamp,
@@ -101,7 +102,7 @@ fn describe(batch: &[u8]) -> Result<Vec<String>, BatchError> {
     Ok(lines)
 }
 
-/// The batch written again, record by record, from what was read of it.
+/// Rebuilds a batch record by record.
 fn rebuild(batch: &[u8]) -> BytesMut {
     let header = BatchHeader::parse(batch).unwrap();
     if header.record_count == 0 {
@@ -116,7 +117,7 @@ fn rebuild(batch: &[u8]) -> BytesMut {
 }
 
 #[test]
-fn what_kafka_wrote_is_read_as_kafka_reads_it() {
+fn kafka_batches_decode_as_in_kafka() {
     let cases = cases();
     assert_eq!(cases.len(), 27, "the golden file is complete");
     for case in cases {
@@ -125,11 +126,11 @@ fn what_kafka_wrote_is_read_as_kafka_reads_it() {
 }
 
 #[test]
-fn what_is_written_again_is_the_same() {
+fn rebuilt_kafka_batches_are_identical() {
     for case in cases() {
         let again = rebuild(&case.batch);
         assert_eq!(describe(&again).unwrap(), case.description, "{}", case.name);
-        // Under LogAppendTime the producer's own times are lost to a reader, here as in Kafka.
+        // With `LogAppendTime`, readers cannot recover the producer's timestamps, in Chronik or in Kafka.
         if !case.name.ends_with("LogAppendTime") {
             let uncompressed = BatchHeader::parse(&case.batch).unwrap().attributes.compression();
             if uncompressed == Some(Compression::None) {
@@ -140,7 +141,7 @@ fn what_is_written_again_is_the_same() {
 }
 
 #[test]
-fn a_marker_of_kafkas_is_understood() {
+fn kafka_transaction_markers_are_decoded() {
     for (name, control_type) in [("marker/ABORT", ControlType::Abort), ("marker/COMMIT", ControlType::Commit)]
     {
         let case = cases().into_iter().find(|case| case.name == name).unwrap();
@@ -151,7 +152,7 @@ fn a_marker_of_kafkas_is_understood() {
 }
 
 #[test]
-fn the_formats_before_v2_are_refused_by_name() {
+fn legacy_formats_are_rejected_with_magic_error() {
     let limits = ClientBatchLimits { batch_bytes_max: 1 << 20, produce_version: 3 };
     let mut count = 0;
     for line in GOLDEN.lines().filter_map(|line| line.strip_prefix("legacy ")) {
@@ -197,7 +198,7 @@ fn our_batches() -> Vec<(String, BytesMut)> {
                     })
                 };
                 let (key, value) = (bytes(30), bytes(if round % 7 == 0 { 20_000 } else { 200 }));
-                // Kafka's reader shows a key as text, so the keys here are text.
+                // Kafka's reader decodes header keys as strings, so use text keys.
                 let owned: Vec<_> = (0..2).map(|_| (hex(&bytes(9).unwrap_or_default()), bytes(40))).collect();
                 let headers: Vec<_> = owned
                     .iter()
@@ -220,7 +221,7 @@ fn our_batches() -> Vec<(String, BytesMut)> {
 
 #[test]
 #[ignore = "needs Kafka's jars in KAFKA_LIBS; scripts/test runs it"]
-fn what_we_write_kafka_reads() {
+fn kafka_reads_chronik_batches() {
     let libs = std::env::var("KAFKA_LIBS").expect("set KAFKA_LIBS to the directory of Apache Kafka's jars");
     let mut text = String::new();
     let batches = our_batches();

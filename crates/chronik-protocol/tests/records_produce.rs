@@ -1,10 +1,12 @@
-//! The hand-written Produce against the generated one, over valid and broken bytes, at every version.
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on stops")]
+//! Compares the hand-written Produce codec with the generated one, on valid and corrupt input, in every version.
+#![expect(clippy::unwrap_used, reason = "test helpers panic on errors")]
 
 use bytes::{Bytes, BytesMut};
 use chronik_protocol::api::ApiKey;
 use chronik_protocol::frame::{FrameError, RequestHeader, encode_request, encode_response};
-use chronik_protocol::messages::{Message, produce_request as generated, produce_response as answered};
+use chronik_protocol::messages::{
+    Message, produce_request as generated, produce_response as generated_response,
+};
 use chronik_protocol::produce::{
     LeaderIdAndEpoch, NodeEndpoint, ProducePartitionResponse, ProduceRequest, ProduceResponse,
     ProduceTopicResponse, RecordError, TopicRef,
@@ -67,7 +69,7 @@ fn random_request(random: &mut Random, version: i16) -> generated::ProduceReques
     }
 }
 
-/// What was parsed, in the generated structure.
+/// Converts a parsed request to the generated struct.
 fn as_generated(request: &ProduceRequest) -> generated::ProduceRequest {
     generated::ProduceRequest {
         transactional_id: request.transactional_id.clone(),
@@ -97,7 +99,7 @@ fn encode(request: &generated::ProduceRequest, version: i16) -> BytesMut {
     writer.into_bytes_mut()
 }
 
-/// Both readers on the same bytes; they must agree to the last word of an error. Says whether there was a request.
+/// Asserts that both decoders return the same request or the same error. Returns whether decoding succeeded.
 fn check(body: &[u8], version: i16) -> bool {
     let shared = Bytes::copy_from_slice(body);
     let mut reader = Reader::new(&shared);
@@ -105,7 +107,7 @@ fn check(body: &[u8], version: i16) -> bool {
         .and_then(|request| reader.finish().map(|()| request));
     let found = ProduceRequest::parse(BytesMut::from(body), version).map(|request| as_generated(&request));
     match (&found, &expected) {
-        // What a structure takes in memory differs.
+        // The two structs have different memory sizes, so their budget errors may differ.
         (Err(DecodeError::Budget { .. }), _) | (_, Err(DecodeError::Budget { .. })) => {}
         _ => assert_eq!(found, expected, "version {version} of {body:02x?}"),
     }
@@ -113,7 +115,7 @@ fn check(body: &[u8], version: i16) -> bool {
 }
 
 #[test]
-fn valid_requests_are_read_like_the_generated_codec_reads_them() {
+fn valid_request_decoding_matches_generated_codec() {
     let mut random = Random(1);
     for version in VERSIONS {
         for _ in 0..300 {
@@ -125,7 +127,7 @@ fn valid_requests_are_read_like_the_generated_codec_reads_them() {
 }
 
 #[test]
-fn broken_requests_fail_like_the_generated_codec_fails() {
+fn corrupt_request_errors_match_generated_codec() {
     let mut random = Random(2);
     let mut failures = 0;
     for version in VERSIONS {
@@ -152,11 +154,11 @@ fn broken_requests_fail_like_the_generated_codec_fails() {
             check(&noise, version);
         }
     }
-    assert!(failures > 1_000, "the bytes were broken {failures} times only");
+    assert!(failures > 1_000, "only {failures} corrupt inputs were rejected");
 }
 
 #[test]
-fn unknown_tagged_fields_are_passed_over() {
+fn unknown_tagged_fields_are_skipped() {
     // Version 9 by hand, with one unknown tagged field on every level.
     let tag: &[u8] = &[1, 5, 3, 0xaa, 0xbb, 0xcc];
     let body = [
@@ -182,7 +184,7 @@ fn unknown_tagged_fields_are_passed_over() {
 }
 
 #[test]
-fn record_data_stays_where_it_lies() {
+fn record_data_is_not_copied() {
     let records = Bytes::from(vec![7; 5_000]);
     let partition = |index| generated::PartitionProduceData { index, records: Some(records.clone()) };
     let request = generated::ProduceRequest {
@@ -228,7 +230,7 @@ fn record_data_stays_where_it_lies() {
 }
 
 #[test]
-fn other_frames_are_refused_by_name() {
+fn other_apis_and_malformed_frames_get_specific_errors() {
     let parse = |bytes: &[u8]| ProduceRequest::parse_frame(BytesMut::from(bytes)).unwrap_err();
     assert_eq!(
         parse(&[0, 1, 0, 4, 0, 0, 0, 5]),
@@ -253,7 +255,7 @@ fn other_frames_are_refused_by_name() {
 }
 
 #[test]
-fn hostile_counts_are_refused_before_memory_is_taken() {
+fn oversized_counts_are_rejected_before_allocation() {
     // Flexible: no transactional id, acks, timeout, then a topic count.
     for count in
         [&[0xff, 0xff, 0xff, 0xff, 0x0f][..], &[0xff, 0xff, 0xff, 0x7f], &[0x80, 0x80, 0x80, 0x80, 0x10]]
@@ -265,7 +267,7 @@ fn hostile_counts_are_refused_before_memory_is_taken() {
         let body = [&[0xff, 0xff, 0, 1, 0, 0, 0, 0][..], &count.to_be_bytes(), &[0; 40]].concat();
         assert!(!check(&body, 3));
     }
-    // Nulls for partitions: six bytes each in the frame, and many times that in memory.
+    // Partitions with null records take six bytes each in the frame, but many times that in memory.
     let count = 2_000_000_u32;
     let mut body = vec![0, 0, 1, 0, 0, 0, 0, 2, 2, b't'];
     let mut rest = count + 1;
@@ -315,14 +317,14 @@ fn random_response(random: &mut Random, version: i16) -> ProduceResponse {
     }
 }
 
-/// The same response in the generated structure, without what the version leaves out.
-fn response_as_generated(response: &ProduceResponse, version: i16) -> answered::ProduceResponse {
+/// Converts a response to the generated struct, without the fields that the version omits.
+fn response_as_generated(response: &ProduceResponse, version: i16) -> generated_response::ProduceResponse {
     let topic = |topic: &ProduceTopicResponse| {
         let (name, topic_id) = match &topic.topic {
             TopicRef::Name(name) => (name.clone(), TopicId::ZERO),
             TopicRef::Id(id) => (String::new(), *id),
         };
-        let partition = |partition: &ProducePartitionResponse| answered::PartitionProduceResponse {
+        let partition = |partition: &ProducePartitionResponse| generated_response::PartitionProduceResponse {
             index: partition.index.get(),
             error_code: partition.error_code.code(),
             base_offset: partition.base_offset.get(),
@@ -332,7 +334,7 @@ fn response_as_generated(response: &ProduceResponse, version: i16) -> answered::
                 .record_errors
                 .iter()
                 .filter(|_| version >= 8)
-                .map(|error| answered::BatchIndexAndErrorMessage {
+                .map(|error| generated_response::BatchIndexAndErrorMessage {
                     batch_index: error.batch_index,
                     batch_index_error_message: error.message.clone(),
                 })
@@ -341,26 +343,26 @@ fn response_as_generated(response: &ProduceResponse, version: i16) -> answered::
             current_leader: partition
                 .current_leader
                 .filter(|_| version >= 10)
-                .map(|leader| answered::LeaderIdAndEpoch {
+                .map(|leader| generated_response::LeaderIdAndEpoch {
                     leader_id: leader.leader_id.get(),
                     leader_epoch: leader.leader_epoch.get(),
                 })
                 .unwrap_or_default(),
         };
-        answered::TopicProduceResponse {
+        generated_response::TopicProduceResponse {
             name,
             topic_id,
             partition_responses: topic.partitions.iter().map(partition).collect(),
         }
     };
-    answered::ProduceResponse {
+    generated_response::ProduceResponse {
         responses: response.topics.iter().map(topic).collect(),
         throttle_time_ms: response.throttle_time_ms,
         node_endpoints: response
             .node_endpoints
             .iter()
             .filter(|_| version >= 10)
-            .map(|endpoint| answered::NodeEndpoint {
+            .map(|endpoint| generated_response::NodeEndpoint {
                 node_id: endpoint.node_id.get(),
                 host: endpoint.host.clone(),
                 port: endpoint.port,
@@ -371,7 +373,7 @@ fn response_as_generated(response: &ProduceResponse, version: i16) -> answered::
 }
 
 #[test]
-fn responses_are_the_bytes_of_the_generated_codec() {
+fn response_encoding_matches_generated_codec() {
     let mut random = Random(3);
     for version in VERSIONS {
         for _ in 0..300 {
@@ -382,7 +384,7 @@ fn responses_are_the_bytes_of_the_generated_codec() {
                 expected,
                 "version {version}: {response:?}"
             );
-            // A leader that is not known is the same as none.
+            // An unknown leader is encoded like an absent one.
             if let Some(partition) =
                 response.topics.first_mut().and_then(|topic| topic.partitions.first_mut())
             {
@@ -397,7 +399,7 @@ fn responses_are_the_bytes_of_the_generated_codec() {
 }
 
 #[test]
-fn a_topic_is_named_as_the_version_names_it() {
+fn topic_reference_must_match_version() {
     let response = |topic| ProduceResponse {
         topics: vec![ProduceTopicResponse { topic, partitions: Vec::new() }],
         ..ProduceResponse::default()

@@ -1,6 +1,7 @@
-//! Fetch, the hot path: record data goes from the log to the socket without passing through the response.
+//! A hand-written Fetch codec for the hot path. Record data goes from the log to the socket without being copied into
+//! the response.
 //!
-//! The generated messages of the same name say the same; tests hold the two against each other.
+//! The generated messages with the same names are equivalent, and tests compare the two codecs.
 
 mod request;
 mod response;

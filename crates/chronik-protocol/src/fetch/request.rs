@@ -9,29 +9,29 @@ use crate::wire::{DecodeError, Reader};
 /// A Fetch request.
 #[derive(Clone, Debug, PartialEq)]
 pub struct FetchRequest {
-    /// The cluster that the client means, if it says so; from version 12.
+    /// The cluster id that the client expects, if it sent one; from version 12.
     pub cluster_id: Option<String>,
-    /// The follower that fetches, −1 for a consumer. It stands in a tagged field from version 15 (KIP-903).
+    /// The follower's broker id, or −1 for a consumer. From version 15 it is in a tagged field (KIP-903).
     pub replica_id: NodeId,
     /// The follower's broker epoch, −1 for a consumer and before version 15.
     pub replica_epoch: i64,
-    /// How long the answer may wait for `min_bytes`, in milliseconds.
+    /// How long the broker may wait for `min_bytes`, in milliseconds.
     pub max_wait_ms: i32,
-    /// The answer waits for this many bytes of record data.
+    /// The number of record bytes that the broker waits for before it responds.
     pub min_bytes: i32,
-    /// The answer should hold no more record data than this, in bytes.
+    /// The soft limit on record data in the response, in bytes.
     pub max_bytes: i32,
     /// 0 reads up to the high watermark, 1 up to the last stable offset.
     pub isolation_level: i8,
     /// The fetch session, 0 for none; from version 7 (KIP-227).
     pub session_id: i32,
-    /// The request's number in its session; −1 for none, and before version 7.
+    /// The request's sequence number in its session; −1 without a session, and before version 7.
     pub session_epoch: i32,
     /// The topics; in a session, only those that changed.
     pub topics: Vec<FetchTopic>,
-    /// What the session is to forget.
+    /// The partitions to remove from the session.
     pub forgotten_topics: Vec<ForgottenTopic>,
-    /// Where the consumer is, so that a replica near it may serve it; from version 11 (KIP-392).
+    /// The consumer's rack, so that a nearby replica can serve it; from version 11 (KIP-392).
     pub rack_id: String,
 }
 
@@ -40,32 +40,32 @@ pub struct FetchRequest {
 pub struct FetchTopic {
     /// The topic.
     pub topic: TopicRef,
-    /// What is wanted of its partitions.
+    /// The partitions to fetch.
     pub partitions: Vec<FetchPartition>,
 }
 
-/// What is wanted of one partition.
+/// One partition of a Fetch request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FetchPartition {
     /// The partition.
     pub index: PartitionIndex,
     /// The leader epoch that the client knows, −1 for none; from version 9 (KIP-320).
     pub current_leader_epoch: LeaderEpoch,
-    /// The first offset that is wanted.
+    /// The first offset to fetch.
     pub fetch_offset: Offset,
     /// The epoch of the last batch that was fetched, −1 for none; from version 12 (KIP-595).
     pub last_fetched_epoch: LeaderEpoch,
     /// The follower's log start offset, −1 for a consumer; from version 5.
     pub log_start_offset: Offset,
-    /// The answer should hold no more record data of this partition than this, in bytes.
+    /// The soft limit on this partition's record data in the response, in bytes.
     pub max_bytes: i32,
-    /// The follower's log directory, zero where unknown; from version 17 (KIP-853).
+    /// The follower's log directory id, or zero if unknown; from version 17 (KIP-853).
     pub replica_directory_id: TopicId,
-    /// The high watermark that the follower knows, the largest number where unknown; from version 18 (KIP-1166).
+    /// The high watermark that the follower knows, or `i64::MAX` if unknown; from version 18 (KIP-1166).
     pub high_watermark: Offset,
 }
 
-/// Partitions that a session is to forget.
+/// Partitions to remove from a fetch session.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ForgottenTopic {
     /// The topic.
@@ -75,7 +75,7 @@ pub struct ForgottenTopic {
 }
 
 impl FetchRequest {
-    /// Reads the body of a request; bytes after it are an error.
+    /// Parses a request body. Trailing bytes are an error.
     pub fn parse(reader: &mut Reader<'_>, version: i16) -> Result<Self, DecodeError> {
         if !messages::FetchRequest::has_version(version) {
             return Err(DecodeError::Version { message: <messages::FetchRequest as Message>::NAME, version });

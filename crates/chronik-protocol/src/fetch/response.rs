@@ -1,4 +1,4 @@
-//! The Fetch response, versions 4 to 18, written around record data that it never touches.
+//! The Fetch response, versions 4 to 18. The encoder never reads or copies the record data.
 
 use bytes::{Bytes, BytesMut};
 use chronik_types::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerId};
@@ -8,9 +8,9 @@ use crate::messages::{self, Message};
 use crate::topic_ref::{LeaderIdAndEpoch, NodeEndpoint, TopicRef, begin_frame, finish_frame};
 use crate::wire::{EncodeError, Writer};
 
-/// Record data that has a length and lies elsewhere: shared bytes, a region of a file.
+/// Record data that is held outside the response, such as shared bytes or a file region.
 pub trait Payload {
-    /// Its length.
+    /// The length in bytes.
     fn len_bytes(&self) -> usize;
 }
 
@@ -20,10 +20,10 @@ impl Payload for Bytes {
     }
 }
 
-/// One stretch of a response frame.
+/// One contiguous part of a response frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Segment<P> {
-    /// Bytes of the response itself.
+    /// Encoded response fields.
     Bytes(Bytes),
     /// Record data.
     Payload(P),
@@ -32,74 +32,74 @@ pub enum Segment<P> {
 /// A Fetch response.
 #[derive(Clone, Debug, PartialEq)]
 pub struct FetchResponse<P> {
-    /// How long the client should wait before it sends more, in milliseconds.
+    /// The quota throttle time, in milliseconds.
     pub throttle_time_ms: i32,
-    /// What went wrong with the request as a whole; left out before version 7.
+    /// The top-level error; omitted before version 7.
     pub error_code: ErrorCode,
-    /// The fetch session, 0 for none; left out before version 7.
+    /// The fetch session, 0 for none; omitted before version 7.
     pub session_id: i32,
-    /// The topics; in a session, only those with something new.
+    /// The topics; in a session, only those that changed.
     pub topics: Vec<FetchTopicResponse<P>>,
-    /// Where the leaders are that partitions name; left out before version 16.
+    /// The endpoints of the leaders in `current_leader` fields; omitted before version 16.
     pub node_endpoints: Vec<NodeEndpoint>,
 }
 
-/// The answer for one topic.
+/// The response for one topic.
 #[derive(Clone, Debug, PartialEq)]
 pub struct FetchTopicResponse<P> {
-    /// The topic, as the request named it.
+    /// The topic, as identified in the request.
     pub topic: TopicRef,
-    /// The answers for its partitions.
+    /// The responses for its partitions.
     pub partitions: Vec<FetchPartitionResponse<P>>,
 }
 
-/// The answer for one partition.
+/// The response for one partition.
 #[derive(Clone, Debug, PartialEq)]
 pub struct FetchPartitionResponse<P> {
     /// The partition.
     pub index: PartitionIndex,
-    /// What went wrong, or [`ErrorCode::None`].
+    /// The partition's error, or [`ErrorCode::None`].
     pub error_code: ErrorCode,
     /// The high watermark, −1 with an error.
     pub high_watermark: Offset,
     /// The last stable offset, −1 with an error.
     pub last_stable_offset: Offset,
-    /// The log's first offset, −1 with an error; left out before version 5.
+    /// The log start offset, −1 with an error; omitted before version 5.
     pub log_start_offset: Offset,
-    /// Where the follower's log and this one part (KIP-595); left out before version 12.
+    /// The point at which the follower's log diverges from this one (KIP-595); omitted before version 12.
     pub diverging_epoch: Option<EpochEndOffset>,
-    /// The leader to go to instead (KIP-951); left out before version 12.
+    /// The current leader, to which the client should switch (KIP-951); omitted before version 12.
     pub current_leader: Option<LeaderIdAndEpoch>,
-    /// The snapshot to fetch first; left out before version 12.
+    /// The snapshot to fetch first; omitted before version 12.
     pub snapshot_id: Option<SnapshotId>,
-    /// Aborted transactions in the data. `None`, sent as null, for readers of uncommitted data; a reader of committed
-    /// data gets a list, empty or not.
+    /// The aborted transactions in the returned data. `None` (null on the wire) for `read_uncommitted`; always a list,
+    /// possibly empty, for `read_committed`.
     pub aborted_transactions: Option<Vec<AbortedTransaction>>,
-    /// The replica that a consumer should fetch from instead, −1 for none; left out before version 11.
+    /// The replica that a consumer should fetch from instead, −1 for none; omitted before version 11.
     pub preferred_read_replica: NodeId,
-    /// The record data, in order. None at all is sent as length 0; there is no null.
+    /// The record data, in order. An empty list is encoded as length 0, never as null.
     pub records: Vec<P>,
 }
 
-/// Where an epoch ends.
+/// A leader epoch and its end offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EpochEndOffset {
-    /// The largest epoch that both logs may have.
+    /// The largest epoch that the two logs may have in common.
     pub epoch: LeaderEpoch,
-    /// Where it ends in this log.
+    /// The end offset of that epoch in this log.
     pub end_offset: Offset,
 }
 
-/// A snapshot of a log.
+/// Identifies a log snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SnapshotId {
-    /// Where it ends.
+    /// The snapshot's end offset.
     pub end_offset: Offset,
-    /// The epoch there.
+    /// The epoch at that offset.
     pub epoch: LeaderEpoch,
 }
 
-/// A transaction whose records are to be passed over.
+/// An aborted transaction, whose records the consumer must skip.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AbortedTransaction {
     /// The producer.
@@ -121,7 +121,7 @@ impl<P> Default for FetchResponse<P> {
 }
 
 impl<P> FetchPartitionResponse<P> {
-    /// An answer that says what went wrong, and nothing else.
+    /// Creates a response that contains only an error code.
     pub const fn error(index: PartitionIndex, error_code: ErrorCode) -> Self {
         Self {
             index,
@@ -139,19 +139,19 @@ impl<P> FetchPartitionResponse<P> {
     }
 }
 
-/// What a partition takes in a response without its records: enough for most to be written without growing.
+/// The estimated encoded size of a partition without its records. Most responses fit without reallocation.
 const PARTITION_BYTES: usize = 64;
 
-/// The bytes of a response as they are written, and the record data that goes between them.
+/// Collects the encoded response fields and the record data to insert between them.
 struct Builder<P> {
     writer: Writer,
-    /// Each piece of record data, and how much of the writer's bytes goes before it.
+    /// Each payload, with the position in the writer's output at which it is inserted.
     payloads: Vec<(usize, P)>,
     payload_bytes: usize,
 }
 
 impl<P: Payload> FetchResponse<P> {
-    /// The whole frame, its length included, as segments to be sent one after the other.
+    /// Encodes the frame, including its size prefix, as segments to send in order.
     pub fn into_segments(self, correlation_id: i32, version: i16) -> Result<Vec<Segment<P>>, FrameError> {
         let name = <messages::FetchResponse as Message>::NAME;
         self.build(correlation_id, version).map_err(|source| FrameError::Encode { name, version, source })
@@ -256,10 +256,10 @@ impl<P: Payload> Builder<P> {
     fn into_segments(self) -> Vec<Segment<P>> {
         let mut segments = Vec::with_capacity(self.payloads.len().saturating_mul(2).saturating_add(1));
         let mut rest: BytesMut = self.writer.into_bytes_mut();
-        let mut passed = 0_usize;
+        let mut consumed = 0_usize;
         for (before, payload) in self.payloads {
-            let bytes = rest.split_to(before.saturating_sub(passed).min(rest.len()));
-            passed = before;
+            let bytes = rest.split_to(before.saturating_sub(consumed).min(rest.len()));
+            consumed = before;
             if !bytes.is_empty() {
                 segments.push(Segment::Bytes(bytes.freeze()));
             }

@@ -1,43 +1,43 @@
-//! Every message that a broker answers, stores or forwards, at every version of Apache Kafka 4.3.1.
+//! Every message that a broker handles, stores or forwards, in all versions that Apache Kafka 4.3.1 supports.
 //!
-//! Generated from the files under `schema/` when the crate is built; `chronik-protocol-gen` tells how to read them.
-//! A message has one structure with the fields of all versions, in a module of its own beside its parts, such as
-//! [`metadata_response::MetadataResponseTopic`]. `Default` gives what an absent field means in Kafka, so that
-//! struct-update syntax sets only what matters.
+//! The code is generated at build time from the files under `schema/`; `chronik-protocol-gen` documents their syntax.
+//! Each message is one struct with the fields of all versions. It has its own module, which also holds its nested
+//! structs, such as [`metadata_response::MetadataResponseTopic`]. `Default` returns Kafka's defaults for absent fields,
+//! so callers can set only the relevant fields with struct update syntax.
 
 use std::fmt::Debug;
 
 use crate::wire::{DecodeError, EncodeError, Reader, Writer};
 
-/// What every message can do.
+/// A versioned protocol message that can be encoded and decoded.
 pub trait Message: Clone + Debug + Default + PartialEq + Send + Sync + 'static {
-    /// The key of its API; −1 for what is no request or response.
+    /// The API key, or −1 if the message is neither a request nor a response.
     const API_KEY: i16;
-    /// The first version that exists.
+    /// The lowest supported version.
     const MIN_VERSION: i16;
-    /// The last version that exists, settled or not.
+    /// The highest supported version, which may be unstable.
     const MAX_VERSION: i16;
-    /// The last version that Kafka calls stable.
+    /// The latest version that Kafka marks as stable.
     const LATEST_STABLE_VERSION: i16;
     /// The first version with compact lengths and tagged fields (KIP-482).
     const FLEXIBLE_FROM: Option<i16>;
     /// Kafka's name, such as `MetadataRequest`.
     const NAME: &'static str;
 
-    /// Reads the fields; the version exists. Call [`decode`](Self::decode) instead.
+    /// Decodes the fields without checking the version. Call [`decode`](Self::decode) instead.
     #[doc(hidden)]
     fn read_fields(reader: &mut Reader<'_>, version: i16) -> Result<Self, DecodeError>;
 
-    /// Writes the fields; the version exists. Call [`encode`](Self::encode) instead.
+    /// Encodes the fields without checking the version. Call [`encode`](Self::encode) instead.
     #[doc(hidden)]
     fn write_fields(&self, writer: &mut Writer, version: i16) -> Result<(), EncodeError>;
 
-    /// Says how long the client has to wait, in milliseconds, where the message has a place for that.
+    /// Sets the throttle time, in milliseconds. Does nothing if the message has no such field.
     fn set_throttle_time_ms(&mut self, ms: i32) {
         let _: i32 = ms;
     }
 
-    /// Reads a message. What follows it is left in the reader.
+    /// Decodes a message. Trailing bytes stay in the reader.
     fn decode(reader: &mut Reader<'_>, version: i16) -> Result<Self, DecodeError> {
         if Self::has_version(version) {
             Self::read_fields(reader, version)
@@ -46,8 +46,8 @@ pub trait Message: Clone + Debug + Default + PartialEq + Send + Sync + 'static {
         }
     }
 
-    /// Writes a message. A value that the version cannot carry is an error, unless its field is one that older
-    /// versions may go without. After an error the writer holds a part of the message.
+    /// Encodes a message. A non-default value in a field that the version lacks is an error, unless the field is
+    /// ignorable. After an error the writer holds a partial message.
     fn encode(&self, writer: &mut Writer, version: i16) -> Result<(), EncodeError> {
         if Self::has_version(version) {
             self.write_fields(writer, version)
@@ -56,12 +56,12 @@ pub trait Message: Clone + Debug + Default + PartialEq + Send + Sync + 'static {
         }
     }
 
-    /// Whether that version exists.
+    /// Whether `version` is supported.
     fn has_version(version: i16) -> bool {
         Self::MIN_VERSION <= version && version <= Self::MAX_VERSION
     }
 
-    /// Whether that version has compact lengths and tagged fields.
+    /// Whether `version` has compact lengths and tagged fields.
     fn is_flexible(version: i16) -> bool {
         Self::FLEXIBLE_FROM.is_some_and(|first| first <= version)
     }
@@ -81,7 +81,7 @@ pub use generated::*;
     clippy::all,
     clippy::pedantic,
     unused_imports,
-    reason = "generated; what one message needs another does not"
+    reason = "generated code; not every message uses every import"
 )]
 mod generated {
     use super::{Message, prelude};
@@ -94,7 +94,7 @@ mod generated {
     clippy::all,
     clippy::pedantic,
     unused_imports,
-    reason = "generated; what one message needs another does not"
+    reason = "generated code; not every message uses every import"
 )]
 mod generated_json {
     mod prelude {

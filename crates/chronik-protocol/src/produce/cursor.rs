@@ -1,16 +1,16 @@
-//! Reads the primitive encodings from a slice that somebody else owns.
+//! Decodes primitive types from a borrowed slice.
 //!
-//! [`Reader`](crate::wire::Reader) reads from shared bytes, which can no longer be changed. A produce request stays
-//! exclusive, so that its batches can be stamped where they lie; the rules are the same, and so are the errors.
+//! [`Reader`](crate::wire::Reader) needs shared, immutable `Bytes`. A Produce request must stay exclusively owned, so
+//! that the broker can patch its batches in place. This cursor applies the same rules and returns the same errors.
 
 use chronik_types::TopicId;
 
 use crate::wire::{BUDGET_FLOOR_BYTES, BUDGET_FRAME_MULTIPLE, DecodeError, STRING_BYTES_MAX};
 
-/// What an allocation costs the allocator beyond the bytes asked for.
+/// The allocator's overhead for each allocation.
 const ALLOCATION_OVERHEAD_BYTES: usize = 16;
 
-/// A place in a slice, with the memory budget of what is decoded from it.
+/// A position in a slice, with a memory budget for the decoded values.
 #[derive(Debug)]
 pub(super) struct Cursor<'a> {
     bytes: &'a [u8],
@@ -26,7 +26,7 @@ impl<'a> Cursor<'a> {
         Self { bytes, position: 0, budget_bytes, spent_bytes: 0 }
     }
 
-    /// The same cursor with a budget of at most `budget_bytes`.
+    /// Limits the budget to at most `budget_bytes`.
     pub(super) fn within(self, budget_bytes: usize) -> Self {
         Self { budget_bytes: self.budget_bytes.min(budget_bytes), ..self }
     }
@@ -96,7 +96,7 @@ impl<'a> Cursor<'a> {
         self.array_of().map(TopicId::from_bytes)
     }
 
-    /// At most five bytes, and no bit beyond the 32nd.
+    /// Reads a varint of at most five bytes and 32 bits.
     #[inline]
     pub(super) fn unsigned_varint(&mut self) -> Result<u32, DecodeError> {
         let position = self.position;
@@ -111,7 +111,7 @@ impl<'a> Cursor<'a> {
         Err(DecodeError::Varint { position })
     }
 
-    /// A length: compact, two bytes or four. `None` for null.
+    /// Reads a compact, two-byte or four-byte length. Returns `None` for null.
     #[inline]
     fn length(&mut self, compact: bool, is_string: bool) -> Result<Option<usize>, DecodeError> {
         let length = if compact {
@@ -129,7 +129,7 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// A string or null; what it takes is charged.
+    /// Reads a nullable string and charges it to the budget.
     pub(super) fn string_opt(&mut self, compact: bool) -> Result<Option<String>, DecodeError> {
         let Some(length) = self.length(compact, true)? else { return Ok(None) };
         let position = self.position;
@@ -145,12 +145,12 @@ impl<'a> Cursor<'a> {
         Ok(Some(text.to_owned()))
     }
 
-    /// A string.
+    /// Reads a non-null string.
     pub(super) fn string(&mut self, compact: bool) -> Result<String, DecodeError> {
         self.string_opt(compact)?.ok_or(DecodeError::Null { position: self.position })
     }
 
-    /// Passes over bytes and says how many; `None` for null. They end at the position that the cursor then has.
+    /// Skips a bytes field and returns its length, or `None` for null. The field ends at the cursor's new position.
     #[inline]
     pub(super) fn skip_bytes_opt(&mut self, compact: bool) -> Result<Option<usize>, DecodeError> {
         let Some(length) = self.length(compact, false)? else { return Ok(None) };
@@ -158,8 +158,8 @@ impl<'a> Cursor<'a> {
         Ok(Some(length))
     }
 
-    /// The element count of an array whose elements take at least `element_bytes_min` bytes each in the frame, and
-    /// `element_bytes` in memory, which are charged.
+    /// Reads an array's element count. Each element takes at least `element_bytes_min` bytes in the frame, and
+    /// `element_bytes` of memory, which is charged to the budget.
     pub(super) fn array_count(
         &mut self,
         compact: bool,
@@ -179,12 +179,12 @@ impl<'a> Cursor<'a> {
         Ok(count)
     }
 
-    /// Passes over the tagged fields of a structure.
+    /// Skips a structure's tagged fields.
     #[inline]
     pub(super) fn skip_tags(&mut self) -> Result<(), DecodeError> {
         let count = self.unsigned_varint()?;
         for _ in 0..count {
-            // Each round takes two bytes at least, so a hostile count ends with the frame.
+            // Each iteration consumes at least two bytes, so the frame size bounds the loop for any count.
             self.unsigned_varint()?;
             let size = usize::try_from(self.unsigned_varint()?).unwrap_or(usize::MAX);
             self.take(size)?;

@@ -1,6 +1,6 @@
-//! Produce, the hot path: record data is split out of the request's frame and never copied.
+//! A hand-written Produce codec for the hot path. Record data is split off the request frame without copying.
 //!
-//! The generated messages of the same name say the same; tests hold the two against each other.
+//! The generated messages with the same names are equivalent, and tests compare the two codecs.
 
 mod cursor;
 mod request;

@@ -1,4 +1,4 @@
-//! The Produce request, versions 3 to 13, read where it lies.
+//! The Produce request, versions 3 to 13, parsed in place.
 
 use bytes::{Buf, BytesMut};
 use chronik_types::PartitionIndex;
@@ -14,12 +14,12 @@ use crate::wire::{ARRAY_PREALLOCATED_COUNT_MAX, DecodeError};
 /// A Produce request.
 #[derive(Debug, Default, PartialEq)]
 pub struct ProduceRequest {
-    /// Who the producer is across its restarts; `None` outside transactions.
+    /// The producer's `transactional.id`; `None` outside transactions.
     pub transactional_id: Option<String>,
-    /// Who must have the records before the answer: 0 nobody, 1 the leader, −1 all in-sync replicas. The broker
-    /// refuses other numbers.
+    /// The required acknowledgements: 0 for none, 1 for the leader, −1 for all in-sync replicas. The broker rejects
+    /// other values.
     pub acks: i16,
-    /// How long the answer may wait for `acks`, in milliseconds.
+    /// How long the broker may wait for `acks`, in milliseconds.
     pub timeout_ms: i32,
     /// The topics.
     pub topics: Vec<ProduceTopic>,
@@ -30,37 +30,37 @@ pub struct ProduceRequest {
 pub struct ProduceTopic {
     /// The topic.
     pub topic: TopicRef,
-    /// What goes to its partitions.
+    /// The data for each partition.
     pub partitions: Vec<ProducePartition>,
 }
 
-/// What goes to one partition.
+/// The data for one partition.
 #[derive(Debug, PartialEq)]
 pub struct ProducePartition {
     /// The partition.
     pub index: PartitionIndex,
-    /// The record data, which nobody has looked at. It is a part of the request's frame, which lives as long as the
-    /// longest-lived of its parts, and it is exclusive: offset and leader epoch are stamped where it lies.
+    /// The record data, not yet validated. It is an exclusively owned slice of the request frame, so the offset and
+    /// leader epoch can be patched in place. The frame stays allocated until its last slice is dropped.
     pub records: Option<BytesMut>,
 }
 
-/// Where record data lies in the body.
+/// The byte range of record data in the request body.
 #[derive(Clone, Copy, Debug)]
 struct Span {
     start: usize,
     end: usize,
 }
 
-/// For each partition of a request, where its record data lies.
+/// The range of each partition's record data, in request order.
 type Spans = SmallVec<[Option<Span>; 4]>;
 
-/// The memory of one partition while it is parsed.
+/// The memory that each partition needs during parsing.
 const PARTITION_BYTES: usize = size_of::<ProducePartition>() + size_of::<Option<Span>>();
 
 impl ProduceRequest {
-    /// Reads a whole frame, header and body, without the four bytes of its length.
+    /// Parses the header and body of a frame without its size prefix.
     ///
-    /// A frame of another API is [`FrameError::UnknownApi`].
+    /// Returns [`FrameError::UnknownApi`] for a frame of another API.
     pub fn parse_frame(mut frame: BytesMut) -> Result<(RequestHeader, Self), FrameError> {
         let (header, header_bytes) = parse_header(&frame)?;
         let version = header.api_version;
@@ -71,28 +71,29 @@ impl ProduceRequest {
         Ok((header, request))
     }
 
-    /// Reads the body of a request, which is all of `body`.
+    /// Parses a request body. Trailing bytes are an error.
     pub fn parse(body: BytesMut, version: i16) -> Result<Self, DecodeError> {
         Self::parse_within(body, version, usize::MAX)
     }
 
-    /// The same, with [`DecodeError::Budget`] if the lists of topics and partitions take more than `budget_bytes`.
+    /// Like [`parse`](Self::parse), but returns [`DecodeError::Budget`] if the topic and partition lists need more than
+    /// `budget_bytes`.
     pub fn parse_within(mut body: BytesMut, version: i16, budget_bytes: usize) -> Result<Self, DecodeError> {
         let (mut request, spans) = parse_body(&body, version, budget_bytes)?;
         let partitions = request.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
-        let mut passed = 0_usize;
+        let mut consumed = 0_usize;
         for (partition, span) in partitions.zip(&spans) {
             let Some(Span { start, end }) = *span else { continue };
-            // The spans were found in this order and inside the body, so neither step can run over its end.
-            body.advance(start.saturating_sub(passed));
+            // The spans are ordered and within the body, so neither call can go out of bounds.
+            body.advance(start.saturating_sub(consumed));
             partition.records = Some(body.split_to(end.saturating_sub(start)));
-            passed = end;
+            consumed = end;
         }
         Ok(request)
     }
 }
 
-/// The header and its length.
+/// Parses the header, and returns it with its length in bytes.
 fn parse_header(frame: &[u8]) -> Result<(RequestHeader, usize), FrameError> {
     let mut cursor = Cursor::new(frame);
     let key = cursor.i16().map_err(FrameError::Header)?;
@@ -113,7 +114,7 @@ fn parse_header(frame: &[u8]) -> Result<(RequestHeader, usize), FrameError> {
     Ok((RequestHeader { api_key, api_version, correlation_id, client_id }, cursor.position()))
 }
 
-/// Everything but the record data, and for each partition, in order, where that lies.
+/// Parses everything except the record data. Also returns the range of each partition's record data, in order.
 fn parse_body(
     body: &[u8],
     version: i16,
@@ -159,7 +160,7 @@ fn parse_topic(
     } else {
         TopicRef::Name(cursor.string(flexible)?)
     };
-    // A part of the name is charged for each partition, whose error message may repeat it.
+    // Charge part of the topic name for each partition, because the partition's error message may repeat it.
     let name_bytes = if let TopicRef::Name(name) = &topic { name.len() / 4 } else { 0 };
     let count = cursor.array_count(
         flexible,

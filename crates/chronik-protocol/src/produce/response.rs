@@ -11,55 +11,55 @@ use crate::wire::{EncodeError, Writer};
 /// A Produce response.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ProduceResponse {
-    /// The topics, as the request named them.
+    /// The topics, as identified in the request.
     pub topics: Vec<ProduceTopicResponse>,
-    /// How long the client should wait before it sends more, in milliseconds.
+    /// The quota throttle time, in milliseconds.
     pub throttle_time_ms: i32,
-    /// Where the leaders are that partitions name; left out before version 10.
+    /// The endpoints of the leaders in `current_leader` fields; omitted before version 10.
     pub node_endpoints: Vec<NodeEndpoint>,
 }
 
-/// The answer for one topic.
+/// The response for one topic.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ProduceTopicResponse {
-    /// The topic, as the request named it.
+    /// The topic, as identified in the request.
     pub topic: TopicRef,
-    /// The answers for its partitions.
+    /// The responses for its partitions.
     pub partitions: Vec<ProducePartitionResponse>,
 }
 
-/// The answer for one partition.
+/// The response for one partition.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ProducePartitionResponse {
     /// The partition.
     pub index: PartitionIndex,
-    /// What went wrong, or [`ErrorCode::None`].
+    /// The partition's error, or [`ErrorCode::None`].
     pub error_code: ErrorCode,
-    /// The offset that the first record got; −1 with an error.
+    /// The offset assigned to the first record; −1 with an error.
     pub base_offset: Offset,
     /// The broker's time under `LogAppendTime`, otherwise −1.
     pub log_append_time: TimestampMs,
-    /// The log's first offset; −1 with an error. Left out before version 5.
+    /// The log start offset; −1 with an error. Omitted before version 5.
     pub log_start_offset: Offset,
-    /// The records at fault, where single records are (KIP-467); left out before version 8.
+    /// The individual records that caused the error, if any (KIP-467); omitted before version 8.
     pub record_errors: Vec<RecordError>,
-    /// The error in words; left out before version 8.
+    /// The error message; omitted before version 8.
     pub error_message: Option<String>,
-    /// The leader to go to instead, with `NOT_LEADER_OR_FOLLOWER`; left out before version 10.
+    /// The current leader, sent with `NOT_LEADER_OR_FOLLOWER`; omitted before version 10.
     pub current_leader: Option<LeaderIdAndEpoch>,
 }
 
-/// One record that was refused, and the batch with it.
+/// A record that caused its batch to be rejected.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RecordError {
-    /// The record, counted from the first of its batch.
+    /// The record's index in its batch.
     pub batch_index: i32,
-    /// Why.
+    /// The error message.
     pub message: Option<String>,
 }
 
 impl ProducePartitionResponse {
-    /// An answer that says what went wrong, and nothing else.
+    /// Creates a response that contains only an error code.
     pub const fn error(index: PartitionIndex, error_code: ErrorCode) -> Self {
         Self {
             index,
@@ -74,11 +74,11 @@ impl ProducePartitionResponse {
     }
 }
 
-/// What a partition takes in a response without words: enough for most responses to be written without growing.
+/// The estimated encoded size of a partition without error messages. Most responses fit without reallocation.
 const PARTITION_BYTES: usize = 48;
 
 impl ProduceResponse {
-    /// The whole frame, its length included.
+    /// Encodes the frame, including its size prefix.
     pub fn encode_frame(&self, correlation_id: i32, version: i16) -> Result<Bytes, FrameError> {
         let name = <messages::ProduceResponse as Message>::NAME;
         let encode = || {

@@ -1,23 +1,24 @@
-//! The batches in a stretch of log, one after another.
+//! Iterates over the batches in a slice of a log.
 
 use super::{BatchError, BatchHeader};
 
-/// One batch where it lies in a stretch of log.
+/// One batch, borrowed from a slice of a log.
 #[derive(Clone, Copy, Debug)]
 pub struct Batch<'a> {
     /// Its header. The CRC has not been checked.
     pub header: BatchHeader,
-    /// All of it, header and records: `header.size_bytes` bytes.
+    /// The whole batch, including the header: `header.size_bytes` bytes.
     pub bytes: &'a [u8],
-    /// Where it begins in the stretch.
+    /// The batch's position in the slice.
     pub position: usize,
 }
 
-/// Walks the batches of a stretch of log that begins with a batch.
+/// Iterates over the batches in a log slice that starts at a batch boundary.
 ///
-/// It ends without an error where less than a whole batch is left: a fetch may cut its last batch, and a crash may
-/// tear the last write. [`BatchIter::position`] then says where the whole batches end. Bytes that cannot be a batch
-/// are an error, after which it ends. Every item takes at least a header, so it always comes to an end.
+/// A partial batch at the end stops the iteration without an error, because a fetch may truncate its last batch and a
+/// crash may tear the last write. [`BatchIter::position`] then returns the end of the last complete batch. An invalid
+/// header yields one error and ends the iteration. Every item consumes at least a header, so the iteration always
+/// terminates.
 #[derive(Clone, Debug)]
 pub struct BatchIter<'a> {
     bytes: &'a [u8],
@@ -26,17 +27,17 @@ pub struct BatchIter<'a> {
 }
 
 impl<'a> BatchIter<'a> {
-    /// Starts at the front of `bytes`.
+    /// Creates an iterator at the start of `bytes`.
     pub const fn new(bytes: &'a [u8]) -> Self {
         Self { bytes, position: 0, failed: false }
     }
 
-    /// The end of the last batch that was returned, from the front of the stretch.
+    /// The position in the slice at which the last returned batch ends.
     pub const fn position(&self) -> usize {
         self.position
     }
 
-    /// Bytes that have not been returned as a batch; after the end: the torn tail.
+    /// The number of bytes not yet returned. After the iteration ends, this is the size of the torn tail.
     pub fn remaining_bytes(&self) -> usize {
         self.bytes.len().saturating_sub(self.position)
     }

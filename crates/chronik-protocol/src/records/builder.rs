@@ -1,4 +1,4 @@
-//! Writing v2 batches: for compaction, for the broker's own records, and for clients.
+//! Builds v2 record batches, for compaction, the broker's internal records and clients.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use chronik_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
@@ -12,22 +12,23 @@ use super::{
     TimestampType,
 };
 
-/// Beyond this size, the records of a compressed batch are compressed as they are appended: a batch of 1 MB can hold 100 MB of them.
-/// Smaller batches are compressed as a whole, so that their zstd frame declares its size, which some clients need.
+/// Above this size, a compressed batch is compressed as records are appended: a 1 MB batch can hold 100 MB of records.
+/// Smaller batches are compressed in one pass, so that their zstd frame declares its content size, which some clients
+/// need.
 const STREAM_FROM_BYTES: usize = 4 * 1024 * 1024;
 
-/// What holds for a batch as a whole.
+/// The batch-level settings for a [`BatchBuilder`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchOptions {
-    /// Offset of the first record, or an earlier one where compaction has removed the first.
+    /// Offset of the first record, or an earlier offset if compaction removed the first record.
     pub base_offset: Offset,
-    /// Epoch of the leader that appends it; −1 until a broker stamps it.
+    /// Epoch of the leader that appends the batch; −1 until a broker sets it.
     pub partition_leader_epoch: LeaderEpoch,
     /// The codec.
     pub compression: Compression,
     /// The codec's level; `None` takes its default.
     pub compression_level: Option<i32>,
-    /// The broker's time for all records, which makes the batch `LogAppendTime`; `None` keeps each record's own.
+    /// If set, the batch uses `LogAppendTime` with this timestamp. Otherwise each record keeps its own timestamp.
     pub log_append_time: Option<TimestampMs>,
     /// The producer, or −1.
     pub producer_id: ProducerId,
@@ -39,7 +40,7 @@ pub struct BatchOptions {
     pub is_transactional: bool,
     /// Whether it holds control records.
     pub is_control: bool,
-    /// When the tombstones and markers inside may go (KIP-534); takes the place of the base timestamp.
+    /// The time after which the batch's tombstones and markers may be deleted (KIP-534). Replaces the base timestamp.
     pub delete_horizon: Option<TimestampMs>,
 }
 
@@ -62,7 +63,7 @@ impl Default for BatchOptions {
 }
 
 impl BatchOptions {
-    /// The options that write a batch like the one with this header, so that compaction can keep what it keeps.
+    /// Returns the options that reproduce `header`. Compaction uses them to rewrite a batch with the retained records.
     pub fn like(header: &BatchHeader) -> Self {
         let attributes = header.attributes;
         Self {
@@ -95,36 +96,36 @@ impl BatchOptions {
     }
 }
 
-/// Why a record or a batch was not written.
+/// An error in appending a record or finishing a batch.
 #[derive(Debug, thiserror::Error)]
 pub enum BuildError {
-    /// Offsets in a batch increase.
-    #[error("offset {offset} does not follow {last}")]
+    /// Offsets in a batch must increase.
+    #[error("offset {offset} is out of order after offset {last}")]
     OffsetOrder {
-        /// The offset that was to be appended.
+        /// The rejected offset.
         offset: Offset,
         /// The last offset of the batch so far, or its base offset.
         last: Offset,
     },
-    /// The offset is too far from the base offset for the 32 bits that hold the distance.
+    /// The offset delta does not fit in 32 bits.
     #[error("offset {offset} is more than 2147483647 away from base offset {base_offset}")]
     OffsetRange {
-        /// The offset that was to be appended.
+        /// The rejected offset.
         offset: Offset,
         /// The base offset of the batch.
         base_offset: Offset,
     },
-    /// Timestamps are −1 or more.
-    #[error("timestamp {0} is neither −1 nor a time")]
+    /// Timestamps must be at least −1.
+    #[error("invalid timestamp {0}: it must be at least -1")]
     Timestamp(TimestampMs),
-    /// A length does not fit its 32 bits.
-    #[error("the batch is larger than the format can hold")]
+    /// A length does not fit in 32 bits.
+    #[error("the batch exceeds the maximum size of the record format")]
     TooLarge,
-    /// A batch has at least one record. See [`empty_batch`] for the exception.
+    /// A batch needs at least one record. See [`empty_batch`] for the exception.
     #[error("the batch has no records")]
     Empty,
     /// The records could not be compressed.
-    #[error("the records could not be compressed")]
+    #[error("cannot compress the records")]
     Compress(#[from] CompressError),
 }
 
@@ -132,9 +133,9 @@ pub enum BuildError {
 #[derive(Debug)]
 pub struct BatchBuilder {
     options: BatchOptions,
-    /// Room for the header, then the records, not compressed yet.
+    /// Space for the header, followed by the records that are not compressed yet.
     out: BytesMut,
-    /// Has the earlier records of a large compressed batch.
+    /// Holds the already compressed records of a large batch.
     encoder: Option<Encoder>,
     /// The uncompressed size of those records.
     streamed_bytes: usize,
@@ -145,12 +146,12 @@ pub struct BatchBuilder {
 }
 
 impl BatchBuilder {
-    /// An empty batch.
+    /// Creates an empty batch.
     pub fn new(options: BatchOptions) -> Self {
         Self::with_capacity(options, 0)
     }
 
-    /// An empty batch with room for `records_bytes` bytes of records.
+    /// Creates an empty batch with capacity for `records_bytes` bytes of records.
     pub fn with_capacity(options: BatchOptions, records_bytes: usize) -> Self {
         let mut out = BytesMut::with_capacity(BATCH_HEADER_BYTES.saturating_add(records_bytes));
         out.put_bytes(0, BATCH_HEADER_BYTES);
@@ -166,12 +167,12 @@ impl BatchBuilder {
         }
     }
 
-    /// Records so far.
+    /// The number of records appended.
     pub const fn record_count(&self) -> i32 {
         self.record_count
     }
 
-    /// Bytes so far, header and all, before compression.
+    /// The current uncompressed size, including the header.
     pub fn uncompressed_bytes(&self) -> usize {
         self.out.len().saturating_add(self.streamed_bytes)
     }
@@ -192,7 +193,7 @@ impl BatchBuilder {
         self.append_at(self.next_offset(), timestamp, key, value, headers)
     }
 
-    /// Appends a record at an offset beyond the last.
+    /// Appends a record at `offset`, which must be greater than the last offset.
     pub fn append_at(
         &mut self,
         offset: Offset,
@@ -209,7 +210,7 @@ impl BatchBuilder {
         self.append_encoded(offset, timestamp, key, value, headers.len(), &encoded)
     }
 
-    /// Appends a record that was read from another batch, at its own offset, headers as they were.
+    /// Appends a record from another batch, preserving its offset and encoded headers.
     pub fn append_record(&mut self, record: &Record<'_>) -> Result<(), BuildError> {
         let headers = record.headers;
         self.append_encoded(
@@ -222,7 +223,7 @@ impl BatchBuilder {
         )
     }
 
-    /// Appends the marker that ends a transaction. The options must say control and transactional.
+    /// Appends a transaction marker. The options must set `is_control` and `is_transactional`.
     pub fn append_marker(&mut self, timestamp: TimestampMs, marker: EndTxnMarker) -> Result<(), BuildError> {
         let (key, value) = (ControlType::to_key(marker.control_type), marker.to_value());
         self.append(timestamp, Some(&key), Some(&value), &[])
@@ -307,7 +308,7 @@ impl BatchBuilder {
         Ok(())
     }
 
-    /// The distance of `offset` from the base offset, if it may come next.
+    /// Checks that `offset` may be appended next, and returns its delta from the base offset.
     fn offset_delta(&self, offset: Offset) -> Result<i32, BuildError> {
         let base_offset = self.options.base_offset;
         if let Some(last) = self.last_offset.filter(|&last| offset <= last) {
@@ -322,14 +323,14 @@ impl BatchBuilder {
             .ok_or(BuildError::OffsetRange { offset, base_offset })
     }
 
-    /// Writes the header and gives the batch, its last offset that of the last record.
+    /// Writes the header and returns the batch. The batch's last offset is that of its last record.
     pub fn finish(self) -> Result<BytesMut, BuildError> {
         let last_offset = self.last_offset.ok_or(BuildError::Empty)?;
         self.finish_at(last_offset)
     }
 
-    /// Like [`BatchBuilder::finish`] with a last offset at or beyond the last record. Compaction keeps the one of the
-    /// batch that it copies: the producer's last sequence number is computed from it.
+    /// Like [`BatchBuilder::finish`], with a last offset at or after the last record. Compaction preserves the last
+    /// offset of the original batch, because the producer's last sequence number is computed from it.
     pub fn finish_at(mut self, last_offset: Offset) -> Result<BytesMut, BuildError> {
         let last = self.last_offset.ok_or(BuildError::Empty)?;
         if last_offset < last {
@@ -371,8 +372,8 @@ impl BatchBuilder {
     }
 }
 
-/// A batch without records in the place of one whose records are all gone. It keeps the offsets and the producer's
-/// state, so that a producer can go on where it was; compaction writes one for a producer's last batch.
+/// Builds an empty batch to replace one whose records were all removed. It preserves the offsets and producer state, so
+/// that the producer can continue its sequence. Compaction writes one for a producer's last batch.
 pub fn empty_batch(original: &BatchHeader) -> BytesMut {
     let kept = BatchAttributes::LOG_APPEND_TIME | BatchAttributes::TRANSACTIONAL | BatchAttributes::CONTROL;
     let header = BatchHeader {

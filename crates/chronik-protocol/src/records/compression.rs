@@ -1,7 +1,7 @@
-//! Compressing and decompressing the records of a batch, as Kafka's clients write and read them.
+//! Compresses and decompresses a batch's records in the formats that Kafka's clients use.
 //!
-//! Nothing here trusts a length that the compressed bytes declare: output grows as it is really produced, and every
-//! reader stops at the limit that its caller names, so a decompression bomb is an error and not an allocation.
+//! Lengths declared in compressed data are never trusted. Output buffers grow only as data is produced, and every
+//! reader stops at its caller's limit. A decompression bomb therefore causes an error instead of a large allocation.
 
 use std::io::{self, Read, Write};
 
@@ -11,22 +11,22 @@ use super::snappy::{self, SnappyReader};
 use super::zstd::ZstdReader;
 use super::{BatchError, Compression};
 
-/// Decompressed bytes are asked for in pieces of this size.
+/// Data is decompressed in chunks of this size.
 pub(super) const CHUNK_BYTES: usize = 16 * 1024;
 
-/// The levels of one codec, as `compression.gzip.level` and its like take them (KIP-390).
+/// The valid levels of one codec, for `compression.gzip.level` and similar settings (KIP-390).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CompressionLevels {
     /// The lowest level.
     pub min: i32,
     /// The highest level.
     pub max: i32,
-    /// The level when none is named. For gzip this is −1, which lies below `min` and is allowed.
+    /// The default level. For gzip this is −1, which is valid although it is below `min`.
     pub default: i32,
 }
 
 impl Compression {
-    /// The levels of this codec, `None` where it has none.
+    /// Returns this codec's levels, or `None` if it has none.
     pub const fn levels(self) -> Option<CompressionLevels> {
         match self {
             Self::None | Self::Snappy => None,
@@ -47,7 +47,7 @@ impl Compression {
         }
     }
 
-    /// The codec of a name in `compression.type`; `producer` and `uncompressed` are for whoever reads that config.
+    /// Parses a codec name from `compression.type`. The caller handles the values `producer` and `uncompressed`.
     pub fn from_name(name: &str) -> Option<Self> {
         [Self::None, Self::Gzip, Self::Snappy, Self::Lz4, Self::Zstd]
             .into_iter()
@@ -56,13 +56,13 @@ impl Compression {
 }
 
 impl CompressionLevels {
-    /// Whether `level` can be asked for.
+    /// Whether `level` is valid.
     pub const fn allows(self, level: i32) -> bool {
         (self.min <= level && level <= self.max) || level == self.default
     }
 }
 
-/// Why records were not compressed.
+/// A compression error.
 #[derive(Debug, thiserror::Error)]
 pub enum CompressError {
     /// The codec has no such level.
@@ -70,24 +70,24 @@ pub enum CompressError {
     Level {
         /// The codec.
         codec: Compression,
-        /// The level that was asked for.
+        /// The requested level.
         level: i32,
     },
     /// The codec failed.
-    #[error("compressing with {} failed", codec.name())]
+    #[error("{} compression failed", codec.name())]
     Codec {
         /// The codec.
         codec: Compression,
-        /// What it said.
+        /// The codec's error.
         #[source]
         source: io::Error,
     },
 }
 
-/// Appends `input`, compressed, to `out`.
+/// Compresses `input` and appends the result to `out`.
 ///
-/// `level` is one of [`Compression::levels`]; `None` takes the default. lz4 has one speed here: its levels are
-/// accepted and make no difference.
+/// `level` is one of [`Compression::levels`], or `None` for the default. The lz4 encoder has a single level: valid
+/// levels are accepted but have no effect.
 pub fn compress(
     codec: Compression,
     level: Option<i32>,
@@ -119,7 +119,7 @@ fn gzip(level: i32, input: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
     encoder.finish().map(drop)
 }
 
-/// The level as the encoder takes it; −1 is its own default.
+/// Converts a gzip level to flate2's type. −1 selects flate2's default.
 pub(super) fn gzip_level(level: Option<i32>) -> flate2::Compression {
     let level = level.and_then(|level| u32::try_from(level).ok());
     level.map_or_else(flate2::Compression::default, flate2::Compression::new)
@@ -131,9 +131,9 @@ fn lz4(input: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
     encoder.finish().map(drop).map_err(io::Error::other)
 }
 
-/// An encoder of frames as Kafka's own.
+/// Creates an LZ4 encoder with Kafka's frame settings.
 pub(super) fn lz4_encoder<W: Write>(out: W) -> lz4_flex::frame::FrameEncoder<W> {
-    // Kafka's reader refuses blocks that depend on each other; 64 KiB is the block that its writer uses.
+    // Kafka's reader rejects linked blocks, and its writer uses 64 KiB blocks.
     let frame = lz4_flex::frame::FrameInfo::new()
         .block_mode(lz4_flex::frame::BlockMode::Independent)
         .block_size(lz4_flex::frame::BlockSize::Max64KB);
@@ -147,7 +147,7 @@ fn zstd(level: i32, input: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
     encoder.finish().map(drop)
 }
 
-/// Decompresses `input` whole. More than `bytes_max` bytes of output are [`BatchError::Inflated`].
+/// Decompresses all of `input`. Returns [`BatchError::Inflated`] if the output exceeds `bytes_max`.
 pub fn decompress(codec: Compression, input: &[u8], bytes_max: usize) -> Result<Vec<u8>, BatchError> {
     let mut stream = Inflate::stored(codec, input, bytes_max)?;
     let mut out = Vec::new();
@@ -155,10 +155,10 @@ pub fn decompress(codec: Compression, input: &[u8], bytes_max: usize) -> Result<
     Ok(out)
 }
 
-/// A decompressed stream that is produced piece by piece, up to a limit.
+/// A streaming decompressor with a limit on its output.
 pub(super) struct Inflate<'a> {
     reader: Reader<'a>,
-    /// What may still be produced.
+    /// The remaining output allowance.
     bytes_left: usize,
     bytes_max: usize,
 }
@@ -172,12 +172,12 @@ enum Reader<'a> {
 }
 
 impl<'a> Inflate<'a> {
-    /// Of a batch in a log.
+    /// Creates a decompressor for a batch that is already in a log.
     pub(super) fn stored(codec: Compression, input: &'a [u8], bytes_max: usize) -> Result<Self, BatchError> {
         Self::new(codec, input, bytes_max, Lz4Source::Stored)
     }
 
-    /// Of a batch that a client has sent: only what Kafka's consumers read is no error.
+    /// Creates a decompressor for a batch from a producer. It accepts only streams that Kafka's consumers can read.
     pub(super) fn produced(
         codec: Compression,
         input: &'a [u8],
@@ -202,26 +202,26 @@ impl<'a> Inflate<'a> {
         Ok(Self { reader, bytes_left: bytes_max, bytes_max })
     }
 
-    /// Whether anything may follow what has been read, of which Kafka's readers take no notice.
-    pub(super) const fn may_end_anywhere(&self) -> bool {
+    /// Whether Kafka's readers ignore trailing data after the last record for this codec.
+    pub(super) const fn ignores_trailing_data(&self) -> bool {
         matches!(self.reader, Reader::Lz4(_))
     }
 
-    /// Appends up to `wanted_bytes` more bytes to `out`, at least one unless the stream has ended, and says how many.
+    /// Appends up to `wanted_bytes` bytes to `out` and returns the count, which is 0 only at the end of the stream.
     pub(super) fn read_chunk(&mut self, out: &mut Vec<u8>, wanted_bytes: usize) -> Result<usize, BatchError> {
-        // One byte beyond the limit is asked for, so that a stream that ends at the limit is told from one beyond.
-        let room = wanted_bytes.min(self.bytes_left.saturating_add(1));
+        // Request one byte more than the limit, to distinguish a stream that ends at the limit from a longer one.
+        let capacity = wanted_bytes.min(self.bytes_left.saturating_add(1));
         let before = out.len();
-        out.resize(before.saturating_add(room), 0);
+        out.resize(before.saturating_add(capacity), 0);
         let read = self.read(out.get_mut(before..).unwrap_or_default());
         out.truncate(before.saturating_add(*read.as_ref().unwrap_or(&0)));
         read
     }
 
-    /// Fills the front of `target`, with one byte at least unless the stream has ended, and says how many.
+    /// Reads into `target` and returns the number of bytes, which is 0 only at the end of the stream.
     pub(super) fn read(&mut self, target: &mut [u8]) -> Result<usize, BatchError> {
         let read = match &mut self.reader {
-            Reader::Plain(rest) => read_some(rest, target, "it cannot be read"),
+            Reader::Plain(rest) => read_some(rest, target, "the data is unreadable"),
             Reader::Gzip(reader) => reader.read(target),
             Reader::Snappy(reader) => reader.read(target),
             Reader::Lz4(reader) => reader.read(target),
@@ -247,14 +247,14 @@ mod tests {
     const CODECS: [Compression; 5] =
         [Compression::None, Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd];
 
-    fn packed(codec: Compression, level: Option<i32>, input: &[u8]) -> Vec<u8> {
+    fn compressed(codec: Compression, level: Option<i32>, input: &[u8]) -> Vec<u8> {
         let mut out = Vec::new();
         compress(codec, level, input, &mut out).unwrap();
         out
     }
 
     #[test]
-    fn every_codec_gives_back_what_it_took() {
+    fn every_codec_round_trips() {
         let mut noise = Vec::new();
         let mut state = 7_u64;
         for _ in 0..100_000 {
@@ -264,17 +264,17 @@ mod tests {
         let inputs: [&[u8]; 4] = [b"", b"x", &vec![b'a'; 200_000], &noise];
         for codec in CODECS {
             for input in inputs {
-                let bytes = packed(codec, None, input);
+                let bytes = compressed(codec, None, input);
                 assert_eq!(decompress(codec, &bytes, input.len()).unwrap(), input, "{codec:?}");
             }
         }
     }
 
     #[test]
-    fn a_bomb_is_an_error() {
+    fn decompression_bomb_is_rejected() {
         let zeros = vec![0; 4 * 1024 * 1024];
         for codec in CODECS {
-            let bytes = packed(codec, None, &zeros);
+            let bytes = compressed(codec, None, &zeros);
             assert_eq!(decompress(codec, &bytes, zeros.len()).unwrap().len(), zeros.len());
             for bytes_max in [0, 1, CHUNK_BYTES, zeros.len() - 1] {
                 let error = decompress(codec, &bytes, bytes_max).unwrap_err();
@@ -284,34 +284,34 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_stream_is_an_error() {
+    fn truncated_stream_is_rejected() {
         let input: Vec<u8> = (0..600_u32).flat_map(u32::to_be_bytes).collect();
         for codec in CODECS {
             if codec == Compression::None {
                 continue;
             }
-            let bytes = packed(codec, None, &input);
+            let bytes = compressed(codec, None, &input);
             for cut in 1..bytes.len() {
-                // A snappy stream says nowhere how long it is, so a cut between two blocks cannot be seen.
+                // A snappy stream has no total length, so truncation at a block boundary is undetectable.
                 let result = decompress(codec, &bytes[..cut], input.len());
                 if codec == Compression::Snappy {
                     assert!(result.is_err() || result.unwrap().len() < input.len());
                 } else {
-                    assert!(result.is_err(), "{codec:?} cut at {cut} of {}", bytes.len());
+                    assert!(result.is_err(), "{codec:?} truncated at {cut} of {}", bytes.len());
                 }
             }
         }
     }
 
     #[test]
-    fn levels_are_those_of_kafka() {
+    fn levels_match_kafka() {
         for codec in CODECS {
             let Some(levels) = codec.levels() else {
                 assert!(compress(codec, Some(1), b"abc", &mut Vec::new()).is_err());
                 continue;
             };
             for level in [levels.min, levels.default, levels.max] {
-                let bytes = packed(codec, Some(level), b"abcabcabcabcabcabc");
+                let bytes = compressed(codec, Some(level), b"abcabcabcabcabcabc");
                 assert_eq!(decompress(codec, &bytes, 18).unwrap(), b"abcabcabcabcabcabc");
             }
             for level in [levels.min - 1, levels.max + 1].into_iter().filter(|&level| level != levels.default)

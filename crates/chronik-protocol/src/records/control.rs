@@ -1,26 +1,26 @@
-//! Control records: what a broker writes into a log about a transaction.
+//! Control records, which a broker writes to a log to end a transaction.
 //!
-//! The key is a version and a type, the value of an end marker a version and the coordinator's epoch (KIP-98).
-//! Readers take a version above the one they know as the one they know, and ignore types that they do not know.
+//! The key holds a version and a type. The value of a transaction marker holds a version and the coordinator epoch
+//! (KIP-98). Readers parse a newer version as the latest one they know, and ignore unknown types.
 
 use super::{BatchError, Record};
 
 const KEY_VERSION: i16 = 0;
 const END_TXN_VERSION: i16 = 0;
 
-/// How a transaction ended.
+/// The type of a control record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ControlType {
-    /// Its records are to be ignored by consumers that read committed.
+    /// The transaction was aborted; `read_committed` consumers skip its records.
     Abort,
-    /// Its records are visible.
+    /// The transaction was committed; its records are visible.
     Commit,
-    /// Something that only a metadata quorum of Kafka's writes, or that is newer than this code.
+    /// A type that only Kafka's metadata quorum writes, or an unknown newer type.
     Other(i16),
 }
 
 impl ControlType {
-    /// The number on the wire.
+    /// The type's code on the wire.
     pub const fn code(self) -> i16 {
         match self {
             Self::Abort => 0,
@@ -29,7 +29,7 @@ impl ControlType {
         }
     }
 
-    /// The type that the key of a control record names.
+    /// Parses the type from a control record's key.
     pub fn from_key(key: &[u8]) -> Result<Self, BatchError> {
         let Some((&version, rest)) = key.split_first_chunk::<2>() else {
             return Err(BatchError::Inconsistent("the key of a control record is too short"));
@@ -47,7 +47,7 @@ impl ControlType {
         })
     }
 
-    /// The key of a control record of this type.
+    /// Encodes the key of a control record of this type.
     pub fn to_key(self) -> [u8; 4] {
         let ([v0, v1], [c0, c1]) = (KEY_VERSION.to_be_bytes(), self.code().to_be_bytes());
         [v0, v1, c0, c1]
@@ -59,12 +59,12 @@ impl ControlType {
 pub struct EndTxnMarker {
     /// [`ControlType::Commit`] or [`ControlType::Abort`].
     pub control_type: ControlType,
-    /// Epoch of the transaction coordinator that wrote it; an older one is fenced by it.
+    /// Epoch of the transaction coordinator that wrote the marker. It fences coordinators with older epochs.
     pub coordinator_epoch: i32,
 }
 
 impl EndTxnMarker {
-    /// Reads the marker in a record of a control batch; `None` for control records of other types.
+    /// Parses the marker from a record of a control batch. Returns `None` for other control record types.
     pub fn from_record(record: &Record<'_>) -> Result<Option<Self>, BatchError> {
         let control_type = ControlType::from_key(record.key.unwrap_or_default())?;
         if matches!(control_type, ControlType::Other(_)) {
@@ -72,18 +72,18 @@ impl EndTxnMarker {
         }
         let value = record.value.unwrap_or_default();
         let Some((&version, rest)) = value.split_first_chunk::<2>() else {
-            return Err(BatchError::Inconsistent("the value of an end marker is too short"));
+            return Err(BatchError::Inconsistent("the value of a transaction marker is too short"));
         };
         let Some(&coordinator_epoch) = rest.first_chunk::<4>() else {
-            return Err(BatchError::Inconsistent("the value of an end marker is too short"));
+            return Err(BatchError::Inconsistent("the value of a transaction marker is too short"));
         };
         if i16::from_be_bytes(version) < 0 {
-            return Err(BatchError::Inconsistent("the value of an end marker has a negative version"));
+            return Err(BatchError::Inconsistent("the value of a transaction marker has a negative version"));
         }
         Ok(Some(Self { control_type, coordinator_epoch: i32::from_be_bytes(coordinator_epoch) }))
     }
 
-    /// The value of the marker's record; its key is [`ControlType::to_key`].
+    /// Encodes the marker's record value. [`ControlType::to_key`] encodes the key.
     pub fn to_value(self) -> [u8; 6] {
         let ([v0, v1], [e0, e1, e2, e3]) =
             (END_TXN_VERSION.to_be_bytes(), self.coordinator_epoch.to_be_bytes());
@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_go_there_and_back() {
+    fn keys_round_trip() {
         for code in [-1, 0, 1, 2, 6, i16::MAX] {
             let control_type = ControlType::from_key(&ControlType::Other(code).to_key()).unwrap();
             assert_eq!(control_type.code(), code);
@@ -105,7 +105,7 @@ mod tests {
         assert!(ControlType::from_key(&[0, 0, 0]).is_err());
         assert!(ControlType::from_key(&[]).is_err());
         assert!(ControlType::from_key(&[0xff, 0xff, 0, 0]).is_err());
-        // A later version may append fields and must not take any away.
+        // A later version may append fields, but must not remove any.
         assert_eq!(ControlType::from_key(&[0, 1, 0, 1, 9]), Ok(ControlType::Commit));
     }
 }

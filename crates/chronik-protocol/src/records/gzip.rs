@@ -1,7 +1,7 @@
-//! Reading gzip members as Java's `GZIPInputStream` reads them, by which Kafka's consumers do.
+//! Decompresses gzip with the same rules as Java's `GZIPInputStream`, which Kafka's consumers use.
 //!
-//! Members may follow each other. What follows the last one and is no member is passed over, and so are up to 18 bytes
-//! whatever they are: no member is as short as that.
+//! Members may be concatenated. Trailing data that is not a member is ignored. So is any trailing data of up to 18
+//! bytes, which is too short to be a member.
 
 use flate2::{Crc, Decompress, FlushDecompress, Status};
 
@@ -13,46 +13,46 @@ const HAS_HEADER_CHECKSUM: u8 = 2;
 const HAS_EXTRA: u8 = 4;
 const HAS_NAME: u8 = 8;
 const HAS_COMMENT: u8 = 16;
-/// What is passed over behind a member without a look.
+/// Trailing data up to this length is ignored without being parsed.
 const IGNORED_BYTES: usize = 18;
 
-const CORRUPT: BatchError = BatchError::Decompression("the gzip stream is corrupt or cut short");
+const CORRUPT: BatchError = BatchError::Decompression("the gzip stream is corrupt or truncated");
 
-/// Reads one member after another.
+/// Decompresses concatenated gzip members.
 pub(super) struct GzipReader<'a> {
     rest: &'a [u8],
     inflater: Decompress,
-    /// Of what the member has given so far.
+    /// The CRC of the current member's output so far.
     checksum: Crc,
     has_ended: bool,
 }
 
 impl<'a> GzipReader<'a> {
     pub(super) fn new(input: &'a [u8]) -> Result<Self, BatchError> {
-        let rest = behind_header(input).ok_or(CORRUPT)?;
+        let rest = skip_header(input).ok_or(CORRUPT)?;
         Ok(Self { rest, inflater: Decompress::new(false), checksum: Crc::new(), has_ended: false })
     }
 
-    /// Fills the front of `target`; 0 only at the end of the last member.
+    /// Reads into `target`. Returns 0 only at the end of the last member.
     pub(super) fn read(&mut self, target: &mut [u8]) -> Result<usize, BatchError> {
-        // Each round either gives bytes or takes some of the input, so the loop ends.
+        // Each iteration produces output or consumes input, so the loop terminates.
         while !self.has_ended && !target.is_empty() {
-            let (taken, given) = (self.inflater.total_in(), self.inflater.total_out());
+            let (consumed, produced) = (self.inflater.total_in(), self.inflater.total_out());
             let status = self.inflater.decompress(self.rest, target, FlushDecompress::None);
             let status = status.map_err(|_| CORRUPT)?;
-            let taken =
-                usize::try_from(self.inflater.total_in().saturating_sub(taken)).map_err(|_| CORRUPT)?;
-            let given =
-                usize::try_from(self.inflater.total_out().saturating_sub(given)).map_err(|_| CORRUPT)?;
-            self.rest = self.rest.get(taken..).ok_or(CORRUPT)?;
-            self.checksum.update(target.get(..given).ok_or(CORRUPT)?);
+            let consumed =
+                usize::try_from(self.inflater.total_in().saturating_sub(consumed)).map_err(|_| CORRUPT)?;
+            let produced =
+                usize::try_from(self.inflater.total_out().saturating_sub(produced)).map_err(|_| CORRUPT)?;
+            self.rest = self.rest.get(consumed..).ok_or(CORRUPT)?;
+            self.checksum.update(target.get(..produced).ok_or(CORRUPT)?);
             if status == Status::StreamEnd {
                 self.end_member()?;
-            } else if taken == 0 && given == 0 {
+            } else if consumed == 0 && produced == 0 {
                 return Err(CORRUPT);
             }
-            if given > 0 {
-                return Ok(given);
+            if produced > 0 {
+                return Ok(produced);
             }
         }
         Ok(0)
@@ -65,7 +65,7 @@ impl<'a> GzipReader<'a> {
         if (u32::from_le_bytes(checksum), u32::from_le_bytes(length)) != found {
             return Err(BatchError::Decompression("the gzip stream has a wrong checksum or length"));
         }
-        match behind_header(rest).filter(|_| IGNORED_BYTES < rest.len()) {
+        match skip_header(rest).filter(|_| IGNORED_BYTES < rest.len()) {
             Some(rest) => {
                 self.rest = rest;
                 self.inflater.reset(false);
@@ -77,8 +77,8 @@ impl<'a> GzipReader<'a> {
     }
 }
 
-/// What follows the header of a member, if there is one.
-fn behind_header(member: &[u8]) -> Option<&[u8]> {
+/// Returns the bytes after a member's header, or `None` if the header is invalid.
+fn skip_header(member: &[u8]) -> Option<&[u8]> {
     let (&[magic_0, magic_1, method, flags, ..], mut rest) = member.split_first_chunk::<10>()?;
     if [magic_0, magic_1] != MAGIC || method != DEFLATE {
         return None;

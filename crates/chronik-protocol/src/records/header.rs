@@ -1,26 +1,40 @@
-//! The 61-byte header of a v2 record batch, read and patched where it lies.
+//! The 61-byte header of a v2 record batch, parsed and patched in place.
 //!
-//! Layout (KIP-98): base offset 0..8, batch length 8..12 (what follows it), partition leader epoch 12..16,
-//! magic 16, CRC-32C 17..21 over everything from 21, attributes 21..23, last offset delta 23..27, base
-//! timestamp 27..35, max timestamp 35..43, producer id 43..51, producer epoch 51..53, base sequence 53..57,
-//! record count 57..61. Base offset and leader epoch lie before the CRC's range, so a broker stamps them
-//! without touching the rest.
+//! The layout is defined by KIP-98:
+//!
+//! | Bytes | Field |
+//! |---|---|
+//! | 0..8 | base offset |
+//! | 8..12 | batch length, counting the bytes after this field |
+//! | 12..16 | partition leader epoch |
+//! | 16 | magic |
+//! | 17..21 | CRC-32C of everything from byte 21 |
+//! | 21..23 | attributes |
+//! | 23..27 | last offset delta |
+//! | 27..35 | base timestamp |
+//! | 35..43 | max timestamp |
+//! | 43..51 | producer id |
+//! | 51..53 | producer epoch |
+//! | 53..57 | base sequence |
+//! | 57..61 | record count |
+//!
+//! The CRC does not cover the base offset or leader epoch, so a broker can set them without recomputing it.
 
 use chronik_types::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
 
 /// The length of a v2 batch header, in bytes.
 pub const BATCH_HEADER_BYTES: usize = 61;
-/// The bytes of a batch that its own length field does not count: base offset and the length itself.
+/// The bytes that a batch's length field excludes: the base offset and the length field itself.
 pub const LOG_OVERHEAD_BYTES: usize = 12;
-/// Where the bytes of a batch begin that its CRC covers.
+/// The position of the first byte that a batch's CRC covers.
 pub const CRC_COVERS_FROM: usize = 21;
-/// The only magic that is written; older ones cannot be produced any more (KIP-724).
+/// The only magic value that is written. Producing older formats is no longer supported (KIP-724).
 pub const MAGIC_V2: i8 = 2;
 
 /// How the records of a batch are compressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[repr(u8)]
-#[expect(missing_docs, reason = "the names are the codecs' own")]
+#[expect(missing_docs, reason = "the variants are named after the codecs")]
 pub enum Compression {
     None = 0,
     Gzip = 1,
@@ -29,12 +43,12 @@ pub enum Compression {
     Zstd = 4,
 }
 
-/// Who set the timestamps of a batch.
+/// The source of a batch's timestamps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum TimestampType {
-    /// The producer.
+    /// Set by the producer.
     CreateTime,
-    /// The broker, when it appended the batch; then every record has the batch's max timestamp.
+    /// Set by the broker on append. Every record then has the batch's max timestamp.
     LogAppendTime,
 }
 
@@ -44,16 +58,16 @@ pub struct BatchAttributes(pub i16);
 
 impl BatchAttributes {
     const COMPRESSION_MASK: i16 = 0x07;
-    /// Set when the timestamps are the broker's.
+    /// Set if the timestamp type is `LogAppendTime`.
     pub const LOG_APPEND_TIME: i16 = 0x08;
-    /// Set on a batch of a transaction.
+    /// Set on a transactional batch.
     pub const TRANSACTIONAL: i16 = 0x10;
     /// Set on a batch of control records.
     pub const CONTROL: i16 = 0x20;
-    /// Set when the base timestamp is the delete horizon of the tombstones inside (KIP-534).
+    /// Set if the base timestamp is the delete horizon of the batch's tombstones (KIP-534).
     pub const DELETE_HORIZON: i16 = 0x40;
 
-    /// The codec, or `None` for a number that no codec has.
+    /// Returns the codec, or `None` for an unknown codec id.
     pub const fn compression(self) -> Option<Compression> {
         match self.0 & Self::COMPRESSION_MASK {
             0 => Some(Compression::None),
@@ -65,13 +79,13 @@ impl BatchAttributes {
         }
     }
 
-    /// The same attributes with another codec.
+    /// Returns these attributes with the codec replaced.
     #[must_use]
     pub const fn with_compression(self, codec: Compression) -> Self {
         Self(self.0 & !Self::COMPRESSION_MASK | codec as i16)
     }
 
-    /// Who set the timestamps.
+    /// Returns the timestamp type.
     pub const fn timestamp_type(self) -> TimestampType {
         if self.0 & Self::LOG_APPEND_TIME == 0 {
             TimestampType::CreateTime
@@ -96,59 +110,59 @@ impl BatchAttributes {
     }
 }
 
-/// Why bytes are not a batch.
+/// An error in parsing or validating a record batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
-    /// Fewer bytes than the batch needs; `needed_bytes` counts from its first byte.
-    #[error("the batch needs {needed_bytes} bytes and {available_bytes} are there")]
+    /// The input is shorter than the batch. `needed_bytes` counts from the start of the batch.
+    #[error("the batch is truncated: it needs {needed_bytes} bytes, but has {available_bytes}")]
     Truncated {
-        /// Bytes that the batch needs as far as is known.
+        /// The number of bytes that the batch is known to need.
         needed_bytes: usize,
-        /// Bytes that are there.
+        /// The number of bytes in the input.
         available_bytes: usize,
     },
-    /// The length field is below what a header needs.
+    /// The length field is too small for a header.
     #[error("the batch length {0} is smaller than a batch header")]
     Length(i32),
     /// The magic is not 2.
     #[error("the batch has magic {0}; only 2 is supported")]
     Magic(i8),
     /// The checksum does not match.
-    #[error("the batch checksum is {stored:#010x} and its bytes give {computed:#010x}")]
+    #[error("the batch checksum is {stored:#010x}, but the computed checksum is {computed:#010x}")]
     Crc {
-        /// What the header says.
+        /// The checksum in the header.
         stored: u32,
-        /// What the bytes say.
+        /// The checksum computed from the batch's bytes.
         computed: u32,
     },
-    /// The compression bits name no codec.
-    #[error("the batch attributes {0:#06x} name an unknown compression codec")]
+    /// The compression bits hold an unknown codec id.
+    #[error("the batch attributes {0:#06x} specify an unknown compression codec")]
     Codec(i16),
     /// Record count, last offset delta or the records themselves contradict each other.
     #[error("the batch is inconsistent: {0}")]
     Inconsistent(&'static str),
-    /// The compressed bytes cannot be read.
-    #[error("the batch cannot be decompressed: {0}")]
+    /// Decompression failed.
+    #[error("cannot decompress the batch: {0}")]
     Decompression(&'static str),
-    /// The records are larger than the reader allows, compressed or not.
-    #[error("the records of the batch take more than the {bytes_max} bytes that are allowed")]
+    /// The uncompressed size of the records exceeds the reader's limit.
+    #[error("the batch's uncompressed records exceed the limit of {bytes_max} bytes")]
     Inflated {
-        /// The bytes that the reader allows.
+        /// The reader's limit.
         bytes_max: usize,
     },
-    /// A client's batch is larger than the topic takes.
-    #[error("the batch has {size_bytes} bytes and the largest allowed has {bytes_max}")]
+    /// A client's batch exceeds the topic's size limit.
+    #[error("the batch size of {size_bytes} bytes exceeds the limit of {bytes_max} bytes")]
     TooLarge {
-        /// The batch, header and all.
+        /// The batch size, including the header.
         size_bytes: usize,
         /// `max.message.bytes`.
         bytes_max: usize,
     },
-    /// A client sent a codec that its version of Produce does not know.
-    #[error("zstd needs Produce version 7 or later")]
+    /// A client used a codec that its Produce version does not support.
+    #[error("zstd requires Produce version 7 or later")]
     CodecVersion,
-    /// A client sent something else than exactly one batch for a partition.
-    #[error("a produce request holds exactly one record batch for a partition: {0}")]
+    /// A client did not send exactly one batch for a partition.
+    #[error("a Produce request must contain exactly one record batch per partition: {0}")]
     NotOneBatch(&'static str),
     /// A client sent a batch that only a broker may write.
     #[error("a client may not write this batch: {0}")]
@@ -156,18 +170,18 @@ pub enum BatchError {
 }
 
 impl BatchError {
-    /// What Kafka answers to a producer whose batch fails like this.
+    /// Returns the error code that Kafka sends to a producer for this error.
     pub const fn error_code(&self) -> ErrorCode {
         match self {
-            // Where less than a batch is there, Kafka finds none, and says that there must be one. Magic 0 and 1 are
-            // formats that no supported version of Produce may carry.
+            // Kafka finds no batch in a truncated input, and reports that one is required. No supported Produce version
+            // may carry magic 0 or 1.
             Self::Truncated { .. }
             | Self::NotOneBatch(_)
             | Self::NotForClients(_)
             | Self::Inconsistent(_)
             | Self::Magic(0 | 1)
             | Self::Inflated { .. } => ErrorCode::InvalidRecord,
-            // Kafka's reader fails on these with an exception that has no code of its own.
+            // For these errors Kafka's reader throws an exception that has no specific error code.
             Self::Codec(_) | Self::Decompression(_) => ErrorCode::UnknownServerError,
             Self::Magic(_) | Self::Length(_) | Self::Crc { .. } => ErrorCode::CorruptMessage,
             Self::TooLarge { .. } => ErrorCode::MessageTooLarge,
@@ -181,7 +195,7 @@ impl BatchError {
 pub struct BatchHeader {
     /// Offset of the first record.
     pub base_offset: Offset,
-    /// The whole batch in bytes, header and all.
+    /// The batch size in bytes, including the header.
     pub size_bytes: usize,
     /// Epoch of the leader that appended it.
     pub partition_leader_epoch: LeaderEpoch,
@@ -189,7 +203,7 @@ pub struct BatchHeader {
     pub crc: u32,
     /// The attribute bits.
     pub attributes: BatchAttributes,
-    /// Offset of the last record, less the base offset.
+    /// Offset of the last record, minus the base offset.
     pub last_offset_delta: i32,
     /// Timestamp of the first record, or the delete horizon.
     pub base_timestamp: TimestampMs,
@@ -201,13 +215,13 @@ pub struct BatchHeader {
     pub producer_epoch: ProducerEpoch,
     /// Sequence number of the first record, or −1.
     pub base_sequence: i32,
-    /// Records in the batch.
+    /// The number of records in the batch.
     pub record_count: i32,
 }
 
 impl BatchHeader {
-    /// Reads the header at the front of `bytes`. Only the header must be there; whether the rest is there too is
-    /// for the caller to see by `size_bytes`. The CRC is not checked.
+    /// Parses the header at the start of `bytes`. The records need not be present: the caller checks for them with
+    /// `size_bytes`. The CRC is not checked.
     pub fn parse(bytes: &[u8]) -> Result<Self, BatchError> {
         let Some(header) = bytes.first_chunk::<BATCH_HEADER_BYTES>() else {
             return Err(BatchError::Truncated {
@@ -241,7 +255,7 @@ impl BatchHeader {
         })
     }
 
-    /// Offset of the last record, or `None` where that is not an offset.
+    /// Offset of the last record, or `None` on overflow.
     pub const fn last_offset(&self) -> Option<Offset> {
         self.base_offset.checked_add(self.last_offset_delta as i64)
     }
@@ -256,7 +270,7 @@ impl BatchHeader {
         (sum & 0x7fff_ffff) as i32
     }
 
-    /// Compares the stored CRC with the bytes of the batch, which must all be there.
+    /// Verifies the stored CRC against `batch`, which must contain the whole batch.
     pub fn check_crc(&self, batch: &[u8]) -> Result<(), BatchError> {
         let Some(covered) = batch.get(CRC_COVERS_FROM..self.size_bytes) else {
             return Err(BatchError::Truncated {
@@ -269,21 +283,21 @@ impl BatchHeader {
     }
 }
 
-/// Stamps base offset and leader epoch into a batch. Neither is covered by the CRC.
+/// Sets a batch's base offset and leader epoch in place. The CRC covers neither.
 ///
 /// # Panics
-/// When `batch` is shorter than a header, which [`BatchHeader::parse`] has ruled out.
+/// If `batch` is shorter than a header. That is impossible after [`BatchHeader::parse`] has succeeded.
 pub fn patch_append(batch: &mut [u8], base_offset: Offset, leader_epoch: LeaderEpoch) {
     let header = batch.first_chunk_mut::<BATCH_HEADER_BYTES>().expect("a parsed batch has a whole header");
     set_field(header, 0, base_offset.get().to_be_bytes());
     set_field(header, 12, leader_epoch.get().to_be_bytes());
 }
 
-/// Stamps the broker's time into a batch (`message.timestamp.type=LogAppendTime`) and renews its CRC. `batch` must be
-/// the whole batch and nothing more.
+/// Sets a batch's timestamp type and max timestamp in place (for `message.timestamp.type=LogAppendTime`) and recomputes
+/// its CRC. `batch` must be exactly one batch.
 ///
 /// # Panics
-/// When `batch` is shorter than a header, which [`BatchHeader::parse`] has ruled out.
+/// If `batch` is shorter than a header. That is impossible after [`BatchHeader::parse`] has succeeded.
 pub fn patch_max_timestamp(batch: &mut [u8], timestamp_type: TimestampType, max_timestamp: TimestampMs) {
     let header = batch.first_chunk_mut::<BATCH_HEADER_BYTES>().expect("a parsed batch has a whole header");
     let attributes = i16::from_be_bytes(field(header, 21));
@@ -296,8 +310,8 @@ pub fn patch_max_timestamp(batch: &mut [u8], timestamp_type: TimestampType, max_
     write_crc(batch);
 }
 
-/// Writes `header` to the front of a batch whose records are in place, with the CRC of what is then there. The length
-/// and the CRC, which is the result, come from `batch` and not from `header`.
+/// Writes `header` to the start of a batch that already contains its records, and returns the CRC. The length and CRC
+/// are computed from `batch`, not taken from `header`.
 pub(super) fn write_header(batch: &mut [u8], header: &BatchHeader) -> u32 {
     let length = i32::try_from(batch.len().saturating_sub(LOG_OVERHEAD_BYTES)).unwrap_or(i32::MAX);
     debug_assert_eq!(batch.len(), header.size_bytes);
@@ -328,12 +342,12 @@ fn write_crc(batch: &mut [u8]) -> u32 {
     crc
 }
 
-/// `N` bytes of the header from the constant position `at`.
+/// Returns the `N` header bytes at the constant position `at`.
 #[inline]
 #[expect(
     clippy::indexing_slicing,
     clippy::arithmetic_side_effects,
-    reason = "constant positions inside an array of 61"
+    reason = "constant positions within the 61-byte header"
 )]
 fn field<const N: usize>(header: &[u8; BATCH_HEADER_BYTES], at: usize) -> [u8; N] {
     let mut out = [0; N];
@@ -345,7 +359,7 @@ fn field<const N: usize>(header: &[u8; BATCH_HEADER_BYTES], at: usize) -> [u8; N
 #[expect(
     clippy::indexing_slicing,
     clippy::arithmetic_side_effects,
-    reason = "constant positions inside an array of 61"
+    reason = "constant positions within the 61-byte header"
 )]
 fn set_field<const N: usize>(header: &mut [u8; BATCH_HEADER_BYTES], at: usize, value: [u8; N]) {
     header[at..at + N].copy_from_slice(&value);
@@ -373,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn every_field_is_where_the_format_has_it() {
+    fn field_positions_match_the_format() {
         let bytes = batch();
         assert_eq!(bytes[0..8], [1, 2, 3, 4, 5, 6, 7, 8]);
         assert_eq!(bytes[12..17], [0x11, 0x12, 0x13, 0x14, 2]);
@@ -386,14 +400,14 @@ mod tests {
         let header = BatchHeader::parse(&bytes).unwrap();
         assert_eq!(header.size_bytes, bytes.len());
         assert_eq!(header.check_crc(&bytes), Ok(()));
-        // What follows the batch is no part of it.
+        // The CRC check ignores bytes after the batch.
         let more = [&bytes[..], b"more"].concat();
         assert_eq!(header.check_crc(&more), Ok(()));
         assert!(matches!(header.check_crc(&bytes[..70]), Err(BatchError::Truncated { .. })));
     }
 
     #[test]
-    fn stamping_an_offset_leaves_the_crc_valid() {
+    fn patching_the_offset_leaves_the_crc_valid() {
         let mut bytes = batch();
         let before = BatchHeader::parse(&bytes).unwrap();
         patch_append(&mut bytes, Offset(77), LeaderEpoch(8));
@@ -405,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn stamping_a_time_renews_the_crc() {
+    fn patching_the_timestamp_recomputes_the_crc() {
         let mut bytes = batch();
         let before = BatchHeader::parse(&bytes).unwrap();
         for (timestamp_type, flag) in
@@ -422,7 +436,7 @@ mod tests {
     }
 
     #[test]
-    fn sequences_and_offsets_end_where_kafka_says() {
+    fn last_sequence_wraps_and_offset_overflow_is_detected() {
         let header = BatchHeader::parse(&batch()).unwrap();
         let last = |base_sequence, last_offset_delta| {
             BatchHeader { last_offset_delta, base_sequence, ..header }.last_sequence()

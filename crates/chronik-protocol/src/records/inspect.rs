@@ -1,9 +1,9 @@
-//! Looking at every record of a batch that a client produced, without keeping any of them.
+//! Validates every record of a produced batch without retaining any of them.
 //!
-//! Kafka promises that a broker stores no batch that a consumer cannot read, so each record is walked: its length, its
-//! fields, its offset, its key where the topic asks for one, its timestamp. A compressed batch is inflated through a
-//! small window for that. The window is all the memory that it takes, however much the batch inflates to; what it may
-//! inflate to is bounded as well, because inflating takes time.
+//! Kafka guarantees that a broker never stores a batch that consumers cannot read. Validation therefore checks each
+//! record's length, fields, offset and timestamp, and its key if the topic requires one. A compressed batch is
+//! decompressed through a small window, so memory use does not depend on its uncompressed size. That size is limited
+//! too, because decompression takes CPU time.
 
 use chronik_types::{Offset, TimestampMs};
 
@@ -11,34 +11,33 @@ use super::compression::Inflate;
 use super::varint::{Cursor, VARINT_BYTES_MAX, VARLONG_BYTES_MAX};
 use super::{BATCH_HEADER_BYTES, BatchError, BatchHeader, Compression, TimestampType};
 
-/// The most bytes that the records of one produced batch may inflate to. The largest batch of the default
-/// `max.message.bytes` reaches it at a ratio of 256, where text reaches 10; looking through that many bytes takes a
-/// fraction of a second.
+/// The maximum uncompressed size of one produced batch. A batch of the default `max.message.bytes` reaches it at a
+/// compression ratio of 256; text compresses by about 10. Validating this many bytes takes a fraction of a second.
 pub const RECORDS_INFLATED_BYTES_MAX: usize = 256 * 1024 * 1024;
 
-/// The most faulty records of a batch that are named one by one. Their number is counted to the end.
+/// The maximum number of invalid records that are reported individually for a batch. Further ones are only counted.
 pub const RECORD_FAULTS_MAX: usize = 1024;
 
-/// The window through which a compressed batch is looked at; it shrinks for batches that are small.
+/// The size range of the decompression window. Small batches get a smaller window.
 const WINDOW_BYTES_MAX: usize = 64 * 1024;
 const WINDOW_BYTES_MIN: usize = 2 * 1024;
 
-/// What the topic asks of each record.
+/// The topic's requirements for each record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordRules {
-    /// Every record has a key, as in a compacted topic.
+    /// Whether every record must have a key, as in a compacted topic.
     pub needs_key: bool,
-    /// The broker sets the time of all records (`LogAppendTime`), so that those of the producer do not matter; but the
-    /// producer must not claim that a broker has set them.
+    /// Whether the topic uses `LogAppendTime`. The producer's timestamps are then ignored, but its batch must not have
+    /// the `LogAppendTime` attribute.
     pub broker_sets_time: bool,
-    /// The earliest timestamp that a record may have. One without a timestamp (−1) is not held to it.
+    /// The earliest allowed timestamp. Records without a timestamp (−1) are exempt.
     pub timestamp_min: TimestampMs,
-    /// The latest timestamp that a record may have.
+    /// The latest allowed timestamp.
     pub timestamp_max: TimestampMs,
 }
 
 impl RecordRules {
-    /// Any key, any time.
+    /// Accepts any key and any timestamp.
     pub const NONE: Self = Self {
         needs_key: false,
         broker_sets_time: false,
@@ -47,45 +46,45 @@ impl RecordRules {
     };
 }
 
-/// What is wrong with a record that can be read.
+/// The rule that a well-formed record violates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RecordFaultKind {
-    /// It has no key, and the topic is compacted.
+    /// The record has no key, and the topic is compacted.
     NoKey,
-    /// Its timestamp lies outside what the topic allows.
+    /// The record's timestamp is outside the topic's allowed range.
     TimestampRange(TimestampMs),
-    /// It claims a timestamp that only a broker may set.
+    /// The record has the `LogAppendTime` type, which only a broker may set.
     TimestampType,
 }
 
-/// A record that the topic refuses.
+/// A record that violates the topic's rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordFault {
-    /// The record, counted from the first of its batch.
+    /// The record's index in its batch.
     pub index: i32,
-    /// What is wrong with it.
+    /// The violated rule.
     pub kind: RecordFaultKind,
 }
 
-/// What looking at the records has shown.
+/// The result of validating a batch's records.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecordsFacts {
-    /// The largest timestamp; −1 where no record has one.
+    /// The largest timestamp, or −1 if no record has one.
     pub max_timestamp: TimestampMs,
-    /// The first [`RECORD_FAULTS_MAX`] records that the topic refuses, in order.
+    /// The first [`RECORD_FAULTS_MAX`] records that violate the topic's rules, in order.
     pub faults: Vec<RecordFault>,
-    /// All records that the topic refuses.
+    /// The total number of records that violate the topic's rules.
     pub fault_count: usize,
-    /// Bytes of the records, not compressed.
+    /// The uncompressed size of the records.
     pub records_bytes: usize,
 }
 
-/// Takes the inflated bytes as they come by.
+/// Receives the decompressed bytes during validation.
 pub(super) trait Sink {
     fn take(&mut self, bytes: &[u8]) -> Result<(), BatchError>;
 }
 
-/// Nobody wants the bytes.
+/// A sink that discards its input.
 pub(super) struct Discard;
 
 impl Sink for Discard {
@@ -94,8 +93,9 @@ impl Sink for Discard {
     }
 }
 
-/// Looks at every record of `batch`, whose header is `header`: there must be as many as the header says, at offsets that
-/// count up from 0, each well formed, and nothing behind the last. Records that break a rule are in the result.
+/// Validates every record of `batch`, whose parsed header is `header`. The record count must match the header, offset
+/// deltas must be consecutive from 0, every record must be well formed, and no bytes may follow the last one.
+/// Violations of `rules` are returned in the result, not as an error.
 pub fn inspect_records(
     batch: &[u8],
     header: &BatchHeader,
@@ -105,7 +105,7 @@ pub fn inspect_records(
     inspect_into(batch, header, rules, inflated_bytes_max, &mut Discard)
 }
 
-/// Like [`inspect_records`], and gives the records' bytes, inflated, to `sink`.
+/// Like [`inspect_records`], but also writes the decompressed records to `sink`.
 pub(super) fn inspect_into(
     batch: &[u8],
     header: &BatchHeader,
@@ -115,36 +115,37 @@ pub(super) fn inspect_into(
 ) -> Result<RecordsFacts, BatchError> {
     let records = batch.get(BATCH_HEADER_BYTES..header.size_bytes).unwrap_or_default();
     let codec = header.attributes.compression().ok_or(BatchError::Codec(header.attributes.0))?;
-    let mut inspection = Inspection::new(header, *rules);
+    let mut validator = RecordValidator::new(header, *rules);
     if codec == Compression::None {
         let mut cursor = Cursor::new(records);
         for _ in 0..header.record_count {
-            // Each round takes a byte at least, so a count that is too large ends with the batch.
+            // Each iteration consumes at least one byte, so the batch size bounds the loop for any count.
             let length = record_length(cursor.varint()?)?;
-            inspection.add(Shape::of(cursor.bytes(length)?)?)?;
+            validator.add(RecordSummary::parse(cursor.bytes(length)?)?)?;
         }
         if !cursor.rest().is_empty() {
             return Err(BatchError::Inconsistent("there are bytes after the last record"));
         }
         sink.take(records)?;
-        inspection.facts.records_bytes = records.len();
+        validator.facts.records_bytes = records.len();
     } else {
         let mut window =
             Window::new(Inflate::produced(codec, records, inflated_bytes_max)?, records.len(), sink);
         for _ in 0..header.record_count {
-            // Each round takes a byte at least, so a count that is too large ends with the stream.
-            inspection.add(window.next_shape()?)?;
+            // Each iteration consumes at least one byte, so the stream length bounds the loop for any count.
+            validator.add(window.next_summary()?)?;
         }
         if !window.peek(1)?.is_empty() {
             return Err(BatchError::Inconsistent("there are bytes after the last record"));
         }
-        inspection.facts.records_bytes = window.inflated_bytes;
+        validator.facts.records_bytes = window.inflated_bytes;
     }
-    Ok(inspection.facts)
+    Ok(validator.facts)
 }
 
-/// The first record of a stored batch at or after both `timestamp` and `offset`: its timestamp and its offset. Keys and
-/// values are passed over and never held, and inflating ends with the record or with an error at `inflated_bytes_max`.
+/// Returns the timestamp and offset of the first record in a stored batch that is at or after both `timestamp` and
+/// `offset`. Keys and values are skipped, not buffered. Decompression stops at that record, or fails at
+/// `inflated_bytes_max`.
 pub fn find_record(
     batch: &[u8],
     timestamp: TimestampMs,
@@ -156,7 +157,7 @@ pub fn find_record(
         .get(BATCH_HEADER_BYTES..header.size_bytes)
         .ok_or(BatchError::Truncated { needed_bytes: header.size_bytes, available_bytes: batch.len() })?;
     let codec = header.attributes.compression().ok_or(BatchError::Codec(header.attributes.0))?;
-    // Compaction leaves batches without records, and without even a compressed nothing.
+    // Compaction leaves empty batches, which do not even contain an empty compressed stream.
     if records.is_empty() {
         return Ok(None);
     }
@@ -164,11 +165,10 @@ pub fn find_record(
     let mut window =
         Window::new(Inflate::stored(codec, records, inflated_bytes_max)?, records.len(), &mut sink);
     for _ in 0..header.record_count {
-        let shape = window.next_shape()?;
-        let found_offset = header.base_offset.checked_add(i64::from(shape.offset_delta));
-        let found_offset =
-            found_offset.ok_or(BatchError::Inconsistent("a record has an offset beyond the last"))?;
-        let found_timestamp = record_timestamp(&header, shape.timestamp_delta)?;
+        let summary = window.next_summary()?;
+        let found_offset = header.base_offset.checked_add(i64::from(summary.offset_delta));
+        let found_offset = found_offset.ok_or(BatchError::Inconsistent("a record offset overflows"))?;
+        let found_timestamp = record_timestamp(&header, summary.timestamp_delta)?;
         if timestamp <= found_timestamp && offset <= found_offset {
             return Ok(Some((found_timestamp, found_offset)));
         }
@@ -184,7 +184,7 @@ fn record_timestamp(header: &BatchHeader, delta: i64) -> Result<TimestampMs, Bat
             .get()
             .checked_add(delta)
             .map(TimestampMs)
-            .ok_or(BatchError::Inconsistent("a record has a timestamp beyond the last")),
+            .ok_or(BatchError::Inconsistent("a record timestamp overflows")),
     }
 }
 
@@ -192,30 +192,30 @@ fn record_length(length: i32) -> Result<usize, BatchError> {
     usize::try_from(length).map_err(|_| BatchError::Inconsistent("a record has a negative length"))
 }
 
-/// What is looked at of one record.
+/// The fields of one record that validation needs.
 #[derive(Clone, Copy, Debug)]
-struct Shape {
+struct RecordSummary {
     timestamp_delta: i64,
     offset_delta: i32,
     has_key: bool,
 }
 
-impl Shape {
-    /// Passes over all fields of a record that is there as a whole, behind its length.
-    #[expect(clippy::inline_always, reason = "called for each record, and thin LTO leaves the call")]
+impl RecordSummary {
+    /// Parses a complete record body, which starts after the length prefix.
+    #[expect(clippy::inline_always, reason = "called for each record, and thin LTO does not inline it")]
     #[inline(always)]
-    fn of(body: &[u8]) -> Result<Self, BatchError> {
-        match Self::of_plain(body) {
-            Some(shape) => Ok(shape),
-            None => Self::of_any(body),
+    fn parse(body: &[u8]) -> Result<Self, BatchError> {
+        match Self::parse_fast(body) {
+            Some(summary) => Ok(summary),
+            None => Self::parse_slow(body),
         }
     }
 
-    /// A record as most are: sound, without headers, its numbers of 3 bytes at most. Anything else is left to the
-    /// reader that says what is wrong.
-    #[expect(clippy::inline_always, reason = "called for each record, and thin LTO leaves the call")]
+    /// The fast path, for a valid record without headers whose varints have at most 3 bytes. Returns `None` for any
+    /// other record; the slow path then parses it and reports any error.
+    #[expect(clippy::inline_always, reason = "called for each record, and thin LTO does not inline it")]
     #[inline(always)]
-    fn of_plain(body: &[u8]) -> Option<Self> {
+    fn parse_fast(body: &[u8]) -> Option<Self> {
         let (_attributes, rest) = body.split_first()?;
         let (timestamp_delta, rest) = short_varint(rest)?;
         let (offset_delta, rest) = short_varint(rest)?;
@@ -231,7 +231,7 @@ impl Shape {
     }
 
     #[cold]
-    fn of_any(body: &[u8]) -> Result<Self, BatchError> {
+    fn parse_slow(body: &[u8]) -> Result<Self, BatchError> {
         let mut cursor = Cursor::new(body);
         let _attributes = cursor.byte()?;
         let timestamp_delta = cursor.varlong()?;
@@ -251,7 +251,7 @@ impl Shape {
     }
 }
 
-/// A signed varint of up to 3 bytes, and what follows it.
+/// Parses a signed varint of up to 3 bytes, and returns it with the remaining bytes.
 #[inline]
 fn short_varint(bytes: &[u8]) -> Option<(i32, &[u8])> {
     let (value, rest) = match bytes {
@@ -275,35 +275,35 @@ fn header_key_length(length: i32) -> Result<usize, BatchError> {
     usize::try_from(length).map_err(|_| BatchError::Inconsistent("a record header has no key"))
 }
 
-/// Holds the records against the header and the rules, one after another.
-struct Inspection<'h> {
+/// Checks each record in turn against the batch header and the topic's rules.
+struct RecordValidator<'h> {
     rules: RecordRules,
     header: &'h BatchHeader,
     next_index: i32,
     facts: RecordsFacts,
 }
 
-impl<'h> Inspection<'h> {
+impl<'h> RecordValidator<'h> {
     fn new(header: &'h BatchHeader, rules: RecordRules) -> Self {
         let facts = RecordsFacts { max_timestamp: TimestampMs::NONE, ..RecordsFacts::default() };
         Self { rules, header, next_index: 0, facts }
     }
 
-    #[expect(clippy::inline_always, reason = "called for each record, and thin LTO leaves the call")]
+    #[expect(clippy::inline_always, reason = "called for each record, and thin LTO does not inline it")]
     #[inline(always)]
-    fn add(&mut self, shape: Shape) -> Result<(), BatchError> {
+    fn add(&mut self, summary: RecordSummary) -> Result<(), BatchError> {
         let index = self.next_index;
-        if shape.offset_delta != index {
-            return Err(BatchError::Inconsistent("the offsets of the records do not count up from 0"));
+        if summary.offset_delta != index {
+            return Err(BatchError::Inconsistent("the offset deltas are not consecutive from 0"));
         }
         self.next_index = index.saturating_add(1);
-        let timestamp = record_timestamp(self.header, shape.timestamp_delta)?;
+        let timestamp = record_timestamp(self.header, summary.timestamp_delta)?;
         self.facts.max_timestamp = self.facts.max_timestamp.max(timestamp);
         let in_range = self.rules.timestamp_min <= timestamp && timestamp <= self.rules.timestamp_max;
-        if self.rules.needs_key && !shape.has_key {
+        if self.rules.needs_key && !summary.has_key {
             self.fault(index, RecordFaultKind::NoKey);
         } else if self.rules.broker_sets_time || timestamp == TimestampMs::NONE {
-            // A record without a time is as good as any, but then no broker can have set it.
+            // The timestamp needs no range check, but the producer must not claim that a broker set it.
             if self.header.attributes.timestamp_type() == TimestampType::LogAppendTime {
                 self.fault(index, RecordFaultKind::TimestampType);
             }
@@ -322,11 +322,11 @@ impl<'h> Inspection<'h> {
     }
 }
 
-/// A few inflated bytes at a time.
+/// A sliding window over a decompressed stream.
 struct Window<'a, 's, S> {
     stream: Inflate<'a>,
     buffer: Vec<u8>,
-    /// The bytes of the buffer that hold what has not been looked at.
+    /// `start..end` is the unread part of the buffer.
     start: usize,
     end: usize,
     inflated_bytes: usize,
@@ -339,30 +339,30 @@ impl<'a, 's, S: Sink> Window<'a, 's, S> {
         Self { stream, buffer: vec![0; window_bytes], start: 0, end: 0, inflated_bytes: 0, sink }
     }
 
-    /// What the next record looks like. One that fits the window is looked at as a whole, a larger one field by field.
+    /// Parses the next record. A record that fits in the window is parsed in one step, and a larger one field by field.
     #[inline]
-    fn next_shape(&mut self) -> Result<Shape, BatchError> {
+    fn next_summary(&mut self) -> Result<RecordSummary, BatchError> {
         let head = self.peek(VARINT_BYTES_MAX)?;
         let mut cursor = Cursor::new(head);
         let length = record_length(cursor.varint()?)?;
         if let Some((body, _)) = cursor.rest().split_at_checked(length) {
-            let shape = Shape::of(body)?;
+            let summary = RecordSummary::parse(body)?;
             let taken = head.len().saturating_sub(cursor.rest().len()).saturating_add(length);
             self.start = self.start.saturating_add(taken);
-            return Ok(shape);
+            return Ok(summary);
         }
         let prefix_bytes = head.len().saturating_sub(cursor.rest().len());
         self.start = self.start.saturating_add(prefix_bytes);
         if length <= self.buffer.len() {
             let body = self.peek(length)?.get(..length).ok_or(TOO_LONG)?;
-            let shape = Shape::of(body)?;
+            let summary = RecordSummary::parse(body)?;
             self.start = self.start.saturating_add(length);
-            return Ok(shape);
+            return Ok(summary);
         }
-        self.large_shape(length)
+        self.read_large_record(length)
     }
 
-    fn large_shape(&mut self, length: usize) -> Result<Shape, BatchError> {
+    fn read_large_record(&mut self, length: usize) -> Result<RecordSummary, BatchError> {
         let mut left = length;
         self.skip(1, &mut left)?;
         let timestamp_delta = self.varlong(&mut left)?;
@@ -376,7 +376,7 @@ impl<'a, 's, S: Sink> Window<'a, 's, S> {
             self.skip_nullable(&mut left)?;
         }
         if left == 0 {
-            Ok(Shape { timestamp_delta, offset_delta, has_key })
+            Ok(RecordSummary { timestamp_delta, offset_delta, has_key })
         } else {
             Err(BatchError::Inconsistent("a record is longer than its fields"))
         }
@@ -387,7 +387,7 @@ impl<'a, 's, S: Sink> Window<'a, 's, S> {
         let mut cursor = Cursor::new(head);
         let value = cursor.varint()?;
         let taken = head.len().saturating_sub(cursor.rest().len());
-        self.pass(taken, left);
+        self.advance(taken, left);
         Ok(value)
     }
 
@@ -396,23 +396,23 @@ impl<'a, 's, S: Sink> Window<'a, 's, S> {
         let mut cursor = Cursor::new(head);
         let value = cursor.varlong()?;
         let taken = head.len().saturating_sub(cursor.rest().len());
-        self.pass(taken, left);
+        self.advance(taken, left);
         Ok(value)
     }
 
-    /// Up to `bytes_max` bytes of a record that has `left` bytes left.
+    /// Peeks at up to `bytes_max` bytes of a record that has `left` bytes remaining.
     fn head(&mut self, bytes_max: usize, left: usize) -> Result<&[u8], BatchError> {
         let wanted = bytes_max.min(left);
         let ready = self.peek(wanted)?;
         Ok(ready.get(..wanted).unwrap_or(ready))
     }
 
-    fn pass(&mut self, count: usize, left: &mut usize) {
+    fn advance(&mut self, count: usize, left: &mut usize) {
         self.start = self.start.saturating_add(count);
         *left = left.saturating_sub(count);
     }
 
-    /// Passes over bytes behind their length; whether there are any, or null.
+    /// Skips a length-prefixed field. Returns `false` if it is null.
     fn skip_nullable(&mut self, left: &mut usize) -> Result<bool, BatchError> {
         let Ok(length) = usize::try_from(self.varint(left)?) else { return Ok(false) };
         self.skip(length, left)?;
@@ -434,7 +434,8 @@ impl<'a, 's, S: Sink> Window<'a, 's, S> {
         Ok(())
     }
 
-    /// What has not been looked at: at least `wanted_bytes` bytes, which the buffer can hold, fewer only at the end.
+    /// Returns the unread bytes: at least `wanted_bytes`, except at the end of the stream. `wanted_bytes` must fit in
+    /// the buffer.
     #[inline]
     fn peek(&mut self, wanted_bytes: usize) -> Result<&[u8], BatchError> {
         if self.end.saturating_sub(self.start) < wanted_bytes {
@@ -461,7 +462,7 @@ impl<'a, 's, S: Sink> Window<'a, 's, S> {
     }
 }
 
-const TOO_LONG: BatchError = BatchError::Inconsistent("a record is longer than what is left of the batch");
+const TOO_LONG: BatchError = BatchError::Inconsistent("a record extends past the end of the batch");
 
 #[cfg(test)]
 mod tests;

@@ -1,48 +1,49 @@
-//! Reading LZ4 frames as Kafka reads them.
+//! Decompresses LZ4 frames with the same rules as Kafka.
 //!
-//! Kafka's reader (`Lz4BlockInputStream`) takes a part of the format, and Java consumers stop for ever at a batch that holds
-//! more. So what a client produces is held to that part:
+//! Kafka's reader (`Lz4BlockInputStream`) supports a subset of the format, and a Java consumer gets stuck permanently
+//! at a batch that uses other features. Produced batches are therefore restricted to that subset:
 //!
-//! | Kafka checks | and passes over |
+//! | Kafka checks | Kafka ignores |
 //! |---|---|
-//! | version, reserved bits, block size | the size of the contents |
-//! | that blocks do not depend on each other | the checksum of the contents, which must be there |
-//! | the checksum of the header | whatever follows the first frame |
-//! | the checksums of the blocks, where there are any | |
+//! | version, reserved bits, block size | the content size |
+//! | that blocks are independent | the value of the content checksum, which must still be present if flagged |
+//! | the header checksum | any data after the first frame |
+//! | block checksums, if present | |
 //!
-//! Batches that were stored before this was checked are read all the same: linked blocks, any checksums, and records in
-//! several frames.
+//! Batches that were stored before these checks existed remain readable. They may have linked blocks, incorrect
+//! checksums, or records in several frames.
 
 use twox_hash::XxHash32;
 
 use super::BatchError;
 
 const MAGIC: [u8; 4] = 0x184d_2204_u32.to_le_bytes();
-/// How far back a block may refer into its predecessors.
+/// The maximum distance of a back-reference into earlier blocks.
 const WINDOW_BYTES: usize = 64 * 1024;
-/// No LZ4 block gives more than 255 bytes for each of its own.
+/// The maximum compression ratio of an LZ4 block.
 const EXPANSION_MAX: usize = 255;
-/// What follows the literals of a sequence that is not the last: a match, and a last sequence of five bytes or more.
+/// The minimum number of bytes after the literals of a non-final sequence: a match, and a final sequence with at least
+/// five literals.
 const AFTER_LITERALS_MIN: usize = 8;
 
-const CORRUPT: BatchError = BatchError::Decompression("the lz4 frame is corrupt or cut short");
+const CORRUPT: BatchError = BatchError::Decompression("the lz4 frame is corrupt or truncated");
 
-/// What frames are read for.
+/// The origin of the frames, which determines how strictly they are checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Lz4Source {
-    /// A client has sent them: they must be such as Kafka takes.
+    /// A producer sent the frames, so they must pass Kafka's checks.
     Produced,
-    /// They are in a log.
+    /// The frames are already in a log.
     Stored,
 }
 
-/// Reads a produced frame, or one stored frame after another until the input ends.
+/// Decompresses a single produced frame, or concatenated stored frames until the input ends.
 pub(super) struct Lz4Reader<'a> {
     source: Lz4Source,
     rest: &'a [u8],
-    /// The frame that is being read, `None` before the first and after an end mark.
+    /// The current frame; `None` before the first frame and after an end mark.
     frame: Option<Frame>,
-    /// What blocks may refer back to, then the block that is being handed out.
+    /// The back-reference window, followed by the current decompressed block.
     output: Vec<u8>,
     consumed: usize,
 }
@@ -57,14 +58,14 @@ struct Frame {
 
 impl<'a> Lz4Reader<'a> {
     pub(super) fn new(input: &'a [u8], source: Lz4Source) -> Result<Self, BatchError> {
-        // A compressed nothing is a frame too.
+        // Even empty content is compressed to a frame.
         if input.is_empty() {
             return Err(CORRUPT);
         }
         Ok(Self { source, rest: input, frame: None, output: Vec::new(), consumed: 0 })
     }
 
-    /// Fills the front of `target`; 0 only at the end of the last frame.
+    /// Reads into `target`. Returns 0 only at the end of the last frame.
     pub(super) fn read(&mut self, target: &mut [u8]) -> Result<usize, BatchError> {
         loop {
             let ready = self.output.get(self.consumed..).unwrap_or_default();
@@ -95,11 +96,11 @@ impl<'a> Lz4Reader<'a> {
         self.output.clear();
         self.consumed = 0;
         if self.take(4)? != MAGIC {
-            return Err(BatchError::Decompression("these are no lz4 frames"));
+            return Err(BatchError::Decompression("the lz4 frame has a wrong magic number"));
         }
         let descriptor = self.rest;
         let &[flags, block] = self.take(2)? else { return Err(CORRUPT) };
-        // Version 1; the reserved bit is 0; no dictionary is known to both sides.
+        // Require version 1, a clear reserved bit and no dictionary, since none is shared with the producer.
         if flags & 0b1100_0011 != 0b0100_0000 {
             return Err(BatchError::Decompression("the lz4 frame has an unknown version or a dictionary"));
         }
@@ -124,21 +125,21 @@ impl<'a> Lz4Reader<'a> {
         if self.source == Lz4Source::Produced {
             if frame.linked_blocks {
                 return Err(BatchError::Decompression(
-                    "the lz4 frame has blocks that depend on each other, which Kafka's consumers do not read",
+                    "the lz4 frame has linked blocks, which Kafka consumers cannot read",
                 ));
             }
             if block & 0b1000_1111 != 0 {
-                return Err(BatchError::Decompression("the lz4 frame sets bits that are reserved"));
+                return Err(BatchError::Decompression("the lz4 frame has reserved bits set"));
             }
             let [_, expected, ..] = XxHash32::oneshot(0, descriptor.unwrap_or_default()).to_le_bytes();
             if checksum != expected {
-                return Err(BatchError::Decompression("the lz4 frame has a wrong checksum of its header"));
+                return Err(BatchError::Decompression("the lz4 frame has a wrong header checksum"));
             }
         }
         Ok(frame)
     }
 
-    /// Every call takes at least four bytes of the input, so the loop that calls it ends.
+    /// Every call consumes at least four input bytes, so the caller's loop terminates.
     fn next_block(&mut self, frame: Frame) -> Result<(), BatchError> {
         let &length = self.take(4)?.first_chunk().ok_or(CORRUPT)?;
         let length = u32::from_le_bytes(length);
@@ -170,9 +171,9 @@ impl<'a> Lz4Reader<'a> {
             self.output.extend_from_slice(block);
             return Ok(());
         }
-        let room = frame.block_bytes_max.min(length.saturating_mul(EXPANSION_MAX));
+        let capacity = frame.block_bytes_max.min(length.saturating_mul(EXPANSION_MAX));
         let (dictionary, mut target) = (self.output.clone(), std::mem::take(&mut self.output));
-        target.resize(self.consumed.saturating_add(room), 0);
+        target.resize(self.consumed.saturating_add(capacity), 0);
         let tail = target.get_mut(self.consumed..).unwrap_or_default();
         let written = if dictionary.is_empty() {
             lz4_flex::block::decompress_into(block, tail)
@@ -186,7 +187,7 @@ impl<'a> Lz4Reader<'a> {
             if may_end_early(block) && ends_early(block) {
                 return Err(CORRUPT);
             }
-            // Kafka's stream takes a block of no bytes for the end.
+            // Kafka's reader treats an empty block as the end of the frame.
             if written == 0 {
                 self.end_frame();
             }
@@ -202,13 +203,14 @@ impl<'a> Lz4Reader<'a> {
     }
 }
 
-/// Whether the last sequence of a block may have fewer than five literals, by what its last bytes look like. Most blocks
-/// need no closer look then.
+/// Whether the block's last bytes could be a final sequence with fewer than five literals. This cheap test rules out
+/// most blocks before [`ends_early`] scans them.
 fn may_end_early(block: &[u8]) -> bool {
     block.iter().rev().take(5).enumerate().any(|(literals, token)| usize::from(token >> 4) == literals)
 }
 
-/// Whether a sound block goes on closer to its end than the format allows, which LZ4's own decoder refuses and others do not.
+/// Whether a decodable block has a match closer to its end than the format allows. The reference LZ4 decoder rejects
+/// such a block, but other decoders accept it.
 fn ends_early(block: &[u8]) -> bool {
     let mut rest = block;
     loop {
@@ -227,7 +229,7 @@ fn ends_early(block: &[u8]) -> bool {
     }
 }
 
-/// A length that begins in a token, and what follows it.
+/// Decodes a length whose first four bits are in a token, and returns it with the remaining bytes.
 fn length(mut rest: &[u8], in_token: u8) -> Option<(usize, &[u8])> {
     let mut length = usize::from(in_token);
     if in_token == 15 {
@@ -284,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_content_checksum_is_passed_over() {
+    fn wrong_content_checksum_is_ignored() {
         let mut bytes = frame(FrameInfo::new().content_checksum(true), b"hello, hello, hello");
         *bytes.last_mut().unwrap() ^= 0xff;
         assert_eq!(read(&bytes, 100).unwrap(), b"hello, hello, hello");
@@ -293,13 +295,13 @@ mod tests {
     }
 
     #[test]
-    fn hostile_lengths_make_no_buffer() {
+    fn oversized_block_lengths_are_rejected_without_allocating() {
         let start = [4, 0x22, 0x4d, 0x18, 0x60, 0x70, 0];
         for length in [0x7fff_ffff_u32, 0xffff_ffff, 4 * 1024 * 1024 + 1, 5] {
             let bytes = [&start[..], &length.to_le_bytes(), &[1, 2, 3, 4]].concat();
             assert_eq!(read(&bytes, usize::MAX), Err(CORRUPT));
         }
-        // Blocks as long as the frame says, and one byte longer.
+        // A block of the frame's maximum block size, and one that is a byte longer.
         for (length, fits) in [(64 * 1024, true), (64 * 1024 + 1, false)] {
             let block = vec![7; usize::try_from(length).unwrap()];
             let stored = (length | 0x8000_0000_u32).to_le_bytes();

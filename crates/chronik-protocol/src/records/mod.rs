@@ -1,9 +1,9 @@
-//! Record batches: the header in place, the records inside when someone must look at them.
+//! Parsing, validation and building of record batches.
 //!
-//! A broker reads, checks and stamps the header of what it appends ([`check_client_batch`], [`patch_append`]), looks
-//! through the records once ([`inspect_records`]) and passes them on as they are, or in another codec where the topic
-//! asks for one ([`recompress`]). [`RecordIter`] reads them: for compaction, for the coordinators' own records.
-//! [`BatchBuilder`] writes.
+//! On append, a broker checks and patches the batch header in place ([`check_client_batch`], [`patch_append`]) and
+//! validates the records once ([`inspect_records`]). It stores them unchanged, unless the topic requires another codec
+//! ([`recompress`]). [`RecordIter`] reads individual records, for compaction and the coordinators. [`BatchBuilder`]
+//! writes batches.
 
 mod batch_iter;
 mod builder;

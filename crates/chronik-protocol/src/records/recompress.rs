@@ -1,9 +1,9 @@
-//! Writing a produced batch in another codec (`compression.type`, KIP-390).
+//! Recompresses a produced batch with another codec (`compression.type`, KIP-390).
 //!
-//! The records themselves do not change: their bytes go from one codec into the other, so that headers keep their
-//! order, their duplicates and whatever bytes they hold. What was inflated is not kept: beyond
-//! [`STREAM_FROM_BYTES`] it streams into the encoder, and the output ends where the largest batch ends. So a bomb takes
-//! neither memory nor, as inflating is bounded too, more than a moment.
+//! The encoded records are copied unchanged from the decompressor to the compressor, so headers keep their order,
+//! duplicates and raw bytes. Above [`STREAM_FROM_BYTES`] the data is streamed instead of buffered, and the output is
+//! limited to the maximum batch size. The decompressed size is limited too, so a decompression bomb costs little memory
+//! or CPU time.
 
 use std::fmt;
 use std::io::{self, Write};
@@ -20,46 +20,47 @@ use super::{
     inspect_records,
 };
 
-/// Up to here the inflated records are gathered and compressed as a whole, which compresses better and sets up less.
+/// Up to this size the records are buffered and compressed in one pass, which gives a better ratio and needs less
+/// setup.
 const STREAM_FROM_BYTES: usize = 1024 * 1024;
 
-/// What to make of a batch.
+/// The parameters for recompressing a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Recompression {
-    /// The codec, another one than the batch has.
+    /// The target codec, which differs from the batch's codec.
     pub codec: Compression,
     /// Its level; `None` takes the codec's default.
     pub level: Option<i32>,
-    /// The broker's time for all records, which makes the batch `LogAppendTime`; `None` keeps each record's own.
+    /// If set, the batch uses `LogAppendTime` with this timestamp. Otherwise each record keeps its own timestamp.
     pub log_append_time: Option<TimestampMs>,
-    /// The most bytes that the records may inflate to.
+    /// The maximum uncompressed size of the records.
     pub inflated_bytes_max: usize,
-    /// The most bytes of the new batch, header and all.
+    /// The maximum size of the new batch, including its header.
     pub batch_bytes_max: usize,
 }
 
-/// A batch in its new codec.
+/// A recompressed batch.
 #[derive(Debug)]
 pub struct Recompressed {
-    /// The batch, with its own CRC.
+    /// The batch, with a new CRC.
     pub batch: BytesMut,
     /// Its header.
     pub header: BatchHeader,
 }
 
-/// Why a batch was not recompressed.
+/// A recompression error.
 #[derive(Debug, thiserror::Error)]
 pub enum RecompressError {
-    /// The batch is at fault.
+    /// The batch is invalid or too large.
     #[error(transparent)]
     Batch(#[from] BatchError),
-    /// The codec is.
+    /// Compression failed.
     #[error(transparent)]
     Compress(#[from] CompressError),
 }
 
-/// Looks at every record of `batch` like [`inspect_records`], and writes them in the codec that `wanted` names. There is
-/// no new batch where a record breaks a rule.
+/// Validates the records of `batch` like [`inspect_records`], and compresses them with the codec in `wanted`. Returns
+/// no new batch if a record violates `rules`.
 pub fn recompress(
     batch: &[u8],
     header: &BatchHeader,
@@ -76,7 +77,7 @@ pub fn recompress(
         compress(wanted.codec, wanted.level, records, &mut out)?;
         (facts, out)
     } else {
-        let mut sink = Repacking::new(wanted);
+        let mut sink = CompressingSink::new(wanted);
         let inspected = inspect_into(batch, header, rules, wanted.inflated_bytes_max, &mut sink);
         if let Some(failure) = sink.failure {
             return Err(failure);
@@ -114,35 +115,35 @@ fn with_header(
     Recompressed { batch, header: BatchHeader { crc, ..header } }
 }
 
-/// Takes inflated records and compresses them.
-struct Repacking {
+/// A sink that compresses the decompressed records.
+struct CompressingSink {
     wanted: Recompression,
-    /// The records so far, until there are too many to gather.
-    gathered: Vec<u8>,
+    /// The buffered records, until they exceed [`STREAM_FROM_BYTES`].
+    buffered: Vec<u8>,
     encoder: Option<Encoder>,
-    /// What the encoder failed with, which stops the inflating as well.
+    /// The encoder's error, which also stops decompression.
     failure: Option<RecompressError>,
 }
 
-impl Repacking {
+impl CompressingSink {
     fn new(wanted: Recompression) -> Self {
-        Self { wanted, gathered: Vec::new(), encoder: None, failure: None }
+        Self { wanted, buffered: Vec::new(), encoder: None, failure: None }
     }
 
     fn write(&mut self, bytes: &[u8]) -> Result<(), RecompressError> {
         if let Some(encoder) = &mut self.encoder {
             return encoder.write_all(bytes).map_err(|source| self.wanted.failed(source));
         }
-        if self.gathered.len().saturating_add(bytes.len()) <= STREAM_FROM_BYTES {
-            self.gathered.extend_from_slice(bytes);
+        if self.buffered.len().saturating_add(bytes.len()) <= STREAM_FROM_BYTES {
+            self.buffered.extend_from_slice(bytes);
             return Ok(());
         }
         let Recompression { codec, level, batch_bytes_max, .. } = self.wanted;
         let mut encoder =
             Encoder::new(codec, level, batch_bytes_max).map_err(|source| self.wanted.failed(source))?;
-        let gathered = std::mem::take(&mut self.gathered);
+        let buffered = std::mem::take(&mut self.buffered);
         encoder
-            .write_all(&gathered)
+            .write_all(&buffered)
             .and_then(|()| encoder.write_all(bytes))
             .map_err(|source| self.wanted.failed(source))?;
         self.encoder = Some(encoder);
@@ -154,16 +155,16 @@ impl Repacking {
             return encoder.finish().map_err(|source| self.wanted.failed(source));
         }
         let mut out = vec![0; BATCH_HEADER_BYTES];
-        compress(self.wanted.codec, self.wanted.level, &self.gathered, &mut out)?;
+        compress(self.wanted.codec, self.wanted.level, &self.buffered, &mut out)?;
         Ok(out)
     }
 }
 
-impl Sink for Repacking {
+impl Sink for CompressingSink {
     fn take(&mut self, bytes: &[u8]) -> Result<(), BatchError> {
         self.write(bytes).map_err(|failure| {
             self.failure = Some(failure);
-            BatchError::Inconsistent("its records could not be compressed again")
+            BatchError::Inconsistent("its records cannot be recompressed")
         })
     }
 }
@@ -178,13 +179,13 @@ impl Recompression {
     }
 }
 
-/// The output, which ends where the largest batch does.
-pub(super) struct Bounded {
+/// An output buffer that is limited to the maximum batch size.
+pub(super) struct BoundedBuffer {
     bytes: Vec<u8>,
     bytes_max: usize,
 }
 
-impl Write for Bounded {
+impl Write for BoundedBuffer {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.bytes.len().saturating_add(bytes.len()) > self.bytes_max {
             return Err(io::ErrorKind::FileTooLarge.into());
@@ -198,13 +199,13 @@ impl Write for Bounded {
     }
 }
 
-/// Compresses records as they come. Its output begins with space for the batch header.
+/// A streaming compressor. Its output begins with space for the batch header.
 pub(super) enum Encoder {
-    Plain(Bounded),
-    Gzip(Box<flate2::write::GzEncoder<Bounded>>),
-    Snappy(Box<BlockWriter<Bounded>>),
-    Lz4(Box<lz4_flex::frame::FrameEncoder<Bounded>>),
-    Zstd(::zstd::stream::write::Encoder<'static, Bounded>),
+    Plain(BoundedBuffer),
+    Gzip(Box<flate2::write::GzEncoder<BoundedBuffer>>),
+    Snappy(Box<BlockWriter<BoundedBuffer>>),
+    Lz4(Box<lz4_flex::frame::FrameEncoder<BoundedBuffer>>),
+    Zstd(::zstd::stream::write::Encoder<'static, BoundedBuffer>),
 }
 
 impl fmt::Debug for Encoder {
@@ -215,7 +216,7 @@ impl fmt::Debug for Encoder {
 
 impl Encoder {
     pub(super) fn new(codec: Compression, level: Option<i32>, bytes_max: usize) -> io::Result<Self> {
-        let out = Bounded { bytes: vec![0; BATCH_HEADER_BYTES], bytes_max };
+        let out = BoundedBuffer { bytes: vec![0; BATCH_HEADER_BYTES], bytes_max };
         let level = level.or_else(|| codec.levels().map(|levels| levels.default));
         Ok(match codec {
             Compression::None => Self::Plain(out),

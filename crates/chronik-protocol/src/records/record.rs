@@ -1,8 +1,8 @@
-//! The records inside one batch.
+//! Decodes the records of one batch.
 //!
-//! Decoding is strict: what a record declares must be there to the byte, and the batch must hold as many records as
-//! its header says and nothing after them. Headers keep their order, their duplicates, and keys that are not UTF-8,
-//! because compaction has to write back what it read.
+//! Decoding is strict: declared lengths must match exactly, the record count must match the header, and no bytes may
+//! follow the last record. Headers keep their order, duplicates and non-UTF-8 keys, because compaction must rewrite
+//! records unchanged.
 
 use chronik_types::{Offset, TimestampMs};
 
@@ -10,16 +10,16 @@ use super::compression::{CHUNK_BYTES, Inflate};
 use super::varint::{Cursor, VARINT_BYTES_MAX};
 use super::{BATCH_HEADER_BYTES, BatchError, BatchHeader, Compression, TimestampType};
 
-/// One record, borrowed from its batch or from what was decompressed of it.
+/// One record, borrowed from its batch or from the decompression buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Record<'a> {
-    /// Its place in the partition.
+    /// The record's offset in the partition.
     pub offset: Offset,
-    /// The producer's time, or the broker's where the batch says `LogAppendTime`.
+    /// The producer's timestamp, or the broker's if the batch uses `LogAppendTime`.
     pub timestamp: TimestampMs,
-    /// The key; an empty key is not the same as none.
+    /// The key. An empty key differs from a null key.
     pub key: Option<&'a [u8]>,
-    /// The value; none is a tombstone.
+    /// The value; `None` for a tombstone.
     pub value: Option<&'a [u8]>,
     /// The headers, in order.
     pub headers: Headers<'a>,
@@ -29,37 +29,37 @@ pub struct Record<'a> {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Headers<'a> {
     count: usize,
-    /// The headers without their count. Everything in it was checked when the record was read.
+    /// The encoded headers without their count. They were validated when the record was read.
     bytes: &'a [u8],
 }
 
 /// One header of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header<'a> {
-    /// The key. Kafka's clients write UTF-8; nothing enforces it.
+    /// The key. Kafka's clients write UTF-8, but that is not enforced.
     pub key: &'a [u8],
     /// The value, which may be null.
     pub value: Option<&'a [u8]>,
 }
 
 impl<'a> Headers<'a> {
-    /// How many there are.
+    /// The number of headers.
     pub const fn len(&self) -> usize {
         self.count
     }
 
-    /// Whether there are none.
+    /// Whether the record has no headers.
     pub const fn is_empty(&self) -> bool {
         self.count == 0
     }
 
-    /// Each header, in order.
+    /// Iterates over the headers in order.
     pub fn iter(&self) -> impl Iterator<Item = Header<'a>> + use<'a> {
         let mut cursor = Cursor::new(self.bytes);
         (0..self.count).map_while(move |_| read_header(&mut cursor).ok())
     }
 
-    /// The headers as they are encoded, without their count.
+    /// Returns the encoded headers without their count.
     pub(super) const fn encoded(&self) -> &'a [u8] {
         self.bytes
     }
@@ -70,11 +70,11 @@ fn read_header<'a>(cursor: &mut Cursor<'a>) -> Result<Header<'a>, BatchError> {
     Ok(Header { key, value: cursor.nullable_bytes()? })
 }
 
-/// Reads the records of one batch, one after another.
+/// Reads the records of one batch in order.
 ///
-/// An uncompressed batch is read where it lies. A compressed one is decompressed as far as the records that are asked
-/// for, so that looking at the first record costs one piece and not the whole. Every record lives until the next is
-/// asked for. An error is given again however often the next record is asked for.
+/// An uncompressed batch is read in place. A compressed batch is decompressed on demand, so reading the first record
+/// decompresses only one chunk. A record is valid until the next one is read. After an error, every further call
+/// returns the same error.
 pub struct RecordIter<'a> {
     header: BatchHeader,
     source: Source<'a>,
@@ -94,8 +94,8 @@ enum Source<'a> {
 }
 
 impl<'a> RecordIter<'a> {
-    /// Starts on `batch`, which holds at least the whole batch. Its CRC is not checked here. Decompression ends with
-    /// an error once it has given `inflated_bytes_max` bytes; no more than about twice that is ever held.
+    /// Creates an iterator over `batch`, which must contain the whole batch. The CRC is not checked. Decompression
+    /// fails after `inflated_bytes_max` bytes of output, and at most about twice that much is buffered.
     pub fn new(batch: &'a [u8], inflated_bytes_max: usize) -> Result<Self, BatchError> {
         let header = BatchHeader::parse(batch)?;
         let Some(records) = batch.get(BATCH_HEADER_BYTES..header.size_bytes) else {
@@ -109,7 +109,7 @@ impl<'a> RecordIter<'a> {
         let source = match header.attributes.compression() {
             None => return Err(BatchError::Codec(header.attributes.0)),
             Some(Compression::None) => Source::InPlace(records),
-            // Compaction leaves batches without records, and without even a compressed nothing.
+            // Compaction leaves empty batches, which do not even contain an empty compressed stream.
             Some(_) if records_left == 0 && records.is_empty() => Source::InPlace(records),
             Some(codec) => Source::Inflated {
                 stream: Inflate::stored(codec, records, inflated_bytes_max)?,
@@ -126,12 +126,12 @@ impl<'a> RecordIter<'a> {
         &self.header
     }
 
-    /// Records that have not been read yet, by the count in the header.
+    /// The number of unread records, according to the header's count.
     pub const fn records_left(&self) -> u32 {
         self.records_left
     }
 
-    /// The next record; `None` when the batch ends, where it should.
+    /// Returns the next record, or `None` at the end of a well-formed batch.
     ///
     /// This is not [`Iterator::next`], because a record of a compressed batch borrows from the iterator.
     pub fn next_record(&mut self) -> Result<Option<Record<'_>>, BatchError> {
@@ -161,7 +161,7 @@ impl<'a> RecordIter<'a> {
     fn expect_end(&mut self) -> Result<(), BatchError> {
         let at_end = match &mut self.source {
             Source::InPlace(rest) => rest.is_empty(),
-            Source::Inflated { stream, buffer, consumed, .. } if stream.may_end_anywhere() => {
+            Source::Inflated { stream, buffer, consumed, .. } if stream.ignores_trailing_data() => {
                 buffer.len() == *consumed
             }
             source @ Source::Inflated { .. } => source.peek(1)?.is_empty(),
@@ -171,7 +171,7 @@ impl<'a> RecordIter<'a> {
 }
 
 impl Source<'_> {
-    /// The bytes of the next record behind its length.
+    /// Returns the next record's bytes, without the length prefix.
     fn next_body(&mut self) -> Result<&[u8], BatchError> {
         let head = self.peek(VARINT_BYTES_MAX)?;
         let mut cursor = Cursor::new(head);
@@ -185,19 +185,19 @@ impl Source<'_> {
             return Err(BatchError::Inflated { bytes_max: *bytes_max });
         }
         if self.peek(length)?.len() < length {
-            return Err(BatchError::Inconsistent("a record is longer than what is left of the batch"));
+            return Err(BatchError::Inconsistent("a record extends past the end of the batch"));
         }
         self.consume_and_get(length)
     }
 
-    /// At least the next `wanted_bytes` bytes, fewer only where the batch ends.
+    /// Returns at least the next `wanted_bytes` bytes, or fewer at the end of the batch.
     fn peek(&mut self, wanted_bytes: usize) -> Result<&[u8], BatchError> {
         match self {
             Self::InPlace(rest) => Ok(rest),
             Self::Inflated { stream, buffer, consumed, .. } => {
                 while buffer.len().saturating_sub(*consumed) < wanted_bytes {
                     if *consumed > 0 {
-                        // What has been read makes room for what comes, so the buffer holds little more than a record.
+                        // Drop the consumed bytes, so that the buffer holds little more than one record.
                         buffer.drain(..*consumed);
                         *consumed = 0;
                     }
@@ -218,18 +218,17 @@ impl Source<'_> {
     }
 
     fn consume_and_get(&mut self, count: usize) -> Result<&[u8], BatchError> {
-        const GONE: BatchError =
-            BatchError::Inconsistent("a record is longer than what is left of the batch");
+        const TOO_LONG: BatchError = BatchError::Inconsistent("a record extends past the end of the batch");
         match self {
             Self::InPlace(rest) => {
-                let (taken, after) = rest.split_at_checked(count).ok_or(GONE)?;
+                let (taken, after) = rest.split_at_checked(count).ok_or(TOO_LONG)?;
                 *rest = after;
                 Ok(taken)
             }
             Self::Inflated { buffer, consumed, .. } => {
                 let from = *consumed;
                 *consumed = from.saturating_add(count);
-                buffer.get(from..*consumed).ok_or(GONE)
+                buffer.get(from..*consumed).ok_or(TOO_LONG)
             }
         }
     }
@@ -237,7 +236,7 @@ impl Source<'_> {
 
 fn parse_record<'a>(header: &BatchHeader, body: &'a [u8]) -> Result<Record<'a>, BatchError> {
     let mut cursor = Cursor::new(body);
-    // The attributes of a record have no bit with a meaning yet, and readers ignore them.
+    // No record attribute bits are defined yet, and readers ignore them.
     let _attributes = cursor.byte()?;
     let timestamp_delta = cursor.varlong()?;
     let offset_delta = cursor.varint()?;
@@ -246,7 +245,7 @@ fn parse_record<'a>(header: &BatchHeader, body: &'a [u8]) -> Result<Record<'a>, 
     let count = usize::try_from(cursor.varint()?)
         .map_err(|_| BatchError::Inconsistent("a record has a negative number of headers"))?;
     let headers = Headers { count, bytes: cursor.rest() };
-    // Every header takes two bytes at least, so a count that is too large ends with the record.
+    // Every header consumes at least two bytes, so the record size bounds the loop for any count.
     for _ in 0..count {
         read_header(&mut cursor)?;
     }
@@ -254,12 +253,12 @@ fn parse_record<'a>(header: &BatchHeader, body: &'a [u8]) -> Result<Record<'a>, 
         return Err(BatchError::Inconsistent("a record is longer than its fields"));
     }
     if offset_delta < 0 || offset_delta > header.last_offset_delta {
-        return Err(BatchError::Inconsistent("a record lies outside the offsets of its batch"));
+        return Err(BatchError::Inconsistent("a record offset is outside the range of its batch"));
     }
     let offset = header
         .base_offset
         .checked_add(i64::from(offset_delta))
-        .ok_or(BatchError::Inconsistent("a record has an offset beyond the last"))?;
+        .ok_or(BatchError::Inconsistent("a record offset overflows"))?;
     let timestamp = match header.attributes.timestamp_type() {
         TimestampType::LogAppendTime => header.max_timestamp,
         TimestampType::CreateTime => TimestampMs(
@@ -267,7 +266,7 @@ fn parse_record<'a>(header: &BatchHeader, body: &'a [u8]) -> Result<Record<'a>, 
                 .base_timestamp
                 .get()
                 .checked_add(timestamp_delta)
-                .ok_or(BatchError::Inconsistent("a record has a timestamp beyond the last"))?,
+                .ok_or(BatchError::Inconsistent("a record timestamp overflows"))?,
         ),
     };
     Ok(Record { offset, timestamp, key, value, headers })

@@ -1,27 +1,27 @@
-//! Snappy as Kafka's clients frame it.
+//! Snappy compression with the framing that Kafka's clients use.
 //!
-//! The Java client writes the stream format of snappy-java: a header of 16 bytes, then blocks of up to 32 KiB, each
-//! with its length in front. Others write larger blocks, and some write one raw block without any header, which
-//! snappy-java reads as well.
+//! The Java client writes the snappy-java stream format: a 16-byte header, then length-prefixed blocks of up to 32 KiB.
+//! Other clients write larger blocks, or a single raw block without a header, which snappy-java also reads.
 
 use std::io::{self, Write};
 
 use super::BatchError;
 
-/// `0x82 "SNAPPY" 0x00`, then the version of the format and the oldest version that can read it.
+/// `0x82 "SNAPPY" 0x00`. In the header it is followed by the format version and the minimum compatible version.
 const MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
-/// By which snappy-java tells the header of a further stream from the length of a block.
+/// The prefix by which snappy-java distinguishes a concatenated stream's header from a block length.
 const MAGIC_HEAD: [u8; 4] = [0x82, b'S', b'N', b'A'];
-/// The oldest version that snappy-java takes in a further stream; of the first it asks for none.
+/// The minimum version that snappy-java accepts for a concatenated stream. It does not check the first stream's
+/// version.
 const VERSION_MIN: i32 = 1;
 const HEADER: [u8; 16] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0, 0, 0, 0, 1, 0, 0, 0, 1];
-/// The block that snappy-java writes.
+/// The block size that snappy-java writes.
 const BLOCK_BYTES: usize = 32 * 1024;
-/// No snappy element of 3 bytes or more gives more than 64, nor one of 2 bytes more than 11. A block that declares more
-/// than that many times its length is corrupt, and no buffer is made for it.
+/// A snappy element of 3 or more bytes expands to at most 64 bytes, and one of 2 bytes to at most 11. A block that
+/// declares a larger expansion factor than this is corrupt, and is rejected before allocation.
 const EXPANSION_MAX: usize = 64;
 
-const CORRUPT: BatchError = BatchError::Decompression("the snappy stream is corrupt or cut short");
+const CORRUPT: BatchError = BatchError::Decompression("the snappy stream is corrupt or truncated");
 
 /// Appends `input` to `out` in the stream format of snappy-java.
 pub(super) fn compress(input: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
@@ -34,28 +34,28 @@ pub(super) fn compress(input: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
 pub(super) struct BlockWriter<W> {
     out: W,
     encoder: snap::raw::Encoder,
-    /// What is not a whole block yet.
+    /// The input that does not fill a block yet.
     block: Vec<u8>,
-    packed: Vec<u8>,
+    compressed: Vec<u8>,
 }
 
 impl<W: Write> BlockWriter<W> {
     pub(super) fn new(mut out: W) -> io::Result<Self> {
         out.write_all(&HEADER)?;
-        Ok(Self { out, encoder: snap::raw::Encoder::new(), block: Vec::new(), packed: Vec::new() })
+        Ok(Self { out, encoder: snap::raw::Encoder::new(), block: Vec::new(), compressed: Vec::new() })
     }
 
     pub(super) fn write_all(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         while let Some((block, rest)) = bytes.split_at_checked(BLOCK_BYTES.saturating_sub(self.block.len())) {
-            // A block that is there as a whole is compressed where it lies.
+            // A complete block in the input is compressed without copying.
             if self.block.is_empty() {
                 self.write_block(block)?;
             } else {
-                let mut gathered = std::mem::take(&mut self.block);
-                gathered.extend_from_slice(block);
-                self.write_block(&gathered)?;
-                gathered.clear();
-                self.block = gathered;
+                let mut buffered = std::mem::take(&mut self.block);
+                buffered.extend_from_slice(block);
+                self.write_block(&buffered)?;
+                buffered.clear();
+                self.block = buffered;
             }
             bytes = rest;
         }
@@ -72,11 +72,11 @@ impl<W: Write> BlockWriter<W> {
     }
 
     fn write_block(&mut self, block: &[u8]) -> io::Result<()> {
-        self.packed.resize(snap::raw::max_compress_len(block.len()), 0);
-        let written = self.encoder.compress(block, &mut self.packed)?;
+        self.compressed.resize(snap::raw::max_compress_len(block.len()), 0);
+        let written = self.encoder.compress(block, &mut self.compressed)?;
         let length = u32::try_from(written).map_err(io::Error::other)?.to_be_bytes();
         self.out.write_all(&length)?;
-        self.out.write_all(self.packed.get(..written).unwrap_or_default())
+        self.out.write_all(self.compressed.get(..written).unwrap_or_default())
     }
 }
 
@@ -85,19 +85,19 @@ pub(super) struct SnappyReader<'a> {
     rest: &'a [u8],
     framed: bool,
     block: Vec<u8>,
-    /// How much of `block` has been handed out.
+    /// The number of bytes of `block` that were already returned.
     consumed: usize,
-    /// What further blocks may still declare.
+    /// The remaining output allowance for later blocks.
     bytes_left: usize,
     bytes_max: usize,
 }
 
 impl<'a> SnappyReader<'a> {
     pub(super) fn new(input: &'a [u8], bytes_max: usize) -> Self {
-        let behind_header = input.get(HEADER.len()..).filter(|_| input.starts_with(&MAGIC));
+        let after_header = input.get(HEADER.len()..).filter(|_| input.starts_with(&MAGIC));
         Self {
-            rest: behind_header.unwrap_or(input),
-            framed: behind_header.is_some(),
+            rest: after_header.unwrap_or(input),
+            framed: after_header.is_some(),
             block: Vec::new(),
             consumed: 0,
             bytes_left: bytes_max,
@@ -105,7 +105,7 @@ impl<'a> SnappyReader<'a> {
         }
     }
 
-    /// Fills the front of `target`; 0 only at the end of the stream.
+    /// Reads into `target`. Returns 0 only at the end of the stream.
     pub(super) fn read(&mut self, target: &mut [u8]) -> Result<usize, BatchError> {
         loop {
             let ready = self.block.get(self.consumed..).unwrap_or_default();
@@ -125,14 +125,14 @@ impl<'a> SnappyReader<'a> {
         }
     }
 
-    /// Every call takes at least one byte of the input, so the loop that calls it ends.
+    /// Every call consumes at least one input byte, so the caller's loop terminates.
     fn next_block(&mut self) -> Result<(), BatchError> {
         let compressed = if self.framed {
-            // Streams may be written one behind the other, each with its header.
+            // Streams may be concatenated, each with its own header.
             while self.rest.starts_with(&MAGIC_HEAD) {
-                self.rest = behind_header(self.rest)?;
+                self.rest = skip_header(self.rest)?;
             }
-            // Fewer bytes than a length are passed over.
+            // Trailing bytes that are too few for a block length are ignored.
             let Some((&length, rest)) = self.rest.split_first_chunk::<4>() else {
                 self.rest = &[];
                 return Ok(());
@@ -160,8 +160,9 @@ impl<'a> SnappyReader<'a> {
     }
 }
 
-/// What follows the header of a further stream; nothing, where it only begins like one, which ends the first.
-fn behind_header(stream: &[u8]) -> Result<&[u8], BatchError> {
+/// Returns the bytes after a concatenated stream's header. If only the start of the magic matches, returns an empty
+/// slice, which ends the input.
+fn skip_header(stream: &[u8]) -> Result<&[u8], BatchError> {
     let (header, rest) = stream.split_at_checked(HEADER.len()).ok_or(CORRUPT)?;
     let Some(versions) = header.strip_prefix(&MAGIC) else { return Ok(&[]) };
     let &version = versions.first_chunk().ok_or(CORRUPT)?;
@@ -192,7 +193,7 @@ mod tests {
             }
             let expected = &text[..text.len().min(block_bytes * 300)];
             assert_eq!(read(&framed, text.len()).unwrap(), expected);
-            // The same once more: one stream behind the other.
+            // Two concatenated streams.
             let twice = [framed.clone(), framed].concat();
             assert_eq!(read(&twice, 2 * text.len()).unwrap(), [expected, expected].concat());
         }
@@ -200,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn blocks_have_the_length_of_snappy_java() {
+    fn block_size_matches_snappy_java() {
         let mut out = Vec::new();
         compress(&vec![1; BLOCK_BYTES + 1], &mut out).unwrap();
         let first = u32::from_be_bytes(*out[16..].first_chunk().unwrap());
@@ -209,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn hostile_lengths_make_no_buffer() {
+    fn oversized_block_lengths_are_rejected_without_allocating() {
         // A raw block that declares 4 GiB.
         for bytes_max in [1_000, usize::MAX] {
             assert_eq!(read(&[0xff, 0xff, 0xff, 0xff, 0x0f, 0], bytes_max), Err(CORRUPT));
@@ -217,7 +218,7 @@ mod tests {
         let mut framed = HEADER.to_vec();
         framed.extend([0xff, 0xff, 0xff, 0xff, 0]);
         assert_eq!(read(&framed, usize::MAX), Err(CORRUPT));
-        // As snappy-java, which looks for whole lengths only.
+        // Like snappy-java, ignore an incomplete block length.
         framed.truncate(18);
         assert_eq!(read(&framed, usize::MAX), Ok(Vec::new()));
     }

@@ -1,29 +1,29 @@
-//! What a broker checks before it appends a batch that a client produced.
+//! The header checks that a broker applies before it appends a produced batch.
 //!
-//! Everything here is read from the header; [`inspect_records`](super::inspect_records) looks at what is inside. The
-//! order of the checks is Kafka's, so that a batch with several faults is refused for the same one.
+//! [`inspect_records`](super::inspect_records) validates the records. The checks run in the same order as in Kafka, so
+//! a batch with several problems gets the same error.
 
 use super::{BATCH_HEADER_BYTES, BatchError, BatchHeader, Compression, LOG_OVERHEAD_BYTES, MAGIC_V2};
 
-/// The shortest length field of any record format: a record of magic 0 without key and value.
+/// The smallest valid length field in any record format: a magic 0 record without key and value.
 const SHORTEST_LENGTH: i32 = 14;
 
 /// The first version of Produce that may carry zstd (KIP-110).
 const ZSTD_FROM: i16 = 7;
 
-/// What the topic and the request's version allow.
+/// The limits that the topic and the request version impose on a produced batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClientBatchLimits {
-    /// The largest batch, header and all (`max.message.bytes`).
+    /// The maximum batch size, including the header (`max.message.bytes`).
     pub batch_bytes_max: usize,
-    /// The version of the Produce request, 3 or later; zstd is refused below 7 (KIP-110).
+    /// The version of the Produce request, 3 or later; zstd is rejected below 7 (KIP-110).
     pub produce_version: i16,
 }
 
-/// Checks that `bytes` are exactly one batch that a client may write, CRC and all, and gives its header.
+/// Checks that `bytes` is exactly one batch that a client may write and that its CRC is valid. Returns its header.
 ///
-/// The result has `record_count == last_offset_delta + 1 > 0`, a known codec, and a sequence wherever it has a producer
-/// id. [`BatchError::error_code`] is what Kafka answers.
+/// The header has `record_count == last_offset_delta + 1 > 0`, a known codec, and a sequence number if it has a
+/// producer id. [`BatchError::error_code`] maps errors to Kafka's error codes.
 pub fn check_client_batch(bytes: &[u8], limits: ClientBatchLimits) -> Result<BatchHeader, BatchError> {
     let header = parse_client_batch(bytes, limits.produce_version)?;
     if header.base_offset.get() != 0 {
@@ -52,13 +52,13 @@ pub fn check_client_batch(bytes: &[u8], limits: ClientBatchLimits) -> Result<Bat
         return Err(BatchError::NotForClients("it holds control records"));
     }
     if header.producer_id.get() >= 0 && header.base_sequence < 0 {
-        return Err(BatchError::Inconsistent("it has a producer id and no sequence number"));
+        return Err(BatchError::Inconsistent("it has a producer id but no sequence number"));
     }
     Ok(header)
 }
 
-/// Checks no more than the form: that `bytes` are exactly one batch, of a format and in a codec that this version of
-/// Produce may carry. Kafka refuses a request's batch for these before it looks at the partition.
+/// Checks only that `bytes` is exactly one batch, in a format and codec that this Produce version allows. Kafka applies
+/// these checks before it looks up the partition.
 pub fn parse_client_batch(bytes: &[u8], produce_version: i16) -> Result<BatchHeader, BatchError> {
     let header = parse_only_batch(bytes)?;
     if produce_version < ZSTD_FROM && header.attributes.compression() == Some(Compression::Zstd) {
@@ -67,9 +67,9 @@ pub fn parse_client_batch(bytes: &[u8], produce_version: i16) -> Result<BatchHea
     Ok(header)
 }
 
-/// The header of a batch that fills `bytes` to the last byte.
+/// Parses the header of a batch that must fill `bytes` exactly.
 fn parse_only_batch(bytes: &[u8]) -> Result<BatchHeader, BatchError> {
-    // Older formats have shorter headers, so the length and the magic are looked at before the header as a whole.
+    // Older formats have shorter headers, so check the length and magic before parsing the full header.
     let truncated = |needed_bytes| BatchError::Truncated { needed_bytes, available_bytes: bytes.len() };
     let Some((_, after_offset)) = bytes.split_first_chunk::<8>() else {
         return Err(truncated(LOG_OVERHEAD_BYTES));
@@ -81,7 +81,8 @@ fn parse_only_batch(bytes: &[u8]) -> Result<BatchHeader, BatchError> {
     let Some(length_bytes) = usize::try_from(length).ok().filter(|_| length >= SHORTEST_LENGTH) else {
         return Err(BatchError::Length(length));
     };
-    // Magic is the fifth byte after the length in every format: behind a leader epoch in one, a CRC in the others.
+    // In every format the magic is the fifth byte after the length. It follows the leader epoch in v2, and the CRC in
+    // older formats.
     let Some(&magic) = after_length.get(4) else {
         return Err(truncated(BATCH_HEADER_BYTES));
     };
@@ -96,9 +97,9 @@ fn parse_only_batch(bytes: &[u8]) -> Result<BatchHeader, BatchError> {
         return Err(BatchError::Magic(magic));
     }
     if after_length.len() > length_bytes {
-        return Err(BatchError::NotOneBatch("there is more after the first"));
+        return Err(BatchError::NotOneBatch("more data follows the first batch"));
     }
-    // The batch fills the bytes, so where they are too few for a header, its length is what is wrong.
+    // The batch fills `bytes` exactly, so if that is too short for a header, the length field is invalid.
     if bytes.len() < BATCH_HEADER_BYTES {
         return Err(BatchError::Length(length));
     }

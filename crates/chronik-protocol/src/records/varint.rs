@@ -1,13 +1,13 @@
-//! The zig-zag variable-length integers inside records, and a cursor that reads them without ever running over.
+//! The zigzag varints inside records, and a bounds-checked cursor that reads them.
 
 use super::BatchError;
 
-/// The most bytes that a 32-bit varint takes.
+/// The maximum encoded size of a 32-bit varint.
 pub(super) const VARINT_BYTES_MAX: usize = 5;
-/// The most bytes that a 64-bit varint takes.
+/// The maximum encoded size of a 64-bit varint.
 pub(super) const VARLONG_BYTES_MAX: usize = 10;
 
-const TORN: BatchError = BatchError::Inconsistent("a record ends in the middle of a field");
+const TRUNCATED: BatchError = BatchError::Inconsistent("a record ends in the middle of a field");
 
 /// Reads the fields of a record from the front of a slice.
 #[derive(Clone, Copy, Debug)]
@@ -20,19 +20,19 @@ impl<'a> Cursor<'a> {
         Self { rest: bytes }
     }
 
-    /// What has not been read yet.
+    /// Returns the unread bytes.
     pub(super) const fn rest(&self) -> &'a [u8] {
         self.rest
     }
 
     #[inline]
     pub(super) fn byte(&mut self) -> Result<u8, BatchError> {
-        let (&first, rest) = self.rest.split_first().ok_or(TORN)?;
+        let (&first, rest) = self.rest.split_first().ok_or(TRUNCATED)?;
         self.rest = rest;
         Ok(first)
     }
 
-    /// A signed 32-bit varint. One that has bits beyond the 32nd is an error.
+    /// Reads a signed 32-bit varint. Overflow is an error.
     #[inline]
     pub(super) fn varint(&mut self) -> Result<i32, BatchError> {
         // Almost every length inside a record fits one byte, and almost every record's own length fits two.
@@ -57,10 +57,10 @@ impl<'a> Cursor<'a> {
         u32::try_from(value).map(zigzag_32).map_err(|_| BatchError::Inconsistent("a varint exceeds 32 bits"))
     }
 
-    /// A signed 64-bit varint. One that has bits beyond the 64th is an error.
+    /// Reads a signed 64-bit varint. Overflow is an error.
     #[inline]
     pub(super) fn varlong(&mut self) -> Result<i64, BatchError> {
-        // Most records have the time of the one before, or nearly.
+        // Most timestamp deltas are zero or small.
         if let [first, rest @ ..] = self.rest
             && *first < 0x80
         {
@@ -82,7 +82,7 @@ impl<'a> Cursor<'a> {
         for _ in 0..bytes_max {
             let byte = self.byte()?;
             let bits = u64::from(byte & 0x7f);
-            // Bits shifted out at the top would be lost without a word.
+            // Detect overflow, which the shift would silently discard.
             let placed = bits.wrapping_shl(shift);
             if placed.wrapping_shr(shift) != bits {
                 return Err(BatchError::Inconsistent("a varint exceeds 64 bits"));
@@ -98,12 +98,12 @@ impl<'a> Cursor<'a> {
 
     #[inline]
     pub(super) fn bytes(&mut self, length: usize) -> Result<&'a [u8], BatchError> {
-        let (taken, rest) = self.rest.split_at_checked(length).ok_or(TORN)?;
+        let (taken, rest) = self.rest.split_at_checked(length).ok_or(TRUNCATED)?;
         self.rest = rest;
         Ok(taken)
     }
 
-    /// Bytes after their length. A negative length is null, as Kafka's readers take it.
+    /// Reads length-prefixed bytes. As in Kafka's readers, any negative length means null.
     #[inline]
     pub(super) fn nullable_bytes(&mut self) -> Result<Option<&'a [u8]>, BatchError> {
         match usize::try_from(self.varint()?) {
@@ -121,7 +121,7 @@ const fn zigzag_64(value: u64) -> i64 {
     (value >> 1).cast_signed() ^ (value & 1).cast_signed().wrapping_neg()
 }
 
-/// Appends a signed varint; 32-bit values come out the same as 64-bit ones.
+/// Appends a signed varint. The encoding is the same for 32-bit and 64-bit values.
 #[inline]
 pub(super) fn put_varint(out: &mut impl bytes::BufMut, value: i64) {
     let mut rest = ((value << 1) ^ (value >> 63)).cast_unsigned();
@@ -132,7 +132,7 @@ pub(super) fn put_varint(out: &mut impl bytes::BufMut, value: i64) {
     out.put_u8(low_byte(rest));
 }
 
-/// The length that [`put_varint`] writes.
+/// Returns the number of bytes that [`put_varint`] writes for `value`.
 #[inline]
 pub(super) const fn varint_bytes(value: i64) -> usize {
     let rest = ((value << 1) ^ (value >> 63)).cast_unsigned();
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn integers_go_there_and_back() {
+    fn integers_round_trip() {
         for shift in 0..64 {
             for near in [-2, -1, 0, 1, 2] {
                 check((1_i64 << shift).wrapping_add(near));

@@ -1,4 +1,5 @@
-//! Reading zstd frames with a decoder that is used again: setting one up costs more than a small batch.
+//! Decompresses zstd frames. Each thread caches a decoder, because creating one costs more than decompressing a small
+//! batch.
 
 use std::cell::Cell;
 
@@ -6,48 +7,48 @@ use ::zstd::zstd_safe::{DCtx, InBuffer, OutBuffer, ResetDirective};
 
 use super::BatchError;
 
-/// A decoder that has grown beyond this, for a frame with a large window, is not kept. Each thread keeps one.
-const KEPT_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// A decoder that has grown beyond this size, for a frame with a large window, is not cached.
+const CACHED_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// How much of the input Kafka's reader (zstd-jni) takes at a time. A frame that is cut short is passed over where an earlier
-/// one has ended since it took some, whatever the cut one has given.
-const TAKEN_BYTES: usize = 131_075;
+/// The size of the input chunks that Kafka's reader (zstd-jni) reads. That reader ignores a truncated last frame if an
+/// earlier frame ended within the last chunk, regardless of how much output the truncated frame produced.
+const JNI_CHUNK_BYTES: usize = 131_075;
 
-const CORRUPT: BatchError = BatchError::Decompression("the zstd frame is corrupt or cut short");
+const CORRUPT: BatchError = BatchError::Decompression("the zstd frame is corrupt or truncated");
 
 thread_local! {
-    static KEPT: Cell<Option<DCtx<'static>>> = const { Cell::new(None) };
+    static CACHED_DECODER: Cell<Option<DCtx<'static>>> = const { Cell::new(None) };
 }
 
-/// Reads one frame after another until the input ends.
+/// Decompresses concatenated frames until the input ends.
 pub(super) struct ZstdReader<'a> {
     input: InBuffer<'a>,
     /// `None` once the reader is dropped.
     decoder: Option<DCtx<'static>>,
     is_in_frame: bool,
-    /// Where the last whole frame ends.
+    /// The input position at which the last complete frame ends.
     frame_end: usize,
 }
 
 impl<'a> ZstdReader<'a> {
     pub(super) fn new(input: &'a [u8]) -> Result<Self, BatchError> {
-        let decoder = KEPT.take().or_else(DCtx::try_create);
-        let decoder = decoder.ok_or(BatchError::Decompression("the zstd decoder could not be set up"))?;
+        let decoder = CACHED_DECODER.take().or_else(DCtx::try_create);
+        let decoder = decoder.ok_or(BatchError::Decompression("cannot create a zstd decoder"))?;
         Ok(Self { input: InBuffer::around(input), decoder: Some(decoder), is_in_frame: false, frame_end: 0 })
     }
 
-    /// Fills the front of `target`; 0 only at the end of the last frame.
+    /// Reads into `target`. Returns 0 only at the end of the last frame.
     pub(super) fn read(&mut self, target: &mut [u8]) -> Result<usize, BatchError> {
         if target.is_empty() {
             return Ok(0);
         }
         let len = self.input.src.len();
         let last = len.saturating_sub(1);
-        let last_taken_from = last.saturating_sub(last % TAKEN_BYTES);
+        let last_chunk_start = last.saturating_sub(last % JNI_CHUNK_BYTES);
         let decoder = self.decoder.as_mut().ok_or(CORRUPT)?;
-        // Each round either gives bytes or takes some of the input, so the loop ends.
+        // Each iteration produces output or consumes input, so the loop terminates.
         loop {
-            if self.input.pos() == len && (!self.is_in_frame || last_taken_from < self.frame_end) {
+            if self.input.pos() == len && (!self.is_in_frame || last_chunk_start < self.frame_end) {
                 return Ok(0);
             }
             let before = self.input.pos();
@@ -71,10 +72,10 @@ impl<'a> ZstdReader<'a> {
 impl Drop for ZstdReader<'_> {
     fn drop(&mut self) {
         if let Some(mut decoder) = self.decoder.take()
-            && decoder.sizeof() <= KEPT_BYTES_MAX
+            && decoder.sizeof() <= CACHED_BYTES_MAX
             && decoder.reset(ResetDirective::SessionOnly).is_ok()
         {
-            KEPT.set(Some(decoder));
+            CACHED_DECODER.set(Some(decoder));
         }
     }
 }
@@ -85,16 +86,16 @@ mod tests {
     use crate::records::{Compression, compress, decompress};
 
     #[test]
-    fn frames_are_read_one_behind_the_other_whatever_came_before() {
+    fn cached_decoder_reads_concatenated_frames_after_abandoned_or_failed_reads() {
         let text: Vec<u8> = (0..300_000_u32).flat_map(|at| (at % 1_013).to_be_bytes()).collect();
         let mut frame = Vec::new();
         compress(Compression::Zstd, None, &text, &mut frame).unwrap();
         let twice = [&frame[..], &frame].concat();
         for _ in 0..3 {
-            // A reader that is given up in the middle, or that fails, leaves nothing to the next.
-            let mut given_up = ZstdReader::new(&frame).unwrap();
-            assert!(given_up.read(&mut [0; 1_000]).unwrap() > 0);
-            drop(given_up);
+            // An abandoned or failed reader leaves no state in the cached decoder.
+            let mut abandoned = ZstdReader::new(&frame).unwrap();
+            assert!(abandoned.read(&mut [0; 1_000]).unwrap() > 0);
+            drop(abandoned);
             assert_eq!(decompress(Compression::Zstd, b"garbage garbage", 100), Err(CORRUPT));
             assert_eq!(
                 decompress(Compression::Zstd, &twice, usize::MAX).unwrap(),

@@ -1,121 +1,121 @@
-//! What can go wrong between bytes and values.
+//! Decoding and encoding errors.
 
-/// Why bytes are not the message that they should be. Positions count from the start of the frame.
+/// An error in decoding a message. Positions are byte offsets from the start of the frame.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     /// The frame ends inside a value.
-    #[error("the value at byte {position} needs {needed_bytes} bytes and {remaining_bytes} are left")]
+    #[error("the value at byte {position} needs {needed_bytes} bytes, but only {remaining_bytes} remain")]
     Truncated {
-        /// Where the value begins.
+        /// The start of the value.
         position: usize,
-        /// What it needs.
+        /// The size of the value.
         needed_bytes: usize,
-        /// What is there.
+        /// The number of bytes left in the frame.
         remaining_bytes: usize,
     },
-    /// A length below −1, or one that no such value may have.
-    #[error("the length {length} at byte {position} is not legal here")]
+    /// A length is below −1, or too large for its type.
+    #[error("invalid length {length} at byte {position}")]
     Length {
-        /// Where the length ends.
+        /// The end of the length field.
         position: usize,
         /// The length.
         length: i64,
     },
-    /// More elements than the rest of the frame can hold.
+    /// An array declares more elements than the rest of the frame can hold.
     #[error(
-        "the array at byte {position} claims {count} elements; the rest of the frame has room for {count_max}"
+        "the array at byte {position} declares {count} elements, but the frame can hold only {count_max}"
     )]
     Count {
-        /// Where the elements begin.
+        /// The start of the elements.
         position: usize,
-        /// The claim.
+        /// The declared count.
         count: usize,
-        /// The most that fits.
+        /// The largest count that fits.
         count_max: usize,
     },
-    /// A null where this version has none.
+    /// A field is null, but is not nullable in this version.
     #[error("the value at byte {position} is null, which this version does not allow")]
     Null {
-        /// Where the length ends.
+        /// The end of the length field.
         position: usize,
     },
     /// A variable-length integer that is too long or overflows.
-    #[error("the variable-length integer at byte {position} is longer than its type")]
+    #[error("the varint at byte {position} overflows its type")]
     Varint {
-        /// Where it begins.
+        /// The start of the varint.
         position: usize,
     },
     /// A string that is not UTF-8.
     #[error("the string at byte {position} is not UTF-8")]
     Utf8 {
-        /// Where it begins.
+        /// The start of the string.
         position: usize,
     },
-    /// The decoded message would take more memory than the request may.
+    /// The decoded message would exceed its memory budget.
     #[error("the message at byte {position} exceeds its memory budget of {budget_bytes} bytes")]
     Budget {
-        /// Where the value begins that is too much.
+        /// The start of the value that exceeds the budget.
         position: usize,
-        /// The whole budget.
+        /// The total budget.
         budget_bytes: usize,
     },
-    /// A known tagged field that does not fill the size that stands before it.
-    #[error("the tagged field {tag} ends {remaining_bytes} bytes before its size says")]
+    /// A known tagged field is shorter than its declared size.
+    #[error("tagged field {tag} is {remaining_bytes} bytes shorter than its declared size")]
     TagSize {
         /// The tag.
         tag: u32,
         /// Bytes left over.
         remaining_bytes: usize,
     },
-    /// Bytes after the message.
-    #[error("{remaining_bytes} bytes follow the message")]
+    /// The frame has trailing bytes after the message.
+    #[error("{remaining_bytes} trailing bytes after the message")]
     Trailing {
-        /// How many.
+        /// The number of trailing bytes.
         remaining_bytes: usize,
     },
-    /// A version that the message does not have.
+    /// The message has no such version.
     #[error("{message} has no version {version}")]
     Version {
         /// The message.
         message: &'static str,
-        /// The version asked for.
+        /// The requested version.
         version: i16,
     },
 }
 
-/// Why a value cannot be written in a version.
+/// An error in encoding a message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EncodeError {
     /// The version lacks the field, and dropping its value would change the meaning.
-    #[error("{field} has a value that version {version} cannot carry")]
+    #[error("{field} has a non-default value that version {version} does not support")]
     Unsupported {
         /// Structure and field.
         field: &'static str,
         /// The version.
         version: i16,
     },
-    /// The version has no null for the field.
+    /// The field is null, but is not nullable in this version.
     #[error("{field} is null, which this version does not allow")]
     Null {
         /// Structure and field.
         field: &'static str,
     },
-    /// More bytes or elements than the protocol can count.
-    #[error("{field} has {length} bytes or elements; the protocol can count {length_max}")]
+    /// A length exceeds the protocol's maximum.
+    #[error("{field} has {length} bytes or elements, but the protocol's maximum is {length_max}")]
     TooLong {
         /// Structure and field.
         field: &'static str,
         /// Its length.
         length: usize,
-        /// The most that can be written.
+        /// The maximum length.
         length_max: usize,
     },
-    /// A version that the message does not have.
+    /// The message has no such version.
     #[error("{message} has no version {version}")]
     Version {
         /// The message.
         message: &'static str,
-        /// The version asked for.
+        /// The requested version.
         version: i16,
     },
 }

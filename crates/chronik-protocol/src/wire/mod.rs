@@ -1,10 +1,10 @@
-//! The primitive encodings of the Kafka protocol, with limits.
+//! The primitive types of the Kafka protocol, with size limits.
 //!
-//! A [`Reader`] walks one frame and hands out values. Byte fields are slices of the frame, not copies. It trusts
-//! nothing: a length must fit what is left of the frame, an array must have room for its smallest elements, and
-//! everything that a value will occupy in memory is charged to a budget before it is allocated.
+//! A [`Reader`] decodes values from one frame. Byte fields are slices of the frame, not copies. The input is untrusted:
+//! a length must fit in the rest of the frame, so must an array at its minimum element size, and all memory is charged
+//! to a budget before it is allocated.
 //!
-//! A [`Writer`] is the other direction. What cannot be expressed in a version is an error, never a guess.
+//! A [`Writer`] encodes values. A value that the version cannot represent is an error.
 
 mod error;
 mod reader;

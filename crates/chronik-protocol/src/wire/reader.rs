@@ -1,33 +1,33 @@
-//! Bytes to values, within a budget.
+//! Decodes primitive types within a memory budget.
 
 use bytes::Bytes;
 use chronik_types::TopicId;
 
 use super::DecodeError;
 
-/// An array's elements are allocated at once up to this many; a larger array grows as its elements turn up.
+/// The maximum number of array elements to preallocate. A larger array grows as its elements are decoded.
 pub const ARRAY_PREALLOCATED_COUNT_MAX: usize = 1_024;
-/// The longest string that the protocol carries, in every version (Kafka refuses longer ones too).
+/// The maximum string length in every protocol version. Kafka also rejects longer strings.
 pub const STRING_BYTES_MAX: usize = 0x7fff;
-/// What any message may occupy when decoded, however small its frame.
+/// The minimum memory budget for a decoded message, regardless of its frame size.
 pub const BUDGET_FLOOR_BYTES: usize = 4 << 20;
-/// What a message may occupy beyond [`BUDGET_FLOOR_BYTES`], as a multiple of its frame. Record data stays in the
-/// frame and counts nothing, so that only names and numbers draw on this; honest ones stay below four times.
+/// The budget in addition to [`BUDGET_FLOOR_BYTES`], as a multiple of the frame size. Record data stays in the frame
+/// and is not charged. Names and numbers are, and in legitimate requests they stay below four times the frame size.
 pub const BUDGET_FRAME_MULTIPLE: usize = 4;
-/// What an allocation costs the allocator beyond the bytes asked for.
+/// The allocator's overhead for each allocation.
 const ALLOCATION_OVERHEAD_BYTES: usize = 16;
 /// The estimated memory for processing an array element that is a number, such as a partition index: its entry in the response,
 /// decoded and encoded.
 const NUMBER_COST_BYTES: usize = 128;
-/// The same for a name or a structure, beside its own size.
+/// The same estimate for a string or structure element, in addition to its own size.
 const ELEMENT_COST_BYTES: usize = 384;
 /// How many copies of a string processing makes: the decoded one, a key, and the decoded and the encoded response.
 const STRING_COPY_COUNT: usize = 4;
 /// A reader with a cost limit may spend this fraction of it beyond the default budget. Many short names exceed the default.
 const BUDGET_SHARE_OF_COST: usize = 8;
 
-/// Walks one frame. Every method either advances past one value or fails; after a failure the position is of no
-/// use. See the [module](super) for what it guards against.
+/// Decodes one frame. Every method either advances past one value or fails; after a failure the position is
+/// unspecified. See the [module documentation](super) for the limits that it enforces.
 #[derive(Debug)]
 pub struct Reader<'a> {
     frame: &'a Bytes,
@@ -52,20 +52,20 @@ struct Cost {
 }
 
 impl<'a> Reader<'a> {
-    /// Reads `frame` with the default budget for its size.
+    /// Creates a reader with the default budget for the size of `frame`.
     pub fn new(frame: &'a Bytes) -> Self {
         let budget = frame.len().saturating_mul(BUDGET_FRAME_MULTIPLE).saturating_add(BUDGET_FLOOR_BYTES);
         Self::with_budget(frame, budget)
     }
 
-    /// Reads `frame`; what is decoded may occupy `budget_bytes` of memory beside the frame itself.
+    /// Creates a reader whose decoded values may use `budget_bytes` of memory in addition to the frame.
     pub const fn with_budget(frame: &'a Bytes, budget_bytes: usize) -> Self {
         Self { frame, position: 0, end: frame.len(), budget_bytes, spent_bytes: 0, cost: None }
     }
 
-    /// Reads a request and estimates the memory for processing it. Arrays and strings that would raise the estimate above
-    /// `bytes_max` are checked and read as empty, so that the rest of the request can address an error response. The caller must
-    /// check [`is_cost_exceeded`](Self::is_cost_exceeded).
+    /// Creates a reader that also estimates the memory needed to process the request. Arrays and strings that would
+    /// raise the estimate above `bytes_max` are validated but decoded as empty, so that the rest of the request can be
+    /// used to build an error response. The caller must check [`is_cost_exceeded`](Self::is_cost_exceeded).
     pub fn with_cost_limit(frame: &'a Bytes, bytes_max: usize) -> Self {
         let mut reader = Self::new(frame);
         reader.budget_bytes = reader.budget_bytes.saturating_add(bytes_max / BUDGET_SHARE_OF_COST);
@@ -74,17 +74,17 @@ impl<'a> Reader<'a> {
         reader
     }
 
-    /// Whether a part of the message was left out because of the cost limit.
+    /// Whether part of the message was discarded because of the cost limit.
     pub fn is_cost_exceeded(&self) -> bool {
         self.cost.as_ref().is_some_and(|cost| cost.is_exceeded)
     }
 
-    /// The estimated memory for processing what has been read, in bytes; 0 without a cost limit.
+    /// The estimated memory for processing the values read so far, in bytes; 0 without a cost limit.
     pub fn cost_bytes(&self) -> usize {
         self.cost.as_ref().map_or(0, |cost| cost.bytes)
     }
 
-    /// Adds the cost of a value. Returns `false` if the value is to be left out.
+    /// Adds the cost of a value. Returns `false` if the value must be discarded.
     fn add_cost(&mut self, bytes: usize) -> bool {
         let Some(cost) = &mut self.cost else { return true };
         let total = cost.bytes.saturating_add(bytes);
@@ -101,12 +101,12 @@ impl<'a> Reader<'a> {
         self.cost.as_mut().is_some_and(|cost| std::mem::replace(&mut cost.is_discarding, is_discarding))
     }
 
-    /// Bytes before the next value.
+    /// The position of the next value in the frame.
     pub const fn position(&self) -> usize {
         self.position
     }
 
-    /// Bytes that are left.
+    /// The number of unread bytes.
     pub const fn remaining(&self) -> usize {
         self.end.saturating_sub(self.position)
     }
@@ -116,12 +116,12 @@ impl<'a> Reader<'a> {
         self.spent_bytes
     }
 
-    /// What is left, as a slice of the frame.
+    /// Returns the unread bytes as a slice of the frame.
     pub fn rest(&self) -> Bytes {
         self.frame.slice(self.position.min(self.end)..self.end)
     }
 
-    /// Ends the reading: bytes that are left are an error.
+    /// Returns an error if unread bytes remain.
     pub const fn finish(&self) -> Result<(), DecodeError> {
         match self.remaining() {
             0 => Ok(()),
@@ -129,7 +129,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Passes over `count` bytes.
+    /// Skips `count` bytes.
     pub fn skip(&mut self, count: usize) -> Result<(), DecodeError> {
         self.take(count).map(|_| ())
     }
@@ -174,65 +174,65 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// A boolean: every byte but 0 is true, as in Kafka.
+    /// Reads a boolean. As in Kafka, any non-zero byte is true.
     pub fn bool(&mut self) -> Result<bool, DecodeError> {
         Ok(self.i8()? != 0)
     }
 
-    /// An int8.
+    /// Reads an int8.
     pub fn i8(&mut self) -> Result<i8, DecodeError> {
         self.array_of().map(i8::from_be_bytes)
     }
 
-    /// An int16.
+    /// Reads an int16.
     pub fn i16(&mut self) -> Result<i16, DecodeError> {
         self.array_of().map(i16::from_be_bytes)
     }
 
-    /// An int32.
+    /// Reads an int32.
     pub fn i32(&mut self) -> Result<i32, DecodeError> {
         self.array_of().map(i32::from_be_bytes)
     }
 
-    /// An int64.
+    /// Reads an int64.
     pub fn i64(&mut self) -> Result<i64, DecodeError> {
         self.array_of().map(i64::from_be_bytes)
     }
 
-    /// A uint16.
+    /// Reads a uint16.
     pub fn u16(&mut self) -> Result<u16, DecodeError> {
         self.array_of().map(u16::from_be_bytes)
     }
 
-    /// A uint32.
+    /// Reads a uint32.
     pub fn u32(&mut self) -> Result<u32, DecodeError> {
         self.array_of().map(u32::from_be_bytes)
     }
 
-    /// A float64.
+    /// Reads a float64.
     pub fn f64(&mut self) -> Result<f64, DecodeError> {
         self.array_of().map(f64::from_be_bytes)
     }
 
-    /// A UUID.
+    /// Reads a UUID.
     pub fn uuid(&mut self) -> Result<TopicId, DecodeError> {
         self.array_of().map(TopicId::from_bytes)
     }
 
-    /// An unsigned varint of 32 bits: at most five bytes, and no bit beyond the 32nd.
+    /// Reads an unsigned varint of at most five bytes and 32 bits.
     pub fn unsigned_varint(&mut self) -> Result<u32, DecodeError> {
         let position = self.position;
         let value = self.varint_bits(5)?;
         u32::try_from(value).map_err(|_| DecodeError::Varint { position })
     }
 
-    /// A zigzag varint of 32 bits.
+    /// Reads a 32-bit zigzag varint.
     pub fn varint(&mut self) -> Result<i32, DecodeError> {
         let value = self.unsigned_varint()?;
         Ok((value >> 1).cast_signed() ^ (value & 1).cast_signed().wrapping_neg())
     }
 
-    /// A zigzag varint of 64 bits: at most ten bytes, and no bit beyond the 64th.
+    /// Reads a zigzag varint of at most ten bytes and 64 bits.
     pub fn varlong(&mut self) -> Result<i64, DecodeError> {
         let value = self.varint_bits(10)?;
         Ok((value >> 1).cast_signed() ^ (value & 1).cast_signed().wrapping_neg())
@@ -245,7 +245,7 @@ impl<'a> Reader<'a> {
             let [byte] = self.array_of()?;
             let shift = index.saturating_mul(7);
             let bits = u64::from(byte & 0x7f);
-            // The tenth byte of a varlong has room for one bit only.
+            // The tenth byte of a varlong may contribute only one bit.
             let placed = bits << shift;
             if placed >> shift != bits {
                 return Err(DecodeError::Varint { position });
@@ -258,7 +258,7 @@ impl<'a> Reader<'a> {
         Err(DecodeError::Varint { position })
     }
 
-    /// A length: compact, two bytes or four. `None` for null.
+    /// Reads a compact, two-byte or four-byte length. Returns `None` for null.
     fn length(&mut self, compact: bool, is_string: bool) -> Result<Option<usize>, DecodeError> {
         let length = if compact {
             i64::from(self.unsigned_varint()?).saturating_sub(1)
@@ -283,13 +283,13 @@ impl<'a> Reader<'a> {
         value.ok_or(DecodeError::Null { position: self.position })
     }
 
-    /// A string.
+    /// Reads a non-null string.
     pub fn string(&mut self, compact: bool) -> Result<String, DecodeError> {
         let value = self.string_opt(compact, false)?;
         self.required(value)
     }
 
-    /// A string that may be null when `nullable`.
+    /// Reads a string, which may be null if `nullable`.
     pub fn string_opt(&mut self, compact: bool, nullable: bool) -> Result<Option<String>, DecodeError> {
         match self.str_opt(compact, nullable)? {
             Some("") => Ok(Some(String::new())),
@@ -307,7 +307,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A string that may be null when `nullable`, borrowed from the frame.
+    /// Like [`string_opt`](Self::string_opt), but borrows the string from the frame.
     pub fn str_opt(&mut self, compact: bool, nullable: bool) -> Result<Option<&'a str>, DecodeError> {
         let Some(bytes) = self.string_bytes_opt(compact, nullable)? else {
             return Ok(None);
@@ -316,15 +316,15 @@ impl<'a> Reader<'a> {
         std::str::from_utf8(bytes).map(Some).map_err(|_| DecodeError::Utf8 { position })
     }
 
-    /// A string that may be null when `nullable`, with U+FFFD for what is not UTF-8.
+    /// Like [`string_opt`](Self::string_opt), but replaces invalid UTF-8 with U+FFFD.
     pub fn string_lossy_opt(&mut self, compact: bool, nullable: bool) -> Result<Option<String>, DecodeError> {
         let Some(bytes) = self.string_bytes_opt(compact, nullable)? else {
             return Ok(None);
         };
-        // Each bad byte becomes three at most, and the text may have grown by doubling.
+        // Each invalid byte expands to at most three, and the buffer's capacity may be twice its length.
         self.charge(bytes.len().saturating_mul(6))?;
         let mut text = String::from_utf8_lossy(bytes).into_owned();
-        // It must be possible to write what was read.
+        // The result must be short enough to be encoded again.
         text.truncate(text.floor_char_boundary(STRING_BYTES_MAX));
         Ok(Some(text))
     }
@@ -340,13 +340,13 @@ impl<'a> Reader<'a> {
         self.take(length).map(Some)
     }
 
-    /// Bytes: a slice of the frame.
+    /// Reads a non-null bytes field as a slice of the frame.
     pub fn bytes(&mut self, compact: bool) -> Result<Bytes, DecodeError> {
         let value = self.bytes_opt(compact, false)?;
         self.required(value)
     }
 
-    /// Bytes that may be null when `nullable`: a slice of the frame.
+    /// Reads a bytes field as a slice of the frame. It may be null if `nullable`.
     pub fn bytes_opt(&mut self, compact: bool, nullable: bool) -> Result<Option<Bytes>, DecodeError> {
         let Some(length) = self.length(compact, false)? else {
             return self.null(nullable);
@@ -356,7 +356,8 @@ impl<'a> Reader<'a> {
         Ok(Some(self.frame.slice(start..self.position)))
     }
 
-    /// The element count of an array whose elements take at least `element_bytes_min` each, or `None` for null.
+    /// Reads the count of an array whose elements take at least `element_bytes_min` bytes each. Returns `None` for
+    /// null.
     pub fn array_count_opt(
         &mut self,
         compact: bool,
@@ -373,7 +374,7 @@ impl<'a> Reader<'a> {
         Ok(Some(count))
     }
 
-    /// An array; `read` reads one element of at least `element_bytes_min` bytes.
+    /// Reads a non-null array. `read` decodes one element of at least `element_bytes_min` bytes.
     pub fn array<T>(
         &mut self,
         compact: bool,
@@ -384,7 +385,7 @@ impl<'a> Reader<'a> {
         self.required(value)
     }
 
-    /// An array that may be null when `nullable`.
+    /// Reads an array, which may be null if `nullable`.
     pub fn array_opt<T>(
         &mut self,
         compact: bool,
@@ -408,13 +409,12 @@ impl<'a> Reader<'a> {
             self.discard(count, &mut |reader| read(reader).map(drop))?;
             return Ok(Some(Vec::new()));
         }
-        // The whole array is charged before its first element: either all of it turns up, or the message is
-        // refused anyway.
+        // Charge the whole array up front: if any element is missing, the message is rejected anyway.
         self.charge(count.saturating_mul(size_of::<T>()))?;
         let mut elements = Vec::with_capacity(count.min(ARRAY_PREALLOCATED_COUNT_MAX));
         for index in 0..count {
             if index == elements.capacity() {
-                // Doubling, but never beyond what was charged.
+                // Double the capacity, but never beyond the charged size.
                 let more = index.min(count.saturating_sub(index));
                 elements.reserve_exact(more);
             }
@@ -423,7 +423,7 @@ impl<'a> Reader<'a> {
         Ok(Some(elements))
     }
 
-    /// Reads `count` elements and keeps none.
+    /// Reads and discards `count` elements.
     #[cold]
     fn discard(
         &mut self,
@@ -438,7 +438,7 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// A structure that may be null when `nullable`: then a byte stands before it, negative for null.
+    /// Reads a structure. If `nullable`, it is prefixed with a byte that is negative for null.
     pub fn struct_opt<T>(
         &mut self,
         nullable: bool,
@@ -447,7 +447,7 @@ impl<'a> Reader<'a> {
         if nullable && self.i8()? < 0 { Ok(None) } else { read(self).map(Some) }
     }
 
-    /// A tagged structure that may be null when `nullable`: then a varint stands before it, 0 for null.
+    /// Reads a tagged structure. If `nullable`, it is prefixed with a varint that is 0 for null.
     pub fn tagged_struct_opt<T>(
         &mut self,
         nullable: bool,
@@ -456,15 +456,15 @@ impl<'a> Reader<'a> {
         if nullable && self.unsigned_varint()? == 0 { Ok(None) } else { read(self).map(Some) }
     }
 
-    /// The tagged fields at the end of a flexible structure (KIP-482). `read` gets each tag and reads its value, or
-    /// answers `false` for a tag that it does not know, which is then passed over.
+    /// Reads the tagged fields at the end of a flexible structure (KIP-482). `read` is called with each tag and decodes
+    /// its value, or returns `false` to skip an unknown tag.
     pub fn tags(
         &mut self,
         mut read: impl FnMut(&mut Self, u32) -> Result<bool, DecodeError>,
     ) -> Result<(), DecodeError> {
         let count = self.unsigned_varint()?;
         for _ in 0..count {
-            // Each round takes two bytes at least, so a hostile count ends with the frame.
+            // Each iteration consumes at least two bytes, so the frame size bounds the loop for any count.
             let tag = self.unsigned_varint()?;
             let size = usize::try_from(self.unsigned_varint()?).unwrap_or(usize::MAX);
             let start = self.position;
@@ -482,7 +482,7 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Passes over all tagged fields.
+    /// Skips all tagged fields.
     pub fn skip_tags(&mut self) -> Result<(), DecodeError> {
         self.tags(|_, _| Ok(false))
     }

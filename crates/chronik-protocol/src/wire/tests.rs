@@ -1,4 +1,4 @@
-//! The primitive encodings at their edges.
+//! Boundary tests for the primitive types.
 #![expect(
     clippy::redundant_closure_for_method_calls,
     reason = "the path of a method is bound to one lifetime of the reader, which does not compile here"
@@ -27,7 +27,7 @@ fn written(write: impl FnOnce(&mut Writer)) -> Vec<u8> {
 }
 
 #[test]
-fn varints_go_there_and_back_at_every_width() {
+fn varints_round_trip_at_every_width() {
     let edges = (0..64).flat_map(|bit| {
         let power = 1_u64 << bit;
         [power.wrapping_sub(1), power, power.wrapping_add(1)]
@@ -42,7 +42,7 @@ fn varints_go_there_and_back_at_every_width() {
         let signed = short.cast_signed();
         assert_eq!(read(&written(|w| w.varint(signed)), |r| r.varint()), Ok(signed));
     }
-    // Values that the protocol guide prints.
+    // Examples from the protocol guide.
     assert_eq!(written(|w| w.unsigned_varint(300)), [0xac, 0x02]);
     assert_eq!(written(|w| w.varint(-1)), [0x01]);
     assert_eq!(
@@ -67,7 +67,7 @@ fn varints_that_overflow_are_errors() {
 }
 
 #[test]
-fn strings_have_lengths_of_both_kinds() {
+fn strings_decode_with_compact_and_classic_lengths() {
     assert_eq!(read(b"\x00\x03abc", |r| r.string(false)), Ok("abc".to_owned()));
     assert_eq!(read(b"\x04abc", |r| r.string(true)), Ok("abc".to_owned()));
     assert_eq!(read(b"\xff\xff", |r| r.string_opt(false, true)), Ok(None));
@@ -86,7 +86,7 @@ fn strings_have_lengths_of_both_kinds() {
 }
 
 #[test]
-fn a_compact_string_is_no_longer_than_an_old_one() {
+fn compact_and_classic_strings_have_the_same_length_limit() {
     let longest = "x".repeat(STRING_BYTES_MAX);
     for compact in [false, true] {
         let mut writer = Writer::new();
@@ -144,11 +144,11 @@ fn a_large_array_grows_to_its_count_and_no_further() {
     let frame = writer.into_bytes();
     let decoded = Reader::new(&frame).array(true, 4, Reader::i32).expect("the same array");
     assert_eq!(decoded, values);
-    assert_eq!(decoded.capacity(), count, "room beyond what was charged");
+    assert_eq!(decoded.capacity(), count, "the capacity exceeds the charged size");
 }
 
 #[test]
-fn the_budget_is_charged_before_memory_is_taken() {
+fn budget_is_charged_before_allocation() {
     let frame = Bytes::from_static(&[0, 0, 0, 4, 1, 2, 3, 4]);
     let wide = |r: &mut Reader<'_>| r.i8().map(|value| [i64::from(value); 8]);
     let error = Reader::with_budget(&frame, 256).array(false, 1, wide).err();
@@ -184,7 +184,7 @@ fn unknown_tags_are_skipped_and_known_ones_fill_their_size() {
 }
 
 #[test]
-fn tagged_values_of_any_size_get_their_size_before_them() {
+fn tagged_values_of_any_size_get_a_size_prefix() {
     for length in [0_usize, 1, 126, 127, 128, 16_384] {
         let value = vec![7_u8; length];
         let mut writer = Writer::new();
@@ -210,7 +210,7 @@ fn tagged_values_of_any_size_get_their_size_before_them() {
 }
 
 #[test]
-fn structures_that_may_be_null_say_so_first() {
+fn nullable_structures_have_a_presence_prefix() {
     let number = |r: &mut Reader<'_>| r.i8();
     assert_eq!(read(&[0xff], |r| r.struct_opt(true, number)), Ok(None));
     assert_eq!(read(&[1, 5], |r| r.struct_opt(true, number)), Ok(Some(5)));

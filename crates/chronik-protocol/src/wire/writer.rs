@@ -1,11 +1,11 @@
-//! Values to bytes.
+//! Encodes primitive types.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use chronik_types::TopicId;
 
 use super::{EncodeError, STRING_BYTES_MAX};
 
-/// The largest length of anything but a string.
+/// The maximum length of any value other than a string.
 const LENGTH_MAX: usize = 0x7fff_ffff;
 
 /// Builds one message.
@@ -14,7 +14,7 @@ pub struct Writer {
     buffer: BytesMut,
 }
 
-/// The tagged fields of one structure while they are written.
+/// The state of a structure's tagged fields while they are being written.
 #[derive(Debug)]
 pub struct TagBlock {
     count_position: usize,
@@ -22,12 +22,12 @@ pub struct TagBlock {
 }
 
 impl Writer {
-    /// An empty writer.
+    /// Creates an empty writer.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// An empty writer with room for `capacity_bytes`.
+    /// Creates an empty writer with a capacity of `capacity_bytes`.
     pub fn with_capacity(capacity_bytes: usize) -> Self {
         Self { buffer: BytesMut::with_capacity(capacity_bytes) }
     }
@@ -42,85 +42,85 @@ impl Writer {
         self.buffer.is_empty()
     }
 
-    /// What has been written.
+    /// Returns the written bytes.
     pub fn into_bytes(self) -> Bytes {
         self.buffer.freeze()
     }
 
-    /// What has been written, still to be changed.
+    /// Returns the written bytes as a mutable buffer.
     pub fn into_bytes_mut(self) -> BytesMut {
         self.buffer
     }
 
     /// Writes `value` over the four bytes at `position`, which must have been written.
     pub(crate) fn patch_i32(&mut self, position: usize, value: i32) {
-        let place = position.checked_add(4).and_then(|end| self.buffer.get_mut(position..end));
-        if let Some(place) = place {
-            place.copy_from_slice(&value.to_be_bytes());
+        let target = position.checked_add(4).and_then(|end| self.buffer.get_mut(position..end));
+        if let Some(target) = target {
+            target.copy_from_slice(&value.to_be_bytes());
         }
     }
 
-    /// A boolean.
+    /// Writes a boolean.
     pub fn bool(&mut self, value: bool) {
         self.buffer.put_u8(u8::from(value));
     }
 
-    /// An int8.
+    /// Writes an int8.
     pub fn i8(&mut self, value: i8) {
         self.buffer.put_i8(value);
     }
 
-    /// An int16.
+    /// Writes an int16.
     pub fn i16(&mut self, value: i16) {
         self.buffer.put_i16(value);
     }
 
-    /// An int32.
+    /// Writes an int32.
     pub fn i32(&mut self, value: i32) {
         self.buffer.put_i32(value);
     }
 
-    /// An int64.
+    /// Writes an int64.
     pub fn i64(&mut self, value: i64) {
         self.buffer.put_i64(value);
     }
 
-    /// A uint16.
+    /// Writes a uint16.
     pub fn u16(&mut self, value: u16) {
         self.buffer.put_u16(value);
     }
 
-    /// A uint32.
+    /// Writes a uint32.
     pub fn u32(&mut self, value: u32) {
         self.buffer.put_u32(value);
     }
 
-    /// A float64.
+    /// Writes a float64.
     pub fn f64(&mut self, value: f64) {
         self.buffer.put_f64(value);
     }
 
-    /// A UUID.
+    /// Writes a UUID.
     pub fn uuid(&mut self, value: TopicId) {
         self.buffer.put_slice(&value.to_bytes());
     }
 
-    /// Bytes as they are, without a length.
+    /// Writes bytes without a length prefix.
     pub fn raw(&mut self, bytes: &[u8]) {
         self.buffer.put_slice(bytes);
     }
 
-    /// An unsigned varint of 32 bits.
+    /// Writes an unsigned 32-bit varint.
     pub fn unsigned_varint(&mut self, value: u32) {
         self.varint_bits(u64::from(value));
     }
 
-    /// A zigzag varint of 32 bits.
+    /// Writes a 32-bit zigzag varint.
     pub fn varint(&mut self, value: i32) {
         self.unsigned_varint(((value << 1) ^ (value >> 31)).cast_unsigned());
     }
 
-    /// A zigzag varint of 64 bits.
+    /// Writes a 64-bit zigzag varint.
     pub fn varlong(&mut self, value: i64) {
         self.varint_bits(((value << 1) ^ (value >> 63)).cast_unsigned());
     }
@@ -137,7 +137,7 @@ impl Writer {
         }
     }
 
-    /// A length that has been checked against its maximum, which is far below what 32 bits count.
+    /// Checks a length against `length_max` and writes it. `length_max` is well within the range of a `u32`.
     fn length(
         &mut self,
         length: usize,
@@ -179,14 +179,14 @@ impl Writer {
         Ok(())
     }
 
-    /// A string. `field` is for the error.
+    /// Writes a string. `field` is the name to use in errors.
     pub fn string(&mut self, value: &str, compact: bool, field: &'static str) -> Result<(), EncodeError> {
         self.length(value.len(), compact, STRING_BYTES_MAX, field)?;
         self.raw(value.as_bytes());
         Ok(())
     }
 
-    /// A string or, when `nullable`, null.
+    /// Writes a string, which may be null if `nullable`.
     pub fn string_opt(
         &mut self,
         value: Option<&str>,
@@ -200,14 +200,14 @@ impl Writer {
         }
     }
 
-    /// Bytes with their length.
+    /// Writes length-prefixed bytes.
     pub fn bytes(&mut self, value: &[u8], compact: bool, field: &'static str) -> Result<(), EncodeError> {
         self.length(value.len(), compact, LENGTH_MAX, field)?;
         self.raw(value);
         Ok(())
     }
 
-    /// Bytes or, when `nullable`, null.
+    /// Writes length-prefixed bytes, which may be null if `nullable`.
     pub fn bytes_opt(
         &mut self,
         value: Option<&[u8]>,
@@ -221,7 +221,7 @@ impl Writer {
         }
     }
 
-    /// The count of an array, whose elements the caller writes next.
+    /// Writes an array's count. The caller writes the elements next.
     pub fn array_count(
         &mut self,
         count: usize,
@@ -231,7 +231,7 @@ impl Writer {
         self.length(count, compact, LENGTH_MAX, field)
     }
 
-    /// An array.
+    /// Writes an array.
     pub fn array<T>(
         &mut self,
         values: &[T],
@@ -243,7 +243,7 @@ impl Writer {
         values.iter().try_for_each(|value| write(self, value))
     }
 
-    /// An array or, when `nullable`, null.
+    /// Writes an array, which may be null if `nullable`.
     pub fn array_opt<T>(
         &mut self,
         values: Option<&[T]>,
@@ -258,7 +258,7 @@ impl Writer {
         }
     }
 
-    /// A structure or, when `nullable`, null, with the byte before it that tells.
+    /// Writes a structure. If `nullable`, it is prefixed with a byte that is −1 for null.
     pub fn struct_opt<T>(
         &mut self,
         value: Option<&T>,
@@ -281,7 +281,7 @@ impl Writer {
         }
     }
 
-    /// A tagged structure or, when `nullable`, null, with the varint before it that tells.
+    /// Writes a tagged structure. If `nullable`, it is prefixed with a varint that is 0 for null.
     pub fn tagged_struct_opt<T>(
         &mut self,
         value: Option<&T>,
@@ -316,7 +316,7 @@ impl Writer {
         TagBlock { count_position, count: 0 }
     }
 
-    /// Writes one tagged field. Tags must ascend, and there are fewer than 128 of them.
+    /// Writes one tagged field. Tags must be in ascending order, and a structure may have at most 127 of them.
     pub fn tag(
         &mut self,
         block: &mut TagBlock,
@@ -326,7 +326,7 @@ impl Writer {
         block.count = block.count.saturating_add(1);
         debug_assert!(block.count < 0x80, "the count of tagged fields takes one byte");
         self.unsigned_varint(tag);
-        // The size stands before the value and has a variable length itself: write the value, then make room.
+        // The size prefix is itself a varint, so write the value, append its size, and rotate the size to the front.
         let start = self.buffer.len();
         write(self)?;
         let end = self.buffer.len();

@@ -1,4 +1,4 @@
-//! What the tests of the messages share: the golden file, and every message as a value.
+//! Shared helpers for the message tests: the golden file parser and a type-erased interface to every message.
 #![allow(dead_code, reason = "each test file uses its own part")]
 
 use bytes::Bytes;
@@ -15,7 +15,7 @@ pub(crate) struct Golden {
     pub(crate) message: &'static str,
     pub(crate) version: i16,
     pub(crate) kind: &'static str,
-    /// The bytes, or `None` where Kafka refuses to write them.
+    /// The encoded bytes, or `None` if Kafka fails to encode the message.
     pub(crate) bytes: Option<Bytes>,
     pub(crate) json: &'static str,
 }
@@ -45,23 +45,23 @@ fn unhex(hex: &str) -> Bytes {
 type Decode = fn(&mut Reader<'_>, i16) -> Result<Box<dyn Decoded>, DecodeError>;
 type FromJson = fn(&Value, i16) -> Result<Box<dyn Decoded>, JsonError>;
 
-/// Everything that can be done with a message whose type is not known until the test runs.
-pub(crate) struct Subject {
+/// The type-erased operations of one message type.
+pub(crate) struct MessageType {
     pub(crate) name: &'static str,
     pub(crate) min_version: i16,
     pub(crate) max_version: i16,
     pub(crate) is_flexible: fn(i16) -> bool,
-    /// Decodes within a budget; gives back the error, or what the message says and its bytes in that version.
+    /// Decodes a message within the reader's budget. Trailing bytes are an error.
     pub(crate) decode: Decode,
     pub(crate) default: fn() -> Box<dyn Decoded>,
     pub(crate) from_json: FromJson,
 }
 
-/// A message of some type.
+/// A type-erased message.
 pub(crate) trait Decoded {
     fn encode(&self, version: i16) -> Result<Bytes, EncodeError>;
     fn to_json(&self, version: i16) -> Result<Value, JsonError>;
-    /// `Debug` prints every field, so equal text is equal value (and NaN equals itself).
+    /// `Debug` prints every field, so equal strings mean equal values (and NaN equals itself).
     fn debug(&self) -> String;
 }
 
@@ -81,8 +81,8 @@ impl<M: Message + JsonValue> Decoded for M {
     }
 }
 
-fn subject<M: Message + JsonValue>() -> Subject {
-    Subject {
+fn message_type<M: Message + JsonValue>() -> MessageType {
+    MessageType {
         name: M::NAME,
         min_version: M::MIN_VERSION,
         max_version: M::MAX_VERSION,
@@ -97,21 +97,21 @@ fn subject<M: Message + JsonValue>() -> Subject {
     }
 }
 
-macro_rules! subjects {
+macro_rules! message_types {
     ($($message:ident,)*) => {
-        vec![$(subject::<chronik_protocol::messages::$message>(),)*]
+        vec![$(message_type::<chronik_protocol::messages::$message>(),)*]
     };
 }
 
-/// Every message.
-pub(crate) fn subjects() -> Vec<Subject> {
-    chronik_protocol::with_each_message!(subjects)
+/// Returns the operations of every message type.
+pub(crate) fn message_types() -> Vec<MessageType> {
+    chronik_protocol::with_each_message!(message_types)
 }
 
-/// A small generator of numbers (splitmix64), seeded so that a failure can be seen again.
-pub(crate) struct Numbers(pub(crate) u64);
+/// A small seeded random number generator (splitmix64), so that failures are reproducible.
+pub(crate) struct SplitMix64(pub(crate) u64);
 
-impl Numbers {
+impl SplitMix64 {
     pub(crate) fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;

@@ -24,7 +24,7 @@ fn read(batch: &[u8]) -> Result<Vec<Owned>, BatchError> {
     Ok(out)
 }
 
-/// Three records with every kind of absence, at offsets with gaps.
+/// Appends three records with null and empty fields, at non-consecutive offsets.
 fn append_all(builder: &mut BatchBuilder) {
     let headers = [
         Header { key: b"twice", value: Some(b"1") },
@@ -38,7 +38,7 @@ fn append_all(builder: &mut BatchBuilder) {
 }
 
 #[test]
-fn what_is_written_is_read() {
+fn built_batch_round_trips() {
     for compression in CODECS {
         let options = BatchOptions {
             base_offset: Offset(98),
@@ -67,7 +67,7 @@ fn what_is_written_is_read() {
         assert_eq!(records[1], (103, 4_000, Some(Vec::new()), None, Vec::new()));
         assert_eq!(records[2], (104, 6_000, None, Some(vec![7; 70_000]), Vec::new()));
 
-        // Copied record by record, as compaction does it, nothing is lost.
+        // Copying record by record, as compaction does, reproduces the batch.
         let mut copy = BatchBuilder::new(BatchOptions::like(&header));
         let mut iter = RecordIter::new(&batch, INFLATED_BYTES_MAX).unwrap();
         while let Some(record) = iter.next_record().unwrap() {
@@ -78,7 +78,7 @@ fn what_is_written_is_read() {
 }
 
 #[test]
-fn the_brokers_time_holds_for_every_record() {
+fn log_append_time_applies_to_every_record() {
     let mut builder =
         BatchBuilder::new(BatchOptions { log_append_time: Some(TimestampMs(99)), ..BatchOptions::default() });
     builder.append(TimestampMs(1), None, None, &[]).unwrap();
@@ -88,7 +88,7 @@ fn the_brokers_time_holds_for_every_record() {
 }
 
 #[test]
-fn a_delete_horizon_takes_the_place_of_the_base_timestamp() {
+fn delete_horizon_replaces_base_timestamp() {
     let mut builder = BatchBuilder::new(BatchOptions {
         delete_horizon: Some(TimestampMs(1_000_000)),
         ..BatchOptions::default()
@@ -103,7 +103,7 @@ fn a_delete_horizon_takes_the_place_of_the_base_timestamp() {
 }
 
 #[test]
-fn an_empty_batch_keeps_the_producer() {
+fn empty_batch_preserves_producer_state() {
     let mut builder = BatchBuilder::new(BatchOptions {
         base_offset: Offset(50),
         compression: Compression::Zstd,
@@ -130,7 +130,7 @@ fn an_empty_batch_keeps_the_producer() {
 }
 
 #[test]
-fn markers_are_read_back() {
+fn markers_round_trip() {
     for control_type in [ControlType::Commit, ControlType::Abort] {
         let marker = EndTxnMarker { control_type, coordinator_epoch: 12 };
         let mut builder = BatchBuilder::new(BatchOptions {
@@ -149,7 +149,7 @@ fn markers_are_read_back() {
 }
 
 #[test]
-fn what_the_format_cannot_hold_is_refused() {
+fn invalid_offsets_timestamps_and_empty_batches_are_rejected() {
     let mut builder = BatchBuilder::new(BatchOptions { base_offset: Offset(10), ..BatchOptions::default() });
     let mut append =
         |offset, timestamp| builder.append_at(Offset(offset), TimestampMs(timestamp), None, None, &[]);
@@ -164,7 +164,7 @@ fn what_the_format_cannot_hold_is_refused() {
 }
 
 #[test]
-fn batches_in_a_row_end_at_the_torn_one() {
+fn batch_iteration_stops_at_torn_batch() {
     let mut log = Vec::new();
     let mut ends = vec![0];
     for base_offset in 0..3 {

@@ -9,7 +9,7 @@ const CODECS: [Compression; 5] =
     [Compression::None, Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd];
 const MAX: usize = RECORDS_INFLATED_BYTES_MAX;
 
-/// A pseudo-random sequence that is the same in every run.
+/// A deterministic pseudo-random generator.
 struct Random(u64);
 
 impl Random {
@@ -23,14 +23,14 @@ impl Random {
     }
 }
 
-/// A batch around these bytes, taken for `record_count` records.
+/// Builds a batch from these encoded records, with `record_count` in its header.
 fn with_records(records: &[u8], codec: Compression, record_count: i32) -> Vec<u8> {
     let mut stream = Vec::new();
     compress(codec, None, records, &mut stream).unwrap();
     with_stream(&stream, codec, record_count)
 }
 
-/// The same around bytes that are compressed, or so they say.
+/// Like [`with_records`], for bytes that are already compressed or are labelled as compressed.
 fn with_stream(stream: &[u8], codec: Compression, record_count: i32) -> Vec<u8> {
     let model = BatchBuilder::new(BatchOptions { compression: codec, ..BatchOptions::default() });
     let mut model = {
@@ -57,14 +57,14 @@ fn inspect(batch: &[u8], rules: &RecordRules) -> Result<RecordsFacts, BatchError
     inspect_records(batch, &BatchHeader::parse(batch).unwrap(), rules, MAX)
 }
 
-/// The same by the reader that keeps every record, as far as the two are to agree.
+/// Applies the equivalent checks with `RecordIter`, as a reference for `inspect`.
 fn read(batch: &[u8]) -> Result<TimestampMs, BatchError> {
     let mut records = RecordIter::new(batch, MAX)?;
     let mut expected = Offset(0);
     let mut max_timestamp = TimestampMs::NONE;
     while let Some(record) = records.next_record()? {
         if record.offset != expected {
-            return Err(BatchError::Inconsistent("the offsets of the records do not count up from 0"));
+            return Err(BatchError::Inconsistent("the offset deltas are not consecutive from 0"));
         }
         expected = expected.next();
         max_timestamp = max_timestamp.max(record.timestamp);
@@ -94,7 +94,7 @@ fn records(random: &mut Random, codec: Compression, count: usize) -> Vec<u8> {
 }
 
 #[test]
-fn good_batches_pass_whatever_their_records_size() {
+fn valid_batches_pass_with_any_record_size() {
     let mut random = Random(3);
     for codec in CODECS {
         for round in 0..20 {
@@ -109,9 +109,9 @@ fn good_batches_pass_whatever_their_records_size() {
     }
 }
 
-/// The table is printed by `tests/clients/raw/codec_frames.py`, whose suite holds it against Apache Kafka.
+/// `tests/clients/raw/codec_frames.py` generates the table, and its test suite verifies it against Apache Kafka.
 #[test]
-fn only_streams_that_kafkas_consumers_read_are_taken() {
+fn only_streams_readable_by_kafka_consumers_are_accepted() {
     let table = include_str!("../../../tests/golden/codec_frames.txt");
     for line in table.lines() {
         let parts: Vec<&str> = line.splitn(4, ' ').collect();
@@ -129,7 +129,7 @@ fn only_streams_that_kafkas_consumers_read_are_taken() {
     assert!(table.lines().count() > 100);
 }
 
-/// Earlier versions have taken them, and compaction and lookups must go on.
+/// Earlier releases accepted these frames, so compaction and lookups must still read them.
 #[test]
 fn stored_lz4_frames_of_any_kind_are_read() {
     let records = {
@@ -158,14 +158,14 @@ fn stored_lz4_frames_of_any_kind_are_read() {
 }
 
 #[test]
-fn what_the_reader_refuses_is_refused() {
+fn validation_agrees_with_record_iter_on_corrupt_batches() {
     let mut random = Random(11);
-    let mut refused = 0;
+    let mut rejected = 0;
     for round in 0..1_000 {
         let count = 1 + random.below(3);
         let mut inner = records(&mut random, Compression::None, count)[BATCH_HEADER_BYTES..].to_vec();
         for _ in 0..random.below(3) {
-            // Mostly near the front of a record, where its fields are.
+            // Corrupt the start of the first record, which holds its fields.
             let position = random.below(inner.len().min(40));
             inner[position] = [0, 1, 2, 0x7f, 0x80, 0xff][random.below(6)];
         }
@@ -177,13 +177,13 @@ fn what_the_reader_refuses_is_refused() {
         let batch = with_records(&inner, codec, record_count);
         let (ours, reader) = (inspect(&batch, &RecordRules::NONE), read(&batch));
         assert_eq!(ours.as_ref().map(|facts| facts.max_timestamp).ok(), reader.ok(), "{codec:?} {ours:?}");
-        refused += usize::from(ours.is_err());
+        rejected += usize::from(ours.is_err());
     }
-    assert!((250..950).contains(&refused), "{refused} of the batches were bad");
+    assert!((250..950).contains(&rejected), "{rejected} of the batches were rejected");
 }
 
 #[test]
-fn offsets_that_do_not_count_up_are_refused() {
+fn non_consecutive_offsets_are_rejected() {
     for codec in CODECS {
         for deltas in [&[1_i64][..], &[0, 2], &[0, 0], &[0, 1, 1]] {
             let mut inner = Vec::new();
@@ -196,13 +196,13 @@ fn offsets_that_do_not_count_up_are_refused() {
             }
             let batch = with_records(&inner, codec, i32::try_from(deltas.len()).unwrap());
             let error = inspect(&batch, &RecordRules::NONE).unwrap_err();
-            assert_eq!(error, BatchError::Inconsistent("the offsets of the records do not count up from 0"));
+            assert_eq!(error, BatchError::Inconsistent("the offset deltas are not consecutive from 0"));
         }
     }
 }
 
 #[test]
-fn rules_name_the_records_that_break_them() {
+fn rule_violations_are_reported_per_record() {
     let rules = RecordRules {
         needs_key: true,
         timestamp_min: TimestampMs(50),
@@ -230,12 +230,12 @@ fn rules_name_the_records_that_break_them() {
         );
         assert_eq!((facts.fault_count, facts.max_timestamp), (4, TimestampMs(101)));
         let by_broker = inspect(&batch, &RecordRules { broker_sets_time: true, ..rules }).unwrap();
-        assert_eq!(by_broker.fault_count, 2, "only the keys count");
+        assert_eq!(by_broker.fault_count, 2, "only missing keys are violations");
     }
 }
 
 #[test]
-fn a_producer_must_not_play_the_broker() {
+fn producer_cannot_set_log_append_time() {
     let stamped = |time| {
         let options = BatchOptions { log_append_time: Some(TimestampMs(time)), ..BatchOptions::default() };
         let mut builder = BatchBuilder::new(options);
@@ -247,13 +247,13 @@ fn a_producer_must_not_play_the_broker() {
         inspect(&stamped(time), &rules).unwrap().faults.first().map(|fault| fault.kind)
     };
     assert_eq!(count(7, true), Some(RecordFaultKind::TimestampType));
-    assert_eq!(count(7, false), None, "Kafka takes it for the producer's own time");
+    assert_eq!(count(7, false), None, "Kafka treats it as the producer's timestamp");
     assert_eq!(count(101, false), Some(RecordFaultKind::TimestampRange(TimestampMs(101))));
     assert_eq!(count(-1, false), Some(RecordFaultKind::TimestampType));
 }
 
 #[test]
-fn faults_are_counted_and_the_first_are_named() {
+fn all_faults_are_counted_but_only_the_first_are_listed() {
     let mut builder = BatchBuilder::new(BatchOptions::default());
     for _ in 0..3 * RECORD_FAULTS_MAX {
         builder.append(TimestampMs(5), None, None, &[]).unwrap();
@@ -264,7 +264,7 @@ fn faults_are_counted_and_the_first_are_named() {
 }
 
 #[test]
-fn inflating_ends_at_the_bound() {
+fn decompression_stops_at_the_limit() {
     for compression in &CODECS[1..] {
         let mut builder =
             BatchBuilder::new(BatchOptions { compression: *compression, ..BatchOptions::default() });
@@ -300,7 +300,7 @@ fn a_record_is_found_by_time_and_offset() {
         assert_eq!(find(10, 0), Some((20, 109)));
         assert_eq!(find(21, 0), None);
         assert_eq!(find(0, 110), None);
-        // What lies behind the record that is found is not inflated.
+        // Data after the matching record is not decompressed.
         assert!(find_record(&batch, TimestampMs(0), Offset(0), 100_000).is_ok());
         let is_late = find_record(&batch, TimestampMs(10), Offset(0), 100_000);
         assert!(compression == Compression::None || is_late.is_err());

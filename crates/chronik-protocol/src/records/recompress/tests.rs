@@ -16,7 +16,7 @@ fn wanted(codec: Compression) -> Recompression {
     }
 }
 
-/// A batch with everything that must survive, its records about `bytes` bytes.
+/// Builds a batch of about `bytes` bytes that sets every field that recompression must preserve.
 fn batch(compression: Compression, bytes: usize) -> BytesMut {
     let mut builder = BatchBuilder::new(BatchOptions {
         compression,
@@ -52,55 +52,57 @@ fn contents(batch: &[u8]) -> Vec<String> {
 }
 
 #[test]
-fn everything_but_the_codec_stays() {
+fn recompression_changes_only_the_codec() {
     for bytes in [1_000, 2 * STREAM_FROM_BYTES] {
         for from in CODECS {
             let batch = batch(from, bytes);
             let header = BatchHeader::parse(&batch).unwrap();
             let records = contents(&batch);
             for to in CODECS.into_iter().filter(|&to| to != from) {
-                let (facts, made) = recompress(&batch, &header, &RecordRules::NONE, wanted(to)).unwrap();
+                let (facts, recompressed) =
+                    recompress(&batch, &header, &RecordRules::NONE, wanted(to)).unwrap();
                 assert_eq!((facts.max_timestamp, facts.fault_count), (TimestampMs(2_000), 0));
-                let made = made.unwrap();
-                let again = BatchHeader::parse(&made.batch).unwrap();
-                assert_eq!(made.header, again);
-                assert_eq!(again.check_crc(&made.batch), Ok(()));
+                let recompressed = recompressed.unwrap();
+                let again = BatchHeader::parse(&recompressed.batch).unwrap();
+                assert_eq!(recompressed.header, again);
+                assert_eq!(again.check_crc(&recompressed.batch), Ok(()));
                 let expected = BatchHeader {
-                    size_bytes: made.batch.len(),
+                    size_bytes: recompressed.batch.len(),
                     crc: again.crc,
                     attributes: header.attributes.with_compression(to),
                     ..header
                 };
                 assert_eq!(again, expected, "{from:?} to {to:?}");
-                assert!(contents(&made.batch) == records, "{from:?} to {to:?}");
+                assert!(contents(&recompressed.batch) == records, "{from:?} to {to:?}");
             }
         }
     }
 }
 
 #[test]
-fn the_brokers_time_is_stamped() {
+fn log_append_time_is_applied() {
     let batch = batch(Compression::Lz4, 100);
     let header = BatchHeader::parse(&batch).unwrap();
     let wanted = Recompression { log_append_time: Some(TimestampMs(5_000)), ..wanted(Compression::Zstd) };
-    let (_, made) = recompress(&batch, &header, &RecordRules::NONE, wanted).unwrap();
-    let made = made.unwrap();
-    assert_eq!(made.header.attributes.timestamp_type(), TimestampType::LogAppendTime);
-    assert_eq!(made.header.max_timestamp, TimestampMs(5_000));
-    assert_eq!(made.header.check_crc(&made.batch), Ok(()));
-    let mut records = RecordIter::new(&made.batch, 1 << 20).unwrap();
+    let (_, recompressed) = recompress(&batch, &header, &RecordRules::NONE, wanted).unwrap();
+    let recompressed = recompressed.unwrap();
+    assert_eq!(recompressed.header.attributes.timestamp_type(), TimestampType::LogAppendTime);
+    assert_eq!(recompressed.header.max_timestamp, TimestampMs(5_000));
+    assert_eq!(recompressed.header.check_crc(&recompressed.batch), Ok(()));
+    let mut records = RecordIter::new(&recompressed.batch, 1 << 20).unwrap();
     assert_eq!(records.next_record().unwrap().unwrap().timestamp, TimestampMs(5_000));
 }
 
 #[test]
-fn the_output_ends_where_the_largest_batch_does() {
+fn output_is_limited_to_max_batch_size() {
     for from in CODECS {
         let batch = batch(from, 2 * STREAM_FROM_BYTES);
         let header = BatchHeader::parse(&batch).unwrap();
         for codec in CODECS.into_iter().filter(|&to| to != from) {
             let size_bytes = {
-                let (_, made) = recompress(&batch, &header, &RecordRules::NONE, wanted(codec)).unwrap();
-                made.unwrap().batch.len()
+                let (_, recompressed) =
+                    recompress(&batch, &header, &RecordRules::NONE, wanted(codec)).unwrap();
+                recompressed.unwrap().batch.len()
             };
             for (batch_bytes_max, fits) in [(size_bytes, true), (size_bytes - 1, false), (61, false)] {
                 let wanted = Recompression { batch_bytes_max, ..wanted(codec) };
@@ -118,7 +120,7 @@ fn the_output_ends_where_the_largest_batch_does() {
 }
 
 #[test]
-fn a_bomb_and_a_fault_give_no_batch() {
+fn decompression_bomb_or_rule_violation_yields_no_batch() {
     let mut builder =
         BatchBuilder::new(BatchOptions { compression: Compression::Zstd, ..BatchOptions::default() });
     builder.append(TimestampMs(1), None, Some(&vec![0; 8 << 20]), &[]).unwrap();
@@ -128,12 +130,12 @@ fn a_bomb_and_a_fault_give_no_batch() {
     let error = recompress(&bomb, &header, &RecordRules::NONE, bounded).unwrap_err();
     assert!(matches!(error, RecompressError::Batch(BatchError::Inflated { .. })), "{error}");
     let keyed = RecordRules { needs_key: true, ..RecordRules::NONE };
-    let (facts, made) = recompress(&bomb, &header, &keyed, wanted(Compression::Gzip)).unwrap();
-    assert!(facts.fault_count == 1 && made.is_none());
+    let (facts, recompressed) = recompress(&bomb, &header, &keyed, wanted(Compression::Gzip)).unwrap();
+    assert!(facts.fault_count == 1 && recompressed.is_none());
 }
 
 #[test]
-fn levels_are_passed_on() {
+fn compression_level_is_applied() {
     let batch = batch(Compression::None, 200_000);
     let header = BatchHeader::parse(&batch).unwrap();
     let size = |codec, level| {

@@ -5,7 +5,7 @@ use crate::records::header::write_header;
 use crate::records::varint::put_varint;
 use crate::records::{BatchAttributes, compress};
 
-/// A batch with these records, each the bytes after its length, and these offsets and times in its header.
+/// Builds a batch from record bodies without length prefixes, with this base offset and base timestamp.
 fn batch_of(bodies: &[&[u8]], codec: Compression, base_offset: i64, base_timestamp: i64) -> Vec<u8> {
     let mut records = Vec::new();
     for body in bodies {
@@ -51,7 +51,7 @@ fn outcome(batch: &[u8]) -> Result<usize, BatchError> {
     Ok(count)
 }
 
-/// One record, compressed or not, gives this error, or none.
+/// Asserts that reading a batch with this one record gives `error`, with and without compression.
 fn check(body: &[u8], error: Option<&'static str>) {
     for codec in [Compression::None, Compression::Zstd, Compression::Snappy] {
         let result = outcome(&batch_of(&[body], codec, 0, 0));
@@ -60,55 +60,55 @@ fn check(body: &[u8], error: Option<&'static str>) {
 }
 
 #[test]
-fn a_record_is_read_to_the_byte() {
-    const TORN: &str = "a record ends in the middle of a field";
+fn record_fields_must_match_record_length() {
+    const TRUNCATED: &str = "a record ends in the middle of a field";
     // Attributes, timestamp delta, offset delta, key, value, header count: 18 is an offset of 9, 1 is null.
     check(&[0, 0, 18, 1, 1, 0], None);
     check(&[0, 0, 0, 2, b'k', 2, b'v', 2, 2, b'h', 1], None);
-    check(&[], Some(TORN));
-    check(&[0, 0, 0, 1, 1], Some(TORN));
-    check(&[0, 0, 0, 4, b'k'], Some(TORN));
+    check(&[], Some(TRUNCATED));
+    check(&[0, 0, 0, 1, 1], Some(TRUNCATED));
+    check(&[0, 0, 0, 4, b'k'], Some(TRUNCATED));
     check(&[0, 0, 0, 1, 1, 0, 0], Some("a record is longer than its fields"));
     check(&[0, 0, 0, 1, 1, 1], Some("a record has a negative number of headers"));
     check(&[0, 0, 0, 1, 1, 2, 1, 1], Some("a record header has no key"));
-    check(&[0, 0, 0, 1, 1, 4, 0, 0], Some(TORN));
-    check(&[0, 0, 0, 1, 1, 0xfe, 0xff, 0xff, 0xff, 0x0f], Some(TORN));
-    check(&[0, 0, 1, 1, 1, 0], Some("a record lies outside the offsets of its batch"));
-    check(&[0, 0, 20, 1, 1, 0], Some("a record lies outside the offsets of its batch"));
-    // A negative length of any size is null to Kafka's readers.
+    check(&[0, 0, 0, 1, 1, 4, 0, 0], Some(TRUNCATED));
+    check(&[0, 0, 0, 1, 1, 0xfe, 0xff, 0xff, 0xff, 0x0f], Some(TRUNCATED));
+    check(&[0, 0, 1, 1, 1, 0], Some("a record offset is outside the range of its batch"));
+    check(&[0, 0, 20, 1, 1, 0], Some("a record offset is outside the range of its batch"));
+    // Kafka's readers treat any negative length as null.
     check(&[0, 0, 0, 3, 5, 0], None);
     // Attributes have no meaning yet.
     check(&[0xff, 0, 0, 1, 1, 0], None);
 }
 
 #[test]
-fn numbers_end_where_they_end() {
+fn offset_or_timestamp_overflow_is_rejected() {
     let record: &[u8] = &[0, 2, 2, 1, 1, 0];
     let check = |base_offset, base_timestamp, error: Option<&'static str>| {
         let batch = batch_of(&[record], Compression::None, base_offset, base_timestamp);
         assert_eq!(outcome(&batch), error.map_or(Ok(1), |error| Err(BatchError::Inconsistent(error))));
     };
     check(i64::MAX - 1, i64::MAX - 1, None);
-    check(i64::MAX, 0, Some("a record has an offset beyond the last"));
-    check(0, i64::MAX, Some("a record has a timestamp beyond the last"));
+    check(i64::MAX, 0, Some("a record offset overflows"));
+    check(0, i64::MAX, Some("a record timestamp overflows"));
 }
 
 #[test]
-fn a_length_beyond_the_limit_inflates_nothing() {
-    // The record claims 1,001 bytes, and is cut short.
+fn record_length_above_limit_fails_before_decompression() {
+    // The record declares 1,001 bytes, but is truncated.
     let mut records = Vec::new();
     put_varint(&mut records, 1_001);
     let claims = |codec| outcome(&with_header(&records, codec, 1, 0, 0));
     assert_eq!(claims(Compression::Zstd), Err(BatchError::Inflated { bytes_max: 1_000 }));
-    // What is not compressed has the length of the batch for its limit.
-    let torn = "a record is longer than what is left of the batch";
+    // Without compression, only the batch length limits a record.
+    let torn = "a record extends past the end of the batch";
     assert_eq!(claims(Compression::None), Err(BatchError::Inconsistent(torn)));
     let negative = with_header(&[1], Compression::None, 1, 0, 0);
     assert_eq!(outcome(&negative), Err(BatchError::Inconsistent("a record has a negative length")));
 }
 
 #[test]
-fn count_and_records_agree() {
+fn record_count_must_match_records() {
     let record: &[u8] = &[0, 0, 0, 1, 1, 0];
     let mut records = Vec::new();
     for _ in 0..3 {
@@ -122,17 +122,17 @@ fn count_and_records_agree() {
         let more = Err(BatchError::Inconsistent("there are bytes after the last record"));
         assert_eq!(count(3), Ok(3));
         assert_eq!(count(2), more, "{codec:?}");
-        // Of a stored lz4 frame no more is inflated than the records need.
+        // A stored lz4 frame is decompressed only as far as the counted records.
         assert_eq!(count(0), if codec == Compression::Lz4 { Ok(0) } else { more }, "{codec:?}");
         assert_eq!(count(4), Err(BatchError::Inconsistent("a record ends in the middle of a field")));
         assert_eq!(count(-1), Err(BatchError::Inconsistent("the record count is negative")));
-        // The count of what is left goes down with what is read.
+        // `records_left` decreases with each record read.
         let batch = with_header(&records, codec, 3, 0, 0);
         let mut iter = RecordIter::new(&batch, 1_000).unwrap();
         assert!(iter.next_record().unwrap().is_some());
         assert_eq!(iter.records_left(), 2);
     }
-    // A batch whose records compaction has removed keeps its codec at most in name.
+    // A batch that compaction emptied may still have a codec in its attributes, but has no compressed stream.
     let mut empty = with_header(&[], Compression::None, 0, 0, 0);
     empty[22] = 4;
     assert_eq!(outcome(&empty), Ok(0));

@@ -6,7 +6,7 @@ use crate::records::{BatchBuilder, BatchOptions, RecordRules, inspect_records};
 
 const LIMITS: ClientBatchLimits = ClientBatchLimits { batch_bytes_max: 1 << 20, produce_version: 13 };
 
-/// All that a broker checks: the header, then the records.
+/// Applies all of the broker's checks: first the header, then the records.
 fn validate(bytes: &[u8], limits: ClientBatchLimits) -> Result<BatchHeader, BatchError> {
     let header = check_client_batch(bytes, limits)?;
     inspect_records(bytes, &header, &RecordRules::NONE, 1 << 20).map(|_| header)
@@ -20,7 +20,7 @@ fn batch(options: BatchOptions) -> BytesMut {
     builder.finish().unwrap()
 }
 
-/// A valid batch with the bytes at `position` replaced and its CRC put right.
+/// Builds a valid batch, overwrites the bytes at `position`, and recomputes the CRC.
 fn patched(position: usize, bytes: &[u8]) -> BytesMut {
     let mut batch = batch(BatchOptions {
         producer_id: ProducerId(1),
@@ -40,7 +40,7 @@ fn check(bytes: &[u8], error: BatchError, code: ErrorCode) {
 }
 
 #[test]
-fn a_clients_batch_passes() {
+fn valid_client_batch_passes() {
     for compression in [Compression::None, Compression::Gzip, Compression::Zstd] {
         let bytes = batch(BatchOptions { compression, ..BatchOptions::default() });
         let header = validate(&bytes, LIMITS).unwrap();
@@ -50,7 +50,7 @@ fn a_clients_batch_passes() {
 }
 
 #[test]
-fn every_cut_and_every_addition_is_refused() {
+fn truncated_batch_or_trailing_bytes_are_rejected() {
     let bytes = batch(BatchOptions::default());
     for cut in 0..bytes.len() {
         let error = validate(&bytes[..cut], LIMITS).unwrap_err();
@@ -59,12 +59,12 @@ fn every_cut_and_every_addition_is_refused() {
     }
     for more in [&bytes[..], b"x"] {
         let two = [&bytes, more].concat();
-        check(&two, BatchError::NotOneBatch("there is more after the first"), ErrorCode::InvalidRecord);
+        check(&two, BatchError::NotOneBatch("more data follows the first batch"), ErrorCode::InvalidRecord);
     }
 }
 
 #[test]
-fn other_formats_are_told_apart() {
+fn other_magic_values_get_kafka_error_codes() {
     for (magic, code) in [
         (0, ErrorCode::InvalidRecord),
         (1, ErrorCode::InvalidRecord),
@@ -85,7 +85,7 @@ fn other_formats_are_told_apart() {
 }
 
 #[test]
-fn each_fault_has_kafkas_error() {
+fn invalid_header_fields_get_kafka_error_codes() {
     check(&patched(8, &[0xff; 4]), BatchError::Length(-1), ErrorCode::CorruptMessage);
     check(
         &patched(0, &[0, 0, 0, 0, 0, 0, 0, 1]),
@@ -125,7 +125,7 @@ fn each_fault_has_kafkas_error() {
     }
     check(
         &patched(53, &[0xff; 4]),
-        BatchError::Inconsistent("it has a producer id and no sequence number"),
+        BatchError::Inconsistent("it has a producer id but no sequence number"),
         ErrorCode::InvalidRecord,
     );
 }
@@ -154,7 +154,7 @@ fn limits_come_from_topic_and_version() {
 }
 
 #[test]
-fn a_count_that_lies_is_refused() {
+fn wrong_record_count_is_rejected() {
     // Count and last offset delta agree with each other, and not with the records.
     for (count, code) in
         [(2_i32, "there are bytes after the last record"), (4, "a record ends in the middle of a field")]

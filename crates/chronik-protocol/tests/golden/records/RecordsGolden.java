@@ -23,8 +23,8 @@ import org.apache.kafka.common.utils.ByteBufferOutputStream;
 import org.apache.kafka.common.utils.Crc32C;
 
 /**
- * Writes record batches with Kafka's own builder, each with a description of what its own reader finds in it; or reads
- * batches that somebody else wrote and compares them with the description that came with them.
+ * Writes record batches with Kafka's builder, each with a description of what Kafka's reader finds in it. Or reads
+ * batches that Chronik wrote and checks them against their descriptions.
  *
  * <pre>RecordsGolden write FILE    RecordsGolden check FILE</pre>
  */
@@ -69,7 +69,7 @@ public final class RecordsGolden {
         out.println("legacy 1 " + HEX.formatHex(bytes(legacy((byte) 1, Compression.gzip().build()))));
     }
 
-    /** Nulls, empties, headers of every kind, gaps in the offsets, times that go back, a producer. */
+    /** Null and empty fields, all kinds of headers, offset gaps, decreasing timestamps and a producer id. */
     private static ByteBuffer mixed(Compression codec, TimestampType time) {
         MemoryRecordsBuilder builder = new MemoryRecordsBuilder(ByteBuffer.allocate(ROOM), (byte) 2, codec, time,
             1_000_000L, time == TimestampType.LOG_APPEND_TIME ? 1_800_000_000_000L : -1L, 123_456_789_012L, (short) 7,
@@ -92,7 +92,7 @@ public final class RecordsGolden {
         return builder.build().buffer();
     }
 
-    /** More than one block of every codec, part of it hard to compress. */
+    /** Spans several blocks in every codec, and is partly incompressible. */
     private static ByteBuffer blocks(Compression codec) {
         MemoryRecordsBuilder builder =
             MemoryRecords.builder(ByteBuffer.allocate(ROOM), codec, TimestampType.CREATE_TIME, 0L);
@@ -179,7 +179,7 @@ public final class RecordsGolden {
         return lines;
     }
 
-    /** Long values by length and CRC-32C, so that the file stays small. */
+    /** Describes long values by length and CRC-32C, to keep the file small. */
     private static String text(ByteBuffer buffer) {
         if (buffer == null) {
             return "null";
