@@ -77,7 +77,7 @@ def test_tokens_are_accepted_once_the_issuer_is_reachable(binary: Path) -> None:
                 def is_refused() -> bool:
                     if is_written(address, other, "never"):
                         raise RuntimeError("a token for another audience was accepted")
-                    return "the token is for others (aud)" in node.log_path.read_text()
+                    return "the token has a wrong audience (aud)" in node.log_path.read_text()
 
                 eventually("a token for another audience is rejected", is_refused)
             # The cached keys remain valid.

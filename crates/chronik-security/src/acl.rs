@@ -1,27 +1,27 @@
-//! Kafka's ACLs: an entry says who may do what, or may not, with the resources that a pattern matches.
+//! Kafka's ACL model. An ACL allows or denies a principal an operation on the resources that match a pattern.
 
 use std::sync::Arc;
 
-/// An enum of Kafka's numbers and names.
-macro_rules! numbered {
+/// Defines an enum with Kafka's wire codes and names.
+macro_rules! kafka_enum {
     ($(#[$meta:meta])* $name:ident { $($variant:ident = $code:literal, $kafka:literal;)* }) => {
         $(#[$meta])*
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        #[expect(missing_docs, reason = "the names are Kafka's")]
+        #[expect(missing_docs, reason = "the variants use Kafka's names")]
         pub enum $name {
             $($variant = $code,)*
         }
 
         impl $name {
-            /// All of them, by their numbers.
+            /// All variants, ordered by code.
             pub const ALL: &[Self] = &[$(Self::$variant,)*];
 
-            /// Kafka's number of it.
+            /// The code in Kafka's protocol.
             pub const fn code(self) -> i8 {
                 self as i8
             }
 
-            /// What Kafka gives this number; `None` for numbers that stand for no single one, as `ANY` does.
+            /// Returns the variant with this code, or `None` for an unknown code or a filter-only code such as `ANY`.
             pub const fn from_code(code: i8) -> Option<Self> {
                 match code {
                     $($code => Some(Self::$variant),)*
@@ -29,7 +29,7 @@ macro_rules! numbered {
                 }
             }
 
-            /// Kafka's name of it.
+            /// The name that Kafka uses.
             pub const fn name(self) -> &'static str {
                 match self {
                     $(Self::$variant => $kafka,)*
@@ -39,8 +39,8 @@ macro_rules! numbered {
     };
 }
 
-numbered! {
-    /// What an ACL is about.
+kafka_enum! {
+    /// The type of resource that an ACL applies to.
     ResourceType {
         Topic = 2, "TOPIC";
         Group = 3, "GROUP";
@@ -51,16 +51,16 @@ numbered! {
     }
 }
 
-numbered! {
-    /// How an ACL names resources: one by its name, where `*` stands for all, or all whose names begin alike.
+kafka_enum! {
+    /// How an ACL matches resource names: exactly, with `*` matching every name, or by prefix.
     PatternType {
         Literal = 3, "LITERAL";
         Prefixed = 4, "PREFIXED";
     }
 }
 
-numbered! {
-    /// What is done to a resource.
+kafka_enum! {
+    /// An operation on a resource.
     Operation {
         All = 2, "ALL";
         Read = 3, "READ";
@@ -79,44 +79,44 @@ numbered! {
     }
 }
 
-numbered! {
-    /// Whether it is allowed. What is denied to somebody is denied, whatever else allows it.
+kafka_enum! {
+    /// Whether an ACL allows or denies the operation. A matching DENY overrides every ALLOW.
     Permission {
         Deny = 2, "DENY";
         Allow = 3, "ALLOW";
     }
 }
 
-/// The resources that an ACL is about.
+/// A resource pattern: the resources that an ACL applies to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Pattern {
-    /// Their type.
+    /// The resource type.
     pub resource_type: ResourceType,
-    /// How they are named.
+    /// Whether `name` is a literal name or a prefix.
     pub pattern_type: PatternType,
-    /// The name, or what it begins with.
+    /// The resource name or prefix.
     pub name: Arc<str>,
 }
 
-/// Who may do what, or may not.
+/// An access control entry: the principal, host, operation and permission of an ACL.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Entry {
-    /// `User:alice`, or `User:*` for everybody.
+    /// `User:alice`, or `User:*` for all principals.
     pub principal: Arc<str>,
-    /// The address that they come from, or `*`.
+    /// The client's IP address, or `*` for any.
     pub host: Arc<str>,
-    /// What is done.
+    /// The operation.
     pub operation: Operation,
-    /// Whether it is allowed.
+    /// Whether the operation is allowed or denied.
     pub permission: Permission,
 }
 
-/// One ACL.
+/// An ACL binding: a resource pattern and an access control entry.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Acl {
-    /// The resources.
+    /// The resource pattern.
     pub pattern: Pattern,
-    /// Who may do what with them.
+    /// The access control entry.
     pub entry: Entry,
 }
 
@@ -125,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_and_what_they_stand_for_go_both_ways() {
+    fn codes_round_trip() {
         for operation in Operation::ALL {
             assert_eq!(Operation::from_code(operation.code()), Some(*operation));
         }

@@ -1,4 +1,4 @@
-//! All ACLs of a cluster, in the order in which decisions and filters look for them.
+//! The cluster's ACLs, indexed for authorization decisions and filters.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -7,32 +7,34 @@ use rpds::RedBlackTreeMapSync;
 
 use crate::{Acl, AclFilter, Entry, Pattern, PatternType, Resource, ResourceType};
 
-/// As a literal name: all resources. As a principal's name: everybody of its kind. As a host: every address.
+/// The wildcard. It matches every resource as a literal name, every principal as a user name, and every address as a
+/// host.
 pub(crate) const WILDCARD: &str = "*";
 
-/// All ACLs of a cluster: immutable where shared, and cheap to clone.
+/// All ACLs of a cluster. This is a persistent data structure: clones are cheap, and changing one does not affect the
+/// others.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Acls {
-    /// No kind of pattern is in it without a name.
-    by_kind: RedBlackTreeMapSync<(ResourceType, PatternType), Names>,
+    /// Never contains an empty index.
+    by_kind: RedBlackTreeMapSync<(ResourceType, PatternType), NameIndex>,
 }
 
-/// The patterns of one kind.
+/// The ACLs of one resource type and pattern type, indexed by name.
 #[derive(Clone, Debug, Default, PartialEq)]
-struct Names {
-    /// No name is in it without an entry.
+struct NameIndex {
+    /// Never contains a name without entries.
     by_name: RedBlackTreeMapSync<Arc<str>, Entries>,
-    /// How many names there are of each length in bytes. Of a resource's name, only beginnings of these lengths are looked up.
+    /// The number of names of each length in bytes. Prefix matching looks up only prefixes of these lengths.
     counts_by_length: RedBlackTreeMapSync<usize, usize>,
 }
 
-/// What is said of one pattern, by the principal.
+/// The entries of one pattern, indexed by principal.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Entries(RedBlackTreeMapSync<Arc<str>, Arc<BTreeSet<Entry>>>);
 
 impl Entries {
-    /// What is said of one principal.
-    pub(crate) fn of(&self, principal: &str) -> impl Iterator<Item = &Entry> {
+    /// Returns the entries for one principal.
+    pub(crate) fn for_principal(&self, principal: &str) -> impl Iterator<Item = &Entry> {
         self.0.get(principal).into_iter().flat_map(|entries| entries.iter())
     }
 
@@ -41,34 +43,34 @@ impl Entries {
     }
 }
 
-impl Names {
+impl NameIndex {
     fn insert(&mut self, name: &Arc<str>, entry: Entry) -> bool {
         let known = self.by_name.get(name);
         let mut entries = known.cloned().unwrap_or_default();
-        let mut of_principal = entries.0.get(&entry.principal).cloned().unwrap_or_default();
+        let mut principal_entries = entries.0.get(&entry.principal).cloned().unwrap_or_default();
         let principal = Arc::clone(&entry.principal);
-        if !Arc::make_mut(&mut of_principal).insert(entry) {
+        if !Arc::make_mut(&mut principal_entries).insert(entry) {
             return false;
         }
         if known.is_none() {
             let count = self.counts_by_length.get(&name.len()).copied().unwrap_or_default();
             self.counts_by_length.insert_mut(name.len(), count.saturating_add(1));
         }
-        entries.0.insert_mut(principal, of_principal);
+        entries.0.insert_mut(principal, principal_entries);
         self.by_name.insert_mut(Arc::clone(name), entries);
         true
     }
 
     fn remove(&mut self, name: &Arc<str>, entry: &Entry) -> bool {
         let Some(mut entries) = self.by_name.get(name).cloned() else { return false };
-        let Some(mut of_principal) = entries.0.get(&entry.principal).cloned() else { return false };
-        if !Arc::make_mut(&mut of_principal).remove(entry) {
+        let Some(mut principal_entries) = entries.0.get(&entry.principal).cloned() else { return false };
+        if !Arc::make_mut(&mut principal_entries).remove(entry) {
             return false;
         }
-        if of_principal.is_empty() {
+        if principal_entries.is_empty() {
             entries.0.remove_mut(&entry.principal);
         } else {
-            entries.0.insert_mut(Arc::clone(&entry.principal), of_principal);
+            entries.0.insert_mut(Arc::clone(&entry.principal), principal_entries);
         }
         if !entries.0.is_empty() {
             self.by_name.insert_mut(Arc::clone(name), entries);
@@ -84,15 +86,15 @@ impl Names {
         true
     }
 
-    /// The names that `name` begins with, the whole of it among them.
-    fn beginnings_of<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Entries> {
+    /// Returns the entries of every name that is a prefix of `name`, including `name` itself.
+    fn prefix_entries<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Entries> {
         let lengths = self.counts_by_length.keys().take_while(|length| **length <= name.len());
         lengths.filter_map(|length| self.by_name.get(name.get(..*length)?))
     }
 }
 
 impl Acls {
-    /// Adds one; `false` where it is there.
+    /// Adds an ACL. Returns `false` if it already exists.
     pub fn insert(&mut self, acl: Acl) -> bool {
         let Acl { pattern, entry } = acl;
         let kind = (pattern.resource_type, pattern.pattern_type);
@@ -104,7 +106,7 @@ impl Acls {
         is_new
     }
 
-    /// Removes one; `false` where there is none such.
+    /// Removes an ACL. Returns `false` if it does not exist.
     pub fn remove(&mut self, acl: &Acl) -> bool {
         let kind = (acl.pattern.resource_type, acl.pattern.pattern_type);
         let Some(mut names) = self.by_kind.get(&kind).cloned() else { return false };
@@ -119,44 +121,50 @@ impl Acls {
         true
     }
 
-    /// Whether this one is there.
+    /// Whether this exact ACL exists.
     pub fn contains(&self, acl: &Acl) -> bool {
         let Pattern { resource_type, pattern_type, name } = &acl.pattern;
-        let entries = self.exactly(*resource_type, *pattern_type, name);
-        entries.is_some_and(|entries| entries.of(&acl.entry.principal).any(|entry| *entry == acl.entry))
+        let entries = self.get(*resource_type, *pattern_type, name);
+        entries.is_some_and(|entries| {
+            entries.for_principal(&acl.entry.principal).any(|entry| *entry == acl.entry)
+        })
     }
 
-    /// All of them, in order.
+    /// Iterates over all ACLs in sorted order.
     pub fn iter(&self) -> impl Iterator<Item = Acl> + '_ {
         self.patterns(|_, _| true)
-            .flat_map(|(pattern, entries)| entries.iter().map(move |entry| of(&pattern, entry)))
+            .flat_map(|(pattern, entries)| entries.iter().map(move |entry| to_acl(&pattern, entry)))
     }
 
-    /// Whether there are none.
+    /// Whether there are no ACLs.
     pub fn is_empty(&self) -> bool {
         self.by_kind.is_empty()
     }
 
-    /// Those that a filter lets through, in order. A filter for one pattern looks at that alone.
+    /// Returns the ACLs that match `filter`, in sorted order. A filter for a single pattern needs only one lookup.
     pub fn select(&self, filter: &AclFilter) -> Vec<Acl> {
         let mut found = Vec::new();
-        if let Some(pattern) = filter.only_pattern() {
-            let entries = self.exactly(pattern.resource_type, pattern.pattern_type, &pattern.name);
+        if let Some(pattern) = filter.single_pattern() {
+            let entries = self.get(pattern.resource_type, pattern.pattern_type, &pattern.name);
             let entries = entries.into_iter().flat_map(Entries::iter);
-            found.extend(entries.filter(|entry| filter.has_entry(entry)).map(|entry| of(&pattern, entry)));
+            found.extend(
+                entries.filter(|entry| filter.matches_entry(entry)).map(|entry| to_acl(&pattern, entry)),
+            );
             return found;
         }
-        for (pattern, entries) in self.patterns(|resource_type, _| filter.has_type(resource_type)) {
-            if filter.has_pattern(&pattern) {
-                let entries = entries.iter().filter(|entry| filter.has_entry(entry));
-                found.extend(entries.map(|entry| of(&pattern, entry)));
+        for (pattern, entries) in
+            self.patterns(|resource_type, _| filter.matches_resource_type(resource_type))
+        {
+            if filter.matches_pattern(&pattern) {
+                let entries = entries.iter().filter(|entry| filter.matches_entry(entry));
+                found.extend(entries.map(|entry| to_acl(&pattern, entry)));
             }
         }
         found
     }
 
-    /// What is said of exactly this pattern.
-    pub(crate) fn exactly(
+    /// Returns the entries of exactly this pattern.
+    pub(crate) fn get(
         &self,
         resource_type: ResourceType,
         pattern_type: PatternType,
@@ -165,22 +173,22 @@ impl Acls {
         self.by_kind.get(&(resource_type, pattern_type))?.by_name.get(name)
     }
 
-    /// What is said of every pattern that matches a resource: one look-up for its name, one for `*`, and one for each length that
-    /// prefixes have.
+    /// Returns the entries of every pattern that matches `resource`. This takes one lookup for its name, one for `*`,
+    /// and one for each distinct prefix length.
     pub(crate) fn matching<'a>(&'a self, resource: Resource<'a>) -> impl Iterator<Item = &'a Entries> {
         let Resource { resource_type, name } = resource;
-        let literal = self.exactly(resource_type, PatternType::Literal, name);
-        let all = self.exactly(resource_type, PatternType::Literal, WILDCARD).filter(|_| name != WILDCARD);
+        let literal = self.get(resource_type, PatternType::Literal, name);
+        let all = self.get(resource_type, PatternType::Literal, WILDCARD).filter(|_| name != WILDCARD);
         literal.into_iter().chain(all).chain(self.prefixes_of(resource))
     }
 
-    /// What is said of every prefix that a resource's name begins with.
+    /// Returns the entries of every prefixed pattern that matches `resource`.
     pub(crate) fn prefixes_of<'a>(&'a self, resource: Resource<'a>) -> impl Iterator<Item = &'a Entries> {
         let prefixed = self.by_kind.get(&(resource.resource_type, PatternType::Prefixed));
-        prefixed.into_iter().flat_map(move |names| names.beginnings_of(resource.name))
+        prefixed.into_iter().flat_map(move |names| names.prefix_entries(resource.name))
     }
 
-    /// The patterns of the kinds that are wanted, in order.
+    /// Iterates in sorted order over the patterns whose resource type and pattern type satisfy `is_wanted`.
     pub(crate) fn patterns(
         &self,
         is_wanted: impl Fn(ResourceType, PatternType) -> bool,
@@ -195,7 +203,7 @@ impl Acls {
     }
 }
 
-fn of(pattern: &Pattern, entry: &Entry) -> Acl {
+fn to_acl(pattern: &Pattern, entry: &Entry) -> Acl {
     Acl { pattern: pattern.clone(), entry: entry.clone() }
 }
 
@@ -220,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_added_is_there_once_until_it_is_removed() {
+    fn insert_and_remove_are_idempotent_and_leave_clones_unchanged() {
         let (alice, bob) = (acl("orders", "User:alice"), acl("orders", "User:bob"));
         let mut acls = Acls::default();
         assert!(acls.insert(alice.clone()) && acls.insert(bob.clone()) && !acls.insert(alice.clone()));
@@ -230,6 +238,6 @@ mod tests {
         assert_eq!(acls.iter().collect::<Vec<_>>(), std::slice::from_ref(&bob));
         assert!(acls.remove(&bob) && acls.is_empty());
         assert_eq!(acls, Acls::default());
-        assert_eq!(before.iter().count(), 2, "what is shared stays");
+        assert_eq!(before.iter().count(), 2, "the clone is unchanged");
     }
 }

@@ -1,7 +1,13 @@
-//! Decides what somebody may do, by ACLs as Kafka's `StandardAuthorizer` reads them.
+//! Authorizes operations against ACLs, with the semantics of Kafka's `StandardAuthorizer`.
 //!
-//! In this order: a super user may do everything; what a DENY matches is refused; what an ALLOW matches is allowed; a resource that no
-//! ACL of anybody matches is open to all where the configuration says so; everything else is refused.
+//! The first rule that applies decides:
+//!
+//! 1. A super user is allowed.
+//! 2. A matching DENY denies.
+//! 3. A matching ALLOW allows.
+//! 4. If no ACL of any principal matches the resource and `allow.everyone.if.no.acl.found` is set, the operation is
+//!    allowed.
+//! 5. Otherwise it is denied.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -9,12 +15,12 @@ use std::net::IpAddr;
 use crate::acls::{Entries, WILDCARD};
 use crate::{Acls, Entry, Operation, PatternType, Permission, Principal, ResourceType};
 
-/// The principal of ACLs that are for everybody.
-const EVERYBODY: &str = "User:*";
-/// What Kafka calls the cluster where a resource needs a name.
+/// The ACL principal that matches all principals.
+const WILDCARD_PRINCIPAL: &str = "User:*";
+/// The resource name that Kafka uses for the cluster.
 const CLUSTER_NAME: &str = "kafka-cluster";
 
-/// Something that somebody wants to do something to.
+/// The resource on which an operation is requested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Resource<'a> {
     /// Its type.
@@ -44,44 +50,45 @@ impl<'a> Resource<'a> {
     }
 }
 
-/// Somebody who wants something, as ACLs name him.
+/// The principal and host of a request, which ACLs are matched against.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Asker {
     principal: Principal,
-    /// The principal as text.
+    /// The principal in its `User:alice` form.
     text: String,
     host: IpAddr,
 }
 
 impl Asker {
-    /// Whoever comes from an address as this principal.
+    /// Creates a requester from a principal and its client address.
     pub fn new(principal: Principal, host: IpAddr) -> Self {
         Self { text: principal.to_string(), principal, host: host.to_canonical() }
     }
 
-    /// Who it is.
+    /// The principal.
     pub fn principal(&self) -> &Principal {
         &self.principal
     }
 
-    /// The address.
+    /// The client address.
     pub fn host(&self) -> IpAddr {
         self.host
     }
 
-    /// What is said of somebody in particular and of everybody, where it is about this address.
+    /// Returns the entries for this principal or the wildcard principal that apply to this host.
     fn entries<'a>(&'a self, entries: &'a Entries) -> impl Iterator<Item = &'a Entry> {
-        let of_everybody = entries.of(EVERYBODY).filter(|_| self.text != EVERYBODY);
-        entries.of(&self.text).chain(of_everybody).filter(|entry| {
-            let is_here = |host: IpAddr| host.to_canonical() == self.host;
-            *entry.host == *WILDCARD || entry.host.parse().is_ok_and(is_here)
+        let wildcard_entries =
+            entries.for_principal(WILDCARD_PRINCIPAL).filter(|_| self.text != WILDCARD_PRINCIPAL);
+        entries.for_principal(&self.text).chain(wildcard_entries).filter(|entry| {
+            let is_same_host = |host: IpAddr| host.to_canonical() == self.host;
+            *entry.host == *WILDCARD || entry.host.parse().is_ok_and(is_same_host)
         })
     }
 }
 
 impl Entry {
-    /// Whether it says something of an operation. To be allowed to read, write, delete or alter something is to be allowed to see it;
-    /// who is denied one of these may see it all the same.
+    /// Whether this entry applies to `operation`. Allowing Read, Write, Delete or Alter also allows Describe, and
+    /// allowing `AlterConfigs` also allows `DescribeConfigs`. A DENY has no such implications.
     fn covers(&self, operation: Operation) -> bool {
         let implied_by: &[Operation] = if operation == Operation::Describe {
             &[Operation::Read, Operation::Write, Operation::Delete, Operation::Alter]
@@ -96,7 +103,7 @@ impl Entry {
     }
 }
 
-/// What holds whatever ACLs there are.
+/// The static authorization settings: the super users, and the default for resources without ACLs.
 #[derive(Clone, Debug, Default)]
 pub struct Authorizer {
     super_users: BTreeSet<Principal>,
@@ -104,25 +111,31 @@ pub struct Authorizer {
 }
 
 impl Authorizer {
-    /// One with these super users; `is_open_without_acls` is Kafka's `allow.everyone.if.no.acl.found`.
+    /// Creates an authorizer. `is_open_without_acls` is Kafka's `allow.everyone.if.no.acl.found`.
     pub fn new(super_users: impl IntoIterator<Item = Principal>, is_open_without_acls: bool) -> Self {
         Self { super_users: super_users.into_iter().collect(), is_open_without_acls }
     }
 
-    /// Whether somebody may do everything.
+    /// Whether `principal` is a super user.
     pub fn is_super_user(&self, principal: &Principal) -> bool {
         self.super_users.contains(principal)
     }
 
-    /// Whether somebody may do something to a resource.
-    pub fn allows(&self, acls: &Acls, asker: &Asker, operation: Operation, resource: Resource<'_>) -> bool {
-        if self.is_super_user(&asker.principal) {
+    /// Whether the requester may perform `operation` on `resource`.
+    pub fn allows(
+        &self,
+        acls: &Acls,
+        requester: &Asker,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> bool {
+        if self.is_super_user(&requester.principal) {
             return true;
         }
         let (mut is_allowed, mut has_acls) = (false, false);
         for entries in acls.matching(resource) {
             has_acls = true;
-            for entry in asker.entries(entries).filter(|entry| entry.covers(operation)) {
+            for entry in requester.entries(entries).filter(|entry| entry.covers(operation)) {
                 match entry.permission {
                     Permission::Deny => return false,
                     Permission::Allow => is_allowed = true,
@@ -132,41 +145,42 @@ impl Authorizer {
         is_allowed || self.is_open_without_acls && !has_acls
     }
 
-    /// Whether there may be a resource of this type to which somebody may do something: Kafka's `authorizeByResourceType`.
+    /// Whether the requester may perform `operation` on at least one resource of this type, like Kafka's
+    /// `authorizeByResourceType`.
     ///
-    /// A DENY of `orders` shuts out whoever may write to `orders-1` alone, if it is for a prefix. Several DENYs that only together leave
-    /// no name are not put together.
+    /// A DENY for the prefix `orders` overrides an ALLOW for `orders-1`. Each DENY is considered on its own: several
+    /// that only together cover every allowed name do not cause a denial.
     pub fn allows_any(
         &self,
         acls: &Acls,
-        asker: &Asker,
+        requester: &Asker,
         operation: Operation,
         resource_type: ResourceType,
     ) -> bool {
-        if self.is_super_user(&asker.principal) {
+        if self.is_super_user(&requester.principal) {
             return true;
         }
-        let says = |entries: &Entries, permission: Permission| {
-            asker.entries(entries).any(|entry| entry.permission == permission && entry.covers(operation))
+        let has_permission = |entries: &Entries, permission: Permission| {
+            requester.entries(entries).any(|entry| entry.permission == permission && entry.covers(operation))
         };
-        let of_all = acls.exactly(resource_type, PatternType::Literal, WILDCARD);
-        if of_all.is_some_and(|entries| says(entries, Permission::Deny)) {
+        let wildcard_entries = acls.get(resource_type, PatternType::Literal, WILDCARD);
+        if wildcard_entries.is_some_and(|entries| has_permission(entries, Permission::Deny)) {
             return false;
         }
-        if of_all.is_none() && self.is_open_without_acls {
+        if wildcard_entries.is_none() && self.is_open_without_acls {
             return true;
         }
         let is_allowed = |(pattern, entries): (crate::Pattern, &Entries)| {
-            if !says(entries, Permission::Allow) {
+            if !has_permission(entries, Permission::Allow) {
                 return false;
             }
             let is_literal = pattern.pattern_type == PatternType::Literal;
             if is_literal && *pattern.name == *WILDCARD {
                 return true;
             }
-            let is_denied_itself = is_literal && says(entries, Permission::Deny);
-            let mut above = acls.prefixes_of(Resource { resource_type, name: &pattern.name });
-            !is_denied_itself && !above.any(|entries| says(entries, Permission::Deny))
+            let is_denied_itself = is_literal && has_permission(entries, Permission::Deny);
+            let mut prefixes = acls.prefixes_of(Resource { resource_type, name: &pattern.name });
+            !is_denied_itself && !prefixes.any(|entries| has_permission(entries, Permission::Deny))
         };
         acls.patterns(|found, _| found == resource_type).any(is_allowed)
     }

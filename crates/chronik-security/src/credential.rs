@@ -1,9 +1,9 @@
-//! What is kept of a user's password: enough to check a log-in by SCRAM (RFC 5802), and nothing that gives it back.
+//! Stored SCRAM credentials (RFC 5802). They can verify a password, but do not reveal it.
 
 use std::fmt;
 use std::sync::Arc;
 
-/// A hash function of SCRAM.
+/// A SCRAM mechanism, identified by its hash function.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ScramMechanism {
     /// SCRAM-SHA-256.
@@ -13,15 +13,15 @@ pub enum ScramMechanism {
 }
 
 impl ScramMechanism {
-    /// Both.
+    /// All mechanisms.
     pub const ALL: [Self; 2] = [Self::Sha256, Self::Sha512];
 
-    /// Kafka's number of it.
+    /// The code in Kafka's protocol.
     pub const fn code(self) -> i8 {
         self as i8
     }
 
-    /// The mechanism of this number.
+    /// Returns the mechanism with this code.
     pub const fn from_code(code: i8) -> Option<Self> {
         match code {
             1 => Some(Self::Sha256),
@@ -30,7 +30,7 @@ impl ScramMechanism {
         }
     }
 
-    /// Its name in SASL.
+    /// The SASL mechanism name.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Sha256 => "SCRAM-SHA-256",
@@ -39,16 +39,17 @@ impl ScramMechanism {
     }
 }
 
-/// A user's credential for one mechanism. With the keys and a recorded log-in one can pose as the user, so they are never printed.
+/// A user's credential for one mechanism. `Debug` omits the keys: together with a recorded exchange, they would let an
+/// attacker impersonate the user.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ScramCredential {
-    /// What the password was salted with.
+    /// The salt.
     pub salt: Arc<[u8]>,
-    /// How often it was hashed.
+    /// The PBKDF2 iteration count.
     pub iterations: u32,
-    /// The hash of the client's key, which checks the client.
+    /// The hash of the client key, used to verify the client's proof.
     pub stored_key: Arc<[u8]>,
-    /// The key that proves to the client who the server is.
+    /// The key with which the server authenticates itself to the client.
     pub server_key: Arc<[u8]>,
 }
 

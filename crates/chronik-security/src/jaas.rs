@@ -1,4 +1,4 @@
-//! The value of `sasl.jaas.config`, which holds a client's credentials or a broker's users.
+//! Parses `sasl.jaas.config`, which holds a client's credentials or a broker's users.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ pub struct JaasEntry {
 }
 
 impl JaasEntry {
-    /// Reads exactly one entry, with the quotes and comments that Kafka takes. The final semicolon may be missing.
+    /// Parses exactly one entry, accepting the same quotes and comments as Kafka. The final semicolon is optional.
     pub fn parse(text: &str) -> Option<Self> {
         let ends_name = |char: char| char == '=' || ends_value(char);
         let (module, rest) = word(text, ends_name)?;
@@ -34,7 +34,7 @@ fn ends_value(char: char) -> bool {
     char == ';' || char.is_whitespace()
 }
 
-/// The text behind white space and comments.
+/// Skips leading whitespace and comments.
 fn skip_blank(mut text: &str) -> &str {
     loop {
         text = text.trim_start();
@@ -47,7 +47,7 @@ fn skip_blank(mut text: &str) -> &str {
     }
 }
 
-/// The next word, quoted or bare, and the text from the following word on.
+/// Parses the next quoted or bare word, and returns it with the text that starts at the following word.
 fn word(text: &str, is_end: impl Fn(char) -> bool) -> Option<(String, &str)> {
     let text = skip_blank(text);
     let mut chars = text.chars();
@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn anything_but_one_whole_entry_is_refused() {
+    fn incomplete_or_multiple_entries_are_rejected() {
         for wrong in [
             "",
             ";",

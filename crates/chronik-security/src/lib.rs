@@ -1,6 +1,7 @@
-//! Who somebody is, and what they may do: principals, ACLs, credentials, quotas.
+//! Authentication, authorization and quotas: principals, SASL mechanisms, credentials, ACLs and rate meters.
 //!
-//! Values and rules only. Sockets, TLS, files and clocks are the server's; the metadata log holds what is stored of this.
+//! This crate holds only data types and rules. Sockets, TLS, files and clocks belong to the server, and persistent
+//! state is stored in the metadata log.
 
 mod acl;
 mod acl_filter;
@@ -8,11 +9,11 @@ mod acls;
 mod authorizer;
 mod credential;
 mod jaas;
-mod login;
 mod mechanism;
 mod principal;
 mod quota;
 mod quota_meter;
+mod sasl;
 mod scram;
 mod scram_client;
 mod secret;
@@ -24,11 +25,11 @@ pub use acls::Acls;
 pub use authorizer::{Asker, Authorizer, Resource};
 pub use credential::{ScramCredential, ScramMechanism};
 pub use jaas::JaasEntry;
-pub use login::{Failure, PlainLogin};
 pub use mechanism::{Mechanism, UnknownMechanism};
 pub use principal::Principal;
 pub use quota::{QuotaEntity, QuotaName};
 pub use quota_meter::{BURST_MS, CONNECTION_RATE, MUTATION_BURST_MS, QuotaKind, QuotaMeter, entities_of};
+pub use sasl::{Failure, PlainLogin};
 pub use scram::{ClientFirst, ITERATIONS_MAX, ITERATIONS_MIN, ScramServer, digits, keyed_hash};
 pub use scram_client::{ScramClient, ScramProof};
 pub use secret::Secret;

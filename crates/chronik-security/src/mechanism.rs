@@ -1,23 +1,23 @@
-//! The ways to log in.
+//! The supported SASL mechanisms.
 
 use std::fmt;
 use std::str::FromStr;
 
 use crate::ScramMechanism;
 
-/// A mechanism of SASL.
+/// A SASL mechanism.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Mechanism {
-    /// A password that never travels (RFC 5802).
+    /// A challenge-response exchange that never sends the password (RFC 5802).
     Scram(ScramMechanism),
     /// A password in clear text (RFC 4616).
     Plain,
-    /// A token that somebody else has signed (RFC 7628).
+    /// A bearer token signed by an identity provider (RFC 7628).
     OAuthBearer,
 }
 
 impl Mechanism {
-    /// All of them, the better ones first.
+    /// All mechanisms, strongest first.
     pub const ALL: [Self; 4] = [
         Self::Scram(ScramMechanism::Sha512),
         Self::Scram(ScramMechanism::Sha256),
@@ -25,7 +25,7 @@ impl Mechanism {
         Self::Plain,
     ];
 
-    /// Its name, as clients ask for it.
+    /// The mechanism name in `SaslHandshake` requests.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Scram(mechanism) => mechanism.name(),
@@ -41,7 +41,7 @@ impl fmt::Display for Mechanism {
     }
 }
 
-/// There is no such mechanism.
+/// The error for an unknown mechanism name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UnknownMechanism;
 

@@ -1,9 +1,9 @@
-//! Who has proved to be on the other side of a connection.
+//! The authenticated identity of a client.
 
 use std::fmt;
 use std::sync::Arc;
 
-/// A kind and a name, as in `User:alice`. Two are the same only where both are, in capital and small letters too.
+/// A principal type and name, as in `User:alice`. Comparison covers both and is case-sensitive.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Principal {
     kind: Arc<str>,
@@ -11,20 +11,20 @@ pub struct Principal {
 }
 
 impl Principal {
-    /// The kind of all who log in, as Kafka names it.
+    /// Kafka's principal type for authenticated clients.
     pub const USER: &str = "User";
 
-    /// The user of this name.
+    /// Creates a `User` principal.
     pub fn user(name: impl Into<Arc<str>>) -> Self {
         Self { kind: Self::USER.into(), name: name.into() }
     }
 
-    /// Whoever has proved nothing: `User:ANONYMOUS`.
+    /// The principal of unauthenticated clients: `User:ANONYMOUS`.
     pub fn anonymous() -> Self {
         Self::user("ANONYMOUS")
     }
 
-    /// A principal as ACLs and `super.users` write it: `User:alice`. The name may have colons itself.
+    /// Parses the format of ACLs and `super.users`: `User:alice`. The name may contain colons.
     pub fn parse(text: &str) -> Option<Self> {
         let (kind, name) = text.split_once(':')?;
         if kind.is_empty() || name.is_empty() {
@@ -33,12 +33,12 @@ impl Principal {
         Some(Self { kind: kind.into(), name: name.into() })
     }
 
-    /// Its kind, such as `User`.
+    /// The principal type, such as `User`.
     pub fn kind(&self) -> &str {
         &self.kind
     }
 
-    /// Its name, without the kind.
+    /// The name, without the type.
     pub fn name(&self) -> &str {
         &self.name
     }
@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_principal_reads_as_it_is_written() {
+    fn principal_round_trips_through_its_string_form() {
         for text in ["User:alice", "User:CN=alice,OU=a:b", "Group:x", "User:*"] {
             assert_eq!(Principal::parse(text).map(|principal| principal.to_string()).as_deref(), Some(text));
         }

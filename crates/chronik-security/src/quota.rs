@@ -1,13 +1,13 @@
-//! Whom a quota is for.
+//! Quota entities, which identify the clients that a quota applies to.
 
 use std::sync::Arc;
 
-/// One part of whom a quota is for.
+/// One component of a quota entity.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum QuotaName {
-    /// All that have no quota of their own.
+    /// The default, for all names without a quota of their own.
     Default,
-    /// The one of this name.
+    /// A specific name.
     Named(Arc<str>),
 }
 
@@ -27,19 +27,19 @@ impl From<Option<&str>> for QuotaName {
     }
 }
 
-/// Whom a quota is for: a user, a client id, a client id of a user, or an address.
+/// The subject of a quota: a user, a client id, a combination of both, or an IP address.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct QuotaEntity {
-    /// The user, without the kind of principal.
+    /// The user name, without the principal type.
     pub user: Option<QuotaName>,
     /// The client id.
     pub client_id: Option<QuotaName>,
-    /// The address that connections come from.
+    /// The client IP address.
     pub ip: Option<QuotaName>,
 }
 
 impl QuotaEntity {
-    /// Whether there is such an entity: an address stands alone, and something must be named.
+    /// Whether the entity is valid: it has at least one component, and an IP address is not combined with others.
     pub fn is_valid(&self) -> bool {
         let by_name = self.user.is_some() || self.client_id.is_some();
         by_name != self.ip.is_some()

@@ -1,42 +1,43 @@
-//! How much of a quota is spent.
+//! Tracks quota usage and computes throttle times.
 //!
-//! A request of 500 bytes takes half a second of a quota of 1,000 bytes a second. A meter is the time until which the quota is spent: each
-//! request moves it on from there, or from now where it lies in the past. Kafka averages over ten windows of one second, which lets a
-//! client spend ten seconds at once after a rest; so here what lies further ahead than that is how long the client has to wait.
+//! Usage is measured in time: a 500-byte request uses half a second of a 1,000 bytes/s quota. A meter stores the time
+//! up to which the quota is used. Each request advances that time, starting from now if it is in the past. Kafka
+//! averages over ten one-second windows, so an idle client can use ten seconds of quota in one burst. To match that,
+//! the throttle time is the amount by which the meter is more than ten seconds ahead of now.
 //!
-//! If the rate is raised, the debt is converted to the new rate: 900 s at 1 kB/s become 9 ms at 100 MB/s. If it is lowered, the time
-//! stays the same, so that a client is not charged again for bytes that were within its quota.
+//! If the rate is raised, the debt is converted to the new rate: 900 s at 1 kB/s becomes 9 ms at 100 MB/s. If it is
+//! lowered, the time stays the same, so that a client is not charged again for bytes that were within its quota.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::QuotaEntity;
 
-/// How much of the future may be spent of rates of bytes and of time, in milliseconds (`quota.window.num` − 1 windows).
+/// The burst allowance of byte rate and request quotas, in milliseconds (`quota.window.num` − 1 windows).
 pub const BURST_MS: u64 = 10_000;
-/// The same for changes of the metadata (`controller.quota.window.num` windows).
+/// The burst allowance of controller mutation quotas, in milliseconds (`controller.quota.window.num` windows).
 pub const MUTATION_BURST_MS: u64 = 11_000;
 
 const NS_PER_MS: u64 = 1_000_000;
 const NS_PER_S: f64 = 1e9;
 
-/// What is measured.
+/// The type of a client quota.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum QuotaKind {
-    /// Bytes written, in a second.
+    /// Bytes produced per second.
     Produce,
-    /// Bytes read, in a second.
+    /// Bytes fetched per second.
     Fetch,
-    /// Time on the broker's threads, in hundredths of one thread.
+    /// Broker thread time, as a percentage of one thread.
     Request,
-    /// Partitions made or deleted, in a second.
+    /// Partitions created or deleted per second.
     Mutation,
 }
 
 impl QuotaKind {
-    /// All that users and client ids have.
+    /// All quota types that apply to users and client ids.
     pub const ALL: [Self; 4] = [Self::Produce, Self::Fetch, Self::Request, Self::Mutation];
 
-    /// Kafka's name of the quota.
+    /// Kafka's config key for this quota.
     pub const fn key(self) -> &'static str {
         match self {
             Self::Produce => "producer_byte_rate",
@@ -47,66 +48,66 @@ impl QuotaKind {
     }
 }
 
-/// The quota of addresses: connections that are opened in a second.
+/// The config key of the IP quota: new connections per second.
 pub const CONNECTION_RATE: &str = "connection_creation_rate";
 
-/// The time until which a quota is spent.
+/// Tracks the time up to which one quota is used.
 #[derive(Debug, Default)]
-pub struct QuotaMeter(Mutex<Spent>);
+pub struct QuotaMeter(Mutex<Usage>);
 
 #[derive(Debug, Default)]
-struct Spent {
+struct Usage {
     until_ns: u64,
     /// The rate at which `until_ns` was calculated.
     rate: f64,
 }
 
 impl QuotaMeter {
-    /// Spends `amount` of `rate` in a second. Says how long the client has to wait, in milliseconds.
+    /// Charges `amount` against a quota of `rate` per second, and returns the throttle time in milliseconds.
     pub fn spend(&self, now_ms: u64, amount: f64, rate: f64, burst_ms: u64) -> u64 {
         let now = now_ms.saturating_mul(NS_PER_MS);
-        let mut spent = self.at_rate(now, rate);
-        spent.until_ns = spent.until_ns.max(now).saturating_add(cost_ns(amount, rate));
-        ahead_ms(spent.until_ns, now, burst_ms)
+        let mut usage = self.at_rate(now, rate);
+        usage.until_ns = usage.until_ns.max(now).saturating_add(cost_ns(amount, rate));
+        ahead_ms(usage.until_ns, now, burst_ms)
     }
 
-    /// Spends it if the client need not wait for it; otherwise says how long it has to.
+    /// Charges `amount` only if that causes no throttling. Otherwise returns the time to wait, in milliseconds.
     pub fn spend_if_free(&self, now_ms: u64, amount: f64, rate: f64, burst_ms: u64) -> Result<(), u64> {
         let now = now_ms.saturating_mul(NS_PER_MS);
-        let mut spent = self.at_rate(now, rate);
-        let until_ns = spent.until_ns.max(now).saturating_add(cost_ns(amount, rate));
+        let mut usage = self.at_rate(now, rate);
+        let until_ns = usage.until_ns.max(now).saturating_add(cost_ns(amount, rate));
         match ahead_ms(until_ns, now, burst_ms) {
             0 => {
-                spent.until_ns = until_ns;
+                usage.until_ns = until_ns;
                 Ok(())
             }
             wait_ms => Err(wait_ms),
         }
     }
 
-    /// How long a client has to wait that has spent more than it may, in milliseconds.
+    /// Returns the current throttle time, in milliseconds.
     pub fn debt_ms(&self, now_ms: u64, rate: f64, burst_ms: u64) -> u64 {
         let now = now_ms.saturating_mul(NS_PER_MS);
         ahead_ms(self.at_rate(now, rate).until_ns, now, burst_ms)
     }
 
-    /// Whether nothing is spent, so that another meter may take its place.
+    /// Whether the meter has no outstanding usage, so that it can be dropped or replaced.
     pub fn is_free(&self, now_ms: u64) -> bool {
         self.lock().until_ns <= now_ms.saturating_mul(NS_PER_MS)
     }
 
     /// Locks the meter and converts its debt if `rate` is higher than the last one.
-    fn at_rate(&self, now: u64, rate: f64) -> MutexGuard<'_, Spent> {
-        let mut spent = self.lock();
-        if spent.rate < rate && now < spent.until_ns {
-            let debt = amount_of(spent.until_ns.saturating_sub(now), spent.rate);
-            spent.until_ns = now.saturating_add(cost_ns(debt, rate));
+    fn at_rate(&self, now: u64, rate: f64) -> MutexGuard<'_, Usage> {
+        let mut usage = self.lock();
+        if usage.rate < rate && now < usage.until_ns {
+            let debt = amount_of(usage.until_ns.saturating_sub(now), usage.rate);
+            usage.until_ns = now.saturating_add(cost_ns(debt, rate));
         }
-        spent.rate = rate;
-        spent
+        usage.rate = rate;
+        usage
     }
 
-    fn lock(&self) -> MutexGuard<'_, Spent> {
+    fn lock(&self) -> MutexGuard<'_, Usage> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -119,18 +120,19 @@ fn amount_of(time_ns: u64, rate: f64) -> f64 {
 #[expect(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
-    reason = "a cast from a float stops at the ends of the integer, and amounts and rates are not negative"
+    reason = "float casts saturate, and amounts and rates are not negative"
 )]
 fn cost_ns(amount: f64, rate: f64) -> u64 {
     (amount / rate * NS_PER_S) as u64
 }
 
-/// How far `until` lies beyond what may be spent ahead of `now`, in milliseconds and rounded up.
+/// Returns how far `until` is beyond `now` plus the burst allowance, in milliseconds, rounded up.
 fn ahead_ms(until: u64, now: u64, burst_ms: u64) -> u64 {
     until.saturating_sub(now).saturating_sub(burst_ms.saturating_mul(NS_PER_MS)).div_ceil(NS_PER_MS)
 }
 
-/// The entities whose quota a client's may be, the first one with a quota counting, as in Kafka.
+/// Returns the quota entities that match a client, in Kafka's order of precedence. The first one that has a quota
+/// applies.
 pub fn entities_of(user: &str, client_id: &str) -> [QuotaEntity; 8] {
     let named = |name: &str| Some(crate::QuotaName::from(Some(name)));
     let default = || Some(crate::QuotaName::Default);
@@ -152,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ten_seconds_may_be_spent_at_once_and_no_more_than_the_rate_after_that() {
+    fn ten_second_burst_is_allowed_and_further_usage_is_throttled() {
         let meter = QuotaMeter::default();
         let spend = |now, amount| meter.spend(now, amount, 1_000.0, BURST_MS);
         assert_eq!((spend(5_000, 10_000.0), spend(5_000, 500.0)), (0, 500));
@@ -174,16 +176,17 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_is_not_spent() {
+    fn amount_over_the_quota_is_not_charged() {
         let meter = QuotaMeter::default();
         let spend = |now, amount| meter.spend_if_free(now, amount, 10.0, BURST_MS);
         assert_eq!((spend(0, 60.0), spend(0, 60.0), spend(0, 40.0)), (Ok(()), Err(2_000), Ok(())));
         assert_eq!((spend(0, 1.0), spend(100, 1.0)), (Err(100), Ok(())));
     }
 
-    /// Whoever waits as it is told gets the rate, over any time, and ten seconds of it before; so it is with Kafka's windows.
+    /// As with Kafka's windows, a client that honors its throttle times gets the configured rate over any period, plus
+    /// the ten-second burst.
     #[test]
-    fn who_waits_as_told_gets_the_rate() {
+    fn client_that_honors_throttling_gets_the_configured_rate() {
         for chunk in [1.0, 130.0, 5_000.0, 90_000.0] {
             let (meter, mut now, mut amount) = (QuotaMeter::default(), 0_u64, 0.0);
             while now < 100_000 {

@@ -1,7 +1,9 @@
-//! SCRAM (RFC 5802, RFC 7677): a user proves a password to the server, and the server that it knows it, without sending it.
+//! The server side of SCRAM (RFC 5802, RFC 7677). Client and server each prove knowledge of the password without
+//! sending it.
 //!
-//! The client sends its name and a nonce. The server answers with the user's salt and a longer nonce. The client's proof is made of both
-//! messages, so that a recorded log-in is of no use to anybody. Names and messages are read as Kafka's clients write them.
+//! The client sends its user name and a nonce. The server responds with the user's salt and an extended nonce. The
+//! client's proof covers both messages, so a recorded exchange cannot be replayed. User names and messages are parsed
+//! in the form that Kafka's clients write.
 
 use std::num::NonZeroU32;
 use std::sync::Arc;
@@ -11,18 +13,18 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use ring::{digest, hmac, pbkdf2};
 use subtle::ConstantTimeEq as _;
 
-use crate::login::Failure;
+use crate::sasl::Failure;
 use crate::{ScramCredential, ScramMechanism};
 
-/// The fewest iterations that a credential may have.
+/// The minimum iteration count of a credential.
 pub const ITERATIONS_MIN: u32 = 4_096;
-/// The most, which bound what a log-in costs a client.
+/// The maximum iteration count, which bounds a client's cost to authenticate.
 pub const ITERATIONS_MAX: u32 = 16_384;
 
-/// What Kafka writes random salts and nonces in.
-const DIGITS: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
-/// Digits of a salt or nonce: they stand for more than 128 bits.
-const RANDOM_DIGITS: usize = 26;
+/// The alphabet of Kafka's random salts and nonces.
+const BASE36_ALPHABET: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
+/// The length of a salt or nonce. 26 base-36 characters hold more than 128 bits.
+const RANDOM_STRING_LEN: usize = 26;
 
 impl ScramMechanism {
     fn hmac(self) -> hmac::Algorithm {
@@ -43,8 +45,8 @@ impl ScramMechanism {
         hmac::sign(&hmac::Key::new(self.hmac(), key), message)
     }
 
-    /// The password, salted and hashed as often as this.
-    pub(crate) fn salted(self, password: &str, salt: &[u8], iterations: u32) -> Vec<u8> {
+    /// Derives `SaltedPassword` with PBKDF2.
+    pub(crate) fn salt_password(self, password: &str, salt: &[u8], iterations: u32) -> Vec<u8> {
         let algorithm = match self {
             Self::Sha256 => pbkdf2::PBKDF2_HMAC_SHA256,
             Self::Sha512 => pbkdf2::PBKDF2_HMAC_SHA512,
@@ -55,21 +57,21 @@ impl ScramMechanism {
         salted
     }
 
-    /// What proves to the server that the client knows the password.
-    pub(crate) fn client_proof(self, salted: &[u8], signed: &[u8]) -> Vec<u8> {
+    /// Computes `ClientProof`, which shows the server that the client knows the password.
+    pub(crate) fn client_proof(self, salted: &[u8], auth_message: &[u8]) -> Vec<u8> {
         let client_key = self.sign(salted, b"Client Key");
         let stored_key = self.hash(client_key.as_ref());
-        let signature = self.sign(stored_key.as_ref(), signed);
-        client_key.as_ref().iter().zip(signature.as_ref()).map(|(key, signed)| key ^ signed).collect()
+        let signature = self.sign(stored_key.as_ref(), auth_message);
+        client_key.as_ref().iter().zip(signature.as_ref()).map(|(key, signature)| key ^ signature).collect()
     }
 
-    /// What proves to the client that the server knows it.
-    pub(crate) fn server_signature(self, salted: &[u8], signed: &[u8]) -> Vec<u8> {
+    /// Computes `ServerSignature`, which shows the client that the server has the credential.
+    pub(crate) fn server_signature(self, salted: &[u8], auth_message: &[u8]) -> Vec<u8> {
         let server_key = self.sign(salted, b"Server Key");
-        self.sign(server_key.as_ref(), signed).as_ref().to_vec()
+        self.sign(server_key.as_ref(), auth_message).as_ref().to_vec()
     }
 
-    /// The bytes of a hash.
+    /// The length of the mechanism's hash, in bytes.
     pub const fn hash_bytes(self) -> usize {
         match self {
             Self::Sha256 => digest::SHA256_OUTPUT_LEN,
@@ -79,13 +81,14 @@ impl ScramMechanism {
 }
 
 impl ScramCredential {
-    /// The credential of a password. Hashing takes a millisecond or more, as it is meant to.
+    /// Derives a credential from a password. By design this takes a millisecond or more.
     pub fn of_password(mechanism: ScramMechanism, password: &str, salt: &[u8], iterations: u32) -> Self {
-        let salted = mechanism.salted(password, salt, iterations);
+        let salted = mechanism.salt_password(password, salt, iterations);
         Self::of_salted(mechanism, &salted, salt, iterations)
     }
 
-    /// The credential of a password that was salted elsewhere. It is as good as the password, and is not kept.
+    /// Derives a credential from a salted password. The salted password is as sensitive as the password, so it is not
+    /// stored.
     pub fn of_salted(mechanism: ScramMechanism, salted: &[u8], salt: &[u8], iterations: u32) -> Self {
         let client_key = mechanism.sign(salted, b"Client Key");
         Self {
@@ -96,7 +99,8 @@ impl ScramCredential {
         }
     }
 
-    /// What a user that is not there seems to have: always the same, or it would tell that the user is not there.
+    /// Creates a decoy credential for a user that does not exist. It is deterministic, because a changing salt would
+    /// reveal that the user is unknown.
     pub fn of_nobody(mechanism: ScramMechanism, key: &[u8], user: &str) -> Self {
         let seed = mechanism.sign(key, user.as_bytes());
         Self {
@@ -107,15 +111,15 @@ impl ScramCredential {
         }
     }
 
-    /// Whether this is the password.
+    /// Whether `password` matches this credential.
     pub fn is_of(&self, mechanism: ScramMechanism, password: &str) -> bool {
         let other = Self::of_password(mechanism, password, &self.salt, self.iterations);
         bool::from(self.stored_key.ct_eq(&other.stored_key))
     }
 }
 
-/// A hash of some bytes that nobody can make who does not have the key. The length of each part counts, so that no two lists of parts
-/// are alike.
+/// Computes an HMAC-SHA-256 of `parts`. Each part is prefixed with its length, so different lists never produce the
+/// same input.
 pub fn keyed_hash(key: &[u8], parts: &[&[u8]]) -> [u8; digest::SHA256_OUTPUT_LEN] {
     let mut context = hmac::Context::with_key(&hmac::Key::new(hmac::HMAC_SHA256, key));
     for part in parts {
@@ -127,57 +131,61 @@ pub fn keyed_hash(key: &[u8], parts: &[&[u8]]) -> [u8; digest::SHA256_OUTPUT_LEN
     hash
 }
 
-/// Random bytes as Kafka writes salts and nonces; 26 bytes or more give the whole length.
+/// Converts random bytes to a base-36 string like Kafka's salts and nonces. A full-length result needs at least 26
+/// bytes.
 pub fn digits(random: &[u8]) -> String {
-    let digit = |byte: &u8| char::from(DIGITS[usize::from(*byte) % DIGITS.len()]);
-    random.iter().take(RANDOM_DIGITS).map(digit).collect()
+    let digit = |byte: &u8| char::from(BASE36_ALPHABET[usize::from(*byte) % BASE36_ALPHABET.len()]);
+    random.iter().take(RANDOM_STRING_LEN).map(digit).collect()
 }
 
 /// The client's first message: `n,,n=alice,r=nonce`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientFirst {
-    /// The user who wants in.
+    /// The user name.
     pub user: String,
-    /// What stands before the message proper, which the client repeats later.
+    /// The GS2 header, which the client repeats in its final message.
     header: String,
-    /// The message without that, as it came.
+    /// The message without the GS2 header, as received.
     bare: String,
     nonce: String,
 }
 
 impl ClientFirst {
-    /// Reads the message.
+    /// Parses a client-first message.
     pub fn parse(token: &[u8]) -> Result<Self, Failure> {
-        let unreadable = || Failure::new("the first message of SCRAM cannot be read");
-        let text = std::str::from_utf8(token).map_err(|_| unreadable())?;
-        // Clients that could bind the log-in to a TLS channel say `y`, and `p` where they insist. Kafka's say `n`.
+        let malformed = || Failure::new("the SCRAM client-first message is malformed");
+        let text = std::str::from_utf8(token).map_err(|_| malformed())?;
+        // The channel binding flag is `y` if the client supports binding, and `p` if it requires it. Kafka's clients
+        // send `n`.
         let rest = text.strip_prefix("n,").ok_or_else(|| {
-            Failure::new("the client wants to bind its log-in to the TLS connection, which is not offered")
+            Failure::new("the client requested SCRAM channel binding, which is not supported")
         })?;
-        let (authorization, bare) = rest.split_once(',').ok_or_else(unreadable)?;
+        let (authorization, bare) = rest.split_once(',').ok_or_else(malformed)?;
         let header = format!("n,{authorization},");
         let mut fields = bare.split(',').peekable();
         if fields.peek().is_some_and(|field| field.starts_with("m=")) {
-            return Err(Failure::new("the client wants an extension of SCRAM that is not known"));
+            return Err(Failure::new("the client requires an unknown SCRAM extension"));
         }
-        let user = fields.next().and_then(|field| field.strip_prefix("n=")).and_then(user_name);
-        let user = user.filter(|user| !user.is_empty()).ok_or_else(unreadable)?;
+        let user = fields.next().and_then(|field| field.strip_prefix("n=")).and_then(unescape_user_name);
+        let user = user.filter(|user| !user.is_empty()).ok_or_else(malformed)?;
         let nonce = fields.next().and_then(|field| field.strip_prefix("r=")).filter(|nonce| is_nonce(nonce));
-        let nonce = nonce.ok_or_else(unreadable)?.to_owned();
+        let nonce = nonce.ok_or_else(malformed)?.to_owned();
         if fields.any(|field| field.eq_ignore_ascii_case("tokenauth=true")) {
-            return Err(Failure::new("the client logs in by a delegation token, and there are none"));
+            return Err(Failure::new(
+                "the client used a delegation token, but delegation tokens are not supported",
+            ));
         }
-        match authorization.strip_prefix("a=").map(user_name) {
+        match authorization.strip_prefix("a=").map(unescape_user_name) {
             Some(Some(other)) if other == user => {}
             None if authorization.is_empty() => {}
-            _ => return Err(Failure::new("the client wants to act as another user than it logs in as")),
+            _ => return Err(Failure::new("the authorization id differs from the user name")),
         }
         Ok(Self { user, header, bare: bare.to_owned(), nonce })
     }
 }
 
-/// A name as it travels: a comma is `=2C`, an equals sign `=3D`, and nothing else begins with one.
-fn user_name(name: &str) -> Option<String> {
+/// Unescapes a user name: `=2C` is a comma and `=3D` an equals sign. Any other use of `=` is invalid.
+fn unescape_user_name(name: &str) -> Option<String> {
     let mut parts = name.split('=');
     let mut user = parts.next().unwrap_or_default().to_owned();
     for part in parts {
@@ -196,23 +204,23 @@ fn is_nonce(nonce: &str) -> bool {
     !nonce.is_empty() && nonce.bytes().all(|byte| byte.is_ascii_graphic() && byte != b',')
 }
 
-/// A log-in of which the server has answered the first message.
+/// The server's state of a SCRAM exchange after it has sent the server-first message.
 #[derive(Clone, Debug)]
 pub struct ScramServer {
     mechanism: ScramMechanism,
     credential: Arc<ScramCredential>,
-    /// There is such a user. Where not, the log-in goes on as if there were, and fails at the end.
+    /// Whether the user exists. If not, the exchange proceeds normally and fails at the end.
     is_known: bool,
     header: String,
     client_nonce: String,
     /// The client's nonce followed by the server's.
     nonce: String,
-    /// The client's first message and the server's, as both sign them.
+    /// The client-first and server-first messages, in the form that both sides sign.
     messages: String,
 }
 
 impl ScramServer {
-    /// Answers the first message. `server_nonce` is random, and never used twice.
+    /// Starts an exchange and returns the server-first message. `server_nonce` must be random and never reused.
     pub fn begin(
         mechanism: ScramMechanism,
         first: &ClientFirst,
@@ -221,48 +229,49 @@ impl ScramServer {
         server_nonce: &str,
     ) -> (Self, Vec<u8>) {
         let nonce = format!("{}{server_nonce}", first.nonce);
-        let answer = format!("r={nonce},s={},i={}", BASE64.encode(&credential.salt), credential.iterations);
-        let messages = format!("{},{answer}", first.bare);
+        let server_first =
+            format!("r={nonce},s={},i={}", BASE64.encode(&credential.salt), credential.iterations);
+        let messages = format!("{},{server_first}", first.bare);
         let (header, client_nonce) = (first.header.clone(), first.nonce.clone());
-        (Self { mechanism, credential, is_known, header, client_nonce, nonce, messages }, answer.into())
+        (Self { mechanism, credential, is_known, header, client_nonce, nonce, messages }, server_first.into())
     }
 
-    /// The mechanism of this log-in.
+    /// The mechanism of this exchange.
     pub fn mechanism(&self) -> ScramMechanism {
         self.mechanism
     }
 
-    /// Checks the client's proof; gives the server's own.
+    /// Verifies the proof in the client-final message, and returns the server-final message.
     pub fn finish(&self, token: &[u8]) -> Result<Vec<u8>, Failure> {
-        let unreadable = || Failure::new("the last message of SCRAM cannot be read");
-        let text = std::str::from_utf8(token).map_err(|_| unreadable())?;
-        let (unproven, proof) = text.rsplit_once(",p=").ok_or_else(unreadable)?;
-        let proof = BASE64.decode(proof).map_err(|_| unreadable())?;
-        let mut fields = unproven.split(',');
-        let binding = fields.next().and_then(|field| field.strip_prefix("c=")).ok_or_else(unreadable)?;
+        let malformed = || Failure::new("the SCRAM client-final message is malformed");
+        let text = std::str::from_utf8(token).map_err(|_| malformed())?;
+        let (without_proof, proof) = text.rsplit_once(",p=").ok_or_else(malformed)?;
+        let proof = BASE64.decode(proof).map_err(|_| malformed())?;
+        let mut fields = without_proof.split(',');
+        let binding = fields.next().and_then(|field| field.strip_prefix("c=")).ok_or_else(malformed)?;
         if BASE64.decode(binding).ok().as_deref() != Some(self.header.as_bytes()) {
             return Err(Failure::new(
-                "the last message of SCRAM repeats another header than the first one had",
+                "the SCRAM client-final message has a different GS2 header than the client-first message",
             ));
         }
-        // librdkafka before 2.6.1 puts its own nonce in front once more. Kafka refuses that, but this one form allows no replay
-        // (CVE-2024-56128): it holds the server's fresh nonce, and the proof signs it.
+        // librdkafka before 2.6.1 prepends its own nonce a second time. Kafka rejects that (CVE-2024-56128), but this
+        // particular form cannot be replayed: it contains the server's fresh nonce, and the proof signs it.
         let nonce = fields.next().and_then(|field| field.strip_prefix("r="));
         let before = nonce.and_then(|nonce| nonce.strip_suffix(&self.nonce));
         if !before.is_some_and(|before| before.is_empty() || before == self.client_nonce) {
-            return Err(Failure::new("the last message of SCRAM has another nonce"));
+            return Err(Failure::new("the SCRAM client-final message has a wrong nonce"));
         }
-        let signed = format!("{},{unproven}", self.messages);
-        let signature = self.mechanism.sign(&self.credential.stored_key, signed.as_bytes());
+        let auth_message = format!("{},{without_proof}", self.messages);
+        let signature = self.mechanism.sign(&self.credential.stored_key, auth_message.as_bytes());
         let client_key: Vec<u8> =
-            signature.as_ref().iter().zip(&proof).map(|(signed, proven)| signed ^ proven).collect();
+            signature.as_ref().iter().zip(&proof).map(|(signature, proof)| signature ^ proof).collect();
         let stored_key = self.mechanism.hash(&client_key);
-        let is_right = proof.len() == self.mechanism.hash_bytes()
+        let is_valid = proof.len() == self.mechanism.hash_bytes()
             && bool::from(stored_key.as_ref().ct_eq(&self.credential.stored_key));
-        if !(is_right && self.is_known) {
-            return Err(Failure::new("the user is unknown, or the password is another"));
+        if !(is_valid && self.is_known) {
+            return Err(Failure::new("unknown user or wrong password"));
         }
-        let signature = self.mechanism.sign(&self.credential.server_key, signed.as_bytes());
+        let signature = self.mechanism.sign(&self.credential.server_key, auth_message.as_bytes());
         Ok(format!("v={}", BASE64.encode(signature)).into())
     }
 }
@@ -271,7 +280,7 @@ impl ScramServer {
 mod tests {
     use super::*;
 
-    /// The exchange that RFC 7677 prints.
+    /// The example exchange from RFC 7677.
     const SALT: &str = "W22ZaJ0SNY7soEsUEjb6gQ==";
     const FIRST: &str = "n,,n=user,r=rOprNGfwEbeRWgbNEkqO";
     const SERVER_NONCE: &str = "%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
@@ -285,16 +294,16 @@ mod tests {
     }
 
     #[test]
-    fn the_exchange_of_the_rfc_is_reproduced() {
-        let (server, answer) = begin(FIRST, true);
+    fn rfc_7677_exchange_is_reproduced() {
+        let (server, server_first) = begin(FIRST, true);
         let wanted = format!("r=rOprNGfwEbeRWgbNEkqO{SERVER_NONCE},s={SALT},i=4096");
-        assert_eq!(String::from_utf8(answer).unwrap(), wanted);
+        assert_eq!(String::from_utf8(server_first).unwrap(), wanted);
         let last = server.finish(LAST.as_bytes()).unwrap();
         assert_eq!(String::from_utf8(last).unwrap(), "v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=");
     }
 
     #[test]
-    fn whatever_is_changed_in_the_last_message_the_log_in_fails() {
+    fn tampered_final_message_or_unknown_user_fails() {
         let (server, _) = begin(FIRST, true);
         for (from, to) in [
             ("biws", "eSws"),
@@ -312,30 +321,34 @@ mod tests {
         for cut in 0..LAST.len() {
             assert!(server.finish(&LAST.as_bytes()[..cut]).is_err());
         }
-        let (stranger, answer) = begin(FIRST, false);
-        assert_eq!(answer, begin(FIRST, true).1, "nobody sees who there is");
-        assert!(stranger.finish(LAST.as_bytes()).is_err());
+        let (unknown_user, server_first) = begin(FIRST, false);
+        assert_eq!(
+            server_first,
+            begin(FIRST, true).1,
+            "the response must not reveal whether the user exists"
+        );
+        assert!(unknown_user.finish(LAST.as_bytes()).is_err());
     }
 
-    /// Each message has a right proof, so that the nonce alone decides.
+    /// Each message has a valid proof, so the result depends only on the nonce.
     #[test]
-    fn the_final_nonce_is_the_whole_one_or_old_librdkafkas() {
+    fn final_nonce_must_be_exact_or_in_legacy_librdkafka_form() {
         let (server, _) = begin("n,,n=user,r=own", true);
-        let salted = ScramMechanism::Sha256.salted("pencil", &BASE64.decode(SALT).unwrap(), 4096);
-        let is_taken = |nonce: &str| {
-            let unproven = format!("c=biws,r={}", nonce.replace('S', SERVER_NONCE));
-            let signed = format!("{},{unproven}", server.messages);
-            let proof = BASE64.encode(ScramMechanism::Sha256.client_proof(&salted, signed.as_bytes()));
-            server.finish(format!("{unproven},p={proof}").as_bytes()).is_ok()
+        let salted = ScramMechanism::Sha256.salt_password("pencil", &BASE64.decode(SALT).unwrap(), 4096);
+        let is_accepted = |nonce: &str| {
+            let without_proof = format!("c=biws,r={}", nonce.replace('S', SERVER_NONCE));
+            let auth_message = format!("{},{without_proof}", server.messages);
+            let proof = BASE64.encode(ScramMechanism::Sha256.client_proof(&salted, auth_message.as_bytes()));
+            server.finish(format!("{without_proof},p={proof}").as_bytes()).is_ok()
         };
-        assert!(is_taken("ownS") && is_taken("ownownS"));
+        assert!(is_accepted("ownS") && is_accepted("ownownS"));
         for other in ["", "own", "S", "ownown", "ownold", "ownownold", "xownS", "ownSx", "ownownownS"] {
-            assert!(!is_taken(other), "{other}");
+            assert!(!is_accepted(other), "{other}");
         }
     }
 
     #[test]
-    fn first_messages_are_read_as_clients_write_them() {
+    fn valid_client_first_messages_parse_and_invalid_ones_fail() {
         let user = |text: &str| ClientFirst::parse(text.as_bytes()).map(|first| first.user);
         assert_eq!(user("n,,n=a=2Cb=3Dc,r=x").as_deref(), Ok("a,b=c"));
         assert_eq!(user("n,a=al,n=al,r=x,ext=1").as_deref(), Ok("al"));
@@ -362,16 +375,16 @@ mod tests {
     }
 
     #[test]
-    fn who_is_not_there_has_a_salt_that_looks_like_one_and_stays() {
-        let of = |user| ScramCredential::of_nobody(ScramMechanism::Sha256, b"key", user);
-        assert_eq!(of("bob"), of("bob"));
-        assert_ne!(of("bob").salt, of("eve").salt);
-        assert_eq!(of("bob").salt.len(), RANDOM_DIGITS);
-        assert!(of("bob").salt.iter().all(|byte| DIGITS.contains(byte)));
+    fn unknown_user_gets_a_stable_and_realistic_salt() {
+        let decoy = |user| ScramCredential::of_nobody(ScramMechanism::Sha256, b"key", user);
+        assert_eq!(decoy("bob"), decoy("bob"));
+        assert_ne!(decoy("bob").salt, decoy("eve").salt);
+        assert_eq!(decoy("bob").salt.len(), RANDOM_STRING_LEN);
+        assert!(decoy("bob").salt.iter().all(|byte| BASE36_ALPHABET.contains(byte)));
     }
 
     #[test]
-    fn a_password_is_known_by_its_credential() {
+    fn credential_matches_only_its_password() {
         for mechanism in ScramMechanism::ALL {
             let credential = ScramCredential::of_password(mechanism, "pencil", b"salt", 4096);
             assert!(credential.is_of(mechanism, "pencil") && !credential.is_of(mechanism, "Pencil"));

@@ -1,17 +1,17 @@
-//! Text that must not be seen.
+//! A string wrapper that keeps secrets out of logs.
 
 use std::fmt;
 use std::sync::Arc;
 
 use zeroize::Zeroizing;
 
-/// A password, a token or another secret. Neither logs nor errors show it, since it does not print. Its memory is cleared when the
-/// last clone is dropped.
+/// A password, token or other secret. It has no `Display` and its `Debug` output is redacted, so it cannot leak into
+/// logs or errors. Its memory is zeroed when the last clone is dropped.
 #[derive(Clone, Default)]
 pub struct Secret(Arc<Zeroizing<String>>);
 
 impl Secret {
-    /// The text itself, for whoever checks or sends it.
+    /// Returns the secret value, for verifying or sending it.
     pub fn expose(&self) -> &str {
         &self.0
     }
@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_secret_does_not_print() {
+    fn debug_output_is_redacted() {
         let secret = Secret::from("hunter2");
         assert_eq!((format!("{secret:?}").as_str(), secret.expose()), ("***", "hunter2"));
     }

@@ -1,4 +1,4 @@
-//! The authorizer against a plain loop over a list of ACLs, with random rules.
+//! Property tests that compare the authorizer with a linear scan over random ACLs.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -39,7 +39,7 @@ fn acl() -> impl Strategy<Value = Acl> {
     )
 }
 
-/// The model: its sentences, one after the other.
+/// The reference model: applies the authorization rules in order.
 fn decide(
     acls: &[Acl],
     is_open: bool,
@@ -50,22 +50,24 @@ fn decide(
     if principal == "User:root" {
         return true;
     }
-    let is_about = |acl: &&Acl| {
+    let matches_resource = |acl: &&Acl| {
         acl.pattern.resource_type == resource.resource_type
             && match acl.pattern.pattern_type {
                 PatternType::Literal => [resource.name, "*"].contains(&&*acl.pattern.name),
                 PatternType::Prefixed => resource.name.starts_with(&*acl.pattern.name),
             }
     };
-    let named: Vec<&Acl> = acls.iter().filter(is_about).collect();
-    let is_for = |entry: &Entry| {
+    let named: Vec<&Acl> = acls.iter().filter(matches_resource).collect();
+    let matches_requester = |entry: &Entry| {
         [principal, "User:*"].contains(&&*entry.principal)
             && ["*", "10.0.0.7", "::ffff:10.0.0.7"].contains(&&*entry.host)
     };
     let matches = |permission: Permission, operations: &[Operation]| {
         named.iter().any(|acl| {
             let entry = &acl.entry;
-            is_for(entry) && entry.permission == permission && operations.contains(&entry.operation)
+            matches_requester(entry)
+                && entry.permission == permission
+                && operations.contains(&entry.operation)
         })
     };
     let describing = [Operation::Read, Operation::Write, Operation::Delete, Operation::Alter];
@@ -83,7 +85,7 @@ fn decide(
     matches(Permission::Allow, &exact) || matches(Permission::Allow, allowing) || is_open && named.is_empty()
 }
 
-/// All names of up to five letters, of which `z` stands in no ACL.
+/// Returns all names of up to five characters. `z` appears in no ACL.
 fn names() -> Vec<String> {
     let mut names = vec![String::new()];
     for at in 0.. {
@@ -96,7 +98,7 @@ fn names() -> Vec<String> {
 
 proptest! {
     #[test]
-    fn decisions_are_those_of_a_plain_loop(
+    fn decisions_match_the_reference_model(
         listed in prop::collection::vec(acl(), 0..12),
         removed in prop::collection::vec(any::<bool>(), 12),
         is_open in any::<bool>(),
@@ -115,10 +117,10 @@ proptest! {
             acls.remove(acl);
         }
         let left: Vec<Acl> = listed.iter().filter(|acl| !gone.contains(acl)).cloned().collect();
-        let asker = Asker::new(Principal::parse(principal).unwrap(), HOST);
+        let requester = Asker::new(Principal::parse(principal).unwrap(), HOST);
         let resource = Resource { resource_type, name: &name };
         prop_assert_eq!(
-            authorizer.allows(&acls, &asker, operation, resource),
+            authorizer.allows(&acls, &requester, operation, resource),
             decide(&left, is_open, principal, operation, resource)
         );
         let mut all: Vec<Acl> = left;
@@ -127,9 +129,9 @@ proptest! {
         prop_assert_eq!(acls.iter().collect::<Vec<_>>(), all);
     }
 
-    /// Whoever may write to any topic at all may have a producer's id.
+    /// A principal that may write to at least one topic may get a producer id.
     #[test]
-    fn write_on_any_topic_is_what_trying_all_names_gives(
+    fn allows_any_matches_exhaustive_search(
         acls in prop::collection::vec(acl(), 0..8),
         is_open in any::<bool>(),
         principal in select(vec!["User:al", "User:eve", "User:root"]),
@@ -139,16 +141,16 @@ proptest! {
         for acl in &acls {
             all.insert(acl.clone());
         }
-        let asker = Asker::new(Principal::parse(principal).unwrap(), HOST);
-        let may = |name: &String| authorizer.allows(&all, &asker, Operation::Write, Resource::topic(name));
+        let requester = Asker::new(Principal::parse(principal).unwrap(), HOST);
+        let is_allowed = |name: &String| authorizer.allows(&all, &requester, Operation::Write, Resource::topic(name));
         prop_assert_eq!(
-            authorizer.allows_any(&all, &asker, Operation::Write, ResourceType::Topic),
-            names().iter().any(may)
+            authorizer.allows_any(&all, &requester, Operation::Write, ResourceType::Topic),
+            names().iter().any(is_allowed)
         );
     }
 
     #[test]
-    fn a_filter_selects_what_it_lets_through(
+    fn select_returns_exactly_the_matching_acls(
         acls in prop::collection::vec(acl(), 0..12),
         resource_type in prop::option::of(select(ResourceType::ALL)),
         patterns in select(vec![
@@ -167,7 +169,7 @@ proptest! {
         for acl in &acls {
             all.insert(acl.clone());
         }
-        let wanted: Vec<Acl> = all.iter().filter(|acl| filter.has(acl)).collect();
+        let wanted: Vec<Acl> = all.iter().filter(|acl| filter.matches(acl)).collect();
         prop_assert_eq!(all.select(&filter), wanted);
     }
 }
@@ -184,19 +186,20 @@ fn allow(name: &str, pattern_type: PatternType, principal: &str) -> Acl {
     }
 }
 
-/// Security points 19 and 20.
+/// With `allow.everyone.if.no.acl.found=true`, one user's ACL on a topic denies all other users (KAFKA-18766). A
+/// prefixed `*` is an ordinary character and does not match every topic.
 #[test]
-fn one_acl_shuts_out_all_others_and_a_star_as_a_prefix_is_a_letter() {
+fn one_acl_denies_other_users_and_prefixed_star_is_literal() {
     let mut acls = Acls::default();
     acls.insert(allow("orders", PatternType::Literal, "User:alice"));
     acls.insert(allow("*", PatternType::Prefixed, "User:bob"));
     let authorizer = Authorizer::new([], true);
-    let may = |user: &str, topic: &str| {
-        let asker = Asker::new(Principal::user(user), HOST);
-        authorizer.allows(&acls, &asker, Operation::Read, Resource::topic(topic))
+    let is_allowed = |user: &str, topic: &str| {
+        let requester = Asker::new(Principal::user(user), HOST);
+        authorizer.allows(&acls, &requester, Operation::Read, Resource::topic(topic))
     };
-    assert!(may("alice", "orders") && !may("bob", "orders"));
-    assert!(may("bob", "payments"), "no ACL names it");
+    assert!(is_allowed("alice", "orders") && !is_allowed("bob", "orders"));
+    assert!(is_allowed("bob", "payments"), "no ACL matches the topic");
     let closed = Authorizer::new([], false);
     let bob = Asker::new(Principal::user("bob"), HOST);
     assert!(!closed.allows(&acls, &bob, Operation::Read, Resource::topic("payments")));

@@ -1,7 +1,7 @@
-//! Tokens of OAUTHBEARER: signed by somebody whom the cluster trusts, checked with that one's public keys.
+//! Validates OAUTHBEARER tokens (JWTs) against the public keys of a trusted issuer.
 //!
-//! The key says by which algorithm it signs, and never the token. A token must say for whom it is, where that is asked for, and it must
-//! end: one that holds for ever could not be taken back.
+//! The key determines the allowed signature algorithms, never the token. A token must have an expected audience if any
+//! are configured. It must also expire, because tokens cannot be revoked.
 
 mod signatures;
 
@@ -10,19 +10,20 @@ use jsonwebtoken::jwk::{AlgorithmParameters, EllipticCurve, Jwk, JwkSet, KeyAlgo
 use jsonwebtoken::{Algorithm, DecodingKey, Validation, decode, decode_header};
 use serde_json::{Map, Value};
 
-use crate::login::Failure;
 use crate::principal::Principal;
+use crate::sasl::Failure;
 
-/// What tokens must say.
+/// The requirements for a token's claims.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TokenRules {
-    /// `sasl.oauthbearer.expected.audience`: one of these must be in `aud`. None asks for nothing.
+    /// `sasl.oauthbearer.expected.audience`: `aud` must contain one of these. If the list is empty, `aud` is not
+    /// checked.
     pub audiences: Vec<String>,
-    /// `sasl.oauthbearer.expected.issuer`: what `iss` must be.
+    /// `sasl.oauthbearer.expected.issuer`: the required value of `iss`.
     pub issuer: Option<String>,
-    /// `sasl.oauthbearer.sub.claim.name`: the claim that names the user.
+    /// `sasl.oauthbearer.sub.claim.name`: the claim that holds the user name.
     pub subject_claim: String,
-    /// `sasl.oauthbearer.clock.skew.seconds`: how far the clocks may differ, in milliseconds.
+    /// `sasl.oauthbearer.clock.skew.seconds`: the allowed clock skew, in milliseconds.
     pub skew_ms: i64,
 }
 
@@ -32,20 +33,20 @@ impl Default for TokenRules {
     }
 }
 
-/// Why a token is not taken.
+/// The reason for rejecting a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TokenError {
-    /// It names a key that is not among those that are known. There may be newer ones.
+    /// The token's key id is not in the known key set. The issuer may have published newer keys.
     UnknownKey,
-    /// Anything else.
-    Wrong(Failure),
+    /// Any other validation failure.
+    Invalid(Failure),
 }
 
 impl From<TokenError> for Failure {
     fn from(error: TokenError) -> Self {
         match error {
-            TokenError::UnknownKey => Self::new("the token names a key that its issuer does not publish"),
-            TokenError::Wrong(failure) => failure,
+            TokenError::UnknownKey => Self::new("the token's key id (kid) is not in the issuer's key set"),
+            TokenError::Invalid(failure) => failure,
         }
     }
 }
@@ -57,8 +58,8 @@ pub struct TokenKeys {
 }
 
 impl TokenKeys {
-    /// Reads a set of keys as issuers publish it (RFC 7517). Keys that are of no use for signatures are passed over; `None` where none
-    /// is left, or the text is none.
+    /// Parses a JWK set (RFC 7517), ignoring keys that cannot verify signatures. Returns `None` if the JSON is invalid
+    /// or has no usable key.
     pub fn parse(json: &[u8]) -> Option<Self> {
         signatures::install();
         let set: JwkSet = serde_json::from_slice(json).ok()?;
@@ -70,16 +71,16 @@ impl TokenKeys {
         (!keys.is_empty()).then_some(Self { keys })
     }
 
-    /// Checks a token; gives whose it is, and when it ends.
+    /// Validates a token, and returns its principal and expiry time.
     pub fn check(
         &self,
         token: &str,
         rules: &TokenRules,
         now: TimestampMs,
     ) -> Result<(Principal, TimestampMs), TokenError> {
-        let wrong = |why: &'static str| TokenError::Wrong(Failure::new(why));
-        let header = decode_header(token).map_err(|_| wrong("the token is none"))?;
-        // One that names no key is tried with all.
+        let invalid = |reason: &'static str| TokenError::Invalid(Failure::new(reason));
+        let header = decode_header(token).map_err(|_| invalid("the token is not a valid JWT"))?;
+        // A token without a key id is checked against every key.
         let is_named = |id: &Option<String>| header.kid.is_none() || *id == header.kid;
         let mut named = self.keys.iter().filter(|(id, ..)| is_named(id)).peekable();
         if named.peek().is_none() {
@@ -88,37 +89,37 @@ impl TokenKeys {
         let claims = named.find_map(|(_, key, algorithms)| {
             let mut validation = Validation::new(header.alg);
             validation.algorithms.clone_from(algorithms);
-            // The clock is handed in, so that the times are looked at below.
+            // These claims are checked below, because the caller supplies the current time.
             (validation.validate_exp, validation.validate_aud) = (false, false);
             validation.required_spec_claims.clear();
             decode::<Map<String, Value>>(token, key, &validation).ok().map(|token| token.claims)
         });
-        let claims = claims.ok_or_else(|| wrong("the token's signature is wrong"))?;
+        let claims = claims.ok_or_else(|| invalid("the token's signature is invalid"))?;
         let time = |name: &str| claims.get(name).and_then(Value::as_f64).and_then(millis);
-        let ends_at = time("exp").ok_or_else(|| wrong("the token does not say when it ends (exp)"))?;
-        time("iat").ok_or_else(|| wrong("the token does not say when it was made (iat)"))?;
-        if ends_at.saturating_add(rules.skew_ms) <= now.get() {
-            return Err(wrong("the token has ended"));
+        let expires_at = time("exp").ok_or_else(|| invalid("the token has no valid expiry time (exp)"))?;
+        time("iat").ok_or_else(|| invalid("the token has no valid issue time (iat)"))?;
+        if expires_at.saturating_add(rules.skew_ms) <= now.get() {
+            return Err(invalid("the token has expired"));
         }
         if claims.contains_key("nbf")
-            && time("nbf").is_none_or(|begins_at| now.get().saturating_add(rules.skew_ms) < begins_at)
+            && time("nbf").is_none_or(|not_before| now.get().saturating_add(rules.skew_ms) < not_before)
         {
-            return Err(wrong("the token does not hold yet"));
+            return Err(invalid("the token is not valid yet (nbf)"));
         }
         let text = |name: &str| claims.get(name).and_then(Value::as_str);
         if rules.issuer.as_deref().is_some_and(|issuer| text("iss") != Some(issuer)) {
-            return Err(wrong("the token is of another issuer (iss)"));
+            return Err(invalid("the token has a wrong issuer (iss)"));
         }
-        if !rules.audiences.is_empty() && !is_for(claims.get("aud"), &rules.audiences) {
-            return Err(wrong("the token is for others (aud)"));
+        if !rules.audiences.is_empty() && !has_audience(claims.get("aud"), &rules.audiences) {
+            return Err(invalid("the token has a wrong audience (aud)"));
         }
         let subject = text(&rules.subject_claim).map(str::trim).filter(|subject| !subject.is_empty());
-        let subject = subject.ok_or_else(|| wrong("the token does not say whose it is"))?;
-        Ok((Principal::user(subject), TimestampMs(ends_at)))
+        let subject = subject.ok_or_else(|| invalid("the token has no valid subject claim"))?;
+        Ok((Principal::user(subject), TimestampMs(expires_at)))
     }
 }
 
-/// Seconds since 1970, which may have a fraction, in milliseconds.
+/// Converts seconds since the Unix epoch, which may be fractional, to milliseconds.
 #[expect(clippy::cast_possible_truncation, reason = "the range is checked")]
 fn millis(seconds: f64) -> Option<i64> {
     /// The year 9999.
@@ -126,20 +127,24 @@ fn millis(seconds: f64) -> Option<i64> {
     (0.0..=SECONDS_MAX).contains(&seconds).then_some((seconds * 1_000.0) as i64)
 }
 
-/// Whether one of the audiences is among those that a token is for: one text, or a list.
-fn is_for(claim: Option<&Value>, audiences: &[String]) -> bool {
-    let is_one = |value: &Value| value.as_str().is_some_and(|name| audiences.iter().any(|one| one == name));
+/// Whether the `aud` claim, a string or an array, contains one of `audiences`.
+fn has_audience(claim: Option<&Value>, audiences: &[String]) -> bool {
+    let is_expected =
+        |value: &Value| value.as_str().is_some_and(|name| audiences.iter().any(|one| one == name));
     match claim {
-        Some(Value::Array(names)) => names.iter().any(is_one),
-        Some(name) => is_one(name),
+        Some(Value::Array(names)) => names.iter().any(is_expected),
+        Some(name) => is_expected(name),
         None => false,
     }
 }
 
-/// By what a key may have signed.
-#[expect(clippy::wildcard_enum_match_arm, reason = "what comes later is not known either")]
+/// Returns the signature algorithms that are allowed for a key.
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "key types added to the library later are unsupported too"
+)]
 fn algorithms(jwk: &Jwk) -> Option<Vec<Algorithm>> {
-    let of_family = match &jwk.algorithm {
+    let family = match &jwk.algorithm {
         AlgorithmParameters::RSA(_) => vec![
             Algorithm::RS256,
             Algorithm::RS384,
@@ -156,9 +161,9 @@ fn algorithms(jwk: &Jwk) -> Option<Vec<Algorithm>> {
         AlgorithmParameters::OctetKeyPair(_) => vec![Algorithm::EdDSA],
         _ => return None,
     };
-    let Some(named) = jwk.common.key_algorithm else { return Some(of_family) };
+    let Some(named) = jwk.common.key_algorithm else { return Some(family) };
     let chosen: Vec<Algorithm> =
-        of_family.into_iter().filter(|algorithm| KeyAlgorithm::from(*algorithm) == named).collect();
+        family.into_iter().filter(|algorithm| KeyAlgorithm::from(*algorithm) == named).collect();
     (!chosen.is_empty()).then_some(chosen)
 }
 
@@ -208,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_says_whose_it_is_and_when_it_ends() {
+    fn valid_token_yields_principal_and_expiry() {
         let issuer = Issuer::new();
         let header = json!({ "alg": "ES256", "kid": "one" });
         let claims =
@@ -216,13 +221,13 @@ mod tests {
         let token = issuer.sign(&header, &claims);
         let expected = (Principal::user("svc"), TimestampMs(1_000_060_000));
         assert_eq!(issuer.keys().check(&token, &rules(), NOW), Ok(expected));
-        assert!(Issuer::new().keys().check(&token, &rules(), NOW).is_err(), "another has signed");
+        assert!(Issuer::new().keys().check(&token, &rules(), NOW).is_err(), "signed with a different key");
         let late = TimestampMs(1_000_090_000);
         assert!(issuer.keys().check(&token, &rules(), late).is_err());
     }
 
     #[test]
-    fn tokens_that_lack_something_or_are_for_others_are_not_taken() {
+    fn tokens_with_missing_or_wrong_claims_are_rejected() {
         let issuer = Issuer::new();
         let header = json!({ "alg": "ES256", "kid": "one" });
         let good = json!({ "sub": "svc", "iss": "idp", "aud": "kafka", "exp": 1_000_060, "iat": 1_000_000 });
@@ -248,14 +253,14 @@ mod tests {
         }
         let unknown = json!({ "alg": "ES256", "kid": "two" });
         assert_eq!(check(&unknown, &good), Err(TokenError::UnknownKey));
-        // What the token says of its algorithm counts for nothing.
+        // The token's `alg` header cannot override the key's algorithm.
         for algorithm in ["HS256", "none", "RS256", "ES384"] {
             assert!(check(&json!({ "alg": algorithm, "kid": "one" }), &good).is_err(), "{algorithm}");
         }
     }
 
     #[test]
-    fn whatever_is_no_set_of_keys_is_none() {
+    fn invalid_or_unusable_key_sets_are_rejected() {
         for text in ["", "{}", "[]", r#"{"keys":[]}"#, r#"{"keys":[{"kty":"oct","k":"AAAA"}]}"#] {
             assert!(TokenKeys::parse(text.as_bytes()).is_none(), "{text}");
         }

@@ -1,4 +1,4 @@
-//! Signatures of tokens, by the library that has all other cryptography of the process.
+//! Verifies JWT signatures with `ring`, which provides all other cryptography in the process.
 
 use std::sync::Once;
 
@@ -19,16 +19,16 @@ static PROVIDER: CryptoProvider = CryptoProvider {
     key_utils: KeyUtils::new_unimplemented(),
 };
 
-/// Has the library for tokens use it.
+/// Installs the `ring` verifier as the crypto provider of `jsonwebtoken`.
 pub(super) fn install() {
     static INSTALLED: Once = Once::new();
     INSTALLED.call_once(|| {
         let is_first = PROVIDER.install_default().is_ok();
-        debug_assert!(is_first, "nobody else installs one");
+        debug_assert!(is_first, "no other crypto provider is installed");
     });
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "the library calls it so")]
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "the library requires this signature")]
 fn signer(_: &Algorithm, _: &EncodingKey) -> Result<Box<dyn JwtSigner>, Error> {
     Err(ErrorKind::InvalidAlgorithm.into())
 }
@@ -36,25 +36,25 @@ fn signer(_: &Algorithm, _: &EncodingKey) -> Result<Box<dyn JwtSigner>, Error> {
 #[expect(
     clippy::trivially_copy_pass_by_ref,
     clippy::wildcard_enum_match_arm,
-    reason = "the library calls it so, and what comes later is not known either"
+    reason = "the library requires this signature, and algorithms added later are unsupported too"
 )]
 fn verifier(algorithm: &Algorithm, key: &DecodingKey) -> Result<Box<dyn JwtVerifier>, Error> {
-    let by = match algorithm {
-        Algorithm::RS256 => By::Rsa(&RSA_PKCS1_2048_8192_SHA256),
-        Algorithm::RS384 => By::Rsa(&RSA_PKCS1_2048_8192_SHA384),
-        Algorithm::RS512 => By::Rsa(&RSA_PKCS1_2048_8192_SHA512),
-        Algorithm::PS256 => By::Rsa(&RSA_PSS_2048_8192_SHA256),
-        Algorithm::PS384 => By::Rsa(&RSA_PSS_2048_8192_SHA384),
-        Algorithm::PS512 => By::Rsa(&RSA_PSS_2048_8192_SHA512),
-        Algorithm::ES256 => By::Curve(&ECDSA_P256_SHA256_FIXED),
-        Algorithm::ES384 => By::Curve(&ECDSA_P384_SHA384_FIXED),
-        Algorithm::EdDSA => By::Curve(&ED25519),
+    let scheme = match algorithm {
+        Algorithm::RS256 => Scheme::Rsa(&RSA_PKCS1_2048_8192_SHA256),
+        Algorithm::RS384 => Scheme::Rsa(&RSA_PKCS1_2048_8192_SHA384),
+        Algorithm::RS512 => Scheme::Rsa(&RSA_PKCS1_2048_8192_SHA512),
+        Algorithm::PS256 => Scheme::Rsa(&RSA_PSS_2048_8192_SHA256),
+        Algorithm::PS384 => Scheme::Rsa(&RSA_PSS_2048_8192_SHA384),
+        Algorithm::PS512 => Scheme::Rsa(&RSA_PSS_2048_8192_SHA512),
+        Algorithm::ES256 => Scheme::Curve(&ECDSA_P256_SHA256_FIXED),
+        Algorithm::ES384 => Scheme::Curve(&ECDSA_P384_SHA384_FIXED),
+        Algorithm::EdDSA => Scheme::Curve(&ED25519),
         _ => return Err(ErrorKind::InvalidAlgorithm.into()),
     };
-    Ok(Box::new(RingVerifier { algorithm: *algorithm, key: key.clone(), by }))
+    Ok(Box::new(RingVerifier { algorithm: *algorithm, key: key.clone(), scheme }))
 }
 
-enum By {
+enum Scheme {
     Rsa(&'static RsaParameters),
     Curve(&'static dyn VerificationAlgorithm),
 }
@@ -62,16 +62,16 @@ enum By {
 struct RingVerifier {
     algorithm: Algorithm,
     key: DecodingKey,
-    by: By,
+    scheme: Scheme,
 }
 
 impl Verifier<Vec<u8>> for RingVerifier {
     fn verify(&self, message: &[u8], signature: &Vec<u8>) -> Result<(), signature::Error> {
-        let outcome = match (&self.by, self.key.kind()) {
-            (By::Rsa(parameters), DecodingKeyKind::RsaModulusExponent { n, e }) => {
+        let outcome = match (&self.scheme, self.key.kind()) {
+            (Scheme::Rsa(parameters), DecodingKeyKind::RsaModulusExponent { n, e }) => {
                 RsaPublicKeyComponents { n, e }.verify(parameters, message, signature)
             }
-            (By::Curve(algorithm), DecodingKeyKind::SecretOrDer(key)) => {
+            (Scheme::Curve(algorithm), DecodingKeyKind::SecretOrDer(key)) => {
                 UnparsedPublicKey::new(*algorithm, key).verify(message, signature)
             }
             _ => return Err(signature::Error::new()),

@@ -1,8 +1,8 @@
-//! What ends a log-in, and messages that are read alike by several mechanisms.
+//! The authentication error that all SASL mechanisms share, and the PLAIN message parser.
 
 use std::fmt;
 
-/// Why somebody was not let in. It is for the log; clients hear the same words for every reason.
+/// The reason for a failed authentication. It is only logged: clients get the same message for every reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Failure {
     reason: &'static str,
@@ -10,17 +10,18 @@ pub struct Failure {
 }
 
 impl Failure {
-    /// The reason, in words that show nothing of what the client has sent.
+    /// Creates a permanent failure. `reason` must not reveal any client input.
     pub const fn new(reason: &'static str) -> Self {
         Self { reason, is_temporary: false }
     }
 
-    /// The broker cannot check the credentials at the moment. They may be valid, so the client must be able to retry.
+    /// Creates a failure for credentials that the broker cannot verify at the moment. They may be valid, so the client
+    /// must be able to retry.
     pub const fn temporary(reason: &'static str) -> Self {
         Self { reason, is_temporary: true }
     }
 
-    /// Whether the credentials were not checked.
+    /// Whether the broker was unable to verify the credentials.
     pub const fn is_temporary(self) -> bool {
         self.is_temporary
     }
@@ -32,28 +33,29 @@ impl fmt::Display for Failure {
     }
 }
 
-/// What a client sends by PLAIN (RFC 4616): `[authorization id] 0 user 0 password`.
+/// The credentials in a PLAIN message (RFC 4616): `[authorization id] NUL user NUL password`.
 #[derive(Clone)]
 pub struct PlainLogin {
-    /// The user who wants in.
+    /// The user name.
     pub user: String,
     /// The password.
     pub password: crate::Secret,
 }
 
 impl PlainLogin {
-    /// Reads the message.
+    /// Parses a PLAIN message.
     pub fn parse(token: &[u8]) -> Result<Self, Failure> {
-        let text = std::str::from_utf8(token).map_err(|_| Failure::new("the message of PLAIN is no text"))?;
+        let text =
+            std::str::from_utf8(token).map_err(|_| Failure::new("the PLAIN message is not valid UTF-8"))?;
         let parts: Vec<&str> = text.split('\0').collect();
         let [authorization, user, password] = parts[..] else {
-            return Err(Failure::new("the message of PLAIN has other than three parts"));
+            return Err(Failure::new("the PLAIN message does not have exactly three fields"));
         };
         if user.is_empty() || password.is_empty() {
-            return Err(Failure::new("the user or the password is empty"));
+            return Err(Failure::new("the user name or password is empty"));
         }
         if !authorization.is_empty() && authorization != user {
-            return Err(Failure::new("the client wants to act as another user than it logs in as"));
+            return Err(Failure::new("the authorization id differs from the user name"));
         }
         Ok(Self { user: user.to_owned(), password: password.into() })
     }
@@ -64,10 +66,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn plain_has_three_parts_and_one_user() {
+    fn plain_message_needs_three_fields_and_a_matching_authorization_id() {
         for good in ["\0alice\0secret", "alice\0alice\0secret"] {
             let login = PlainLogin::parse(good.as_bytes()).map(|login| (login.user, login.password));
-            let (user, password) = login.expect("it is whole");
+            let (user, password) = login.expect("the message is valid");
             assert_eq!((user.as_str(), password.expose()), ("alice", "secret"));
         }
         for wrong in ["", "\0alice", "\0alice\0", "\0\0secret", "bob\0alice\0secret", "\0alice\0a\0b"] {
