@@ -1,4 +1,4 @@
-//! The cases: what is done to a broker or to three, and what is noted.
+//! The benchmark cases and their dispatch, and the simple single-broker cases.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -6,18 +6,18 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, anyhow};
 use clap::ValueEnum;
 
-use crate::alone::{Access, Alone};
 use crate::client::{Connection, Layout};
-use crate::load::{self, Moved, Volume};
+use crate::load::{self, Throughput, Volume};
 use crate::secured_lead::{self, Client};
-use crate::stats::{self, Figures};
+use crate::single_broker::{Access, SingleBroker};
+use crate::stats::{self, Measurements};
 use crate::systems::System;
 use crate::{acls, builds, replicated};
 
 pub(crate) const TOPIC: &str = "bench";
-/// How long a broker is left alone before its idle memory is read.
+/// How long a broker idles before its memory use is read.
 const SETTLE: Duration = Duration::from_secs(2);
-/// Partitions of the topic that throughput is measured on.
+/// The partition count of the throughput topic.
 pub(crate) const PARTITIONS: i32 = 6;
 
 /// Records of 100 bytes in batches of 16 KiB.
@@ -25,68 +25,69 @@ pub(crate) const SMALL: (usize, usize) = (100, 16 << 10);
 /// Records of 1 KiB in batches of 256 KiB.
 pub(crate) const LARGE: (usize, usize) = (1 << 10, 256 << 10);
 
-/// One thing to compare.
+/// A benchmark case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Case {
-    /// From an empty directory to the first answer, and memory with nothing to do.
+    /// Measure startup time from an empty directory, and idle memory use.
     Start,
-    /// Produce with acks=all, then consume, records of 100 bytes in batches of 16 KiB.
+    /// Produce with acks=all and then consume 100-byte records in 16 KiB batches.
     Small,
-    /// The same with records of 1 KiB in batches of 256 KiB.
+    /// Produce with acks=all and then consume 1 KiB records in 256 KiB batches.
     Large,
-    /// As small, without and with TLS, a log-in by SCRAM and an authorizer, and how much of the lead over the peer is kept.
+    /// Run small with and without TLS, SCRAM and ACLs, and report how much of the lead over the baseline remains.
     SecuredSmall,
-    /// The same as large.
+    /// Run large with and without TLS, SCRAM and ACLs, and report how much of the lead over the baseline remains.
     SecuredLarge,
-    /// The same by franz-go, with records of 100 bytes.
+    /// Run the secured comparison with the franz-go client and 100-byte records.
     FranzGoSmall,
-    /// The same with records of 1 KiB.
+    /// Run the secured comparison with the franz-go client and 1 KiB records.
     FranzGoLarge,
-    /// Processor time of small requests with 1,000 ACLs, against one ACL.
+    /// Compare the CPU time of small requests with 1,000 ACLs and with one ACL.
     Acls,
-    /// Processor time against the peer's, both loaded at the same time: for --beside.
+    /// Compare the CPU time of two builds under concurrent load (use with --beside).
     Builds,
-    /// Many idle partitions: their memory, and the start after kill -9.
+    /// Measure the memory use of many idle partitions, and the restart time after kill -9.
     Idle,
-    /// Three nodes, three replicas, two of which must be in sync: as small.
+    /// Produce the small workload to three nodes with replication factor 3 and min.insync.replicas=2.
     ReplicatedSmall,
-    /// The same as large.
+    /// Produce the large workload to three nodes with replication factor 3 and min.insync.replicas=2.
     ReplicatedLarge,
-    /// Latency on three nodes at a fixed rate, from producer to consumer, records of 100 bytes.
+    /// Measure producer-to-consumer latency on three nodes, at a fixed rate of 100-byte records.
     EndToEnd,
-    /// A partition's leader is killed, several times: how long until the next one acknowledges a record.
+    /// Kill a partition leader several times, and measure the time until the new leader acknowledges a record.
     Failover,
-    /// A node of three comes back while a fixed rate goes on, and has missed all of --megabytes.
+    /// Measure how one of three nodes catches up on --megabytes of missed data under a fixed-rate load.
     CatchUp,
-    /// Transactions on three nodes: how many a second, and how soon a consumer reads what is committed.
+    /// Measure transactions per second on three nodes, and the latency from commit to consumer.
     Transactions,
 }
 
 impl Case {
-    /// All that can be run with a peer, or without one. `Builds` has no warm-up for a JVM, and runs by its name only.
-    pub(crate) fn all(has_peer: bool) -> Vec<Self> {
-        let needs_peer = |case: &Self| {
+    /// Returns the default cases, omitting those that need a baseline if there is none. `Builds` has no JVM warm-up, so
+    /// it runs only if requested by name.
+    pub(crate) fn all(has_baseline: bool) -> Vec<Self> {
+        let needs_baseline = |case: &Self| {
             matches!(case, Self::SecuredSmall | Self::SecuredLarge | Self::FranzGoSmall | Self::FranzGoLarge)
         };
         Self::value_variants()
             .iter()
             .copied()
-            .filter(|case| *case != Self::Builds && (has_peer || !needs_peer(case)))
+            .filter(|case| *case != Self::Builds && (has_baseline || !needs_baseline(case)))
             .collect()
     }
 }
 
-/// What cases are told.
+/// The command-line options that the cases use.
 #[derive(Clone, Copy)]
 pub(crate) struct Options {
     pub(crate) rounds: usize,
     pub(crate) megabytes: u64,
-    /// The size of batches where throughput is measured, in place of the case's own.
+    /// Overrides the batch size of the throughput cases.
     pub(crate) batch_bytes: Option<usize>,
     pub(crate) partitions: i32,
-    /// Records a second where latency is measured.
+    /// Records per second in the latency cases.
     pub(crate) rate: u32,
-    /// How long a system is loaded before anything counts.
+    /// How long a system is loaded before measurement starts.
     pub(crate) warm_up: Duration,
     /// How long latency is measured.
     pub(crate) duration: Duration,
@@ -98,26 +99,28 @@ impl Options {
     }
 }
 
-/// Runs one case, and prints its figures.
+/// Runs one case and prints its results.
 pub(crate) fn run(case: Case, systems: &[System], options: Options) -> Result<()> {
     println!("\n{case:?}");
     let pair = || match systems {
-        [ours, peer] => Ok([ours, peer]),
-        _ => Err(anyhow!("this case compares two systems: name the peer with --kafka-libs or --beside")),
+        [ours, baseline] => Ok([ours, baseline]),
+        _ => {
+            Err(anyhow!("this case compares two systems; specify the baseline with --kafka-libs or --beside"))
+        }
     };
     let lead = |client, sizes| {
-        let (figures, kept) = secured_lead::compare(pair()?, client, options.sized(sizes), options)?;
-        stats::print(systems, &figures);
+        let (measurements, kept) = secured_lead::compare(pair()?, client, options.sized(sizes), options)?;
+        stats::print(systems, &measurements);
         kept.print();
         Ok(())
     };
-    let each = |one: &dyn Fn(&System) -> Result<Figures>| in_turn(systems, options.rounds, one);
+    let each = |one: &dyn Fn(&System) -> Result<Measurements>| in_turn(systems, options.rounds, one);
     match case {
         Case::Start => each(&start),
         Case::Small => each(&|system| throughput(system, options.sized(SMALL), options)),
         Case::Large => each(&|system| throughput(system, options.sized(LARGE), options)),
-        Case::SecuredSmall => lead(Client::Own, SMALL),
-        Case::SecuredLarge => lead(Client::Own, LARGE),
+        Case::SecuredSmall => lead(Client::BuiltIn, SMALL),
+        Case::SecuredLarge => lead(Client::BuiltIn, LARGE),
         Case::FranzGoSmall => lead(Client::FranzGo, SMALL),
         Case::FranzGoLarge => lead(Client::FranzGo, LARGE),
         Case::Acls => each(&|system| acls::cost(system, options)),
@@ -136,42 +139,42 @@ pub(crate) fn run(case: Case, systems: &[System], options: Options) -> Result<()
     }
 }
 
-/// Has one system after the other do the same, each time from an empty directory.
-fn in_turn(systems: &[System], rounds: usize, one: &dyn Fn(&System) -> Result<Figures>) -> Result<()> {
+/// Runs a case on each system in turn, always starting from an empty directory.
+fn in_turn(systems: &[System], rounds: usize, one: &dyn Fn(&System) -> Result<Measurements>) -> Result<()> {
     let mut results = vec![Vec::new(); systems.len()];
     for round in 0..rounds {
         let mut order: Vec<_> = systems.iter().zip(&mut results).collect();
-        // A B, then B A: whatever drifts with time falls on both alike.
+        // Alternate the order (A B, then B A), so that drift affects both systems equally.
         if round % 2 == 1 {
             order.reverse();
         }
-        for (system, figures) in order {
-            figures.push(one(system)?);
+        for (system, measurements) in order {
+            measurements.push(one(system)?);
         }
     }
     stats::print(systems, &results);
     Ok(())
 }
 
-fn start(system: &System) -> Result<Figures> {
-    let Alone { running, start_ms, .. } = &Alone::start(system, Access::Open)?;
-    let mut figures = Figures::default();
-    figures.note("start_ms", *start_ms);
+fn start(system: &System) -> Result<Measurements> {
+    let SingleBroker { running, start_ms, .. } = &SingleBroker::start(system, Access::Open)?;
+    let mut measurements = Measurements::default();
+    measurements.record("start_ms", *start_ms);
     sleep(SETTLE);
-    figures.note("idle_mb", running.resident_mb()?);
+    measurements.record("idle_mb", running.resident_mb()?);
     let before = running.cpu_seconds()?;
     sleep(SETTLE);
     let percent = (running.cpu_seconds()? - before) / SETTLE.as_secs_f64() * 100.0;
-    figures.note("idle_cpu_percent", percent);
-    Ok(figures)
+    measurements.record("idle_cpu_percent", percent);
+    Ok(measurements)
 }
 
 fn throughput(
     system: &System,
     (record_bytes, batch_bytes): (usize, usize),
     options: Options,
-) -> Result<Figures> {
-    let broker = Alone::start(system, Access::Open)?;
+) -> Result<Measurements> {
+    let broker = SingleBroker::start(system, Access::Open)?;
     let running = &broker.running;
     let volume = Volume::new(record_bytes, batch_bytes, options.megabytes * 1_000_000);
     let targets = broker.create_topic(TOPIC, &volume)?;
@@ -180,32 +183,32 @@ fn throughput(
     let produced = load::produce(&targets, TOPIC, volume)?;
     let between = running.cpu_seconds()?;
     let consumed = load::consume(&targets, TOPIC)?;
-    let mut figures = Figures::default();
-    note_moved(&mut figures, Direction::Produce, produced, between - before);
-    note_moved(&mut figures, Direction::Consume, consumed, running.cpu_seconds()? - between);
-    figures.note("loaded_mb", running.resident_mb()?);
-    Ok(figures)
+    let mut measurements = Measurements::default();
+    record_throughput(&mut measurements, Direction::Produce, produced, between - before);
+    record_throughput(&mut measurements, Direction::Consume, consumed, running.cpu_seconds()? - between);
+    measurements.record("loaded_mb", running.resident_mb()?);
+    Ok(measurements)
 }
 
-fn idle(system: &System, options: Options) -> Result<Figures> {
-    let Alone { running, node, _directory, .. } = Alone::start(system, Access::Open)?;
-    let mut figures = Figures::default();
+fn idle(system: &System, options: Options) -> Result<Measurements> {
+    let SingleBroker { running, node, _directory, .. } = SingleBroker::start(system, Access::Open)?;
+    let mut measurements = Measurements::default();
     let mut connection = Connection::open(running.port)?;
     let before = running.resident_mb()?;
-    let began = Instant::now();
-    connection.create_topic("idle", &Layout::alone(options.partitions))?;
-    figures.note("create_ms", began.elapsed().as_secs_f64() * 1_000.0);
+    let started = Instant::now();
+    connection.create_topic("idle", &Layout::unreplicated(options.partitions))?;
+    measurements.record("create_ms", started.elapsed().as_secs_f64() * 1_000.0);
     sleep(SETTLE);
-    figures.note("partitions_mb", running.resident_mb()? - before);
+    measurements.record("partitions_mb", running.resident_mb()? - before);
     running.kill()?;
-    let mut again = system.spawn(node.first().context("one node")?, &node)?;
-    figures.note("restart_ms", again.answers(None)?);
+    let mut restarted = system.spawn(node.first().context("no node was created")?, &node)?;
+    measurements.record("restart_ms", restarted.wait_until_ready(None)?);
     sleep(SETTLE);
-    figures.note("restarted_mb", again.resident_mb()?);
-    Ok(figures)
+    measurements.record("restarted_mb", restarted.resident_mb()?);
+    Ok(measurements)
 }
 
-/// Which way records went.
+/// Whether a measurement is of producing or consuming.
 #[derive(Clone, Copy)]
 pub(crate) enum Direction {
     Produce,
@@ -221,15 +224,21 @@ impl Direction {
     }
 }
 
-#[expect(clippy::cast_precision_loss, reason = "figures for people")]
-pub(crate) fn note_moved(figures: &mut Figures, what: Direction, moved: Moved, cpu_seconds: f64) {
-    let (bytes, records) = (moved.bytes as f64, moved.records as f64);
-    let names = match what {
+#[expect(clippy::cast_precision_loss, reason = "the results are only displayed")]
+pub(crate) fn record_throughput(
+    measurements: &mut Measurements,
+    direction: Direction,
+    throughput: Throughput,
+    cpu_seconds: f64,
+) {
+    let (bytes, records) = (throughput.bytes as f64, throughput.records as f64);
+    let names = match direction {
         Direction::Produce => ["produce_mb_s", "produce_records_s", "produce_cpu_s_gb"],
         Direction::Consume => ["consume_mb_s", "consume_records_s", "consume_cpu_s_gb"],
     };
-    let values = [bytes / 1e6 / moved.seconds, records / moved.seconds, cpu_seconds / (bytes / 1e9)];
+    let values =
+        [bytes / 1e6 / throughput.seconds, records / throughput.seconds, cpu_seconds / (bytes / 1e9)];
     for (name, value) in names.into_iter().zip(values) {
-        figures.note(name, value);
+        measurements.record(name, value);
     }
 }

@@ -1,4 +1,4 @@
-//! A client that does no more than a benchmark needs: one blocking connection, requests as bytes.
+//! A minimal Kafka client for benchmarks: one blocking connection that sends encoded requests.
 
 use std::io::{Read as _, Write as _};
 use std::thread;
@@ -19,9 +19,9 @@ use chronik_protocol::messages::{
 
 use crate::stream::{self, Stream};
 
-/// Asks ListOffsets for the end.
+/// The `ListOffsets` timestamp that requests the latest offset.
 const LATEST_TIMESTAMP: i64 = -1;
-/// How often something that takes a moment is asked for again, and how long between two tries.
+/// The retry limit and backoff for operations that take a moment to complete.
 const TRIES_MAX: u32 = 1_000;
 const PAUSE: Duration = Duration::from_millis(20);
 
@@ -35,7 +35,7 @@ impl Connection {
         Self::open_with(port, None)
     }
 
-    /// A connection with TLS and a log-in, where the broker is secured.
+    /// Opens a connection, with TLS and authentication if `security` is set.
     pub(crate) fn open_with(port: u16, security: Option<&Security>) -> Result<Self> {
         Ok(match security {
             None => Self { stream: Box::new(stream::plain(port)?) },
@@ -43,7 +43,7 @@ impl Connection {
         })
     }
 
-    /// One connection twice, for two threads: one sends, one receives.
+    /// Opens a connection and returns two handles to it, for a sending and a receiving thread.
     pub(crate) fn open_shared(port: u16) -> Result<[Self; 2]> {
         let socket = stream::plain(port)?;
         Ok([socket.try_clone()?, socket].map(|socket| Self { stream: Box::new(socket) }))
@@ -54,30 +54,31 @@ impl Connection {
         Ok(self.stream.write_all(frame)?)
     }
 
-    /// Reads a whole frame, without its length, into `buffer`.
+    /// Reads one frame into `buffer`, without its size prefix.
     pub(crate) fn receive(&mut self, buffer: &mut BytesMut) -> Result<()> {
         let mut length = [0; 4];
         self.stream.read_exact(&mut length).context("the broker closed the connection")?;
-        let length = usize::try_from(i32::from_be_bytes(length)).context("a negative frame length")?;
+        let length = usize::try_from(i32::from_be_bytes(length)).context("the frame length is negative")?;
         buffer.resize(length, 0);
         self.stream.read_exact(buffer)?;
         Ok(())
     }
 
-    /// Sends a request and reads its answer.
+    /// Sends a request and reads its response.
     pub(crate) fn call<Q: Message, A: Message>(&mut self, request: &Q, version: i16) -> Result<A> {
         self.send(&frame::encode_request(1, Some("chronik-bench"), request, version)?)?;
         let mut buffer = BytesMut::new();
         self.receive(&mut buffer)?;
-        let (_, answer) = frame::decode_response(&buffer.freeze(), version)?;
-        Ok(answer)
+        let (_, response) = frame::decode_response(&buffer.freeze(), version)?;
+        Ok(response)
     }
 
     pub(crate) fn api_versions(&mut self) -> Result<ApiVersionsResponse> {
         self.call(&ApiVersionsRequest::default(), 0)
     }
 
-    /// Makes a topic and waits until every partition has a leader. Where brokers are still coming up, it asks again.
+    /// Creates a topic and waits until every partition has a leader. Retries on errors, because brokers may still be
+    /// starting.
     pub(crate) fn create_topic(&mut self, name: &str, layout: &Layout) -> Result<()> {
         let configs = layout.min_in_sync.map(|count| CreatableTopicConfig {
             name: "min.insync.replicas".to_owned(),
@@ -97,8 +98,8 @@ impl Connection {
         let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 60_000, ..Default::default() };
         let mut tries = 0;
         loop {
-            let answer: CreateTopicsResponse = self.call(&request, 5)?;
-            let Some(failed) = answer.topics.iter().find(|topic| topic.error_code != 0) else { break };
+            let response: CreateTopicsResponse = self.call(&request, 5)?;
+            let Some(failed) = response.topics.iter().find(|topic| topic.error_code != 0) else { break };
             if tries == TRIES_MAX {
                 bail!("cannot create {name}: error {} ({:?})", failed.error_code, failed.error_message);
             }
@@ -114,38 +115,39 @@ impl Connection {
             }
             thread::sleep(PAUSE);
         }
-        bail!("the partitions of {name} got no leaders")
+        bail!("timed out waiting for the partitions of {name} to get leaders")
     }
 
-    /// Where partitions that this broker leads end: partition and offset.
-    pub(crate) fn ends(&mut self, topic: &str, partitions: &[i32]) -> Result<Vec<(i32, i64)>> {
-        let asked = partitions.iter().map(|partition| ListOffsetsPartition {
+    /// Returns the end offsets of partitions that this broker leads, as `(partition, offset)` pairs.
+    pub(crate) fn end_offsets(&mut self, topic: &str, partitions: &[i32]) -> Result<Vec<(i32, i64)>> {
+        let requested = partitions.iter().map(|partition| ListOffsetsPartition {
             partition_index: *partition,
             timestamp: LATEST_TIMESTAMP,
             ..Default::default()
         });
-        let topic = ListOffsetsTopic { name: topic.to_owned(), partitions: asked.collect() };
+        let topic = ListOffsetsTopic { name: topic.to_owned(), partitions: requested.collect() };
         let request = ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..Default::default() };
-        let answer: ListOffsetsResponse = self.call(&request, 5)?;
-        let told = answer.topics.iter().flat_map(|topic| &topic.partitions);
-        told.map(|partition| {
-            if partition.error_code != 0 {
-                bail!("an end cannot be told: error {}", partition.error_code);
-            }
-            Ok((partition.partition_index, partition.offset))
-        })
-        .collect()
+        let response: ListOffsetsResponse = self.call(&request, 5)?;
+        let results = response.topics.iter().flat_map(|topic| &topic.partitions);
+        results
+            .map(|partition| {
+                if partition.error_code != 0 {
+                    bail!("ListOffsets failed with error {}", partition.error_code);
+                }
+                Ok((partition.partition_index, partition.offset))
+            })
+            .collect()
     }
 
-    /// The partitions of a topic, in order, as this broker sees them.
+    /// Returns a topic's partitions in order, from this broker's metadata.
     pub(crate) fn partitions(&mut self, topic: &str) -> Result<Vec<PartitionState>> {
-        let answer: MetadataResponse =
+        let response: MetadataResponse =
             self.call(&MetadataRequest { topics: None, ..Default::default() }, 4)?;
         let port_of = |node: i32| {
-            let broker = answer.brokers.iter().find(|broker| broker.node_id == node)?;
+            let broker = response.brokers.iter().find(|broker| broker.node_id == node)?;
             u16::try_from(broker.port).ok()
         };
-        let mut partitions: Vec<_> = answer
+        let mut partitions: Vec<_> = response
             .topics
             .iter()
             .filter(|found| found.name.as_deref() == Some(topic))
@@ -161,28 +163,28 @@ impl Connection {
     }
 }
 
-/// What a topic is to look like.
+/// The partitions and replicas of a topic to create.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Layout {
     pub(crate) partition_count: i32,
     pub(crate) replication_factor: i16,
-    /// `min.insync.replicas`, where the topic has its own.
+    /// The topic's `min.insync.replicas` override, if any.
     pub(crate) min_in_sync: Option<i32>,
-    /// The replicas of each partition, the preferred leader first; where there are none, the cluster chooses.
+    /// The replicas of each partition, preferred leader first. If empty, the cluster assigns them.
     pub(crate) assignments: Vec<Vec<i32>>,
 }
 
 impl Layout {
-    /// Partitions without followers.
-    pub(crate) fn alone(partition_count: i32) -> Self {
+    /// Returns a layout with replication factor 1.
+    pub(crate) fn unreplicated(partition_count: i32) -> Self {
         Self { partition_count, replication_factor: 1, ..Self::default() }
     }
 }
 
-/// A partition as a broker tells it.
+/// A partition's state in a Metadata response.
 pub(crate) struct PartitionState {
     pub(crate) index: i32,
-    /// Where its leader listens, if it has one that lives.
+    /// The leader's port, if the partition has a live leader.
     pub(crate) leader_port: Option<u16>,
     pub(crate) in_sync: Vec<i32>,
 }

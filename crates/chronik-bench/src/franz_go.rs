@@ -1,26 +1,34 @@
-//! A public client as the load: franz-go, in a process of its own (`tests/clients/go/load.go`).
+//! Generates load with the franz-go client, in a separate process (`tests/clients/go/load.go`).
 
 use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 
-use crate::alone::Alone;
 use crate::cases::Direction;
-use crate::load::{Moved, Volume};
+use crate::load::{Throughput, Volume};
 use crate::secured::{PASSWORD, USER};
+use crate::single_broker::SingleBroker;
 
 /// The Go program, as `scripts/test go` builds it.
 const PROGRAM: &str = ".cache/go-suite";
 
-/// Fails where the client has not been built.
+/// Returns an error if the Go program has not been built.
 pub(crate) fn check() -> Result<()> {
-    ensure!(Path::new(PROGRAM).exists(), "the cases franz-go need {PROGRAM}: `scripts/test go` builds it");
+    ensure!(
+        Path::new(PROGRAM).exists(),
+        "the franz-go cases need {PROGRAM}; build it with `scripts/test go`"
+    );
     Ok(())
 }
 
-/// Produces or consumes a volume, in batches of the client's own size.
-pub(crate) fn run(broker: &Alone, direction: Direction, topic: &str, volume: Volume) -> Result<Moved> {
+/// Produces or consumes `volume`, using the client's own batch size.
+pub(crate) fn run(
+    broker: &SingleBroker,
+    direction: Direction,
+    topic: &str,
+    volume: Volume,
+) -> Result<Throughput> {
     let (verb, record_bytes) = (direction.name(), volume.record_bytes as u64);
     let records = volume.total_bytes / record_bytes;
     let mut command = Command::new(PROGRAM);
@@ -33,5 +41,5 @@ pub(crate) fn run(broker: &Alone, direction: Direction, topic: &str, volume: Vol
     let ended = command.output().with_context(|| format!("cannot run {PROGRAM}"))?;
     ensure!(ended.status.success(), "franz-go cannot {verb}: {}", String::from_utf8_lossy(&ended.stderr));
     let seconds = String::from_utf8_lossy(&ended.stdout).trim().parse()?;
-    Ok(Moved { seconds, records, bytes: records * record_bytes })
+    Ok(Throughput { seconds, records, bytes: records * record_bytes })
 }

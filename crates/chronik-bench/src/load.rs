@@ -1,4 +1,4 @@
-//! The load: batches that are built once and sent again and again, and fetches that follow them.
+//! The load generator. It builds batches once, produces them repeatedly, and consumes them.
 
 use std::io::Write as _;
 use std::process::Command;
@@ -18,27 +18,28 @@ use chronik_types::TimestampMs;
 
 use crate::client::Connection;
 
-/// Produce requests on the way on one connection, as clients have it by default.
+/// The maximum number of in-flight Produce requests per connection, as in the clients' default.
 const IN_FLIGHT_MAX: u64 = 5;
-/// The version of Produce and of Fetch that is sent: the last with topic names.
+/// The version of Produce and Fetch requests: the last one that uses topic names.
 const VERSION: i16 = 12;
 
-/// How often a partition of a new topic is tried, and how long between two tries.
+/// The retry limit and backoff for producing to a partition of a new topic.
 const WARM_UP_TRIES_MAX: u32 = 500;
 const WARM_UP_PAUSE: Duration = Duration::from_millis(10);
 
-/// Where one connection goes.
+/// The broker and partitions of one load connection.
 #[derive(Clone, Debug)]
 pub(crate) struct Target {
     pub(crate) port: u16,
-    /// The partitions that each of its produce requests has a batch for. The requests take turns.
+    /// The partitions of each Produce request, with one batch per partition. The connection cycles through these
+    /// requests.
     pub(crate) requests: Vec<Vec<i32>>,
-    /// How the connection logs in, where the broker is secured.
+    /// The client's security settings, if the broker is secured.
     pub(crate) security: Option<Security>,
 }
 
 impl Target {
-    /// `connection_count` connections to one broker that share its partitions, each request for one of them.
+    /// Divides one broker's partitions among `connection_count` connections. Each request has one partition.
     pub(crate) fn shared(
         port: u16,
         security: Option<&Security>,
@@ -62,44 +63,45 @@ impl Target {
     }
 }
 
-/// What a throughput run moves.
+/// The size of a throughput run.
 #[derive(Clone, Copy)]
 pub(crate) struct Volume {
     pub(crate) record_bytes: usize,
     pub(crate) batch_bytes: usize,
     pub(crate) total_bytes: u64,
-    /// It ends then, however little has been moved.
+    /// The run stops after this time, even if it has not reached `total_bytes`.
     pub(crate) time_max: Duration,
 }
 
 impl Volume {
-    /// All of it, however long that takes.
+    /// Creates a volume without a time limit.
     pub(crate) const fn new(record_bytes: usize, batch_bytes: usize, total_bytes: u64) -> Self {
         Self { record_bytes, batch_bytes, total_bytes, time_max: Duration::MAX }
     }
 }
 
-/// What a throughput run took.
+/// The duration and totals of a throughput run.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Moved {
+pub(crate) struct Throughput {
     pub(crate) seconds: f64,
     pub(crate) records: u64,
     pub(crate) bytes: u64,
 }
 
-/// What brokers and clients take for the time of day.
+/// Returns the current wall-clock time.
 pub(crate) fn wall_clock() -> Result<TimestampMs> {
     Ok(TimestampMs(i64::try_from(SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis())?))
 }
 
-/// Waits until the kernel has written all that was produced.
+/// Waits until the kernel has written all produced data to disk.
 pub(crate) fn write_back() -> Result<()> {
     Command::new("sync").status().context("cannot run sync")?;
     Ok(())
 }
 
-/// Fills twice as much of the page cache as is about to be written, and frees it. A virtual machine gives memory that has been free for a
-/// second or two back to its host, and the broker that touches it first pays several times the cost of a write.
+/// Fills and then frees page cache of twice the size that is about to be written. A virtual machine returns memory to
+/// its host after a second or two without use, and the broker that touches it first would pay several times the normal
+/// cost of a write.
 pub(crate) fn touch_memory(volume: Volume) -> Result<()> {
     let (mut file, piece) = (tempfile::tempfile()?, vec![1; 1 << 20]);
     for _ in 0..2 * volume.total_bytes / piece.len() as u64 {
@@ -109,10 +111,11 @@ pub(crate) fn touch_memory(volume: Volume) -> Result<()> {
 }
 
 fn batch(volume: &Volume) -> Result<(Bytes, u64)> {
-    // Kafka's Java producer counts what a record takes beyond its value, so batches hold about this many.
+    // Kafka's Java producer counts per-record overhead towards the batch size, so its batches hold about this many
+    // records.
     let count = (volume.batch_bytes / (volume.record_bytes + 8)).max(1);
     let mut builder = BatchBuilder::new(BatchOptions::default());
-    // A broker refuses timestamps far from its clock.
+    // Brokers reject timestamps that are far from their clock.
     let now = wall_clock()?;
     for position in 0..count {
         let value: Vec<u8> = (0..volume.record_bytes)
@@ -123,7 +126,7 @@ fn batch(volume: &Volume) -> Result<(Bytes, u64)> {
     Ok((builder.finish()?.freeze(), count as u64))
 }
 
-/// A Produce request with `acks=all` that has a batch for each of some partitions.
+/// Encodes an `acks=all` Produce request from `(partition, batch)` pairs.
 pub(crate) fn produce_frame(topic: &str, batches: &[(i32, Bytes)]) -> Result<Bytes> {
     let partition_data = batches
         .iter()
@@ -152,8 +155,8 @@ pub(crate) fn produce_once(target: &Target, topic: &str, volume: &Volume) -> Res
     Ok(())
 }
 
-/// Produces one batch to each partition, again and again until its leader takes it: a topic that has just been made is
-/// known before its leaders are.
+/// Produces one batch to each partition, retrying until the leader accepts it. A new topic appears in metadata before
+/// its leaders are ready.
 pub(crate) fn warm_up(targets: &[Target], topic: &str, volume: &Volume) -> Result<()> {
     let (records, _) = batch(volume)?;
     let mut buffer = BytesMut::new();
@@ -176,18 +179,18 @@ pub(crate) fn warm_up(targets: &[Target], topic: &str, volume: &Volume) -> Resul
     Ok(())
 }
 
-/// Connections are open and logged in before the time of a load counts.
+/// Opens and authenticates the connections, so that this is not part of the measured time.
 fn connect(targets: &[Target]) -> Result<Vec<Connection>> {
     targets.iter().map(Target::connect).collect()
 }
 
-/// Produces with `acks=all`: each connection has its partitions, and a few requests on the way.
-pub(crate) fn produce(targets: &[Target], topic: &str, volume: Volume) -> Result<Moved> {
+/// Produces with `acks=all`. Each connection has its own partitions and several requests in flight.
+pub(crate) fn produce(targets: &[Target], topic: &str, volume: Volume) -> Result<Throughput> {
     let (records, record_count) = batch(&volume)?;
     let batch_bytes = records.len() as u64;
     let batches_each = (volume.total_bytes / batch_bytes / targets.len() as u64).max(1);
     let connections = connect(targets)?;
-    let began = Instant::now();
+    let started = Instant::now();
     let mut threads = Vec::new();
     for (target, connection) in targets.iter().zip(connections) {
         let mut frames = Vec::with_capacity(target.requests.len());
@@ -195,33 +198,33 @@ pub(crate) fn produce(targets: &[Target], topic: &str, volume: Volume) -> Result
             let batches: Vec<_> = partitions.iter().map(|partition| (*partition, records.clone())).collect();
             frames.push((produce_frame(topic, &batches)?, batches.len() as u64));
         }
-        let produce = move || produce_on_one(connection, &frames, batches_each, began, volume.time_max);
+        let produce = move || produce_on_one(connection, &frames, batches_each, started, volume.time_max);
         threads.push(thread::spawn(produce));
     }
     let mut batches = 0;
     for thread in threads {
         batches += thread.join().map_err(|_| anyhow::anyhow!("a producer panicked"))??;
     }
-    Ok(Moved {
-        seconds: began.elapsed().as_secs_f64(),
+    Ok(Throughput {
+        seconds: started.elapsed().as_secs_f64(),
         records: batches * record_count,
         bytes: batches * batch_bytes,
     })
 }
 
-/// Gives how many batches were acknowledged.
+/// Produces on one connection, and returns the number of acknowledged batches.
 fn produce_on_one(
     mut connection: Connection,
     frames: &[(Bytes, u64)],
     batches_max: u64,
-    began: Instant,
+    started: Instant,
     time_max: Duration,
 ) -> Result<u64> {
     let mut buffer = BytesMut::new();
     let mut in_flight = 0;
     let mut batches = 0;
     for (frame, batch_count) in frames.iter().cycle() {
-        if batches >= batches_max || began.elapsed() > time_max {
+        if batches >= batches_max || started.elapsed() > time_max {
             break;
         }
         if in_flight >= IN_FLIGHT_MAX {
@@ -238,24 +241,24 @@ fn produce_on_one(
     Ok(batches)
 }
 
-/// Reads the answer to a Produce request, and fails unless every partition has taken its batch.
+/// Reads a Produce response, and fails unless every partition accepted its batch.
 pub(crate) fn check_produced(connection: &mut Connection, buffer: &mut BytesMut) -> Result<()> {
     connection.receive(buffer)?;
-    let (_, answer) = frame::decode_response::<ProduceResponse>(&buffer.split().freeze(), VERSION)?;
-    let partitions = || answer.responses.iter().flat_map(|topic| &topic.partition_responses);
+    let (_, response) = frame::decode_response::<ProduceResponse>(&buffer.split().freeze(), VERSION)?;
+    let partitions = || response.responses.iter().flat_map(|topic| &topic.partition_responses);
     if let Some(failed) = partitions().find(|partition| partition.error_code != 0) {
-        bail!("a produce failed with error {}", failed.error_code);
+        bail!("Produce failed with error {}", failed.error_code);
     }
     if partitions().next().is_none() {
-        bail!("a produce was answered with nothing");
+        bail!("the Produce response has no partitions");
     }
     Ok(())
 }
 
 /// Consumes all of a topic from its beginning.
-pub(crate) fn consume(targets: &[Target], topic: &str) -> Result<Moved> {
+pub(crate) fn consume(targets: &[Target], topic: &str) -> Result<Throughput> {
     let connections = connect(targets)?;
-    let began = Instant::now();
+    let started = Instant::now();
     let threads: Vec<_> = targets
         .iter()
         .zip(connections)
@@ -265,33 +268,33 @@ pub(crate) fn consume(targets: &[Target], topic: &str) -> Result<Moved> {
             thread::spawn(move || consume_on_one(connection, &topic, positions))
         })
         .collect();
-    let mut moved = Moved::default();
+    let mut throughput = Throughput::default();
     for thread in threads {
         let one = thread.join().map_err(|_| anyhow::anyhow!("a consumer panicked"))??;
-        moved.records += one.records;
-        moved.bytes += one.bytes;
+        throughput.records += one.records;
+        throughput.bytes += one.bytes;
     }
-    moved.seconds = began.elapsed().as_secs_f64();
-    Ok(moved)
+    throughput.seconds = started.elapsed().as_secs_f64();
+    Ok(throughput)
 }
 
-/// What a fetch found of one partition.
-pub(crate) struct Found {
+/// One partition's data from a Fetch response.
+pub(crate) struct FetchedPartition {
     pub(crate) partition: i32,
-    /// Whole batches, the last perhaps cut off.
+    /// The record batches. The last one may be truncated.
     pub(crate) records: Bytes,
     high_watermark: i64,
 }
 
-/// Asks for what follows each of `positions`, partition and offset, waiting for it for up to half a second.
+/// Fetches from the `(partition, offset)` pairs in `positions`, waiting up to half a second for data.
 pub(crate) fn fetch(
     connection: &mut Connection,
     topic: &str,
     positions: &[(i32, i64)],
     buffer: &mut BytesMut,
-) -> Result<Vec<Found>> {
+) -> Result<Vec<FetchedPartition>> {
     connection.send(&fetch_frame(topic, positions, Isolation::ReadUncommitted)?)?;
-    fetched(connection, buffer)
+    read_fetch_response(connection, buffer)
 }
 
 /// Whether a consumer reads records of transactions that are still open.
@@ -301,7 +304,7 @@ pub(crate) enum Isolation {
     ReadCommitted = 1,
 }
 
-/// The request of [`fetch`].
+/// Encodes the request that [`fetch`] sends.
 pub(crate) fn fetch_frame(topic: &str, positions: &[(i32, i64)], isolation: Isolation) -> Result<Bytes> {
     let partitions = positions
         .iter()
@@ -324,17 +327,20 @@ pub(crate) fn fetch_frame(topic: &str, positions: &[(i32, i64)], isolation: Isol
     Ok(frame::encode_request(1, Some("chronik-bench"), &request, VERSION)?)
 }
 
-/// Reads the answer to a [`fetch_frame`].
-pub(crate) fn fetched(connection: &mut Connection, buffer: &mut BytesMut) -> Result<Vec<Found>> {
+/// Reads the response to a [`fetch_frame`] request.
+pub(crate) fn read_fetch_response(
+    connection: &mut Connection,
+    buffer: &mut BytesMut,
+) -> Result<Vec<FetchedPartition>> {
     connection.receive(buffer)?;
-    let (_, answer) = frame::decode_response::<FetchResponse>(&buffer.split().freeze(), VERSION)?;
-    let partitions = answer.responses.into_iter().flat_map(|topic| topic.partitions);
+    let (_, response) = frame::decode_response::<FetchResponse>(&buffer.split().freeze(), VERSION)?;
+    let partitions = response.responses.into_iter().flat_map(|topic| topic.partitions);
     partitions
         .map(|partition| {
             if partition.error_code != 0 {
-                bail!("a fetch failed with error {}", partition.error_code);
+                bail!("Fetch failed with error {}", partition.error_code);
             }
-            Ok(Found {
+            Ok(FetchedPartition {
                 partition: partition.partition_index,
                 records: partition.records.unwrap_or_default(),
                 high_watermark: partition.high_watermark,
@@ -343,40 +349,43 @@ pub(crate) fn fetched(connection: &mut Connection, buffer: &mut BytesMut) -> Res
         .collect()
 }
 
-/// Calls `each` with every whole batch of `records`, and gives the offset that follows the last.
-pub(crate) fn walk(records: &[u8], mut each: impl FnMut(&[u8]) -> Result<()>) -> Result<Option<i64>> {
+/// Calls `each` with every complete batch in `records`, and returns the offset after the last one.
+pub(crate) fn for_each_batch(
+    records: &[u8],
+    mut each: impl FnMut(&[u8]) -> Result<()>,
+) -> Result<Option<i64>> {
     let mut rest = records;
     let mut next_offset = None;
     while let Ok(header) = chronik_protocol::records::BatchHeader::parse(rest) {
         let Some((batch, after)) = rest.split_at_checked(header.size_bytes) else { break };
         each(batch)?;
-        next_offset = Some(header.last_offset().context("an offset")?.get() + 1);
+        next_offset = Some(header.last_offset().context("the batch's last offset overflows")?.get() + 1);
         rest = after;
     }
     Ok(next_offset)
 }
 
-fn consume_on_one(mut connection: Connection, topic: &str, mut open: Vec<(i32, i64)>) -> Result<Moved> {
-    let mut moved = Moved::default();
+fn consume_on_one(mut connection: Connection, topic: &str, mut open: Vec<(i32, i64)>) -> Result<Throughput> {
+    let mut throughput = Throughput::default();
     let mut buffer = BytesMut::new();
     while !open.is_empty() {
         let found = fetch(&mut connection, topic, &open, &mut buffer)?;
-        for Found { partition, records, .. } in &found {
+        for FetchedPartition { partition, records, .. } in &found {
             let Some((_, offset)) = open.iter_mut().find(|(open, _)| open == partition) else {
-                bail!("a fetch was answered for a partition that it did not ask for");
+                bail!("the Fetch response has a partition that was not requested");
             };
             let before = *offset;
-            // A batch that is cut off comes again with the next fetch.
+            // A truncated batch is fetched again by the next request.
             let count = |batch: &[u8]| {
-                moved.bytes += batch.len() as u64;
+                throughput.bytes += batch.len() as u64;
                 Ok(())
             };
-            *offset = walk(records, count)?.unwrap_or(before);
-            moved.records += u64::try_from(*offset - before).unwrap_or(0);
+            *offset = for_each_batch(records, count)?.unwrap_or(before);
+            throughput.records += u64::try_from(*offset - before).unwrap_or(0);
         }
         open.retain(|(partition, offset)| {
             !found.iter().any(|found| found.partition == *partition && found.high_watermark <= *offset)
         });
     }
-    Ok(moved)
+    Ok(throughput)
 }

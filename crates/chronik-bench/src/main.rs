@@ -1,18 +1,16 @@
-//! Runs Chronik and a peer in turn, on one machine and with one load, and prints ratios. The peer is Apache Kafka, or
-//! another build of Chronik.
+//! Benchmarks Chronik against a baseline on one machine with the same load, and prints ratios. The baseline is Apache
+//! Kafka or another Chronik build.
 //!
-//! Absolute figures drift with the machine; ratios of runs that take turns (A B B A …) drift little. Every case
-//! reports what the broker process itself used: CPU seconds for each GB, and resident memory. The load comes from
-//! this process, which builds its requests once and sends the same bytes to both systems, so that the client costs
-//! both the same.
+//! Absolute results drift with the machine, but ratios between alternating runs (A B B A …) are stable. Every case
+//! reports the broker process's own resource use: CPU seconds per GB, and resident memory. This process generates the
+//! load. It builds its requests once and sends the same bytes to both systems, so the client overhead is equal.
 #![expect(
     clippy::print_stdout,
     clippy::disallowed_methods,
-    reason = "a benchmark reads clocks and files and prints what it finds"
+    reason = "a benchmark reads clocks and files, and prints its results"
 )]
 
 mod acls;
-mod alone;
 mod builds;
 mod cases;
 mod client;
@@ -23,6 +21,7 @@ mod process;
 mod replicated;
 mod secured;
 mod secured_lead;
+mod single_broker;
 mod stats;
 mod stream;
 mod systems;
@@ -37,48 +36,47 @@ use clap::Parser;
 use cases::Case;
 use systems::System;
 
-/// Compares Chronik with Apache Kafka, or with another build of itself, on this machine.
+/// Benchmark Chronik against Apache Kafka or another Chronik build on this machine.
 #[derive(Parser)]
 #[command(version)]
 struct Arguments {
-    /// The Chronik binary.
+    /// Path to the Chronik binary.
     #[arg(long, default_value = "target/release/chronik-server")]
     chronik: PathBuf,
-    /// Another Chronik binary to compare with, such as an older build.
+    /// Compare with this Chronik binary, such as an older build.
     #[arg(long, conflicts_with = "kafka_libs")]
     beside: Option<PathBuf>,
-    /// The directory with Apache Kafka's jars; without it and --beside only Chronik runs.
+    /// Compare with the Apache Kafka jars in this directory; without this option or --beside, only Chronik runs.
     #[arg(long, env = "KAFKA_LIBS")]
     kafka_libs: Option<PathBuf>,
-    /// The heap of Kafka's JVM.
+    /// Heap size of Kafka's JVM.
     #[arg(long, default_value = "1g")]
     kafka_heap: String,
-    /// Which cases to run; all of them when none is named.
+    /// Cases to run; by default all applicable cases except builds.
     #[arg(value_enum)]
     cases: Vec<Case>,
-    /// How often each system runs each case.
+    /// Number of times that each system runs each case.
     #[arg(long, default_value_t = 3)]
     rounds: usize,
-    /// Megabytes of records in one run of a throughput case.
+    /// Megabytes of records per run of a throughput case.
     #[arg(long, default_value_t = 1_000)]
     megabytes: u64,
-    /// Bytes of a batch in the throughput cases, in place of each case's own.
+    /// Override the batch size of the throughput cases, in bytes.
     #[arg(long)]
     batch_bytes: Option<usize>,
-    /// Puts the broker on this core and the load on the others.
+    /// Pin the broker to this CPU core, leaving the others to the load generator.
     #[arg(long)]
     broker_core: Option<usize>,
-    /// Partitions in the case of many idle partitions.
+    /// Number of partitions in the idle case.
     #[arg(long, default_value_t = 10_000)]
     partitions: i32,
-    /// Records a second where latency is measured.
+    /// Records per second in the latency cases.
     #[arg(long, default_value_t = 500)]
     rate: u32,
-    /// Seconds for which brokers are loaded before anything counts.
+    /// Warm-up time before measurement starts, in seconds.
     #[arg(long, default_value_t = 20)]
     warm_up_seconds: u64,
-    /// Seconds for which latency is measured, and after which throughput on three nodes has been measured for long
-    /// enough.
+    /// Duration of latency measurements and time limit of three-node throughput runs, in seconds.
     #[arg(long, default_value_t = 20)]
     seconds: u64,
 }

@@ -1,4 +1,4 @@
-//! What the operating system knows of a broker process.
+//! Starts and kills a broker process, and reads its CPU and memory use from `/proc`.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -8,49 +8,49 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, bail};
 use chronik_client::Security;
 
-/// How long a broker may take to answer its first request.
-const START_MAX: Duration = Duration::from_mins(2);
-/// Clock ticks in a second, as `/proc` counts them on Linux.
+/// How long a broker may take to respond to its first request.
+const START_TIMEOUT: Duration = Duration::from_mins(2);
+/// Clock ticks per second in `/proc` on Linux.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// A broker that runs; it is killed when this is dropped.
-pub(crate) struct Running {
+/// A running broker process, which is killed on drop.
+pub(crate) struct BrokerProcess {
     child: Child,
     pub(crate) port: u16,
-    /// What it wrote to its standard error.
-    words: PathBuf,
-    began: Instant,
+    /// The file that captures its standard error.
+    stderr_path: PathBuf,
+    started: Instant,
 }
 
-impl Running {
-    /// Starts a broker, whose last words go to a file in `directory`.
+impl BrokerProcess {
+    /// Starts a broker and redirects its standard error to a file in `directory`.
     pub(crate) fn spawn(mut command: Command, port: u16, directory: &Path) -> Result<Self> {
-        let words = directory.join("stderr");
-        let began = Instant::now();
+        let stderr_path = directory.join("stderr");
+        let started = Instant::now();
         let child = command
             .stdin(Stdio::null())
             .stdout(Stdio::null())
-            .stderr(File::create(&words)?)
+            .stderr(File::create(&stderr_path)?)
             .spawn()
             .with_context(|| format!("cannot start {command:?}"))?;
-        Ok(Self { child, port, words, began })
+        Ok(Self { child, port, stderr_path, started })
     }
 
-    /// Waits until it answers, and gives the milliseconds from the start of the process until its first answer.
-    pub(crate) fn answers(&mut self, security: Option<&Security>) -> Result<f64> {
+    /// Waits until the broker responds, and returns the milliseconds from process start to its first response.
+    pub(crate) fn wait_until_ready(&mut self, security: Option<&Security>) -> Result<f64> {
         loop {
             if crate::client::Connection::open_with(self.port, security)
                 .and_then(|mut connection| connection.api_versions())
                 .is_ok()
             {
-                return Ok(self.began.elapsed().as_secs_f64() * 1_000.0);
+                return Ok(self.started.elapsed().as_secs_f64() * 1_000.0);
             }
             if let Some(status) = self.child.try_wait()? {
-                let words = fs::read_to_string(&self.words).unwrap_or_default();
-                bail!("the broker ended with {status} before it answered: {words}");
+                let stderr = fs::read_to_string(&self.stderr_path).unwrap_or_default();
+                bail!("the broker exited with {status} before it was ready: {stderr}");
             }
-            if self.began.elapsed() > START_MAX {
-                bail!("the broker did not answer within {START_MAX:?}");
+            if self.started.elapsed() > START_TIMEOUT {
+                bail!("the broker did not respond within {START_TIMEOUT:?}");
             }
             std::thread::sleep(Duration::from_millis(2));
         }
@@ -59,15 +59,17 @@ impl Running {
     /// CPU seconds that the broker has used so far, in user and kernel mode.
     pub(crate) fn cpu_seconds(&self) -> Result<f64> {
         let stat = fs::read_to_string(format!("/proc/{}/stat", self.child.id()))?;
-        // The name of the program stands in brackets and may hold anything; the numbers come after the last one.
-        let after_name = stat.rsplit_once(')').map(|(_, rest)| rest).context("a line of /proc/PID/stat")?;
+        // The program name is in parentheses and may contain any character, so parse from the last parenthesis.
+        let after_name =
+            stat.rsplit_once(')').map(|(_, rest)| rest).context("cannot parse /proc/PID/stat")?;
         let fields: Vec<&str> = after_name.split_whitespace().collect();
-        let ticks =
-            |at: usize| -> Result<f64> { Ok(fields.get(at).context("a field of /proc/PID/stat")?.parse()?) };
+        let ticks = |at: usize| -> Result<f64> {
+            Ok(fields.get(at).context("/proc/PID/stat is too short")?.parse()?)
+        };
         Ok((ticks(11)? + ticks(12)?) / TICKS_PER_SECOND)
     }
 
-    /// The same to the nanosecond instead of the tick, but without threads that have ended.
+    /// Like [`Self::cpu_seconds`] with nanosecond instead of tick resolution, but excludes threads that have exited.
     pub(crate) fn exact_cpu_seconds(&self) -> Result<f64> {
         let mut nanoseconds = 0.0;
         for thread in fs::read_dir(format!("/proc/{}/task", self.child.id()))? {
@@ -80,12 +82,15 @@ impl Running {
     /// Resident memory in MB.
     pub(crate) fn resident_mb(&self) -> Result<f64> {
         let status = fs::read_to_string(format!("/proc/{}/status", self.child.id()))?;
-        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).context("VmRSS")?;
+        let line = status
+            .lines()
+            .find_map(|line| line.strip_prefix("VmRSS:"))
+            .context("/proc/PID/status has no VmRSS")?;
         let kilobytes: f64 = line.trim().trim_end_matches("kB").trim().parse()?;
         Ok(kilobytes / 1_024.0)
     }
 
-    /// Kills it, as a power cut of the process alone.
+    /// Kills the broker with SIGKILL, to simulate a process crash.
     pub(crate) fn kill(mut self) -> Result<()> {
         self.child.kill()?;
         self.child.wait()?;
@@ -93,9 +98,9 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for BrokerProcess {
     fn drop(&mut self) {
-        // It may have ended by itself; then there is nothing to do.
+        // Ignore errors: the process may already have exited.
         drop(self.child.kill());
         drop(self.child.wait());
     }

@@ -1,6 +1,6 @@
-//! A broker with TLS, SCRAM and an authorizer: its certificate, its users and their ACLs.
+//! Sets up the certificate, users and ACLs for a broker with TLS, SCRAM and an authorizer.
 //!
-//! The load comes from a user that is no super user, so that each request is authorized.
+//! The load generator is not a super user, so every request is checked against the ACLs.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -22,13 +22,13 @@ use ring::pbkdf2;
 
 use crate::client::Connection;
 
-/// The super user, the user of the load, and the password of both.
+/// The super user, the load generator's user, and their shared password.
 pub(crate) const ADMIN: &str = "admin";
 pub(crate) const USER: &str = "bench";
 pub(crate) const PASSWORD: &str = "only-for-this-benchmark";
 
 const ITERATIONS: NonZeroU32 = NonZeroU32::new(4_096).expect("not zero");
-/// Kafka's numbers for a mechanism, and for the parts of an ACL.
+/// Kafka's codes for the SCRAM mechanism and the ACL fields.
 const SCRAM_SHA_256: i8 = 1;
 const TOPIC: i8 = 2;
 const LITERAL: i8 = 3;
@@ -36,29 +36,29 @@ const PREFIXED: i8 = 4;
 const ALL: i8 = 2;
 const ALLOW: i8 = 3;
 
-/// PEM files of a certificate for 127.0.0.1 that is its own authority.
+/// The PEM files of a self-signed certificate for 127.0.0.1.
 pub(crate) struct Certificate {
     pub(crate) chain: PathBuf,
     pub(crate) key: PathBuf,
-    /// Key and chain in one file, as Kafka reads them.
+    /// The key and chain in one file, as Kafka requires.
     pub(crate) store: PathBuf,
 }
 
 impl Certificate {
-    pub(crate) fn make(directory: &Path) -> Result<Self> {
+    pub(crate) fn generate(directory: &Path) -> Result<Self> {
         let [chain, key, store] = ["chain.pem", "key.pem", "store.pem"].map(|name| directory.join(name));
         let made = Command::new("openssl")
             .args("req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=bench".split(' '))
             .args(["-addext", "subjectAltName=IP:127.0.0.1", "-addext", "basicConstraints=CA:FALSE"])
             .args([Path::new("-keyout"), &key, Path::new("-out"), &chain])
             .output()
-            .context("cannot run openssl to make a certificate: install it")?;
+            .context("cannot run openssl to generate a certificate; install it")?;
         ensure!(made.status.success(), "openssl failed: {}", String::from_utf8_lossy(&made.stderr));
         fs::write(&store, [fs::read(&key)?, fs::read(&chain)?].concat())?;
         Ok(Self { chain, key, store })
     }
 
-    /// The settings of a client that trusts this certificate and logs in as `user`.
+    /// Returns the settings of a client that trusts this certificate and authenticates as `user`.
     pub(crate) fn client(&self, user: &str) -> Result<Security> {
         let settings = [
             ("security.protocol", "SASL_SSL"),
@@ -72,7 +72,7 @@ impl Certificate {
     }
 }
 
-/// Lets a user do everything with a topic, or with those that begin so.
+/// Builds an ACL that allows a user all operations on a topic or topic prefix.
 fn allow(user: &str, resource_pattern_type: i8, resource_name: String) -> AclCreation {
     AclCreation {
         resource_type: TOPIC,
@@ -87,12 +87,13 @@ fn allow(user: &str, resource_pattern_type: i8, resource_name: String) -> AclCre
 
 fn create_acls(admin: &mut Connection, creations: Vec<AclCreation>) -> Result<()> {
     let created: CreateAclsResponse = admin.call(&CreateAclsRequest { creations }, 2)?;
-    let refused = created.results.iter().find(|result| result.error_code != 0);
-    ensure!(refused.is_none(), "cannot create ACLs: {refused:?}");
+    let failed = created.results.iter().find(|result| result.error_code != 0);
+    ensure!(failed.is_none(), "cannot create ACLs: {failed:?}");
     Ok(())
 }
 
-/// 999 ACLs that come near the load's: every second is for its topic and another user, the rest for its user and other prefixes.
+/// Generates 999 ACLs that almost match the load. Half are for its topic and other users, and half for its user and
+/// other prefixes.
 fn other_acls(topic: &str) -> impl Iterator<Item = AclCreation> {
     (1..1_000_u32).map(|number| {
         if number.is_multiple_of(2) {
@@ -123,8 +124,8 @@ pub(crate) fn remove_other_acls(admin: &mut Connection, topic: &str) -> Result<(
     Ok(())
 }
 
-/// Makes [`USER`], and an ACL that lets that user at the topics that begin with `topic`.
-pub(crate) fn admit_user(admin: &mut Connection, topic: &str) -> Result<()> {
+/// Creates [`USER`] and an ACL that gives it access to the topics with the prefix `topic`.
+pub(crate) fn create_user(admin: &mut Connection, topic: &str) -> Result<()> {
     create_acls(admin, vec![allow(USER, PREFIXED, topic.to_owned())])?;
     let salt = Bytes::from_static(b"salt of the benchmark");
     let mut salted = vec![0; ring::digest::SHA256_OUTPUT_LEN];

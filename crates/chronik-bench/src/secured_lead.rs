@@ -1,43 +1,43 @@
-//! Whether Chronik is as far ahead of its peer with TLS, SCRAM and ACLs as without.
+//! Measures how much of Chronik's lead over the baseline remains with TLS, SCRAM and ACLs.
 //!
-//! An open and a secured broker of each system take turns, so that the machine's drift falls on all four alike. Where Chronik moves
-//! 3.0 times as much as its peer when open and 2.7 times as much when secured, it has kept 0.9 of its lead. Two processes
-//! of one system differ too: each round starts new ones.
+//! An unsecured and a secured broker of each system take turns, so that machine drift affects all four equally. For
+//! example, if Chronik has 3.0 times the baseline's throughput without security and 2.7 times with it, it keeps 0.9 of
+//! its lead. Two processes of the same system also differ, so each round starts new ones.
 
 use std::ops::Range;
 
 use anyhow::Result;
 
-use crate::alone::{Access, Alone};
 use crate::cases::{Direction, Options, TOPIC};
 use crate::franz_go;
 use crate::load::{self, Volume};
-use crate::stats::{Figures, Ratios};
+use crate::single_broker::{Access, SingleBroker};
+use crate::stats::{Measurements, Ratios};
 use crate::systems::System;
 
-/// The turns of each broker that count in a round, each with its share of the megabytes and a topic of its own.
+/// The number of measured turns per broker and round. Each turn has its own topic and an equal share of `--megabytes`.
 const TURN_COUNT: usize = 8;
-/// Turns before those, in which a JVM compiles what the client asks of it.
+/// The number of unmeasured turns before them, in which the JVM compiles the code paths that the client uses.
 const WARM_UP_TURN_COUNT: usize = 4;
 const DIRECTIONS: [Direction; 2] = [Direction::Produce, Direction::Consume];
 
-/// Who loads the brokers.
+/// The client that generates the load.
 #[derive(Clone, Copy)]
 pub(crate) enum Client {
-    /// This process, with batches that are built once.
-    Own,
+    /// The built-in load generator, which builds its batches once.
+    BuiltIn,
     FranzGo,
 }
 
-/// What the turns of one broker have taken in one direction.
+/// The totals of one broker's turns in one direction.
 #[derive(Clone, Copy, Default)]
-struct Taken {
+struct Totals {
     megabytes: f64,
     seconds: f64,
     cpu_seconds: f64,
 }
 
-impl Taken {
+impl Totals {
     fn mb_s(self) -> f64 {
         self.megabytes / self.seconds
     }
@@ -47,90 +47,99 @@ impl Taken {
     }
 }
 
-/// Gives each system's figures for each round, and the share of its lead that the first has kept.
+/// Returns each system's results for each round, and the fraction of its lead that the first system keeps.
 pub(crate) fn compare(
     systems: [&System; 2],
     client: Client,
     (record_bytes, batch_bytes): (usize, usize),
     options: Options,
-) -> Result<([Vec<Figures>; 2], Ratios)> {
+) -> Result<([Vec<Measurements>; 2], Ratios)> {
     let volume = Volume::new(record_bytes, batch_bytes, options.megabytes * 1_000_000 / TURN_COUNT as u64);
-    let (mut figures, mut kept) = ([Vec::new(), Vec::new()], Ratios::default());
+    let (mut measurements, mut kept) = ([Vec::new(), Vec::new()], Ratios::default());
     for _ in 0..options.rounds {
         let mut brokers = Vec::new();
         for system in systems {
             for access in [Access::Open, Access::Secured] {
-                let broker = Alone::start(system, access)?;
+                let broker = SingleBroker::start(system, access)?;
                 broker.warm_up(volume, options.warm_up)?;
                 brokers.push(broker);
             }
         }
         take_turns(&brokers, client, 0..WARM_UP_TURN_COUNT, volume)?;
-        let taken =
+        let totals =
             take_turns(&brokers, client, WARM_UP_TURN_COUNT..WARM_UP_TURN_COUNT + TURN_COUNT, volume)?;
-        for ((figures, brokers), taken) in figures.iter_mut().zip(brokers.chunks(2)).zip(taken.chunks(2)) {
-            figures.push(figures_of(brokers, taken)?);
+        for ((measurements, brokers), totals) in
+            measurements.iter_mut().zip(brokers.chunks(2)).zip(totals.chunks(2))
+        {
+            measurements.push(round_results(brokers, totals)?);
         }
         for (at, direction) in DIRECTIONS.into_iter().enumerate() {
-            let share = |speed: fn(Taken) -> f64| {
-                let [open, secured, peer_open, peer_secured] = [0, 1, 2, 3].map(|who| speed(taken[who][at]));
+            let share = |speed: fn(Totals) -> f64| {
+                let [open, secured, peer_open, peer_secured] =
+                    [0, 1, 2, 3].map(|broker| speed(totals[broker][at]));
                 (secured / peer_secured) / (open / peer_open)
             };
-            kept.note(&format!("{}_mb_s_lead_kept", direction.name()), share(Taken::mb_s));
-            kept.note(
+            kept.record(&format!("{}_mb_s_lead_kept", direction.name()), share(Totals::mb_s));
+            kept.record(
                 &format!("{}_cpu_lead_kept", direction.name()),
-                share(|taken| taken.cpu_s_gb().recip()),
+                share(|totals| totals.cpu_s_gb().recip()),
             );
         }
     }
-    Ok((figures, kept))
+    Ok((measurements, kept))
 }
 
-/// Gives each broker a turn for each number, beginning with another one each time.
+/// Runs one turn on each broker for each number, rotating the broker that goes first.
 fn take_turns(
-    brokers: &[Alone],
+    brokers: &[SingleBroker],
     client: Client,
     numbers: Range<usize>,
     volume: Volume,
-) -> Result<Vec<[Taken; 2]>> {
-    let mut taken = vec![[Taken::default(); 2]; brokers.len()];
+) -> Result<Vec<[Totals; 2]>> {
+    let mut totals = vec![[Totals::default(); 2]; brokers.len()];
     for number in numbers {
         for at in (0..brokers.len()).cycle().skip(number).take(brokers.len()) {
-            turn(&brokers[at], client, &format!("{TOPIC}-{number}"), volume, &mut taken[at])?;
+            turn(&brokers[at], client, &format!("{TOPIC}-{number}"), volume, &mut totals[at])?;
         }
     }
-    Ok(taken)
+    Ok(totals)
 }
 
-/// Produces a volume to a new topic, consumes it, and adds what each has taken.
-#[expect(clippy::cast_precision_loss, reason = "figures for people")]
-fn turn(broker: &Alone, client: Client, topic: &str, volume: Volume, taken: &mut [Taken; 2]) -> Result<()> {
+/// Produces `volume` to a new topic, consumes it, and adds both measurements to `totals`.
+#[expect(clippy::cast_precision_loss, reason = "the results are only displayed")]
+fn turn(
+    broker: &SingleBroker,
+    client: Client,
+    topic: &str,
+    volume: Volume,
+    totals: &mut [Totals; 2],
+) -> Result<()> {
     let targets = broker.create_topic(topic, &Volume::new(volume.record_bytes, volume.record_bytes, 0))?;
     load::write_back()?;
     load::touch_memory(volume)?;
-    for (direction, taken) in DIRECTIONS.into_iter().zip(taken) {
+    for (direction, totals) in DIRECTIONS.into_iter().zip(totals) {
         let before = broker.running.cpu_seconds()?;
-        let moved = match (client, direction) {
-            (Client::Own, Direction::Produce) => load::produce(&targets, topic, volume),
-            (Client::Own, Direction::Consume) => load::consume(&targets, topic),
+        let throughput = match (client, direction) {
+            (Client::BuiltIn, Direction::Produce) => load::produce(&targets, topic, volume),
+            (Client::BuiltIn, Direction::Consume) => load::consume(&targets, topic),
             (Client::FranzGo, _) => franz_go::run(broker, direction, topic, volume),
         }?;
-        taken.cpu_seconds += broker.running.cpu_seconds()? - before;
-        taken.megabytes += moved.bytes as f64 / 1e6;
-        taken.seconds += moved.seconds;
+        totals.cpu_seconds += broker.running.cpu_seconds()? - before;
+        totals.megabytes += throughput.bytes as f64 / 1e6;
+        totals.seconds += throughput.seconds;
     }
     Ok(())
 }
 
-/// The figures of one round, of a system's open and secured broker.
-fn figures_of(brokers: &[Alone], taken: &[[Taken; 2]]) -> Result<Figures> {
-    let mut figures = Figures::default();
-    for ((access, broker), taken) in ["open", "secured"].into_iter().zip(brokers).zip(taken) {
-        for (direction, taken) in DIRECTIONS.into_iter().zip(taken) {
-            figures.note(&format!("{}_mb_s_{access}", direction.name()), taken.mb_s());
-            figures.note(&format!("{}_cpu_s_gb_{access}", direction.name()), taken.cpu_s_gb());
+/// Returns one round's results for a system's unsecured and secured brokers.
+fn round_results(brokers: &[SingleBroker], totals: &[[Totals; 2]]) -> Result<Measurements> {
+    let mut measurements = Measurements::default();
+    for ((access, broker), totals) in ["open", "secured"].into_iter().zip(brokers).zip(totals) {
+        for (direction, totals) in DIRECTIONS.into_iter().zip(totals) {
+            measurements.record(&format!("{}_mb_s_{access}", direction.name()), totals.mb_s());
+            measurements.record(&format!("{}_cpu_s_gb_{access}", direction.name()), totals.cpu_s_gb());
         }
-        figures.note(&format!("loaded_mb_{access}"), broker.running.resident_mb()?);
+        measurements.record(&format!("loaded_mb_{access}"), broker.running.resident_mb()?);
     }
-    Ok(figures)
+    Ok(measurements)
 }

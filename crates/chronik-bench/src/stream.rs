@@ -1,4 +1,4 @@
-//! The bytes of a connection to a broker, plain or encrypted.
+//! Opens plaintext or TLS connections to a broker.
 
 use std::io::{self, BufReader, IoSlice, Read, Write};
 use std::net::TcpStream;
@@ -8,29 +8,30 @@ use anyhow::{Context as _, Result};
 use chronik_client::{Address, Deadline, Security};
 use rustls::StreamOwned;
 
-/// How long an answer may take before the run is given up.
-const ANSWER_MAX: Duration = Duration::from_mins(2);
-/// rustls reads 4 KiB at a time: without a buffer below it, the load's system calls would be what is measured.
+/// The response timeout. A timeout aborts the run.
+const RESPONSE_TIMEOUT: Duration = Duration::from_mins(2);
+/// The read buffer size. rustls reads 4 KiB at a time, so without a buffer the client's system calls would dominate the
+/// measurement.
 const READ_BYTES: usize = 256 << 10;
 
-/// A socket, or TLS on one.
+/// A plaintext or TLS stream.
 pub(crate) trait Stream: Read + Write + Send {}
 
 impl<S: Read + Write + Send> Stream for S {}
 
-/// Connects to a broker on this machine, and sends nothing.
+/// Opens a plaintext connection to a local broker without sending a request.
 pub(crate) fn plain(port: u16) -> Result<TcpStream> {
     let socket = TcpStream::connect(("127.0.0.1", port))?;
     socket.set_nodelay(true)?;
-    socket.set_read_timeout(Some(ANSWER_MAX))?;
+    socket.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
     Ok(socket)
 }
 
-/// Connects by TLS, and logs in.
+/// Opens a TLS connection and authenticates.
 pub(crate) fn secured(port: u16, security: &Security) -> Result<impl Stream + use<>> {
     let address = Address { host: "127.0.0.1".to_owned(), port };
-    let connection = chronik_client::Connection::open(&address, security, Deadline::after(ANSWER_MAX))?;
-    let (session, socket) = connection.into_tls().context("a connection with TLS")?;
+    let connection = chronik_client::Connection::open(&address, security, Deadline::after(RESPONSE_TIMEOUT))?;
+    let (session, socket) = connection.into_tls().context("the connection does not use TLS")?;
     socket.set_nodelay(true)?;
     Ok(StreamOwned::new(session, ReadAhead(BufReader::with_capacity(READ_BYTES, socket))))
 }

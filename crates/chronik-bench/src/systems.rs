@@ -1,4 +1,4 @@
-//! The two systems: how each is started on empty or existing directories.
+//! Configures and starts Chronik and Kafka nodes, on empty or existing directories.
 
 use std::fs;
 use std::net::TcpListener;
@@ -8,14 +8,14 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, Result, bail};
 
-use crate::process::Running;
+use crate::process::BrokerProcess;
 use crate::secured::{ADMIN, Certificate, PASSWORD};
 
-/// The identity that Kafka's directories are formatted with.
+/// The cluster id used to format Kafka's directories.
 const CLUSTER_ID: &str = "MkU3OEVBNTcwNTJENDM2Qk";
 
-/// Where nodes listen: below the ports that the system gives to outgoing connections, for one of a node to its peers
-/// must not be given the port of a node that is to start yet.
+/// The listening ports. They are below the ephemeral range, so that a node's outgoing connection cannot take the port
+/// of a node that has not started yet.
 const PORTS: Range<u16> = 15_000..20_000;
 
 /// Chronik or Kafka.
@@ -34,16 +34,16 @@ enum Kind {
 pub(crate) struct Node {
     pub(crate) id: i32,
     pub(crate) port: u16,
-    /// Where it speaks to its peers, or to itself, of metadata.
+    /// The port for metadata traffic: Chronik's Raft port, or Kafka's controller listener.
     metadata_port: u16,
     directory: PathBuf,
-    /// With a certificate, clients need TLS, a log-in by SCRAM and ACLs.
+    /// If set, clients need TLS, SCRAM authentication and ACLs.
     pub(crate) certificate: Option<Certificate>,
 }
 
 impl Node {
-    /// `count` nodes with ids from 1 on, each with a directory of its own in `directory`.
-    pub(crate) fn several(count: i32, directory: &Path) -> Result<Vec<Self>> {
+    /// Creates `count` nodes with ids starting at 1, each with its own subdirectory of `directory`.
+    pub(crate) fn create_all(count: i32, directory: &Path) -> Result<Vec<Self>> {
         let mut ports = PORTS.filter(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok());
         let mut free_port = || ports.next().with_context(|| format!("no port of {PORTS:?} is free"));
         let nodes = (1..=count).map(|id| {
@@ -64,7 +64,7 @@ impl System {
         Self { name: "kafka", kind: Kind::Kafka { libs: libs.to_owned(), heap: heap.to_owned() }, core }
     }
 
-    /// Prepares an empty directory, where the system wants that.
+    /// Formats a Kafka node's empty directory. Chronik needs no preparation.
     pub(crate) fn prepare(&self, node: &Node, cluster: &[Node]) -> Result<()> {
         let Kind::Kafka { libs, .. } = &self.kind else { return Ok(()) };
         let admin = format!("--add-scram=SCRAM-SHA-256=[name={ADMIN},password={PASSWORD}]");
@@ -83,8 +83,8 @@ impl System {
         Ok(())
     }
 
-    /// Starts a node of `cluster` on its directory, which has been prepared.
-    pub(crate) fn spawn(&self, node: &Node, cluster: &[Node]) -> Result<Running> {
+    /// Starts a node of `cluster` on its prepared directory.
+    pub(crate) fn spawn(&self, node: &Node, cluster: &[Node]) -> Result<BrokerProcess> {
         let mut command = match self.core {
             None => Command::new(self.program()),
             Some(core) => {
@@ -127,7 +127,7 @@ impl System {
                     .arg(write_properties(node, cluster)?);
             }
         }
-        Running::spawn(command, node.port, &node.directory)
+        BrokerProcess::spawn(command, node.port, &node.directory)
     }
 
     fn program(&self) -> &Path {
@@ -138,7 +138,7 @@ impl System {
     }
 }
 
-/// What gives Kafka the same TLS, SCRAM and authorizer. The cipher is the one that Chronik prefers.
+/// Returns the Kafka properties for equivalent TLS, SCRAM and authorizer settings, with Chronik's preferred cipher.
 fn security_properties(certificate: &Certificate) -> String {
     format!(
         "listener.security.protocol.map=SASL_SSL:SASL_SSL,CONTROLLER:PLAINTEXT\ninter.broker.listener.name=SASL_SSL\n\
@@ -154,7 +154,7 @@ fn security_properties(certificate: &Certificate) -> String {
     )
 }
 
-/// Writes the settings of a Kafka node, which is broker and controller.
+/// Writes `server.properties` for a combined Kafka broker and controller.
 fn write_properties(node: &Node, cluster: &[Node]) -> Result<PathBuf> {
     let voters: Vec<String> =
         cluster.iter().map(|peer| format!("{}@127.0.0.1:{}", peer.id, peer.metadata_port)).collect();

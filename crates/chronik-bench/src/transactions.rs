@@ -1,6 +1,6 @@
-//! Transactions per second on three nodes: of one producer that begins the next as soon as one is committed, and of many at once.
+//! Measures transactions per second on three nodes, with one or many producers that commit back to back.
 //!
-//! A producer that hears `CONCURRENT_TRANSACTIONS` tries again after 20 ms, as clients do.
+//! Like the Kafka clients, a producer that receives `CONCURRENT_TRANSACTIONS` retries after 20 ms.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -25,18 +25,18 @@ use crate::client::{Connection, PartitionState};
 use crate::latency::Latencies;
 use crate::load::{self, Isolation};
 
-/// How long clients wait before they ask again for the next transaction.
+/// The retry backoff, as in the Kafka clients.
 const PAUSE: Duration = Duration::from_millis(20);
-/// How long anything may be asked for again.
+/// The maximum number of attempts for any request.
 const TRIES_MAX: u32 = 3_000;
 const VALUE: [u8; 100] = [b'x'; 100];
 
-/// The `transaction.version` that a producer speaks.
+/// The `transaction.version` that a producer uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Protocol {
     /// `AddPartitionsToTxn`, a `Produce` to each leader, `EndTxn`.
     One,
-    /// A `Produce` adds its partitions, and each `EndTxn` raises the epoch (KIP-890).
+    /// `Produce` adds its partitions implicitly, and each `EndTxn` bumps the epoch (KIP-890).
     Two,
 }
 
@@ -67,34 +67,37 @@ struct Producer {
     sequences: BTreeMap<i32, i32>,
 }
 
-/// Whether the answer is to be asked for again.
-fn again(code: i16) -> Result<bool> {
-    let code = ErrorCode::from_code(code).context("an error that Kafka knows")?;
+/// Whether a request with this error code should be retried. A fatal code is an error.
+fn should_retry(code: i16) -> Result<bool> {
+    let code = ErrorCode::from_code(code).context("unknown error code")?;
     if code != ErrorCode::None && !code.is_retriable() && code != ErrorCode::ConcurrentTransactions {
-        return Err(anyhow!("a transaction is refused with {code}"));
+        return Err(anyhow!("a transaction failed with {code}"));
     }
     Ok(code != ErrorCode::None)
 }
 
-/// Asks until there is an answer.
-fn until_done<T>(mut ask: impl FnMut() -> Result<(i16, T)>) -> Result<T> {
+/// Retries a request until it succeeds.
+fn retry<T>(mut request: impl FnMut() -> Result<(i16, T)>) -> Result<T> {
     for _ in 0..TRIES_MAX {
-        let (code, told) = ask()?;
-        if !again(code)? {
-            return Ok(told);
+        let (code, value) = request()?;
+        if !should_retry(code)? {
+            return Ok(value);
         }
         thread::sleep(PAUSE);
     }
-    bail!("a transaction does not go on")
+    bail!("a transaction made no progress after repeated retries")
 }
 
 impl Producer {
     fn begin(protocol: Protocol, name: &str, partitions: &[PartitionState]) -> Result<Self> {
         let name = format!("bench-{protocol:?}-{name}");
-        let port = partitions.first().and_then(|partition| partition.leader_port).context("a leader")?;
+        let port = partitions
+            .first()
+            .and_then(|partition| partition.leader_port)
+            .context("the partition has no leader")?;
         let mut any = Connection::open(port)?;
         let find = FindCoordinatorRequest { key: name.clone(), key_type: 1, ..Default::default() };
-        let coordinator = until_done(|| {
+        let coordinator = retry(|| {
             let found: FindCoordinatorResponse = any.call(&find, 3)?;
             Ok((found.error_code, found.port))
         })?;
@@ -104,9 +107,9 @@ impl Producer {
             transaction_timeout_ms: 60_000,
             ..Default::default()
         };
-        let identity = until_done(|| {
-            let given: InitProducerIdResponse = coordinator.call(&init, 4)?;
-            Ok((given.error_code, (given.producer_id, given.producer_epoch)))
+        let identity = retry(|| {
+            let response: InitProducerIdResponse = coordinator.call(&init, 4)?;
+            Ok((response.error_code, (response.producer_id, response.producer_epoch)))
         })?;
         let mut leaders = BTreeMap::new();
         for port in partitions.iter().filter_map(|partition| partition.leader_port) {
@@ -126,7 +129,7 @@ impl Producer {
             }],
             ..Default::default()
         };
-        until_done(|| {
+        retry(|| {
             let added: AddPartitionsToTxnResponse = self.coordinator.call(&add, 3)?;
             let results =
                 added.results_by_topic_v3_and_below.iter().flat_map(|topic| &topic.results_by_partition);
@@ -142,30 +145,33 @@ impl Producer {
         }
         let mut by_leader: BTreeMap<u16, Vec<i32>> = BTreeMap::new();
         for partition in partitions {
-            by_leader.entry(partition.leader_port.context("a leader")?).or_default().push(partition.index);
+            by_leader
+                .entry(partition.leader_port.context("a partition has no leader")?)
+                .or_default()
+                .push(partition.index);
         }
         let mut frames = Vec::new();
         for (port, indexes) in by_leader {
             frames.push((port, self.produce(&indexes)?));
         }
         for (port, frame) in &frames {
-            self.leaders.get_mut(port).context("a connection")?.send(frame)?;
+            self.leaders.get_mut(port).context("no connection to the leader")?.send(frame)?;
         }
         for (port, frame) in frames {
-            let leader = self.leaders.get_mut(&port).context("a connection")?;
+            let leader = self.leaders.get_mut(&port).context("no connection to the leader")?;
             let mut is_sent = true;
-            until_done(|| {
+            retry(|| {
                 if !std::mem::take(&mut is_sent) {
                     leader.send(&frame)?;
                 }
                 let mut buffer = BytesMut::new();
                 leader.receive(&mut buffer)?;
-                let (_, answer): (_, ProduceResponse) =
+                let (_, response): (_, ProduceResponse) =
                     frame::decode_response(&buffer.freeze(), self.protocol.produce_version())?;
-                let partitions = answer.responses.iter().flat_map(|topic| &topic.partition_responses);
-                let is_known = |code: &i16| *code == ErrorCode::DuplicateSequenceNumber.code();
+                let partitions = response.responses.iter().flat_map(|topic| &topic.partition_responses);
+                let is_duplicate = |code: &i16| *code == ErrorCode::DuplicateSequenceNumber.code();
                 let mut codes = partitions.map(|partition| partition.error_code);
-                Ok((codes.find(|code| *code != 0 && !is_known(code)).unwrap_or(0), ()))
+                Ok((codes.find(|code| *code != 0 && !is_duplicate(code)).unwrap_or(0), ()))
             })?;
         }
         Ok(())
@@ -178,7 +184,7 @@ impl Producer {
             producer_epoch: self.identity.1,
             committed: true,
         };
-        let next = until_done(|| {
+        let next = retry(|| {
             let ended: EndTxnResponse = self.coordinator.call(&end, self.protocol.end_version())?;
             Ok((ended.error_code, (ended.producer_id, ended.producer_epoch)))
         })?;
@@ -219,25 +225,29 @@ impl Producer {
     }
 }
 
-/// Milliseconds from each `EndTxn` until a `read_committed` consumer, whose fetch waits at the first partition, has the record.
+/// Measures the milliseconds from each `EndTxn` until a `read_committed` consumer receives the record. The consumer has
+/// a pending fetch on the first partition.
 pub(crate) fn commit_to_consumer(
     protocol: Protocol,
     partitions: &[PartitionState],
     duration: Duration,
 ) -> Result<Latencies> {
-    let read = partitions.first().context("a partition")?;
-    let mut consumer = Connection::open(read.leader_port.context("a leader")?)?;
+    let read = partitions.first().context("the topic has no partitions")?;
+    let mut consumer = Connection::open(read.leader_port.context("the partition has no leader")?)?;
     let mut producer = Producer::begin(protocol, "read", partitions)?;
-    let (began, mut buffer, mut latencies) = (Instant::now(), BytesMut::new(), Vec::new());
-    while began.elapsed() < duration {
+    let (started, mut buffer, mut latencies) = (Instant::now(), BytesMut::new(), Vec::new());
+    while started.elapsed() < duration {
         producer.write(partitions)?;
-        let ends = consumer.ends(TOPIC, &[read.index])?;
-        let position: Vec<_> = ends.into_iter().map(|(partition, end)| (partition, end - 1)).collect();
+        let end_offsets = consumer.end_offsets(TOPIC, &[read.index])?;
+        let position: Vec<_> = end_offsets.into_iter().map(|(partition, end)| (partition, end - 1)).collect();
         let fetch = load::fetch_frame(TOPIC, &position, Isolation::ReadCommitted)?;
         consumer.send(&fetch)?;
         let committed_at = Instant::now();
         producer.commit()?;
-        while load::fetched(&mut consumer, &mut buffer)?.iter().all(|found| found.records.is_empty()) {
+        while load::read_fetch_response(&mut consumer, &mut buffer)?
+            .iter()
+            .all(|found| found.records.is_empty())
+        {
             consumer.send(&fetch)?;
         }
         latencies.push(committed_at.elapsed().as_secs_f64() * 1_000.0);
@@ -245,8 +255,8 @@ pub(crate) fn commit_to_consumer(
     Ok(Latencies(latencies))
 }
 
-/// Transactions per second of so many producers, each with a record in each of these partitions. The first fifth of the time does not
-/// count.
+/// Measures transactions per second for `producer_count` producers. Each transaction writes one record to each of
+/// `partitions`. The first fifth of the duration is warm-up and is not counted.
 pub(crate) fn per_second(
     protocol: Protocol,
     partitions: &[PartitionState],
@@ -258,17 +268,17 @@ pub(crate) fn per_second(
         let name = format!("{producer_count}-{}-{number}", partitions.len());
         producers.push(Producer::begin(protocol, &name, partitions)?);
     }
-    let (began, run_up) = (Instant::now(), duration / 5);
+    let (started, warm_up) = (Instant::now(), duration / 5);
     let count = AtomicU64::new(0);
     thread::scope(|scope| {
         let mut threads = Vec::new();
         for mut producer in producers {
             let count = &count;
             threads.push(scope.spawn(move || -> Result<()> {
-                while began.elapsed() < duration {
+                while started.elapsed() < duration {
                     producer.write(partitions)?;
                     producer.commit()?;
-                    if run_up < began.elapsed() {
+                    if warm_up < started.elapsed() {
                         count.fetch_add(1, Ordering::Relaxed);
                     }
                 }
@@ -276,11 +286,11 @@ pub(crate) fn per_second(
             }));
         }
         for thread in threads {
-            thread.join().map_err(|_| anyhow!("a producer has panicked"))??;
+            thread.join().map_err(|_| anyhow!("a producer panicked"))??;
         }
         Ok::<(), anyhow::Error>(())
     })?;
-    #[expect(clippy::cast_precision_loss, reason = "a figure for people")]
+    #[expect(clippy::cast_precision_loss, reason = "the result is only displayed")]
     let count = count.load(Ordering::Relaxed) as f64;
-    Ok(count / duration.saturating_sub(run_up).as_secs_f64())
+    Ok(count / duration.saturating_sub(warm_up).as_secs_f64())
 }
