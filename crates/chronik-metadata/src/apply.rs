@@ -1,7 +1,7 @@
-//! Applying a batch of commands: a total, deterministic function from one image to the next.
+//! Applies a batch of commands: a total, deterministic function from one image to the next.
 //!
-//! Commands work on a draft. Only a draft that every command of the batch has accepted becomes an image, so a
-//! refused batch leaves nothing behind. No command chooses anything, and none looks at a clock.
+//! Commands modify a draft, which becomes an image only if every command succeeds, so a rejected batch has no effect.
+//! Commands make no decisions and read no clock.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,44 +16,44 @@ use crate::image::MetadataImage;
 use crate::records::{CommandKind, FORMAT_VERSION_MAX, Record as _, TopicImage};
 use crate::requests::Known;
 
-/// What applying a batch gives.
+/// The result of applying a batch.
 #[derive(Clone, Debug)]
 pub struct Application {
-    /// The next image; even a refused batch moves the applied index.
+    /// The next image. Even a rejected batch advances the applied index.
     pub image: MetadataImage,
-    /// What changed.
+    /// The changes from the previous image.
     pub delta: Delta,
-    /// What the proposer is told.
+    /// The result for the proposer.
     pub outcome: BatchOutcome,
-    /// The entry that had this effect: an earlier one where the request is a repetition.
+    /// The entry that had this effect: an earlier entry if the request is a duplicate.
     pub first_index: LogIndex,
 }
 
-/// The verdict on a batch.
+/// Whether a batch was applied or rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BatchOutcome {
-    /// All commands took effect; what each gave, in order.
+    /// All commands took effect. Holds their outputs, in order.
     Applied(Vec<CommandOutput>),
     /// No command took effect.
     Refused {
-        /// The command that was refused, from 0.
+        /// The zero-based position of the rejected command.
         command_position: usize,
-        /// Why.
+        /// The cause.
         error: CommandError,
     },
 }
 
-/// What an applied command gives its proposer.
+/// The value that an applied command returns to its proposer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CommandOutput {
-    /// Nothing beyond its effect.
+    /// The command returns no value.
     Done,
     /// The broker is registered.
     BrokerRegistered {
-        /// Under this epoch.
+        /// The broker epoch of the registration.
         epoch: BrokerEpoch,
     },
-    /// A block of producer ids is the broker's.
+    /// A block of producer ids was allocated to the broker.
     ProducerIdsAllocated {
         /// The first id of the block.
         first: ProducerId,
@@ -70,13 +70,13 @@ impl CommandBatch {
 }
 
 impl MetadataImage {
-    /// The image after the entry `index`, which holds `batch` and was written in `term`.
+    /// Applies `batch`, the entry at `index` and `term`, and returns the next image.
     ///
     /// An error means that this build does not understand the entry; the caller must stop applying.
     ///
     /// # Panics
-    /// When `index` is not after [`MetadataImage::applied_index`], or the result would break META-2 or META-3:
-    /// going on would spread the damage.
+    /// If `index` is not after [`MetadataImage::applied_index`], or if the result would violate META-2 or META-3.
+    /// Continuing would spread the corruption.
     pub fn apply(
         &self,
         index: LogIndex,
@@ -126,8 +126,8 @@ impl MetadataImage {
             match kind.apply(&mut draft) {
                 Ok(output) => outputs.push(output),
                 Err(error) => {
-                    // The draft is dropped: only the index has moved. A later command of a kind that this
-                    // build does not know changes nothing about that.
+                    // Discard the draft and advance only the index. Later commands are not examined, so an unknown one
+                    // among them is not an error.
                     let mut image = self.clone();
                     image.applied_index = index;
                     image.applied_term = term;
@@ -161,10 +161,10 @@ impl MetadataImage {
         Ok(Application { image, delta, outcome, first_index: index })
     }
 
-    /// The image after an entry that holds no batch: one that a new leader writes, or a change of membership.
+    /// Returns the image after an entry without a batch: a new leader's empty entry, or a configuration change.
     ///
     /// # Panics
-    /// When `index` is not after [`MetadataImage::applied_index`].
+    /// If `index` is not after [`MetadataImage::applied_index`].
     #[must_use]
     pub fn skip(&self, index: LogIndex, term: Term) -> Self {
         assert!(self.applied_index < index, "META-1: entry {index} after entry {}", self.applied_index);
@@ -174,7 +174,7 @@ impl MetadataImage {
         next
     }
 
-    /// What is known of a request.
+    /// Looks up a request in the deduplication state.
     pub fn known_request(&self, id: RequestId) -> Known {
         self.sections.requests.known(id)
     }
@@ -189,17 +189,17 @@ impl MetadataImage {
 /// An image that is being changed.
 pub(crate) struct Draft<'a> {
     pub(crate) base: &'a MetadataImage,
-    /// Brokers, configs and numbers are changed here at once; topics when the draft is finished.
+    /// Brokers, configs and counters are updated here immediately; topics only when the draft is finished.
     pub(crate) next: MetadataImage,
-    /// Topics that the batch has touched; `None` for one that it has deleted.
+    /// The topics that the batch has modified; `None` for a deleted one.
     pub(crate) topics: BTreeMap<TopicId, Option<TopicImage>>,
-    /// Names that the batch has given or taken, and to which topic.
+    /// The topic names that the batch has assigned (`Some`) or freed (`None`).
     pub(crate) names: BTreeMap<Arc<str>, Option<TopicId>>,
     pub(crate) touched: Touched,
 }
 
 impl Draft<'_> {
-    /// The topic of this name, as the batch has left it so far.
+    /// Looks up a topic by name, including the batch's changes so far.
     pub(crate) fn topic_id_of(&self, name: &str) -> Option<TopicId> {
         match self.names.get(name) {
             Some(changed) => *changed,
@@ -207,7 +207,7 @@ impl Draft<'_> {
         }
     }
 
-    /// The topic of this id, for changing.
+    /// Returns the draft's mutable copy of a topic.
     pub(crate) fn topic_mut(&mut self, topic_id: TopicId) -> Result<&mut TopicImage, CommandError> {
         let base = self.base;
         self.topics
@@ -219,7 +219,7 @@ impl Draft<'_> {
 
     fn finish(self) -> (MetadataImage, Touched) {
         let mut next = self.next;
-        // Names are freed before they are given, for a topic deleted and created again in one batch.
+        // Free names before assigning them: one batch may delete a topic and create it again.
         for (topic_id, topic) in &self.topics {
             if topic.is_none()
                 && let Some(deleted) = self.base.topic_by_id(*topic_id)

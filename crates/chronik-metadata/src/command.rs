@@ -1,40 +1,39 @@
-//! Entries of the metadata log: batches of commands.
+//! The entries of the metadata log: batches of commands.
 //!
-//! They are Protocol Buffers messages: fields may be added and read by older nodes as absent. What an older node
-//! would get wrong by ignoring it comes with a higher format version instead, which the older node refuses.
+//! They are Protocol Buffers messages, so older nodes ignore added fields. A field that is unsafe to ignore requires a
+//! higher format version, which older nodes reject.
 
 use prost::Message;
 
 use crate::records::Command;
 
-/// The most commands in one batch: a topic of 30,000 partitions takes three each and one more.
+/// The maximum number of commands in a batch. A topic with 30,000 partitions needs three per partition, plus one.
 pub const COMMANDS_PER_BATCH_MAX: usize = 100_000;
 
-/// One entry of the metadata log: commands that are applied together or not at all.
+/// One entry of the metadata log: commands that are applied atomically.
 #[derive(Clone, PartialEq, Message)]
 pub struct CommandBatch {
-    /// The format of the batch; a node that does not know it stops rather than guess.
+    /// The batch's format version. A node that does not support it stops.
     #[prost(uint32, tag = "1")]
     pub format_version: u32,
-    /// Names the request behind the batch, so that one sent twice is applied once.
+    /// Identifies the request, so that a duplicate is applied only once.
     #[prost(message, optional, tag = "2")]
     pub request_id: Option<RequestId>,
-    /// The commands, in order; each sees what those before it did.
+    /// The commands, in order. Each sees the effects of the earlier ones.
     #[prost(message, repeated, tag = "3")]
     pub commands: Vec<Command>,
-    /// Whoever sent the request waits for none of its own requests below this sequence number, so that what they
-    /// gave may be forgotten.
+    /// The sender has completed all its requests below this sequence number, so their outcomes can be discarded.
     #[prost(uint64, tag = "4")]
     pub answered_below: u64,
 }
 
 impl CommandBatch {
-    /// A batch without a request id, in the first format. Whoever proposes it gives it the image's.
+    /// Creates a batch in format 1, without a request id. Proposing it sets the image's format.
     pub fn new(commands: Vec<Command>) -> Self {
         Self { format_version: 1, request_id: None, commands, answered_below: 0 }
     }
 
-    /// The same batch under a request id.
+    /// Sets the request id.
     #[must_use]
     pub fn with_request_id(mut self, request_id: RequestId) -> Self {
         self.request_id = Some(request_id);
@@ -42,16 +41,16 @@ impl CommandBatch {
     }
 }
 
-/// Names one request of one process for good.
+/// Uniquely identifies one request of one process.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Message)]
 pub struct RequestId {
-    /// The node that took the request from its client.
+    /// The node that received the request from a client.
     #[prost(int32, tag = "1")]
     pub node_id: i32,
-    /// Drawn at random when that node's process started.
+    /// A random number chosen when that node's process started.
     #[prost(fixed64, tag = "2")]
     pub incarnation: u64,
-    /// Counts that process's requests.
+    /// The request's sequence number within that process.
     #[prost(uint64, tag = "3")]
     pub sequence: u64,
 }

@@ -1,4 +1,4 @@
-//! What differs between two images: what a broker has to act on.
+//! The difference between two images, which tells a broker what to update.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,39 +8,39 @@ use chronik_types::{NodeId, PartitionIndex, TopicId};
 use crate::image::MetadataImage;
 use crate::records::{ConfigResource, PartitionImage, TopicImage};
 
-/// What differs between an image and a later one.
+/// The changes from an image to a later one.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Delta {
-    /// Topics that are new, as they are now. Their partitions are in `partitions_changed` too.
+    /// New topics, in their current state. Their partitions are also in `partitions_changed`.
     pub topics_created: Vec<Arc<TopicImage>>,
-    /// Topics that are gone, as they were. Their partitions are not in `partitions_changed`.
+    /// Deleted topics, in their last state. Their partitions are not in `partitions_changed`.
     pub topics_deleted: Vec<Arc<TopicImage>>,
-    /// Partitions that are new or different, by topic id and number.
+    /// New or changed partitions, sorted by topic id and index.
     pub partitions_changed: Vec<PartitionChange>,
-    /// Resources whose configs are different, other than those that went with a deleted topic.
+    /// Resources whose configs changed, except deleted topics.
     pub configs_changed: Vec<ConfigResource>,
-    /// Brokers that are new, gone or different.
+    /// Added, removed or changed brokers.
     pub brokers_changed: Vec<NodeId>,
-    /// Members of the cluster that are new, gone or different.
+    /// Added, removed or changed cluster members.
     pub members_changed: Vec<NodeId>,
 }
 
-/// A partition that is new or different.
+/// A new or changed partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionChange {
     /// The topic's name.
     pub topic: Arc<str>,
     /// The topic's id.
     pub topic_id: TopicId,
-    /// The partition's number.
+    /// The partition index.
     pub partition: PartitionIndex,
-    /// The partition before; `None` for a new one.
+    /// The previous state; `None` for a new partition.
     pub old: Option<Arc<PartitionImage>>,
-    /// The partition now.
+    /// The current state.
     pub new: Arc<PartitionImage>,
 }
 
-/// What may differ between two images; all else is the same.
+/// The keys that may differ between two images. Everything else is equal.
 #[derive(Debug, Default)]
 pub(super) struct Touched {
     pub(super) topics: BTreeSet<TopicId>,
@@ -51,12 +51,12 @@ pub(super) struct Touched {
 }
 
 impl Delta {
-    /// Whether nothing differs.
+    /// Whether nothing changed.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
-    /// What differs between any two images, as after the installation of a snapshot.
+    /// Compares two arbitrary images, for example after a snapshot is installed.
     pub fn between(old: &MetadataImage, new: &MetadataImage) -> Self {
         let mut touched = Touched::default();
         for (one, other) in [(old, new), (new, old)] {
@@ -74,7 +74,7 @@ impl Delta {
         Self::of(old, new, &touched)
     }
 
-    /// What differs of what was touched.
+    /// Compares only the touched keys.
     pub(super) fn of(old: &MetadataImage, new: &MetadataImage, touched: &Touched) -> Self {
         let mut delta = Self::default();
         for topic_id in &touched.topics {

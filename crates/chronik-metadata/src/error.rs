@@ -1,9 +1,9 @@
-//! Why a command is refused, and what a node cannot apply at all.
+//! Errors for rejected commands, and for entries that this node cannot apply.
 
 use chronik_types::{DiskId, ErrorCode, LogIndex, NodeId, PartitionIndex, TopicId, TopicNameError};
 use thiserror::Error;
 
-/// Why a command, and with it its batch, changes nothing. Every node comes to the same verdict.
+/// Why a command was rejected, together with its batch. Every node computes the same result.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum CommandError {
     /// The topic's name is not legal.
@@ -38,15 +38,15 @@ pub enum CommandError {
     UnknownPartition {
         /// The topic's name.
         topic: String,
-        /// The partition's number.
+        /// The partition index.
         partition: PartitionIndex,
     },
-    /// META-4: the partition is assigned.
+    /// META-4: the partition is already assigned.
     #[error("partition {partition} of topic '{topic}' is already assigned")]
     PartitionAssigned {
         /// The topic's name.
         topic: String,
-        /// The partition's number.
+        /// The partition index.
         partition: PartitionIndex,
     },
     /// Partitions before this one are missing.
@@ -54,35 +54,39 @@ pub enum CommandError {
     PartitionGap {
         /// The topic's name.
         topic: String,
-        /// The partition's number.
+        /// The partition index.
         partition: PartitionIndex,
-        /// The partition that comes next.
+        /// The next partition to assign.
         next: PartitionIndex,
     },
-    /// The replicas are none, or one of them twice, or an id that no node can have.
-    #[error("{replicas:?} is no list of replicas: it needs at least one node, each once, with ids from 0")]
+    /// The replica list is empty, or contains a duplicate or negative id.
+    #[error(
+        "invalid replica list {replicas:?}: it must be non-empty, without duplicate or negative node ids"
+    )]
     InvalidReplicas {
         /// The list.
         replicas: Vec<i32>,
     },
-    /// A replica is no registered broker.
+    /// A replica is not a registered broker.
     #[error("node {node} is not registered")]
     UnknownBroker {
         /// The node.
         node: NodeId,
     },
-    /// The broker has registered anew since.
+    /// The broker has registered again since the command was planned.
     #[error("the epoch of broker {node} is {current}, not {proposed}")]
     StaleBrokerEpoch {
         /// The broker.
         node: NodeId,
-        /// The epoch that the command is for.
+        /// The epoch that the command expects.
         proposed: i64,
-        /// The epoch that the broker has.
+        /// The broker's current epoch.
         current: i64,
     },
-    /// A broker that is fenced, or has registered anew since it fetched, must not be taken for in sync (KIP-903).
-    #[error("broker {node} may not be in the ISR of {topic}-{partition}: it is fenced or was born again")]
+    /// A broker that is fenced, or has registered again since its fetch, must not join the ISR (KIP-903).
+    #[error(
+        "broker {node} is ineligible for the ISR of {topic}-{partition}: it is fenced or has registered again"
+    )]
     IneligibleReplica {
         /// The topic's name.
         topic: String,
@@ -91,20 +95,20 @@ pub enum CommandError {
         /// The broker.
         node: NodeId,
     },
-    /// The registration does not say where the broker listens, or not in a way that clients can use.
+    /// The registration has an invalid node id, or missing or unusable endpoints.
     #[error("broker {node} cannot be registered: {reason}")]
     InvalidRegistration {
         /// The broker.
         node: NodeId,
-        /// What is wrong.
+        /// The cause.
         reason: String,
     },
-    /// The node's addresses or its disk cannot be what the command says.
+    /// The node's id, address or disk id is invalid.
     #[error("node {node} cannot join the cluster: {reason}")]
     InvalidMember {
         /// The node.
         node: NodeId,
-        /// What is wrong.
+        /// The cause.
         reason: String,
     },
     /// The node's disk was removed from the cluster.
@@ -117,12 +121,12 @@ pub enum CommandError {
         /// The disk.
         disk_id: DiskId,
     },
-    /// The node of this id has another disk than the command is for.
-    #[error("node {node} belongs to the cluster with the disk {disk_id}")]
+    /// The member with this id has a different disk than the command expects.
+    #[error("node {node} is already a cluster member, with disk {disk_id}")]
     OtherDisk {
         /// The node.
         node: NodeId,
-        /// The disk that it has.
+        /// The member's current disk.
         disk_id: DiskId,
     },
     /// The node does not belong to the cluster.
@@ -131,44 +135,44 @@ pub enum CommandError {
         /// The node.
         node: NodeId,
     },
-    /// Without this node there would be no cluster.
-    #[error("node {node} is the last one of its cluster and cannot be removed from it")]
+    /// The last member cannot be removed.
+    #[error("cannot remove node {node}: it is the cluster's last node")]
     LastMember {
         /// The node.
         node: NodeId,
     },
-    /// The node cannot be forgotten yet.
-    #[error("node {node} still holds {topic}-{partition}")]
+    /// The node cannot be unregistered while it has replicas.
+    #[error("node {node} still has a replica of {topic}-{partition}")]
     HoldsPartition {
         /// The node.
         node: NodeId,
         /// The topic's name.
         topic: String,
-        /// The partition's number.
+        /// The partition index.
         partition: PartitionIndex,
     },
-    /// The partition has changed since.
+    /// The partition has changed since the command was planned.
     #[error("the partition epoch of {topic}-{partition} is {current}, not {proposed}")]
     StalePartitionEpoch {
         /// The topic's name.
         topic: String,
-        /// The partition's number.
+        /// The partition index.
         partition: PartitionIndex,
-        /// The epoch that the command is for.
+        /// The epoch that the command expects.
         proposed: i32,
-        /// The epoch that the partition has.
+        /// The current partition epoch.
         current: i32,
     },
-    /// The partition has had another leader since.
+    /// The partition's leader has changed since the command was planned.
     #[error("the leader epoch of {topic}-{partition} is {current}, not {proposed}")]
     StaleLeaderEpoch {
         /// The topic's name.
         topic: String,
-        /// The partition's number.
+        /// The partition index.
         partition: PartitionIndex,
-        /// The epoch that the command is for.
+        /// The epoch that the command expects.
         proposed: i32,
-        /// The epoch that the partition has.
+        /// The current leader epoch.
         current: i32,
     },
     /// META-3: the leader is not in the ISR.
@@ -176,74 +180,75 @@ pub enum CommandError {
     LeaderNotInSync {
         /// The topic's name.
         topic: String,
-        /// The partition's number.
+        /// The partition index.
         partition: PartitionIndex,
         /// The leader.
         leader: NodeId,
         /// The in-sync replicas.
         isr: Vec<NodeId>,
     },
-    /// META-3: a node is no replica of the partition.
-    #[error("node {node} is no replica of {topic}-{partition}")]
+    /// META-3: a node is not a replica of the partition.
+    #[error("node {node} is not a replica of {topic}-{partition}")]
     NotReplica {
         /// The topic's name.
         topic: String,
-        /// The partition's number.
+        /// The partition index.
         partition: PartitionIndex,
         /// The node.
         node: NodeId,
     },
-    /// The ISR is empty, or has a node twice.
-    #[error("{isr:?} is no list of in-sync replicas of {topic}-{partition}")]
+    /// The ISR is empty, has a duplicate, overlaps the ELR, or has several members during leader recovery. Also
+    /// returned if the ELR has a duplicate.
+    #[error("{isr:?} is not a valid ISR for {topic}-{partition}")]
     InvalidIsr {
         /// The topic's name.
         topic: String,
-        /// The partition's number.
+        /// The partition index.
         partition: PartitionIndex,
         /// The list.
         isr: Vec<i32>,
     },
-    /// An epoch has no next value.
-    #[error("{topic}-{partition} has had as many changes as an epoch can count")]
+    /// The leader epoch or partition epoch would overflow.
+    #[error("an epoch of {topic}-{partition} has reached its maximum value")]
     EpochExhausted {
         /// The topic's name.
         topic: String,
-        /// The partition's number.
+        /// The partition index.
         partition: PartitionIndex,
     },
-    /// There are no configs of such a thing.
+    /// The config resource has an unsupported type or an invalid name.
     #[error("there is no config resource of type {resource_type} named '{resource_name}'")]
     UnknownConfigResource {
-        /// Kafka's number of the type.
+        /// Kafka's resource type id.
         resource_type: i32,
         /// The name.
         resource_name: String,
     },
     /// The config's name is empty.
-    #[error("a config needs a name")]
+    #[error("a config name cannot be empty")]
     EmptyConfigKey,
-    /// The config is not what the proposer last saw.
-    #[error("{key} of {resource} was changed meanwhile")]
+    /// The config no longer has the value that the proposer expected.
+    #[error("config {key} of {resource} was modified concurrently")]
     ConfigChanged {
-        /// What the config belongs to.
+        /// The config resource.
         resource: String,
         /// The config's name.
         key: String,
     },
-    /// The block is empty, or there are not so many ids left.
+    /// The block is empty, or too few ids are left.
     #[error("a block of {count} producer ids cannot be allocated")]
     InvalidProducerIdBlock {
-        /// The number asked for.
+        /// The requested number of ids.
         count: i32,
     },
-    /// The ACL is not whole.
-    #[error("{acl} is no ACL")]
+    /// The ACL is incomplete or has an unknown code.
+    #[error("invalid ACL: {acl}")]
     InvalidAcl {
-        /// What the command has in place of one.
+        /// The invalid ACL, in debug format.
         acl: String,
     },
-    /// The credential is not whole.
-    #[error("this is no credential of user '{user}'")]
+    /// The credential is incomplete or has an unknown mechanism.
+    #[error("invalid SCRAM credential for user '{user}'")]
     InvalidCredential {
         /// The user.
         user: String,
@@ -254,8 +259,8 @@ pub enum CommandError {
         /// The user.
         user: String,
     },
-    /// Nobody can have such a quota.
-    #[error("the quota {key} cannot be set like this")]
+    /// The quota's entity, key or value is invalid.
+    #[error("invalid entity or value for quota {key}")]
     InvalidQuota {
         /// The quota's name.
         key: String,
@@ -265,43 +270,43 @@ pub enum CommandError {
     UnsupportedFeature {
         /// The feature's name.
         name: String,
-        /// The level asked for.
+        /// The requested level.
         level: i32,
     },
-    /// The cluster has another id.
+    /// The cluster already has a different id.
     #[error("the cluster id is '{current}' and cannot become '{proposed}'")]
     ClusterIdSet {
-        /// The id that the cluster has.
+        /// The current cluster id.
         current: String,
-        /// The id that the command would give it.
+        /// The proposed cluster id.
         proposed: String,
     },
     /// The cluster id is empty.
     #[error("a cluster id cannot be empty")]
     EmptyClusterId,
-    /// The request was refused when it arrived first, and stays refused.
+    /// The request is a duplicate of a rejected one, and is rejected again.
     #[error("{reason}")]
     RefusedBefore {
-        /// What the client was to be told.
+        /// The original error code.
         error_code: ErrorCode,
-        /// Why it was refused.
+        /// The original error message.
         reason: String,
     },
     /// The request arrived after its sender had stopped waiting for it.
-    #[error("the request came after its sender had given it up")]
+    #[error("the request arrived after its sender had stopped waiting for it")]
     RequestExpired,
-    /// Formats only go up.
-    #[error("the metadata format is {current} and cannot go back to {proposed}")]
+    /// The format version cannot be lowered.
+    #[error("cannot downgrade the metadata format from {current} to {proposed}")]
     FormatDowngrade {
         /// The format in use.
         current: u32,
-        /// The format that the command asks for.
+        /// The requested format.
         proposed: u32,
     },
 }
 
 impl CommandError {
-    /// What a Kafka client is told.
+    /// The error code for Kafka clients.
     pub const fn error_code(&self) -> ErrorCode {
         match self {
             Self::InvalidTopicName(_) => ErrorCode::InvalidTopicException,
@@ -343,37 +348,40 @@ impl CommandError {
     }
 }
 
-/// Why this node cannot apply an entry that others may have applied. It must stop: going on would break META-1.
+/// Why this node cannot apply an entry that other nodes may have applied. The node must stop: continuing would violate
+/// META-1.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ApplyError {
     /// A newer node wrote the batch.
     #[error(
-        "metadata entry {index} has format version {found}, and this build knows versions up to {known}: upgrade this node"
+        "metadata entry {index} has format version {found}, but this build supports only up to {known}: \
+         upgrade this node"
     )]
     UnknownFormat {
         /// The entry.
         index: LogIndex,
         /// Its version.
         found: u32,
-        /// The newest version that this build knows.
+        /// The newest version that this build supports.
         known: u32,
     },
     /// A newer node wrote a command.
     #[error(
-        "command {command_position} of metadata entry {index} is of a kind that this build does not know: upgrade this node"
+        "command {command_position} of metadata entry {index} has a type that this build does not support: \
+         upgrade this node"
     )]
     UnknownCommand {
         /// The entry.
         index: LogIndex,
-        /// Which command of the batch, from 0.
+        /// The command's zero-based position in the batch.
         command_position: usize,
     },
-    /// The entry is none of ours.
+    /// The entry is not a valid batch.
     #[error("metadata entry {index} cannot be decoded")]
     Undecodable {
         /// The entry.
         index: LogIndex,
-        /// What the decoder says.
+        /// The decoder's error.
         #[source]
         source: prost::DecodeError,
     },

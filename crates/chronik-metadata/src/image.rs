@@ -1,14 +1,14 @@
-//! The metadata of a cluster at one index of the log: immutable, shared, cheap to clone.
+//! The cluster metadata at one log index: immutable, shared and cheap to clone.
 //!
-//! The maps are persistent: the next image shares with this one all that did not change. Everything is kept in
-//! order, so that equal images look the same wherever they are listed or encoded. What it says of topics, brokers and the rest
-//! stands with their records.
+//! The maps are persistent, so consecutive images share all unchanged data. They are also sorted, so equal images are
+//! listed and encoded identically. The accessors for topics, brokers and the other sections are defined with their
+//! records, in `records/`.
 
 use chronik_types::{LogIndex, Term};
 
 use crate::records::Sections;
 
-/// The metadata of a cluster at one index of the log; the default is the image before the first entry.
+/// The cluster metadata at one log index. The default is the image before the first entry.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct MetadataImage {
     pub(crate) applied_index: LogIndex,
@@ -17,7 +17,7 @@ pub struct MetadataImage {
 }
 
 impl MetadataImage {
-    /// The last log entry that this image holds.
+    /// The index of the last entry applied to this image.
     pub fn applied_index(&self) -> LogIndex {
         self.applied_index
     }

@@ -1,5 +1,4 @@
-//! A metadata log without a log, for tests of what stands on it: a proposal is applied at once, on the caller's
-//! thread, and nothing outlives the process.
+//! An in-memory metadata log for tests. It applies proposals immediately, on the caller's thread, and persists nothing.
 
 use std::sync::Arc;
 
@@ -12,19 +11,19 @@ use crate::log::{
 };
 use crate::{Application, BatchOutcome, CommandBatch, Delta, MetadataImage};
 
-/// The one term of a log that never elects.
+/// This log holds no elections, so it has a single term.
 const ONLY_TERM: Term = Term(1);
 
 /// A [`MetadataLog`] in memory, always the leader.
 pub struct InMemoryMetadata {
     node_id: NodeId,
     image: ArcSwap<MetadataImage>,
-    /// Held while a batch is applied, so that batches have an order.
+    /// Locked while a batch is applied, which serializes batches.
     listener: Mutex<Option<MetadataListener>>,
 }
 
 impl InMemoryMetadata {
-    /// An empty log of the node `node_id`. Its listener must not propose: that would wait for itself.
+    /// Creates an empty log for `node_id`. Its listener must not propose: that would deadlock.
     pub fn new(node_id: NodeId) -> Self {
         let image = ArcSwap::from_pointee(MetadataImage::default());
         Self { node_id, image, listener: Mutex::new(None) }
@@ -107,7 +106,7 @@ mod tests {
     use crate::{Command, CreateTopic, DeleteTopic};
 
     #[test]
-    fn a_proposal_is_visible_when_it_is_answered() {
+    fn a_proposal_is_visible_when_its_callback_runs() {
         let told_count = Arc::new(AtomicUsize::new(0));
         let counter = Arc::clone(&told_count);
         let log = Arc::new(InMemoryMetadata::new(NodeId(7)));
@@ -130,15 +129,15 @@ mod tests {
             CommandBatch::new(vec![DeleteTopic::new(TopicId(5)).into(), create]),
             Box::new(move |outcome| *slot.lock() = Some(outcome)),
         );
-        let error = refused.lock().take().expect("answered").unwrap_err();
+        let error = refused.lock().take().expect("the callback ran").unwrap_err();
         assert!(matches!(error, ProposeError::Refused { command_position: 1, .. }), "{error:?}");
-        assert!(log.image().topic("orders").is_some(), "the whole batch was refused");
+        assert!(log.image().topic("orders").is_some(), "the whole batch was rejected");
         assert!(log.is_leader());
         log.subscribe(Box::new(|image, delta| {
             assert_eq!(
                 (image.topic_count(), delta.topics_created.len()),
                 (1, 1),
-                "what is there is told first"
+                "a new listener first receives the current state"
             );
         }));
         assert_eq!(log.quorum().leader, Some(NodeId(7)));

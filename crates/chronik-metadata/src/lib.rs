@@ -1,15 +1,15 @@
-//! The metadata of a cluster: an immutable image, the commands that give the next one, and what the broker needs of their log.
+//! The cluster metadata state machine: an immutable image, the commands that change it, and the interface to their log.
 //!
-//! Topics, partitions, brokers, configs and producer ids change by commands in a replicated log and in no other
-//! way. [`MetadataLog`] is what the broker sees of it: propose a batch of commands, read the current image. How the log is
-//! replicated is `chronik-raft`'s.
+//! Topics, partitions, brokers, configs and producer ids change only through commands in a replicated log. The broker
+//! uses [`MetadataLog`] to propose batches of commands and to read the current image. `chronik-raft` replicates the
+//! log.
 //!
-//! [`MetadataImage::apply`] is a total, deterministic function of an image and a batch of commands. It never
-//! chooses: placement, leaders and ids are decided by whoever proposes. Its laws, asserted where they could break:
+//! [`MetadataImage::apply`] is a total, deterministic function of an image and a batch. It makes no decisions: the
+//! proposer chooses placement, leaders and ids. Its invariants are asserted at run time:
 //!
 //! - META-1: equal applied index ⇒ equal image.
-//! - META-2: every change of a partition adds one to its partition epoch.
-//! - META-3: `isr ⊆ replicas`; the leader is in the ISR, or there is none.
+//! - META-2: every change of a partition increments its partition epoch.
+//! - META-3: `isr ⊆ replicas`; the leader, if any, is in the ISR.
 //! - META-4: a partition is assigned once.
 
 mod apply;

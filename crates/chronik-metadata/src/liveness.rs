@@ -1,21 +1,21 @@
-//! What the metadata's leader hears of brokers.
+//! Broker liveness changes, as detected by the metadata leader.
 
 use chronik_types::{NodeId, Term};
 
-/// What the leader has heard of a broker and the image does not say yet.
+/// A change in a broker's liveness that the leader has detected and the image does not reflect yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LivenessChange {
-    /// The broker is in service, and was not heard of for as long as its session lasts.
+    /// The broker is unfenced, and has sent no heartbeat for the session timeout.
     Silent {
         /// The broker.
         node: NodeId,
     },
-    /// The broker is in service, and its process has ended: its connection is closed and a probe was refused.
+    /// The broker is unfenced, and its process has exited: its connection closed and a reconnect was refused.
     Gone {
         /// The broker.
         node: NodeId,
     },
-    /// The broker is fenced, is heard of, and knows all that was committed when it was first heard of.
+    /// The broker is fenced, sends heartbeats, and has applied every entry that was committed at its first heartbeat.
     Returned {
         /// The broker.
         node: NodeId,
@@ -23,7 +23,7 @@ pub enum LivenessChange {
 }
 
 impl LivenessChange {
-    /// The broker that it is about.
+    /// The affected broker.
     pub const fn node(self) -> NodeId {
         match self {
             Self::Silent { node } | Self::Gone { node } | Self::Returned { node } => node,
@@ -31,6 +31,6 @@ impl LivenessChange {
     }
 }
 
-/// Told of what differs, on the metadata log's own thread and only where this node leads. It may propose, and must
-/// not wait.
+/// Receives liveness changes on the metadata log's thread, while this node is the leader. It may propose, but must not
+/// block.
 pub type LivenessListener = Box<dyn Fn(Term, &[LivenessChange]) + Send + Sync>;

@@ -1,4 +1,4 @@
-//! What the broker needs of the metadata log.
+//! The broker's interface to the metadata log.
 
 use std::sync::Arc;
 
@@ -10,46 +10,47 @@ use crate::{
     QuorumChangeDone,
 };
 
-/// Called once with the fate of a proposal, after the image with the change is visible and the listener has
-/// seen it. It runs on the metadata log's own thread and must not block.
+/// Called once with a proposal's result, after the new image is visible and the listener has run. It runs on the
+/// metadata log's thread and must not block.
 pub type ProposalDone = Box<dyn FnOnce(Result<Applied, ProposeError>) + Send>;
 
-/// Called once with an image that is new enough, or with why there is none. On a node of several it runs on the
-/// metadata log's own thread, on a lone one on the caller's; it must not block.
+/// Called once with an up-to-date image, or with an error. It runs on the metadata log's thread in a multi-node cluster
+/// and on the caller's thread on a single node. It must not block.
 pub type BarrierDone = Box<dyn FnOnce(Result<Arc<MetadataImage>, ProposeError>) + Send>;
 
-/// Told of every change of the image, in order and on the metadata log's own thread, after the new image has
-/// become visible and before any proposal in it is answered. It must neither propose and wait, nor subscribe.
+/// Called for every image change, in order, on the metadata log's thread. It runs after the new image is visible and
+/// before the callbacks of the proposals in it. It must not wait for a proposal or call `subscribe`.
 pub type MetadataListener = Box<dyn Fn(&Arc<MetadataImage>, &Delta) + Send + Sync>;
 
-/// What the broker needs of the metadata log: propose, and read the current image.
+/// The broker's interface to the metadata log: propose commands and read the current image.
 pub trait MetadataLog: Send + Sync {
-    /// Proposes a batch of commands, which is applied as a whole or not at all, and once. Where another node leads it
-    /// is sent there, and again to the next leader for as long as it may wait. `done` is called exactly once, when
-    /// this node has applied the batch. The batch's request id is set here, whatever it was.
+    /// Proposes a batch of commands, which is applied atomically and at most once. A follower forwards it to the
+    /// leader, and retries with later leaders until the timeout. `done` is called exactly once; on success, after this
+    /// node has applied the batch. Any request id in the batch is overwritten.
     ///
-    /// Batches that are under way together may take effect in any order.
+    /// Concurrent batches may take effect in any order.
     fn propose(&self, batch: CommandBatch, done: ProposalDone);
 
-    /// Proposes a batch if this node leads in this term, and never at another node or in another term: for what
-    /// only the controller may decide, from what it knew in that term.
+    /// Proposes a batch only if this node is the leader in `term`. The batch is never forwarded, nor retried in a later
+    /// term. Use it for controller decisions that depend on state observed in that term.
     fn propose_as_leader(&self, term: Term, batch: CommandBatch, done: ProposalDone);
 
-    /// Calls `done` with an image that is at least as new as everything that any node had answered before this call.
+    /// A linearizable read: calls `done` with an image that includes every proposal acknowledged by any node before
+    /// this call.
     fn barrier(&self, done: BarrierDone);
 
-    /// From now on, the broker of this incarnation lives on this node. Told before that broker registers: once it
-    /// has, the node's heartbeats tell the leader that it lives. A log without heartbeats has no use for it.
+    /// Sets the incarnation of this node's broker. Call it before the broker registers; after the registration, the
+    /// node sends heartbeats for it to the leader. A log without heartbeats ignores it.
     ///
-    /// A late message of the node's last process may register that one again. A broker that finds another
-    /// incarnation under its id in the image registers anew; until then it is not heard of.
+    /// A delayed message from the node's previous process may register the old incarnation again. A broker that finds a
+    /// different incarnation under its id must register again; its heartbeats stop until then.
     fn set_broker_incarnation(&self, incarnation: u128) {
         let _: u128 = incarnation;
     }
 
-    /// Until when this node may take its image for the truth. After that the cluster may have given to others what the
-    /// image says is this node's, and it was not told: it is cut off, was asleep, or there is no majority. A log that
-    /// nobody else has a part in is always true.
+    /// The end of this node's quorum lease: the time until which it may trust its image. After that, its partitions may
+    /// have new leaders without its knowledge, because it is partitioned, was paused, or there is no majority. The
+    /// lease of an unreplicated log never expires.
     fn contact_until(&self) -> MonotonicMs {
         MonotonicMs(u64::MAX)
     }
@@ -57,8 +58,8 @@ pub trait MetadataLog: Send + Sync {
     /// The newest image that this node has applied.
     fn image(&self) -> Arc<MetadataImage>;
 
-    /// Sets who is told of changes from now on, in place of whoever was told before. The listener is called at
-    /// once, on the caller's thread, with all that differs from an empty image; no change is missed or told twice.
+    /// Replaces the listener. The new listener is called immediately, on the caller's thread, with the delta from an
+    /// empty image. No change is missed or delivered twice.
     fn subscribe(&self, listener: MetadataListener);
 
     /// Whether this node leads the metadata log, and so is the controller.
@@ -66,23 +67,23 @@ pub trait MetadataLog: Send + Sync {
         self.quorum().is_leader
     }
 
-    /// How the quorum stands, as this node sees it.
+    /// This node's view of the quorum.
     fn quorum(&self) -> QuorumState;
 
-    /// Proposes one change of the quorum if this node leads in this term. It is refused where another is under way, or where the
-    /// quorum could not go on after it. A log that nobody else has a part in takes none.
+    /// Proposes one quorum change if this node is the leader in `term`. It fails if another change is in flight, or if
+    /// the resulting quorum could not make progress. An unreplicated log rejects every change.
     fn change_quorum(&self, term: Term, change: QuorumChange, done: QuorumChangeDone) {
         let _: (Term, QuorumChange) = (term, change);
         done(Err(ProposeError::Unacceptable { reason: "this metadata log has no quorum".to_owned() }));
     }
 }
 
-/// The state of the metadata quorum as one node sees it. It is no part of the image: nodes may differ in it.
+/// One node's view of the metadata quorum. It is not part of the image and may differ between nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QuorumState {
     /// Whether this node leads.
     pub is_leader: bool,
-    /// The leader (Kafka's controller), where one is known.
+    /// The leader (Kafka's active controller), if known.
     pub leader: Option<NodeId>,
     /// The current term.
     pub term: Term,
@@ -90,56 +91,57 @@ pub struct QuorumState {
     pub commit_index: LogIndex,
     /// The last entry applied to the image.
     pub applied_index: LogIndex,
-    /// Up to where a leader other than this node is known to have applied, by its word. It lags behind.
+    /// A lower bound on the applied index of a leader other than this node, learned from its messages.
     pub leader_applied_index: LogIndex,
-    /// The nodes that vote, ascending.
+    /// The voters, sorted by id.
     pub voters: Vec<NodeId>,
-    /// The nodes that follow without a vote, ascending.
+    /// The learners (KRaft's observers), sorted by id.
     pub learners: Vec<NodeId>,
-    /// On the leader, how far each voter and learner is, ascending; empty elsewhere.
+    /// The progress of each voter and learner, sorted by id. Empty except on the leader.
     pub replicas: Vec<ReplicaState>,
 }
 
-/// How far one replica of the metadata log is, as the leader sees it.
+/// The leader's view of one metadata log replica's progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplicaState {
     /// The node.
     pub node: NodeId,
     /// The last entry that its log is known to hold.
     pub log_end_index: LogIndex,
-    /// When it was heard of last.
+    /// When the leader last received a message from it.
     pub last_fetch: Option<MonotonicMs>,
-    /// When it was last known to hold all that the leader held.
+    /// When it was last known to be caught up with the leader's log.
     pub last_caught_up: Option<MonotonicMs>,
 }
 
 /// A batch that has been applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Applied {
-    /// The log entry that held it, or, for a repeated request, the entry that held it first.
+    /// The entry that held the batch; for a duplicate request, the first such entry.
     pub index: LogIndex,
-    /// What each command gave, in the order of the batch.
+    /// The output of each command, in batch order.
     pub outputs: Vec<CommandOutput>,
 }
 
 /// Why a batch was not applied, or may not have been.
 #[derive(Debug, Error)]
 pub enum ProposeError {
-    /// No node leads, or not this one where it alone may propose. Nothing was written.
-    #[error("there is no leader of the metadata log to take the proposal (leader: {})", leader.map_or("none known".to_owned(), |id| id.to_string()))]
+    /// There is no leader, or the proposal is leader-only and this node is not the leader. Nothing was written.
+    #[error("no metadata leader is available for the proposal (leader: {})", leader.map_or("none known".to_owned(), |id| id.to_string()))]
     NotLeader {
-        /// The leader, where one is known.
+        /// The leader, if known.
         leader: Option<NodeId>,
     },
-    /// The leader takes no more proposals at the moment: too many are under way. Nothing was written.
-    #[error("the metadata log has too many proposals under way; try again")]
+    /// Too many proposals are in flight. Nothing was written.
+    #[error("the metadata log has too many proposals in flight; try again")]
     Busy,
-    /// The disk under the metadata log is full. Nothing was written.
-    #[error("the disk under the metadata log is full; free some room and try again")]
+    /// The metadata log's disk is full. Nothing was written.
+    #[error("the metadata log's disk is full; free some disk space and try again")]
     DiskFull,
-    /// The batch is larger than an entry may be. Nothing was written.
+    /// The batch exceeds the limits of an entry. Nothing was written.
     #[error(
-        "the batch of {len_bytes} bytes and {command_count} commands is more than one metadata entry holds ({max_bytes} bytes, {max_count} commands)"
+        "the batch of {len_bytes} bytes and {command_count} commands exceeds the limits of a metadata entry \
+         ({max_bytes} bytes, {max_count} commands)"
     )]
     TooLarge {
         /// Its encoded size.
@@ -151,22 +153,23 @@ pub enum ProposeError {
         /// The largest number of commands.
         max_count: usize,
     },
-    /// A newer node wrote the batch, or it holds a command that is none. Nothing was written.
+    /// The batch has a newer format or an unknown command. Nothing was written.
     #[error(
-        "the batch has format version {found}{}, and this build knows versions up to {known}: upgrade this node",
+        "the batch has format version {found}{}, but this build supports only up to {known}: upgrade this node",
         unknown_command.map_or(String::new(), |position| format!(" and an unknown command at {position}"))
     )]
     UnknownFormat {
         /// Its version.
         found: u32,
-        /// The newest version that this build knows.
+        /// The newest version that this build supports.
         known: u32,
-        /// Which command is unknown, from 0.
+        /// The zero-based position of the unknown command.
         unknown_command: Option<usize>,
     },
-    /// Not all registered nodes know what the batch asks for. Nothing was written.
+    /// A command needs a format that not all registered nodes support yet. Nothing was written.
     #[error(
-        "{command} needs metadata format {needed}, and the cluster has {in_force}: upgrade all registered nodes first"
+        "{command} requires metadata format {needed}, but the cluster uses {in_force}: upgrade all \
+         registered nodes first"
     )]
     FormatNotInForce {
         /// The command's name.
@@ -176,43 +179,43 @@ pub enum ProposeError {
         /// The format of the image.
         in_force: u32,
     },
-    /// The leader will not take the batch, as when it is older than this node.
-    #[error("the leader of the metadata log does not take the proposal: {reason}")]
+    /// The leader permanently rejects the proposal, for example because it runs an older version.
+    #[error("the metadata leader rejected the proposal: {reason}")]
     Unacceptable {
-        /// Why.
+        /// The cause.
         reason: String,
     },
-    /// The node lost the leadership with a proposal under way that it alone may make. It may or may not take effect.
-    #[error("the metadata leader changed while the proposal was under way; its outcome is unknown")]
+    /// The node lost leadership while a leader-only proposal was in flight. It may or may not take effect.
+    #[error("the metadata leader changed while the proposal was in flight; its outcome is unknown")]
     LeadershipLost,
-    /// No majority confirmed the proposal in time. It may or may not take effect.
-    #[error("no majority confirmed the proposal within {timeout_ms} ms; its outcome is unknown")]
+    /// The proposal was not committed in time. It may or may not take effect.
+    #[error("the proposal was not committed by a majority within {timeout_ms} ms; its outcome is unknown")]
     TimedOut {
         /// How long the proposal waited.
         timeout_ms: u64,
     },
-    /// The state machine refused a command, and with it the batch. Nothing has changed.
-    #[error("command {command_position} of the batch was refused")]
+    /// The state machine rejected a command, and with it the batch. Nothing changed.
+    #[error("command {command_position} of the batch was rejected")]
     Refused {
-        /// Which command of the batch, from 0.
+        /// The command's zero-based position in the batch.
         command_position: usize,
-        /// Why.
+        /// The cause.
         #[source]
         error: CommandError,
     },
-    /// The node met something that it cannot apply, and has stopped taking part.
+    /// The node could not apply an entry and has stopped participating.
     #[error("the metadata log of this node has stopped")]
     CannotApply(#[source] Arc<ApplyError>),
-    /// The metadata log of this node has stopped; the text says why. It may or may not take effect.
+    /// This node's metadata log has stopped. The proposal may or may not take effect.
     #[error("the metadata log of this node has stopped: {reason}")]
     Stopped {
-        /// Why.
+        /// The cause.
         reason: String,
     },
 }
 
 impl ProposeError {
-    /// What a Kafka client is told.
+    /// The error code for Kafka clients.
     pub fn error_code(&self) -> ErrorCode {
         match self {
             Self::NotLeader { .. } | Self::LeadershipLost => ErrorCode::NotController,

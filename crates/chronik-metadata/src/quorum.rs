@@ -1,25 +1,24 @@
-//! Changes of the quorum of the metadata log: who votes, who follows without a vote, who leads.
+//! Changes to the metadata quorum's voters, learners and leader.
 
 use chronik_types::NodeId;
 
 use crate::log::ProposeError;
 
-/// One step of the quorum. Each changes one node, so that any majority before it and any majority after it have a node in
-/// common.
+/// A single-node quorum change. Changing one node at a time guarantees that the old and new majorities overlap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum QuorumChange {
-    /// The node follows without a vote: it is new, or gives up its vote.
+    /// Adds a node as a learner, or demotes a voter.
     AddLearner(NodeId),
-    /// The node, a learner until now, votes.
+    /// Promotes a learner to voter.
     AddVoter(NodeId),
-    /// The node, a learner until now, is sent nothing any more.
+    /// Removes a learner, which then receives no more entries.
     RemoveLearner(NodeId),
-    /// The node, a voter, is to lead in place of the one that does.
+    /// Transfers leadership to a voter.
     TransferLeadership(NodeId),
 }
 
 impl QuorumChange {
-    /// The node that it is about.
+    /// The affected node.
     pub const fn node(self) -> NodeId {
         match self {
             Self::AddLearner(node)
@@ -30,6 +29,6 @@ impl QuorumChange {
     }
 }
 
-/// Called once: whether the change was proposed, or why not. Whether it has taken effect is what
-/// [`QuorumState`](crate::QuorumState) says afterwards. It runs on the metadata log's own thread and must not block.
+/// Called once, when the change has been proposed or rejected. [`QuorumState`](crate::QuorumState) later shows whether
+/// it took effect. It runs on the metadata log's thread and must not block.
 pub type QuorumChangeDone = Box<dyn FnOnce(Result<(), ProposeError>) + Send>;

@@ -1,13 +1,13 @@
-//! What requests gave, for as long as whoever sent them may send them again.
+//! Request deduplication: stores each request's outcome for as long as its sender may retry it.
 //!
-//! A process numbers its requests and says with each up to where it waits for no answer any more (Ongaro's Raft
-//! thesis, section 6.3, has clients do the same). Below that, nothing need be remembered: such a request is late,
-//! and is refused without a look at what it asks for. So a request takes effect once however often it arrives, and
-//! one that was refused stays refused.
+//! A process numbers its requests, and sends with each one the sequence number below which it no longer waits for a
+//! result (client sessions, Raft thesis section 6.3). Outcomes below that number are discarded, and a late request
+//! below it is rejected without being evaluated. So a request takes effect at most once however often it arrives, and a
+//! rejected request stays rejected.
 //!
-//! Two numbers bound the memory. A process has at most [`REQUESTS_OUTSTANDING_MAX`] requests under way, and no more
-//! are kept for it. And a node's last [`INCARNATIONS_REMEMBERED_MAX`] processes are remembered: a message would
-//! have to outlive three further starts of the node that sent it to be taken for a new one.
+//! Two limits bound the memory. A process has at most [`REQUESTS_OUTSTANDING_MAX`] requests in flight, and no more
+//! outcomes are kept for it. Only a node's last [`INCARNATIONS_REMEMBERED_MAX`] processes are remembered, so a delayed
+//! message is mistaken for a new request only if it outlives more than three restarts of its sender.
 
 use std::sync::Arc;
 
@@ -21,19 +21,20 @@ use crate::error::CommandError;
 use crate::records::Section;
 use crate::snapshot::{SnapshotError, inconsistent};
 
-/// The most requests that one process may have under way: its newest is less than this above its oldest.
+/// The maximum number of in-flight requests per process: its newest and oldest sequence numbers differ by less than
+/// this.
 pub const REQUESTS_OUTSTANDING_MAX: u64 = 4096;
 
 /// How many processes of each node are remembered.
 pub(super) const INCARNATIONS_REMEMBERED_MAX: usize = 4;
 
-/// How much is kept of the words of a refusal.
+/// The maximum stored length of a rejection's message.
 const REFUSAL_BYTES_MAX: usize = 512;
 
 /// The requests of all nodes.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Requests {
-    /// The processes of each node, the one that was heard of last at the end.
+    /// The sessions of each node, in order of first appearance.
     nodes: RedBlackTreeMapSync<i32, Arc<Vec<Arc<Session>>>>,
 }
 
@@ -41,13 +42,13 @@ pub(super) struct Requests {
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Session {
     pub(super) incarnation: u64,
-    /// The process waits for no request below this one.
+    /// The process no longer waits for any request below this sequence number.
     pub(super) answered_below: u64,
-    /// What its requests from there on gave, those that have been applied.
+    /// The outcomes of its applied requests from that number on.
     pub(super) outcomes: RedBlackTreeMapSync<u64, Arc<RememberedRequest>>,
 }
 
-/// What is kept of one request: enough to answer it again.
+/// The stored outcome of one request: enough to respond to a duplicate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct RememberedRequest {
     pub(super) index: LogIndex,
@@ -57,7 +58,7 @@ pub(super) struct RememberedRequest {
     pub(super) refusal: Option<Refusal>,
 }
 
-/// Why a request was refused, in short.
+/// Why a request was rejected, with a truncated message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Refusal {
     pub(super) command_position: usize,
@@ -65,7 +66,7 @@ pub(super) struct Refusal {
     pub(super) reason: String,
 }
 
-/// What is known of a request.
+/// A request's status in the deduplication state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Known {
     /// It has not been applied.
@@ -74,10 +75,10 @@ pub enum Known {
     Applied {
         /// The entry.
         index: LogIndex,
-        /// What it gave.
+        /// Its outcome.
         outcome: BatchOutcome,
     },
-    /// Whoever sent it has stopped waiting for it, and what it gave is forgotten.
+    /// Its sender has stopped waiting for it, and its outcome has been discarded.
     Expired,
 }
 
@@ -118,7 +119,7 @@ impl RememberedRequest {
 }
 
 impl Requests {
-    /// What is known of a request.
+    /// Looks up a request.
     pub(super) fn known(&self, id: RequestId) -> Known {
         let sessions = self.nodes.get(&id.node_id);
         let session = sessions.and_then(|all| all.iter().find(|one| one.incarnation == id.incarnation));
@@ -130,7 +131,7 @@ impl Requests {
         }
     }
 
-    /// Remembers what a request gave, and forgets what its process no longer waits for.
+    /// Stores a request's outcome, and discards the outcomes that its process no longer waits for.
     pub(super) fn remember(
         &mut self,
         id: RequestId,
@@ -156,7 +157,7 @@ impl Requests {
             session.answered_below = session.answered_below.max(oldest.saturating_add(1));
             session.outcomes.remove_mut(&oldest);
         }
-        // A process that is known keeps its place: an old one does not become young by a message that was late.
+        // An existing session keeps its position, so a delayed message cannot make an old process look recent.
         let place = known.unwrap_or(sessions.len());
         sessions.insert(place, Arc::new(session));
         if INCARNATIONS_REMEMBERED_MAX < sessions.len() {
@@ -165,12 +166,12 @@ impl Requests {
         self.nodes.insert_mut(id.node_id, Arc::new(sessions));
     }
 
-    /// All that is remembered: nodes in order, and each one's processes from the oldest.
+    /// All sessions, sorted by node and then oldest first.
     pub(super) fn sessions(&self) -> impl Iterator<Item = (i32, &Arc<Session>)> {
         self.nodes.iter().flat_map(|(node, sessions)| sessions.iter().map(|session| (*node, session)))
     }
 
-    /// Takes in what [`Requests::sessions`] gave; `false` where there is more of it than there can be.
+    /// Restores a session from [`Requests::sessions`]. Returns `false` if that exceeds the limits.
     pub(super) fn restore(&mut self, node_id: i32, session: Session) -> bool {
         let mut sessions = self.nodes.get(&node_id).map(|all| Vec::clone(all)).unwrap_or_default();
         let fits = sessions.len() < INCARNATIONS_REMEMBERED_MAX
@@ -230,7 +231,7 @@ struct OutputMessage {
     producer_id_count: i32,
 }
 
-/// These fields of a snapshot.
+/// This section's fields in a snapshot.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct RequestsMessage {
     #[prost(message, repeated, tag = "9")]
@@ -250,7 +251,7 @@ impl Section for Requests {
         for session in message.sessions {
             let (node_id, session) = session_from(session)?;
             if !requests.restore(node_id, session) {
-                return Err(inconsistent(format!("too many requests of node {node_id} are remembered")));
+                return Err(inconsistent(format!("too many stored requests for node {node_id}")));
             }
         }
         Ok(requests)
@@ -309,7 +310,7 @@ fn session_from(message: SessionMessage) -> Result<(i32, Session), SnapshotError
 fn outcome_from(message: OutcomeMessage) -> Result<RememberedRequest, SnapshotError> {
     let command_count = message.command_count as usize;
     if COMMANDS_PER_BATCH_MAX < command_count {
-        return Err(inconsistent(format!("a request of {command_count} commands is remembered")));
+        return Err(inconsistent(format!("a stored request has too many commands ({command_count})")));
     }
     let outputs = message.outputs.into_iter().map(|output| {
         let told = match (output.broker_epoch, output.first_producer_id) {
@@ -324,7 +325,7 @@ fn outcome_from(message: OutcomeMessage) -> Result<RememberedRequest, SnapshotEr
     });
     let refusal = message.refusal.map(|refusal| Refusal {
         command_position: refusal.command_position as usize,
-        // A code that only a newer build knows is an error all the same.
+        // A code that only a newer build knows must still be an error.
         error_code: i16::try_from(refusal.error_code)
             .ok()
             .and_then(ErrorCode::from_code)

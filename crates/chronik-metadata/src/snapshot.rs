@@ -1,8 +1,9 @@
-//! An image as bytes: what a node keeps in place of the log that led to it, and sends to one that is far behind.
+//! The snapshot encoding of an image. A snapshot replaces a prefix of the log, and is sent to followers that are far
+//! behind.
 //!
-//! Layout, integers big-endian: magic (8 bytes), version (4), body length (8), CRC-32C of the body (4), body. The
-//! body is a Protocol Buffers message, so fields may be added; what an older node would get wrong by ignoring it
-//! comes with a higher version instead, which the older node refuses.
+//! Layout, integers big-endian: magic (8 bytes), version (4), body length (8), CRC-32C of the body (4), body. The body
+//! is a Protocol Buffers message, so fields may be added. A field that is unsafe to ignore requires a higher version,
+//! which older nodes reject.
 
 use chronik_types::{LogIndex, Term};
 use prost::Message;
@@ -17,29 +18,29 @@ pub const SNAPSHOT_VERSION_MAX: u32 = 1;
 const MAGIC: [u8; 8] = *b"CHRONIKM";
 const HEADER_BYTES: usize = 24;
 
-/// Why bytes are no snapshot of an image.
+/// Why a snapshot cannot be decoded.
 #[derive(Debug, Error)]
 pub enum SnapshotError {
-    /// The bytes begin otherwise, or end too soon.
+    /// The magic or the length is wrong.
     #[error("not a metadata snapshot: {reason}")]
     NotASnapshot {
-        /// What is wrong.
+        /// The cause.
         reason: &'static str,
     },
     /// A newer node wrote it.
     #[error(
-        "the metadata snapshot has {what} {found}, and this build knows up to {known}: upgrade this node"
+        "the metadata snapshot has {what} {found}, but this build supports only up to {known}: upgrade this node"
     )]
     UnknownVersion {
-        /// `version` for the snapshot's own, `format version` for that of the log behind it.
+        /// `version` for the snapshot encoding, or `format version` for the metadata format.
         what: &'static str,
         /// Its version.
         found: u32,
-        /// The newest version that this build knows.
+        /// The newest version that this build supports.
         known: u32,
     },
-    /// The body is not what was written.
-    #[error("the metadata snapshot is damaged: its CRC is {found:#010x} and should be {expected:#010x}")]
+    /// The body does not match its checksum.
+    #[error("the metadata snapshot is corrupt: its CRC is {found:#010x}, expected {expected:#010x}")]
     Damaged {
         /// The CRC of the body.
         found: u32,
@@ -49,15 +50,15 @@ pub enum SnapshotError {
     /// The body cannot be decoded.
     #[error("the metadata snapshot cannot be decoded")]
     Undecodable(#[from] prost::DecodeError),
-    /// The body says what no image can be.
-    #[error("the metadata snapshot contradicts itself: {reason}")]
+    /// The body decodes to an invalid image.
+    #[error("the metadata snapshot is inconsistent: {reason}")]
     Inconsistent {
-        /// What is wrong.
+        /// The cause.
         reason: String,
     },
 }
 
-/// The entry up to which the log is in the image. The sections follow, with tags from 3.
+/// The last log entry that the image includes. The sections follow, with tags from 3.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 struct Position {
     #[prost(uint64, tag = "1")]
@@ -67,7 +68,7 @@ struct Position {
 }
 
 impl MetadataImage {
-    /// The image as bytes. Equal images give equal bytes.
+    /// Encodes the image. Equal images produce equal bytes.
     pub fn encode_snapshot(&self) -> Vec<u8> {
         let mut body =
             Position { index: self.applied_index.get(), term: self.applied_term.get() }.encode_to_vec();
@@ -81,13 +82,13 @@ impl MetadataImage {
         encoded
     }
 
-    /// The image that these bytes stand for.
+    /// Decodes an image from a snapshot.
     pub fn decode_snapshot(bytes: &[u8]) -> Result<Self, SnapshotError> {
         let not_a_snapshot = |reason| SnapshotError::NotASnapshot { reason };
         let (header, body) = bytes
             .split_at_checked(HEADER_BYTES)
             .ok_or_else(|| not_a_snapshot("it is shorter than a header"))?;
-        let rest = header.strip_prefix(&MAGIC).ok_or_else(|| not_a_snapshot("its magic is another"))?;
+        let rest = header.strip_prefix(&MAGIC).ok_or_else(|| not_a_snapshot("the magic number is wrong"))?;
         let (version, rest) = rest.split_first_chunk().ok_or_else(|| not_a_snapshot("no version"))?;
         let (len_bytes, rest) = rest.split_first_chunk().ok_or_else(|| not_a_snapshot("no length"))?;
         let (crc, _) = rest.split_first_chunk().ok_or_else(|| not_a_snapshot("no CRC"))?;
@@ -97,7 +98,7 @@ impl MetadataImage {
             return Err(SnapshotError::UnknownVersion { what: "version", found, known });
         }
         if u64::from_be_bytes(*len_bytes) != body.len() as u64 {
-            return Err(not_a_snapshot("its length is not the one in its header"));
+            return Err(not_a_snapshot("its length does not match its header"));
         }
         let (found, expected) = (crc32c::crc32c(body), u32::from_be_bytes(*crc));
         if found != expected {
@@ -119,7 +120,7 @@ mod tests {
     use crate::apply::tests::busy_image;
 
     #[test]
-    fn snapshots_give_back_the_image() {
+    fn snapshots_round_trip() {
         for image in [MetadataImage::default(), busy_image()] {
             let encoded = image.encode_snapshot();
             let decoded = MetadataImage::decode_snapshot(&encoded).unwrap();
@@ -128,15 +129,15 @@ mod tests {
         }
     }
 
-    /// A snapshot is kept on disk, and sent to nodes of neighbouring releases: one more field is one more format.
+    /// Snapshots are stored on disk and sent between adjacent releases, so a new field needs a new format.
     #[test]
-    fn the_bytes_of_an_image_stay_as_they_are() {
+    fn the_snapshot_encoding_is_stable() {
         let encoded = busy_image().encode_snapshot();
         assert_eq!((encoded.len(), crc32c::crc32c(&encoded)), (334, 116_319_742));
     }
 
     #[test]
-    fn any_damage_is_found() {
+    fn any_corruption_is_detected() {
         let encoded = busy_image().encode_snapshot();
         for position in 0..encoded.len() {
             let mut damaged = encoded.clone();
@@ -150,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn newer_snapshots_are_refused_by_name() {
+    fn a_newer_snapshot_is_rejected_with_its_version() {
         let mut encoded = MetadataImage::default().encode_snapshot();
         encoded[11] = 9;
         let error = MetadataImage::decode_snapshot(&encoded).unwrap_err();

@@ -1,4 +1,4 @@
-//! The laws of the metadata state machine, over random histories.
+//! Property tests for the metadata state machine's invariants, over random command sequences.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,7 +33,7 @@ fn endpoint() -> Endpoint {
     Endpoint { listener: "PLAINTEXT".to_owned(), host: "host".to_owned(), port: 9092, security_protocol: 0 }
 }
 
-/// Few names and numbers, so that commands meet each other; many of them are refused, as they should be.
+/// Uses few names and ids, so that commands interact. Many are rejected, as intended.
 fn command() -> impl Strategy<Value = Command> {
     prop_oneof![
         1 => (node(), 0..3_u128)
@@ -120,7 +120,7 @@ fn command() -> impl Strategy<Value = Command> {
 }
 
 fn batch() -> impl Strategy<Value = CommandBatch> {
-    // Short batches, since one refused command refuses them all.
+    // Short batches, because one rejected command rejects them all.
     let commands = prop::collection::vec(command(), 1..4);
     (commands, prop::option::weighted(0.3, 0..6_u64)).prop_map(|(commands, sequence)| {
         let batch = CommandBatch::new(commands);
@@ -131,7 +131,7 @@ fn batch() -> impl Strategy<Value = CommandBatch> {
     })
 }
 
-/// Brokers and a topic that is assigned, so that not every history begins from nothing.
+/// Creates brokers and an assigned topic, so that runs do not start from an empty image.
 fn prelude() -> CommandBatch {
     let all = [NodeId(0), NodeId(1), NodeId(2)];
     let mut commands: Vec<Command> =
@@ -146,7 +146,7 @@ fn prelude() -> CommandBatch {
     CommandBatch::new(commands)
 }
 
-/// META-2 to META-4, and those of moves, between an image and the next.
+/// Checks META-2 to META-4 and the MOVE invariants between consecutive images.
 fn check_partitions(old: &MetadataImage, new: &MetadataImage) {
     for topic in new.topics() {
         let by_id = new.topic_by_id(topic.id).expect("both maps have the same topics");
@@ -181,7 +181,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
     #[test]
-    fn histories_obey_the_laws(batches in prop::collection::vec(batch(), 1..40)) {
+    fn random_batches_preserve_the_invariants(batches in prop::collection::vec(batch(), 1..40)) {
         let mut image = MetadataImage::default();
         let mut answered: BTreeMap<u64, (LogIndex, BatchOutcome)> = BTreeMap::new();
         for (batch, index) in std::iter::once(prelude()).chain(batches).zip(1..) {
@@ -189,7 +189,7 @@ proptest! {
             let step = image.apply(index, term, &batch).unwrap();
             check_partitions(&image, &step.image);
             prop_assert_eq!(&step.delta, &Delta::between(&image, &step.image));
-            // META-1: what a snapshot gives back goes the same way.
+            // META-1: an image restored from a snapshot behaves identically.
             let restored = MetadataImage::decode_snapshot(&image.encode_snapshot()).unwrap();
             let same = restored.apply(index, term, &batch).unwrap();
             prop_assert_eq!(same.image.encode_snapshot(), step.image.encode_snapshot());
@@ -198,7 +198,7 @@ proptest! {
                 BatchOutcome::Applied(outputs) if step.first_index == index => {
                     prop_assert_eq!(outputs.len(), batch.commands.len());
                 }
-                // Another batch under the id of one that was applied is taken for that one.
+                // A batch that reuses an applied request id is treated as a duplicate.
                 BatchOutcome::Applied(_) => prop_assert!(step.delta.is_empty()),
                 BatchOutcome::Refused { .. } => {
                     prop_assert!(step.delta.is_empty());
@@ -212,14 +212,14 @@ proptest! {
                 let (first, outcome) = answered.entry(id.sequence).or_insert(now.clone());
                 prop_assert_eq!(*first, now.0, "a request takes effect once");
                 let applied = |outcome: &BatchOutcome| matches!(outcome, BatchOutcome::Applied(_));
-                prop_assert_eq!(applied(outcome), applied(&now.1), "what was refused stays refused");
+                prop_assert_eq!(applied(outcome), applied(&now.1), "a rejected request stays rejected");
             }
             image = step.image;
         }
     }
 
     #[test]
-    fn arbitrary_bytes_are_no_reason_to_panic(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
+    fn arbitrary_bytes_never_panic(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
         drop(CommandBatch::decode_entry(LogIndex(1), &bytes));
         drop(MetadataImage::decode_snapshot(&bytes));
     }

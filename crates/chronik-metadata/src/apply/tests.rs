@@ -1,4 +1,4 @@
-//! What each command does, and what it refuses.
+//! Tests for the effects and rejections of each command.
 
 use chronik_types::{DiskId, LeaderEpoch, NodeId, PartitionEpoch, PartitionIndex};
 
@@ -39,7 +39,7 @@ fn create(name: &str, id: TopicId) -> Command {
     CreateTopic::new(name, id, 9, 3).into()
 }
 
-/// Applies a batch at the next index; checks that the delta is the difference, and that a snapshot keeps it all.
+/// Applies a batch at the next index, and checks its delta and the snapshot round trip.
 fn step(image: &MetadataImage, commands: Vec<Command>) -> Application {
     apply_batch(image, &CommandBatch::new(commands))
 }
@@ -63,7 +63,7 @@ fn accept(image: &MetadataImage, commands: Vec<Command>) -> MetadataImage {
     application.image
 }
 
-/// Applies a command that must be refused, and gives the reason.
+/// Applies a command that must be rejected, and returns the error.
 fn refuse(image: &MetadataImage, command: impl Into<Command>) -> CommandError {
     // A harmless command before it shows that the whole batch is undone.
     let harmless = SetConfig::new(&ConfigResource::BrokerDefault, "seen", Some("1".to_owned()));
@@ -76,7 +76,9 @@ fn refuse(image: &MetadataImage, command: impl Into<Command>) -> CommandError {
             assert!(!error.error_code().is_none());
             error
         }
-        other @ (BatchOutcome::Applied(_) | BatchOutcome::Refused { .. }) => panic!("not refused: {other:?}"),
+        other @ (BatchOutcome::Applied(_) | BatchOutcome::Refused { .. }) => {
+            panic!("not rejected: {other:?}")
+        }
     }
 }
 
@@ -97,7 +99,7 @@ fn orders() -> MetadataImage {
     accept(&brokers(), commands)
 }
 
-/// An image with something of everything.
+/// An image with data in many sections.
 pub(crate) fn busy_image() -> MetadataImage {
     let mut topic = CreateTopic::new("busy", TopicId(9), 1, 1);
     topic.configs.insert("retention.ms".to_owned(), "5".to_owned());
@@ -134,7 +136,7 @@ fn a_topic_is_created_with_its_partitions_in_one_batch() {
     assert!(delta.partitions_changed.iter().all(|change| change.old.is_none() && &*change.topic == "orders"));
 }
 
-/// Each step above compares the counts with those of the restored snapshot too.
+/// Every step also compares the counts with those of the restored snapshot.
 #[test]
 fn preferred_leaders_are_counted_as_topics_come_and_go() {
     let counts =
@@ -142,7 +144,7 @@ fn preferred_leaders_are_counted_as_topics_come_and_go() {
     let image = orders();
     assert_eq!(counts(&image), [1, 1, 0, 0]);
     let moved = accept(&image, vec![lead(0, Some(3)).into(), assign(2, &[1])]);
-    assert_eq!(counts(&moved), [2, 1, 0, 0], "who leads now does not matter");
+    assert_eq!(counts(&moved), [2, 1, 0, 0], "the current leader does not matter");
     refuse(&moved, assign(3, &[1, 1]));
     let gone = accept(&moved, vec![assign(3, &[3]), DeleteTopic::new(ORDERS).into()]);
     assert_eq!(counts(&gone), [0; 4]);
@@ -195,7 +197,7 @@ fn leaders_come_from_the_in_sync_replicas() {
 }
 
 #[test]
-fn the_isr_is_compared_and_set() {
+fn an_isr_update_is_a_compare_and_set() {
     let image = orders();
     for epoch in [0, 1, 3] {
         let error = refuse(&image, isr(0, &[1], Some(epoch)));
@@ -218,7 +220,7 @@ fn the_isr_is_compared_and_set() {
 }
 
 #[test]
-fn topics_keep_their_names_and_ids_apart() {
+fn topic_names_and_ids_are_unique() {
     let image = orders();
     assert!(matches!(refuse(&image, create("orders", TopicId(1))), CommandError::TopicExists { .. }));
     assert!(matches!(refuse(&image, create("other", ORDERS)), CommandError::TopicIdExists { .. }));
@@ -285,7 +287,7 @@ fn configs_are_set_and_removed() {
     assert_eq!(set.image.config(&resource, "a"), Some("1"));
     let removed = accept(&set.image, vec![SetConfig::new(&resource, "a", None).into()]);
     assert_eq!(removed.configs(&resource), None);
-    // A change may depend on what is there.
+    // A change can be conditional on the current value.
     let one = "1".to_owned();
     let change = SetConfig::new(&resource, "a", Some("2".to_owned()));
     let onto_one = change.clone().expecting(Some(&one));
@@ -309,7 +311,7 @@ fn configs_are_set_and_removed() {
 }
 
 #[test]
-fn producer_ids_are_given_once() {
+fn producer_id_blocks_never_overlap() {
     let image = brokers();
     let block = |count| AllocateProducerIds::new(NodeId(1), BrokerEpoch(1), count);
     let two = step(&image, vec![block(1000).into(), block(500).into()]);
@@ -325,7 +327,7 @@ fn producer_ids_are_given_once() {
 }
 
 #[test]
-fn the_cluster_is_named_once() {
+fn the_cluster_id_is_set_once() {
     let image = accept(&MetadataImage::default(), vec![SetClusterId::new("one").into()]);
     assert_eq!(image.cluster_id(), Some("one"));
     accept(&image, vec![SetClusterId::new("one").into()]);
@@ -347,7 +349,7 @@ fn a_request_sent_twice_is_applied_once() {
     assert!(second.delta.is_empty());
     assert_eq!(second.image.next_producer_id(), ProducerId(10));
 
-    // A refused request stays refused, even where it could take effect later.
+    // A rejected request stays rejected, even if it could succeed later.
     let again = RequestId { sequence: 10, ..request_id };
     let refused = CommandBatch::new(vec![SetClusterId::new("y").into()]).with_request_id(again);
     let first = apply_batch(&second.image, &refused);
@@ -363,7 +365,7 @@ fn a_request_sent_twice_is_applied_once() {
 }
 
 #[test]
-fn requests_are_remembered_while_they_may_come_again() {
+fn outcomes_are_kept_while_their_requests_may_be_retried() {
     let mut image = MetadataImage::default();
     let mut send = |incarnation, sequence, answered_below| {
         let id = RequestId { node_id: 1, incarnation, sequence };
@@ -384,15 +386,15 @@ fn requests_are_remembered_while_they_may_come_again() {
     assert_eq!(send(5, 1, 0), (0, done.clone(), 1));
     assert_eq!(send(5, 2, 0), (0, done.clone(), 2));
     assert_eq!(send(5, 3, 2), (0, done.clone(), 2));
-    assert_eq!(send(5, 2, 2), (2, done.clone(), 2), "it is still waited for");
-    assert_eq!(send(5, 1, 0), (0, expired.clone(), 2), "its sender has given it up");
-    // Even a process that never says so is not remembered without end.
+    assert_eq!(send(5, 2, 2), (2, done.clone(), 2), "its sender still waits for it");
+    assert_eq!(send(5, 1, 0), (0, expired.clone(), 2), "its sender has stopped waiting");
+    // The outcomes are bounded even if the sender never advances its completed sequence number.
     for sequence in 4..4 + REQUESTS_OUTSTANDING_MAX {
         send(5, sequence, 2);
     }
     assert_eq!(send(5, 2, 2).1, expired);
     assert_eq!(send(5, 5, 2), (REQUESTS_OUTSTANDING_MAX, done.clone(), 4096));
-    // Other processes of the node are others, until too many have come after.
+    // Each process of the node has its own session, until too many newer ones evict it.
     for (incarnation, count) in [(6, 4097), (7, 4098), (8, 4099)] {
         assert_eq!(send(incarnation, 5, 0), (0, done.clone(), count));
     }
@@ -402,7 +404,7 @@ fn requests_are_remembered_while_they_may_come_again() {
 }
 
 #[test]
-fn what_a_newer_node_wrote_is_refused_by_name() {
+fn a_newer_format_or_unknown_command_is_an_error_that_identifies_it() {
     let image = MetadataImage::default();
     let mut batch = CommandBatch::new(Vec::new());
     batch.format_version = FORMAT_VERSION_MAX + 1;
@@ -443,7 +445,7 @@ fn ten_thousand_partitions_are_one_batch() {
 }
 
 #[test]
-fn kip_841_a_broker_that_is_about_to_stop_enters_no_isr_until_it_registers_anew() {
+fn kip_841_a_broker_in_controlled_shutdown_joins_no_isr_until_it_registers_again() {
     let image = orders();
     let epoch = image.broker(NodeId(3)).unwrap().epoch;
     let begin = BeginControlledShutdown::new(NodeId(3), epoch);
@@ -460,7 +462,7 @@ fn kip_841_a_broker_that_is_about_to_stop_enters_no_isr_until_it_registers_anew(
     accept(&image, vec![back.into()]);
 }
 
-/// Registers broker `id` anew, with logs that were last written under `previous`.
+/// Registers broker `id` again, with logs that were last written in broker epoch `previous`.
 fn register_again(id: i32, incarnation: u128, previous: i64) -> Command {
     register_after(id, incarnation, previous, &[])
 }
@@ -483,7 +485,7 @@ fn isr_of(image: &MetadataImage, index: i32) -> Vec<i32> {
 }
 
 #[test]
-fn kip_966_the_elr_is_told_with_the_isr_and_leads_like_it() {
+fn kip_966_the_elr_is_set_with_the_isr_and_its_members_can_be_elected() {
     let image = orders();
     let image = accept(&image, vec![isr(0, &[1], None).with_elr(&nodes(&[2])).into()]);
     assert_eq!((isr_of(&image, 0), elr_of(&image, 0)), (vec![1], vec![2]));
@@ -500,7 +502,7 @@ fn kip_966_the_elr_is_told_with_the_isr_and_leads_like_it() {
     assert_eq!((isr_of(&elected, 0), elr_of(&elected, 0)), (vec![2], vec![1]), "both have everything");
     let unclean = SetPartitionLeader { unclean: true, ..lead(0, Some(3)) };
     let lost = accept(&image, vec![unclean.into()]);
-    assert_eq!((isr_of(&lost, 0), elr_of(&lost, 0)), (vec![3], vec![]), "nobody is known to have more");
+    assert_eq!((isr_of(&lost, 0), elr_of(&lost, 0)), (vec![3], vec![]), "an unclean election clears the ELR");
     let before = partition(&image, 0).partition_epoch;
     let whole = accept(&image, vec![isr(0, &[1], None).into()]);
     assert!(elr_of(&whole, 0).is_empty());
@@ -521,26 +523,26 @@ fn kip_966_a_broker_that_may_have_lost_records_leaves_every_isr_and_elr() {
         assert_eq!(partition(&image, 0).leader, None);
         assert_eq!(partition(&image, 0).leader_epoch, LeaderEpoch(1));
         assert_eq!(partition(&image, 1).leader, Some(NodeId(2)));
-        // The process that has told it once may tell it again.
+        // Repeating the registration changes nothing.
         let again = accept(&image, vec![register_again(1, 50, previous)]);
         assert_eq!(partition(&again, 0), partition(&image, 0));
     }
 }
 
-/// A registration can be committed long after the process that asked for it has ended.
+/// A registration can be committed long after the process that proposed it has exited.
 #[test]
-fn kip_966_a_process_that_was_registered_after_its_end_has_lost_nothing() {
+fn kip_966_a_process_registered_after_its_exit_has_lost_no_records() {
     let image = orders();
     let epoch = image.broker(NodeId(1)).unwrap().epoch.get();
     let image = accept(&image, vec![register_again(1, 50, epoch)]);
     let next = |between: &[u128]| accept(&image, vec![register_after(1, 52, epoch, between)]);
     assert_eq!(isr_of(&next(&[50, 51]), 0), vec![1, 2, 3], "process 51 was never registered");
-    assert_eq!(isr_of(&next(&[51]), 0), vec![2, 3], "nobody knows what process 50 has written");
+    assert_eq!(isr_of(&next(&[51]), 0), vec![2, 3], "the writes of process 50 are unaccounted for");
     assert_eq!(isr_of(&next(&[]), 0), vec![2, 3]);
 }
 
 #[test]
-fn kip_966_the_last_in_sync_that_may_have_lost_records_gives_way_to_the_elr() {
+fn kip_966_the_elr_replaces_a_last_isr_member_that_may_have_lost_records() {
     let image = orders();
     let image = accept(&image, vec![isr(0, &[1], None).with_elr(&nodes(&[3])).into()]);
     let given = accept(&image, vec![register_again(1, 50, -1)]);
@@ -548,13 +550,13 @@ fn kip_966_the_last_in_sync_that_may_have_lost_records_gives_way_to_the_elr() {
     assert_eq!(partition(&given, 0).leader, None);
     let alone = accept(&image, vec![isr(0, &[1], None).into()]);
     let kept = accept(&alone, vec![register_again(1, 50, -1)]);
-    assert_eq!(isr_of(&kept, 0), [1], "there is nobody better");
-    assert_eq!(partition(&kept, 0).leader, None, "what it writes from now on is another epoch's");
+    assert_eq!(isr_of(&kept, 0), [1], "no candidate is better");
+    assert_eq!(partition(&kept, 0).leader, None, "its next writes need a new leader epoch");
 }
 
-/// Broker 1 was the only one in sync for a moment, and got another disk. The others still have nearly everything.
+/// Broker 1 was briefly the only ISR member, and its disk was replaced. The other replicas have most records.
 #[test]
-fn kip_966_the_last_in_sync_that_has_nothing_any_more_is_not_counted_on() {
+fn kip_966_a_last_isr_member_with_an_empty_disk_leaves_the_isr() {
     let image = orders();
     let alone = accept(&image, vec![isr(0, &[1], None).into()]);
     let Some(CommandKind::RegisterBroker(mut command)) = register_again(1, 50, -1).kind else {
@@ -576,9 +578,9 @@ fn kip_966_the_last_in_sync_that_has_nothing_any_more_is_not_counted_on() {
     assert!(partition(&image, 0).is_recovering);
 }
 
-/// Replication point 10.
+/// An unclean election puts the partition into leader recovery.
 #[test]
-fn kip_704_an_unclean_election_begins_a_recovery_which_the_leader_ends() {
+fn kip_704_an_unclean_election_starts_a_recovery_that_the_leader_completes() {
     let image = orders();
     let unclean = SetPartitionLeader { unclean: true, ..lead(0, Some(3)) };
     let in_sync = accept(&image, vec![unclean.clone().into()]);
@@ -587,7 +589,7 @@ fn kip_704_an_unclean_election_begins_a_recovery_which_the_leader_ends() {
     let image = accept(&image, vec![unclean.into()]);
     assert!(partition(&image, 0).is_recovering);
     assert!(matches!(refuse(&image, isr(0, &[3, 1], None)), CommandError::InvalidIsr { .. }));
-    // Leaders come and go, and the next one knows that nobody has said so yet.
+    // The recovery state survives leader changes.
     let image = accept(&image, vec![lead(0, None).into()]);
     let image = accept(&image, vec![lead(0, Some(3)).into()]);
     assert!(partition(&image, 0).is_recovering);
@@ -598,15 +600,15 @@ fn kip_704_an_unclean_election_begins_a_recovery_which_the_leader_ends() {
     assert!(!partition(&image, 0).is_recovering);
     assert_eq!(partition(&image, 0).partition_epoch.get(), before.get() + 1, "META-2");
     accept(&image, vec![isr(0, &[3, 1], None).into()]);
-    // The last known leader has lost its unsynced records, and there is nobody better.
+    // The last known leader has lost its unsynced records, and no candidate is better.
     let image = accept(&image, vec![register_again(3, 50, -1)]);
     let lost = partition(&image, 0);
     assert_eq!((isr_of(&image, 0), lost.leader, lost.is_recovering), (vec![3], None, true));
 }
 
-/// Replication points 4 and 5: what was decided on an older state of affairs has no effect, whenever it arrives.
+/// An ISR update is a compare-and-set on the epochs, so one that was planned on stale state has no effect.
 #[test]
-fn kip_497_late_changes_of_the_isr_are_refused() {
+fn kip_497_stale_isr_updates_are_rejected() {
     let image = orders();
     let state = partition(&image, 0);
     let of_epoch =
@@ -618,20 +620,20 @@ fn kip_497_late_changes_of_the_isr_are_refused() {
     let for_any = UpdateIsr { partition_epoch: None, ..late.clone() };
     assert!(matches!(refuse(&moved, for_any), CommandError::StaleLeaderEpoch { .. }));
     let once = accept(&image, vec![late.clone().into()]);
-    assert!(
-        matches!(refuse(&once, late), CommandError::StalePartitionEpoch { .. }),
-        "a copy that came later"
-    );
+    assert!(matches!(refuse(&once, late), CommandError::StalePartitionEpoch { .. }), "a delayed duplicate");
 }
 
-/// Replication point 5: what was heard of an earlier life of a broker says nothing about the present one.
+/// Observations about an earlier incarnation of a broker do not apply to the current one.
 #[test]
-fn kip_903_late_words_about_an_earlier_life_of_a_broker_are_refused() {
+fn kip_903_commands_for_an_earlier_broker_epoch_are_rejected() {
     let image = orders();
     let earlier = image.broker(NodeId(3)).unwrap().epoch;
     let image = accept(&image, vec![register(3, 88)]);
     let epoch = image.broker(NodeId(3)).unwrap().epoch;
-    assert!(earlier < epoch && image.broker(NodeId(3)).unwrap().fenced, "it is fenced until it is heard of");
+    assert!(
+        earlier < epoch && image.broker(NodeId(3)).unwrap().fenced,
+        "it is fenced until its first heartbeat"
+    );
     let unfence = UnfenceBroker::new(NodeId(3), Some(earlier));
     assert!(matches!(refuse(&image, unfence), CommandError::StaleBrokerEpoch { .. }));
     let image = accept(&image, vec![UnfenceBroker::new(NodeId(3), Some(epoch)).into()]);
@@ -646,7 +648,7 @@ fn kip_903_late_words_about_an_earlier_life_of_a_broker_are_refused() {
     );
 }
 
-/// Partition 0 of `orders` is to be held by `replicas`, on its way from `moving.0` to `moving.1`.
+/// Sets the replicas of partition 0 of `orders`, optionally with a reassignment's original and target replicas.
 fn hold(epoch: i32, replicas: &[i32], moving: Option<(&[i32], &[i32])>) -> SetReplicas {
     let moving = moving
         .map(|(origin, target)| (nodes(origin).into(), nodes(target).into()))
@@ -659,7 +661,7 @@ fn with_fourth_broker() -> MetadataImage {
 }
 
 #[test]
-fn a_partition_moves_and_keeps_its_leader_and_its_epoch() {
+fn a_reassignment_keeps_the_leader_and_its_epoch_until_completion() {
     let image = with_fourth_broker();
     let moved = accept(&image, vec![hold(2, &[4, 2, 3, 1], Some((&[1, 2, 3], &[4, 2, 3]))).into()]);
     let moving = partition(&moved, 0);
@@ -674,12 +676,12 @@ fn a_partition_moves_and_keeps_its_leader_and_its_epoch() {
     assert_eq!(
         (1..=4).map(|id| moved.preferred_count(NodeId(id))).collect::<Vec<_>>(),
         [0, 1, 0, 1],
-        "who is to hold it first is its preferred leader from now on"
+        "the first target replica is now the preferred leader"
     );
 
     let caught_up = accept(&moved, vec![isr(0, &[4, 2, 3, 1], Some(3)).into()]);
     assert!(!partition(&caught_up, 0).is_copying(NodeId(4)));
-    // The leader leaves: another one first, then the ISR, then the replicas, all in one entry.
+    // To remove the leader, one entry changes the leader, then the ISR, then the replicas.
     let mut leader = lead(0, Some(4));
     leader.partition_epoch = Some(4);
     let finish = vec![leader.into(), isr(0, &[4, 2, 3], Some(5)).into(), hold(6, &[4, 2, 3], None).into()];
@@ -694,7 +696,7 @@ fn a_partition_moves_and_keeps_its_leader_and_its_epoch() {
 }
 
 #[test]
-fn move_1_and_2_replicas_that_count_stay_and_the_way_back_is_open() {
+fn move_1_and_2_the_replicas_must_include_the_isr_origin_and_target() {
     let image = with_fourth_broker();
     let invalid = |command| matches!(refuse(&image, command), CommandError::InvalidReplicas { .. });
     assert!(matches!(
@@ -712,21 +714,21 @@ fn move_1_and_2_replicas_that_count_stay_and_the_way_back_is_open() {
         invalid(hold(2, &[1, 2, 3], Some((&[1, 2, 3], &[4, 2, 3])))),
         "the target is not among the replicas"
     );
-    assert!(invalid(hold(2, &[1, 2, 3, 4], Some((&[], &[4, 2, 3])))), "nobody knows the way back");
+    assert!(invalid(hold(2, &[1, 2, 3, 4], Some((&[], &[4, 2, 3])))), "the origin is missing");
     let same = step(&image, vec![hold(2, &[1, 2, 3], None).into()]);
-    assert!(same.delta.is_empty(), "what changes nothing counts for nothing");
+    assert!(same.delta.is_empty(), "a no-op bumps no epoch");
 }
 
-/// Node 3 is dropped in leader epoch 0, and gets the partition again: a late fetch of its old log would count for the new one.
+/// Node 3 is removed in leader epoch 0 and added again. A delayed fetch for its old log must not count for the new one.
 #[test]
-fn move_3_a_node_that_comes_back_in_the_same_epoch_begins_another() {
+fn move_3_re_adding_a_replica_in_the_same_leader_epoch_bumps_the_epoch() {
     let image = accept(&orders(), vec![isr(0, &[1, 2], Some(2)).into(), hold(3, &[1, 2], None).into()]);
     assert_eq!(*partition(&image, 0).dropped, nodes(&[3]));
     let back = accept(&image, vec![hold(4, &[1, 2, 3], None).into()]);
     let state = partition(&back, 0);
     assert_eq!((state.leader, state.leader_epoch, state.dropped.len()), (Some(NodeId(1)), LeaderEpoch(1), 0));
     let elected = accept(&image, vec![lead(0, Some(2)).into(), hold(5, &[1, 2, 3], None).into()]);
-    assert_eq!(partition(&elected, 0).leader_epoch, LeaderEpoch(1), "the election has begun one");
+    assert_eq!(partition(&elected, 0).leader_epoch, LeaderEpoch(1), "the election already bumped it");
 }
 
 fn member(id: i32, disk_id: u128) -> MemberImage {
@@ -739,18 +741,18 @@ fn admit(id: i32, disk_id: u128) -> AdmitNode {
 }
 
 #[test]
-fn nodes_join_move_and_come_back_with_another_disk() {
+fn members_are_admitted_change_address_and_replace_disks() {
     let unknown = DiskId::UNKNOWN.0;
     let image = accept(&orders(), (1..=3).map(|id| admit(id, unknown).into()).collect());
     assert_eq!(image.members().len(), 3);
-    // Each says later which disk it has, and says it again where it moves.
+    // Each node later reports its disk id, and reports it again if its address changes.
     let image = accept(&image, vec![admit(1, 11).into(), admit(2, 12).into()]);
     let moved = MemberImage { host: "elsewhere".to_owned(), ..member(1, 11) };
     let application = step(&image, vec![AdmitNode::new(&moved).into()]);
     assert_eq!(application.delta.members_changed, [NodeId(1)]);
     let image = application.image;
     assert_eq!(**image.member(NodeId(1)).unwrap(), moved);
-    // Of two that come under one id one is in. The other has to know whom it follows.
+    // Only one disk is admitted per node id. A replacement must name the disk that it replaces.
     let taken = CommandError::OtherDisk { node: NodeId(2), disk_id: DiskId(12) };
     assert_eq!(refuse(&image, admit(2, 22)), taken);
     let image = accept(&image, vec![admit(2, 22).replacing(DiskId(12)).into()]);
@@ -775,7 +777,7 @@ fn nodes_join_move_and_come_back_with_another_disk() {
 }
 
 #[test]
-fn a_removed_node_leaves_nothing_but_the_name_of_its_disk() {
+fn a_removed_node_leaves_only_its_disk_id() {
     let mut commands: Vec<Command> =
         (1..=4).map(|id| admit(id, 10 + u128::from(id.unsigned_abs())).into()).collect();
     commands.push(register(4, 4));
@@ -784,13 +786,13 @@ fn a_removed_node_leaves_nothing_but_the_name_of_its_disk() {
     let all = ConfigResource::BrokerDefault;
     commands.push(SetConfig::new(&all, NODES_LEAVING_CONFIG, Some("9, 4,3,x".to_owned())).into());
     let image = accept(&orders(), commands);
-    assert_eq!(image.leaving(), [3, 4].map(NodeId).into(), "whoever is no member cannot leave");
+    assert_eq!(image.leaving(), [3, 4].map(NodeId).into(), "only members can be leaving");
 
     let forget = |id: i32, disk_id| ForgetNode::new(NodeId(id), DiskId(disk_id));
     assert!(matches!(refuse(&image, forget(3, 13)), CommandError::HoldsPartition { .. }));
     assert!(
         matches!(refuse(&image, forget(4, 24)), CommandError::OtherDisk { .. }),
-        "it came with another one"
+        "it has a different disk"
     );
     assert_eq!(refuse(&image, forget(5, 15)), CommandError::NotMember { node: NodeId(5) });
 
@@ -799,7 +801,7 @@ fn a_removed_node_leaves_nothing_but_the_name_of_its_disk() {
     assert!(image.configs(&of_four).is_none());
     assert_eq!(image.config(&all, NODES_LEAVING_CONFIG), Some("9,3"));
     assert!(image.is_removed(DiskId(14)) && !image.is_removed(DiskId(13)));
-    // A late registration of it, and the node with its old disk, stay out. With an empty one it is new.
+    // A delayed registration and the old disk are rejected. With an empty disk, the node is new.
     assert_eq!(refuse(&image, register(4, 4)), CommandError::NotMember { node: NodeId(4) });
     assert_eq!(
         refuse(&image, admit(4, 14)),

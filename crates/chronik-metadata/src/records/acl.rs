@@ -1,4 +1,4 @@
-//! ACLs: who may do what. What they come to is the authorizer's business.
+//! ACL records. The authorizer evaluates them; this module only stores them.
 
 use chronik_security::{
     Acl, Acls, Entry, Operation, Pattern, PatternType, Permission, Principal, ResourceType,
@@ -12,7 +12,7 @@ use crate::error::CommandError;
 use crate::image::MetadataImage;
 use crate::snapshot::{SnapshotError, inconsistent};
 
-/// An ACL in the log and in snapshots, by Kafka's numbers.
+/// The encoding of an ACL in the log and in snapshots, using Kafka's numeric codes.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct AclMessage {
     /// The type of resource.
@@ -21,13 +21,13 @@ pub struct AclMessage {
     /// The type of pattern.
     #[prost(int32, tag = "2")]
     pub pattern_type: i32,
-    /// The resource's name, or what it begins with.
+    /// The resource name or prefix.
     #[prost(string, tag = "3")]
     pub name: String,
-    /// Whom it is for, such as `User:alice`.
+    /// The principal, such as `User:alice`.
     #[prost(string, tag = "4")]
     pub principal: String,
-    /// The address that they come from, or `*`.
+    /// The client address, or `*`.
     #[prost(string, tag = "5")]
     pub host: String,
     /// The operation.
@@ -52,7 +52,7 @@ impl AclMessage {
         }
     }
 
-    /// The ACL, unless it is none.
+    /// Converts the message to an ACL; `None` if it is invalid.
     fn acl(&self) -> Option<Acl> {
         let code = |number: i32| i8::try_from(number).ok();
         let pattern = Pattern {
@@ -72,7 +72,7 @@ impl AclMessage {
     }
 }
 
-/// Adds an ACL. One that is there stays as it is.
+/// Adds an ACL. Adding an existing ACL has no effect.
 #[derive(Clone, PartialEq, Message)]
 pub struct AddAcl {
     /// The ACL.
@@ -80,7 +80,7 @@ pub struct AddAcl {
     pub acl: Option<AclMessage>,
 }
 
-/// Removes an ACL. One that is not there is no error: two operators may have removed the same.
+/// Removes an ACL. A missing ACL is not an error, because two operators may remove the same one.
 #[derive(Clone, PartialEq, Message)]
 pub struct RemoveAcl {
     /// The ACL.
@@ -89,20 +89,20 @@ pub struct RemoveAcl {
 }
 
 impl AddAcl {
-    /// Adds this one.
+    /// Creates a command that adds `acl`.
     pub fn new(acl: &Acl) -> Self {
         Self { acl: Some(AclMessage::of(acl)) }
     }
 }
 
 impl RemoveAcl {
-    /// Removes this one.
+    /// Creates a command that removes `acl`.
     pub fn new(acl: &Acl) -> Self {
         Self { acl: Some(AclMessage::of(acl)) }
     }
 }
 
-/// The ACL that a command names.
+/// Validates the ACL in a command.
 fn named(acl: Option<&AclMessage>) -> Result<Acl, CommandError> {
     acl.and_then(AclMessage::acl).ok_or_else(|| CommandError::InvalidAcl { acl: format!("{acl:?}") })
 }
@@ -131,11 +131,11 @@ impl Record for RemoveAcl {
     }
 }
 
-/// What the image says of ACLs.
+/// The ACL section of the image.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct AclSection {
     acls: Acls,
-    /// The entry that has last changed one.
+    /// The index of the last entry that changed an ACL.
     changed_at: LogIndex,
 }
 
@@ -145,13 +145,13 @@ impl MetadataImage {
         &self.sections.acls.acls
     }
 
-    /// The entry that has last changed an ACL: what was decided by those of the same index still holds.
+    /// The index of the last entry that changed an ACL. Authorization decisions stay valid while it is unchanged.
     pub fn acls_changed_at(&self) -> LogIndex {
         self.sections.acls.changed_at
     }
 }
 
-/// These fields of a snapshot.
+/// This section's fields in a snapshot.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct AclsMessage {
     #[prost(message, repeated, tag = "14")]
@@ -171,7 +171,7 @@ impl Section for AclSection {
     fn from_message(message: AclsMessage) -> Result<Self, SnapshotError> {
         let mut acls = Acls::default();
         for acl in &message.acls {
-            let known = acl.acl().ok_or_else(|| inconsistent(format!("{acl:?} is no ACL")))?;
+            let known = acl.acl().ok_or_else(|| inconsistent(format!("invalid ACL: {acl:?}")))?;
             acls.insert(known);
         }
         Ok(Self { acls, changed_at: LogIndex(message.changed_at) })

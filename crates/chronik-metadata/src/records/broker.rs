@@ -1,4 +1,4 @@
-//! Brokers: registration, fencing, and their way out.
+//! Broker records: registration, fencing and controlled shutdown.
 
 use std::sync::Arc;
 
@@ -12,63 +12,64 @@ use crate::error::CommandError;
 use crate::image::MetadataImage;
 use crate::snapshot::SnapshotError;
 
-/// Where a broker listens.
+/// One listener of a broker.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct Endpoint {
     /// The listener's name, such as `PLAINTEXT`.
     #[prost(string, tag = "1")]
     pub listener: String,
-    /// The host name or address that clients are told.
+    /// The advertised host name or address.
     #[prost(string, tag = "2")]
     pub host: String,
-    /// The port that clients are told, 1 to 65535.
+    /// The advertised port, 1 to 65535.
     #[prost(uint32, tag = "3")]
     pub port: u32,
-    /// Kafka's number of the security protocol; 0 is `PLAINTEXT`.
+    /// Kafka's security protocol id; 0 is `PLAINTEXT`.
     #[prost(int32, tag = "4")]
     pub security_protocol: i32,
 }
 
-/// Adds a broker, fenced, under a new epoch: the index of the entry. A registration of the incarnation that is
-/// registered already changes nothing and gives the same epoch (KIP-631).
+/// Registers a broker as fenced, with the entry's index as its new epoch. Repeating the current registration changes
+/// nothing and returns the same epoch (KIP-631).
 #[derive(Clone, PartialEq, Message)]
 pub struct RegisterBroker {
     /// The broker's node id.
     #[prost(int32, tag = "1")]
     pub broker_id: i32,
-    /// Drawn at random when the broker's process started; the upper half.
+    /// The upper half of the incarnation, a random number chosen when the broker's process started.
     #[prost(fixed64, tag = "2")]
     pub incarnation_high: u64,
     /// The lower half.
     #[prost(fixed64, tag = "3")]
     pub incarnation_low: u64,
-    /// Where the broker listens.
+    /// The broker's listeners.
     #[prost(message, repeated, tag = "4")]
     pub endpoints: Vec<Endpoint>,
-    /// The rack that the broker stands in (KIP-36).
+    /// The broker's rack (KIP-36).
     #[prost(string, optional, tag = "5")]
     pub rack: Option<String>,
-    /// The epoch under which the broker last wrote what its log directories hold, if nothing of it can have been lost
-    /// since; −1 for none, absent where nobody looked. Where it is not the epoch of the present registration, the broker
-    /// may lack records that it has acknowledged, and leaves every ISR and ELR in which it is not the last (KIP-966).
+    /// The broker epoch under which the log directories were last written, if no data can have been lost since.
+    /// Otherwise −1, or absent if the broker did not check. If it differs from the current registration's epoch, the
+    /// broker may lack records that it acknowledged, and leaves every ISR and ELR of which it is not the last member
+    /// (KIP-966).
     #[prost(int64, optional, tag = "6")]
     pub previous_broker_epoch: Option<i64>,
-    /// The processes that have begun since with these log directories and ended without hearing of a registration of
-    /// theirs. Where one was registered all the same, what it wrote is there too.
+    /// The incarnations that have used these log directories since, and exited without seeing their registration. If
+    /// one of them was registered anyway, its writes are intact too.
     #[prost(message, repeated, tag = "7")]
     pub previous_incarnations: Vec<Incarnation>,
-    /// Whether its log directories hold no log at all, as with another disk. Whatever it has held is gone.
+    /// Whether the log directories contain no logs at all, as after a disk replacement.
     #[prost(bool, tag = "8")]
     pub has_nothing: bool,
-    /// The last registration that its log directories know of, whatever they have lost since; absent where they know of none.
+    /// The last broker epoch recorded in the log directories, even if data was lost since; absent if there is none.
     #[prost(int64, optional, tag = "9")]
     pub disk_epoch: Option<i64>,
 }
 
-/// A process of a broker.
+/// Identifies one run of a broker's process.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Incarnation {
-    /// The upper half of the number that it drew at random.
+    /// The upper half of the random id.
     #[prost(fixed64, tag = "1")]
     pub high: u64,
     /// The lower half.
@@ -84,7 +85,7 @@ impl From<u128> for Incarnation {
 }
 
 impl RegisterBroker {
-    /// A registration of this incarnation of a broker, without a rack.
+    /// Creates a registration for this incarnation, without a rack.
     pub fn new(broker_id: NodeId, incarnation: u128, endpoints: Vec<Endpoint>) -> Self {
         let (incarnation_high, incarnation_low) = split(incarnation);
         Self {
@@ -112,10 +113,10 @@ impl Record for RegisterBroker {
         let invalid =
             |reason: &str| CommandError::InvalidRegistration { node: id, reason: reason.to_owned() };
         if self.broker_id < 0 {
-            return Err(invalid("a node id is not negative"));
+            return Err(invalid("the node id is negative"));
         }
         if self.endpoints.is_empty() {
-            return Err(invalid("it listens nowhere"));
+            return Err(invalid("it has no endpoints"));
         }
         for endpoint in &self.endpoints {
             if endpoint.host.is_empty() {
@@ -137,13 +138,13 @@ impl Record for RegisterBroker {
             return Ok(CommandOutput::BrokerRegistered { epoch: known.epoch });
         }
         let of_disk = self.disk_epoch.or(self.previous_broker_epoch).filter(|epoch| 0 <= *epoch);
-        // A disk that was there before another one came without anything.
+        // Whether this disk predates the broker's last registration with an empty disk.
         let is_older = |emptied: &BrokerEpoch| of_disk.is_some_and(|epoch| epoch < emptied.get());
         if let (Some(known), Some(previous)) = (draft.next.broker(id), self.previous_broker_epoch)
             && known.epoch.get() != previous
             && !self.previous_incarnations.contains(&known.incarnation.into())
         {
-            // What the other disk alone had in sync is not on this one either.
+            // An older disk also lacks the partitions for which its replacement was the last ISR member.
             let lacks_all = self.has_nothing || known.emptied_at.as_ref().is_some_and(is_older);
             let known_epoch = known.epoch;
             draft.lose_records_of(id, Some(known_epoch).filter(|_| lacks_all))?;
@@ -152,9 +153,9 @@ impl Record for RegisterBroker {
             }
         }
         let epoch = BrokerEpoch(i64::try_from(draft.next.applied_index.get()).unwrap_or(i64::MAX));
-        // A process that comes after one with an empty disk has no more than that one had, unless it has an older disk.
+        // A broker still counts as emptied after a restart, unless it returns with an older disk.
         let emptied_at = match draft.next.broker(id) {
-            // Nobody has anything at first.
+            // An empty disk is normal at the first registration.
             None => None,
             Some(_) if self.has_nothing => Some(epoch),
             Some(known) => known.emptied_at.filter(|emptied| !is_older(emptied)),
@@ -175,19 +176,19 @@ impl Record for RegisterBroker {
     }
 }
 
-/// Takes a broker out of service. Leaders that it had are moved by further commands of the same batch.
+/// Fences a broker. Later commands in the same batch move its leaderships.
 #[derive(Clone, PartialEq, Message)]
 pub struct FenceBroker {
     /// The broker's node id.
     #[prost(int32, tag = "1")]
     pub broker_id: i32,
-    /// Only under this epoch; absent for whichever it has.
+    /// The expected broker epoch; absent for any.
     #[prost(int64, optional, tag = "2")]
     pub broker_epoch: Option<i64>,
 }
 
 impl FenceBroker {
-    /// Fences the broker under this epoch only, or under any.
+    /// Creates a command that fences the broker, optionally only in the given epoch.
     pub fn new(broker_id: NodeId, broker_epoch: Option<BrokerEpoch>) -> Self {
         Self { broker_id: broker_id.get(), broker_epoch: broker_epoch.map(BrokerEpoch::get) }
     }
@@ -199,19 +200,19 @@ impl Record for FenceBroker {
     }
 }
 
-/// Puts a broker into service.
+/// Unfences a broker.
 #[derive(Clone, PartialEq, Message)]
 pub struct UnfenceBroker {
     /// The broker's node id.
     #[prost(int32, tag = "1")]
     pub broker_id: i32,
-    /// Only under this epoch; absent for whichever it has.
+    /// The expected broker epoch; absent for any.
     #[prost(int64, optional, tag = "2")]
     pub broker_epoch: Option<i64>,
 }
 
 impl UnfenceBroker {
-    /// Unfences the broker under this epoch only, or under any.
+    /// Creates a command that unfences the broker, optionally only in the given epoch.
     pub fn new(broker_id: NodeId, broker_epoch: Option<BrokerEpoch>) -> Self {
         Self { broker_id: broker_id.get(), broker_epoch: broker_epoch.map(BrokerEpoch::get) }
     }
@@ -223,21 +224,21 @@ impl Record for UnfenceBroker {
     }
 }
 
-/// Says that a broker is about to stop (KIP-841). Until it registers anew it neither enters an ISR nor is elected, and
-/// gets no new replicas; what it leads is moved by further commands of the same batch. It stays in service for what
-/// nobody else can lead, until it is fenced.
+/// Starts a broker's controlled shutdown (KIP-841). Until it registers again, it cannot join an ISR, be elected or
+/// receive new replicas. Later commands in the same batch move its leaderships. Until it is fenced, it keeps leading
+/// the partitions that have no other candidate.
 #[derive(Clone, PartialEq, Message)]
 pub struct BeginControlledShutdown {
     /// The broker's node id.
     #[prost(int32, tag = "1")]
     pub broker_id: i32,
-    /// Only under this epoch: whoever registers anew meanwhile is another process.
+    /// The expected broker epoch. A later registration belongs to a different process.
     #[prost(int64, tag = "2")]
     pub broker_epoch: i64,
 }
 
 impl BeginControlledShutdown {
-    /// This registration of the broker is about to stop.
+    /// Creates a command that starts the controlled shutdown of this registration.
     pub fn new(broker_id: NodeId, broker_epoch: BrokerEpoch) -> Self {
         Self { broker_id: broker_id.get(), broker_epoch: broker_epoch.get() }
     }
@@ -271,13 +272,13 @@ impl Draft<'_> {
         Ok(CommandOutput::Done)
     }
 
-    /// Ends a broker's registration, where it has one.
+    /// Removes a broker's registration, if any.
     pub(super) fn remove_broker(&mut self, node: NodeId) {
         self.next.sections.brokers.by_id.remove_mut(&node);
         self.touched.brokers.insert(node);
     }
 
-    /// A registered broker, if its epoch is the one meant.
+    /// Returns a registered broker, checking its epoch if one is given.
     pub(super) fn broker(&self, node: NodeId, epoch: Option<i64>) -> Result<&Arc<BrokerImage>, CommandError> {
         let broker = self.next.broker(node).ok_or(CommandError::UnknownBroker { node })?;
         match epoch {
@@ -294,24 +295,24 @@ impl Draft<'_> {
 pub struct BrokerImage {
     /// Its node id.
     pub id: NodeId,
-    /// Its registration's epoch: the log index of the entry that registered it.
+    /// The broker epoch: the log index of its registration.
     pub epoch: BrokerEpoch,
-    /// Drawn at random when its process started.
+    /// A random number chosen when its process started.
     pub incarnation: u128,
-    /// Where it listens.
+    /// Its listeners.
     pub endpoints: Vec<Endpoint>,
-    /// The rack that it stands in.
+    /// Its rack.
     pub rack: Option<String>,
-    /// Whether it is out of service.
+    /// Whether it is fenced.
     pub fenced: bool,
-    /// Whether it is about to stop (KIP-841).
+    /// Whether it is in controlled shutdown (KIP-841).
     pub in_controlled_shutdown: bool,
-    /// The last registration with which it held no log at all, as with another disk; the first ever does not count.
+    /// The epoch of its last registration with an empty disk, not counting its first registration.
     pub emptied_at: Option<BrokerEpoch>,
 }
 
 impl BrokerImage {
-    /// Whether it may enter ISRs, be elected and get replicas: it is in service and stays there, as far as is known.
+    /// Whether it may join ISRs, be elected and receive replicas: it is unfenced and not in controlled shutdown.
     pub fn is_active(&self) -> bool {
         !self.fenced && !self.in_controlled_shutdown
     }
@@ -335,17 +336,17 @@ impl MetadataImage {
         self.sections.brokers.by_id.get(&node_id)
     }
 
-    /// All brokers, ascending.
+    /// All brokers, sorted by id.
     pub fn brokers(&self) -> impl Iterator<Item = &Arc<BrokerImage>> {
         self.sections.brokers.by_id.values()
     }
 
-    /// The brokers in service, ascending.
+    /// The unfenced brokers, sorted by id.
     pub fn live_brokers(&self) -> impl Iterator<Item = &Arc<BrokerImage>> {
         self.sections.brokers.by_id.values().filter(|broker| !broker.fenced)
     }
 
-    /// The brokers that may enter ISRs and be elected, ascending: those in service that are not about to stop.
+    /// The brokers that are unfenced and not in controlled shutdown, sorted by id.
     pub fn active_brokers(&self) -> impl Iterator<Item = &Arc<BrokerImage>> {
         self.sections.brokers.by_id.values().filter(|broker| broker.is_active())
     }
@@ -373,7 +374,7 @@ struct BrokerMessage {
     emptied_at: Option<i64>,
 }
 
-/// These fields of a snapshot.
+/// This section's fields in a snapshot.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct BrokersMessage {
     #[prost(message, repeated, tag = "6")]

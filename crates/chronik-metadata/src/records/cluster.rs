@@ -1,4 +1,4 @@
-//! The cluster as a whole: its name, and the format of its log.
+//! Cluster-wide records: the cluster id and the metadata format version.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::error::CommandError;
 use crate::image::MetadataImage;
 use crate::snapshot::SnapshotError;
 
-/// Names the cluster. A name stays: the same one again changes nothing, another is refused.
+/// Sets the cluster id, permanently. Repeating the same id has no effect, and a different id is rejected.
 #[derive(Clone, PartialEq, Message)]
 pub struct SetClusterId {
     /// The cluster id, as clients see it.
@@ -20,7 +20,7 @@ pub struct SetClusterId {
 }
 
 impl SetClusterId {
-    /// Names the cluster.
+    /// Creates a command that sets the cluster id.
     pub fn new(cluster_id: impl Into<String>) -> Self {
         Self { cluster_id: cluster_id.into() }
     }
@@ -45,7 +45,7 @@ impl Record for SetClusterId {
     }
 }
 
-/// Raises the format that batches may be written in, once every node knows it.
+/// Raises the metadata format. It is proposed once every node supports the new format.
 #[derive(Clone, PartialEq, Message)]
 pub struct SetFormatVersion {
     /// The new format.
@@ -77,7 +77,7 @@ impl Record for SetFormatVersion {
     }
 }
 
-/// What the image says of the cluster as a whole.
+/// The cluster-wide section of the image.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Cluster {
     format_version: u32,
@@ -96,7 +96,7 @@ impl MetadataImage {
         self.sections.cluster.format_version
     }
 
-    /// The cluster's name, once it has one.
+    /// The cluster id, once it is set.
     pub fn cluster_id(&self) -> Option<&str> {
         self.sections.cluster.id.as_deref()
     }
@@ -104,7 +104,7 @@ impl MetadataImage {
 
 #[cfg(test)]
 impl MetadataImage {
-    /// The same image in another format, such as one that this build does not know.
+    /// Overrides the format version, for example with one that this build does not support.
     #[must_use]
     pub(crate) fn with_format_version(mut self, format_version: u32) -> Self {
         self.sections.cluster.format_version = format_version;
@@ -112,7 +112,7 @@ impl MetadataImage {
     }
 }
 
-/// These fields of a snapshot.
+/// This section's fields in a snapshot.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct ClusterMessage {
     #[prost(uint32, tag = "3")]

@@ -1,4 +1,4 @@
-//! Configs of topics, brokers and what else has them. What a value means is not the state machine's business.
+//! Config records for topics, brokers and other resources. The state machine does not interpret the values.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -20,33 +20,33 @@ pub type ConfigMap = BTreeMap<String, String>;
 /// Sets or removes one config of one resource.
 #[derive(Clone, PartialEq, Message)]
 pub struct SetConfig {
-    /// Kafka's number of the resource's type: 2 a topic, 4 a broker, 16 client metrics, 32 a group.
+    /// Kafka's resource type id: 2 for a topic, 4 for a broker, 16 for client metrics, 32 for a group.
     #[prost(int32, tag = "1")]
     pub resource_type: i32,
-    /// The resource's name; the empty name of a broker means all brokers.
+    /// The resource's name. An empty broker name means the cluster-wide default.
     #[prost(string, tag = "2")]
     pub resource_name: String,
     /// The config's name.
     #[prost(string, tag = "3")]
     pub key: String,
-    /// Its value; absent to go back to the default.
+    /// The value; absent to restore the default.
     #[prost(string, optional, tag = "4")]
     pub value: Option<String>,
-    /// What the proposer last saw; absent where that does not matter.
+    /// The expected current value, for a compare-and-set; absent for an unconditional change.
     #[prost(message, optional, tag = "5")]
     pub expected: Option<ExpectedConfig>,
 }
 
-/// What a config must be for a change of it to be applied.
+/// The value that a config must have for a conditional change to apply.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct ExpectedConfig {
-    /// Its value; absent where it must not be set.
+    /// The value; absent if the config must be unset.
     #[prost(string, optional, tag = "1")]
     pub value: Option<String>,
 }
 
 impl SetConfig {
-    /// Sets a config, or removes it where there is no value.
+    /// Sets a config, or removes it if `value` is `None`.
     pub fn new(resource: &ConfigResource, key: impl Into<String>, value: Option<String>) -> Self {
         let (resource_type, resource_name) = resource.to_kafka();
         Self {
@@ -58,7 +58,7 @@ impl SetConfig {
         }
     }
 
-    /// The same change, only where the config is what the proposer last saw.
+    /// Makes the change conditional on the config's current value.
     #[must_use]
     pub fn expecting(mut self, value: Option<&String>) -> Self {
         self.expected = Some(ExpectedConfig { value: value.cloned() });
@@ -114,7 +114,7 @@ impl Draft<'_> {
     }
 }
 
-/// What configs belong to.
+/// A resource that has configs.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ConfigResource {
     /// A topic, by name.
@@ -135,7 +135,7 @@ impl ConfigResource {
     const CLIENT_METRICS: i8 = 16;
     const GROUP: i8 = 32;
 
-    /// Kafka's number of the type, and the name.
+    /// Returns Kafka's resource type id and the resource name.
     pub fn to_kafka(&self) -> (i8, String) {
         match self {
             Self::Topic(name) => (Self::TOPIC, name.to_string()),
@@ -146,7 +146,7 @@ impl ConfigResource {
         }
     }
 
-    /// The resource of this type and name, or `None` where Chronik keeps no configs of such a thing.
+    /// Parses a resource type and name; `None` if Chronik stores no configs for such a resource.
     pub fn from_kafka(resource_type: i8, name: &str) -> Option<Self> {
         match resource_type {
             Self::TOPIC => Some(Self::Topic(name.into())),
@@ -177,17 +177,17 @@ impl fmt::Display for ConfigResource {
 /// All configs that differ from the defaults.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Configs {
-    /// No resource is in it without a config.
+    /// Has no empty maps.
     by_resource: RedBlackTreeMapSync<ConfigResource, Arc<ConfigMap>>,
 }
 
 impl MetadataImage {
-    /// The configs of a resource that differ from the defaults, or `None` where there are none.
+    /// The configs of a resource that differ from the defaults; `None` if there are none.
     pub fn configs(&self, resource: &ConfigResource) -> Option<&Arc<ConfigMap>> {
         self.sections.configs.by_resource.get(resource)
     }
 
-    /// One config of a resource, where it differs from the default.
+    /// One config of a resource, if it is set.
     pub fn config(&self, resource: &ConfigResource, key: &str) -> Option<&str> {
         self.sections.configs.by_resource.get(resource)?.get(key).map(String::as_str)
     }
@@ -208,7 +208,7 @@ struct ConfigMessage {
     configs: ConfigMap,
 }
 
-/// These fields of a snapshot.
+/// This section's fields in a snapshot.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct ConfigsMessage {
     #[prost(message, repeated, tag = "8")]
@@ -234,7 +234,7 @@ impl Section for Configs {
                 .ok()
                 .and_then(|resource_type| ConfigResource::from_kafka(resource_type, &config.resource_name));
             let resource = resource.ok_or_else(|| {
-                inconsistent(format!("there are no configs of type {}", config.resource_type))
+                inconsistent(format!("unknown config resource type {}", config.resource_type))
             })?;
             configs.by_resource.insert_mut(resource, Arc::new(config.configs));
         }

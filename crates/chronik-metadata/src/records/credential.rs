@@ -1,4 +1,4 @@
-//! Users' credentials, and whether the cluster is secured.
+//! SCRAM credential records, and the flag that marks the cluster as secured.
 
 use std::fmt;
 use std::sync::Arc;
@@ -17,16 +17,16 @@ use crate::snapshot::{SnapshotError, inconsistent};
 #[derive(Clone, PartialEq, Message)]
 #[prost(skip_debug)]
 pub struct SetScramCredential {
-    /// The user's name, without the kind of principal.
+    /// The user name, without the principal type.
     #[prost(string, tag = "1")]
     pub user: String,
-    /// Kafka's number of the mechanism.
+    /// Kafka's SCRAM mechanism id.
     #[prost(int32, tag = "2")]
     pub mechanism: i32,
-    /// What the password was salted with.
+    /// The password's salt.
     #[prost(bytes = "vec", tag = "3")]
     pub salt: Vec<u8>,
-    /// How often it was hashed.
+    /// The hash iteration count.
     #[prost(uint32, tag = "4")]
     pub iterations: u32,
     /// The hash of the client's key.
@@ -44,7 +44,7 @@ impl fmt::Debug for SetScramCredential {
 }
 
 impl SetScramCredential {
-    /// The user has this credential from now on.
+    /// Creates a command that sets this credential.
     pub fn new(user: impl Into<String>, mechanism: ScramMechanism, credential: &ScramCredential) -> Self {
         Self {
             user: user.into(),
@@ -87,13 +87,13 @@ pub struct RemoveScramCredential {
     /// The user's name.
     #[prost(string, tag = "1")]
     pub user: String,
-    /// Kafka's number of the mechanism.
+    /// Kafka's SCRAM mechanism id.
     #[prost(int32, tag = "2")]
     pub mechanism: i32,
 }
 
 impl RemoveScramCredential {
-    /// The user has no such credential any more.
+    /// Creates a command that removes this credential.
     pub fn new(user: impl Into<String>, mechanism: ScramMechanism) -> Self {
         Self { user: user.into(), mechanism: mechanism.code().into() }
     }
@@ -111,8 +111,8 @@ impl Record for RemoveScramCredential {
     }
 }
 
-/// Notes that the cluster lets nobody in who has not proved who he is, or that it does again. A node that was started without the
-/// cluster's secret goes by it, so that a lost setting opens nothing.
+/// Records whether the cluster requires authentication. A node that starts without the cluster secret obeys this flag,
+/// so a lost setting does not open the cluster to unauthenticated clients.
 #[derive(Clone, PartialEq, Message)]
 pub struct SetSecured {
     /// Whether it is secured.
@@ -121,7 +121,7 @@ pub struct SetSecured {
 }
 
 impl SetSecured {
-    /// Whether the cluster is secured from now on.
+    /// Creates a command that sets the flag.
     pub fn new(is_secured: bool) -> Self {
         Self { is_secured }
     }
@@ -134,7 +134,7 @@ impl Record for SetSecured {
     }
 }
 
-/// What the image says of users.
+/// The credential section of the image.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Credentials {
     by_user: RedBlackTreeMapSync<(Arc<str>, ScramMechanism), Arc<ScramCredential>>,
@@ -153,13 +153,13 @@ impl MetadataImage {
         all.map(|((user, mechanism), credential)| (&**user, *mechanism, credential))
     }
 
-    /// Whether the cluster has noted that it is secured.
+    /// Whether the cluster is marked as secured.
     pub fn is_secured(&self) -> bool {
         self.sections.credentials.is_secured
     }
 }
 
-/// These fields of a snapshot.
+/// This section's fields in a snapshot.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct CredentialsMessage {
     #[prost(message, repeated, tag = "16")]
@@ -182,7 +182,7 @@ impl Section for Credentials {
         let mut credentials = Self { is_secured: message.is_secured, ..Self::default() };
         for stored in &message.credentials {
             let (key, credential) =
-                stored.parts().ok_or_else(|| inconsistent(format!("{stored:?} is no credential")))?;
+                stored.parts().ok_or_else(|| inconsistent(format!("invalid credential: {stored:?}")))?;
             credentials.by_user.insert_mut(key, Arc::new(credential));
         }
         Ok(credentials)

@@ -1,7 +1,8 @@
-//! Features of the cluster that clients go by, each with a level in force (KIP-584).
+//! Feature flags that clients use, each with a finalized level (KIP-584).
 //!
-//! A cluster has the newest level that all of its builds know, until an operator sets another one. Say that nodes of format 2 are upgraded
-//! to this build: with format 3 `transaction.version` is 2, and clients begin their next transactions so.
+//! Unless an operator sets a level, the cluster uses the highest one that all its nodes support. For example, when
+//! nodes on format 2 are upgraded and the format becomes 3, `transaction.version` becomes 2, and clients use it from
+//! their next transaction.
 
 use std::sync::Arc;
 
@@ -18,22 +19,22 @@ use crate::snapshot::{SnapshotError, inconsistent};
 /// A feature, and the levels that this build supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SupportedFeature {
-    /// Kafka's name of it.
+    /// Kafka's name for the feature.
     pub name: &'static str,
     /// The lowest level.
     pub min_level: i16,
-    /// The highest level, which a cluster has unless an operator sets another one.
+    /// The highest level, which is also the default.
     pub max_level: i16,
-    /// The first format whose builds all support that.
+    /// The first metadata format in which all builds support `max_level`.
     pub format_version: u32,
 }
 
-/// The features that there are. With `transaction.version` 2 the epoch of a producer rises with each transaction, and partitions
-/// are added to transactions by writing to them (KIP-890).
+/// The supported features. With `transaction.version` 2, the producer epoch is bumped for every transaction, and a
+/// Produce adds its partitions to the transaction implicitly (KIP-890).
 pub const SUPPORTED_FEATURES: [SupportedFeature; 1] =
     [SupportedFeature { name: "transaction.version", min_level: 0, max_level: 2, format_version: 3 }];
 
-/// Puts a level of a feature in force.
+/// Sets a feature's finalized level.
 #[derive(Clone, PartialEq, Message)]
 pub struct SetFeatureLevel {
     /// The feature's name.
@@ -45,7 +46,7 @@ pub struct SetFeatureLevel {
 }
 
 impl SetFeatureLevel {
-    /// This level of the feature is in force from now on.
+    /// Creates a command that sets this level.
     pub fn new(name: impl Into<String>, level: i16) -> Self {
         Self { name: name.into(), level: level.into() }
     }
@@ -67,35 +68,35 @@ impl Record for SetFeatureLevel {
     }
 }
 
-/// What the image says of features.
+/// The feature section of the image.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Features {
     /// The levels that operators have set.
     set: RedBlackTreeMapSync<Arc<str>, i16>,
-    /// The entry that has last changed a level.
+    /// The index of the last entry that changed a level.
     changed_at: LogIndex,
 }
 
 impl MetadataImage {
-    /// The level of a feature that is in force.
+    /// A feature's finalized level.
     pub fn feature_level(&self, feature: &SupportedFeature) -> i16 {
         let is_known = feature.format_version <= self.format_version();
         let set = self.sections.features.set.get(feature.name).copied();
         set.unwrap_or(if is_known { feature.max_level } else { feature.min_level })
     }
 
-    /// The entry that has last changed a level: of two answers the one with the higher index is the newer.
+    /// The index of the last entry that changed a level. Clients use it to tell which of two responses is newer.
     pub fn features_changed_at(&self) -> LogIndex {
         self.sections.features.changed_at
     }
 
-    /// Levels rise with the format.
+    /// Records a feature change, because raising the format can raise the default levels.
     pub(super) fn note_format_raised(&mut self) {
         self.sections.features.changed_at = self.applied_index;
     }
 }
 
-/// These fields of a snapshot.
+/// This section's fields in a snapshot.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct FeaturesMessage {
     #[prost(message, repeated, tag = "12")]
@@ -130,7 +131,7 @@ impl Section for Features {
         let mut set = RedBlackTreeMapSync::default();
         for FeatureMessage { name, level } in message.features {
             let level = i16::try_from(level)
-                .map_err(|_| inconsistent(format!("the level {level} of the feature {name}")))?;
+                .map_err(|_| inconsistent(format!("feature {name} has the invalid level {level}")))?;
             set.insert_mut(name.into(), level);
         }
         Ok(Self { set, changed_at: LogIndex(message.changed_at) })
@@ -150,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_has_the_newest_level_that_all_know_unless_another_is_set() {
+    fn the_level_defaults_to_the_highest_that_all_nodes_support() {
         let feature = &SUPPORTED_FEATURES[0];
         let level = |image: &MetadataImage| (image.feature_level(feature), image.features_changed_at().get());
         let image = MetadataImage::default();

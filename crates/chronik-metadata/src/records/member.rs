@@ -1,8 +1,8 @@
-//! Who belongs to the cluster, where each node is, and which disks were removed from it.
+//! Membership records: the cluster's nodes, their addresses, and the disks of removed nodes.
 //!
-//! A node is its id and its disk. Of a cluster of nodes 1 to 3 that 4 joins and 2 leaves, the members are 1, 3 and 4, and
-//! whoever comes with the disk that 2 had is told that it was removed. A node that runs alone has no members, and neither has
-//! a cluster below format 3, until its controller has written down all who vote.
+//! A node is identified by its id and its disk id. If node 4 joins nodes 1 to 3 and node 2 is removed, the members are
+//! 1, 3 and 4, and a node that connects with node 2's disk is told that it was removed. A standalone node has no member
+//! list. Neither does a cluster below format 3, until its controller has recorded all voters as members.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,14 +17,14 @@ use crate::error::CommandError;
 use crate::image::MetadataImage;
 use crate::snapshot::{SnapshotError, inconsistent};
 
-/// The config of all brokers that names the nodes that are to leave the cluster, such as `4,5`. Whoever sets it wishes for that, and
-/// it ends with their membership.
+/// The cluster-wide broker config that lists the nodes to decommission, such as `4,5`. Setting it requests their
+/// removal, and each id is dropped from it when that node is unregistered.
 pub const NODES_LEAVING_CONFIG: &str = "cluster.nodes.leaving";
 
-/// How many removed disks are known by name. Whoever comes with an older one is a stranger, and is not spoken with either.
+/// How many removed disk ids are remembered. A node with an older one counts as unknown, and is rejected too.
 const REMOVED_DISKS_MAX: usize = 1_000;
 
-/// Takes a node into the cluster, or notes where one is now, or that it has another disk.
+/// Admits a node to the cluster, or updates a member's address or disk.
 #[derive(Clone, PartialEq, Message)]
 pub struct AdmitNode {
     /// The node.
@@ -42,10 +42,10 @@ pub struct AdmitNode {
     /// Its Kafka port, 1 to 65535.
     #[prost(uint32, tag = "5")]
     pub kafka_port: u32,
-    /// Its port for the metadata log, 1 to 65535.
+    /// Its Raft port, 1 to 65535.
     #[prost(uint32, tag = "6")]
     pub raft_port: u32,
-    /// The upper half of the id of the disk that the node had until now, in whose place this one comes.
+    /// The upper half of the id of the disk that this one replaces.
     #[prost(fixed64, tag = "7")]
     pub replaced_disk_id_high: u64,
     /// The lower half.
@@ -54,7 +54,7 @@ pub struct AdmitNode {
 }
 
 impl AdmitNode {
-    /// The node is a member from now on, with this disk and at these addresses.
+    /// Creates a command that admits this member.
     pub fn new(member: &MemberImage) -> Self {
         let (disk_id_high, disk_id_low) = split(member.disk_id.0);
         Self {
@@ -69,7 +69,7 @@ impl AdmitNode {
         }
     }
 
-    /// The same, in place of a disk that the node had until now.
+    /// Marks the member's disk as the replacement for `disk_id`.
     #[must_use]
     pub fn replacing(mut self, disk_id: DiskId) -> Self {
         (self.replaced_disk_id_high, self.replaced_disk_id_low) = split(disk_id.0);
@@ -83,7 +83,7 @@ impl Record for AdmitNode {
         let invalid = |reason: &str| CommandError::InvalidMember { node: id, reason: reason.to_owned() };
         let port = |port: u32| u16::try_from(port).ok().filter(|port| *port != 0);
         if self.node_id < 0 {
-            return Err(invalid("a node id is not negative"));
+            return Err(invalid("the node id is negative"));
         }
         if self.host.is_empty() {
             return Err(invalid("it has no host"));
@@ -105,7 +105,7 @@ impl Record for AdmitNode {
         if disk_id != DiskId::UNKNOWN
             && let Some(other) = members.by_id.values().find(is_other)
         {
-            return Err(invalid(&format!("its disk is that of node {}", other.id)));
+            return Err(invalid(&format!("its disk belongs to node {}", other.id)));
         }
         let member = MemberImage { id, disk_id, host: self.host.clone(), kafka_port, raft_port };
         draft.next.sections.members.by_id.insert_mut(id, Arc::new(member));
@@ -114,13 +114,13 @@ impl Record for AdmitNode {
     }
 }
 
-/// Ends a node's membership, with its registration and its configs. It must not hold a partition any more.
+/// Removes a member, with its broker registration and its configs. It must have no replicas left.
 #[derive(Clone, PartialEq, Message)]
 pub struct ForgetNode {
     /// The node.
     #[prost(int32, tag = "1")]
     pub node_id: i32,
-    /// The upper half of its disk's id: one that has come back with another disk meanwhile stays.
+    /// The upper half of the expected disk id. A node that has since rejoined with another disk is not removed.
     #[prost(fixed64, tag = "2")]
     pub disk_id_high: u64,
     /// The lower half.
@@ -129,7 +129,7 @@ pub struct ForgetNode {
 }
 
 impl ForgetNode {
-    /// The node with this disk does not belong to the cluster any more.
+    /// Creates a command that removes the member with this id and disk.
     pub fn new(node_id: NodeId, disk_id: DiskId) -> Self {
         let (disk_id_high, disk_id_low) = split(disk_id.0);
         Self { node_id: node_id.get(), disk_id_high, disk_id_low }
@@ -166,7 +166,7 @@ impl Record for ForgetNode {
 }
 
 impl Draft<'_> {
-    /// Takes a node out of those that are to leave: it has left.
+    /// Drops a removed node from [`NODES_LEAVING_CONFIG`].
     fn end_wish_for(&mut self, node: NodeId) {
         let all = ConfigResource::BrokerDefault;
         let Some(configs) =
@@ -184,53 +184,52 @@ impl Draft<'_> {
     }
 }
 
-/// The node ids of a list such as `4, 5`; what is none is passed over.
+/// Parses a list of node ids such as `4, 5`, skipping invalid items.
 fn node_ids(list: &str) -> impl Iterator<Item = NodeId> {
     list.split(',').filter_map(|id| id.trim().parse().ok()).map(NodeId)
 }
 
-/// One node that belongs to the cluster.
+/// A cluster member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberImage {
     /// Its id.
     pub id: NodeId,
-    /// Its disk; [`DiskId::UNKNOWN`] until a node of an older cluster has said it.
+    /// Its disk id; [`DiskId::UNKNOWN`] until a node of an upgraded cluster has reported it.
     pub disk_id: DiskId,
     /// The host name or address at which the other nodes reach it.
     pub host: String,
     /// Its Kafka port.
     pub kafka_port: u16,
-    /// Its port for the metadata log.
+    /// Its Raft port.
     pub raft_port: u16,
 }
 
 /// A disk that was removed from the cluster with its node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RemovedDisk {
-    /// The node that had it. Its id may be another's by now.
+    /// The node that owned it. The id may have been reused since.
     pub node_id: NodeId,
     /// The disk.
     pub disk_id: DiskId,
 }
 
-/// The members, and the disks of those that were.
+/// The current members, and the disks of removed members.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Members {
     by_id: RedBlackTreeMapSync<NodeId, Arc<MemberImage>>,
-    /// The one that was removed last at the end.
+    /// In removal order, oldest first.
     removed: Arc<[RemovedDisk]>,
 }
 
 impl Members {
-    /// Whether a node may register: there are no members yet, or it is one.
+    /// Whether a node may register: it is a member, or there is no member list yet.
     pub(super) fn takes(&self, node_id: NodeId) -> bool {
         self.by_id.is_empty() || self.by_id.contains_key(&node_id)
     }
 }
 
 impl MetadataImage {
-    /// The nodes that belong to the cluster, ascending. There are none on a node that runs alone, and in a cluster below
-    /// format 3.
+    /// The cluster's members, sorted by id. Empty on a standalone node and below format 3.
     pub fn members(&self) -> impl ExactSizeIterator<Item = &Arc<MemberImage>> {
         self.sections.members.by_id.values()
     }
@@ -240,14 +239,14 @@ impl MetadataImage {
         self.sections.members.by_id.get(&node_id)
     }
 
-    /// The members that are to leave the cluster: they get no replicas and no leads any more, and are forgotten when they hold
-    /// nothing.
+    /// The members that are being decommissioned. They receive no new replicas or leaderships, and are unregistered
+    /// once they have no replicas.
     pub fn leaving(&self) -> BTreeSet<NodeId> {
         let wish = self.config(&ConfigResource::BrokerDefault, NODES_LEAVING_CONFIG).unwrap_or_default();
         node_ids(wish).filter(|node| self.member(*node).is_some()).collect()
     }
 
-    /// The disks that were removed from the cluster, the last one at the end.
+    /// The disks that were removed from the cluster, oldest first.
     pub fn removed_disks(&self) -> &[RemovedDisk] {
         &self.sections.members.removed
     }
@@ -284,7 +283,7 @@ struct RemovedDiskMessage {
     disk_id_low: u64,
 }
 
-/// These fields of a snapshot.
+/// This section's fields in a snapshot.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct MembersMessage {
     #[prost(message, repeated, tag = "10")]
@@ -317,7 +316,7 @@ impl Section for Members {
 
     fn from_message(message: MembersMessage) -> Result<Self, SnapshotError> {
         let port = |port: u32| {
-            u16::try_from(port).map_err(|_| inconsistent(format!("a member listens on port {port}")))
+            u16::try_from(port).map_err(|_| inconsistent(format!("a member has the invalid port {port}")))
         };
         let mut members = Self::default();
         for member in message.members {

@@ -1,7 +1,9 @@
-//! The kinds of metadata records, a file each: the commands, what they keep in the image, and its part of a snapshot.
+//! The metadata record types. Each file has its commands, its section of the image, and that section's snapshot
+//! encoding.
 //!
-//! A new kind is a file and its rows in the two tables below, under a new format, which [`FORMAT_VERSION_MAX`] follows.
-//! Nodes write it when all registered ones know it, so that a rolling upgrade stops none of them.
+//! To add a record type, add a file and its rows in the two tables below, under a new format; [`FORMAT_VERSION_MAX`] is
+//! derived from the table. Nodes write the record only once all registered nodes support its format, so a rolling
+//! upgrade stops no node.
 
 mod acl;
 mod broker;
@@ -39,20 +41,22 @@ use crate::error::CommandError;
 use crate::requests::Requests;
 use crate::snapshot::SnapshotError;
 
-/// What a command does to the metadata.
+/// A command's effect on the metadata.
 pub(crate) trait Record {
-    /// Changes the draft, or refuses to, and with that the whole batch. It chooses nothing and looks at no clock.
+    /// Applies the command to the draft. An error rejects the whole batch. It must make no decisions and read no clock.
     fn apply(&self, draft: &mut Draft<'_>) -> Result<CommandOutput, CommandError>;
 
-    /// The format from which on this one may be written, where `first` is that of its kind. Later ones may have taught it more.
+    /// The lowest format that can hold this command. `first` introduced its type; fields added later need a later
+    /// format.
     fn format_version(&self, first: u32) -> u32 {
         first
     }
 }
 
-/// What one kind of record keeps in the image.
+/// The part of the image that one record type owns.
 pub(crate) trait Section: Sized {
-    /// Its fields of a snapshot. Their tags are its own: a snapshot is the messages of all sections, one after the other.
+    /// The section's snapshot fields. A snapshot concatenates the messages of all sections, so their tags must not
+    /// overlap.
     type Message: Message + Default;
 
     fn to_message(&self) -> Self::Message;
@@ -62,19 +66,19 @@ pub(crate) trait Section: Sized {
 
 macro_rules! records {
     ($(format $format:literal { $($number:tt $name:ident,)* })*) => {
-        /// The newest format of batches that this build reads. What it writes follows the image: a cluster has the newest format
-        /// that all of its registered nodes know.
+        /// The newest batch format that this build reads. It writes the image's format, which is the newest one that
+        /// all registered nodes support.
         pub const FORMAT_VERSION_MAX: u32 = *[$($format),*].last().expect("there is a format");
 
         /// One command.
         #[derive(Clone, PartialEq, Message)]
         pub struct Command {
-            /// What to do; absent where a newer node wrote a command that this one does not know.
+            /// The command; absent if a newer node wrote a type that this build does not support.
             #[prost(oneof = "CommandKind", tags($($($number,)*)*))]
             pub kind: Option<CommandKind>,
         }
 
-        /// What a command does.
+        /// The command types.
         #[derive(Clone, PartialEq, Oneof)]
         pub enum CommandKind {
             $($(#[doc = concat!("See [`", stringify!($name), "`].")]
@@ -116,7 +120,7 @@ macro_rules! records {
     };
 }
 
-// The commands, by their numbers in the log and the format from which they may be written. A number stays its command's.
+// The commands, with their tags in the log, grouped by the format that introduced them. Never reuse a tag.
 records! {
     format 1 {
         1 RegisterBroker,
@@ -153,7 +157,7 @@ records! {
 
 macro_rules! sections {
     ($($name:ident: $section:ty,)*) => {
-        /// The image without its place in the log.
+        /// The image's contents, without its log position.
         #[derive(Clone, Debug, Default, PartialEq)]
         pub(crate) struct Sections {
             $(pub(crate) $name: $section,)*
@@ -165,7 +169,7 @@ macro_rules! sections {
                 $(body.extend_from_slice(&self.$name.to_message().encode_to_vec());)*
             }
 
-            /// The sections that the body of a snapshot holds.
+            /// Decodes all sections from the body of a snapshot.
             pub(crate) fn decode(body: &[u8]) -> Result<Self, SnapshotError> {
                 Ok(Self { $($name: Section::from_message(Message::decode(body)?)?,)* })
             }
@@ -173,7 +177,7 @@ macro_rules! sections {
     };
 }
 
-// What the image is made of, in the order of the tags.
+// The sections of the image, in tag order.
 sections! {
     cluster: cluster::Cluster,
     producer_ids: producer_ids::ProducerIds,
@@ -191,7 +195,7 @@ sections! {
 macro_rules! topic_id_field {
     ($($name:ident),*) => {
         $(impl $name {
-            /// The topic meant.
+            /// The id of the command's topic.
             pub fn topic_id(&self) -> TopicId {
                 TopicId(join(self.topic_id_high, self.topic_id_low))
             }
@@ -202,7 +206,7 @@ macro_rules! topic_id_field {
 topic_id_field!(CreateTopic, AssignPartition, SetPartitionLeader, UpdateIsr, DeleteTopic, SetReplicas);
 
 fn split(id: u128) -> (u64, u64) {
-    #[expect(clippy::cast_possible_truncation, reason = "the halves are what is meant")]
+    #[expect(clippy::cast_possible_truncation, reason = "the truncation selects the lower half")]
     ((id >> 64) as u64, id as u64)
 }
 

@@ -1,18 +1,18 @@
-//! Partitions: assignment, leader, in-sync replicas.
+//! Partition records: assignment, leader and in-sync replicas.
 //!
 //! | command | leader | ISR | leader epoch | partition epoch |
 //! |---|---|---|---|---|
 //! | `AssignPartition` | none | empty | −1 | 0 |
-//! | `SetPartitionLeader` in the ISR | as told | same | +1 | +1 |
-//! | `SetPartitionLeader`, ISR empty or `unclean` | as told | the leader alone | +1 | +1 |
-//! | `SetPartitionLeader` in the ELR | as told | the leader alone, the others in the ELR | +1 | +1 |
+//! | `SetPartitionLeader` from the ISR | as given | same | +1 | +1 |
+//! | `SetPartitionLeader`, ISR empty or `unclean` | as given | only the leader | +1 | +1 |
+//! | `SetPartitionLeader` from the ELR | as given | only the leader; the others join the ELR | +1 | +1 |
 //! | `SetPartitionLeader` to none | none | same | +1 | +1 |
-//! | `UpdateIsr` | same | as told | same | +1 |
+//! | `UpdateIsr` | same | as given | same | +1 |
 //!
-//! An election outside the ISR and the ELR begins a recovery (KIP-704), and so does the return of a last known leader that
-//! may have lost records; an `UpdateIsr` of the leader ends it.
+//! An election from outside the ISR and the ELR starts leader recovery (KIP-704). So does the return of a last known
+//! leader that may have lost records. The leader ends the recovery with an `UpdateIsr`.
 //!
-//! A command that would leave everything as it is changes no epoch either.
+//! A command that changes nothing does not bump an epoch.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,11 +26,10 @@ use crate::apply::{CommandOutput, Draft};
 use crate::error::CommandError;
 use crate::snapshot::{SnapshotError, inconsistent};
 
-/// In [`UpdateIsr`], for a broker whose registration nobody knows.
+/// In [`UpdateIsr`], marks a broker whose epoch is unknown.
 const ANY_BROKER_EPOCH: i64 = -1;
 
-/// Adds partition number `partition` of a topic, which must be its next one, without a leader and with an empty
-/// ISR. It gets partition epoch 0.
+/// Adds a topic's next partition, with no leader, an empty ISR and partition epoch 0.
 #[derive(Clone, PartialEq, Message)]
 pub struct AssignPartition {
     /// The upper half of the topic's id.
@@ -39,13 +38,13 @@ pub struct AssignPartition {
     /// The lower half.
     #[prost(fixed64, tag = "2")]
     pub topic_id_low: u64,
-    /// The partition's number, the count of those before it.
+    /// The partition index, which must equal the topic's current partition count.
     #[prost(int32, tag = "3")]
     pub partition: i32,
-    /// The nodes that hold it, the preferred leader first, each once.
+    /// The replicas, without duplicates, preferred leader first.
     #[prost(int32, repeated, tag = "4")]
     pub replicas: Vec<i32>,
-    /// How many replicas an operator wants; absent where none has said it, and the topic's number counts.
+    /// The replica count set by an operator; absent to use the topic's replication factor.
     #[prost(uint32, optional, tag = "5")]
     pub wanted: Option<u32>,
 }
@@ -63,7 +62,7 @@ impl AssignPartition {
         }
     }
 
-    /// The same, where an operator wants so many replicas.
+    /// Sets the replica count chosen by an operator.
     #[must_use]
     pub fn with_wanted(mut self, wanted: Option<u32>) -> Self {
         self.wanted = wanted;
@@ -116,9 +115,9 @@ impl Record for AssignPartition {
     }
 }
 
-/// Gives a partition a leader, or none, and with it a new leader epoch. The leader comes from the ISR or the ELR; where the
-/// ISR is still empty, or `unclean` says that it may, from the other replicas. Unless it was in the ISR it is then the ISR
-/// alone; where it comes from the ELR, those who were in the ISR are in the ELR with the others.
+/// Sets or clears a partition's leader and bumps its leader epoch. The leader must be in the ISR or the ELR, unless the
+/// partition is new or `unclean` is set. A leader from outside the ISR becomes its only member. If it comes from the
+/// ELR, the former ISR members join the ELR.
 #[derive(Clone, PartialEq, Message)]
 pub struct SetPartitionLeader {
     /// The upper half of the topic's id.
@@ -127,26 +126,26 @@ pub struct SetPartitionLeader {
     /// The lower half.
     #[prost(fixed64, tag = "2")]
     pub topic_id_low: u64,
-    /// The partition's number.
+    /// The partition index.
     #[prost(int32, tag = "3")]
     pub partition: i32,
     /// The leader; absent for none.
     #[prost(int32, optional, tag = "4")]
     pub leader: Option<i32>,
-    /// Only at this partition epoch; absent for any.
+    /// The expected partition epoch; absent for any.
     #[prost(int32, optional, tag = "5")]
     pub partition_epoch: Option<i32>,
-    /// Whether a leader from outside the ISR is taken, at the price of records (KIP-106). The partition is recovering then,
-    /// until an [`UpdateIsr`] says that it has recovered (KIP-704).
+    /// Allows a leader from outside the ISR and the ELR, which may lose records (KIP-106). The partition is then
+    /// recovering until an [`UpdateIsr`] reports that it has recovered (KIP-704).
     #[prost(bool, tag = "6")]
     pub unclean: bool,
-    /// Whether a new leader epoch starts even where the leader stays who it is, as after an unclean restart.
+    /// Bumps the leader epoch even if the leader is unchanged, as after an unclean restart.
     #[prost(bool, tag = "7")]
     pub always_new_epoch: bool,
 }
 
 impl SetPartitionLeader {
-    /// A clean election, at whatever partition epoch.
+    /// Creates a clean election that accepts any partition epoch.
     pub fn new(topic_id: TopicId, partition: PartitionIndex, leader: Option<NodeId>) -> Self {
         let (topic_id_high, topic_id_low) = split(topic_id.0);
         Self {
@@ -211,8 +210,8 @@ impl Record for SetPartitionLeader {
     }
 }
 
-/// Sets a partition's in-sync replicas (KIP-497): replicas all, not empty, the leader among them, and that alone while
-/// the partition is recovering.
+/// Sets a partition's ISR (KIP-497). It must be a non-empty subset of the replicas that includes the leader. While the
+/// partition is recovering, it can have only one member.
 #[derive(Clone, PartialEq, Message)]
 pub struct UpdateIsr {
     /// The upper half of the topic's id.
@@ -221,32 +220,32 @@ pub struct UpdateIsr {
     /// The lower half.
     #[prost(fixed64, tag = "2")]
     pub topic_id_low: u64,
-    /// The partition's number.
+    /// The partition index.
     #[prost(int32, tag = "3")]
     pub partition: i32,
-    /// The in-sync replicas, each once.
+    /// The in-sync replicas, without duplicates.
     #[prost(int32, repeated, tag = "4")]
     pub isr: Vec<i32>,
-    /// Only at this partition epoch; absent for any.
+    /// The expected partition epoch; absent for any.
     #[prost(int32, optional, tag = "5")]
     pub partition_epoch: Option<i32>,
-    /// Only at this leader epoch; absent for any.
+    /// The expected leader epoch; absent for any.
     #[prost(int32, optional, tag = "6")]
     pub leader_epoch: Option<i32>,
-    /// The registrations of the brokers in `isr`, in their order, −1 for one that is not known; empty where nobody
-    /// looked. None of them may have been fenced or have registered anew since (KIP-841, KIP-903).
+    /// The broker epochs of `isr`, in the same order, with −1 for unknown; empty to skip the check. The command is
+    /// rejected if one of these brokers has since been fenced or has registered again (KIP-841, KIP-903).
     #[prost(sint64, repeated, tag = "7")]
     pub broker_epochs: Vec<i64>,
-    /// The eligible leader replicas from now on (KIP-966), none of them in the ISR.
+    /// The new eligible leader replicas (KIP-966), disjoint from the ISR.
     #[prost(int32, repeated, tag = "8")]
     pub elr: Vec<i32>,
-    /// Whether the leader has made do with what there is, after an election that may have lost records (KIP-704).
+    /// Whether the leader has completed recovery after an election that may have lost records (KIP-704).
     #[prost(bool, tag = "9")]
     pub has_recovered: bool,
 }
 
 impl UpdateIsr {
-    /// A new ISR; `partition_epoch` is what the proposer last saw, or `None` for any.
+    /// Creates an ISR update. `partition_epoch` is the expected epoch, or `None` for any.
     pub fn new(
         topic_id: TopicId,
         partition: PartitionIndex,
@@ -267,22 +266,21 @@ impl UpdateIsr {
         }
     }
 
-    /// The same, which ends the recovery of the partition if `has_recovered`.
+    /// Also ends leader recovery if `has_recovered` is set.
     #[must_use]
     pub fn with_recovery(mut self, has_recovered: bool) -> Self {
         self.has_recovered = has_recovered;
         self
     }
 
-    /// The same, with these eligible leader replicas.
+    /// Sets the eligible leader replicas.
     #[must_use]
     pub fn with_elr(mut self, elr: &[NodeId]) -> Self {
         self.elr = elr.iter().map(|node| node.get()).collect();
         self
     }
 
-    /// The same, refused unless each broker of the ISR, in its order, is in service under this registration, or under
-    /// any where there is none.
+    /// Requires each ISR member to be active, in the broker epoch given at its position. `None` accepts any epoch.
     #[must_use]
     pub fn with_broker_epochs(
         mut self,
@@ -293,7 +291,7 @@ impl UpdateIsr {
         self
     }
 
-    /// The brokers of the ISR that somebody looked at, each with the registration that it must have, if one in particular.
+    /// The ISR members whose eligibility is checked, each with its required broker epoch, if any.
     pub fn eligibility(&self) -> impl Iterator<Item = (NodeId, Option<BrokerEpoch>)> {
         let epochs = self
             .broker_epochs
@@ -356,7 +354,7 @@ impl Record for UpdateIsr {
             partition.is_recovering = is_recovering;
             partition.last_in_sync = None;
             partition.elr = elr.into();
-            // Usually all replicas are in sync, and one list in memory serves for both.
+            // Usually all replicas are in sync, so the two lists can share one allocation.
             partition.isr =
                 if *partition.replicas == *isr { Arc::clone(&partition.replicas) } else { isr.into() };
             Ok(true)
@@ -365,10 +363,11 @@ impl Record for UpdateIsr {
 }
 
 impl Draft<'_> {
-    /// Takes a broker that may have lost records out of every ISR and ELR, and from every lead (KIP-966). Where it is the
-    /// last that is known to have had everything, it stays: it is the last known leader, and there is nobody better. One that
-    /// has nothing is worse than any other replica: the others would throw away what they have. `emptied` is the registration under
-    /// which such a one had something.
+    /// Removes a broker that may have lost records from every ISR and ELR, and revokes its leaderships (KIP-966).
+    ///
+    /// If it is the only replica known to have had all records, it stays in the ISR as the last known leader, because
+    /// no candidate is better. A broker with an empty disk is the exception: the other replicas would truncate their
+    /// logs to match it. For such a broker, `emptied` is the last broker epoch in which it had data.
     pub(super) fn lose_records_of(
         &mut self,
         node: NodeId,
@@ -378,7 +377,8 @@ impl Draft<'_> {
         self.change_partitions(is_concerned, |partition| lose_replica(partition, node, emptied))
     }
 
-    /// A broker came with an empty disk, and has its old one again, of this registration: it holds what nobody else does.
+    /// Handles a broker that returns with its old disk, last used in `epoch`, after running with an empty one. It
+    /// rejoins the ISR of the partitions for which that disk was the last in-sync replica.
     pub(super) fn regain_records_of(&mut self, node: NodeId, epoch: BrokerEpoch) -> Result<(), CommandError> {
         self.change_partitions(
             |state| state.last_in_sync == Some(epoch),
@@ -390,7 +390,7 @@ impl Draft<'_> {
         )
     }
 
-    /// A partition that a node holds, as the batch has left it so far.
+    /// Finds a partition with a replica on `node`, including the batch's changes so far.
     pub(super) fn partition_of(&self, node: NodeId) -> Option<(String, PartitionIndex)> {
         let untouched =
             self.base.topics().filter(|topic| !self.topics.contains_key(&topic.id)).map(|topic| &**topic);
@@ -401,7 +401,7 @@ impl Draft<'_> {
         })
     }
 
-    /// Runs `change` on all partitions that are concerned. It gives nothing where they have run out of leader epochs.
+    /// Runs `change` on all matching partitions. `change` returns `None` if the leader epoch would overflow.
     fn change_partitions(
         &mut self,
         is_concerned: impl Fn(&PartitionImage) -> bool,
@@ -429,7 +429,7 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// Runs `change` on a partition at the partition epoch meant, and counts it where it changed something.
+    /// Checks the expected partition epoch, runs `change`, and bumps the epoch if it changed anything.
     pub(super) fn change_partition(
         &mut self,
         topic_id: TopicId,
@@ -463,7 +463,7 @@ impl Draft<'_> {
     }
 }
 
-/// Whether that changes anything; `None` where the partition has run out of leader epochs.
+/// Returns whether the partition changed, or `None` if the leader epoch would overflow.
 fn lose_replica(partition: &mut PartitionImage, node: NodeId, emptied: Option<BrokerEpoch>) -> Option<bool> {
     let others = |nodes: &[NodeId]| -> Arc<[NodeId]> {
         nodes.iter().copied().filter(|other| *other != node).collect()
@@ -476,12 +476,12 @@ fn lose_replica(partition: &mut PartitionImage, node: NodeId, emptied: Option<Br
             partition.isr = in_sync;
             changed = true;
         } else if !partition.elr.is_empty() {
-            // They hold what it held, and one of them leads as soon as it is in service.
+            // The ELR has the same committed records, and one of its members is elected as soon as it is active.
             partition.isr = std::mem::replace(&mut partition.elr, Arc::new([]));
             partition.is_recovering = false;
             changed = true;
         } else if emptied.is_some() && partition.replicas.len() > 1 {
-            // Who is to lead is for an unclean election to say.
+            // Only an unclean election can choose a leader now.
             partition.isr = Arc::new([]);
             partition.last_in_sync = emptied;
             partition.is_recovering = true;
@@ -492,7 +492,7 @@ fn lose_replica(partition: &mut PartitionImage, node: NodeId, emptied: Option<Br
         }
     }
     if partition.leader == Some(node) {
-        // Also where it stays: what it writes from now on is another epoch's.
+        // Even if the node stays in the ISR, its next writes must belong to a new leader epoch.
         partition.leader = None;
         partition.leader_epoch = LeaderEpoch(partition.leader_epoch.get().checked_add(1)?);
         partition.dropped = Arc::new([]);
@@ -501,7 +501,7 @@ fn lose_replica(partition: &mut PartitionImage, node: NodeId, emptied: Option<Br
     Some(changed)
 }
 
-/// Lists of replicas are short, and a set is cheap enough for those that are not.
+/// Replica lists are short, and a set is cheap enough even for long ones.
 pub(super) fn no_node_twice(nodes: &[NodeId]) -> bool {
     nodes.iter().collect::<BTreeSet<_>>().len() == nodes.len()
 }
@@ -509,28 +509,28 @@ pub(super) fn no_node_twice(nodes: &[NodeId]) -> bool {
 /// One partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionImage {
-    /// The nodes that hold it, the preferred leader first. Never empty.
+    /// The replicas, preferred leader first. Never empty.
     pub replicas: Arc<[NodeId]>,
-    /// META-3: those of them that are in sync. Empty only until the partition gets its first leader, and where the last of them
-    /// has come back with an empty disk.
+    /// The in-sync subset of the replicas (META-3). Empty only before the first election, or after its last member has
+    /// returned with an empty disk.
     pub isr: Arc<[NodeId]>,
-    /// Replicas that have left the ISR when it had fewer than `min.insync.replicas` left, or had fewer afterwards (KIP-966).
-    /// The high watermark stands still while there are any, so that each holds everything below it, and may lead as
-    /// well as those in sync.
+    /// The eligible leader replicas: those that left the ISR while it had fewer than `min.insync.replicas` members, or
+    /// that shrank it below that (KIP-966). The high watermark cannot advance while there are any, so each has all
+    /// committed records and can be elected cleanly.
     pub elr: Arc<[NodeId]>,
-    /// The leader, one of the ISR.
+    /// The leader, a member of the ISR.
     pub leader: Option<NodeId>,
-    /// The last leader may have lacked records that were committed, and no leader has said since that it has made do with
-    /// what there is (KIP-704). The ISR has one member until one does.
+    /// Whether a leader may have lacked committed records, and no leader has reported recovery since (KIP-704). Until
+    /// one does, the ISR has at most one member.
     pub is_recovering: bool,
-    /// Without any ISR: under which registration the last of it held everything, until that came with an empty disk. The old disk
-    /// may come back.
+    /// Set if the ISR is empty because its last member returned with an empty disk: the broker epoch in which that
+    /// member had all records. It identifies the old disk, which may still come back.
     pub last_in_sync: Option<BrokerEpoch>,
-    /// Where the partition is going, while it moves to other nodes.
+    /// The reassignment in progress, if any.
     pub moving: Option<Arc<Reassignment>>,
-    /// How many replicas an operator has given it; absent where none has, and the topic's number counts.
+    /// The replica count set by an operator; absent to use the topic's replication factor.
     pub wanted: Option<u32>,
-    /// Who has been taken out of the replicas in this leader epoch (MOVE-3).
+    /// The replicas that were removed in the current leader epoch (MOVE-3).
     pub dropped: Arc<[NodeId]>,
     /// Counts the leaders; −1 before the first.
     pub leader_epoch: LeaderEpoch,
@@ -551,19 +551,19 @@ impl PartitionImage {
             })
     }
 
-    /// Whether a node is being given the partition and has not caught up yet. Nobody counts on it, and nothing is wrong while
-    /// that is so. One that has gone from the ISR into the ELR during the move is counted on.
+    /// Whether a reassignment is adding `node` and it has not caught up yet. Such a replica does not make the partition
+    /// under-replicated. An added replica that has moved from the ISR to the ELR counts as caught up.
     pub fn is_copying(&self, node: NodeId) -> bool {
         let is_given = self.moving.as_ref().is_some_and(|moving| !moving.origin.contains(&node));
         is_given && !self.isr.contains(&node) && !self.elr.contains(&node)
     }
 
-    /// Who is to hold it: those to whom it moves, or those who have it.
+    /// The target replicas of the reassignment, or the current replicas if there is none.
     pub fn target(&self) -> &[NodeId] {
         self.moving.as_ref().map_or(&self.replicas, |moving| &moving.target)
     }
 
-    /// How many replicas the partition has, without those that are being copied.
+    /// The number of replicas, excluding those in their initial sync.
     pub fn settled_count(&self) -> usize {
         self.replicas.iter().filter(|node| !self.is_copying(**node)).count()
     }
@@ -573,8 +573,8 @@ impl PartitionImage {
         self.isr.is_empty() && !self.is_recovering
     }
 
-    /// The ELR once the ISR is `isr`: nobody while that has at least `min_insync` members (or all replicas), else those
-    /// who were in the ISR or the ELR and are in neither now.
+    /// Computes the ELR that goes with the new ISR `isr`. It is empty if `isr` has at least `min_insync` members, or
+    /// all replicas. Otherwise it has the current ISR and ELR members that are not in `isr`.
     pub fn elr_after(&self, isr: &[NodeId], min_insync: usize) -> Vec<NodeId> {
         if min_insync.min(self.settled_count()) <= isr.len() {
             return Vec::new();
@@ -661,7 +661,7 @@ impl PartitionImage {
             partition_epoch: PartitionEpoch(message.partition_epoch),
         };
         if partition.replicas.is_empty() || !partition.is_consistent() {
-            return Err(inconsistent(format!("a partition of topic '{topic}' is {partition:?}")));
+            return Err(inconsistent(format!("invalid partition of topic '{topic}': {partition:?}")));
         }
         Ok(partition)
     }

@@ -1,4 +1,4 @@
-//! Producer ids, which brokers are given by the block (KIP-730).
+//! Producer id records. Brokers receive ids in blocks (KIP-730).
 
 use chronik_types::{BrokerEpoch, NodeId, ProducerId};
 use prost::Message;
@@ -9,7 +9,7 @@ use crate::error::CommandError;
 use crate::image::MetadataImage;
 use crate::snapshot::SnapshotError;
 
-/// Hands the next producer ids to a broker, which gives them out one by one (KIP-730).
+/// Allocates the next block of producer ids to a broker, which assigns them one at a time (KIP-730).
 #[derive(Clone, PartialEq, Message)]
 pub struct AllocateProducerIds {
     /// The broker's node id.
@@ -41,7 +41,7 @@ impl Record for AllocateProducerIds {
     }
 }
 
-/// What the image says of producer ids.
+/// The producer id section of the image.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct ProducerIds {
     next: i64,
@@ -54,7 +54,7 @@ impl MetadataImage {
     }
 }
 
-/// These fields of a snapshot.
+/// This section's fields in a snapshot.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct ProducerIdsMessage {
     #[prost(int64, tag = "5")]

@@ -1,4 +1,4 @@
-//! Quotas of clients. What a key means is the broker's business.
+//! Client quota records. The broker interprets the keys.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::snapshot::{SnapshotError, inconsistent};
 /// The quotas of one entity, by Kafka's names such as `producer_byte_rate`.
 pub type QuotaMap = BTreeMap<String, f64>;
 
-/// One part of whom a quota is for.
+/// One component of a quota entity.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct QuotaNameMessage {
     /// The name; absent for the default.
@@ -25,7 +25,7 @@ pub struct QuotaNameMessage {
     pub name: Option<String>,
 }
 
-/// Whom a quota is for. A part that is absent does not matter.
+/// The entity that a quota applies to. An absent component matches anything.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct QuotaEntityMessage {
     /// The user.
@@ -57,7 +57,7 @@ impl QuotaEntityMessage {
 /// Sets or removes one quota.
 #[derive(Clone, PartialEq, Message)]
 pub struct SetClientQuota {
-    /// Whom it is for.
+    /// The entity.
     #[prost(message, optional, tag = "1")]
     pub entity: Option<QuotaEntityMessage>,
     /// Its name, such as `producer_byte_rate`.
@@ -69,7 +69,7 @@ pub struct SetClientQuota {
 }
 
 impl SetClientQuota {
-    /// Sets a quota, or removes it where there is no value.
+    /// Sets a quota, or removes it if `value` is `None`.
     pub fn new(entity: &QuotaEntity, key: impl Into<String>, value: Option<f64>) -> Self {
         Self { entity: Some(QuotaEntityMessage::of(entity)), key: key.into(), value }
     }
@@ -102,12 +102,12 @@ impl Record for SetClientQuota {
     }
 }
 
-/// What the image says of quotas.
+/// The quota section of the image.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Quotas {
-    /// No entity is in it without a quota.
+    /// Has no empty maps.
     by_entity: RedBlackTreeMapSync<QuotaEntity, Arc<QuotaMap>>,
-    /// The entry that has last changed one.
+    /// The index of the last entry that changed a quota.
     changed_at: LogIndex,
 }
 
@@ -122,7 +122,7 @@ impl MetadataImage {
         self.sections.quotas.by_entity.iter()
     }
 
-    /// The entry that has last changed a quota.
+    /// The index of the last entry that changed a quota.
     pub fn client_quotas_changed_at(&self) -> LogIndex {
         self.sections.quotas.changed_at
     }
@@ -136,7 +136,7 @@ struct EntityQuotasMessage {
     quotas: QuotaMap,
 }
 
-/// These fields of a snapshot.
+/// This section's fields in a snapshot.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct QuotasMessage {
     #[prost(message, repeated, tag = "18")]
@@ -161,7 +161,7 @@ impl Section for Quotas {
         for EntityQuotasMessage { entity, quotas } in message.quotas {
             let entity = entity.as_ref().map(QuotaEntityMessage::entity).unwrap_or_default();
             if quotas.is_empty() || !quotas.iter().all(|(key, value)| is_quota(&entity, key, *value)) {
-                return Err(inconsistent(format!("the quotas {quotas:?} of {entity:?}")));
+                return Err(inconsistent(format!("invalid quotas {quotas:?} for {entity:?}")));
             }
             by_entity.insert_mut(entity, Arc::new(quotas));
         }

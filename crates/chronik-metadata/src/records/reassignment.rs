@@ -1,17 +1,19 @@
-//! Who holds a partition: an operator's reassignment, and whatever else moves replicas (KIP-455).
+//! Replica set changes, for manual and automatic reassignments (KIP-455).
 //!
-//! | step | `replicas` | `moving` | leader, ISR |
+//! | step | `replicas` | reassignment | leader, ISR |
 //! |---|---|---|---|
-//! | begin `[1,2,3]` → `[4,2,3]` | `[4,2,3,1]` | from `[1,2,3]` to `[4,2,3]` | stay |
-//! | 4 is in the ISR | the same | the same | ISR with 4 |
-//! | finish | `[4,2,3]` | none | without 1 |
+//! | start `[1,2,3]` → `[4,2,3]` | `[4,2,3,1]` | from `[1,2,3]` to `[4,2,3]` | unchanged |
+//! | 4 joins the ISR | unchanged | unchanged | ISR with 4 |
+//! | complete | `[4,2,3]` | none | without 1 |
 //!
-//! The partition's leader finishes, since it knows who is in sync. The laws, asserted with those of the partition:
+//! The partition leader completes the reassignment, because it knows which replicas are in sync. These invariants are
+//! asserted together with the partition's:
 //!
-//! - MOVE-1: ISR, ELR and leader are among the replicas, and only nodes are added that are registered then.
-//! - MOVE-2: while a partition moves, those from whom and those to whom are among its replicas, so that the way back is open.
-//! - MOVE-3: a node that is added again in the leader epoch in which it was dropped raises that epoch: a late fetch of its old
-//!   log would count for the new one.
+//! - MOVE-1: the ISR, the ELR and the leader are among the replicas, and only registered brokers are added.
+//! - MOVE-2: during a reassignment, both the original and the target replicas are among the replicas, so it can be
+//!   cancelled.
+//! - MOVE-3: adding a node in the leader epoch in which it was removed bumps that epoch. Otherwise a delayed fetch for
+//!   its old log would count for the new one.
 
 use std::sync::Arc;
 
@@ -23,21 +25,22 @@ use super::{Record, split};
 use crate::apply::{CommandOutput, Draft};
 use crate::error::CommandError;
 
-/// A partition on its way from some nodes to others.
+/// A partition reassignment in progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reassignment {
-    /// Who held it when it began to move, in order: where a cancel leads back to.
+    /// The original replicas, in order. Cancelling restores them.
     pub origin: Arc<[NodeId]>,
-    /// Who is to hold it, the preferred leader first.
+    /// The target replicas, preferred leader first.
     pub target: Arc<[NodeId]>,
-    /// Whether the cluster has begun this by itself, and may take it back.
+    /// Whether the balancer started it, and may therefore cancel it.
     pub is_automatic: bool,
 }
 
-/// The first format in which it is written down who has begun a move, and how many replicas an operator wants.
+/// The first format that records whether a reassignment is automatic, and the replica count set by an operator.
 pub(super) const WISHES_FORMAT: u32 = 3;
 
-/// Sets who holds a partition, and where it is going. Leader and ISR stay, and must be among the new replicas.
+/// Sets a partition's replicas and reassignment. The leader and the ISR are unchanged, and must be among the new
+/// replicas.
 #[derive(Clone, PartialEq, Message)]
 pub struct SetReplicas {
     /// The upper half of the topic's id.
@@ -46,31 +49,31 @@ pub struct SetReplicas {
     /// The lower half.
     #[prost(fixed64, tag = "2")]
     pub topic_id_low: u64,
-    /// The partition's number.
+    /// The partition index.
     #[prost(int32, tag = "3")]
     pub partition: i32,
-    /// Only at this partition epoch.
+    /// The expected partition epoch.
     #[prost(int32, tag = "4")]
     pub partition_epoch: i32,
-    /// The nodes that hold it from now on, each once.
+    /// The new replicas, without duplicates.
     #[prost(int32, repeated, tag = "5")]
     pub replicas: Vec<i32>,
-    /// Who held it when it began to move; empty where it does not move.
+    /// The original replicas; empty if there is no reassignment.
     #[prost(int32, repeated, tag = "6")]
     pub origin: Vec<i32>,
-    /// Who is to hold it; empty where it does not move.
+    /// The target replicas; empty if there is no reassignment.
     #[prost(int32, repeated, tag = "7")]
     pub target: Vec<i32>,
-    /// How many replicas an operator wants; absent where none has said it, and the topic's number counts.
+    /// The replica count set by an operator; absent to use the topic's replication factor.
     #[prost(uint32, optional, tag = "8")]
     pub wanted: Option<u32>,
-    /// Whether the cluster moves it by itself.
+    /// Whether the balancer started the reassignment.
     #[prost(bool, tag = "9")]
     pub is_automatic: bool,
 }
 
 impl SetReplicas {
-    /// These replicas, on the way that `moving` says.
+    /// Creates a command that sets these replicas and this reassignment.
     pub fn new(
         topic_id: TopicId,
         partition: PartitionIndex,
@@ -93,7 +96,7 @@ impl SetReplicas {
         }
     }
 
-    /// The same, where an operator wants so many replicas.
+    /// Sets the replica count chosen by an operator.
     #[must_use]
     pub fn with_wanted(mut self, wanted: Option<u32>) -> Self {
         self.wanted = wanted;

@@ -18,7 +18,7 @@ use crate::snapshot::{SnapshotError, inconsistent};
 /// Adds a topic without partitions; [`AssignPartition`] adds them, in the same batch or later.
 #[derive(Clone, PartialEq, Message)]
 pub struct CreateTopic {
-    /// The topic's name, legal by Kafka's rules and in no use.
+    /// The topic's name. It must be valid by Kafka's rules and not in use.
     #[prost(string, tag = "1")]
     pub name: String,
     /// The upper half of the topic's id.
@@ -27,19 +27,19 @@ pub struct CreateTopic {
     /// The lower half.
     #[prost(fixed64, tag = "3")]
     pub topic_id_low: u64,
-    /// How many partitions were asked for, for a topic whose assignment comes later.
+    /// The requested partition count, for a topic that is assigned later.
     #[prost(int32, tag = "4")]
     pub requested_partition_count: i32,
-    /// How many replicas of each were asked for.
+    /// The requested replication factor.
     #[prost(int32, tag = "5")]
     pub requested_replication_factor: i32,
-    /// Configs that differ from the defaults: names and values, a name once.
+    /// The configs that differ from the defaults.
     #[prost(btree_map = "string, string", tag = "6")]
     pub configs: BTreeMap<String, String>,
 }
 
 impl CreateTopic {
-    /// A topic without configs of its own.
+    /// Creates a command for a topic without config overrides.
     pub fn new(
         name: impl Into<String>,
         topic_id: TopicId,
@@ -65,7 +65,7 @@ impl Record for CreateTopic {
             return Err(CommandError::TopicExists { name: self.name.clone() });
         }
         let id = self.topic_id();
-        // An id is never given twice, not even to a topic that this batch has deleted.
+        // An id cannot be reused, even if this batch has deleted its topic.
         if draft.topics.contains_key(&id) || draft.base.topic_by_id(id).is_some() {
             return Err(CommandError::TopicIdExists { topic_id: id });
         }
@@ -125,13 +125,14 @@ impl Record for DeleteTopic {
     }
 }
 
-/// The broker's own topics that there were before format 3. This list stays as it is, or nodes would disagree.
+/// The internal topics that existed before format 3. Never change this list, or nodes would compute different images.
 const OWN_TOPICS_BEFORE_WISHES: [&str; 3] = ["__meta", "__consumer_offsets", "__transaction_state"];
 
 impl Draft<'_> {
-    /// Has topics from before format 3 want as many replicas as their partitions have. Until then an operator could not say how
-    /// many these are to have: of a topic made with three, and moved to `[1]` since, nothing else tells that one is enough. The
-    /// broker's own topics go on to want what their settings say.
+    /// On the upgrade to format 3, lowers each topic's requested replication factor to the smallest replica count of
+    /// its partitions. Older formats did not record an operator's choice: if a topic was created with three replicas
+    /// and then reassigned to `[1]`, only the assignment shows that one is intended. Internal topics keep their
+    /// configured factor.
     pub(super) fn want_what_they_have(&mut self) {
         let untouched = self.base.topics().filter(|topic| !self.topics.contains_key(&topic.id));
         let topics = untouched.map(|topic| &**topic).chain(self.topics.values().flatten());
@@ -156,9 +157,9 @@ pub struct TopicImage {
     pub name: Arc<str>,
     /// Its id.
     pub id: TopicId,
-    /// How many partitions its creation asked for.
+    /// The partition count requested at creation.
     pub requested_partition_count: i32,
-    /// How many replicas of each its creation asked for, or the fewest that one had when the cluster came to format 3.
+    /// The replication factor requested at creation, or the smallest replica count at the upgrade to format 3.
     pub requested_replication_factor: i32,
     pub(super) partitions: VectorSync<Arc<PartitionImage>>,
 }
@@ -179,7 +180,7 @@ impl TopicImage {
         self.partitions.len()
     }
 
-    /// The number that the next partition of this topic gets.
+    /// The index that the topic's next partition will get.
     pub fn next_partition(&self) -> PartitionIndex {
         PartitionIndex(i32::try_from(self.partitions.len()).unwrap_or(i32::MAX))
     }
@@ -191,9 +192,10 @@ pub(crate) struct Topics {
     /// The same topics as in `by_id`.
     by_name: RedBlackTreeMapSync<Arc<str>, Arc<TopicImage>>,
     by_id: RedBlackTreeMapSync<TopicId, Arc<TopicImage>>,
-    /// Counted from the topics, so that a new one need not look through them all; no node is in it with 0.
+    /// Each node's number of preferred leaderships, cached so that topic creation need not scan all topics. Has no
+    /// zeros.
     preferred_counts: RedBlackTreeMapSync<NodeId, usize>,
-    /// The partitions that move to other nodes, so that nobody need look through them all.
+    /// The partitions that are being reassigned, indexed to avoid scanning all partitions.
     moving: RedBlackTreeSetSync<(TopicId, PartitionIndex)>,
 }
 
@@ -213,7 +215,7 @@ impl Topics {
         self.preferred_counts.get(&node_id).copied().unwrap_or(0)
     }
 
-    /// Takes what is counted of a partition from what it was to what it is now.
+    /// Updates the cached counts and the reassignment index for a changed partition.
     pub(super) fn note(
         &mut self,
         topic_id: TopicId,
@@ -270,12 +272,12 @@ impl MetadataImage {
         self.topic(&topic_partition.topic)?.partition(topic_partition.partition)
     }
 
-    /// Of how many partitions a node is the preferred leader: the first of their replicas.
+    /// The number of partitions whose preferred leader (first replica) is this node.
     pub fn preferred_count(&self, node_id: NodeId) -> usize {
         self.sections.topics.preferred_count(node_id)
     }
 
-    /// The partitions that move to other nodes.
+    /// The partitions that are being reassigned.
     pub fn moving(&self) -> impl Iterator<Item = (&Arc<TopicImage>, PartitionIndex, &Arc<PartitionImage>)> {
         self.sections.topics.moving.iter().filter_map(|(topic_id, index)| {
             let topic = self.topic_by_id(*topic_id)?;
@@ -283,7 +285,7 @@ impl MetadataImage {
         })
     }
 
-    /// How many partitions move to other nodes.
+    /// The number of partitions that are being reassigned.
     pub fn moving_count(&self) -> usize {
         self.sections.topics.moving.size()
     }
@@ -305,7 +307,7 @@ struct TopicMessage {
     partitions: Vec<PartitionMessage>,
 }
 
-/// These fields of a snapshot.
+/// This section's fields in a snapshot.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct TopicsMessage {
     #[prost(message, repeated, tag = "7")]
@@ -324,7 +326,7 @@ impl Section for Topics {
         for topic in message.topics {
             let topic = topic_from(topic)?;
             if topics.by_name.contains_key(&topic.name) || topics.by_id.contains_key(&topic.id) {
-                return Err(inconsistent(format!("topic '{}' is in it twice", topic.name)));
+                return Err(inconsistent(format!("duplicate topic '{}'", topic.name)));
             }
             for (index, partition) in topic.partitions() {
                 topics.note(topic.id, index, None, Some(partition));
