@@ -1,7 +1,8 @@
-//! Who leads when brokers come and go.
+//! Leader election when brokers are fenced, shut down or return.
 //!
-//! A leader is taken from the ISR, or from the ELR (KIP-966), so that nothing that was committed is lost. A broker that leaves service leaves the ISR, unless it is the last one there: then the partition waits
-//! for it without a leader, because it alone is known to have everything.
+//! A leader comes from the ISR or the ELR (KIP-966), so no committed record is lost. An inactive broker is removed from
+//! the ISR unless it is the last member. In that case the partition stays leaderless until it returns, because no other
+//! replica is known to have all records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,10 +10,10 @@ use std::sync::Arc;
 use chronik_metadata::{Command, MetadataImage, PartitionImage, SetPartitionLeader, TopicImage, UpdateIsr};
 use chronik_types::{MonotonicMs, NodeId, PartitionEpoch, PartitionIndex, TopicId};
 
-/// The most partitions that one proposal changes. What is left is seen to by the next.
+/// The maximum number of partitions that one proposal changes. The next proposal handles the rest.
 pub(crate) const PARTITIONS_PER_PROPOSAL_MAX: usize = 20_000;
 
-/// What the configs of a topic say about its leaders.
+/// The topic configs that affect leader election.
 #[derive(Clone, Copy, Debug)]
 pub struct TopicRules {
     /// `unclean.leader.election.enable`.
@@ -21,21 +22,22 @@ pub struct TopicRules {
     pub min_insync: usize,
 }
 
-/// What the image does not say of brokers.
+/// Broker state that is not in the image.
 #[derive(Debug, Default)]
 pub struct BrokerChanges {
-    /// Out of service from now on.
+    /// The brokers that are being fenced.
     pub fenced: BTreeSet<NodeId>,
-    /// About to stop: each goes on with what nobody else can lead.
+    /// The brokers in controlled shutdown. They keep only the leaderships that have no other candidate.
     pub stopping: BTreeSet<NodeId>,
-    /// Back in service since a moment ago, by their time: some clients do not try to reach them yet. They lead what nobody else
-    /// can.
+    /// The brokers that were just unfenced, and when. They are elected last, because some clients do not try to reach
+    /// them yet.
     pub returned: BTreeMap<NodeId, MonotonicMs>,
-    /// Active in the image, but not heard from since this controller was elected. They may be dead, so no ISR shrinks to them alone.
+    /// The brokers that are active in the image, but have sent no heartbeat since this controller was elected. They may
+    /// be dead, so no ISR shrinks to only them.
     pub unheard: BTreeSet<NodeId>,
 }
 
-/// Who can be elected, and who goes on leading.
+/// The brokers that can be elected, and those that can only keep their leaderships.
 struct Candidates<'a> {
     image: &'a MetadataImage,
     active: BTreeSet<NodeId>,
@@ -55,9 +57,9 @@ impl<'a> Candidates<'a> {
     }
 }
 
-/// The commands that give partitions leaders that are in service and stay there, and take out of ISRs those that do not.
-/// A leader comes from the ISR, or else from the ELR; topics whose rules allow it may be led by another replica when none of
-/// those is in service.
+/// Returns the commands that elect active leaders and remove inactive brokers from ISRs. A leader comes from the ISR,
+/// or else from the ELR. If neither has an active member and the topic allows unclean elections, another replica is
+/// elected.
 pub fn elections(
     image: &MetadataImage,
     news: &BrokerChanges,
@@ -90,7 +92,7 @@ fn elect(
     commands: &mut Vec<Command>,
 ) {
     if state.is_new() {
-        // It was assigned and not initialized yet; that is not for an election to do.
+        // The partition is assigned but not initialized yet, which is not an election's job.
         return;
     }
     let live = &candidates.active;
@@ -98,20 +100,20 @@ fn elect(
     let in_service: Vec<NodeId> = state.isr.iter().copied().filter(|node| live.contains(node)).collect();
     let leads = state.leader.is_some_and(|leader| live.contains(&leader));
     if !leads {
-        // In the order of the replicas, so that the preferred leader comes first.
+        // Use replica order, so that the preferred leader comes first.
         let in_sync = state.replicas.iter().copied().filter(|node| in_service.contains(node));
         let clean = in_sync.min_by_key(|node| candidates.returned.get(node));
         let of_elr = |node: &NodeId| state.elr.contains(node) && live.contains(node);
         let clean = clean.or_else(|| state.replicas.iter().copied().find(of_elr));
-        // Of what is being copied to a node it may have next to nothing.
+        // A replica in its initial sync may have almost no data.
         let may_lead = |node: &NodeId| rules.is_unclean_allowed && !state.is_copying(*node);
         let unclean = || any_replica(candidates.image, state, live).filter(may_lead);
-        // One that is about to stop serves until the end what nobody else has in sync.
+        // A broker in controlled shutdown keeps leading until it exits if no other replica is in sync.
         let staying = || state.leader.filter(|leader| candidates.stopping.contains(leader));
         let candidate = clean.or_else(staying).or_else(unclean);
         if candidate != state.leader {
             let mut command = SetPartitionLeader::new(topic_id, index, candidate);
-            // Whoever is elected so is all of the ISR then, and records that only others had are lost.
+            // An unclean leader becomes the only ISR member, and records that only other replicas had are lost.
             command.unclean = clean.is_none() && candidate.is_some();
             command.partition_epoch = Some(epoch.get());
             commands.push(command.into());
@@ -120,16 +122,17 @@ fn elect(
     }
     let is_one_alive = in_service.iter().any(|node| !candidates.unheard.contains(node));
     if is_one_alive && in_service.len() < state.isr.len() {
-        // Whoever was put into the ISR or taken out of it meanwhile must not be forgotten, so that the proposal meets
-        // the state that it was planned on or is planned again; and nobody in it may have been fenced meanwhile.
+        // The expected partition epoch prevents overwriting a concurrent ISR change, and the broker epochs reject
+        // members that have since been fenced. A rejected proposal is planned again.
         let elr = state.elr_after(&in_service, rules.min_insync);
         let command = UpdateIsr::new(topic_id, index, &in_service, Some(epoch)).with_elr(&elr);
         commands.push(command.with_broker_epochs(in_service.iter().map(|_| None)).into());
     }
 }
 
-/// Who is to lead where nobody who can has all records: the first that is in service. Who got an empty disk since comes last, the
-/// latest behind the others, as these would throw away what they have; and behind them those to whom it is being copied.
+/// Picks the leader for an unclean election: the first active replica. Brokers whose disks were emptied rank lower, the
+/// most recently emptied lowest, because the other replicas would truncate their logs to match. Replicas in their
+/// initial sync rank last.
 pub(crate) fn any_replica(
     image: &MetadataImage,
     state: &PartitionImage,
@@ -142,8 +145,8 @@ pub(crate) fn any_replica(
     state.replicas.iter().copied().filter(|node| live.contains(node)).min_by_key(lack)
 }
 
-/// The elections that give partitions of `topics` back to their preferred leaders, where those are in sync and in service, and
-/// `may_return`. One that moves to other nodes waits until it is there.
+/// Returns the elections that restore the preferred leaders of `topics`. A preferred leader must be in sync, active and
+/// accepted by `may_return`. Partitions that are being reassigned are skipped.
 pub fn preferred_elections<'a>(
     image: &MetadataImage,
     topics: impl IntoIterator<Item = &'a Arc<TopicImage>>,
@@ -188,7 +191,7 @@ mod tests {
     struct World(InMemoryMetadata);
 
     impl World {
-        /// Three brokers, and a topic of three partitions as the round robin places them.
+        /// Three brokers, and a topic with three partitions assigned round-robin.
         fn new() -> Self {
             let world = Self(InMemoryMetadata::new(NodeId(1)));
             for id in 1..=3 {
@@ -243,7 +246,7 @@ mod tests {
             self.apply(elections(&self.image(), &BrokerChanges::default(), &|_| CLEAN));
         }
 
-        /// What goes back to preferred leaders.
+        /// The preferred leader elections that are possible now.
         fn preferred(&self) -> Vec<Command> {
             let image = self.image();
             preferred_elections(&image, image.topics(), &|_| true).into_iter().map(Command::from).collect()
@@ -263,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn restarted_brokers_stay_in_the_isr_while_its_other_members_are_unheard() {
+    fn restarted_brokers_stay_in_the_isr_until_another_member_sends_a_heartbeat() {
         let world = World::new();
         world.apply([2, 3].map(|id| FenceBroker::new(NodeId(id), None).into()).into());
         let news = BrokerChanges { unheard: BTreeSet::from([NodeId(1)]), ..BrokerChanges::default() };
@@ -285,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_just_returned_leads_what_nobody_else_can() {
+    fn a_broker_that_just_returned_is_elected_last() {
         let leaders_without = |fenced: &[i32], returned: &[i32]| {
             let returned = returned.iter().zip(0..).map(|(id, at_ms)| (NodeId(*id), MonotonicMs(at_ms)));
             let fenced = fenced.iter().copied().map(NodeId).collect();
@@ -299,11 +302,11 @@ mod tests {
         assert_eq!(leaders_without(&[1], &[2, 3]), [2, 2, 3]);
         assert_eq!(leaders_without(&[1], &[3, 2]), [3, 2, 3], "broker 3 came first");
         assert_eq!(leaders_without(&[1, 3], &[2]), [2, 2, 2]);
-        assert_eq!(leaders_without(&[], &[2]), [1, 2, 3], "it goes on with what it leads");
+        assert_eq!(leaders_without(&[], &[2]), [1, 2, 3], "it keeps its leaderships");
     }
 
     #[test]
-    fn kip_966_below_the_minimum_those_who_leave_stay_eligible() {
+    fn kip_966_replicas_that_leave_an_isr_below_the_minimum_stay_eligible() {
         let world = World::new();
         let fence = |id: i32| {
             let news = BrokerChanges { fenced: BTreeSet::from([NodeId(id)]), ..BrokerChanges::default() };
@@ -333,12 +336,12 @@ mod tests {
     }
 
     #[test]
-    fn the_last_in_sync_is_waited_for() {
+    fn a_partition_stays_leaderless_until_its_last_isr_member_returns() {
         let world = World::new();
         world.fence(1);
         world.fence(2);
         world.fence(3);
-        // Whoever was last is all that is known to have everything.
+        // Only the last ISR member is known to have all records.
         assert_eq!(world.state(), [(None, vec![3]), (None, vec![3]), (None, vec![3])]);
         world.unfence(1);
         assert_eq!(world.state(), [(None, vec![3]), (None, vec![3]), (None, vec![3])]);
@@ -347,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_that_prefers_to_be_served_is_led_by_whoever_is_there() {
+    fn an_unclean_election_picks_any_active_replica() {
         let world = World::new();
         world.fence(1);
         world.fence(2);
@@ -357,9 +360,9 @@ mod tests {
         assert_eq!(world.state(), [(Some(1), vec![1]), (Some(1), vec![1]), (Some(1), vec![1])]);
     }
 
-    /// Broker 1 was the last in sync, and came back with an empty disk.
+    /// Broker 1 was the last ISR member, and returns with an empty disk.
     #[test]
-    fn whoever_has_something_goes_before_who_has_nothing() {
+    fn an_unclean_election_prefers_a_replica_with_data_to_an_empty_one() {
         let world = World::new();
         for id in [2, 3, 1] {
             world.fence(id);
@@ -372,13 +375,13 @@ mod tests {
         let nobody = [(None, vec![]), (None, vec![]), (None, vec![])];
         assert_eq!(world.state(), nobody);
         world.apply(elections(&world.image(), &BrokerChanges::default(), &|_| CLEAN));
-        assert_eq!(world.state(), nobody, "it waits for whoever says that records may be lost");
+        assert_eq!(world.state(), nobody, "only an unclean election can choose a leader");
         world.apply(vec![UnfenceBroker::new(NodeId(3), None).into()]);
         world.apply(elections(&world.image(), &BrokerChanges::default(), &|_| UNCLEAN));
         assert_eq!(world.state(), [(Some(3), vec![3]), (Some(3), vec![3]), (Some(3), vec![3])]);
     }
 
-    /// Registers a broker anew; `previous` is what its disk says of its last registration.
+    /// Registers a broker again. `previous` is the broker epoch recorded on its disk.
     fn register_anew(world: &World, id: i32, incarnation: u128, previous: i64, has_nothing: bool) {
         let endpoint = world.image().broker(NodeId(id)).unwrap().endpoints[0].clone();
         let mut register = RegisterBroker::new(NodeId(id), incarnation, vec![endpoint]);
@@ -387,10 +390,9 @@ mod tests {
         world.apply(vec![register.into(), UnfenceBroker::new(NodeId(id), None).into()]);
     }
 
-    /// Broker 1 was the last in sync, got an empty disk, and is started once more before anybody elects a leader. It has still
-    /// nothing.
+    /// Broker 1 was the last ISR member, gets an empty disk, and restarts again before any election.
     #[test]
-    fn a_broker_that_has_nothing_has_nothing_after_a_restart() {
+    fn an_emptied_broker_still_ranks_last_after_a_restart() {
         let world = World::new();
         for id in [2, 3, 1] {
             world.fence(id);
@@ -403,9 +405,9 @@ mod tests {
         assert_eq!(world.state(), [(Some(3), vec![3]), (Some(3), vec![3]), (Some(3), vec![3])]);
     }
 
-    /// Broker 3 got an empty disk long ago, and has copied everything since. Now broker 1, the last in sync, gets one.
+    /// Broker 3 got an empty disk long ago and has caught up since. Now broker 1, the last ISR member, gets one.
     #[test]
-    fn who_had_nothing_long_ago_goes_before_who_has_nothing_now() {
+    fn a_broker_emptied_long_ago_is_preferred_to_one_emptied_recently() {
         let world = World::new();
         world.fence(3);
         register_anew(&world, 3, 2, -1, true);
@@ -422,9 +424,10 @@ mod tests {
         assert_eq!(world.state(), [(Some(3), vec![3]), (Some(3), vec![3]), (Some(3), vec![3])]);
     }
 
-    /// Broker 1, the last in sync, is away for good. Broker 2 has an empty disk, and broker 3 nearly everything.
+    /// Broker 1, the last ISR member, is permanently offline. Broker 2 has an empty disk, and broker 3 has most
+    /// records.
     #[test]
-    fn who_has_something_goes_before_who_has_nothing_also_while_another_is_awaited() {
+    fn a_replica_with_data_is_preferred_while_the_last_isr_member_is_offline() {
         let world = World::new();
         for id in [2, 3, 1] {
             world.fence(id);
@@ -435,9 +438,9 @@ mod tests {
         assert_eq!(world.state(), [(Some(3), vec![3]), (Some(3), vec![3]), (Some(3), vec![3])]);
     }
 
-    /// What docs/operations.md says: "If the old disk can still be used, start the node with it."
+    /// The manual tells operators to restart the node with its old disk if that is still usable.
     #[test]
-    fn the_old_disk_of_the_last_in_sync_leads_again() {
+    fn the_last_isr_member_leads_again_with_its_old_disk() {
         let world = World::new();
         let epoch = world.image().broker(NodeId(1)).unwrap().epoch.get();
         for id in [2, 3, 1] {
@@ -449,10 +452,10 @@ mod tests {
         assert_eq!(world.state(), [(Some(1), vec![1]), (Some(1), vec![1]), (Some(1), vec![1])]);
     }
 
-    /// The machine of broker 1, the last in sync, lost power; it started again without its disk mounted, and once more with it.
-    /// Nobody can say that nothing is missing there, and nobody has more.
+    /// Broker 1, the last ISR member, loses power. It restarts without its disk mounted, and then again with it. It may
+    /// have lost records, but no replica has more.
     #[test]
-    fn the_old_disk_of_the_last_in_sync_leads_again_after_a_loss_of_power() {
+    fn the_last_isr_member_leads_again_with_its_old_disk_after_a_power_loss() {
         for rules in [CLEAN, UNCLEAN] {
             let world = World::new();
             let epoch = world.image().broker(NodeId(1)).unwrap().epoch.get();
@@ -470,10 +473,10 @@ mod tests {
         }
     }
 
-    /// Broker 1 got an empty disk, has copied everything, and was the last in sync in the end. Then it is started with the disk
-    /// that it had before all that, which has less than the others.
+    /// Broker 1 gets an empty disk, catches up and becomes the last ISR member. It then restarts with its original
+    /// disk, which has fewer records than the other replicas.
     #[test]
-    fn an_older_disk_is_not_taken_for_that_of_the_last_in_sync() {
+    fn an_older_disk_of_the_last_isr_member_does_not_rejoin_the_isr() {
         let world = World::new();
         let old_epoch = world.image().broker(NodeId(1)).unwrap().epoch.get();
         world.fence(1);
@@ -492,7 +495,7 @@ mod tests {
     }
 
     #[test]
-    fn kip_841_a_broker_that_is_about_to_stop_hands_over_what_others_have_in_sync() {
+    fn kip_841_controlled_shutdown_moves_leaderships_to_in_sync_replicas() {
         let world = World::new();
         let stopping = BrokerChanges { stopping: BTreeSet::from([NodeId(1)]), ..BrokerChanges::default() };
         let epoch = world.image().broker(NodeId(1)).unwrap().epoch;
@@ -501,11 +504,11 @@ mod tests {
         world.apply(commands);
         assert_eq!(world.state(), [(Some(2), vec![2, 3]), (Some(2), vec![2, 3]), (Some(3), vec![3, 2])]);
         assert!(elections(&world.image(), &BrokerChanges::default(), &|_| UNCLEAN).is_empty());
-        assert!(world.preferred().is_empty(), "it is not given anything back");
+        assert!(world.preferred().is_empty(), "it gets no leadership back");
     }
 
     #[test]
-    fn a_broker_that_is_about_to_stop_goes_on_with_what_nobody_else_has_in_sync() {
+    fn controlled_shutdown_keeps_leaderships_that_have_no_other_in_sync_replica() {
         let world = World::new();
         world.fence(2);
         world.fence(3);

@@ -1,18 +1,18 @@
-//! Who is in service: what the leader of the metadata log hears of brokers becomes commands.
+//! Turns the metadata leader's liveness changes into fencing commands.
 //!
-//! | heard | command |
+//! | change | command |
 //! |---|---|
-//! | `Silent`: not heard of for the session timeout | `FenceBroker` |
-//! | `Gone`: its process has ended | `FenceBroker` |
-//! | `Returned`: fenced, heard of, and up to date | `UnfenceBroker` |
+//! | `Silent`: no heartbeat for the session timeout | `FenceBroker` |
+//! | `Gone`: the process has exited | `FenceBroker` |
+//! | `Returned`: fenced, sending heartbeats and caught up | `UnfenceBroker` |
 
 use chronik_metadata::{Command, FenceBroker, LivenessChange, MetadataImage, UnfenceBroker};
 
-/// The commands that make the image say what was heard. Each is for the broker's present epoch: one that registers
-/// anew meanwhile is another process, of which nothing was heard yet.
+/// Returns the commands that apply these liveness changes to the image. Each requires the broker's current epoch,
+/// because a later registration is a different process whose liveness is not known yet.
 pub fn fencing_commands(image: &MetadataImage, changes: &[LivenessChange]) -> Vec<Command> {
     let mut commands = Vec::with_capacity(changes.len());
-    // Whoever returns comes last.
+    // Unfencing comes last.
     let mut changes: Vec<&LivenessChange> = changes.iter().collect();
     changes.sort_by_key(|change| matches!(change, LivenessChange::Returned { .. }));
     for change in changes {
@@ -20,7 +20,7 @@ pub fn fencing_commands(image: &MetadataImage, changes: &[LivenessChange]) -> Ve
         let epoch = Some(broker.epoch);
         match change {
             LivenessChange::Silent { node } if !broker.fenced => {
-                tracing::info!("Fencing broker {node}: it was not heard of for the session timeout");
+                tracing::info!("Fencing broker {node}: no heartbeat within the session timeout");
                 commands.push(FenceBroker::new(*node, epoch).into());
             }
             LivenessChange::Gone { node } if !broker.fenced => {
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_heard_becomes_a_command_unless_the_image_says_it_already() {
+    fn a_liveness_change_becomes_a_command_unless_the_image_already_reflects_it() {
         let node = NodeId;
         check(LivenessChange::Silent { node: node(1) }, &["FenceBroker"]);
         check(LivenessChange::Gone { node: node(1) }, &["FenceBroker"]);
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn all_that_is_heard_at_once_is_one_proposal_for_the_present_epochs() {
+    fn simultaneous_changes_form_one_proposal_with_the_current_broker_epochs() {
         let image = image(&[(1, false), (2, true), (3, false)]);
         let heard = [
             LivenessChange::Gone { node: NodeId(1) },

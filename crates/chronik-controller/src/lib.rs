@@ -1,7 +1,7 @@
-//! What the controller decides: an image and a request in, commands or a [`Refusal`] out.
+//! The controller's decisions, as pure functions from an image and a request to commands or a [`Refusal`].
 //!
-//! The metadata state machine never chooses. Everything that is a choice is made here, before it is proposed: names, placement,
-//! leaders, which configs may have which values. Nothing here proposes, waits, looks at a clock or draws a number.
+//! The metadata state machine makes no decisions. They are all made here, before a batch is proposed: name validation,
+//! placement, leader election and config validation. This crate does not propose, wait, read a clock or use randomness.
 
 pub mod balance;
 pub mod configs;

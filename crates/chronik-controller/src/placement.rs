@@ -1,8 +1,9 @@
-//! Where partitions go: the rules are those of [`chronik_assignment`], the words for the client are here.
+//! Replica placement for new partitions. [`chronik_assignment`] has the algorithm; this module supplies the brokers and
+//! builds the commands and client errors.
 //!
-//! Replicas go to registered brokers, those that are away included. A broker that is away, or about to stop, is left out
-//! of the ISR until it has caught up, and the first of the others leads. So with node 2 of three away a partition may be
-//! `replicas=[2, 3, 1], leader=3, ISR=[3, 1]`, and is what it would have been once node 2 is back.
+//! Replicas are placed on all registered brokers, including offline ones. A broker that is offline or shutting down
+//! stays out of the ISR until it has caught up, and the first active replica leads. With node 2 of three offline, a
+//! partition may be `replicas=[2, 3, 1], leader=3, ISR=[3, 1]`, and needs no reassignment when node 2 returns.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,19 +15,19 @@ use chronik_types::{ErrorCode, NodeId, PartitionIndex, TopicId};
 use crate::refusal::Refusal;
 use crate::topics::PARTITIONS_PER_REQUEST_MAX;
 
-/// Places the partitions of one request, or of one start of the controller, on the brokers of one image.
+/// Places the partitions of one request, or of one controller initialization, on the brokers of one image.
 pub struct Placer {
     brokers: Vec<Broker>,
     active: BTreeSet<NodeId>,
-    /// Of how many partitions each node is the preferred leader, with what was planned here.
+    /// Each node's number of preferred leaderships, including those planned by this placer.
     preferred_counts: BTreeMap<NodeId, usize>,
 }
 
-/// Where new partitions of a topic are to be, in the order of their numbers.
+/// The replica lists of a topic's new partitions, in index order.
 pub type Replicas = Vec<Vec<NodeId>>;
 
 impl Placer {
-    /// Places on the brokers of this image.
+    /// Creates a placer for the brokers of this image.
     pub fn new(image: &MetadataImage) -> Self {
         let leaving = image.leaving();
         let brokers: Vec<Broker> = image
@@ -44,12 +45,12 @@ impl Placer {
         Self { brokers, active, preferred_counts }
     }
 
-    /// The number of registered brokers that are to stay, which is the most replicas that a partition can have.
+    /// The number of registered brokers that are not being decommissioned, which is the maximum replication factor.
     pub fn broker_count(&self) -> usize {
         self.brokers.len()
     }
 
-    /// A number of replicas that nobody asked for in particular, as far as there are brokers.
+    /// Limits a default replication factor to the number of brokers.
     pub fn reachable(&self, replication_factor: i32) -> usize {
         let factor = clamp_replication_factor(replication_factor, self.brokers.len());
         usize::try_from(factor).unwrap_or(1)
@@ -63,7 +64,7 @@ impl Placer {
         }
     }
 
-    /// The partitions of a new topic.
+    /// Places the partitions of a new topic.
     pub fn place_topic(
         &mut self,
         partition_count: i32,
@@ -75,7 +76,7 @@ impl Placer {
         self.planned(replicas)
     }
 
-    /// More partitions of a topic that exists, with as many replicas as the others.
+    /// Places additional partitions of an existing topic, with the same replication factor.
     pub fn place_more(&mut self, topic: &TopicImage, additional_count: i32) -> Result<Replicas, Refusal> {
         check_count(additional_count)?;
         let last = PartitionIndex(topic.next_partition().get().saturating_sub(1));
@@ -85,7 +86,7 @@ impl Placer {
         self.planned(replicas)
     }
 
-    /// Checks replicas that a client chose for partitions from number 0 on, or for those that a topic gets in addition.
+    /// Validates a client's manual assignment for a new topic, or for the additional partitions of `topic`.
     pub fn check_manual(
         &mut self,
         topic: Option<&TopicImage>,
@@ -113,13 +114,13 @@ impl Placer {
         Ok(replicas)
     }
 
-    /// Who of the replicas is in sync when the partition begins; the first of them leads it.
+    /// The active replicas, which form a new partition's ISR. The first is its leader.
     pub fn in_service(&self, replicas: &[NodeId]) -> Vec<NodeId> {
         replicas.iter().copied().filter(|node| self.active.contains(node)).collect()
     }
 
-    /// The three commands of each partition, from number `first` on: where it is, who leads it, who is in sync (M2). `wanted` is how
-    /// many replicas an operator has given the topic's partitions, if one has.
+    /// Returns three commands per partition, from index `first` on: assignment, leader and ISR. `wanted` is the replica
+    /// count that an operator has set for the topic's partitions, if any.
     pub fn assignment_commands(
         &self,
         topic_id: TopicId,
@@ -148,6 +149,6 @@ fn check_count(count: i32) -> Result<(), Refusal> {
     }
     Err(Refusal::new(
         ErrorCode::PolicyViolation,
-        format!("{count} partitions are more than one request may add ({PARTITIONS_PER_REQUEST_MAX})"),
+        format!("Cannot add {count} partitions in one request: the maximum is {PARTITIONS_PER_REQUEST_MAX}"),
     ))
 }

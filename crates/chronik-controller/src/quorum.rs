@@ -1,66 +1,67 @@
-//! Who votes in the quorum of the metadata log: it follows the members of the cluster, one node at a time.
+//! Chooses the metadata quorum's voters. The quorum follows the cluster membership, one change at a time.
 //!
-//! | members that stay | 1 | 2 | 3 and 4 | 5 and more |
+//! | members that count | 1 | 2 | 3 and 4 | 5 and more |
 //! |---|---|---|---|---|
 //! | voters | 1 | 2 | 3 | 5 |
 //!
-//! A living node that leaves the cluster counts as one that stays until its partitions have moved. Of voters 1, 2 and 3, where 3 leaves,
-//! 1 and 2 would be lost with one of them while 3 still serves.
+//! A live node that is being decommissioned counts until its partitions have moved. Otherwise, with voters 1, 2 and 3
+//! and node 3 leaving, one failure among 1 and 2 would stop the quorum while node 3 still serves partitions.
 //!
-//! The others follow as learners. A voter that is out for long gives its vote to a learner: of voters 1, 2, 3 and learner 4, where
-//! 3 is out, 4 votes first, and then 3 votes no more. So at no time do fewer vote than before, and no change leaves a quorum without
-//! a majority that lives.
+//! The other members are learners. A voter that stays offline is replaced by a learner: with voters 1, 2, 3, learner 4
+//! and node 3 offline, node 4 is promoted first and node 3 is demoted afterwards. So the number of voters never dips,
+//! and no change leaves the quorum without a live majority.
 
 use std::collections::BTreeMap;
 
 use chronik_metadata::QuorumChange;
 use chronik_types::NodeId;
 
-/// How long a voter is out until a learner takes its place, in milliseconds: longer than a restart takes.
+/// How long a voter must be offline before a learner replaces it, in milliseconds. Longer than a restart.
 pub const VOTER_OUT_MS: u64 = 60_000;
 
-/// How long a learner is in service until it may vote, in milliseconds. One that comes and goes is no help in an election.
+/// How long a learner must be active before it is promoted, in milliseconds. A flapping node is no help in an election.
 pub const LEARNER_SERVED_MS: u64 = 10_000;
 
-/// A node that was silent for longer is not counted on, in milliseconds. The leader hears of each ten times a second.
+/// A node that has been silent for this many milliseconds does not count as alive. The leader receives a message from
+/// each node ten times a second.
 pub const LIVING_MS: u64 = 2_000;
 
-/// How long a node that is no member any more is kept informed, so that it learns of that, in milliseconds.
+/// How long a silent former member stays a learner, in milliseconds, so that it can learn of its removal.
 const FORGOTTEN_MS: u64 = 5_000;
 
-/// The quorum as its leader sees it.
+/// The leader's view of the quorum.
 #[derive(Clone, Copy, Debug)]
 pub struct QuorumView<'a> {
-    /// The leader: whoever asks.
+    /// The leader, which is the calling node.
     pub leader: NodeId,
-    /// The nodes that vote.
+    /// The voters.
     pub voters: &'a [NodeId],
-    /// The nodes that follow without a vote.
+    /// The learners.
     pub learners: &'a [NodeId],
 }
 
-/// What a member of the cluster is to be.
+/// A member's stage in its lifecycle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemberWish {
-    /// It belongs to the cluster.
+    /// It is a regular member.
     Stays,
-    /// It was admitted and has never registered. It receives the metadata, and no voter waits for it.
+    /// It was admitted but has never registered. It receives the metadata, but no voter waits for it as a replacement.
     Joins,
-    /// It is about to leave. It is to vote as long as it lives and holds partitions.
+    /// It is being decommissioned. It may keep its vote while it is alive and has replicas.
     Leaves {
         /// Whether some partition has a replica on it.
         has_replicas: bool,
     },
 }
 
-/// How a node does, by what the leader has heard of it. The default is a node that was never heard of.
+/// The leader's view of a node's health. The default describes a node that has never sent a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NodeHealth {
-    /// For how long it has been silent, in milliseconds.
+    /// The time since its last message, in milliseconds.
     pub silent_ms: u64,
-    /// Whether its log has what the leader's has, or had a moment ago.
+    /// Whether its log is caught up with the leader's, or was very recently.
     pub has_all: bool,
-    /// For how long its broker has been in service, in milliseconds.
+    /// How long its broker has been active, in milliseconds.
     pub served_ms: u64,
 }
 
@@ -70,7 +71,7 @@ impl Default for NodeHealth {
     }
 }
 
-/// How many of so many members vote: as many as an election needs, and an odd number, as one more would help nobody.
+/// The target number of voters. Above two it is odd, because one more voter would not tolerate more failures.
 pub fn wanted_voter_count(member_count: usize, voters_max: usize) -> usize {
     match member_count.min(voters_max.max(1)) {
         few @ 0..=2 => few,
@@ -78,7 +79,7 @@ pub fn wanted_voter_count(member_count: usize, voters_max: usize) -> usize {
     }
 }
 
-/// The next step towards the quorum that these members are to have, if there is one to take now.
+/// The next change towards the target quorum for these members, if one is possible now.
 pub fn next_change(
     members: &BTreeMap<NodeId, MemberWish>,
     voters_max: usize,
@@ -108,7 +109,7 @@ impl Judge<'_> {
         self.health.get(&node).copied().unwrap_or_default()
     }
 
-    /// Whether it is one of the members that the quorum is for.
+    /// Whether the node counts towards the quorum's size.
     fn counts(&self, node: NodeId) -> bool {
         match self.members.get(&node) {
             Some(MemberWish::Stays) => true,
@@ -119,17 +120,17 @@ impl Judge<'_> {
         }
     }
 
-    /// Orders nodes by how long they are to vote: the lowest ids first, and whoever leaves last.
+    /// Orders nodes by preference as voters: lowest id first, leaving nodes last.
     fn rank(&self, node: NodeId) -> (bool, NodeId) {
         (self.members.get(&node) != Some(&MemberWish::Stays), node)
     }
 
-    /// Whether it is to go on voting, as far as it depends on itself.
+    /// Whether the node is suitable as a voter, regardless of the others.
     fn is_good_voter(&self, node: NodeId) -> bool {
         self.counts(node) && self.health(node).silent_ms < VOTER_OUT_MS
     }
 
-    /// Whether a majority of these lives.
+    /// Whether a majority of these voters is alive.
     fn is_sound(&self, voters: impl Iterator<Item = NodeId>) -> bool {
         let lives = voters.map(|voter| self.health(voter).silent_ms < LIVING_MS);
         let (living_count, count) =
@@ -137,7 +138,7 @@ impl Judge<'_> {
         count / 2 < living_count
     }
 
-    /// A learner that may vote from now on.
+    /// Picks a learner to promote.
     fn promotion(&self) -> Option<QuorumChange> {
         let is_fit = |node: &NodeId| {
             let health = self.health(*node);
@@ -152,10 +153,10 @@ impl Judge<'_> {
         self.is_sound(voters).then_some(QuorumChange::AddVoter(learner))
     }
 
-    /// A voter that votes no more: one that has left before one that is out, and that before one too many.
+    /// Picks a voter to demote: first a leaving one, then an offline one, then a surplus one.
     fn demotion(&self, good_count: usize, wanted_count: usize) -> Option<QuorumChange> {
         let voters = || self.quorum.voters.iter().copied();
-        // Whoever has left waits for a successor, where there is one to wait for.
+        // A leaving voter waits for its successor, if there is a candidate.
         let is_successor = |node: &NodeId| self.is_good_voter(*node) && !self.quorum.voters.contains(node);
         let has_successor = self.members.keys().any(is_successor);
         let is_enough = wanted_count <= good_count;
@@ -172,7 +173,7 @@ impl Judge<'_> {
         if demoted != self.quorum.leader {
             return Some(QuorumChange::AddLearner(demoted));
         }
-        // It would go on leading a quorum that it is no part of.
+        // Transfer leadership first: a demoted leader would keep leading a quorum in which it has no vote.
         let can_lead = |node: &NodeId| {
             let health = self.health(*node);
             *node != demoted && self.counts(*node) && health.has_all && health.silent_ms < LIVING_MS
@@ -181,7 +182,7 @@ impl Judge<'_> {
         successor.map(QuorumChange::TransferLeadership)
     }
 
-    /// A member that is no part of the quorum yet.
+    /// Picks a member that is not in the quorum yet.
     fn new_learner(&self) -> Option<QuorumChange> {
         let is_known =
             |node: &NodeId| self.quorum.voters.contains(node) || self.quorum.learners.contains(node);
@@ -191,7 +192,8 @@ impl Judge<'_> {
         new.next().copied().map(QuorumChange::AddLearner)
     }
 
-    /// A learner that is no member any more. Its removal is the last that it is sent, and with it that it was forgotten.
+    /// Picks a learner that is no longer a member. It is removed last, after it has had the chance to receive the entry
+    /// that unregistered it.
     fn forgotten_learner(&self) -> Option<QuorumChange> {
         let is_done = |node: &NodeId| {
             let health = self.health(*node);

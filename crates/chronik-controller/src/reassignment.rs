@@ -1,13 +1,13 @@
-//! Moving partitions to other nodes (KIP-455): what an operator or the cluster itself asks for, and when a move is at its end.
+//! Partition reassignment (KIP-455): starts manual and automatic reassignments, and decides when they complete.
 //!
-//! A move begins with the new replicas beside the old ones, and ends with the new ones alone, once they are in sync. In between
-//! the partition is led, written and read as ever. `[1,2,3]` is to be `[4,2,3]`:
+//! A reassignment starts by adding the new replicas to the old ones, and completes by removing the old ones once the
+//! new ones are in sync. The partition stays available throughout. From `[1,2,3]` to `[4,2,3]`:
 //!
 //! | | replicas | in sync |
 //! |---|---|---|
-//! | it begins | `[4,2,3,1]` | `[2,3,1]` |
+//! | it starts | `[4,2,3,1]` | `[2,3,1]` |
 //! | 4 has caught up | `[4,2,3,1]` | `[4,2,3,1]` |
-//! | the leader ends it | `[4,2,3]` | `[4,2,3]` |
+//! | the leader completes it | `[4,2,3]` | `[4,2,3]` |
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,16 +20,16 @@ use chronik_types::{ErrorCode, NodeId, PartitionEpoch, PartitionIndex, TopicId};
 
 use crate::Refusal;
 
-/// Partitions that one request may move. Each takes two commands at most.
+/// The maximum number of partitions that one request may reassign. Each needs at most two commands.
 pub const REASSIGNMENTS_PER_REQUEST_MAX: usize = 40_000;
 
-/// The first format that tells how many replicas an operator wants, and moves of the cluster's own.
+/// The first format that records automatic reassignments and the replica count set by an operator.
 const WISHES_FORMAT: u32 = 3;
 
-/// The moves of one request, planned on one image.
+/// The reassignments of one request, planned against one image.
 pub struct RequestedReassignments<'a> {
     image: &'a MetadataImage,
-    /// Whether a partition may get more or fewer replicas than it has (KIP-860).
+    /// Whether the replication factor may change (KIP-860).
     is_factor_free: bool,
     min_insync_of: &'a dyn Fn(&str) -> usize,
     active: BTreeSet<NodeId>,
@@ -38,7 +38,7 @@ pub struct RequestedReassignments<'a> {
 }
 
 impl<'a> RequestedReassignments<'a> {
-    /// No moves yet. `min_insync_of` gives a topic's `min.insync.replicas`.
+    /// Creates an empty plan. `min_insync_of` returns a topic's `min.insync.replicas`.
     pub fn new(
         image: &'a MetadataImage,
         is_factor_free: bool,
@@ -48,12 +48,12 @@ impl<'a> RequestedReassignments<'a> {
         Self { image, is_factor_free, min_insync_of, active, planned: BTreeSet::new(), commands: Vec::new() }
     }
 
-    /// What is to be proposed.
+    /// The commands to propose.
     pub fn into_commands(self) -> Vec<Command> {
         self.commands
     }
 
-    /// Plans where one partition is to go: to these nodes, the preferred leader first, or without any back to where it came from.
+    /// Plans one partition's reassignment to `target`, preferred leader first. `None` cancels the current reassignment.
     pub fn reassign(
         &mut self,
         topic: &str,
@@ -73,7 +73,7 @@ impl<'a> RequestedReassignments<'a> {
             (self.checked_move(state, target)?, Some(target.len()))
         } else {
             let back = cancelled(state, (topic, index))?;
-            // Who has never said how many they want has not done so by this either.
+            // Cancelling does not set a replica count unless an operator had already set one.
             let count = state.wanted.map(|_| back.target.len());
             (Some(back), count)
         };
@@ -84,7 +84,7 @@ impl<'a> RequestedReassignments<'a> {
         Ok(())
     }
 
-    /// Moves a partition as the cluster has decided for itself: to these nodes, which are registered and named once each.
+    /// Plans an automatic reassignment. The target nodes must be registered and distinct.
     pub fn balance(&mut self, topic: &TopicImage, index: PartitionIndex, target: &[NodeId]) {
         let Some(state) = topic.partition(index).filter(|_| WISHES_FORMAT <= self.image.format_version())
         else {
@@ -103,7 +103,7 @@ impl<'a> RequestedReassignments<'a> {
         wanted: Option<u32>,
     ) {
         let begun = PartitionImage { wanted, ..begin(state, moving) };
-        // Where nobody has to catch up and the leader stays, it is done at once.
+        // If no replica has to catch up and the leader stays, complete the reassignment immediately.
         let end = end_of_move((topic_id, index), &begun, (self.min_insync_of)(topic), &self.active);
         if let Some(end) = end.filter(|end| !end.is_led_by_another) {
             self.commands.extend(end.commands);
@@ -114,7 +114,7 @@ impl<'a> RequestedReassignments<'a> {
         }
     }
 
-    /// Where a partition is to go; nowhere, if it is there or on its way.
+    /// Validates a target. Returns `None` if the partition already has it, or is already being reassigned to it.
     fn checked_move(&self, state: &PartitionImage, target: &[i32]) -> Result<Option<Reassignment>, Refusal> {
         let invalid = |why: String| {
             Err(Refusal::new(
@@ -128,7 +128,7 @@ impl<'a> RequestedReassignments<'a> {
         let (mut seen, leaving) = (BTreeSet::new(), self.image.leaving());
         for node in target {
             if leaving.contains(&NodeId(*node)) && !state.replicas.contains(&NodeId(*node)) {
-                return invalid(format!("includes broker {node}, which is about to leave the cluster."));
+                return invalid(format!("includes broker {node}, which is being decommissioned."));
             }
             if self.image.broker(NodeId(*node)).is_none() {
                 return invalid(format!("includes broker {node}, but no such broker is registered."));
@@ -154,7 +154,7 @@ impl<'a> RequestedReassignments<'a> {
     }
 }
 
-/// The way back of a partition that moves.
+/// The reassignment that cancels the current one.
 fn cancelled(
     state: &PartitionImage,
     (topic, index): (&str, PartitionIndex),
@@ -167,8 +167,8 @@ fn cancelled(
     };
     if !state.is_new() && !moving.origin.iter().any(|node| state.isr.contains(node)) {
         let message = format!(
-            "Unable to revert partition assignment for {topic}:{index}: only replicas that it was to get are in sync. \
-             Wait until one that it had before is."
+            "Unable to revert partition assignment for {topic}:{index}: only added replicas are in sync. \
+             Wait until one of the original replicas is in sync."
         );
         return Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, message));
     }
@@ -176,7 +176,8 @@ fn cancelled(
     Ok(Reassignment { origin: Arc::clone(origin), target: Arc::clone(origin), is_automatic })
 }
 
-/// The partition once a move has begun. Whom neither end needs goes at once, unless it holds what others lack.
+/// The partition's state after starting a reassignment. A replica in neither the original nor the target list is
+/// dropped immediately, unless it is the leader or in the ISR or ELR.
 fn begin(state: &PartitionImage, moving: Reassignment) -> PartitionImage {
     let is_kept = |node: &NodeId| {
         let counts = state.isr.contains(node) || state.elr.contains(node) || state.leader == Some(*node);
@@ -187,9 +188,9 @@ fn begin(state: &PartitionImage, moving: Reassignment) -> PartitionImage {
     PartitionImage { replicas, moving: Some(moving.into()), ..state.clone() }
 }
 
-/// Whether those to whom a partition moves can do without the others: all that are new have caught up, and nothing that is
-/// acknowledged is on fewer nodes than `min.insync.replicas` asks for, or than now if that is fewer. Of a partition that never
-/// had a leader there is nothing to copy.
+/// Whether the target replicas can take over: all added ones are in sync, and acknowledged records stay on at least
+/// `min.insync.replicas` nodes, or on as many as now if that is fewer. A partition that never had a leader has nothing
+/// to copy.
 fn is_due(state: &PartitionImage, min_insync: usize) -> bool {
     let Some(moving) = &state.moving else { return false };
     let is_in_sync = |node: &NodeId| state.isr.contains(node);
@@ -219,16 +220,17 @@ fn drops_needed_replica(state: &PartitionImage, min_insync: usize, active: &BTre
         || staying_count == 1 && target.iter().any(is_catching_up) && state.replicas.iter().any(is_dropped)
 }
 
-/// How a move ends.
+/// The completion of a reassignment.
 #[derive(Clone, Debug, PartialEq)]
 pub struct EndOfMove {
-    /// What leaves the partition to those to whom it moves.
+    /// The commands that leave only the target replicas.
     pub commands: Vec<Command>,
-    /// Whether another node leads from then on. What this one has acknowledged the others must have by then.
+    /// Whether the leader changes. If so, the other replicas must first have all records that it has acknowledged.
     pub is_led_by_another: bool,
 }
 
-/// The end of a partition's move, if it is time. Where its leader goes, the next is one of the `active` brokers.
+/// Completes a partition's reassignment, if it is ready. If the leader is removed, its successor is one of the `active`
+/// brokers.
 pub fn end_of_move(
     (topic_id, index): (TopicId, PartitionIndex),
     state: &PartitionImage,
@@ -244,7 +246,7 @@ pub fn end_of_move(
     };
     let (isr, elr) = (staying(&state.isr), staying(&state.elr));
     let mut commands: Vec<Command> = Vec::new();
-    // Each command meets the partition as those before it have left it.
+    // Each command expects the partition epoch that the previous ones produce.
     let epoch_after = |commands: &[Command]| {
         let count = i32::try_from(commands.len()).unwrap_or(i32::MAX);
         PartitionEpoch(state.partition_epoch.get().saturating_add(count))

@@ -1,28 +1,28 @@
-//! Why a request of an operator is not done.
+//! The error for a rejected admin request.
 
 use chronik_metadata::ProposeError;
 use chronik_types::ErrorCode;
 
-/// Why something is not done, as the client is told.
+/// An error code and message for the client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
-    /// Kafka's error.
+    /// Kafka's error code.
     pub code: ErrorCode,
-    /// What was attempted, on what, and what to do.
+    /// The operation, its object and the remedy.
     pub message: String,
 }
 
 impl Refusal {
-    /// A refusal in these words.
+    /// Creates an error with this code and message.
     pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         Self { code, message: message.into() }
     }
 }
 
 impl From<&ProposeError> for Refusal {
-    /// The metadata log did not take the commands, or refused one of them.
+    /// Converts a failed or rejected proposal.
     fn from(error: &ProposeError) -> Self {
-        // Which command of a batch it was says nothing to a client.
+        // The command's position in the batch means nothing to a client.
         let message = if let ProposeError::Refused { error: reason, .. } = error {
             reason.to_string()
         } else {

@@ -1,8 +1,8 @@
-//! Nodes that are to leave the cluster: what keeps them, and when they have left.
+//! Node decommissioning: validates removal requests, and decides when a node can be unregistered.
 //!
-//! The wish is a config of all brokers, `cluster.nodes.leaving=4`. Whoever takes it checks it against all that could keep the node,
-//! so that an operator hears of everything at once. Then the node's partitions move to others, its vote does, and it is
-//! forgotten, which ends the wish.
+//! A removal is requested through a cluster-wide config, such as `cluster.nodes.leaving=4`. The broker that receives
+//! the change reports all blockers in one error. The node's partitions are then reassigned, it loses its vote, and it
+//! is unregistered, which drops it from the config.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,12 +15,12 @@ use crate::RequestedReassignments;
 use crate::refusal::Refusal;
 use crate::topics::is_internal_topic;
 
-/// How many topics a reason names.
+/// The maximum number of topics listed in one blocker message.
 const NAMED_MAX: usize = 5;
-/// The config that says whether the cluster moves partitions by itself.
+/// The config that enables automatic reassignments.
 const BALANCE_ENABLED: &str = "cluster.balance.enabled";
 
-/// Checks a new list of nodes that are to leave: all that keeps one of them is in the refusal.
+/// Validates a new list of nodes to decommission. The error lists every blocker.
 pub(crate) fn check_leaving(image: &MetadataImage, value: &str) -> Result<(), Refusal> {
     let wanted: BTreeSet<NodeId> = ids(value).collect();
     if wanted.is_subset(&image.leaving()) {
@@ -38,26 +38,26 @@ fn ids(value: &str) -> impl Iterator<Item = NodeId> {
     value.split(',').filter_map(|id| id.trim().parse().ok()).map(NodeId)
 }
 
-/// Whether a node was admitted and has never registered. It may never do so, so no removal counts on it. A node of the first peer
-/// list is different: it votes from the beginning, and has no known disk until it starts.
+/// Whether a node was admitted but has never registered. It may never start, so removals do not rely on it. A node of
+/// the initial peer list is different: it votes from the beginning, and has no known disk until it starts.
 fn has_never_started(image: &MetadataImage, node: NodeId) -> bool {
     image.broker(node).is_none() && image.member(node).is_some_and(|member| member.disk_id != DiskId::UNKNOWN)
 }
 
-/// The members that can take over from those that leave.
+/// The members that can take over from the leaving ones.
 fn staying(image: &MetadataImage, leaving: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
     let members = image.members().map(|member| member.id);
     members.filter(|node| !leaving.contains(node) && !has_never_started(image, *node)).collect()
 }
 
-/// All that keeps these nodes from leaving together.
+/// Lists every reason why these nodes cannot be removed together.
 pub fn reasons_to_stay(image: &MetadataImage, leaving: &BTreeSet<NodeId>) -> Vec<String> {
     if image.members().len() == 0 {
         if image.brokers().count() < 2 {
-            return vec!["this is a single node, and no cluster that one could leave".to_owned()];
+            return vec!["this is a single node, not a cluster".to_owned()];
         }
         return vec![
-            "this cluster is of a version whose nodes cannot leave: upgrade all of them first".to_owned(),
+            "this cluster's version does not support node removal: upgrade all nodes first".to_owned(),
         ];
     }
     let mut reasons = Vec::new();
@@ -70,13 +70,13 @@ pub fn reasons_to_stay(image: &MetadataImage, leaving: &BTreeSet<NodeId>) -> Vec
         return reasons;
     }
     if image.config(&ConfigResource::BrokerDefault, BALANCE_ENABLED) == Some("false") {
-        reasons.push(format!("{BALANCE_ENABLED} is false, so that nothing would move to other nodes"));
+        reasons.push(format!("{BALANCE_ENABLED} is false, so replicas would not be reassigned"));
     }
     let is_active = |node: &NodeId| image.broker(*node).is_some_and(|broker| broker.is_active());
     let active_count = staying.iter().filter(|node| is_active(node)).count();
     if active_count <= staying.len() / 2 {
         reasons.push(format!(
-            "of the {} nodes that would remain only {active_count} are in service, which is no majority",
+            "only {active_count} of the {} remaining nodes are active, which is not a majority",
             staying.len()
         ));
     }
@@ -90,7 +90,7 @@ pub fn reasons_to_stay(image: &MetadataImage, leaving: &BTreeSet<NodeId>) -> Vec
             if staying.len() < target.len() && !is_internal_topic(&topic.name) {
                 too_wide.note(&topic.name, index);
             }
-            // Nobody can copy from a node that is away.
+            // An offline node cannot be the source of a new replica.
             let holders = || partition.isr.iter().chain(partition.elr.iter());
             if !partition.is_new() && holders().all(|node| leaving.contains(node) && !is_active(node)) {
                 only_copy.note(&topic.name, index);
@@ -99,18 +99,18 @@ pub fn reasons_to_stay(image: &MetadataImage, leaving: &BTreeSet<NodeId>) -> Vec
     }
     if !too_wide.is_empty() {
         reasons.push(format!(
-            "{} nodes would remain, and more replicas than that have {too_wide}: give them fewer with \
+            "{} nodes would remain, fewer than the replication factor of {too_wide}: reduce it with \
              kafka-reassign-partitions.sh first",
             staying.len()
         ));
     }
     if !only_copy.is_empty() {
-        reasons.push(format!("it is away, and has the only complete copy of {only_copy}"));
+        reasons.push(format!("the node is offline and has the only complete replica of {only_copy}"));
     }
     reasons
 }
 
-/// Topics with some of their partitions, of which a text names a few.
+/// Partitions grouped by topic, displayed as an abbreviated list.
 #[derive(Default)]
 struct Named(BTreeMap<String, BTreeSet<PartitionIndex>>);
 
@@ -144,9 +144,11 @@ pub fn holds_replicas(image: &MetadataImage, node: NodeId) -> bool {
     partitions.any(|(_, partition)| partition.replicas.contains(&node))
 }
 
-/// The next step of the nodes that leave, which the balance relieves of their partitions: those that hold nothing any more and do not
-/// vote are forgotten, one at a time. Internal topics that have more replicas than nodes stay get fewer, and a move that waits for
-/// such a node in vain becomes the balance's, which finds another node.
+/// Returns the next commands for decommissioning; the balancer moves the replicas themselves.
+///
+/// Nodes without replicas or a vote are unregistered one at a time. Internal topics with more replicas than remaining
+/// nodes are shrunk. A manual reassignment that is blocked by an offline leaving node is handed to the balancer, which
+/// picks another node.
 pub fn next_removal(
     image: &MetadataImage,
     voters: &[NodeId],
@@ -162,7 +164,7 @@ pub fn next_removal(
     let mut requested = RequestedReassignments::new(image, true, min_insync_of);
     for (topic, index, state) in image.moving().filter(|(_, _, state)| waits_in_vain(image, &leaving, state))
     {
-        // No cancel: the new replicas may be the best copies by now, and the way back may need the node too.
+        // Do not cancel: the added replicas may be the most complete by now, and reverting may need the node too.
         requested.balance(topic, index, state.target());
     }
     for topic in image.topics().filter(|topic| is_internal_topic(&topic.name)) {
@@ -178,8 +180,9 @@ pub fn next_removal(
     requested.into_commands()
 }
 
-/// Whether an operator's move cannot end without a node that is away and leaves. With node 4 so, one from [1, 2, 3] to [1, 2, 4] never
-/// ends; one from [1, 2, 4] to [1, 3, 4] may, once node 3 has caught up. The balance corrects its own moves.
+/// Whether a manual reassignment cannot complete without a node that is offline and leaving. If that is node 4, a
+/// reassignment from `[1,2,3]` to `[1,2,4]` never completes, but one from `[1,2,4]` to `[1,3,4]` can once node 3 has
+/// caught up. The balancer corrects its own reassignments.
 fn waits_in_vain(image: &MetadataImage, leaving: &BTreeSet<NodeId>, state: &PartitionImage) -> bool {
     let Some(moving) = state.moving.as_ref().filter(|moving| !moving.is_automatic) else { return false };
     let is_away = |node: NodeId| image.broker(node).is_none_or(|broker| !broker.is_active());

@@ -1,4 +1,4 @@
-//! Elections that an operator orders (KIP-183, KIP-460).
+//! Leader elections requested through ElectLeaders (KIP-183, KIP-460).
 
 use std::collections::BTreeSet;
 
@@ -8,17 +8,17 @@ use thiserror::Error;
 
 use crate::elections::any_replica;
 
-/// What kind of leader is wanted.
+/// The type of a requested election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ElectionType {
     /// The first replica, if it is in sync.
     Preferred,
-    /// Any replica in service for a partition that has no leader, in sync if there is one.
+    /// For a leaderless partition, any active replica, preferably an in-sync one.
     Unclean,
 }
 
 impl ElectionType {
-    /// The type by Kafka's number.
+    /// Parses Kafka's election type code.
     pub fn from_kafka(number: i8) -> Option<Self> {
         match number {
             0 => Some(Self::Preferred),
@@ -42,22 +42,22 @@ pub enum ElectionError {
     UnknownPartition {
         /// The topic's name.
         topic: String,
-        /// The partition's number.
+        /// The partition index.
         partition: PartitionIndex,
     },
-    /// It has the leader that is wanted.
+    /// The partition already has a suitable leader.
     #[error("Leader election not needed for topic partition.")]
     NotNeeded,
-    /// The preferred replica is not in service, or not in sync.
+    /// The preferred replica is inactive or not in sync.
     #[error("The preferred leader was not available.")]
     PreferredLeaderNotAvailable,
-    /// No replica is in service.
+    /// No replica is active.
     #[error("Eligible topic partition leaders are not available.")]
     EligibleLeadersNotAvailable,
 }
 
 impl ElectionError {
-    /// What clients are told.
+    /// The error code for clients.
     pub fn error_code(&self) -> ErrorCode {
         match self {
             Self::UnknownTopic { .. } | Self::UnknownPartition { .. } => ErrorCode::UnknownTopicOrPartition,
@@ -68,18 +68,18 @@ impl ElectionError {
     }
 }
 
-/// The elections of one request, planned on one image.
+/// The elections of one request, planned against one image.
 pub struct RequestedElections<'a> {
     image: &'a MetadataImage,
     election: ElectionType,
     active: BTreeSet<NodeId>,
-    /// A partition that is named twice is elected once, and both are told so.
+    /// A partition that is listed twice gets one election, and both entries succeed.
     planned: BTreeSet<(TopicId, PartitionIndex)>,
     commands: Vec<Command>,
 }
 
 impl<'a> RequestedElections<'a> {
-    /// No elections yet.
+    /// Creates an empty plan.
     pub fn new(image: &'a MetadataImage, election: ElectionType) -> Self {
         let active = image.active_brokers().map(|broker| broker.id).collect();
         Self { image, election, active, planned: BTreeSet::new(), commands: Vec::new() }
@@ -102,12 +102,12 @@ impl<'a> RequestedElections<'a> {
         Ok(())
     }
 
-    /// What is to be proposed.
+    /// The commands to propose.
     pub fn into_commands(self) -> Vec<Command> {
         self.commands
     }
 
-    /// Who is to lead, and whether it is not in sync.
+    /// Returns the new leader, and whether the election is unclean.
     fn leader_of(&self, state: &PartitionImage) -> Result<(NodeId, bool), ElectionError> {
         let in_sync = |node: &NodeId| self.active.contains(node) && state.isr.contains(node);
         let eligible = |node: &NodeId| self.active.contains(node) && state.elr.contains(node);
@@ -121,7 +121,7 @@ impl<'a> RequestedElections<'a> {
                 if state.leader.is_some() && state.leader == preferred {
                     return Err(ElectionError::NotNeeded);
                 }
-                // Without a leader any is better than none.
+                // A leaderless partition accepts any clean candidate.
                 let elected =
                     preferred.filter(in_sync).or_else(|| if state.leader.is_none() { clean() } else { None });
                 elected.map(|leader| (leader, false)).ok_or(ElectionError::PreferredLeaderNotAvailable)

@@ -1,4 +1,4 @@
-//! From "I want this topic" to the commands that make it.
+//! Validates a topic creation request and turns it into commands.
 
 use std::collections::BTreeMap;
 
@@ -9,78 +9,78 @@ use crate::configs::{BrokerValues, TopicConfigDef, check_together};
 use crate::placement::Placer;
 use crate::refusal::Refusal;
 
-/// The most partitions that one request may add. Each takes three commands of one metadata entry.
+/// The maximum number of partitions that one request may add. Each needs three commands in one metadata entry.
 pub const PARTITIONS_PER_REQUEST_MAX: i32 = 30_000;
 
-/// The first topic of every cluster: it shows that partitions can be assigned.
+/// The first topic of every cluster. Its assignment shows that partitions can be assigned.
 pub const META_TOPIC: &str = "__meta";
 /// The topic that holds groups and offsets.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 /// The topic of transactional ids.
 pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 
-/// Topics that belong to the broker itself.
+/// Kafka's and Chronik's internal topics.
 const INTERNAL_TOPICS: &[&str] = &[META_TOPIC, OFFSETS_TOPIC, TRANSACTIONS_TOPIC, "__share_group_state"];
 
-/// Whether a topic is among those that a client is told who asks for all. The first one is told to who names it: nobody
-/// writes to it or reads it, and tools would show it beside the topics that people have made.
+/// Whether a request for all topics returns this one. `__meta` is returned only if requested by name: no client
+/// produces to it or consumes it, and tools would list it among the users' topics.
 pub fn is_listed_topic(name: &str) -> bool {
     name != META_TOPIC
 }
 
-/// Whether a topic belongs to the broker itself.
+/// Whether a topic is internal.
 pub fn is_internal_topic(name: &str) -> bool {
     INTERNAL_TOPICS.contains(&name)
 }
 
-/// A topic that someone wants.
+/// A request to create a topic.
 #[derive(Clone, Debug, Default)]
 pub struct NewTopic {
     /// Its name.
     pub name: String,
-    /// −1 for the broker's default, or where `assignments` says it.
+    /// −1 for the broker's default, or if `assignments` is given.
     pub partition_count: i32,
-    /// −1 for the broker's default, or where `assignments` says it.
+    /// −1 for the broker's default, or if `assignments` is given.
     pub replication_factor: i16,
-    /// How many replicas it is to have as soon as there are brokers for them, where that are more.
+    /// A higher replication factor to grow to once there are enough brokers.
     pub wanted_replicas: i16,
-    /// The replicas of each partition by its number, where the client chooses them; empty where it does not.
+    /// The client's manual assignment by partition index; empty for automatic placement.
     pub assignments: Vec<(i32, Vec<i32>)>,
-    /// Its own configs, by name.
+    /// Its config overrides.
     pub configs: Vec<(String, Option<String>)>,
 }
 
-/// What a new topic gets that says nothing itself.
+/// The defaults for new topics.
 pub struct TopicDefaults {
     /// `num.partitions`.
     pub partition_count: i32,
-    /// `default.replication.factor`, as far as there are brokers.
+    /// `default.replication.factor`; limited to the number of brokers when applied.
     pub replication_factor: i16,
-    /// The broker configs behind topic configs.
+    /// The broker values that topic configs inherit.
     pub values: BrokerValues,
 }
 
-/// A topic that can be made, with everything decided.
+/// A validated topic with its id and placement.
 pub struct PlannedTopic {
     /// Its id.
     pub topic_id: TopicId,
     /// The replicas of each partition, the preferred leader first.
     pub replicas: Vec<Vec<NodeId>>,
-    /// Its own configs, as they are stored.
+    /// Its config overrides, in canonical form.
     pub configs: BTreeMap<String, String>,
-    /// What makes it.
+    /// The commands that create it.
     pub commands: Vec<Command>,
 }
 
 impl PlannedTopic {
-    /// Replicas of each partition.
+    /// The number of replicas per partition.
     pub fn replication_factor(&self) -> usize {
         self.replicas.first().map_or(0, Vec::len)
     }
 }
 
-/// Decides everything about a new topic: where its partitions go, who leads them (KIP-455's manual assignments honoured).
-/// `placer` knows what else was planned on the same image.
+/// Validates a new topic and chooses its replicas and leaders, honouring a manual assignment. `placer` accounts for
+/// other topics planned against the same image.
 pub fn plan_topic(
     image: &MetadataImage,
     placer: &mut Placer,
@@ -105,7 +105,7 @@ pub fn plan_topic(
             }
         };
         let replication_factor = match wanted.replication_factor {
-            // A default that the cluster cannot reach is clamped to it until it can; a number that was asked for is not.
+            // A default factor is clamped to the cluster's size until the cluster grows. An explicit one is not.
             -1 => {
                 wanted_count = usize::try_from(defaults.replication_factor).unwrap_or(0);
                 placer.reachable(defaults.replication_factor.into())
@@ -142,7 +142,7 @@ fn check_name(image: &MetadataImage, name: &str) -> Result<(), Refusal> {
         let message = format!("Topic '{name}' already exists.");
         return Err(Refusal::new(ErrorCode::TopicAlreadyExists, message));
     }
-    // Metric names turn dots into underscores, so that two topics that differ in nothing else would share theirs.
+    // Metric names replace dots with underscores, so topics that differ only in those would share metrics.
     if name.contains(['.', '_']) {
         let folded = name.replace('.', "_");
         let twin = image
@@ -156,7 +156,7 @@ fn check_name(image: &MetadataImage, name: &str) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Checks configs by the table; names and values come back as they are stored.
+/// Validates topic configs and returns them in canonical form.
 pub fn check_configs(configs: &[(String, Option<String>)]) -> Result<BTreeMap<String, String>, Refusal> {
     let refuse = |message: String| Refusal::new(ErrorCode::InvalidConfig, message);
     let mut checked = BTreeMap::new();

@@ -1,8 +1,8 @@
-//! How a broker with a full disk withdraws from its partitions while it stays in service (ADR 33).
+//! Moves leaderships away from a broker with a full disk, which stays unfenced (ADR 33).
 //!
 //! | the broker | outcome |
 //! |---|---|
-//! | follows | it leaves the ISR |
+//! | is a follower | it leaves the ISR |
 //! | leads, and no other active broker is in the ISR | it keeps leading: the partition stays readable |
 //! | leads, and the ISR has shrunk so far that it would fall below `min.insync.replicas` | the same: a successor could commit nothing |
 //! | leads, and has records that a follower in the ISR lacks | the same, until that follower has them or leaves the ISR |
@@ -22,7 +22,7 @@ pub struct Withdrawal<'a> {
     pub node: NodeId,
     /// The partitions that it leads and whose records are not all committed.
     pub uncommitted: &'a BTreeSet<(TopicId, PartitionIndex)>,
-    /// The brokers that have just returned to service, and when. They are elected last.
+    /// The brokers that were just unfenced, and when. They are elected last.
     pub returned: &'a BTreeMap<NodeId, MonotonicMs>,
     /// `min.insync.replicas` of a topic.
     pub min_insync: &'a dyn Fn(&Arc<str>) -> usize,
@@ -173,7 +173,7 @@ mod tests {
             world.withdraw(1, min_insync, &[]);
             world.withdraw(2, min_insync, &[]);
             assert_eq!(world.withdraw(3, min_insync, &[]), expected);
-            assert_eq!(world.successor_of(expected[0][0]), None, "the controller role comes to rest");
+            assert_eq!(world.successor_of(expected[0][0]), None, "the controller role stops moving");
         }
     }
 

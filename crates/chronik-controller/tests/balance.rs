@@ -1,4 +1,4 @@
-//! What every plan has, whatever the cluster.
+//! Property tests for the balancer's planner.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,7 +6,7 @@ use chronik_controller::balance::{Disk, Lead, Node, NodeState, Partition, Plan, 
 use chronik_types::{NodeId, PartitionIndex, TopicId};
 use proptest::prelude::*;
 
-/// A cluster as a plan sees it.
+/// The planner's view of a cluster.
 #[derive(Clone, Debug)]
 struct Cluster {
     nodes: Vec<Node>,
@@ -14,7 +14,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// Does what a plan says, as far as it is one: it knows the lists that it changes, and each only once.
+    /// Executes a plan, checking that each change starts from the current list and that no partition changes twice.
     fn follow(&mut self, plan: &Plan) {
         let mut places: BTreeMap<_, _> = self
             .partitions
@@ -24,7 +24,7 @@ impl Cluster {
         for change in &plan.moves {
             let partition = places.remove(&(change.topic, change.index)).expect("each partition moves once");
             assert_eq!(partition.replicas, change.origin);
-            assert_ne!(change.target, change.origin, "a move moves something");
+            assert_ne!(change.target, change.origin, "a reassignment changes the list");
             let bytes = partition.bytes.unwrap_or(0);
             for node in &mut self.nodes {
                 let Some(disk) = &mut node.disk else { continue };
@@ -39,7 +39,7 @@ impl Cluster {
         }
     }
 
-    /// Plans, follows the plan, and checks that there is nothing more to do.
+    /// Plans, executes the plan, and checks that a second plan is empty.
     fn settle(&mut self) -> Plan {
         let first = plan(&self.nodes, &self.partitions);
         self.follow(&first);
@@ -65,7 +65,7 @@ impl Cluster {
         self.counts(self.partitions.iter().filter_map(|partition| partition.replicas.first().copied()))
     }
 
-    /// How often each node that takes replicas has something.
+    /// Counts the occurrences of each active node.
     fn counts(&self, nodes: impl Iterator<Item = NodeId>) -> Vec<usize> {
         let mut counts: BTreeMap<NodeId, usize> = self.takers().into_iter().map(|node| (node, 0)).collect();
         for node in nodes {
@@ -74,7 +74,7 @@ impl Cluster {
         counts.into_values().collect()
     }
 
-    /// Each choice of nodes that take replicas, from one of them to all.
+    /// Every non-empty subset of the active nodes.
     fn groups(&self) -> impl Iterator<Item = BTreeSet<NodeId>> {
         let takers = self.takers();
         (1_u32..1 << takers.len()).map(move |bits| {
@@ -82,11 +82,12 @@ impl Cluster {
         })
     }
 
-    /// The fewest copies after which all nodes have as many replicas as any other, or one more. A group of nodes must get what it lacks of
-    /// its shares, and the other nodes must get the missing replicas that the group cannot take, as it has those partitions.
+    /// The minimum number of copies that balances the replica counts to within one. A group of nodes must receive what
+    /// it lacks of its shares. The other nodes must receive the missing replicas that the group cannot take because it
+    /// already has those partitions.
     ///
-    /// Nodes 1 to 3 hold `[1,2,4]`, `[3]`, `[3]` and `[3]`, and node 4 goes. Nodes 1 and 2 each lack one of their share of 2, and only node 3
-    /// can take the place of node 4: that is 3 copies.
+    /// For example, the partitions are `[1,2,4]`, `[3]`, `[3]` and `[3]`, and node 4 is removed. Nodes 1 and 2 each
+    /// lack one of their share of 2, and only node 3 can replace node 4: that is 3 copies.
     fn copies_min(&self) -> usize {
         let takers = self.takers();
         let total: usize = self.partitions.iter().map(|partition| partition.wanted).sum();
@@ -94,7 +95,7 @@ impl Cluster {
         let counts: BTreeMap<NodeId, usize> = takers.iter().copied().zip(self.replica_counts()).collect();
         let copies = |group: BTreeSet<NodeId>| {
             let lacks: Vec<usize> = group.iter().filter_map(|node| each.checked_sub(counts[node])).collect();
-            // The larger shares go to other nodes first, and to those that have that many already.
+            // The larger shares go first to other nodes, and to those that already have that many.
             let larger_count = more.saturating_sub(takers.len() - lacks.len());
             let elsewhere = self.partitions.iter().map(|partition| {
                 let staying_count = partition.replicas.iter().filter(|node| takers.contains(node)).count();
@@ -106,8 +107,9 @@ impl Cluster {
         self.groups().map(copies).max().unwrap_or(0)
     }
 
-    /// The fewest and the most partitions that a node leads at best with these lists: any group of nodes leads at least what only they hold, so
-    /// its fullest has a share of that; and at most what they hold at all, so that its emptiest has no more than a share of that.
+    /// The best possible minimum and maximum leader counts for these lists. A group of nodes leads at least the
+    /// partitions that only it has, which bounds its maximum from below. It leads at most the partitions that it has at
+    /// all, which bounds its minimum from above.
     fn lead_bounds(&self) -> (usize, usize) {
         let (mut most, mut least) = (0, usize::MAX);
         for group in self.groups() {
@@ -162,7 +164,7 @@ fn topics(nodes: Vec<NodeId>, replicas_max: usize) -> impl Strategy<Value = Vec<
     })
 }
 
-/// `count` nodes without racks that take replicas, with partitions anywhere, and evened out if `is_even`.
+/// Clusters of active nodes without racks and with random assignments, already balanced if `is_even`.
 fn clusters(is_even: bool) -> impl Strategy<Value = Cluster> {
     (2..8_i32)
         .prop_flat_map(|count| {
@@ -179,7 +181,7 @@ fn clusters(is_even: bool) -> impl Strategy<Value = Cluster> {
         })
 }
 
-/// Nodes of all kinds, in racks or not, with disks or without, and partitions that want more or fewer replicas than they have.
+/// Clusters with nodes in any state, optional racks and disks, and partitions with too many or too few replicas.
 fn any_clusters() -> impl Strategy<Value = Cluster> {
     let state = prop_oneof![
         5 => Just(NodeState::Takes),
@@ -197,7 +199,7 @@ fn any_clusters() -> impl Strategy<Value = Cluster> {
                 Node { rack: has_racks.then_some(rack), disk: disk.filter(|_| has_disks), ..node(id, state) }
             })
             .collect();
-        // One node that nobody knows.
+        // Include one node that is not in the node list.
         let ids = (1..=i32::try_from(nodes.len()).expect("they are few") + 1).map(NodeId).collect();
         let extras = prop::collection::vec((0..5_usize, prop::option::of(0..40_u64)), 240);
         (Just(nodes), topics(ids, 4), extras).prop_map(|(nodes, mut partitions, extras)| {
@@ -210,8 +212,8 @@ fn any_clusters() -> impl Strategy<Value = Cluster> {
     })
 }
 
-/// Node 2 held 8 replicas. Five are of partitions on nodes 1 and 5, and can only go to nodes 3 and 4. Nodes 1 and 5 lack 3 and 4 of their
-/// share of 16 all the same, so that no plan has fewer than 5 + 3 + 4 copies.
+/// Node 2 had 8 replicas. Five belong to partitions on nodes 1 and 5, and can only move to nodes 3 and 4. Nodes 1 and 5
+/// still lack 3 and 4 of their share of 16, so no plan has fewer than 5 + 3 + 4 copies.
 #[test]
 fn replicas_that_only_full_nodes_can_take_cost_further_copies() {
     let topics = [
@@ -245,12 +247,12 @@ proptest! {
     }
 
     #[test]
-    fn a_node_that_goes_hands_its_share_over(mut cluster in clusters(true), place in 0..8_usize, is_gone: bool) {
+    fn a_removed_node_is_drained_with_the_fewest_copies(mut cluster in clusters(true), place in 0..8_usize, is_gone: bool) {
         let place = place % cluster.nodes.len();
         cluster.nodes[place].state = if is_gone { NodeState::Gone } else { NodeState::Leaves };
         let nodes_left = cluster.nodes.len() - 1;
         let removed = cluster.nodes[place].id;
-        // What has no other replica, or needs all nodes, is another test's.
+        // Another test covers partitions that have no other replica or need all nodes.
         cluster.partitions.retain(|partition| partition.wanted < nodes_left && partition.replicas != [removed]);
         let copies_min = cluster.copies_min();
         let plan = cluster.settle();
@@ -261,7 +263,7 @@ proptest! {
     }
 
     #[test]
-    fn counts_and_leads_are_even_whatever_was_before(mut cluster in clusters(false)) {
+    fn replica_and_leader_counts_are_balanced_from_any_assignment(mut cluster in clusters(false)) {
         let copies_min = cluster.copies_min();
         let plan = cluster.settle();
         prop_assert!(spread(&cluster.replica_counts()) <= 1);
@@ -272,7 +274,7 @@ proptest! {
     }
 
     #[test]
-    fn each_partition_is_as_it_should_or_it_is_said_why(mut cluster in any_clusters()) {
+    fn each_partition_is_fully_replicated_or_reported_with_a_reason(mut cluster in any_clusters()) {
         let before = cluster.clone();
         let plan = cluster.settle();
         let staying = cluster.with_state(&[NodeState::Takes, NodeState::Keeps]);
@@ -302,7 +304,7 @@ proptest! {
     }
 
     #[test]
-    fn partitions_stand_in_as_many_racks_as_can_be(
+    fn partitions_span_as_many_racks_as_possible(
         mut cluster in clusters(false),
         racks in prop::collection::vec(0..3_usize, 8),
         gone in 0..8_usize,
@@ -325,7 +327,7 @@ proptest! {
     }
 
     #[test]
-    fn racks_of_one_size_have_even_counts(mut cluster in clusters(false), rack_count in 1..4_usize) {
+    fn racks_of_equal_size_give_balanced_counts(mut cluster in clusters(false), rack_count in 1..4_usize) {
         let even = cluster.nodes.len() / rack_count * rack_count;
         prop_assume!(0 < even && cluster.partitions.iter().all(|partition| partition.wanted <= even));
         for (number, node) in cluster.nodes.iter_mut().enumerate() {

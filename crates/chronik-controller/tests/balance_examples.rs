@@ -3,8 +3,8 @@
 use chronik_controller::balance::{Cause, Lead, Node, NodeState, Partition, Plan, Summary, plan};
 use chronik_types::{NodeId, PartitionIndex, TopicId};
 
-/// Plans for nodes such as `1`, `2a` (in rack a), `3-` (leaves), `4!` (gone) and `5=` (keeps what it has), and lists such as `1,2,3`,
-/// or `1,2 of 3` for a partition that wants three replicas. All are of one topic.
+/// Plans for nodes such as `1`, `2a` (in rack a), `3-` (leaving), `4!` (lost) and `5=` (frozen), and for replica lists
+/// such as `1,2,3`, or `1,2 of 3` for a partition that should have three replicas. All partitions belong to one topic.
 fn plan_of(nodes: &str, lists: &[&str]) -> Plan {
     let nodes: Vec<Node> = nodes
         .split(' ')
@@ -38,7 +38,8 @@ fn plan_of(nodes: &str, lists: &[&str]) -> Plan {
     plan(&nodes, &partitions)
 }
 
-/// Compares moves such as `0: 4,2,3`, in their order, and what cannot be placed, such as `1 lacks 1: there are too few nodes`.
+/// Compares the plan with ordered reassignments such as `0: 4,2,3`, and unplaced partitions such as `1 lacks 1: there
+/// are too few nodes`.
 fn check(nodes: &str, lists: &[&str], expected: &[&str]) {
     let plan = plan_of(nodes, lists);
     let moves = plan.moves.iter().map(|change| {
@@ -51,7 +52,7 @@ fn check(nodes: &str, lists: &[&str], expected: &[&str]) {
 }
 
 #[test]
-fn a_node_joins() {
+fn a_joining_node_receives_its_share() {
     check(
         "1 2 3 4",
         &["1,2,3", "2,3,1", "3,1,2", "1,2,3"],
@@ -61,27 +62,27 @@ fn a_node_joins() {
 }
 
 #[test]
-fn a_node_leaves_or_is_gone() {
+fn replicas_on_leaving_and_lost_nodes_are_replaced() {
     check("1 2 3 4-", &["1,2,4", "4,3,1", "2,3,4"], &["0: 1,2,3", "1: 3,1,2", "2: 2,3,1"]);
     // Partition 1 has a single replica left, and is copied first.
     check("1! 2! 3 4 5", &["1,3,4", "1,2,3", "3,4,5"], &["1: 5,3,4", "0: 3,4,5", "2: 4,3,5"]);
     check(
         "1 2 3!",
         &["1,2,3", "3"],
-        &["0 lacks 1: there are too few nodes", "1 lacks 1: all nodes that held it are gone"],
+        &["0 lacks 1: there are too few nodes", "1 lacks 1: all its replicas are lost"],
     );
-    // Where nobody can take the place of a node that is gone, it keeps it.
+    // A lost node stays in the list if no node can replace it.
     check(
         "1 2 3!",
         &["3,1,2", "2,3,1"],
         &["0 lacks 1: there are too few nodes", "1 lacks 1: there are too few nodes"],
     );
-    // The last replica stays on the node that leaves until there is another node, and does not lead.
+    // A replica stays on the leaving node until there is another node, but is not the preferred leader.
     check("1 2 3-", &["3,2,1"], &["0: 2,1,3", "0 lacks 1: there are too few nodes"]);
 }
 
 #[test]
-fn too_few_replicas_are_filled_up() {
+fn missing_replicas_are_added() {
     check("1 2 3", &["1 of 3", "2,1 of 3"], &["0: 1,3,2", "1: 2,1,3"]);
     check("1 2", &["1 of 3"], &["0: 1,2", "0 lacks 1: there are too few nodes"]);
 }
@@ -94,13 +95,13 @@ fn racks_win_over_counts() {
 }
 
 #[test]
-fn leads_are_evened_out_without_copies() {
+fn leaderships_are_balanced_without_copies() {
     check("1 2 3", &["1,2,3", "1,2,3", "1,2,3"], &["1: 3,2,1", "2: 2,1,3"]);
     check("1 2 3", &["1,2", "1,3", "2,3"], &["1: 3,1"]);
 }
 
 #[test]
-fn who_keeps_is_left_alone() {
+fn a_frozen_node_is_left_unchanged() {
     check("1= 2 3", &["1,2", "1,3", "1,2", "1,3"], &[]);
 }
 

@@ -1,4 +1,4 @@
-//! What a plan comes to, in the words of a log line.
+//! Formats a plan and its cause for the log.
 
 use std::fmt;
 
@@ -9,21 +9,21 @@ use super::types::{Plan, Reason};
 /// Why a plan was made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Cause {
-    /// This node is new.
+    /// This node joined the cluster.
     Joined(NodeId),
-    /// This node was taken for gone, and is back.
+    /// This node was considered permanently lost, and has returned.
     Returned(NodeId),
-    /// This node has a different rack, and partitions could be in more racks than they are.
+    /// This node's rack changed, and partitions could now span more racks.
     RackChanged(NodeId),
-    /// This node is to leave.
+    /// This node is being decommissioned.
     Leaves(NodeId),
-    /// This node is gone for good.
+    /// This node is permanently lost.
     Gone(NodeId),
-    /// Some partitions have fewer replicas than they are to have.
+    /// Some partitions have fewer replicas than their replication factor.
     TooFewReplicas,
-    /// This node's disk stays nearly full while another has room.
+    /// This node's disk stays nearly full while another has free space.
     FullDisk(NodeId),
-    /// One node is to lead many more partitions than another.
+    /// One node is the preferred leader of many more partitions than another.
     UnevenLeads,
 }
 
@@ -33,32 +33,32 @@ impl fmt::Display for Cause {
             Self::Joined(node) => write!(f, "node {node} joined"),
             Self::Returned(node) => write!(f, "node {node} is back"),
             Self::RackChanged(node) => write!(f, "the rack of node {node} changed"),
-            Self::Leaves(node) => write!(f, "node {node} leaves"),
+            Self::Leaves(node) => write!(f, "node {node} is leaving"),
             Self::Gone(node) => write!(f, "node {node} is gone"),
             Self::TooFewReplicas => f.write_str("partitions have too few replicas"),
             Self::FullDisk(node) => write!(f, "the disk of node {node} is nearly full"),
-            Self::UnevenLeads => f.write_str("leaders are spread unevenly"),
+            Self::UnevenLeads => f.write_str("leadership is unbalanced"),
         }
     }
 }
 
-/// What a plan comes to. With its cause it is a log line: `node 4 joined: 7,500 replicas, 12 GB`.
+/// A plan's totals. With its cause it forms a log line: `node 4 joined: 7,500 replicas, 12 GB`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Summary {
-    /// How many replicas are copied.
+    /// The number of replicas to copy.
     pub copy_count: usize,
-    /// How much that is, as far as it is known.
+    /// The total size of those whose size is known.
     pub copy_bytes: u64,
-    /// Of how many of these replicas the size is unknown.
+    /// The number of those whose size is unknown.
     pub unknown_count: usize,
-    /// How many partitions are to have another leader.
+    /// The number of partitions whose preferred leader changes.
     pub leader_count: usize,
-    /// How many partitions cannot be as they should, and why the first of them cannot.
+    /// The number of partitions that cannot be placed, and the reason for the first.
     pub unplaced: Option<(usize, Reason)>,
 }
 
 impl Summary {
-    /// Adds up a plan.
+    /// Computes a plan's totals.
     pub fn new(plan: &Plan) -> Self {
         let first = plan.unplaced.first();
         let mut summary =
@@ -81,7 +81,7 @@ impl Summary {
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.copy_count, self.leader_count) {
-            (0, 0) => f.write_str("nothing moves")?,
+            (0, 0) => f.write_str("no changes")?,
             (0, leaders) => write!(f, "{}", counted(leaders, "leader"))?,
             (copies, _) => write!(f, "{}", counted(copies, "replica"))?,
         }
@@ -114,7 +114,7 @@ fn grouped(count: usize) -> String {
     grouped
 }
 
-/// A size in the largest unit of which there is one at least, rounded down.
+/// Formats a size in the largest unit that fits, rounded down.
 fn size(bytes: u64) -> String {
     let units = [(1_000_000_000_000, "TB"), (1_000_000_000, "GB"), (1_000_000, "MB"), (1000, "kB")];
     let unit = units.into_iter().find(|(unit, _)| *unit <= bytes);
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plan_is_a_line_of_a_log() {
+    fn a_summary_formats_as_a_log_line() {
         let summary = Summary { copy_count: 7500, copy_bytes: 12_400_000_000, ..Summary::default() };
         assert_eq!(
             format!("{}: {summary}", Cause::Joined(NodeId(4))),
@@ -139,12 +139,12 @@ mod tests {
         check(Summary { leader_count: 7, ..summary }, "7,500 replicas, 12 GB");
         check(Summary { unknown_count: 1, ..summary }, "7,500 replicas, at least 12 GB");
         check(Summary { unknown_count: 7500, copy_bytes: 0, ..summary }, "7,500 replicas");
-        check(Summary::default(), "nothing moves");
+        check(Summary::default(), "no changes");
         check(Summary { leader_count: 1, ..Summary::default() }, "1 leader");
         let unplaced = Some((1_234_567, Reason::TooFewNodes));
         check(
             Summary { unplaced, ..Summary::default() },
-            "nothing moves; 1,234,567 partitions cannot be placed: there are too few nodes",
+            "no changes; 1,234,567 partitions cannot be placed: there are too few nodes",
         );
         check(Summary { copy_count: 1, copy_bytes: 999, ..Summary::default() }, "1 replica, 999 bytes");
     }

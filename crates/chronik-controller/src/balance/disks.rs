@@ -1,4 +1,4 @@
-//! What brokers say of their disks, as a plan needs it.
+//! Converts brokers' disk reports into planner input.
 
 use std::collections::BTreeMap;
 
@@ -8,19 +8,21 @@ use chronik_types::{NodeId, PartitionIndex, TopicId};
 use super::observed::Reports;
 use super::types::Disk;
 
-/// What a broker says of its disk.
+/// A broker's report on its disk usage.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DiskReport {
-    /// How much it holds.
+    /// The disk's size and free space.
     pub disk: Disk,
     /// The sizes of its replicas.
     pub held: BTreeMap<(TopicId, PartitionIndex), u64>,
 }
 
 impl Reports {
-    /// Adds what brokers say of their disks. A partition is as large as its largest replica, and what a node still lacks of that is taken
-    /// off what it has free: it is on its way. So node 4, with 100 GB free and 2 GB of a partition of 10 GB that moves there, has 92 GB
-    /// for others, and the same half an hour later when all has come, whether it has said so by then or not.
+    /// Adds the brokers' disk reports. A partition's size is that of its largest replica, and the bytes that a node has
+    /// yet to copy are subtracted from its free space.
+    ///
+    /// For example, node 4 has 100 GB free and has copied 2 GB of a 10 GB partition, so 92 GB are available. The result
+    /// is the same once the copy is complete, whether or not the node has reported that yet.
     #[must_use]
     pub fn with_disks(mut self, image: &MetadataImage, told: &BTreeMap<NodeId, DiskReport>) -> Self {
         self.disks = told.iter().map(|(node, report)| (*node, report.disk)).collect();

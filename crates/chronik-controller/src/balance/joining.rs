@@ -1,22 +1,22 @@
-//! The nodes that are to get their share of partitions, as the metadata has them: a cluster that loses power while they wait for it, or
-//! are being given it, knows them when it is back.
+//! The nodes that have yet to receive their share of replicas. The list is stored in the metadata, so balancing resumes
+//! after a restart of the whole cluster.
 
 use std::collections::BTreeSet;
 
 use chronik_metadata::{ConfigResource, MetadataImage, SetConfig};
 use chronik_types::NodeId;
 
-/// The config of all brokers that lists them. An operator who sets it has replicas evened out, and one who deletes it leaves them where
-/// they are.
+/// The cluster-wide broker config that lists the joining nodes. An operator can set it to start a rebalance, or delete
+/// it to leave the replicas where they are.
 pub const NODES_JOINING_CONFIG: &str = "cluster.nodes.joining";
 
-/// The nodes that are listed.
+/// The nodes in [`NODES_JOINING_CONFIG`].
 pub fn joining(image: &MetadataImage) -> BTreeSet<NodeId> {
     let list = image.config(&ConfigResource::BrokerDefault, NODES_JOINING_CONFIG).unwrap_or_default();
     list.split(',').filter_map(|id| id.trim().parse().ok()).map(NodeId).collect()
 }
 
-/// What makes these the listed nodes, where they are not.
+/// Returns the command that sets the list to `nodes`, or `None` if it is unchanged.
 pub fn list_joining(image: &MetadataImage, nodes: &BTreeSet<NodeId>) -> Option<SetConfig> {
     if joining(image) == *nodes {
         return None;

@@ -1,7 +1,9 @@
-//! Who holds what, kept by node and by topic, so that a plan takes as long as what it moves.
+//! The planner's working copy of the assignment, indexed by node and topic so that planning time is proportional to the
+//! number of changes.
 //!
-//! Nodes and partitions have numbers here, in the order of their ids. A partition's `replicas` are those on nodes that take or keep
-//! them. Those on nodes that leave or are gone are `leftovers`: they count for nothing, and go as soon as there are others.
+//! Nodes and partitions are identified by dense indexes, in id order. A partition's `replicas` are on nodes that remain
+//! in the cluster. Replicas on leaving or lost nodes are `leftovers`: they do not count, and are dropped as soon as
+//! they have replacements.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,38 +12,38 @@ use chronik_types::NodeId;
 use super::types::{Disk, Lead, Move, Node, NodeState, Partition, Plan, Unplaced, least_free};
 use super::way::Hop;
 
-/// No disk is filled beyond this to even out counts or racks, in percent: it needs room for what is written meanwhile.
+/// Balancing counts or racks never fills a disk beyond this percentage, which leaves space for ongoing writes.
 pub(super) const FILL_PERCENT_MAX: i128 = 80;
-/// Where all are fuller than that, replicas still go to a disk that is no fuller than the one they come from, or hardly: the nodes of a
-/// small cluster may share one. In [`FILL_PARTS`].
+/// Above that limit, a replica may still move to a disk that is at most this much fuller than its source, because the
+/// nodes of a small cluster may share a disk. In [`FILL_PARTS`].
 const FILL_PARTS_ALIKE: i128 = 10_000;
-/// Disks are compared in millionths: a replica of 1 MB still counts on one of 1 TB.
+/// Disk usage is compared in millionths, so that a 1 MB replica still counts on a 1 TB disk.
 const FILL_PARTS: i128 = 1_000_000;
 
 /// A node.
 pub(super) struct Place {
     pub(super) id: NodeId,
     pub(super) state: NodeState,
-    /// The number of its rack; without racks, each node is in one of its own.
+    /// The index of its rack. Without racks, each node is its own rack.
     pub(super) rack: usize,
     disk: Option<Disk>,
-    /// What it gets by the plan, less what it gives.
+    /// The bytes that the plan adds to it, minus those that it removes.
     gained_bytes: i128,
-    /// How full the disk is, in [`FILL_PARTS`]; 0 for all unless all have reported.
+    /// Its disk usage, in [`FILL_PARTS`]; 0 unless all active nodes have reported.
     fill: i128,
-    /// The partitions that it holds.
+    /// The partitions of which it has a replica.
     pub(super) held: BTreeSet<usize>,
-    /// Those of them that it gets by this round, and has no copy of yet.
+    /// The subset of `held` that this round has added, and that it has no data for yet.
     pub(super) gained: BTreeSet<usize>,
-    /// How many of each topic.
+    /// Its replica count per topic.
     of_topic: BTreeMap<usize, usize>,
 }
 
 /// A partition.
 pub(super) struct Part {
-    /// Where it is in the input.
+    /// Its index in the input.
     pub(super) input: usize,
-    /// The number of its topic.
+    /// The index of its topic.
     pub(super) topic: usize,
     pub(super) wanted: usize,
     pub(super) bytes: Option<u64>,
@@ -50,11 +52,11 @@ pub(super) struct Part {
     pub(super) leftovers: Vec<usize>,
 }
 
-/// Who holds what.
+/// The assignment of partitions to nodes.
 pub(super) struct Layout {
     pub(super) nodes: Vec<Place>,
     pub(super) parts: Vec<Part>,
-    /// The nodes that take replicas.
+    /// The nodes that can receive replicas.
     pub(super) takers: Vec<usize>,
     are_disks_known: bool,
 }
@@ -90,7 +92,7 @@ impl Layout {
         layout
     }
 
-    /// Parts replicas from leftovers, and files the replicas with their nodes.
+    /// Separates replicas from leftovers, and indexes the replicas by node.
     fn sort_out(&mut self) {
         let mut held: Vec<Vec<usize>> = vec![Vec::new(); self.nodes.len()];
         for (number, part) in self.parts.iter_mut().enumerate() {
@@ -108,8 +110,7 @@ impl Layout {
         }
     }
 
-    /// Takes what each node has for what it had from the first, and gives all lists as they are now, each with a last number that no
-    /// node has.
+    /// Starts a round: clears each node's `gained` set and returns [`Self::lists`].
     pub(super) fn begin_round(&mut self) -> Vec<usize> {
         for place in &mut self.nodes {
             place.gained.clear();
@@ -117,7 +118,7 @@ impl Layout {
         self.lists()
     }
 
-    /// All lists as they are now.
+    /// All replica lists, flattened, each terminated by `usize::MAX`.
     pub(super) fn lists(&self) -> Vec<usize> {
         let list = |part: &Part| part.replicas.len() + part.leftovers.len() + 1;
         let mut lists = Vec::with_capacity(self.parts.iter().map(list).sum());
@@ -127,15 +128,16 @@ impl Layout {
         lists
     }
 
-    /// What has changed since the input.
+    /// Returns the differences from the input as a plan.
     pub(super) fn into_plan(self, partitions: &[Partition], unplaced: Vec<Unplaced>) -> Plan {
         let mut moves: Vec<_> = self.parts.iter().filter_map(|part| self.change(part, partitions)).collect();
-        // Stable: partitions of one size stay in the order of their topics and numbers.
+        // The sort is stable, so partitions of equal size stay in topic and index order.
         moves.sort_by_key(|(urgency, _)| *urgency);
         Plan { moves: moves.into_iter().map(|(_, change)| change).collect(), unplaced }
     }
 
-    /// A partition's move with its place among all: how many replicas are left where some are lost, and the size, unknown ones last.
+    /// A partition's reassignment, with its sort key: the number of surviving replicas if some are lost, then the size,
+    /// unknown sizes last.
     fn change(&self, part: &Part, partitions: &[Partition]) -> Option<((usize, bool, u64), Move)> {
         let input = &partitions[part.input];
         let list = part.replicas.iter().chain(&part.leftovers);
@@ -153,8 +155,8 @@ impl Layout {
         Some(((urgency, part.bytes.is_none(), part.bytes.unwrap_or(0)), change))
     }
 
-    /// The list where nobody has got a replica: nodes that are gone keep their places in it, as they may come back. So `[3,1,2]` stays
-    /// that while node 3 is gone and there is no fourth, and `[1,2,3]` would be another order for nothing.
+    /// If the plan adds no replica, keeps lost nodes at their positions in the list, because they may return. `[3,1,2]`
+    /// stays as it is while node 3 is lost and there is no fourth node; reordering it to `[1,2,3]` would gain nothing.
     fn with_gone_in_place(&self, target: Vec<NodeId>, before: &[NodeId]) -> Vec<NodeId> {
         if target.len() != before.len() || target.iter().any(|node| !before.contains(node)) {
             return target;
@@ -171,7 +173,7 @@ impl Layout {
         place.is_ok_and(|place| self.nodes[place].state != NodeState::Gone)
     }
 
-    /// Orders nodes by how much they have: replicas, then bytes.
+    /// A sort key for nodes: replica count, then disk usage.
     pub(super) fn load(&self, node: usize) -> (usize, i128, usize) {
         (self.count(node), self.nodes[node].fill, node)
     }
@@ -181,23 +183,23 @@ impl Layout {
         self.nodes[node].held.len()
     }
 
-    /// How many more partitions of a topic one node has than another.
+    /// How many more replicas of `topic` are on `node` than on `other`.
     pub(super) fn lead_in_topic(&self, topic: usize, node: usize, other: usize) -> isize {
         let count = |node: usize| self.nodes[node].of_topic.get(&topic).copied().unwrap_or(0);
         count(node).cast_signed() - count(other).cast_signed()
     }
 
-    /// Whether one disk is fuller than another; never while some are unknown.
+    /// Whether `node`'s disk is fuller than `other`'s. Always false while some disks are unknown.
     pub(super) fn is_fuller(&self, node: usize, other: usize) -> bool {
         self.nodes[other].fill < self.nodes[node].fill
     }
 
-    /// Whether a node stays below [`FILL_PERCENT_MAX`] with another replica. Of one of unknown size that is said by what is there.
+    /// Whether a node stays within [`FILL_PERCENT_MAX`] with another replica. An unknown size counts as zero.
     pub(super) fn has_room(&self, node: usize, bytes: Option<u64>) -> bool {
         self.disk_with(node, bytes).is_none_or(|(free, size)| (size - free) * 100 <= size * FILL_PERCENT_MAX)
     }
 
-    /// Whether a node's disk may take a replica that leaves another's.
+    /// Whether `to` has enough disk space for a replica that moves from `from`.
     fn has_room_for_that_of(&self, from: usize, to: usize, bytes: Option<u64>) -> bool {
         let is_alike = || self.nodes[to].fill <= self.nodes[from].fill + FILL_PARTS_ALIKE;
         self.has_room(to, bytes) || self.are_disks_known && is_alike() && self.can_hold(to, bytes)
@@ -208,41 +210,41 @@ impl Layout {
         self.disk_with(node, bytes).is_none_or(|(free, size)| least_free(size) <= free)
     }
 
-    /// What is free with another replica, and the size of the disk.
+    /// The node's free bytes after adding a replica, and its disk size.
     pub(super) fn disk_with(&self, node: usize, bytes: Option<u64>) -> Option<(i128, i128)> {
         let place = &self.nodes[node];
         let free = i128::from(place.disk?.free_bytes) - place.gained_bytes - i128::from(bytes.unwrap_or(0));
         Some((free, i128::from(place.disk?.size_bytes)))
     }
 
-    /// Whether a replica may go from one node to another, and the partition stands in as many racks as before.
+    /// Whether a replica can move without reducing the number of racks that its partition spans.
     pub(super) fn may_go(&self, hop: Hop) -> bool {
         self.parts[hop.part].replicas.contains(&hop.from)
             && self.may_change_rack(hop.part, hop.from, self.nodes[hop.to].rack)
             && self.may_get(hop)
     }
 
-    /// Whether a node has none of a partition, and room for it.
+    /// Whether the destination has no replica of the partition, and has disk space for one.
     pub(super) fn may_get(&self, Hop { part, from, to }: Hop) -> bool {
         let part = &self.parts[part];
         !part.replicas.contains(&to) && self.has_room_for_that_of(from, to, part.bytes)
     }
 
-    /// Whether a partition stands in as many racks as before when a node's replica goes to this rack. So it may always stay in the same
-    /// one, or go to one that is new for it; and to any from a rack that has another.
+    /// Whether moving `from`'s replica to `to_rack` preserves the partition's rack count. It does if the rack is the
+    /// same or new to the partition, or if the source rack has another replica.
     pub(super) fn may_change_rack(&self, part: usize, from: usize, to_rack: usize) -> bool {
         let others = self.parts[part].replicas.iter().filter(|node| **node != from);
         let is_used = |rack: usize| others.clone().any(|node| self.nodes[*node].rack == rack);
         !is_used(to_rack) || is_used(self.nodes[from].rack)
     }
 
-    /// Gives a node another replica.
+    /// Adds a replica on a node.
     pub(super) fn add(&mut self, part: usize, node: usize) {
         self.parts[part].replicas.push(node);
         self.file(part, node);
     }
 
-    /// Has one node take the place of another in a list.
+    /// Replaces one node with another in a replica list.
     pub(super) fn replace(&mut self, hop: Hop) {
         let Hop { part, from, to } = hop;
         let Some(slot) = self.parts[part].replicas.iter_mut().find(|node| **node == from) else { return };
@@ -273,14 +275,14 @@ impl Layout {
     }
 }
 
-/// Numbers for racks, or none where a node that stays does not say where it stands.
+/// Assigns an index to each rack. Returns no racks if any remaining node has none.
 fn racks<'a>(nodes: impl Iterator<Item = &'a Node>) -> BTreeMap<&'a str, usize> {
     let staying = nodes.filter(|node| node.state <= NodeState::Keeps);
     let names: Option<BTreeSet<&str>> = staying.map(|node| node.rack.as_deref()).collect();
     names.unwrap_or_default().into_iter().zip(0..).collect()
 }
 
-/// The partitions in the order of their topics and numbers, whatever the order of the input.
+/// The partitions in topic and index order, regardless of the input order.
 fn parts(partitions: &[Partition], numbers: &BTreeMap<NodeId, usize>) -> Vec<Part> {
     let mut order: Vec<usize> = (0..partitions.len()).collect();
     order.sort_by_key(|input| (partitions[*input].topic, partitions[*input].index));

@@ -1,7 +1,7 @@
-//! Step 4: each node is to lead as many partitions as any other, or one more. Nothing is copied for it.
+//! Step 4: balances preferred leaderships so that the nodes' counts differ by at most one. No data is copied.
 //!
-//! A lead goes to another replica of its partition, which swaps places with the first in the list. Light leads go first, and heavier ones
-//! only where these do not suffice.
+//! A leadership moves by swapping the first replica with another one. The cheapest leaderships move first, and costlier
+//! ones only if those do not suffice.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use super::layout::Layout;
 use super::types::{Lead, NodeState};
 use super::way::{Hop, Search};
 
-/// Evens out who leads.
+/// Balances the preferred leaderships.
 pub(super) fn level(layout: &mut Layout) {
     let mut leads = Leads::of(layout);
     for heaviest in [Lead::Light, Lead::InTurn, Lead::Coordinates] {
@@ -26,8 +26,8 @@ pub(super) fn level(layout: &mut Layout) {
 struct Leads {
     /// How many partitions each node leads.
     counts: Vec<usize>,
-    /// For each node, and each other, the partitions that the first leads and the second could, by how heavy they are. Some are out of
-    /// date, as another leads them now: they are dropped when they are come across.
+    /// For each pair of nodes, the partitions that the first leads and the second could lead, by cost. Entries become
+    /// stale when a leadership moves, and are dropped lazily.
     offers: Vec<BTreeMap<usize, BTreeMap<Lead, Vec<usize>>>>,
 }
 
@@ -40,7 +40,7 @@ impl Leads {
         Self { counts, offers: vec![BTreeMap::new(); layout.nodes.len()] }
     }
 
-    /// Allows leads of this weight to go, too.
+    /// Also allows leaderships of this cost to move.
     fn offer(&mut self, layout: &Layout, weight: Lead) {
         for (number, part) in layout.parts.iter().enumerate() {
             if part.lead == weight {

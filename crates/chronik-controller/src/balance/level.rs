@@ -1,8 +1,8 @@
-//! Step 3: each node is to have as many replicas as any other, or one more.
+//! Step 3: balances replicas so that the nodes' counts differ by at most one.
 //!
-//! While two nodes differ by two or more, one replica goes from the fullest to the emptiest that may have it, of the topic of
-//! which the one has the most more than the other. For example node 1 has 8 of topic a and 2 of topic b, and node 2 has 4 and 2:
-//! two go, both of topic a.
+//! While two nodes differ by two or more, a replica moves from the most loaded node to the least loaded one that can
+//! accept it. It is taken from the topic in which the source has the largest surplus. For example, if node 1 has 8
+//! replicas of topic a and 2 of topic b, and node 2 has 4 and 2, two replicas of topic a move.
 
 use std::cmp::Reverse;
 use std::collections::binary_heap::PeekMut;
@@ -11,18 +11,18 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use super::layout::{Layout, Place};
 use super::way::{Hop, Search};
 
-/// Evens out how many replicas nodes have. What a node would only get by this plan goes on to another without a further copy, so that
-/// these go first.
+/// Balances the replica counts. Replicas that this plan has just added move first, because redirecting them costs no
+/// extra copy.
 pub(super) fn level(layout: &mut Layout) {
     level_by(layout, |place| &place.gained);
     level_by(layout, |place| &place.held);
 }
 
-/// Which of a node's partitions may go.
+/// Selects the partitions of a node that may move.
 type Pool = fn(&Place) -> &BTreeSet<usize>;
 
 fn level_by(layout: &mut Layout, pool: Pool) {
-    // What racks or disks prevent may be possible after other replicas have gone. So this ends with a round in which nothing goes.
+    // A move that racks or disks prevent may become possible after other moves, so repeat until a round moves nothing.
     loop {
         let mut offers = Offers::new(layout, pool);
         let mut is_done = true;
@@ -47,7 +47,7 @@ fn level_by(layout: &mut Layout, pool: Pool) {
     }
 }
 
-/// Passes replicas on. Two of one partition can be in each other's way: then nothing is changed.
+/// Applies the hops of a path. Two hops of one partition can conflict; then all are undone and the result is `false`.
 fn walk(layout: &mut Layout, way: &[Hop]) -> bool {
     for (done_count, hop) in way.iter().enumerate() {
         if !layout.may_go(*hop) {
@@ -61,10 +61,10 @@ fn walk(layout: &mut Layout, way: &[Hop]) -> bool {
     true
 }
 
-/// One hop from a node to each of the new ones to which there is any.
+/// Returns one hop from `from` to each unvisited node that it can reach.
 fn hops(layout: &Layout, pool: Pool, from: usize, is_new: &dyn Fn(usize) -> bool) -> Vec<Hop> {
     let mut hops = Vec::new();
-    // By rack, as most partitions may go to all nodes of one or to none.
+    // Group by rack, because most partitions can move to all nodes of a rack or to none.
     let mut sought: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
     for to in layout.takers.iter().copied().filter(|node| is_new(*node)) {
         sought.entry(layout.nodes[to].rack).or_default().push(to);
@@ -84,34 +84,36 @@ fn hops(layout: &Layout, pool: Pool, from: usize, is_new: &dyn Fn(usize) -> bool
     hops
 }
 
-/// What nodes could give each other, sorted out when two of them are first compared.
+/// The candidate moves between nodes, computed when a pair is first compared.
 struct Offers {
     pool: Pool,
-    /// What a node could give to a rack, whoever gets it there.
+    /// The partitions that a node could move to a rack, regardless of the destination node.
     by_rack: BTreeMap<(usize, usize), Vec<usize>>,
     by_pair: BTreeMap<(usize, usize), Pair>,
-    /// The emptiest first.
+    /// Least loaded first.
     nodes: Vec<usize>,
-    /// Those that nobody with two more can give anything. As others only get fewer, that stays so.
+    /// The nodes that cannot receive a replica from any node with two more. This never reverts, because those nodes'
+    /// counts only fall.
     are_served: Vec<bool>,
 }
 
-/// What one node could give another.
+/// The candidate moves from one node to another.
 struct Pair {
-    /// Partitions by topic, and the smallest first.
+    /// Partitions grouped by topic, smallest first.
     parts: Vec<usize>,
     offers: BinaryHeap<Offer>,
 }
 
-/// What one node could give another of one topic. The greatest is the one to begin with.
+/// The candidate moves of one topic between two nodes. The greatest candidate is used first.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Offer {
-    /// How many more of the topic the giver has. It only falls while replicas go, and is corrected when the offer is the greatest.
+    /// How many more replicas of the topic the source has. It only falls as replicas move, and is refreshed at the top
+    /// of the heap.
     lead: isize,
     topic: Reverse<usize>,
-    /// Where its partitions are in [`Pair::parts`], from here…
+    /// The start of its range in [`Pair::parts`].
     start: usize,
-    /// …to before this.
+    /// The exclusive end of that range.
     end: usize,
 }
 
@@ -159,7 +161,7 @@ impl Offers {
                 PeekMut::pop(offer);
                 continue;
             }
-            // Bytes decide among equals: a large one from a fuller disk, a small one to a fuller disk.
+            // Break ties by size: move a large replica from a fuller disk, and a small one to a fuller disk.
             let place = if layout.is_fuller(from, to) {
                 offer.end -= 1;
                 offer.end

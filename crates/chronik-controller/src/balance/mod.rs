@@ -1,17 +1,19 @@
-//! Which replicas and leaders move when a node joins, leaves or is gone for good, or partitions have too few replicas.
+//! The balancer's planner: decides which replicas and leaderships move when a node joins, leaves or is permanently
+//! lost, or when partitions have too few replicas.
 //!
-//! [`plan`] takes nodes and partitions, and gives the lists of replicas that are to be, in the order in which they are to be
-//! reached. It proposes nothing, looks at no clock and draws no number: the same input, in any order, gives the same plan,
-//! and a plan for its own result is always empty. That is what keeps a cluster at rest.
+//! [`plan`] takes nodes and partitions, and returns the new replica lists in execution order. It is a pure function:
+//! the same input, in any order, gives the same plan, and the plan for its own result is empty. This keeps a balanced
+//! cluster stable.
 //!
-//! It goes through four steps, and none undoes what one before it has reached:
-//! 1. Safety: replicas on nodes that leave or are gone get others in their place, and there are as many as are wanted.
-//! 2. Racks: each partition stands in as many racks as it has replicas, or in all.
-//! 3. Counts: all nodes have equally many replicas, or one more.
-//! 4. Leads: the same for how many partitions a node is to lead. Lists are reordered, and nothing is copied.
+//! It has four steps, and no step undoes the result of an earlier one:
+//! 1. Safety: replace the replicas on leaving or lost nodes, and restore each partition's replication factor.
+//! 2. Racks: spread each partition over as many racks as it has replicas, or over all racks.
+//! 3. Counts: make the nodes' replica counts differ by at most one.
+//! 4. Leaders: do the same for preferred leaderships, by reordering lists. No data is copied.
 //!
-//! For example nodes 1 to 3 hold `[1,2,3]`, `[2,3,1]`, `[3,1,2]` and `[1,2,3]`, which is 4 replicas each, and node 4 joins.
-//! 12 replicas on 4 nodes are 3 each, so that nodes 1, 2 and 3 each give one to node 4, of partitions of their own.
+//! For example, nodes 1 to 3 have `[1,2,3]`, `[2,3,1]`, `[3,1,2]` and `[1,2,3]`, which is 4 replicas each, and node 4
+//! joins. 12 replicas on 4 nodes are 3 each, so nodes 1, 2 and 3 each move a replica of a different partition to node
+//! 4.
 
 mod describe;
 mod disks;
@@ -38,7 +40,7 @@ use chronik_types::NodeId;
 
 use layout::Layout;
 
-/// The first step of [`plan`] alone, which is urgent where a node is gone: what is to move so that there are as many replicas as are wanted.
+/// Runs only the first step of [`plan`]: re-replication, which is urgent after a node is lost.
 pub fn repair(nodes: &[Node], partitions: &[Partition]) -> Plan {
     let staying: BTreeSet<NodeId> =
         nodes.iter().filter(|node| node.state <= NodeState::Keeps).map(|node| node.id).collect();
@@ -46,7 +48,7 @@ pub fn repair(nodes: &[Node], partitions: &[Partition]) -> Plan {
         partition.wanted <= partition.replicas.len()
             && partition.replicas.iter().all(|node| staying.contains(node))
     };
-    // Mostly there is nothing to do, and that is seen at a glance.
+    // Fast path: usually every partition is fully replicated.
     if partitions.iter().all(is_whole) {
         return Plan::default();
     }
@@ -55,14 +57,15 @@ pub fn repair(nodes: &[Node], partitions: &[Partition]) -> Plan {
     layout.into_plan(partitions, unplaced)
 }
 
-/// What is to move off a node until its disk is less than 75 % full. Partitions of unknown size stay.
+/// Plans moving replicas off a node until its disk is less than 75 % full. Partitions of unknown size stay.
 pub fn relieve(nodes: &[Node], partitions: &[Partition], full: NodeId) -> Plan {
     let mut layout = Layout::new(nodes, partitions);
     relief::relieve(&mut layout, full);
     layout.into_plan(partitions, Vec::new())
 }
 
-/// The last step of [`plan`] alone, which copies nothing. The lead of a partition that `is_fixed` counts, and stays.
+/// Runs only the last step of [`plan`], which copies no data. A partition for which `is_fixed` holds is counted, but
+/// keeps its leader.
 pub fn level_leads(nodes: &[Node], partitions: &[Partition], is_fixed: impl Fn(&Partition) -> bool) -> Plan {
     let mut partitions = partitions.to_vec();
     for partition in partitions.iter_mut().filter(|partition| is_fixed(partition)) {
@@ -73,13 +76,15 @@ pub fn level_leads(nodes: &[Node], partitions: &[Partition], is_fixed: impl Fn(&
     layout.into_plan(&partitions, Vec::new())
 }
 
-/// What is to move, and what cannot be placed. Total: nodes that are named twice count once, replicas on nodes that are not
-/// among `nodes` are gone, and a partition that wants no replica wants one.
+/// Plans the reassignments, and reports the partitions that cannot be placed.
+///
+/// Any input is accepted: a duplicate node counts once, a replica on a node that is not in `nodes` counts as lost, and
+/// a replication factor of zero counts as one.
 pub fn plan(nodes: &[Node], partitions: &[Partition]) -> Plan {
     let mut layout = Layout::new(nodes, partitions);
-    // Mostly the second round finds nothing. It is needed where a later step makes way for an earlier one: a disk that was too full
-    // for a replica has room once another has left it. Each round but the last brings more replicas, more racks or more even
-    // counts, and takes nothing of it back, so that there is a last one.
+    // The second round usually changes nothing. It is needed if a later step unblocks an earlier one, for example by
+    // freeing space on a disk that was too full. The loop ends because every round but the last adds replicas, adds
+    // racks or reduces the imbalance, and none reverts that progress.
     loop {
         let before = layout.begin_round();
         let unplaced = repair::repair(&mut layout, partitions);

@@ -1,4 +1,4 @@
-//! A plan's input, from the metadata and from what nodes report.
+//! Builds the planner's input from the metadata and from the nodes' reports.
 
 use std::collections::BTreeMap;
 
@@ -8,19 +8,19 @@ use chronik_types::{NodeId, PartitionIndex, TopicId};
 use super::types::{Disk, Lead, Node, NodeState, Partition, Plan};
 use crate::topics::is_internal_topic;
 
-/// What a plan needs and the metadata does not have.
+/// Planner input that is not in the metadata.
 #[derive(Clone, Debug, Default)]
 pub struct Reports {
-    /// Nodes that leave or are gone for good, and others whose state is known better. Any other node takes replicas if it is in service,
-    /// and keeps what it has while it is not.
+    /// State overrides, such as for leaving or lost nodes. Any other node receives replicas if its broker is active,
+    /// and otherwise keeps the ones that it has.
     pub states: BTreeMap<NodeId, NodeState>,
-    /// The disks of those that have reported.
+    /// The disks of the nodes that have reported.
     pub disks: BTreeMap<NodeId, Disk>,
-    /// The sizes of those partitions that somebody has reported.
+    /// The reported partition sizes.
     pub bytes: BTreeMap<(TopicId, PartitionIndex), u64>,
 }
 
-/// A cluster as it is seen at one moment.
+/// A snapshot of the cluster for the planner.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Observed {
     /// The registered nodes.
@@ -30,9 +30,12 @@ pub struct Observed {
 }
 
 impl Observed {
-    /// What an image and reports say, with all that moves where it is to be. A partition wants as many replicas as an operator has given
-    /// it, else as its topic asks for, and never fewer than it has. So a topic of two partitions that was made with three replicas when
-    /// there was one node is `[1]`, `[1]`, and wants three of each; once an operator has moved partition 0 to `[2]`, three of partition 1.
+    /// Builds the input, treating reassignments in progress as complete.
+    ///
+    /// A partition's desired replica count is the one set by an operator, or else its topic's replication factor, and
+    /// never less than its current count. For example, a topic created with replication factor 3 on a single node has
+    /// `[1]`, `[1]`, and both partitions want three replicas. After an operator reassigns partition 0 to `[2]`, only
+    /// partition 1 does.
     pub fn new(image: &MetadataImage, reports: &Reports) -> Self {
         let nodes = image.brokers().map(|broker| {
             let usual = if broker.is_active() { NodeState::Takes } else { NodeState::Keeps };
@@ -62,12 +65,12 @@ impl Observed {
         Self { nodes: nodes.collect(), partitions: partitions.collect() }
     }
 
-    /// What is to move.
+    /// Runs all steps of the planner.
     pub fn plan(&self) -> Plan {
         super::plan(&self.nodes, &self.partitions)
     }
 
-    /// What is to move so that there are as many replicas as are wanted.
+    /// Plans only the re-replication.
     pub fn repair(&self) -> Plan {
         super::repair(&self.nodes, &self.partitions)
     }
@@ -83,8 +86,8 @@ fn lead(topic: &TopicImage) -> Lead {
     }
 }
 
-/// Whether the second replica of each partition leads the next one, the third the one after that, and so on: `[1,2,3]`, `[2,3,1]`,
-/// `[3,1,2]`. A single partition has no order to lose.
+/// Whether the topic is assigned round-robin, like `[1,2,3]`, `[2,3,1]`, `[3,1,2]`: each partition's second replica
+/// leads the next partition, and so on. A single partition has no such order.
 fn is_in_turn(topic: &TopicImage) -> bool {
     let leader = |index: usize| {
         let index = PartitionIndex(i32::try_from(index).ok()?);
@@ -111,7 +114,7 @@ mod tests {
     use crate::balance::{Cause, DiskReport, Move, Summary};
     use crate::topics::OFFSETS_TOPIC;
 
-    /// Four nodes in service, and topics `turn`, `mixed` and that of groups on the first three.
+    /// Four active nodes. The topics `turn`, `mixed` and `__consumer_offsets` are on the first three.
     fn log() -> InMemoryMetadata {
         let log = InMemoryMetadata::new(NodeId(1));
         for id in (1..=4).map(NodeId) {
@@ -151,13 +154,13 @@ mod tests {
         assert_eq!(format!("{}: {summary}", Cause::Joined(NodeId(4))), "node 4 joined: 6 replicas, 12 kB");
         let leads: Vec<Lead> =
             observed.partitions.iter().step_by(3).map(|partition| partition.lead).collect();
-        // Topics come by name.
+        // Topics are sorted by name.
         assert_eq!(leads, [Lead::Coordinates, Lead::Light, Lead::InTurn]);
     }
 
-    /// Nobody could say in format 2 how many replicas a partition is to have, so that it is to have what it has.
+    /// Format 2 did not record an operator's replica count, so the current count is taken as intended.
     #[test]
-    fn a_partition_that_had_lost_replicas_before_format_3_gets_none_back() {
+    fn a_partition_shrunk_before_format_3_is_not_re_replicated() {
         let log = log();
         for topic in [TopicId(1), TopicId(3)] {
             let one = SetReplicas::new(topic, PartitionIndex(1), PartitionEpoch(0), &[NodeId(2)], None);
@@ -166,11 +169,11 @@ mod tests {
         apply(&log, vec![SetFormatVersion::new(3).into()]);
         let repaired = Observed::new(&log.image(), &Reports::default()).repair().moves;
         let repaired: Vec<_> = repaired.iter().map(|change| (change.topic, change.target.len())).collect();
-        assert_eq!(repaired, [(TopicId(3), 3)], "of the broker's own topics a setting says how many");
+        assert_eq!(repaired, [(TopicId(3), 3)], "internal topics keep their configured factor");
     }
 
     #[test]
-    fn the_replicas_that_an_operator_gives_one_partition_are_no_wish_for_the_others() {
+    fn a_replica_count_set_for_one_partition_does_not_affect_the_others() {
         let log = log();
         apply(&log, vec![SetFormatVersion::new(3).into()]);
         let topic = TopicId(9);
@@ -191,9 +194,9 @@ mod tests {
         assert_eq!(wanted(), [3, 1, 1]);
     }
 
-    /// Node 4 joins with a disk that is too small for its share, and node 5 with a large one.
+    /// Node 4 joins with varying amounts of free disk space.
     #[test]
-    fn no_disk_is_filled_to_even_out_counts() {
+    fn balancing_counts_does_not_overfill_a_disk() {
         let log = log();
         let gigabytes = |count: u64| count * 1_000_000_000;
         let held = |node: i32| {
@@ -220,11 +223,11 @@ mod tests {
         assert_eq!(given(225, 900), 2, "up to 80 %");
         assert_eq!(given(205, 900), 0);
         assert_eq!(given(100, 20), 6, "the others are fuller");
-        assert_eq!(given(19, 10), 0, "copies would stop there");
+        assert_eq!(given(19, 10), 0, "the disk is too full to copy to");
     }
 
     #[test]
-    fn what_is_on_its_way_to_a_disk_is_no_room() {
+    fn bytes_yet_to_be_copied_do_not_count_as_free_space() {
         let log = log();
         let (topic, index) = (TopicId(1), PartitionIndex(0));
         let [origin, target] = [[1, 2, 3], [1, 2, 4]].map(|nodes| nodes.map(NodeId).as_slice().into());
@@ -246,12 +249,12 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_is_away_keeps_what_it_has_unless_it_is_known_to_be_gone() {
+    fn an_offline_node_keeps_its_replicas_unless_it_is_lost() {
         let log = log();
         apply(&log, vec![FenceBroker::new(NodeId(4), None).into()]);
         let state = |reports: &Reports| Observed::new(&log.image(), reports).nodes[3].state;
         assert_eq!(state(&Reports::default()), NodeState::Keeps);
-        // Node 1 led one more than node 3, of a topic that is in no order.
+        // Node 1 leads too many partitions of the topic that is not round-robin, and one moves to node 3.
         let plan = Observed::new(&log.image(), &Reports::default()).plan();
         assert_eq!(Summary::new(&plan).to_string(), "1 leader");
         let states = BTreeMap::from([(NodeId(4), NodeState::Gone)]);

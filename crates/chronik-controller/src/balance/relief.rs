@@ -1,7 +1,7 @@
-//! A full disk gives replicas to emptier disks, by bytes and whatever that does to counts.
+//! Moves replicas from a nearly full disk to emptier ones, by size and regardless of replica counts.
 //!
-//! A disk is full above 80 % and is relieved to below 75 %, and no other disk is filled to 75 % for it. The gap keeps replicas from going
-//! forth and back.
+//! A disk counts as full above 80 %, and is drained to below 75 %. No destination is filled to 75 %. This hysteresis
+//! keeps replicas from moving back and forth.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,9 +11,9 @@ use super::layout::{FILL_PERCENT_MAX, Layout};
 use super::types::Disk;
 use super::way::Hop;
 
-/// A relieved disk is less full than this, in percent.
+/// Draining stops once the disk is below this percentage.
 const RELIEVED_PERCENT: i128 = 75;
-/// By how many points of percent another disk must be emptier, so that copies are worth their cost.
+/// How many percentage points emptier another disk must be to justify the copying.
 const GAP_PERCENT_MIN: i128 = 20;
 
 /// The nodes whose disks are over 80 % full while another of these disks is 20 points lower.
@@ -27,8 +27,8 @@ pub fn full_disks(disks: &BTreeMap<NodeId, Disk>) -> Vec<NodeId> {
     disks.iter().filter(|(_, disk)| per_mille(disk).is_some_and(is_full)).map(|(node, _)| *node).collect()
 }
 
-/// Moves replicas off a node until its disk is relieved, or no other disk can take any. The next replica is the smallest that is enough,
-/// else the largest.
+/// Moves replicas off a node until its disk is below the target or no other disk can accept one. Each step picks the
+/// smallest replica that suffices, or else the largest.
 pub(super) fn relieve(layout: &mut Layout, node: NodeId) {
     let Some(from) = layout.takers.iter().copied().find(|from| layout.nodes[*from].id == node) else {
         return;
@@ -50,7 +50,7 @@ pub(super) fn relieve(layout: &mut Layout, node: NodeId) {
     }
 }
 
-/// What a disk holds beyond [`RELIEVED_PERCENT`] with another replica; `None` for a disk that is unknown.
+/// The bytes above [`RELIEVED_PERCENT`] after adding a replica; `None` if the disk is unknown.
 fn excess_bytes(layout: &Layout, node: usize, bytes: Option<u64>) -> Option<i128> {
     layout.disk_with(node, bytes).map(|(free, size)| size - free - size * RELIEVED_PERCENT / 100)
 }
@@ -70,7 +70,8 @@ mod tests {
             .collect()
     }
 
-    /// What leaves node 1 of partitions of these sizes that nodes 1 and 2 hold, and for which node. `racks` has a letter for each node.
+    /// Drains node 1, given partitions of these sizes on nodes 1 and 2. Returns each moved size and its destination.
+    /// `racks` has one letter per node.
     fn relieved(used: &[u64], racks: &str, sizes: &[u64]) -> Vec<(u64, i32)> {
         let node = |((id, disk), rack): (_, char)| Node {
             id,
@@ -93,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_is_full_over_80_percent_where_another_is_20_points_lower() {
+    fn a_disk_is_full_over_80_percent_if_another_is_20_points_lower() {
         assert_eq!(full_disks(&disks(&[81, 61, 80])), [NodeId(1)]);
         assert_eq!(full_disks(&disks(&[81, 62])), []);
         assert_eq!(full_disks(&disks(&[80, 0])), []);
@@ -101,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn few_bytes_go_to_the_emptiest_disks_and_fill_none_to_75_percent() {
+    fn draining_moves_few_bytes_to_the_emptiest_disks_and_keeps_them_below_75_percent() {
         assert_eq!(relieved(&[85, 0, 30, 20], "abcd", &[1, 10, 11, 40]), [(11, 4)]);
         assert_eq!(relieved(&[85, 0, 25, 20], "abcd", &[1, 3, 4, 8]), [(3, 3), (8, 4)]);
         assert_eq!(relieved(&[95, 0, 60], "abc", &[0, 5, 15, 40]), [(5, 3)]);

@@ -1,18 +1,18 @@
-//! Steps 1 and 2: as many replicas as are wanted, on nodes that stay, in as many racks as can be.
+//! Steps 1 and 2: restores the replication factor on the remaining nodes, and spreads replicas over racks.
 
 use super::layout::Layout;
 use super::types::{NodeState, Partition, Reason, Unplaced};
 use super::way::Hop;
 
-/// Gives partitions the replicas that they lack. What cannot be placed is given back, and keeps its leftovers: a replica on
-/// a node that leaves is better than none, and one on a node that is gone may come back.
+/// Adds missing replicas, and returns the partitions that cannot be placed. Those keep their leftovers: a replica on a
+/// leaving node is better than none, and a lost node may return.
 pub(super) fn repair(layout: &mut Layout, partitions: &[Partition]) -> Vec<Unplaced> {
     let lacks = |part: &usize| {
         let part = &layout.parts[*part];
         part.replicas.len() < part.wanted || !part.leftovers.is_empty()
     };
     let mut lacking: Vec<usize> = (0..layout.parts.len()).filter(lacks).collect();
-    // Where room is short, it goes to those that have the fewest left.
+    // If disk space is short, the partitions with the fewest replicas get it.
     lacking.sort_by_key(|part| {
         let part = &layout.parts[*part];
         (part.replicas.len(), part.bytes.is_none(), part.bytes)
@@ -51,7 +51,7 @@ fn fill_up(layout: &mut Layout, part: usize) -> Result<(), Reason> {
     outcome
 }
 
-/// The node for another replica: one with room, in a rack of its own, with the fewest replicas, in this order.
+/// Picks the node for a new replica. It prefers free disk space, then an unused rack, then the fewest replicas.
 fn place(layout: &Layout, part: usize) -> Result<usize, Reason> {
     let part = &layout.parts[part];
     let mut others = layout.takers.iter().copied().filter(|node| !part.replicas.contains(node)).peekable();

@@ -1,43 +1,43 @@
-//! What a plan is made from, and what it says.
+//! The planner's input and output types.
 
 use std::fmt;
 
 use chronik_types::{NodeId, PartitionIndex, TopicId};
 
-/// A node, as far as a plan is concerned.
+/// The planner's view of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {
     /// Its id.
     pub id: NodeId,
-    /// The rack that it stands in. Racks count only where all nodes that take or keep replicas name theirs.
+    /// Its rack. Racks are used only if all nodes that remain in the cluster have one.
     pub rack: Option<String>,
-    /// Its disk, unless it has not reported yet. Unknown is not full, and not empty either.
+    /// Its disk; `None` until it has reported. An unknown disk counts as neither full nor empty.
     pub disk: Option<Disk>,
-    /// What may be done with it.
+    /// How the planner may use it.
     pub state: NodeState,
 }
 
-/// How much a node's disk holds.
+/// The size and free space of a node's disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Disk {
-    /// What is free.
+    /// The free space.
     pub free_bytes: u64,
-    /// All of it.
+    /// The total size.
     pub size_bytes: u64,
 }
 
-/// Copies stop while a disk has less than this free, in percent, so none is begun that would get there…
+/// Initial syncs pause while a disk has less than this percentage free, so the planner starts none that would reach it.
 const FREE_PERCENT_MIN: i128 = 5;
-/// …but on a large disk this is enough to go on writing.
+/// On a large disk, this many free bytes suffice instead.
 const FREE_BYTES_ENOUGH: i128 = 10_000_000_000;
 
-/// What is to stay free of a disk of this size, in bytes.
+/// The bytes that must stay free on a disk of this size.
 pub(super) fn least_free(size_bytes: i128) -> i128 {
     (size_bytes * FREE_PERCENT_MIN / 100).min(FREE_BYTES_ENOUGH)
 }
 
 impl Disk {
-    /// Sets room aside for a copy that begins now; false where there is not enough.
+    /// Reserves space for a new replica. Returns `false` if there is not enough.
     pub fn reserve(&mut self, bytes: u64) -> bool {
         let free = i128::from(self.free_bytes) - i128::from(bytes);
         let is_enough = least_free(self.size_bytes.into()) <= free;
@@ -48,109 +48,109 @@ impl Disk {
     }
 }
 
-/// What may be done with a node.
+/// How the planner may use a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum NodeState {
-    /// In service: it gets replicas and leads, and gives them.
+    /// The node can gain and lose replicas and leaderships.
     Takes,
-    /// Left alone, as a node that is away for a moment: it keeps what it has, and gets nothing.
+    /// The node keeps its replicas and receives none, for example while it is briefly offline.
     Keeps,
-    /// About to leave the cluster: it is to hold nothing, and others can copy from it until then.
+    /// The node is being decommissioned. Its replicas must move, and it can still serve as their source.
     Leaves,
-    /// Gone for good, with all that it held.
+    /// The node and its data are permanently lost.
     Gone,
 }
 
-/// A partition, as far as a plan is concerned.
+/// The planner's view of a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Partition {
     /// Its topic.
     pub topic: TopicId,
-    /// Its number.
+    /// Its index.
     pub index: PartitionIndex,
-    /// The nodes that are to hold it, the preferred leader first: where it is being moved, those that it moves to.
+    /// Its replicas, preferred leader first; the target replicas if it is being reassigned.
     pub replicas: Vec<NodeId>,
-    /// How many replicas it is to have. More than these are left alone.
+    /// The desired replica count. Surplus replicas are not removed.
     pub wanted: usize,
-    /// The size of its log, where it is known. Unknown is not zero.
+    /// The size of its log, if known. An unknown size is not the same as zero.
     pub bytes: Option<u64>,
-    /// What another leader would disturb.
+    /// The cost of changing its leader.
     pub lead: Lead,
 }
 
-/// How heavy a partition's lead is: leads are evened out with light ones as far as these go.
+/// The cost of moving a partition's leadership. The planner moves the cheapest ones first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Lead {
-    /// Nobody minds another leader.
+    /// A leader change has no side effects.
     #[default]
     Light,
-    /// Its topic is placed in turn, `[1,2,3]`, `[2,3,1]`, `[3,1,2]`, and would lose that order.
+    /// The topic is assigned round-robin (`[1,2,3]`, `[2,3,1]`, `[3,1,2]`) and would lose that order.
     InTurn,
-    /// Groups or transactions are coordinated where it is led, and are loaded anew by another leader.
+    /// The leader is a group or transaction coordinator, and a new leader must reload its state.
     Coordinates,
 }
 
-/// What is to be done, and what cannot be.
+/// The planned reassignments, and the partitions that cannot be placed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
-    /// New lists of replicas, in the order in which they are to be reached, each partition once. Partitions that have lost replicas
-    /// come first, of these the ones with the fewest left, then the smallest. So with `[1,2,3]` and `[1,4,5]`, and nodes 1 and 2
-    /// gone, the first partition has a single replica left and is copied before the second, whatever their sizes.
+    /// The new replica lists in execution order, one per partition. Partitions that have lost replicas come first:
+    /// those with the fewest left, then the smallest. With `[1,2,3]` and `[1,4,5]` and nodes 1 and 2 lost, the first
+    /// has one replica left and is copied first, regardless of size.
     pub moves: Vec<Move>,
-    /// Partitions that stay without replicas that they should have, or with some where they should have none.
+    /// The partitions that still lack replicas, or still have some on leaving or lost nodes.
     pub unplaced: Vec<Unplaced>,
 }
 
-/// A partition's new list of replicas.
+/// A planned reassignment of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Move {
     /// The partition's topic.
     pub topic: TopicId,
-    /// The partition's number.
+    /// The partition index.
     pub index: PartitionIndex,
-    /// The list as it was.
+    /// The current replicas.
     pub origin: Vec<NodeId>,
-    /// The list that is to be.
+    /// The new replicas.
     pub target: Vec<NodeId>,
-    /// The size of one copy, where it is known.
+    /// The size of one replica, if known.
     pub bytes: Option<u64>,
 }
 
 impl Move {
-    /// The nodes that get a copy. There are none where only the order changes, or a replica that is not needed goes.
+    /// The nodes that receive a new replica. Empty if the list is only reordered or shortened.
     pub fn added(&self) -> impl Iterator<Item = NodeId> {
         self.target.iter().copied().filter(|node| !self.origin.contains(node))
     }
 }
 
-/// A partition that cannot be as it should.
+/// A partition whose replicas cannot all be placed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Unplaced {
     /// The partition's topic.
     pub topic: TopicId,
-    /// The partition's number.
+    /// The partition index.
     pub index: PartitionIndex,
-    /// How many replicas more it should have on nodes that stay.
+    /// How many replicas it lacks on the remaining nodes.
     pub missing: usize,
-    /// Why it has not.
+    /// The cause.
     pub reason: Reason,
 }
 
 /// Why a replica cannot be placed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reason {
-    /// All who held it are gone, and nobody has anything to copy. A new replica would be an empty one.
+    /// All its replicas are lost, so a new replica would have no source and be empty.
     NothingLeft,
-    /// All nodes that take replicas have one of it.
+    /// Every node that can receive replicas already has one.
     TooFewNodes,
-    /// There are nodes without one, and their disks are too full.
+    /// The nodes without a replica have too little disk space.
     DisksFull,
 }
 
 impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::NothingLeft => "all nodes that held it are gone",
+            Self::NothingLeft => "all its replicas are lost",
             Self::TooFewNodes => "there are too few nodes",
             Self::DisksFull => "the disks of the other nodes are too full",
         })

@@ -1,11 +1,12 @@
-//! The shortest way on which nodes can pass something on until one that has too few gets it.
+//! Breadth-first search for the shortest chain of moves from an overloaded node to an underloaded one.
 //!
-//! Node 1 has 5, node 2 has 4 and node 3 has 3. Where 1 can give nothing to 3, it gives one to 2, and 2 gives another to 3. A node
-//! from which no way leads to one with at least two fewer is settled, and so is all that can be reached from it.
+//! Suppose that nodes 1, 2 and 3 have 5, 4 and 3 replicas. If none can move from 1 to 3, one moves from 1 to 2 and
+//! another from 2 to 3. A node with no path to a node with at least two fewer is settled, and so is every node
+//! reachable from it.
 
 use std::collections::VecDeque;
 
-/// One partition goes from one node to another.
+/// The move of one replica or leadership between two nodes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Hop {
     pub(super) part: usize,
@@ -13,7 +14,7 @@ pub(super) struct Hop {
     pub(super) to: usize,
 }
 
-/// Looks for ways between nodes.
+/// The state of a path search.
 pub(super) struct Search {
     is_settled: Vec<bool>,
 }
@@ -23,8 +24,8 @@ impl Search {
         Self { is_settled: vec![false; node_count] }
     }
 
-    /// The hops from the node with the most that has a way, the last hop first. `hops` gives all hops from a node to nodes that are still
-    /// of interest, one for each of them.
+    /// Finds a path from the most loaded node that has one, and returns it last hop first. `hops` returns one hop from
+    /// a node to each unvisited node that it can reach.
     pub(super) fn way(
         &mut self,
         nodes: &[usize],
@@ -34,7 +35,7 @@ impl Search {
         let least = nodes.iter().map(|node| count(*node)).min()?;
         loop {
             let open = nodes.iter().copied().filter(|node| !self.is_settled[*node]);
-            // Of several the one with the lowest id.
+            // Ties go to the lowest id.
             let start = open.max_by_key(|node| (count(*node), usize::MAX - node))?;
             if count(start) < least + 2 {
                 return None;

@@ -1,19 +1,19 @@
-//! Broker configs of Kafka that can be set at run time there and mean nothing here, but for the rates at which partitions are
-//! copied, which followers look up in the image.
+//! Kafka's dynamic broker configs that Chronik accepts for compatibility. They have no effect, except for the
+//! replication throttle rates, which followers read from the image.
 //!
-//! Scripts and operators set them together with others. They are checked, stored and shown as by Kafka, and do nothing. What promises protection or an address is not among them: that must not look as if it
-//! held.
+//! Scripts and operators set them together with other configs, so they are validated, stored and described as in Kafka.
+//! Security and address configs are not accepted this way, because they must not appear to be in effect.
 
 use super::Allowed;
 
-/// One of them.
+/// A config that is accepted for compatibility.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct AcceptedConfig {
     /// Kafka's name.
     pub(super) name: &'static str,
-    /// Kafka's default; `None` where it has none to show.
+    /// Kafka's default; `None` if Kafka shows none.
     pub(super) default: Option<&'static str>,
-    /// Which values Kafka takes.
+    /// The values that Kafka accepts.
     pub(super) allowed: Allowed,
 }
 
@@ -23,13 +23,13 @@ const fn accepted(name: &'static str, default: Option<&'static str>, allowed: Al
 
 const COUNT: Allowed = Allowed::Int(1, i32::MAX);
 const BYTES_PER_SECOND: Allowed = Allowed::Long(1, i64::MAX);
-/// A rate for reassignments; there is no default to show, as with Kafka.
+/// A replication throttle rate. As in Kafka, no default is shown.
 const THROTTLE: Allowed = Allowed::Long(0, i64::MAX);
 const INTERVAL: Allowed = Allowed::Int(0, i32::MAX);
-/// Names of Java classes, of which there are none here.
+/// A list of Java classes, which must be empty in Chronik.
 const NO_CLASSES: Allowed = Allowed::ListOf(&[]);
 
-/// All of them, by name.
+/// The accepted configs, sorted by name.
 pub(super) const ACCEPTED_CONFIGS: &[AcceptedConfig] = &[
     accepted("background.threads", Some("10"), COUNT),
     accepted("config.providers", Some(""), NO_CLASSES),

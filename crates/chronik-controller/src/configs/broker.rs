@@ -1,4 +1,4 @@
-//! This broker's own configs: what they are set to, which can be changed while it runs, and where a value is looked for.
+//! This broker's configs: their values, which of them are dynamic, and the precedence of their sources.
 
 use std::collections::BTreeSet;
 use std::sync::OnceLock;
@@ -13,81 +13,81 @@ use super::{Allowed, BrokerValues, ConfigSource, ConfigType, Loggers, TOPIC_CONF
 use super::{TopicOverrides, effective, passed_over};
 use crate::balance::NODES_JOINING_CONFIG;
 
-/// One broker config as DescribeConfigs shows it. The process that reads flags, environment and file makes these.
+/// One broker config as DescribeConfigs shows it. The server builds these from its flags, environment and config file.
 #[derive(Clone, Debug, PartialEq)]
 pub struct BrokerConfigEntry {
     /// Kafka's name.
     pub name: String,
-    /// The value that was given at start or is built in, or `None` where it is unset or secret.
+    /// The static or default value; `None` if it is unset or secret.
     pub value: Option<String>,
-    /// The value where nothing sets it.
+    /// The default value.
     pub default: Option<String>,
-    /// Whether the value was given at start rather than built in.
+    /// Whether the value was set at startup.
     pub is_static: bool,
     /// Whether the value must not be shown.
     pub is_sensitive: bool,
     /// The kind of value.
     pub config_type: ConfigType,
-    /// Which values it can be given at run time; `None` where it is read once, at start. The configs behind topic
-    /// configs need not say: they can all be changed.
+    /// The values allowed at run time; `None` if the config is read only at startup. It can be omitted for the synonyms
+    /// of topic configs, which are all dynamic.
     pub dynamic: Option<Allowed>,
-    /// What it does.
+    /// The description.
     pub documentation: String,
 }
 
-/// One place where a value was looked for and found.
+/// A config's value in one source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Synonym {
-    /// The name that it was looked for by.
+    /// The config's name in that source.
     pub name: String,
     /// `None` for a secret.
     pub value: Option<String>,
-    /// Who set it.
+    /// The source.
     pub source: ConfigSource,
 }
 
-/// A config as it is described.
+/// A config's effective value and its sources.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Described {
-    /// The value that counts; `None` for a secret.
+    /// The effective value; `None` for a secret.
     pub value: Option<String>,
-    /// Who set it.
+    /// The source of that value.
     pub source: ConfigSource,
-    /// All places that have a value, the one that counts first.
+    /// Every source that has a value, in order of precedence.
     pub synonyms: Vec<Synonym>,
 }
 
-/// Configs that say one thing in several units, the finest first. The finest that is set counts.
+/// Configs that express one setting in different units, finest first. The finest one that is set wins.
 const UNITS: &[&[&str]] = &[
     &["log.retention.ms", "log.retention.minutes", "log.retention.hours"],
     &["log.roll.ms", "log.roll.hours"],
     &["log.roll.jitter.ms", "log.roll.jitter.hours"],
 ];
 
-/// Broker configs that are unset by default although the topic configs that follow them have a default.
+/// Broker configs that are unset by default, although their topic configs have a default.
 const WITHOUT_DEFAULT: &[&str] =
     &["log.flush.interval.ms", "log.retention.ms", "log.roll.jitter.ms", "log.roll.ms"];
 
-/// Called with the values in force whenever they change.
+/// Called with the effective values whenever they change.
 pub type ValuesListener = Box<dyn Fn(&BrokerValues) + Send + Sync>;
 
-/// The configs of a broker that runs.
+/// The configs of a running broker.
 pub struct BrokerConfigs {
     pub(super) node_id: NodeId,
-    /// By name. Every config behind a topic config is among them.
+    /// Sorted by name. Includes the broker synonym of every topic config.
     entries: Vec<BrokerConfigEntry>,
     values: RwLock<BrokerValues>,
-    /// `min.insync.replicas`, which every produce with `acks=all` asks for.
+    /// A cache of `min.insync.replicas`, which every `acks=all` produce reads.
     min_insync_replicas: AtomicUsize,
-    /// Held while the values change, so that they are told in their order.
+    /// Locked while the values change, so that the listener sees changes in order.
     listener: Mutex<Option<ValuesListener>>,
     loggers: OnceLock<Box<dyn Loggers>>,
-    /// What the log has said of stored values that are passed over.
+    /// The warnings already logged for ignored values.
     warnings: Mutex<Vec<String>>,
 }
 
 impl BrokerConfigs {
-    /// The configs of a broker that was started with `given` values, and has those of the image too.
+    /// Combines the static values `given` with the dynamic ones in the image.
     pub fn new(
         node_id: NodeId,
         entries: Vec<BrokerConfigEntry>,
@@ -108,7 +108,7 @@ impl BrokerConfigs {
         configs
     }
 
-    /// Says once of each stored value that is passed over that it is.
+    /// Logs one warning for each stored value that is ignored.
     fn warn_of_passed_over(&self, image: &MetadataImage) {
         let warnings = passed_over::warnings(image, self.node_id);
         let mut told = self.warnings.lock();
@@ -124,7 +124,7 @@ impl BrokerConfigs {
         *self.values.write() = values;
     }
 
-    /// Follows a change of the image; says whether anything is different.
+    /// Applies an image change. Returns whether it touched this broker's configs.
     pub fn apply(&self, image: &MetadataImage, delta: &Delta) -> bool {
         let is_ours = |resource: &ConfigResource| match resource {
             ConfigResource::BrokerDefault => true,
@@ -144,39 +144,39 @@ impl BrokerConfigs {
         true
     }
 
-    /// The values in force.
+    /// The effective values.
     pub fn values(&self) -> BrokerValues {
         self.values.read().clone()
     }
 
-    /// Sets who hears of the values in force, and tells them at once. Only the first call counts.
+    /// Sets the listener and calls it immediately. Only the first call has an effect.
     pub fn set_listener(&self, listener: ValuesListener) -> bool {
         let mut slot = self.listener.lock();
         if slot.is_some() {
             return false;
         }
-        // Values that come meanwhile wait, and are told after these.
+        // A concurrent change waits for the lock, and is delivered after these values.
         listener(&self.values());
         *slot = Some(listener);
         true
     }
 
-    /// Sets whose log levels are shown and changed. Only the first call counts.
+    /// Sets the loggers whose levels are described and altered. Only the first call has an effect.
     pub fn set_loggers(&self, loggers: Box<dyn Loggers>) -> bool {
         self.loggers.set(loggers).is_ok()
     }
 
-    /// Whose log levels are shown and changed, where there is anybody.
+    /// The process's loggers, if they have been set.
     pub fn loggers(&self) -> Option<&dyn Loggers> {
         self.loggers.get().map(|loggers| &**loggers)
     }
 
-    /// How many replicas must be in sync where a topic does not say it.
+    /// The default `min.insync.replicas` for topics that do not override it.
     pub fn min_insync_replicas(&self) -> usize {
         self.min_insync_replicas.load(Ordering::Relaxed)
     }
 
-    /// All configs, by name.
+    /// All configs, sorted by name.
     pub fn entries(&self) -> &[BrokerConfigEntry] {
         &self.entries
     }
@@ -187,12 +187,12 @@ impl BrokerConfigs {
         self.entries.get(at)
     }
 
-    /// Whether a broker config's value must not be shown. What nobody here knows may be a password.
+    /// Whether a broker config's value must be hidden. An unknown config may be a password, so it is sensitive.
     pub fn is_sensitive(&self, name: &str) -> bool {
         self.entry(name).is_none_or(|entry| entry.is_sensitive)
     }
 
-    /// The number that a broker config would have with these values, if it is one.
+    /// The numeric value that a broker config would have with `values`, if it is a number.
     pub(super) fn number(&self, name: &str, values: &BrokerValues) -> Option<i64> {
         let behind = |def: &&TopicConfigDef| def.broker_synonym == Some(name);
         let text = values
@@ -202,14 +202,14 @@ impl BrokerConfigs {
         text?.parse().ok()
     }
 
-    /// Names that are set at run time and that nobody here knows, as Kafka's plug-ins have them.
+    /// The dynamic configs that Chronik does not know, such as those of Kafka plug-ins.
     pub fn unknown_names<'a>(&self, values: &'a BrokerValues) -> BTreeSet<&'a str> {
         let dynamic = values.layers().filter(|(source, _)| *source != ConfigSource::StaticBroker);
         let names = dynamic.flat_map(|(_, layer)| layer.keys().map(String::as_str));
         names.filter(|name| self.entry(name).is_none()).collect()
     }
 
-    /// Where a config that nobody here knows is set. It may be a password, and no value is shown.
+    /// Describes the sources of an unknown config. Its value is hidden, because it may be a password.
     pub fn describe_unknown(&self, name: &str, values: &BrokerValues) -> Described {
         let synonyms = self.synonyms(name, values);
         Described { value: None, source: source_of(&synonyms), synonyms }
@@ -245,8 +245,8 @@ impl BrokerConfigs {
         Described { value: Some(value.to_owned()), source: source_of(&synonyms), synonyms }
     }
 
-    /// Where a broker config is looked for: its own name and coarser units of the same, layer by layer. What lies
-    /// before the first mention of its own name is left out, as on Kafka.
+    /// Lists a broker config's values by source, under its own name and its other units. As in Kafka, entries before
+    /// the first one under its own name are omitted.
     fn synonyms(&self, name: &str, values: &BrokerValues) -> Vec<Synonym> {
         let own = [name];
         let names = UNITS.iter().find(|units| units.contains(&name)).map_or(&own[..], |units| units);
@@ -280,7 +280,7 @@ fn source_of(synonyms: &[Synonym]) -> ConfigSource {
     synonyms.first().map_or(ConfigSource::Default, |synonym| synonym.source)
 }
 
-/// The entries, with those behind topic configs that the process does not list.
+/// Adds an entry for each topic config's broker synonym that the server does not list.
 fn with_topic_defaults(mut entries: Vec<BrokerConfigEntry>, given: &BrokerValues) -> Vec<BrokerConfigEntry> {
     for def in TOPIC_CONFIGS {
         let Some(name) = def.broker_synonym else { continue };
@@ -305,26 +305,26 @@ fn with_topic_defaults(mut entries: Vec<BrokerConfigEntry>, given: &BrokerValues
     entries
 }
 
-/// Which values the broker config behind a topic config may have.
+/// The allowed values of a topic config's broker synonym.
 fn allowed_for_brokers(def: &TopicConfigDef, broker_synonym: &str) -> Allowed {
     if broker_synonym == "log.retention.ms" { Allowed::BrokerRetentionMs } else { def.allowed }
 }
 
-/// The configs of all brokers together that list nodes, with what they are for.
+/// The cluster-wide configs that list nodes, with their descriptions.
 const NODE_LISTS: [(&str, &str); 2] = [
     (
         NODES_LEAVING_CONFIG,
-        "The nodes that are to leave the cluster, for all brokers together: their partitions move to the others, and then they \
-         are removed.",
+        "The nodes to decommission (cluster-wide only). Their partitions are reassigned to other nodes, and \
+         then they are removed.",
     ),
     (
         NODES_JOINING_CONFIG,
-        "The nodes that are to get their share of partitions, for all brokers together. The cluster lists those that join or are \
-         back for good, until they have it.",
+        "The nodes that have yet to receive their share of replicas (cluster-wide only). The cluster lists \
+         new nodes, and nodes that return after being considered lost, until they have it.",
     ),
 ];
 
-/// The entries by name, with Kafka's that do nothing here.
+/// Adds the configs accepted for compatibility and the node lists, and sorts by name.
 fn with_kafkas_others(mut entries: Vec<BrokerConfigEntry>) -> Vec<BrokerConfigEntry> {
     for accepted in ACCEPTED_CONFIGS {
         entries.push(BrokerConfigEntry {
@@ -335,7 +335,7 @@ fn with_kafkas_others(mut entries: Vec<BrokerConfigEntry>) -> Vec<BrokerConfigEn
             is_sensitive: false,
             config_type: accepted.allowed.config_type(),
             dynamic: Some(accepted.allowed),
-            documentation: "Accepted as Kafka does. Chronik has nothing that this would change.".to_owned(),
+            documentation: "Accepted for compatibility with Kafka. Of these configs, only the replication throttle rates have an effect.".to_owned(),
         });
     }
     for (name, documentation) in NODE_LISTS {

@@ -1,15 +1,15 @@
-//! Broker configs that are possible one by one and not together: the rules of Kafka's `KafkaConfig.validateValues` and
-//! `DynamicLogConfig` for what there is here.
+//! Constraints between broker configs: the rules of Kafka's `KafkaConfig.validateValues` and `DynamicLogConfig` that
+//! apply to Chronik.
 
-/// What each thread of the cleaner needs more than, in bytes.
+/// Each cleaner thread needs more than this many bytes of dedupe buffer.
 const DEDUPE_BYTES_PER_THREAD: i64 = 1024 * 1024;
 
-/// One rule about two numbers.
+/// A constraint between two numeric configs.
 #[derive(Clone, Copy, Debug)]
 pub struct BrokerRule {
-    /// The configs that it is about.
+    /// The two configs.
     pub names: [&'static str; 2],
-    /// What it asks for, as Kafka says it.
+    /// The error message, in Kafka's wording.
     pub requirement: &'static str,
     is_kept: fn(i64, i64) -> bool,
 }
@@ -44,13 +44,14 @@ pub const BROKER_RULES: &[BrokerRule] = &[
     },
 ];
 
-/// −2 follows the whole, and −1 is no limit: `local` 5 is within 7 and within −1; 9 and −1 are not within 7.
+/// −2 inherits the total limit and −1 is unlimited. A `local` of 5 is within 7 and within −1; 9 and −1 are not within
+/// 7.
 fn is_local_within(local: i64, whole: i64) -> bool {
     local == -2 || whole < 0 || (0..=whole).contains(&local)
 }
 
 impl BrokerRule {
-    /// The rules that these values break. What `number` does not know is not judged.
+    /// The rules that these values violate. A rule is skipped if `number` returns `None` for either config.
     pub fn broken(number: impl Fn(&str) -> Option<i64>) -> impl Iterator<Item = &'static Self> {
         BROKER_RULES.iter().filter(move |rule| {
             let [one, other] = rule.names;
@@ -64,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_must_fit_together() {
+    fn rules_detect_inconsistent_values() {
         const MIB: i64 = 1024 * 1024;
         for (name, one, other, is_kept) in [
             ("log.cleaner.dedupe.buffer.size", 128 * MIB, 1, true),

@@ -1,6 +1,6 @@
-//! From "change these configs" to the commands that do it. Decides and proposes nothing.
+//! Validates config changes and turns them into commands, without proposing them.
 //!
-//! What may be changed, in which order it is checked and in which words it is refused follows Kafka 4.3.
+//! The allowed changes, the order of the checks and the error messages follow Kafka 4.3.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,7 @@ use crate::balance::NODES_JOINING_CONFIG;
 use crate::refusal::Refusal;
 use crate::removal::check_leaving;
 
-/// How one config is changed, as `IncrementalAlterConfigs` numbers it (KIP-339).
+/// An `IncrementalAlterConfigs` operation (KIP-339).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Operation {
     Set,
@@ -25,7 +25,7 @@ pub(super) enum Operation {
 }
 
 impl Operation {
-    /// The operation of Kafka's number.
+    /// Parses Kafka's operation code.
     pub(super) fn from_kafka(number: i8) -> Option<Self> {
         match number {
             0 => Some(Self::Set),
@@ -37,41 +37,42 @@ impl Operation {
     }
 }
 
-/// One config that is to be changed.
+/// A requested change to one config.
 #[derive(Clone, Debug)]
 pub struct ConfigChange {
     /// Its name.
     pub name: String,
-    /// Kafka's number of the operation.
+    /// Kafka's operation code.
     pub operation: i8,
-    /// The value, or what is added to a list or taken out of it.
+    /// The new value, or the items to append or subtract.
     pub value: Option<String>,
 }
 
-/// All that one request wants of one resource.
+/// The changes that one request makes to one resource.
 #[derive(Clone, Debug)]
 pub enum WantedConfigs {
-    /// These and no others (`AlterConfigs`).
+    /// Replaces all configs (`AlterConfigs`).
     Replace(Vec<(String, Option<String>)>),
-    /// What is set now, changed (`IncrementalAlterConfigs`).
+    /// Modifies the current configs (`IncrementalAlterConfigs`).
     Change(Vec<ConfigChange>),
 }
 
-/// What there is to do.
+/// The result of planning a config change.
 #[derive(Debug)]
 pub enum PlannedConfigs {
-    /// To propose these, unless there are none.
+    /// The commands to propose; may be empty.
     Changes(Vec<SetConfig>),
-    /// To set these log levels.
+    /// The log levels to set.
     LogLevels(Vec<(String, Option<LogLevel>)>),
 }
 
-/// How long the configs of one resource may be together. Each change copies all of them, on every node.
+/// The maximum total size of one resource's configs. Every change copies all of them, on every node.
 const RESOURCE_BYTES_MAX: usize = 1 << 20;
 
-/// The longest name and the longest value of a config, as in Kafka, in bytes.
+/// The maximum length of a config name or value in bytes, as in Kafka.
 const CONFIG_BYTES_MAX: usize = 32_767;
-/// The most configs of one resource. Brokers take names that nobody knows, for plug-ins, and people have a few of them.
+/// The maximum number of configs per resource. Brokers accept unknown names for plug-ins, and users need only a few of
+/// those.
 const CONFIGS_PER_RESOURCE_MAX: usize = 1_000;
 
 /// Changes that have passed the checks that all resources share.
@@ -93,7 +94,7 @@ impl WantedConfigs {
         }
     }
 
-    /// Each name once, and a value wherever one is needed.
+    /// Rejects duplicate names and missing values.
     fn check(&self) -> Result<(), Refusal> {
         let mut seen = BTreeSet::new();
         if !self.names().into_iter().all(|name| seen.insert(name)) {
@@ -131,8 +132,8 @@ impl WantedConfigs {
         checked.collect::<Result<_, _>>().map(Some)
     }
 
-    /// What is set once the change is done. `default_of` knows lists and their defaults; `not_a_list` says what is
-    /// wrong with adding to anything else.
+    /// Returns the configs after the change. `default_of` returns the default of a list config, and `None` for other
+    /// configs. `not_a_list` builds the error for appending to or subtracting from those.
     fn apply_to(
         &self,
         current: &ConfigMap,
@@ -175,7 +176,7 @@ impl WantedConfigs {
         Ok(next)
     }
 
-    /// Finds values and names that are longer than any that makes sense.
+    /// Enforces the limits on the size and number of configs.
     fn check_lengths(&self, next: &ConfigMap) -> Result<(), Refusal> {
         for name in self.names() {
             let longest = next.get(name).map_or(0, String::len).max(name.len());
@@ -189,7 +190,7 @@ impl WantedConfigs {
         let bytes: usize = next.iter().map(|(name, value)| name.len().saturating_add(value.len())).sum();
         if RESOURCE_BYTES_MAX < bytes {
             return Err(invalid_config(format!(
-                "The configs of a resource can have {RESOURCE_BYTES_MAX} bytes together."
+                "The configs of a resource cannot exceed {RESOURCE_BYTES_MAX} bytes in total."
             )));
         }
         if CONFIGS_PER_RESOURCE_MAX < next.len() {
@@ -201,7 +202,7 @@ impl WantedConfigs {
     }
 }
 
-/// Adds items to a list or takes them out.
+/// Appends items to a list or subtracts them from it.
 fn change_list(operation: Operation, present: &str, change: &str) -> String {
     let split = |text: &str| -> Vec<String> {
         text.split(',').map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect()
@@ -220,9 +221,9 @@ fn change_list(operation: Operation, present: &str, change: &str) -> String {
     items.join(",")
 }
 
-/// The changes that lead from one set of configs to another.
+/// The commands that turn `current` into `next`.
 fn changes(resource: &ConfigResource, current: &ConfigMap, next: &ConfigMap) -> Vec<SetConfig> {
-    // A config that somebody else has changed meanwhile is not written over: what is to be done is planned anew.
+    // Each command is conditional, so a concurrent change is not overwritten: the request is planned again.
     let set_to = |name: &String, value: Option<&String>| {
         SetConfig::new(resource, name.clone(), value.cloned()).expecting(current.get(name))
     };
@@ -233,7 +234,7 @@ fn changes(resource: &ConfigResource, current: &ConfigMap, next: &ConfigMap) -> 
 }
 
 impl BrokerConfigs {
-    /// Decides what a change of one resource's configs comes to, or why it is refused.
+    /// Validates and plans a change to one resource's configs.
     pub fn plan(
         &self,
         image: &MetadataImage,
@@ -252,7 +253,7 @@ impl BrokerConfigs {
                 Err(invalid_request("Subscription name can't be empty"))
             }
             resource_type::CLIENT_METRICS => Err(invalid_request(
-                "This broker collects no metrics of clients, so a subscription to them could not work",
+                "Client metrics subscriptions are not supported: this broker does not collect client metrics",
             )),
             resource_type::GROUP if name.is_empty() => {
                 Err(invalid_request("Default group resources are not allowed."))
@@ -339,7 +340,7 @@ impl BrokerConfigs {
         let asked: BTreeSet<&str> = wanted.names().into_iter().collect();
         for (key, value) in changed {
             if !asked.contains(key.as_str()) {
-                // What was stored before, by this version or another, is no reason to refuse the rest.
+                // A value that is already stored, possibly by another version, must not block changes to other configs.
                 next.insert(key, value);
                 continue;
             }
@@ -348,7 +349,9 @@ impl BrokerConfigs {
                     let value = allowed.normalize(&key, &value).map_err(invalid_request)?;
                     let is_of_all = [NODES_LEAVING_CONFIG, NODES_JOINING_CONFIG].contains(&key.as_str());
                     if is_of_all && resource != ConfigResource::BrokerDefault {
-                        return Err(invalid_config(format!("{key} is a config of all brokers together.")));
+                        return Err(invalid_config(format!(
+                            "{key} can only be set cluster-wide, not for a single broker."
+                        )));
                     }
                     if key == NODES_LEAVING_CONFIG {
                         check_leaving(image, &value)?;
@@ -357,7 +360,7 @@ impl BrokerConfigs {
                 }
                 Some(None) => fixed.push(key),
                 None if is_kafka_broker_config(&key) => fixed.push(key),
-                // Kafka takes it for the setting of a plug-in.
+                // Kafka treats an unknown name as a plug-in's setting.
                 None => {
                     next.insert(key, value);
                 }
@@ -372,7 +375,7 @@ impl BrokerConfigs {
         if let Some(rule) = broken.find(|rule| rule.names.iter().any(|name| asked.contains(name))) {
             return Err(invalid_request(rule.requirement));
         }
-        // Whoever leads must ask for as many as the controller counts on.
+        // Every leader must enforce the minimum that the controller assumes for the ELR.
         let wanted_min = next.get(MIN_INSYNC_REPLICAS);
         let is_changed = wanted_min.is_some() && wanted_min != current.get(MIN_INSYNC_REPLICAS);
         if resource == ConfigResource::BrokerDefault
@@ -423,7 +426,7 @@ impl BrokerConfigs {
         Ok(PlannedConfigs::LogLevels(levels.into_iter().collect()))
     }
 
-    /// A broker changes its own configs only.
+    /// A broker alters only its own configs.
     fn check_own_id(&self, name: &str) -> Result<(), Refusal> {
         let id: i32 = name
             .parse()
@@ -442,7 +445,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lists_grow_and_shrink() {
+    fn append_and_subtract_modify_lists() {
         for (operation, present, change, expected) in [
             (Operation::Append, "delete", "compact", "delete,compact"),
             (Operation::Append, "delete", "delete", "delete"),

@@ -1,5 +1,4 @@
-//! The names of all broker configs of Apache Kafka 4.3, to tell what is known there and not done here from what is no
-//! config at all.
+//! The names of all Apache Kafka 4.3 broker configs, to distinguish unsupported configs from unknown names.
 
 /// Every name, sorted.
 const NAMES: &[&str] = &[
@@ -348,10 +347,10 @@ const NAMES: &[&str] = &[
     "unclean.leader.election.enable",
 ];
 
-/// What a listener's own setting begins with, before the listener's name.
+/// The prefix of per-listener configs; the listener's name follows it.
 const LISTENER_PREFIX: &str = "listener.name.";
 
-/// Whether Kafka has a broker config of this name. A listener's name may stand before it, and a mechanism of SASL behind that.
+/// Whether Kafka has this broker config, optionally prefixed with a listener name and a SASL mechanism.
 pub fn is_kafka_broker_config(name: &str) -> bool {
     let is_known = |name: &str| NAMES.binary_search(&name).is_ok();
     let Some(of_listener) = name.strip_prefix(LISTENER_PREFIX) else { return is_known(name) };
@@ -368,7 +367,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_found() {
+    fn kafka_names_are_recognized_with_and_without_a_listener_prefix() {
         assert!(NAMES.is_sorted());
         for name in
             ["add.partitions.to.txn.retry.backoff.ms", "num.io.threads", "listener.name.x.ssl.key.password"]

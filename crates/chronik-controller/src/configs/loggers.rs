@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-/// A level, in Kafka's words.
+/// A log level, with Kafka's name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[expect(missing_docs, reason = "the names are Kafka's own")]
 pub enum LogLevel {
@@ -39,17 +39,17 @@ impl LogLevel {
     }
 }
 
-/// The logger above all others.
+/// The root logger's name.
 pub const ROOT_LOGGER: &str = "root";
 
-/// The process's loggers. A level that is set holds for everything below the logger's name, until the process ends.
+/// The process's loggers. A level applies to the named logger and its descendants until the process exits.
 pub trait Loggers: Send + Sync {
-    /// The loggers that are there with the levels in force, [`ROOT_LOGGER`] among them.
+    /// All loggers with their effective levels, including [`ROOT_LOGGER`].
     fn levels(&self) -> BTreeMap<String, LogLevel>;
 
     /// Whether a level can be set for this name.
     fn exists(&self, name: &str) -> bool;
 
-    /// Sets levels; `None` lets a logger follow the one above it again. Takes effect at once, on all or on none.
+    /// Sets levels immediately and atomically. `None` makes a logger inherit its parent's level again.
     fn set(&self, changes: &[(String, Option<LogLevel>)]);
 }

@@ -1,4 +1,4 @@
-//! What can be configured, what it is set to, and what a change of it comes to.
+//! Topic and broker configs: definitions, effective values and validation of changes.
 
 mod accepted;
 mod broker;
@@ -21,10 +21,10 @@ pub use topic::{
 };
 pub use values::BrokerValues;
 
-/// How many replicas must be in sync for `acks=all`: a topic's config, and the broker's behind it.
+/// The minimum ISR size for `acks=all`. The topic config and its broker default share this name.
 pub const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 
-/// Kafka's numbers of the kinds of resource that have configs.
+/// Kafka's config resource type ids.
 #[expect(missing_docs, reason = "the names are Kafka's own")]
 pub mod resource_type {
     pub const TOPIC: i8 = 2;
@@ -32,6 +32,6 @@ pub mod resource_type {
     pub const BROKER_LOGGER: i8 = 8;
     pub const CLIENT_METRICS: i8 = 16;
     pub const GROUP: i8 = 32;
-    /// All of them.
+    /// All resource types.
     pub const ALL: [i8; 5] = [TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP];
 }

@@ -1,8 +1,8 @@
-//! Values that are stored and do harm.
+//! Ignores harmful config values that earlier versions stored.
 //!
-//! Earlier versions took broker configs at run time that Kafka refuses. They may lie in the metadata log of a cluster that is
-//! upgraded, where `log.retention.ms=0` would empty every topic and `max.connections.per.ip=0` would let nobody connect, not
-//! even to take it back. Such a value is passed over, as if it were not set, and the log says so.
+//! Earlier versions accepted some dynamic broker configs that Kafka rejects, so they may be in an upgraded cluster's
+//! metadata log. `log.retention.ms=0` would empty every topic, and `max.connections.per.ip=0` would block all
+//! connections, including the one needed to undo it. Such a value is treated as unset, with a warning.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -10,14 +10,14 @@ use std::sync::Arc;
 use chronik_metadata::{ConfigMap, ConfigResource, MetadataImage};
 use chronik_types::NodeId;
 
-/// Configs of which 0 is stored where it was accepted, and means ruin.
+/// The configs for which a stored 0 is ignored.
 const HARMFUL_AT_ZERO: [&str; 2] = ["log.retention.ms", "max.connections.per.ip"];
 
 fn is_harmful(name: &str, value: &str) -> bool {
     HARMFUL_AT_ZERO.contains(&name) && value == "0"
 }
 
-/// What is set on a resource, without what does harm.
+/// A resource's configs without the harmful values.
 pub(super) fn harmless(image: &MetadataImage, resource: &ConfigResource) -> Arc<ConfigMap> {
     let Some(configs) = image.configs(resource) else { return Arc::default() };
     if !configs.iter().any(|(name, value)| is_harmful(name, value)) {
@@ -27,7 +27,7 @@ pub(super) fn harmless(image: &MetadataImage, resource: &ConfigResource) -> Arc<
     Arc::new(kept.map(|(name, value)| (name.clone(), value.clone())).collect())
 }
 
-/// What is passed over on this broker, in sentences for the log.
+/// The warnings for the values that this broker ignores.
 pub(super) fn warnings(image: &MetadataImage, node_id: NodeId) -> Vec<String> {
     let resources = [
         (ConfigResource::Broker(node_id), Cow::from(format!("broker {node_id}"))),
@@ -38,7 +38,7 @@ pub(super) fn warnings(image: &MetadataImage, node_id: NodeId) -> Vec<String> {
         let configs = image.configs(resource).into_iter().flat_map(|configs| configs.iter());
         for (name, value) in configs.filter(|(name, value)| is_harmful(name, value)) {
             warnings.push(format!(
-                "Config {name} of {shown} is stored as {value}, which would do harm, and is passed over; remove it with \
+                "Ignoring the harmful stored value {value} for config {name} of {shown}; remove it with \
                  kafka-configs.sh --alter --delete-config {name}"
             ));
         }

@@ -1,7 +1,7 @@
-//! Topic configs: Kafka's names, types, bounds and defaults, and what Chronik does with each.
+//! Topic configs: Kafka's names, types, bounds and defaults, and their effect in Chronik.
 //!
-//! One table says everything: CreateTopics validates by it, DescribeConfigs prints it, and a topic's effective
-//! settings are read through it. A value that Chronik could not honour is refused by name, never stored.
+//! A single table drives CreateTopics validation, DescribeConfigs and the resolution of a topic's effective settings. A
+//! value that Chronik cannot honour is rejected with an error that names the config, and is never stored.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,10 +9,10 @@ use chronik_protocol::records::Compression;
 
 use super::BrokerValues;
 
-/// A topic's own settings, by name; what is absent comes from the broker.
+/// A topic's config overrides, by name. Other configs are inherited from the broker.
 pub type TopicOverrides = BTreeMap<String, String>;
 
-/// The kind of a config, as DescribeConfigs numbers them (KIP-569).
+/// A config's type, with DescribeConfigs' numeric codes (KIP-569).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(i8)]
 #[expect(missing_docs, reason = "the names are Kafka's own")]
@@ -34,22 +34,22 @@ pub enum ConfigType {
 pub enum Allowed {
     /// `true` or `false`.
     Boolean,
-    /// `false` only: `true` would ask for tiered storage.
+    /// `false` only, because `true` requires tiered storage.
     NoTieredStorage,
     /// A 32-bit integer in a closed range.
     Int(i32, i32),
-    /// A level of gzip: 1 to 9, or −1 for gzip's own choice.
+    /// A gzip level: 1 to 9, or −1 for gzip's default.
     GzipLevel,
     /// A 64-bit integer in a closed range.
     Long(i64, i64),
-    /// How long a broker keeps records, in milliseconds: from 1 up, or −1, as which any negative number counts, for ever. A
-    /// topic may say 0, which empties it; for a broker that would empty every topic.
+    /// A broker's retention time in milliseconds: at least 1, or any negative number (stored as −1) for unlimited. A
+    /// topic may set 0, which empties it, but on a broker that would empty every topic.
     BrokerRetentionMs,
     /// A number in a closed range.
     Double(f64, f64),
-    /// One of these words.
+    /// One of these strings.
     OneOf(&'static [&'static str]),
-    /// A comma-separated list of these words, which may be empty.
+    /// A comma-separated list of these strings, which may be empty.
     ListOf(&'static [&'static str]),
     /// A comma-separated list of replicas as `partition:broker`, or `*` for all (KIP-73).
     Replicas,
@@ -62,13 +62,13 @@ pub enum Allowed {
 pub struct TopicConfigDef {
     /// Kafka's name.
     pub name: &'static str,
-    /// The broker config that gives the value to topics that set none.
+    /// The broker config that supplies the default.
     pub broker_synonym: Option<&'static str>,
-    /// The value where neither topic nor broker sets one.
+    /// The value if neither the topic nor the broker sets one.
     pub default: &'static str,
-    /// Which values are possible here.
+    /// The values that Chronik accepts.
     pub allowed: Allowed,
-    /// What it does, in a sentence or two.
+    /// The description, in a sentence or two.
     pub documentation: &'static str,
 }
 
@@ -91,8 +91,8 @@ pub const TOPIC_CONFIGS: &[TopicConfigDef] = &[
         Some("log.cleanup.policy"),
         "delete",
         Allowed::ListOf(&["compact", "delete"]),
-        "How old data goes: \"delete\" drops whole segments by age and size, \"compact\" keeps the last record of each \
-         key, both do both; an empty list keeps everything."
+        "The retention policy: \"delete\" removes whole segments by age and size, and \"compact\" keeps the \
+         latest record of each key. Both can be combined; an empty list keeps everything."
     ),
     def!(
         "compression.gzip.level",
@@ -106,8 +106,8 @@ pub const TOPIC_CONFIGS: &[TopicConfigDef] = &[
         Some("compression.lz4.level"),
         "9",
         Allowed::Int(1, 17),
-        "The lz4 level for when compression.type makes the broker recompress; Chronik has one lz4 speed, and takes every \
-         level for it."
+        "The lz4 level for when compression.type makes the broker recompress. Has no effect: Chronik has a \
+         single lz4 level."
     ),
     def!(
         "compression.type",
@@ -129,21 +129,22 @@ pub const TOPIC_CONFIGS: &[TopicConfigDef] = &[
         Some("log.cleaner.delete.retention.ms"),
         "86400000",
         Allowed::Long(0, i64::MAX),
-        "How long a compacted topic keeps a delete marker, in milliseconds."
+        "How long a compacted topic keeps tombstones, in milliseconds."
     ),
     def!(
         "file.delete.delay.ms",
         Some("log.segment.delete.delay.ms"),
         "60000",
         Allowed::Long(0, i64::MAX),
-        "How long the files of a dropped segment stay on disk under another name, in milliseconds."
+        "How long the renamed files of a deleted segment stay on disk, in milliseconds."
     ),
     def!(
         "flush.messages",
         Some("log.flush.interval.messages"),
         "9223372036854775807",
         Allowed::Long(1, i64::MAX),
-        "After this many records the log is synced to disk before they are acknowledged; 1 syncs every batch."
+        "The number of records after which the log is synced to disk before they are acknowledged; 1 syncs \
+         every batch."
     ),
     def!(
         "flush.ms",
@@ -164,63 +165,64 @@ pub const TOPIC_CONFIGS: &[TopicConfigDef] = &[
         Some("log.index.interval.bytes"),
         "4096",
         Allowed::Int(0, i32::MAX),
-        "How many bytes of log lie between two entries of its offset index."
+        "The number of log bytes between two offset index entries."
     ),
     def!(
         "leader.replication.throttled.replicas",
         None,
         "",
         Allowed::Replicas,
-        "Replicas whose serving counts against leader.replication.throttled.rate, as partition:broker, or * for all."
+        "Replicas for which the leader's responses count against leader.replication.throttled.rate, as \
+         partition:broker, or * for all."
     ),
     def!(
         "local.retention.bytes",
         Some("log.local.retention.bytes"),
         "-2",
         Allowed::Long(-2, i64::MAX),
-        "Bytes kept locally under tiered storage. Chronik has none, and keeps what retention.bytes says."
+        "Bytes kept locally with tiered storage. Chronik has no tiered storage, so retention.bytes applies."
     ),
     def!(
         "local.retention.ms",
         Some("log.local.retention.ms"),
         "-2",
         Allowed::Long(-2, i64::MAX),
-        "Time kept locally under tiered storage. Chronik has none, and keeps what retention.ms says."
+        "Time kept locally with tiered storage. Chronik has no tiered storage, so retention.ms applies."
     ),
     def!(
         "max.compaction.lag.ms",
         Some("log.cleaner.max.compaction.lag.ms"),
         "9223372036854775807",
         Allowed::Long(1, i64::MAX),
-        "The longest time that a record of a compacted topic stays out of compaction, in milliseconds."
+        "The maximum time that a record of a compacted topic stays ineligible for compaction, in milliseconds."
     ),
     def!(
         "max.message.bytes",
         Some("message.max.bytes"),
         "1048588",
         Allowed::Int(0, i32::MAX),
-        "The largest batch, as stored, that is accepted, in bytes."
+        "The maximum size of a record batch as stored, in bytes."
     ),
     def!(
         "message.timestamp.after.max.ms",
         Some("log.message.timestamp.after.max.ms"),
         "3600000",
         Allowed::Long(0, i64::MAX),
-        "How far a producer's timestamp may lie after the broker's clock, in milliseconds."
+        "How far a producer's timestamp may be ahead of the broker's clock, in milliseconds."
     ),
     def!(
         "message.timestamp.before.max.ms",
         Some("log.message.timestamp.before.max.ms"),
         "9223372036854775807",
         Allowed::Long(0, i64::MAX),
-        "How far a producer's timestamp may lie before the broker's clock, in milliseconds."
+        "How far a producer's timestamp may be behind the broker's clock, in milliseconds."
     ),
     def!(
         "message.timestamp.type",
         Some("log.message.timestamp.type"),
         "CreateTime",
         Allowed::OneOf(&["CreateTime", "LogAppendTime"]),
-        "Whose clock stamps the records: the producer's (CreateTime) or the broker's (LogAppendTime)."
+        "Whether record timestamps come from the producer (CreateTime) or the broker (LogAppendTime)."
     ),
     def!(
         "min.cleanable.dirty.ratio",
@@ -234,7 +236,7 @@ pub const TOPIC_CONFIGS: &[TopicConfigDef] = &[
         Some("log.cleaner.min.compaction.lag.ms"),
         "0",
         Allowed::Long(0, i64::MAX),
-        "The shortest time that a record of a compacted topic stays out of compaction, in milliseconds."
+        "The minimum time that a record of a compacted topic stays uncompacted, in milliseconds."
     ),
     def!(
         "min.insync.replicas",
@@ -248,21 +250,22 @@ pub const TOPIC_CONFIGS: &[TopicConfigDef] = &[
         Some("log.preallocate"),
         "false",
         Allowed::Boolean,
-        "Whether segment files are created at full size. Chronik never does, whatever this says."
+        "Whether segment files are created at full size. Has no effect: Chronik never does this."
     ),
     def!(
         "remote.log.copy.disable",
         None,
         "false",
         Allowed::Boolean,
-        "Whether copying to tiered storage, which Chronik does not have, is switched off."
+        "Whether copying to tiered storage is disabled. Has no effect: Chronik has no tiered storage."
     ),
     def!(
         "remote.log.delete.on.disable",
         None,
         "false",
         Allowed::Boolean,
-        "Whether tiered data goes when tiered storage, which Chronik does not have, is switched off."
+        "Whether remote data is deleted when tiered storage is disabled. Has no effect: Chronik has no \
+         tiered storage."
     ),
     def!(
         "remote.storage.enable",
@@ -276,49 +279,49 @@ pub const TOPIC_CONFIGS: &[TopicConfigDef] = &[
         Some("log.retention.bytes"),
         "-1",
         Allowed::Long(i64::MIN, i64::MAX),
-        "How large a partition may grow before its oldest segments are dropped, in bytes; negative is no limit."
+        "The maximum size of a partition before its oldest segments are deleted, in bytes; negative means no limit."
     ),
     def!(
         "retention.ms",
         Some("log.retention.ms"),
         "604800000",
         Allowed::Long(-1, i64::MAX),
-        "How old records may grow before their segments are dropped, in milliseconds; -1 is no limit."
+        "The maximum age of records before their segments are deleted, in milliseconds; -1 means no limit."
     ),
     def!(
         "segment.bytes",
         Some("log.segment.bytes"),
         "1073741824",
         Allowed::Int(1_048_576, i32::MAX),
-        "How large a segment grows before the next one is begun, in bytes."
+        "The size at which a new segment is rolled, in bytes."
     ),
     def!(
         "segment.index.bytes",
         Some("log.index.size.max.bytes"),
         "10485760",
         Allowed::Int(4, i32::MAX),
-        "How large a segment's offset index grows before the next segment is begun, in bytes."
+        "The offset index size at which a new segment is rolled, in bytes."
     ),
     def!(
         "segment.jitter.ms",
         Some("log.roll.jitter.ms"),
         "0",
         Allowed::Long(0, i64::MAX),
-        "How much earlier than segment.ms a segment may be closed, at random, in milliseconds."
+        "The maximum random jitter subtracted from segment.ms, in milliseconds."
     ),
     def!(
         "segment.ms",
         Some("log.roll.ms"),
         "604800000",
         Allowed::Long(1, i64::MAX),
-        "How old a segment grows before the next one is begun, in milliseconds."
+        "The age at which a new segment is rolled, in milliseconds."
     ),
     def!(
         "unclean.leader.election.enable",
         Some("unclean.leader.election.enable"),
         "false",
         Allowed::Boolean,
-        "Whether a replica that was not in sync may lead when no other is left, at the price of losing records."
+        "Whether a replica outside the ISR may be elected leader as a last resort, which can lose records."
     ),
 ];
 
@@ -328,24 +331,24 @@ impl TopicConfigDef {
         TOPIC_CONFIGS.binary_search_by(|def| def.name.cmp(name)).ok().and_then(|at| TOPIC_CONFIGS.get(at))
     }
 
-    /// Its kind, for DescribeConfigs.
+    /// Its type, for DescribeConfigs.
     pub const fn config_type(&self) -> ConfigType {
         self.allowed.config_type()
     }
 
-    /// The value as it is stored and shown, or why it is impossible, in words for the client.
+    /// Validates a value and returns its canonical form, or an error message for the client.
     pub fn normalize(&self, value: &str) -> Result<String, String> {
         self.allowed.normalize(self.name, value)
     }
 }
 
 impl Allowed {
-    /// Whether items can be added to it and taken out.
+    /// Whether the config supports APPEND and SUBTRACT.
     pub const fn is_list(self) -> bool {
         matches!(self, Self::ListOf(_) | Self::Replicas | Self::Nodes)
     }
 
-    /// The kind of config that takes such values, for DescribeConfigs.
+    /// The config type of these values, for DescribeConfigs.
     pub const fn config_type(self) -> ConfigType {
         match self {
             Self::Boolean | Self::NoTieredStorage => ConfigType::Boolean,
@@ -357,7 +360,7 @@ impl Allowed {
         }
     }
 
-    /// The value of the config `name` as it is stored and shown, or why it is impossible.
+    /// Validates a value of the config `name` and returns its canonical form, or an error message.
     pub fn normalize(self, name: &str, value: &str) -> Result<String, String> {
         let text = value.trim();
         let refuse =
@@ -458,7 +461,7 @@ fn within<T: Copy + PartialOrd + std::fmt::Display>(number: T, min: T, max: T) -
     }
 }
 
-/// Finds effective values of one topic that are possible one by one and not together.
+/// Checks the constraints between a topic's effective configs.
 pub fn check_together(overrides: &TopicOverrides, broker: &BrokerValues) -> Result<(), String> {
     let min: i64 = number("min.compaction.lag.ms", overrides, broker);
     let max: i64 = number("max.compaction.lag.ms", overrides, broker);
@@ -470,7 +473,7 @@ pub fn check_together(overrides: &TopicOverrides, broker: &BrokerValues) -> Resu
     Ok(())
 }
 
-/// Where an effective value comes from, as DescribeConfigs numbers it.
+/// The source of an effective value, with DescribeConfigs' numeric codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(i8)]
 pub enum ConfigSource {
@@ -480,7 +483,7 @@ pub enum ConfigSource {
     DynamicBroker = 2,
     /// Set for all brokers at run time.
     DynamicDefaultBroker = 3,
-    /// Given when the broker started.
+    /// Set at broker startup.
     StaticBroker = 4,
     /// Built in.
     Default = 5,
@@ -506,10 +509,9 @@ where
     (def.default, ConfigSource::Default)
 }
 
-/// Reads the effective value of a config that the table bounds; falls back to the default where a value that
-/// was stored by another version no longer parses.
+/// Parses a config's effective value. Falls back to the default if a value stored by another version does not parse.
 fn number<T: std::str::FromStr>(name: &str, overrides: &TopicOverrides, broker: &BrokerValues) -> T {
-    let def = TopicConfigDef::find(name).expect("the name is one of the table");
+    let def = TopicConfigDef::find(name).expect("the name is in the table");
     let (value, _) = effective(def, overrides, broker);
     value
         .trim()
@@ -518,7 +520,7 @@ fn number<T: std::str::FromStr>(name: &str, overrides: &TopicOverrides, broker: 
         .unwrap_or_else(|_| panic!("the default of {name} does not parse"))
 }
 
-/// A topic's settings as numbers, for those who act on them.
+/// A topic's effective configs, parsed into typed values.
 #[derive(Clone, Debug, PartialEq)]
 #[expect(missing_docs, reason = "each field is the Kafka config of that name")]
 pub struct TopicSettings {
@@ -550,7 +552,7 @@ pub struct TopicSettings {
     pub unclean_leader_election_enable: bool,
 }
 
-/// `cleanup.policy`: what becomes of old records. Neither keeps everything.
+/// `cleanup.policy`. If neither flag is set, all records are kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TopicCleanup {
     /// Segments beyond the retention limits are deleted.
@@ -616,7 +618,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_table_is_sorted_and_its_defaults_are_possible() {
+    fn the_table_is_sorted_and_its_defaults_are_valid() {
         assert!(TOPIC_CONFIGS.is_sorted_by(|a, b| a.name < b.name));
         for def in TOPIC_CONFIGS {
             assert_eq!(def.normalize(def.default).as_deref(), Ok(def.default), "{}", def.name);
@@ -625,7 +627,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topics_own_value_comes_before_the_brokers() {
+    fn a_topic_override_takes_precedence_over_the_broker_value() {
         let mut broker = BrokerValues::new();
         broker.insert("log.retention.ms".to_owned(), "5".to_owned());
         let mut topic = TopicOverrides::new();
@@ -661,7 +663,7 @@ mod tests {
     }
 
     #[test]
-    fn impossible_values_are_refused_by_name() {
+    fn invalid_values_are_rejected_with_the_config_name() {
         for (name, value, why) in [
             ("retention.ms", "soon", "Not a number of type LONG"),
             ("retention.ms", "", "Not a number of type LONG"),
@@ -693,21 +695,21 @@ mod tests {
     }
 
     #[test]
-    fn compaction_lags_must_fit_together() {
+    fn the_minimum_compaction_lag_cannot_exceed_the_maximum() {
         let mut broker = BrokerValues::new();
         let mut topic = TopicOverrides::from([("min.compaction.lag.ms".to_owned(), "10".to_owned())]);
         assert_eq!(check_together(&topic, &broker), Ok(()));
         topic.insert("max.compaction.lag.ms".to_owned(), "9".to_owned());
         let error = check_together(&topic, &broker).unwrap_err();
         assert!(error.contains("min.compaction.lag.ms (10) > max.compaction.lag.ms (9)"), "{error}");
-        // What the topic does not say, the broker does.
+        // The broker's value applies if the topic sets none.
         topic.remove("max.compaction.lag.ms");
         broker.insert("log.cleaner.max.compaction.lag.ms".to_owned(), "5".to_owned());
         assert!(check_together(&topic, &broker).is_err());
     }
 
     #[test]
-    fn words_become_settings() {
+    fn string_values_resolve_to_typed_settings() {
         let with = |name: &str, value: &str| {
             let topic = TopicOverrides::from([(name.to_owned(), value.to_owned())]);
             TopicSettings::resolve(&topic, &BrokerValues::new())

@@ -1,4 +1,4 @@
-//! What this broker gives to topics that set nothing themselves, layer by layer.
+//! The broker config values that topics inherit, by source.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,8 +8,7 @@ use chronik_types::NodeId;
 
 use super::{ConfigSource, passed_over};
 
-/// Broker configs by name: set on this broker at run time, set for all brokers at run time, given at start. The first
-/// that has a name counts.
+/// Broker config values in three layers, in order of precedence: dynamic per-broker, dynamic cluster-wide, and static.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BrokerValues {
     dynamic: Arc<ConfigMap>,
@@ -23,12 +22,12 @@ impl BrokerValues {
         Self::default()
     }
 
-    /// Gives a value at start.
+    /// Sets a static value.
     pub fn insert(&mut self, name: String, value: String) {
         Arc::make_mut(&mut self.given).insert(name, value);
     }
 
-    /// The same values at start, with what the image says was set at run time, as far as it does no harm.
+    /// Combines the static values with the image's dynamic ones, ignoring harmful values.
     #[must_use]
     pub fn at(&self, image: &MetadataImage, node_id: NodeId) -> Self {
         let set_on = |resource| passed_over::harmless(image, &resource);
@@ -39,7 +38,7 @@ impl BrokerValues {
         }
     }
 
-    /// The same with other values for one of the resources that are set at run time.
+    /// Replaces the dynamic layer that belongs to `resource`.
     #[must_use]
     pub(super) fn with(mut self, resource: &ConfigResource, configs: ConfigMap) -> Self {
         if *resource == ConfigResource::BrokerDefault {
@@ -50,17 +49,17 @@ impl BrokerValues {
         self
     }
 
-    /// The value that counts, and where it comes from.
+    /// The effective value and its source.
     pub fn find(&self, name: &str) -> Option<(&str, ConfigSource)> {
         self.layers().find_map(|(source, layer)| layer.get(name).map(|value| (value.as_str(), source)))
     }
 
-    /// The value that counts.
+    /// The effective value.
     pub fn get(&self, name: &str) -> Option<&str> {
         self.find(name).map(|(value, _)| value)
     }
 
-    /// The layers, the first to look into first.
+    /// The layers, in order of precedence.
     pub fn layers(&self) -> impl Iterator<Item = (ConfigSource, &BTreeMap<String, String>)> {
         [
             (ConfigSource::DynamicBroker, &*self.dynamic),

@@ -34,7 +34,7 @@ impl Cluster {
         self
     }
 
-    /// It leaves, and some partition may have a replica on it.
+    /// Marks a node as being decommissioned, with or without replicas.
     fn leaving(mut self, node: i32, has_replicas: bool) -> Self {
         self.members.insert(NodeId(node), MemberWish::Leaves { has_replicas });
         self
@@ -65,13 +65,13 @@ impl Cluster {
         }
     }
 
-    /// Takes all steps, and gives them.
+    /// Applies changes until there are none, and returns them.
     fn settle(&mut self) -> Vec<QuorumChange> {
         let mut taken = Vec::new();
         while let Some(change) = self.next() {
             self.take(change);
             taken.push(change);
-            assert!(taken.len() < 100, "it goes round in circles: {taken:?}");
+            assert!(taken.len() < 100, "the changes do not converge: {taken:?}");
         }
         taken
     }
@@ -86,7 +86,7 @@ fn votes(node: i32) -> QuorumChange {
 }
 
 #[test]
-fn as_many_vote_as_an_election_needs() {
+fn the_voter_count_is_odd_above_two_and_capped() {
     let counts: Vec<usize> = (1..=9).map(|count| wanted_voter_count(count, VOTERS_MAX)).collect();
     assert_eq!(counts, [1, 2, 3, 3, 5, 5, 5, 5, 5]);
     let counts: Vec<usize> = (0..=9).map(|max| wanted_voter_count(9, max)).collect();
@@ -94,31 +94,31 @@ fn as_many_vote_as_an_election_needs() {
 }
 
 #[test]
-fn nodes_that_join_learn_and_then_vote_where_they_are_wanted() {
+fn a_new_node_is_a_learner_first_and_is_promoted_if_needed() {
     let mut cluster = Cluster::new(&[1, 2], &[1], &[]);
     assert_eq!(cluster.settle(), [learns(2), votes(2)]);
     cluster.members.insert(NodeId(3), MemberWish::Stays);
     let fresh = NodeHealth { served_ms: LEARNER_SERVED_MS - 1, ..FINE };
     let mut cluster = cluster.with(3, fresh);
-    assert_eq!(cluster.settle(), [learns(3)], "it has to prove itself");
+    assert_eq!(cluster.settle(), [learns(3)], "it has not been active for long enough");
     let mut cluster = cluster.with(3, NodeHealth { has_all: false, ..FINE });
     assert_eq!(cluster.settle(), []);
     cluster = cluster.with(3, FINE);
     assert_eq!(cluster.settle(), [votes(3)]);
     cluster.members.insert(NodeId(4), MemberWish::Stays);
     cluster = cluster.with(4, FINE);
-    assert_eq!(cluster.settle(), [learns(4)], "a fourth voter would help nobody");
+    assert_eq!(cluster.settle(), [learns(4)], "a fourth voter would not tolerate more failures");
 }
 
 #[test]
-fn a_voter_that_is_out_gives_its_vote_to_a_learner_first_in_then_out() {
+fn an_offline_voter_is_demoted_after_its_replacement_is_promoted() {
     let cluster = Cluster::new(&[1, 2, 3, 4], &[1, 2, 3], &[4]);
     assert_eq!(cluster.next(), None);
     let restarting = NodeHealth { silent_ms: VOTER_OUT_MS - 1, ..OUT };
     assert_eq!(cluster.clone().with(3, restarting).next(), None);
     let mut cluster = cluster.with(3, OUT);
     assert_eq!(cluster.settle(), [votes(4), learns(3)]);
-    assert_eq!(cluster.with(3, FINE).next(), None, "it is back, and others vote");
+    assert_eq!(cluster.with(3, FINE).next(), None, "it returns as a learner");
     let without_learners = Cluster::new(&[1, 2, 3], &[1, 2, 3], &[]);
     assert_eq!(without_learners.with(3, OUT).next(), None, "it votes when it is back");
 }
@@ -126,7 +126,8 @@ fn a_voter_that_is_out_gives_its_vote_to_a_learner_first_in_then_out() {
 #[test]
 fn no_change_leaves_a_quorum_without_a_living_majority() {
     let silent = NodeHealth { silent_ms: LIVING_MS, ..FINE };
-    // Of five voters two are out and one has just fallen silent: with one of the first gone, two of four would live.
+    // Two of five voters are offline and one has just gone silent. After demoting an offline one, only two of four
+    // would be alive.
     let cluster = Cluster::new(&[1, 2, 3], &[1, 2, 3, 4, 5], &[]).with(4, OUT).with(5, OUT);
     assert_eq!(cluster.clone().with(3, silent).next(), None);
     assert_eq!(cluster.next(), Some(learns(5)));
@@ -136,24 +137,24 @@ fn no_change_leaves_a_quorum_without_a_living_majority() {
 }
 
 #[test]
-fn a_leader_that_is_to_lose_its_vote_hands_over_first() {
+fn a_leader_transfers_leadership_before_it_is_demoted() {
     let mut cluster = Cluster::new(&[1, 2, 3, 4], &[1, 2, 3], &[4]).leaving(1, false).with(2, OUT);
     let to_3 = QuorumChange::TransferLeadership(NodeId(3));
     assert_eq!(cluster.settle(), [votes(4), to_3, learns(1)]);
-    // Node 2 is out, and nobody is left to take its place.
+    // Node 2 is offline, and no learner is left to replace it.
     assert_eq!(cluster.voters, [2, 3, 4].map(NodeId));
 }
 
 #[test]
-fn whoever_leaves_votes_until_there_is_a_successor() {
+fn a_leaving_voter_waits_for_its_successor() {
     let cluster = Cluster::new(&[1, 2, 3, 4], &[1, 2, 3], &[4]).leaving(3, false);
     let fresh = NodeHealth { served_ms: 0, ..FINE };
     assert_eq!(cluster.clone().with(4, fresh).next(), None);
     assert_eq!(cluster.clone().settle(), [votes(4), learns(3)]);
-    assert_eq!(cluster.with(4, OUT).settle(), [learns(3)], "there is nobody to wait for");
+    assert_eq!(cluster.with(4, OUT).settle(), [learns(3)], "there is no successor to wait for");
     let mut smaller = Cluster::new(&[1, 2, 3], &[1, 2, 3], &[]).leaving(3, false);
     assert_eq!(smaller.settle(), [learns(3)]);
-    // Once its partitions are moved it is forgotten, and hears of that.
+    // Once its partitions have moved it is unregistered, and it receives that entry before its removal.
     smaller.members.remove(&NodeId(3));
     let behind = NodeHealth { has_all: false, ..FINE };
     assert_eq!(smaller.clone().with(3, behind).next(), None);
@@ -163,15 +164,15 @@ fn whoever_leaves_votes_until_there_is_a_successor() {
 }
 
 #[test]
-fn a_living_node_that_leaves_votes_until_it_holds_nothing() {
+fn a_live_leaving_node_votes_until_it_has_no_replicas() {
     let moving = Cluster::new(&[1, 2, 3], &[1, 2, 3], &[]).leaving(3, true);
     assert_eq!(moving.next(), None, "with voters 1 and 2 alone, no node could fail");
     assert_eq!(moving.clone().leaving(3, false).settle(), [learns(3)]);
-    assert_eq!(moving.clone().with(3, OUT).settle(), [learns(3)], "nobody waits for one that is lost");
+    assert_eq!(moving.clone().with(3, OUT).settle(), [learns(3)], "an offline node is demoted immediately");
     let fourth_votes = Cluster::new(&[1, 2, 3, 4], &[1, 2, 3], &[4]).leaving(3, true);
     assert_eq!(fourth_votes.next(), None);
     assert_eq!(fourth_votes.leaving(3, false).settle(), [votes(4), learns(3)]);
-    // The leader too goes on.
+    // The same applies to the leader.
     let mut leading = Cluster::new(&[1, 2, 3], &[1, 2, 3], &[]).leaving(1, true);
     assert_eq!(leading.next(), None);
     leading = leading.leaving(1, false);
@@ -179,7 +180,7 @@ fn a_living_node_that_leaves_votes_until_it_holds_nothing() {
 }
 
 #[test]
-fn whoever_stays_votes_before_whoever_leaves() {
+fn a_remaining_node_is_preferred_as_voter_to_a_leaving_one() {
     let out = Cluster::new(&[1, 2, 3, 4, 5], &[1, 2, 3], &[4, 5]).with(3, OUT).leaving(4, true);
     assert_eq!(out.next(), Some(votes(5)));
     let many = Cluster::new(&[1, 2, 3, 4], &[1, 2, 3, 4], &[]).leaving(2, true);
@@ -202,10 +203,10 @@ fn any_wish() -> impl Strategy<Value = MemberWish> {
 }
 
 proptest! {
-    /// From any quorum, whatever its nodes do: each step keeps a living majority where there is one, and there is an end. When all
-    /// are well the wanted ones vote.
+    /// From any quorum and node health, every change preserves a live majority and the changes terminate. Once all
+    /// nodes are healthy, the quorum has the target voters.
     #[test]
-    fn the_quorum_comes_to_rest_with_the_wanted_voters(
+    fn the_quorum_converges_on_the_target_voters(
         wishes in prop::collection::vec((prop::option::of(any_wish()), 0..3_u8, any_health()), 1..9),
     ) {
         let mut cluster = Cluster::new(&[], &[99], &[]);
@@ -231,7 +232,7 @@ proptest! {
             cluster.take(change);
             prop_assert!(lives(&cluster), "{change:?} leads to {cluster:?}");
             step_count += 1;
-            prop_assert!(step_count < 50, "no end: {cluster:?}");
+            prop_assert!(step_count < 50, "no convergence: {cluster:?}");
         }
         cluster.health.values_mut().for_each(|health| *health = FINE);
         cluster.settle();

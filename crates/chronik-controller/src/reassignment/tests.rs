@@ -55,7 +55,7 @@ impl World {
         Arc::clone(self.0.image().topic_by_id(TOPIC).unwrap().partition(FIRST).unwrap())
     }
 
-    /// Replicas, those in sync, and the leader.
+    /// The replicas, the sorted ISR and the leader.
     fn told(&self) -> (Vec<i32>, Vec<i32>, Option<i32>) {
         let state = self.state();
         let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.get()).collect::<Vec<_>>();
@@ -87,7 +87,7 @@ impl World {
         end_of_move((TOPIC, FIRST), &self.state(), self.1, &active)
     }
 
-    /// What the partition's leader does when it looks; whether there was anything to do.
+    /// Runs the leader's completion check, and returns whether the reassignment completed.
     fn end(&self) -> bool {
         let end = self.due();
         self.apply(end.clone().map_or_else(Vec::new, |end| end.commands));
@@ -102,16 +102,16 @@ fn a_partition_moves_once_the_new_replica_has_caught_up() {
     assert_eq!(world.told(), (vec![4, 2, 3, 1], vec![1, 2, 3], Some(1)));
     let epoch = world.state().partition_epoch;
     world.reassign(&[4, 2, 3]);
-    assert_eq!(world.state().partition_epoch, epoch, "it is on its way");
+    assert_eq!(world.state().partition_epoch, epoch, "a repeated request changes nothing");
     assert!(!world.end(), "node 4 has nothing yet");
     world.in_sync(&[1, 2, 3, 4]);
     assert!(world.end());
-    assert_eq!(world.told(), (vec![4, 2, 3], vec![2, 3, 4], Some(4)), "the leader was to go");
+    assert_eq!(world.told(), (vec![4, 2, 3], vec![2, 3, 4], Some(4)), "the old leader is removed");
     assert!(world.state().moving.is_none() && !world.end());
 }
 
 #[test]
-fn the_leader_stays_where_it_may() {
+fn a_leader_in_the_target_keeps_its_leadership() {
     let world = World::new();
     world.reassign(&[4, 1, 5]);
     let leader_epoch = world.state().leader_epoch;
@@ -124,13 +124,13 @@ fn the_leader_stays_where_it_may() {
 }
 
 #[test]
-fn what_needs_no_copy_is_done_at_once() {
+fn a_reassignment_without_new_replicas_completes_immediately() {
     let world = World::new();
     world.reassign(&[3, 1, 2]);
     assert_eq!(world.told(), (vec![3, 1, 2], vec![1, 2, 3], Some(1)));
     world.reassign(&[1, 2]);
     assert_eq!(world.told(), (vec![1, 2], vec![1, 2], Some(1)));
-    // The leader goes, and has to see to it that the other one has everything.
+    // The leader is removed, so it must first ensure that the other replica has all records.
     world.reassign(&[2]);
     assert_eq!(world.told(), (vec![2, 1], vec![1, 2], Some(1)));
     assert!(world.due().unwrap().is_led_by_another);
@@ -139,7 +139,7 @@ fn what_needs_no_copy_is_done_at_once() {
 }
 
 #[test]
-fn a_partition_without_a_leader_yet_goes_at_once() {
+fn a_partition_that_never_had_a_leader_is_reassigned_immediately() {
     let world = World::new();
     world.apply(vec![AssignPartition::new(TOPIC, PartitionIndex(1), &nodes(&[1, 2])).into()]);
     let image = world.0.image();
@@ -152,27 +152,27 @@ fn a_partition_without_a_leader_yet_goes_at_once() {
 }
 
 #[test]
-fn a_cancel_leads_back_to_the_same_nodes_in_the_same_order() {
+fn cancelling_restores_the_original_replicas_in_order() {
     let world = World::new();
     assert_eq!(world.refused(None), ErrorCode::NoReassignmentInProgress);
     world.reassign(&[4, 2, 3]);
     world.ask(None, true).unwrap();
     assert_eq!(world.told(), (vec![1, 2, 3], vec![1, 2, 3], Some(1)));
-    // Another target meanwhile does not make one forget where it began.
+    // Changing the target preserves the original replicas.
     world.reassign(&[4, 2, 3]);
     world.reassign(&[5, 2, 3]);
-    assert_eq!(world.told().0, [5, 2, 3, 1], "nobody needs node 4");
+    assert_eq!(world.told().0, [5, 2, 3, 1], "node 4 is in neither list");
     world.in_sync(&[1, 2, 3, 5]);
     world.ask(None, true).unwrap();
     assert_eq!(world.told(), (vec![1, 2, 3], vec![1, 2, 3], Some(1)));
-    // What `--execute` of the file for the rollback does.
+    // The equivalent of `--execute` with the rollback file.
     world.reassign(&[4, 2, 3]);
     world.reassign(&[1, 2, 3]);
     assert_eq!((world.told().0, world.state().moving.is_none()), (vec![1, 2, 3], true));
 }
 
 #[test]
-fn a_cancel_waits_for_the_leader_or_is_refused_where_only_new_replicas_have_everything() {
+fn cancelling_waits_for_a_leader_change_and_fails_if_only_new_replicas_are_in_sync() {
     let world = World::new();
     world.reassign(&[4, 5]);
     world.in_sync(&[1, 2, 3, 4]);
@@ -189,9 +189,9 @@ fn a_cancel_waits_for_the_leader_or_is_refused_where_only_new_replicas_have_ever
     assert_eq!(world.refused(None), ErrorCode::InvalidReplicaAssignment);
 }
 
-/// KAFKA-15665: with an ISR of 3, and 1, 2 and 4 to hold it, the end would leave one node in sync.
+/// KAFKA-15665: with ISR `[3]` and target `[1,2,4]`, completing would leave one replica in sync.
 #[test]
-fn a_move_does_not_end_below_the_minimum() {
+fn a_reassignment_does_not_complete_below_min_insync_replicas() {
     let world = World::new();
     world.apply(vec![SetPartitionLeader::new(TOPIC, FIRST, Some(NodeId(3))).into()]);
     world.in_sync(&[3]);
@@ -205,7 +205,7 @@ fn a_move_does_not_end_below_the_minimum() {
 
 /// KAFKA-19975.
 #[test]
-fn a_dead_node_in_both_lists_holds_up_no_move() {
+fn a_dead_node_in_both_lists_does_not_block_completion() {
     let world = World::new();
     world.in_sync(&[1, 3]);
     world.apply(vec![FenceBroker::new(NodeId(2), None).into()]);
@@ -252,7 +252,7 @@ fn the_second_replica_is_not_dropped_while_a_target_replica_catches_up() {
 }
 
 #[test]
-fn the_next_leader_is_in_service() {
+fn the_next_leader_is_an_active_broker() {
     let world = World::new();
     world.reassign(&[2, 4, 3]);
     world.in_sync(&[1, 2, 3, 4]);
@@ -262,7 +262,7 @@ fn the_next_leader_is_in_service() {
 }
 
 #[test]
-fn what_makes_no_sense_is_refused_by_name() {
+fn invalid_reassignments_are_rejected_with_specific_error_codes() {
     let world = World::new();
     for target in [&[][..], &[1, 1], &[-1], &[1, 9]] {
         assert_eq!(world.refused(Some(target)), ErrorCode::InvalidReplicaAssignment);

@@ -1,4 +1,4 @@
-//! Who may leave, and who has left.
+//! Tests for removal blockers and the steps of decommissioning.
 
 use chronik_metadata::{
     AdmitNode, AssignPartition, CommandBatch, ConfigResource, CreateTopic, Endpoint, FenceBroker,
@@ -14,7 +14,7 @@ fn apply(log: &InMemoryMetadata, commands: Vec<Command>) {
     log.propose(CommandBatch::new(commands), Box::new(|outcome| assert!(outcome.is_ok(), "{outcome:?}")));
 }
 
-/// Nodes 1 to `count` in service.
+/// A cluster of active nodes 1 to `count`.
 fn cluster(count: i32) -> InMemoryMetadata {
     let log = InMemoryMetadata::new(NodeId(1));
     apply(&log, vec![SetFormatVersion::new(3).into()]);
@@ -53,7 +53,7 @@ fn leave(log: &InMemoryMetadata, nodes: &str) {
 }
 
 #[test]
-fn all_reasons_are_told_at_once() {
+fn a_rejected_removal_lists_all_blockers() {
     let log = cluster(4);
     topic(&log, "wide", &[1, 2, 3, 4], &[1, 2, 3, 4]);
     topic(&log, "alone", &[4], &[4]);
@@ -63,13 +63,13 @@ fn all_reasons_are_told_at_once() {
     assert_eq!(refusal.code, ErrorCode::InvalidConfig);
     for part in [
         "node 9 does not belong to the cluster",
-        "3 nodes would remain, and more replicas than that have wide-0",
-        "the only complete copy of alone-0",
+        "3 nodes would remain, fewer than the replication factor of wide-0",
+        "the only complete replica of alone-0",
     ] {
         assert!(refusal.message.contains(part), "{refusal:?} lacks {part}");
     }
     let reasons = |nodes: &[i32]| reasons_to_stay(&log.image(), &nodes.iter().copied().map(NodeId).collect());
-    assert!(reasons(&[1, 2]).iter().any(|reason| reason.contains("no majority")));
+    assert!(reasons(&[1, 2]).iter().any(|reason| reason.contains("not a majority")));
     assert_eq!(reasons(&[1, 2, 3, 4]), ["no node would remain"]);
     assert!(check_leaving(&log.image(), "").is_ok());
     let alone = check_leaving(&InMemoryMetadata::new(NodeId(1)).image(), "1").unwrap_err();
@@ -102,7 +102,7 @@ fn a_node_that_never_started_neither_takes_replicas_nor_blocks_a_removal() {
 }
 
 #[test]
-fn a_node_is_forgotten_when_it_holds_nothing_and_does_not_vote() {
+fn a_node_is_unregistered_once_it_has_no_replicas_and_no_vote() {
     let log = cluster(3);
     topic(&log, "t", &[1, 3], &[1, 3]);
     topic(&log, META_TOPIC, &[1, 2, 3], &[1, 2, 3]);
@@ -111,7 +111,7 @@ fn a_node_is_forgotten_when_it_holds_nothing_and_does_not_vote() {
         let voters: Vec<NodeId> = voters.iter().copied().map(NodeId).collect();
         next_removal(&log.image(), &voters, &|_| 1)
     };
-    // The first topic cannot have three replicas on two nodes. That of a user moves with the balance.
+    // `__meta` cannot keep three replicas on two nodes. The balancer is responsible for the user's topic.
     apply(&log, next(&[1, 2, 3]));
     let image = log.image();
     let meta = image.topic(META_TOPIC).and_then(|topic| topic.partition(PartitionIndex(0))).unwrap();
@@ -142,7 +142,7 @@ fn a_node_is_forgotten_when_it_holds_nothing_and_does_not_vote() {
 }
 
 #[test]
-fn a_move_that_waits_for_a_dead_node_goes_to_the_balance_when_that_is_to_leave() {
+fn a_reassignment_blocked_by_a_dead_leaving_node_is_handed_to_the_balancer() {
     let log = cluster(4);
     topic(&log, "to-it", &[1, 2, 3], &[1, 2, 3]);
     topic(&log, "too-few", &[1, 2, 4], &[1, 2]);
@@ -155,7 +155,7 @@ fn a_move_that_waits_for_a_dead_node_goes_to_the_balance_when_that_is_to_leave()
     apply(&log, requested.into_commands());
     leave(&log, "4");
     let next = || next_removal(&log.image(), &[1, 2, 3].map(NodeId), &|_| 2);
-    assert_eq!(next(), [], "a node that lives catches up");
+    assert_eq!(next(), [], "a live node can still catch up");
     apply(&log, vec![FenceBroker::new(NodeId(4), None).into()]);
     apply(&log, next());
     let image = log.image();
