@@ -1,6 +1,6 @@
-//! Prints what the metadata log costs: `cargo run --release -p chronik-raft --example figures`.
+//! Benchmarks the metadata log: `cargo run --release -p chronik-raft --example benchmark`.
 
-#![expect(clippy::print_stdout, reason = "printing is what this is for")]
+#![expect(clippy::print_stdout, reason = "the benchmark prints its results")]
 #![expect(clippy::disallowed_methods, reason = "it measures time, and cleans up a real directory")]
 #![expect(clippy::unwrap_used, reason = "a measurement that fails has no result")]
 
@@ -71,7 +71,7 @@ fn main() {
         (driver, clock.elapsed())
     };
     let (mut driver, elapsed) = open();
-    println!("first start of a lone node: {elapsed:?}");
+    println!("first start of a single node: {elapsed:?}");
     let handle = driver.handle();
     handle.propose(brokers, Box::new(|outcome| drop(outcome.unwrap())));
     driver.poll(MonotonicMs(0)).unwrap();
@@ -86,7 +86,7 @@ fn main() {
     handle.propose(batch, Box::new(|outcome| drop(outcome.unwrap())));
     driver.poll(MonotonicMs(0)).unwrap();
     println!("10,000 partitions through the log: {:?}", clock.elapsed());
-    // Snapshots keep what a restart replays below 10,000 entries, however many there have been.
+    // Snapshots limit the replay at a restart to 10,000 entries, however many were written.
     let clock = Instant::now();
     for round in 0..100_i32 {
         for number in 0..1_000 {
@@ -106,7 +106,7 @@ fn main() {
     three_nodes();
 }
 
-/// Puts messages where the thread that drives all nodes finds them.
+/// Queues messages for the thread that drives all nodes.
 struct Wire(NodeId, Sender<(NodeId, NodeId, PeerMessage)>);
 
 impl Transport for Wire {
@@ -115,7 +115,7 @@ impl Transport for Wire {
     }
 }
 
-/// Three nodes on one thread and a real disk, so every figure is the sum of what three would do side by side.
+/// Three nodes on one thread and a real disk. Each result is the sum of work that three nodes would do in parallel.
 struct Trio {
     drivers: Vec<RaftDriver>,
     handles: Vec<RaftHandle>,
@@ -157,7 +157,7 @@ impl Trio {
         begun.elapsed()
     }
 
-    /// Proposes at a node and waits for its answer.
+    /// Proposes at a node and waits for the result.
     fn propose(&mut self, at: usize, batch: CommandBatch) -> Duration {
         let answered = Arc::new(AtomicBool::new(false));
         let flag = Arc::clone(&answered);
@@ -177,7 +177,7 @@ fn three_nodes() {
     }
     let mut trio = Trio::open(&dir, 1);
     let elapsed = trio.run_until("an election", |handles| handles.iter().any(RaftHandle::is_leader));
-    println!("three nodes, from nothing to a leader: {elapsed:?}");
+    println!("three nodes, from bootstrap to a leader: {elapsed:?}");
     let follower = trio.handles.iter().position(|handle| !handle.is_leader()).unwrap();
     trio.propose(follower, CommandBatch::new(brokers()));
     let begun = Instant::now();
@@ -186,10 +186,10 @@ fn three_nodes() {
     }
     println!("one topic after another at a follower: {:?} each", begun.elapsed() / 100);
     let elapsed = trio.propose(follower, CommandBatch::new(topic("big", 1, 10_000)));
-    println!("10,000 partitions in one batch at a follower, until it answers: {elapsed:?}");
+    println!("10,000 partitions in one batch at a follower, until it completes: {elapsed:?}");
     let rest =
         trio.run_until("all", |handles| handles.iter().all(|handle| handle.image().topic("big").is_some()));
-    println!("and until all three show them: {:?}", elapsed + rest);
+    println!("and until all three have applied them: {:?}", elapsed + rest);
     let begun = Instant::now();
     for round in 0..100_i32 {
         for number in 0..1_000 {
@@ -208,7 +208,7 @@ fn three_nodes() {
     trio.run_until("an election", |handles| handles.iter().any(RaftHandle::is_leader));
     let elected = begun.elapsed();
     trio.propose(0, CommandBatch::new(Vec::new()));
-    println!("a leader after {elected:?}, a proposal answered after {:?}", begun.elapsed());
+    println!("a leader after {elected:?}, a proposal completed after {:?}", begun.elapsed());
     drop(trio);
     std::fs::remove_dir_all(&dir).unwrap();
 }

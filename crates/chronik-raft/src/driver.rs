@@ -1,7 +1,8 @@
-//! A node of the quorum with its inbox: what one thread drives, and what all others reach it by.
+//! A Raft node with an inbox. One thread drives it through [`RaftDriver`], and all others reach it through
+//! [`RaftHandle`].
 //!
-//! The server's Raft thread runs `loop { handle.wait(…); driver.poll(now) }`; a simulation calls
-//! [`RaftDriver::poll`] and nothing else. All that arrives between two polls shares one write and one sync.
+//! The server's Raft thread runs `loop { handle.wait(…); driver.poll(now) }`; a simulation calls only
+//! [`RaftDriver::poll`]. All events that arrive between two polls share one write and one sync.
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -24,29 +25,29 @@ use crate::node::{Observer, RaftConfig, RaftError, RaftNode, StepError};
 use crate::timeouts::RaftTimeouts;
 use crate::transport::Transport;
 
-/// How long a tick is: by default, an election starts after ten of them without a leader.
+/// The length of a tick. By default, an election starts after ten ticks without a leader.
 pub const TICK_MS: u64 = 50;
 
-/// Proposals that wait for the Raft thread; more are refused with [`ProposeError::Busy`].
+/// The maximum number of queued proposals. Further ones fail with [`ProposeError::Busy`].
 const PROPOSALS_WAITING_MAX: usize = 4096;
 
-/// Barriers that wait for the Raft thread; more are refused with [`ProposeError::Busy`].
+/// The maximum number of queued barriers. Further ones fail with [`ProposeError::Busy`].
 const BARRIERS_WAITING_MAX: usize = 4096;
 
-/// Messages that wait for the Raft thread; more are dropped, which Raft allows for.
+/// The maximum number of queued messages. Further ones are dropped, which Raft tolerates.
 const MESSAGES_WAITING_MAX: usize = 4096;
 
-/// The same in bytes; one message is always taken.
+/// The maximum size of the queued messages. An empty queue accepts a message of any size.
 const MESSAGES_WAITING_BYTES_MAX: usize = 64 << 20;
 
-/// News of peers and of this node that wait for the Raft thread; there are a few for each peer at any time.
+/// The maximum number of other queued events, such as peer status updates. There are normally a few per peer.
 const NEWS_WAITING_MAX: usize = 1024;
 
-/// Ticks that one poll makes up for. A thread that was held up for longer must not take its own sleep for its
-/// leader's.
+/// The maximum number of ticks that one poll catches up on. A thread that was paused for longer must not mistake its
+/// own pause for the leader's silence.
 const TICKS_PER_POLL_MAX: u64 = 2;
 
-/// What reaches a node.
+/// An input to the node.
 enum Event {
     Propose { batch: CommandBatch, only_term: Option<Term>, done: ProposalDone },
     Barrier { done: BarrierDone },
@@ -61,7 +62,7 @@ enum Event {
 }
 
 impl Event {
-    /// Answers what will never be handled.
+    /// Fails an event that will never be handled.
     fn refuse(self, reason: &str) {
         let error = ProposeError::Stopped { reason: reason.to_owned() };
         match self {
@@ -79,18 +80,18 @@ impl Event {
     }
 }
 
-/// What the driver and its handles share.
+/// The state that the driver and its handles share.
 struct Shared {
     node_id: NodeId,
     disk_id: OnceLock<DiskId>,
     image: ArcSwap<MetadataImage>,
     quorum: ArcSwap<QuorumState>,
-    /// Held while an image is published, so that a new listener misses nothing.
+    /// Locked while an image is published, so that a new listener misses no change.
     listener: Mutex<Option<MetadataListener>>,
     liveness_listener: Mutex<Option<LivenessListener>>,
     metrics: Mutex<RaftMetrics>,
     cluster_id: Mutex<Option<Arc<str>>>,
-    /// Whether this node is the only one that there is, so that its image is always the newest.
+    /// Whether this node is the whole quorum, so that its image is always up to date.
     alone: AtomicBool,
     /// See [`RaftNode::contact_until`].
     contact_until: AtomicU64,
@@ -106,9 +107,9 @@ struct Inbox {
     message_count: usize,
     message_bytes: usize,
     news_count: usize,
-    /// A wait that has not begun yet is to end at once.
+    /// Makes the next wait return immediately.
     woken: bool,
-    /// Why the node takes no more.
+    /// Why the node has stopped, if it has.
     stopped: Option<String>,
 }
 
@@ -125,7 +126,7 @@ impl Observer for Publisher {
     }
 }
 
-/// A node of the quorum, driven by one thread.
+/// A Raft node, driven by one thread.
 pub struct RaftDriver {
     node: RaftNode,
     shared: Arc<Shared>,
@@ -134,8 +135,8 @@ pub struct RaftDriver {
 }
 
 impl RaftDriver {
-    /// Opens a node's directory. The image of a node that is the only voter is complete, and the node leads, after
-    /// the first [`RaftDriver::poll`].
+    /// Opens a node's directory. A sole voter is the leader and has a complete image after the first
+    /// [`RaftDriver::poll`].
     pub fn open(
         config: RaftConfig,
         disk: Arc<dyn Disk>,
@@ -145,7 +146,7 @@ impl RaftDriver {
         Self::open_with_timeouts(config, RaftTimeouts::default(), disk, dir, transport)
     }
 
-    /// As [`RaftDriver::open`], with other timeouts than the defaults.
+    /// Like [`RaftDriver::open`], with custom timeouts.
     pub fn open_with_timeouts(
         config: RaftConfig,
         timeouts: RaftTimeouts,
@@ -181,11 +182,11 @@ impl RaftDriver {
         RaftHandle { shared: Arc::clone(&self.shared) }
     }
 
-    /// Does all that there is to do, and says when to come back if nothing arrives before; `None` for "whenever
-    /// something does".
+    /// Processes all pending work. Returns when to poll again if no event arrives earlier, or `None` to wait for an
+    /// event.
     ///
-    /// An error is final: the node has stopped taking part, every proposal has been answered, and its data must
-    /// be looked at by a human. Further calls do nothing and tell the same.
+    /// An error is fatal: the node has stopped participating, every pending proposal has failed, and an operator must
+    /// inspect its data. Later calls do nothing and return the same error.
     pub fn poll(&mut self, now: MonotonicMs) -> Result<Option<MonotonicMs>, Arc<RaftError>> {
         if let Some(error) = &self.stopped {
             return Err(Arc::clone(error));
@@ -220,13 +221,13 @@ impl RaftDriver {
                 Event::Message { from, bytes } => match self.node.step(now, from, bytes) {
                     Ok(()) => {}
                     Err(StepError::Fatal(error)) => {
-                        // Whoever asks behind it waits for an answer as well.
+                        // The callers of the remaining events are waiting for a result too.
                         events.for_each(|event| event.refuse(&chain(&error)));
                         return Err(error);
                     }
                     Err(error @ (StepError::Wire { .. } | StepError::Misdirected { .. })) => {
                         let reason = chain(&error);
-                        tracing::warn!(%from, %reason, "a message of another node was dropped");
+                        tracing::warn!(%from, %reason, "dropped a message from another node");
                     }
                 },
                 Event::PeerUnreachable { peer } => self.node.peer_unreachable(peer),
@@ -251,7 +252,7 @@ impl RaftDriver {
         Ok(())
     }
 
-    /// Whether no other node can have answered anything that this one has not applied.
+    /// Whether no other node can have acknowledged a proposal that this node has not applied.
     fn is_alone(&self) -> bool {
         self.node.is_only_voter() && self.node.is_leader() && !self.node.is_stalled()
     }
@@ -271,7 +272,7 @@ impl RaftDriver {
         for _ in 0..due_count.min(TICKS_PER_POLL_MAX) {
             self.node.tick();
         }
-        // What is beyond the limit is forgotten, not made up for later.
+        // Ticks beyond the limit are discarded, not deferred.
         self.last_tick = Some(last.plus_ms(due_count.saturating_mul(TICK_MS)));
     }
 
@@ -310,7 +311,7 @@ impl RaftDriver {
 }
 
 impl Drop for RaftDriver {
-    /// Answers what is still asked: every `done` is called, whatever happens.
+    /// Fails all pending requests, so that every `done` callback is called.
     fn drop(&mut self) {
         if self.stopped.is_none() {
             let reason = "this node is shutting down".to_owned();
@@ -328,15 +329,15 @@ impl Drop for RaftDriver {
     }
 }
 
-/// Reaches a [`RaftDriver`] from any thread.
+/// A thread-safe handle to a [`RaftDriver`].
 #[derive(Clone)]
 pub struct RaftHandle {
     shared: Arc<Shared>,
 }
 
 impl RaftHandle {
-    /// Waits until something has arrived for the driver, or this much time has passed. For the Raft thread; it is
-    /// the only call of this crate that waits.
+    /// Blocks until an event arrives for the driver or the timeout expires. It is meant for the Raft thread, and is the
+    /// only call in this crate that waits for events.
     pub fn wait(&self, at_most: Option<Duration>) {
         let mut inbox = self.shared.inbox.lock();
         if inbox.events.is_empty() && !inbox.woken {
@@ -350,13 +351,13 @@ impl RaftHandle {
         inbox.woken = false;
     }
 
-    /// Ends a wait, or the next one where there is none, as when the server stops.
+    /// Ends the current wait, or the next one if there is none, for example at shutdown.
     pub fn wake(&self) {
         self.shared.inbox.lock().woken = true;
         self.shared.arrived.notify_one();
     }
 
-    /// Takes a message of a peer, as it came. Where too many wait, it is dropped.
+    /// Queues an encoded message from a peer. It is dropped if the queue is full.
     pub fn receive(&self, from: NodeId, bytes: Bytes) {
         {
             let mut inbox = self.shared.inbox.lock();
@@ -367,7 +368,7 @@ impl RaftHandle {
             if inbox.message_count == MESSAGES_WAITING_MAX
                 || inbox.message_bytes != 0 && MESSAGES_WAITING_BYTES_MAX < total_bytes
             {
-                tracing::debug!(%from, "a message of another node was dropped: too many wait");
+                tracing::debug!(%from, "dropped a message from another node: the queue is full");
                 return;
             }
             inbox.message_count += 1;
@@ -377,61 +378,62 @@ impl RaftHandle {
         self.shared.arrived.notify_one();
     }
 
-    /// A peer cannot be reached, or its connection was lost.
+    /// Reports that a peer is unreachable or that its connection was lost.
     pub fn peer_unreachable(&self, peer: NodeId) {
         self.put(Event::PeerUnreachable { peer });
     }
 
-    /// A snapshot has arrived at a peer, or has been given up.
+    /// Reports that a snapshot transfer to a peer has completed or failed.
     pub fn snapshot_finished(&self, peer: NodeId, arrived: bool) {
         self.put(Event::SnapshotFinished { peer, arrived });
     }
 
-    /// The leader is gone: its connection was closed and a probe of it refused.
+    /// Reports that the leader's process has exited: its connection closed and a reconnect was refused.
     pub fn leader_gone(&self) {
         self.put(Event::Campaign);
     }
 
-    /// Hands the leadership to another node.
+    /// Transfers leadership to another node.
     pub fn transfer_leadership(&self, to: NodeId) {
         self.put(Event::TransferLeadership { to });
     }
 
-    /// The process on a node has ended: its connection was closed and a probe of it refused. Every node may be told
-    /// of every other; the leader's word for it reaches the liveness listener.
+    /// Reports that a peer's process has exited: its connection closed and a reconnect was refused. It can be called on
+    /// any node, but only the leader notifies its liveness listener.
     pub fn peer_gone(&self, peer: NodeId) {
         self.put(Event::PeerGone { peer });
     }
 
-    /// Sets who is told, where this node leads, of what it hears of brokers and the image does not say.
+    /// Sets the listener that receives broker liveness changes while this node is the leader.
     pub fn set_liveness_listener(&self, listener: LivenessListener) {
         *self.shared.liveness_listener.lock() = Some(listener);
         self.wake();
     }
 
-    /// The cluster that this node belongs to: what its directory remembers, even before the log has been applied
-    /// again, and `None` only until the first entry that names the cluster is applied. Peers compare it.
+    /// The id of this node's cluster, which peers compare. It is stored in the directory, so it is available before the
+    /// log has been replayed. It is `None` only until the entry that sets it is applied.
     pub fn cluster_id(&self) -> Option<Arc<str>> {
         self.shared.cluster_id.lock().clone()
     }
 
-    /// The id of this node's directory, which a node with another disk does not have; [`DiskId::UNKNOWN`] on a node that is alone.
+    /// The id of this node's directory, which changes if the disk is replaced; [`DiskId::UNKNOWN`] on a standalone
+    /// node.
     pub fn disk_id(&self) -> DiskId {
         self.shared.disk_id.get().copied().unwrap_or_default()
     }
 
-    /// What the node has counted.
+    /// The node's metrics.
     pub fn metrics(&self) -> RaftMetrics {
         *self.shared.metrics.lock()
     }
 
     fn put(&self, event: Event) {
         if self.try_put(event).is_err() {
-            tracing::warn!("the metadata log's thread does not keep up, and misses news of its peers");
+            tracing::warn!("the Raft thread is overloaded; dropped a status update");
         }
     }
 
-    /// Gives an event back for which there is no room. One for a log that has stopped is refused.
+    /// Queues an event, or returns it if the queue is full. If the log has stopped, the event fails.
     fn try_put(&self, event: Event) -> Result<(), Event> {
         let stopped = {
             let mut inbox = self.shared.inbox.lock();
@@ -486,7 +488,7 @@ impl MetadataLog for RaftHandle {
     }
 
     fn barrier(&self, done: BarrierDone) {
-        // What a lone node has answered, its image holds.
+        // On a standalone node, the image already includes every acknowledged proposal.
         if self.shared.alone.load(Ordering::Acquire) {
             return done(Ok(self.image()));
         }
@@ -538,7 +540,7 @@ impl MetadataLog for RaftHandle {
     }
 }
 
-/// An error with all that led to it, on one line.
+/// Formats an error and its sources on one line.
 fn chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();

@@ -1,7 +1,7 @@
-//! What one node sends to another: Raft's own messages, and those by which a node reaches the leader.
+//! The frames that nodes exchange: Raft's own messages, and Chronik's requests to the leader and their replies.
 //!
-//! Every frame begins with a version and a kind. Kinds below 64 are Raft's message types, which [`wire`] knows;
-//! the others are here. Integers are big-endian.
+//! Every frame starts with a version and a kind. Kinds below 64 are Raft's message types, which [`wire`] encodes; this
+//! module encodes the others. Integers are big-endian.
 
 #![cfg_attr(not(test), deny(clippy::indexing_slicing, clippy::arithmetic_side_effects))]
 
@@ -19,10 +19,10 @@ const KIND_LOST: u8 = 69;
 const KIND_TAKEN_BACK: u8 = 70;
 const KIND_KNOWN_FORMAT: u8 = 71;
 
-/// The most that is kept of the words in which a leader refuses a proposal.
+/// The maximum length of the reason in a leader's rejection.
 const REASON_BYTES_MAX: usize = 1024;
 
-/// A frame with its sender and receiver, by their raft ids.
+/// A frame with the raft ids of its sender and receiver.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Frame {
     pub(crate) to: u64,
@@ -30,42 +30,42 @@ pub(crate) struct Frame {
     pub(crate) body: Body,
 }
 
-/// What a frame says.
+/// A frame's payload.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Body {
-    /// A message of Raft.
+    /// A Raft message.
     Raft(Box<Message>),
-    /// A proposal for the leader: an encoded batch, which holds the id of the request.
+    /// A proposal forwarded to the leader: an encoded batch, including its request id.
     Forward { batch: Bytes },
-    /// What the leader did with it. What the batch gives is seen by each node as it applies it.
+    /// The leader's reply. It omits the batch's outcome, which each node computes by applying the batch.
     ForwardReply { incarnation: u64, sequence: u64, verdict: Verdict },
-    /// Asks the leader how far the log is committed, by the word of a majority.
+    /// A `ReadIndex` request: asks the leader for its commit index, confirmed by a majority.
     Barrier { incarnation: u64, round: u64 },
-    /// The answer to that.
+    /// The confirmed commit index.
     BarrierReply { incarnation: u64, round: u64, index: u64 },
-    /// The broker on this node lives.
+    /// A broker heartbeat.
     Heartbeat { broker_epoch: i64, incarnation: u128, applied_index: u64 },
-    /// Tells the leader that this node has lost what it had confirmed, and where its log ends.
+    /// Tells the leader that this node has lost entries that it had acknowledged, and where its log ends.
     Lost { incarnation: u64, last_index: u64 },
-    /// The answer to that: what is committed, all of which the node must have before it votes.
+    /// The leader's reply: the commit index that the node must reach before it votes.
     TakenBack { incarnation: u64, committed: u64 },
-    /// The newest format of the metadata that the build of this broker knows. Builds of format 1 know no such frame, and drop it.
+    /// The newest metadata format that this broker supports. Format 1 builds drop this frame as unknown.
     KnownFormat { broker_epoch: i64, format_version: u32 },
 }
 
-/// What became of a forwarded proposal.
+/// How the leader handled a forwarded proposal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// It is in the leader's log, or was applied long ago.
+    /// It is in the leader's log, or has already been applied.
     Taken { term: u64 },
-    /// Not now; another attempt may succeed, here or at another node.
+    /// A retry may succeed, on this node or another.
     NotNow,
-    /// Never.
+    /// It is permanently rejected.
     Unacceptable { reason: String },
 }
 
 impl Frame {
-    /// A message of Raft.
+    /// Wraps a Raft message.
     pub(crate) fn raft(message: Message) -> Self {
         Self { to: message.to, from: message.from, body: Body::Raft(Box::new(message)) }
     }
@@ -178,9 +178,7 @@ fn verdict(reader: &mut Reader) -> Result<Verdict, WireError> {
             let reason = reason.get(..REASON_BYTES_MAX).unwrap_or(&reason);
             Ok(Verdict::Unacceptable { reason: String::from_utf8_lossy(reason).into_owned() })
         }
-        other => {
-            Err(WireError::UnknownValue { what: "verdict on a forwarded proposal", value: other.into() })
-        }
+        other => Err(WireError::UnknownValue { what: "status of a forwarded proposal", value: other.into() }),
     }
 }
 
@@ -215,14 +213,14 @@ mod tests {
     }
 
     #[test]
-    fn frames_go_there_and_back() {
+    fn frames_round_trip() {
         for frame in frames() {
             assert_eq!(Frame::decode(frame.encode()), Ok(frame));
         }
     }
 
     #[test]
-    fn cut_and_changed_frames_never_panic() {
+    fn truncated_and_corrupt_frames_never_panic() {
         for frame in frames() {
             let encoded = frame.encode();
             for len in 0..encoded.len() {
@@ -231,7 +229,7 @@ mod tests {
             for position in 0..encoded.len() {
                 let mut changed = encoded.to_vec();
                 changed[position] ^= 0xff;
-                // Most are other valid frames; what matters is that each gives an answer.
+                // Most mutations are valid frames. Decoding only has to return.
                 drop(Frame::decode(changed.into()));
             }
             let mut longer = encoded.to_vec();
@@ -241,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_version_is_refused_by_name() {
+    fn a_newer_version_is_rejected_with_its_number() {
         for frame in frames() {
             let mut encoded = frame.encode().to_vec();
             encoded[0] = 9;
@@ -252,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn the_words_of_a_refusal_are_bounded() {
+    fn a_rejection_reason_is_truncated() {
         let verdict = Verdict::Unacceptable { reason: "é".repeat(2000) };
         let body = Body::ForwardReply { incarnation: 1, sequence: 1, verdict };
         let decoded = Frame::decode(Frame { to: 1, from: 2, body }.encode()).unwrap();

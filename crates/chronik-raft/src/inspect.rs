@@ -1,4 +1,4 @@
-//! What is in a message between nodes, and in the log of a node that is not running: for checkers and tools.
+//! Summarizes peer messages and the log of a stopped node, for checkers and tools.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -13,69 +13,69 @@ use crate::frame::{Body, Frame};
 use crate::store::{LogStore, StoreError, node_id};
 use crate::wire::WireError;
 
-/// What a message is about; Raft's names.
+/// The type of a message between nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MessageKind {
-    /// Entries for a follower.
+    /// Entries for a follower (`AppendEntries`).
     Append,
-    /// A follower's answer to them, or to a snapshot.
+    /// A follower's response to entries or to a snapshot.
     AppendResponse,
-    /// A candidate asks for a vote.
+    /// A candidate's vote request (`RequestVote`).
     Vote,
-    /// The answer to that.
+    /// The response to a vote request.
     VoteResponse,
-    /// A node asks whether it would get a vote (Raft thesis, section 9.6).
+    /// A pre-vote request (Raft thesis, section 9.6).
     PreVote,
-    /// The answer to that.
+    /// The response to a pre-vote request.
     PreVoteResponse,
-    /// An image in place of entries.
+    /// A snapshot for a follower (`InstallSnapshot`).
     Snapshot,
-    /// The leader lives.
+    /// The leader's heartbeat.
     Heartbeat,
-    /// The answer to that.
+    /// The response to the leader's heartbeat.
     HeartbeatResponse,
-    /// A wish for another leader.
+    /// A request to transfer leadership.
     TransferLeader,
-    /// An order to campaign at once.
+    /// Tells the target of a leadership transfer to start an election immediately.
     TimeoutNow,
-    /// A proposal on its way to the leader.
+    /// A proposal forwarded to the leader.
     Forward,
-    /// What the leader did with it.
+    /// The leader's reply to a forwarded proposal.
     ForwardReply,
-    /// A question how far the log is committed.
+    /// A request for the leader's commit index (`ReadIndex`).
     Barrier,
-    /// The answer to that.
+    /// The leader's reply, with the commit index.
     BarrierReply,
-    /// A broker lives.
+    /// A broker's heartbeat to the leader.
     BrokerHeartbeat,
-    /// A node has lost what it had confirmed.
+    /// A rejoin request from a node that has lost entries that it had acknowledged.
     Lost,
-    /// The answer to that.
+    /// The leader's acceptance of a rejoin request, with the index that the node must reach before it votes.
     TakenBack,
-    /// The format that a broker's build knows.
+    /// The newest metadata format that a broker supports.
     KnownFormat,
 }
 
-/// A message between nodes, without what it carries.
+/// A message between nodes, without its payload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MessageSummary {
-    /// What it is about.
+    /// The message type.
     pub kind: MessageKind,
-    /// Who sent it.
+    /// The sender.
     pub from: Option<NodeId>,
-    /// Who is to receive it.
+    /// The receiver.
     pub to: Option<NodeId>,
-    /// The sender's term, or the one that it campaigns for; 0 for what is none of Raft's own messages.
+    /// The sender's term, or the term that it campaigns for; 0 if this is not a Raft message.
     pub term: Term,
-    /// The place that it speaks of: where entries follow, or up to where they have been written.
+    /// The index that the entries follow, or the last index that was appended.
     pub index: LogIndex,
-    /// Whether it says no.
+    /// Whether it is a rejection.
     pub reject: bool,
     /// The number of entries that it carries.
     pub entry_count: usize,
 }
 
-/// Says what is in a message.
+/// Decodes and summarizes a message.
 pub fn summarize_message(bytes: Bytes) -> Result<MessageSummary, WireError> {
     let frame = Frame::decode(bytes)?;
     let kind = match &frame.body {
@@ -138,12 +138,12 @@ fn summarize_raft(message: &Message) -> Result<MessageSummary, WireError> {
     })
 }
 
-/// What a node would start with.
+/// The durable state that a node would start with.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogSummary {
     /// Its term.
     pub term: Term,
-    /// Whom it has voted for in that term.
+    /// The node that it voted for in that term.
     pub voted_for: Option<NodeId>,
     /// The last entry.
     pub last_index: LogIndex,
@@ -151,11 +151,11 @@ pub struct LogSummary {
     pub last_term: Term,
     /// The cluster that it belongs to, once it is known.
     pub cluster_id: Option<Arc<str>>,
-    /// The last recovery from a lost majority that it has gone through; 0 where there was none.
+    /// The number of its last quorum recovery; 0 if there was none.
     pub recovery: u64,
 }
 
-/// Reads the log of a node that is not running. A torn tail is cut off, as the node itself would do.
+/// Reads the log of a stopped node. A torn tail is truncated, as it would be at startup.
 pub fn summarize_log(disk: Arc<dyn Disk>, dir: &Path, node: NodeId) -> Result<LogSummary, StoreError> {
     let (store, _image) = LogStore::open(disk, dir, node, &[])?;
     let hard_state = store.initial_state().map(|state| state.hard_state).unwrap_or_default();
@@ -176,7 +176,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn arbitrary_bytes_are_no_reason_to_panic(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
+        fn arbitrary_bytes_never_panic(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
             drop(super::summarize_message(bytes.into()));
         }
     }

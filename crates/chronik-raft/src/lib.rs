@@ -1,6 +1,7 @@
-//! The metadata log as one Raft group: elections, replication, its files on disk.
+//! The metadata log as a single Raft group: elections, replication and on-disk storage.
 //!
-//! What its entries mean is `chronik-metadata`'s: a [`RaftHandle`] is the [`chronik_metadata::MetadataLog`] of a node.
+//! `chronik-metadata` defines the entries and the state machine. A [`RaftHandle`] implements
+//! [`chronik_metadata::MetadataLog`] for one node.
 
 mod driver;
 mod frame;

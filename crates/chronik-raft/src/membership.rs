@@ -1,21 +1,21 @@
-//! Changes of who belongs to the quorum, as they stand in the log.
+//! Decodes Raft configuration changes from log entries.
 //!
-//! Raft writes them in Protocol Buffers; they are read here with prost, whose decoder bounds its recursion.
+//! The `raft` crate writes them as Protocol Buffers. They are decoded here with prost, which bounds its recursion.
 
 use prost::Message;
 use raft::eraftpb::{ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, EntryType};
 use thiserror::Error;
 
-/// Why an entry is no change of membership.
+/// Why an entry is not a valid configuration change.
 #[derive(Debug, Error)]
 pub enum MembershipError {
     /// It cannot be decoded.
     #[error("the entry cannot be decoded")]
     Undecodable(#[from] prost::DecodeError),
-    /// It asks for something unheard of.
-    #[error("{value} is no {what}")]
+    /// It has an unknown enum value.
+    #[error("invalid {what}: {value}")]
     UnknownValue {
-        /// What it should have stood for.
+        /// The field's description.
         what: &'static str,
         /// The number.
         value: i32,
@@ -49,7 +49,7 @@ struct SingleChange {
     node_id: u64,
 }
 
-/// The change that an entry of one of the two types asks for.
+/// Decodes an `EntryConfChange` or `EntryConfChangeV2` entry.
 pub(crate) fn decode(entry_type: EntryType, data: &[u8]) -> Result<ConfChangeV2, MembershipError> {
     let changes = match entry_type {
         EntryType::EntryConfChange => {
@@ -63,7 +63,9 @@ pub(crate) fn decode(entry_type: EntryType, data: &[u8]) -> Result<ConfChangeV2,
         0 => ConfChangeTransition::Auto,
         1 => ConfChangeTransition::Implicit,
         2 => ConfChangeTransition::Explicit,
-        value => return Err(MembershipError::UnknownValue { what: "way to change the quorum", value }),
+        value => {
+            return Err(MembershipError::UnknownValue { what: "configuration change transition", value });
+        }
     });
     let mut singles = Vec::with_capacity(changes.changes.len());
     for SingleChange { change_type, node_id } in changes.changes {
@@ -72,7 +74,7 @@ pub(crate) fn decode(entry_type: EntryType, data: &[u8]) -> Result<ConfChangeV2,
             0 => ConfChangeType::AddNode,
             1 => ConfChangeType::RemoveNode,
             2 => ConfChangeType::AddLearnerNode,
-            value => return Err(MembershipError::UnknownValue { what: "change of the quorum", value }),
+            value => return Err(MembershipError::UnknownValue { what: "configuration change type", value }),
         });
         single.node_id = node_id;
         singles.push(single);

@@ -1,31 +1,31 @@
-//! What a node counts of itself.
+//! A Raft node's metrics.
 
-/// Upper bounds of the buckets of [`LatencyHistogram`], in milliseconds; one more bucket takes what is above.
+/// The upper bounds of [`LatencyHistogram`]'s buckets, in milliseconds. One more bucket holds larger values.
 pub const LATENCY_BUCKETS_MS: [u64; 12] = [1, 2, 5, 10, 20, 50, 100, 200, 500, 1_000, 2_000, 5_000];
 
-/// What a node has counted since it started, and how it stands.
+/// A node's gauges, and its counters since startup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RaftMetrics {
-    /// How often it has asked for votes, or whether it would get them.
+    /// The elections that it has started, including pre-votes.
     pub elections_started_count: u64,
     /// How often it has become leader.
     pub elections_won_count: u64,
-    /// Its own proposals that have no answer yet.
+    /// Its own proposals that have not completed.
     pub proposals_in_flight_count: usize,
-    /// How long its own proposals took until they were applied here, refused ones included.
+    /// The time until its own proposals were applied locally, including rejected ones.
     pub proposal_latency_ms: LatencyHistogram,
-    /// Snapshots that it has written of its own image.
+    /// The snapshots that it has written.
     pub snapshots_written_count: u64,
-    /// Snapshots that it was sent and has taken.
+    /// The snapshots that it has received and installed.
     pub snapshots_installed_count: u64,
-    /// The size of its log on disk, snapshot aside.
+    /// The size of its log on disk, excluding the snapshot.
     pub log_bytes: u64,
 }
 
-/// Counts of durations by size; how many are at most each of [`LATENCY_BUCKETS_MS`] and above the one before.
+/// A non-cumulative histogram of durations, with the buckets of [`LATENCY_BUCKETS_MS`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LatencyHistogram {
-    /// The counts, one for each bound and one for what is above all.
+    /// One count per bound, and one for larger values.
     pub counts: [u64; LATENCY_BUCKETS_MS.len() + 1],
     /// The sum of all durations.
     pub sum_ms: u64,

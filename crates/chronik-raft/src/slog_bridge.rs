@@ -1,4 +1,5 @@
-//! Raft's own log lines, into ours. They go out one level lower: what matters of them is logged here in our words.
+//! Forwards the `raft` crate's slog output to `tracing`. Everything but errors is logged at a lower level, because this
+//! crate logs the important events itself.
 
 use std::fmt::{self, Write};
 
@@ -20,7 +21,7 @@ impl Drain for Bridge {
             return Ok(());
         }
         let mut text = Text(record.msg().to_string());
-        // Writing to a string cannot fail, and a value that does not print is left out.
+        // Writing to a string cannot fail, and a value that fails to format is omitted.
         drop(slog::KV::serialize(&record.kv(), record, &mut text));
         drop(slog::KV::serialize(values, record, &mut text));
         let text = text.0;

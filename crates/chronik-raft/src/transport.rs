@@ -1,14 +1,14 @@
-//! How messages leave a node: bytes, in order, to one peer at a time.
+//! The outbound transport: encoded messages, ordered per peer.
 
 use std::collections::VecDeque;
 
 use bytes::Bytes;
 use chronik_types::NodeId;
 
-/// Carries messages to other nodes. Messages to one peer arrive in order or not at all; losing some is fine.
+/// Sends messages to other nodes. Messages to one peer must arrive in order, but may be lost.
 pub trait Transport: Send {
-    /// Takes a message for a peer, without waiting. `Err` says that it was dropped, for want of room or of a
-    /// connection; the node then probes that peer before it sends more.
+    /// Queues a message for a peer without blocking. `Err` means that it was dropped, because the queue is full or
+    /// there is no connection; the node then probes that peer before it sends more.
     fn send(&mut self, to: NodeId, message: PeerMessage) -> Result<(), Dropped>;
 }
 
@@ -19,10 +19,10 @@ pub struct Dropped;
 /// A message for a peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerMessage {
-    /// What the peer is to hand to its own node.
+    /// The encoded message, which the peer passes to its own node.
     pub bytes: Bytes,
-    /// Whether it is a snapshot: large, and sent beside the other messages rather than before them. Once it has
-    /// arrived or been given up, the sender is told.
+    /// Whether it is a snapshot. Snapshots are large, so they are sent separately and do not delay other messages. The
+    /// transport must report whether each one arrived.
     pub is_snapshot: bool,
 }
 
@@ -36,7 +36,7 @@ impl Transport for NoPeers {
     }
 }
 
-/// Messages on their way to one peer, bounded by number and size.
+/// The send queue for one peer, bounded by count and size.
 #[derive(Debug, Default)]
 pub struct PeerQueue {
     messages: VecDeque<PeerMessage>,
@@ -44,10 +44,11 @@ pub struct PeerQueue {
 }
 
 impl PeerQueue {
-    /// A peer that is this many messages behind is better served by what is newest when it returns.
+    /// The maximum number of queued messages. A peer that is further behind is better served by fresh messages when it
+    /// returns.
     pub const MESSAGES_MAX: usize = 1024;
 
-    /// The most bytes that wait for one peer, snapshots aside: a few full appends.
+    /// The maximum queued size, excluding snapshots: a few full appends.
     pub const BYTES_MAX: usize = 16 << 20;
 
     /// An empty queue.
@@ -55,7 +56,7 @@ impl PeerQueue {
         Self::default()
     }
 
-    /// Adds a message, unless there is no room. One message always fits into an empty queue.
+    /// Queues a message unless the queue is full. An empty queue accepts a message of any size.
     pub fn push(&mut self, message: PeerMessage) -> Result<(), Dropped> {
         let total_bytes = self.queued_bytes.saturating_add(message.bytes.len());
         if !self.messages.is_empty()
@@ -68,24 +69,24 @@ impl PeerQueue {
         Ok(())
     }
 
-    /// Takes the oldest message.
+    /// Removes and returns the oldest message.
     pub fn pop(&mut self) -> Option<PeerMessage> {
         let message = self.messages.pop_front()?;
         self.queued_bytes = self.queued_bytes.saturating_sub(message.bytes.len());
         Some(message)
     }
 
-    /// Drops everything, as when the connection is lost.
+    /// Drops all messages, for example when the connection is lost.
     pub fn clear(&mut self) {
         *self = Self::default();
     }
 
-    /// The number of messages that wait.
+    /// The number of queued messages.
     pub fn len(&self) -> usize {
         self.messages.len()
     }
 
-    /// Whether none waits.
+    /// Whether the queue is empty.
     pub fn is_empty(&self) -> bool {
         self.messages.is_empty()
     }

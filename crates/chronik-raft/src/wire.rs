@@ -1,8 +1,8 @@
-//! Raft's messages and entries as bytes, for peers and for the disk.
+//! The encoding of Raft messages and entries, for the network and the disk.
 //!
-//! Hand-written, because the Protocol Buffers decoder that comes with raft 0.7 can be driven into unbounded
-//! recursion (RUSTSEC-2024-0437). Integers are big-endian; lists and byte strings carry their length in 4 bytes.
-//! Nothing here recurses, and nothing allocates more than a small multiple of the bytes at hand.
+//! It is hand-written because the Protocol Buffers decoder in raft 0.7 can be driven into unbounded recursion
+//! (RUSTSEC-2024-0437). Integers are big-endian; lists and byte strings have a 4-byte length prefix. Decoding never
+//! recurses, and allocates at most a small multiple of the input size.
 
 #![cfg_attr(not(test), deny(clippy::indexing_slicing, clippy::arithmetic_side_effects))]
 
@@ -20,59 +20,59 @@ pub(crate) const MESSAGE_VERSION: u8 = 1;
 /// The largest message that a peer may send: a snapshot of a very large cluster.
 pub const MESSAGE_BYTES_MAX: usize = 256 << 20;
 
-/// Why bytes are none of ours.
+/// Why a message or record cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum WireError {
-    /// The bytes end too soon.
-    #[error("{what} ends after {available_bytes} bytes where {wanted_bytes} more were announced")]
+    /// The input is truncated.
+    #[error("{what} is truncated: {wanted_bytes} more bytes are needed, but only {available_bytes} are left")]
     TooShort {
-        /// What was being read.
+        /// The item being decoded.
         what: &'static str,
-        /// Bytes that were announced.
+        /// The bytes needed.
         wanted_bytes: usize,
-        /// Bytes that are left.
+        /// The bytes left.
         available_bytes: usize,
     },
     /// Bytes follow the end.
     #[error("{count} bytes follow the end of {what}")]
     TrailingBytes {
-        /// What was being read.
+        /// The item being decoded.
         what: &'static str,
         /// How many bytes.
         count: usize,
     },
     /// A newer node sent it.
-    #[error("the message has version {found}, and this build knows up to {known}: upgrade this node")]
+    #[error("the message has version {found}, but this build supports only up to {known}: upgrade this node")]
     UnknownVersion {
         /// The message's version.
         found: u8,
-        /// The newest version that this build knows.
+        /// The newest version that this build supports.
         known: u8,
     },
-    /// A number that stands for nothing.
-    #[error("{value} is no {what}")]
+    /// A field has an invalid value.
+    #[error("invalid {what}: {value}")]
     UnknownValue {
-        /// What it should have stood for.
+        /// The field's description.
         what: &'static str,
         /// The number.
         value: u64,
     },
-    /// The entries of a message do not follow one another.
-    #[error("entry {found} stands where entry {expected} belongs")]
+    /// The entries of a message are not consecutive.
+    #[error("found entry {found}, expected entry {expected}")]
     EntryOutOfPlace {
         /// The index that the entry has.
         found: u64,
         /// The index that it should have.
         expected: u64,
     },
-    /// No cluster can have these members.
-    #[error("the membership is none: {reason}")]
+    /// The quorum configuration is invalid.
+    #[error("invalid quorum configuration: {reason}")]
     ImpossibleMembership {
-        /// What speaks against it.
+        /// The cause.
         reason: &'static str,
     },
     /// The message is too large.
-    #[error("a message of {len_bytes} bytes is larger than any may be ({MESSAGE_BYTES_MAX})")]
+    #[error("a message of {len_bytes} bytes exceeds the limit of {MESSAGE_BYTES_MAX}")]
     TooLarge {
         /// Its size.
         len_bytes: usize,
@@ -114,7 +114,7 @@ pub(crate) fn encode_message(message: &Message) -> Bytes {
     out.freeze()
 }
 
-/// Checks a message's size and version, and gives what follows.
+/// Checks a message's size and version, and returns a reader for the rest.
 pub(crate) fn open_message(bytes: Bytes) -> Result<Reader, WireError> {
     if MESSAGE_BYTES_MAX < bytes.len() {
         return Err(WireError::TooLarge { len_bytes: bytes.len() });
@@ -129,8 +129,8 @@ pub(crate) fn open_message(bytes: Bytes) -> Result<Reader, WireError> {
     }
 }
 
-/// Decodes a message of a peer. What raft takes for granted of a message is checked here: entries follow one
-/// another from the message's index, in terms that do not fall and are not above the message's.
+/// Decodes a peer's message, and checks what raft assumes: the entries are consecutive from the message's index, and
+/// their terms neither decrease nor exceed the message's term.
 pub(crate) fn decode_message(bytes: Bytes) -> Result<Message, WireError> {
     let mut reader = open_message(bytes)?;
     let mut message = Message::default();
@@ -218,7 +218,7 @@ fn put_len(out: &mut BytesMut, len: usize) {
     out.put_u32(u32::try_from(len).unwrap_or(u32::MAX));
 }
 
-/// Takes values off the front of some bytes.
+/// Decodes values from the front of a buffer.
 pub(crate) struct Reader {
     what: &'static str,
     rest: Bytes,
@@ -258,7 +258,7 @@ impl Reader {
         match self.u8()? {
             0 => Ok(false),
             1 => Ok(true),
-            other => Err(WireError::UnknownValue { what: "truth value", value: other.into() }),
+            other => Err(WireError::UnknownValue { what: "boolean", value: other.into() }),
         }
     }
 
@@ -300,7 +300,7 @@ impl Reader {
         Ok(state)
     }
 
-    /// One of the disk, where a node that has yet to join has none.
+    /// Reads a configuration from disk, which is empty if the node has not joined yet.
     pub(crate) fn stored_conf_state(&mut self) -> Result<ConfState, WireError> {
         let state = self.any_conf_state()?;
         if state != ConfState::default() {
@@ -322,7 +322,7 @@ impl Reader {
 
     pub(crate) fn ids(&mut self) -> Result<Vec<u64>, WireError> {
         let count = self.u32()? as usize;
-        // All of them at once, so that a hostile count allocates nothing.
+        // Check the length first, so that a hostile count allocates nothing.
         let mut list = self.take(count.saturating_mul(size_of::<u64>()))?;
         let mut ids = Vec::with_capacity(count);
         while !list.is_empty() {
@@ -340,8 +340,8 @@ impl Reader {
     }
 }
 
-/// Checks what raft takes for granted of a membership, and would panic at. A joint one (Ongaro's thesis, 4.3) has the
-/// voters of two configurations; learners that still vote in the outgoing one are staged.
+/// Checks the configuration invariants that raft assumes and panics on. A joint configuration (Raft thesis, section
+/// 4.3) has two voter sets; a future learner that still votes in the outgoing set is "staged".
 fn check_membership(state: &ConfState) -> Result<(), WireError> {
     let lists = [&state.voters, &state.learners, &state.voters_outgoing, &state.learners_next];
     let [voters, learners, outgoing, staged] =
@@ -350,12 +350,18 @@ fn check_membership(state: &ConfState) -> Result<(), WireError> {
     let is_joint = !outgoing.is_empty();
     let faults = [
         (voters.is_empty(), "it has no voter"),
-        (sets.iter().any(|ids| ids.contains(&0)), "0 is no node's id"),
-        (lists.iter().zip(sets).any(|(list, ids)| list.len() != ids.len()), "it names a node twice"),
-        (!learners.is_disjoint(&voters) || !learners.is_disjoint(&outgoing), "a node both learns and votes"),
-        (!staged.is_disjoint(&voters) || !staged.is_disjoint(&learners), "a node is staged for what it is"),
-        (!staged.is_subset(&outgoing), "a node is staged that does not vote"),
-        (state.auto_leave && !is_joint, "it is to leave a configuration and has none"),
+        (sets.iter().any(|ids| ids.contains(&0)), "it contains raft id 0"),
+        (lists.iter().zip(sets).any(|(list, ids)| list.len() != ids.len()), "it lists a node twice"),
+        (
+            !learners.is_disjoint(&voters) || !learners.is_disjoint(&outgoing),
+            "a node is both learner and voter",
+        ),
+        (
+            !staged.is_disjoint(&voters) || !staged.is_disjoint(&learners),
+            "a staged learner is also a learner or an incoming voter",
+        ),
+        (!staged.is_subset(&outgoing), "a staged learner is not an outgoing voter"),
+        (state.auto_leave && !is_joint, "auto-leave is set outside a joint configuration"),
     ];
     match faults.into_iter().find(|(is_so, _)| *is_so) {
         Some((_, reason)) => Err(WireError::ImpossibleMembership { reason }),
@@ -380,8 +386,8 @@ fn entry_type(code: u8) -> Result<EntryType, WireError> {
     }
 }
 
-/// The types that travel between nodes, by Raft's own numbers. The others never leave their node: proposals and
-/// reads are not forwarded by raft, which would not know their fate, but in frames of our own.
+/// The message types that are sent between nodes, with raft's own codes. The others are local. Proposals and reads are
+/// forwarded in Chronik's own frames, because raft would not report their outcome.
 const MESSAGE_TYPES: [(MessageType, u8); 11] = [
     (MessageType::MsgAppend, 3),
     (MessageType::MsgAppendResponse, 4),
@@ -396,7 +402,7 @@ const MESSAGE_TYPES: [(MessageType, u8); 11] = [
     (MessageType::MsgRequestPreVoteResponse, 18),
 ];
 
-/// A code that no message has, for those that must not be sent.
+/// An invalid code for the message types that must not be sent.
 const NO_MESSAGE_TYPE: u8 = 0xff;
 
 fn message_type_code(message_type: MessageType) -> u8 {
@@ -411,7 +417,7 @@ fn message_type(code: u8) -> Result<MessageType, WireError> {
         .ok_or(WireError::UnknownValue { what: "type of Raft message between nodes", value: code.into() })
 }
 
-/// Whether a message may go to another node.
+/// Whether a message may be sent to another node.
 pub(crate) fn travels(message: &Message) -> bool {
     message_type_code(message.get_msg_type()) != NO_MESSAGE_TYPE
 }
@@ -476,14 +482,14 @@ mod tests {
     }
 
     #[test]
-    fn messages_go_there_and_back() {
+    fn messages_round_trip() {
         for message in messages() {
             assert_eq!(decode_message(encode_message(&message)), Ok(message));
         }
     }
 
     #[test]
-    fn cut_and_changed_messages_never_panic() {
+    fn truncated_and_corrupt_messages_never_panic() {
         for message in messages() {
             let encoded = encode_message(&message);
             for len in 0..encoded.len() {
@@ -493,7 +499,7 @@ mod tests {
                 for mask in [1, 0x80, 0xff] {
                     let mut changed = encoded.to_vec();
                     changed[position] ^= mask;
-                    // Most are other valid messages; what matters is that each gives an answer.
+                    // Most mutations are valid messages. Decoding only has to return.
                     drop(decode_message(changed.into()));
                 }
             }
@@ -503,9 +509,9 @@ mod tests {
         }
     }
 
-    /// raft ends its process over each of them.
+    /// Raft would panic on each of them.
     #[test]
-    fn a_snapshot_with_an_impossible_membership_is_refused() {
+    fn a_snapshot_with_an_invalid_configuration_is_rejected() {
         let good = ConfState { voters: vec![1, 2, 3], learners: vec![4], ..ConfState::default() };
         let joint = ConfState {
             voters_outgoing: vec![1, 5],
@@ -527,20 +533,29 @@ mod tests {
         assert_eq!(decoded(&joint), Ok(()));
         for (wrong, reason) in [
             (ConfState { voters: Vec::new(), ..good.clone() }, "it has no voter"),
-            (ConfState { voters: vec![0, 1], ..good.clone() }, "0 is no node's id"),
-            (ConfState { voters: vec![1, 2, 1], ..good.clone() }, "it names a node twice"),
-            (ConfState { learners: vec![3], ..good.clone() }, "a node both learns and votes"),
-            (ConfState { learners: vec![5], ..joint.clone() }, "a node both learns and votes"),
-            (ConfState { learners_next: vec![1], ..joint.clone() }, "a node is staged for what it is"),
-            (ConfState { learners_next: vec![6], ..joint.clone() }, "a node is staged that does not vote"),
-            (ConfState { auto_leave: true, ..good.clone() }, "it is to leave a configuration and has none"),
+            (ConfState { voters: vec![0, 1], ..good.clone() }, "it contains raft id 0"),
+            (ConfState { voters: vec![1, 2, 1], ..good.clone() }, "it lists a node twice"),
+            (ConfState { learners: vec![3], ..good.clone() }, "a node is both learner and voter"),
+            (ConfState { learners: vec![5], ..joint.clone() }, "a node is both learner and voter"),
+            (
+                ConfState { learners_next: vec![1], ..joint.clone() },
+                "a staged learner is also a learner or an incoming voter",
+            ),
+            (
+                ConfState { learners_next: vec![6], ..joint.clone() },
+                "a staged learner is not an outgoing voter",
+            ),
+            (
+                ConfState { auto_leave: true, ..good.clone() },
+                "auto-leave is set outside a joint configuration",
+            ),
         ] {
             assert_eq!(decoded(&wrong), Err(WireError::ImpossibleMembership { reason }), "{wrong:?}");
         }
     }
 
     #[test]
-    fn entries_must_follow_one_another() {
+    fn entries_must_be_consecutive() {
         let mut message = Message::default();
         message.set_msg_type(MessageType::MsgAppend);
         message.term = 5;
@@ -557,7 +572,7 @@ mod tests {
     }
 
     #[test]
-    fn local_messages_do_not_travel() {
+    fn local_messages_cannot_be_sent() {
         for local in [MessageType::MsgHup, MessageType::MsgPropose, MessageType::MsgReadIndex] {
             let mut message = Message::default();
             message.set_msg_type(local);

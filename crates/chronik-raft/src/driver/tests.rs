@@ -1,4 +1,4 @@
-//! A node that is the only voter: the standalone broker's metadata, through crashes and faults.
+//! Tests for a sole voter, as in a standalone broker, with crashes and disk faults.
 
 use std::path::PathBuf;
 use std::sync::atomic::AtomicU64;
@@ -23,7 +23,7 @@ fn config_with_snapshots() -> RaftConfig {
     RaftConfig { snapshot_entries_max: 3, ..config() }
 }
 
-/// For tests that count entries and syncs: the node writes no entry that raises the format.
+/// For tests that count entries and syncs: the node writes no entry to raise the format.
 fn of_first_format(config: RaftConfig) -> RaftConfig {
     RaftConfig { format_version_max: 1, ..config }
 }
@@ -35,7 +35,7 @@ fn disk() -> SimDisk {
     disk
 }
 
-/// Starts a process, which has another incarnation than all before.
+/// Starts a process with a new incarnation.
 fn open(disk: &SimDisk, mut config: RaftConfig) -> Result<RaftDriver, Arc<RaftError>> {
     static STARTED_COUNT: AtomicU64 = AtomicU64::new(0);
     config.incarnation = STARTED_COUNT.fetch_add(1, Ordering::Relaxed);
@@ -52,7 +52,7 @@ fn ask(handle: &RaftHandle, batch: CommandBatch) -> Answer {
     let slot = Arc::clone(&answer);
     handle.propose(
         batch,
-        Box::new(move |outcome| assert!(slot.lock().replace(outcome).is_none(), "answered twice")),
+        Box::new(move |outcome| assert!(slot.lock().replace(outcome).is_none(), "completed twice")),
     );
     answer
 }
@@ -61,12 +61,12 @@ fn create(number: u32) -> Command {
     CreateTopic::new(format!("topic-{number}"), TopicId(u128::from(number) + 1), 1, 1).into()
 }
 
-/// Proposes one topic and gives the answer.
+/// Proposes one topic and returns the result.
 fn create_topic(driver: &mut RaftDriver, number: u32) -> Result<Applied, ProposeError> {
     let answer = ask(&driver.handle(), CommandBatch::new(vec![create(number)]));
     drop(driver.poll(MonotonicMs(0)));
     let answer = answer.lock().take();
-    answer.unwrap_or(Err(ProposeError::Stopped { reason: "no answer".to_owned() }))
+    answer.unwrap_or(Err(ProposeError::Stopped { reason: "no result".to_owned() }))
 }
 
 fn has_topic(driver: &RaftDriver, number: u32) -> bool {
@@ -80,18 +80,18 @@ fn wal_path(disk: &SimDisk) -> PathBuf {
 }
 
 #[test]
-fn a_lone_node_leads_at_once_with_three_syncs() {
+fn a_sole_voter_leads_immediately_after_three_syncs() {
     let disk = disk();
     let before = disk.sync_count();
     let mut driver = open(&disk, of_first_format(config())).unwrap();
     let handle = driver.handle();
-    // The directory's name, the log, and the log's name.
+    // The parent directory, the log file, and the log's directory.
     assert_eq!(disk.sync_count() - before, 3);
     assert!(handle.is_leader());
     let quorum = handle.quorum();
     assert_eq!((quorum.leader, quorum.term.get(), quorum.voters), (Some(NODE), 1, vec![NODE]));
     assert_eq!(handle.image().applied_index(), LogIndex(2));
-    assert_eq!(driver.poll(MonotonicMs(10)).unwrap(), None, "a lone node needs no ticks");
+    assert_eq!(driver.poll(MonotonicMs(10)).unwrap(), None, "a sole voter needs no ticks");
 
     let before = disk.sync_count();
     let answers: Vec<Answer> =
@@ -105,7 +105,7 @@ fn a_lone_node_leads_at_once_with_three_syncs() {
 }
 
 #[test]
-fn a_restart_gives_the_same_image() {
+fn a_restart_restores_the_same_image() {
     for config in [config(), config_with_snapshots()].map(of_first_format) {
         let disk = disk();
         let mut driver = open(&disk, config.clone()).unwrap();
@@ -118,17 +118,17 @@ fn a_restart_gives_the_same_image() {
         disk.crash(Crash::PowerLoss { seed: 1 });
         let syncs_before = disk.sync_count();
         let driver = open(&disk, config).unwrap();
-        // Three that find nothing to do, and the new term's first entry.
+        // Three syncs with nothing to write, and one for the new term's first entry.
         assert_eq!(disk.sync_count() - syncs_before, 4);
         let after = driver.handle().image();
-        // The new leader's first entry has moved the index, and nothing else.
+        // The new leader's first entry advances only the index.
         assert_eq!(*after, before.skip(LogIndex(before.applied_index().get() + 1), after.applied_term()));
         assert_eq!(driver.handle().quorum().term.get(), 2);
     }
 }
 
 #[test]
-fn a_listener_sees_each_change_once_and_before_the_answer() {
+fn a_listener_sees_each_change_once_before_its_proposal_completes() {
     let disk = disk();
     let mut driver = open(&disk, config()).unwrap();
     let handle = driver.handle();
@@ -157,7 +157,7 @@ fn a_listener_sees_each_change_once_and_before_the_answer() {
 }
 
 #[test]
-fn what_was_answered_survives_a_crash_at_every_step() {
+fn acknowledged_proposals_survive_a_crash_at_every_disk_operation() {
     let mut stop_after = 0;
     let mut lost_nothing_count = 0;
     loop {
@@ -203,7 +203,7 @@ fn what_was_answered_survives_a_crash_at_every_step() {
 }
 
 #[test]
-fn crashes_while_starting_again_lose_nothing_either() {
+fn crashes_during_restart_lose_nothing() {
     for seed in 0..60 {
         let disk = disk();
         let mut answered = Vec::new();
@@ -211,7 +211,7 @@ fn crashes_while_starting_again_lose_nothing_either() {
             disk.stop_after((seed * 7 + life * 13) % 29);
             if let Ok(mut driver) = open(&disk, config_with_snapshots()) {
                 for number in &answered {
-                    assert!(has_topic(&driver, *number), "topic {number} is lost: seed {seed}, life {life}");
+                    assert!(has_topic(&driver, *number), "topic {number} is lost: seed {seed}, start {life}");
                 }
                 for number in 0..6 {
                     let number = u32::try_from(life * 10 + number).unwrap();
@@ -229,7 +229,7 @@ fn crashes_while_starting_again_lose_nothing_either() {
 }
 
 #[test]
-fn a_failed_sync_stops_the_node_for_good() {
+fn a_failed_sync_stops_the_node_permanently() {
     let disk = disk();
     let mut driver = open(&disk, config()).unwrap();
     create_topic(&mut driver, 0).unwrap();
@@ -237,33 +237,33 @@ fn a_failed_sync_stops_the_node_for_good() {
     let error = create_topic(&mut driver, 1).unwrap_err();
     assert!(matches!(&error, ProposeError::Stopped { reason } if reason.contains("cannot sync")), "{error}");
     assert!(!driver.handle().is_leader());
-    // The disk would sync again, and the node does not believe it.
+    // The next sync would succeed, but the node must not trust it.
     let error = create_topic(&mut driver, 2).unwrap_err();
     assert!(matches!(error, ProposeError::Stopped { .. }), "{error}");
     assert!(driver.poll(MonotonicMs(1)).is_err());
-    assert!(has_topic(&driver, 0), "what was there can still be read");
+    assert!(has_topic(&driver, 0), "the image is still readable");
     drop(driver);
     disk.crash(Crash::PowerLoss { seed: 3 });
     let driver = open(&disk, config()).unwrap();
     assert!(has_topic(&driver, 0) && !has_topic(&driver, 1));
 }
 
-/// The system takes what it could not sync for written, and reads it to the next process.
+/// After a failed sync, the kernel marks the pages clean and still serves them to the next process.
 #[test]
-fn what_a_failed_sync_left_in_memory_is_written_again_by_the_next_process() {
+fn the_next_process_rewrites_a_frame_whose_sync_failed() {
     for seed in 0..10 {
         let disk = disk();
         let mut driver = open(&disk, config()).unwrap();
         create_topic(&mut driver, 0).unwrap();
         disk.inject(FaultRule::once(Operation::Sync, "wal-", Fault::Io));
-        // Longer than the sector that the next write brings to the disk with it.
+        // Larger than the one sector that the next write would flush with it.
         let handle = driver.handle();
         let answer = ask(&handle, CommandBatch::new((1..20).map(create).collect()));
         driver.poll(MonotonicMs(0)).unwrap_err();
         drop((driver, answer));
         disk.crash(Crash::Process);
         let driver = open(&disk, config()).unwrap();
-        assert!(has_topic(&driver, 1), "others may have been told");
+        assert!(has_topic(&driver, 1), "the entry may have been acknowledged");
         drop(driver);
         disk.crash(Crash::PowerLoss { seed });
         let driver = open(&disk, config()).unwrap();
@@ -272,7 +272,7 @@ fn what_a_failed_sync_left_in_memory_is_written_again_by_the_next_process() {
 }
 
 #[test]
-fn a_full_disk_refuses_and_heals() {
+fn a_full_disk_rejects_proposals_until_space_is_freed() {
     let disk = disk();
     let mut driver = open(&disk, config()).unwrap();
     create_topic(&mut driver, 0).unwrap();
@@ -281,11 +281,11 @@ fn a_full_disk_refuses_and_heals() {
     let handle = driver.handle();
     let waiting = ask(&handle, CommandBatch::new(vec![create(1)]));
     driver.poll(MonotonicMs(0)).unwrap();
-    assert!(waiting.lock().is_none(), "it is under way");
+    assert!(waiting.lock().is_none(), "it is in flight");
     assert!(matches!(create_topic(&mut driver, 2), Err(ProposeError::DiskFull)));
     assert!(has_topic(&driver, 0));
     let wake_at = driver.poll(MonotonicMs(60)).unwrap();
-    assert_eq!(wake_at, Some(MonotonicMs(100)), "it tries again by itself");
+    assert_eq!(wake_at, Some(MonotonicMs(100)), "it schedules a retry");
     disk.set_capacity_bytes(None);
     driver.poll(MonotonicMs(100)).unwrap();
     assert!(waiting.lock().take().unwrap().is_ok());
@@ -296,10 +296,10 @@ fn a_full_disk_refuses_and_heals() {
     assert!((0..3).all(|number| has_topic(&driver, number)));
 }
 
-/// A process that cannot write its own term learns nothing of what may be deleted, and whoever starts it anew fills the
-/// disk a little more each time.
+/// A process that cannot write its own term never learns what it may delete, and each restart fills the disk a little
+/// more.
 #[test]
-fn processes_that_start_on_a_full_disk_lead_and_decide() {
+fn a_node_that_starts_on_a_full_disk_leads_and_commits() {
     for seed in 0..20 {
         let disk = disk();
         drop(open(&disk, config()).unwrap());
@@ -313,7 +313,7 @@ fn processes_that_start_on_a_full_disk_lead_and_decide() {
 }
 
 #[test]
-fn a_proposal_that_waits_too_long_is_answered() {
+fn a_stalled_proposal_times_out() {
     let disk = disk();
     let mut driver = open(&disk, config()).unwrap();
     disk.reserve_nothing();
@@ -328,7 +328,7 @@ fn a_proposal_that_waits_too_long_is_answered() {
 }
 
 #[test]
-fn every_flipped_byte_is_found_and_named() {
+fn every_flipped_byte_is_reported_with_its_file() {
     let disk = disk();
     let mut driver = open(&disk, config()).unwrap();
     for number in 0..4 {
@@ -341,10 +341,10 @@ fn every_flipped_byte_is_found_and_named() {
     for position in 0..contents.len() {
         disk.corrupt(&path, position as u64, 0x40).unwrap();
         match open(&disk, config()).map_err(|error| chain(&*error)) {
-            Ok(_) => panic!("byte {position} was not missed"),
+            Ok(_) => panic!("byte {position} was not detected"),
             Err(text) => {
                 let named = text.contains("wal-0000000001");
-                assert!(named && (text.contains("damaged at byte") || text.contains("version")), "{text}");
+                assert!(named && (text.contains("corrupt at byte") || text.contains("version")), "{text}");
             }
         }
         disk.corrupt(&path, position as u64, 0x40).unwrap();
@@ -353,7 +353,7 @@ fn every_flipped_byte_is_found_and_named() {
 }
 
 #[test]
-fn a_frame_cut_at_any_byte_is_dropped_alone() {
+fn a_frame_torn_at_any_byte_is_dropped_and_earlier_ones_stay() {
     let disk = disk();
     let mut driver = open(&disk, config()).unwrap();
     create_topic(&mut driver, 0).unwrap();
@@ -370,7 +370,7 @@ fn a_frame_cut_at_any_byte_is_dropped_alone() {
         let driver = open(&disk, config()).unwrap_or_else(|error| panic!("{len}: {}", chain(&*error)));
         assert!(has_topic(&driver, 0) && !has_topic(&driver, 1));
         drop(driver);
-        // Blank sectors at the end are a torn write too.
+        // Zeroed sectors at the end are a torn write too.
         file.truncate(0).unwrap();
         file.write_all_at(&contents[..len], 0).unwrap();
         file.truncate((len + 4096) as u64).unwrap();
@@ -380,7 +380,7 @@ fn a_frame_cut_at_any_byte_is_dropped_alone() {
 }
 
 #[test]
-fn damaged_and_missing_snapshots_are_named() {
+fn corrupt_and_missing_snapshots_are_reported_with_their_file() {
     let disk = disk();
     let mut driver = open(&disk, config_with_snapshots()).unwrap();
     for number in 0..8 {
@@ -393,7 +393,7 @@ fn damaged_and_missing_snapshots_are_named() {
     let snapshot = Path::new(DIR).join(&names[0]);
     for position in [0, 9, 15, 30, 40, 60, 100] {
         disk.corrupt(&snapshot, position, 1).unwrap();
-        let text = open(&disk, config()).map_err(|error| chain(&*error)).err().expect("it is damaged");
+        let text = open(&disk, config()).map_err(|error| chain(&*error)).err().expect("it is corrupt");
         assert!(text.contains(&names[0]), "{text}");
         disk.corrupt(&snapshot, position, 1).unwrap();
     }
@@ -413,7 +413,7 @@ fn another_nodes_directory_is_refused() {
     drop(open(&disk, config()).unwrap());
     let other = RaftConfig::new(NodeId(7), vec![NodeId(7)], 0);
     let text = open(&disk, other).map_err(|error| chain(&*error)).err().expect("it is node 0's");
-    assert!(text.contains("belongs to node 0, and this is node 7"), "{text}");
+    assert!(text.contains("belongs to node 0, but this is node 7"), "{text}");
 }
 
 #[test]
@@ -432,11 +432,11 @@ fn a_batch_beyond_the_limits_is_refused() {
         matches!(answer, Err(ProposeError::UnknownFormat { unknown_command: Some(0), .. })),
         "{answer:?}"
     );
-    create_topic(&mut driver, 1).expect("the node goes on");
+    create_topic(&mut driver, 1).expect("the node keeps running");
 }
 
 #[test]
-fn proposals_are_bounded_and_always_answered() {
+fn queued_proposals_are_bounded_and_always_complete() {
     let disk = disk();
     let driver = open(&disk, config()).unwrap();
     let handle = driver.handle();
@@ -457,7 +457,7 @@ fn a_wake_that_comes_before_the_wait_is_not_lost() {
     let driver = open(&disk, config()).unwrap();
     let handle = driver.handle();
     handle.wake();
-    // Without the wake this would last for ever.
+    // Without the wake, this would block forever.
     handle.wait(None);
     let waiting = handle.clone();
     let thread = std::thread::spawn(move || waiting.wait(None));
@@ -467,14 +467,14 @@ fn a_wake_that_comes_before_the_wait_is_not_lost() {
     handle.wait(None);
 }
 
-/// What arrives behind a message that ends the node is answered too: `every done is called, whatever happens`.
+/// Every `done` callback must be called, including those queued behind a message that stops the node.
 #[test]
-fn who_asks_behind_a_message_that_ends_the_node_is_answered() {
+fn requests_queued_behind_a_fatal_message_complete() {
     let disk = disk();
     let voters = vec![NODE, NodeId(1), NodeId(2)];
     let mut driver = open(&disk, RaftConfig::new(NODE, voters, 0)).unwrap();
     let handle = driver.handle();
-    // A node that starts for the first time notes on its disk that the others have begun, and its disk fails.
+    // On learning that the cluster already exists, a new node persists its rejoin state, and that write fails.
     let mut message = raft::eraftpb::Message { from: 2, to: 1, term: 2, commit: 5, ..Default::default() };
     message.set_msg_type(raft::eraftpb::MessageType::MsgAppend);
     handle.receive(NodeId(1), crate::wire::encode_message(&message));

@@ -1,30 +1,31 @@
-//! When a snapshot takes the place of the log: once the log is long enough to pay, and when a node that has joined waits for one.
+//! Log compaction: takes a snapshot when the log is long enough, or when a joining node needs one.
 
 use chronik_types::MonotonicMs;
 
 use super::{RaftError, RaftNode};
 use crate::store::StoreError;
 
-/// How many attempts a full disk is given to take a snapshot while the log grows by what would pay another one.
+/// On a full disk, the number of snapshot attempts while the log grows by one snapshot threshold.
 const SNAPSHOT_ATTEMPTS: u64 = 16;
 
-/// How long until a full disk is tried again for a node that waits.
+/// The retry interval on a full disk while a joining node waits for a snapshot.
 const AWAITED_AGAIN_MS: u64 = 1_000;
 
-/// What became of the last attempt.
+/// The result of the last snapshot attempt.
 #[derive(Default)]
 pub(super) struct Compaction {
-    /// The last entry and the length in bytes that the log had after it.
+    /// The applied index and the log's size in bytes after the attempt.
     tried_at: (u64, u64),
-    /// When it found no room, if it did.
+    /// When it failed for lack of disk space, if it did.
     owed_since: Option<MonotonicMs>,
 }
 
 impl RaftNode {
-    /// Replaces the log by a snapshot where that is due.
+    /// Replaces the log with a snapshot if one is due.
     pub(super) fn compact(&mut self) -> Result<(), RaftError> {
         if !self.is_pair_proven {
-            // Whoever starts from a snapshot takes it for proven. It takes one more entry.
+            // A node that starts from a snapshot assumes that a two-voter quorum is confirmed. That takes one more
+            // entry.
             return Ok(());
         }
         let store = self.raw.store();
@@ -32,7 +33,7 @@ impl RaftNode {
         let entry_count = applied_index.saturating_sub(store.snapshot_index());
         let log_bytes_max = self.config.snapshot_log_bytes_max.max(store.snapshot_bytes().saturating_mul(4));
         let is_long = self.config.snapshot_entries_max <= entry_count || log_bytes_max <= store.wal_bytes();
-        // On a full disk the log makes room for what comes next, before a snapshot finds none any more.
+        // On a full disk, compact while the log's reserved space can still hold a snapshot.
         let is_due = is_long || store.is_room_scarce();
         let is_pressing = is_long && self.compaction.owed_since.is_none();
         let is_awaited = store.take_snapshot_wanted()
@@ -52,10 +53,10 @@ impl RaftNode {
                 self.metrics.snapshots_written_count = self.metrics.snapshots_written_count.saturating_add(1);
                 Ok(())
             }
-            // The log goes on growing, and the next attempt comes with some more entries.
+            // The log keeps growing, and the next attempt follows after more entries.
             Err(error @ StoreError::NoSpace { .. }) => {
                 if self.compaction.owed_since.replace(self.now).is_none() {
-                    tracing::warn!(%error, "no metadata snapshot was written");
+                    tracing::warn!(%error, "cannot write a metadata snapshot");
                 }
                 Ok(())
             }
@@ -63,8 +64,8 @@ impl RaftNode {
         }
     }
 
-    /// Whether so much has come to the log since the last attempt that another snapshot is worth one on a full disk. Each one
-    /// encodes the whole image, and takes what room is left from others for a moment.
+    /// Whether the log has grown enough since the last attempt to retry on a full disk. Each attempt encodes the whole
+    /// image, and briefly takes the remaining space from other writers.
     fn has_grown(&self, index_now: u64, wal_bytes_now: u64) -> bool {
         let (index, wal_bytes) = self.compaction.tried_at;
         let entries_min = (self.config.snapshot_entries_max / SNAPSHOT_ATTEMPTS).max(1);

@@ -1,42 +1,43 @@
-//! How long this node may take what it knows of the cluster for the truth.
+//! The quorum lease: how long this node may trust its view of the cluster. The public API calls it "contact".
 //!
-//! A node that is cut off, or was asleep, is replaced without being told. So it asks, again and again, whether the
-//! cluster still listens: a barrier that nobody waits for. Its answer says that when it was asked, a majority took
-//! the leader for the leader, and that leader heard this node. No other leader was elected before that moment, and none,
-//! old or new, gives up on this node for at least [`CONTACT_TIMEOUT_MS`] from then on. What counts is when the question
-//! was asked, not when the answer is read: an answer may have lain in a socket while the process slept.
+//! A partitioned or paused node is replaced without being notified. So each node periodically sends a barrier that no
+//! caller waits for. A reply proves that, after the request was sent, a majority still recognized the leader and the
+//! leader had received a message from this node. No other leader had been elected by then, and no leader, old or new,
+//! fences this node for at least [`CONTACT_TIMEOUT_MS`]. The lease runs from the request, not from the reply, because a
+//! reply can wait in a socket while the process is paused.
 //!
-//! | silent | given up on by | at the earliest, counted from the last question that was answered |
+//! | silent node | is fenced by | at the earliest, counted from the last confirmed request |
 //! |---|---|---|
-//! | a follower | the leader, which heard a heartbeat of it at most [`HEARTBEAT_MS`](super::HEARTBEAT_MS) before | what is left then of [`SESSION_TIMEOUT_MS`](super::SESSION_TIMEOUT_MS) |
-//! | a leader | the next one, elected when a majority had not heard of it for an election timeout | that, and [`FORMER_LEADER_MS`](super::FORMER_LEADER_MS) |
+//! | a follower | the leader, which received its heartbeat at most [`HEARTBEAT_MS`](super::HEARTBEAT_MS) earlier | the remainder of [`SESSION_TIMEOUT_MS`](super::SESSION_TIMEOUT_MS) |
+//! | the leader | the next leader, elected after a majority received nothing for an election timeout | the election timeout plus [`FORMER_LEADER_MS`](super::FORMER_LEADER_MS) |
 
 use chronik_types::MonotonicMs;
 
 use super::RaftNode;
 
-/// How long an answer counts by default. Shorter than what it takes to be given up on, so that of two leaders of a partition the
-/// first has fallen silent when the second begins.
+/// The default length of the quorum lease (`quorum.lease.ms`). It expires before the node can be fenced, so a
+/// partition's old leader stops before the new one starts.
 pub const CONTACT_TIMEOUT_MS: u64 = 1_500;
 
-/// How often this node asks. Several questions fit into the timeout: one that is lost costs nothing.
+/// How often this node renews its quorum lease. Several renewals fit into one lease, so losing one is harmless.
 pub const CONTACT_INTERVAL_MS: u64 = 250;
 
 /// A short lease is renewed more often. A long one is not renewed less often: each request counts as a heartbeat, which keeps
 /// this broker unfenced by a controller that has a shorter session timeout.
 const REQUESTS_PER_LEASE_MIN: u64 = 6;
 
-/// What is known of this node's contact with the cluster.
+/// The state of this node's quorum lease.
 #[derive(Default)]
 pub(super) struct Contact {
-    /// When the newest question was asked that has been answered.
+    /// When the latest confirmed renewal was requested.
     confirmed_at: Option<MonotonicMs>,
-    /// When the question was asked that has no answer yet.
+    /// When the pending renewal was requested.
     asking_since: Option<MonotonicMs>,
 }
 
 impl RaftNode {
-    /// Until when this node may take what it knows for the truth; where it decides alone, for ever.
+    /// The end of this node's quorum lease: the time until which it may trust its image. A sole voter's lease never
+    /// expires.
     pub fn contact_until(&self) -> MonotonicMs {
         if self.is_only_voter() {
             return MonotonicMs(u64::MAX);
@@ -44,7 +45,7 @@ impl RaftNode {
         self.contact.confirmed_at.map_or(MonotonicMs(0), |at| at.plus_ms(self.timeouts.lease_ms()))
     }
 
-    /// Whether it is time for another question.
+    /// Returns whether a renewal is due, and if so records it as requested.
     pub(super) fn is_contact_due(&mut self, now: MonotonicMs) -> bool {
         if self.is_only_voter() {
             return false;
@@ -61,7 +62,7 @@ impl RaftNode {
         true
     }
 
-    /// A question that was asked at `asked_at` has been answered.
+    /// Extends the lease after a request sent at `asked_at` was confirmed.
     pub(super) fn note_contact(&mut self, asked_at: MonotonicMs) {
         self.contact.confirmed_at = self.contact.confirmed_at.max(Some(asked_at));
         if self.contact.asking_since.is_some_and(|since| since <= asked_at) {

@@ -1,8 +1,8 @@
-//! The format of the metadata: which one the build of each node knows, and when the leader raises the image's.
+//! Metadata format upgrades: tracks the format that each node supports, and raises the cluster's format.
 //!
-//! A node whose build knows a newer format than the image has tells every leader so. The leader proposes the newest format that
-//! all registered brokers know: of nodes that know formats 3, 3 and 2 the image gets 2, and 3 once the last one is upgraded. What
-//! a broker has said counts for its registration, so that nothing is taken for granted of the process that comes after it.
+//! A node that supports a newer format than the image's reports it to every new leader. The leader proposes the newest
+//! format that all registered brokers support: for nodes that support 3, 3 and 2 that is 2, and 3 once the last one is
+//! upgraded. A report is valid for one broker epoch, so nothing is assumed about the node's next process.
 
 use std::collections::BTreeMap;
 
@@ -13,29 +13,29 @@ use super::RaftNode;
 use crate::frame::Body;
 use crate::store::raft_id;
 
-/// How long until the leader is told again, in case the first time was lost. Builds of format 1 log a line each time.
+/// The interval for repeating the report, in case it was lost. Format 1 builds log a line for each one.
 const TELL_AGAIN_MS: u64 = 60_000;
 
-/// How long until a proposal that came to nothing is made again.
+/// The retry interval for a proposal that had no effect.
 const RAISE_AGAIN_MS: u64 = 5_000;
 
-/// What a node knows of the formats that others know.
+/// The formats that the brokers have reported.
 #[derive(Default)]
 pub(super) struct Formats {
     known: BTreeMap<NodeId, (BrokerEpoch, u32)>,
-    /// In which term and for which registration this node has told the leader its own, and when.
+    /// The term, broker epoch and time of this node's last report.
     told: Option<((Term, BrokerEpoch), MonotonicMs)>,
-    /// When this node has proposed to raise the format, in which term.
+    /// The term and time of this node's last proposal to raise the format.
     proposed: Option<(Term, MonotonicMs)>,
 }
 
 impl Formats {
-    /// A broker of this registration has said what it knows.
+    /// Records the format that a broker supports in this broker epoch.
     pub(super) fn note(&mut self, node: NodeId, epoch: BrokerEpoch, format_version: u32) {
         self.known.insert(node, (epoch, format_version));
     }
 
-    /// The newest format that all registered brokers know, where it is newer than the image's. `own` is the leader's.
+    /// The newest format that all registered brokers support, if it is newer than the image's. `own` is the leader's.
     fn common(&self, image: &MetadataImage, leader: NodeId, own: u32) -> Option<u32> {
         let in_force = image.format_version();
         let known = image.brokers().map(|broker| match self.known.get(&broker.id) {
@@ -48,7 +48,7 @@ impl Formats {
 }
 
 impl RaftNode {
-    /// Tells the leader which format this build knows, or raises the image's where this node leads.
+    /// Reports this build's format to the leader, or raises the cluster's format if this node is the leader.
     pub(super) fn pump_formats(&mut self, now: MonotonicMs) {
         let own = self.config.format_version_max;
         if own <= self.image.format_version() {
@@ -70,7 +70,7 @@ impl RaftNode {
                 && !is_asked
             {
                 self.formats.proposed = Some((term, now));
-                tracing::info!("Raising the metadata format to {common}, which all registered nodes know");
+                tracing::info!("Raising the metadata format to {common}, which all registered nodes support");
                 let batch = CommandBatch::new(vec![SetFormatVersion::new(common).into()]);
                 self.propose(
                     now,
@@ -78,7 +78,9 @@ impl RaftNode {
                     Some(term),
                     Box::new(|outcome| {
                         if let Err(error) = outcome {
-                            tracing::debug!("The metadata format is raised later: {error}");
+                            tracing::debug!(
+                                "Raising the metadata format failed and will be retried: {error}"
+                            );
                         }
                     }),
                 );
@@ -106,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_format_is_the_newest_that_all_registered_brokers_know() {
+    fn the_format_is_the_newest_that_all_registered_brokers_support() {
         let log = InMemoryMetadata::new(NodeId(1));
         for id in 1..=3 {
             let endpoint = Endpoint {
@@ -121,11 +123,11 @@ mod tests {
         let image = log.image();
         let mut formats = Formats::default();
         let common = |formats: &Formats| formats.common(&image, NodeId(1), 3);
-        assert_eq!(common(&formats), None, "two have said nothing, as nodes of format 1 do");
+        assert_eq!(common(&formats), None, "two brokers have not reported, like format 1 nodes");
         formats.note(NodeId(2), image.broker(NodeId(2)).unwrap().epoch, 3);
-        assert_eq!(common(&formats), None, "one has said nothing");
+        assert_eq!(common(&formats), None, "one broker has not reported");
         formats.note(NodeId(3), BrokerEpoch(1), 3);
-        assert_eq!(common(&formats), None, "an earlier registration said it");
+        assert_eq!(common(&formats), None, "the report is from an earlier broker epoch");
         let epoch = image.broker(NodeId(3)).unwrap().epoch;
         formats.note(NodeId(3), epoch, 2);
         assert_eq!(common(&formats), Some(2));

@@ -1,13 +1,12 @@
-//! Which brokers are there: every node tells the leader that its broker lives, and the leader compares what it has
-//! heard with what the image says.
+//! Broker liveness: every node sends broker heartbeats to the leader, which compares them with the image.
 //!
-//! The leader decides nothing. It tells a listener what differs, again and again until it differs no more; the
-//! listener proposes to fence or unfence. So a proposal that is lost is made again, and a new leader needs to know
-//! nothing of the old one's intentions.
+//! The leader takes no action itself. It reports each difference to a listener, repeatedly until it is resolved, and
+//! the listener proposes fencing or unfencing. So a lost proposal is retried, and a new leader needs no state from the
+//! old one.
 //!
-//! A new leader, and one that was itself held up, gives every broker the full session timeout from then on: it must
-//! not take its own absence for theirs. Only the heartbeat of the registered incarnation counts. An earlier
-//! process's late message keeps nobody alive, and a later process that has not registered is another broker.
+//! A new leader gives every broker a full session timeout, and a leader that was paused does not count the pause: it
+//! must not mistake its own absence for theirs. Only heartbeats from the registered incarnation count. A delayed
+//! message from an earlier process keeps no session alive, and a later process counts only once it has registered.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,49 +17,49 @@ use super::RaftNode;
 use crate::frame::Body;
 use crate::store::{node_id, raft_id};
 
-/// How often a broker in service is heard of by default; a sixth of the session timeout, so that five may be lost.
+/// The default heartbeat interval of an unfenced broker: a sixth of the session timeout, so that five may be lost.
 pub const HEARTBEAT_MS: u64 = 300;
 
-/// How often a broker is heard of that is not in service yet and wants to be.
+/// The heartbeat interval of a fenced broker that is waiting to be unfenced.
 pub const FENCED_HEARTBEAT_MS: u64 = 100;
 
-/// How long a broker may be silent by default before it is told to be. With what comes after it, a client that waits a second for each
-/// answer finds the next leader with its third request.
+/// The default broker session timeout. Including the failover that follows, a client with a one-second request timeout
+/// reaches the new leader with its third request.
 pub const SESSION_TIMEOUT_MS: u64 = 1_800;
 
-/// How long until a difference that persists is told again.
+/// The interval for reporting an unresolved liveness change again.
 pub const LIVENESS_CHECK_MS: u64 = 500;
 
-/// How long the leader before has, from when the next one is in force, until it is told to be silent as a broker; but
-/// never less than the longest possible lease from when it was heard of last. It was silent for an election's time already,
-/// and whoever lives makes itself heard by a new leader at once.
+/// The session timeout that a new leader gives the previous leader's broker, from when it takes over. The session never
+/// ends before the longest possible lease from that node's last message. It can be short because the node has already
+/// been silent for an election timeout, and a live broker sends a heartbeat to a new leader immediately.
 pub const FORMER_LEADER_MS: u64 = 1_000;
 
-/// A leader whose thread was away for longer than this has not listened.
+/// A leader whose thread did not run for longer than this counts as having been paused.
 const HELD_UP_MS: u64 = 500;
 
-/// What a node knows of the brokers.
+/// The state for sending and tracking broker heartbeats.
 #[derive(Default)]
 pub(super) struct Liveness {
-    /// The incarnation under which the broker on this node registers, once it has one.
+    /// The incarnation of this node's broker, once it is set.
     own_incarnation: Option<u128>,
     last_heartbeat: Option<MonotonicMs>,
-    /// Whom the last heartbeat went to.
+    /// The receiver of the last heartbeat.
     heartbeat_to: u64,
     /// The current term, and when this node learned of it.
     term_since: (Term, MonotonicMs),
     heard: BTreeMap<NodeId, Heard>,
-    /// The registrations whose processes have ended. A process that comes after is another registration, so that what was
-    /// heard long ago, while others led, says nothing of it. With when that was heard.
+    /// The brokers whose processes have exited, with the broker epoch and the time of detection. The epoch keeps an old
+    /// observation, made under another leader, from applying to a later process.
     gone: BTreeMap<NodeId, (BrokerEpoch, MonotonicMs)>,
-    /// The leader that this node followed last, and when it was heard of.
+    /// The leader that this node last followed, and the time of its last message.
     former_leader: Option<(NodeId, MonotonicMs)>,
-    /// Since when this node has listened as the leader of this term.
+    /// The term in which this node tracks heartbeats as the leader, and since when.
     listening: Option<(Term, MonotonicMs)>,
     last_run: Option<MonotonicMs>,
-    /// When each difference was told last.
+    /// When each liveness change was last reported.
     told: BTreeMap<LivenessChange, MonotonicMs>,
-    /// Something was heard, or has changed, since the last comparison.
+    /// Whether a heartbeat or an image change has arrived since the last comparison.
     stale: bool,
     next_check: Option<MonotonicMs>,
 }
@@ -71,21 +70,21 @@ struct Heard {
     at: MonotonicMs,
     incarnation: u128,
     broker_epoch: i64,
-    /// Whether the broker was fenced at the time: what it said before says nothing of whether it is back.
+    /// Whether the broker was fenced at the time. A heartbeat from before the fencing does not show that it has
+    /// returned.
     fenced: bool,
-    /// What was committed when it was heard of first, as it is now, until it has applied that.
+    /// The commit index at its first heartbeat in this state, until it has applied that index.
     catching_up_to: Option<u64>,
 }
 
 impl RaftNode {
-    /// From now on the broker of this incarnation lives on this node, and the leader is told so once it has
-    /// registered.
+    /// Sets the incarnation of this node's broker. Heartbeats start once that incarnation has registered.
     pub fn set_broker_incarnation(&mut self, incarnation: u128) {
         self.liveness.own_incarnation = Some(incarnation);
         self.liveness.last_heartbeat = None;
     }
 
-    /// The process on a node has ended: its connection was closed and a probe refused.
+    /// Reports that a node's process has exited: its connection closed and a reconnect was refused.
     pub fn peer_gone(&mut self, node: NodeId) {
         if let Some(broker) = self.image.broker(node) {
             self.liveness.gone.insert(node, (broker.epoch, self.now));
@@ -93,13 +92,13 @@ impl RaftNode {
         }
     }
 
-    /// The registration of this node's broker, if it is that of the process that runs.
+    /// The registration of this node's broker, if it belongs to the running process.
     pub(super) fn own_registration(&self) -> Option<&BrokerImage> {
         let broker = self.image.broker(self.config.node_id)?;
         (Some(broker.incarnation) == self.liveness.own_incarnation).then_some(broker)
     }
 
-    /// Tells the leader that this node's broker lives, when it is time to.
+    /// Sends a broker heartbeat to the leader if one is due.
     pub(super) fn pump_heartbeat(&mut self, now: MonotonicMs) -> bool {
         if self.liveness.term_since.0 != self.term() {
             self.liveness.term_since = (self.term(), now);
@@ -108,7 +107,7 @@ impl RaftNode {
         let Some(broker) = self.own_registration() else { return false };
         let (broker_epoch, incarnation) = (broker.epoch.get(), broker.incarnation);
         let (to, due) = (self.liveness.heartbeat_to, self.heartbeat_due());
-        // A new leader has heard of nobody yet.
+        // A new leader has not received any heartbeat yet.
         let is_due = to != leader || due.is_none_or(|due| due <= now);
         if leader == 0 || leader == raft_id(self.config.node_id) || !is_due {
             return false;
@@ -120,8 +119,7 @@ impl RaftNode {
         is_sent
     }
 
-    /// A broker that asks whether it still has contact is no more silent than one that sends a heartbeat: it goes by the answer
-    /// (ADR 13).
+    /// Counts a lease request as a heartbeat, because the broker extends its lease when it gets the reply (ADR 13).
     pub(super) fn note_question(&mut self, node: NodeId) {
         let now = self.now;
         if let Some(heard) = self.liveness.heard.get_mut(&node) {
@@ -143,7 +141,7 @@ impl RaftNode {
         Some(last.plus_ms(self.timeouts.heartbeat_ms().min(interval_ms_max)))
     }
 
-    /// A broker lives.
+    /// Handles a broker heartbeat.
     pub(super) fn take_heartbeat(&mut self, from: u64, heartbeat: (i64, u128, u64)) {
         let (broker_epoch, incarnation, applied_index) = heartbeat;
         let Some(node) = node_id(from).filter(|_| self.is_leader()) else { return };
@@ -174,30 +172,30 @@ impl RaftNode {
         self.liveness.stale = true;
     }
 
-    /// A node has sent something; where it leads, that is noted for when it leads no more.
+    /// Records the time of a message from the leader, for use after a leader change.
     pub(super) fn note_leader_heard(&mut self, from: NodeId) {
         if self.leader() == Some(from) {
             self.liveness.former_leader = Some((from, self.now));
         }
     }
 
-    /// When the leader before this one is silent for too long, if that is this broker.
+    /// When `node`'s session expires, if it is the previous leader.
     fn former_leader_silent_at(&self, node: NodeId, since: MonotonicMs) -> Option<MonotonicMs> {
         let (_, heard_at) = self.liveness.former_leader.filter(|(former, _)| *former == node)?;
         let lease_ms_max = self.timeouts.session_ms().saturating_sub(self.timeouts.heartbeat_ms());
         Some(since.plus_ms(FORMER_LEADER_MS.min(lease_ms_max)).max(heard_at.plus_ms(lease_ms_max)))
     }
 
-    /// The image has changed: brokers may have come or gone.
+    /// Schedules a comparison, because an image change may have added or removed brokers.
     pub(super) fn note_brokers_changed(&mut self) {
         self.liveness.stale = true;
     }
 
-    /// What differs between what this leader has heard and what the image says, as far as it is time to tell.
+    /// Returns the differences between the brokers' observed liveness and the image that are due to be reported.
     pub fn liveness_changes(&mut self, now: MonotonicMs) -> Vec<LivenessChange> {
         let away_ms = self.liveness.last_run.replace(now).map_or(0, |last| now.since_ms(last));
         let term = self.term();
-        // Before its term's first entry is applied, a leader does not know what is committed.
+        // A leader does not know the commit index until it has applied the first entry of its term.
         if !self.is_leader() || self.stalled.is_some() || self.image.applied_term() != term {
             self.liveness.listening = None;
             self.liveness.next_check = None;
@@ -215,7 +213,7 @@ impl RaftNode {
                 self.liveness.listening = Some((term, now));
                 self.liveness.heard.clear();
                 self.liveness.told.clear();
-                // Whoever ended before was the earlier leader's to find out, and may have been taken for gone by mistake.
+                // Older exits were the previous leader's responsibility, and may have been false alarms.
                 let session_ms = self.timeouts.session_ms();
                 self.liveness.gone.retain(|_, (_, at)| now.since_ms(*at) < session_ms);
                 self.liveness.stale = true;
@@ -246,8 +244,8 @@ impl RaftNode {
         due
     }
 
-    /// What was not listened to counts for nobody's silence; what was before does. Since when this leader has listened, so
-    /// reckoned.
+    /// Excludes a pause from every broker's silence; silence before the pause still counts. Returns the adjusted start
+    /// of tracking.
     fn pass_over(&mut self, now: MonotonicMs, away_ms: u64, since: MonotonicMs) -> MonotonicMs {
         for heard in self.liveness.heard.values_mut() {
             heard.at = heard.at.plus_ms(away_ms).min(now);
@@ -258,7 +256,7 @@ impl RaftNode {
         since
     }
 
-    /// All that differs, and when the next broker will have been silent for too long.
+    /// Returns all differences, and when the next session will expire.
     fn differences(
         &mut self,
         now: MonotonicMs,
@@ -279,7 +277,7 @@ impl RaftNode {
                 heard.incarnation == broker.incarnation && heard.broker_epoch == broker.epoch.get()
             });
             if broker.fenced {
-                // One that has fallen silent since, or whose process has ended, is not back.
+                // A broker that has since gone silent or exited has not returned.
                 let is_back = heard.is_some_and(|heard| {
                     heard.fenced
                         && heard.catching_up_to.is_none()
@@ -313,7 +311,7 @@ impl RaftNode {
         (differences, next_silence)
     }
 
-    /// When this node is to be woken for a heartbeat or a comparison.
+    /// When the next heartbeat or comparison is due.
     pub(super) fn next_liveness(&self) -> Option<MonotonicMs> {
         let heartbeat = self.heartbeat_due().filter(|_| !self.is_leader() && self.leader().is_some());
         let check = self.liveness.next_check.filter(|_| self.is_leader());

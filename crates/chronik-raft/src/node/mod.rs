@@ -1,8 +1,8 @@
-//! One node of the metadata quorum: the `raft` crate, its store, and the state machine, as one synchronous value.
+//! One node of the metadata quorum: the `raft` crate, its store and the state machine, as one synchronous value.
 //!
-//! Time comes in as ticks, messages as bytes; messages go out through a [`Transport`], and changes of the image
-//! through [`Observer`]. The order within [`RaftNode::advance`] is what safety rests on (RAFT-4): a leader's
-//! messages may go before its own write, everyone else's promise something and wait for the sync.
+//! The inputs are ticks and encoded messages. Messages leave through a [`Transport`], and image changes through an
+//! [`Observer`]. Safety depends on the order of the steps in [`RaftNode::advance`] (RAFT-4): a leader may send before
+//! its own write, but the messages of other nodes are promises, and must wait for the sync.
 
 mod compaction;
 mod contact;
@@ -54,59 +54,59 @@ pub use recovery::QuorumRecovery;
 use recovery::Recovery;
 use rejoin::{PRIORITY_OF_ONE_OF_TWO, heed_operator};
 
-/// The largest batch, encoded: a topic of 100,000 partitions fits.
+/// The maximum encoded size of a batch. A topic with 100,000 partitions fits.
 pub const PROPOSAL_BYTES_MAX: usize = 32 << 20;
 
-/// Proposals that are written and not yet committed, in bytes; more are refused with [`ProposeError::Busy`].
+/// The maximum size of the uncommitted entries. Further proposals fail with [`ProposeError::Busy`].
 const UNCOMMITTED_BYTES_MAX: u64 = 64 << 20;
 
-/// Entries in one message to a follower, in bytes.
+/// The maximum size of the entries in one message to a follower.
 const APPEND_BYTES_MAX: u64 = 1 << 20;
 
-/// Appends under way to one follower.
+/// The maximum number of in-flight appends per follower.
 const APPENDS_IN_FLIGHT_MAX: usize = 64;
 
 /// Ticks between the leader's heartbeats.
 const HEARTBEAT_TICKS: usize = 2;
 
-/// How much later each further voter, by rank, starts an election. Distinct timeouts make elections deterministic
-/// and collisions rare; two ticks are longer than a vote takes.
+/// The additional election timeout for each voter rank. Distinct timeouts make elections deterministic and split votes
+/// rare; a vote takes less than two ticks.
 const ELECTION_STAGGER_TICKS: usize = 2;
 
-/// The ranks that raft is told of; voters beyond them start their elections together.
+/// The highest rank that raft's timeout range covers. Voters beyond it share one timeout.
 const ELECTION_RANK_MAX: usize = 1_000;
 
-/// What a node needs to know to start.
+/// A node's startup configuration.
 #[derive(Clone, Debug)]
 pub struct RaftConfig {
     /// This node.
     pub node_id: NodeId,
-    /// The nodes that vote when the cluster starts for the first time. Later the log says who votes.
+    /// The voters that bootstrap the cluster. After that, the log defines the voters.
     pub voters: Vec<NodeId>,
-    /// Drawn at random when this process started, and never used again: it tells this process's requests from those
-    /// of the one before.
+    /// A random number that is unique to this process. It distinguishes this process's requests from those of earlier
+    /// ones.
     pub incarnation: u64,
-    /// Drawn at random too: the id of this node's directory, if that has none yet and the node is not alone.
+    /// A random id for this node's directory, used if it has none yet and the node is not standalone.
     pub new_disk_id: DiskId,
-    /// Whether this node votes although it has lost what it had confirmed: an operator's word that nobody has the rest of it.
+    /// Lets this node vote although it has lost acknowledged entries (`vote.after.loss`). The operator asserts that the
+    /// missing entries cannot be recovered.
     pub votes_after_loss: bool,
-    /// Whether this node is to decide alone: an operator's word that a majority is gone for good.
+    /// Makes this node the sole voter (`quorum.recover`). The operator asserts that a majority is permanently lost.
     pub recovery: Option<QuorumRecovery>,
-    /// How long a proposal or a barrier may wait.
+    /// The timeout for proposals and barriers.
     pub proposal_timeout_ms: u64,
-    /// A snapshot replaces the log when the log has more entries than this,
+    /// A snapshot is taken when the log reaches this many entries.
     pub snapshot_entries_max: u64,
-    /// or more bytes than this and than four snapshots.
+    /// A snapshot is also taken when the log reaches both this size and four times the last snapshot's size.
     pub snapshot_log_bytes_max: u64,
-    /// How many entries before a snapshot stay, for followers that are a little behind: they need not be sent the
-    /// whole image.
+    /// How many entries are kept before a snapshot, so that a slightly lagging follower does not need the whole image.
     pub retained_entries_max: usize,
-    /// The newest format of the metadata that this node says it knows; in tests it may be another than its build's.
+    /// The newest metadata format that this node reports as supported. Tests may override the build's value.
     pub format_version_max: u32,
 }
 
 impl RaftConfig {
-    /// The usual limits. `incarnation` is a number that no process of this node has had before.
+    /// Creates a configuration with the default limits. `incarnation` must be unique among this node's processes.
     pub fn new(node_id: NodeId, voters: Vec<NodeId>, incarnation: u64) -> Self {
         Self {
             node_id,
@@ -124,13 +124,13 @@ impl RaftConfig {
     }
 }
 
-/// Sees each new image before anyone is told of it.
+/// Receives each new image before any proposal in it completes.
 pub trait Observer: Send {
-    /// `image` is the newest; `delta` is how it differs from the one before.
+    /// `image` is the new image, and `delta` its difference from the previous one.
     fn image_changed(&mut self, image: &Arc<MetadataImage>, delta: &Delta);
 }
 
-/// Why a node has stopped taking part. None of these mends itself.
+/// Why a node has stopped participating. All of these errors are fatal.
 #[derive(Debug, Error)]
 pub enum RaftError {
     /// The directory cannot be used, or a write to it failed.
@@ -142,51 +142,52 @@ pub enum RaftError {
     /// A snapshot from the leader cannot be used.
     #[error("the leader's metadata snapshot cannot be used")]
     Snapshot(#[from] SnapshotError),
-    /// A change of membership cannot be applied.
+    /// A configuration change cannot be applied.
     #[error("a change of the metadata quorum cannot be applied")]
     Membership(#[from] MembershipError),
-    /// The metadata is that of another cluster.
+    /// The leader's metadata belongs to a different cluster.
     #[error(
-        "the data directory of node {node} belongs to cluster '{own}', and the leader's metadata is of cluster '{found}'; check the list of peers, or give the node another data directory"
+        "the data directory of node {node} belongs to cluster '{own}', but the leader is in cluster \
+         '{found}'; check the peer list, or use a different data directory"
     )]
     OtherCluster {
         /// This node.
         node: NodeId,
-        /// The cluster that its directory names.
+        /// The cluster id in its directory.
         own: String,
-        /// The cluster that the metadata names.
+        /// The cluster id in the leader's metadata.
         found: String,
     },
-    /// An operator wants this node to decide alone, and that is not possible.
-    #[error("quorum.recover has no effect: {reason}; correct or remove it")]
+    /// The requested quorum recovery is not possible.
+    #[error("cannot apply quorum.recover: {reason}; correct or remove the setting")]
     NotRecovered {
-        /// Why.
+        /// The cause.
         reason: String,
     },
-    /// Another node was told to decide alone, and this one's metadata counts no more.
+    /// Another node has performed a quorum recovery, so this node's metadata is obsolete.
     #[error(
-        "a majority of the cluster was lost, and another node has gone on without what this one knew; start this node again, and it \
-         is sent the cluster's metadata"
+        "another node recovered the quorum after a majority was lost, so this node's metadata is obsolete; \
+         start this node again to receive the cluster's metadata"
     )]
     Superseded,
-    /// Raft refused.
+    /// The `raft` crate returned an error.
     #[error("raft failed")]
     Raft(#[from] raft::Error),
 }
 
-/// Why a message of a peer was not taken. The node goes on.
+/// Why a peer's message was not processed. Only [`StepError::Fatal`] stops the node.
 #[derive(Debug, Error)]
 pub enum StepError {
     /// It cannot be decoded.
-    #[error("a message of node {from} cannot be decoded")]
+    #[error("cannot decode a message from node {from}")]
     Wire {
         /// The peer.
         from: NodeId,
-        /// What is wrong with it.
+        /// The cause.
         #[source]
         source: WireError,
     },
-    /// It says that it is from, or to, another node.
+    /// It names the wrong sender or receiver.
     #[error("node {from} sent a message from raft id {claimed_from} to raft id {claimed_to}")]
     Misdirected {
         /// The peer.
@@ -201,7 +202,7 @@ pub enum StepError {
     Fatal(#[from] RaftError),
 }
 
-/// Who leads, and in which term; a leader of 0 is none.
+/// The current leader and term. A leader of 0 means none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Leadership {
     leader: u64,
@@ -213,7 +214,7 @@ fn election_ticks(timeouts: &RaftTimeouts) -> usize {
     usize::try_from(timeouts.election_ms().div_ceil(TICK_MS)).unwrap_or(usize::MAX)
 }
 
-/// Raft itself, on top of a store.
+/// Creates the `raft` crate's node on top of a store.
 fn raw_node(
     config: &RaftConfig,
     timeouts: &RaftTimeouts,
@@ -246,9 +247,10 @@ pub struct RaftNode {
     raw: RawNode<LogStore>,
     image: Arc<MetadataImage>,
     conf_state: ConfState,
-    /// Whether this node is sure to know all that was committed before two voters decided alone, where it is one of two.
+    /// With two voters, whether this node is certain to have every entry committed before the quorum shrank or grew to
+    /// those two. True for any other number of voters.
     is_pair_proven: bool,
-    /// The time of the turn that is being taken.
+    /// The time of the current step.
     now: MonotonicMs,
     proposals: Proposals,
     reads: Reads,
@@ -259,15 +261,15 @@ pub struct RaftNode {
     metrics: RaftMetrics,
     transport: Box<dyn Transport>,
     observer: Box<dyn Observer>,
-    /// A step that could not be written for want of room, and will be tried again.
+    /// A `Ready` that could not be written because the disk is full, and will be retried.
     stalled: Option<Ready>,
-    /// Whether somebody was told of that: it is tried again with every tick.
+    /// Whether the full disk has been logged. The write is retried on every tick.
     is_full_said: bool,
     compaction: Compaction,
     recovery: Option<Recovery>,
-    /// What became of snapshots meanwhile, the last word for each peer.
+    /// The latest snapshot transfer result for each peer, deferred while the node is stalled.
     snapshot_news: BTreeMap<u64, bool>,
-    /// When this node told a leader last that it has lost its metadata.
+    /// When this node last sent a rejoin request.
     lost_told_at: Option<MonotonicMs>,
     was_leader: bool,
     seen_term: u64,
@@ -276,8 +278,8 @@ pub struct RaftNode {
 }
 
 impl RaftNode {
-    /// Opens a node's directory. A node that is the only voter leads from here on; its image is complete after
-    /// the first [`RaftNode::advance`].
+    /// Opens a node's directory. A sole voter becomes the leader immediately, and its image is complete after the first
+    /// [`RaftNode::advance`].
     pub fn open(
         config: RaftConfig,
         disk: Arc<dyn Disk>,
@@ -288,7 +290,7 @@ impl RaftNode {
         Self::open_with_timeouts(config, RaftTimeouts::default(), disk, dir, transport, observer)
     }
 
-    /// As [`RaftNode::open`], with other timeouts than the defaults.
+    /// Like [`RaftNode::open`], with custom timeouts.
     pub fn open_with_timeouts(
         config: RaftConfig,
         timeouts: RaftTimeouts,
@@ -356,19 +358,19 @@ impl RaftNode {
         self.raw.raft.state == StateRole::Leader
     }
 
-    /// Whether this node decides alone, so that neither ticks nor messages matter.
+    /// Whether this node is the whole quorum, without learners, so that it needs neither ticks nor messages.
     pub fn is_only_voter(&self) -> bool {
         self.conf_state.voters == [raft_id(self.config.node_id)]
             && self.conf_state.voters_outgoing.is_empty()
             && self.conf_state.learners.is_empty()
     }
 
-    /// Whether the disk is full and the node waits for room.
+    /// Whether the node is waiting for disk space.
     pub fn is_stalled(&self) -> bool {
         self.stalled.is_some()
     }
 
-    /// What this node has counted.
+    /// This node's metrics.
     pub fn metrics(&self) -> RaftMetrics {
         RaftMetrics {
             proposals_in_flight_count: self.proposals.len(),
@@ -381,7 +383,7 @@ impl RaftNode {
         Term(self.raw.raft.term)
     }
 
-    /// The leader, where one is known.
+    /// The leader, if known.
     fn leader(&self) -> Option<NodeId> {
         node_id(self.raw.raft.leader_id)
     }
@@ -390,7 +392,7 @@ impl RaftNode {
         Leadership { leader: self.raw.raft.leader_id, term: self.raw.raft.term }
     }
 
-    /// How the quorum stands.
+    /// This node's view of the quorum.
     pub fn quorum(&self) -> QuorumState {
         let nodes = |ids: &[u64]| ids.iter().filter_map(|id| node_id(*id)).collect();
         QuorumState {
@@ -406,17 +408,17 @@ impl RaftNode {
         }
     }
 
-    /// Lets one tick pass.
+    /// Advances the logical clock by one tick.
     pub fn tick(&mut self) {
-        // A follower needs the time for nothing but elections.
+        // A follower needs ticks only for elections.
         if self.stalled.is_none() && !self.is_rejoining() {
             self.stagger_election();
             self.raw.tick();
         }
     }
 
-    /// Sets when this node starts an election, by its rank among those that vote now. Raft draws another time whenever it begins to
-    /// count anew.
+    /// Sets the election timeout from this node's rank among the current voters. It must be set repeatedly, because
+    /// raft picks a random timeout whenever it resets its timer.
     fn stagger_election(&mut self) {
         let own = raft_id(self.config.node_id);
         let rank = self.conf_state.voters.iter().filter(|voter| **voter < own).count();
@@ -426,10 +428,11 @@ impl RaftNode {
             .set_randomized_election_timeout(election_ticks(&self.timeouts).saturating_add(delay_ticks));
     }
 
-    /// The leader's connection is closed, and its port refuses another: the first of the other voters starts an
-    /// election at once, each further one a little later, so that they do not split the vote. Meanwhile this node
-    /// no longer holds a vote back for the sake of that leader. Pre-vote makes it harmless when the leader lives: it
-    /// is then heard of again, and the others have heard nothing else.
+    /// Starts an early election because the leader's connection closed and a reconnect was refused.
+    ///
+    /// The first remaining voter campaigns immediately and each further one slightly later, to avoid a split vote. A
+    /// waiting voter forgets the leader, so that it no longer rejects vote requests on its behalf. Pre-vote makes a
+    /// false alarm harmless: the other nodes still follow the leader, and this node soon receives its next message.
     pub fn campaign(&mut self) {
         let (own, leader) = (raft_id(self.config.node_id), self.raw.raft.leader_id);
         if self.stalled.is_some() || self.is_rejoining() || leader == own || leader == 0 {
@@ -455,26 +458,26 @@ impl RaftNode {
             .max(raft.election_elapsed);
     }
 
-    /// Hands the leadership over, as before a planned stop.
+    /// Transfers leadership, for example before a graceful shutdown.
     pub fn transfer_leadership(&mut self, to: NodeId) {
         if self.stalled.is_none() && self.is_leader() {
             self.raw.transfer_leader(raft_id(to));
         }
     }
 
-    /// A peer cannot be reached: what was sent to it last is lost.
+    /// Reports that a peer is unreachable, so the last messages to it are lost.
     pub fn peer_unreachable(&mut self, peer: NodeId) {
         if self.stalled.is_none() {
             self.raw.report_unreachable(raft_id(peer));
         }
-        // A snapshot on its way is lost as well; without this word that follower would be sent nothing more.
+        // An in-flight snapshot is lost too. Without this report, raft would send nothing more to that follower.
         self.snapshot_finished(peer, false);
     }
 
-    /// A snapshot has arrived at a peer, or has been given up.
+    /// Reports that a snapshot transfer to a peer has completed or failed.
     pub fn snapshot_finished(&mut self, peer: NodeId, arrived: bool) {
         if self.stalled.is_some() {
-            // Raft cannot be told in the middle of a step, and would wait for the word for ever.
+            // Raft must not be called during a `Ready`, but would wait forever without the report, so defer it.
             self.snapshot_news.insert(raft_id(peer), arrived);
             return;
         }
@@ -482,7 +485,7 @@ impl RaftNode {
         self.raw.report_snapshot(raft_id(peer), status);
     }
 
-    /// Takes a message of a peer.
+    /// Handles a message from a peer.
     pub fn step(&mut self, now: MonotonicMs, from: NodeId, bytes: Bytes) -> Result<(), StepError> {
         self.now = now;
         let frame = Frame::decode(bytes).map_err(|source| StepError::Wire { from, source })?;
@@ -525,7 +528,7 @@ impl RaftNode {
 
     fn step_raft(&mut self, mut message: Message) -> Result<(), StepError> {
         if self.stalled.is_some() {
-            // As if it had been lost on the way.
+            // Drop the message, as if the network had lost it.
             return Ok(());
         }
         if !self.is_of_same_metadata(&mut message)? || self.passes_over(&message)? {
@@ -534,12 +537,12 @@ impl RaftNode {
         self.note_leader_applied(&message);
         self.note_candidate(&message);
         if message.get_msg_type() == MessageType::MsgHeartbeat && self.has_nothing() {
-            // What it has lost may have been another leader's.
+            // Do not confirm a `ReadIndex` request: the lost log may have come from a newer leader.
             message.context = Bytes::new();
         }
         match self.raw.step(message) {
             Ok(()) => Ok(()),
-            // A message that came too late, or of a node that has left.
+            // The message is stale, or from a removed node.
             Err(raft::Error::StepPeerNotFound | raft::Error::ProposalDropped | raft::Error::StepLocalMsg) => {
                 Ok(())
             }
@@ -547,10 +550,11 @@ impl RaftNode {
         }
     }
 
-    /// Learns from a message of the leader what it has applied since it leads. A heartbeat of the clock is made before
-    /// anything else in a turn, so that all that it calls committed was applied in an earlier one. One that asks for
-    /// something (it has a context) is made in the middle, and what brings entries is sent before they are applied. A
-    /// leader that hands over goes on until it has applied what it has committed.
+    /// Derives a lower bound on the leader's applied index in its term from one of its messages.
+    ///
+    /// A periodic heartbeat is created at the start of a step, so its commit index was applied in an earlier step. A
+    /// leader that transfers leadership keeps running until it has applied its commit index. Other messages prove
+    /// nothing: a `ReadIndex` heartbeat (one with a context) is created mid-step, and appends are sent before applying.
     fn note_leader_applied(&mut self, message: &Message) {
         if message.term < self.raw.raft.term || self.image.applied_term().get() != message.term {
             return;
@@ -562,33 +566,33 @@ impl RaftNode {
         }
     }
 
-    /// Fails the proposals and barriers whose time is over.
+    /// Fails the proposals and barriers that have timed out.
     pub fn expire(&mut self, now: MonotonicMs) {
         self.expire_proposals(now);
         self.expire_reads(now);
     }
 
-    /// When there is something to do though nothing has arrived.
+    /// When the node next has work to do even if no event arrives.
     pub fn next_deadline(&self) -> Option<MonotonicMs> {
         if self.stalled.is_some() {
-            // What is overdue stays so until there is room, and that is looked for with every tick.
+            // Overdue work must wait for disk space, which is checked on every tick.
             return None;
         }
         let deadlines = [self.proposals.next_deadline(), self.reads.next_deadline(), self.next_liveness()];
         deadlines.into_iter().flatten().min()
     }
 
-    /// Fails all that waits, as the node stops.
+    /// Fails all pending proposals and barriers, because the node is stopping.
     pub fn fail_pending(&mut self, reason: &str) {
         self.fail_proposals(reason);
         self.fail_reads(reason);
     }
 
-    /// Does all that there is to do. After an error the node must not be used any more.
+    /// Processes all pending work. The node must not be used after an error.
     pub fn advance(&mut self, now: MonotonicMs) -> Result<(), RaftError> {
         self.now = now;
-        // A turn may make this node, or another, the leader that something waits for; twice is enough, as what the
-        // second turn leads to needs messages or time.
+        // A pass may elect the leader that a proposal or barrier is waiting for. Two passes suffice, because any work
+        // that follows from the second needs messages or time.
         for _ in 0..2 {
             let proposed = self.pump_proposals(now);
             let asked = self.pump_reads(now);
@@ -598,7 +602,7 @@ impl RaftNode {
                 break;
             }
         }
-        // One that cannot follow the metadata log leads nothing (ADR 13), and is to be replaced.
+        // A node that cannot follow the metadata log leads no partitions (ADR 13), so it should be fenced.
         if self.stalled.is_none() {
             self.pump_heartbeat(now);
             self.pump_formats(now);
@@ -608,7 +612,7 @@ impl RaftNode {
         Ok(())
     }
 
-    /// Writes, sends and applies all that there is to.
+    /// Persists, sends and applies everything that raft has ready.
     fn write_and_apply(&mut self) -> Result<(), RaftError> {
         if let Some(ready) = self.stalled.take()
             && !self.persist(ready)?
@@ -624,7 +628,7 @@ impl RaftNode {
             let mut ready = self.raw.ready();
             self.note_role();
             self.confirmed(ready.take_read_states());
-            // A leader's messages promise nothing of its own disk: its followers write at the same time as it.
+            // A leader's messages promise nothing about its own disk, so its followers can write in parallel with it.
             self.send(ready.take_messages());
             self.apply(ready.take_committed_entries())?;
             if !self.persist(ready)? {
@@ -641,8 +645,8 @@ impl RaftNode {
         self.compact()
     }
 
-    /// Ends a joint configuration that raft itself would leave as it is: it does so when its leader applies the
-    /// entry that began it, and a leader that comes after that never does.
+    /// Leaves a joint configuration that raft would stay in. Raft leaves it automatically only on the leader that
+    /// applies the entry which entered it, and never on a later leader.
     fn leave_joint(&mut self) {
         let joint = !self.conf_state.voters_outgoing.is_empty() && self.conf_state.auto_leave;
         let change_pending = self.image.applied_index().get() < self.raw.raft.pending_conf_index;
@@ -651,12 +655,12 @@ impl RaftNode {
             && !change_pending
             && let Err(error) = self.raw.propose_conf_change(Vec::new(), ConfChangeV2::default())
         {
-            tracing::debug!(%error, "the joint configuration stays until the next turn");
+            tracing::debug!(%error, "cannot leave the joint configuration yet; will retry");
         }
     }
 
-    /// Writes what a step asks for, then sends and applies what may follow it. `false` says that the disk is full
-    /// and the step is kept for another attempt.
+    /// Persists a `Ready`, then sends and applies whatever depended on that. Returns `false` if the disk is full; the
+    /// `Ready` is then kept for a retry.
     fn persist(&mut self, mut ready: Ready) -> Result<bool, RaftError> {
         let written = if ready.snapshot().is_empty() {
             if ready.must_sync() {
@@ -666,14 +670,14 @@ impl RaftNode {
                 Ok(())
             }
         } else {
-            // Decoded before it is written: a node must not replace what it has by what it cannot use.
+            // Decode before writing: the node must not replace its state with a snapshot that it cannot use.
             let image = MetadataImage::decode_snapshot(&ready.snapshot().data)?;
             self.check_cluster(&image)?;
             let (snapshot, hard_state) = (ready.snapshot().clone(), ready.hs().cloned());
             let installed = self.raw.mut_store().install(&snapshot, hard_state.as_ref(), ready.entries());
             if installed.is_ok() {
                 self.follow_quorum(snapshot.get_metadata().get_conf_state().clone());
-                // Nobody takes a snapshot before.
+                // No node takes a snapshot before the two-voter quorum is confirmed.
                 self.is_pair_proven = true;
                 tracing::info!(index = %image.applied_index(), "metadata snapshot installed");
                 self.metrics.snapshots_installed_count =
@@ -685,13 +689,13 @@ impl RaftNode {
         };
         match written {
             Ok(()) if self.is_full_said => {
-                tracing::info!("the metadata log has room again");
+                tracing::info!("the metadata log has disk space again");
                 self.is_full_said = false;
             }
             Ok(()) => {}
             Err(StoreError::NoSpace { path, source }) => {
                 if !self.is_full_said {
-                    tracing::error!(path = %path.display(), error = %source, "the metadata log waits for room on its disk");
+                    tracing::error!(path = %path.display(), error = %source, "the metadata log is waiting for disk space");
                     self.is_full_said = true;
                 }
                 self.stalled = Some(ready);
@@ -715,7 +719,7 @@ impl RaftNode {
     }
 
     fn send(&mut self, messages: Vec<Message>) {
-        // A candidate asks all others at once.
+        // A candidate sends all its pre-vote requests at once.
         if messages.iter().any(|message| message.get_msg_type() == MessageType::MsgRequestPreVote) {
             self.metrics.elections_started_count = self.metrics.elections_started_count.saturating_add(1);
         }
@@ -729,7 +733,7 @@ impl RaftNode {
                 message.priority = PRIORITY_OF_ONE_OF_TWO;
             }
             if message.get_msg_type() == MessageType::MsgTimeoutNow {
-                // Raft has no use for it. All of that is applied in this turn.
+                // Raft ignores this field here. Everything up to this index is applied in the current step.
                 message.commit = self.raw.raft.raft_log.committed;
             }
             self.stamp(&mut message);
@@ -745,7 +749,7 @@ impl RaftNode {
         }
     }
 
-    /// Sends a frame of our own; `false` says that it was dropped.
+    /// Sends a non-Raft frame. Returns `false` if it was dropped.
     fn send_frame(&mut self, to: u64, body: Body) -> bool {
         let from = raft_id(self.config.node_id);
         let Some(node) = node_id(to) else { return false };
@@ -769,7 +773,7 @@ impl RaftNode {
                     self.answer(batch.request_id, first_index, outcome);
                 }
                 EntryType::EntryConfChange | EntryType::EntryConfChangeV2 => {
-                    // An empty one is no empty entry: it ends a joint configuration.
+                    // Empty data is meaningful here: it leaves a joint configuration.
                     let change = membership::decode(entry.get_entry_type(), &entry.data)?;
                     let next = self.raw.apply_conf_change(&change)?;
                     self.follow_quorum(next);
@@ -780,7 +784,7 @@ impl RaftNode {
         Ok(())
     }
 
-    /// Refuses metadata of a cluster that this node's directory does not belong to.
+    /// Rejects metadata from a different cluster than the one in this node's directory.
     fn check_cluster(&self, image: &MetadataImage) -> Result<(), RaftError> {
         match (self.raw.store().cluster_id(), image.cluster_id()) {
             (Some(own), Some(found)) if **own != *found => Err(RaftError::OtherCluster {
@@ -792,17 +796,17 @@ impl RaftNode {
         }
     }
 
-    /// The cluster that this node belongs to. Known from the disk before anything is applied.
+    /// The id of this node's cluster. It is read from disk before any entry is applied.
     pub fn cluster_id(&self) -> Option<&Arc<str>> {
         self.raw.store().cluster_id()
     }
 
-    /// The id of this node's directory; [`DiskId::UNKNOWN`] on a node that is alone.
+    /// The id of this node's directory; [`DiskId::UNKNOWN`] on a standalone node.
     pub fn disk_id(&self) -> DiskId {
         self.raw.store().disk_id()
     }
 
-    /// Has the directory remember the cluster once the image names it.
+    /// Persists the cluster id once the image has one.
     fn remember_cluster(&mut self) -> Result<(), RaftError> {
         self.check_cluster(&self.image)?;
         if self.raw.store().cluster_id().is_none()
@@ -815,7 +819,7 @@ impl RaftNode {
         Ok(())
     }
 
-    /// Makes an image the newest. Without a delta, it is worked out.
+    /// Publishes a new image, computing the delta if none is given.
     fn publish(&mut self, image: MetadataImage, delta: Option<Delta>) {
         let delta = delta.unwrap_or_else(|| Delta::between(&self.image, &image));
         self.image = Arc::new(image);
@@ -823,7 +827,7 @@ impl RaftNode {
         self.note_brokers_changed();
     }
 
-    /// Says what has become of this node.
+    /// Logs and counts role changes. The wording of "became leader at term" is required: external checks match it.
     fn note_role(&mut self) {
         let (is_leader, term) = (self.is_leader(), self.raw.raft.term);
         if is_leader && (!self.was_leader || term != self.seen_term) {

@@ -1,4 +1,4 @@
-//! How far each replica of the metadata log is, as its leader sees it: what `DescribeQuorum` tells (KIP-595, KIP-836).
+//! The leader's view of each metadata replica's progress, for `DescribeQuorum` (KIP-595, KIP-836).
 
 use std::collections::BTreeMap;
 
@@ -8,10 +8,10 @@ use chronik_types::{LogIndex, MonotonicMs, NodeId};
 use super::RaftNode;
 use crate::store::{node_id, raft_id};
 
-/// When each replica was heard of, and when it had everything.
+/// When each replica last sent a message, and when it was last caught up.
 #[derive(Default)]
 pub(super) struct Progress {
-    /// The term that this node leads; what was seen in another does not count.
+    /// The term in which this was recorded. It is discarded when the term changes.
     term: u64,
     replicas: BTreeMap<NodeId, Seen>,
 }
@@ -19,15 +19,15 @@ pub(super) struct Progress {
 #[derive(Clone, Copy, Default)]
 struct Seen {
     heard_at: Option<MonotonicMs>,
-    /// The end of the leader's log when the replica was heard of last.
+    /// The leader's last index at the replica's latest message.
     leader_end: u64,
-    /// The same of the time before that.
+    /// The time and the leader's last index at the message before that.
     before: Option<(MonotonicMs, u64)>,
     caught_up_at: Option<MonotonicMs>,
 }
 
 impl RaftNode {
-    /// A replica has sent something.
+    /// Records a message from a replica.
     pub(super) fn note_heard(&mut self, from: NodeId) {
         if !self.is_leader() {
             return;
@@ -41,7 +41,7 @@ impl RaftNode {
         }
     }
 
-    /// Works out, after each turn, who had everything when it was heard of.
+    /// Updates the caught-up times after each step.
     pub(super) fn note_progress(&mut self) {
         let (term, now) = (self.raw.raft.term, self.now);
         if self.progress.term != term {
@@ -57,8 +57,8 @@ impl RaftNode {
             if seen.heard_at != Some(now) {
                 continue;
             }
-            // Under load a replica is always a little behind. It has caught up as of the time before if it has by
-            // now all that there was then.
+            // Under load a replica always lags slightly. It counts as caught up at its previous message if it now has
+            // everything that the leader had then.
             if seen.leader_end <= matched {
                 seen.caught_up_at = Some(now);
             } else if let Some((at, leader_end)) = seen.before
@@ -69,7 +69,7 @@ impl RaftNode {
         }
     }
 
-    /// The voters and learners, ascending; empty where this node does not lead.
+    /// The progress of the voters and learners, sorted by id. Empty except on the leader.
     pub(super) fn replicas(&self) -> Vec<ReplicaState> {
         if !self.is_leader() {
             return Vec::new();

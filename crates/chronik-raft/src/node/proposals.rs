@@ -1,15 +1,15 @@
-//! This node's own proposals, on their way to whoever leads.
+//! Tracks this node's proposals, and forwards them to the leader.
 //!
-//! | stage      | means                                    | left when                                           |
-//! |------------|------------------------------------------|-----------------------------------------------------|
-//! | `NoLeader` | nobody to send it to                     | a leader is known                                   |
-//! | `Waiting`  | nobody took it at the last attempt       | it is time for another, or the leader changes       |
-//! | `Sent`     | it is on its way to another node         | the leader answers, does not for long, or changes   |
-//! | `Taken`    | it is in the log of that term's leader   | the leader changes                                  |
+//! | stage      | meaning                          | ends when                                      |
+//! |------------|----------------------------------|------------------------------------------------|
+//! | `NoLeader` | no leader is known               | a leader is known                              |
+//! | `Waiting`  | the last attempt failed          | a retry is due, or the leader changes          |
+//! | `Sent`     | it was forwarded to the leader   | the leader replies, times out or changes       |
+//! | `Accepted` | it is in that term leader's log  | the leader changes                             |
 //!
-//! In every stage it ends when this node applies an entry with its id, whoever has written that, or when its time
-//! is over. It may be written more than once; the state machine lets it take effect once. What a batch gives is
-//! never sent from node to node: each finds it out by applying.
+//! In any stage, a proposal completes when this node applies an entry with its request id, from any leader, or when it
+//! times out. It may be appended more than once; the state machine deduplicates it. Outcomes are never sent between
+//! nodes: each node computes them by applying the batch.
 
 use std::collections::BTreeMap;
 
@@ -25,22 +25,22 @@ use super::{Leadership, PROPOSAL_BYTES_MAX, RaftNode};
 use crate::frame::{Body, Verdict};
 use crate::store::{node_id, raft_id};
 
-/// How long until another attempt where the leader did not take a proposal.
+/// The retry delay after the leader did not accept a proposal.
 const RETRY_MS: u64 = 20;
 
-/// How long until a proposal is sent again where no answer came; each further time waits twice as long,
+/// The delay before resending a proposal that got no reply. It doubles with each attempt.
 const RESEND_MS: u64 = 200;
-/// up to eight times.
+/// Caps the resend delay at eight times [`RESEND_MS`].
 const RESEND_DOUBLINGS_MAX: u32 = 3;
 
-/// The proposals that have no answer yet.
+/// The proposals that have not completed.
 pub(super) struct Proposals {
     incarnation: u64,
     next_sequence: u64,
     outstanding: BTreeMap<u64, Outstanding>,
-    /// When one of them needs another attempt.
+    /// When the next retry is due.
     due: Option<MonotonicMs>,
-    /// The leadership under which all of them have been looked at.
+    /// The leadership under which all proposals were last checked.
     seen: Leadership,
 }
 
@@ -49,7 +49,7 @@ struct Outstanding {
     begun_at: MonotonicMs,
     deadline: MonotonicMs,
     done: ProposalDone,
-    /// Only the leader of this term, this very node, may take it.
+    /// If set, only this node may append the proposal, as the leader of this term.
     only_term: Option<Term>,
     stage: Stage,
     sent_count: u32,
@@ -78,18 +78,18 @@ impl Proposals {
         self.outstanding.len()
     }
 
-    /// The leadership under which all of them have been looked at.
+    /// The leadership under which all proposals were last checked.
     pub(super) fn seen(&self) -> Leadership {
         self.seen
     }
 
-    /// When something is to be done for one of them.
+    /// The time of the next retry or timeout.
     pub(super) fn next_deadline(&self) -> Option<MonotonicMs> {
         let oldest = self.outstanding.values().next().map(|proposal| proposal.deadline);
         [oldest, self.due].into_iter().flatten().min()
     }
 
-    /// Below this, every proposal has been answered.
+    /// Every proposal below this sequence number has completed.
     fn answered_below(&self) -> u64 {
         self.outstanding.keys().next().copied().unwrap_or(self.next_sequence)
     }
@@ -98,7 +98,7 @@ impl Proposals {
         self.due = Some(self.due.map_or(at, |due| due.min(at)));
     }
 
-    /// Takes out those that `which` names.
+    /// Removes the proposals that match `which`, and returns their callbacks.
     fn take_all(&mut self, which: impl Fn(&Outstanding) -> bool) -> Vec<ProposalDone> {
         let taken = self.outstanding.extract_if(.., |_, proposal| which(proposal));
         taken.map(|(_, proposal)| proposal.done).collect()
@@ -106,10 +106,10 @@ impl Proposals {
 }
 
 impl RaftNode {
-    /// Proposes a batch, here or at whichever node leads, under a request id of its own. `done` is called from
-    /// here where it is refused, and from [`RaftNode::advance`] or [`RaftNode::expire`] otherwise.
+    /// Proposes a batch under a new request id, forwarding it to the leader if necessary. `done` is called from here if
+    /// the batch is rejected immediately, and otherwise from [`RaftNode::advance`] or [`RaftNode::expire`].
     ///
-    /// With a term, the batch is proposed only if this node leads that term, and never by another.
+    /// With `only_term`, the batch is proposed only if this node is the leader in that term, and is never forwarded.
     pub fn propose(
         &mut self,
         now: MonotonicMs,
@@ -143,7 +143,7 @@ impl RaftNode {
         self.attempt(now, sequence);
     }
 
-    /// Takes a proposal to whoever leads now.
+    /// Submits a proposal to the current leader.
     fn attempt(&mut self, now: MonotonicMs, sequence: u64) {
         let leadership = self.leadership();
         let answered_below = self.proposals.answered_below();
@@ -161,7 +161,7 @@ impl RaftNode {
                     proposal.sent_count = proposal.sent_count.saturating_add(1);
                     proposal.stage = Stage::Taken { by: leadership };
                 }
-                // Too much is under way, or the leadership is being handed over.
+                // Too many entries are uncommitted, or a leadership transfer is in progress.
                 Err(raft::Error::ProposalDropped) if proposal.only_term.is_none() => {
                     proposal.stage = Stage::Waiting { retry_at };
                     self.proposals.wake_at(retry_at);
@@ -193,8 +193,8 @@ impl RaftNode {
         self.proposals.wake_at(at);
     }
 
-    /// Takes every proposal whose time has come, or whose leader is not the leader any more, to the next. `true`
-    /// says that there may be something to write or send.
+    /// Retries every proposal that is due or whose leader has changed. Returns whether there may be something to write
+    /// or send.
     pub(super) fn pump_proposals(&mut self, now: MonotonicMs) -> bool {
         let leadership = self.leadership();
         let changed = leadership != self.proposals.seen;
@@ -203,7 +203,7 @@ impl RaftNode {
         }
         self.proposals.seen = leadership;
         self.proposals.due = None;
-        // Those that only this node may propose have had their one chance.
+        // Leader-only proposals are never retried.
         let lost = self.proposals.take_all(|proposal| {
             proposal.only_term.is_some() && proposal.stage != Stage::Taken { by: leadership }
         });
@@ -233,13 +233,13 @@ impl RaftNode {
         !ready.is_empty()
     }
 
-    /// A proposal of another node, which takes this one for the leader.
+    /// Handles a proposal from a node that considers this one the leader.
     pub(super) fn take_forwarded(&mut self, from: u64, batch: &Bytes) {
         let decoded = match CommandBatch::decode(batch.clone()) {
             Ok(decoded) => decoded,
             Err(error) => {
                 let from = node_id(from);
-                tracing::warn!(?from, %error, "a forwarded proposal cannot be decoded and was dropped");
+                tracing::warn!(?from, %error, "dropped a forwarded proposal that cannot be decoded");
                 return;
             }
         };
@@ -249,7 +249,7 @@ impl RaftNode {
                 && decoded.answered_below <= id.sequence
         }) else {
             let from = node_id(from);
-            tracing::warn!(?from, "a forwarded proposal without an id of its sender was dropped");
+            tracing::warn!(?from, "dropped a forwarded proposal without a valid request id from its sender");
             return;
         };
         let taken = Verdict::Taken { term: self.raw.raft.term };
@@ -258,7 +258,7 @@ impl RaftNode {
         } else {
             match self.image.known_request(id) {
                 Known::Applied { .. } => taken,
-                // Nobody waits for an answer.
+                // The sender no longer waits for a reply.
                 Known::Expired => return,
                 Known::New => match check_batch(&decoded) {
                     Err(error) => Verdict::Unacceptable { reason: error.to_string() },
@@ -273,7 +273,7 @@ impl RaftNode {
         self.send_frame(from, Body::ForwardReply { incarnation, sequence, verdict });
     }
 
-    /// What the leader says to a proposal of this node.
+    /// Handles the leader's reply to a forwarded proposal.
     pub(super) fn take_verdict(
         &mut self,
         now: MonotonicMs,
@@ -293,7 +293,7 @@ impl RaftNode {
             Verdict::Taken { term } if to.term <= term => {
                 proposal.stage = Stage::Taken { by: Leadership { leader: from, term } };
             }
-            // By the leader of an earlier term: it may be lost.
+            // Accepted in an earlier term, so the entry may be lost.
             Verdict::Taken { .. } => {}
             Verdict::NotNow => {
                 let retry_at = now.plus_ms(RETRY_MS);
@@ -308,7 +308,7 @@ impl RaftNode {
         }
     }
 
-    /// Answers the proposal behind an entry that has been applied, if it is one of this process.
+    /// Completes the proposal of an applied entry, if it belongs to this process.
     pub(super) fn answer(&mut self, id: Option<RequestId>, first_index: LogIndex, outcome: BatchOutcome) {
         let own = id.filter(|id| {
             id.node_id == self.config.node_id.get() && id.incarnation == self.proposals.incarnation
@@ -325,7 +325,7 @@ impl RaftNode {
         });
     }
 
-    /// Answers the proposals that have been applied with a snapshot: no entry told of them.
+    /// Completes the proposals that were applied as part of a snapshot, whose entries this node never saw.
     pub(super) fn answer_from_image(&mut self) {
         let (node_id, incarnation) = (self.config.node_id.get(), self.proposals.incarnation);
         let sequences: Vec<u64> = self.proposals.outstanding.keys().copied().collect();
@@ -337,7 +337,7 @@ impl RaftNode {
         }
     }
 
-    /// Fails the proposals whose time is over.
+    /// Fails the proposals that have timed out.
     pub(super) fn expire_proposals(&mut self, now: MonotonicMs) {
         let timeout_ms = self.config.proposal_timeout_ms;
         let leader = self.leader();
@@ -353,7 +353,7 @@ impl RaftNode {
         }
     }
 
-    /// Fails all proposals, as the node stops.
+    /// Fails all proposals, because the node is stopping.
     pub(super) fn fail_proposals(&mut self, reason: &str) {
         for done in self.proposals.take_all(|_| true) {
             done(Err(ProposeError::Stopped { reason: reason.to_owned() }));
@@ -361,8 +361,8 @@ impl RaftNode {
     }
 }
 
-/// Refuses a batch that no entry can hold, or that this build could not apply: it would stop every node that
-/// is like this one.
+/// Rejects a batch that is too large for an entry, or that this build could not apply. Committing the latter would stop
+/// every node that runs this build.
 fn check_batch(batch: &CommandBatch) -> Result<(), ProposeError> {
     let len_bytes = batch.encoded_len();
     if PROPOSAL_BYTES_MAX < len_bytes || COMMANDS_PER_BATCH_MAX < batch.commands.len() {

@@ -1,16 +1,17 @@
-//! Changes of the quorum: one node at a time, and only what every node can apply.
+//! Raft configuration changes: one node at a time, and only changes that every node can apply.
 //!
-//! Raft counts by a configuration from when a node applies it. So the next change waits until this one is applied, an entry that
-//! follows it brings the word that it is committed to whoever confirms that entry, and any two majorities that may be in force at
-//! once have a node in common. Joint configurations are not proposed: one is left only by a leader that applies it.
+//! The `raft` crate uses a configuration from the moment a node applies it. So each change waits until the previous one
+//! is applied. A node that acknowledges a later entry learns from it that the earlier change is committed, so any two
+//! majorities that can be in effect at once overlap. Joint configurations are never proposed, because only a leader
+//! that applies one leaves it.
 //!
-//! | refused | because |
+//! | rejected | because |
 //! |---|---|
-//! | a change before the last one is applied | raft would write an empty entry in its place, and say nothing |
-//! | one that contradicts the configuration | it would end every node that applies it |
-//! | a vote for a learner that lacks entries | elections would wait for it until somebody leads who sends them |
-//! | one that leaves a majority with such voters | the same |
-//! | the leader's own vote | it would go on leading a quorum that it is no part of |
+//! | a change before the previous one is applied | raft would silently append an empty entry instead |
+//! | a change that contradicts the configuration | it would stop every node that applies it |
+//! | promoting a learner that lacks entries | elections could need its vote, but only a leader can send it the entries |
+//! | a change after which no majority is caught up | the same |
+//! | demoting the leader | it would keep leading a quorum in which it has no vote |
 
 use chronik_metadata::{ProposeError, QuorumChange, QuorumChangeDone};
 use chronik_types::Term;
@@ -21,7 +22,7 @@ use super::RaftNode;
 use crate::store::{node_id, raft_id};
 
 impl RaftNode {
-    /// Proposes a change of the quorum where this node leads in this term.
+    /// Proposes a quorum change if this node is the leader in `term`.
     pub fn change_quorum(&mut self, term: Term, change: QuorumChange, done: QuorumChangeDone) {
         done(self.propose_change(term, change));
     }
@@ -43,20 +44,20 @@ impl RaftNode {
         let change_type = match change {
             QuorumChange::TransferLeadership(to) => {
                 if !is_voter || is_own {
-                    return Err(refusal(change, "it cannot take over from this leader"));
+                    return Err(refusal(change, "the target must be another voter"));
                 }
                 self.transfer_leadership(to);
                 return Ok(());
             }
             QuorumChange::AddLearner(_) | QuorumChange::RemoveLearner(_) if is_own => {
-                return Err(refusal(change, "it leads; another node has to lead first"));
+                return Err(refusal(change, "the node is the leader; transfer leadership first"));
             }
             QuorumChange::AddLearner(_) if !is_learner => ConfChangeType::AddLearnerNode,
             QuorumChange::AddVoter(_) if is_learner => ConfChangeType::AddNode,
             QuorumChange::RemoveLearner(_) if is_learner => ConfChangeType::RemoveNode,
-            QuorumChange::AddLearner(_) => return Err(refusal(change, "it is a learner already")),
+            QuorumChange::AddLearner(_) => return Err(refusal(change, "the node is already a learner")),
             QuorumChange::AddVoter(_) | QuorumChange::RemoveLearner(_) => {
-                return Err(refusal(change, "it is no learner"));
+                return Err(refusal(change, "the node is not a learner"));
             }
         };
         let voters = || self.conf_state.voters.iter().copied().filter(|voter| *voter != id);
@@ -68,44 +69,46 @@ impl RaftNode {
         if lacks_some {
             return Err(refusal(change, "voters would lack entries"));
         }
-        // As every node will do when it applies the entry.
+        // Dry-run the change, as every node will apply it.
         if let Err(error) = Changer::new(self.raw.raft.prs()).simple(&[single(id, change_type)]) {
             return Err(refusal(change, &error.to_string()));
         }
-        // Too much is under way, or the leadership is being handed over.
+        // Too many entries are uncommitted, or a leadership transfer is in progress.
         self.propose_single(id, change_type).map_err(|_| ProposeError::Busy)
     }
 
-    /// Whether this leader knows that a node has all that is committed.
+    /// Whether this leader knows that a node has all committed entries.
     fn has_all(&self, id: u64) -> bool {
         let progress = self.raw.raft.prs().get(id);
         progress.is_some_and(|progress| self.raw.raft.raft_log.committed <= progress.matched)
     }
 
-    /// Whether most of these do, so that one of them can lead after this node.
+    /// Whether a majority of `voters` is caught up, so that one of them can succeed this leader.
     fn has_majority(&self, voters: impl Iterator<Item = u64>) -> bool {
         let (count, lacking_count) =
             voters.fold((0, 0), |(count, lacking), id| (count + 1, lacking + usize::from(!self.has_all(id))));
         2 * lacking_count < count
     }
 
-    /// Has the two voters that a change has left know that they decide alone: by another change, which changes nothing. Of voters 1,
-    /// 2 and 3, where 3 leaves with entry 10, the leader 1 may have entry 11 confirmed by 3 before it applies entry 10, so that 2
-    /// does not know everything although it is one of two. Whoever proposes the next change has applied that one.
+    /// After a change leaves two voters, confirms that configuration with a no-op configuration change.
+    ///
+    /// Suppose that entry 10 demotes voter 3 of 1, 2 and 3. Leader 1 may commit entry 11 with node 3 before it applies
+    /// entry 10, so node 2 can lack a committed entry although it is one of two voters. A node that proposes the next
+    /// change has applied entry 10, so a voter that applies that change has all such entries.
     pub(super) fn prove_pair(&mut self) {
         let own = raft_id(self.config.node_id);
         let is_settled = self.image.applied_term() == self.term() && !self.raw.raft.has_pending_conf();
-        // A leader that has lost its vote would give it back to itself: the next one tells.
+        // A demoted leader would promote itself with this change, so leave it to the next leader.
         if self.is_pair_proven || !self.is_leader() || !self.is_voter(own) || !is_settled {
             return;
         }
         if let Err(error) = self.propose_single(own, ConfChangeType::AddNode) {
-            tracing::debug!(%error, "the two voters are told in the next turn that they decide alone");
+            tracing::debug!(%error, "cannot confirm the two-voter quorum yet; will retry");
         }
     }
 
-    /// Hands over where this node leads and has no vote any more: it was elected while the leader before it took that away. Raft
-    /// would have it go on.
+    /// Transfers leadership if this node is the leader but no longer a voter, which raft would allow. That happens if
+    /// it was elected while the previous leader was demoting it.
     pub(super) fn cede_lead(&mut self) {
         let is_ceding = self.raw.raft.lead_transferee.is_some();
         if is_ceding || !self.is_leader() || self.is_voter(raft_id(self.config.node_id)) {
@@ -114,7 +117,9 @@ impl RaftNode {
         let voters = self.raw.raft.prs().iter().filter(|(id, _)| self.is_voter(**id));
         let successor = voters.max_by_key(|(_, progress)| (progress.recent_active, progress.matched));
         if let Some(successor) = successor.and_then(|(id, _)| node_id(*id)) {
-            tracing::info!("Node {successor} is to lead the metadata log, as this one has no vote any more");
+            tracing::info!(
+                "Transferring metadata leadership to node {successor}: this node is no longer a voter"
+            );
             self.transfer_leadership(successor);
         }
     }
@@ -125,18 +130,18 @@ impl RaftNode {
         self.raw.propose_conf_change(Vec::new(), entry)
     }
 
-    /// Whether a node votes, in the configuration that this node has applied.
+    /// Whether a node is a voter in the configuration that this node has applied.
     pub(super) fn is_voter(&self, id: u64) -> bool {
         self.conf_state.voters.contains(&id) || self.conf_state.voters_outgoing.contains(&id)
     }
 
-    /// Goes by another configuration from now on.
+    /// Switches to a new configuration.
     pub(super) fn follow_quorum(&mut self, mut next: ConfState) {
-        // Raft gives them in any order.
+        // Raft returns them in arbitrary order.
         next.voters.sort_unstable();
         next.learners.sort_unstable();
         if self.is_only_voter() {
-            // Nobody was asked, since nobody could know better.
+            // A sole voter sent no lease requests, because its image was always up to date.
             self.note_contact(self.now);
         }
         let known = std::mem::replace(&mut self.conf_state, next);

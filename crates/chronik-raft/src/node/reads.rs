@@ -1,9 +1,10 @@
-//! Barriers: how a node learns that its image is as new as everything that any node has answered.
+//! Barriers: linearizable reads, which wait until this node's image includes every proposal that any node has
+//! acknowledged.
 //!
-//! All barriers that arrive between two turns of the node form a round. A round asks the leader for its commit
-//! index, which the leader gives once a majority has confirmed that it leads (Raft thesis, section 6.4, "`ReadIndex`").
-//! When this node has applied that far, the round is over. Raft drops such questions without a word while the
-//! leader has committed nothing in its term, and messages may be lost: a round asks again until it is answered.
+//! The barriers that arrive between two steps form a round. A round requests the leader's commit index, which the
+//! leader returns once a majority has confirmed its leadership (`ReadIndex`, Raft thesis section 6.4). The round
+//! completes when this node has applied that index. Messages can be lost, and raft silently drops these requests until
+//! the leader has committed an entry in its term, so a round retries until it gets a reply.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,13 +18,13 @@ use super::{Leadership, RaftNode};
 use crate::frame::Body;
 use crate::store::raft_id;
 
-/// The most barriers that wait; more are refused with [`ProposeError::Busy`].
+/// The maximum number of pending barriers. Further ones fail with [`ProposeError::Busy`].
 const BARRIERS_WAITING_MAX: usize = 16_384;
 
-/// How long until a round asks again.
+/// The retry interval of a round.
 const RETRY_MS: u64 = 50;
 
-/// The barriers that wait.
+/// The pending barriers.
 #[derive(Default)]
 pub(super) struct Reads {
     gathered: Vec<BarrierDone>,
@@ -45,12 +46,12 @@ enum Stage {
     Confirmed { index: LogIndex },
 }
 
-/// What a majority has to confirm the leader for.
+/// The purpose of a `ReadIndex` request.
 #[derive(Clone, Copy)]
 pub(super) enum Asked {
     /// A round of barriers.
     Barrier { round: u64 },
-    /// Taking back a node that has lost its metadata, and whose log ends here.
+    /// A rejoin request from a node that has lost its metadata, with the last index of its log.
     TakenBack { last_index: u64 },
 }
 
@@ -72,7 +73,7 @@ impl Reads {
 }
 
 impl RaftNode {
-    /// Calls `done` with an image that is at least as new as everything that any node has answered by now.
+    /// Calls `done` with an image that includes every proposal that any node has acknowledged so far.
     pub fn barrier(&mut self, done: BarrierDone) {
         if BARRIERS_WAITING_MAX <= self.reads.waiting_count {
             return done(Err(ProposeError::Busy));
@@ -81,8 +82,7 @@ impl RaftNode {
         self.reads.gathered.push(done);
     }
 
-    /// Begins the next round, and asks again for those that have no answer. `true` says that there may be
-    /// something to send.
+    /// Starts the next round, and retries the unconfirmed ones. Returns whether there may be something to send.
     pub(super) fn pump_reads(&mut self, now: MonotonicMs) -> bool {
         let leadership = self.leadership();
         let mut asking = Vec::new();
@@ -91,7 +91,7 @@ impl RaftNode {
             let round = self.reads.next_round;
             self.reads.next_round = round.saturating_add(1);
             let waiting = std::mem::take(&mut self.reads.gathered);
-            // Where nobody waits, an answer is of no use for longer.
+            // A round that only renews the lease is useless once the lease would have expired.
             let wait_ms =
                 if waiting.is_empty() { self.timeouts.lease_ms() } else { self.config.proposal_timeout_ms };
             let deadline = now.plus_ms(wait_ms);
@@ -102,9 +102,9 @@ impl RaftNode {
             if let Stage::Asking { of, retry_at } = &mut round.stage
                 && (*of != leadership || *retry_at <= now)
             {
-                // Where nobody leads there is nobody to ask, and nothing to hurry for before somebody does.
+                // Without a leader, no request is sent and no retry wakes the node.
                 (*of, *retry_at) = (leadership, now.plus_ms(RETRY_MS));
-                // One whose disk is full would not come as far as the answer says.
+                // A stalled node could not apply up to the returned index.
                 if leadership.leader != 0 && self.stalled.is_none() {
                     asking.push(*number);
                 }
@@ -115,14 +115,14 @@ impl RaftNode {
             if leadership.leader == raft_id(self.config.node_id) {
                 self.ask_quorum(leadership.leader, incarnation, Asked::Barrier { round: *round });
             } else {
-                // One that is lost is asked again.
+                // A dropped request is retried.
                 self.send_frame(leadership.leader, Body::Barrier { incarnation, round: *round });
             }
         }
         !asking.is_empty()
     }
 
-    /// Has a majority confirm that this node leads, for what this or another node has asked.
+    /// Starts a `ReadIndex` leadership check on behalf of this node or another.
     pub(super) fn ask_quorum(&mut self, asker: u64, incarnation: u64, wanted: Asked) {
         if self.stalled.is_some() || !self.is_leader() {
             return;
@@ -140,7 +140,7 @@ impl RaftNode {
         self.raw.read_index(context);
     }
 
-    /// A majority has confirmed that this node led when it was asked.
+    /// Handles the `ReadIndex` requests for which a majority has confirmed this node's leadership.
     pub(super) fn confirmed(&mut self, states: Vec<ReadState>) {
         for state in states {
             let mut context = state.request_ctx.as_slice();
@@ -153,7 +153,7 @@ impl RaftNode {
             ) else {
                 continue;
             };
-            // Whoever has asked, the majority has answered this node.
+            // The confirmation also renews this node's lease, regardless of which node requested it.
             self.note_contact(MonotonicMs(asked_at));
             if is_barrier == 0 {
                 self.take_back(asker, incarnation, number, state.index);
@@ -166,7 +166,7 @@ impl RaftNode {
         }
     }
 
-    /// Everything that had been answered when the round began is committed up to `index`.
+    /// Records a round's read index: every proposal acknowledged before the round started is at or below it.
     pub(super) fn take_barrier_reply(&mut self, incarnation: u64, round: u64, index: u64) {
         if incarnation == self.config.incarnation
             && let Some(round) = self.reads.rounds.get_mut(&round)
@@ -175,7 +175,7 @@ impl RaftNode {
         }
     }
 
-    /// Ends the rounds that this node's image has reached: as of when the last of them began, the image was the cluster's.
+    /// Completes the rounds whose read index has been applied, and renews the lease from the start of the latest one.
     pub(super) fn finish_reads(&mut self) {
         let applied_index = self.image.applied_index();
         let reached = self.reads.rounds.extract_if(.., |_, round| match round.stage {
@@ -194,7 +194,7 @@ impl RaftNode {
         }
     }
 
-    /// Fails the barriers whose time is over. Nothing was written for them, so that whoever waits may be told to try again.
+    /// Fails the barriers that have timed out. They wrote nothing, so the error is retriable.
     pub(super) fn expire_reads(&mut self, now: MonotonicMs) {
         let leader = self.leader();
         let over = self.reads.rounds.extract_if(.., |_, round| round.deadline <= now);
@@ -205,7 +205,7 @@ impl RaftNode {
         }
     }
 
-    /// Fails all barriers, as the node stops.
+    /// Fails all barriers, because the node is stopping.
     pub(super) fn fail_reads(&mut self, reason: &str) {
         for done in self.reads.take_all() {
             done(Err(ProposeError::Stopped { reason: reason.to_owned() }));

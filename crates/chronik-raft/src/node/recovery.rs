@@ -1,7 +1,9 @@
-//! A majority that is gone for good, as one of two nodes: an operator has the node with the longest log decide alone.
+//! Quorum recovery after a majority is permanently lost, such as one of two voters: an operator makes the node with the
+//! longest log the sole voter.
 //!
-//! The node listens first. Where anybody leads nothing is lost, and where another node's log is longer that one is to go on. What
-//! only the lost nodes had decided is gone. Those that come back later with what they had are told so, and begin anew.
+//! The node first listens to its peers. It refuses to recover if there is a leader, because then nothing is lost, or if
+//! another node has a longer log. Entries that only the lost nodes had are discarded. A node that later returns with
+//! its old log learns of the recovery, drops its metadata and rejoins.
 
 use std::cmp::Reverse;
 use std::str::FromStr;
@@ -14,23 +16,24 @@ use raft::eraftpb::{EntryType, Message, MessageType};
 use super::{RaftError, RaftNode, StepError, raw_node};
 use crate::store::{LogStore, node_id};
 
-/// How long a node listens before it decides alone, in milliseconds. One that finds no leader asks for votes every second.
+/// How long a node listens before it recovers the quorum, in milliseconds. A node without a leader requests votes every
+/// second.
 const LISTEN_MS: u64 = 10_000;
 
-/// Where the number of a recovery stands in a message: raft has no use for the upper half of a priority, and builds that know of no
-/// recovery send 0.
+/// Messages carry the recovery number in the upper half of their priority field, which raft does not use. Builds
+/// without quorum recovery send 0.
 const NUMBER_SHIFT: u32 = 32;
 const NUMBER_MAX: u64 = (1 << 31) - 1;
 
-/// An operator's word that a majority is lost: the cluster, and which recovery of it this is. So it does not happen again when the
-/// node is started with the same word a second time.
+/// The value of `quorum.recover`: a cluster id and a recovery number. The number prevents a second recovery if the node
+/// restarts with the same setting.
 ///
-/// `abc` stands for the first recovery of cluster `abc`, and `abc:2` for the second.
+/// `abc` is the first recovery of cluster `abc`, and `abc:2` the second.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuorumRecovery {
-    /// The cluster.
+    /// The cluster id.
     pub cluster_id: String,
-    /// Its number, from 1.
+    /// The recovery number, starting at 1.
     pub number: u64,
 }
 
@@ -52,9 +55,9 @@ impl std::fmt::Display for QuorumRecovery {
     }
 }
 
-/// A recovery that is to come.
+/// A pending quorum recovery.
 pub(super) struct Recovery {
-    /// When the node has listened for long enough.
+    /// When the listening period ends.
     decides_at: Option<MonotonicMs>,
     /// A node whose log is longer than this one's.
     longer: Option<NodeId>,
@@ -65,46 +68,49 @@ fn refused(reason: String) -> RaftError {
 }
 
 impl Recovery {
-    /// What is to be done about an operator's word, if it has not been done yet.
+    /// Validates the requested recovery. Returns `None` if there is none, or if it is already complete.
     pub(super) fn of(wanted: Option<&QuorumRecovery>, store: &LogStore) -> Result<Option<Self>, RaftError> {
         let Some(wanted) = wanted else { return Ok(None) };
         let own = store.cluster_id();
         if own.is_none_or(|own| **own != *wanted.cluster_id) {
             let own = own.map_or("no cluster", |own| own);
             return Err(refused(format!(
-                "this data directory belongs to {own}, and not to {}",
+                "this data directory belongs to {own}, not to {}",
                 wanted.cluster_id
             )));
         }
         let done = store.recovery();
         if wanted.number <= done {
             tracing::warn!(
-                "Recovery {} of the quorum is over: remove quorum.recover from the settings",
+                "Quorum recovery {} is already complete; remove the quorum.recover setting",
                 wanted.number
             );
             return Ok(None);
         }
         let next = QuorumRecovery { cluster_id: wanted.cluster_id.clone(), number: done.saturating_add(1) };
         if wanted.number != next.number {
-            return Err(refused(format!("the next one is called {next}")));
+            return Err(refused(format!("the value for the next recovery is {next}")));
         }
-        tracing::warn!("This node listens for {} s, and decides alone from then on", LISTEN_MS / 1_000);
+        tracing::warn!(
+            "Quorum recovery: listening to other nodes for {} s, then this node becomes the only voter",
+            LISTEN_MS / 1_000
+        );
         Ok(Some(Self { decides_at: None, longer: None }))
     }
 }
 
 impl RaftNode {
-    /// The last recovery from a lost majority that this node's metadata has gone through.
+    /// The number of the last quorum recovery of this node's metadata.
     pub(super) fn recovery(&self) -> u64 {
         self.raw.store().recovery()
     }
 
-    /// Looks at the log of a node that asks for votes.
+    /// Compares a candidate's log with this node's.
     pub(super) fn note_candidate(&mut self, message: &Message) {
         let asks =
             matches!(message.get_msg_type(), MessageType::MsgRequestVote | MessageType::MsgRequestPreVote);
         let log = &self.raw.raft.raft_log;
-        // Of two that have the same, the one with the lower id goes on.
+        // With equal logs, the node with the lower id recovers.
         let own = (log.last_term(), log.last_index(), Reverse(self.raw.raft.id));
         let is_longer = own < (message.log_term, message.index, Reverse(message.from));
         if let Some(recovery) = &mut self.recovery
@@ -115,17 +121,17 @@ impl RaftNode {
         }
     }
 
-    /// Decides alone once it is clear that nobody else does.
+    /// Performs a pending recovery once the listening period has passed without a leader or a longer log.
     pub(super) fn pursue_recovery(&mut self) -> Result<(), RaftError> {
         let Some(recovery) = &mut self.recovery else { return Ok(()) };
         let decides_at = *recovery.decides_at.get_or_insert(self.now.plus_ms(LISTEN_MS));
         let longer = recovery.longer;
         if let Some(leader) = self.leader() {
-            return Err(refused(format!("a majority is there, and node {leader} leads it")));
+            return Err(refused(format!("a majority is available, and node {leader} is the leader")));
         }
         if let Some(longer) = longer {
             return Err(refused(format!(
-                "node {longer} has more metadata, or as much and a lower id: start that one with it"
+                "node {longer} has more metadata, or as much and a lower id, so recover that node instead"
             )));
         }
         if self.now < decides_at || self.stalled.is_some() {
@@ -149,7 +155,7 @@ impl RaftNode {
         Ok(())
     }
 
-    /// What all entries of this node's log lead to, committed or not.
+    /// Applies all entries of this node's log, including uncommitted ones, to a copy of the image.
     fn image_of_all(&self) -> Result<MetadataImage, RaftError> {
         let mut image = MetadataImage::clone(&self.image);
         let log = &self.raw.raft.raft_log;
@@ -170,7 +176,7 @@ impl RaftNode {
         Ok(image)
     }
 
-    /// Names the partitions of which this node has no replica in sync.
+    /// Logs the recovery, and the partitions whose ISR does not include this node.
     fn tell_waiting(&self, image: &MetadataImage) {
         let own = self.config.node_id;
         let waiting = image.topics().flat_map(|topic| {
@@ -178,22 +184,26 @@ impl RaftNode {
             partitions.map(|(index, _)| format!("{}-{index}", topic.name)).collect::<Vec<_>>()
         });
         let names: Vec<String> = waiting.collect();
-        tracing::warn!("This node decides alone from entry {} on", image.applied_index());
+        tracing::warn!(
+            "Quorum recovery: this node is the only voter from entry {} on",
+            image.applied_index()
+        );
         if !names.is_empty() {
             tracing::warn!(
-                "These partitions wait for a node with a replica in sync, or for an unclean election: {}",
+                "These partitions need an in-sync replica to return, or an unclean leader election: {}",
                 names.join(", ")
             );
         }
     }
 
-    /// Says in a message which recovery this node has gone through.
+    /// Adds this node's recovery number to a message.
     pub(super) fn stamp(&self, message: &mut Message) {
         let number = self.recovery().min(NUMBER_MAX);
         message.priority |= number.cast_signed() << NUMBER_SHIFT;
     }
 
-    /// Whether a message is of the same metadata as this node's. A sender that lags behind is told so by whoever leads.
+    /// Strips a message's recovery number, and returns whether it equals this node's. A sender with a lower number
+    /// learns of the recovery from the leader's messages.
     pub(super) fn is_of_same_metadata(&mut self, message: &mut Message) -> Result<bool, StepError> {
         let number = message.priority.cast_unsigned() >> NUMBER_SHIFT;
         message.priority &= !(NUMBER_MAX.cast_signed() << NUMBER_SHIFT);
@@ -203,7 +213,7 @@ impl RaftNode {
         Ok(self.recovery() == number)
     }
 
-    /// Others have gone on after a majority was lost, without what this node has.
+    /// Handles a recovery that other nodes performed without this node's log.
     fn give_way(&mut self, number: u64) -> Result<(), RaftError> {
         let is_new = self.has_nothing();
         self.raw.mut_store().give_way(number, is_new)?;

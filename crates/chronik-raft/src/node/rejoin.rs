@@ -1,10 +1,12 @@
-//! A node that has lost metadata that it had confirmed, as with a new disk, and is taken back (ADR 17).
+//! Rejoining the quorum after losing acknowledged entries, for example through a disk replacement (ADR 17).
 //!
-//! The leader counts on what each follower has confirmed, and others on how it has voted. A node whose log ends before that does
-//! not know any more what it has promised. It says so to whoever leads, and is silent otherwise: what it confirmed now might
-//! count for a leader that was deposed with its help. A leader answers when a majority has confirmed that it leads, which is one
-//! without the silent node, and begins with it as with a new one. Then the node takes part again, but neither votes nor stands for
-//! election until it has all that was committed when it was taken back, through restarts too.
+//! Raft relies on each node remembering its acknowledged entries and its vote. A node whose log ends before what it
+//! acknowledged has forgotten those promises. It sends the leader a rejoin request and otherwise stays silent, because
+//! an acknowledgement could now count for a leader that it had helped to depose.
+//!
+//! The leader replies once a majority without the silent node has confirmed its leadership, and resets the node's
+//! progress as for a new follower. The node then replicates again, but neither votes nor campaigns until it has every
+//! entry that was committed when its request was accepted. This restriction survives restarts.
 
 use std::sync::Arc;
 
@@ -14,29 +16,30 @@ use super::{RaftError, RaftNode, StepError, raw_node};
 use crate::frame::Body;
 use crate::store::{BOOTSTRAP_INDEX, LogStore, NO_END_KNOWN, StoreError, raft_id};
 
-/// How long until a node tells a leader again that it has lost its metadata, where the leader asks for something with each of its
-/// heartbeats.
+/// The minimum interval between rejoin requests that are triggered by `ReadIndex` heartbeats.
 const TELL_AGAIN_MS: u64 = 100;
 
-/// What stands in the requests for votes of a node that is one of two and knows everything. Raft lets a candidate lose by a lower
-/// priority than a voter's own; they all have 0.
+/// The priority in the vote requests of a node that is one of two voters and has all committed entries. It does not
+/// affect raft, which only rejects a candidate with a lower priority than the voter's own, and that is always 0.
 pub(super) const PRIORITY_OF_ONE_OF_TWO: i64 = 2;
 
 impl RaftNode {
-    /// Whether this node has yet to be sent what it has lost.
+    /// Whether this node is still waiting for the entries that it lost.
     pub(super) fn is_rejoining(&self) -> bool {
         self.raw.store().rejoining_up_to().is_some()
     }
 
-    /// Whether nobody has told this node yet what it has to have.
+    /// Whether no leader has yet told this node which index it must reach.
     fn knows_no_end(&self) -> bool {
         self.raw.store().rejoining_up_to() == Some(NO_END_KNOWN)
     }
 
-    /// Whether this node is one of two voters, and knows everything. All that two nodes decide both have confirmed, and neither was
-    /// elected without the other: where one has lost its disk, it needs nobody else's word to vote for the other. It cannot know that
-    /// by itself, as there may be three by now, and so the other one says it with its request for the vote. A change that has reached
-    /// this node's log and is not applied may be in force elsewhere.
+    /// Whether this node is one of two voters and has all committed entries.
+    ///
+    /// With two voters, both acknowledge every committed entry and both take part in every election. So if one loses
+    /// its disk, it can safely vote for the other. It cannot tell that by itself, because the quorum may have grown, so
+    /// the other voter states it in its vote request. An unapplied configuration change in this node's log rules that
+    /// out, because the change may be in effect elsewhere.
     pub(super) fn is_one_of_two(&self) -> bool {
         let is_pair = self.conf_state.voters.len() == 2 && self.conf_state.voters_outgoing.is_empty();
         is_pair
@@ -46,12 +49,12 @@ impl RaftNode {
             && !self.raw.store().has_change_after(self.image.applied_index().get())
     }
 
-    /// Whether this node has nothing that a majority may have confirmed, so that it can confirm no leader either.
+    /// Whether this node's log has no entry that a majority may have acknowledged. Such a node cannot confirm a leader.
     pub(super) fn has_nothing(&self) -> bool {
         self.raw.store().has_nothing()
     }
 
-    /// Whether a message is not for a node that has lost its metadata.
+    /// Detects lost metadata, and returns whether this node must ignore the message because of it.
     pub(super) fn passes_over(&mut self, message: &Message) -> Result<bool, StepError> {
         let kind = message.get_msg_type();
         let asks_for_a_vote = matches!(kind, MessageType::MsgRequestVote | MessageType::MsgRequestPreVote);
@@ -73,13 +76,14 @@ impl RaftNode {
         if (is_new || lacks_some) && !self.is_rejoining() {
             if lacks_some {
                 tracing::warn!(
-                    "this node has lost metadata that it had confirmed: its log ends at entry {last_index}, and the leader \
-                     counts on entry {}; it is sent all of it again, and has no vote until then",
+                    "this node has lost acknowledged metadata: its log ends at entry {last_index}, but the \
+                     leader expects entry {}; it will not vote until it has received the metadata again",
                     message.commit
                 );
             } else {
                 tracing::info!(
-                    "the cluster has begun without this node, or without this disk: it is sent all metadata before it votes"
+                    "the cluster was bootstrapped without this node or this disk; the node will not vote \
+                     until it has received all metadata"
                 );
             }
             self.note_rejoining(NO_END_KNOWN)?;
@@ -88,8 +92,8 @@ impl RaftNode {
             }
         }
         let is_silent = self.knows_no_end();
-        // A heartbeat with a context asks others for something on somebody's behalf, perhaps this node's: an answer to each would
-        // lead to the next.
+        // A heartbeat with a context is a `ReadIndex` check, possibly for this node's own rejoin request. Replying to
+        // each one would trigger the next.
         let is_due = || self.lost_told_at.is_none_or(|at| TELL_AGAIN_MS <= self.now.since_ms(at));
         if (is_silent && is_of_leader || lacks_some) && (message.context.is_empty() || is_due()) {
             self.lost_told_at = Some(self.now);
@@ -97,7 +101,8 @@ impl RaftNode {
             self.send_frame(message.from, Body::Lost { incarnation, last_index });
         }
         if is_silent {
-            // A leader of an earlier term could not take it back, and is told of the newer one by raft: that confirms nothing.
+            // A leader of an earlier term cannot accept the rejoin request. Let raft reply with the newer term, which
+            // acknowledges nothing.
             let is_told_term = matches!(kind, MessageType::MsgHeartbeat | MessageType::MsgAppend)
                 && message.term < self.raw.raft.term;
             return Ok(!is_told_term);
@@ -106,12 +111,12 @@ impl RaftNode {
             kind,
             MessageType::MsgRequestVote | MessageType::MsgRequestPreVote | MessageType::MsgTimeoutNow
         );
-        // What it has not it cannot commit; the leader begins with it anew soon.
+        // The node cannot commit entries that it lacks. The leader will soon reset its progress.
         Ok(lacks_some || (wants_a_voice && self.is_rejoining()))
     }
 
-    /// Gives up the quorum that this node has believed in, so that it is sent a snapshot that says who votes. What raft has not
-    /// written yet is lost as in a crash, and it has told nobody of it.
+    /// Discards this node's assumed configuration, so that the leader sends a snapshot with the real one. Raft's
+    /// unwritten state is lost as in a crash, which is safe because no message has promised it.
     fn begin_anew(&mut self) -> Result<(), RaftError> {
         let mut store = self.raw.mut_store().take();
         let image = store.begin_anew();
@@ -121,8 +126,8 @@ impl RaftNode {
         Ok(())
     }
 
-    /// Begins anew with a follower that has lost what it had confirmed, and tells it what it needs. A majority has confirmed since
-    /// it asked that this node leads.
+    /// Accepts a rejoin request: resets the follower's progress and sends it the index that it must reach. A majority
+    /// has confirmed this node's leadership since the request arrived.
     pub(super) fn take_back(&mut self, from: u64, incarnation: u64, last_index: u64, committed: u64) {
         if self.stalled.is_some() || !self.is_leader() {
             return;
@@ -131,13 +136,13 @@ impl RaftNode {
             progress.matched = 0;
             progress.pending_snapshot = 0;
             progress.become_probe();
-            // Where its log ends, or before, they agree.
+            // The logs match at or before the end of the follower's log.
             progress.next_idx = last_index.saturating_add(1);
         }
         self.send_frame(from, Body::TakenBack { incarnation, committed });
     }
 
-    /// Learns what this node has to have before it is one like the others.
+    /// Records the index that this node must reach before it votes again.
     pub(super) fn taken_back(&mut self, incarnation: u64, committed: u64) -> Result<(), StepError> {
         if self.knows_no_end() && incarnation == self.config.incarnation {
             self.note_rejoining(committed)?;
@@ -145,7 +150,7 @@ impl RaftNode {
         Ok(())
     }
 
-    /// Where the disk is full it is noted when there is room, and holds until then as well.
+    /// If the disk is full, the index is persisted later. It applies in memory until then.
     fn note_rejoining(&mut self, up_to: u64) -> Result<(), StepError> {
         self.write_rejoining(Some(up_to)).map_err(StepError::Fatal)
     }
@@ -154,10 +159,11 @@ impl RaftNode {
         write_rejoining(self.raw.mut_store(), up_to)
     }
 
-    /// Has a voice again once all is there, or at once where an operator says so.
+    /// Restores this node's vote once it has caught up.
     pub(super) fn end_rejoining(&mut self) -> Result<(), RaftError> {
         let Some(wanted) = self.raw.store().rejoining_up_to() else { return Ok(()) };
-        // Its log was shorter when it was taken back: all that has come since is of leaders, and as they have it.
+        // The log was shorter when the request was accepted, so all later entries came from leaders and match their
+        // logs.
         if wanted <= self.raw.store().last_index() {
             self.write_rejoining(None)?;
             let voice =
@@ -177,10 +183,10 @@ fn write_rejoining(store: &mut LogStore, up_to: Option<u64>) -> Result<(), RaftE
     }
 }
 
-/// Forgets what earlier processes of this node have lost, where an operator says that nobody has it.
+/// Implements `vote.after.loss`: clears the rejoin state that an earlier process of this node left.
 pub(super) fn heed_operator(store: &mut LogStore) -> Result<(), RaftError> {
     if store.rejoining_up_to().is_some() {
-        tracing::warn!("this node votes although it has lost metadata: vote.after.loss says so");
+        tracing::warn!("this node has lost metadata, but votes because vote.after.loss is set");
         write_rejoining(store, None)?;
     }
     Ok(())

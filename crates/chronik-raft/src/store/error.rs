@@ -1,4 +1,4 @@
-//! What goes wrong with the files of the metadata log.
+//! Storage errors of the metadata log.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -8,37 +8,37 @@ use chronik_metadata::SnapshotError;
 use chronik_types::NodeId;
 use thiserror::Error;
 
-/// What goes wrong with the files of the metadata log.
+/// A storage error of the metadata log.
 #[derive(Debug, Error)]
 pub enum StoreError {
-    /// The disk failed. What was being written may or may not be on it, and must not be counted on.
+    /// An IO error. The data being written may or may not be on disk.
     #[error("cannot {attempt} {}", path.display())]
     Io {
-        /// What was attempted.
+        /// The operation.
         attempt: &'static str,
-        /// On what.
+        /// The file or directory.
         path: PathBuf,
-        /// What the operating system says.
+        /// The operating system's error.
         #[source]
         source: io::Error,
     },
-    /// The disk is full. Nothing has changed, and the same may be tried again.
+    /// The disk is full. Nothing has changed, and the write can be retried.
     #[error("the disk is full: cannot write {}", path.display())]
     NoSpace {
-        /// What was being written.
+        /// The file being written.
         path: PathBuf,
-        /// What the operating system says.
+        /// The operating system's error.
         #[source]
         source: io::Error,
     },
-    /// A file is not what was written.
-    #[error("{} is damaged at byte {position_bytes}: {reason}; restore the file, or remove this node's metadata directory and let it join again", path.display())]
+    /// A file is corrupt.
+    #[error("{} is corrupt at byte {position_bytes}: {reason}; restore the file, or remove this node's metadata directory and let it join again", path.display())]
     Damaged {
         /// The file.
         path: PathBuf,
-        /// Where, from its start.
+        /// The byte offset of the corruption.
         position_bytes: u64,
-        /// What is wrong there.
+        /// The cause.
         reason: String,
     },
     /// The snapshot cannot be read.
@@ -46,44 +46,44 @@ pub enum StoreError {
     SnapshotUnusable {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The cause.
         #[source]
         source: SnapshotError,
     },
-    /// There is a snapshot and no log.
-    #[error("{} is here without the log that stands on it; restore the log, or remove both and let this node join again", snapshot.display())]
+    /// There is a snapshot but no log.
+    #[error("snapshot {} has no matching log file; restore the log, or remove both and let this node join again", snapshot.display())]
     LogMissing {
         /// The snapshot.
         snapshot: PathBuf,
     },
-    /// The directory is another node's.
-    #[error("{} belongs to node {}, and this is node {}", path.display(), shown(*found), shown(*expected))]
+    /// The directory belongs to another node.
+    #[error("{} belongs to node {}, but this is node {}", path.display(), shown(*found), shown(*expected))]
     OtherNode {
-        /// The file that says so.
+        /// The log file.
         path: PathBuf,
         /// The node that wrote it.
         found: Option<NodeId>,
         /// This node.
         expected: Option<NodeId>,
     },
-    /// The node was first started as one of other voters.
-    #[error("{} was made for a cluster of nodes {found:?}, and this node is started for one of nodes {expected:?}; give it the list of peers that it was first started with, or another data directory", path.display())]
+    /// The node was first started with a different list of voters.
+    #[error("{} was created for a cluster of nodes {found:?}, but the peer list has nodes {expected:?}; restore the original peer list, or use a different data directory", path.display())]
     OtherVoters {
-        /// The file that says so.
+        /// The log file.
         path: PathBuf,
-        /// The voters that it names.
+        /// The stored voters.
         found: Vec<NodeId>,
-        /// Those of this start.
+        /// The configured voters.
         expected: Vec<NodeId>,
     },
     /// A newer node wrote the file.
-    #[error("{} has version {found}, and this build knows up to {known}: upgrade this node", path.display())]
+    #[error("{} has version {found}, but this build supports only up to {known}: upgrade this node", path.display())]
     UnknownVersion {
         /// The file.
         path: PathBuf,
         /// Its version.
         found: u32,
-        /// The newest version that this build knows.
+        /// The newest version that this build supports.
         known: u32,
     },
 }
@@ -93,7 +93,7 @@ impl StoreError {
         Self::Io { attempt, path: path.to_owned(), source }
     }
 
-    /// The error of a write that has been undone: one that may be tried again, if it was for lack of room.
+    /// Classifies a write that was rolled back. It can be retried if the disk was full.
     pub(crate) fn write(path: &Path, source: io::Error) -> Self {
         if is_disk_full(&source) {
             Self::NoSpace { path: path.to_owned(), source }

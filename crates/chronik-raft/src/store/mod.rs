@@ -1,7 +1,7 @@
-//! Raft's durable state: one directory with the write-ahead log and the snapshot that it stands on.
+//! Raft's durable state: one directory with a snapshot and the write-ahead log that follows it.
 //!
-//! Entries since the snapshot, and some before it for slow followers, are in memory too; the files are read only
-//! when the node starts. What [`LogStore::append`] and [`LogStore::install`] have returned from is on disk.
+//! The entries since the snapshot are also kept in memory, with a few earlier ones for slow followers, so the log file
+//! is read only at startup. Data is durable when [`LogStore::append`] or [`LogStore::install`] returns.
 
 mod error;
 mod notes;
@@ -28,19 +28,19 @@ use notes::REJOINING;
 use snapshot_file::SnapshotFile;
 use wal::Wal;
 
-/// How many bytes the entries kept before a snapshot may have: sending more than this costs more than a snapshot of
-/// a usual cluster.
+/// The maximum size of the entries kept before a snapshot. Sending more would cost more than a typical cluster's
+/// snapshot.
 const RETAINED_BYTES_MAX: usize = 1 << 20;
 
-/// The place that every cluster starts from: a snapshot of nothing, at index 1, with the first voters. A node that joins later
-/// begins before that, and is sent a snapshot because of it.
+/// Every cluster starts from an empty snapshot at this index, with the initial voters. A node that joins later starts
+/// before it, which makes the leader send it a snapshot.
 pub(crate) const BOOTSTRAP_INDEX: u64 = 1;
 const BOOTSTRAP_TERM: u64 = 1;
 
-/// What entries cost beside their data.
+/// The size of an entry, excluding its data.
 const ENTRY_OVERHEAD_BYTES: usize = 32;
 
-/// The kinds of record in a frame of the write-ahead log.
+/// The record types in a frame of the write-ahead log.
 const RECORD_BASE: u8 = 1;
 const RECORD_HARD_STATE: u8 = 2;
 const RECORD_ENTRY: u8 = 3;
@@ -49,7 +49,7 @@ const RECORD_VOTERS: u8 = 4;
 /// The cluster that the node belongs to.
 const RECORD_CLUSTER: u8 = 5;
 
-/// A place in the log.
+/// The index and term of a log entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Place {
     index: u64,
@@ -61,37 +61,37 @@ pub(crate) struct LogStore {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     raft_id: u64,
-    /// `None` until a new node has something to keep.
+    /// `None` until a new node's first write.
     wal: Option<Wal>,
     next_sequence: u64,
-    /// The entry before the first that is kept.
+    /// The entry before the first one that is kept.
     base: Place,
     entries: VecDeque<Entry>,
-    /// The snapshot that the log stands on; not before `base`.
+    /// The last entry in the snapshot; not before `base`.
     snapshot: Place,
-    /// Whether the snapshot has a file; the one that every cluster starts from has none.
+    /// Whether the snapshot has a file. The bootstrap snapshot has none.
     snapshot_in_file: bool,
     snapshot_bytes: u64,
     snapshot_conf_state: ConfState,
     hard_state: HardState,
-    /// The voters that this node was first started with; `None` in a directory of a build that did not note them.
+    /// The voters that this node was first started with; `None` if an older build created the directory.
     first_voters: Option<Vec<u64>>,
     /// The cluster that this node belongs to, once it is known.
     cluster_id: Option<Arc<str>>,
-    /// Whether the cluster's id is still to be written.
+    /// Whether the cluster id has yet to be persisted.
     cluster_id_unwritten: bool,
     /// See [`LogStore::rejoining_up_to`].
     rejoining_up_to: Option<u64>,
-    /// What it says is not on the disk, which had no room for it.
+    /// Whether `rejoining_up_to` has yet to be persisted because the disk was full.
     rejoining_unwritten: bool,
     /// See [`LogStore::disk_id`].
     disk_id: DiskId,
     recovery: recovery::Note,
-    /// Whether a node waits for a snapshot that names it, and there is none.
+    /// Whether a node needs a snapshot whose configuration includes it, and the current one does not.
     is_snapshot_wanted: AtomicBool,
 }
 
-/// Whether a file of this name is one that the metadata log's directory has, whole or on its way there.
+/// Whether this is the name of a file in the metadata log's directory, including temporary files.
 pub fn is_store_file(name: &str) -> bool {
     let name = name.strip_suffix(".tmp").unwrap_or(name);
     notes::is_name(name) || snapshot_file::is_name(name) || wal::sequence_of(name).is_some()
@@ -107,17 +107,17 @@ fn sorted_ids(nodes: &[NodeId]) -> Vec<u64> {
     ids.into_iter().collect()
 }
 
-/// The node that a raft id stands for, where it stands for one.
+/// Converts a raft id to a node id, if it is valid.
 pub(crate) fn node_id(raft_id: u64) -> Option<NodeId> {
     i32::try_from(raft_id.checked_sub(1)?).ok().map(NodeId)
 }
 
-/// What a snapshot and the log that stands on it take up beyond their contents: headers, and blocks that are not full.
+/// The disk space that a snapshot and its log need beyond their contents: headers and partial blocks.
 const SNAPSHOT_OVERHEAD_BYTES: u64 = 16 << 10;
 
 impl LogStore {
-    /// Opens a node's directory and gives the image that its snapshot holds. A directory without a log is a new
-    /// node's: it starts from the snapshot of nothing, with `voters`.
+    /// Opens a node's directory and returns the image in its snapshot. A directory without a log belongs to a new node,
+    /// which starts from the empty bootstrap snapshot with `voters`.
     pub(crate) fn open(
         disk: Arc<dyn Disk>,
         dir: &Path,
@@ -125,8 +125,8 @@ impl LogStore {
         voters: &[NodeId],
     ) -> Result<(Self, MetadataImage), StoreError> {
         disk.create_dir_all(dir).map_err(|source| StoreError::io("create", dir, source))?;
-        // An earlier process may have died between making a name or writing a frame and syncing it. What this
-        // node finds it will promise to others, so it is made durable before anything else.
+        // An earlier process may have crashed between creating a file or writing a frame and syncing it. This node will
+        // acknowledge everything that it finds, so make it durable first.
         if let Some(parent) = dir.parent() {
             disk.sync_dir(parent).map_err(|source| StoreError::io("sync", parent, source))?;
         }
@@ -137,7 +137,7 @@ impl LogStore {
         let names: BTreeSet<String> = listed.into_iter().map(|entry| entry.name).collect();
         let newest = names.iter().filter_map(|name| wal::sequence_of(name)).max();
         let Some(sequence) = newest else {
-            // One that is sent everything may end between its first snapshot and the log that stands on it.
+            // A rejoining node may crash between writing its first snapshot and the log that follows it.
             let orphan = names.iter().find(|name| snapshot_file::is_name(name));
             if let Some(orphan) = orphan.filter(|_| !names.contains(REJOINING)) {
                 return Err(StoreError::LogMissing { snapshot: dir.join(orphan) });
@@ -154,7 +154,8 @@ impl LogStore {
         for frame in frames {
             store.replay(&wal, frame.position_bytes, frame.payload)?;
         }
-        // The list matters until the cluster has begun; then the log says who votes. One that joins is started without a list.
+        // The peer list matters only until the cluster is bootstrapped; then the log defines the voters. A joining node
+        // starts without a list.
         let is_founding = store.cluster_id.is_none() && !voters.is_empty();
         let is_other = |found: &&Vec<u64>| is_founding && !found.is_empty() && **found != expected;
         if let Some(found) = store.first_voters.as_ref().filter(is_other) {
@@ -166,7 +167,7 @@ impl LogStore {
         }
         if store.last_index() < store.hard_state.commit || store.snapshot.index < store.base.index {
             let reason = format!(
-                "it knows of commits up to entry {} and snapshots up to {}, and ends at entry {}",
+                "its commit index is {} and its snapshot index is {}, but it ends at entry {}",
                 store.hard_state.commit,
                 store.snapshot.index,
                 store.last_index()
@@ -175,8 +176,8 @@ impl LogStore {
         }
         store.wal = Some(wal);
         let image = store.load_snapshot()?;
-        // A crash between the durable write of entries and that of the snapshot below them cannot be; but the
-        // commit index is written lazily, and a snapshot holds committed entries only.
+        // Entries are never durable before the snapshot that they follow. But the commit index is written lazily, and a
+        // snapshot holds only committed entries.
         store.hard_state.commit = store.hard_state.commit.max(store.snapshot.index);
         store.remove_leftovers(&names);
         store.end_recovery()?;
@@ -212,14 +213,15 @@ impl LogStore {
         }
     }
 
-    /// Whether this node has nothing that a majority may have confirmed.
+    /// Whether the log has no entry that a majority may have acknowledged.
     pub(crate) fn has_nothing(&self) -> bool {
         self.last_index() <= BOOTSTRAP_INDEX && !self.snapshot_in_file
     }
 
-    /// Begins before the place that every cluster starts from, without voters, and gives the image of that. A node that is none of
-    /// the first has to be sent a snapshot: entries would change a configuration that it only believes in, for example that of a list
-    /// of four nodes where three have begun.
+    /// Resets the store to before the bootstrap snapshot, without voters, and returns the empty image.
+    ///
+    /// A node that is not an initial voter must receive a snapshot. Entries would otherwise be applied to a
+    /// configuration that it merely assumes, such as a peer list of four nodes when three bootstrapped the cluster.
     pub(crate) fn begin_anew(&mut self) -> MetadataImage {
         self.base = Place { index: 0, term: 0 };
         self.snapshot = self.base;
@@ -228,14 +230,14 @@ impl LogStore {
         MetadataImage::default()
     }
 
-    /// The same store for another start of raft; this one is not to be used any more.
+    /// Moves the store out, to restart raft with it. `self` must not be used afterwards.
     pub(crate) fn take(&mut self) -> Self {
         let Some(node) = node_id(self.raft_id) else { unreachable!("raft ids are made from node ids") };
         let unused = Self::bootstrap(Arc::clone(&self.disk), &self.dir.clone(), node, &[]);
         std::mem::replace(self, unused)
     }
 
-    /// Whether a node has asked for a snapshot that names it since this was called last.
+    /// Whether a node has needed a snapshot that includes it since the last call.
     pub(crate) fn take_snapshot_wanted(&self) -> bool {
         self.is_snapshot_wanted.swap(false, Ordering::Relaxed)
     }
@@ -245,8 +247,7 @@ impl LogStore {
         self.cluster_id.as_ref()
     }
 
-    /// Notes, durably, which cluster this node belongs to. Where the disk is full it is written with what comes
-    /// next.
+    /// Persists the cluster id. If the disk is full, it is written with the next append.
     pub(crate) fn set_cluster_id(&mut self, cluster_id: &Arc<str>) -> Result<(), StoreError> {
         self.cluster_id = Some(Arc::clone(cluster_id));
         self.cluster_id_unwritten = true;
@@ -256,12 +257,12 @@ impl LogStore {
         }
     }
 
-    /// The image of a cluster that has done nothing yet.
+    /// The image of a newly bootstrapped cluster.
     fn first_image() -> MetadataImage {
         MetadataImage::default().skip(LogIndex(BOOTSTRAP_INDEX), Term(BOOTSTRAP_TERM))
     }
 
-    /// Whether the log has a change of the quorum after this entry.
+    /// Whether the log has a configuration change after this entry.
     pub(crate) fn has_change_after(&self, index: u64) -> bool {
         let mut newer = self.entries.iter().rev().take_while(|entry| index < entry.index);
         newer.any(|entry| entry.get_entry_type() != EntryType::EntryNormal)
@@ -283,14 +284,14 @@ impl LogStore {
         self.wal.as_ref().map_or(0, Wal::len_bytes)
     }
 
-    /// Whether the disk is full, and the log has used up half of the room that it keeps for that.
+    /// Whether the disk is full and the log has used half of its reserved space.
     pub(crate) fn is_room_scarce(&self) -> bool {
         self.wal.as_ref().is_some_and(Wal::is_room_scarce)
     }
 
-    /// Makes entries and the hard state durable, by one write and one sync. Entries that the new ones contradict
-    /// are forgotten. [`StoreError::NoSpace`] says that nothing has changed and that it may be tried again; after
-    /// any other error the store must not be used.
+    /// Persists entries and the hard state with one write and one sync, replacing conflicting entries. After
+    /// [`StoreError::NoSpace`] nothing has changed, and the call can be retried. After any other error the store must
+    /// not be used.
     pub(crate) fn append(
         &mut self,
         hard_state: Option<&HardState>,
@@ -313,14 +314,16 @@ impl LogStore {
         Ok(())
     }
 
-    /// Notes how far the log is committed; it reaches the disk with the next entries, and not after them. Whoever confirms the
-    /// entry after a change of the quorum has to know after a restart that the change is in force: of voters 1, 2 and 3, to which 4
-    /// and then 5 came, 2 and 3 would elect one of them otherwise, while 1, 4 and 5 elect another in the same term.
+    /// Updates the commit index, which is persisted together with the next entries and no later.
+    ///
+    /// A node that acknowledges the entry after a configuration change must still know after a restart that the change
+    /// is committed. Otherwise, after adding 4 and then 5 to voters 1, 2 and 3, nodes 2 and 3 could elect one leader
+    /// while 1, 4 and 5 elect another in the same term.
     pub(crate) fn set_commit(&mut self, commit: u64) {
         self.hard_state.commit = self.hard_state.commit.max(commit);
     }
 
-    /// Replaces everything by a snapshot of the leader, durably.
+    /// Durably replaces the log with a snapshot from the leader.
     pub(crate) fn install(
         &mut self,
         snapshot: &Snapshot,
@@ -341,8 +344,8 @@ impl LogStore {
         )
     }
 
-    /// Puts a snapshot in place of the log up to `index`, which must have been applied, durably. The last few
-    /// entries before it stay, `retained_max` of them at most.
+    /// Durably replaces the log up to `index`, which must be applied, with a snapshot. At most `retained_max` entries
+    /// up to that index are kept.
     pub(crate) fn compact(
         &mut self,
         index: u64,
@@ -370,13 +373,13 @@ impl LogStore {
             self.move_to(snapshot, base, conf_state.clone(), data, self.hard_state.clone(), kept)
         };
         match move_from(base) {
-            // What is kept for followers may be the most of it, and they can be sent the snapshot.
+            // The retained entries may be most of the size, and followers can use the snapshot instead.
             Err(StoreError::NoSpace { .. }) if base.index < index => move_from(snapshot),
             moved => moved,
         }
     }
 
-    /// Writes the snapshot, then a log that stands on it, then drops what was before.
+    /// Writes the snapshot, then a new log that follows it, then removes the old files.
     fn move_to(
         &mut self,
         snapshot: Place,
@@ -403,7 +406,7 @@ impl LogStore {
         if let (Err(StoreError::NoSpace { .. }), Some(wal)) = (&created, &mut self.wal)
             && wanted_bytes <= wal.room_bytes()
         {
-            // The log keeps room for entries, which a snapshot takes the place of.
+            // Use the space reserved for entries, since the snapshot replaces them.
             wal.lend_room(wanted_bytes)?;
             created = self.write_base(&file, sequence, &first_frame);
             if let (Err(_), Some(wal)) = (&created, &mut self.wal) {
@@ -423,29 +426,29 @@ impl LogStore {
         match self.disk.read_dir(&self.dir) {
             Ok(listed) => self.remove_leftovers(&listed.into_iter().map(|entry| entry.name).collect()),
             Err(error) => {
-                tracing::warn!(dir = %self.dir.display(), %error, "old files of the metadata log stay");
+                tracing::warn!(dir = %self.dir.display(), %error, "cannot list the metadata directory to remove obsolete files");
             }
         }
-        // The old log had room that the new one is to have.
+        // Reserve the space that the old log has freed.
         if let Some(wal) = &mut self.wal {
             wal.keep_room(0);
         }
         Ok(())
     }
 
-    /// Writes a snapshot, then a log that stands on it.
+    /// Writes a snapshot, then a new log that follows it.
     fn write_base(&self, file: &SnapshotFile, sequence: u64, first_frame: &[u8]) -> Result<Wal, StoreError> {
         let path = snapshot_file::path(&self.dir, file.index, sequence);
         file.write(self.disk.as_ref(), &path)?;
         let created = Wal::create(self.disk.as_ref(), &self.dir, sequence, first_frame);
         if let Err(StoreError::NoSpace { .. }) = created {
-            // No log stands on it, and it takes up room.
+            // No log refers to the snapshot, and it takes up space.
             self.remove(&path);
         }
         created
     }
 
-    /// Removes what an earlier state has left. A file that stays is only in the way, and is tried again later.
+    /// Removes obsolete files. A file that cannot be removed is harmless, and is retried later.
     fn remove_leftovers(&self, names: &BTreeSet<String>) {
         let current_sequence = self.next_sequence.saturating_sub(1);
         let snapshot_name = snapshot_file::name(self.snapshot.index, self.snapshot_sequence());
@@ -461,11 +464,11 @@ impl LogStore {
 
     fn remove(&self, path: &Path) {
         if let Err(error) = self.disk.remove_file(path) {
-            tracing::warn!(path = %path.display(), %error, "an old file of the metadata log stays");
+            tracing::warn!(path = %path.display(), %error, "cannot remove an obsolete metadata log file");
         }
     }
 
-    /// A log and the snapshot that it stands on have the same number.
+    /// A log and its snapshot share one sequence number.
     fn snapshot_sequence(&self) -> u64 {
         if self.snapshot_in_file { self.next_sequence.saturating_sub(1) } else { 0 }
     }
@@ -481,7 +484,7 @@ impl LogStore {
         }
     }
 
-    /// Takes the records of one frame in, as the node starts.
+    /// Replays the records of one frame at startup.
     fn replay(&mut self, wal: &Wal, position_bytes: u64, payload: Bytes) -> Result<(), StoreError> {
         let damaged =
             |reason: String| StoreError::Damaged { path: wal.path().to_owned(), position_bytes, reason };
@@ -507,7 +510,7 @@ impl LogStore {
                 RECORD_CLUSTER => {
                     let cluster_id = reader.bytes().map_err(from_wire)?;
                     let cluster_id = std::str::from_utf8(&cluster_id)
-                        .map_err(|_| damaged("the cluster id is no text".to_owned()))?;
+                        .map_err(|_| damaged("the cluster id is not valid UTF-8".to_owned()))?;
                     self.cluster_id = Some(cluster_id.into());
                 }
                 RECORD_HARD_STATE => self.hard_state = reader.hard_state().map_err(from_wire)?,
@@ -516,17 +519,17 @@ impl LogStore {
                     let next = self.last_index().saturating_add(1);
                     if entry.index <= self.base.index || next < entry.index {
                         let found = entry.index;
-                        return Err(damaged(format!("entry {found} stands where entry {next} belongs")));
+                        return Err(damaged(format!("found entry {found}, expected entry {next}")));
                     }
                     self.put(&[entry]);
                 }
-                other => return Err(damaged(format!("{other} is no kind of record"))),
+                other => return Err(damaged(format!("unknown record type {other}"))),
             }
         }
         Ok(())
     }
 
-    /// Puts entries at their places, and forgets those that were there or after.
+    /// Appends entries in memory, first truncating the log at their first index.
     fn put(&mut self, entries: &[Entry]) {
         let Some(first) = entries.first() else { return };
         let keep = first.index.saturating_sub(self.base.index).saturating_sub(1);
@@ -544,7 +547,10 @@ impl LogStore {
             return Err(StoreError::Damaged {
                 path,
                 position_bytes: 0,
-                reason: format!("it is of entry {} and not of entry {}", file.index, self.snapshot.index),
+                reason: format!(
+                    "it is a snapshot at entry {}, expected entry {}",
+                    file.index, self.snapshot.index
+                ),
             });
         }
         self.snapshot_bytes = file.data.len() as u64;
@@ -554,7 +560,7 @@ impl LogStore {
             return Err(StoreError::Damaged {
                 path,
                 position_bytes: 0,
-                reason: format!("its image is of entry {}", image.applied_index()),
+                reason: format!("its image is at entry {}", image.applied_index()),
             });
         }
         Ok(image)
@@ -594,7 +600,7 @@ impl Storage for LogStore {
         let mut found_bytes = 0_u64;
         for entry in self.entries.iter().skip(first).take(count) {
             found_bytes = found_bytes.saturating_add(cost_bytes(entry) as u64);
-            // One entry at least, or the log would never move.
+            // Return at least one entry, or replication would stall.
             if max_bytes < found_bytes && !found.is_empty() {
                 break;
             }
@@ -624,7 +630,7 @@ impl Storage for LogStore {
         let state = &self.snapshot_conf_state;
         if ![&state.voters, &state.learners, &state.voters_outgoing].into_iter().any(|ids| ids.contains(&to))
         {
-            // It is older than this node's place in the quorum, and whoever is not named by a snapshot does not take it.
+            // The snapshot predates this node's addition, and a node rejects a snapshot whose configuration omits it.
             self.is_snapshot_wanted.store(true, Ordering::Relaxed);
             return Err(raft::Error::Store(StorageError::SnapshotTemporarilyUnavailable));
         }
@@ -634,7 +640,7 @@ impl Storage for LogStore {
                 Ok(file) => file.data,
                 Err(error) => {
                     let to = node_id(to).unwrap_or_default();
-                    tracing::error!(%error, %to, "the metadata snapshot cannot be sent");
+                    tracing::error!(%error, %to, "cannot read the metadata snapshot to send it");
                     return Err(raft::Error::Store(StorageError::SnapshotTemporarilyUnavailable));
                 }
             }
@@ -654,15 +660,15 @@ impl Storage for LogStore {
     }
 }
 
-/// What the rest of a log stands on: the first record of each file.
+/// The first record of each log file, which describes its snapshot.
 struct BaseRecord {
     raft_id: u64,
     base: Place,
     snapshot: Place,
-    /// Part of the snapshot's file name; 0 where it has no file.
+    /// Part of the snapshot's file name; 0 if it has no file.
     snapshot_sequence: u64,
     conf_state: ConfState,
-    /// A record of its own, which logs of earlier builds do not have.
+    /// Stored as a separate record, which logs of earlier builds lack.
     first_voters: Option<Vec<u64>>,
 }
 

@@ -1,4 +1,4 @@
-//! What a directory notes beside its log, in a small file each: builds that do not know one pass it over.
+//! Small state files next to the log. Builds that do not know one of them ignore it.
 
 use std::collections::BTreeSet;
 
@@ -7,31 +7,31 @@ use chronik_types::DiskId;
 use super::recovery::RECOVERY;
 use super::{LogStore, StoreError};
 
-/// Holds what a node that has lost metadata must have before it votes.
+/// Holds the index that a node with lost metadata must reach before it votes.
 pub(super) const REJOINING: &str = "rejoining";
 /// Holds the directory's own id.
 const DISK_ID: &str = "disk-id";
 
-/// Stands for an entry that nobody has named yet.
+/// The rejoin index before a leader has supplied one.
 pub(crate) const NO_END_KNOWN: u64 = u64::MAX;
 
-/// Whether a note has this name.
+/// Whether this is the name of a state file.
 pub(super) fn is_name(name: &str) -> bool {
     [REJOINING, DISK_ID, RECOVERY].contains(&name)
 }
 
 impl LogStore {
-    /// The id of this directory, by which a node that comes back with another disk is told from the one before.
-    /// [`DiskId::UNKNOWN`] where it has none yet.
+    /// The id of this directory, which distinguishes a node's replacement disk from its old one. [`DiskId::UNKNOWN`] if
+    /// it has none yet.
     pub(crate) fn disk_id(&self) -> DiskId {
         self.disk_id
     }
 
-    /// Gives the directory this id if it has none. A full disk takes it at a later start.
+    /// Loads the directory's id, or assigns `new` if it has none. If the disk is full, a later start assigns one.
     pub(crate) fn give_disk_id(&mut self, new: DiskId) -> Result<(), StoreError> {
         let path = self.dir.join(DISK_ID);
         let known = match self.disk.read_file(&path) {
-            // One that cannot be read is as good as none.
+            // Treat an unparsable id as missing.
             Ok(contents) => std::str::from_utf8(&contents).ok().and_then(DiskId::parse),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
             Err(source) => return Err(StoreError::io("read", &path, source)),
@@ -49,17 +49,18 @@ impl LogStore {
         Ok(())
     }
 
-    /// Up to where this node lacks entries that others count on its having; [`NO_END_KNOWN`] until the leader has said it.
+    /// The index that this node must reach before it votes, if it is rejoining; [`NO_END_KNOWN`] until the leader has
+    /// supplied it.
     pub(crate) fn rejoining_up_to(&self) -> Option<u64> {
         self.rejoining_up_to
     }
 
-    /// Whether that is not on the disk yet.
+    /// Whether the rejoin index has yet to be persisted.
     pub(crate) fn is_rejoining_unwritten(&self) -> bool {
         self.rejoining_unwritten
     }
 
-    /// Notes that, durably. Where there is no room for it, it holds for this process.
+    /// Persists the rejoin index. If the disk is full, it still applies to this process.
     pub(crate) fn set_rejoining_up_to(&mut self, index: Option<u64>) -> Result<(), StoreError> {
         let path = self.dir.join(REJOINING);
         self.rejoining_up_to = index;
@@ -79,7 +80,7 @@ impl LogStore {
         }
         let path = self.dir.join(REJOINING);
         let contents = self.disk.read_file(&path).map_err(|source| StoreError::io("read", &path, source))?;
-        // The leader says it again where it cannot be read.
+        // If the index cannot be parsed, the leader supplies it again.
         let index = std::str::from_utf8(&contents).ok().and_then(|text| text.parse().ok());
         Ok(Some(index.unwrap_or(NO_END_KNOWN)))
     }

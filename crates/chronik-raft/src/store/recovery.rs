@@ -1,12 +1,13 @@
-//! A lost majority: one node goes on alone with what it has, and what the others have counts no more.
+//! The durable state of quorum recovery, in which one node continues with its own log and the other nodes' logs become
+//! obsolete.
 //!
-//! Each recovery has a number, and a directory notes the last one that it has gone through.
+//! Recoveries are numbered, and the `recovery` file holds the directory's latest one.
 //!
-//! | the note says | at the next start |
+//! | contents | meaning at the next start |
 //! |---|---|
-//! | `2` | the second recovery is over |
-//! | `2 begins` | this node alone decided on it, if its snapshot names no other voter; else nothing has come of it |
-//! | `2 elsewhere` | another node did, and the metadata here goes: the node is sent the other's |
+//! | `2` | the second recovery is complete |
+//! | `2 begins` | this node started it; it took effect only if the snapshot lists no other voter |
+//! | `2 elsewhere` | another node performed it; the local metadata is dropped, and received from that node |
 
 use std::path::PathBuf;
 
@@ -16,13 +17,13 @@ use raft::eraftpb::ConfState;
 
 use super::{LogStore, NO_END_KNOWN, Place, StoreError, snapshot_file, wal};
 
-/// Holds that note.
+/// The name of the recovery file.
 pub(super) const RECOVERY: &str = "recovery";
 
 const BEGINS: &str = "begins";
 const ELSEWHERE: &str = "elsewhere";
 
-/// What a directory says of recoveries.
+/// The contents of the recovery file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Note {
     number: u64,
@@ -31,7 +32,7 @@ pub(super) struct Note {
 }
 
 impl LogStore {
-    /// The last recovery from a lost majority that this metadata has gone through; 0 where there was none.
+    /// The number of this metadata's last completed recovery; 0 if there was none.
     pub(crate) fn recovery(&self) -> u64 {
         let Note { number, is_begun, .. } = self.recovery;
         number.saturating_sub(u64::from(is_begun))
@@ -52,7 +53,7 @@ impl LogStore {
         Ok(())
     }
 
-    /// Reads the note before anything else is looked at, and drops what another node's recovery has made void.
+    /// Reads the recovery file before all others, and drops metadata that another node's recovery has made obsolete.
     pub(super) fn heed_recovery(&mut self) -> Result<(), StoreError> {
         let path = self.recovery_path();
         let contents = match self.disk.read_file(&path) {
@@ -63,7 +64,7 @@ impl LogStore {
         let damaged = || StoreError::Damaged {
             path: path.clone(),
             position_bytes: 0,
-            reason: "it has no number of a recovery".to_owned(),
+            reason: "it does not contain a recovery number".to_owned(),
         };
         let text = std::str::from_utf8(&contents).map_err(|_| damaged())?;
         let mut words = text.split(' ');
@@ -78,7 +79,7 @@ impl LogStore {
         Ok(())
     }
 
-    /// Removes the log and its snapshot. The node had a vote, and has none until it is sent everything.
+    /// Removes the log and its snapshot. The node may not vote until it has received all metadata again.
     fn drop_metadata(&mut self) -> Result<(), StoreError> {
         self.set_rejoining_up_to(Some(NO_END_KNOWN))?;
         let listed =
@@ -92,7 +93,7 @@ impl LogStore {
         self.disk.sync_dir(&self.dir).map_err(|source| StoreError::io("sync", &self.dir, source))
     }
 
-    /// Finishes what was begun, as the node starts.
+    /// Completes or rolls back a recovery that was started, possibly by an earlier process.
     pub(super) fn end_recovery(&mut self) -> Result<(), StoreError> {
         let Note { number, is_begun, .. } = self.recovery;
         if !is_begun {
@@ -107,7 +108,7 @@ impl LogStore {
         ConfState { voters: vec![self.raft_id], ..ConfState::default() }
     }
 
-    /// Makes this node the only voter. `image` is what all entries that it has lead to, and all of them count from now on.
+    /// Makes this node the only voter. `image` is the result of all its entries, which now count as committed.
     pub(crate) fn recover(&mut self, image: &MetadataImage) -> Result<(), StoreError> {
         let number = self.recovery().saturating_add(1);
         self.write_recovery(Note { number, is_begun: true, is_elsewhere: false })?;
@@ -119,7 +120,7 @@ impl LogStore {
         self.end_recovery()
     }
 
-    /// Notes that another node has gone on without this one: the next start drops the metadata here, unless there is none.
+    /// Records that another node has recovered the quorum. The next start drops the local metadata, if there is any.
     pub(crate) fn give_way(&mut self, number: u64, is_new: bool) -> Result<(), StoreError> {
         self.write_recovery(Note { number, is_begun: false, is_elsewhere: !is_new })
     }

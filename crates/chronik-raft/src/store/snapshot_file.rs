@@ -1,5 +1,5 @@
-//! The file of a snapshot. Layout, integers big-endian: magic (8 bytes), version (4), index (8), term (8), length of
-//! the data (8), CRC-32C of all that (4), CRC-32C of the data (4), data.
+//! The snapshot file. Layout, integers big-endian: magic (8 bytes), version (4), index (8), term (8), data length (8),
+//! CRC-32C of the preceding fields (4), CRC-32C of the data (4), data.
 
 use std::path::{Path, PathBuf};
 
@@ -15,14 +15,15 @@ const HEADER_BYTES: usize = 44;
 /// The part of the header that its own CRC covers.
 const COVERED_BYTES: usize = 36;
 
-/// A snapshot and the place that it stands for.
+/// A snapshot with the index and term of its last entry.
 pub(super) struct SnapshotFile {
     pub(super) index: u64,
     pub(super) term: u64,
     pub(super) data: Bytes,
 }
 
-/// The file's name: by index for people, by sequence because a node may be given the same index twice.
+/// The file's name. The index is for humans; the sequence makes it unique, because a node may receive the same index
+/// twice.
 pub(super) fn name(index: u64, sequence: u64) -> String {
     format!("snapshot-{index:020}-{sequence:010}.bin")
 }
@@ -36,7 +37,7 @@ pub(super) fn is_name(name: &str) -> bool {
 }
 
 impl SnapshotFile {
-    /// Writes the file so that it is there whole or not at all.
+    /// Writes the file atomically.
     pub(super) fn write(&self, disk: &dyn Disk, path: &Path) -> Result<(), StoreError> {
         let mut out = BytesMut::with_capacity(HEADER_BYTES.saturating_add(self.data.len()));
         out.put_slice(&MAGIC);
@@ -59,10 +60,10 @@ impl SnapshotFile {
             position_bytes: position_bytes as u64,
             reason: reason.to_owned(),
         };
-        let short = |_: WireError| damaged(contents.len(), "it ends in its header");
+        let short = |_: WireError| damaged(contents.len(), "its header is truncated");
         let mut reader = Reader::new("a snapshot file", contents.clone());
         if reader.take(MAGIC.len()).map_err(short)? != MAGIC[..] {
-            return Err(damaged(0, "it is no snapshot"));
+            return Err(damaged(0, "it is not a snapshot file"));
         }
         let version = reader.u32().map_err(short)?;
         if VERSION < version {
@@ -72,23 +73,23 @@ impl SnapshotFile {
         let data_bytes = reader.u64().map_err(short)?;
         let (header_crc, data_crc) = (reader.u32().map_err(short)?, reader.u32().map_err(short)?);
         if contents.get(..COVERED_BYTES).map(crc32c::crc32c) != Some(header_crc) {
-            return Err(damaged(0, "its header has another CRC"));
+            return Err(damaged(0, "its header does not match its CRC"));
         }
         let data = contents.slice(HEADER_BYTES..);
         if data.len() as u64 != data_bytes {
-            return Err(damaged(contents.len(), "it is not as long as its header says"));
+            return Err(damaged(contents.len(), "its length does not match its header"));
         }
         if crc32c::crc32c(&data) != data_crc {
-            return Err(damaged(HEADER_BYTES, "its data has another CRC"));
+            return Err(damaged(HEADER_BYTES, "its data does not match its CRC"));
         }
         Ok(Self { index, term, data })
     }
 }
 
-/// Writes a file under a temporary name, syncs it, gives it its name and syncs the directory.
+/// Writes a temporary file, syncs it, renames it and syncs the directory.
 ///
-/// A write that fails for lack of room leaves nothing behind and may be tried again. Any other failure leaves it
-/// open what is on the disk.
+/// If the disk is full, nothing is left behind and the write can be retried. After any other error, the state on disk
+/// is unknown.
 pub(super) fn write_whole(disk: &dyn Disk, path: &Path, contents: &[u8]) -> Result<(), StoreError> {
     let temporary = path.with_extension("tmp");
     let file =
@@ -96,7 +97,7 @@ pub(super) fn write_whole(disk: &dyn Disk, path: &Path, contents: &[u8]) -> Resu
     file.truncate(0).map_err(|source| StoreError::io("truncate", &temporary, source))?;
     if let Err(source) = file.write_all_at(contents, 0) {
         if let Err(error) = disk.remove_file(&temporary) {
-            tracing::warn!(path = %temporary.display(), %error, "an unfinished file stays");
+            tracing::warn!(path = %temporary.display(), %error, "cannot remove an incomplete temporary file");
         }
         return Err(StoreError::write(&temporary, source));
     }

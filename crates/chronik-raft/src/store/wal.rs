@@ -1,17 +1,17 @@
-//! The write-ahead log's file: a header, then frames, each written and synced before the next is begun.
+//! The write-ahead log file: a header followed by frames. Each frame is synced before the next is written.
 //!
 //! File header, integers big-endian: magic (8 bytes), version (4), sequence (8), CRC-32C of these (4).
-//! Frame: magic (4), length of the payload (4), CRC-32C of the payload (4), CRC-32C of the frame's place and of
-//! these three (4), payload, end mark (4).
+//! Frame: magic (4), payload length (4), payload CRC-32C (4), CRC-32C of the frame's position, length and payload CRC
+//! (4), payload, end mark (4).
 //!
-//! The header and the first frame become visible together, by a rename. So a file has at least one whole frame,
-//! and only its last frame can be torn. A bad frame with a good one after it had been synced, and is damage. A bad
-//! frame at the end is torn if a part of it never arrived: the file ends early, or a sector of it is blank. If all
-//! of it is there and yet wrong, a synced frame has changed, and that is damage too. Damage is named by file and
-//! byte, and never repaired by forgetting what may have been promised to others.
+//! A rename publishes the header and the first frame together, so a file has at least one complete frame, and only its
+//! last frame can be torn. A bad frame followed by a good one had been synced, so it is corrupt. A bad last frame is
+//! torn if part of it was never written: the file ends early, or one of its sectors is zeroed. If it is complete but
+//! wrong, a synced frame has changed, which is also corruption. Corruption is reported with its file and offset. It is
+//! never repaired by truncation, because the entries may have been acknowledged.
 //!
-//! Behind its end the file has room on the disk that nobody else can take: a node whose disk is full finds out by this
-//! log what may be deleted there.
+//! The file reserves disk space beyond its end, because a node with a full disk needs this log to learn what it may
+//! delete.
 
 #![cfg_attr(not(test), deny(clippy::indexing_slicing, clippy::arithmetic_side_effects))]
 
@@ -26,18 +26,18 @@ use super::snapshot_file::write_whole;
 use crate::wire::Reader;
 
 const FILE_MAGIC: [u8; 8] = *b"CHRONIKW";
-/// Version 2 has records of the first voters and of the cluster, version 1 had none.
+/// Version 2 added the records for the initial voters and the cluster id.
 const FILE_VERSION: u32 = 2;
 const FILE_HEADER_BYTES: usize = 24;
 const FRAME_MAGIC: u32 = 0x4348_5246;
 const FRAME_HEADER_BYTES: usize = 16;
-/// Ends every frame, so that its last sector is never blank.
+/// Ends every frame, so that its last sector is never all zeros.
 const FRAME_END: u32 = 0x4652_4843;
 const FRAME_END_BYTES: usize = 4;
 
-/// How much room is kept behind the end, where the disk has it. A start writes some hundred bytes to it, or a few thousand
-/// after many. A follower writes what its leader has decided meanwhile: 10,000 entries of 200 to 400 bytes, as the creation
-/// of a small topic takes, before it is sent a snapshot in their place.
+/// The space reserved beyond the end of the file, if the disk has it. A start writes a few hundred bytes, or a few
+/// thousand after many starts. A follower also writes the entries that it missed: up to 10,000 of 200 to 400 bytes, the
+/// size of a small topic's creation, before it receives a snapshot instead.
 const ROOM_BYTES: u64 = 4 << 20;
 const ROOM_STEP_BYTES: u64 = 512 << 10;
 
@@ -48,11 +48,11 @@ pub(super) struct Wal {
     file: Arc<dyn DiskFile>,
     len_bytes: u64,
     room: KeptRoom,
-    /// Whether the disk was too full to keep all of it.
+    /// Whether the disk was too full for the whole reservation.
     is_room_short: bool,
 }
 
-/// A frame that was found in a file.
+/// A frame read from a file.
 pub(super) struct Frame {
     pub(super) position_bytes: u64,
     pub(super) payload: Bytes,
@@ -64,7 +64,7 @@ pub(super) fn sequence_of(name: &str) -> Option<u64> {
 }
 
 impl Wal {
-    /// Makes a file with one frame, which is on disk when this returns.
+    /// Creates a file with one frame, which is durable when this returns.
     pub(super) fn create(
         disk: &dyn Disk,
         dir: &Path,
@@ -94,7 +94,7 @@ impl Wal {
         Ok(wal)
     }
 
-    /// Opens a file, cuts a torn frame off its end, and gives its frames.
+    /// Opens a file, truncates a torn last frame, and returns the frames.
     pub(super) fn open(disk: &dyn Disk, dir: &Path, sequence: u64) -> Result<(Self, Vec<Frame>), StoreError> {
         let path = dir.join(format!("wal-{sequence:010}"));
         let contents =
@@ -114,7 +114,7 @@ impl Wal {
             position = position.saturating_add(frame_bytes);
         }
         if frames.is_empty() {
-            return Err(damaged(position, "its first frame is bad"));
+            return Err(damaged(position, "its first frame is invalid"));
         }
         let file =
             disk.open(&path, OpenMode::ReadWrite).map_err(|source| StoreError::io("open", &path, source))?;
@@ -126,19 +126,19 @@ impl Wal {
                 path = %path.display(),
                 position_bytes = position,
                 lost_bytes = contents.len().saturating_sub(position),
-                "the last write to the metadata log was cut short by a crash and is dropped"
+                "truncating the metadata log: a crash left its last write incomplete"
             );
             file.truncate(position as u64).map_err(|source| StoreError::io("truncate", &path, source))?;
         }
-        // The last frame may have been written and not synced, or a sync of it may have failed: then the system takes
-        // it for written, and only what is written again is synced. And what was cut off must not come back, to be
-        // mistaken for a part of the next frame.
+        // Rewrite and sync the last frame. It may not have been synced, or its sync may have failed; the kernel then
+        // marks the pages clean, and syncs them only if they are written again. The sync also makes the truncation
+        // durable, so that dropped bytes cannot reappear as part of the next frame.
         if let Some(last) = frames.last()
             && let Some(start) = usize::try_from(last.position_bytes).ok()
             && let Some(bytes) = contents.get(start..position)
         {
             let written = file.write_all_at(bytes, last.position_bytes);
-            written.map_err(|source| StoreError::io("write again", &path, source))?;
+            written.map_err(|source| StoreError::io("rewrite", &path, source))?;
         }
         let mut wal = Self {
             path,
@@ -161,18 +161,17 @@ impl Wal {
         self.len_bytes
     }
 
-    /// Adds a frame, which is on disk when this returns.
+    /// Appends a frame, which is durable when this returns.
     pub(super) fn append(&mut self, payload: &[u8]) -> Result<(), StoreError> {
         let mut frame = BytesMut::with_capacity(frame_bytes(payload.len()));
         put_frame(&mut frame, self.sequence, self.len_bytes, payload);
-        // Before the write, so that one sync makes both durable.
+        // Reserve before the write, so that one sync makes both durable.
         self.keep_room(frame.len() as u64);
-        // What does not fit is not begun: to cut it off would cost the room that is kept.
+        // Do not start a write that cannot fit: truncating it would release the reserved space.
         let end_bytes = self.len_bytes.saturating_add(frame.len() as u64);
         self.room.require(&*self.file, end_bytes).map_err(|source| StoreError::write(&self.path, source))?;
         if let Err(source) = self.file.write_all_at(&frame, self.len_bytes) {
-            // The part that was written goes, durably, so that a later attempt finds the file as it was and
-            // no crash mixes the two.
+            // Durably remove the partial write, so that a retry finds the file unchanged and no crash can mix the two.
             self.lend_room(0)?;
             self.file.sync_data().map_err(|source| StoreError::io("truncate", &self.path, source))?;
             return Err(StoreError::write(&self.path, source));
@@ -182,27 +181,27 @@ impl Wal {
         Ok(())
     }
 
-    /// Has the disk keep room for what comes after the next `upcoming_bytes`, as far as it has any. Without it everything
-    /// works until the disk is full, so that nobody hears of a failure.
+    /// Reserves disk space beyond the next `upcoming_bytes`, as far as there is any. A failure is not an error, because
+    /// everything works without the reservation until the disk is full.
     pub(super) fn keep_room(&mut self, upcoming_bytes: u64) {
         let kept = self.room.keep(&*self.file, self.len_bytes.saturating_add(upcoming_bytes));
         self.is_room_short = kept.as_ref().is_err_and(is_disk_full);
         if let Err(error) = kept {
-            tracing::debug!(path = %self.path.display(), %error, "no more room can be kept for the metadata log");
+            tracing::debug!(path = %self.path.display(), %error, "cannot reserve more disk space for the metadata log");
         }
     }
 
-    /// Whether half of the room that is kept for a full disk is used up.
+    /// Whether the disk is full and half of the reserved space is used.
     pub(super) fn is_room_scarce(&self) -> bool {
         self.is_room_short && self.room_bytes() < ROOM_BYTES / 2
     }
 
-    /// How much room is kept behind the end.
+    /// The space reserved beyond the end of the file.
     pub(super) fn room_bytes(&self) -> u64 {
         self.room.kept_bytes(self.len_bytes)
     }
 
-    /// Cuts the file behind its last whole frame, and leaves so much of the room that was kept there to others.
+    /// Truncates the file after its last complete frame, and releases `lent_bytes` of the reserved space.
     pub(super) fn lend_room(&mut self, lent_bytes: u64) -> Result<(), StoreError> {
         let lent = self.room.lend(&*self.file, self.len_bytes, lent_bytes);
         lent.map_err(|source| StoreError::io("truncate", &self.path, source))
@@ -232,7 +231,7 @@ fn check_file_header(path: &Path, contents: &Bytes, sequence: u64) -> Result<(),
         });
     }
     if found_sequence != sequence {
-        return Err(damaged("its name is that of another file"));
+        return Err(damaged("its sequence number does not match its name"));
     }
     Ok(())
 }
@@ -242,7 +241,7 @@ fn frame_bytes(payload_bytes: usize) -> usize {
 }
 
 fn put_frame(out: &mut BytesMut, sequence: u64, position_bytes: u64, payload: &[u8]) {
-    // Entries are far smaller than this, and a batch of them is bounded by the entries that may be under way.
+    // Entries are far smaller than 4 GiB, and the limits on in-flight entries bound a frame.
     let payload_bytes = u32::try_from(payload.len()).unwrap_or(u32::MAX);
     let payload_crc = crc32c::crc32c(payload);
     out.put_u32(FRAME_MAGIC);
@@ -253,7 +252,7 @@ fn put_frame(out: &mut BytesMut, sequence: u64, position_bytes: u64, payload: &[
     out.put_u32(FRAME_END);
 }
 
-/// Covers the frame's place too, so that a frame from another file or place is none.
+/// Includes the frame's file and position, so that a misplaced frame is invalid.
 fn header_crc(sequence: u64, position_bytes: u64, payload_bytes: u32, payload_crc: u32) -> u32 {
     let mut covered = BytesMut::with_capacity(24);
     covered.put_u64(sequence);
@@ -263,7 +262,7 @@ fn header_crc(sequence: u64, position_bytes: u64, payload_bytes: u32, payload_cr
     crc32c::crc32c(&covered)
 }
 
-/// The payload's length and CRC, if there is a good frame header at this position.
+/// The payload's length and CRC, if there is a valid frame header at this position.
 fn read_frame_header(contents: &Bytes, sequence: u64, position: usize) -> Option<(usize, u32)> {
     let header = contents.get(position..position.checked_add(FRAME_HEADER_BYTES)?)?;
     let mut reader = Reader::new("a frame", contents.slice_ref(header));
@@ -274,7 +273,7 @@ fn read_frame_header(contents: &Bytes, sequence: u64, position: usize) -> Option
     good.then_some((payload_bytes as usize, payload_crc))
 }
 
-/// The payload of the frame at this position, if it is a good one.
+/// The payload of the frame at this position, if it is valid.
 fn read_frame(contents: &Bytes, sequence: u64, position: usize) -> Option<Bytes> {
     let (payload_bytes, payload_crc) = read_frame_header(contents, sequence, position)?;
     let start = position.checked_add(FRAME_HEADER_BYTES)?;
@@ -285,7 +284,7 @@ fn read_frame(contents: &Bytes, sequence: u64, position: usize) -> Option<Bytes>
         .then(|| contents.slice_ref(payload))
 }
 
-/// Whether the bad frame at this position is one that was being written when everything stopped.
+/// Whether the invalid frame at this position is a write that a crash interrupted.
 fn is_torn(contents: &Bytes, sequence: u64, position: usize) -> bool {
     let followed = (position.saturating_add(1)..contents.len()).any(|later| {
         contents.get(later..).is_some_and(|rest| rest.starts_with(&FRAME_MAGIC.to_be_bytes()))
@@ -301,11 +300,11 @@ fn is_torn(contents: &Bytes, sequence: u64, position: usize) -> bool {
     let Some(frame) = contents.get(position..end) else {
         return true;
     };
-    // Everything from some byte on is blank: the length of the file arrived, and its contents did not.
+    // A zeroed tail means that the file's length was persisted, but its contents were not.
     if frame.ends_with(&[0]) {
         return true;
     }
-    // The frame, cut where the disk's sectors are cut.
+    // Split the frame at sector boundaries, and look for a zeroed part.
     let first_bytes = SECTOR_BYTES.saturating_sub(position.checked_rem(SECTOR_BYTES).unwrap_or_default());
     let (first, rest) = frame.split_at(first_bytes.min(frame.len()));
     std::iter::once(first).chain(rest.chunks(SECTOR_BYTES)).any(|part| part.iter().all(|byte| *byte == 0))

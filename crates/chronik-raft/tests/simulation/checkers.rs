@@ -1,4 +1,4 @@
-//! What must hold at every step, whatever happens.
+//! Checks the invariants after every step.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -10,7 +10,7 @@ use chronik_raft::RaftNode;
 use chronik_raft::inspect::{LogSummary, MessageKind, MessageSummary, summarize_log};
 use chronik_types::{LogIndex, NodeId, PartitionEpoch, Term, TopicId};
 
-/// The invariants of the architecture page, and that the cluster gets on.
+/// The invariants from `docs/ARCHITECTURE.md`, plus liveness.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rule {
     /// RAFT-1.
@@ -29,9 +29,9 @@ pub(crate) enum Rule {
     IsrWithinReplicas,
     /// META-4.
     AssignedOnce,
-    /// A request that was answered has taken effect once, and one that was refused never.
+    /// An acknowledged request has taken effect exactly once, and a rejected one never.
     ExactlyOnce,
-    /// A barrier gives an image that is as new as anything that was answered before.
+    /// A barrier's image includes every request that was acknowledged before it.
     Barrier,
     /// A cluster without faults elects, commits and catches up.
     Liveness,
@@ -44,7 +44,7 @@ pub(crate) struct Violation {
     pub(crate) text: String,
 }
 
-/// An entry as a checker remembers it.
+/// The identity of a log entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Seen {
     term: u64,
@@ -54,20 +54,20 @@ struct Seen {
 #[derive(Default)]
 pub(crate) struct Checkers {
     pub(crate) violations: Vec<Violation>,
-    /// Look for breaches of this rule alone, for a run that breaks others first.
+    /// If set, only this rule is checked, for runs that violate others first.
     only: Option<Rule>,
     leaders: BTreeMap<Term, NodeId>,
-    /// What each place of the log holds in each term, and the term before it.
+    /// For each index and term, the entry's CRC and the previous entry's term.
     logs: BTreeMap<(u64, u64), (u32, Option<u64>)>,
-    /// Each committed entry, and the lowest term in which a node knew it to be.
+    /// Each committed entry, and the lowest term in which a node knew that it was committed.
     committed: BTreeMap<u64, (Seen, Term)>,
     images: BTreeMap<LogIndex, u32>,
-    /// What each partition was at each of its epochs.
+    /// Each partition's state at each of its epochs.
     partitions: BTreeMap<(TopicId, PartitionEpoch), Arc<PartitionImage>>,
     replicas: BTreeMap<TopicId, Arc<[NodeId]>>,
-    /// What each node's log looked like when it was last gone through.
+    /// Each node's state at its last check.
     gone_through: BTreeMap<NodeId, (bool, Term, LogIndex, LogIndex)>,
-    /// What was durable on each node's disk, after how many operations on it.
+    /// Each node's durable state, with the disk's operation count at that time.
     durable: BTreeMap<NodeId, (u64, LogSummary)>,
 }
 
@@ -83,7 +83,7 @@ impl Checkers {
         }
     }
 
-    /// A node has another disk.
+    /// Forgets a node's durable state after its disk is replaced.
     pub(crate) fn forget_disk(&mut self, id: NodeId) {
         self.durable.remove(&id);
     }
@@ -98,7 +98,7 @@ impl Checkers {
         let crc = crc32c::crc32c(&image.encode_snapshot());
         let known = *self.images.entry(index).or_insert(crc);
         if known != crc {
-            self.report(Rule::EqualImages, format!("node {node} has another image of entry {index}"));
+            self.report(Rule::EqualImages, format!("node {node} has a different image at entry {index}"));
         }
     }
 
@@ -172,7 +172,7 @@ impl Checkers {
             if known.0 != data_crc || !same_before {
                 self.report(
                     Rule::LogsMatch,
-                    format!("node {id} has another entry {index} of term {term}, or another before it"),
+                    format!("node {id} differs at or before entry {index} of term {term}"),
                 );
             }
             if index <= commit_index.get() {
@@ -190,8 +190,7 @@ impl Checkers {
         }
     }
 
-    /// The leader of a term has all that was committed by then. One that does not know yet that it leads no more
-    /// may lack what is newer.
+    /// A leader has every entry that was committed up to its term. A stale leader may lack later ones.
     fn leader_has_all(&mut self, id: NodeId, node: &RaftNode, term: Term, last_index: u64) {
         let due = self.committed.iter().rev().filter(|(_, (_, known_in))| *known_in <= term);
         let recent: Vec<(u64, Seen)> = due.take(12).map(|(index, (seen, _))| (*index, *seen)).collect();
@@ -209,7 +208,7 @@ impl Checkers {
         }
     }
 
-    /// RAFT-4, as each message leaves: what it promises is on the disk at that moment.
+    /// RAFT-4, for each outgoing message: whatever it acknowledges is already durable.
     pub(crate) fn message(&mut self, id: NodeId, message: &MessageSummary, disk: &SimDisk, dir: &Path) {
         let promises = match message.kind {
             MessageKind::AppendResponse | MessageKind::VoteResponse => !message.reject,
@@ -259,7 +258,7 @@ impl Checkers {
                 message.term < durable.term
                     || (message.term == durable.term && durable.voted_for == message.to)
             }
-            // A candidate promises to vote for no one else.
+            // A candidate promises not to vote for another node.
             MessageKind::Vote
             | MessageKind::Append
             | MessageKind::PreVote

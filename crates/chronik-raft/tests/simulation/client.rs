@@ -1,4 +1,4 @@
-//! What clients ask of the nodes, and what they are told.
+//! A simulated client, which sends requests and checks their results.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,17 +14,17 @@ use parking_lot::Mutex;
 use crate::checkers::{Checkers, Rule};
 use crate::random::Random;
 
-/// How many producer ids each request takes: what was applied twice has taken twice as many.
+/// The producer ids that each request allocates. A request that is applied twice allocates twice as many.
 const IDS_PER_REQUEST: i32 = 10;
 
-/// What is known of a request.
+/// A request's status, as the client knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Fate {
     Asked,
     Applied,
-    /// It was refused, and must never take effect.
+    /// It was rejected, and must never take effect.
     Refused,
-    /// It may take effect or not.
+    /// It may or may not take effect.
     Unknown,
 }
 
@@ -35,25 +35,25 @@ struct Request {
 
 #[derive(Clone, Copy, Debug)]
 enum Kind {
-    /// A topic of this number's id, under a name that another request may ask for too.
+    /// Creates a topic whose id is the request's number. Another request may use the same name.
     Topic,
-    /// A config of this number's name.
+    /// Sets a config that is named after the request's number.
     Config,
 }
 
-/// All requests of a history.
+/// All requests of a run.
 #[derive(Default)]
 pub(crate) struct Client {
     requests: Vec<Request>,
-    /// The first ids of the blocks that were handed out.
+    /// The first ids of the allocated blocks.
     blocks: BTreeSet<i64>,
-    /// The newest entry that any node has shown anybody.
+    /// The highest applied index that any node has exposed to the client.
     shown: LogIndex,
     pub(crate) barrier_count: usize,
     waiting_barrier_count: usize,
 }
 
-/// A client, as answers find it.
+/// A client that callbacks can update.
 pub(crate) type SharedClient = Arc<Mutex<Client>>;
 
 fn topic_id(number: usize) -> TopicId {
@@ -77,19 +77,19 @@ impl Client {
         self.requests.len()
     }
 
-    /// Whether everything has been answered.
+    /// Whether every request and barrier has completed.
     pub(crate) fn is_idle(&self) -> bool {
         self.waiting_barrier_count == 0 && self.requests.iter().all(|request| request.fate != Fate::Asked)
     }
 
-    /// What has no answer.
+    /// Describes the pending requests and barriers.
     pub(crate) fn waiting(&self) -> String {
         let asked = self.requests.iter().enumerate().filter(|(_, request)| request.fate == Fate::Asked);
         let asked: Vec<usize> = asked.map(|(number, _)| number).collect();
         format!("requests {asked:?}, {} barriers", self.waiting_barrier_count)
     }
 
-    /// Holds an image that nothing changes any more against what was answered.
+    /// Verifies the final image against the requests' results.
     pub(crate) fn check(&self, image: &MetadataImage, checkers: &mut Checkers) {
         let mut effect_count = 0_i64;
         for (number, request) in self.requests.iter().enumerate() {
@@ -106,19 +106,19 @@ impl Client {
             };
             if !right {
                 let Request { kind, fate } = request;
-                let text = format!("request {number} ({kind:?}) was {fate:?}; is it there: {there}");
+                let text = format!("request {number} ({kind:?}) was {fate:?}; present in the image: {there}");
                 checkers.report(Rule::ExactlyOnce, text);
             }
         }
         let ids = image.next_producer_id().get();
         if ids != effect_count * i64::from(IDS_PER_REQUEST) {
-            let text = format!("{effect_count} requests took effect, and {ids} producer ids are gone");
+            let text = format!("{effect_count} requests took effect, and {ids} producer ids were allocated");
             checkers.report(Rule::ExactlyOnce, text);
         }
     }
 }
 
-/// Asks a node for something new.
+/// Sends a new request to a node.
 pub(crate) fn ask(
     client: &SharedClient,
     checkers: &Arc<Mutex<Checkers>>,
@@ -135,7 +135,7 @@ pub(crate) fn ask(
     let mut commands: Vec<Command> = Vec::new();
     match kind {
         Kind::Topic => {
-            // Some names are asked for twice; one of the two requests must be refused.
+            // Some names are requested twice; one of the two requests must be rejected.
             let name = if random.below(6) == 0 && 0 < number { number - 1 } else { number };
             let id = topic_id(number);
             commands.push(CreateTopic::new(format!("topic-{name}"), id, 1, 1).into());
@@ -187,7 +187,7 @@ pub(crate) fn ask(
 impl Client {
     fn applied(&mut self, number: usize, applied: &Applied, image: &MetadataImage, checkers: &mut Checkers) {
         if image.applied_index() < applied.index {
-            let text = format!("request {number} was answered before entry {} was visible", applied.index);
+            let text = format!("request {number} completed before entry {} was visible", applied.index);
             checkers.report(Rule::ExactlyOnce, text);
         }
         self.shown = self.shown.max(image.applied_index());
@@ -195,13 +195,13 @@ impl Client {
             if let CommandOutput::ProducerIdsAllocated { first, .. } = output
                 && !self.blocks.insert(first.get())
             {
-                checkers.report(Rule::ExactlyOnce, format!("the ids from {first} were given twice"));
+                checkers.report(Rule::ExactlyOnce, format!("the ids from {first} were allocated twice"));
             }
         }
     }
 }
 
-/// Changes a partition that is there: its ISR, or its leader.
+/// Changes the ISR or the leader of an existing partition.
 pub(crate) fn disturb(handle: &RaftHandle, random: &mut Random) {
     let image = handle.image();
     let topics: BTreeMap<TopicId, _> = image.topics().map(|topic| (topic.id, topic)).collect();
@@ -218,11 +218,11 @@ pub(crate) fn disturb(handle: &RaftHandle, random: &mut Random) {
         let leader = partition.isr.get(random.index(partition.isr.len().max(1))).copied();
         SetPartitionLeader::new(topic.id, index, leader).into()
     };
-    // Whether it was refused is nobody's concern.
+    // The result does not matter.
     handle.propose(CommandBatch::new(vec![command]), Box::new(drop));
 }
 
-/// Asks for an image that is as new as anything that anybody has been shown.
+/// Sends a barrier, and checks that its image is as new as any that the client has seen.
 pub(crate) fn barrier(client: &SharedClient, checkers: &Arc<Mutex<Checkers>>, handle: &RaftHandle) {
     let shown = {
         let mut client = client.lock();
@@ -237,7 +237,7 @@ pub(crate) fn barrier(client: &SharedClient, checkers: &Arc<Mutex<Checkers>>, ha
         client.barrier_count += 1;
         if image.applied_index() < shown {
             let text =
-                format!("a barrier gave entry {} after entry {shown} was shown", image.applied_index());
+                format!("a barrier returned entry {} after entry {shown} was visible", image.applied_index());
             checkers.lock().report(Rule::Barrier, text);
         }
         client.shown = client.shown.max(image.applied_index());

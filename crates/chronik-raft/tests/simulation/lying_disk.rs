@@ -1,4 +1,4 @@
-//! A disk that says that it has synced, and has not.
+//! A disk that acknowledges syncs without performing them.
 
 use std::io;
 use std::path::Path;
@@ -19,7 +19,7 @@ impl DiskLayer for LyingDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         let existed = self.0.exists(path)?;
         let file = self.0.open(path, mode)?;
-        // A new file starts out whole, or the node would not even start again.
+        // Really sync a new file, or the node could not even restart.
         if !existed {
             file.sync_data()?;
         }

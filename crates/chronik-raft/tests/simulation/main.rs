@@ -1,8 +1,8 @@
-//! Clusters of three and five nodes in one thread: virtual time, a network that loses, delays, repeats and reorders,
-//! nodes that crash, disks that forget what was not synced or are full. One seed is one history; checkers look at
-//! every step of it.
+//! Deterministic simulation of Raft clusters on one thread. It uses virtual time, a network that loses, delays,
+//! duplicates and reorders messages, crashing nodes, and disks that fill up or lose unsynced data. Each seed determines
+//! one run, and checkers verify every step.
 //!
-//! `CHRONIK_SIMULATION_SEEDS=10000` runs as many histories, `CHRONIK_SIMULATION_SEED=77` that one alone.
+//! `CHRONIK_SIMULATION_SEEDS=10000` sets the number of runs, and `CHRONIK_SIMULATION_SEED=77` runs a single seed.
 
 #![expect(clippy::unwrap_used, reason = "a simulation that cannot be set up has failed")]
 
@@ -18,16 +18,16 @@ use checkers::Rule;
 use sabotage::Sabotage;
 use world::World;
 
-/// How long things go wrong, in virtual time.
+/// How long faults are injected, in virtual time.
 const FAULTS_MS: u64 = 5_000;
 
-/// Within which all is well again.
+/// The deadline for recovering after the faults end.
 const SETTLE_MS: u64 = 15_000;
 
-/// How many histories are run in all, if `CHRONIK_SIMULATION_SEEDS` does not say so; `scripts/test --long` runs 2,000.
+/// The number of runs unless `CHRONIK_SIMULATION_SEEDS` is set. `scripts/test --long` uses 2,000.
 const SEED_COUNT: u64 = 200;
 
-/// Runs one history to its end.
+/// Runs one seed to completion.
 fn run(seed: u64) -> World {
     let mut world = World::new(seed, Sabotage::None, None);
     world.run_with_faults(FAULTS_MS);
@@ -39,7 +39,7 @@ fn from_environment(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|value| value.parse().unwrap())
 }
 
-/// Runs every fourth history from `first`, so that four threads share the work.
+/// Runs every fourth seed from `first`, so that four threads share the work.
 fn every_rule_holds_from(first: u64) {
     let count = from_environment("CHRONIK_SIMULATION_SEEDS").unwrap_or(SEED_COUNT);
     let seeds: Vec<u64> = match from_environment("CHRONIK_SIMULATION_SEED") {
@@ -70,7 +70,7 @@ fn every_rule_holds_from(first: u64) {
         fence_count += world.fence_count();
         term_max = term_max.max(world.term_max());
     }
-    // The histories must have something to say.
+    // Check that the runs exercised enough faults and requests.
     let seed_count = seeds.len();
     if seed_count < 20 {
         return;
@@ -89,27 +89,27 @@ fn every_rule_holds_from(first: u64) {
 }
 
 #[test]
-fn every_rule_holds_in_every_history_1() {
+fn every_rule_holds_for_every_seed_1() {
     every_rule_holds_from(0);
 }
 
 #[test]
-fn every_rule_holds_in_every_history_2() {
+fn every_rule_holds_for_every_seed_2() {
     every_rule_holds_from(1);
 }
 
 #[test]
-fn every_rule_holds_in_every_history_3() {
+fn every_rule_holds_for_every_seed_3() {
     every_rule_holds_from(2);
 }
 
 #[test]
-fn every_rule_holds_in_every_history_4() {
+fn every_rule_holds_for_every_seed_4() {
     every_rule_holds_from(3);
 }
 
 #[test]
-fn a_seed_is_a_history() {
+fn a_seed_determines_the_whole_run() {
     for seed in [3, 77] {
         let (first, second) = (run(seed), run(seed));
         assert_eq!(first.trace_hash(), second.trace_hash(), "seed {seed}");
@@ -117,12 +117,12 @@ fn a_seed_is_a_history() {
     }
 }
 
-/// Breaks something on purpose and gives the seed at which the rule's checker notices.
+/// Plants a bug, and returns the first seed at which the rule's checker detects it.
 fn first_seed_that_breaks(rule: Rule, sabotage: Sabotage) -> Option<u64> {
     (0..300).find(|seed| {
         let mut world = World::new(*seed, sabotage, Some(rule));
         world.run_with_faults(FAULTS_MS);
-        // A run this broken may never settle, so mostly its faulty part counts.
+        // A run with a planted bug may never settle, so most rules are checked only during the faults.
         if matches!(rule, Rule::ExactlyOnce | Rule::Liveness) {
             world.heal_and_settle(5_000);
         }
@@ -131,7 +131,7 @@ fn first_seed_that_breaks(rule: Rule, sabotage: Sabotage) -> Option<u64> {
 }
 
 fn check_bites(rule: Rule, sabotage: Sabotage) {
-    assert!(first_seed_that_breaks(rule, sabotage).is_some(), "{sabotage:?} goes unnoticed");
+    assert!(first_seed_that_breaks(rule, sabotage).is_some(), "{sabotage:?} is not detected");
 }
 
 #[test]
@@ -140,12 +140,12 @@ fn forged_votes_give_a_term_two_leaders() {
 }
 
 #[test]
-fn entries_changed_on_the_way_make_logs_differ() {
+fn entries_corrupted_in_transit_make_logs_differ() {
     check_bites(Rule::LogsMatch, Sabotage::ChangedEntries);
 }
 
 #[test]
-fn entries_changed_on_the_way_make_images_differ() {
+fn entries_corrupted_in_transit_make_images_differ() {
     check_bites(Rule::EqualImages, Sabotage::ChangedEntries);
 }
 
@@ -165,26 +165,26 @@ fn a_request_under_two_ids_takes_effect_twice() {
 }
 
 #[test]
-fn a_barrier_that_ends_early_shows_an_old_image() {
+fn a_barrier_that_completes_early_returns_a_stale_image() {
     check_bites(Rule::Barrier, Sabotage::EarlyBarriers);
 }
 
 #[test]
-fn a_node_that_hears_nothing_never_catches_up() {
+fn a_node_that_receives_nothing_never_catches_up() {
     check_bites(Rule::Liveness, Sabotage::DeafNode);
 }
 
 #[test]
-fn a_change_under_an_old_epoch_is_seen() {
+fn a_change_without_an_epoch_bump_is_detected() {
     check_bites(Rule::PartitionEpochs, Sabotage::KeptEpoch);
 }
 
 #[test]
-fn a_foreign_member_of_an_isr_is_seen() {
+fn an_isr_member_that_is_not_a_replica_is_detected() {
     check_bites(Rule::IsrWithinReplicas, Sabotage::ForeignIsr);
 }
 
 #[test]
-fn a_second_assignment_is_seen() {
+fn a_second_assignment_is_detected() {
     check_bites(Rule::AssignedOnce, Sabotage::MovedPartition);
 }

@@ -1,4 +1,4 @@
-//! Quorums that change while everything else goes wrong, and come to rest when it does not.
+//! Random quorum changes during the faults, and convergence afterwards.
 
 use std::collections::BTreeMap;
 
@@ -8,10 +8,10 @@ use chronik_types::MonotonicMs;
 
 use crate::world::World;
 
-/// How many nodes vote at the most, once all is well: less than there are, in some histories.
+/// The maximum number of voters after the faults end. Some runs have more nodes.
 const VOTERS_MAX: usize = 5;
 
-/// How often a controller looks at the quorum.
+/// How often the controller checks the quorum.
 const LOOK_MS: u64 = 100;
 
 impl World {
@@ -19,9 +19,9 @@ impl World {
         self.founder_count < self.nodes.len()
     }
 
-    /// Asks a leader, or whoever takes itself for one, for a change of any kind.
+    /// Sometimes proposes a random change at every node that considers itself the leader.
     pub(crate) fn change_something(&mut self) {
-        // It is put off while a disk is new: what others have of the quorum would be gone with it.
+        // Skip this while a disk is being replaced, because the lost disk may have held part of the quorum's state.
         let is_in_doubt = self.is_replacing && 0 < self.replaced_count;
         if !self.is_changing() || is_in_doubt || self.random.below(60) != 0 {
             return;
@@ -50,7 +50,7 @@ impl World {
         }
     }
 
-    /// Whether one disk more can be lost: nothing of the quorum is in doubt, and others have what that disk has.
+    /// Whether it is safe to replace another disk: all nodes agree on the quorum and have applied the same entries.
     pub(crate) fn can_lose_a_disk(&self) -> bool {
         let mut known = Vec::new();
         for node in &self.nodes {
@@ -64,7 +64,7 @@ impl World {
         !self.is_changing() || known.windows(2).all(|pair| pair[0] == pair[1])
     }
 
-    /// What the controller does about the quorum, where all nodes belong to the cluster.
+    /// Runs the controller's quorum logic, with all nodes as members.
     pub(crate) fn mend_quorum(&mut self) {
         if !self.is_changing() || !self.now_ms.is_multiple_of(LOOK_MS) {
             return;
@@ -82,7 +82,7 @@ impl World {
         let now = MonotonicMs(self.now_ms);
         let ago_ms = |at: Option<MonotonicMs>| at.map_or(u64::MAX, |at| now.since_ms(at));
         let health = |replica: &chronik_metadata::ReplicaState| NodeHealth {
-            // Nobody is away for good here.
+            // No node is permanently offline here.
             silent_ms: ago_ms(replica.last_fetch).min(LIVING_MS),
             has_all: ago_ms(replica.last_caught_up) < LIVING_MS,
             served_ms: u64::MAX,
@@ -93,7 +93,7 @@ impl World {
         next_change(&members, VOTERS_MAX, view, &health).filter(|_| quorum.is_leader)
     }
 
-    /// Whether as many vote as are wanted, and the others learn.
+    /// Whether the quorum has the target number of voters, and all other nodes are learners.
     pub(crate) fn is_quorum_mended(&self) -> bool {
         let count = self.nodes.len();
         !self.is_changing()

@@ -1,6 +1,6 @@
 //! Randomness from a seed (`SplitMix64`).
 
-/// Everything that looks random comes from here.
+/// The simulation's only source of randomness.
 pub(crate) struct Random(pub(crate) u64);
 
 impl Random {

@@ -1,4 +1,4 @@
-//! What is broken on purpose, to see that the checkers notice.
+//! Planted bugs, which verify that the checkers detect violations.
 
 use std::sync::Arc;
 
@@ -10,36 +10,35 @@ use chronik_types::{LogIndex, NodeId, PartitionEpoch};
 use crate::checkers::Checkers;
 use crate::random::Random;
 
-/// Where the id of the request stands in a frame with a forwarded proposal: after version, kind, receiver, sender
-/// and the batch's length.
+/// The offset of the batch in a forwarded proposal's frame: after the version, kind, receiver, sender and batch length.
 const FORWARD_HEAD_BYTES: usize = 22;
 
-/// What is broken on purpose.
+/// A deliberately planted bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Sabotage {
     None,
     /// Votes that were refused arrive as granted.
     ForgedVotes,
-    /// A byte of an entry's data changes on its way.
+    /// A byte of an entry's data changes in transit.
     ChangedEntries,
     /// Syncs succeed and do nothing.
     LyingDisk,
     /// A forwarded proposal arrives a second time, under another id.
     ForgedRequests,
-    /// Answers to barriers speak of the beginning of the log.
+    /// Barrier replies carry index 0.
     EarlyBarriers,
-    /// One node never hears anything.
+    /// One node never receives anything.
     DeafNode,
     /// A change keeps the partition's epoch.
     KeptEpoch,
-    /// An ISR has a member that is no replica.
+    /// An ISR has a member that is not a replica.
     ForeignIsr,
     /// A partition moves to other replicas.
     MovedPartition,
 }
 
 impl Sabotage {
-    /// Does what is asked for to a message on its way.
+    /// Applies the bug to a message in transit.
     pub(crate) fn spoil(self, bytes: Bytes, random: &mut Random) -> Bytes {
         let mut spoiled = bytes.to_vec();
         match self {
@@ -82,7 +81,7 @@ impl Sabotage {
         spoiled.into()
     }
 
-    /// Another message that follows this one.
+    /// A forged duplicate to deliver after this message.
     pub(crate) fn extra_copy(self, bytes: &Bytes) -> Option<Bytes> {
         let is_forward = || summarize_message(bytes.clone()).unwrap().kind == MessageKind::Forward;
         if self != Self::ForgedRequests || !is_forward() {
@@ -98,7 +97,7 @@ impl Sabotage {
         Some(forged.freeze())
     }
 
-    /// Shows a checker a change that the state machine would not make.
+    /// Passes a checker a change that the state machine would never make.
     pub(crate) fn of_partitions(self, node: NodeId, delta: &Delta, checkers: &mut Checkers) {
         for change in &delta.partitions_changed {
             let Some(old) = &change.old else { continue };

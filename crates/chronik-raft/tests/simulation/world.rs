@@ -1,4 +1,4 @@
-//! The nodes, their disks, the network between them, and what goes wrong with all that.
+//! The simulated nodes, disks and network, and their faults.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -23,20 +23,20 @@ use crate::sabotage::Sabotage;
 
 const DIR: &str = "/data/__raft";
 
-/// Requests in one history, at most.
+/// The maximum number of requests in one run.
 const REQUESTS_MAX: usize = 30;
 
 pub(crate) struct Node {
     pub(crate) id: NodeId,
     disk: SimDisk,
     pub(crate) driver: Option<RaftDriver>,
-    /// Goes up with every start.
+    /// Incremented at every start.
     incarnation: u64,
     pub(crate) wake_at: u64,
     restart_at: u64,
-    /// When the broker looks again whether it is registered.
+    /// When the broker next checks its registration.
     register_at: u64,
-    /// Its process is stopped until then, and what comes waits in its sockets.
+    /// The process is paused until this time, and incoming messages wait in its sockets.
     asleep_until: u64,
     outbox: Arc<Mutex<Vec<(NodeId, PeerMessage)>>>,
 }
@@ -53,15 +53,15 @@ pub(crate) struct World {
     pub(crate) random: Random,
     pub(crate) now_ms: u64,
     pub(crate) nodes: Vec<Node>,
-    /// How many of them vote in the beginning. The others join later, and the quorum changes all the time.
+    /// The number of initial voters. Any other nodes join later, and the quorum then changes constantly.
     pub(crate) founder_count: usize,
     network: BTreeMap<(u64, u64), InFlight>,
     sent_count: u64,
-    /// Directions that carry nothing, until when.
+    /// The blocked directions, and when they heal.
     blocked: BTreeMap<(usize, usize), u64>,
-    /// Disks that are full, until when.
+    /// The full disks, and when they are freed.
     full: BTreeMap<usize, u64>,
-    /// Whether a disk was replaced, and its node has had no vote since; and until all nodes have begun.
+    /// Whether a node with a replaced disk has yet to regain its vote. Also set until all nodes have started.
     pub(crate) is_replacing: bool,
     pub(crate) replaced_count: u64,
     faulty: bool,
@@ -71,14 +71,14 @@ pub(crate) struct World {
     pub(crate) crash_count: u64,
     pub(crate) snapshot_count: u64,
     pub(crate) full_disk_count: u64,
-    /// Changes of the quorum that were proposed.
+    /// The number of proposed quorum changes.
     pub(crate) change_count: u64,
     fence_count: Arc<Mutex<u64>>,
 }
 
 impl World {
-    /// Three nodes, or five in every fourth history. In every third the quorum changes, of one to seven nodes. With a rule, only
-    /// that rule is looked at.
+    /// Creates three nodes, or five for every fourth seed. For every third seed the quorum changes, with one to seven
+    /// nodes. If `only` is set, only that rule is checked.
     pub(crate) fn new(seed: u64, sabotage: Sabotage, only: Option<Rule>) -> Self {
         let mut world = Self {
             seed,
@@ -114,12 +114,12 @@ impl World {
             let disk = SimDisk::new();
             disk.create_dir_all(Path::new("/data")).unwrap();
             disk.sync_dir(Path::new("/")).unwrap();
-            // A full disk stops a node at once only where no room is kept for its log.
+            // A full disk stalls a node immediately only if its log has no reserved space.
             if seed / 4 % 2 == 1 {
                 disk.reserve_nothing();
             }
             world.nodes.push(Node {
-                // Id 0 is among them, which raft itself cannot name.
+                // Includes node id 0, which is not a valid raft id.
                 id: NodeId(number),
                 disk,
                 driver: None,
@@ -163,7 +163,7 @@ impl World {
         }
     }
 
-    /// Ends all faults, and waits until every node has everything and every broker is in service.
+    /// Ends all faults, and waits until every node has caught up and every broker is unfenced.
     pub(crate) fn heal_and_settle(&mut self, within_ms: u64) {
         self.faulty = false;
         self.blocked.clear();
@@ -224,7 +224,7 @@ impl World {
         true
     }
 
-    /// Whether no message is on its way that was sent while things went wrong: it may still have an effect.
+    /// Whether all long-delayed messages from the fault phase have arrived. They could still have an effect.
     fn network_is_quiet(&self) -> bool {
         self.network.keys().all(|(at, _)| *at <= self.now_ms + 60)
     }
@@ -235,7 +235,7 @@ impl World {
         self.is_replacing &= !self.is_whole();
         match self.random.below(2_500) {
             24..84 if !self.is_replacing && self.can_lose_a_disk() => self.replace_disk(node),
-            // The machine stops within the next few operations on its disk, in the middle of a write perhaps.
+            // The machine crashes within the next few disk operations, possibly in the middle of a write.
             0..3 => {
                 let count = self.random.below(6);
                 self.nodes[node].disk.stop_after(count);
@@ -280,7 +280,7 @@ impl World {
         }
     }
 
-    /// Whether all nodes run, and each that has had another disk has its vote again.
+    /// Whether all nodes are running, and every node with a replaced disk has regained its vote.
     fn is_whole(&self) -> bool {
         self.nodes.iter().all(|node| {
             node.driver.as_ref().is_some_and(|driver| 4 < driver.handle().image().applied_index().get())
@@ -288,7 +288,7 @@ impl World {
         })
     }
 
-    /// Another disk comes into a machine. What the old one has sent has arrived when it starts.
+    /// Replaces a node's disk. The old process's messages arrive before the node restarts.
     fn replace_disk(&mut self, number: usize) {
         self.crash(number);
         let disk = SimDisk::new();
@@ -311,7 +311,7 @@ impl World {
         } else {
             Crash::PowerLoss { seed: self.random.next() }
         };
-        // Some stay away for so long that they are fenced for their silence alone.
+        // Some nodes stay offline long enough for their sessions to expire.
         let down_ms = if self.random.below(4) == 0 { 2_500 } else { self.random.below(1_200) };
         let noticed = self.random.below(2) == 0;
         let node = &mut self.nodes[number];
@@ -335,7 +335,7 @@ impl World {
 
     fn start(&mut self, number: usize) {
         if self.nodes[number].disk.read_dir(Path::new(DIR)).is_err() {
-            // Nothing of what a process has sent comes when its machine has another disk.
+            // No message from the old process arrives after the node starts with a new disk.
             self.network.retain(|_, in_flight| in_flight.from != number);
         }
         let founders = if number < self.founder_count { &self.nodes[..self.founder_count] } else { &[] };
@@ -344,7 +344,7 @@ impl World {
         node.incarnation += 1;
         node.register_at = self.now_ms;
         let mut config = RaftConfig::new(node.id, voters, node.incarnation);
-        // Few entries between snapshots, and another number on each node.
+        // Take snapshots often, at a different interval on each node.
         config.snapshot_entries_max = 4 + 3 * (number as u64) + self.seed % 5;
         config.retained_entries_max = number;
         let transport = Box::new(Outbox {
@@ -380,8 +380,7 @@ impl World {
                 node.driver = Some(driver);
                 node.wake_at = self.now_ms;
             }
-            // A machine that stopped while starting, or has no room, starts again later; anything else is for the
-            // checkers.
+            // A machine that crashed during startup or has a full disk restarts later. Any other error is a violation.
             Err(error) => {
                 let text = format!("node {number} does not start: {error:?}");
                 if !text.contains("has stopped") && !text.contains("NoSpace") && !text.contains("StorageFull")
@@ -444,8 +443,8 @@ impl World {
         }
     }
 
-    /// A broker registers once it has started, and again where that came to nothing, or where a late message of its
-    /// node's last process has registered that one in its place.
+    /// A broker registers after it starts. It registers again if that had no effect, or if a delayed message has
+    /// registered the node's previous process in its place.
     fn register(&mut self, number: usize) {
         let node = &mut self.nodes[number];
         let Some(driver) = &node.driver else { return };
@@ -498,7 +497,7 @@ impl World {
             5..8 if self.faulty => 2,
             _ => 1,
         };
-        // Whoever carries snapshots knows when one was lost.
+        // The transport reports lost snapshots.
         if message.is_snapshot
             && copies == 0
             && let Some(driver) = &self.nodes[from].driver
@@ -549,7 +548,7 @@ impl World {
     }
 }
 
-/// What the controller makes of what its node has heard.
+/// The controller's command for a liveness change.
 fn fencing(change: LivenessChange, image: &MetadataImage) -> Command {
     let node = change.node();
     let epoch = image.broker(node).map(|broker| broker.epoch);
@@ -559,7 +558,7 @@ fn fencing(change: LivenessChange, image: &MetadataImage) -> Command {
     }
 }
 
-/// Where a node's messages leave it, and are held against its disk.
+/// A transport that verifies each outgoing message against the node's disk.
 struct Outbox {
     id: NodeId,
     disk: SimDisk,

@@ -1,11 +1,11 @@
-//! Who still knows that it belongs to the cluster, and for how long.
+//! Tests for the quorum lease.
 
 use chronik_metadata::LivenessChange;
 
 use super::*;
 use crate::TimeoutSettings;
 
-/// Three nodes with brokers in service.
+/// Three nodes with unfenced brokers.
 fn in_service() -> Cluster {
     let mut cluster = Cluster::led();
     for at in 0..3 {
@@ -19,7 +19,7 @@ fn has_contact(cluster: &Cluster, at: usize) -> bool {
     cluster.now <= cluster.node(at).contact_until()
 }
 
-/// Lets time pass until a node is told to be silent; when that is.
+/// Advances time until a leader reports a node as silent, and returns that time.
 fn told_silent_at(cluster: &mut Cluster, silent: usize) -> MonotonicMs {
     for _ in 0..15_000 / TICK_MS {
         let now = cluster.now;
@@ -31,11 +31,11 @@ fn told_silent_at(cluster: &mut Cluster, silent: usize) -> MonotonicMs {
         }
         cluster.pass_ms(TICK_MS);
     }
-    panic!("nobody tells that node {silent} is silent");
+    panic!("no leader reports node {silent} as silent");
 }
 
 #[test]
-fn whoever_is_heard_keeps_contact() {
+fn connected_nodes_keep_their_leases() {
     let mut cluster = in_service();
     let least_ms = CONTACT_TIMEOUT_MS - CONTACT_INTERVAL_MS - 2 * TICK_MS;
     for _ in 0..100 {
@@ -47,32 +47,32 @@ fn whoever_is_heard_keeps_contact() {
     }
 }
 
-/// Cuts connections, and gives how the cuts end for one node: when it has given up on itself, and when the others on it.
+/// Cuts connections, and checks that node `at`'s lease expires before the leader reports it as silent.
 fn check_silence(at: usize, cut: impl FnOnce(&mut Cluster)) {
     let mut cluster = in_service();
     let begun = cluster.now;
     cut(&mut cluster);
     let told = told_silent_at(&mut cluster, at);
     let until = cluster.node(at).contact_until();
-    assert!(until <= begun.plus_ms(CONTACT_TIMEOUT_MS), "node {at} counted on what it did not hear");
-    assert!(until < told, "node {at} was replaced {} ms before it knew", until.since_ms(told));
+    assert!(until <= begun.plus_ms(CONTACT_TIMEOUT_MS), "node {at} renewed its lease without a reply");
+    assert!(until < told, "node {at} was replaced {} ms before its lease expired", until.since_ms(told));
     let took_ms = told.since_ms(begun);
-    assert!(took_ms <= SESSION_TIMEOUT_MS + TICK_MS, "node {at} was told to be silent after {took_ms} ms");
+    assert!(took_ms <= SESSION_TIMEOUT_MS + TICK_MS, "node {at} was reported as silent after {took_ms} ms");
     assert!((0..3).filter(|other| *other != at).all(|other| has_contact(&cluster, other)));
     cluster.heal();
     cluster.pass_ms(1_000);
-    assert!((0..3).all(|at| has_contact(&cluster, at)), "contact returns");
+    assert!((0..3).all(|at| has_contact(&cluster, at)), "the leases are renewed");
 }
 
 #[test]
-fn a_node_that_is_cut_off_knows_before_it_is_replaced() {
+fn a_partitioned_node_loses_its_lease_before_it_is_fenced() {
     for at in 0..3 {
         check_silence(at, |cluster| cluster.isolate(at));
     }
 }
 
 #[test]
-fn a_node_that_is_not_heard_knows_before_it_is_replaced() {
+fn a_node_that_cannot_send_loses_its_lease_before_it_is_fenced() {
     for at in [1, 2] {
         check_silence(at, |cluster| {
             for other in (0..3).filter(|other| *other != at) {
@@ -83,17 +83,17 @@ fn a_node_that_is_not_heard_knows_before_it_is_replaced() {
 }
 
 #[test]
-fn a_leader_that_falls_silent_is_told_before_others_would_be() {
+fn a_silent_leader_is_reported_sooner_than_a_follower() {
     let mut cluster = in_service();
     let begun = cluster.now;
     cluster.isolate(0);
     let took_ms = told_silent_at(&mut cluster, 0).since_ms(begun);
-    // An election, and the time that the one before has left.
+    // An election, plus the former leader's shortened session.
     let most_ms = 700 + FORMER_LEADER_MS + 2 * TICK_MS;
     assert!((CONTACT_TIMEOUT_MS - TICK_MS..=most_ms).contains(&took_ms), "{took_ms} ms");
 }
 
-/// Three brokers in service, of which the nodes `changed` have Kafka's default timeouts.
+/// Three unfenced brokers. The nodes in `changed` use Kafka's default timeouts.
 fn with_kafka_timeouts(changed: &[usize]) -> Cluster {
     let mut cluster = Cluster::new();
     let (session_ms, heartbeat_ms, election_ms) = (Some(9_000), Some(2_000), Some(1_000));
@@ -108,7 +108,7 @@ fn with_kafka_timeouts(changed: &[usize]) -> Cluster {
     cluster.pass_ms(600);
     assert_eq!(cluster.leaders(), [0]);
     let now = cluster.now;
-    assert_eq!(cluster.node_mut(0).liveness_changes(now), [], "the controller begins to listen");
+    assert_eq!(cluster.node_mut(0).liveness_changes(now), [], "the controller starts tracking heartbeats");
     for at in 0..3 {
         cluster.register(at, 10 + at as u128, true);
     }
@@ -148,10 +148,10 @@ fn a_broker_with_rare_heartbeats_is_not_fenced_by_a_controller_with_the_default_
 }
 
 #[test]
-fn an_answer_that_was_slept_through_counts_from_its_question() {
+fn a_reply_delayed_by_a_pause_renews_the_lease_from_its_request() {
     for asleep in [0, 1] {
         let mut cluster = in_service();
-        // Its question is out, and the answer lies in its sockets when the process falls asleep.
+        // The request has been sent, and the reply is in its socket when the process is paused.
         cluster.now = cluster.now.plus_ms(CONTACT_INTERVAL_MS);
         cluster.turn(asleep);
         let asked = std::mem::take(&mut *cluster.wires.lock());
@@ -166,18 +166,15 @@ fn an_answer_that_was_slept_through_counts_from_its_question() {
         for (from, to, message) in answers {
             cluster.carry(from, to, &message);
             cluster.turn(asleep);
-            assert!(
-                !has_contact(&cluster, asleep),
-                "it has slept, and does not know for how long others waited"
-            );
+            assert!(!has_contact(&cluster, asleep), "the reply is older than the lease");
         }
         cluster.pass_ms(1_000);
-        assert!(has_contact(&cluster, asleep), "contact returns");
+        assert!(has_contact(&cluster, asleep), "the lease is renewed");
     }
 }
 
 #[test]
-fn a_node_that_decides_alone_needs_nobody() {
+fn the_lease_of_a_sole_voter_never_expires() {
     let disk: Arc<dyn Disk> = Arc::new(SimDisk::new());
     disk.create_dir_all(Path::new("/data")).unwrap();
     let config = RaftConfig::new(node(0), vec![node(0)], 1);

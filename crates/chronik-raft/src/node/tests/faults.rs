@@ -1,11 +1,11 @@
-//! Disks that fail or are full, directories of others, and nodes that are newer.
+//! Tests for full disks, foreign data directories and newer nodes.
 
 use super::*;
 use chronik_metadata::SetClusterId;
 use prost::Message as _;
 
 #[test]
-fn a_leader_without_room_refuses_and_others_go_on() {
+fn a_leader_with_a_full_disk_rejects_proposals_and_is_replaced() {
     let mut cluster = Cluster::led();
     cluster.create(0, 0);
     cluster.disks[0].reserve_nothing();
@@ -14,46 +14,46 @@ fn a_leader_without_room_refuses_and_others_go_on() {
     cluster.settle();
     let refused = cluster.ask(0, topic(2)).lock().take();
     assert!(matches!(refused, Some(Err(ProposeError::DiskFull))), "{refused:?}");
-    assert!(cluster.has(0, 0), "reads go on");
-    // It neither leads nor votes while it cannot write: the others need each other, and have each other.
+    assert!(cluster.has(0, 0), "reads still work");
+    // It neither leads nor votes while it cannot write. The other two nodes form a majority.
     cluster.pass_ms(1_500);
     assert_eq!(cluster.leaders().last(), Some(&1));
     let elsewhere = cluster.ask(2, topic(3));
     cluster.pass_ms(500);
-    elsewhere.lock().take().expect("it is answered").unwrap();
+    elsewhere.lock().take().expect("it has completed").unwrap();
     assert!(!cluster.has(0, 3));
     cluster.disks[0].set_capacity_bytes(None);
     cluster.pass_ms(1_500);
     assert_eq!(cluster.leaders(), [1]);
     assert!((0..3).all(|at| cluster.has(at, 3)));
-    stuck.lock().take().expect("it is answered").unwrap();
+    stuck.lock().take().expect("it has completed").unwrap();
     assert!((0..3).all(|at| cluster.has(at, 1) && !cluster.has(at, 2)));
 }
 
 #[test]
-fn a_node_without_room_waits_for_its_next_tick() {
+fn a_stalled_node_has_no_deadline_before_its_next_tick() {
     let mut cluster = Cluster::led();
     cluster.disks[1].reserve_nothing();
     cluster.disks[1].set_capacity_bytes(Some(cluster.disks[1].used_bytes()));
     let stuck = cluster.ask(1, topic(1));
-    // Long enough for the proposal to be due again, which it cannot be while nothing can be written.
+    // Long enough for a retry to be overdue, which must wait while nothing can be written.
     cluster.pass_ms(1_500);
     assert!(cluster.node(1).is_stalled());
     assert_eq!(cluster.node(1).next_deadline(), None);
     cluster.disks[1].set_capacity_bytes(None);
     cluster.pass_ms(1_500);
-    stuck.lock().take().expect("it is answered").unwrap();
+    stuck.lock().take().expect("it has completed").unwrap();
 }
 
 #[test]
-fn a_follower_without_room_gives_no_vote() {
+fn a_follower_with_a_full_disk_does_not_vote() {
     let mut cluster = Cluster::led();
     cluster.disks[1].reserve_nothing();
     cluster.disks[1].set_capacity_bytes(Some(cluster.disks[1].used_bytes()));
     cluster.stop(0);
     cluster.carried.clear();
     cluster.pass_ms(4_000);
-    assert_eq!(cluster.leaders(), [] as [usize; 0], "nobody has a vote but its own");
+    assert_eq!(cluster.leaders(), [] as [usize; 0], "no candidate gets a second vote");
     let votes =
         cluster.carried.iter().filter(|(from, _, kind)| *from == 1 && *kind == MessageKind::VoteResponse);
     assert_eq!(votes.count(), 0);
@@ -62,7 +62,7 @@ fn a_follower_without_room_gives_no_vote() {
     assert_eq!(cluster.leaders().len(), 1);
 }
 
-/// What makes room goes by what the cluster has decided: a node whose disk is full has to follow it.
+/// Freeing disk space depends on the metadata, so a node with a full disk must still follow the log.
 #[test]
 fn a_node_whose_disk_is_full_starts_votes_and_follows() {
     let mut cluster = Cluster::led();
@@ -83,7 +83,7 @@ fn a_node_whose_disk_is_full_starts_votes_and_follows() {
     assert!((0..3).all(|at| cluster.has(at, 199) && !cluster.node(at).is_stalled()));
 }
 
-/// It is sent a snapshot, which has more than the log finds room for.
+/// The snapshot that it receives is written while the disk is already full.
 #[test]
 fn a_node_far_behind_whose_disk_is_full_takes_a_snapshot() {
     let mut cluster = Cluster::with_config(|config| {
@@ -100,11 +100,11 @@ fn a_node_far_behind_whose_disk_is_full_takes_a_snapshot() {
     cluster.pass_ms(2_000);
     assert!(cluster.has(2, 99));
     cluster.create(0, 100);
-    assert!(cluster.has(2, 100), "and goes on");
+    assert!(cluster.has(2, 100), "it keeps following the log");
 }
 
 #[test]
-fn a_directory_of_other_voters_is_refused() {
+fn a_directory_with_a_different_peer_list_is_rejected() {
     let mut cluster = Cluster::led();
     cluster.stop(1);
     cluster.config = |config| config.voters.push(NodeId(7));
@@ -112,7 +112,7 @@ fn a_directory_of_other_voters_is_refused() {
     let RaftError::Store(error @ StoreError::OtherVoters { .. }) = error else { panic!("{error}") };
     let text = error.to_string();
     assert!(
-        text.contains("made for a cluster of nodes [NodeId(0)") || text.contains("of nodes [0, 1, 2]"),
+        text.contains("created for a cluster of nodes [NodeId(0)") || text.contains("of nodes [0, 1, 2]"),
         "{text}"
     );
     cluster.config = |config| config.voters.reverse();
@@ -135,10 +135,10 @@ fn a_directory_remembers_its_cluster_and_refuses_another() {
         assert_eq!(
             cluster.node(at).cluster_id().map(AsRef::as_ref),
             Some("one"),
-            "before it hears of anybody"
+            "before it receives any message"
         );
     }
-    // The log says who votes, whatever the list is by now.
+    // Once the cluster exists, the log defines the voters and the peer list is ignored.
     let config = std::mem::replace(&mut cluster.config, |config| config.voters.push(NodeId(7)));
     cluster.stop(1);
     cluster.start(1).unwrap();
@@ -165,9 +165,9 @@ fn a_directory_remembers_its_cluster_and_refuses_another() {
 }
 
 #[test]
-fn nodes_that_are_too_old_stop_by_name() {
+fn nodes_stop_at_a_newer_format_and_report_its_version() {
     let mut cluster = Cluster::led();
-    // A newer leader writes what this build does not know.
+    // Simulate a newer leader that writes a format which this build does not support.
     let mut batch = topic(1);
     batch.format_version = FORMAT_VERSION_MAX + 1;
     cluster.node_mut(0).raw.propose(Vec::new(), batch.encode_to_vec()).unwrap();
@@ -181,7 +181,7 @@ fn nodes_that_are_too_old_stop_by_name() {
 }
 
 #[test]
-fn a_snapshot_of_a_newer_node_is_refused_by_name_and_nothing_is_lost() {
+fn a_newer_snapshot_stops_the_node_and_loses_nothing() {
     let mut cluster = Cluster::led();
     cluster.create(0, 1);
     let mut image = cluster.node(0).image().encode_snapshot();
@@ -204,7 +204,7 @@ fn a_snapshot_of_a_newer_node_is_refused_by_name_and_nothing_is_lost() {
 }
 
 #[test]
-fn a_node_without_others_has_the_newest_format_before_its_broker_registers() {
+fn a_standalone_node_raises_the_format_before_its_broker_registers() {
     let mut cluster = Cluster::with_config(|config| {
         *config = RaftConfig::new(config.node_id, vec![config.node_id], config.incarnation);
     });
@@ -213,7 +213,7 @@ fn a_node_without_others_has_the_newest_format_before_its_broker_registers() {
 }
 
 #[test]
-fn a_broker_that_registers_again_tells_its_format_again() {
+fn a_broker_that_registers_again_reports_its_format_again() {
     let mut cluster = Cluster::with_config(|config| config.format_version_max = 1).elect_first();
     cluster.register(0, 10, true);
     cluster.node_mut(1).config.format_version_max = 2;
@@ -225,9 +225,9 @@ fn a_broker_that_registers_again_tells_its_format_again() {
     assert_eq!(cluster.node(0).image.format_version(), 2);
 }
 
-/// Nodes that say they know a format which this build does not know: it shows when the leader writes it.
+/// The nodes claim a format that this build does not support, so they stop when the leader raises it.
 #[test]
-fn the_format_is_raised_when_all_registered_nodes_know_it() {
+fn the_format_is_raised_when_all_registered_nodes_support_it() {
     let mut cluster = Cluster::led();
     for at in 0..3 {
         cluster.register(at, 10 + at as u128, true);

@@ -8,9 +8,9 @@ use chronik_metadata::SetConfig;
 
 use super::*;
 
-/// While the disk is full, entries find room and the snapshot that is due does not.
+/// On the full disk, entries fit into the reserved space but the due snapshot does not.
 #[test]
-fn a_snapshot_that_finds_no_room_is_not_tried_with_every_turn() {
+fn a_snapshot_that_does_not_fit_is_not_retried_on_every_step() {
     let mut cluster = Cluster::with_config(|config| {
         config.snapshot_entries_max = 10;
         config.retained_entries_max = 0;
@@ -49,9 +49,9 @@ fn set(number: usize) -> CommandBatch {
     ])
 }
 
-/// A snapshot of 20 kB would stand for the whole log, and makes room for as much again.
+/// A 20 kB snapshot replaces the whole log and frees its space.
 #[test]
-fn a_full_disk_does_not_end_the_metadata_log_as_long_as_a_snapshot_fits_in_the_room_that_is_kept() {
+fn the_log_survives_a_full_disk_while_a_snapshot_fits_in_the_reserved_space() {
     let mut cluster = Cluster::led();
     cluster.create(0, 0);
     for disk in &cluster.disks {
@@ -65,7 +65,7 @@ fn a_full_disk_does_not_end_the_metadata_log_as_long_as_a_snapshot_fits_in_the_r
     }
 }
 
-/// A disk with a quota, which is used up where the disk below is full.
+/// A disk that reports an exceeded quota when the underlying disk is full.
 struct Quota(SimDisk);
 
 struct QuotaFile(Arc<dyn DiskFile>);
@@ -96,9 +96,9 @@ impl FileLayer for QuotaFile {
     }
 }
 
-/// For the logs of partitions a quota that is used up is a full disk (`chronik-log`'s `is_disk_full`).
+/// Partition logs also treat an exceeded quota as a full disk (`is_disk_full`).
 #[test]
-fn a_quota_that_is_used_up_is_a_full_disk() {
+fn an_exceeded_quota_counts_as_a_full_disk() {
     let disk = SimDisk::new();
     disk.create_dir_all(Path::new("/data")).unwrap();
     let config = RaftConfig::new(node(0), vec![node(0)], 1);
@@ -109,11 +109,11 @@ fn a_quota_that_is_used_up_is_a_full_disk() {
     disk.reserve_nothing();
     disk.set_capacity_bytes(Some(disk.used_bytes()));
     alone.propose(MonotonicMs(0), topic(0), None, Box::new(|_| {}));
-    alone.advance(MonotonicMs(0)).expect("it waits for room, and does not end");
+    alone.advance(MonotonicMs(0)).expect("it waits for disk space instead of stopping");
     assert!(alone.is_stalled());
 }
 
-/// A disk on which a partition's log takes whatever room there is whenever a file is synced.
+/// A disk on which a partition's log takes all free space whenever a file is synced.
 struct Contested(SimDisk);
 
 struct ContestedFile {
@@ -146,10 +146,10 @@ impl FileLayer for ContestedFile {
     }
 }
 
-/// What does not fit is tried again with every tick, and whoever writes records beside it takes the room meanwhile. The next
-/// process needs a hundred bytes of it to vote.
+/// A frame that does not fit is retried on every tick, while partition logs take any freed space. The next process
+/// needs about a hundred bytes of the reservation to vote.
 #[test]
-fn a_frame_that_finds_no_room_does_not_cost_the_room_that_is_kept() {
+fn a_frame_that_does_not_fit_keeps_the_reserved_space() {
     for change_count in [1, 300] {
         starts_after(change_count);
     }
@@ -167,7 +167,7 @@ fn starts_after(change_count: usize) {
     let mut alone = open(1);
     alone.advance(MonotonicMs(0)).unwrap();
     disk.set_capacity_bytes(Some(disk.used_bytes()));
-    // One turn's entries are one frame.
+    // The entries of one step form one frame.
     for number in 0..change_count {
         alone.propose(MonotonicMs(0), set(number), None, Box::new(|_| {}));
     }
@@ -178,10 +178,10 @@ fn starts_after(change_count: usize) {
     assert!(!next.is_stalled(), "after {change_count} changes it cannot write its own term");
 }
 
-/// A disk that is full soon after the start of a log. 4 MB are kept for it, and the log needs as much before a snapshot of 20 kB
-/// would pay otherwise.
+/// The disk fills soon after a log is created. The reservation is 4 MB, which is also the log size that would normally
+/// trigger a snapshot.
 #[test]
-fn a_snapshot_is_taken_before_the_room_that_is_kept_is_used_up() {
+fn a_snapshot_is_taken_before_the_reserved_space_runs_out() {
     let disk = SimDisk::new();
     disk.create_dir_all(Path::new("/data")).unwrap();
     let config = RaftConfig::new(node(0), vec![node(0)], 1);
@@ -193,13 +193,13 @@ fn a_snapshot_is_taken_before_the_room_that_is_kept_is_used_up() {
     for number in 0..1_500 {
         alone.propose(MonotonicMs(0), set(number), None, Box::new(|_| {}));
         alone.advance(MonotonicMs(0)).unwrap();
-        assert!(!alone.is_stalled(), "it stands still after {number} changes of 20 kB");
+        assert!(!alone.is_stalled(), "it stalls after {number} changes of 20 kB");
     }
 }
 
 /// As above, with three nodes and larger images.
 #[test]
-fn a_larger_snapshot_is_taken_while_there_is_room_for_it() {
+fn a_larger_snapshot_is_taken_while_it_still_fits() {
     for topic_count in [10, 50, 100] {
         let mut cluster = Cluster::led();
         for topic in 0..=topic_count {

@@ -1,10 +1,10 @@
-//! Who is told to be silent, gone, or back.
+//! Tests for reporting brokers as silent, exited or returned.
 
 use chronik_metadata::LivenessChange;
 
 use super::*;
 
-/// Lets time pass and gives what each leader tells of brokers, with the time since the start.
+/// Advances time, and returns the liveness changes that leaders report, with their times from the start.
 fn watch(cluster: &mut Cluster, ms: u64) -> Vec<(u64, LivenessChange)> {
     let begun = cluster.now;
     let mut told = Vec::new();
@@ -12,7 +12,7 @@ fn watch(cluster: &mut Cluster, ms: u64) -> Vec<(u64, LivenessChange)> {
         let now = cluster.now;
         for node in cluster.nodes.iter_mut().flatten() {
             let changes = node.liveness_changes(now);
-            assert!(changes.is_empty() || node.is_leader(), "only the leader tells");
+            assert!(changes.is_empty() || node.is_leader(), "only the leader reports changes");
             told.extend(changes.into_iter().map(|change| (now.since_ms(begun), change)));
         }
         cluster.pass_ms(TICK_MS);
@@ -25,19 +25,19 @@ fn in_service() -> Cluster {
     for at in 0..3 {
         cluster.register(at, 10 + at as u128, true);
     }
-    assert_eq!(watch(&mut cluster, 5_000), [], "all is as the image says");
+    assert_eq!(watch(&mut cluster, 5_000), [], "the image is up to date");
     cluster
 }
 
 #[test]
-fn a_silent_broker_is_told_again_until_it_is_fenced() {
+fn a_silent_broker_is_reported_repeatedly_until_it_is_fenced() {
     let mut cluster = in_service();
     cluster.isolate(2);
     let told = watch(&mut cluster, 3_600);
     let silent = LivenessChange::Silent { node: node(2) };
     assert!(told.iter().all(|(_, change)| *change == silent), "{told:?}");
     let times: Vec<u64> = told.iter().map(|(at, _)| *at).collect();
-    // It was last heard up to a heartbeat before it was cut off.
+    // Its last heartbeat was up to one interval before the partition.
     assert!(
         (SESSION_TIMEOUT_MS - HEARTBEAT_MS..=SESSION_TIMEOUT_MS + TICK_MS).contains(&times[0]),
         "{times:?}"
@@ -47,7 +47,7 @@ fn a_silent_broker_is_told_again_until_it_is_fenced() {
     cluster.ask(0, CommandBatch::new(vec![fence.into()]));
     cluster.settle();
     assert_eq!(watch(&mut cluster, 2_000), []);
-    // Back, it is told once it knows what it missed.
+    // After the partition heals, it is reported as returned once it has caught up.
     cluster.heal();
     let told = watch(&mut cluster, 1_000);
     assert_eq!(told[0].1, LivenessChange::Returned { node: node(2) });
@@ -60,14 +60,14 @@ fn a_silent_broker_is_told_again_until_it_is_fenced() {
 }
 
 #[test]
-fn a_broker_whose_process_has_ended_is_told_at_once() {
+fn a_broker_whose_process_exited_is_reported_immediately() {
     let mut cluster = in_service();
     cluster.stop(1);
     for at in [0, 2] {
         cluster.node_mut(at).peer_gone(node(1));
     }
     assert_eq!(watch(&mut cluster, 0), [(0, LivenessChange::Gone { node: node(1) })]);
-    // The next process is another broker until it has registered.
+    // The next process does not count until it has registered.
     cluster.start(1).unwrap();
     cluster.node_mut(1).set_broker_incarnation(99);
     let told = watch(&mut cluster, 1_000);
@@ -81,7 +81,7 @@ fn a_broker_whose_process_has_ended_is_told_at_once() {
 }
 
 #[test]
-fn a_broker_that_was_gone_and_is_heard_again_is_not_gone() {
+fn a_heartbeat_clears_a_false_exit_report() {
     let mut cluster = in_service();
     cluster.node_mut(0).peer_gone(node(1));
     cluster.pass_ms(HEARTBEAT_MS);
@@ -89,9 +89,9 @@ fn a_broker_that_was_gone_and_is_heard_again_is_not_gone() {
 }
 
 #[test]
-fn a_new_leader_gives_everyone_time_and_knows_who_is_gone() {
+fn a_new_leader_grants_full_sessions_and_remembers_recent_exits() {
     let mut cluster = in_service();
-    // Node 2 was told gone while it followed.
+    // Node 1 learns of the exit while it is still a follower.
     cluster.node_mut(1).peer_gone(node(0));
     cluster.stop(0);
     cluster.node_mut(1).campaign();
@@ -101,7 +101,7 @@ fn a_new_leader_gives_everyone_time_and_knows_who_is_gone() {
 }
 
 #[test]
-fn a_leader_that_was_held_up_does_not_take_its_absence_for_theirs() {
+fn a_paused_leader_does_not_count_the_pause_as_broker_silence() {
     let mut cluster = in_service();
     cluster.now = cluster.now.plus_ms(30_000);
     assert_eq!(watch(&mut cluster, 3_000), []);
@@ -111,11 +111,11 @@ fn a_leader_that_was_held_up_does_not_take_its_absence_for_theirs() {
 fn a_broker_returns_when_it_has_caught_up() {
     let mut cluster = in_service();
     let fence = chronik_metadata::FenceBroker::new(node(2), None);
-    // What it says of itself is said below.
+    // Block its own heartbeats; the test injects them below.
     cluster.cut.insert((2, 0));
     cluster.ask(0, CommandBatch::new(vec![fence.into()]));
     cluster.settle();
-    // It is heard, and hears nothing.
+    // Its heartbeats arrive, but it receives no entries.
     cluster.lost_kinds = vec![MessageKind::Append];
     let answer = cluster.ask(0, topic(1));
     cluster.settle();
@@ -133,15 +133,15 @@ fn a_broker_returns_when_it_has_caught_up() {
     assert_eq!(heartbeat(commit).1, [LivenessChange::Returned { node: node(2) }]);
 }
 
-/// ADR 13: a node without contact leads nothing. So it has to be fenced, or what it leads has no leader for as long as its disk
-/// is full, though others are in sync.
+/// A node without a lease leads nothing (ADR 13). It must be fenced, or its partitions stay leaderless while its disk
+/// is full, although other replicas are in sync.
 #[test]
 fn a_broker_that_cannot_follow_the_metadata_is_replaced() {
     let mut cluster = in_service();
     let disk = cluster.disks[2].clone();
     disk.reserve_nothing();
     disk.set_capacity_bytes(Some(disk.used_bytes()));
-    // 4 MB are kept for the log, where a file system keeps anything.
+    // The log reserves 4 MB if the file system supports it.
     let mut number = 0;
     while !cluster.node(2).is_stalled() {
         number += 1;
@@ -155,25 +155,25 @@ fn a_broker_that_cannot_follow_the_metadata_is_replaced() {
         cluster.pass_ms(TICK_MS);
     }
     let has_contact = cluster.now <= cluster.node(2).contact_until();
-    assert!(has_contact || !told.is_empty(), "for 30 s node 2 leads nothing, and nobody takes over");
+    assert!(has_contact || !told.is_empty(), "for 30 s node 2 leads nothing, and is not fenced");
 }
 
-/// A port refuses connections for a moment, as behind a firewall that rejects: a follower notes that, and hears no heartbeats
-/// that would tell it better. Long after it leads.
+/// A port briefly refuses connections, for example behind a rejecting firewall. A follower records that as an exit, and
+/// receives no heartbeats that would correct it. Much later it becomes the leader.
 #[test]
-fn what_a_follower_took_for_gone_long_ago_is_not_fenced_when_it_leads() {
+fn a_new_leader_ignores_an_exit_that_it_detected_long_ago() {
     let mut cluster = in_service();
     cluster.node_mut(1).peer_gone(node(2));
     cluster.pass_ms(60_000);
     cluster.node_mut(0).transfer_leadership(node(1));
     for _ in 0..200 {
-        // What node 2 says arrives a moment after what node 0 says.
+        // Node 2's messages arrive slightly later than node 0's.
         for from in [2, 1, 0] {
             for at in 0..3 {
                 cluster.turn(at);
                 let now = cluster.now;
                 let told = cluster.node_mut(at).liveness_changes(now);
-                assert_eq!(told, [], "node {at} tells that, and all live");
+                assert_eq!(told, [], "node {at} reports a change, but all brokers are alive");
             }
             let (sent, later) =
                 std::mem::take(&mut *cluster.wires.lock()).into_iter().partition(|wire| wire.0 == from);
@@ -187,7 +187,7 @@ fn what_a_follower_took_for_gone_long_ago_is_not_fenced_when_it_leads() {
     assert_eq!(cluster.leaders(), [1]);
 }
 
-/// Lets time pass, in which node 0 looks who is there, until it tells that node 2 is silent, or for so long.
+/// Advances time for up to `ms`, until node 0 reports node 2 as silent.
 fn look_for_silence(cluster: &mut Cluster, ms: u64) -> Option<MonotonicMs> {
     for _ in 0..ms / TICK_MS {
         cluster.pass_ms(TICK_MS);
@@ -199,8 +199,8 @@ fn look_for_silence(cluster: &mut Cluster, ms: u64) -> Option<MonotonicMs> {
     None
 }
 
-/// ADR 13: of two leaders of a partition the first has fallen silent when the second begins. A connection that breaks takes one
-/// heartbeat with it; the next question for contact is heard, and answered. Then the node is cut off.
+/// A partition's old leader must stop before the new one starts (ADR 13). A broken connection loses one heartbeat, and
+/// the next lease request is confirmed. Then the node is partitioned.
 #[test]
 fn a_lost_heartbeat_does_not_make_two_leaders() {
     let mut worst_ms = 0;
@@ -208,7 +208,7 @@ fn a_lost_heartbeat_does_not_make_two_leaders() {
         for later_ms in (0..HEARTBEAT_MS).step_by(50) {
             let mut cluster = in_service();
             assert_eq!(look_for_silence(&mut cluster, 3_000 + phase_ms), None);
-            // One is lost in this time.
+            // One heartbeat is lost in this interval.
             cluster.lost_kinds = vec![MessageKind::BrokerHeartbeat];
             assert_eq!(look_for_silence(&mut cluster, HEARTBEAT_MS), None);
             cluster.heal();
@@ -218,15 +218,12 @@ fn a_lost_heartbeat_does_not_make_two_leaders() {
             worst_ms = worst_ms.max(cluster.node(2).contact_until().since_ms(told));
         }
     }
-    assert_eq!(
-        worst_ms, 0,
-        "node 2 goes on leading for so many milliseconds after it may have been replaced"
-    );
+    assert_eq!(worst_ms, 0, "the milliseconds by which node 2's lease outlasts its session");
 }
 
-/// The leader's disk takes 0.55 s for a sync now and then, as a busy one does. A host that has gone is gone all the same.
+/// The leader's disk sometimes takes 0.55 s for a sync, as a busy one does. It must still detect a dead host.
 #[test]
-fn a_leader_with_a_slow_disk_still_finds_out_who_is_silent() {
+fn a_leader_with_a_slow_disk_still_detects_a_silent_broker() {
     let mut cluster = in_service();
     cluster.isolate(2);
     for _ in 0..20 {
@@ -236,7 +233,7 @@ fn a_leader_with_a_slow_disk_still_finds_out_who_is_silent() {
         let held_up = cluster.nodes[0].take();
         cluster.pass_ms(550);
         cluster.nodes[0] = held_up;
-        assert_eq!(cluster.leaders(), [0], "it is away for less than an election takes");
+        assert_eq!(cluster.leaders(), [0], "the pause is shorter than an election");
     }
-    panic!("node 2 was silent for 30 s, and nobody has told that");
+    panic!("node 2 was silent for 30 s, and was never reported");
 }

@@ -1,5 +1,5 @@
-//! Three nodes that reach one another at once, as far as a test lets them: one behaviour at a time. What many faults
-//! do together is for the simulation.
+//! Tests of one behaviour at a time, on three nodes with instant message delivery. The simulation covers combinations
+//! of faults.
 
 mod contact;
 mod faults;
@@ -29,15 +29,15 @@ use crate::transport::Dropped;
 
 const DIR: &str = "/data/raft";
 
-/// Of many cases, each so manieth one is tried: all of them where `scripts/test --long` asks for it, else this one.
+/// The step for sampling test cases: 1 with `scripts/test --long`, otherwise `short`.
 fn each(short: usize) -> usize {
     if std::env::var_os("CHRONIK_EVERY_CASE").is_some() { 1 } else { short }
 }
 
-/// Messages that have left nodes: sender, receiver, message.
+/// The messages in flight: sender, receiver, message.
 type Wires = Arc<Mutex<Vec<(usize, usize, PeerMessage)>>>;
 
-/// Takes every message, but for those to peers whose queue is full.
+/// A transport that accepts every message, except to peers whose queue is full.
 struct Wire {
     from: usize,
     wires: Wires,
@@ -69,7 +69,7 @@ fn node(place: usize) -> NodeId {
     NodeId(i32::try_from(place).unwrap())
 }
 
-/// What a proposal or a barrier was answered, once it was.
+/// The result of a proposal or a barrier, once it has completed.
 type Answer<T> = Arc<Mutex<Option<Result<T, ProposeError>>>>;
 
 struct Cluster {
@@ -78,11 +78,11 @@ struct Cluster {
     now: MonotonicMs,
     wires: Wires,
     full_queues: Arc<Mutex<BTreeSet<(usize, usize)>>>,
-    /// Directions that carry nothing.
+    /// The directions in which all messages are lost.
     cut: BTreeSet<(usize, usize)>,
-    /// Kinds of message that are lost everywhere.
+    /// The message kinds that are lost everywhere.
     lost_kinds: Vec<MessageKind>,
-    /// What was carried since the test looked last.
+    /// The messages delivered since the test last cleared this list.
     carried: Vec<(usize, usize, MessageKind)>,
     incarnations: u64,
     config: fn(&mut RaftConfig),
@@ -166,7 +166,7 @@ impl Cluster {
         at
     }
 
-    /// The process ends; what it wrote stays.
+    /// Stops the process, keeping its disk.
     fn stop(&mut self, at: usize) {
         self.nodes[at] = None;
         self.wires.lock().retain(|(from, to, _)| *from != at && *to != at);
@@ -202,7 +202,7 @@ impl Cluster {
         self.nodes.iter().flatten().map(|node| node.term().get()).collect()
     }
 
-    /// Lets a node take its turn.
+    /// Runs one step of a node.
     fn turn(&mut self, at: usize) {
         let now = self.now;
         if let Some(node) = &mut self.nodes[at]
@@ -214,7 +214,7 @@ impl Cluster {
         }
     }
 
-    /// Takes turns and carries messages until there are none, without letting time pass.
+    /// Runs steps and delivers messages until none are left, without advancing time.
     fn settle(&mut self) {
         for _ in 0..1_000 {
             for at in 0..self.nodes.len() {
@@ -228,7 +228,7 @@ impl Cluster {
                 self.carry(from, to, &message);
             }
         }
-        panic!("the nodes talk without end");
+        panic!("the nodes never stop sending messages");
     }
 
     fn carry(&mut self, from: usize, to: usize, message: &PeerMessage) {
@@ -260,8 +260,8 @@ impl Cluster {
         }
     }
 
-    /// Lets some time pass, or only a few messages be carried, before the next thing happens. `below` draws a number below
-    /// another.
+    /// Randomly either advances time or delivers only a few rounds of messages. `below` returns a random number below
+    /// its argument.
     fn go_on(&mut self, below: &mut impl FnMut(u64) -> u64) {
         if below(3) > 0 {
             self.pass_ms(50 * (1 + below(20)));
@@ -280,23 +280,23 @@ impl Cluster {
         self.carried.iter().filter(|(_, _, carried)| *carried == kind).count()
     }
 
-    /// Proposes at a node, and lets nothing happen yet.
+    /// Proposes at a node without running any step.
     fn ask(&mut self, at: usize, batch: CommandBatch) -> Answer<Applied> {
         let answer = Answer::default();
         let slot = Arc::clone(&answer);
         let now = self.now;
         let done = Box::new(move |outcome| {
-            assert!(slot.lock().replace(outcome).is_none(), "answered twice");
+            assert!(slot.lock().replace(outcome).is_none(), "completed twice");
         });
         self.node_mut(at).propose(now, batch, None, done);
         answer
     }
 
-    /// Proposes a topic at a node; it must be there in the end, on every node that runs.
+    /// Proposes a topic at a node, and expects it to succeed without time passing.
     fn create(&mut self, at: usize, number: u32) -> Applied {
         let answer = self.ask(at, topic(number));
         self.settle();
-        let answer = answer.lock().take().expect("it is answered at once");
+        let answer = answer.lock().take().expect("it completes immediately");
         answer.unwrap()
     }
 
@@ -304,7 +304,7 @@ impl Cluster {
         let answer = Answer::default();
         let slot = Arc::clone(&answer);
         self.node_mut(at).barrier(Box::new(move |outcome| {
-            assert!(slot.lock().replace(outcome).is_none(), "answered twice");
+            assert!(slot.lock().replace(outcome).is_none(), "completed twice");
         }));
         answer
     }
@@ -313,7 +313,7 @@ impl Cluster {
         self.node(at).image().topic(&format!("topic-{number}")).is_some()
     }
 
-    /// Registers a broker of this incarnation, in service or not.
+    /// Registers a broker with this incarnation, and optionally unfences it.
     fn register(&mut self, at: usize, incarnation: u128, in_service: bool) {
         self.node_mut(at).set_broker_incarnation(incarnation);
         let endpoint = Endpoint { listener: "L".into(), host: "h".into(), port: 1, security_protocol: 0 };
@@ -324,7 +324,7 @@ impl Cluster {
         }
         let answer = self.ask(at, CommandBatch::new(commands));
         self.settle();
-        answer.lock().take().expect("it is answered at once").unwrap();
+        answer.lock().take().expect("it completes immediately").unwrap();
     }
 }
 
@@ -334,13 +334,16 @@ fn topic(number: u32) -> CommandBatch {
 }
 
 #[test]
-fn any_node_takes_proposals_and_answers_when_it_shows_them() {
+fn any_node_accepts_proposals_and_completes_them_after_applying() {
     let mut cluster = Cluster::led();
     for (number, at) in [(1, 0), (2, 1), (3, 2)] {
         let answer = cluster.ask(at, topic(number));
         for _ in 0..100 {
             let answered = answer.lock().is_some();
-            assert!(!answered || cluster.has(at, number), "node {at} answers before it shows");
+            assert!(
+                !answered || cluster.has(at, number),
+                "node {at} completes the proposal before applying it"
+            );
             for turn in 0..3 {
                 cluster.turn(turn);
             }
@@ -349,14 +352,14 @@ fn any_node_takes_proposals_and_answers_when_it_shows_them() {
                 cluster.carry(from, to, &message);
             }
         }
-        answer.lock().take().expect("it is answered").unwrap();
+        answer.lock().take().expect("it has completed").unwrap();
         assert!((0..3).all(|at| cluster.has(at, number)));
     }
-    // A refusal is the state machine's own, in full, wherever it was asked for.
+    // Every node returns the state machine's full error.
     for at in 0..3 {
         let answer = cluster.ask(at, topic(1));
         cluster.settle();
-        let refused = answer.lock().take().expect("it is answered");
+        let refused = answer.lock().take().expect("it has completed");
         let expected = "topic 'topic-1' already exists";
         assert!(
             matches!(&refused, Err(ProposeError::Refused { error, .. }) if error.to_string() == expected),
@@ -372,17 +375,21 @@ fn a_proposal_survives_lost_messages_and_takes_effect_once() {
         cluster.lost_kinds = vec![lost];
         let answer = cluster.ask(1, topic(1));
         cluster.pass_ms(700);
-        assert_eq!(answer.lock().is_some(), lost == MessageKind::ForwardReply, "the entry itself tells");
+        assert_eq!(
+            answer.lock().is_some(),
+            lost == MessageKind::ForwardReply,
+            "applying the entry completes the proposal"
+        );
         cluster.heal();
         cluster.pass_ms(1_000);
-        answer.lock().take().expect("it is answered").unwrap();
+        answer.lock().take().expect("it has completed").unwrap();
         assert!((0..3).all(|at| cluster.has(at, 1)));
     }
 }
 
 #[test]
 fn a_proposal_survives_its_leader() {
-    // The leader has it in its log and dies, or is cut off, before anybody else has.
+    // The leader has the entry in its log, and is partitioned before replicating it.
     for at in [0, 1] {
         let mut cluster = Cluster::led();
         cluster.lost_kinds = vec![MessageKind::Append];
@@ -392,12 +399,12 @@ fn a_proposal_survives_its_leader() {
         cluster.isolate(0);
         cluster.pass_ms(2_000);
         assert_ne!(cluster.leaders(), [0]);
-        assert_eq!(answer.lock().is_some(), at == 1, "a node that is not cut off has its answer");
+        assert_eq!(answer.lock().is_some(), at == 1, "only a connected node gets a result");
         cluster.heal();
         cluster.pass_ms(1_000);
-        answer.lock().take().expect("it is answered").unwrap();
+        answer.lock().take().expect("it has completed").unwrap();
         assert!((0..3).all(|at| cluster.has(at, 1)));
-        // However often it was written, it took effect once.
+        // The proposal took effect once, however often it was appended.
         let ids: Vec<_> = cluster.node(0).image().topics().map(|topic| topic.id).collect();
         assert_eq!(ids, [TopicId(2)]);
     }
@@ -411,12 +418,12 @@ fn without_a_leader_nothing_is_written() {
     cluster.pass_ms(4_900);
     assert!(answer.lock().is_none());
     cluster.pass_ms(200);
-    let answer = answer.lock().take().expect("its time is over");
+    let answer = answer.lock().take().expect("it has timed out");
     assert!(matches!(answer, Err(ProposeError::NotLeader { leader: None })), "{answer:?}");
 }
 
 #[test]
-fn what_the_controller_alone_may_propose_is_never_forwarded() {
+fn a_leader_only_proposal_is_never_forwarded() {
     let mut cluster = Cluster::led();
     let ask = |cluster: &mut Cluster, at: usize, term: u64, number: u32| {
         let answer: Answer<Applied> = Answer::default();
@@ -432,7 +439,7 @@ fn what_the_controller_alone_may_propose_is_never_forwarded() {
         let answer = ask(&mut cluster, at, term, 2);
         assert!(matches!(answer, Some(Err(ProposeError::NotLeader { leader: Some(NodeId(0)) }))));
     }
-    // A leader that is cut off proposes, and another leads: the answer is unknown, and nobody tries again.
+    // A partitioned leader proposes and is deposed. The outcome is unknown, and the proposal is not retried.
     cluster.isolate(0);
     let now = cluster.now;
     let answer: Answer<Applied> = Answer::default();
@@ -451,26 +458,26 @@ fn what_the_controller_alone_may_propose_is_never_forwarded() {
 }
 
 #[test]
-fn too_many_proposals_are_refused_and_the_others_answered() {
+fn excess_proposals_are_rejected_and_the_others_complete() {
     let mut cluster = Cluster::led();
     let count = chronik_metadata::REQUESTS_OUTSTANDING_MAX;
     let answers: Vec<_> = (0..=count).map(|_| cluster.ask(1, CommandBatch::new(Vec::new()))).collect();
     assert!(matches!(answers.last().unwrap().lock().take(), Some(Err(ProposeError::Busy))));
     cluster.pass_ms(500);
     for answer in &answers[..answers.len() - 1] {
-        answer.lock().take().expect("it is answered").unwrap();
+        answer.lock().take().expect("it has completed").unwrap();
     }
     cluster.create(1, 1);
 }
 
 #[test]
-fn a_snapshot_answers_the_proposals_in_it() {
+fn installing_a_snapshot_completes_the_proposals_in_it() {
     let mut cluster = Cluster::with_config(|config| {
         config.snapshot_entries_max = 2;
         config.retained_entries_max = 0;
     })
     .elect_first();
-    // Node 1 can reach the leader, and hears nothing of what becomes of its request.
+    // Node 1 can send to the leader, but receives nothing.
     cluster.cut.insert((0, 1));
     cluster.cut.insert((2, 1));
     let answer = cluster.ask(1, topic(1));
@@ -483,13 +490,13 @@ fn a_snapshot_answers_the_proposals_in_it() {
     cluster.heal();
     cluster.pass_ms(2_000);
     assert!(0 < cluster.carried_count(MessageKind::Snapshot));
-    answer.lock().take().expect("it is answered").unwrap();
-    let refused = refused.lock().take().expect("it is answered").unwrap_err();
+    answer.lock().take().expect("it has completed").unwrap();
+    let refused = refused.lock().take().expect("it has completed").unwrap_err();
     assert_eq!(refused.error_code(), chronik_types::ErrorCode::TopicAlreadyExists, "{refused:?}");
 }
 
 #[test]
-fn a_barrier_shows_on_any_node_what_another_has_answered() {
+fn a_barrier_on_any_node_includes_proposals_acknowledged_by_another() {
     let mut cluster = Cluster::led();
     // Followers learn of commits late.
     for at in 0..3 {
@@ -505,10 +512,10 @@ fn a_barrier_shows_on_any_node_what_another_has_answered() {
         }
         let barrier = cluster.barrier(at);
         cluster.settle();
-        let image = barrier.lock().take().expect("it is answered").unwrap();
+        let image = barrier.lock().take().expect("it has completed").unwrap();
         assert!(image.topic(&format!("topic-{number}")).is_some(), "node {at}");
     }
-    // A node that is cut off has nothing to show, even if it takes itself for the leader.
+    // A partitioned node cannot complete a barrier, even if it still considers itself the leader.
     cluster.isolate(0);
     let barrier = cluster.barrier(0);
     cluster.settle();
@@ -518,23 +525,23 @@ fn a_barrier_shows_on_any_node_what_another_has_answered() {
 }
 
 #[test]
-fn a_barrier_waits_without_haste_for_somebody_to_lead() {
+fn a_barrier_waits_for_a_leader_without_busy_polling() {
     let mut cluster = Cluster::led();
     cluster.isolate(1);
     let barrier = cluster.barrier(1);
-    // It asks the leader that it knows, and then for votes that nobody gives.
+    // It retries with the last known leader, and then campaigns without success.
     cluster.pass_ms(2_000);
     assert!(barrier.lock().is_none());
     assert_eq!(cluster.node(1).quorum().leader, None);
     let next = cluster.node(1).next_deadline();
-    assert!(next.is_none_or(|next| cluster.now < next), "{next:?} is over at {:?}", cluster.now);
+    assert!(next.is_none_or(|next| cluster.now < next), "{next:?} has already passed at {:?}", cluster.now);
     cluster.heal();
     cluster.pass_ms(2_000);
-    barrier.lock().take().expect("it is answered").unwrap();
+    barrier.lock().take().expect("it has completed").unwrap();
 }
 
 #[test]
-fn the_leader_knows_how_far_each_replica_is() {
+fn the_leader_reports_the_progress_of_each_replica() {
     let mut cluster = Cluster::led();
     cluster.create(1, 1);
     cluster.isolate(2);
@@ -558,9 +565,9 @@ fn the_leader_knows_how_far_each_replica_is() {
     assert!(0 < metrics.log_bytes && metrics.elections_started_count == 1);
 }
 
-/// What says that an entry is committed, and the word to take over, arrive together.
+/// The commit notification and `MsgTimeoutNow` arrive together.
 #[test]
-fn who_takes_over_knows_that_the_last_entry_was_applied() {
+fn a_transfer_target_knows_that_the_old_leader_applied_the_last_entry() {
     let mut cluster = Cluster::led();
     let answer = cluster.ask(0, topic(1));
     loop {
@@ -577,12 +584,12 @@ fn who_takes_over_knows_that_the_last_entry_was_applied() {
     cluster.node_mut(0).transfer_leadership(node(1));
     cluster.settle();
     assert_eq!(cluster.leaders(), [1]);
-    let index = answer.lock().take().expect("it is answered").unwrap().index;
+    let index = answer.lock().take().expect("it has completed").unwrap().index;
     assert_eq!(cluster.node(1).quorum().leader_applied_index, index);
 }
 
 #[test]
-fn a_follower_learns_what_its_leader_has_applied() {
+fn a_follower_learns_the_applied_index_of_its_leader() {
     let mut cluster = Cluster::led();
     let known = |cluster: &Cluster| cluster.node(1).quorum().leader_applied_index;
     cluster.pass_ms(200);
@@ -590,14 +597,14 @@ fn a_follower_learns_what_its_leader_has_applied() {
     assert_eq!(first, cluster.node(0).image().applied_index());
     let created = cluster.create(0, 1);
     assert!(cluster.has(1, 1));
-    assert_eq!(known(&cluster), first, "what says that an entry is committed is sent before it is applied");
+    assert_eq!(known(&cluster), first, "appends are sent before applying");
     let barrier = cluster.barrier(0);
     cluster.settle();
-    barrier.lock().take().expect("the quorum has been asked").unwrap();
-    assert_eq!(known(&cluster), first, "and what asks the quorum may be");
+    barrier.lock().take().expect("the quorum has confirmed the leader").unwrap();
+    assert_eq!(known(&cluster), first, "ReadIndex heartbeats may be too");
     cluster.pass_ms(200);
     assert_eq!(known(&cluster), created.index);
-    // One that hands over has applied everything; of what the next one has applied it hears nothing.
+    // A leader that transfers leadership has applied everything. The new leader's own value then stays unchanged.
     let created = cluster.create(0, 2);
     cluster.node_mut(0).transfer_leadership(node(1));
     cluster.settle();

@@ -1,4 +1,4 @@
-//! What goes wrong when raft 0.7 is embedded without care, point by point.
+//! Regression tests for the pitfalls of embedding raft 0.7.
 
 use raft::eraftpb::{ConfChangeSingle, ConfChangeType};
 
@@ -6,7 +6,7 @@ use super::*;
 use chronik_disk::{Crash, Fault, FaultRule, Operation};
 
 #[test]
-fn point_1_a_follower_promises_nothing_before_its_sync() {
+fn a_follower_acknowledges_nothing_before_its_sync() {
     let mut cluster = Cluster::led();
     cluster.carried.clear();
     cluster.disks[1].inject(FaultRule::once(Operation::Sync, "wal-", Fault::Io));
@@ -18,7 +18,7 @@ fn point_1_a_follower_promises_nothing_before_its_sync() {
 }
 
 #[test]
-fn point_2_one_sync_covers_many_entries_on_every_node() {
+fn one_sync_covers_many_entries_on_every_node() {
     let mut cluster = Cluster::led();
     let before: Vec<u64> = cluster.disks.iter().map(SimDisk::sync_count).collect();
     let answers: Vec<_> = (0..100).map(|number| cluster.ask(1, topic(number))).collect();
@@ -30,8 +30,8 @@ fn point_2_one_sync_covers_many_entries_on_every_node() {
 }
 
 #[test]
-fn point_3_what_was_applied_was_committed_even_after_a_restart() {
-    // The commit index reaches the disk later than the image: a snapshot may be ahead of it.
+fn the_applied_index_never_exceeds_the_commit_index_after_a_restart() {
+    // The commit index is persisted lazily, so a snapshot may be ahead of it.
     let mut cluster = Cluster::with_config(|config| config.snapshot_entries_max = 1).elect_first();
     for number in 0..5 {
         cluster.create(0, number);
@@ -61,7 +61,7 @@ fn demote_and_promote() -> ConfChangeV2 {
 }
 
 #[test]
-fn point_4_a_joint_configuration_ends_by_itself() {
+fn a_joint_configuration_is_left_automatically() {
     let mut cluster = Cluster::led();
     cluster.node_mut(0).raw.propose_conf_change(Vec::new(), demote_and_promote()).unwrap();
     cluster.pass_ms(500);
@@ -75,10 +75,10 @@ fn point_4_a_joint_configuration_ends_by_itself() {
 }
 
 #[test]
-fn point_4_a_joint_configuration_ends_under_a_later_leader() {
+fn a_joint_configuration_is_left_under_a_later_leader() {
     let mut cluster = Cluster::led();
     cluster.node_mut(0).raw.propose_conf_change(Vec::new(), demote_and_promote()).unwrap();
-    // The first leader writes the change and is gone before it is committed; the next one finds it in its log.
+    // The first leader appends the change and stops before it is committed. The next leader finds it in its log.
     cluster.turn(0);
     let sent = std::mem::take(&mut *cluster.wires.lock());
     for (from, to, message) in sent {
@@ -100,9 +100,9 @@ fn point_4_a_joint_configuration_ends_under_a_later_leader() {
 }
 
 #[test]
-fn point_5_a_proposal_that_raft_drops_is_tried_again() {
+fn a_proposal_that_raft_drops_is_retried() {
     let mut cluster = Cluster::led();
-    // While the leadership is handed over, raft takes no proposals; the receiver never hears of it.
+    // Raft drops proposals during a leadership transfer. The target never receives this transfer.
     cluster.isolate(2);
     cluster.node_mut(0).transfer_leadership(node(2));
     let answers = [cluster.ask(0, topic(1)), cluster.ask(1, topic(2))];
@@ -110,43 +110,43 @@ fn point_5_a_proposal_that_raft_drops_is_tried_again() {
     assert!(answers.iter().all(|answer| answer.lock().is_none()));
     cluster.pass_ms(1_500);
     for answer in answers {
-        answer.lock().take().expect("it is answered").unwrap();
+        answer.lock().take().expect("it has completed").unwrap();
     }
-    assert_eq!(cluster.leaders(), [0], "the hand-over was given up");
+    assert_eq!(cluster.leaders(), [0], "the transfer was aborted");
 }
 
 #[test]
-fn point_6_a_barrier_waits_for_the_first_commit_of_the_term() {
+fn a_barrier_waits_for_the_first_commit_of_the_term() {
     let mut cluster = Cluster::led();
     cluster.stop(0);
     cluster.lost_kinds = vec![MessageKind::Append];
     cluster.pass_ms(1_500);
     assert_eq!(cluster.leaders(), [1]);
-    // Raft drops these without a word.
+    // Raft drops these silently.
     let barriers = [cluster.barrier(1), cluster.barrier(2)];
     cluster.pass_ms(200);
     assert!(barriers.iter().all(|barrier| barrier.lock().is_none()));
     cluster.heal();
     cluster.pass_ms(700);
     for barrier in barriers {
-        barrier.lock().take().expect("it was asked again").unwrap();
+        barrier.lock().take().expect("it was retried").unwrap();
     }
 }
 
 #[test]
-fn point_7_a_leader_without_a_majority_steps_down() {
+fn a_leader_without_a_majority_steps_down() {
     let mut cluster = Cluster::led();
     cluster.isolate(0);
     cluster.pass_ms(1_200);
-    assert_eq!(cluster.leaders(), [1], "the old leader does not wait to be told");
+    assert_eq!(cluster.leaders(), [1], "the old leader steps down by itself");
 }
 
 #[test]
-fn point_7_a_node_that_was_away_disturbs_nobody() {
+fn a_partitioned_node_does_not_disrupt_the_leader_on_its_return() {
     let mut cluster = Cluster::led();
     cluster.isolate(2);
     cluster.pass_ms(5_000);
-    assert_eq!(cluster.terms(), [1, 1, 1], "it asks whether it would win before it begins a term");
+    assert_eq!(cluster.terms(), [1, 1, 1], "pre-vote keeps it from starting a term");
     cluster.heal();
     cluster.pass_ms(1_000);
     assert_eq!((cluster.leaders(), cluster.terms()), (vec![0], vec![1, 1, 1]));
@@ -167,7 +167,7 @@ fn far_behind() -> Cluster {
 }
 
 #[test]
-fn point_8_a_snapshot_that_was_lost_is_sent_again() {
+fn a_lost_snapshot_is_sent_again() {
     let mut cluster = far_behind();
     cluster.heal();
     cluster.lost_kinds = vec![MessageKind::Snapshot];
@@ -175,14 +175,14 @@ fn point_8_a_snapshot_that_was_lost_is_sent_again() {
     assert!(!cluster.has(2, 0));
     cluster.heal();
     cluster.pass_ms(1_000);
-    assert!(!cluster.has(2, 0), "raft waits for word of the snapshot");
+    assert!(!cluster.has(2, 0), "raft waits for the snapshot's status");
     cluster.node_mut(0).snapshot_finished(node(2), false);
     cluster.pass_ms(1_000);
     assert!((0..6).all(|number| cluster.has(2, number)));
 }
 
 #[test]
-fn point_8_a_leader_without_room_does_not_forget_what_became_of_a_snapshot() {
+fn a_stalled_leader_keeps_the_status_of_a_snapshot_transfer() {
     let mut cluster = far_behind();
     cluster.heal();
     cluster.lost_kinds = vec![MessageKind::Snapshot];
@@ -201,10 +201,10 @@ fn point_8_a_leader_without_room_does_not_forget_what_became_of_a_snapshot() {
 }
 
 #[test]
-fn point_8_a_snapshot_that_never_left_is_sent_again() {
+fn a_snapshot_dropped_by_the_transport_is_sent_again() {
     let mut cluster = far_behind();
     cluster.heal();
-    // The queue to node 2 takes nothing: what is dropped there is reported at once.
+    // The queue to node 2 is full, and each drop is reported immediately.
     cluster.full_queues.lock().insert((0, 2));
     cluster.pass_ms(2_000);
     cluster.heal();
@@ -213,7 +213,7 @@ fn point_8_a_snapshot_that_never_left_is_sent_again() {
 }
 
 #[test]
-fn point_8_a_full_queue_slows_a_follower_and_does_not_stop_it() {
+fn a_full_queue_slows_a_follower_and_does_not_stop_it() {
     let mut cluster = Cluster::led();
     cluster.full_queues.lock().insert((0, 2));
     for number in 0..200 {
@@ -226,8 +226,8 @@ fn point_8_a_full_queue_slows_a_follower_and_does_not_stop_it() {
 }
 
 #[test]
-fn point_9_no_bytes_of_a_peer_recurse() {
-    // Nested groups, which drive the decoder of Protocol Buffers that raft brings into unbounded recursion.
+fn deeply_nested_input_does_not_overflow_the_stack() {
+    // Nested groups, which drive raft's own Protocol Buffers decoder into unbounded recursion.
     let nested = vec![0x0b; 1 << 20];
     assert!(membership::decode(EntryType::EntryConfChangeV2, &nested).is_err());
     assert!(CommandBatch::decode_entry(LogIndex(1), &nested).is_err());
@@ -236,12 +236,12 @@ fn point_9_no_bytes_of_a_peer_recurse() {
 }
 
 #[test]
-fn point_12_the_order_of_elections_is_that_of_the_ids() {
+fn voters_start_elections_in_id_order() {
     let mut cluster = Cluster::led();
     for _ in 0..3 {
         cluster.stop(0);
         cluster.pass_ms(2_000);
-        assert_eq!(cluster.leaders(), [1], "node 1 waits less long than node 2");
+        assert_eq!(cluster.leaders(), [1], "node 1 has a shorter timeout than node 2");
         cluster.start(0).unwrap();
         cluster.pass_ms(500);
         cluster.stop(1);
@@ -253,12 +253,12 @@ fn point_12_the_order_of_elections_is_that_of_the_ids() {
 }
 
 #[test]
-fn point_13_a_closed_connection_is_as_good_as_a_timeout() {
+fn a_closed_leader_connection_triggers_an_early_election() {
     for order in [[1, 2], [2, 1]] {
         let mut cluster = Cluster::led();
         cluster.create(0, 1);
         cluster.stop(0);
-        // Each learns of it by itself, and the first may ask before the second has.
+        // Each node detects it separately, and the first may campaign before the second has noticed.
         let mut waited_ms = 0;
         for at in order {
             cluster.node_mut(at).campaign();
@@ -275,7 +275,7 @@ fn point_13_a_closed_connection_is_as_good_as_a_timeout() {
 }
 
 #[test]
-fn point_13_an_election_at_once_does_not_split_the_vote() {
+fn an_early_election_does_not_split_the_vote() {
     let mut cluster = Cluster::led();
     cluster.stop(0);
     for at in [1, 2] {
@@ -286,7 +286,7 @@ fn point_13_an_election_at_once_does_not_split_the_vote() {
 }
 
 #[test]
-fn point_13_a_leader_that_lives_stays() {
+fn an_early_election_does_not_depose_a_live_leader() {
     let mut cluster = Cluster::led();
     for at in [1, 2, 0] {
         cluster.node_mut(at).campaign();

@@ -1,34 +1,34 @@
-//! Nodes join the quorum, vote and leave it, one at a time: what goes wrong there with raft 0.7, point by point.
+//! Tests for single-node configuration changes, and their pitfalls in raft 0.7.
 
 use chronik_metadata::QuorumChange::{self, AddLearner, AddVoter, RemoveLearner, TransferLeadership};
 
 use super::*;
 
-/// Proposes a change at a node, and lets nothing happen yet.
+/// Proposes a change at a node without running any step.
 fn propose(cluster: &mut Cluster, at: usize, change: QuorumChange) -> Result<(), ProposeError> {
     let answer = Answer::default();
     let slot = Arc::clone(&answer);
     let term = cluster.node(at).term();
     cluster.node_mut(at).change_quorum(term, change, Box::new(move |outcome| *slot.lock() = Some(outcome)));
-    answer.lock().take().expect("it is answered at once")
+    answer.lock().take().expect("it completes immediately")
 }
 
-/// Makes a change, which takes effect everywhere.
+/// Makes a change and waits until it has taken effect everywhere.
 pub(super) fn change(cluster: &mut Cluster, at: usize, change: QuorumChange) {
     propose(cluster, at, change).unwrap_or_else(|error| panic!("{change:?}: {error}"));
     cluster.pass_ms(500);
 }
 
-/// Voters and learners, as a node knows them.
+/// A node's view of the voters and learners.
 fn quorum(cluster: &Cluster, at: usize) -> (Vec<usize>, Vec<usize>) {
     let quorum = cluster.node(at).quorum();
     let places = |nodes: &[NodeId]| nodes.iter().copied().map(place).collect();
     (places(&quorum.voters), places(&quorum.learners))
 }
 
-/// R1: raft sends the snapshot that it has, and whoever is not named in it takes it for a mistake.
+/// Raft sends its current snapshot, and a node ignores a snapshot whose configuration omits it.
 #[test]
-fn a_node_that_joins_is_sent_a_snapshot_that_names_it() {
+fn a_joining_node_receives_a_snapshot_that_includes_it() {
     for (snapshot_entries_max, topic_count) in [(10_000, 0), (10_000, 20), (4, 20)] {
         let mut cluster = Cluster::led();
         cluster.node_mut(0).config.snapshot_entries_max = snapshot_entries_max;
@@ -37,14 +37,14 @@ fn a_node_that_joins_is_sent_a_snapshot_that_names_it() {
         }
         let at = cluster.add_node();
         cluster.pass_ms(1_000);
-        assert_eq!(cluster.node(at).last_index(), LogIndex(0), "nobody speaks with it yet");
+        assert_eq!(cluster.node(at).last_index(), LogIndex(0), "no node sends to it yet");
         change(&mut cluster, 0, AddLearner(node(at)));
         cluster.create(at, 100);
         assert!(cluster.has(at, 100) && (0..topic_count).all(|number| cluster.has(at, number)));
         for other in 0..4 {
             assert_eq!(quorum(&cluster, other), (vec![0, 1, 2], vec![3]), "node {other}");
         }
-        // It starts from what it has, and follows.
+        // It restarts from its own disk, and keeps following.
         cluster.stop(at);
         cluster.start(at).unwrap();
         cluster.pass_ms(500);
@@ -53,16 +53,20 @@ fn a_node_that_joins_is_sent_a_snapshot_that_names_it() {
     }
 }
 
-/// R2: with a configuration of its own it would apply the changes of the others to that. A node whose list is longer than that of
-/// the founders believes that all of them vote.
+/// A node whose peer list is longer than the bootstrap list assumes that all those nodes vote. It must not apply later
+/// changes to that configuration.
 #[test]
-fn a_node_with_a_longer_list_gives_up_what_it_believes() {
+fn a_node_with_a_longer_peer_list_discards_its_assumed_configuration() {
     let mut cluster = Cluster::led();
     cluster.create(0, 0);
     cluster.config = |config| config.voters = (0..4).map(node).collect();
     let at = cluster.add_node();
     cluster.pass_ms(3_000);
-    assert_eq!((cluster.leaders(), cluster.terms()), (vec![0], vec![1; 4]), "a stranger disturbs nobody");
+    assert_eq!(
+        (cluster.leaders(), cluster.terms()),
+        (vec![0], vec![1; 4]),
+        "a non-member causes no election"
+    );
     change(&mut cluster, 0, AddLearner(node(at)));
     assert_eq!(quorum(&cluster, at), (vec![0, 1, 2], vec![3]));
     change(&mut cluster, 0, AddVoter(node(at)));
@@ -71,7 +75,7 @@ fn a_node_with_a_longer_list_gives_up_what_it_believes() {
     assert!(cluster.stopped.iter().all(Option::is_none), "{:?}", cluster.stopped);
 }
 
-/// R3: raft writes an empty entry in place of a change that comes too early, and one that cannot be applied ends every node.
+/// Raft replaces a premature change with an empty entry, and an invalid change stops every node.
 #[test]
 fn a_change_that_cannot_take_effect_is_refused() {
     let mut cluster = Cluster::led();
@@ -81,15 +85,15 @@ fn a_change_that_cannot_take_effect_is_refused() {
     assert!(matches!(early, Err(ProposeError::Busy)), "{early:?}");
     cluster.pass_ms(500);
     let refused = [
-        (AddLearner(node(at)), "a learner already"),
-        (AddVoter(node(1)), "no learner"),
-        (AddVoter(node(7)), "no learner"),
-        (RemoveLearner(node(1)), "no learner"),
-        // R4.
-        (AddLearner(node(0)), "another node has to lead first"),
-        (TransferLeadership(node(0)), "cannot take over"),
-        // R9.
-        (TransferLeadership(node(at)), "cannot take over"),
+        (AddLearner(node(at)), "already a learner"),
+        (AddVoter(node(1)), "not a learner"),
+        (AddVoter(node(7)), "not a learner"),
+        (RemoveLearner(node(1)), "not a learner"),
+        // A demoted leader would keep leading.
+        (AddLearner(node(0)), "transfer leadership first"),
+        (TransferLeadership(node(0)), "must be another voter"),
+        // A learner cannot lead.
+        (TransferLeadership(node(at)), "must be another voter"),
     ];
     for (change, reason) in refused {
         let error = propose(&mut cluster, 0, change).unwrap_err();
@@ -97,7 +101,7 @@ fn a_change_that_cannot_take_effect_is_refused() {
     }
     let elsewhere = propose(&mut cluster, 1, AddVoter(node(at)));
     assert!(matches!(elsewhere, Err(ProposeError::NotLeader { leader: Some(NodeId(0)) })), "{elsewhere:?}");
-    // A new leader waits until it knows what is in force.
+    // A new leader waits until it knows which configuration is committed.
     cluster.lost_kinds = vec![MessageKind::AppendResponse];
     cluster.stop(0);
     cluster.pass_ms(1_200);
@@ -110,9 +114,9 @@ fn a_change_that_cannot_take_effect_is_refused() {
     assert_eq!(quorum(&cluster, at), (vec![0, 1, 2, 3], vec![]));
 }
 
-/// A voter that has nothing yet would be waited for with each election: it is sent everything by a leader only.
+/// Elections could need the vote of an empty voter, but only a leader can send it the log.
 #[test]
-fn no_change_leaves_an_election_to_voters_that_have_nothing() {
+fn a_change_is_rejected_if_the_new_voters_are_not_caught_up() {
     let mut cluster = Cluster::led();
     let at = cluster.add_node();
     cluster.lost_kinds = vec![MessageKind::Snapshot];
@@ -124,7 +128,7 @@ fn no_change_leaves_an_election_to_voters_that_have_nothing() {
     cluster.pass_ms(500);
     change(&mut cluster, 0, AddVoter(node(at)));
     change(&mut cluster, 0, AddLearner(node(at)));
-    // Nodes 0 and 2 have an entry that 1 has missed, and 0 and 1 would be two.
+    // Node 1 lacks an entry that nodes 0 and 2 have, and the change would leave voters 0 and 1.
     cluster.isolate(1);
     cluster.create(0, 0);
     let early = propose(&mut cluster, 0, AddLearner(node(2))).unwrap_err();
@@ -134,25 +138,25 @@ fn no_change_leaves_an_election_to_voters_that_have_nothing() {
     change(&mut cluster, 0, AddLearner(node(2)));
 }
 
-/// R4: a leader that is no voter goes on leading.
+/// In raft, a demoted leader keeps leading.
 #[test]
-fn a_leader_hands_over_before_it_loses_its_vote() {
+fn a_leader_transfers_leadership_before_it_is_demoted() {
     let mut cluster = Cluster::led();
     change(&mut cluster, 0, TransferLeadership(node(2)));
     assert_eq!(cluster.leaders(), [2]);
     change(&mut cluster, 2, AddLearner(node(0)));
     change(&mut cluster, 2, RemoveLearner(node(0)));
-    // Whoever has left does not know it, and disturbs nobody.
+    // The removed node does not know of its removal, but causes no election.
     cluster.pass_ms(5_000);
     assert_eq!((cluster.leaders(), cluster.node(2).term()), (vec![2], Term(2)));
     cluster.create(1, 0);
     assert!(cluster.has(1, 0) && cluster.has(2, 0) && !cluster.has(0, 0));
 }
 
-/// R4 again: node 1 is elected by who has not heard that it is to vote no more, and finds that in its log. It must not propose
-/// itself to tell the two voters that they decide alone.
+/// Node 1 is elected by voters that have not applied its demotion, and then applies it. It must not promote itself
+/// again by confirming the two-voter quorum.
 #[test]
-fn a_leader_that_finds_itself_without_a_vote_hands_over() {
+fn a_leader_that_applies_its_own_demotion_transfers_leadership() {
     let mut cluster = Cluster::led();
     cluster.lost_kinds = vec![MessageKind::AppendResponse];
     propose(&mut cluster, 0, AddLearner(node(1))).unwrap();
@@ -175,23 +179,23 @@ fn a_leader_that_finds_itself_without_a_vote_hands_over() {
     assert!([[0], [2]].contains(&cluster.leaders()[..].try_into().unwrap()), "{:?}", cluster.leaders());
     cluster.create(0, 1);
     assert!((0..3).all(|at| cluster.has(at, 0) && cluster.has(at, 1)));
-    assert_eq!(quorum(&cluster, 0), (vec![0, 2], vec![1]), "it has given the vote back to itself");
+    assert_eq!(quorum(&cluster, 0), (vec![0, 2], vec![1]), "node 1 must not promote itself");
 }
 
-/// R6: of voters 0, 1 and 2, to which 3 and then 4 came, 1 and 2 restart. If they knew of neither change they would elect one of
-/// them, while 0, 3 and 4 go on.
+/// Nodes 3 and then 4 are added to voters 0, 1 and 2, and nodes 1 and 2 restart. If they knew of neither change, they
+/// would elect their own leader while 0, 3 and 4 continue.
 #[test]
-fn who_has_confirmed_a_change_knows_that_the_one_before_is_in_force() {
+fn a_node_that_acknowledged_a_change_knows_the_previous_one_is_committed() {
     let mut cluster = Cluster::led();
     for _ in 0..2 {
         let at = cluster.add_node();
         change(&mut cluster, 0, AddLearner(node(at)));
     }
-    // All write the first change, and followers do not hear that it is committed.
+    // All nodes append the first change, but the followers do not learn that it is committed.
     propose(&mut cluster, 0, AddVoter(node(3))).unwrap();
     apply_at_the_leader(&mut cluster, &[0, 1, 2, 3]);
     assert_eq!(quorum(&cluster, 1).0, [0, 1, 2]);
-    // The second one is confirmed by 0, 1, 3 and 4.
+    // Nodes 0, 1, 3 and 4 acknowledge the second change.
     cluster.isolate(2);
     propose(&mut cluster, 0, AddVoter(node(4))).unwrap();
     cluster.pass_ms(50);
@@ -207,14 +211,15 @@ fn who_has_confirmed_a_change_knows_that_the_one_before_is_in_force() {
     }
     for _ in 0..200 {
         cluster.pass_ms(TICK_MS);
-        assert_eq!(cluster.leaders(), [0], "two of five have elected one of them");
+        assert_eq!(cluster.leaders(), [0], "two of five have elected a second leader");
     }
     cluster.heal();
     cluster.pass_ms(3_000);
     assert_eq!(quorum(&cluster, 2).0, [0, 1, 2, 3, 4]);
 }
 
-/// Takes turns until the leader has applied a change that all have written; nobody else hears that it is committed.
+/// Runs steps until the leader has applied a change that all nodes have appended. No other node learns that it is
+/// committed.
 fn apply_at_the_leader(cluster: &mut Cluster, voters: &[usize]) {
     for _ in 0..100 {
         cluster.turn(0);
@@ -233,10 +238,10 @@ fn apply_at_the_leader(cluster: &mut Cluster, voters: &[usize]) {
     cluster.wires.lock().clear();
 }
 
-/// R7: node 2 gives up its vote, and has confirmed an entry before that was in force which node 1 has not. Node 1 is one of two then,
-/// and does not know everything.
+/// Before node 2's demotion takes effect, it acknowledges an entry that node 1 lacks. Node 1 is then one of two voters
+/// without having all committed entries.
 #[test]
-fn one_of_two_that_were_three_does_not_speak_too_early() {
+fn after_shrinking_to_two_voters_an_incomplete_log_cannot_win_an_election() {
     let mut cluster = Cluster::led();
     cluster.create(0, 0);
     propose(&mut cluster, 0, AddLearner(node(2))).unwrap();
@@ -261,9 +266,10 @@ fn one_of_two_that_were_three_does_not_speak_too_early() {
     assert_eq!(cluster.leaders(), [] as [usize; 0], "the entry would be gone");
 }
 
-/// R7 the other way: node 1 does not know that the change is in force with which node 2 votes, and 0 and 2 go on without it.
+/// The reverse case: node 1 does not know that node 2's promotion has taken effect, and nodes 0 and 2 commit without
+/// it.
 #[test]
-fn one_of_two_does_not_speak_for_a_third() {
+fn a_voter_with_an_unapplied_promotion_does_not_claim_to_be_one_of_two() {
     let mut cluster = Cluster::led();
     change(&mut cluster, 0, AddLearner(node(2)));
     assert!(cluster.node(1).is_one_of_two());
@@ -285,9 +291,9 @@ fn one_of_two_does_not_speak_for_a_third() {
     assert!((0..3).all(|at| cluster.has(at, 0)));
 }
 
-/// R8: those that vote start elections one after another, whoever voted when they started.
+/// Election timeouts follow the current voters, not those at startup.
 #[test]
-fn elections_are_staggered_by_who_votes_now() {
+fn elections_are_staggered_by_the_current_voters() {
     let mut cluster = Cluster::led();
     for _ in 0..2 {
         let at = cluster.add_node();
@@ -303,7 +309,7 @@ fn elections_are_staggered_by_who_votes_now() {
     assert_eq!([2, 3, 4].map(timeout), [0, 1, 2].map(|rank| 10 + rank * ELECTION_STAGGER_TICKS));
 }
 
-/// From one node to five and back to one, whatever was acknowledged stays; and a node alone decides at once again.
+/// Acknowledged proposals survive growing from one node to five and back, and the sole voter again commits immediately.
 #[test]
 fn a_quorum_grows_from_one_node_and_shrinks_to_it() {
     let mut cluster = Cluster::with_config(|config| {
@@ -322,7 +328,7 @@ fn a_quorum_grows_from_one_node_and_shrinks_to_it() {
     for at in 1..5 {
         change(&mut cluster, 0, AddLearner(node(at)));
         change(&mut cluster, 0, AddVoter(node(at)));
-        assert!(cluster.now < cluster.node(0).contact_until(), "it has contact all the time");
+        assert!(cluster.now < cluster.node(0).contact_until(), "it never loses its lease");
         cluster.create(at, u32::try_from(at).unwrap());
     }
     assert_eq!(quorum(&cluster, 4).0, [0, 1, 2, 3, 4]);
@@ -340,9 +346,9 @@ fn a_quorum_grows_from_one_node_and_shrinks_to_it() {
     assert!([0, 1, 2, 3, 4, 11, 12, 13, 14].into_iter().all(|number| cluster.has(0, number)));
 }
 
-/// A node that comes back with another disk is told from the one before.
+/// The disk id distinguishes a node's replacement disk from its old one.
 #[test]
-fn a_directory_has_an_id_of_its_own_for_as_long_as_it_is_there() {
+fn a_directory_keeps_a_unique_id_until_it_is_replaced() {
     let mut cluster = Cluster::new();
     let ids = [0, 1, 2].map(|at| cluster.node(at).disk_id());
     assert!(!ids.contains(&DiskId::UNKNOWN) && ids[0] != ids[1] && ids[1] != ids[2], "{ids:?}");
@@ -353,7 +359,7 @@ fn a_directory_has_an_id_of_its_own_for_as_long_as_it_is_there() {
     rejoin::replace_disk(&mut cluster, 1);
     cluster.disks[1].set_capacity_bytes(Some(0));
     cluster.start(1).unwrap();
-    assert_eq!(cluster.node(1).disk_id(), DiskId::UNKNOWN, "there is no room for one");
+    assert_eq!(cluster.node(1).disk_id(), DiskId::UNKNOWN, "the disk is too full to store one");
     cluster.stop(1);
     cluster.disks[1].set_capacity_bytes(None);
     cluster.start(1).unwrap();

@@ -1,4 +1,4 @@
-//! A majority is gone for good, and one node goes on alone.
+//! Tests for quorum recovery after a majority is permanently lost.
 
 use chronik_metadata::QuorumChange::{AddLearner, AddVoter};
 use chronik_metadata::SetClusterId;
@@ -6,7 +6,7 @@ use chronik_metadata::SetClusterId;
 use super::quorum::change;
 use super::*;
 
-/// Three nodes of cluster `one` with topic 0, of which only the first is left. Its log has topic 1 too, which nobody has confirmed.
+/// Three stopped nodes of cluster `one`, with topic 0. Node 0's log also has topic 1, which is uncommitted.
 fn survivor() -> Cluster {
     let mut cluster = Cluster::led();
     cluster.ask(0, CommandBatch::new(vec![SetClusterId::new("one").into()]));
@@ -37,7 +37,7 @@ fn refusal(error: Option<RaftError>) -> String {
 }
 
 #[test]
-fn the_node_that_is_left_goes_on_with_all_that_it_has() {
+fn the_surviving_node_recovers_with_its_whole_log() {
     let mut cluster = survivor();
     cluster.config = recover("one");
     cluster.start(0).unwrap();
@@ -47,13 +47,13 @@ fn the_node_that_is_left_goes_on_with_all_that_it_has() {
     assert_eq!((cluster.leaders(), cluster.node(0).recovery()), (vec![0], 1));
     assert!(cluster.has(0, 0) && cluster.has(0, 1));
     cluster.create(0, 2);
-    // The same word has no effect on the next start, and another one has.
+    // Restarting with the same setting does not repeat the recovery.
     cluster.stop(0);
     cluster.start(0).unwrap();
     cluster.settle();
     assert_eq!((cluster.leaders(), cluster.node(0).recovery()), (vec![0], 1));
     assert!(cluster.has(0, 2));
-    // A node that comes back with what it had disturbs nobody, is told so, and is sent everything.
+    // A node that returns with its old log causes no election, learns of the recovery, and receives all metadata.
     cluster.config = |_| {};
     cluster.start(1).unwrap();
     let term = cluster.node(0).term();
@@ -65,7 +65,7 @@ fn the_node_that_is_left_goes_on_with_all_that_it_has() {
     assert_eq!((cluster.node(1).recovery(), cluster.node(1).last_index()), (1, LogIndex(0)));
     cluster.pass_ms(1_000);
     change(&mut cluster, 0, AddVoter(node(1)));
-    // One with another disk has nothing to give up.
+    // A node with an empty disk has nothing to discard.
     let at = cluster.add_node();
     change(&mut cluster, 0, AddLearner(node(at)));
     cluster.create(1, 3);
@@ -76,9 +76,9 @@ fn the_node_that_is_left_goes_on_with_all_that_it_has() {
 }
 
 #[test]
-fn nobody_decides_alone_while_others_may_know_more() {
+fn recovery_is_refused_while_other_nodes_may_have_more_metadata() {
     let mut cluster = survivor();
-    for (word, reason) in [("another", "belongs to one"), ("one:7", "the next one is called one")] {
+    for (word, reason) in [("another", "belongs to one"), ("one:7", "the next recovery is one")] {
         cluster.config = recover(word);
         let error = refusal(cluster.start(0).err());
         assert!(error.contains(reason), "{error}");
@@ -86,7 +86,7 @@ fn nobody_decides_alone_while_others_may_know_more() {
     cluster.config = |_| {};
     cluster.start(0).unwrap();
     cluster.config = recover("one");
-    // Node 0 has an entry more, and does not get node 1's vote.
+    // Node 0 has one more entry, and node 1's vote does not reach it.
     cluster.start(1).unwrap();
     cluster.cut.insert((1, 0));
     cluster.pass_ms(9_000);
@@ -98,12 +98,12 @@ fn nobody_decides_alone_while_others_may_know_more() {
     cluster.config = recover("one");
     cluster.start(1).unwrap();
     cluster.pass_ms(3_000);
-    assert!(refusal(cluster.stopped[1].take()).contains("a majority is there"));
+    assert!(refusal(cluster.stopped[1].take()).contains("a majority is available"));
 }
 
-/// It ends anywhere between two operations on its disk.
+/// The node crashes after each possible number of disk operations.
 #[test]
-fn a_node_that_ends_while_it_recovers_begins_again_or_is_through() {
+fn a_recovery_interrupted_by_a_crash_completes_or_restarts() {
     for operation_count in 0..25 {
         let mut cluster = survivor();
         cluster.config = recover("one");
@@ -118,7 +118,7 @@ fn a_node_that_ends_while_it_recovers_begins_again_or_is_through() {
         cluster.pass_ms(11_000);
         assert_eq!((cluster.leaders(), cluster.node(0).recovery()), (vec![0], 1), "{operation_count}");
         assert!(cluster.has(0, 0) && cluster.has(0, 1), "{operation_count}");
-        // And so does one that gives way.
+        // The same holds for a node that drops its obsolete metadata.
         cluster.config = |_| {};
         cluster.start(1).unwrap();
         change(&mut cluster, 0, AddLearner(node(1)));

@@ -1,8 +1,9 @@
-//! A node that has lost its metadata log comes back, and nobody is elected with its vote who lacks what it had confirmed.
+//! Tests for a node that has lost its metadata log. Its vote must never elect a node that lacks an entry that it had
+//! acknowledged.
 
 use super::*;
 
-/// What puts another disk into a machine.
+/// Stops a node and gives it an empty disk.
 pub(super) fn replace_disk(cluster: &mut Cluster, at: usize) {
     cluster.stop(at);
     cluster.disks[at] = SimDisk::new();
@@ -31,7 +32,7 @@ fn a_node_with_a_new_disk_is_sent_everything_again() {
         assert_eq!(cluster.leaders(), [0], "without another election");
         assert!((0..20).all(|number| cluster.has(2, number)));
         cluster.create(2, 20);
-        // It has a voice again.
+        // It can vote again.
         cluster.stop(1);
         cluster.pass_ms(500);
         cluster.create(0, 21);
@@ -43,16 +44,16 @@ fn a_node_with_a_new_disk_is_sent_everything_again() {
     }
 }
 
-/// The last entry is on the leader's disk and on the one that is replaced. The leader is gone before it has sent it again.
+/// Only the leader and the replaced disk have the last entry, and the leader stops before resending it.
 #[test]
-fn a_node_with_a_new_disk_elects_nobody_before_it_has_all_again() {
+fn a_node_with_a_new_disk_does_not_vote_before_it_has_caught_up() {
     let mut cluster = Cluster::led();
     cluster.create(0, 0);
     cluster.isolate(1);
     cluster.create(0, 1);
     replace_disk(&mut cluster, 2);
     cluster.start(2).unwrap();
-    // It hears that it has lost something, and is sent nothing yet.
+    // It detects the loss, but receives no entries yet.
     cluster.lost_kinds = vec![MessageKind::Append, MessageKind::Snapshot];
     cluster.pass_ms(200);
     assert!(cluster.node(2).is_rejoining());
@@ -61,7 +62,7 @@ fn a_node_with_a_new_disk_elects_nobody_before_it_has_all_again() {
     for _ in 0..2 {
         cluster.pass_ms(5_000);
         assert_eq!(cluster.leaders(), [] as [usize; 0], "the entry would be gone");
-        // Nor after a restart.
+        // A restart does not restore its vote either.
         cluster.stop(2);
         cluster.start(2).unwrap();
     }
@@ -71,26 +72,29 @@ fn a_node_with_a_new_disk_elects_nobody_before_it_has_all_again() {
     assert!((0..3).all(|at| cluster.has(at, 1)));
 }
 
-/// The leader that was told ends, or its answer is lost: the next one is asked.
+/// If the leader stops or its reply is lost, the node sends its rejoin request to the next leader.
 #[test]
-fn a_node_that_comes_back_asks_until_it_is_answered() {
+fn a_rejoin_request_is_retried_until_it_is_accepted() {
     let mut cluster = Cluster::led();
     cluster.create(0, 0);
     replace_disk(&mut cluster, 2);
     cluster.start(2).unwrap();
     cluster.lost_kinds = vec![MessageKind::TakenBack];
     cluster.pass_ms(1_000);
-    assert!(cluster.node(2).is_rejoining() && !cluster.has(2, 0), "it takes part in nothing before");
+    assert!(
+        cluster.node(2).is_rejoining() && !cluster.has(2, 0),
+        "it does not replicate before it is accepted"
+    );
     cluster.heal();
     cluster.stop(0);
     cluster.pass_ms(3_000);
-    assert_eq!(cluster.leaders(), [] as [usize; 0], "it does not know whether that is all");
+    assert_eq!(cluster.leaders(), [] as [usize; 0], "it cannot know whether the log is complete");
     cluster.start(0).unwrap();
     cluster.pass_ms(3_000);
     assert!(!cluster.node(2).is_rejoining());
 }
 
-/// A topic of many partitions, which travels in a message of its own.
+/// A topic that is large enough to need its own message.
 fn large_topic(number: u32) -> CommandBatch {
     let id = TopicId(u128::from(number) + 1);
     let mut create = CreateTopic::new(format!("topic-{number}"), id, 1, 1);
@@ -98,7 +102,7 @@ fn large_topic(number: u32) -> CommandBatch {
     CommandBatch::new(vec![create.into()])
 }
 
-/// Topic 1 was committed by node 0 and by the disk of node 2, which is replaced; node 1 is cut off.
+/// Topic 1 was committed by node 0 and by node 2, whose disk is then replaced. Node 1 is partitioned.
 fn committed_with_a_disk_that_is_gone() -> Cluster {
     let mut cluster = Cluster::led();
     cluster.create(0, 0);
@@ -110,13 +114,13 @@ fn committed_with_a_disk_that_is_gone() -> Cluster {
     cluster
 }
 
-/// ADR 17: it has no vote until it has all that was committed. A leader that has just been elected does not know yet what
-/// that is: the last entry was committed by itself before a restart, and by the disk that is gone.
+/// The node must not vote until it has every committed entry (ADR 17). A newly elected leader does not know the commit
+/// index yet: the last entry was committed by that leader before its restart, together with the lost disk.
 #[test]
-fn a_leader_that_has_just_begun_gives_no_voice_back_too_early() {
+fn a_newly_elected_leader_does_not_restore_a_vote_too_early() {
     let mut cluster = committed_with_a_disk_that_is_gone();
     cluster.start(2).unwrap();
-    // It hears that it has lost something, and no more than that before the leader ends.
+    // It detects the loss, and receives nothing else before the leader stops.
     cluster.lost_kinds = vec![MessageKind::Append, MessageKind::Snapshot, MessageKind::TakenBack];
     cluster.pass_ms(200);
     assert!(cluster.node(2).is_rejoining());
@@ -131,7 +135,7 @@ fn a_leader_that_has_just_begun_gives_no_voice_back_too_early() {
         cluster.pass_ms(TICK_MS);
     }
     assert_eq!(cluster.leaders(), [0], "node 1 votes for it, and node 2 has no vote");
-    // It reaches node 2 alone, and ends when that believes to have everything, or never does.
+    // The leader reaches only node 2, and stops as soon as that node considers itself caught up, if it ever does.
     cluster.heal();
     cluster.isolate(1);
     'reached: for _ in 0..100 {
@@ -163,17 +167,17 @@ fn a_leader_that_has_just_begun_gives_no_voice_back_too_early() {
     );
 }
 
-/// A node that has lost its disk has lost its vote with it. If it gives it again, in the same term, that term has two leaders,
-/// and entries with one index and one term that differ: nobody ever finds out.
+/// A node that loses its disk forgets its vote. Voting again in the same term would give that term two leaders, and
+/// conflicting entries with equal index and term that Raft can never detect.
 #[test]
-fn a_disk_that_is_gone_gives_no_term_two_leaders() {
+fn a_replaced_disk_never_gives_a_term_two_leaders() {
     let mut cluster = Cluster::led();
     cluster.create(0, 0);
     cluster.isolate(0);
     cluster.pass_ms(3_000);
     assert_eq!(cluster.leaders(), [1]);
     cluster.create(1, 1);
-    // Node 1 is away for a moment, and node 2 comes back with another disk. Nobody is left to tell it what it has lost.
+    // Node 1 is briefly offline while node 2 returns with a new disk, so no running node knows what it has lost.
     cluster.stop(1);
     replace_disk(&mut cluster, 2);
     cluster.start(2).unwrap();
@@ -193,8 +197,8 @@ fn a_disk_that_is_gone_gives_no_term_two_leaders() {
     }
 }
 
-/// A leader that was elected after the disk was replaced does not know that there was another one: its heartbeats speak of
-/// nothing that the node lacks.
+/// A leader elected after the disk replacement does not know about the old disk, so its heartbeats reveal no missing
+/// entries.
 #[test]
 fn a_node_with_a_new_disk_has_no_vote_under_a_leader_that_never_knew_the_old_one() {
     let mut cluster = committed_with_a_disk_that_is_gone();
@@ -215,9 +219,9 @@ fn a_node_with_a_new_disk_has_no_vote_under_a_leader_that_never_knew_the_old_one
     assert!((0..3).all(|at| cluster.has(at, 1)));
 }
 
-/// Two of three disks are gone for good. An operator has to say that what they had is not worth waiting for.
+/// Two of three disks are permanently lost. Only an operator can decide to stop waiting for their entries.
 #[test]
-fn where_nobody_is_left_who_knows_more_an_operator_can_give_a_node_its_vote_back() {
+fn vote_after_loss_restores_the_vote_when_a_majority_of_disks_is_lost() {
     for votes_after_loss in [false, true] {
         let mut cluster = Cluster::led();
         cluster.create(0, 0);
@@ -235,8 +239,8 @@ fn where_nobody_is_left_who_knows_more_an_operator_can_give_a_node_its_vote_back
     }
 }
 
-/// Node 0 led and is asleep, node 1 leads since and commits with node 2, whose disk is replaced. Node 1 is cut off when node 0
-/// wakes up, and takes itself for the leader still.
+/// Leader 0 is paused. Node 1 takes over and commits with node 2, whose disk is then replaced. Node 1 is partitioned
+/// when node 0 resumes, still considering itself the leader.
 fn woken_leader_meets_a_new_disk() -> Cluster {
     let mut cluster = Cluster::led();
     cluster.create(0, 0);
@@ -247,7 +251,7 @@ fn woken_leader_meets_a_new_disk() -> Cluster {
     cluster
 }
 
-/// Node 1 leads and commits with node 2, whose disk is replaced; it is cut off, and node 0 wakes up.
+/// Leader 1 commits with node 2, whose disk is then replaced. Node 1 is partitioned, and node 0 resumes.
 pub(super) fn wake_before_a_new_disk(cluster: &mut Cluster, asleep: Option<RaftNode>) {
     assert_eq!(cluster.leaders(), [1]);
     cluster.create(1, 1);
@@ -257,7 +261,7 @@ pub(super) fn wake_before_a_new_disk(cluster: &mut Cluster, asleep: Option<RaftN
     cluster.nodes[0] = asleep;
 }
 
-/// Whoever asks the woken leader is given no image that lacks what was acknowledged since.
+/// Checks that a barrier on the resumed leader never returns an image that lacks an acknowledged topic.
 pub(super) fn check_barrier_of_woken(cluster: &mut Cluster) {
     let answer = cluster.barrier(0);
     cluster.pass_ms(3_000);
@@ -266,7 +270,7 @@ pub(super) fn check_barrier_of_woken(cluster: &mut Cluster) {
 }
 
 #[test]
-fn a_leader_that_was_asleep_gives_a_new_disk_no_voice() {
+fn a_resumed_stale_leader_does_not_restore_the_vote_of_a_new_disk() {
     let mut cluster = woken_leader_meets_a_new_disk();
     cluster.pass_ms(5_000);
     let led = cluster.leaders().contains(&0);
@@ -279,7 +283,7 @@ fn a_leader_that_was_asleep_gives_a_new_disk_no_voice() {
         (0..3).map(|at| cluster.nodes[at].as_ref().map(|_| cluster.has(at, number))).collect::<Vec<_>>()
     };
     let text = format!(
-        "0 led on: {led}, and answered {answered:?}; topic 1, which is acknowledged: {:?}; topic 2: {:?}; stopped: {:?}",
+        "0 kept leading: {led}, and returned {answered:?}; topic 1, which is acknowledged: {:?}; topic 2: {:?}; stopped: {:?}",
         shown(1),
         shown(2),
         cluster.stopped
@@ -288,19 +292,20 @@ fn a_leader_that_was_asleep_gives_a_new_disk_no_voice() {
 }
 
 #[test]
-fn a_leader_that_was_asleep_lets_no_old_image_through_a_barrier() {
+fn a_resumed_stale_leader_never_completes_a_barrier_with_a_stale_image() {
     check_barrier_of_woken(&mut woken_leader_meets_a_new_disk());
 }
 
-/// An operator gives the node its vote back, and it leads itself. Once the setting is gone, it has no vote again.
+/// An operator restores a node's vote with `vote.after.loss`. Removing the setting afterwards must not take the vote
+/// away again.
 #[test]
-fn an_operators_word_holds_when_the_setting_is_removed() {
+fn vote_after_loss_stays_in_effect_when_the_setting_is_removed() {
     let mut cluster = Cluster::led();
     cluster.create(0, 0);
     cluster.pass_ms(200);
     replace_disk(&mut cluster, 1);
     cluster.start(1).unwrap();
-    // Node 0 is gone for good before it has answered.
+    // Node 0 is permanently lost before its reply arrives.
     cluster.lost_kinds = vec![MessageKind::TakenBack];
     cluster.pass_ms(300);
     assert!(cluster.node(1).is_rejoining());
@@ -318,17 +323,17 @@ fn an_operators_word_holds_when_the_setting_is_removed() {
     let leader = cluster.leaders()[0];
     cluster.create(leader, 1);
     cluster.pass_ms(60_000);
-    // "Remove it afterwards."
+    // The manual says to remove the setting afterwards.
     cluster.stop(1);
     cluster.config = |_| {};
     cluster.start(1).unwrap();
     cluster.pass_ms(20_000);
-    assert_eq!(cluster.leaders().len(), 1, "node {leader} led, and now nobody does");
+    assert_eq!(cluster.leaders().len(), 1, "node {leader} led, and now there is no leader");
 }
 
-/// The note that it has no vote finds no room, and so it votes.
+/// The rejoin state cannot be persisted on the full disk, but must still prevent voting.
 #[test]
-fn a_new_disk_that_is_full_gives_no_vote() {
+fn a_node_with_a_full_new_disk_does_not_vote() {
     let mut cluster = Cluster::led();
     cluster.create(0, 0);
     cluster.isolate(1);
@@ -346,17 +351,17 @@ fn a_new_disk_that_is_full_gives_no_vote() {
         }
         cluster.pass_ms(TICK_MS);
     }
-    // Somebody makes room.
+    // Disk space is freed.
     disk.set_capacity_bytes(None);
     cluster.pass_ms(3_000);
     assert_eq!(cluster.leaders(), [] as [usize; 0], "topic 1 was acknowledged, and node 1 lacks it");
 }
 
-/// Nodes end, are cut off and come back, now and then with another disk: one at a time, and the next only when that one has a
-/// voice again and all have everything. Whatever was acknowledged is there in the end, on all nodes alike.
+/// Nodes stop, are partitioned and return, sometimes with a new disk. A disk is replaced only after the previous
+/// replacement has caught up and can vote. Every acknowledged proposal must end up on all nodes.
 #[test]
 fn disks_that_are_replaced_one_at_a_time_lose_nothing() {
-    // `REJOIN_SEEDS=32..33` for one of them.
+    // Set `REJOIN_SEEDS=32..33` to run a single seed.
     let wanted = std::env::var("REJOIN_SEEDS").unwrap_or_else(|_| "0..60".to_owned());
     let (first, end) = wanted.split_once("..").unwrap();
     for seed in (first.parse::<u64>().unwrap()..end.parse().unwrap()).step_by(each(4)) {
@@ -406,7 +411,7 @@ fn disks_that_are_replaced_one_at_a_time_lose_nothing() {
                         && (0..3).all(|at| cluster.node(at).last_index() == cluster.node(0).last_index());
                     if is_whole || replaced.is_none() {
                         replaced = Some(at);
-                        // Something more is confirmed by the disk, and perhaps by one other alone.
+                        // Sometimes the disk acknowledges one more entry, possibly with only one other node.
                         if below(2) == 0 {
                             let other = (at + 1 + usize::try_from(below(2)).unwrap()) % 3;
                             if cluster.leaders().first().is_some_and(|leader| *leader != other) {

@@ -1,11 +1,11 @@
-//! What becomes of a quorum whose nodes get other disks.
+//! Tests for disk replacement with two voters, slow links and crashes.
 
 use std::collections::BTreeMap;
 
 use super::rejoin::{check_barrier_of_woken, replace_disk, wake_before_a_new_disk};
 use super::*;
 
-/// Lets time pass where each message takes `latency_ms`.
+/// Advances time, delaying each message by `latency_ms`.
 fn pass_slowly(cluster: &mut Cluster, latency_ms: u64, ms: u64) {
     let mut under_way: BTreeMap<u64, Vec<(usize, usize, PeerMessage)>> = BTreeMap::new();
     for _ in 0..ms {
@@ -26,9 +26,9 @@ fn pass_slowly(cluster: &mut Cluster, latency_ms: u64, ms: u64) {
     }
 }
 
-/// All that two nodes have decided both have confirmed: the one that is left knows everything.
+/// With two voters, both acknowledge every committed entry, so the survivor has all of them.
 #[test]
-fn of_two_nodes_one_comes_back_with_a_new_disk() {
+fn one_of_two_voters_rejoins_with_a_new_disk() {
     for replaced in [0, 1] {
         let mut cluster = Cluster::with_config(|config| config.voters = vec![node(0), node(1)]);
         cluster.stop(2);
@@ -39,14 +39,14 @@ fn of_two_nodes_one_comes_back_with_a_new_disk() {
         replace_disk(&mut cluster, replaced);
         cluster.start(replaced).unwrap();
         cluster.pass_ms(60_000);
-        assert_eq!(cluster.leaders().len(), 1, "node {replaced} has a new disk, and nobody leads any more");
+        assert_eq!(cluster.leaders().len(), 1, "node {replaced} has a new disk, and there is no leader");
         assert!(cluster.has(replaced, 0));
     }
 }
 
-/// Nodes in three places: the leader's questions for a majority take as long as its heartbeats are apart.
+/// With nodes in three regions, a `ReadIndex` round trip takes as long as the heartbeat interval.
 #[test]
-fn a_node_with_a_new_disk_is_taken_back_over_slow_links() {
+fn a_node_with_a_new_disk_rejoins_over_slow_links() {
     let mut stuck = Vec::new();
     for latency_ms in [1, 10, 20, 30, 40, 50, 60, 75, 100].into_iter().step_by(each(4)) {
         let mut cluster = Cluster::new();
@@ -55,7 +55,7 @@ fn a_node_with_a_new_disk_is_taken_back_over_slow_links() {
         let leader = cluster.leaders()[0];
         let answer = cluster.ask(leader, topic(0));
         pass_slowly(&mut cluster, latency_ms, 2_000);
-        answer.lock().take().expect("it is answered").unwrap();
+        answer.lock().take().expect("it has completed").unwrap();
         assert_eq!(cluster.leaders(), [leader], "{latency_ms} ms");
         let replaced = (leader + 1) % 3;
         replace_disk(&mut cluster, replaced);
@@ -65,13 +65,14 @@ fn a_node_with_a_new_disk_is_taken_back_over_slow_links() {
             stuck.push(latency_ms);
         }
     }
-    assert_eq!(stuck, [] as [u64; 0], "a minute later it has nothing and no vote, with so many ms one way");
+    assert_eq!(stuck, [] as [u64; 0], "the one-way latencies at which it has not rejoined after a minute");
 }
 
-/// Node 2 was away when node 0 was elected anew, which then fell asleep; node 1 leads since and commits with node 2, whose disk
-/// is replaced. Node 1 is cut off when node 0 wakes up: its heartbeats say nothing of commits, and the new disk answers them.
+/// Node 2 was offline when node 0 was re-elected and then paused. Node 1 takes over and commits with node 2, whose disk
+/// is then replaced. Node 1 is partitioned when node 0 resumes. Node 0's heartbeats carry no commit index for node 2,
+/// so the empty node replies to them.
 #[test]
-fn a_new_disk_confirms_no_leader_that_was_asleep() {
+fn a_new_disk_does_not_confirm_a_resumed_stale_leader() {
     let mut cluster = Cluster::led();
     cluster.create(0, 0);
     cluster.pass_ms(200);
@@ -87,9 +88,9 @@ fn a_new_disk_confirms_no_leader_that_was_asleep() {
     check_barrier_of_woken(&mut cluster);
 }
 
-/// A node with a new disk that ends while it takes its first snapshot starts again.
+/// A node with a new disk crashes at each point of installing its first snapshot.
 #[test]
-fn a_node_that_ends_while_it_takes_its_first_snapshot_starts_again() {
+fn a_node_that_crashes_while_installing_its_first_snapshot_restarts() {
     for operation_count in 0..40 {
         let mut cluster = Cluster::with_config(|config| {
             config.snapshot_entries_max = 2;
@@ -114,15 +115,15 @@ fn a_node_that_ends_while_it_takes_its_first_snapshot_starts_again() {
         disk.crash(chronik_disk::Crash::Process);
         cluster
             .start(2)
-            .unwrap_or_else(|error| panic!("it ended after {operation_count} operations: {error:?}"));
+            .unwrap_or_else(|error| panic!("it crashed after {operation_count} operations: {error:?}"));
         cluster.pass_ms(2_000);
         assert!(cluster.has(2, 0) && !cluster.node(2).is_rejoining(), "{operation_count}");
     }
 }
 
-/// Two nodes end, are cut off and come back, now and then one with another disk while the other has everything.
+/// Two nodes stop, are partitioned and return, sometimes one with a new disk while the other has all entries.
 #[test]
-fn of_two_nodes_disks_that_are_replaced_lose_nothing() {
+fn replacing_the_disks_of_two_voters_loses_nothing() {
     for seed in (0..300_u64).step_by(each(4)) {
         let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
         let mut below = move |bound: u64| {
@@ -151,7 +152,7 @@ fn of_two_nodes_disks_that_are_replaced_lose_nothing() {
                 }
                 4 if cluster.nodes[at].is_some() => cluster.stop(at),
                 5 => {
-                    // The other disk has everything again since it was replaced itself.
+                    // The other disk has caught up since its own replacement.
                     let has_all = |at: usize| {
                         cluster.nodes[at]
                             .as_ref()
@@ -192,10 +193,10 @@ fn of_two_nodes_disks_that_are_replaced_lose_nothing() {
     }
 }
 
-/// The leader hands over to a node that has just come back with a new disk, which stands for election in the next term; nobody
-/// hears of it, and the leader goes on.
+/// The leader transfers leadership to a node with a new disk, which campaigns in the next term. Its vote requests are
+/// lost, and the old leader continues.
 #[test]
-fn a_node_with_a_new_disk_and_a_newer_term_is_taken_back() {
+fn a_node_with_a_new_disk_and_a_newer_term_rejoins() {
     let mut cluster = Cluster::led();
     cluster.create(0, 0);
     cluster.pass_ms(200);
@@ -208,7 +209,7 @@ fn a_node_with_a_new_disk_and_a_newer_term_is_taken_back() {
     cluster.pass_ms(1_000);
     assert_eq!((cluster.leaders(), cluster.terms()), (vec![0], vec![1, 1, 2]));
     cluster.heal();
-    // An entry is the first that it hears of.
+    // The first message that it receives is an append.
     cluster.create(0, 1);
     cluster.pass_ms(60_000);
     assert!(cluster.has(2, 0) && !cluster.node(2).is_rejoining(), "terms {:?}", cluster.terms());
