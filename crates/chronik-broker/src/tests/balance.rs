@@ -683,7 +683,7 @@ fn a_removal_without_room_tells_why_it_waits() {
     live(&fixture, 5 * MINUTE_MS, true);
     assert_eq!(
         waits_because(&fixture),
-        "node 3 leaves, with 3 partitions left: the disks of the other nodes are too full. Free disk space on them, or add a node"
+        "node 3 is leaving, with 3 partitions left: the disks of the other nodes are too full. Free disk space on them, or add a node"
     );
     disks.0.lock().insert(NodeId(4), 20);
     live(&fixture, 5 * MINUTE_MS, true);
@@ -735,7 +735,7 @@ fn a_removal_tells_that_it_waits_for_an_operator() {
     let fixture = with_cancelled_move(third_leaves);
     let is_told = |reason: &str| {
         let told = waits_because(&fixture);
-        assert!(told.starts_with(&format!("node 3 leaves, with 1 partition left: {reason}")), "{told}");
+        assert!(told.starts_with(&format!("node 3 is leaving, with 1 partition left: {reason}")), "{told}");
     };
     live(&fixture, 5 * MINUTE_MS, true);
     is_told("an operator cancelled");

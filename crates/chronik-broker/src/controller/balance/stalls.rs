@@ -175,7 +175,7 @@ mod tests {
         let cause = Cause::Leaves(NodeId(3));
         let known = Stalls([((cause, Stall::DisksFull), 5)].into());
         let newer = Stalls([((cause, Stall::DisksFull), 4), ((cause, Stall::Cancelled), 1)].into());
-        let line = format!("node 3 leaves, with 1 partition left: {}", Stall::Cancelled);
+        let line = format!("node 3 is leaving, with 1 partition left: {}", Stall::Cancelled);
         assert_eq!(newer.lines_beyond(&known), [line]);
     }
 }
