@@ -47,13 +47,13 @@ struct Candidates<'a> {
 }
 
 impl<'a> Candidates<'a> {
-    fn of(image: &'a MetadataImage, news: &'a BrokerChanges) -> Self {
+    fn of(image: &'a MetadataImage, changes: &'a BrokerChanges) -> Self {
         let (mut active, mut stopping) = (BTreeSet::new(), BTreeSet::new());
-        for broker in image.live_brokers().filter(|broker| !news.fenced.contains(&broker.id)) {
-            let is_active = broker.is_active() && !news.stopping.contains(&broker.id);
+        for broker in image.live_brokers().filter(|broker| !changes.fenced.contains(&broker.id)) {
+            let is_active = broker.is_active() && !changes.stopping.contains(&broker.id);
             if is_active { &mut active } else { &mut stopping }.insert(broker.id);
         }
-        Self { image, active, stopping, returned: &news.returned, unheard: &news.unheard }
+        Self { image, active, stopping, returned: &changes.returned, unheard: &changes.unheard }
     }
 }
 
@@ -62,10 +62,10 @@ impl<'a> Candidates<'a> {
 /// elected.
 pub fn elections(
     image: &MetadataImage,
-    news: &BrokerChanges,
+    changes: &BrokerChanges,
     rules_of: &dyn Fn(&Arc<str>) -> TopicRules,
 ) -> Vec<Command> {
-    let candidates = Candidates::of(image, news);
+    let candidates = Candidates::of(image, changes);
     let mut commands = Vec::new();
     let mut changed_count = 0;
     for topic in image.topics() {
@@ -97,11 +97,11 @@ fn elect(
     }
     let live = &candidates.active;
     let mut epoch = state.partition_epoch;
-    let in_service: Vec<NodeId> = state.isr.iter().copied().filter(|node| live.contains(node)).collect();
+    let active_isr: Vec<NodeId> = state.isr.iter().copied().filter(|node| live.contains(node)).collect();
     let leads = state.leader.is_some_and(|leader| live.contains(&leader));
     if !leads {
         // Use replica order, so that the preferred leader comes first.
-        let in_sync = state.replicas.iter().copied().filter(|node| in_service.contains(node));
+        let in_sync = state.replicas.iter().copied().filter(|node| active_isr.contains(node));
         let clean = in_sync.min_by_key(|node| candidates.returned.get(node));
         let of_elr = |node: &NodeId| state.elr.contains(node) && live.contains(node);
         let clean = clean.or_else(|| state.replicas.iter().copied().find(of_elr));
@@ -120,13 +120,13 @@ fn elect(
             epoch = PartitionEpoch(epoch.get().saturating_add(1));
         }
     }
-    let is_one_alive = in_service.iter().any(|node| !candidates.unheard.contains(node));
-    if is_one_alive && in_service.len() < state.isr.len() {
+    let is_one_alive = active_isr.iter().any(|node| !candidates.unheard.contains(node));
+    if is_one_alive && active_isr.len() < state.isr.len() {
         // The expected partition epoch prevents overwriting a concurrent ISR change, and the broker epochs reject
         // members that have since been fenced. A rejected proposal is planned again.
-        let elr = state.elr_after(&in_service, rules.min_insync);
-        let command = UpdateIsr::new(topic_id, index, &in_service, Some(epoch)).with_elr(&elr);
-        commands.push(command.with_broker_epochs(in_service.iter().map(|_| None)).into());
+        let elr = state.elr_after(&active_isr, rules.min_insync);
+        let command = UpdateIsr::new(topic_id, index, &active_isr, Some(epoch)).with_elr(&elr);
+        commands.push(command.with_broker_epochs(active_isr.iter().map(|_| None)).into());
     }
 }
 
@@ -269,8 +269,8 @@ mod tests {
     fn restarted_brokers_stay_in_the_isr_until_another_member_sends_a_heartbeat() {
         let world = World::new();
         world.apply([2, 3].map(|id| FenceBroker::new(NodeId(id), None).into()).into());
-        let news = BrokerChanges { unheard: BTreeSet::from([NodeId(1)]), ..BrokerChanges::default() };
-        world.apply(elections(&world.image(), &news, &|_| CLEAN));
+        let changes = BrokerChanges { unheard: BTreeSet::from([NodeId(1)]), ..BrokerChanges::default() };
+        world.apply(elections(&world.image(), &changes, &|_| CLEAN));
         world.fence(1);
         world.unfence(2);
         assert_eq!(world.state(), vec![(Some(2), vec![2]); 3]);
@@ -292,9 +292,9 @@ mod tests {
         let leaders_without = |fenced: &[i32], returned: &[i32]| {
             let returned = returned.iter().zip(0..).map(|(id, at_ms)| (NodeId(*id), MonotonicMs(at_ms)));
             let fenced = fenced.iter().copied().map(NodeId).collect();
-            let news = BrokerChanges { fenced, returned: returned.collect(), ..BrokerChanges::default() };
+            let changes = BrokerChanges { fenced, returned: returned.collect(), ..BrokerChanges::default() };
             let world = World::new();
-            world.apply(elections(&world.image(), &news, &|_| CLEAN));
+            world.apply(elections(&world.image(), &changes, &|_| CLEAN));
             world.state().into_iter().filter_map(|(leader, _)| leader).collect::<Vec<_>>()
         };
         assert_eq!(leaders_without(&[1], &[]), [2, 2, 3]);
@@ -309,9 +309,9 @@ mod tests {
     fn kip_966_replicas_that_leave_an_isr_below_the_minimum_stay_eligible() {
         let world = World::new();
         let fence = |id: i32| {
-            let news = BrokerChanges { fenced: BTreeSet::from([NodeId(id)]), ..BrokerChanges::default() };
+            let changes = BrokerChanges { fenced: BTreeSet::from([NodeId(id)]), ..BrokerChanges::default() };
             let mut commands = vec![FenceBroker::new(NodeId(id), None).into()];
-            commands.extend(elections(&world.image(), &news, &|_| TWO));
+            commands.extend(elections(&world.image(), &changes, &|_| TWO));
             world.apply(commands);
         };
         let elr = || -> Vec<i32> {
@@ -372,17 +372,17 @@ mod tests {
         register.previous_broker_epoch = Some(-1);
         register.has_nothing = true;
         world.apply(vec![register.into(), UnfenceBroker::new(NodeId(1), None).into()]);
-        let nobody = [(None, vec![]), (None, vec![]), (None, vec![])];
-        assert_eq!(world.state(), nobody);
+        let leaderless = [(None, vec![]), (None, vec![]), (None, vec![])];
+        assert_eq!(world.state(), leaderless);
         world.apply(elections(&world.image(), &BrokerChanges::default(), &|_| CLEAN));
-        assert_eq!(world.state(), nobody, "only an unclean election can choose a leader");
+        assert_eq!(world.state(), leaderless, "only an unclean election can choose a leader");
         world.apply(vec![UnfenceBroker::new(NodeId(3), None).into()]);
         world.apply(elections(&world.image(), &BrokerChanges::default(), &|_| UNCLEAN));
         assert_eq!(world.state(), [(Some(3), vec![3]), (Some(3), vec![3]), (Some(3), vec![3])]);
     }
 
     /// Registers a broker again. `previous` is the broker epoch recorded on its disk.
-    fn register_anew(world: &World, id: i32, incarnation: u128, previous: i64, has_nothing: bool) {
+    fn register_again(world: &World, id: i32, incarnation: u128, previous: i64, has_nothing: bool) {
         let endpoint = world.image().broker(NodeId(id)).unwrap().endpoints[0].clone();
         let mut register = RegisterBroker::new(NodeId(id), incarnation, vec![endpoint]);
         register.previous_broker_epoch = Some(previous);
@@ -397,9 +397,9 @@ mod tests {
         for id in [2, 3, 1] {
             world.fence(id);
         }
-        register_anew(&world, 1, 2, -1, true);
+        register_again(&world, 1, 2, -1, true);
         let epoch = world.image().broker(NodeId(1)).unwrap().epoch.get();
-        register_anew(&world, 1, 3, epoch, false);
+        register_again(&world, 1, 3, epoch, false);
         world.apply(vec![UnfenceBroker::new(NodeId(3), None).into()]);
         world.apply(elections(&world.image(), &BrokerChanges::default(), &|_| UNCLEAN));
         assert_eq!(world.state(), [(Some(3), vec![3]), (Some(3), vec![3]), (Some(3), vec![3])]);
@@ -410,7 +410,7 @@ mod tests {
     fn a_broker_emptied_long_ago_is_preferred_to_one_emptied_recently() {
         let world = World::new();
         world.fence(3);
-        register_anew(&world, 3, 2, -1, true);
+        register_again(&world, 3, 2, -1, true);
         for index in 0..3 {
             let nodes = [1, 2, 3].map(NodeId);
             world.apply(vec![UpdateIsr::new(TOPIC, PartitionIndex(index), &nodes, None).into()]);
@@ -418,7 +418,7 @@ mod tests {
         for id in [2, 3, 1] {
             world.fence(id);
         }
-        register_anew(&world, 1, 2, -1, true);
+        register_again(&world, 1, 2, -1, true);
         world.apply(vec![UnfenceBroker::new(NodeId(3), None).into()]);
         world.apply(elections(&world.image(), &BrokerChanges::default(), &|_| UNCLEAN));
         assert_eq!(world.state(), [(Some(3), vec![3]), (Some(3), vec![3]), (Some(3), vec![3])]);
@@ -432,7 +432,7 @@ mod tests {
         for id in [2, 3, 1] {
             world.fence(id);
         }
-        register_anew(&world, 2, 2, -1, true);
+        register_again(&world, 2, 2, -1, true);
         world.apply(vec![UnfenceBroker::new(NodeId(3), None).into()]);
         world.apply(elections(&world.image(), &BrokerChanges::default(), &|_| UNCLEAN));
         assert_eq!(world.state(), [(Some(3), vec![3]), (Some(3), vec![3]), (Some(3), vec![3])]);
@@ -446,8 +446,8 @@ mod tests {
         for id in [2, 3, 1] {
             world.fence(id);
         }
-        register_anew(&world, 1, 2, -1, true);
-        register_anew(&world, 1, 3, epoch, false);
+        register_again(&world, 1, 2, -1, true);
+        register_again(&world, 1, 3, epoch, false);
         world.apply(elections(&world.image(), &BrokerChanges::default(), &|_| CLEAN));
         assert_eq!(world.state(), [(Some(1), vec![1]), (Some(1), vec![1]), (Some(1), vec![1])]);
     }
@@ -462,7 +462,7 @@ mod tests {
             for id in [2, 3, 1] {
                 world.fence(id);
             }
-            register_anew(&world, 1, 2, -1, true);
+            register_again(&world, 1, 2, -1, true);
             let endpoint = world.image().broker(NodeId(1)).unwrap().endpoints[0].clone();
             let mut register = RegisterBroker::new(NodeId(1), 3, vec![endpoint]);
             (register.previous_broker_epoch, register.disk_epoch) = (Some(-1), Some(epoch));
@@ -480,7 +480,7 @@ mod tests {
         let world = World::new();
         let old_epoch = world.image().broker(NodeId(1)).unwrap().epoch.get();
         world.fence(1);
-        register_anew(&world, 1, 2, -1, true);
+        register_again(&world, 1, 2, -1, true);
         for index in 0..3 {
             let nodes = [1, 2, 3].map(NodeId);
             world.apply(vec![UpdateIsr::new(TOPIC, PartitionIndex(index), &nodes, None).into()]);
@@ -488,7 +488,7 @@ mod tests {
         for id in [2, 3, 1] {
             world.fence(id);
         }
-        register_anew(&world, 1, 3, old_epoch, false);
+        register_again(&world, 1, 3, old_epoch, false);
         world.apply(vec![UnfenceBroker::new(NodeId(3), None).into()]);
         world.apply(elections(&world.image(), &BrokerChanges::default(), &|_| CLEAN));
         assert_eq!(world.state(), [(None, vec![]), (None, vec![]), (None, vec![])]);

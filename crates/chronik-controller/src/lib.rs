@@ -3,6 +3,7 @@
 //! The metadata state machine makes no decisions. They are all made here, before a batch is proposed: name validation,
 //! placement, leader election and config validation. This crate does not propose, wait, read a clock or use randomness.
 
+mod api_error;
 pub mod balance;
 pub mod configs;
 mod elections;
@@ -10,21 +11,20 @@ mod fencing;
 mod placement;
 mod quorum;
 mod reassignment;
-mod refusal;
 mod removal;
 mod requested_elections;
 mod topics;
 mod withdrawal;
 
+pub use api_error::Refusal;
 pub use elections::{BrokerChanges, TopicRules, elections, preferred_elections};
 pub use fencing::fencing_commands;
 pub use placement::{Placer, Replicas};
 pub use quorum::{
-    LEARNER_SERVED_MS, LIVING_MS, MemberWish, NodeHealth, QuorumView, VOTER_OUT_MS, next_change,
+    LEARNER_ACTIVE_MS, LIVING_MS, MemberWish, NodeHealth, QuorumView, VOTER_OFFLINE_MS, next_change,
     wanted_voter_count,
 };
 pub use reassignment::{EndOfMove, REASSIGNMENTS_PER_REQUEST_MAX, RequestedReassignments, end_of_move};
-pub use refusal::Refusal;
 pub use removal::{holds_replicas, next_removal, reasons_to_stay};
 pub use requested_elections::{ElectionError, ElectionType, RequestedElections};
 pub use topics::{

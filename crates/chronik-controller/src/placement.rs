@@ -12,7 +12,7 @@ use chronik_assignment::{clamp_replication_factor, validate_manual};
 use chronik_metadata::{AssignPartition, Command, MetadataImage, SetPartitionLeader, TopicImage, UpdateIsr};
 use chronik_types::{ErrorCode, NodeId, PartitionIndex, TopicId};
 
-use crate::refusal::Refusal;
+use crate::api_error::Refusal;
 use crate::topics::PARTITIONS_PER_REQUEST_MAX;
 
 /// Places the partitions of one request, or of one controller initialization, on the brokers of one image.

@@ -17,17 +17,17 @@ use chronik_metadata::QuorumChange;
 use chronik_types::NodeId;
 
 /// How long a voter must be offline before a learner replaces it, in milliseconds. Longer than a restart.
-pub const VOTER_OUT_MS: u64 = 60_000;
+pub const VOTER_OFFLINE_MS: u64 = 60_000;
 
 /// How long a learner must be active before it is promoted, in milliseconds. A flapping node is no help in an election.
-pub const LEARNER_SERVED_MS: u64 = 10_000;
+pub const LEARNER_ACTIVE_MS: u64 = 10_000;
 
 /// A node that has been silent for this many milliseconds does not count as alive. The leader receives a message from
 /// each node ten times a second.
 pub const LIVING_MS: u64 = 2_000;
 
 /// How long a silent former member stays a learner, in milliseconds, so that it can learn of its removal.
-const FORGOTTEN_MS: u64 = 5_000;
+const FORMER_MEMBER_MS: u64 = 5_000;
 
 /// The leader's view of the quorum.
 #[derive(Clone, Copy, Debug)]
@@ -86,22 +86,22 @@ pub fn next_change(
     quorum: QuorumView<'_>,
     health: &BTreeMap<NodeId, NodeHealth>,
 ) -> Option<QuorumChange> {
-    let judge = Judge { members, quorum, health };
-    let counted_count = members.keys().filter(|node| judge.counts(**node)).count();
+    let planner = Planner { members, quorum, health };
+    let counted_count = members.keys().filter(|node| planner.counts(**node)).count();
     let wanted_count = wanted_voter_count(counted_count, voters_max);
-    let good_count = quorum.voters.iter().filter(|voter| judge.is_good_voter(**voter)).count();
-    let promoted = if good_count < wanted_count { judge.promotion() } else { None };
-    let change = promoted.or_else(|| judge.demotion(good_count, wanted_count));
-    change.or_else(|| judge.new_learner()).or_else(|| judge.forgotten_learner())
+    let suitable_count = quorum.voters.iter().filter(|voter| planner.is_suitable_voter(**voter)).count();
+    let promoted = if suitable_count < wanted_count { planner.promotion() } else { None };
+    let change = promoted.or_else(|| planner.demotion(suitable_count, wanted_count));
+    change.or_else(|| planner.new_learner()).or_else(|| planner.former_member())
 }
 
-struct Judge<'a> {
+struct Planner<'a> {
     members: &'a BTreeMap<NodeId, MemberWish>,
     quorum: QuorumView<'a>,
     health: &'a BTreeMap<NodeId, NodeHealth>,
 }
 
-impl Judge<'_> {
+impl Planner<'_> {
     fn health(&self, node: NodeId) -> NodeHealth {
         if node == self.quorum.leader {
             return NodeHealth { silent_ms: 0, has_all: true, served_ms: u64::MAX };
@@ -114,7 +114,7 @@ impl Judge<'_> {
         match self.members.get(&node) {
             Some(MemberWish::Stays) => true,
             Some(MemberWish::Leaves { has_replicas }) => {
-                *has_replicas && self.health(node).silent_ms < VOTER_OUT_MS
+                *has_replicas && self.health(node).silent_ms < VOTER_OFFLINE_MS
             }
             Some(MemberWish::Joins) | None => false,
         }
@@ -126,12 +126,12 @@ impl Judge<'_> {
     }
 
     /// Whether the node is suitable as a voter, regardless of the others.
-    fn is_good_voter(&self, node: NodeId) -> bool {
-        self.counts(node) && self.health(node).silent_ms < VOTER_OUT_MS
+    fn is_suitable_voter(&self, node: NodeId) -> bool {
+        self.counts(node) && self.health(node).silent_ms < VOTER_OFFLINE_MS
     }
 
     /// Whether a majority of these voters is alive.
-    fn is_sound(&self, voters: impl Iterator<Item = NodeId>) -> bool {
+    fn has_live_majority(&self, voters: impl Iterator<Item = NodeId>) -> bool {
         let lives = voters.map(|voter| self.health(voter).silent_ms < LIVING_MS);
         let (living_count, count) =
             lives.fold((0, 0), |(living, count), lives| (living + usize::from(lives), count + 1));
@@ -145,29 +145,30 @@ impl Judge<'_> {
             self.counts(*node)
                 && health.has_all
                 && health.silent_ms < LIVING_MS
-                && LEARNER_SERVED_MS <= health.served_ms
+                && LEARNER_ACTIVE_MS <= health.served_ms
         };
         let learner =
             self.quorum.learners.iter().copied().filter(is_fit).min_by_key(|node| self.rank(*node))?;
         let voters = self.quorum.voters.iter().copied().chain([learner]);
-        self.is_sound(voters).then_some(QuorumChange::AddVoter(learner))
+        self.has_live_majority(voters).then_some(QuorumChange::AddVoter(learner))
     }
 
     /// Picks a voter to demote: first a leaving one, then an offline one, then a surplus one.
-    fn demotion(&self, good_count: usize, wanted_count: usize) -> Option<QuorumChange> {
+    fn demotion(&self, suitable_count: usize, wanted_count: usize) -> Option<QuorumChange> {
         let voters = || self.quorum.voters.iter().copied();
         // A leaving voter waits for its successor, if there is a candidate.
-        let is_successor = |node: &NodeId| self.is_good_voter(*node) && !self.quorum.voters.contains(node);
+        let is_successor =
+            |node: &NodeId| self.is_suitable_voter(*node) && !self.quorum.voters.contains(node);
         let has_successor = self.members.keys().any(is_successor);
-        let is_enough = wanted_count <= good_count;
+        let is_enough = wanted_count <= suitable_count;
         let leaving = voters().filter(|voter| !self.counts(*voter) && (is_enough || !has_successor)).max();
-        let out = voters().filter(|voter| !self.is_good_voter(*voter) && is_enough).max();
-        let is_too_many = wanted_count < good_count;
+        let offline = voters().filter(|voter| !self.is_suitable_voter(*voter) && is_enough).max();
+        let is_too_many = wanted_count < suitable_count;
         let surplus = voters()
             .filter(|voter| is_too_many && *voter != self.quorum.leader)
             .max_by_key(|voter| self.rank(*voter));
-        let demoted = leaving.or(out).or(surplus)?;
-        if !self.is_sound(voters().filter(|voter| *voter != demoted)) {
+        let demoted = leaving.or(offline).or(surplus)?;
+        if !self.has_live_majority(voters().filter(|voter| *voter != demoted)) {
             return None;
         }
         if demoted != self.quorum.leader {
@@ -194,10 +195,10 @@ impl Judge<'_> {
 
     /// Picks a learner that is no longer a member. It is removed last, after it has had the chance to receive the entry
     /// that unregistered it.
-    fn forgotten_learner(&self) -> Option<QuorumChange> {
+    fn former_member(&self) -> Option<QuorumChange> {
         let is_done = |node: &NodeId| {
             let health = self.health(*node);
-            !self.members.contains_key(node) && (health.has_all || FORGOTTEN_MS <= health.silent_ms)
+            !self.members.contains_key(node) && (health.has_all || FORMER_MEMBER_MS <= health.silent_ms)
         };
         self.quorum.learners.iter().copied().find(is_done).map(QuorumChange::RemoveLearner)
     }

@@ -24,13 +24,13 @@ use crate::Refusal;
 pub const REASSIGNMENTS_PER_REQUEST_MAX: usize = 40_000;
 
 /// The first format that records automatic reassignments and the replica count set by an operator.
-const WISHES_FORMAT: u32 = 3;
+const REPLICA_COUNT_FORMAT: u32 = 3;
 
 /// The reassignments of one request, planned against one image.
 pub struct RequestedReassignments<'a> {
     image: &'a MetadataImage,
     /// Whether the replication factor may change (KIP-860).
-    is_factor_free: bool,
+    allow_factor_change: bool,
     min_insync_of: &'a dyn Fn(&str) -> usize,
     active: BTreeSet<NodeId>,
     planned: BTreeSet<(TopicId, PartitionIndex)>,
@@ -41,11 +41,18 @@ impl<'a> RequestedReassignments<'a> {
     /// Creates an empty plan. `min_insync_of` returns a topic's `min.insync.replicas`.
     pub fn new(
         image: &'a MetadataImage,
-        is_factor_free: bool,
+        allow_factor_change: bool,
         min_insync_of: &'a dyn Fn(&str) -> usize,
     ) -> Self {
         let active = image.active_brokers().map(|broker| broker.id).collect();
-        Self { image, is_factor_free, min_insync_of, active, planned: BTreeSet::new(), commands: Vec::new() }
+        Self {
+            image,
+            allow_factor_change,
+            min_insync_of,
+            active,
+            planned: BTreeSet::new(),
+            commands: Vec::new(),
+        }
     }
 
     /// The commands to propose.
@@ -77,25 +84,26 @@ impl<'a> RequestedReassignments<'a> {
             let count = state.wanted.map(|_| back.target.len());
             (Some(back), count)
         };
-        let knows_wishes = WISHES_FORMAT <= self.image.format_version();
-        let wanted = count.filter(|_| knows_wishes).and_then(|count| u32::try_from(count).ok());
+        let records_replica_count = REPLICA_COUNT_FORMAT <= self.image.format_version();
+        let wanted = count.filter(|_| records_replica_count).and_then(|count| u32::try_from(count).ok());
         let Some(moving) = moving else { return Ok(()) };
-        self.set_out((found.id, topic, index), state, moving, wanted);
+        self.start((found.id, topic, index), state, moving, wanted);
         Ok(())
     }
 
     /// Plans an automatic reassignment. The target nodes must be registered and distinct.
     pub fn balance(&mut self, topic: &TopicImage, index: PartitionIndex, target: &[NodeId]) {
-        let Some(state) = topic.partition(index).filter(|_| WISHES_FORMAT <= self.image.format_version())
+        let Some(state) =
+            topic.partition(index).filter(|_| REPLICA_COUNT_FORMAT <= self.image.format_version())
         else {
             return;
         };
         let origin = state.moving.as_ref().map_or(&state.replicas, |moving| &moving.origin);
         let moving = Reassignment { origin: Arc::clone(origin), target: target.into(), is_automatic: true };
-        self.set_out((topic.id, &topic.name, index), state, moving, state.wanted);
+        self.start((topic.id, &topic.name, index), state, moving, state.wanted);
     }
 
-    fn set_out(
+    fn start(
         &mut self,
         (topic_id, topic, index): (TopicId, &str, PartitionIndex),
         state: &PartitionImage,
@@ -139,7 +147,7 @@ impl<'a> RequestedReassignments<'a> {
         }
         let origin = state.moving.as_ref().map_or(&state.replicas, |moving| &moving.origin);
         let (before, after) = (state.target().len(), target.len());
-        if !self.is_factor_free && before != after {
+        if !self.allow_factor_change && before != after {
             let message = format!("The replication factor is changed from {before} to {after}");
             return Err(Refusal::new(ErrorCode::InvalidReplicationFactor, message));
         }
@@ -148,9 +156,9 @@ impl<'a> RequestedReassignments<'a> {
             target: target.iter().copied().map(NodeId).collect(),
             is_automatic: false,
         };
-        let is_there = state.moving.is_none() && state.replicas == moving.target;
-        let is_on_its_way = state.moving.as_deref() == Some(&moving);
-        Ok((!is_there && !is_on_its_way).then_some(moving))
+        let is_current = state.moving.is_none() && state.replicas == moving.target;
+        let is_in_progress = state.moving.as_deref() == Some(&moving);
+        Ok((!is_current && !is_in_progress).then_some(moving))
     }
 }
 
@@ -191,7 +199,7 @@ fn begin(state: &PartitionImage, moving: Reassignment) -> PartitionImage {
 /// Whether the target replicas can take over: all added ones are in sync, and acknowledged records stay on at least
 /// `min.insync.replicas` nodes, or on as many as now if that is fewer. A partition that never had a leader has nothing
 /// to copy.
-fn is_due(state: &PartitionImage, min_insync: usize) -> bool {
+fn can_complete(state: &PartitionImage, min_insync: usize) -> bool {
     let Some(moving) = &state.moving else { return false };
     let is_in_sync = |node: &NodeId| state.isr.contains(node);
     let staying_count = moving.target.iter().filter(|node| is_in_sync(node)).count();
@@ -237,7 +245,7 @@ pub fn end_of_move(
     min_insync: usize,
     active: &BTreeSet<NodeId>,
 ) -> Option<EndOfMove> {
-    let moving = state.moving.as_ref().filter(|_| is_due(state, min_insync))?;
+    let moving = state.moving.as_ref().filter(|_| can_complete(state, min_insync))?;
     if !state.is_new() && drops_needed_replica(state, min_insync, active) {
         return None;
     }

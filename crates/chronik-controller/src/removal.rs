@@ -12,11 +12,11 @@ use chronik_metadata::{
 use chronik_types::{DiskId, ErrorCode, NodeId, PartitionIndex};
 
 use crate::RequestedReassignments;
-use crate::refusal::Refusal;
+use crate::api_error::Refusal;
 use crate::topics::is_internal_topic;
 
 /// The maximum number of topics listed in one blocker message.
-const NAMED_MAX: usize = 5;
+const LISTED_TOPICS_MAX: usize = 5;
 /// The config that enables automatic reassignments.
 const BALANCE_ENABLED: &str = "cluster.balance.enabled";
 
@@ -80,7 +80,7 @@ pub fn reasons_to_stay(image: &MetadataImage, leaving: &BTreeSet<NodeId>) -> Vec
             staying.len()
         ));
     }
-    let (mut too_wide, mut only_copy) = (Named::default(), Named::default());
+    let (mut too_wide, mut only_replica) = (PartitionList::default(), PartitionList::default());
     for topic in image.topics() {
         for (index, partition) in topic.partitions() {
             let target = partition.target();
@@ -88,12 +88,12 @@ pub fn reasons_to_stay(image: &MetadataImage, leaving: &BTreeSet<NodeId>) -> Vec
                 continue;
             }
             if staying.len() < target.len() && !is_internal_topic(&topic.name) {
-                too_wide.note(&topic.name, index);
+                too_wide.add(&topic.name, index);
             }
             // An offline node cannot be the source of a new replica.
             let holders = || partition.isr.iter().chain(partition.elr.iter());
             if !partition.is_new() && holders().all(|node| leaving.contains(node) && !is_active(node)) {
-                only_copy.note(&topic.name, index);
+                only_replica.add(&topic.name, index);
             }
         }
     }
@@ -104,18 +104,18 @@ pub fn reasons_to_stay(image: &MetadataImage, leaving: &BTreeSet<NodeId>) -> Vec
             staying.len()
         ));
     }
-    if !only_copy.is_empty() {
-        reasons.push(format!("the node is offline and has the only complete replica of {only_copy}"));
+    if !only_replica.is_empty() {
+        reasons.push(format!("the node is offline and has the only complete replica of {only_replica}"));
     }
     reasons
 }
 
 /// Partitions grouped by topic, displayed as an abbreviated list.
 #[derive(Default)]
-struct Named(BTreeMap<String, BTreeSet<PartitionIndex>>);
+struct PartitionList(BTreeMap<String, BTreeSet<PartitionIndex>>);
 
-impl Named {
-    fn note(&mut self, topic: &str, index: PartitionIndex) {
+impl PartitionList {
+    fn add(&mut self, topic: &str, index: PartitionIndex) {
         self.0.entry(topic.to_owned()).or_default().insert(index);
     }
 
@@ -124,14 +124,15 @@ impl Named {
     }
 }
 
-impl std::fmt::Display for Named {
+impl std::fmt::Display for PartitionList {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let named = self.0.iter().take(NAMED_MAX).map(|(topic, partitions)| match partitions.first() {
-            Some(only) if partitions.len() == 1 => format!("{topic}-{only}"),
-            _ => format!("{} partitions of {topic}", partitions.len()),
-        });
+        let named =
+            self.0.iter().take(LISTED_TOPICS_MAX).map(|(topic, partitions)| match partitions.first() {
+                Some(only) if partitions.len() == 1 => format!("{topic}-{only}"),
+                _ => format!("{} partitions of {topic}", partitions.len()),
+            });
         f.write_str(&named.collect::<Vec<_>>().join(", "))?;
-        match self.0.len().saturating_sub(NAMED_MAX) {
+        match self.0.len().saturating_sub(LISTED_TOPICS_MAX) {
             0 => Ok(()),
             more => write!(f, " and {more} more topics"),
         }
@@ -162,7 +163,8 @@ pub fn next_removal(
     }
     let staying = staying(image, &leaving).len();
     let mut requested = RequestedReassignments::new(image, true, min_insync_of);
-    for (topic, index, state) in image.moving().filter(|(_, _, state)| waits_in_vain(image, &leaving, state))
+    for (topic, index, state) in
+        image.moving().filter(|(_, _, state)| is_blocked_by_leaving_node(image, &leaving, state))
     {
         // Do not cancel: the added replicas may be the most complete by now, and reverting may need the node too.
         requested.balance(topic, index, state.target());
@@ -183,12 +185,16 @@ pub fn next_removal(
 /// Whether a manual reassignment cannot complete without a node that is offline and leaving. If that is node 4, a
 /// reassignment from `[1,2,3]` to `[1,2,4]` never completes, but one from `[1,2,4]` to `[1,3,4]` can once node 3 has
 /// caught up. The balancer corrects its own reassignments.
-fn waits_in_vain(image: &MetadataImage, leaving: &BTreeSet<NodeId>, state: &PartitionImage) -> bool {
+fn is_blocked_by_leaving_node(
+    image: &MetadataImage,
+    leaving: &BTreeSet<NodeId>,
+    state: &PartitionImage,
+) -> bool {
     let Some(moving) = state.moving.as_ref().filter(|moving| !moving.is_automatic) else { return false };
-    let is_away = |node: NodeId| image.broker(node).is_none_or(|broker| !broker.is_active());
+    let is_offline = |node: NodeId| image.broker(node).is_none_or(|broker| !broker.is_active());
     let (lost, coming): (Vec<NodeId>, Vec<NodeId>) = (moving.target.iter())
         .filter(|node| !state.isr.contains(node))
-        .partition(|node| leaving.contains(node) && is_away(**node));
+        .partition(|node| leaving.contains(node) && is_offline(**node));
     lost.iter().any(|node| coming.is_empty() || !moving.origin.contains(node))
 }
 

@@ -1,4 +1,4 @@
-//! Leader elections requested through ElectLeaders (KIP-183, KIP-460).
+//! Leader elections requested through `ElectLeaders` (KIP-183, KIP-460).
 
 use std::collections::BTreeSet;
 

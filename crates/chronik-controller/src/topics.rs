@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use chronik_metadata::{Command, CreateTopic, MetadataImage};
 use chronik_types::{ErrorCode, NodeId, TopicId, validate_topic_name};
 
-use crate::configs::{BrokerValues, TopicConfigDef, check_together};
+use crate::api_error::Refusal;
+use crate::configs::{BrokerValues, TopicConfigDef, check_topic_constraints};
 use crate::placement::Placer;
-use crate::refusal::Refusal;
 
 /// The maximum number of partitions that one request may add. Each needs three commands in one metadata entry.
 pub const PARTITIONS_PER_REQUEST_MAX: i32 = 30_000;
@@ -90,7 +90,7 @@ pub fn plan_topic(
 ) -> Result<PlannedTopic, Refusal> {
     check_name(image, &wanted.name)?;
     let configs = check_configs(&wanted.configs)?;
-    check_together(&configs, &defaults.values)
+    check_topic_constraints(&configs, &defaults.values)
         .map_err(|message| Refusal::new(ErrorCode::InvalidConfig, message))?;
     let mut wanted_count = usize::try_from(wanted.wanted_replicas).unwrap_or(0);
     let replicas = if wanted.assignments.is_empty() {

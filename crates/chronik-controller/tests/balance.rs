@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chronik_controller::balance::{Disk, Lead, Node, NodeState, Partition, Plan, Reason, plan};
+use chronik_controller::balance::{Disk, LeadershipCost, Node, NodeState, Partition, Plan, Reason, plan};
 use chronik_types::{NodeId, PartitionIndex, TopicId};
 use proptest::prelude::*;
 
@@ -53,7 +53,7 @@ impl Cluster {
         self.nodes.iter().filter(|node| states.contains(&node.state)).map(|node| node.id).collect()
     }
 
-    fn takers(&self) -> BTreeSet<NodeId> {
+    fn active_nodes(&self) -> BTreeSet<NodeId> {
         self.with_state(&[NodeState::Takes])
     }
 
@@ -61,13 +61,14 @@ impl Cluster {
         self.counts(self.partitions.iter().flat_map(|partition| partition.replicas.iter().copied()))
     }
 
-    fn lead_counts(&self) -> Vec<usize> {
+    fn leader_counts(&self) -> Vec<usize> {
         self.counts(self.partitions.iter().filter_map(|partition| partition.replicas.first().copied()))
     }
 
     /// Counts the occurrences of each active node.
     fn counts(&self, nodes: impl Iterator<Item = NodeId>) -> Vec<usize> {
-        let mut counts: BTreeMap<NodeId, usize> = self.takers().into_iter().map(|node| (node, 0)).collect();
+        let mut counts: BTreeMap<NodeId, usize> =
+            self.active_nodes().into_iter().map(|node| (node, 0)).collect();
         for node in nodes {
             counts.entry(node).and_modify(|count| *count += 1);
         }
@@ -76,9 +77,13 @@ impl Cluster {
 
     /// Every non-empty subset of the active nodes.
     fn groups(&self) -> impl Iterator<Item = BTreeSet<NodeId>> {
-        let takers = self.takers();
-        (1_u32..1 << takers.len()).map(move |bits| {
-            (0..).zip(&takers).filter(|(place, _)| bits >> place & 1 == 1).map(|(_, node)| *node).collect()
+        let active_nodes = self.active_nodes();
+        (1_u32..1 << active_nodes.len()).map(move |bits| {
+            (0..)
+                .zip(&active_nodes)
+                .filter(|(place, _)| bits >> place & 1 == 1)
+                .map(|(_, node)| *node)
+                .collect()
         })
     }
 
@@ -89,16 +94,18 @@ impl Cluster {
     /// For example, the partitions are `[1,2,4]`, `[3]`, `[3]` and `[3]`, and node 4 is removed. Nodes 1 and 2 each
     /// lack one of their share of 2, and only node 3 can replace node 4: that is 3 copies.
     fn copies_min(&self) -> usize {
-        let takers = self.takers();
+        let active_nodes = self.active_nodes();
         let total: usize = self.partitions.iter().map(|partition| partition.wanted).sum();
-        let (each, more) = (total / takers.len(), total % takers.len());
-        let counts: BTreeMap<NodeId, usize> = takers.iter().copied().zip(self.replica_counts()).collect();
+        let (each, more) = (total / active_nodes.len(), total % active_nodes.len());
+        let counts: BTreeMap<NodeId, usize> =
+            active_nodes.iter().copied().zip(self.replica_counts()).collect();
         let copies = |group: BTreeSet<NodeId>| {
             let lacks: Vec<usize> = group.iter().filter_map(|node| each.checked_sub(counts[node])).collect();
             // The larger shares go first to other nodes, and to those that already have that many.
-            let larger_count = more.saturating_sub(takers.len() - lacks.len());
+            let larger_count = more.saturating_sub(active_nodes.len() - lacks.len());
             let elsewhere = self.partitions.iter().map(|partition| {
-                let staying_count = partition.replicas.iter().filter(|node| takers.contains(node)).count();
+                let staying_count =
+                    partition.replicas.iter().filter(|node| active_nodes.contains(node)).count();
                 let able_count = group.iter().filter(|node| !partition.replicas.contains(node)).count();
                 partition.wanted.saturating_sub(staying_count + able_count)
             });
@@ -110,7 +117,7 @@ impl Cluster {
     /// The best possible minimum and maximum leader counts for these lists. A group of nodes leads at least the
     /// partitions that only it has, which bounds its maximum from below. It leads at most the partitions that it has at
     /// all, which bounds its minimum from above.
-    fn lead_bounds(&self) -> (usize, usize) {
+    fn leader_bounds(&self) -> (usize, usize) {
         let (mut most, mut least) = (0, usize::MAX);
         for group in self.groups() {
             let (is_in, size) = (|node: &NodeId| group.contains(node), group.len());
@@ -141,7 +148,7 @@ fn partition(topic: u128, index: i32, replicas: Vec<NodeId>) -> Partition {
         wanted: replicas.len(),
         replicas,
         bytes: None,
-        lead: Lead::Light,
+        leadership_cost: LeadershipCost::Low,
     }
 }
 
@@ -268,9 +275,9 @@ proptest! {
         let plan = cluster.settle();
         prop_assert!(spread(&cluster.replica_counts()) <= 1);
         prop_assert_eq!(copy_count(&plan), copies_min);
-        let leads = cluster.lead_counts();
-        let (least, most) = cluster.lead_bounds();
-        prop_assert_eq!((leads.iter().min(), leads.iter().max()), (Some(&least), Some(&most)));
+        let leaders = cluster.leader_counts();
+        let (least, most) = cluster.leader_bounds();
+        prop_assert_eq!((leaders.iter().min(), leaders.iter().max()), (Some(&least), Some(&most)));
     }
 
     #[test]
@@ -279,7 +286,7 @@ proptest! {
         let plan = cluster.settle();
         let staying = cluster.with_state(&[NodeState::Takes, NodeState::Keeps]);
         let leaving = cluster.with_state(&[NodeState::Leaves]);
-        let takers = cluster.takers();
+        let active_nodes = cluster.active_nodes();
         let unplaced: BTreeMap<_, _> =
             plan.unplaced.iter().map(|unplaced| ((unplaced.topic, unplaced.index), unplaced)).collect();
         for (partition, before) in cluster.partitions.iter().zip(&before.partitions) {
@@ -297,8 +304,8 @@ proptest! {
                     prop_assert!(before.replicas.iter().all(|node| !staying.contains(node) && !leaving.contains(node)));
                     prop_assert_eq!(&partition.replicas, &before.replicas);
                 }
-                Reason::TooFewNodes => prop_assert!(takers.is_subset(&replicas)),
-                Reason::DisksFull => prop_assert!(!takers.is_subset(&replicas)),
+                Reason::TooFewNodes => prop_assert!(active_nodes.is_subset(&replicas)),
+                Reason::DisksFull => prop_assert!(!active_nodes.is_subset(&replicas)),
             }
         }
     }
@@ -317,10 +324,10 @@ proptest! {
         }
         cluster.settle();
         let rack = |id: &NodeId| cluster.nodes.iter().find(|node| node.id == *id).and_then(|node| node.rack.clone());
-        let takers = cluster.takers();
-        let rack_count = takers.iter().map(rack).collect::<BTreeSet<_>>().len();
+        let active_nodes = cluster.active_nodes();
+        let rack_count = active_nodes.iter().map(rack).collect::<BTreeSet<_>>().len();
         for partition in &cluster.partitions {
-            let replicas = partition.replicas.iter().filter(|node| takers.contains(node));
+            let replicas = partition.replicas.iter().filter(|node| active_nodes.contains(node));
             let used: BTreeSet<_> = replicas.clone().map(rack).collect();
             prop_assert_eq!(used.len(), rack_count.min(replicas.count()));
         }

@@ -1,6 +1,6 @@
 //! Plans for small clusters that can be checked by hand.
 
-use chronik_controller::balance::{Cause, Lead, Node, NodeState, Partition, Plan, Summary, plan};
+use chronik_controller::balance::{Cause, LeadershipCost, Node, NodeState, Partition, Plan, Summary, plan};
 use chronik_types::{NodeId, PartitionIndex, TopicId};
 
 /// Plans for nodes such as `1`, `2a` (in rack a), `3-` (leaving), `4!` (lost) and `5=` (frozen), and for replica lists
@@ -31,7 +31,7 @@ fn plan_of(nodes: &str, lists: &[&str]) -> Plan {
             wanted: wanted.parse().unwrap_or(replicas.len()),
             replicas,
             bytes: Some(1_000_000),
-            lead: Lead::Light,
+            leadership_cost: LeadershipCost::Low,
         }
     };
     let partitions: Vec<Partition> = (0..).zip(lists).map(partition).collect();

@@ -14,11 +14,11 @@ use crate::delta::{Delta, Touched};
 use crate::error::{ApplyError, CommandError};
 use crate::image::MetadataImage;
 use crate::records::{CommandKind, FORMAT_VERSION_MAX, Record as _, TopicImage};
-use crate::requests::Known;
+use crate::requests::RequestStatus;
 
 /// The result of applying a batch.
 #[derive(Clone, Debug)]
-pub struct Application {
+pub struct ApplyResult {
     /// The next image. Even a rejected batch advances the applied index.
     pub image: MetadataImage,
     /// The changes from the previous image.
@@ -82,7 +82,7 @@ impl MetadataImage {
         index: LogIndex,
         term: Term,
         batch: &CommandBatch,
-    ) -> Result<Application, ApplyError> {
+    ) -> Result<ApplyResult, ApplyError> {
         assert!(self.applied_index < index, "META-1: entry {index} after entry {}", self.applied_index);
         if FORMAT_VERSION_MAX < batch.format_version {
             let (found, known) = (batch.format_version, FORMAT_VERSION_MAX);
@@ -92,16 +92,16 @@ impl MetadataImage {
         next.applied_index = index;
         next.applied_term = term;
         if let Some(request_id) = batch.request_id {
-            match self.sections.requests.known(request_id) {
-                Known::New => {}
-                Known::Applied { index: first_index, outcome } => {
-                    return Ok(Application { image: next, delta: Delta::default(), outcome, first_index });
+            match self.sections.requests.status(request_id) {
+                RequestStatus::New => {}
+                RequestStatus::Applied { index: first_index, outcome } => {
+                    return Ok(ApplyResult { image: next, delta: Delta::default(), outcome, first_index });
                 }
-                Known::Expired => {
+                RequestStatus::Expired => {
                     let outcome =
                         BatchOutcome::Refused { command_position: 0, error: CommandError::RequestExpired };
                     let (image, delta) = (next, Delta::default());
-                    return Ok(Application { image, delta, outcome, first_index: index });
+                    return Ok(ApplyResult { image, delta, outcome, first_index: index });
                 }
             }
         }
@@ -133,7 +133,7 @@ impl MetadataImage {
                     image.applied_term = term;
                     let outcome = BatchOutcome::Refused { command_position, error };
                     image.remember(batch, index, &outcome);
-                    return Ok(Application { image, delta: Delta::default(), outcome, first_index: index });
+                    return Ok(ApplyResult { image, delta: Delta::default(), outcome, first_index: index });
                 }
             }
         }
@@ -158,7 +158,7 @@ impl MetadataImage {
                 change.new
             );
         }
-        Ok(Application { image, delta, outcome, first_index: index })
+        Ok(ApplyResult { image, delta, outcome, first_index: index })
     }
 
     /// Returns the image after an entry without a batch: a new leader's empty entry, or a configuration change.
@@ -175,13 +175,13 @@ impl MetadataImage {
     }
 
     /// Looks up a request in the deduplication state.
-    pub fn known_request(&self, id: RequestId) -> Known {
-        self.sections.requests.known(id)
+    pub fn request_status(&self, id: RequestId) -> RequestStatus {
+        self.sections.requests.status(id)
     }
 
     fn remember(&mut self, batch: &CommandBatch, index: LogIndex, outcome: &BatchOutcome) {
         if let Some(request_id) = batch.request_id {
-            self.sections.requests.remember(request_id, batch.answered_below, index, outcome);
+            self.sections.requests.remember(request_id, batch.completed_below, index, outcome);
         }
     }
 }

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use crate::log::{
     Applied, BarrierDone, MetadataListener, MetadataLog, ProposalDone, ProposeError, QuorumState,
 };
-use crate::{Application, BatchOutcome, CommandBatch, Delta, MetadataImage};
+use crate::{ApplyResult, BatchOutcome, CommandBatch, Delta, MetadataImage};
 
 /// This log holds no elections, so it has a single term.
 const ONLY_TERM: Term = Term(1);
@@ -38,7 +38,7 @@ impl MetadataLog for InMemoryMetadata {
             batch.format_version = image.format_version();
             let index = LogIndex(image.applied_index().get().saturating_add(1));
             match image.apply(index, ONLY_TERM, &batch) {
-                Ok(Application { image, delta, outcome, first_index }) => {
+                Ok(ApplyResult { image, delta, outcome, first_index }) => {
                     let image = Arc::new(image);
                     self.image.store(Arc::clone(&image));
                     if let Some(listener) = listener.as_ref() {
@@ -107,20 +107,20 @@ mod tests {
 
     #[test]
     fn a_proposal_is_visible_when_its_callback_runs() {
-        let told_count = Arc::new(AtomicUsize::new(0));
-        let counter = Arc::clone(&told_count);
+        let created_count = Arc::new(AtomicUsize::new(0));
+        let counter = Arc::clone(&created_count);
         let log = Arc::new(InMemoryMetadata::new(NodeId(7)));
         log.subscribe(Box::new(move |_, delta| {
             counter.fetch_add(delta.topics_created.len(), Ordering::Relaxed);
         }));
         let create = Command::from(CreateTopic::new("orders", TopicId(5), 1, 1));
-        let (reader, told) = (Arc::clone(&log), Arc::clone(&told_count));
+        let (reader, reported) = (Arc::clone(&log), Arc::clone(&created_count));
         log.propose(
             CommandBatch::new(vec![create.clone()]),
             Box::new(move |outcome| {
                 assert_eq!(outcome.unwrap().index, LogIndex(1));
                 assert!(reader.image().topic("orders").is_some());
-                assert_eq!(told.load(Ordering::Relaxed), 1);
+                assert_eq!(reported.load(Ordering::Relaxed), 1);
             }),
         );
         let refused = Arc::new(Mutex::new(None));

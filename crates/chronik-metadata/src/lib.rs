@@ -25,7 +25,7 @@ mod records;
 mod requests;
 mod snapshot;
 
-pub use apply::{Application, BatchOutcome, CommandOutput};
+pub use apply::{ApplyResult, BatchOutcome, CommandOutput};
 pub use command::{COMMANDS_PER_BATCH_MAX, CommandBatch, RequestId};
 pub use delta::{Delta, PartitionChange};
 pub use error::{ApplyError, CommandError};
@@ -38,6 +38,6 @@ pub use log::{
 };
 pub use quorum::{QuorumChange, QuorumChangeDone};
 pub use records::*;
-pub use requests::Known;
 pub use requests::REQUESTS_OUTSTANDING_MAX;
+pub use requests::RequestStatus;
 pub use snapshot::{SNAPSHOT_VERSION_MAX, SnapshotError};

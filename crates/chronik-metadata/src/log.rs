@@ -95,7 +95,7 @@ pub struct QuorumState {
     pub leader_applied_index: LogIndex,
     /// The voters, sorted by id.
     pub voters: Vec<NodeId>,
-    /// The learners (KRaft's observers), sorted by id.
+    /// The learners (observers, in Kafka's terms), sorted by id.
     pub learners: Vec<NodeId>,
     /// The progress of each voter and learner, sorted by id. Empty except on the leader.
     pub replicas: Vec<ReplicaState>,

@@ -29,7 +29,7 @@ pub const REQUESTS_OUTSTANDING_MAX: u64 = 4096;
 pub(super) const INCARNATIONS_REMEMBERED_MAX: usize = 4;
 
 /// The maximum stored length of a rejection's message.
-const REFUSAL_BYTES_MAX: usize = 512;
+const REJECTION_BYTES_MAX: usize = 512;
 
 /// The requests of all nodes.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -43,7 +43,7 @@ pub(super) struct Requests {
 pub(super) struct Session {
     pub(super) incarnation: u64,
     /// The process no longer waits for any request below this sequence number.
-    pub(super) answered_below: u64,
+    pub(super) completed_below: u64,
     /// The outcomes of its applied requests from that number on.
     pub(super) outcomes: RedBlackTreeMapSync<u64, Arc<RememberedRequest>>,
 }
@@ -55,12 +55,12 @@ pub(super) struct RememberedRequest {
     pub(super) command_count: usize,
     /// The outputs other than [`CommandOutput::Done`], by position.
     pub(super) outputs: Vec<(usize, CommandOutput)>,
-    pub(super) refusal: Option<Refusal>,
+    pub(super) rejection: Option<Rejection>,
 }
 
 /// Why a request was rejected, with a truncated message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Refusal {
+pub(super) struct Rejection {
     pub(super) command_position: usize,
     pub(super) error_code: ErrorCode,
     pub(super) reason: String,
@@ -68,7 +68,7 @@ pub(super) struct Refusal {
 
 /// A request's status in the deduplication state.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Known {
+pub enum RequestStatus {
     /// It has not been applied.
     New,
     /// It was applied at this entry, with this outcome.
@@ -86,25 +86,26 @@ impl RememberedRequest {
     fn of(index: LogIndex, outcome: &BatchOutcome) -> Self {
         match outcome {
             BatchOutcome::Applied(outputs) => {
-                let told =
+                let values =
                     outputs.iter().copied().enumerate().filter(|(_, output)| *output != CommandOutput::Done);
-                Self { index, command_count: outputs.len(), outputs: told.collect(), refusal: None }
+                Self { index, command_count: outputs.len(), outputs: values.collect(), rejection: None }
             }
             BatchOutcome::Refused { command_position, error } => {
                 let mut reason = error.to_string();
-                let end =
-                    (0..=REFUSAL_BYTES_MAX.min(reason.len())).rev().find(|end| reason.is_char_boundary(*end));
+                let end = (0..=REJECTION_BYTES_MAX.min(reason.len()))
+                    .rev()
+                    .find(|end| reason.is_char_boundary(*end));
                 reason.truncate(end.unwrap_or_default());
-                let refusal =
-                    Refusal { command_position: *command_position, error_code: error.error_code(), reason };
-                Self { index, command_count: 0, outputs: Vec::new(), refusal: Some(refusal) }
+                let rejection =
+                    Rejection { command_position: *command_position, error_code: error.error_code(), reason };
+                Self { index, command_count: 0, outputs: Vec::new(), rejection: Some(rejection) }
             }
         }
     }
 
     fn outcome(&self) -> BatchOutcome {
-        if let Some(refusal) = &self.refusal {
-            let Refusal { command_position, error_code, reason } = refusal.clone();
+        if let Some(rejection) = &self.rejection {
+            let Rejection { command_position, error_code, reason } = rejection.clone();
             let error = CommandError::RefusedBefore { error_code, reason };
             return BatchOutcome::Refused { command_position, error };
         }
@@ -120,14 +121,14 @@ impl RememberedRequest {
 
 impl Requests {
     /// Looks up a request.
-    pub(super) fn known(&self, id: RequestId) -> Known {
+    pub(super) fn status(&self, id: RequestId) -> RequestStatus {
         let sessions = self.nodes.get(&id.node_id);
         let session = sessions.and_then(|all| all.iter().find(|one| one.incarnation == id.incarnation));
-        let Some(session) = session else { return Known::New };
+        let Some(session) = session else { return RequestStatus::New };
         match session.outcomes.get(&id.sequence) {
-            Some(known) => Known::Applied { index: known.index, outcome: known.outcome() },
-            None if id.sequence < session.answered_below => Known::Expired,
-            None => Known::New,
+            Some(known) => RequestStatus::Applied { index: known.index, outcome: known.outcome() },
+            None if id.sequence < session.completed_below => RequestStatus::Expired,
+            None => RequestStatus::New,
         }
     }
 
@@ -135,7 +136,7 @@ impl Requests {
     pub(super) fn remember(
         &mut self,
         id: RequestId,
-        answered_below: u64,
+        completed_below: u64,
         index: LogIndex,
         outcome: &BatchOutcome,
     ) {
@@ -145,21 +146,21 @@ impl Requests {
             Some(position) => Session::clone(&sessions.remove(position)),
             None => Session {
                 incarnation: id.incarnation,
-                answered_below: 0,
+                completed_below: 0,
                 outcomes: RedBlackTreeMapSync::new_sync(),
             },
         };
-        session.answered_below = session.answered_below.max(answered_below);
+        session.completed_below = session.completed_below.max(completed_below);
         session.outcomes.insert_mut(id.sequence, Arc::new(RememberedRequest::of(index, outcome)));
         while let Some(oldest) = session.outcomes.first().map(|(sequence, _)| *sequence)
-            && (oldest < session.answered_below || REQUESTS_OUTSTANDING_MAX < session.outcomes.size() as u64)
+            && (oldest < session.completed_below || REQUESTS_OUTSTANDING_MAX < session.outcomes.size() as u64)
         {
-            session.answered_below = session.answered_below.max(oldest.saturating_add(1));
+            session.completed_below = session.completed_below.max(oldest.saturating_add(1));
             session.outcomes.remove_mut(&oldest);
         }
         // An existing session keeps its position, so a delayed message cannot make an old process look recent.
-        let place = known.unwrap_or(sessions.len());
-        sessions.insert(place, Arc::new(session));
+        let position = known.unwrap_or(sessions.len());
+        sessions.insert(position, Arc::new(session));
         if INCARNATIONS_REMEMBERED_MAX < sessions.len() {
             sessions.remove(0);
         }
@@ -190,7 +191,7 @@ struct SessionMessage {
     #[prost(fixed64, tag = "2")]
     incarnation: u64,
     #[prost(uint64, tag = "3")]
-    answered_below: u64,
+    completed_below: u64,
     #[prost(message, repeated, tag = "4")]
     outcomes: Vec<OutcomeMessage>,
 }
@@ -206,11 +207,11 @@ struct OutcomeMessage {
     #[prost(message, repeated, tag = "4")]
     outputs: Vec<OutputMessage>,
     #[prost(message, optional, tag = "5")]
-    refusal: Option<RefusalMessage>,
+    rejection: Option<RejectionMessage>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct RefusalMessage {
+struct RejectionMessage {
     #[prost(uint32, tag = "1")]
     command_position: u32,
     #[prost(int32, tag = "2")]
@@ -262,7 +263,7 @@ fn session_message(node_id: i32, session: &Session) -> SessionMessage {
     SessionMessage {
         node_id,
         incarnation: session.incarnation,
-        answered_below: session.answered_below,
+        completed_below: session.completed_below,
         outcomes: session
             .outcomes
             .iter()
@@ -273,7 +274,7 @@ fn session_message(node_id: i32, session: &Session) -> SessionMessage {
 
 fn outcome_message(sequence: u64, known: &RememberedRequest) -> OutcomeMessage {
     let outputs = known.outputs.iter().map(|(position, output)| {
-        let mut message = OutputMessage { position: small(*position), ..OutputMessage::default() };
+        let mut message = OutputMessage { position: to_u32(*position), ..OutputMessage::default() };
         match output {
             CommandOutput::Done => {}
             CommandOutput::BrokerRegistered { epoch } => message.broker_epoch = Some(epoch.get()),
@@ -287,12 +288,12 @@ fn outcome_message(sequence: u64, known: &RememberedRequest) -> OutcomeMessage {
     OutcomeMessage {
         sequence,
         index: known.index.get(),
-        command_count: small(known.command_count),
+        command_count: to_u32(known.command_count),
         outputs: outputs.collect(),
-        refusal: known.refusal.as_ref().map(|refusal| RefusalMessage {
-            command_position: small(refusal.command_position),
-            error_code: i32::from(refusal.error_code.code()),
-            reason: refusal.reason.clone(),
+        rejection: known.rejection.as_ref().map(|rejection| RejectionMessage {
+            command_position: to_u32(rejection.command_position),
+            error_code: i32::from(rejection.error_code.code()),
+            reason: rejection.reason.clone(),
         }),
     }
 }
@@ -303,8 +304,8 @@ fn session_from(message: SessionMessage) -> Result<(i32, Session), SnapshotError
         let sequence = outcome.sequence;
         outcomes.insert_mut(sequence, Arc::new(outcome_from(outcome)?));
     }
-    let SessionMessage { node_id, incarnation, answered_below, .. } = message;
-    Ok((node_id, Session { incarnation, answered_below, outcomes }))
+    let SessionMessage { node_id, incarnation, completed_below, .. } = message;
+    Ok((node_id, Session { incarnation, completed_below, outcomes }))
 }
 
 fn outcome_from(message: OutcomeMessage) -> Result<RememberedRequest, SnapshotError> {
@@ -313,7 +314,7 @@ fn outcome_from(message: OutcomeMessage) -> Result<RememberedRequest, SnapshotEr
         return Err(inconsistent(format!("a stored request has too many commands ({command_count})")));
     }
     let outputs = message.outputs.into_iter().map(|output| {
-        let told = match (output.broker_epoch, output.first_producer_id) {
+        let value = match (output.broker_epoch, output.first_producer_id) {
             (Some(epoch), _) => CommandOutput::BrokerRegistered { epoch: BrokerEpoch(epoch) },
             (None, Some(first)) => CommandOutput::ProducerIdsAllocated {
                 first: ProducerId(first),
@@ -321,26 +322,26 @@ fn outcome_from(message: OutcomeMessage) -> Result<RememberedRequest, SnapshotEr
             },
             (None, None) => CommandOutput::Done,
         };
-        (output.position as usize, told)
+        (output.position as usize, value)
     });
-    let refusal = message.refusal.map(|refusal| Refusal {
-        command_position: refusal.command_position as usize,
+    let rejection = message.rejection.map(|rejection| Rejection {
+        command_position: rejection.command_position as usize,
         // A code that only a newer build knows must still be an error.
-        error_code: i16::try_from(refusal.error_code)
+        error_code: i16::try_from(rejection.error_code)
             .ok()
             .and_then(ErrorCode::from_code)
             .unwrap_or(ErrorCode::UnknownServerError),
-        reason: refusal.reason,
+        reason: rejection.reason,
     });
     Ok(RememberedRequest {
         index: LogIndex(message.index),
         command_count,
         outputs: outputs.collect(),
-        refusal,
+        rejection,
     })
 }
 
 /// Batches hold at most `COMMANDS_PER_BATCH_MAX` commands, so this loses nothing.
-fn small(count: usize) -> u32 {
+fn to_u32(count: usize) -> u32 {
     u32::try_from(count).unwrap_or(u32::MAX)
 }

@@ -41,7 +41,7 @@ const MESSAGES_WAITING_MAX: usize = 4096;
 const MESSAGES_WAITING_BYTES_MAX: usize = 64 << 20;
 
 /// The maximum number of other queued events, such as peer status updates. There are normally a few per peer.
-const NEWS_WAITING_MAX: usize = 1024;
+const STATUS_EVENTS_WAITING_MAX: usize = 1024;
 
 /// The maximum number of ticks that one poll catches up on. A thread that was paused for longer must not mistake its
 /// own pause for the leader's silence.
@@ -63,7 +63,7 @@ enum Event {
 
 impl Event {
     /// Fails an event that will never be handled.
-    fn refuse(self, reason: &str) {
+    fn fail(self, reason: &str) {
         let error = ProposeError::Stopped { reason: reason.to_owned() };
         match self {
             Self::Propose { done, .. } => done(Err(error)),
@@ -106,7 +106,7 @@ struct Inbox {
     barrier_count: usize,
     message_count: usize,
     message_bytes: usize,
-    news_count: usize,
+    status_count: usize,
     /// Makes the next wait return immediately.
     woken: bool,
     /// Why the node has stopped, if it has.
@@ -203,14 +203,14 @@ impl RaftDriver {
     }
 
     fn run(&mut self, now: MonotonicMs) -> Result<(), RaftError> {
-        self.pass_time(now);
+        self.run_ticks(now);
         let events = {
             let mut inbox = self.shared.inbox.lock();
             inbox.proposal_count = 0;
             inbox.barrier_count = 0;
             inbox.message_count = 0;
             inbox.message_bytes = 0;
-            inbox.news_count = 0;
+            inbox.status_count = 0;
             std::mem::take(&mut inbox.events)
         };
         let mut events = events.into_iter();
@@ -222,7 +222,7 @@ impl RaftDriver {
                     Ok(()) => {}
                     Err(StepError::Fatal(error)) => {
                         // The callers of the remaining events are waiting for a result too.
-                        events.for_each(|event| event.refuse(&chain(&error)));
+                        events.for_each(|event| event.fail(&chain(&error)));
                         return Err(error);
                     }
                     Err(error @ (StepError::Wire { .. } | StepError::Misdirected { .. })) => {
@@ -240,7 +240,7 @@ impl RaftDriver {
             }
         }
         self.node.advance(now)?;
-        self.tell_liveness(now);
+        self.report_liveness(now);
         let quorum = self.node.quorum();
         if **self.shared.quorum.load() != quorum {
             self.shared.quorum.store(Arc::new(quorum));
@@ -257,7 +257,7 @@ impl RaftDriver {
         self.node.is_only_voter() && self.node.is_leader() && !self.node.is_stalled()
     }
 
-    fn tell_liveness(&mut self, now: MonotonicMs) {
+    fn report_liveness(&mut self, now: MonotonicMs) {
         let listener = self.shared.liveness_listener.lock();
         let Some(listener) = listener.as_ref() else { return };
         let changes = self.node.liveness_changes(now);
@@ -266,7 +266,7 @@ impl RaftDriver {
         }
     }
 
-    fn pass_time(&mut self, now: MonotonicMs) {
+    fn run_ticks(&mut self, now: MonotonicMs) {
         let last = *self.last_tick.get_or_insert(now);
         let due_count = now.since_ms(last).checked_div(TICK_MS).unwrap_or_default();
         for _ in 0..due_count.min(TICKS_PER_POLL_MAX) {
@@ -304,7 +304,7 @@ impl RaftDriver {
         self.shared.alone.store(false, Ordering::Release);
         self.node.fail_pending(&reason);
         for event in events {
-            event.refuse(&reason);
+            event.fail(&reason);
         }
         error
     }
@@ -323,7 +323,7 @@ impl Drop for RaftDriver {
             self.shared.alone.store(false, Ordering::Release);
             self.node.fail_pending(&reason);
             for event in events {
-                event.refuse(&reason);
+                event.fail(&reason);
             }
         }
     }
@@ -438,17 +438,17 @@ impl RaftHandle {
         let stopped = {
             let mut inbox = self.shared.inbox.lock();
             if inbox.stopped.is_none() {
-                if inbox.news_count == NEWS_WAITING_MAX {
+                if inbox.status_count == STATUS_EVENTS_WAITING_MAX {
                     return Err(event);
                 }
-                inbox.news_count += 1;
+                inbox.status_count += 1;
                 inbox.events.push_back(event);
                 self.shared.arrived.notify_one();
                 return Ok(());
             }
             inbox.stopped.clone()
         };
-        event.refuse(&stopped.unwrap_or_default());
+        event.fail(&stopped.unwrap_or_default());
         Ok(())
     }
 

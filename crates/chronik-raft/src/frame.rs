@@ -15,8 +15,8 @@ const KIND_FORWARD_REPLY: u8 = 65;
 const KIND_BARRIER: u8 = 66;
 const KIND_BARRIER_REPLY: u8 = 67;
 const KIND_HEARTBEAT: u8 = 68;
-const KIND_LOST: u8 = 69;
-const KIND_TAKEN_BACK: u8 = 70;
+const KIND_REJOIN: u8 = 69;
+const KIND_REJOIN_REPLY: u8 = 70;
 const KIND_KNOWN_FORMAT: u8 = 71;
 
 /// The maximum length of the reason in a leader's rejection.
@@ -38,7 +38,7 @@ pub(crate) enum Body {
     /// A proposal forwarded to the leader: an encoded batch, including its request id.
     Forward { batch: Bytes },
     /// The leader's reply. It omits the batch's outcome, which each node computes by applying the batch.
-    ForwardReply { incarnation: u64, sequence: u64, verdict: Verdict },
+    ForwardReply { incarnation: u64, sequence: u64, status: ForwardStatus },
     /// A `ReadIndex` request: asks the leader for its commit index, confirmed by a majority.
     Barrier { incarnation: u64, round: u64 },
     /// The confirmed commit index.
@@ -46,20 +46,20 @@ pub(crate) enum Body {
     /// A broker heartbeat.
     Heartbeat { broker_epoch: i64, incarnation: u128, applied_index: u64 },
     /// Tells the leader that this node has lost entries that it had acknowledged, and where its log ends.
-    Lost { incarnation: u64, last_index: u64 },
+    Rejoin { incarnation: u64, last_index: u64 },
     /// The leader's reply: the commit index that the node must reach before it votes.
-    TakenBack { incarnation: u64, committed: u64 },
+    RejoinReply { incarnation: u64, committed: u64 },
     /// The newest metadata format that this broker supports. Format 1 builds drop this frame as unknown.
     KnownFormat { broker_epoch: i64, format_version: u32 },
 }
 
 /// How the leader handled a forwarded proposal.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum ForwardStatus {
     /// It is in the leader's log, or has already been applied.
-    Taken { term: u64 },
+    Accepted { term: u64 },
     /// A retry may succeed, on this node or another.
-    NotNow,
+    Retry,
     /// It is permanently rejected.
     Unacceptable { reason: String },
 }
@@ -78,17 +78,17 @@ impl Frame {
                 self.put_head(&mut out, KIND_FORWARD);
                 wire::put_bytes(&mut out, batch);
             }
-            Body::ForwardReply { incarnation, sequence, verdict } => {
+            Body::ForwardReply { incarnation, sequence, status } => {
                 self.put_head(&mut out, KIND_FORWARD_REPLY);
                 out.put_u64(*incarnation);
                 out.put_u64(*sequence);
-                match verdict {
-                    Verdict::Taken { term } => {
+                match status {
+                    ForwardStatus::Accepted { term } => {
                         out.put_u8(0);
                         out.put_u64(*term);
                     }
-                    Verdict::NotNow => out.put_u8(1),
-                    Verdict::Unacceptable { reason } => {
+                    ForwardStatus::Retry => out.put_u8(1),
+                    ForwardStatus::Unacceptable { reason } => {
                         out.put_u8(2);
                         let reason = reason.as_bytes();
                         wire::put_bytes(&mut out, reason.get(..REASON_BYTES_MAX).unwrap_or(reason));
@@ -112,10 +112,10 @@ impl Frame {
                 out.put_u128(*incarnation);
                 out.put_u64(*applied_index);
             }
-            Body::Lost { incarnation, last_index: index }
-            | Body::TakenBack { incarnation, committed: index } => {
-                let is_lost = matches!(self.body, Body::Lost { .. });
-                self.put_head(&mut out, if is_lost { KIND_LOST } else { KIND_TAKEN_BACK });
+            Body::Rejoin { incarnation, last_index: index }
+            | Body::RejoinReply { incarnation, committed: index } => {
+                let is_request = matches!(self.body, Body::Rejoin { .. });
+                self.put_head(&mut out, if is_request { KIND_REJOIN } else { KIND_REJOIN_REPLY });
                 out.put_u64(*incarnation);
                 out.put_u64(*index);
             }
@@ -147,14 +147,14 @@ impl Frame {
             KIND_FORWARD_REPLY => Body::ForwardReply {
                 incarnation: reader.u64()?,
                 sequence: reader.u64()?,
-                verdict: verdict(&mut reader)?,
+                status: status(&mut reader)?,
             },
             KIND_BARRIER => Body::Barrier { incarnation: reader.u64()?, round: reader.u64()? },
             KIND_BARRIER_REPLY => {
                 Body::BarrierReply { incarnation: reader.u64()?, round: reader.u64()?, index: reader.u64()? }
             }
-            KIND_LOST => Body::Lost { incarnation: reader.u64()?, last_index: reader.u64()? },
-            KIND_TAKEN_BACK => Body::TakenBack { incarnation: reader.u64()?, committed: reader.u64()? },
+            KIND_REJOIN => Body::Rejoin { incarnation: reader.u64()?, last_index: reader.u64()? },
+            KIND_REJOIN_REPLY => Body::RejoinReply { incarnation: reader.u64()?, committed: reader.u64()? },
             KIND_KNOWN_FORMAT => {
                 Body::KnownFormat { broker_epoch: reader.u64()?.cast_signed(), format_version: reader.u32()? }
             }
@@ -169,14 +169,14 @@ impl Frame {
     }
 }
 
-fn verdict(reader: &mut Reader) -> Result<Verdict, WireError> {
+fn status(reader: &mut Reader) -> Result<ForwardStatus, WireError> {
     match reader.u8()? {
-        0 => Ok(Verdict::Taken { term: reader.u64()? }),
-        1 => Ok(Verdict::NotNow),
+        0 => Ok(ForwardStatus::Accepted { term: reader.u64()? }),
+        1 => Ok(ForwardStatus::Retry),
         2 => {
             let reason = reader.bytes()?;
             let reason = reason.get(..REASON_BYTES_MAX).unwrap_or(&reason);
-            Ok(Verdict::Unacceptable { reason: String::from_utf8_lossy(reason).into_owned() })
+            Ok(ForwardStatus::Unacceptable { reason: String::from_utf8_lossy(reason).into_owned() })
         }
         other => Err(WireError::UnknownValue { what: "status of a forwarded proposal", value: other.into() }),
     }
@@ -190,20 +190,20 @@ mod tests {
 
     fn frames() -> Vec<Frame> {
         let verdicts = [
-            Verdict::Taken { term: 7 },
-            Verdict::NotNow,
-            Verdict::Unacceptable { reason: "too large".to_owned() },
+            ForwardStatus::Accepted { term: 7 },
+            ForwardStatus::Retry,
+            ForwardStatus::Unacceptable { reason: "too large".to_owned() },
         ];
         let mut bodies: Vec<Body> = verdicts
             .into_iter()
-            .map(|verdict| Body::ForwardReply { incarnation: u64::MAX, sequence: 3, verdict })
+            .map(|status| Body::ForwardReply { incarnation: u64::MAX, sequence: 3, status })
             .collect();
         bodies.push(Body::Forward { batch: Bytes::from_static(b"a batch") });
         bodies.push(Body::Barrier { incarnation: 1, round: 2 });
         bodies.push(Body::BarrierReply { incarnation: 1, round: 2, index: 3 });
         bodies.push(Body::Heartbeat { broker_epoch: -1, incarnation: u128::MAX - 1, applied_index: 9 });
-        bodies.push(Body::Lost { incarnation: 5, last_index: 1 });
-        bodies.push(Body::TakenBack { incarnation: 5, committed: 800 });
+        bodies.push(Body::Rejoin { incarnation: 5, last_index: 1 });
+        bodies.push(Body::RejoinReply { incarnation: 5, committed: 800 });
         bodies.push(Body::KnownFormat { broker_epoch: 70, format_version: 2 });
         let mut found: Vec<Frame> = bodies.into_iter().map(|body| Frame { to: 1, from: 2, body }).collect();
         let mut message = Message { to: 1, from: 2, term: 4, ..Message::default() };
@@ -251,10 +251,10 @@ mod tests {
 
     #[test]
     fn a_rejection_reason_is_truncated() {
-        let verdict = Verdict::Unacceptable { reason: "é".repeat(2000) };
-        let body = Body::ForwardReply { incarnation: 1, sequence: 1, verdict };
+        let status = ForwardStatus::Unacceptable { reason: "é".repeat(2000) };
+        let body = Body::ForwardReply { incarnation: 1, sequence: 1, status };
         let decoded = Frame::decode(Frame { to: 1, from: 2, body }.encode()).unwrap();
-        let Body::ForwardReply { verdict: Verdict::Unacceptable { reason }, .. } = decoded.body else {
+        let Body::ForwardReply { status: ForwardStatus::Unacceptable { reason }, .. } = decoded.body else {
             panic!("{decoded:?}")
         };
         assert_eq!(reason.len(), REASON_BYTES_MAX);

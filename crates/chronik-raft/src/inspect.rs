@@ -84,8 +84,8 @@ pub fn summarize_message(bytes: Bytes) -> Result<MessageSummary, WireError> {
         Body::Barrier { .. } => MessageKind::Barrier,
         Body::BarrierReply { .. } => MessageKind::BarrierReply,
         Body::Heartbeat { .. } => MessageKind::BrokerHeartbeat,
-        Body::Lost { .. } => MessageKind::Lost,
-        Body::TakenBack { .. } => MessageKind::TakenBack,
+        Body::Rejoin { .. } => MessageKind::Lost,
+        Body::RejoinReply { .. } => MessageKind::TakenBack,
         Body::KnownFormat { .. } => MessageKind::KnownFormat,
         Body::Raft(message) => return summarize_raft(message),
     };

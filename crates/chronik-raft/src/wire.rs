@@ -418,7 +418,7 @@ fn message_type(code: u8) -> Result<MessageType, WireError> {
 }
 
 /// Whether a message may be sent to another node.
-pub(crate) fn travels(message: &Message) -> bool {
+pub(crate) fn is_sendable(message: &Message) -> bool {
     message_type_code(message.get_msg_type()) != NO_MESSAGE_TYPE
 }
 
@@ -576,7 +576,7 @@ mod tests {
         for local in [MessageType::MsgHup, MessageType::MsgPropose, MessageType::MsgReadIndex] {
             let mut message = Message::default();
             message.set_msg_type(local);
-            assert!(!travels(&message));
+            assert!(!is_sendable(&message));
             assert!(decode_message(encode_message(&message)).is_err());
         }
     }

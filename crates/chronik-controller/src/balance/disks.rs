@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use chronik_metadata::MetadataImage;
 use chronik_types::{NodeId, PartitionIndex, TopicId};
 
-use super::observed::Reports;
+use super::input::Reports;
 use super::types::Disk;
 
 /// A broker's report on its disk usage.
@@ -24,12 +24,12 @@ impl Reports {
     /// For example, node 4 has 100 GB free and has copied 2 GB of a 10 GB partition, so 92 GB are available. The result
     /// is the same once the copy is complete, whether or not the node has reported that yet.
     #[must_use]
-    pub fn with_disks(mut self, image: &MetadataImage, told: &BTreeMap<NodeId, DiskReport>) -> Self {
-        self.disks = told.iter().map(|(node, report)| (*node, report.disk)).collect();
+    pub fn with_disks(mut self, image: &MetadataImage, disk_reports: &BTreeMap<NodeId, DiskReport>) -> Self {
+        self.disks = disk_reports.iter().map(|(node, report)| (*node, report.disk)).collect();
         for topic in image.topics() {
             for (index, partition) in topic.partitions() {
                 let key = (topic.id, index);
-                let held = |node: &NodeId| told.get(node)?.held.get(&key).copied();
+                let held = |node: &NodeId| disk_reports.get(node)?.held.get(&key).copied();
                 let Some(bytes) = partition.replicas.iter().filter_map(held).max() else { continue };
                 self.bytes.insert(key, bytes);
                 for node in partition.replicas.iter() {

@@ -15,24 +15,24 @@
 //! joins. 12 replicas on 4 nodes are 3 each, so nodes 1, 2 and 3 each move a replica of a different partition to node
 //! 4.
 
+mod counts;
 mod describe;
 mod disks;
+mod input;
 mod joining;
 mod layout;
-mod leads;
-mod level;
-mod observed;
+mod leaders;
+mod path;
 mod relief;
 mod repair;
 mod types;
-mod way;
 
 pub use describe::{Cause, Summary};
 pub use disks::DiskReport;
+pub use input::{Observed, Reports};
 pub use joining::{NODES_JOINING_CONFIG, joining, list_joining};
-pub use observed::{Observed, Reports};
 pub use relief::full_disks;
-pub use types::{Disk, Lead, Move, Node, NodeState, Partition, Plan, Reason, Unplaced};
+pub use types::{Disk, LeadershipCost, Move, Node, NodeState, Partition, Plan, Reason, Unplaced};
 
 use std::collections::BTreeSet;
 
@@ -44,12 +44,12 @@ use layout::Layout;
 pub fn repair(nodes: &[Node], partitions: &[Partition]) -> Plan {
     let staying: BTreeSet<NodeId> =
         nodes.iter().filter(|node| node.state <= NodeState::Keeps).map(|node| node.id).collect();
-    let is_whole = |partition: &Partition| {
+    let is_complete = |partition: &Partition| {
         partition.wanted <= partition.replicas.len()
             && partition.replicas.iter().all(|node| staying.contains(node))
     };
     // Fast path: usually every partition is fully replicated.
-    if partitions.iter().all(is_whole) {
+    if partitions.iter().all(is_complete) {
         return Plan::default();
     }
     let mut layout = Layout::new(nodes, partitions);
@@ -72,7 +72,7 @@ pub fn level_leads(nodes: &[Node], partitions: &[Partition], is_fixed: impl Fn(&
         partition.replicas.truncate(1);
     }
     let mut layout = Layout::new(nodes, &partitions);
-    leads::level(&mut layout);
+    leaders::balance(&mut layout);
     layout.into_plan(&partitions, Vec::new())
 }
 
@@ -89,8 +89,8 @@ pub fn plan(nodes: &[Node], partitions: &[Partition]) -> Plan {
         let before = layout.begin_round();
         let unplaced = repair::repair(&mut layout, partitions);
         repair::spread_over_racks(&mut layout);
-        level::level(&mut layout);
-        leads::level(&mut layout);
+        counts::balance(&mut layout);
+        leaders::balance(&mut layout);
         if layout.lists() == before {
             return layout.into_plan(partitions, unplaced);
         }

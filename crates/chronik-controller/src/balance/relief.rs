@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use chronik_types::NodeId;
 
 use super::layout::{FILL_PERCENT_MAX, Layout};
+use super::path::Hop;
 use super::types::Disk;
-use super::way::Hop;
 
 /// Draining stops once the disk is below this percentage.
 const RELIEVED_PERCENT: i128 = 75;
@@ -30,7 +30,7 @@ pub fn full_disks(disks: &BTreeMap<NodeId, Disk>) -> Vec<NodeId> {
 /// Moves replicas off a node until its disk is below the target or no other disk can accept one. Each step picks the
 /// smallest replica that suffices, or else the largest.
 pub(super) fn relieve(layout: &mut Layout, node: NodeId) {
-    let Some(from) = layout.takers.iter().copied().find(|from| layout.nodes[*from].id == node) else {
+    let Some(from) = layout.active_nodes.iter().copied().find(|from| layout.nodes[*from].id == node) else {
         return;
     };
     let sized =
@@ -39,10 +39,10 @@ pub(super) fn relieve(layout: &mut Layout, node: NodeId) {
     while let Some(excess) = excess_bytes(layout, from, None).filter(|excess| 0 <= *excess) {
         let Some(&(bytes, part)) = held.range((excess + 1, 0)..).next().or(held.last()) else { return };
         held.remove(&(bytes, part));
-        let has_room =
+        let has_space =
             |to| excess_bytes(layout, to, layout.parts[part].bytes).is_some_and(|excess| excess < 0);
-        let hops = layout.takers.iter().map(|to| Hop { part, from, to: *to });
-        let hops = hops.filter(|hop| has_room(hop.to) && layout.may_go(*hop));
+        let hops = layout.active_nodes.iter().map(|to| Hop { part, from, to: *to });
+        let hops = hops.filter(|hop| has_space(hop.to) && layout.can_move(*hop));
         if let Some(hop) = hops.reduce(|best, hop| if layout.is_fuller(best.to, hop.to) { hop } else { best })
         {
             layout.replace(hop);
@@ -60,7 +60,7 @@ mod tests {
     use chronik_types::{PartitionIndex, TopicId};
 
     use super::*;
-    use crate::balance::{self, Lead, Node, NodeState, Partition};
+    use crate::balance::{self, LeadershipCost, Node, NodeState, Partition};
 
     /// Disks of 100 bytes, of nodes 1, 2 and so on.
     fn disks(used: &[u64]) -> BTreeMap<NodeId, Disk> {
@@ -86,7 +86,7 @@ mod tests {
             replicas: vec![NodeId(1), NodeId(2)],
             wanted: 2,
             bytes: Some(*bytes),
-            lead: Lead::Light,
+            leadership_cost: LeadershipCost::Low,
         };
         let partitions: Vec<Partition> = (0..).zip(sizes).map(partition).collect();
         let plan = balance::relieve(&nodes, &partitions, NodeId(1));

@@ -1,8 +1,8 @@
 //! Steps 1 and 2: restores the replication factor on the remaining nodes, and spreads replicas over racks.
 
 use super::layout::Layout;
+use super::path::Hop;
 use super::types::{NodeState, Partition, Reason, Unplaced};
-use super::way::Hop;
 
 /// Adds missing replicas, and returns the partitions that cannot be placed. Those keep their leftovers: a replica on a
 /// leaving node is better than none, and a lost node may return.
@@ -19,7 +19,7 @@ pub(super) fn repair(layout: &mut Layout, partitions: &[Partition]) -> Vec<Unpla
     });
     let mut unplaced: Vec<(usize, Unplaced)> = Vec::new();
     for part in lacking {
-        let Err(reason) = fill_up(layout, part) else { continue };
+        let Err(reason) = add_missing(layout, part) else { continue };
         let missing = layout.parts[part].wanted - layout.parts[part].replicas.len();
         let Partition { topic, index, .. } = partitions[layout.parts[part].input];
         unplaced.push((part, Unplaced { topic, index, missing, reason }));
@@ -28,14 +28,14 @@ pub(super) fn repair(layout: &mut Layout, partitions: &[Partition]) -> Vec<Unpla
     unplaced.into_iter().map(|(_, unplaced)| unplaced).collect()
 }
 
-fn fill_up(layout: &mut Layout, part: usize) -> Result<(), Reason> {
-    let is_living = |node: &usize| layout.nodes[*node].state != NodeState::Gone;
-    if layout.parts[part].replicas.is_empty() && !layout.parts[part].leftovers.iter().any(is_living) {
+fn add_missing(layout: &mut Layout, part: usize) -> Result<(), Reason> {
+    let is_alive = |node: &usize| layout.nodes[*node].state != NodeState::Gone;
+    if layout.parts[part].replicas.is_empty() && !layout.parts[part].leftovers.iter().any(is_alive) {
         return Err(Reason::NothingLeft);
     }
     let mut outcome = Ok(());
     while layout.parts[part].replicas.len() < layout.parts[part].wanted {
-        match place(layout, part) {
+        match pick_node(layout, part) {
             Ok(node) => layout.add(part, node),
             Err(reason) => {
                 outcome = Err(reason);
@@ -52,14 +52,15 @@ fn fill_up(layout: &mut Layout, part: usize) -> Result<(), Reason> {
 }
 
 /// Picks the node for a new replica. It prefers free disk space, then an unused rack, then the fewest replicas.
-fn place(layout: &Layout, part: usize) -> Result<usize, Reason> {
+fn pick_node(layout: &Layout, part: usize) -> Result<usize, Reason> {
     let part = &layout.parts[part];
-    let mut others = layout.takers.iter().copied().filter(|node| !part.replicas.contains(node)).peekable();
+    let mut others =
+        layout.active_nodes.iter().copied().filter(|node| !part.replicas.contains(node)).peekable();
     others.peek().ok_or(Reason::TooFewNodes)?;
     let is_used = |rack| part.replicas.iter().any(|node| layout.nodes[*node].rack == rack);
     let able = others.filter(|node| layout.can_hold(*node, part.bytes));
     let best = able.min_by_key(|node| {
-        (!layout.has_room(*node, part.bytes), is_used(layout.nodes[*node].rack), layout.load(*node))
+        (!layout.has_space(*node, part.bytes), is_used(layout.nodes[*node].rack), layout.load(*node))
     });
     best.ok_or(Reason::DisksFull)
 }
@@ -83,7 +84,7 @@ fn to_another_rack(layout: &Layout, number: usize) -> Option<Hop> {
         .copied()
         .filter(|node| layout.nodes[*node].state == NodeState::Takes && 1 < in_rack(rack(node)));
     let from = crowded.max_by_key(|node| layout.load(*node))?;
-    let free = layout.takers.iter().copied().filter(|node| in_rack(rack(node)) == 0);
+    let free = layout.active_nodes.iter().copied().filter(|node| in_rack(rack(node)) == 0);
     let hop = |to: usize| Hop { part: number, from, to };
-    free.map(hop).filter(|hop| layout.may_get(*hop)).min_by_key(|hop| layout.load(hop.to))
+    free.map(hop).filter(|hop| layout.can_receive(*hop)).min_by_key(|hop| layout.load(hop.to))
 }

@@ -75,19 +75,19 @@ pub struct Partition {
     /// The size of its log, if known. An unknown size is not the same as zero.
     pub bytes: Option<u64>,
     /// The cost of changing its leader.
-    pub lead: Lead,
+    pub leadership_cost: LeadershipCost,
 }
 
 /// The cost of moving a partition's leadership. The planner moves the cheapest ones first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Lead {
+pub enum LeadershipCost {
     /// A leader change has no side effects.
     #[default]
-    Light,
+    Low,
     /// The topic is assigned round-robin (`[1,2,3]`, `[2,3,1]`, `[3,1,2]`) and would lose that order.
-    InTurn,
+    RoundRobin,
     /// The leader is a group or transaction coordinator, and a new leader must reload its state.
-    Coordinates,
+    Coordinator,
 }
 
 /// The planned reassignments, and the partitions that cannot be placed.

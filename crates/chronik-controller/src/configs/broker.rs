@@ -10,7 +10,7 @@ use parking_lot::{Mutex, RwLock};
 
 use super::accepted::ACCEPTED_CONFIGS;
 use super::{Allowed, BrokerValues, ConfigSource, ConfigType, Loggers, TOPIC_CONFIGS, TopicConfigDef};
-use super::{TopicOverrides, effective, passed_over};
+use super::{TopicOverrides, effective, ignored};
 use crate::balance::NODES_JOINING_CONFIG;
 
 /// One broker config as DescribeConfigs shows it. The server builds these from its flags, environment and config file.
@@ -96,26 +96,26 @@ impl BrokerConfigs {
     ) -> Self {
         let configs = Self {
             node_id,
-            entries: with_kafkas_others(with_topic_defaults(entries, given)),
+            entries: with_compatibility_entries(with_topic_defaults(entries, given)),
             values: RwLock::default(),
             min_insync_replicas: AtomicUsize::new(1),
             listener: Mutex::new(None),
             loggers: OnceLock::new(),
             warnings: Mutex::default(),
         };
-        configs.warn_of_passed_over(image);
+        configs.warn_about_ignored(image);
         configs.put(given.at(image, node_id));
         configs
     }
 
     /// Logs one warning for each stored value that is ignored.
-    fn warn_of_passed_over(&self, image: &MetadataImage) {
-        let warnings = passed_over::warnings(image, self.node_id);
-        let mut told = self.warnings.lock();
-        for warning in warnings.iter().filter(|warning| !told.contains(warning)) {
+    fn warn_about_ignored(&self, image: &MetadataImage) {
+        let warnings = ignored::warnings(image, self.node_id);
+        let mut logged = self.warnings.lock();
+        for warning in warnings.iter().filter(|warning| !logged.contains(warning)) {
             tracing::warn!("{warning}");
         }
-        *told = warnings;
+        *logged = warnings;
     }
 
     fn put(&self, values: BrokerValues) {
@@ -134,7 +134,7 @@ impl BrokerConfigs {
         if !delta.configs_changed.iter().any(is_ours) {
             return false;
         }
-        self.warn_of_passed_over(image);
+        self.warn_about_ignored(image);
         let values = self.values().at(image, self.node_id);
         let listener = self.listener.lock();
         self.put(values.clone());
@@ -325,7 +325,7 @@ const NODE_LISTS: [(&str, &str); 2] = [
 ];
 
 /// Adds the configs accepted for compatibility and the node lists, and sorts by name.
-fn with_kafkas_others(mut entries: Vec<BrokerConfigEntry>) -> Vec<BrokerConfigEntry> {
+fn with_compatibility_entries(mut entries: Vec<BrokerConfigEntry>) -> Vec<BrokerConfigEntry> {
     for accepted in ACCEPTED_CONFIGS {
         entries.push(BrokerConfigEntry {
             name: accepted.name.to_owned(),

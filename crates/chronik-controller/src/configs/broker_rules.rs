@@ -11,7 +11,7 @@ pub struct BrokerRule {
     pub names: [&'static str; 2],
     /// The error message, in Kafka's wording.
     pub requirement: &'static str,
-    is_kept: fn(i64, i64) -> bool,
+    holds: fn(i64, i64) -> bool,
 }
 
 /// All rules.
@@ -19,28 +19,28 @@ pub const BROKER_RULES: &[BrokerRule] = &[
     BrokerRule {
         names: ["log.cleaner.dedupe.buffer.size", "log.cleaner.threads"],
         requirement: "log.cleaner.dedupe.buffer.size must be at least 1MB per cleaner thread",
-        is_kept: |bytes, threads| 0 < threads && DEDUPE_BYTES_PER_THREAD < bytes / threads,
+        holds: |bytes, threads| 0 < threads && DEDUPE_BYTES_PER_THREAD < bytes / threads,
     },
     BrokerRule {
         names: ["replica.fetch.wait.max.ms", "replica.lag.time.max.ms"],
         requirement: "replica.fetch.wait.max.ms should always be less than or equal to replica.lag.time.max.ms to \
                       prevent frequent changes in ISR",
-        is_kept: |wait_ms, lag_ms| wait_ms <= lag_ms,
+        holds: |wait_ms, lag_ms| wait_ms <= lag_ms,
     },
     BrokerRule {
         names: ["queued.max.request.bytes", "socket.request.max.bytes"],
         requirement: "queued.max.request.bytes must be larger or equal to socket.request.max.bytes",
-        is_kept: |queued, longest| queued <= 0 || longest <= queued,
+        holds: |queued, longest| queued <= 0 || longest <= queued,
     },
     BrokerRule {
         names: ["log.local.retention.ms", "log.retention.ms"],
         requirement: "log.local.retention.ms must not be more than log.retention.ms",
-        is_kept: is_local_within,
+        holds: is_local_within,
     },
     BrokerRule {
         names: ["log.local.retention.bytes", "log.retention.bytes"],
         requirement: "log.local.retention.bytes must not be more than log.retention.bytes",
-        is_kept: is_local_within,
+        holds: is_local_within,
     },
 ];
 
@@ -55,7 +55,7 @@ impl BrokerRule {
     pub fn broken(number: impl Fn(&str) -> Option<i64>) -> impl Iterator<Item = &'static Self> {
         BROKER_RULES.iter().filter(move |rule| {
             let [one, other] = rule.names;
-            number(one).zip(number(other)).is_some_and(|(one, other)| !(rule.is_kept)(one, other))
+            number(one).zip(number(other)).is_some_and(|(one, other)| !(rule.holds)(one, other))
         })
     }
 }
@@ -67,7 +67,7 @@ mod tests {
     #[test]
     fn rules_detect_inconsistent_values() {
         const MIB: i64 = 1024 * 1024;
-        for (name, one, other, is_kept) in [
+        for (name, one, other, holds) in [
             ("log.cleaner.dedupe.buffer.size", 128 * MIB, 1, true),
             ("log.cleaner.dedupe.buffer.size", 2 * MIB + 2, 2, true),
             ("log.cleaner.dedupe.buffer.size", 2 * MIB, 2, false),
@@ -86,12 +86,12 @@ mod tests {
             ("log.local.retention.bytes", 8, -1, true),
         ] {
             let rule = BROKER_RULES.iter().find(|rule| rule.names[0] == name).unwrap();
-            let number = |asked: &str| match rule.names.iter().position(|name| *name == asked) {
+            let number = |requested: &str| match rule.names.iter().position(|name| *name == requested) {
                 Some(0) => Some(one),
                 Some(_) => Some(other),
                 None => None,
             };
-            assert_eq!(BrokerRule::broken(number).count(), usize::from(!is_kept), "{name} {one} {other}");
+            assert_eq!(BrokerRule::broken(number).count(), usize::from(!holds), "{name} {one} {other}");
         }
         assert_eq!(BrokerRule::broken(|_| None).count(), 0);
     }

@@ -8,11 +8,11 @@ use chronik_metadata::{ConfigMap, ConfigResource, MetadataImage, NODES_LEAVING_C
 use chronik_types::{ErrorCode, validate_topic_name};
 
 use super::{
-    BrokerConfigs, BrokerRule, LogLevel, MIN_INSYNC_REPLICAS, ROOT_LOGGER, TopicConfigDef, check_together,
-    is_kafka_broker_config, resource_type,
+    BrokerConfigs, BrokerRule, LogLevel, MIN_INSYNC_REPLICAS, ROOT_LOGGER, TopicConfigDef,
+    check_topic_constraints, is_kafka_broker_config, resource_type,
 };
+use crate::api_error::Refusal;
 use crate::balance::NODES_JOINING_CONFIG;
-use crate::refusal::Refusal;
 use crate::removal::check_leaving;
 
 /// An `IncrementalAlterConfigs` operation (KIP-339).
@@ -299,7 +299,7 @@ impl BrokerConfigs {
                 .ok_or_else(|| invalid_config(format!("Unknown topic config name: {key}")))?;
             next.insert(key, def.normalize(&value).map_err(invalid_config)?);
         }
-        check_together(&next, &self.values()).map_err(invalid_config)?;
+        check_topic_constraints(&next, &self.values()).map_err(invalid_config)?;
         if image.topic(name).is_none() {
             let message = format!("The topic '{name}' does not exist.");
             return Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, message));
@@ -337,9 +337,9 @@ impl BrokerConfigs {
         )?;
         let mut next = ConfigMap::new();
         let mut fixed = Vec::new();
-        let asked: BTreeSet<&str> = wanted.names().into_iter().collect();
+        let requested: BTreeSet<&str> = wanted.names().into_iter().collect();
         for (key, value) in changed {
-            if !asked.contains(key.as_str()) {
+            if !requested.contains(key.as_str()) {
                 // A value that is already stored, possibly by another version, must not block changes to other configs.
                 next.insert(key, value);
                 continue;
@@ -347,8 +347,9 @@ impl BrokerConfigs {
             match self.entry(&key).map(|entry| entry.dynamic) {
                 Some(Some(allowed)) => {
                     let value = allowed.normalize(&key, &value).map_err(invalid_request)?;
-                    let is_of_all = [NODES_LEAVING_CONFIG, NODES_JOINING_CONFIG].contains(&key.as_str());
-                    if is_of_all && resource != ConfigResource::BrokerDefault {
+                    let is_cluster_wide =
+                        [NODES_LEAVING_CONFIG, NODES_JOINING_CONFIG].contains(&key.as_str());
+                    if is_cluster_wide && resource != ConfigResource::BrokerDefault {
                         return Err(invalid_config(format!(
                             "{key} can only be set cluster-wide, not for a single broker."
                         )));
@@ -372,7 +373,7 @@ impl BrokerConfigs {
         }
         let values = self.values().with(&resource, next.clone());
         let mut broken = BrokerRule::broken(|name| self.number(name, &values));
-        if let Some(rule) = broken.find(|rule| rule.names.iter().any(|name| asked.contains(name))) {
+        if let Some(rule) = broken.find(|rule| rule.names.iter().any(|name| requested.contains(name))) {
             return Err(invalid_request(rule.requirement));
         }
         // Every leader must enforce the minimum that the controller assumes for the ELR.

@@ -4,9 +4,9 @@ mod accepted;
 mod broker;
 mod broker_rules;
 mod change;
+mod ignored;
 mod kafka_names;
 mod loggers;
-mod passed_over;
 mod topic;
 mod values;
 
@@ -17,7 +17,7 @@ pub use kafka_names::{is_kafka_broker_config, kafka_broker_configs};
 pub use loggers::{LogLevel, Loggers, ROOT_LOGGER};
 pub use topic::{
     Allowed, ConfigSource, ConfigType, TOPIC_CONFIGS, TopicCleanup, TopicCompression, TopicConfigDef,
-    TopicOverrides, TopicSettings, check_together, effective,
+    TopicOverrides, TopicSettings, check_topic_constraints, effective,
 };
 pub use values::BrokerValues;
 

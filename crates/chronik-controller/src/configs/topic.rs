@@ -462,7 +462,7 @@ fn within<T: Copy + PartialOrd + std::fmt::Display>(number: T, min: T, max: T) -
 }
 
 /// Checks the constraints between a topic's effective configs.
-pub fn check_together(overrides: &TopicOverrides, broker: &BrokerValues) -> Result<(), String> {
+pub fn check_topic_constraints(overrides: &TopicOverrides, broker: &BrokerValues) -> Result<(), String> {
     let min: i64 = number("min.compaction.lag.ms", overrides, broker);
     let max: i64 = number("max.compaction.lag.ms", overrides, broker);
     if max < min {
@@ -698,14 +698,14 @@ mod tests {
     fn the_minimum_compaction_lag_cannot_exceed_the_maximum() {
         let mut broker = BrokerValues::new();
         let mut topic = TopicOverrides::from([("min.compaction.lag.ms".to_owned(), "10".to_owned())]);
-        assert_eq!(check_together(&topic, &broker), Ok(()));
+        assert_eq!(check_topic_constraints(&topic, &broker), Ok(()));
         topic.insert("max.compaction.lag.ms".to_owned(), "9".to_owned());
-        let error = check_together(&topic, &broker).unwrap_err();
+        let error = check_topic_constraints(&topic, &broker).unwrap_err();
         assert!(error.contains("min.compaction.lag.ms (10) > max.compaction.lag.ms (9)"), "{error}");
         // The broker's value applies if the topic sets none.
         topic.remove("max.compaction.lag.ms");
         broker.insert("log.cleaner.max.compaction.lag.ms".to_owned(), "5".to_owned());
-        assert!(check_together(&topic, &broker).is_err());
+        assert!(check_topic_constraints(&topic, &broker).is_err());
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use chronik_metadata::{ConfigMap, ConfigResource, MetadataImage};
 use chronik_types::NodeId;
 
-use super::{ConfigSource, passed_over};
+use super::{ConfigSource, ignored};
 
 /// Broker config values in three layers, in order of precedence: dynamic per-broker, dynamic cluster-wide, and static.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -30,7 +30,7 @@ impl BrokerValues {
     /// Combines the static values with the image's dynamic ones, ignoring harmful values.
     #[must_use]
     pub fn at(&self, image: &MetadataImage, node_id: NodeId) -> Self {
-        let set_on = |resource| passed_over::harmless(image, &resource);
+        let set_on = |resource| ignored::without_harmful(image, &resource);
         Self {
             dynamic: set_on(ConfigResource::Broker(node_id)),
             dynamic_default: set_on(ConfigResource::BrokerDefault),

@@ -3,8 +3,8 @@ use proptest::prelude::*;
 use super::*;
 
 const VOTERS_MAX: usize = 5;
-const FINE: NodeHealth = NodeHealth { silent_ms: 50, has_all: true, served_ms: 3_600_000 };
-const OUT: NodeHealth = NodeHealth { silent_ms: VOTER_OUT_MS, has_all: false, served_ms: 0 };
+const HEALTHY: NodeHealth = NodeHealth { silent_ms: 50, has_all: true, served_ms: 3_600_000 };
+const OFFLINE: NodeHealth = NodeHealth { silent_ms: VOTER_OFFLINE_MS, has_all: false, served_ms: 0 };
 
 /// A cluster whose changes take effect at once.
 #[derive(Clone, Debug)]
@@ -22,7 +22,7 @@ impl Cluster {
         let all = [members, voters, learners].concat();
         Self {
             members: nodes(members).into_iter().map(|node| (node, MemberWish::Stays)).collect(),
-            health: nodes(&all).into_iter().map(|node| (node, FINE)).collect(),
+            health: nodes(&all).into_iter().map(|node| (node, HEALTHY)).collect(),
             leader: NodeId(voters[0]),
             voters: nodes(voters),
             learners: nodes(learners),
@@ -77,11 +77,11 @@ impl Cluster {
     }
 }
 
-fn learns(node: i32) -> QuorumChange {
+fn add_learner(node: i32) -> QuorumChange {
     QuorumChange::AddLearner(NodeId(node))
 }
 
-fn votes(node: i32) -> QuorumChange {
+fn add_voter(node: i32) -> QuorumChange {
     QuorumChange::AddVoter(NodeId(node))
 }
 
@@ -96,51 +96,51 @@ fn the_voter_count_is_odd_above_two_and_capped() {
 #[test]
 fn a_new_node_is_a_learner_first_and_is_promoted_if_needed() {
     let mut cluster = Cluster::new(&[1, 2], &[1], &[]);
-    assert_eq!(cluster.settle(), [learns(2), votes(2)]);
+    assert_eq!(cluster.settle(), [add_learner(2), add_voter(2)]);
     cluster.members.insert(NodeId(3), MemberWish::Stays);
-    let fresh = NodeHealth { served_ms: LEARNER_SERVED_MS - 1, ..FINE };
+    let fresh = NodeHealth { served_ms: LEARNER_ACTIVE_MS - 1, ..HEALTHY };
     let mut cluster = cluster.with(3, fresh);
-    assert_eq!(cluster.settle(), [learns(3)], "it has not been active for long enough");
-    let mut cluster = cluster.with(3, NodeHealth { has_all: false, ..FINE });
+    assert_eq!(cluster.settle(), [add_learner(3)], "it has not been active for long enough");
+    let mut cluster = cluster.with(3, NodeHealth { has_all: false, ..HEALTHY });
     assert_eq!(cluster.settle(), []);
-    cluster = cluster.with(3, FINE);
-    assert_eq!(cluster.settle(), [votes(3)]);
+    cluster = cluster.with(3, HEALTHY);
+    assert_eq!(cluster.settle(), [add_voter(3)]);
     cluster.members.insert(NodeId(4), MemberWish::Stays);
-    cluster = cluster.with(4, FINE);
-    assert_eq!(cluster.settle(), [learns(4)], "a fourth voter would not tolerate more failures");
+    cluster = cluster.with(4, HEALTHY);
+    assert_eq!(cluster.settle(), [add_learner(4)], "a fourth voter would not tolerate more failures");
 }
 
 #[test]
 fn an_offline_voter_is_demoted_after_its_replacement_is_promoted() {
     let cluster = Cluster::new(&[1, 2, 3, 4], &[1, 2, 3], &[4]);
     assert_eq!(cluster.next(), None);
-    let restarting = NodeHealth { silent_ms: VOTER_OUT_MS - 1, ..OUT };
+    let restarting = NodeHealth { silent_ms: VOTER_OFFLINE_MS - 1, ..OFFLINE };
     assert_eq!(cluster.clone().with(3, restarting).next(), None);
-    let mut cluster = cluster.with(3, OUT);
-    assert_eq!(cluster.settle(), [votes(4), learns(3)]);
-    assert_eq!(cluster.with(3, FINE).next(), None, "it returns as a learner");
+    let mut cluster = cluster.with(3, OFFLINE);
+    assert_eq!(cluster.settle(), [add_voter(4), add_learner(3)]);
+    assert_eq!(cluster.with(3, HEALTHY).next(), None, "it returns as a learner");
     let without_learners = Cluster::new(&[1, 2, 3], &[1, 2, 3], &[]);
-    assert_eq!(without_learners.with(3, OUT).next(), None, "it votes when it is back");
+    assert_eq!(without_learners.with(3, OFFLINE).next(), None, "it votes when it is back");
 }
 
 #[test]
 fn no_change_leaves_a_quorum_without_a_living_majority() {
-    let silent = NodeHealth { silent_ms: LIVING_MS, ..FINE };
+    let silent = NodeHealth { silent_ms: LIVING_MS, ..HEALTHY };
     // Two of five voters are offline and one has just gone silent. After demoting an offline one, only two of four
     // would be alive.
-    let cluster = Cluster::new(&[1, 2, 3], &[1, 2, 3, 4, 5], &[]).with(4, OUT).with(5, OUT);
+    let cluster = Cluster::new(&[1, 2, 3], &[1, 2, 3, 4, 5], &[]).with(4, OFFLINE).with(5, OFFLINE);
     assert_eq!(cluster.clone().with(3, silent).next(), None);
-    assert_eq!(cluster.next(), Some(learns(5)));
+    assert_eq!(cluster.next(), Some(add_learner(5)));
     let cluster = Cluster::new(&[1, 2, 3], &[1, 2], &[3]);
-    assert_eq!(cluster.next(), Some(votes(3)));
-    assert_eq!(cluster.with(2, silent).next(), Some(votes(3)), "two of three live");
+    assert_eq!(cluster.next(), Some(add_voter(3)));
+    assert_eq!(cluster.with(2, silent).next(), Some(add_voter(3)), "two of three live");
 }
 
 #[test]
 fn a_leader_transfers_leadership_before_it_is_demoted() {
-    let mut cluster = Cluster::new(&[1, 2, 3, 4], &[1, 2, 3], &[4]).leaving(1, false).with(2, OUT);
+    let mut cluster = Cluster::new(&[1, 2, 3, 4], &[1, 2, 3], &[4]).leaving(1, false).with(2, OFFLINE);
     let to_3 = QuorumChange::TransferLeadership(NodeId(3));
-    assert_eq!(cluster.settle(), [votes(4), to_3, learns(1)]);
+    assert_eq!(cluster.settle(), [add_voter(4), to_3, add_learner(1)]);
     // Node 2 is offline, and no learner is left to replace it.
     assert_eq!(cluster.voters, [2, 3, 4].map(NodeId));
 }
@@ -148,18 +148,18 @@ fn a_leader_transfers_leadership_before_it_is_demoted() {
 #[test]
 fn a_leaving_voter_waits_for_its_successor() {
     let cluster = Cluster::new(&[1, 2, 3, 4], &[1, 2, 3], &[4]).leaving(3, false);
-    let fresh = NodeHealth { served_ms: 0, ..FINE };
+    let fresh = NodeHealth { served_ms: 0, ..HEALTHY };
     assert_eq!(cluster.clone().with(4, fresh).next(), None);
-    assert_eq!(cluster.clone().settle(), [votes(4), learns(3)]);
-    assert_eq!(cluster.with(4, OUT).settle(), [learns(3)], "there is no successor to wait for");
+    assert_eq!(cluster.clone().settle(), [add_voter(4), add_learner(3)]);
+    assert_eq!(cluster.with(4, OFFLINE).settle(), [add_learner(3)], "there is no successor to wait for");
     let mut smaller = Cluster::new(&[1, 2, 3], &[1, 2, 3], &[]).leaving(3, false);
-    assert_eq!(smaller.settle(), [learns(3)]);
+    assert_eq!(smaller.settle(), [add_learner(3)]);
     // Once its partitions have moved it is unregistered, and it receives that entry before its removal.
     smaller.members.remove(&NodeId(3));
-    let behind = NodeHealth { has_all: false, ..FINE };
+    let behind = NodeHealth { has_all: false, ..HEALTHY };
     assert_eq!(smaller.clone().with(3, behind).next(), None);
     let removed = QuorumChange::RemoveLearner(NodeId(3));
-    assert_eq!(smaller.clone().with(3, OUT).next(), Some(removed));
+    assert_eq!(smaller.clone().with(3, OFFLINE).next(), Some(removed));
     assert_eq!(smaller.settle(), [removed]);
 }
 
@@ -167,37 +167,41 @@ fn a_leaving_voter_waits_for_its_successor() {
 fn a_live_leaving_node_votes_until_it_has_no_replicas() {
     let moving = Cluster::new(&[1, 2, 3], &[1, 2, 3], &[]).leaving(3, true);
     assert_eq!(moving.next(), None, "with voters 1 and 2 alone, no node could fail");
-    assert_eq!(moving.clone().leaving(3, false).settle(), [learns(3)]);
-    assert_eq!(moving.clone().with(3, OUT).settle(), [learns(3)], "an offline node is demoted immediately");
+    assert_eq!(moving.clone().leaving(3, false).settle(), [add_learner(3)]);
+    assert_eq!(
+        moving.clone().with(3, OFFLINE).settle(),
+        [add_learner(3)],
+        "an offline node is demoted immediately"
+    );
     let fourth_votes = Cluster::new(&[1, 2, 3, 4], &[1, 2, 3], &[4]).leaving(3, true);
     assert_eq!(fourth_votes.next(), None);
-    assert_eq!(fourth_votes.leaving(3, false).settle(), [votes(4), learns(3)]);
+    assert_eq!(fourth_votes.leaving(3, false).settle(), [add_voter(4), add_learner(3)]);
     // The same applies to the leader.
     let mut leading = Cluster::new(&[1, 2, 3], &[1, 2, 3], &[]).leaving(1, true);
     assert_eq!(leading.next(), None);
     leading = leading.leaving(1, false);
-    assert_eq!(leading.settle(), [QuorumChange::TransferLeadership(NodeId(2)), learns(1)]);
+    assert_eq!(leading.settle(), [QuorumChange::TransferLeadership(NodeId(2)), add_learner(1)]);
 }
 
 #[test]
 fn a_remaining_node_is_preferred_as_voter_to_a_leaving_one() {
-    let out = Cluster::new(&[1, 2, 3, 4, 5], &[1, 2, 3], &[4, 5]).with(3, OUT).leaving(4, true);
-    assert_eq!(out.next(), Some(votes(5)));
+    let offline = Cluster::new(&[1, 2, 3, 4, 5], &[1, 2, 3], &[4, 5]).with(3, OFFLINE).leaving(4, true);
+    assert_eq!(offline.next(), Some(add_voter(5)));
     let many = Cluster::new(&[1, 2, 3, 4], &[1, 2, 3, 4], &[]).leaving(2, true);
-    assert_eq!(many.next(), Some(learns(2)));
+    assert_eq!(many.next(), Some(add_learner(2)));
 }
 
 fn any_health() -> impl Strategy<Value = NodeHealth> {
     prop_oneof![
-        4 => Just(FINE),
-        1 => Just(OUT),
-        1 => Just(NodeHealth { silent_ms: LIVING_MS, ..FINE }),
-        1 => Just(NodeHealth { has_all: false, ..FINE }),
-        1 => Just(NodeHealth { served_ms: 0, ..FINE }),
+        4 => Just(HEALTHY),
+        1 => Just(OFFLINE),
+        1 => Just(NodeHealth { silent_ms: LIVING_MS, ..HEALTHY }),
+        1 => Just(NodeHealth { has_all: false, ..HEALTHY }),
+        1 => Just(NodeHealth { served_ms: 0, ..HEALTHY }),
     ]
 }
 
-fn any_wish() -> impl Strategy<Value = MemberWish> {
+fn any_status() -> impl Strategy<Value = MemberWish> {
     let leaves = any::<bool>().prop_map(|has_replicas| MemberWish::Leaves { has_replicas });
     prop_oneof![Just(MemberWish::Stays), leaves]
 }
@@ -207,14 +211,14 @@ proptest! {
     /// nodes are healthy, the quorum has the target voters.
     #[test]
     fn the_quorum_converges_on_the_target_voters(
-        wishes in prop::collection::vec((prop::option::of(any_wish()), 0..3_u8, any_health()), 1..9),
+        nodes in prop::collection::vec((prop::option::of(any_status()), 0..3_u8, any_health()), 1..9),
     ) {
         let mut cluster = Cluster::new(&[], &[99], &[]);
         cluster.voters.clear();
-        for (id, (wish, place, health)) in (1..).map(NodeId).zip(&wishes) {
-            cluster.members.extend(wish.map(|wish| (id, wish)));
+        for (id, (status, role, health)) in (1..).map(NodeId).zip(&nodes) {
+            cluster.members.extend(status.map(|status| (id, status)));
             cluster.health.insert(id, *health);
-            match place {
+            match role {
                 0 => cluster.voters.push(id),
                 1 => cluster.learners.push(id),
                 _ => {}
@@ -224,7 +228,7 @@ proptest! {
             let living = cluster.voters.iter().filter(|voter| cluster.health[*voter].silent_ms < LIVING_MS);
             cluster.voters.len() / 2 < living.count()
         };
-        let leader = cluster.voters.iter().copied().find(|voter| cluster.health[voter] == FINE);
+        let leader = cluster.voters.iter().copied().find(|voter| cluster.health[voter] == HEALTHY);
         prop_assume!(leader.is_some() && lives(&cluster));
         cluster.leader = leader.unwrap();
         let mut step_count = 0;
@@ -234,10 +238,10 @@ proptest! {
             step_count += 1;
             prop_assert!(step_count < 50, "no convergence: {cluster:?}");
         }
-        cluster.health.values_mut().for_each(|health| *health = FINE);
+        cluster.health.values_mut().for_each(|health| *health = HEALTHY);
         cluster.settle();
         let counted: Vec<NodeId> = cluster.members.iter()
-            .filter(|(_, wish)| **wish != MemberWish::Leaves { has_replicas: false })
+            .filter(|(_, status)| **status != MemberWish::Leaves { has_replicas: false })
             .map(|(node, _)| *node).collect();
         if !counted.is_empty() {
             prop_assert_eq!(cluster.voters.len(), wanted_voter_count(counted.len(), VOTERS_MAX));

@@ -56,7 +56,7 @@ impl World {
     }
 
     /// The replicas, the sorted ISR and the leader.
-    fn told(&self) -> (Vec<i32>, Vec<i32>, Option<i32>) {
+    fn summary(&self) -> (Vec<i32>, Vec<i32>, Option<i32>) {
         let state = self.state();
         let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.get()).collect::<Vec<_>>();
         let mut isr = ids(&state.isr);
@@ -64,24 +64,24 @@ impl World {
         (ids(&state.replicas), isr, state.leader.map(NodeId::get))
     }
 
-    fn ask(&self, target: Option<&[i32]>, is_factor_free: bool) -> Result<(), Refusal> {
+    fn request(&self, target: Option<&[i32]>, allow_factor_change: bool) -> Result<(), Refusal> {
         let image = self.0.image();
         let min_insync = |_: &str| self.1;
-        let mut requested = RequestedReassignments::new(&image, is_factor_free, &min_insync);
+        let mut requested = RequestedReassignments::new(&image, allow_factor_change, &min_insync);
         requested.reassign("t", FIRST, target)?;
         self.apply(requested.into_commands());
         Ok(())
     }
 
     fn reassign(&self, target: &[i32]) {
-        self.ask(Some(target), true).unwrap();
+        self.request(Some(target), true).unwrap();
     }
 
-    fn refused(&self, target: Option<&[i32]>) -> ErrorCode {
-        self.ask(target, true).unwrap_err().code
+    fn error_code(&self, target: Option<&[i32]>) -> ErrorCode {
+        self.request(target, true).unwrap_err().code
     }
 
-    fn due(&self) -> Option<EndOfMove> {
+    fn completion(&self) -> Option<EndOfMove> {
         let image = self.0.image();
         let active = image.active_brokers().map(|broker| broker.id).collect();
         end_of_move((TOPIC, FIRST), &self.state(), self.1, &active)
@@ -89,7 +89,7 @@ impl World {
 
     /// Runs the leader's completion check, and returns whether the reassignment completed.
     fn end(&self) -> bool {
-        let end = self.due();
+        let end = self.completion();
         self.apply(end.clone().map_or_else(Vec::new, |end| end.commands));
         end.is_some()
     }
@@ -99,14 +99,14 @@ impl World {
 fn a_partition_moves_once_the_new_replica_has_caught_up() {
     let world = World::new();
     world.reassign(&[4, 2, 3]);
-    assert_eq!(world.told(), (vec![4, 2, 3, 1], vec![1, 2, 3], Some(1)));
+    assert_eq!(world.summary(), (vec![4, 2, 3, 1], vec![1, 2, 3], Some(1)));
     let epoch = world.state().partition_epoch;
     world.reassign(&[4, 2, 3]);
     assert_eq!(world.state().partition_epoch, epoch, "a repeated request changes nothing");
     assert!(!world.end(), "node 4 has nothing yet");
     world.in_sync(&[1, 2, 3, 4]);
     assert!(world.end());
-    assert_eq!(world.told(), (vec![4, 2, 3], vec![2, 3, 4], Some(4)), "the old leader is removed");
+    assert_eq!(world.summary(), (vec![4, 2, 3], vec![2, 3, 4], Some(4)), "the old leader is removed");
     assert!(world.state().moving.is_none() && !world.end());
 }
 
@@ -119,7 +119,7 @@ fn a_leader_in_the_target_keeps_its_leadership() {
     assert!(!world.end(), "node 5 is missing");
     world.in_sync(&[1, 3, 4, 5]);
     assert!(world.end());
-    assert_eq!(world.told(), (vec![4, 1, 5], vec![1, 4, 5], Some(1)));
+    assert_eq!(world.summary(), (vec![4, 1, 5], vec![1, 4, 5], Some(1)));
     assert_eq!(world.state().leader_epoch, leader_epoch, "producers and groups notice nothing");
 }
 
@@ -127,15 +127,15 @@ fn a_leader_in_the_target_keeps_its_leadership() {
 fn a_reassignment_without_new_replicas_completes_immediately() {
     let world = World::new();
     world.reassign(&[3, 1, 2]);
-    assert_eq!(world.told(), (vec![3, 1, 2], vec![1, 2, 3], Some(1)));
+    assert_eq!(world.summary(), (vec![3, 1, 2], vec![1, 2, 3], Some(1)));
     world.reassign(&[1, 2]);
-    assert_eq!(world.told(), (vec![1, 2], vec![1, 2], Some(1)));
+    assert_eq!(world.summary(), (vec![1, 2], vec![1, 2], Some(1)));
     // The leader is removed, so it must first ensure that the other replica has all records.
     world.reassign(&[2]);
-    assert_eq!(world.told(), (vec![2, 1], vec![1, 2], Some(1)));
-    assert!(world.due().unwrap().is_led_by_another);
+    assert_eq!(world.summary(), (vec![2, 1], vec![1, 2], Some(1)));
+    assert!(world.completion().unwrap().is_led_by_another);
     assert!(world.end());
-    assert_eq!(world.told(), (vec![2], vec![2], Some(2)));
+    assert_eq!(world.summary(), (vec![2], vec![2], Some(2)));
 }
 
 #[test]
@@ -154,21 +154,21 @@ fn a_partition_that_never_had_a_leader_is_reassigned_immediately() {
 #[test]
 fn cancelling_restores_the_original_replicas_in_order() {
     let world = World::new();
-    assert_eq!(world.refused(None), ErrorCode::NoReassignmentInProgress);
+    assert_eq!(world.error_code(None), ErrorCode::NoReassignmentInProgress);
     world.reassign(&[4, 2, 3]);
-    world.ask(None, true).unwrap();
-    assert_eq!(world.told(), (vec![1, 2, 3], vec![1, 2, 3], Some(1)));
+    world.request(None, true).unwrap();
+    assert_eq!(world.summary(), (vec![1, 2, 3], vec![1, 2, 3], Some(1)));
     // Changing the target preserves the original replicas.
     world.reassign(&[4, 2, 3]);
     world.reassign(&[5, 2, 3]);
-    assert_eq!(world.told().0, [5, 2, 3, 1], "node 4 is in neither list");
+    assert_eq!(world.summary().0, [5, 2, 3, 1], "node 4 is in neither list");
     world.in_sync(&[1, 2, 3, 5]);
-    world.ask(None, true).unwrap();
-    assert_eq!(world.told(), (vec![1, 2, 3], vec![1, 2, 3], Some(1)));
+    world.request(None, true).unwrap();
+    assert_eq!(world.summary(), (vec![1, 2, 3], vec![1, 2, 3], Some(1)));
     // The equivalent of `--execute` with the rollback file.
     world.reassign(&[4, 2, 3]);
     world.reassign(&[1, 2, 3]);
-    assert_eq!((world.told().0, world.state().moving.is_none()), (vec![1, 2, 3], true));
+    assert_eq!((world.summary().0, world.state().moving.is_none()), (vec![1, 2, 3], true));
 }
 
 #[test]
@@ -177,16 +177,16 @@ fn cancelling_waits_for_a_leader_change_and_fails_if_only_new_replicas_are_in_sy
     world.reassign(&[4, 5]);
     world.in_sync(&[1, 2, 3, 4]);
     world.apply(vec![SetPartitionLeader::new(TOPIC, FIRST, Some(NodeId(4))).into()]);
-    world.ask(None, true).unwrap();
-    assert_eq!(world.told(), (vec![1, 2, 3, 4], vec![1, 2, 3, 4], Some(4)), "it leads until another can");
+    world.request(None, true).unwrap();
+    assert_eq!(world.summary(), (vec![1, 2, 3, 4], vec![1, 2, 3, 4], Some(4)), "it leads until another can");
     assert!(world.end());
-    assert_eq!(world.told(), (vec![1, 2, 3], vec![1, 2, 3], Some(1)));
+    assert_eq!(world.summary(), (vec![1, 2, 3], vec![1, 2, 3], Some(1)));
 
     world.reassign(&[4, 5]);
     world.in_sync(&[1, 4]);
     world.apply(vec![SetPartitionLeader::new(TOPIC, FIRST, Some(NodeId(4))).into()]);
     world.in_sync(&[4]);
-    assert_eq!(world.refused(None), ErrorCode::InvalidReplicaAssignment);
+    assert_eq!(world.error_code(None), ErrorCode::InvalidReplicaAssignment);
 }
 
 /// KAFKA-15665: with ISR `[3]` and target `[1,2,4]`, completing would leave one replica in sync.
@@ -200,7 +200,7 @@ fn a_reassignment_does_not_complete_below_min_insync_replicas() {
     assert!(!world.end());
     world.in_sync(&[3, 4, 2]);
     assert!(world.end());
-    assert_eq!(world.told(), (vec![1, 2, 4], vec![2, 4], Some(2)));
+    assert_eq!(world.summary(), (vec![1, 2, 4], vec![2, 4], Some(2)));
 }
 
 /// KAFKA-19975.
@@ -212,7 +212,7 @@ fn a_dead_node_in_both_lists_does_not_block_completion() {
     world.reassign(&[1, 2, 4]);
     world.in_sync(&[1, 3, 4]);
     assert!(world.end());
-    assert_eq!(world.told(), (vec![1, 2, 4], vec![1, 4], Some(1)));
+    assert_eq!(world.summary(), (vec![1, 2, 4], vec![1, 4], Some(1)));
 }
 
 /// Node 3 is the only other replica with the newest committed records. If one of them is corrupt on the leader, node 2 can only
@@ -223,8 +223,8 @@ fn cancelled_while_only_the_added_replica_is_in_sync(min_insync: usize) -> World
     world.in_sync(&[1]);
     world.reassign(&[2, 3]);
     world.in_sync(&[1, 3]);
-    world.ask(None, true).unwrap();
-    assert_eq!(world.told(), (vec![1, 2, 3], vec![1, 3], Some(1)));
+    world.request(None, true).unwrap();
+    assert_eq!(world.summary(), (vec![1, 2, 3], vec![1, 3], Some(1)));
     world
 }
 
@@ -238,7 +238,7 @@ fn an_eligible_leader_replica_is_not_dropped_below_the_minimum() {
     world.apply(vec![UnfenceBroker::new(NodeId(2), None).into()]);
     world.in_sync(&[1, 2]);
     assert!(world.end());
-    assert_eq!(world.told(), (vec![1, 2], vec![1, 2], Some(1)));
+    assert_eq!(world.summary(), (vec![1, 2], vec![1, 2], Some(1)));
 }
 
 #[test]
@@ -258,20 +258,20 @@ fn the_next_leader_is_an_active_broker() {
     world.in_sync(&[1, 2, 3, 4]);
     world.apply(vec![FenceBroker::new(NodeId(2), None).into()]);
     assert!(world.end());
-    assert_eq!(world.told().2, Some(4));
+    assert_eq!(world.summary().2, Some(4));
 }
 
 #[test]
 fn invalid_reassignments_are_rejected_with_specific_error_codes() {
     let world = World::new();
     for target in [&[][..], &[1, 1], &[-1], &[1, 9]] {
-        assert_eq!(world.refused(Some(target)), ErrorCode::InvalidReplicaAssignment);
+        assert_eq!(world.error_code(Some(target)), ErrorCode::InvalidReplicaAssignment);
     }
-    let refusal = world.ask(Some(&[1, 2]), false).unwrap_err();
+    let refusal = world.request(Some(&[1, 2]), false).unwrap_err();
     assert_eq!(refusal.code, ErrorCode::InvalidReplicationFactor);
     assert!(refusal.message.contains("from 3 to 2"), "{refusal:?}");
-    world.ask(Some(&[4, 2, 3]), false).unwrap();
-    world.ask(Some(&[4, 5, 3]), false).unwrap();
+    world.request(Some(&[4, 2, 3]), false).unwrap();
+    world.request(Some(&[4, 5, 3]), false).unwrap();
     let image = world.0.image();
     let min_insync = |_: &str| 2;
     let mut requested = RequestedReassignments::new(&image, true, &min_insync);

@@ -48,8 +48,8 @@ fn topic(log: &InMemoryMetadata, name: &str, replicas: &[i32], isr: &[i32]) {
 
 fn leave(log: &InMemoryMetadata, nodes: &str) {
     check_leaving(&log.image(), nodes).unwrap();
-    let wish = SetConfig::new(&ConfigResource::BrokerDefault, NODES_LEAVING_CONFIG, Some(nodes.to_owned()));
-    apply(log, vec![wish.into()]);
+    let config = SetConfig::new(&ConfigResource::BrokerDefault, NODES_LEAVING_CONFIG, Some(nodes.to_owned()));
+    apply(log, vec![config.into()]);
 }
 
 #[test]

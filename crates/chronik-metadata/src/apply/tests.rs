@@ -40,37 +40,37 @@ fn create(name: &str, id: TopicId) -> Command {
 }
 
 /// Applies a batch at the next index, and checks its delta and the snapshot round trip.
-fn step(image: &MetadataImage, commands: Vec<Command>) -> Application {
+fn step(image: &MetadataImage, commands: Vec<Command>) -> ApplyResult {
     apply_batch(image, &CommandBatch::new(commands))
 }
 
-fn apply_batch(image: &MetadataImage, batch: &CommandBatch) -> Application {
+fn apply_batch(image: &MetadataImage, batch: &CommandBatch) -> ApplyResult {
     let index = LogIndex(image.applied_index().get() + 1);
     let encoded = batch.encode_to_vec();
     assert_eq!(CommandBatch::decode_entry(index, &encoded).unwrap(), *batch);
-    let application = image.apply(index, Term(3), batch).unwrap();
-    assert_eq!(application.delta, Delta::between(image, &application.image));
-    assert_eq!(application.image.applied_index(), index);
-    let restored = MetadataImage::decode_snapshot(&application.image.encode_snapshot()).unwrap();
-    assert_eq!(restored, application.image);
-    application
+    let result = image.apply(index, Term(3), batch).unwrap();
+    assert_eq!(result.delta, Delta::between(image, &result.image));
+    assert_eq!(result.image.applied_index(), index);
+    let restored = MetadataImage::decode_snapshot(&result.image.encode_snapshot()).unwrap();
+    assert_eq!(restored, result.image);
+    result
 }
 
 /// Applies commands that must be accepted.
 fn accept(image: &MetadataImage, commands: Vec<Command>) -> MetadataImage {
-    let application = step(image, commands);
-    assert!(matches!(application.outcome, BatchOutcome::Applied(_)), "{:?}", application.outcome);
-    application.image
+    let result = step(image, commands);
+    assert!(matches!(result.outcome, BatchOutcome::Applied(_)), "{:?}", result.outcome);
+    result.image
 }
 
 /// Applies a command that must be rejected, and returns the error.
 fn refuse(image: &MetadataImage, command: impl Into<Command>) -> CommandError {
     // A harmless command before it shows that the whole batch is undone.
     let harmless = SetConfig::new(&ConfigResource::BrokerDefault, "seen", Some("1".to_owned()));
-    let application = step(image, vec![harmless.into(), command.into()]);
-    assert!(application.delta.is_empty());
-    assert_eq!(application.image, image.skip(application.image.applied_index(), Term(3)));
-    match application.outcome {
+    let result = step(image, vec![harmless.into(), command.into()]);
+    assert!(result.delta.is_empty());
+    assert_eq!(result.image, image.skip(result.image.applied_index(), Term(3)));
+    match result.outcome {
         BatchOutcome::Refused { command_position: 1, error } => {
             assert!(!error.to_string().is_empty());
             assert!(!error.error_code().is_none());
@@ -367,10 +367,10 @@ fn a_request_sent_twice_is_applied_once() {
 #[test]
 fn outcomes_are_kept_while_their_requests_may_be_retried() {
     let mut image = MetadataImage::default();
-    let mut send = |incarnation, sequence, answered_below| {
+    let mut send = |incarnation, sequence, completed_below| {
         let id = RequestId { node_id: 1, incarnation, sequence };
         let mut batch = CommandBatch::new(Vec::new()).with_request_id(id);
-        batch.answered_below = answered_below;
+        batch.completed_below = completed_below;
         let index = LogIndex(image.applied_index().get() + 1);
         let step = image.apply(index, Term(1), &batch).unwrap();
         image = step.image;
@@ -416,7 +416,7 @@ fn a_newer_format_or_unknown_command_is_an_error_that_identifies_it() {
     assert_eq!(error, ApplyError::UnknownCommand { index: LogIndex(4), command_position: 1 });
     let newer = SetFormatVersion { format_version: found };
     let error = image.apply(LogIndex(4), Term(1), &CommandBatch::new(vec![newer.into()])).unwrap_err();
-    assert!(matches!(error, ApplyError::UnknownFormat { found: told, .. } if told == found));
+    assert!(matches!(error, ApplyError::UnknownFormat { found: reported, .. } if reported == found));
     let older = SetFormatVersion { format_version: 0 };
     assert!(matches!(refuse(&image, older), CommandError::FormatDowngrade { .. }));
     assert!(CommandBatch::decode_entry(LogIndex(4), &[0xff; 9]).is_err());
@@ -748,9 +748,9 @@ fn members_are_admitted_change_address_and_replace_disks() {
     // Each node later reports its disk id, and reports it again if its address changes.
     let image = accept(&image, vec![admit(1, 11).into(), admit(2, 12).into()]);
     let moved = MemberImage { host: "elsewhere".to_owned(), ..member(1, 11) };
-    let application = step(&image, vec![AdmitNode::new(&moved).into()]);
-    assert_eq!(application.delta.members_changed, [NodeId(1)]);
-    let image = application.image;
+    let result = step(&image, vec![AdmitNode::new(&moved).into()]);
+    assert_eq!(result.delta.members_changed, [NodeId(1)]);
+    let image = result.image;
     assert_eq!(**image.member(NodeId(1)).unwrap(), moved);
     // Only one disk is admitted per node id. A replacement must name the disk that it replaces.
     let taken = CommandError::OtherDisk { node: NodeId(2), disk_id: DiskId(12) };

@@ -66,9 +66,9 @@ impl AclMessage {
             operation: Operation::from_code(code(self.operation)?)?,
             permission: Permission::from_code(code(self.permission)?)?,
         };
-        let is_whole =
+        let is_valid =
             !self.name.is_empty() && !self.host.is_empty() && Principal::parse(&self.principal).is_some();
-        is_whole.then_some(Acl { pattern, entry })
+        is_valid.then_some(Acl { pattern, entry })
     }
 }
 
@@ -103,13 +103,13 @@ impl RemoveAcl {
 }
 
 /// Validates the ACL in a command.
-fn named(acl: Option<&AclMessage>) -> Result<Acl, CommandError> {
+fn validated(acl: Option<&AclMessage>) -> Result<Acl, CommandError> {
     acl.and_then(AclMessage::acl).ok_or_else(|| CommandError::InvalidAcl { acl: format!("{acl:?}") })
 }
 
 impl Record for AddAcl {
     fn apply(&self, draft: &mut Draft<'_>) -> Result<CommandOutput, CommandError> {
-        let acl = named(self.acl.as_ref())?;
+        let acl = validated(self.acl.as_ref())?;
         let index = draft.next.applied_index;
         let section = &mut draft.next.sections.acls;
         if section.acls.insert(acl) {
@@ -121,7 +121,7 @@ impl Record for AddAcl {
 
 impl Record for RemoveAcl {
     fn apply(&self, draft: &mut Draft<'_>) -> Result<CommandOutput, CommandError> {
-        let acl = named(self.acl.as_ref())?;
+        let acl = validated(self.acl.as_ref())?;
         let index = draft.next.applied_index;
         let section = &mut draft.next.sections.acls;
         if section.acls.remove(&acl) {

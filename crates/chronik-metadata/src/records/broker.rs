@@ -126,7 +126,7 @@ impl Record for RegisterBroker {
                 return Err(invalid("an endpoint's port is outside 1 to 65535"));
             }
         }
-        if !draft.next.sections.members.takes(id) {
+        if !draft.next.sections.members.may_register(id) {
             return Err(CommandError::NotMember { node: id });
         }
         let incarnation = self.incarnation();
@@ -147,9 +147,9 @@ impl Record for RegisterBroker {
             // An older disk also lacks the partitions for which its replacement was the last ISR member.
             let lacks_all = self.has_nothing || known.emptied_at.as_ref().is_some_and(is_older);
             let known_epoch = known.epoch;
-            draft.lose_records_of(id, Some(known_epoch).filter(|_| lacks_all))?;
+            draft.handle_lost_records(id, Some(known_epoch).filter(|_| lacks_all))?;
             if let Some(epoch) = of_disk {
-                draft.regain_records_of(id, BrokerEpoch(epoch))?;
+                draft.handle_returned_disk(id, BrokerEpoch(epoch))?;
             }
         }
         let epoch = BrokerEpoch(i64::try_from(draft.next.applied_index.get()).unwrap_or(i64::MAX));

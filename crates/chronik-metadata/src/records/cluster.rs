@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use prost::Message;
 
-use super::reassignment::WISHES_FORMAT;
+use super::reassignment::REPLICA_COUNT_FORMAT;
 use super::{FORMAT_VERSION_MAX, Record, Section};
 use crate::apply::{CommandOutput, Draft};
 use crate::error::CommandError;
@@ -67,10 +67,10 @@ impl Record for SetFormatVersion {
             return Err(CommandError::FormatDowngrade { current, proposed });
         }
         if current < proposed {
-            draft.next.note_format_raised();
+            draft.next.on_format_raised();
         }
-        if current < WISHES_FORMAT && WISHES_FORMAT <= proposed {
-            draft.want_what_they_have();
+        if current < REPLICA_COUNT_FORMAT && REPLICA_COUNT_FORMAT <= proposed {
+            draft.lower_requested_factors();
         }
         draft.next.sections.cluster.format_version = proposed;
         Ok(CommandOutput::Done)

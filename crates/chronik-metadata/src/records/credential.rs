@@ -58,8 +58,8 @@ impl SetScramCredential {
 
     fn parts(&self) -> Option<((Arc<str>, ScramMechanism), ScramCredential)> {
         let mechanism = i8::try_from(self.mechanism).ok().and_then(ScramMechanism::from_code)?;
-        let is_whole = [&self.salt, &self.stored_key, &self.server_key].iter().all(|bytes| !bytes.is_empty());
-        if self.user.is_empty() || self.iterations == 0 || !is_whole {
+        let is_valid = [&self.salt, &self.stored_key, &self.server_key].iter().all(|bytes| !bytes.is_empty());
+        if self.user.is_empty() || self.iterations == 0 || !is_valid {
             return None;
         }
         let credential = ScramCredential {

@@ -91,7 +91,7 @@ impl MetadataImage {
     }
 
     /// Records a feature change, because raising the format can raise the default levels.
-    pub(super) fn note_format_raised(&mut self) {
+    pub(super) fn on_format_raised(&mut self) {
         self.sections.features.changed_at = self.applied_index;
     }
 }

@@ -160,14 +160,14 @@ impl Record for ForgetNode {
         draft.touched.members.insert(node);
         draft.remove_broker(node);
         draft.put_configs(ConfigResource::Broker(node), ConfigMap::new());
-        draft.end_wish_for(node);
+        draft.remove_from_leaving(node);
         Ok(CommandOutput::Done)
     }
 }
 
 impl Draft<'_> {
     /// Drops a removed node from [`NODES_LEAVING_CONFIG`].
-    fn end_wish_for(&mut self, node: NodeId) {
+    fn remove_from_leaving(&mut self, node: NodeId) {
         let all = ConfigResource::BrokerDefault;
         let Some(configs) =
             self.next.configs(&all).filter(|configs| configs.contains_key(NODES_LEAVING_CONFIG))
@@ -175,8 +175,8 @@ impl Draft<'_> {
             return;
         };
         let mut configs = ConfigMap::clone(configs);
-        let wish = configs.remove(NODES_LEAVING_CONFIG).unwrap_or_default();
-        let others: Vec<String> = node_ids(&wish).filter(|id| *id != node).map(|id| id.to_string()).collect();
+        let list = configs.remove(NODES_LEAVING_CONFIG).unwrap_or_default();
+        let others: Vec<String> = node_ids(&list).filter(|id| *id != node).map(|id| id.to_string()).collect();
         if !others.is_empty() {
             configs.insert(NODES_LEAVING_CONFIG.to_owned(), others.join(","));
         }
@@ -223,7 +223,7 @@ pub(crate) struct Members {
 
 impl Members {
     /// Whether a node may register: it is a member, or there is no member list yet.
-    pub(super) fn takes(&self, node_id: NodeId) -> bool {
+    pub(super) fn may_register(&self, node_id: NodeId) -> bool {
         self.by_id.is_empty() || self.by_id.contains_key(&node_id)
     }
 }
@@ -242,8 +242,8 @@ impl MetadataImage {
     /// The members that are being decommissioned. They receive no new replicas or leaderships, and are unregistered
     /// once they have no replicas.
     pub fn leaving(&self) -> BTreeSet<NodeId> {
-        let wish = self.config(&ConfigResource::BrokerDefault, NODES_LEAVING_CONFIG).unwrap_or_default();
-        node_ids(wish).filter(|node| self.member(*node).is_some()).collect()
+        let list = self.config(&ConfigResource::BrokerDefault, NODES_LEAVING_CONFIG).unwrap_or_default();
+        node_ids(list).filter(|node| self.member(*node).is_some()).collect()
     }
 
     /// The disks that were removed from the cluster, oldest first.

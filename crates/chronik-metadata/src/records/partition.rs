@@ -20,7 +20,7 @@ use std::sync::Arc;
 use chronik_types::{BrokerEpoch, LeaderEpoch, NodeId, PartitionEpoch, PartitionIndex, TopicId};
 use prost::Message;
 
-use super::reassignment::WISHES_FORMAT;
+use super::reassignment::REPLICA_COUNT_FORMAT;
 use super::{Reassignment, Record, split};
 use crate::apply::{CommandOutput, Draft};
 use crate::error::CommandError;
@@ -72,12 +72,12 @@ impl AssignPartition {
 
 impl Record for AssignPartition {
     fn format_version(&self, first: u32) -> u32 {
-        if self.wanted.is_some() { WISHES_FORMAT } else { first }
+        if self.wanted.is_some() { REPLICA_COUNT_FORMAT } else { first }
     }
 
     fn apply(&self, draft: &mut Draft<'_>) -> Result<CommandOutput, CommandError> {
         let replicas: Arc<[NodeId]> = self.replicas.iter().copied().map(NodeId).collect();
-        let distinct = no_node_twice(&replicas);
+        let distinct = has_no_duplicates(&replicas);
         if replicas.is_empty() || !distinct || replicas.iter().any(|node| node.get() < 0) {
             return Err(CommandError::InvalidReplicas { replicas: self.replicas.clone() });
         }
@@ -109,7 +109,7 @@ impl Record for AssignPartition {
             partition_epoch: PartitionEpoch(0),
         });
         topic.partitions.push_back_mut(Arc::clone(&assigned));
-        draft.next.sections.topics.note(self.topic_id(), partition, None, Some(&assigned));
+        draft.next.sections.topics.update_indexes(self.topic_id(), partition, None, Some(&assigned));
         draft.touched.partitions.insert((self.topic_id(), partition));
         Ok(CommandOutput::Done)
     }
@@ -326,7 +326,7 @@ impl Record for UpdateIsr {
                 let topic = topic.to_owned();
                 return Err(CommandError::NotReplica { topic, partition: index, node: *node });
             }
-            if isr.is_empty() || !no_node_twice(&isr) {
+            if isr.is_empty() || !has_no_duplicates(&isr) {
                 let topic = topic.to_owned();
                 return Err(CommandError::InvalidIsr { topic, partition: index, isr: self.isr.clone() });
             }
@@ -339,7 +339,7 @@ impl Record for UpdateIsr {
                 let topic = topic.to_owned();
                 return Err(CommandError::NotReplica { topic, partition: index, node: *node });
             }
-            if !no_node_twice(&elr) || elr.iter().any(|node| isr.contains(node)) {
+            if !has_no_duplicates(&elr) || elr.iter().any(|node| isr.contains(node)) {
                 let topic = topic.to_owned();
                 return Err(CommandError::InvalidIsr { topic, partition: index, isr: self.isr.clone() });
             }
@@ -368,18 +368,22 @@ impl Draft<'_> {
     /// If it is the only replica known to have had all records, it stays in the ISR as the last known leader, because
     /// no candidate is better. A broker with an empty disk is the exception: the other replicas would truncate their
     /// logs to match it. For such a broker, `emptied` is the last broker epoch in which it had data.
-    pub(super) fn lose_records_of(
+    pub(super) fn handle_lost_records(
         &mut self,
         node: NodeId,
         emptied: Option<BrokerEpoch>,
     ) -> Result<(), CommandError> {
-        let is_concerned = |state: &PartitionImage| state.isr.contains(&node) || state.elr.contains(&node);
-        self.change_partitions(is_concerned, |partition| lose_replica(partition, node, emptied))
+        let is_affected = |state: &PartitionImage| state.isr.contains(&node) || state.elr.contains(&node);
+        self.change_partitions(is_affected, |partition| lose_replica(partition, node, emptied))
     }
 
     /// Handles a broker that returns with its old disk, last used in `epoch`, after running with an empty one. It
     /// rejoins the ISR of the partitions for which that disk was the last in-sync replica.
-    pub(super) fn regain_records_of(&mut self, node: NodeId, epoch: BrokerEpoch) -> Result<(), CommandError> {
+    pub(super) fn handle_returned_disk(
+        &mut self,
+        node: NodeId,
+        epoch: BrokerEpoch,
+    ) -> Result<(), CommandError> {
         self.change_partitions(
             |state| state.last_in_sync == Some(epoch),
             |partition| {
@@ -404,19 +408,19 @@ impl Draft<'_> {
     /// Runs `change` on all matching partitions. `change` returns `None` if the leader epoch would overflow.
     fn change_partitions(
         &mut self,
-        is_concerned: impl Fn(&PartitionImage) -> bool,
+        is_affected: impl Fn(&PartitionImage) -> bool,
         change: impl Fn(&mut PartitionImage) -> Option<bool>,
     ) -> Result<(), CommandError> {
-        let concerned: Vec<(TopicId, Vec<PartitionIndex>)> = self
+        let affected: Vec<(TopicId, Vec<PartitionIndex>)> = self
             .base
             .topics()
             .map(|topic| {
-                let partitions = topic.partitions().filter(|(_, state)| is_concerned(state));
+                let partitions = topic.partitions().filter(|(_, state)| is_affected(state));
                 (topic.id, partitions.map(|(index, _)| index).collect::<Vec<_>>())
             })
             .filter(|(_, partitions)| !partitions.is_empty())
             .collect();
-        for (topic_id, partitions) in concerned {
+        for (topic_id, partitions) in affected {
             for index in partitions {
                 self.change_partition(topic_id, index, None, |topic, partition| {
                     change(partition).ok_or_else(|| CommandError::EpochExhausted {
@@ -502,7 +506,7 @@ fn lose_replica(partition: &mut PartitionImage, node: NodeId, emptied: Option<Br
 }
 
 /// Replica lists are short, and a set is cheap enough even for long ones.
-pub(super) fn no_node_twice(nodes: &[NodeId]) -> bool {
+pub(super) fn has_no_duplicates(nodes: &[NodeId]) -> bool {
     nodes.iter().collect::<BTreeSet<_>>().len() == nodes.len()
 }
 

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use chronik_types::{LeaderEpoch, NodeId, PartitionEpoch, PartitionIndex, TopicId};
 use prost::Message;
 
-use super::partition::no_node_twice;
+use super::partition::has_no_duplicates;
 use super::{Record, split};
 use crate::apply::{CommandOutput, Draft};
 use crate::error::CommandError;
@@ -37,7 +37,7 @@ pub struct Reassignment {
 }
 
 /// The first format that records whether a reassignment is automatic, and the replica count set by an operator.
-pub(super) const WISHES_FORMAT: u32 = 3;
+pub(super) const REPLICA_COUNT_FORMAT: u32 = 3;
 
 /// Sets a partition's replicas and reassignment. The leader and the ISR are unchanged, and must be among the new
 /// replicas.
@@ -106,7 +106,7 @@ impl SetReplicas {
 
 impl Record for SetReplicas {
     fn format_version(&self, first: u32) -> u32 {
-        if self.wanted.is_some() || self.is_automatic { WISHES_FORMAT } else { first }
+        if self.wanted.is_some() || self.is_automatic { REPLICA_COUNT_FORMAT } else { first }
     }
 
     fn apply(&self, draft: &mut Draft<'_>) -> Result<CommandOutput, CommandError> {
@@ -114,7 +114,7 @@ impl Record for SetReplicas {
         let (replicas, origin, target) = (nodes(&self.replicas), nodes(&self.origin), nodes(&self.target));
         let (topic_id, index) = (self.topic_id(), PartitionIndex(self.partition));
         let invalid = || CommandError::InvalidReplicas { replicas: self.replicas.clone() };
-        let is_list = |nodes: &[NodeId]| no_node_twice(nodes) && nodes.iter().all(|node| 0 <= node.get());
+        let is_list = |nodes: &[NodeId]| has_no_duplicates(nodes) && nodes.iter().all(|node| 0 <= node.get());
         if replicas.is_empty() || ![&replicas, &origin, &target].into_iter().all(|nodes| is_list(nodes)) {
             return Err(invalid());
         }
@@ -160,7 +160,7 @@ impl Record for SetReplicas {
             Ok(true)
         })?;
         let after = draft.topic_mut(topic_id)?.partition(index).cloned();
-        draft.next.sections.topics.note(topic_id, index, before.as_deref(), after.as_deref());
+        draft.next.sections.topics.update_indexes(topic_id, index, before.as_deref(), after.as_deref());
         Ok(CommandOutput::Done)
     }
 }

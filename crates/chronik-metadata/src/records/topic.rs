@@ -115,7 +115,7 @@ impl Record for DeleteTopic {
         let deleted = draft.topic_mut(topic_id)?.clone();
         let name = Arc::clone(&deleted.name);
         for (index, partition) in deleted.partitions() {
-            draft.next.sections.topics.note(topic_id, index, Some(partition), None);
+            draft.next.sections.topics.update_indexes(topic_id, index, Some(partition), None);
         }
         draft.names.insert(Arc::clone(&name), None);
         draft.topics.insert(topic_id, None);
@@ -126,18 +126,19 @@ impl Record for DeleteTopic {
 }
 
 /// The internal topics that existed before format 3. Never change this list, or nodes would compute different images.
-const OWN_TOPICS_BEFORE_WISHES: [&str; 3] = ["__meta", "__consumer_offsets", "__transaction_state"];
+const INTERNAL_TOPICS_BEFORE_FORMAT_3: [&str; 3] = ["__meta", "__consumer_offsets", "__transaction_state"];
 
 impl Draft<'_> {
     /// On the upgrade to format 3, lowers each topic's requested replication factor to the smallest replica count of
     /// its partitions. Older formats did not record an operator's choice: if a topic was created with three replicas
     /// and then reassigned to `[1]`, only the assignment shows that one is intended. Internal topics keep their
     /// configured factor.
-    pub(super) fn want_what_they_have(&mut self) {
+    pub(super) fn lower_requested_factors(&mut self) {
         let untouched = self.base.topics().filter(|topic| !self.topics.contains_key(&topic.id));
         let topics = untouched.map(|topic| &**topic).chain(self.topics.values().flatten());
-        let lowered =
-            topics.filter(|topic| !OWN_TOPICS_BEFORE_WISHES.contains(&&*topic.name)).filter_map(|topic| {
+        let lowered = topics
+            .filter(|topic| !INTERNAL_TOPICS_BEFORE_FORMAT_3.contains(&&*topic.name))
+            .filter_map(|topic| {
                 let fewest = topic.partitions().map(|(_, partition)| partition.target().len()).min()?;
                 let fewest = i32::try_from(fewest).ok()?;
                 (fewest < topic.requested_replication_factor).then_some((topic.id, fewest))
@@ -216,7 +217,7 @@ impl Topics {
     }
 
     /// Updates the cached counts and the reassignment index for a changed partition.
-    pub(super) fn note(
+    pub(super) fn update_indexes(
         &mut self,
         topic_id: TopicId,
         index: PartitionIndex,
@@ -329,7 +330,7 @@ impl Section for Topics {
                 return Err(inconsistent(format!("duplicate topic '{}'", topic.name)));
             }
             for (index, partition) in topic.partitions() {
-                topics.note(topic.id, index, None, Some(partition));
+                topics.update_indexes(topic.id, index, None, Some(partition));
             }
             topics.put(topic);
         }

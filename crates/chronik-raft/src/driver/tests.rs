@@ -45,16 +45,16 @@ fn open(disk: &SimDisk, mut config: RaftConfig) -> Result<RaftDriver, Arc<RaftEr
     Ok(driver)
 }
 
-type Answer = Arc<Mutex<Option<Result<Applied, ProposeError>>>>;
+type ResultSlot = Arc<Mutex<Option<Result<Applied, ProposeError>>>>;
 
-fn ask(handle: &RaftHandle, batch: CommandBatch) -> Answer {
-    let answer = Answer::default();
-    let slot = Arc::clone(&answer);
+fn submit(handle: &RaftHandle, batch: CommandBatch) -> ResultSlot {
+    let result = ResultSlot::default();
+    let slot = Arc::clone(&result);
     handle.propose(
         batch,
         Box::new(move |outcome| assert!(slot.lock().replace(outcome).is_none(), "completed twice")),
     );
-    answer
+    result
 }
 
 fn create(number: u32) -> Command {
@@ -63,10 +63,10 @@ fn create(number: u32) -> Command {
 
 /// Proposes one topic and returns the result.
 fn create_topic(driver: &mut RaftDriver, number: u32) -> Result<Applied, ProposeError> {
-    let answer = ask(&driver.handle(), CommandBatch::new(vec![create(number)]));
+    let result = submit(&driver.handle(), CommandBatch::new(vec![create(number)]));
     drop(driver.poll(MonotonicMs(0)));
-    let answer = answer.lock().take();
-    answer.unwrap_or(Err(ProposeError::Stopped { reason: "no result".to_owned() }))
+    let result = result.lock().take();
+    result.unwrap_or(Err(ProposeError::Stopped { reason: "no result".to_owned() }))
 }
 
 fn has_topic(driver: &RaftDriver, number: u32) -> bool {
@@ -94,12 +94,12 @@ fn a_sole_voter_leads_immediately_after_three_syncs() {
     assert_eq!(driver.poll(MonotonicMs(10)).unwrap(), None, "a sole voter needs no ticks");
 
     let before = disk.sync_count();
-    let answers: Vec<Answer> =
-        (0..100).map(|number| ask(&handle, CommandBatch::new(vec![create(number)]))).collect();
+    let results: Vec<ResultSlot> =
+        (0..100).map(|number| submit(&handle, CommandBatch::new(vec![create(number)]))).collect();
     driver.poll(MonotonicMs(20)).unwrap();
     assert_eq!(disk.sync_count() - before, 1, "a hundred proposals share one sync");
-    for (answer, index) in answers.iter().zip(3..) {
-        assert_eq!(answer.lock().take().unwrap().unwrap().index, LogIndex(index));
+    for (result, index) in results.iter().zip(3..) {
+        assert_eq!(result.lock().take().unwrap().unwrap().index, LogIndex(index));
     }
     assert_eq!(handle.image().topic_count(), 100);
 }
@@ -139,20 +139,20 @@ fn a_listener_sees_each_change_once_before_its_proposal_completes() {
         assert_eq!(log.image().applied_index(), image.applied_index());
         seen_by_listener.lock().extend(delta.topics_created.iter().map(|topic| topic.name.to_string()));
     }));
-    let (log, seen_by_answer) = (handle.clone(), Arc::clone(&seen));
-    let answered = Arc::new(Mutex::new(false));
-    let flag = Arc::clone(&answered);
+    let (log, seen_by_callback) = (handle.clone(), Arc::clone(&seen));
+    let completed = Arc::new(Mutex::new(false));
+    let flag = Arc::clone(&completed);
     handle.propose(
         CommandBatch::new(vec![create(1), create(2)]),
         Box::new(move |outcome| {
             outcome.unwrap();
             assert!(log.image().topic("topic-2").is_some());
-            assert_eq!(seen_by_answer.lock().len(), 3);
+            assert_eq!(seen_by_callback.lock().len(), 3);
             *flag.lock() = true;
         }),
     );
     driver.poll(MonotonicMs(0)).unwrap();
-    assert!(*answered.lock());
+    assert!(*completed.lock());
     assert_eq!(*seen.lock(), ["topic-0", "topic-1", "topic-2"]);
 }
 
@@ -167,14 +167,14 @@ fn acknowledged_proposals_survive_a_crash_at_every_disk_operation() {
         {
             let disk = disk();
             disk.stop_after(stop_after);
-            let mut answered = Vec::new();
-            let mut asked_max = 0;
+            let mut completed = Vec::new();
+            let mut submitted_max = 0;
             finished = (|| {
                 let Ok(mut driver) = open(&disk, config_with_snapshots()) else { return false };
                 for number in 0..12 {
-                    asked_max = number + 1;
+                    submitted_max = number + 1;
                     match create_topic(&mut driver, number) {
-                        Ok(_) => answered.push(number),
+                        Ok(_) => completed.push(number),
                         Err(_) => return false,
                     }
                 }
@@ -184,14 +184,14 @@ fn acknowledged_proposals_survive_a_crash_at_every_disk_operation() {
             let mut driver = open(&disk, config_with_snapshots()).unwrap_or_else(|error| {
                 panic!("after {stop_after} operations and {crash:?}: {}", chain(&*error))
             });
-            for number in answered {
+            for number in completed {
                 assert!(
                     has_topic(&driver, number),
                     "topic {number} is lost after {stop_after} and {crash:?}"
                 );
                 lost_nothing_count += 1;
             }
-            assert!((asked_max..20).all(|number| !has_topic(&driver, number)));
+            assert!((submitted_max..20).all(|number| !has_topic(&driver, number)));
             create_topic(&mut driver, 99).unwrap();
         }
         if finished {
@@ -206,25 +206,28 @@ fn acknowledged_proposals_survive_a_crash_at_every_disk_operation() {
 fn crashes_during_restart_lose_nothing() {
     for seed in 0..60 {
         let disk = disk();
-        let mut answered = Vec::new();
-        for life in 0..8 {
-            disk.stop_after((seed * 7 + life * 13) % 29);
+        let mut completed = Vec::new();
+        for start in 0..8 {
+            disk.stop_after((seed * 7 + start * 13) % 29);
             if let Ok(mut driver) = open(&disk, config_with_snapshots()) {
-                for number in &answered {
-                    assert!(has_topic(&driver, *number), "topic {number} is lost: seed {seed}, start {life}");
+                for number in &completed {
+                    assert!(
+                        has_topic(&driver, *number),
+                        "topic {number} is lost: seed {seed}, start {start}"
+                    );
                 }
                 for number in 0..6 {
-                    let number = u32::try_from(life * 10 + number).unwrap();
+                    let number = u32::try_from(start * 10 + number).unwrap();
                     match create_topic(&mut driver, number) {
-                        Ok(_) => answered.push(number),
+                        Ok(_) => completed.push(number),
                         Err(_) => break,
                     }
                 }
             }
-            disk.crash(Crash::PowerLoss { seed: seed * 100 + life });
+            disk.crash(Crash::PowerLoss { seed: seed * 100 + start });
         }
         let driver = open(&disk, config_with_snapshots()).unwrap();
-        assert!(answered.iter().all(|number| has_topic(&driver, *number)), "seed {seed}");
+        assert!(completed.iter().all(|number| has_topic(&driver, *number)), "seed {seed}");
     }
 }
 
@@ -258,9 +261,9 @@ fn the_next_process_rewrites_a_frame_whose_sync_failed() {
         disk.inject(FaultRule::once(Operation::Sync, "wal-", Fault::Io));
         // Larger than the one sector that the next write would flush with it.
         let handle = driver.handle();
-        let answer = ask(&handle, CommandBatch::new((1..20).map(create).collect()));
+        let result = submit(&handle, CommandBatch::new((1..20).map(create).collect()));
         driver.poll(MonotonicMs(0)).unwrap_err();
-        drop((driver, answer));
+        drop((driver, result));
         disk.crash(Crash::Process);
         let driver = open(&disk, config()).unwrap();
         assert!(has_topic(&driver, 1), "the entry may have been acknowledged");
@@ -279,7 +282,7 @@ fn a_full_disk_rejects_proposals_until_space_is_freed() {
     disk.reserve_nothing();
     disk.set_capacity_bytes(Some(disk.used_bytes() + 40));
     let handle = driver.handle();
-    let waiting = ask(&handle, CommandBatch::new(vec![create(1)]));
+    let waiting = submit(&handle, CommandBatch::new(vec![create(1)]));
     driver.poll(MonotonicMs(0)).unwrap();
     assert!(waiting.lock().is_none(), "it is in flight");
     assert!(matches!(create_topic(&mut driver, 2), Err(ProposeError::DiskFull)));
@@ -318,13 +321,13 @@ fn a_stalled_proposal_times_out() {
     let mut driver = open(&disk, config()).unwrap();
     disk.reserve_nothing();
     disk.set_capacity_bytes(Some(disk.used_bytes()));
-    let waiting = ask(&driver.handle(), CommandBatch::new(vec![create(1)]));
+    let waiting = submit(&driver.handle(), CommandBatch::new(vec![create(1)]));
     driver.poll(MonotonicMs(0)).unwrap();
     driver.poll(MonotonicMs(4_999)).unwrap();
     assert!(waiting.lock().is_none());
     driver.poll(MonotonicMs(5_000)).unwrap();
-    let answer = waiting.lock().take().unwrap();
-    assert!(matches!(answer, Err(ProposeError::TimedOut { timeout_ms: 5_000 })), "{answer:?}");
+    let result = waiting.lock().take().unwrap();
+    assert!(matches!(result, Err(ProposeError::TimedOut { timeout_ms: 5_000 })), "{result:?}");
 }
 
 #[test]
@@ -421,16 +424,16 @@ fn a_batch_beyond_the_limits_is_refused() {
     let disk = disk();
     let mut driver = open(&disk, config()).unwrap();
     let delete = Command::from(DeleteTopic::new(TopicId(1)));
-    let answer = ask(&driver.handle(), CommandBatch::new(vec![delete; 100_001]));
+    let result = submit(&driver.handle(), CommandBatch::new(vec![delete; 100_001]));
     driver.poll(MonotonicMs(0)).unwrap();
-    let answer = answer.lock().take().unwrap();
-    assert!(matches!(answer, Err(ProposeError::TooLarge { command_count: 100_001, .. })));
-    let answer = ask(&driver.handle(), CommandBatch::new(vec![Command { kind: None }]));
+    let result = result.lock().take().unwrap();
+    assert!(matches!(result, Err(ProposeError::TooLarge { command_count: 100_001, .. })));
+    let result = submit(&driver.handle(), CommandBatch::new(vec![Command { kind: None }]));
     driver.poll(MonotonicMs(0)).unwrap();
-    let answer = answer.lock().take().unwrap();
+    let result = result.lock().take().unwrap();
     assert!(
-        matches!(answer, Err(ProposeError::UnknownFormat { unknown_command: Some(0), .. })),
-        "{answer:?}"
+        matches!(result, Err(ProposeError::UnknownFormat { unknown_command: Some(0), .. })),
+        "{result:?}"
     );
     create_topic(&mut driver, 1).expect("the node keeps running");
 }
@@ -440,14 +443,14 @@ fn queued_proposals_are_bounded_and_always_complete() {
     let disk = disk();
     let driver = open(&disk, config()).unwrap();
     let handle = driver.handle();
-    let answers: Vec<Answer> =
-        (0..=PROPOSALS_WAITING_MAX).map(|_| ask(&handle, CommandBatch::new(Vec::new()))).collect();
-    assert!(matches!(answers.last().unwrap().lock().take(), Some(Err(ProposeError::Busy))));
+    let results: Vec<ResultSlot> =
+        (0..=PROPOSALS_WAITING_MAX).map(|_| submit(&handle, CommandBatch::new(Vec::new()))).collect();
+    assert!(matches!(results.last().unwrap().lock().take(), Some(Err(ProposeError::Busy))));
     drop(driver);
-    for answer in &answers[..PROPOSALS_WAITING_MAX] {
-        assert!(matches!(answer.lock().take(), Some(Err(ProposeError::Stopped { .. }))));
+    for result in &results[..PROPOSALS_WAITING_MAX] {
+        assert!(matches!(result.lock().take(), Some(Err(ProposeError::Stopped { .. }))));
     }
-    let late = ask(&handle, CommandBatch::new(Vec::new()));
+    let late = submit(&handle, CommandBatch::new(Vec::new()));
     assert!(matches!(late.lock().take(), Some(Err(ProposeError::Stopped { .. }))));
 }
 
@@ -463,7 +466,7 @@ fn a_wake_that_comes_before_the_wait_is_not_lost() {
     let thread = std::thread::spawn(move || waiting.wait(None));
     handle.wake();
     thread.join().unwrap();
-    drop(ask(&handle, CommandBatch::new(Vec::new())));
+    drop(submit(&handle, CommandBatch::new(Vec::new())));
     handle.wait(None);
 }
 
@@ -478,13 +481,13 @@ fn requests_queued_behind_a_fatal_message_complete() {
     let mut message = raft::eraftpb::Message { from: 2, to: 1, term: 2, commit: 5, ..Default::default() };
     message.set_msg_type(raft::eraftpb::MessageType::MsgAppend);
     handle.receive(NodeId(1), crate::wire::encode_message(&message));
-    let answer = ask(&handle, CommandBatch::new(vec![create(0)]));
-    let is_answered = Arc::new(AtomicBool::new(false));
-    let flag = Arc::clone(&is_answered);
+    let result = submit(&handle, CommandBatch::new(vec![create(0)]));
+    let is_completed = Arc::new(AtomicBool::new(false));
+    let flag = Arc::clone(&is_completed);
     handle.barrier(Box::new(move |_| flag.store(true, Ordering::Relaxed)));
     disk.stop_after(0);
     driver.poll(MonotonicMs(0)).expect_err("its disk has failed");
     drop(driver);
-    let is_proposal_answered = answer.lock().is_some();
-    assert_eq!((is_proposal_answered, is_answered.load(Ordering::Relaxed)), (true, true));
+    let is_proposal_completed = result.lock().is_some();
+    assert_eq!((is_proposal_completed, is_completed.load(Ordering::Relaxed)), (true, true));
 }

@@ -9,7 +9,7 @@ use crate::store::StoreError;
 const SNAPSHOT_ATTEMPTS: u64 = 16;
 
 /// The retry interval on a full disk while a joining node waits for a snapshot.
-const AWAITED_AGAIN_MS: u64 = 1_000;
+const AWAITED_RETRY_MS: u64 = 1_000;
 
 /// The result of the last snapshot attempt.
 #[derive(Default)]
@@ -17,13 +17,13 @@ pub(super) struct Compaction {
     /// The applied index and the log's size in bytes after the attempt.
     tried_at: (u64, u64),
     /// When it failed for lack of disk space, if it did.
-    owed_since: Option<MonotonicMs>,
+    failed_since: Option<MonotonicMs>,
 }
 
 impl RaftNode {
     /// Replaces the log with a snapshot if one is due.
     pub(super) fn compact(&mut self) -> Result<(), RaftError> {
-        if !self.is_pair_proven {
+        if !self.is_pair_confirmed {
             // A node that starts from a snapshot assumes that a two-voter quorum is confirmed. That takes one more
             // entry.
             return Ok(());
@@ -34,10 +34,10 @@ impl RaftNode {
         let log_bytes_max = self.config.snapshot_log_bytes_max.max(store.snapshot_bytes().saturating_mul(4));
         let is_long = self.config.snapshot_entries_max <= entry_count || log_bytes_max <= store.wal_bytes();
         // On a full disk, compact while the log's reserved space can still hold a snapshot.
-        let is_due = is_long || store.is_room_scarce();
-        let is_pressing = is_long && self.compaction.owed_since.is_none();
+        let is_due = is_long || store.is_reservation_low();
+        let is_pressing = is_long && self.compaction.failed_since.is_none();
         let is_awaited = store.take_snapshot_wanted()
-            && self.compaction.owed_since.is_none_or(|since| AWAITED_AGAIN_MS <= self.now.since_ms(since));
+            && self.compaction.failed_since.is_none_or(|since| AWAITED_RETRY_MS <= self.now.since_ms(since));
         let is_worth_it = is_pressing || self.has_grown(applied_index, store.wal_bytes());
         if entry_count == 0 || !(is_awaited || is_due && is_worth_it) {
             return Ok(());
@@ -49,13 +49,13 @@ impl RaftNode {
         match compacted {
             Ok(()) => {
                 tracing::debug!(index = applied_index, "metadata snapshot written");
-                self.compaction.owed_since = None;
+                self.compaction.failed_since = None;
                 self.metrics.snapshots_written_count = self.metrics.snapshots_written_count.saturating_add(1);
                 Ok(())
             }
             // The log keeps growing, and the next attempt follows after more entries.
             Err(error @ StoreError::NoSpace { .. }) => {
-                if self.compaction.owed_since.replace(self.now).is_none() {
+                if self.compaction.failed_since.replace(self.now).is_none() {
                     tracing::warn!(%error, "cannot write a metadata snapshot");
                 }
                 Ok(())

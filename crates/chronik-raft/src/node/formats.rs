@@ -14,24 +14,24 @@ use crate::frame::Body;
 use crate::store::raft_id;
 
 /// The interval for repeating the report, in case it was lost. Format 1 builds log a line for each one.
-const TELL_AGAIN_MS: u64 = 60_000;
+const RESEND_MS: u64 = 60_000;
 
 /// The retry interval for a proposal that had no effect.
-const RAISE_AGAIN_MS: u64 = 5_000;
+const RAISE_RETRY_MS: u64 = 5_000;
 
 /// The formats that the brokers have reported.
 #[derive(Default)]
 pub(super) struct Formats {
     known: BTreeMap<NodeId, (BrokerEpoch, u32)>,
     /// The term, broker epoch and time of this node's last report.
-    told: Option<((Term, BrokerEpoch), MonotonicMs)>,
+    reported: Option<((Term, BrokerEpoch), MonotonicMs)>,
     /// The term and time of this node's last proposal to raise the format.
     proposed: Option<(Term, MonotonicMs)>,
 }
 
 impl Formats {
     /// Records the format that a broker supports in this broker epoch.
-    pub(super) fn note(&mut self, node: NodeId, epoch: BrokerEpoch, format_version: u32) {
+    pub(super) fn record(&mut self, node: NodeId, epoch: BrokerEpoch, format_version: u32) {
         self.known.insert(node, (epoch, format_version));
     }
 
@@ -57,17 +57,17 @@ impl RaftNode {
         let leader = self.leadership().leader;
         if self.is_leader() {
             let term = self.term();
-            let is_asked = self
+            let is_proposed = self
                 .formats
                 .proposed
-                .is_some_and(|(then, at)| then == term && now.since_ms(at) < RAISE_AGAIN_MS);
+                .is_some_and(|(then, at)| then == term && now.since_ms(at) < RAISE_RETRY_MS);
             // A single node serves as soon as its broker is registered, so its format has to come first.
             let is_alone = self.is_only_voter()
                 && self.conf_state.learners.is_empty()
                 && self.image.brokers().next().is_none();
             let common = self.formats.common(&self.image, self.config.node_id, own);
             if let Some(common) = common.or(is_alone.then_some(own))
-                && !is_asked
+                && !is_proposed
             {
                 self.formats.proposed = Some((term, now));
                 tracing::info!("Raising the metadata format to {common}, which all registered nodes support");
@@ -90,13 +90,13 @@ impl RaftNode {
         let Some(broker) = self.own_registration() else { return };
         let broker_epoch = broker.epoch.get();
         let occasion = (self.term(), broker.epoch);
-        let is_told =
-            self.formats.told.is_some_and(|(then, at)| then == occasion && now.since_ms(at) < TELL_AGAIN_MS);
-        if leader == 0 || leader == raft_id(self.config.node_id) || is_told {
+        let is_reported =
+            self.formats.reported.is_some_and(|(then, at)| then == occasion && now.since_ms(at) < RESEND_MS);
+        if leader == 0 || leader == raft_id(self.config.node_id) || is_reported {
             return;
         }
         if self.send_frame(leader, Body::KnownFormat { broker_epoch, format_version: own }) {
-            self.formats.told = Some((occasion, now));
+            self.formats.reported = Some((occasion, now));
         }
     }
 }
@@ -124,14 +124,14 @@ mod tests {
         let mut formats = Formats::default();
         let common = |formats: &Formats| formats.common(&image, NodeId(1), 3);
         assert_eq!(common(&formats), None, "two brokers have not reported, like format 1 nodes");
-        formats.note(NodeId(2), image.broker(NodeId(2)).unwrap().epoch, 3);
+        formats.record(NodeId(2), image.broker(NodeId(2)).unwrap().epoch, 3);
         assert_eq!(common(&formats), None, "one broker has not reported");
-        formats.note(NodeId(3), BrokerEpoch(1), 3);
+        formats.record(NodeId(3), BrokerEpoch(1), 3);
         assert_eq!(common(&formats), None, "the report is from an earlier broker epoch");
         let epoch = image.broker(NodeId(3)).unwrap().epoch;
-        formats.note(NodeId(3), epoch, 2);
+        formats.record(NodeId(3), epoch, 2);
         assert_eq!(common(&formats), Some(2));
-        formats.note(NodeId(3), epoch, 9);
+        formats.record(NodeId(3), epoch, 9);
         assert_eq!(common(&formats), Some(3), "the leader's own counts too");
         assert_eq!(formats.common(&image, NodeId(1), 1), None, "it has the format already");
     }

@@ -36,7 +36,7 @@ pub const LIVENESS_CHECK_MS: u64 = 500;
 pub const FORMER_LEADER_MS: u64 = 1_000;
 
 /// A leader whose thread did not run for longer than this counts as having been paused.
-const HELD_UP_MS: u64 = 500;
+const PAUSE_MS: u64 = 500;
 
 /// The state for sending and tracking broker heartbeats.
 #[derive(Default)]
@@ -48,7 +48,7 @@ pub(super) struct Liveness {
     heartbeat_to: u64,
     /// The current term, and when this node learned of it.
     term_since: (Term, MonotonicMs),
-    heard: BTreeMap<NodeId, Heard>,
+    heard: BTreeMap<NodeId, LastHeartbeat>,
     /// The brokers whose processes have exited, with the broker epoch and the time of detection. The epoch keeps an old
     /// observation, made under another leader, from applying to a later process.
     gone: BTreeMap<NodeId, (BrokerEpoch, MonotonicMs)>,
@@ -58,7 +58,7 @@ pub(super) struct Liveness {
     listening: Option<(Term, MonotonicMs)>,
     last_run: Option<MonotonicMs>,
     /// When each liveness change was last reported.
-    told: BTreeMap<LivenessChange, MonotonicMs>,
+    reported: BTreeMap<LivenessChange, MonotonicMs>,
     /// Whether a heartbeat or an image change has arrived since the last comparison.
     stale: bool,
     next_check: Option<MonotonicMs>,
@@ -66,7 +66,7 @@ pub(super) struct Liveness {
 
 /// The last heartbeat of a broker.
 #[derive(Clone, Copy)]
-struct Heard {
+struct LastHeartbeat {
     at: MonotonicMs,
     incarnation: u128,
     broker_epoch: i64,
@@ -120,7 +120,7 @@ impl RaftNode {
     }
 
     /// Counts a lease request as a heartbeat, because the broker extends its lease when it gets the reply (ADR 13).
-    pub(super) fn note_question(&mut self, node: NodeId) {
+    pub(super) fn on_lease_request(&mut self, node: NodeId) {
         let now = self.now;
         if let Some(heard) = self.liveness.heard.get_mut(&node) {
             heard.at = now;
@@ -142,7 +142,7 @@ impl RaftNode {
     }
 
     /// Handles a broker heartbeat.
-    pub(super) fn take_heartbeat(&mut self, from: u64, heartbeat: (i64, u128, u64)) {
+    pub(super) fn on_heartbeat(&mut self, from: u64, heartbeat: (i64, u128, u64)) {
         let (broker_epoch, incarnation, applied_index) = heartbeat;
         let Some(node) = node_id(from).filter(|_| self.is_leader()) else { return };
         let Some(registered) = self
@@ -152,7 +152,7 @@ impl RaftNode {
         else {
             return;
         };
-        let first = Heard {
+        let first = LastHeartbeat {
             at: self.now,
             incarnation,
             broker_epoch,
@@ -173,7 +173,7 @@ impl RaftNode {
     }
 
     /// Records the time of a message from the leader, for use after a leader change.
-    pub(super) fn note_leader_heard(&mut self, from: NodeId) {
+    pub(super) fn record_leader_message(&mut self, from: NodeId) {
         if self.leader() == Some(from) {
             self.liveness.former_leader = Some((from, self.now));
         }
@@ -187,13 +187,13 @@ impl RaftNode {
     }
 
     /// Schedules a comparison, because an image change may have added or removed brokers.
-    pub(super) fn note_brokers_changed(&mut self) {
+    pub(super) fn on_image_changed(&mut self) {
         self.liveness.stale = true;
     }
 
     /// Returns the differences between the brokers' observed liveness and the image that are due to be reported.
     pub fn liveness_changes(&mut self, now: MonotonicMs) -> Vec<LivenessChange> {
-        let away_ms = self.liveness.last_run.replace(now).map_or(0, |last| now.since_ms(last));
+        let pause_ms = self.liveness.last_run.replace(now).map_or(0, |last| now.since_ms(last));
         let term = self.term();
         // A leader does not know the commit index until it has applied the first entry of its term.
         if !self.is_leader() || self.stalled.is_some() || self.image.applied_term() != term {
@@ -203,8 +203,8 @@ impl RaftNode {
         }
         let since = match self.liveness.listening {
             Some((listening, since)) if listening == term => {
-                if HELD_UP_MS < away_ms && !self.is_only_voter() {
-                    self.pass_over(now, away_ms, since)
+                if PAUSE_MS < pause_ms && !self.is_only_voter() {
+                    self.discount_pause(now, pause_ms, since)
                 } else {
                     since
                 }
@@ -212,7 +212,7 @@ impl RaftNode {
             Some(_) | None => {
                 self.liveness.listening = Some((term, now));
                 self.liveness.heard.clear();
-                self.liveness.told.clear();
+                self.liveness.reported.clear();
                 // Older exits were the previous leader's responsibility, and may have been false alarms.
                 let session_ms = self.timeouts.session_ms();
                 self.liveness.gone.retain(|_, (_, at)| now.since_ms(*at) < session_ms);
@@ -225,14 +225,14 @@ impl RaftNode {
         }
         self.liveness.stale = false;
         let (differences, next_silence) = self.differences(now, since);
-        self.liveness.told.retain(|change, _| differences.contains(change));
+        self.liveness.reported.retain(|change, _| differences.contains(change));
         let mut due = Vec::new();
         let mut next_check = next_silence;
         for change in differences {
-            let told_at = self.liveness.told.get(&change).copied();
-            let at = told_at.map_or(now, |at| at.plus_ms(LIVENESS_CHECK_MS));
+            let reported_at = self.liveness.reported.get(&change).copied();
+            let at = reported_at.map_or(now, |at| at.plus_ms(LIVENESS_CHECK_MS));
             let again_at = if at <= now {
-                self.liveness.told.insert(change, now);
+                self.liveness.reported.insert(change, now);
                 due.push(change);
                 now.plus_ms(LIVENESS_CHECK_MS)
             } else {
@@ -246,11 +246,11 @@ impl RaftNode {
 
     /// Excludes a pause from every broker's silence; silence before the pause still counts. Returns the adjusted start
     /// of tracking.
-    fn pass_over(&mut self, now: MonotonicMs, away_ms: u64, since: MonotonicMs) -> MonotonicMs {
+    fn discount_pause(&mut self, now: MonotonicMs, pause_ms: u64, since: MonotonicMs) -> MonotonicMs {
         for heard in self.liveness.heard.values_mut() {
-            heard.at = heard.at.plus_ms(away_ms).min(now);
+            heard.at = heard.at.plus_ms(pause_ms).min(now);
         }
-        let since = since.plus_ms(away_ms).min(now);
+        let since = since.plus_ms(pause_ms).min(now);
         self.liveness.listening = Some((self.term(), since));
         self.liveness.stale = true;
         since

@@ -5,8 +5,8 @@
 //! its own write, but the messages of other nodes are promises, and must wait for the sync.
 
 mod compaction;
-mod contact;
 mod formats;
+mod lease;
 mod liveness;
 mod progress;
 mod proposals;
@@ -22,7 +22,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use chronik_disk::Disk;
 use chronik_metadata::{
-    Application, ApplyError, CommandBatch, Delta, FORMAT_VERSION_MAX, MetadataImage, QuorumState,
+    ApplyError, ApplyResult, CommandBatch, Delta, FORMAT_VERSION_MAX, MetadataImage, QuorumState,
     SnapshotError,
 };
 use chronik_types::{BrokerEpoch, DiskId, LogIndex, MonotonicMs, NodeId, Term};
@@ -40,19 +40,19 @@ use crate::timeouts::RaftTimeouts;
 use crate::transport::{PeerMessage, Transport};
 use crate::wire::{self, WireError};
 use compaction::Compaction;
-use contact::Contact;
-pub use contact::{CONTACT_INTERVAL_MS, CONTACT_TIMEOUT_MS};
 use formats::Formats;
+use lease::Lease;
+pub use lease::{CONTACT_INTERVAL_MS, CONTACT_TIMEOUT_MS};
 use liveness::Liveness;
 pub use liveness::{
     FENCED_HEARTBEAT_MS, FORMER_LEADER_MS, HEARTBEAT_MS, LIVENESS_CHECK_MS, SESSION_TIMEOUT_MS,
 };
 use progress::Progress;
 use proposals::Proposals;
-use reads::{Asked, Reads};
+use reads::{ReadPurpose, Reads};
 pub use recovery::QuorumRecovery;
 use recovery::Recovery;
-use rejoin::{PRIORITY_OF_ONE_OF_TWO, heed_operator};
+use rejoin::{PRIORITY_OF_ONE_OF_TWO, apply_vote_after_loss};
 
 /// The maximum encoded size of a batch. A topic with 100,000 partitions fits.
 pub const PROPOSAL_BYTES_MAX: usize = 32 << 20;
@@ -249,12 +249,12 @@ pub struct RaftNode {
     conf_state: ConfState,
     /// With two voters, whether this node is certain to have every entry committed before the quorum shrank or grew to
     /// those two. True for any other number of voters.
-    is_pair_proven: bool,
+    is_pair_confirmed: bool,
     /// The time of the current step.
     now: MonotonicMs,
     proposals: Proposals,
     reads: Reads,
-    contact: Contact,
+    lease: Lease,
     liveness: Liveness,
     formats: Formats,
     progress: Progress,
@@ -264,13 +264,13 @@ pub struct RaftNode {
     /// A `Ready` that could not be written because the disk is full, and will be retried.
     stalled: Option<Ready>,
     /// Whether the full disk has been logged. The write is retried on every tick.
-    is_full_said: bool,
+    is_full_logged: bool,
     compaction: Compaction,
     recovery: Option<Recovery>,
     /// The latest snapshot transfer result for each peer, deferred while the node is stalled.
-    snapshot_news: BTreeMap<u64, bool>,
+    deferred_snapshot_reports: BTreeMap<u64, bool>,
     /// When this node last sent a rejoin request.
-    lost_told_at: Option<MonotonicMs>,
+    rejoin_requested_at: Option<MonotonicMs>,
     was_leader: bool,
     seen_term: u64,
     /// See [`QuorumState::leader_applied_index`].
@@ -301,13 +301,13 @@ impl RaftNode {
     ) -> Result<Self, RaftError> {
         let (mut store, mut image) = LogStore::open(disk, dir, config.node_id, &config.voters)?;
         if config.voters != [config.node_id] {
-            store.give_disk_id(config.new_disk_id)?;
+            store.load_or_assign_disk_id(config.new_disk_id)?;
         }
         if config.votes_after_loss {
-            heed_operator(&mut store)?;
+            apply_vote_after_loss(&mut store)?;
         }
-        if store.has_nothing() && (config.voters.is_empty() || store.rejoining_up_to().is_some()) {
-            image = store.begin_anew();
+        if store.is_log_empty() && (config.voters.is_empty() || store.rejoining_up_to().is_some()) {
+            image = store.reset_for_snapshot();
         }
         let recovery = Recovery::of(config.recovery.as_ref(), &store)?;
         let state = raft::Storage::initial_state(&store)?;
@@ -320,11 +320,11 @@ impl RaftNode {
             raw,
             image: Arc::new(image),
             conf_state: state.conf_state,
-            is_pair_proven: true,
+            is_pair_confirmed: true,
             now: MonotonicMs(0),
             proposals,
             reads: Reads::default(),
-            contact: Contact::default(),
+            lease: Lease::default(),
             liveness: Liveness::default(),
             formats: Formats::default(),
             progress: Progress::default(),
@@ -332,11 +332,11 @@ impl RaftNode {
             transport,
             observer,
             stalled: None,
-            is_full_said: false,
+            is_full_logged: false,
             compaction: Compaction::default(),
             recovery,
-            snapshot_news: BTreeMap::new(),
-            lost_told_at: None,
+            deferred_snapshot_reports: BTreeMap::new(),
+            rejoin_requested_at: None,
             was_leader: false,
             seen_term,
             leader_applied_index: 0,
@@ -478,7 +478,7 @@ impl RaftNode {
     pub fn snapshot_finished(&mut self, peer: NodeId, arrived: bool) {
         if self.stalled.is_some() {
             // Raft must not be called during a `Ready`, but would wait forever without the report, so defer it.
-            self.snapshot_news.insert(raft_id(peer), arrived);
+            self.deferred_snapshot_reports.insert(raft_id(peer), arrived);
             return;
         }
         let status = if arrived { SnapshotStatus::Finish } else { SnapshotStatus::Failure };
@@ -494,33 +494,35 @@ impl RaftNode {
             let (claimed_from, claimed_to) = (frame.from, frame.to);
             return Err(StepError::Misdirected { from, claimed_from, claimed_to });
         }
-        self.note_heard(from);
-        self.note_leader_heard(from);
+        self.record_replica_message(from);
+        self.record_leader_message(from);
         match frame.body {
             Body::Raft(message) => return self.step_raft(*message),
-            Body::Forward { batch } => self.take_forwarded(frame.from, &batch),
-            Body::ForwardReply { incarnation, sequence, verdict } => {
-                self.take_verdict(now, frame.from, (incarnation, sequence), verdict);
+            Body::Forward { batch } => self.on_forwarded(frame.from, &batch),
+            Body::ForwardReply { incarnation, sequence, status } => {
+                self.on_forward_reply(now, frame.from, (incarnation, sequence), status);
             }
             Body::Barrier { incarnation, round } => {
-                self.note_question(from);
-                self.ask_quorum(frame.from, incarnation, Asked::Barrier { round });
+                self.on_lease_request(from);
+                self.request_read_index(frame.from, incarnation, ReadPurpose::Barrier { round });
             }
             Body::BarrierReply { incarnation, round, index } => {
-                self.take_barrier_reply(incarnation, round, index);
+                self.on_barrier_reply(incarnation, round, index);
             }
             Body::Heartbeat { broker_epoch, incarnation, applied_index } => {
-                self.take_heartbeat(frame.from, (broker_epoch, incarnation, applied_index));
+                self.on_heartbeat(frame.from, (broker_epoch, incarnation, applied_index));
             }
-            Body::Lost { incarnation, last_index } if self.is_one_of_two() => {
-                self.take_back(frame.from, incarnation, last_index, self.raw.raft.raft_log.committed);
+            Body::Rejoin { incarnation, last_index } if self.is_one_of_two() => {
+                self.accept_rejoin(frame.from, incarnation, last_index, self.raw.raft.raft_log.committed);
             }
-            Body::Lost { incarnation, last_index } => {
-                self.ask_quorum(frame.from, incarnation, Asked::TakenBack { last_index });
+            Body::Rejoin { incarnation, last_index } => {
+                self.request_read_index(frame.from, incarnation, ReadPurpose::Rejoin { last_index });
             }
-            Body::TakenBack { incarnation, committed } => return self.taken_back(incarnation, committed),
+            Body::RejoinReply { incarnation, committed } => {
+                return self.on_rejoin_accepted(incarnation, committed);
+            }
             Body::KnownFormat { broker_epoch, format_version } => {
-                self.formats.note(from, BrokerEpoch(broker_epoch), format_version);
+                self.formats.record(from, BrokerEpoch(broker_epoch), format_version);
             }
         }
         Ok(())
@@ -531,12 +533,12 @@ impl RaftNode {
             // Drop the message, as if the network had lost it.
             return Ok(());
         }
-        if !self.is_of_same_metadata(&mut message)? || self.passes_over(&message)? {
+        if !self.has_same_recovery(&mut message)? || self.must_ignore(&message)? {
             return Ok(());
         }
-        self.note_leader_applied(&message);
-        self.note_candidate(&message);
-        if message.get_msg_type() == MessageType::MsgHeartbeat && self.has_nothing() {
+        self.track_leader_applied(&message);
+        self.compare_candidate_log(&message);
+        if message.get_msg_type() == MessageType::MsgHeartbeat && self.is_log_empty() {
             // Do not confirm a `ReadIndex` request: the lost log may have come from a newer leader.
             message.context = Bytes::new();
         }
@@ -555,13 +557,13 @@ impl RaftNode {
     /// A periodic heartbeat is created at the start of a step, so its commit index was applied in an earlier step. A
     /// leader that transfers leadership keeps running until it has applied its commit index. Other messages prove
     /// nothing: a `ReadIndex` heartbeat (one with a context) is created mid-step, and appends are sent before applying.
-    fn note_leader_applied(&mut self, message: &Message) {
+    fn track_leader_applied(&mut self, message: &Message) {
         if message.term < self.raw.raft.term || self.image.applied_term().get() != message.term {
             return;
         }
         let kind = message.get_msg_type();
-        let is_of_the_clock = kind == MessageType::MsgHeartbeat && message.context.is_empty();
-        if is_of_the_clock || kind == MessageType::MsgTimeoutNow {
+        let is_periodic = kind == MessageType::MsgHeartbeat && message.context.is_empty();
+        if is_periodic || kind == MessageType::MsgTimeoutNow {
             self.leader_applied_index = self.leader_applied_index.max(message.commit);
         }
     }
@@ -595,10 +597,10 @@ impl RaftNode {
         // that follows from the second needs messages or time.
         for _ in 0..2 {
             let proposed = self.pump_proposals(now);
-            let asked = self.pump_reads(now);
+            let requested = self.pump_reads(now);
             self.write_and_apply()?;
             self.finish_reads();
-            if !proposed && !asked && self.leadership() == self.proposals.seen() {
+            if !proposed && !requested && self.leadership() == self.proposals.seen() {
                 break;
             }
         }
@@ -608,7 +610,7 @@ impl RaftNode {
             self.pump_formats(now);
         }
         self.expire(now);
-        self.note_progress();
+        self.update_progress();
         Ok(())
     }
 
@@ -619,15 +621,15 @@ impl RaftNode {
         {
             return Ok(());
         }
-        for (peer, arrived) in std::mem::take(&mut self.snapshot_news) {
+        for (peer, arrived) in std::mem::take(&mut self.deferred_snapshot_reports) {
             if let Some(peer) = node_id(peer) {
                 self.snapshot_finished(peer, arrived);
             }
         }
         while self.raw.has_ready() {
             let mut ready = self.raw.ready();
-            self.note_role();
-            self.confirmed(ready.take_read_states());
+            self.log_role_change();
+            self.on_read_states(ready.take_read_states());
             // A leader's messages promise nothing about its own disk, so its followers can write in parallel with it.
             self.send(ready.take_messages());
             self.apply(ready.take_committed_entries())?;
@@ -635,13 +637,13 @@ impl RaftNode {
                 return Ok(());
             }
         }
-        self.note_role();
+        self.log_role_change();
         self.leave_joint();
-        self.prove_pair();
-        self.cede_lead();
+        self.confirm_pair();
+        self.transfer_if_demoted();
         self.end_rejoining()?;
         self.remember_cluster()?;
-        self.pursue_recovery()?;
+        self.advance_recovery()?;
         self.compact()
     }
 
@@ -676,27 +678,27 @@ impl RaftNode {
             let (snapshot, hard_state) = (ready.snapshot().clone(), ready.hs().cloned());
             let installed = self.raw.mut_store().install(&snapshot, hard_state.as_ref(), ready.entries());
             if installed.is_ok() {
-                self.follow_quorum(snapshot.get_metadata().get_conf_state().clone());
+                self.apply_conf_state(snapshot.get_metadata().get_conf_state().clone());
                 // No node takes a snapshot before the two-voter quorum is confirmed.
-                self.is_pair_proven = true;
+                self.is_pair_confirmed = true;
                 tracing::info!(index = %image.applied_index(), "metadata snapshot installed");
                 self.metrics.snapshots_installed_count =
                     self.metrics.snapshots_installed_count.saturating_add(1);
                 self.publish(image, None);
-                self.answer_from_image();
+                self.complete_from_image();
             }
             installed
         };
         match written {
-            Ok(()) if self.is_full_said => {
+            Ok(()) if self.is_full_logged => {
                 tracing::info!("the metadata log has disk space again");
-                self.is_full_said = false;
+                self.is_full_logged = false;
             }
             Ok(()) => {}
             Err(StoreError::NoSpace { path, source }) => {
-                if !self.is_full_said {
+                if !self.is_full_logged {
                     tracing::error!(path = %path.display(), error = %source, "the metadata log is waiting for disk space");
-                    self.is_full_said = true;
+                    self.is_full_logged = true;
                 }
                 self.stalled = Some(ready);
                 return Ok(false);
@@ -724,19 +726,19 @@ impl RaftNode {
             self.metrics.elections_started_count = self.metrics.elections_started_count.saturating_add(1);
         }
         for mut message in messages {
-            let Some(to) = node_id(message.to).filter(|_| wire::travels(&message)) else { continue };
-            let asks_for_a_vote = matches!(
+            let Some(to) = node_id(message.to).filter(|_| wire::is_sendable(&message)) else { continue };
+            let is_vote_request = matches!(
                 message.get_msg_type(),
                 MessageType::MsgRequestVote | MessageType::MsgRequestPreVote
             );
-            if asks_for_a_vote && self.is_one_of_two() {
+            if is_vote_request && self.is_one_of_two() {
                 message.priority = PRIORITY_OF_ONE_OF_TWO;
             }
             if message.get_msg_type() == MessageType::MsgTimeoutNow {
                 // Raft ignores this field here. Everything up to this index is applied in the current step.
                 message.commit = self.raw.raft.raft_log.committed;
             }
-            self.stamp(&mut message);
+            self.add_recovery_number(&mut message);
             let is_snapshot = message.get_msg_type() == MessageType::MsgSnapshot;
             let message = PeerMessage { bytes: wire::encode_message(&message), is_snapshot };
             if self.transport.send(to, message).is_err() {
@@ -767,16 +769,16 @@ impl RaftNode {
                 }
                 EntryType::EntryNormal => {
                     let batch = CommandBatch::decode_entry(index, &entry.data)?;
-                    let Application { image, delta, outcome, first_index } =
+                    let ApplyResult { image, delta, outcome, first_index } =
                         self.image.apply(index, term, &batch)?;
                     self.publish(image, Some(delta));
-                    self.answer(batch.request_id, first_index, outcome);
+                    self.complete_proposal(batch.request_id, first_index, outcome);
                 }
                 EntryType::EntryConfChange | EntryType::EntryConfChangeV2 => {
                     // Empty data is meaningful here: it leaves a joint configuration.
                     let change = membership::decode(entry.get_entry_type(), &entry.data)?;
                     let next = self.raw.apply_conf_change(&change)?;
-                    self.follow_quorum(next);
+                    self.apply_conf_state(next);
                     self.publish(self.image.skip(index, term), Some(Delta::default()));
                 }
             }
@@ -824,11 +826,11 @@ impl RaftNode {
         let delta = delta.unwrap_or_else(|| Delta::between(&self.image, &image));
         self.image = Arc::new(image);
         self.observer.image_changed(&self.image, &delta);
-        self.note_brokers_changed();
+        self.on_image_changed();
     }
 
     /// Logs and counts role changes. The wording of "became leader at term" is required: external checks match it.
-    fn note_role(&mut self) {
+    fn log_role_change(&mut self) {
         let (is_leader, term) = (self.is_leader(), self.raw.raft.term);
         if is_leader && (!self.was_leader || term != self.seen_term) {
             self.metrics.elections_won_count = self.metrics.elections_won_count.saturating_add(1);

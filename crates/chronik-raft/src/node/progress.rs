@@ -28,7 +28,7 @@ struct Seen {
 
 impl RaftNode {
     /// Records a message from a replica.
-    pub(super) fn note_heard(&mut self, from: NodeId) {
+    pub(super) fn record_replica_message(&mut self, from: NodeId) {
         if !self.is_leader() {
             return;
         }
@@ -42,7 +42,7 @@ impl RaftNode {
     }
 
     /// Updates the caught-up times after each step.
-    pub(super) fn note_progress(&mut self) {
+    pub(super) fn update_progress(&mut self) {
         let (term, now) = (self.raw.raft.term, self.now);
         if self.progress.term != term {
             self.progress.term = term;

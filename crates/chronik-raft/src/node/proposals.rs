@@ -15,14 +15,14 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use chronik_metadata::{
-    Applied, BatchOutcome, COMMANDS_PER_BATCH_MAX, CommandBatch, FORMAT_VERSION_MAX, Known, ProposalDone,
-    ProposeError, REQUESTS_OUTSTANDING_MAX, RequestId,
+    Applied, BatchOutcome, COMMANDS_PER_BATCH_MAX, CommandBatch, FORMAT_VERSION_MAX, ProposalDone,
+    ProposeError, REQUESTS_OUTSTANDING_MAX, RequestId, RequestStatus,
 };
 use chronik_types::{LogIndex, MonotonicMs, Term};
 use prost::Message as _;
 
 use super::{Leadership, PROPOSAL_BYTES_MAX, RaftNode};
-use crate::frame::{Body, Verdict};
+use crate::frame::{Body, ForwardStatus};
 use crate::store::{node_id, raft_id};
 
 /// The retry delay after the leader did not accept a proposal.
@@ -60,7 +60,7 @@ enum Stage {
     NoLeader,
     Waiting { retry_at: MonotonicMs },
     Sent { to: Leadership, resend_at: MonotonicMs },
-    Taken { by: Leadership },
+    Accepted { by: Leadership },
 }
 
 impl Proposals {
@@ -90,7 +90,7 @@ impl Proposals {
     }
 
     /// Every proposal below this sequence number has completed.
-    fn answered_below(&self) -> u64 {
+    fn completed_below(&self) -> u64 {
         self.outstanding.keys().next().copied().unwrap_or(self.next_sequence)
     }
 
@@ -124,7 +124,7 @@ impl RaftNode {
             return done(Err(ProposeError::DiskFull));
         }
         let sequence = self.proposals.next_sequence;
-        if REQUESTS_OUTSTANDING_MAX <= sequence.saturating_sub(self.proposals.answered_below()) {
+        if REQUESTS_OUTSTANDING_MAX <= sequence.saturating_sub(self.proposals.completed_below()) {
             return done(Err(ProposeError::Busy));
         }
         let incarnation = self.proposals.incarnation;
@@ -146,20 +146,20 @@ impl RaftNode {
     /// Submits a proposal to the current leader.
     fn attempt(&mut self, now: MonotonicMs, sequence: u64) {
         let leadership = self.leadership();
-        let answered_below = self.proposals.answered_below();
+        let completed_below = self.proposals.completed_below();
         let Some(proposal) = self.proposals.outstanding.get_mut(&sequence) else { return };
         if leadership.leader == 0 {
             proposal.stage = Stage::NoLeader;
             return;
         }
-        proposal.batch.answered_below = answered_below;
+        proposal.batch.completed_below = completed_below;
         let encoded = proposal.batch.encode_to_vec();
         let retry_at = now.plus_ms(RETRY_MS);
         if leadership.leader == raft_id(self.config.node_id) {
             match self.raw.propose(Vec::new(), encoded) {
                 Ok(()) => {
                     proposal.sent_count = proposal.sent_count.saturating_add(1);
-                    proposal.stage = Stage::Taken { by: leadership };
+                    proposal.stage = Stage::Accepted { by: leadership };
                 }
                 // Too many entries are uncommitted, or a leadership transfer is in progress.
                 Err(raft::Error::ProposalDropped) if proposal.only_term.is_none() => {
@@ -167,13 +167,13 @@ impl RaftNode {
                     self.proposals.wake_at(retry_at);
                 }
                 Err(error) => {
-                    let answer = if error == raft::Error::ProposalDropped {
+                    let failure = if error == raft::Error::ProposalDropped {
                         ProposeError::Busy
                     } else {
                         ProposeError::Stopped { reason: error.to_string() }
                     };
                     if let Some(proposal) = self.proposals.outstanding.remove(&sequence) {
-                        (proposal.done)(Err(answer));
+                        (proposal.done)(Err(failure));
                     }
                 }
             }
@@ -205,7 +205,7 @@ impl RaftNode {
         self.proposals.due = None;
         // Leader-only proposals are never retried.
         let lost = self.proposals.take_all(|proposal| {
-            proposal.only_term.is_some() && proposal.stage != Stage::Taken { by: leadership }
+            proposal.only_term.is_some() && proposal.stage != Stage::Accepted { by: leadership }
         });
         for done in lost {
             done(Err(ProposeError::LeadershipLost));
@@ -214,8 +214,8 @@ impl RaftNode {
         for (sequence, proposal) in &self.proposals.outstanding {
             let at = match proposal.stage {
                 Stage::NoLeader if leadership.leader == 0 => continue,
-                Stage::Taken { by } if by == leadership || leadership.term < by.term => continue,
-                Stage::NoLeader | Stage::Taken { .. } => now,
+                Stage::Accepted { by } if by == leadership || leadership.term < by.term => continue,
+                Stage::NoLeader | Stage::Accepted { .. } => now,
                 Stage::Waiting { .. } if changed => now,
                 Stage::Waiting { retry_at } => retry_at,
                 Stage::Sent { to, .. } if to != leadership => now,
@@ -234,7 +234,7 @@ impl RaftNode {
     }
 
     /// Handles a proposal from a node that considers this one the leader.
-    pub(super) fn take_forwarded(&mut self, from: u64, batch: &Bytes) {
+    pub(super) fn on_forwarded(&mut self, from: u64, batch: &Bytes) {
         let decoded = match CommandBatch::decode(batch.clone()) {
             Ok(decoded) => decoded,
             Err(error) => {
@@ -245,41 +245,41 @@ impl RaftNode {
         };
         let own = decoded.request_id.filter(|id| node_id(from).is_some_and(|node| node.get() == id.node_id));
         let Some(id) = own.filter(|id| {
-            id.sequence.saturating_sub(decoded.answered_below) < REQUESTS_OUTSTANDING_MAX
-                && decoded.answered_below <= id.sequence
+            id.sequence.saturating_sub(decoded.completed_below) < REQUESTS_OUTSTANDING_MAX
+                && decoded.completed_below <= id.sequence
         }) else {
             let from = node_id(from);
             tracing::warn!(?from, "dropped a forwarded proposal without a valid request id from its sender");
             return;
         };
-        let taken = Verdict::Taken { term: self.raw.raft.term };
-        let verdict = if !self.is_leader() || self.stalled.is_some() {
-            Verdict::NotNow
+        let taken = ForwardStatus::Accepted { term: self.raw.raft.term };
+        let status = if !self.is_leader() || self.stalled.is_some() {
+            ForwardStatus::Retry
         } else {
-            match self.image.known_request(id) {
-                Known::Applied { .. } => taken,
+            match self.image.request_status(id) {
+                RequestStatus::Applied { .. } => taken,
                 // The sender no longer waits for a reply.
-                Known::Expired => return,
-                Known::New => match check_batch(&decoded) {
-                    Err(error) => Verdict::Unacceptable { reason: error.to_string() },
+                RequestStatus::Expired => return,
+                RequestStatus::New => match check_batch(&decoded) {
+                    Err(error) => ForwardStatus::Unacceptable { reason: error.to_string() },
                     Ok(()) => match self.raw.propose(Vec::new(), batch.to_vec()) {
                         Ok(()) => taken,
-                        Err(_) => Verdict::NotNow,
+                        Err(_) => ForwardStatus::Retry,
                     },
                 },
             }
         };
         let RequestId { incarnation, sequence, .. } = id;
-        self.send_frame(from, Body::ForwardReply { incarnation, sequence, verdict });
+        self.send_frame(from, Body::ForwardReply { incarnation, sequence, status });
     }
 
     /// Handles the leader's reply to a forwarded proposal.
-    pub(super) fn take_verdict(
+    pub(super) fn on_forward_reply(
         &mut self,
         now: MonotonicMs,
         from: u64,
         (incarnation, sequence): (u64, u64),
-        verdict: Verdict,
+        status: ForwardStatus,
     ) {
         if incarnation != self.proposals.incarnation {
             return;
@@ -289,18 +289,18 @@ impl RaftNode {
         if to.leader != from {
             return;
         }
-        match verdict {
-            Verdict::Taken { term } if to.term <= term => {
-                proposal.stage = Stage::Taken { by: Leadership { leader: from, term } };
+        match status {
+            ForwardStatus::Accepted { term } if to.term <= term => {
+                proposal.stage = Stage::Accepted { by: Leadership { leader: from, term } };
             }
             // Accepted in an earlier term, so the entry may be lost.
-            Verdict::Taken { .. } => {}
-            Verdict::NotNow => {
+            ForwardStatus::Accepted { .. } => {}
+            ForwardStatus::Retry => {
                 let retry_at = now.plus_ms(RETRY_MS);
                 proposal.stage = Stage::Waiting { retry_at };
                 self.proposals.wake_at(retry_at);
             }
-            Verdict::Unacceptable { reason } => {
+            ForwardStatus::Unacceptable { reason } => {
                 if let Some(proposal) = self.proposals.outstanding.remove(&sequence) {
                     (proposal.done)(Err(ProposeError::Unacceptable { reason }));
                 }
@@ -309,7 +309,12 @@ impl RaftNode {
     }
 
     /// Completes the proposal of an applied entry, if it belongs to this process.
-    pub(super) fn answer(&mut self, id: Option<RequestId>, first_index: LogIndex, outcome: BatchOutcome) {
+    pub(super) fn complete_proposal(
+        &mut self,
+        id: Option<RequestId>,
+        first_index: LogIndex,
+        outcome: BatchOutcome,
+    ) {
         let own = id.filter(|id| {
             id.node_id == self.config.node_id.get() && id.incarnation == self.proposals.incarnation
         });
@@ -326,13 +331,13 @@ impl RaftNode {
     }
 
     /// Completes the proposals that were applied as part of a snapshot, whose entries this node never saw.
-    pub(super) fn answer_from_image(&mut self) {
+    pub(super) fn complete_from_image(&mut self) {
         let (node_id, incarnation) = (self.config.node_id.get(), self.proposals.incarnation);
         let sequences: Vec<u64> = self.proposals.outstanding.keys().copied().collect();
         for sequence in sequences {
             let id = RequestId { node_id, incarnation, sequence };
-            if let Known::Applied { index, outcome } = self.image.known_request(id) {
-                self.answer(Some(id), index, outcome);
+            if let RequestStatus::Applied { index, outcome } = self.image.request_status(id) {
+                self.complete_proposal(Some(id), index, outcome);
             }
         }
     }

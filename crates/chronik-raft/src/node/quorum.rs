@@ -44,49 +44,51 @@ impl RaftNode {
         let change_type = match change {
             QuorumChange::TransferLeadership(to) => {
                 if !is_voter || is_own {
-                    return Err(refusal(change, "the target must be another voter"));
+                    return Err(rejection(change, "the target must be another voter"));
                 }
                 self.transfer_leadership(to);
                 return Ok(());
             }
             QuorumChange::AddLearner(_) | QuorumChange::RemoveLearner(_) if is_own => {
-                return Err(refusal(change, "the node is the leader; transfer leadership first"));
+                return Err(rejection(change, "the node is the leader; transfer leadership first"));
             }
             QuorumChange::AddLearner(_) if !is_learner => ConfChangeType::AddLearnerNode,
             QuorumChange::AddVoter(_) if is_learner => ConfChangeType::AddNode,
             QuorumChange::RemoveLearner(_) if is_learner => ConfChangeType::RemoveNode,
-            QuorumChange::AddLearner(_) => return Err(refusal(change, "the node is already a learner")),
+            QuorumChange::AddLearner(_) => return Err(rejection(change, "the node is already a learner")),
             QuorumChange::AddVoter(_) | QuorumChange::RemoveLearner(_) => {
-                return Err(refusal(change, "the node is not a learner"));
+                return Err(rejection(change, "the node is not a learner"));
             }
         };
         let voters = || self.conf_state.voters.iter().copied().filter(|voter| *voter != id);
         let lacks_some = match change_type {
-            ConfChangeType::AddNode => !self.has_all(id) || !self.has_majority(voters().chain([id])),
-            ConfChangeType::AddLearnerNode if is_voter => !self.has_majority(voters()),
+            ConfChangeType::AddNode => {
+                !self.is_caught_up(id) || !self.has_caught_up_majority(voters().chain([id]))
+            }
+            ConfChangeType::AddLearnerNode if is_voter => !self.has_caught_up_majority(voters()),
             ConfChangeType::AddLearnerNode | ConfChangeType::RemoveNode => false,
         };
         if lacks_some {
-            return Err(refusal(change, "voters would lack entries"));
+            return Err(rejection(change, "voters would lack entries"));
         }
         // Dry-run the change, as every node will apply it.
         if let Err(error) = Changer::new(self.raw.raft.prs()).simple(&[single(id, change_type)]) {
-            return Err(refusal(change, &error.to_string()));
+            return Err(rejection(change, &error.to_string()));
         }
         // Too many entries are uncommitted, or a leadership transfer is in progress.
         self.propose_single(id, change_type).map_err(|_| ProposeError::Busy)
     }
 
     /// Whether this leader knows that a node has all committed entries.
-    fn has_all(&self, id: u64) -> bool {
+    fn is_caught_up(&self, id: u64) -> bool {
         let progress = self.raw.raft.prs().get(id);
         progress.is_some_and(|progress| self.raw.raft.raft_log.committed <= progress.matched)
     }
 
     /// Whether a majority of `voters` is caught up, so that one of them can succeed this leader.
-    fn has_majority(&self, voters: impl Iterator<Item = u64>) -> bool {
-        let (count, lacking_count) =
-            voters.fold((0, 0), |(count, lacking), id| (count + 1, lacking + usize::from(!self.has_all(id))));
+    fn has_caught_up_majority(&self, voters: impl Iterator<Item = u64>) -> bool {
+        let (count, lacking_count) = voters
+            .fold((0, 0), |(count, lacking), id| (count + 1, lacking + usize::from(!self.is_caught_up(id))));
         2 * lacking_count < count
     }
 
@@ -95,11 +97,11 @@ impl RaftNode {
     /// Suppose that entry 10 demotes voter 3 of 1, 2 and 3. Leader 1 may commit entry 11 with node 3 before it applies
     /// entry 10, so node 2 can lack a committed entry although it is one of two voters. A node that proposes the next
     /// change has applied entry 10, so a voter that applies that change has all such entries.
-    pub(super) fn prove_pair(&mut self) {
+    pub(super) fn confirm_pair(&mut self) {
         let own = raft_id(self.config.node_id);
         let is_settled = self.image.applied_term() == self.term() && !self.raw.raft.has_pending_conf();
         // A demoted leader would promote itself with this change, so leave it to the next leader.
-        if self.is_pair_proven || !self.is_leader() || !self.is_voter(own) || !is_settled {
+        if self.is_pair_confirmed || !self.is_leader() || !self.is_voter(own) || !is_settled {
             return;
         }
         if let Err(error) = self.propose_single(own, ConfChangeType::AddNode) {
@@ -109,9 +111,9 @@ impl RaftNode {
 
     /// Transfers leadership if this node is the leader but no longer a voter, which raft would allow. That happens if
     /// it was elected while the previous leader was demoting it.
-    pub(super) fn cede_lead(&mut self) {
-        let is_ceding = self.raw.raft.lead_transferee.is_some();
-        if is_ceding || !self.is_leader() || self.is_voter(raft_id(self.config.node_id)) {
+    pub(super) fn transfer_if_demoted(&mut self) {
+        let is_transferring = self.raw.raft.lead_transferee.is_some();
+        if is_transferring || !self.is_leader() || self.is_voter(raft_id(self.config.node_id)) {
             return;
         }
         let voters = self.raw.raft.prs().iter().filter(|(id, _)| self.is_voter(**id));
@@ -136,17 +138,17 @@ impl RaftNode {
     }
 
     /// Switches to a new configuration.
-    pub(super) fn follow_quorum(&mut self, mut next: ConfState) {
+    pub(super) fn apply_conf_state(&mut self, mut next: ConfState) {
         // Raft returns them in arbitrary order.
         next.voters.sort_unstable();
         next.learners.sort_unstable();
         if self.is_only_voter() {
             // A sole voter sent no lease requests, because its image was always up to date.
-            self.note_contact(self.now);
+            self.renew_lease(self.now);
         }
         let known = std::mem::replace(&mut self.conf_state, next);
         let is_same = known.voters == self.conf_state.voters && known.voters_outgoing.is_empty();
-        self.is_pair_proven = self.conf_state.voters.len() != 2 || is_same;
+        self.is_pair_confirmed = self.conf_state.voters.len() != 2 || is_same;
         if known == self.conf_state {
             return;
         }
@@ -164,6 +166,6 @@ fn single(node_id: u64, change_type: ConfChangeType) -> ConfChangeSingle {
     single
 }
 
-fn refusal(change: QuorumChange, reason: &str) -> ProposeError {
+fn rejection(change: QuorumChange, reason: &str) -> ProposeError {
     ProposeError::Unacceptable { reason: format!("{change:?} is not possible: {reason}") }
 }

@@ -42,24 +42,24 @@ struct Round {
 
 #[derive(Clone, Copy)]
 enum Stage {
-    Asking { of: Leadership, retry_at: MonotonicMs },
+    Requested { of: Leadership, retry_at: MonotonicMs },
     Confirmed { index: LogIndex },
 }
 
 /// The purpose of a `ReadIndex` request.
 #[derive(Clone, Copy)]
-pub(super) enum Asked {
+pub(super) enum ReadPurpose {
     /// A round of barriers.
     Barrier { round: u64 },
     /// A rejoin request from a node that has lost its metadata, with the last index of its log.
-    TakenBack { last_index: u64 },
+    Rejoin { last_index: u64 },
 }
 
 impl Reads {
     pub(super) fn next_deadline(&self) -> Option<MonotonicMs> {
         let due = self.rounds.values().map(|round| match round.stage {
-            Stage::Asking { of, retry_at } if of.leader != 0 => retry_at.min(round.deadline),
-            Stage::Asking { .. } | Stage::Confirmed { .. } => round.deadline,
+            Stage::Requested { of, retry_at } if of.leader != 0 => retry_at.min(round.deadline),
+            Stage::Requested { .. } | Stage::Confirmed { .. } => round.deadline,
         });
         due.min()
     }
@@ -85,9 +85,9 @@ impl RaftNode {
     /// Starts the next round, and retries the unconfirmed ones. Returns whether there may be something to send.
     pub(super) fn pump_reads(&mut self, now: MonotonicMs) -> bool {
         let leadership = self.leadership();
-        let mut asking = Vec::new();
-        let is_contact_due = self.is_contact_due(now);
-        if is_contact_due || !self.reads.gathered.is_empty() {
+        let mut requests = Vec::new();
+        let is_renewal_due = self.is_renewal_due(now);
+        if is_renewal_due || !self.reads.gathered.is_empty() {
             let round = self.reads.next_round;
             self.reads.next_round = round.saturating_add(1);
             let waiting = std::mem::take(&mut self.reads.gathered);
@@ -95,44 +95,48 @@ impl RaftNode {
             let wait_ms =
                 if waiting.is_empty() { self.timeouts.lease_ms() } else { self.config.proposal_timeout_ms };
             let deadline = now.plus_ms(wait_ms);
-            let stage = Stage::Asking { of: Leadership::default(), retry_at: now };
+            let stage = Stage::Requested { of: Leadership::default(), retry_at: now };
             self.reads.rounds.insert(round, Round { waiting, begun_at: now, deadline, stage });
         }
         for (number, round) in &mut self.reads.rounds {
-            if let Stage::Asking { of, retry_at } = &mut round.stage
+            if let Stage::Requested { of, retry_at } = &mut round.stage
                 && (*of != leadership || *retry_at <= now)
             {
                 // Without a leader, no request is sent and no retry wakes the node.
                 (*of, *retry_at) = (leadership, now.plus_ms(RETRY_MS));
                 // A stalled node could not apply up to the returned index.
                 if leadership.leader != 0 && self.stalled.is_none() {
-                    asking.push(*number);
+                    requests.push(*number);
                 }
             }
         }
         let incarnation = self.config.incarnation;
-        for round in &asking {
+        for round in &requests {
             if leadership.leader == raft_id(self.config.node_id) {
-                self.ask_quorum(leadership.leader, incarnation, Asked::Barrier { round: *round });
+                self.request_read_index(
+                    leadership.leader,
+                    incarnation,
+                    ReadPurpose::Barrier { round: *round },
+                );
             } else {
                 // A dropped request is retried.
                 self.send_frame(leadership.leader, Body::Barrier { incarnation, round: *round });
             }
         }
-        !asking.is_empty()
+        !requests.is_empty()
     }
 
     /// Starts a `ReadIndex` leadership check on behalf of this node or another.
-    pub(super) fn ask_quorum(&mut self, asker: u64, incarnation: u64, wanted: Asked) {
+    pub(super) fn request_read_index(&mut self, requester: u64, incarnation: u64, wanted: ReadPurpose) {
         if self.stalled.is_some() || !self.is_leader() {
             return;
         }
         let (is_barrier, number) = match wanted {
-            Asked::Barrier { round } => (1, round),
-            Asked::TakenBack { last_index } => (0, last_index),
+            ReadPurpose::Barrier { round } => (1, round),
+            ReadPurpose::Rejoin { last_index } => (0, last_index),
         };
         let mut context = Vec::with_capacity(33);
-        context.put_u64(asker);
+        context.put_u64(requester);
         context.put_u64(incarnation);
         context.put_u64(self.now.0);
         context.put_u8(is_barrier);
@@ -141,10 +145,10 @@ impl RaftNode {
     }
 
     /// Handles the `ReadIndex` requests for which a majority has confirmed this node's leadership.
-    pub(super) fn confirmed(&mut self, states: Vec<ReadState>) {
+    pub(super) fn on_read_states(&mut self, states: Vec<ReadState>) {
         for state in states {
             let mut context = state.request_ctx.as_slice();
-            let (Ok(asker), Ok(incarnation), Ok(asked_at), Ok(is_barrier), Ok(number)) = (
+            let (Ok(requester), Ok(incarnation), Ok(requested_at), Ok(is_barrier), Ok(number)) = (
                 context.try_get_u64(),
                 context.try_get_u64(),
                 context.try_get_u64(),
@@ -154,20 +158,20 @@ impl RaftNode {
                 continue;
             };
             // The confirmation also renews this node's lease, regardless of which node requested it.
-            self.note_contact(MonotonicMs(asked_at));
+            self.renew_lease(MonotonicMs(requested_at));
             if is_barrier == 0 {
-                self.take_back(asker, incarnation, number, state.index);
-            } else if asker == raft_id(self.config.node_id) {
-                self.take_barrier_reply(incarnation, number, state.index);
+                self.accept_rejoin(requester, incarnation, number, state.index);
+            } else if requester == raft_id(self.config.node_id) {
+                self.on_barrier_reply(incarnation, number, state.index);
             } else {
                 let reply = Body::BarrierReply { incarnation, round: number, index: state.index };
-                self.send_frame(asker, reply);
+                self.send_frame(requester, reply);
             }
         }
     }
 
     /// Records a round's read index: every proposal acknowledged before the round started is at or below it.
-    pub(super) fn take_barrier_reply(&mut self, incarnation: u64, round: u64, index: u64) {
+    pub(super) fn on_barrier_reply(&mut self, incarnation: u64, round: u64, index: u64) {
         if incarnation == self.config.incarnation
             && let Some(round) = self.reads.rounds.get_mut(&round)
         {
@@ -179,7 +183,7 @@ impl RaftNode {
     pub(super) fn finish_reads(&mut self) {
         let applied_index = self.image.applied_index();
         let reached = self.reads.rounds.extract_if(.., |_, round| match round.stage {
-            Stage::Asking { .. } => false,
+            Stage::Requested { .. } => false,
             Stage::Confirmed { index } => index <= applied_index,
         });
         let (begun, waiting): (Vec<MonotonicMs>, Vec<Vec<BarrierDone>>) =
@@ -187,7 +191,7 @@ impl RaftNode {
         let reached: Vec<BarrierDone> = waiting.into_iter().flatten().collect();
         self.reads.waiting_count = self.reads.waiting_count.saturating_sub(reached.len());
         if let Some(begun_at) = begun.into_iter().max() {
-            self.note_contact(begun_at);
+            self.renew_lease(begun_at);
         }
         for done in reached {
             done(Ok(Arc::clone(&self.image)));

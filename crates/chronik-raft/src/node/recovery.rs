@@ -58,7 +58,7 @@ impl std::fmt::Display for QuorumRecovery {
 /// A pending quorum recovery.
 pub(super) struct Recovery {
     /// When the listening period ends.
-    decides_at: Option<MonotonicMs>,
+    recovers_at: Option<MonotonicMs>,
     /// A node whose log is longer than this one's.
     longer: Option<NodeId>,
 }
@@ -95,7 +95,7 @@ impl Recovery {
             "Quorum recovery: listening to other nodes for {} s, then this node becomes the only voter",
             LISTEN_MS / 1_000
         );
-        Ok(Some(Self { decides_at: None, longer: None }))
+        Ok(Some(Self { recovers_at: None, longer: None }))
     }
 }
 
@@ -106,15 +106,15 @@ impl RaftNode {
     }
 
     /// Compares a candidate's log with this node's.
-    pub(super) fn note_candidate(&mut self, message: &Message) {
-        let asks =
+    pub(super) fn compare_candidate_log(&mut self, message: &Message) {
+        let is_vote_request =
             matches!(message.get_msg_type(), MessageType::MsgRequestVote | MessageType::MsgRequestPreVote);
         let log = &self.raw.raft.raft_log;
         // With equal logs, the node with the lower id recovers.
         let own = (log.last_term(), log.last_index(), Reverse(self.raw.raft.id));
         let is_longer = own < (message.log_term, message.index, Reverse(message.from));
         if let Some(recovery) = &mut self.recovery
-            && asks
+            && is_vote_request
             && is_longer
         {
             recovery.longer = node_id(message.from);
@@ -122,9 +122,9 @@ impl RaftNode {
     }
 
     /// Performs a pending recovery once the listening period has passed without a leader or a longer log.
-    pub(super) fn pursue_recovery(&mut self) -> Result<(), RaftError> {
+    pub(super) fn advance_recovery(&mut self) -> Result<(), RaftError> {
         let Some(recovery) = &mut self.recovery else { return Ok(()) };
-        let decides_at = *recovery.decides_at.get_or_insert(self.now.plus_ms(LISTEN_MS));
+        let recovers_at = *recovery.recovers_at.get_or_insert(self.now.plus_ms(LISTEN_MS));
         let longer = recovery.longer;
         if let Some(leader) = self.leader() {
             return Err(refused(format!("a majority is available, and node {leader} is the leader")));
@@ -134,29 +134,29 @@ impl RaftNode {
                 "node {longer} has more metadata, or as much and a lower id, so recover that node instead"
             )));
         }
-        if self.now < decides_at || self.stalled.is_some() {
+        if self.now < recovers_at || self.stalled.is_some() {
             return Ok(());
         }
         self.recovery = None;
-        self.decide_alone()
+        self.become_sole_voter()
     }
 
-    fn decide_alone(&mut self) -> Result<(), RaftError> {
-        let image = self.image_of_all()?;
+    fn become_sole_voter(&mut self) -> Result<(), RaftError> {
+        let image = self.image_of_whole_log()?;
         let mut store = self.raw.mut_store().take();
         store.recover(&image)?;
         self.raw = raw_node(&self.config, &self.timeouts, store, &image)?;
         let conf_state = raft::Storage::initial_state(self.raw.store())?.conf_state;
-        self.follow_quorum(conf_state);
-        self.tell_waiting(&image);
+        self.apply_conf_state(conf_state);
+        self.log_recovery(&image);
         self.publish(image, None);
-        self.answer_from_image();
+        self.complete_from_image();
         self.raw.campaign()?;
         Ok(())
     }
 
     /// Applies all entries of this node's log, including uncommitted ones, to a copy of the image.
-    fn image_of_all(&self) -> Result<MetadataImage, RaftError> {
+    fn image_of_whole_log(&self) -> Result<MetadataImage, RaftError> {
         let mut image = MetadataImage::clone(&self.image);
         let log = &self.raw.raft.raft_log;
         let first = image.applied_index().get().saturating_add(1);
@@ -177,7 +177,7 @@ impl RaftNode {
     }
 
     /// Logs the recovery, and the partitions whose ISR does not include this node.
-    fn tell_waiting(&self, image: &MetadataImage) {
+    fn log_recovery(&self, image: &MetadataImage) {
         let own = self.config.node_id;
         let waiting = image.topics().flat_map(|topic| {
             let partitions = topic.partitions().filter(|(_, state)| !state.isr.contains(&own));
@@ -197,26 +197,26 @@ impl RaftNode {
     }
 
     /// Adds this node's recovery number to a message.
-    pub(super) fn stamp(&self, message: &mut Message) {
+    pub(super) fn add_recovery_number(&self, message: &mut Message) {
         let number = self.recovery().min(NUMBER_MAX);
         message.priority |= number.cast_signed() << NUMBER_SHIFT;
     }
 
     /// Strips a message's recovery number, and returns whether it equals this node's. A sender with a lower number
     /// learns of the recovery from the leader's messages.
-    pub(super) fn is_of_same_metadata(&mut self, message: &mut Message) -> Result<bool, StepError> {
+    pub(super) fn has_same_recovery(&mut self, message: &mut Message) -> Result<bool, StepError> {
         let number = message.priority.cast_unsigned() >> NUMBER_SHIFT;
         message.priority &= !(NUMBER_MAX.cast_signed() << NUMBER_SHIFT);
         if self.recovery() < number {
-            self.give_way(number).map_err(StepError::Fatal)?;
+            self.mark_superseded(number).map_err(StepError::Fatal)?;
         }
         Ok(self.recovery() == number)
     }
 
     /// Handles a recovery that other nodes performed without this node's log.
-    fn give_way(&mut self, number: u64) -> Result<(), RaftError> {
-        let is_new = self.has_nothing();
-        self.raw.mut_store().give_way(number, is_new)?;
+    fn mark_superseded(&mut self, number: u64) -> Result<(), RaftError> {
+        let is_new = self.is_log_empty();
+        self.raw.mut_store().mark_superseded(number, is_new)?;
         if is_new { Ok(()) } else { Err(RaftError::Superseded) }
     }
 }

@@ -14,10 +14,10 @@ use raft::eraftpb::{ConfState, Message, MessageType};
 
 use super::{RaftError, RaftNode, StepError, raw_node};
 use crate::frame::Body;
-use crate::store::{BOOTSTRAP_INDEX, LogStore, NO_END_KNOWN, StoreError, raft_id};
+use crate::store::{BOOTSTRAP_INDEX, LogStore, REJOIN_INDEX_UNKNOWN, StoreError, raft_id};
 
 /// The minimum interval between rejoin requests that are triggered by `ReadIndex` heartbeats.
-const TELL_AGAIN_MS: u64 = 100;
+const RESEND_MS: u64 = 100;
 
 /// The priority in the vote requests of a node that is one of two voters and has all committed entries. It does not
 /// affect raft, which only rejects a candidate with a lower priority than the voter's own, and that is always 0.
@@ -30,8 +30,8 @@ impl RaftNode {
     }
 
     /// Whether no leader has yet told this node which index it must reach.
-    fn knows_no_end(&self) -> bool {
-        self.raw.store().rejoining_up_to() == Some(NO_END_KNOWN)
+    fn is_rejoin_index_unknown(&self) -> bool {
+        self.raw.store().rejoining_up_to() == Some(REJOIN_INDEX_UNKNOWN)
     }
 
     /// Whether this node is one of two voters and has all committed entries.
@@ -43,36 +43,36 @@ impl RaftNode {
     pub(super) fn is_one_of_two(&self) -> bool {
         let is_pair = self.conf_state.voters.len() == 2 && self.conf_state.voters_outgoing.is_empty();
         is_pair
-            && self.is_pair_proven
+            && self.is_pair_confirmed
             && self.is_voter(raft_id(self.config.node_id))
             && !self.is_rejoining()
             && !self.raw.store().has_change_after(self.image.applied_index().get())
     }
 
     /// Whether this node's log has no entry that a majority may have acknowledged. Such a node cannot confirm a leader.
-    pub(super) fn has_nothing(&self) -> bool {
-        self.raw.store().has_nothing()
+    pub(super) fn is_log_empty(&self) -> bool {
+        self.raw.store().is_log_empty()
     }
 
     /// Detects lost metadata, and returns whether this node must ignore the message because of it.
-    pub(super) fn passes_over(&mut self, message: &Message) -> Result<bool, StepError> {
+    pub(super) fn must_ignore(&mut self, message: &Message) -> Result<bool, StepError> {
         let kind = message.get_msg_type();
-        let asks_for_a_vote = matches!(kind, MessageType::MsgRequestVote | MessageType::MsgRequestPreVote);
-        if asks_for_a_vote && message.priority == PRIORITY_OF_ONE_OF_TWO {
+        let is_vote_request = matches!(kind, MessageType::MsgRequestVote | MessageType::MsgRequestPreVote);
+        if is_vote_request && message.priority == PRIORITY_OF_ONE_OF_TWO {
             return Ok(false);
         }
         let last_index = self.raw.raft.raft_log.last_index();
         // An empty log, while peers have committed more than the bootstrap entry, means that this disk was replaced. This node
         // may have voted in this term already.
-        let tells_commit = matches!(
+        let carries_commit = matches!(
             kind,
             MessageType::MsgRequestVote | MessageType::MsgRequestPreVote | MessageType::MsgAppend
         );
-        let speaks_of_more =
-            kind == MessageType::MsgSnapshot || (tells_commit && BOOTSTRAP_INDEX < message.commit);
-        let is_new = last_index <= BOOTSTRAP_INDEX && speaks_of_more && !self.config.votes_after_loss;
-        let is_of_leader = kind == MessageType::MsgHeartbeat && self.raw.raft.term <= message.term;
-        let lacks_some = is_of_leader && last_index < message.commit;
+        let implies_entries =
+            kind == MessageType::MsgSnapshot || (carries_commit && BOOTSTRAP_INDEX < message.commit);
+        let is_new = last_index <= BOOTSTRAP_INDEX && implies_entries && !self.config.votes_after_loss;
+        let is_leader_heartbeat = kind == MessageType::MsgHeartbeat && self.raw.raft.term <= message.term;
+        let lacks_some = is_leader_heartbeat && last_index < message.commit;
         if (is_new || lacks_some) && !self.is_rejoining() {
             if lacks_some {
                 tracing::warn!(
@@ -86,40 +86,40 @@ impl RaftNode {
                      until it has received all metadata"
                 );
             }
-            self.note_rejoining(NO_END_KNOWN)?;
-            if self.has_nothing() {
-                self.begin_anew().map_err(StepError::Fatal)?;
+            self.set_rejoin_index(REJOIN_INDEX_UNKNOWN)?;
+            if self.is_log_empty() {
+                self.reset_for_snapshot().map_err(StepError::Fatal)?;
             }
         }
-        let is_silent = self.knows_no_end();
+        let is_silent = self.is_rejoin_index_unknown();
         // A heartbeat with a context is a `ReadIndex` check, possibly for this node's own rejoin request. Replying to
         // each one would trigger the next.
-        let is_due = || self.lost_told_at.is_none_or(|at| TELL_AGAIN_MS <= self.now.since_ms(at));
-        if (is_silent && is_of_leader || lacks_some) && (message.context.is_empty() || is_due()) {
-            self.lost_told_at = Some(self.now);
+        let is_due = || self.rejoin_requested_at.is_none_or(|at| RESEND_MS <= self.now.since_ms(at));
+        if (is_silent && is_leader_heartbeat || lacks_some) && (message.context.is_empty() || is_due()) {
+            self.rejoin_requested_at = Some(self.now);
             let incarnation = self.config.incarnation;
-            self.send_frame(message.from, Body::Lost { incarnation, last_index });
+            self.send_frame(message.from, Body::Rejoin { incarnation, last_index });
         }
         if is_silent {
             // A leader of an earlier term cannot accept the rejoin request. Let raft reply with the newer term, which
             // acknowledges nothing.
-            let is_told_term = matches!(kind, MessageType::MsgHeartbeat | MessageType::MsgAppend)
+            let is_stale_leader = matches!(kind, MessageType::MsgHeartbeat | MessageType::MsgAppend)
                 && message.term < self.raw.raft.term;
-            return Ok(!is_told_term);
+            return Ok(!is_stale_leader);
         }
-        let wants_a_voice = matches!(
+        let is_election_message = matches!(
             kind,
             MessageType::MsgRequestVote | MessageType::MsgRequestPreVote | MessageType::MsgTimeoutNow
         );
         // The node cannot commit entries that it lacks. The leader will soon reset its progress.
-        Ok(lacks_some || (wants_a_voice && self.is_rejoining()))
+        Ok(lacks_some || (is_election_message && self.is_rejoining()))
     }
 
     /// Discards this node's assumed configuration, so that the leader sends a snapshot with the real one. Raft's
     /// unwritten state is lost as in a crash, which is safe because no message has promised it.
-    fn begin_anew(&mut self) -> Result<(), RaftError> {
+    fn reset_for_snapshot(&mut self) -> Result<(), RaftError> {
         let mut store = self.raw.mut_store().take();
-        let image = store.begin_anew();
+        let image = store.reset_for_snapshot();
         self.raw = raw_node(&self.config, &self.timeouts, store, &image)?;
         self.conf_state = ConfState::default();
         self.image = Arc::new(image);
@@ -128,7 +128,7 @@ impl RaftNode {
 
     /// Accepts a rejoin request: resets the follower's progress and sends it the index that it must reach. A majority
     /// has confirmed this node's leadership since the request arrived.
-    pub(super) fn take_back(&mut self, from: u64, incarnation: u64, last_index: u64, committed: u64) {
+    pub(super) fn accept_rejoin(&mut self, from: u64, incarnation: u64, last_index: u64, committed: u64) {
         if self.stalled.is_some() || !self.is_leader() {
             return;
         }
@@ -139,19 +139,19 @@ impl RaftNode {
             // The logs match at or before the end of the follower's log.
             progress.next_idx = last_index.saturating_add(1);
         }
-        self.send_frame(from, Body::TakenBack { incarnation, committed });
+        self.send_frame(from, Body::RejoinReply { incarnation, committed });
     }
 
     /// Records the index that this node must reach before it votes again.
-    pub(super) fn taken_back(&mut self, incarnation: u64, committed: u64) -> Result<(), StepError> {
-        if self.knows_no_end() && incarnation == self.config.incarnation {
-            self.note_rejoining(committed)?;
+    pub(super) fn on_rejoin_accepted(&mut self, incarnation: u64, committed: u64) -> Result<(), StepError> {
+        if self.is_rejoin_index_unknown() && incarnation == self.config.incarnation {
+            self.set_rejoin_index(committed)?;
         }
         Ok(())
     }
 
     /// If the disk is full, the index is persisted later. It applies in memory until then.
-    fn note_rejoining(&mut self, up_to: u64) -> Result<(), StepError> {
+    fn set_rejoin_index(&mut self, up_to: u64) -> Result<(), StepError> {
         self.write_rejoining(Some(up_to)).map_err(StepError::Fatal)
     }
 
@@ -166,9 +166,9 @@ impl RaftNode {
         // logs.
         if wanted <= self.raw.store().last_index() {
             self.write_rejoining(None)?;
-            let voice =
+            let suffix =
                 if self.is_voter(raft_id(self.config.node_id)) { ", and votes from now on" } else { "" };
-            tracing::info!("this node has all metadata of the cluster{voice}");
+            tracing::info!("this node has all metadata of the cluster{suffix}");
         } else if self.raw.store().is_rejoining_unwritten() {
             self.write_rejoining(Some(wanted))?;
         }
@@ -184,7 +184,7 @@ fn write_rejoining(store: &mut LogStore, up_to: Option<u64>) -> Result<(), RaftE
 }
 
 /// Implements `vote.after.loss`: clears the rejoin state that an earlier process of this node left.
-pub(super) fn heed_operator(store: &mut LogStore) -> Result<(), RaftError> {
+pub(super) fn apply_vote_after_loss(store: &mut LogStore) -> Result<(), RaftError> {
     if store.rejoining_up_to().is_some() {
         tracing::warn!("this node has lost metadata, but votes because vote.after.loss is set");
         write_rejoining(store, None)?;

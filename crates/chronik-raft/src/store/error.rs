@@ -57,7 +57,7 @@ pub enum StoreError {
         snapshot: PathBuf,
     },
     /// The directory belongs to another node.
-    #[error("{} belongs to node {}, but this is node {}", path.display(), shown(*found), shown(*expected))]
+    #[error("{} belongs to node {}, but this is node {}", path.display(), display_node(*found), display_node(*expected))]
     OtherNode {
         /// The log file.
         path: PathBuf,
@@ -103,6 +103,6 @@ impl StoreError {
     }
 }
 
-fn shown(node: Option<NodeId>) -> String {
+fn display_node(node: Option<NodeId>) -> String {
     node.map_or("unknown".to_owned(), |node| node.to_string())
 }

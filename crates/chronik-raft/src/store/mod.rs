@@ -4,9 +4,9 @@
 //! is read only at startup. Data is durable when [`LogStore::append`] or [`LogStore::install`] returns.
 
 mod error;
-mod notes;
 mod recovery;
 mod snapshot_file;
+mod state_files;
 mod wal;
 
 use std::collections::{BTreeSet, VecDeque};
@@ -23,9 +23,9 @@ use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 
 use crate::wire::{self, Reader, WireError};
 pub use error::StoreError;
-pub(crate) use notes::NO_END_KNOWN;
-use notes::REJOINING;
 use snapshot_file::SnapshotFile;
+pub(crate) use state_files::REJOIN_INDEX_UNKNOWN;
+use state_files::REJOINING;
 use wal::Wal;
 
 /// The maximum size of the entries kept before a snapshot. Sending more would cost more than a typical cluster's
@@ -51,7 +51,7 @@ const RECORD_CLUSTER: u8 = 5;
 
 /// The index and term of a log entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Place {
+struct LogPosition {
     index: u64,
     term: u64,
 }
@@ -65,10 +65,10 @@ pub(crate) struct LogStore {
     wal: Option<Wal>,
     next_sequence: u64,
     /// The entry before the first one that is kept.
-    base: Place,
+    base: LogPosition,
     entries: VecDeque<Entry>,
     /// The last entry in the snapshot; not before `base`.
-    snapshot: Place,
+    snapshot: LogPosition,
     /// Whether the snapshot has a file. The bootstrap snapshot has none.
     snapshot_in_file: bool,
     snapshot_bytes: u64,
@@ -86,7 +86,7 @@ pub(crate) struct LogStore {
     rejoining_unwritten: bool,
     /// See [`LogStore::disk_id`].
     disk_id: DiskId,
-    recovery: recovery::Note,
+    recovery: recovery::RecoveryState,
     /// Whether a node needs a snapshot whose configuration includes it, and the current one does not.
     is_snapshot_wanted: AtomicBool,
 }
@@ -94,7 +94,7 @@ pub(crate) struct LogStore {
 /// Whether this is the name of a file in the metadata log's directory, including temporary files.
 pub fn is_store_file(name: &str) -> bool {
     let name = name.strip_suffix(".tmp").unwrap_or(name);
-    notes::is_name(name) || snapshot_file::is_name(name) || wal::sequence_of(name).is_some()
+    state_files::is_name(name) || snapshot_file::is_name(name) || wal::sequence_of(name).is_some()
 }
 
 /// A node's raft id. Raft reserves 0, which is a legal node id.
@@ -132,7 +132,7 @@ impl LogStore {
         }
         let mut store = Self::bootstrap(disk, dir, node, voters);
         let disk = Arc::clone(&store.disk);
-        store.heed_recovery()?;
+        store.load_recovery()?;
         let listed = disk.read_dir(dir).map_err(|source| StoreError::io("list", dir, source))?;
         let names: BTreeSet<String> = listed.into_iter().map(|entry| entry.name).collect();
         let newest = names.iter().filter_map(|name| wal::sequence_of(name)).max();
@@ -156,8 +156,8 @@ impl LogStore {
         }
         // The peer list matters only until the cluster is bootstrapped; then the log defines the voters. A joining node
         // starts without a list.
-        let is_founding = store.cluster_id.is_none() && !voters.is_empty();
-        let is_other = |found: &&Vec<u64>| is_founding && !found.is_empty() && **found != expected;
+        let is_bootstrapping = store.cluster_id.is_none() && !voters.is_empty();
+        let is_other = |found: &&Vec<u64>| is_bootstrapping && !found.is_empty() && **found != expected;
         if let Some(found) = store.first_voters.as_ref().filter(is_other) {
             return Err(StoreError::OtherVoters {
                 path: wal.path().to_owned(),
@@ -185,7 +185,7 @@ impl LogStore {
     }
 
     fn bootstrap(disk: Arc<dyn Disk>, dir: &Path, node: NodeId, voters: &[NodeId]) -> Self {
-        let start = Place { index: BOOTSTRAP_INDEX, term: BOOTSTRAP_TERM };
+        let start = LogPosition { index: BOOTSTRAP_INDEX, term: BOOTSTRAP_TERM };
         let voters = sorted_ids(voters);
         let conf_state = ConfState { voters: voters.clone(), ..ConfState::default() };
         let hard_state = HardState { commit: BOOTSTRAP_INDEX, ..HardState::default() };
@@ -208,13 +208,13 @@ impl LogStore {
             rejoining_up_to: None,
             rejoining_unwritten: false,
             disk_id: DiskId::UNKNOWN,
-            recovery: recovery::Note::default(),
+            recovery: recovery::RecoveryState::default(),
             is_snapshot_wanted: AtomicBool::new(false),
         }
     }
 
     /// Whether the log has no entry that a majority may have acknowledged.
-    pub(crate) fn has_nothing(&self) -> bool {
+    pub(crate) fn is_log_empty(&self) -> bool {
         self.last_index() <= BOOTSTRAP_INDEX && !self.snapshot_in_file
     }
 
@@ -222,8 +222,8 @@ impl LogStore {
     ///
     /// A node that is not an initial voter must receive a snapshot. Entries would otherwise be applied to a
     /// configuration that it merely assumes, such as a peer list of four nodes when three bootstrapped the cluster.
-    pub(crate) fn begin_anew(&mut self) -> MetadataImage {
-        self.base = Place { index: 0, term: 0 };
+    pub(crate) fn reset_for_snapshot(&mut self) -> MetadataImage {
+        self.base = LogPosition { index: 0, term: 0 };
         self.snapshot = self.base;
         self.snapshot_conf_state = ConfState::default();
         self.hard_state.commit = 0;
@@ -285,8 +285,8 @@ impl LogStore {
     }
 
     /// Whether the disk is full and the log has used half of its reserved space.
-    pub(crate) fn is_room_scarce(&self) -> bool {
-        self.wal.as_ref().is_some_and(Wal::is_room_scarce)
+    pub(crate) fn is_reservation_low(&self) -> bool {
+        self.wal.as_ref().is_some_and(Wal::is_reservation_low)
     }
 
     /// Persists entries and the hard state with one write and one sync, replacing conflicting entries. After
@@ -331,12 +331,12 @@ impl LogStore {
         entries: &[Entry],
     ) -> Result<(), StoreError> {
         let metadata = snapshot.get_metadata();
-        let place = Place { index: metadata.index, term: metadata.term };
+        let position = LogPosition { index: metadata.index, term: metadata.term };
         let mut hard_state = hard_state.unwrap_or(&self.hard_state).clone();
-        hard_state.commit = hard_state.commit.max(place.index);
-        self.move_to(
-            place,
-            place,
+        hard_state.commit = hard_state.commit.max(position.index);
+        self.replace_files(
+            position,
+            position,
             metadata.get_conf_state().clone(),
             &snapshot.data,
             hard_state,
@@ -357,7 +357,7 @@ impl LogStore {
             return Ok(());
         };
         let kept_behind = self.entries.iter().rev().skip_while(|entry| index < entry.index);
-        let (mut retained_bytes, mut base) = (0_usize, Place { index, term });
+        let (mut retained_bytes, mut base) = (0_usize, LogPosition { index, term });
         for entry in kept_behind.take(retained_max) {
             retained_bytes = retained_bytes.saturating_add(cost_bytes(entry));
             if RETAINED_BYTES_MAX < retained_bytes {
@@ -365,12 +365,12 @@ impl LogStore {
             }
             let before = entry.index.saturating_sub(1);
             let Some(term_before) = self.term_of(before) else { break };
-            base = Place { index: before, term: term_before };
+            base = LogPosition { index: before, term: term_before };
         }
-        let snapshot = Place { index, term };
-        let mut move_from = |base: Place| {
+        let snapshot = LogPosition { index, term };
+        let mut move_from = |base: LogPosition| {
             let kept = self.entries.iter().filter(|entry| base.index < entry.index).cloned().collect();
-            self.move_to(snapshot, base, conf_state.clone(), data, self.hard_state.clone(), kept)
+            self.replace_files(snapshot, base, conf_state.clone(), data, self.hard_state.clone(), kept)
         };
         match move_from(base) {
             // The retained entries may be most of the size, and followers can use the snapshot instead.
@@ -380,10 +380,10 @@ impl LogStore {
     }
 
     /// Writes the snapshot, then a new log that follows it, then removes the old files.
-    fn move_to(
+    fn replace_files(
         &mut self,
-        snapshot: Place,
-        base: Place,
+        snapshot: LogPosition,
+        base: LogPosition,
         conf_state: ConfState,
         data: &Bytes,
         hard_state: HardState,
@@ -404,13 +404,13 @@ impl LogStore {
         let wanted_bytes = data.len().saturating_add(first_frame.len()) as u64;
         let wanted_bytes = wanted_bytes.saturating_add(SNAPSHOT_OVERHEAD_BYTES);
         if let (Err(StoreError::NoSpace { .. }), Some(wal)) = (&created, &mut self.wal)
-            && wanted_bytes <= wal.room_bytes()
+            && wanted_bytes <= wal.reserved_bytes()
         {
             // Use the space reserved for entries, since the snapshot replaces them.
-            wal.lend_room(wanted_bytes)?;
+            wal.release_space(wanted_bytes)?;
             created = self.write_base(&file, sequence, &first_frame);
             if let (Err(_), Some(wal)) = (&created, &mut self.wal) {
-                wal.keep_room(0);
+                wal.reserve_space(0);
             }
         }
         self.wal = Some(created?);
@@ -431,7 +431,7 @@ impl LogStore {
         }
         // Reserve the space that the old log has freed.
         if let Some(wal) = &mut self.wal {
-            wal.keep_room(0);
+            wal.reserve_space(0);
         }
         Ok(())
     }
@@ -486,9 +486,9 @@ impl LogStore {
 
     /// Replays the records of one frame at startup.
     fn replay(&mut self, wal: &Wal, position_bytes: u64, payload: Bytes) -> Result<(), StoreError> {
-        let damaged =
+        let corrupt =
             |reason: String| StoreError::Damaged { path: wal.path().to_owned(), position_bytes, reason };
-        let from_wire = |error: WireError| damaged(error.to_string());
+        let from_wire = |error: WireError| corrupt(error.to_string());
         let mut reader = Reader::new("a frame of the metadata log", payload);
         while !reader.is_empty() {
             match reader.u8().map_err(from_wire)? {
@@ -510,7 +510,7 @@ impl LogStore {
                 RECORD_CLUSTER => {
                     let cluster_id = reader.bytes().map_err(from_wire)?;
                     let cluster_id = std::str::from_utf8(&cluster_id)
-                        .map_err(|_| damaged("the cluster id is not valid UTF-8".to_owned()))?;
+                        .map_err(|_| corrupt("the cluster id is not valid UTF-8".to_owned()))?;
                     self.cluster_id = Some(cluster_id.into());
                 }
                 RECORD_HARD_STATE => self.hard_state = reader.hard_state().map_err(from_wire)?,
@@ -519,11 +519,11 @@ impl LogStore {
                     let next = self.last_index().saturating_add(1);
                     if entry.index <= self.base.index || next < entry.index {
                         let found = entry.index;
-                        return Err(damaged(format!("found entry {found}, expected entry {next}")));
+                        return Err(corrupt(format!("found entry {found}, expected entry {next}")));
                     }
                     self.put(&[entry]);
                 }
-                other => return Err(damaged(format!("unknown record type {other}"))),
+                other => return Err(corrupt(format!("unknown record type {other}"))),
             }
         }
         Ok(())
@@ -570,8 +570,8 @@ impl LogStore {
         if index == self.base.index {
             return Some(self.base.term);
         }
-        let place = index.checked_sub(self.base.index)?.checked_sub(1)?;
-        self.entries.get(usize::try_from(place).ok()?).map(|entry| entry.term)
+        let position = index.checked_sub(self.base.index)?.checked_sub(1)?;
+        self.entries.get(usize::try_from(position).ok()?).map(|entry| entry.term)
     }
 }
 
@@ -663,8 +663,8 @@ impl Storage for LogStore {
 /// The first record of each log file, which describes its snapshot.
 struct BaseRecord {
     raft_id: u64,
-    base: Place,
-    snapshot: Place,
+    base: LogPosition,
+    snapshot: LogPosition,
     /// Part of the snapshot's file name; 0 if it has no file.
     snapshot_sequence: u64,
     conf_state: ConfState,
@@ -676,9 +676,9 @@ impl BaseRecord {
     fn put(&self, out: &mut BytesMut) {
         out.put_u8(RECORD_BASE);
         out.put_u64(self.raft_id);
-        for place in [self.base, self.snapshot] {
-            out.put_u64(place.index);
-            out.put_u64(place.term);
+        for position in [self.base, self.snapshot] {
+            out.put_u64(position.index);
+            out.put_u64(position.term);
         }
         out.put_u64(self.snapshot_sequence);
         wire::put_conf_state(out, &self.conf_state);
@@ -691,8 +691,8 @@ impl BaseRecord {
     fn read(reader: &mut Reader) -> Result<Self, WireError> {
         Ok(Self {
             raft_id: reader.u64()?,
-            base: Place { index: reader.u64()?, term: reader.u64()? },
-            snapshot: Place { index: reader.u64()?, term: reader.u64()? },
+            base: LogPosition { index: reader.u64()?, term: reader.u64()? },
+            snapshot: LogPosition { index: reader.u64()?, term: reader.u64()? },
             snapshot_sequence: reader.u64()?,
             conf_state: reader.stored_conf_state()?,
             first_voters: None,

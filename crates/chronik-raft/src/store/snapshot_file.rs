@@ -49,21 +49,21 @@ impl SnapshotFile {
         out.put_u32(crc);
         out.put_u32(crc32c::crc32c(&self.data));
         out.put_slice(&self.data);
-        write_whole(disk, path, &out)
+        write_atomically(disk, path, &out)
     }
 
     pub(super) fn read(disk: &dyn Disk, path: &Path) -> Result<Self, StoreError> {
         let contents =
             Bytes::from(disk.read_file(path).map_err(|source| StoreError::io("read", path, source))?);
-        let damaged = |position_bytes: usize, reason: &str| StoreError::Damaged {
+        let corrupt = |position_bytes: usize, reason: &str| StoreError::Damaged {
             path: path.to_owned(),
             position_bytes: position_bytes as u64,
             reason: reason.to_owned(),
         };
-        let short = |_: WireError| damaged(contents.len(), "its header is truncated");
+        let short = |_: WireError| corrupt(contents.len(), "its header is truncated");
         let mut reader = Reader::new("a snapshot file", contents.clone());
         if reader.take(MAGIC.len()).map_err(short)? != MAGIC[..] {
-            return Err(damaged(0, "it is not a snapshot file"));
+            return Err(corrupt(0, "it is not a snapshot file"));
         }
         let version = reader.u32().map_err(short)?;
         if VERSION < version {
@@ -73,14 +73,14 @@ impl SnapshotFile {
         let data_bytes = reader.u64().map_err(short)?;
         let (header_crc, data_crc) = (reader.u32().map_err(short)?, reader.u32().map_err(short)?);
         if contents.get(..COVERED_BYTES).map(crc32c::crc32c) != Some(header_crc) {
-            return Err(damaged(0, "its header does not match its CRC"));
+            return Err(corrupt(0, "its header does not match its CRC"));
         }
         let data = contents.slice(HEADER_BYTES..);
         if data.len() as u64 != data_bytes {
-            return Err(damaged(contents.len(), "its length does not match its header"));
+            return Err(corrupt(contents.len(), "its length does not match its header"));
         }
         if crc32c::crc32c(&data) != data_crc {
-            return Err(damaged(HEADER_BYTES, "its data does not match its CRC"));
+            return Err(corrupt(HEADER_BYTES, "its data does not match its CRC"));
         }
         Ok(Self { index, term, data })
     }
@@ -90,7 +90,7 @@ impl SnapshotFile {
 ///
 /// If the disk is full, nothing is left behind and the write can be retried. After any other error, the state on disk
 /// is unknown.
-pub(super) fn write_whole(disk: &dyn Disk, path: &Path, contents: &[u8]) -> Result<(), StoreError> {
+pub(super) fn write_atomically(disk: &dyn Disk, path: &Path, contents: &[u8]) -> Result<(), StoreError> {
     let temporary = path.with_extension("tmp");
     let file =
         disk.open(&temporary, OpenMode::Create).map_err(|source| StoreError::write(&temporary, source))?;

@@ -22,7 +22,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use chronik_disk::{Disk, DiskFile, KeptRoom, OpenMode, SECTOR_BYTES, is_disk_full};
 
 use super::error::StoreError;
-use super::snapshot_file::write_whole;
+use super::snapshot_file::write_atomically;
 use crate::wire::Reader;
 
 const FILE_MAGIC: [u8; 8] = *b"CHRONIKW";
@@ -38,8 +38,8 @@ const FRAME_END_BYTES: usize = 4;
 /// The space reserved beyond the end of the file, if the disk has it. A start writes a few hundred bytes, or a few
 /// thousand after many starts. A follower also writes the entries that it missed: up to 10,000 of 200 to 400 bytes, the
 /// size of a small topic's creation, before it receives a snapshot instead.
-const ROOM_BYTES: u64 = 4 << 20;
-const ROOM_STEP_BYTES: u64 = 512 << 10;
+const RESERVED_BYTES: u64 = 4 << 20;
+const RESERVATION_STEP_BYTES: u64 = 512 << 10;
 
 /// An open log file.
 pub(super) struct Wal {
@@ -47,9 +47,9 @@ pub(super) struct Wal {
     sequence: u64,
     file: Arc<dyn DiskFile>,
     len_bytes: u64,
-    room: KeptRoom,
+    reservation: KeptRoom,
     /// Whether the disk was too full for the whole reservation.
-    is_room_short: bool,
+    is_reservation_short: bool,
 }
 
 /// A frame read from a file.
@@ -79,7 +79,7 @@ impl Wal {
         let crc = crc32c::crc32c(&contents);
         contents.put_u32(crc);
         put_frame(&mut contents, sequence, FILE_HEADER_BYTES as u64, first_payload);
-        write_whole(disk, &path, &contents)?;
+        write_atomically(disk, &path, &contents)?;
         let file =
             disk.open(&path, OpenMode::ReadWrite).map_err(|source| StoreError::io("open", &path, source))?;
         let mut wal = Self {
@@ -87,10 +87,10 @@ impl Wal {
             sequence,
             file,
             len_bytes: contents.len() as u64,
-            room: KeptRoom::new(ROOM_BYTES, ROOM_STEP_BYTES),
-            is_room_short: false,
+            reservation: KeptRoom::new(RESERVED_BYTES, RESERVATION_STEP_BYTES),
+            is_reservation_short: false,
         };
-        wal.keep_room(0);
+        wal.reserve_space(0);
         Ok(wal)
     }
 
@@ -99,7 +99,7 @@ impl Wal {
         let path = dir.join(format!("wal-{sequence:010}"));
         let contents =
             Bytes::from(disk.read_file(&path).map_err(|source| StoreError::io("read", &path, source))?);
-        let damaged = |position: usize, reason: &str| StoreError::Damaged {
+        let corrupt = |position: usize, reason: &str| StoreError::Damaged {
             path: path.clone(),
             position_bytes: position as u64,
             reason: reason.to_owned(),
@@ -114,13 +114,13 @@ impl Wal {
             position = position.saturating_add(frame_bytes);
         }
         if frames.is_empty() {
-            return Err(damaged(position, "its first frame is invalid"));
+            return Err(corrupt(position, "its first frame is invalid"));
         }
         let file =
             disk.open(&path, OpenMode::ReadWrite).map_err(|source| StoreError::io("open", &path, source))?;
         if position < contents.len() {
             if !is_torn(&contents, sequence, position) {
-                return Err(damaged(position, "a frame that had been synced does not match its CRC"));
+                return Err(corrupt(position, "a frame that had been synced does not match its CRC"));
             }
             tracing::warn!(
                 path = %path.display(),
@@ -145,10 +145,10 @@ impl Wal {
             sequence,
             file,
             len_bytes: position as u64,
-            room: KeptRoom::new(ROOM_BYTES, ROOM_STEP_BYTES),
-            is_room_short: false,
+            reservation: KeptRoom::new(RESERVED_BYTES, RESERVATION_STEP_BYTES),
+            is_reservation_short: false,
         };
-        wal.keep_room(0);
+        wal.reserve_space(0);
         wal.file.sync_data().map_err(|source| StoreError::io("sync", &wal.path, source))?;
         Ok((wal, frames))
     }
@@ -166,13 +166,15 @@ impl Wal {
         let mut frame = BytesMut::with_capacity(frame_bytes(payload.len()));
         put_frame(&mut frame, self.sequence, self.len_bytes, payload);
         // Reserve before the write, so that one sync makes both durable.
-        self.keep_room(frame.len() as u64);
+        self.reserve_space(frame.len() as u64);
         // Do not start a write that cannot fit: truncating it would release the reserved space.
         let end_bytes = self.len_bytes.saturating_add(frame.len() as u64);
-        self.room.require(&*self.file, end_bytes).map_err(|source| StoreError::write(&self.path, source))?;
+        self.reservation
+            .require(&*self.file, end_bytes)
+            .map_err(|source| StoreError::write(&self.path, source))?;
         if let Err(source) = self.file.write_all_at(&frame, self.len_bytes) {
             // Durably remove the partial write, so that a retry finds the file unchanged and no crash can mix the two.
-            self.lend_room(0)?;
+            self.release_space(0)?;
             self.file.sync_data().map_err(|source| StoreError::io("truncate", &self.path, source))?;
             return Err(StoreError::write(&self.path, source));
         }
@@ -183,45 +185,45 @@ impl Wal {
 
     /// Reserves disk space beyond the next `upcoming_bytes`, as far as there is any. A failure is not an error, because
     /// everything works without the reservation until the disk is full.
-    pub(super) fn keep_room(&mut self, upcoming_bytes: u64) {
-        let kept = self.room.keep(&*self.file, self.len_bytes.saturating_add(upcoming_bytes));
-        self.is_room_short = kept.as_ref().is_err_and(is_disk_full);
+    pub(super) fn reserve_space(&mut self, upcoming_bytes: u64) {
+        let kept = self.reservation.keep(&*self.file, self.len_bytes.saturating_add(upcoming_bytes));
+        self.is_reservation_short = kept.as_ref().is_err_and(is_disk_full);
         if let Err(error) = kept {
             tracing::debug!(path = %self.path.display(), %error, "cannot reserve more disk space for the metadata log");
         }
     }
 
     /// Whether the disk is full and half of the reserved space is used.
-    pub(super) fn is_room_scarce(&self) -> bool {
-        self.is_room_short && self.room_bytes() < ROOM_BYTES / 2
+    pub(super) fn is_reservation_low(&self) -> bool {
+        self.is_reservation_short && self.reserved_bytes() < RESERVED_BYTES / 2
     }
 
     /// The space reserved beyond the end of the file.
-    pub(super) fn room_bytes(&self) -> u64 {
-        self.room.kept_bytes(self.len_bytes)
+    pub(super) fn reserved_bytes(&self) -> u64 {
+        self.reservation.kept_bytes(self.len_bytes)
     }
 
-    /// Truncates the file after its last complete frame, and releases `lent_bytes` of the reserved space.
-    pub(super) fn lend_room(&mut self, lent_bytes: u64) -> Result<(), StoreError> {
-        let lent = self.room.lend(&*self.file, self.len_bytes, lent_bytes);
-        lent.map_err(|source| StoreError::io("truncate", &self.path, source))
+    /// Truncates the file after its last complete frame, and releases `released_bytes` of the reserved space.
+    pub(super) fn release_space(&mut self, released_bytes: u64) -> Result<(), StoreError> {
+        let released = self.reservation.lend(&*self.file, self.len_bytes, released_bytes);
+        released.map_err(|source| StoreError::io("truncate", &self.path, source))
     }
 }
 
 fn check_file_header(path: &Path, contents: &Bytes, sequence: u64) -> Result<(), StoreError> {
-    let damaged = |reason: &str| StoreError::Damaged {
+    let corrupt = |reason: &str| StoreError::Damaged {
         path: path.to_owned(),
         position_bytes: 0,
         reason: reason.to_owned(),
     };
     let mut reader = Reader::new("the header of the metadata log", contents.clone());
     let covered = contents.get(..FILE_HEADER_BYTES.saturating_sub(4)).unwrap_or_default();
-    let magic = reader.take(FILE_MAGIC.len()).map_err(|error| damaged(&error.to_string()))?;
-    let version = reader.u32().map_err(|error| damaged(&error.to_string()))?;
-    let found_sequence = reader.u64().map_err(|error| damaged(&error.to_string()))?;
-    let crc = reader.u32().map_err(|error| damaged(&error.to_string()))?;
+    let magic = reader.take(FILE_MAGIC.len()).map_err(|error| corrupt(&error.to_string()))?;
+    let version = reader.u32().map_err(|error| corrupt(&error.to_string()))?;
+    let found_sequence = reader.u64().map_err(|error| corrupt(&error.to_string()))?;
+    let crc = reader.u32().map_err(|error| corrupt(&error.to_string()))?;
     if magic != FILE_MAGIC[..] || crc != crc32c::crc32c(covered) {
-        return Err(damaged("its header does not match its CRC"));
+        return Err(corrupt("its header does not match its CRC"));
     }
     if FILE_VERSION < version {
         return Err(StoreError::UnknownVersion {
@@ -231,7 +233,7 @@ fn check_file_header(path: &Path, contents: &Bytes, sequence: u64) -> Result<(),
         });
     }
     if found_sequence != sequence {
-        return Err(damaged("its sequence number does not match its name"));
+        return Err(corrupt("its sequence number does not match its name"));
     }
     Ok(())
 }

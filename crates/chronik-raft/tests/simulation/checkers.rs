@@ -66,7 +66,7 @@ pub(crate) struct Checkers {
     partitions: BTreeMap<(TopicId, PartitionEpoch), Arc<PartitionImage>>,
     replicas: BTreeMap<TopicId, Arc<[NodeId]>>,
     /// Each node's state at its last check.
-    gone_through: BTreeMap<NodeId, (bool, Term, LogIndex, LogIndex)>,
+    last_checked: BTreeMap<NodeId, (bool, Term, LogIndex, LogIndex)>,
     /// Each node's durable state, with the disk's operation count at that time.
     durable: BTreeMap<NodeId, (u64, LogSummary)>,
 }
@@ -138,7 +138,7 @@ impl Checkers {
     pub(crate) fn node(&mut self, id: NodeId, node: &RaftNode) {
         let quorum = node.quorum();
         let now = (quorum.is_leader, quorum.term, quorum.commit_index, node.last_index());
-        if self.gone_through.insert(id, now) == Some(now) {
+        if self.last_checked.insert(id, now) == Some(now) {
             return;
         }
         let last_index = node.last_index().get();

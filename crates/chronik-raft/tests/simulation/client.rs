@@ -19,8 +19,8 @@ const IDS_PER_REQUEST: i32 = 10;
 
 /// A request's status, as the client knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Fate {
-    Asked,
+enum Status {
+    Pending,
     Applied,
     /// It was rejected, and must never take effect.
     Refused,
@@ -30,7 +30,7 @@ enum Fate {
 
 struct Request {
     kind: Kind,
-    fate: Fate,
+    status: Status,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -66,11 +66,11 @@ fn config_key(number: usize) -> String {
 
 impl Client {
     pub(crate) fn applied_count(&self) -> usize {
-        self.requests.iter().filter(|request| request.fate == Fate::Applied).count()
+        self.requests.iter().filter(|request| request.status == Status::Applied).count()
     }
 
     pub(crate) fn refused_count(&self) -> usize {
-        self.requests.iter().filter(|request| request.fate == Fate::Refused).count()
+        self.requests.iter().filter(|request| request.status == Status::Refused).count()
     }
 
     pub(crate) fn request_count(&self) -> usize {
@@ -79,14 +79,16 @@ impl Client {
 
     /// Whether every request and barrier has completed.
     pub(crate) fn is_idle(&self) -> bool {
-        self.waiting_barrier_count == 0 && self.requests.iter().all(|request| request.fate != Fate::Asked)
+        self.waiting_barrier_count == 0
+            && self.requests.iter().all(|request| request.status != Status::Pending)
     }
 
     /// Describes the pending requests and barriers.
     pub(crate) fn waiting(&self) -> String {
-        let asked = self.requests.iter().enumerate().filter(|(_, request)| request.fate == Fate::Asked);
-        let asked: Vec<usize> = asked.map(|(number, _)| number).collect();
-        format!("requests {asked:?}, {} barriers", self.waiting_barrier_count)
+        let pending =
+            self.requests.iter().enumerate().filter(|(_, request)| request.status == Status::Pending);
+        let pending: Vec<usize> = pending.map(|(number, _)| number).collect();
+        format!("requests {pending:?}, {} barriers", self.waiting_barrier_count)
     }
 
     /// Verifies the final image against the requests' results.
@@ -98,15 +100,16 @@ impl Client {
                 Kind::Config => image.config(&ConfigResource::BrokerDefault, &config_key(number)).is_some(),
             };
             effect_count += i64::from(there);
-            let right = match request.fate {
-                Fate::Applied => there,
-                Fate::Refused => !there,
-                Fate::Asked => false,
-                Fate::Unknown => true,
+            let right = match request.status {
+                Status::Applied => there,
+                Status::Refused => !there,
+                Status::Pending => false,
+                Status::Unknown => true,
             };
             if !right {
-                let Request { kind, fate } = request;
-                let text = format!("request {number} ({kind:?}) was {fate:?}; present in the image: {there}");
+                let Request { kind, status } = request;
+                let text =
+                    format!("request {number} ({kind:?}) was {status:?}; present in the image: {there}");
                 checkers.report(Rule::ExactlyOnce, text);
             }
         }
@@ -119,7 +122,7 @@ impl Client {
 }
 
 /// Sends a new request to a node.
-pub(crate) fn ask(
+pub(crate) fn send_request(
     client: &SharedClient,
     checkers: &Arc<Mutex<Checkers>>,
     (node, handle): (NodeId, &RaftHandle),
@@ -151,16 +154,16 @@ pub(crate) fn ask(
         }
     }
     commands.push(AllocateProducerIds::new(node, broker.epoch, IDS_PER_REQUEST).into());
-    client.lock().requests.push(Request { kind, fate: Fate::Asked });
+    client.lock().requests.push(Request { kind, status: Status::Pending });
     let (client, checkers, reader) = (Arc::clone(client), Arc::clone(checkers), handle.clone());
     handle.propose(
         CommandBatch::new(commands),
         Box::new(move |outcome| {
             let mut client = client.lock();
-            let fate = match outcome {
+            let status = match outcome {
                 Ok(applied) => {
                     client.applied(number, &applied, &reader.image(), &mut checkers.lock());
-                    Fate::Applied
+                    Status::Applied
                 }
                 Err(
                     ProposeError::Refused { .. }
@@ -170,16 +173,16 @@ pub(crate) fn ask(
                     | ProposeError::TooLarge { .. }
                     | ProposeError::UnknownFormat { .. }
                     | ProposeError::FormatNotInForce { .. },
-                ) => Fate::Refused,
+                ) => Status::Refused,
                 Err(
                     ProposeError::LeadershipLost
                     | ProposeError::TimedOut { .. }
                     | ProposeError::Unacceptable { .. }
                     | ProposeError::CannotApply(_)
                     | ProposeError::Stopped { .. },
-                ) => Fate::Unknown,
+                ) => Status::Unknown,
             };
-            client.requests[number].fate = fate;
+            client.requests[number].status = status;
         }),
     );
 }
@@ -202,7 +205,7 @@ impl Client {
 }
 
 /// Changes the ISR or the leader of an existing partition.
-pub(crate) fn disturb(handle: &RaftHandle, random: &mut Random) {
+pub(crate) fn change_partition(handle: &RaftHandle, random: &mut Random) {
     let image = handle.image();
     let topics: BTreeMap<TopicId, _> = image.topics().map(|topic| (topic.id, topic)).collect();
     if topics.is_empty() {

@@ -9,13 +9,13 @@
 mod checkers;
 mod client;
 mod lying_disk;
+mod planted_bugs;
 mod quorum;
 mod random;
-mod sabotage;
 mod world;
 
 use checkers::Rule;
-use sabotage::Sabotage;
+use planted_bugs::PlantedBug;
 use world::World;
 
 /// How long faults are injected, in virtual time.
@@ -29,7 +29,7 @@ const SEED_COUNT: u64 = 200;
 
 /// Runs one seed to completion.
 fn run(seed: u64) -> World {
-    let mut world = World::new(seed, Sabotage::None, None);
+    let mut world = World::new(seed, PlantedBug::None, None);
     world.run_with_faults(FAULTS_MS);
     world.heal_and_settle(SETTLE_MS);
     world
@@ -118,9 +118,9 @@ fn a_seed_determines_the_whole_run() {
 }
 
 /// Plants a bug, and returns the first seed at which the rule's checker detects it.
-fn first_seed_that_breaks(rule: Rule, sabotage: Sabotage) -> Option<u64> {
+fn first_seed_that_breaks(rule: Rule, bug: PlantedBug) -> Option<u64> {
     (0..300).find(|seed| {
-        let mut world = World::new(*seed, sabotage, Some(rule));
+        let mut world = World::new(*seed, bug, Some(rule));
         world.run_with_faults(FAULTS_MS);
         // A run with a planted bug may never settle, so most rules are checked only during the faults.
         if matches!(rule, Rule::ExactlyOnce | Rule::Liveness) {
@@ -130,61 +130,61 @@ fn first_seed_that_breaks(rule: Rule, sabotage: Sabotage) -> Option<u64> {
     })
 }
 
-fn check_bites(rule: Rule, sabotage: Sabotage) {
-    assert!(first_seed_that_breaks(rule, sabotage).is_some(), "{sabotage:?} is not detected");
+fn assert_detected(rule: Rule, bug: PlantedBug) {
+    assert!(first_seed_that_breaks(rule, bug).is_some(), "{bug:?} is not detected");
 }
 
 #[test]
 fn forged_votes_give_a_term_two_leaders() {
-    check_bites(Rule::OneLeaderPerTerm, Sabotage::ForgedVotes);
+    assert_detected(Rule::OneLeaderPerTerm, PlantedBug::ForgedVotes);
 }
 
 #[test]
 fn entries_corrupted_in_transit_make_logs_differ() {
-    check_bites(Rule::LogsMatch, Sabotage::ChangedEntries);
+    assert_detected(Rule::LogsMatch, PlantedBug::ChangedEntries);
 }
 
 #[test]
 fn entries_corrupted_in_transit_make_images_differ() {
-    check_bites(Rule::EqualImages, Sabotage::ChangedEntries);
+    assert_detected(Rule::EqualImages, PlantedBug::ChangedEntries);
 }
 
 #[test]
 fn disks_that_lie_lose_committed_entries() {
-    check_bites(Rule::CommittedSurvives, Sabotage::LyingDisk);
+    assert_detected(Rule::CommittedSurvives, PlantedBug::LyingDisk);
 }
 
 #[test]
 fn disks_that_lie_break_promises() {
-    check_bites(Rule::PromisesAreDurable, Sabotage::LyingDisk);
+    assert_detected(Rule::PromisesAreDurable, PlantedBug::LyingDisk);
 }
 
 #[test]
 fn a_request_under_two_ids_takes_effect_twice() {
-    check_bites(Rule::ExactlyOnce, Sabotage::ForgedRequests);
+    assert_detected(Rule::ExactlyOnce, PlantedBug::ForgedRequests);
 }
 
 #[test]
 fn a_barrier_that_completes_early_returns_a_stale_image() {
-    check_bites(Rule::Barrier, Sabotage::EarlyBarriers);
+    assert_detected(Rule::Barrier, PlantedBug::EarlyBarriers);
 }
 
 #[test]
 fn a_node_that_receives_nothing_never_catches_up() {
-    check_bites(Rule::Liveness, Sabotage::DeafNode);
+    assert_detected(Rule::Liveness, PlantedBug::DeafNode);
 }
 
 #[test]
 fn a_change_without_an_epoch_bump_is_detected() {
-    check_bites(Rule::PartitionEpochs, Sabotage::KeptEpoch);
+    assert_detected(Rule::PartitionEpochs, PlantedBug::KeptEpoch);
 }
 
 #[test]
 fn an_isr_member_that_is_not_a_replica_is_detected() {
-    check_bites(Rule::IsrWithinReplicas, Sabotage::ForeignIsr);
+    assert_detected(Rule::IsrWithinReplicas, PlantedBug::ForeignIsr);
 }
 
 #[test]
 fn a_second_assignment_is_detected() {
-    check_bites(Rule::AssignedOnce, Sabotage::MovedPartition);
+    assert_detected(Rule::AssignedOnce, PlantedBug::MovedPartition);
 }

@@ -12,15 +12,15 @@ use crate::world::World;
 const VOTERS_MAX: usize = 5;
 
 /// How often the controller checks the quorum.
-const LOOK_MS: u64 = 100;
+const CHECK_INTERVAL_MS: u64 = 100;
 
 impl World {
     fn is_changing(&self) -> bool {
-        self.founder_count < self.nodes.len()
+        self.initial_voter_count < self.nodes.len()
     }
 
     /// Sometimes proposes a random change at every node that considers itself the leader.
-    pub(crate) fn change_something(&mut self) {
+    pub(crate) fn random_quorum_change(&mut self) {
         // Skip this while a disk is being replaced, because the lost disk may have held part of the quorum's state.
         let is_in_doubt = self.is_replacing && 0 < self.replaced_count;
         if !self.is_changing() || is_in_doubt || self.random.below(60) != 0 {
@@ -65,8 +65,8 @@ impl World {
     }
 
     /// Runs the controller's quorum logic, with all nodes as members.
-    pub(crate) fn mend_quorum(&mut self) {
-        if !self.is_changing() || !self.now_ms.is_multiple_of(LOOK_MS) {
+    pub(crate) fn reconcile_quorum(&mut self) {
+        if !self.is_changing() || !self.now_ms.is_multiple_of(CHECK_INTERVAL_MS) {
             return;
         }
         for at in 0..self.nodes.len() {
@@ -94,7 +94,7 @@ impl World {
     }
 
     /// Whether the quorum has the target number of voters, and all other nodes are learners.
-    pub(crate) fn is_quorum_mended(&self) -> bool {
+    pub(crate) fn is_quorum_reconciled(&self) -> bool {
         let count = self.nodes.len();
         !self.is_changing()
             || self.nodes.iter().all(|node| {

@@ -18,8 +18,8 @@ use parking_lot::Mutex;
 use crate::checkers::{Checkers, Rule, Violation};
 use crate::client::{self, Client, SharedClient};
 use crate::lying_disk::LyingDisk;
+use crate::planted_bugs::PlantedBug;
 use crate::random::Random;
-use crate::sabotage::Sabotage;
 
 const DIR: &str = "/data/__raft";
 
@@ -37,7 +37,7 @@ pub(crate) struct Node {
     /// When the broker next checks its registration.
     register_at: u64,
     /// The process is paused until this time, and incoming messages wait in its sockets.
-    asleep_until: u64,
+    paused_until: u64,
     outbox: Arc<Mutex<Vec<(NodeId, PeerMessage)>>>,
 }
 
@@ -49,12 +49,12 @@ struct InFlight {
 
 pub(crate) struct World {
     seed: u64,
-    sabotage: Sabotage,
+    bug: PlantedBug,
     pub(crate) random: Random,
     pub(crate) now_ms: u64,
     pub(crate) nodes: Vec<Node>,
     /// The number of initial voters. Any other nodes join later, and the quorum then changes constantly.
-    pub(crate) founder_count: usize,
+    pub(crate) initial_voter_count: usize,
     network: BTreeMap<(u64, u64), InFlight>,
     sent_count: u64,
     /// The blocked directions, and when they heal.
@@ -79,14 +79,14 @@ pub(crate) struct World {
 impl World {
     /// Creates three nodes, or five for every fourth seed. For every third seed the quorum changes, with one to seven
     /// nodes. If `only` is set, only that rule is checked.
-    pub(crate) fn new(seed: u64, sabotage: Sabotage, only: Option<Rule>) -> Self {
+    pub(crate) fn new(seed: u64, bug: PlantedBug, only: Option<Rule>) -> Self {
         let mut world = Self {
             seed,
-            sabotage,
+            bug,
             random: Random(seed),
             now_ms: 0,
             nodes: Vec::new(),
-            founder_count: 0,
+            initial_voter_count: 0,
             network: BTreeMap::new(),
             sent_count: 0,
             blocked: BTreeMap::new(),
@@ -103,12 +103,12 @@ impl World {
             change_count: 0,
             fence_count: Arc::default(),
         };
-        let (founder_count, count) = match (seed % 3, seed % 4) {
-            (2, founders) => (1 + founders, 5 + seed / 12 % 3),
+        let (initial_voter_count, count) = match (seed % 3, seed % 4) {
+            (2, initial_voters) => (1 + initial_voters, 5 + seed / 12 % 3),
             (_, 3) => (5, 5),
             _ => (3, 3),
         };
-        world.founder_count = usize::try_from(founder_count).unwrap();
+        world.initial_voter_count = usize::try_from(initial_voter_count).unwrap();
         let count = i32::try_from(count).unwrap();
         for number in 0..count {
             let disk = SimDisk::new();
@@ -127,7 +127,7 @@ impl World {
                 wake_at: 0,
                 restart_at: world.random.below(300),
                 register_at: 0,
-                asleep_until: 0,
+                paused_until: 0,
                 outbox: Arc::default(),
             });
         }
@@ -156,9 +156,9 @@ impl World {
 
     pub(crate) fn run_with_faults(&mut self, until_ms: u64) {
         while self.now_ms < until_ms && self.checkers.lock().violations.is_empty() {
-            self.break_something();
-            self.ask_something();
-            self.change_something();
+            self.random_fault();
+            self.random_request();
+            self.random_quorum_change();
             self.step();
         }
     }
@@ -169,14 +169,14 @@ impl World {
         self.blocked.clear();
         for node in &mut self.nodes {
             node.restart_at = node.restart_at.min(self.now_ms);
-            node.asleep_until = 0;
+            node.paused_until = 0;
             node.disk.set_capacity_bytes(None);
         }
         self.full.clear();
         let until_ms = self.now_ms + within_ms;
         while self.checkers.lock().violations.is_empty() {
             self.step();
-            self.mend_quorum();
+            self.reconcile_quorum();
             if self.settled() {
                 return;
             }
@@ -203,7 +203,7 @@ impl World {
     }
 
     fn settled(&self) -> bool {
-        if !self.client.lock().is_idle() || !self.network_is_quiet() || !self.is_quorum_mended() {
+        if !self.client.lock().is_idle() || !self.network_is_quiet() || !self.is_quorum_reconciled() {
             return false;
         }
         let mut images = Vec::new();
@@ -229,10 +229,10 @@ impl World {
         self.network.keys().all(|(at, _)| *at <= self.now_ms + 60)
     }
 
-    fn break_something(&mut self) {
+    fn random_fault(&mut self) {
         let count = self.nodes.len();
         let node = self.random.index(count);
-        self.is_replacing &= !self.is_whole();
+        self.is_replacing &= !self.are_all_nodes_recovered();
         match self.random.below(2_500) {
             24..84 if !self.is_replacing && self.can_lose_a_disk() => self.replace_disk(node),
             // The machine crashes within the next few disk operations, possibly in the middle of a write.
@@ -265,7 +265,7 @@ impl World {
             }
             20..24 => {
                 let long = self.random.below(4) == 0;
-                self.nodes[node].asleep_until =
+                self.nodes[node].paused_until =
                     self.now_ms + 20 + self.random.below(if long { 3_000 } else { 700 });
             }
             19..20 => {
@@ -281,7 +281,7 @@ impl World {
     }
 
     /// Whether all nodes are running, and every node with a replaced disk has regained its vote.
-    fn is_whole(&self) -> bool {
+    fn are_all_nodes_recovered(&self) -> bool {
         self.nodes.iter().all(|node| {
             node.driver.as_ref().is_some_and(|driver| 4 < driver.handle().image().applied_index().get())
                 && node.disk.read_file(&Path::new(DIR).join("rejoining")).is_err()
@@ -317,12 +317,12 @@ impl World {
         let node = &mut self.nodes[number];
         let id = node.id;
         node.driver = None;
-        node.asleep_until = 0;
+        node.paused_until = 0;
         node.outbox.lock().clear();
         node.disk.crash(crash);
         node.restart_at = self.now_ms + down_ms;
         self.crash_count += 1;
-        self.note(&[0xc0, u8::try_from(number).unwrap()]);
+        self.add_to_trace(&[0xc0, u8::try_from(number).unwrap()]);
         for other in &self.nodes {
             if let Some(driver) = &other.driver {
                 driver.handle().peer_unreachable(id);
@@ -338,8 +338,9 @@ impl World {
             // No message from the old process arrives after the node starts with a new disk.
             self.network.retain(|_, in_flight| in_flight.from != number);
         }
-        let founders = if number < self.founder_count { &self.nodes[..self.founder_count] } else { &[] };
-        let voters = founders.iter().map(|node| node.id).collect();
+        let initial_voters =
+            if number < self.initial_voter_count { &self.nodes[..self.initial_voter_count] } else { &[] };
+        let voters = initial_voters.iter().map(|node| node.id).collect();
         let node = &mut self.nodes[number];
         node.incarnation += 1;
         node.register_at = self.now_ms;
@@ -353,7 +354,7 @@ impl World {
             queue: Arc::clone(&node.outbox),
             checkers: Arc::clone(&self.checkers),
         });
-        let disk: Arc<dyn Disk> = if self.sabotage == Sabotage::LyingDisk {
+        let disk: Arc<dyn Disk> = if self.bug == PlantedBug::LyingDisk {
             Arc::new(LyingDisk(node.disk.clone()))
         } else {
             Arc::new(node.disk.clone())
@@ -361,12 +362,12 @@ impl World {
         match RaftDriver::open(config, disk, Path::new(DIR), transport) {
             Ok(driver) => {
                 let handle = driver.handle();
-                let (id, checkers, sabotage) = (node.id, Arc::clone(&self.checkers), self.sabotage);
+                let (id, checkers, bug) = (node.id, Arc::clone(&self.checkers), self.bug);
                 handle.subscribe(Box::new(move |image, delta| {
                     let mut checkers = checkers.lock();
                     checkers.image(id, image);
                     checkers.partitions(id, delta);
-                    sabotage.of_partitions(id, delta, &mut checkers);
+                    bug.inject_partition_change(id, delta, &mut checkers);
                 }));
                 handle.set_broker_incarnation(u128::from(node.incarnation));
                 let (log, fence_count) = (handle.clone(), Arc::clone(&self.fence_count));
@@ -392,7 +393,7 @@ impl World {
         }
     }
 
-    fn ask_something(&mut self) {
+    fn random_request(&mut self) {
         let dice = self.random.below(100);
         if 5 < dice {
             return;
@@ -405,10 +406,10 @@ impl World {
             0..3 => {
                 if self.client.lock().request_count() < REQUESTS_MAX {
                     let node = (self.nodes[at].id, &handle);
-                    client::ask(&self.client, &self.checkers, node, &mut self.random, &nodes);
+                    client::send_request(&self.client, &self.checkers, node, &mut self.random, &nodes);
                 }
             }
-            3 => client::disturb(&handle, &mut self.random),
+            3 => client::change_partition(&handle, &mut self.random),
             _ => client::barrier(&self.client, &self.checkers, &handle),
         }
         self.nodes[at].wake_at = self.now_ms;
@@ -436,7 +437,7 @@ impl World {
             }
             self.register(number);
             if self.nodes[number].driver.is_some()
-                && self.nodes[number].wake_at.max(self.nodes[number].asleep_until) <= self.now_ms
+                && self.nodes[number].wake_at.max(self.nodes[number].paused_until) <= self.now_ms
             {
                 self.poll(number);
             }
@@ -512,7 +513,7 @@ impl World {
             };
             self.put(delay_ms, InFlight { from, to, message: message.clone() });
         }
-        if let Some(bytes) = self.sabotage.extra_copy(&message.bytes) {
+        if let Some(bytes) = self.bug.extra_copy(&message.bytes) {
             let message = PeerMessage { bytes, is_snapshot: false };
             self.put(30, InFlight { from, to, message });
         }
@@ -524,7 +525,7 @@ impl World {
     }
 
     fn deliver(&mut self, from: usize, to: usize, message: PeerMessage) {
-        let deaf = self.sabotage == Sabotage::DeafNode && to == 1;
+        let deaf = self.bug == PlantedBug::DeafNode && to == 1;
         let lost = deaf || self.blocked.contains_key(&(from, to)) || self.nodes[to].driver.is_none();
         if message.is_snapshot
             && let Some(driver) = &self.nodes[from].driver
@@ -534,15 +535,15 @@ impl World {
         if lost {
             return;
         }
-        let bytes = self.sabotage.spoil(message.bytes, &mut self.random);
-        self.note(&bytes);
+        let bytes = self.bug.corrupt(message.bytes, &mut self.random);
+        self.add_to_trace(&bytes);
         if let Some(driver) = &self.nodes[to].driver {
             driver.handle().receive(self.nodes[from].id, bytes);
             self.nodes[to].wake_at = self.now_ms;
         }
     }
 
-    fn note(&mut self, bytes: &[u8]) {
+    fn add_to_trace(&mut self, bytes: &[u8]) {
         self.trace = crc32c::crc32c_append(self.trace, &self.now_ms.to_be_bytes());
         self.trace = crc32c::crc32c_append(self.trace, bytes);
     }

@@ -6,19 +6,19 @@ use prost::Message as _;
 
 #[test]
 fn a_leader_with_a_full_disk_rejects_proposals_and_is_replaced() {
-    let mut cluster = Cluster::led();
+    let mut cluster = Cluster::with_leader();
     cluster.create(0, 0);
     cluster.disks[0].reserve_nothing();
     cluster.disks[0].set_capacity_bytes(Some(cluster.disks[0].used_bytes() + 20));
-    let stuck = cluster.ask(0, topic(1));
+    let stuck = cluster.submit(0, topic(1));
     cluster.settle();
-    let refused = cluster.ask(0, topic(2)).lock().take();
+    let refused = cluster.submit(0, topic(2)).lock().take();
     assert!(matches!(refused, Some(Err(ProposeError::DiskFull))), "{refused:?}");
     assert!(cluster.has(0, 0), "reads still work");
     // It neither leads nor votes while it cannot write. The other two nodes form a majority.
     cluster.pass_ms(1_500);
     assert_eq!(cluster.leaders().last(), Some(&1));
-    let elsewhere = cluster.ask(2, topic(3));
+    let elsewhere = cluster.submit(2, topic(3));
     cluster.pass_ms(500);
     elsewhere.lock().take().expect("it has completed").unwrap();
     assert!(!cluster.has(0, 3));
@@ -32,10 +32,10 @@ fn a_leader_with_a_full_disk_rejects_proposals_and_is_replaced() {
 
 #[test]
 fn a_stalled_node_has_no_deadline_before_its_next_tick() {
-    let mut cluster = Cluster::led();
+    let mut cluster = Cluster::with_leader();
     cluster.disks[1].reserve_nothing();
     cluster.disks[1].set_capacity_bytes(Some(cluster.disks[1].used_bytes()));
-    let stuck = cluster.ask(1, topic(1));
+    let stuck = cluster.submit(1, topic(1));
     // Long enough for a retry to be overdue, which must wait while nothing can be written.
     cluster.pass_ms(1_500);
     assert!(cluster.node(1).is_stalled());
@@ -47,15 +47,15 @@ fn a_stalled_node_has_no_deadline_before_its_next_tick() {
 
 #[test]
 fn a_follower_with_a_full_disk_does_not_vote() {
-    let mut cluster = Cluster::led();
+    let mut cluster = Cluster::with_leader();
     cluster.disks[1].reserve_nothing();
     cluster.disks[1].set_capacity_bytes(Some(cluster.disks[1].used_bytes()));
     cluster.stop(0);
-    cluster.carried.clear();
+    cluster.delivered.clear();
     cluster.pass_ms(4_000);
     assert_eq!(cluster.leaders(), [] as [usize; 0], "no candidate gets a second vote");
     let votes =
-        cluster.carried.iter().filter(|(from, _, kind)| *from == 1 && *kind == MessageKind::VoteResponse);
+        cluster.delivered.iter().filter(|(from, _, kind)| *from == 1 && *kind == MessageKind::VoteResponse);
     assert_eq!(votes.count(), 0);
     cluster.disks[1].set_capacity_bytes(None);
     cluster.pass_ms(3_000);
@@ -65,7 +65,7 @@ fn a_follower_with_a_full_disk_does_not_vote() {
 /// Freeing disk space depends on the metadata, so a node with a full disk must still follow the log.
 #[test]
 fn a_node_whose_disk_is_full_starts_votes_and_follows() {
-    let mut cluster = Cluster::led();
+    let mut cluster = Cluster::with_leader();
     for disk in &cluster.disks {
         disk.set_capacity_bytes(Some(disk.used_bytes()));
     }
@@ -105,7 +105,7 @@ fn a_node_far_behind_whose_disk_is_full_takes_a_snapshot() {
 
 #[test]
 fn a_directory_with_a_different_peer_list_is_rejected() {
-    let mut cluster = Cluster::led();
+    let mut cluster = Cluster::with_leader();
     cluster.stop(1);
     cluster.config = |config| config.voters.push(NodeId(7));
     let error = cluster.start(1).unwrap_err();
@@ -127,7 +127,7 @@ fn a_directory_remembers_its_cluster_and_refuses_another() {
     })
     .elect_first();
     assert_eq!(cluster.node(1).cluster_id(), None);
-    cluster.ask(2, CommandBatch::new(vec![SetClusterId::new("one").into()]));
+    cluster.submit(2, CommandBatch::new(vec![SetClusterId::new("one").into()]));
     cluster.settle();
     for at in 0..3 {
         cluster.stop(at);
@@ -144,8 +144,8 @@ fn a_directory_remembers_its_cluster_and_refuses_another() {
     cluster.start(1).unwrap();
     cluster.config = config;
     // Node 2 gets the disk of another cluster's node 2.
-    let mut other = Cluster::led();
-    other.ask(0, CommandBatch::new(vec![SetClusterId::new("two").into()]));
+    let mut other = Cluster::with_leader();
+    other.submit(0, CommandBatch::new(vec![SetClusterId::new("two").into()]));
     other.settle();
     other.stop(2);
     cluster.stop(2);
@@ -166,7 +166,7 @@ fn a_directory_remembers_its_cluster_and_refuses_another() {
 
 #[test]
 fn nodes_stop_at_a_newer_format_and_report_its_version() {
-    let mut cluster = Cluster::led();
+    let mut cluster = Cluster::with_leader();
     // Simulate a newer leader that writes a format which this build does not support.
     let mut batch = topic(1);
     batch.format_version = FORMAT_VERSION_MAX + 1;
@@ -182,7 +182,7 @@ fn nodes_stop_at_a_newer_format_and_report_its_version() {
 
 #[test]
 fn a_newer_snapshot_stops_the_node_and_loses_nothing() {
-    let mut cluster = Cluster::led();
+    let mut cluster = Cluster::with_leader();
     cluster.create(0, 1);
     let mut image = cluster.node(0).image().encode_snapshot();
     image[11] = 9;
@@ -228,7 +228,7 @@ fn a_broker_that_registers_again_reports_its_format_again() {
 /// The nodes claim a format that this build does not support, so they stop when the leader raises it.
 #[test]
 fn the_format_is_raised_when_all_registered_nodes_support_it() {
-    let mut cluster = Cluster::led();
+    let mut cluster = Cluster::with_leader();
     for at in 0..3 {
         cluster.register(at, 10 + at as u128, true);
     }

@@ -52,16 +52,16 @@ fn set(number: usize) -> CommandBatch {
 /// A 20 kB snapshot replaces the whole log and frees its space.
 #[test]
 fn the_log_survives_a_full_disk_while_a_snapshot_fits_in_the_reserved_space() {
-    let mut cluster = Cluster::led();
+    let mut cluster = Cluster::with_leader();
     cluster.create(0, 0);
     for disk in &cluster.disks {
         disk.set_capacity_bytes(Some(disk.used_bytes()));
     }
     for number in 0..500 {
-        let answer = cluster.ask(0, set(number));
+        let result = cluster.submit(0, set(number));
         cluster.settle();
-        let answered = answer.lock().take();
-        assert!(matches!(answered, Some(Ok(_))), "after {number} changes of 20 kB: {answered:?}");
+        let completed = result.lock().take();
+        assert!(matches!(completed, Some(Ok(_))), "after {number} changes of 20 kB: {completed:?}");
     }
 }
 
@@ -201,7 +201,7 @@ fn a_snapshot_is_taken_before_the_reserved_space_runs_out() {
 #[test]
 fn a_larger_snapshot_is_taken_while_it_still_fits() {
     for topic_count in [10, 50, 100] {
-        let mut cluster = Cluster::led();
+        let mut cluster = Cluster::with_leader();
         for topic in 0..=topic_count {
             cluster.create(0, topic);
         }
@@ -216,19 +216,19 @@ fn a_larger_snapshot_is_taken_while_it_still_fits() {
             CommandBatch::new(vec![config.into()])
         };
         for topic in 1..=topic_count {
-            let answer = cluster.ask(0, change(0, topic));
+            let result = cluster.submit(0, change(0, topic));
             cluster.settle();
-            assert!(matches!(answer.lock().take(), Some(Ok(_))));
+            assert!(matches!(result.lock().take(), Some(Ok(_))));
         }
         for disk in &cluster.disks {
             disk.set_capacity_bytes(Some(disk.used_bytes()));
         }
         for number in 0..500 {
-            let answer = cluster.ask(0, change(number, 0));
+            let result = cluster.submit(0, change(number, 0));
             cluster.settle();
-            let answered = answer.lock().take();
+            let completed = result.lock().take();
             let at = format!("{number} changes of 20 kB, {topic_count} topics");
-            assert!(matches!(answered, Some(Ok(_))), "after {at}: {answered:?}");
+            assert!(matches!(completed, Some(Ok(_))), "after {at}: {completed:?}");
         }
     }
 }

@@ -1,12 +1,12 @@
 //! Tests of one behaviour at a time, on three nodes with instant message delivery. The simulation covers combinations
 //! of faults.
 
-mod contact;
 mod faults;
 mod full_disk;
+mod lease;
 mod liveness;
-mod points;
 mod quorum;
+mod raft_pitfalls;
 mod recovery;
 mod rejoin;
 mod replaced_disks;
@@ -30,7 +30,7 @@ use crate::transport::Dropped;
 const DIR: &str = "/data/raft";
 
 /// The step for sampling test cases: 1 with `scripts/test --long`, otherwise `short`.
-fn each(short: usize) -> usize {
+fn case_step(short: usize) -> usize {
     if std::env::var_os("CHRONIK_EVERY_CASE").is_some() { 1 } else { short }
 }
 
@@ -46,7 +46,7 @@ struct Wire {
 
 impl Transport for Wire {
     fn send(&mut self, to: NodeId, message: PeerMessage) -> Result<(), Dropped> {
-        let to = place(to);
+        let to = index_of(to);
         if self.full_queues.lock().contains(&(self.from, to)) {
             return Err(Dropped);
         }
@@ -61,16 +61,16 @@ impl Observer for Ignored {
     fn image_changed(&mut self, _image: &Arc<MetadataImage>, _delta: &Delta) {}
 }
 
-fn place(node: NodeId) -> usize {
+fn index_of(node: NodeId) -> usize {
     usize::try_from(node.get()).unwrap()
 }
 
-fn node(place: usize) -> NodeId {
-    NodeId(i32::try_from(place).unwrap())
+fn node(index: usize) -> NodeId {
+    NodeId(i32::try_from(index).unwrap())
 }
 
 /// The result of a proposal or a barrier, once it has completed.
-type Answer<T> = Arc<Mutex<Option<Result<T, ProposeError>>>>;
+type ResultSlot<T> = Arc<Mutex<Option<Result<T, ProposeError>>>>;
 
 struct Cluster {
     nodes: Vec<Option<RaftNode>>,
@@ -83,7 +83,7 @@ struct Cluster {
     /// The message kinds that are lost everywhere.
     lost_kinds: Vec<MessageKind>,
     /// The messages delivered since the test last cleared this list.
-    carried: Vec<(usize, usize, MessageKind)>,
+    delivered: Vec<(usize, usize, MessageKind)>,
     incarnations: u64,
     config: fn(&mut RaftConfig),
     /// For the nodes that start from now on.
@@ -107,7 +107,7 @@ impl Cluster {
             full_queues: Arc::default(),
             cut: BTreeSet::new(),
             lost_kinds: Vec::new(),
-            carried: Vec::new(),
+            delivered: Vec::new(),
             incarnations: 0,
             config,
             timeouts: RaftTimeouts::default(),
@@ -122,7 +122,7 @@ impl Cluster {
     }
 
     /// Three nodes, of which 0 leads term 1 and all have applied its first entry.
-    fn led() -> Self {
+    fn with_leader() -> Self {
         Self::new().elect_first()
     }
 
@@ -134,8 +134,8 @@ impl Cluster {
 
     fn start(&mut self, at: usize) -> Result<(), RaftError> {
         self.incarnations += 1;
-        let founders = if at < 3 { (0..3).map(node).collect() } else { Vec::new() };
-        let mut config = RaftConfig::new(node(at), founders, self.incarnations);
+        let initial_voters = if at < 3 { (0..3).map(node).collect() } else { Vec::new() };
+        let mut config = RaftConfig::new(node(at), initial_voters, self.incarnations);
         (self.config)(&mut config);
         let wire =
             Wire { from: at, wires: Arc::clone(&self.wires), full_queues: Arc::clone(&self.full_queues) };
@@ -225,13 +225,13 @@ impl Cluster {
                 return;
             }
             for (from, to, message) in sent {
-                self.carry(from, to, &message);
+                self.deliver(from, to, &message);
             }
         }
         panic!("the nodes never stop sending messages");
     }
 
-    fn carry(&mut self, from: usize, to: usize, message: &PeerMessage) {
+    fn deliver(&mut self, from: usize, to: usize, message: &PeerMessage) {
         let kind = summarize_message(message.bytes.clone()).unwrap().kind;
         assert_eq!(
             message.is_snapshot,
@@ -241,7 +241,7 @@ impl Cluster {
         let lost = self.cut.contains(&(from, to)) || self.lost_kinds.contains(&kind);
         let now = self.now;
         if let (false, Some(receiver)) = (lost, &mut self.nodes[to]) {
-            self.carried.push((from, to, kind));
+            self.delivered.push((from, to, kind));
             if let Err(StepError::Fatal(error)) = receiver.step(now, node(from), message.bytes.clone()) {
                 receiver.fail_pending(&error.to_string());
                 self.nodes[to] = None;
@@ -262,7 +262,7 @@ impl Cluster {
 
     /// Randomly either advances time or delivers only a few rounds of messages. `below` returns a random number below
     /// its argument.
-    fn go_on(&mut self, below: &mut impl FnMut(u64) -> u64) {
+    fn advance_randomly(&mut self, below: &mut impl FnMut(u64) -> u64) {
         if below(3) > 0 {
             self.pass_ms(50 * (1 + below(20)));
             return;
@@ -271,42 +271,42 @@ impl Cluster {
             (0..self.nodes.len()).for_each(|at| self.turn(at));
             let sent = std::mem::take(&mut *self.wires.lock());
             for (from, to, message) in sent {
-                self.carry(from, to, &message);
+                self.deliver(from, to, &message);
             }
         }
     }
 
-    fn carried_count(&self, kind: MessageKind) -> usize {
-        self.carried.iter().filter(|(_, _, carried)| *carried == kind).count()
+    fn delivered_count(&self, kind: MessageKind) -> usize {
+        self.delivered.iter().filter(|(_, _, delivered)| *delivered == kind).count()
     }
 
     /// Proposes at a node without running any step.
-    fn ask(&mut self, at: usize, batch: CommandBatch) -> Answer<Applied> {
-        let answer = Answer::default();
-        let slot = Arc::clone(&answer);
+    fn submit(&mut self, at: usize, batch: CommandBatch) -> ResultSlot<Applied> {
+        let result = ResultSlot::default();
+        let slot = Arc::clone(&result);
         let now = self.now;
         let done = Box::new(move |outcome| {
             assert!(slot.lock().replace(outcome).is_none(), "completed twice");
         });
         self.node_mut(at).propose(now, batch, None, done);
-        answer
+        result
     }
 
     /// Proposes a topic at a node, and expects it to succeed without time passing.
     fn create(&mut self, at: usize, number: u32) -> Applied {
-        let answer = self.ask(at, topic(number));
+        let result = self.submit(at, topic(number));
         self.settle();
-        let answer = answer.lock().take().expect("it completes immediately");
-        answer.unwrap()
+        let result = result.lock().take().expect("it completes immediately");
+        result.unwrap()
     }
 
-    fn barrier(&mut self, at: usize) -> Answer<Arc<MetadataImage>> {
-        let answer = Answer::default();
-        let slot = Arc::clone(&answer);
+    fn barrier(&mut self, at: usize) -> ResultSlot<Arc<MetadataImage>> {
+        let result = ResultSlot::default();
+        let slot = Arc::clone(&result);
         self.node_mut(at).barrier(Box::new(move |outcome| {
             assert!(slot.lock().replace(outcome).is_none(), "completed twice");
         }));
-        answer
+        result
     }
 
     fn has(&self, at: usize, number: u32) -> bool {
@@ -314,17 +314,17 @@ impl Cluster {
     }
 
     /// Registers a broker with this incarnation, and optionally unfences it.
-    fn register(&mut self, at: usize, incarnation: u128, in_service: bool) {
+    fn register(&mut self, at: usize, incarnation: u128, is_unfenced: bool) {
         self.node_mut(at).set_broker_incarnation(incarnation);
         let endpoint = Endpoint { listener: "L".into(), host: "h".into(), port: 1, security_protocol: 0 };
         let mut commands: Vec<Command> =
             vec![RegisterBroker::new(node(at), incarnation, vec![endpoint]).into()];
-        if in_service {
+        if is_unfenced {
             commands.push(UnfenceBroker::new(node(at), None).into());
         }
-        let answer = self.ask(at, CommandBatch::new(commands));
+        let result = self.submit(at, CommandBatch::new(commands));
         self.settle();
-        answer.lock().take().expect("it completes immediately").unwrap();
+        result.lock().take().expect("it completes immediately").unwrap();
     }
 }
 
@@ -335,13 +335,13 @@ fn topic(number: u32) -> CommandBatch {
 
 #[test]
 fn any_node_accepts_proposals_and_completes_them_after_applying() {
-    let mut cluster = Cluster::led();
+    let mut cluster = Cluster::with_leader();
     for (number, at) in [(1, 0), (2, 1), (3, 2)] {
-        let answer = cluster.ask(at, topic(number));
+        let result = cluster.submit(at, topic(number));
         for _ in 0..100 {
-            let answered = answer.lock().is_some();
+            let completed = result.lock().is_some();
             assert!(
-                !answered || cluster.has(at, number),
+                !completed || cluster.has(at, number),
                 "node {at} completes the proposal before applying it"
             );
             for turn in 0..3 {
@@ -349,17 +349,17 @@ fn any_node_accepts_proposals_and_completes_them_after_applying() {
             }
             let sent = std::mem::take(&mut *cluster.wires.lock());
             for (from, to, message) in sent {
-                cluster.carry(from, to, &message);
+                cluster.deliver(from, to, &message);
             }
         }
-        answer.lock().take().expect("it has completed").unwrap();
+        result.lock().take().expect("it has completed").unwrap();
         assert!((0..3).all(|at| cluster.has(at, number)));
     }
     // Every node returns the state machine's full error.
     for at in 0..3 {
-        let answer = cluster.ask(at, topic(1));
+        let result = cluster.submit(at, topic(1));
         cluster.settle();
-        let refused = answer.lock().take().expect("it has completed");
+        let refused = result.lock().take().expect("it has completed");
         let expected = "topic 'topic-1' already exists";
         assert!(
             matches!(&refused, Err(ProposeError::Refused { error, .. }) if error.to_string() == expected),
@@ -371,18 +371,18 @@ fn any_node_accepts_proposals_and_completes_them_after_applying() {
 #[test]
 fn a_proposal_survives_lost_messages_and_takes_effect_once() {
     for lost in [MessageKind::Forward, MessageKind::ForwardReply] {
-        let mut cluster = Cluster::led();
+        let mut cluster = Cluster::with_leader();
         cluster.lost_kinds = vec![lost];
-        let answer = cluster.ask(1, topic(1));
+        let result = cluster.submit(1, topic(1));
         cluster.pass_ms(700);
         assert_eq!(
-            answer.lock().is_some(),
+            result.lock().is_some(),
             lost == MessageKind::ForwardReply,
             "applying the entry completes the proposal"
         );
         cluster.heal();
         cluster.pass_ms(1_000);
-        answer.lock().take().expect("it has completed").unwrap();
+        result.lock().take().expect("it has completed").unwrap();
         assert!((0..3).all(|at| cluster.has(at, 1)));
     }
 }
@@ -391,18 +391,18 @@ fn a_proposal_survives_lost_messages_and_takes_effect_once() {
 fn a_proposal_survives_its_leader() {
     // The leader has the entry in its log, and is partitioned before replicating it.
     for at in [0, 1] {
-        let mut cluster = Cluster::led();
+        let mut cluster = Cluster::with_leader();
         cluster.lost_kinds = vec![MessageKind::Append];
-        let answer = cluster.ask(at, topic(1));
+        let result = cluster.submit(at, topic(1));
         cluster.settle();
         cluster.heal();
         cluster.isolate(0);
         cluster.pass_ms(2_000);
         assert_ne!(cluster.leaders(), [0]);
-        assert_eq!(answer.lock().is_some(), at == 1, "only a connected node gets a result");
+        assert_eq!(result.lock().is_some(), at == 1, "only a connected node gets a result");
         cluster.heal();
         cluster.pass_ms(1_000);
-        answer.lock().take().expect("it has completed").unwrap();
+        result.lock().take().expect("it has completed").unwrap();
         assert!((0..3).all(|at| cluster.has(at, 1)));
         // The proposal took effect once, however often it was appended.
         let ids: Vec<_> = cluster.node(0).image().topics().map(|topic| topic.id).collect();
@@ -414,36 +414,36 @@ fn a_proposal_survives_its_leader() {
 fn without_a_leader_nothing_is_written() {
     let mut cluster = Cluster::new();
     cluster.isolate(0);
-    let answer = cluster.ask(0, topic(1));
+    let result = cluster.submit(0, topic(1));
     cluster.pass_ms(4_900);
-    assert!(answer.lock().is_none());
+    assert!(result.lock().is_none());
     cluster.pass_ms(200);
-    let answer = answer.lock().take().expect("it has timed out");
-    assert!(matches!(answer, Err(ProposeError::NotLeader { leader: None })), "{answer:?}");
+    let result = result.lock().take().expect("it has timed out");
+    assert!(matches!(result, Err(ProposeError::NotLeader { leader: None })), "{result:?}");
 }
 
 #[test]
 fn a_leader_only_proposal_is_never_forwarded() {
-    let mut cluster = Cluster::led();
-    let ask = |cluster: &mut Cluster, at: usize, term: u64, number: u32| {
-        let answer: Answer<Applied> = Answer::default();
-        let slot = Arc::clone(&answer);
+    let mut cluster = Cluster::with_leader();
+    let submit = |cluster: &mut Cluster, at: usize, term: u64, number: u32| {
+        let result: ResultSlot<Applied> = ResultSlot::default();
+        let slot = Arc::clone(&result);
         let now = cluster.now;
         let done = Box::new(move |outcome| *slot.lock() = Some(outcome));
         cluster.node_mut(at).propose(now, topic(number), Some(Term(term)), done);
         cluster.settle();
-        answer.lock().take()
+        result.lock().take()
     };
-    assert!(matches!(ask(&mut cluster, 0, 1, 1), Some(Ok(_))));
+    assert!(matches!(submit(&mut cluster, 0, 1, 1), Some(Ok(_))));
     for (at, term) in [(0, 2), (1, 1)] {
-        let answer = ask(&mut cluster, at, term, 2);
-        assert!(matches!(answer, Some(Err(ProposeError::NotLeader { leader: Some(NodeId(0)) }))));
+        let result = submit(&mut cluster, at, term, 2);
+        assert!(matches!(result, Some(Err(ProposeError::NotLeader { leader: Some(NodeId(0)) }))));
     }
     // A partitioned leader proposes and is deposed. The outcome is unknown, and the proposal is not retried.
     cluster.isolate(0);
     let now = cluster.now;
-    let answer: Answer<Applied> = Answer::default();
-    let slot = Arc::clone(&answer);
+    let result: ResultSlot<Applied> = ResultSlot::default();
+    let slot = Arc::clone(&result);
     cluster.node_mut(0).propose(
         now,
         topic(3),
@@ -451,7 +451,7 @@ fn a_leader_only_proposal_is_never_forwarded() {
         Box::new(move |outcome| *slot.lock() = Some(outcome)),
     );
     cluster.pass_ms(2_000);
-    assert!(matches!(answer.lock().take(), Some(Err(ProposeError::LeadershipLost))));
+    assert!(matches!(result.lock().take(), Some(Err(ProposeError::LeadershipLost))));
     cluster.heal();
     cluster.pass_ms(2_000);
     assert!((0..3).all(|at| cluster.has(at, 1) && !cluster.has(at, 2) && !cluster.has(at, 3)));
@@ -459,13 +459,13 @@ fn a_leader_only_proposal_is_never_forwarded() {
 
 #[test]
 fn excess_proposals_are_rejected_and_the_others_complete() {
-    let mut cluster = Cluster::led();
+    let mut cluster = Cluster::with_leader();
     let count = chronik_metadata::REQUESTS_OUTSTANDING_MAX;
-    let answers: Vec<_> = (0..=count).map(|_| cluster.ask(1, CommandBatch::new(Vec::new()))).collect();
-    assert!(matches!(answers.last().unwrap().lock().take(), Some(Err(ProposeError::Busy))));
+    let results: Vec<_> = (0..=count).map(|_| cluster.submit(1, CommandBatch::new(Vec::new()))).collect();
+    assert!(matches!(results.last().unwrap().lock().take(), Some(Err(ProposeError::Busy))));
     cluster.pass_ms(500);
-    for answer in &answers[..answers.len() - 1] {
-        answer.lock().take().expect("it has completed").unwrap();
+    for result in &results[..results.len() - 1] {
+        result.lock().take().expect("it has completed").unwrap();
     }
     cluster.create(1, 1);
 }
@@ -480,33 +480,33 @@ fn installing_a_snapshot_completes_the_proposals_in_it() {
     // Node 1 can send to the leader, but receives nothing.
     cluster.cut.insert((0, 1));
     cluster.cut.insert((2, 1));
-    let answer = cluster.ask(1, topic(1));
-    let refused = cluster.ask(1, CommandBatch::new(vec![topic(1).commands[0].clone()]));
+    let result = cluster.submit(1, topic(1));
+    let refused = cluster.submit(1, CommandBatch::new(vec![topic(1).commands[0].clone()]));
     cluster.settle();
     for number in 2..8 {
         cluster.create(0, number);
     }
-    assert!(answer.lock().is_none());
+    assert!(result.lock().is_none());
     cluster.heal();
     cluster.pass_ms(2_000);
-    assert!(0 < cluster.carried_count(MessageKind::Snapshot));
-    answer.lock().take().expect("it has completed").unwrap();
+    assert!(0 < cluster.delivered_count(MessageKind::Snapshot));
+    result.lock().take().expect("it has completed").unwrap();
     let refused = refused.lock().take().expect("it has completed").unwrap_err();
     assert_eq!(refused.error_code(), chronik_types::ErrorCode::TopicAlreadyExists, "{refused:?}");
 }
 
 #[test]
 fn a_barrier_on_any_node_includes_proposals_acknowledged_by_another() {
-    let mut cluster = Cluster::led();
+    let mut cluster = Cluster::with_leader();
     // Followers learn of commits late.
     for at in 0..3 {
         let number = u32::try_from(at).unwrap();
-        let answer = cluster.ask(0, topic(number));
-        while answer.lock().is_none() {
+        let result = cluster.submit(0, topic(number));
+        while result.lock().is_none() {
             cluster.turn(0);
             let sent = std::mem::take(&mut *cluster.wires.lock());
             for (from, to, message) in sent {
-                cluster.carry(from, to, &message);
+                cluster.deliver(from, to, &message);
                 cluster.turn(to);
             }
         }
@@ -526,7 +526,7 @@ fn a_barrier_on_any_node_includes_proposals_acknowledged_by_another() {
 
 #[test]
 fn a_barrier_waits_for_a_leader_without_busy_polling() {
-    let mut cluster = Cluster::led();
+    let mut cluster = Cluster::with_leader();
     cluster.isolate(1);
     let barrier = cluster.barrier(1);
     // It retries with the last known leader, and then campaigns without success.
@@ -542,7 +542,7 @@ fn a_barrier_waits_for_a_leader_without_busy_polling() {
 
 #[test]
 fn the_leader_reports_the_progress_of_each_replica() {
-    let mut cluster = Cluster::led();
+    let mut cluster = Cluster::with_leader();
     cluster.create(1, 1);
     cluster.isolate(2);
     let cut_at = cluster.now;
@@ -568,8 +568,8 @@ fn the_leader_reports_the_progress_of_each_replica() {
 /// The commit notification and `MsgTimeoutNow` arrive together.
 #[test]
 fn a_transfer_target_knows_that_the_old_leader_applied_the_last_entry() {
-    let mut cluster = Cluster::led();
-    let answer = cluster.ask(0, topic(1));
+    let mut cluster = Cluster::with_leader();
+    let result = cluster.submit(0, topic(1));
     loop {
         (0..3).for_each(|at| cluster.turn(at));
         if cluster.has(0, 1) {
@@ -577,20 +577,20 @@ fn a_transfer_target_knows_that_the_old_leader_applied_the_last_entry() {
         }
         let sent = std::mem::take(&mut *cluster.wires.lock());
         for (from, to, message) in &sent {
-            cluster.carry(*from, *to, message);
+            cluster.deliver(*from, *to, message);
         }
     }
     assert!(!cluster.has(1, 1));
     cluster.node_mut(0).transfer_leadership(node(1));
     cluster.settle();
     assert_eq!(cluster.leaders(), [1]);
-    let index = answer.lock().take().expect("it has completed").unwrap().index;
+    let index = result.lock().take().expect("it has completed").unwrap().index;
     assert_eq!(cluster.node(1).quorum().leader_applied_index, index);
 }
 
 #[test]
 fn a_follower_learns_the_applied_index_of_its_leader() {
-    let mut cluster = Cluster::led();
+    let mut cluster = Cluster::with_leader();
     let known = |cluster: &Cluster| cluster.node(1).quorum().leader_applied_index;
     cluster.pass_ms(200);
     let first = known(&cluster);

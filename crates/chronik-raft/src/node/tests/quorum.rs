@@ -6,11 +6,11 @@ use super::*;
 
 /// Proposes a change at a node without running any step.
 fn propose(cluster: &mut Cluster, at: usize, change: QuorumChange) -> Result<(), ProposeError> {
-    let answer = Answer::default();
-    let slot = Arc::clone(&answer);
+    let result = ResultSlot::default();
+    let slot = Arc::clone(&result);
     let term = cluster.node(at).term();
     cluster.node_mut(at).change_quorum(term, change, Box::new(move |outcome| *slot.lock() = Some(outcome)));
-    answer.lock().take().expect("it completes immediately")
+    result.lock().take().expect("it completes immediately")
 }
 
 /// Makes a change and waits until it has taken effect everywhere.
@@ -22,15 +22,15 @@ pub(super) fn change(cluster: &mut Cluster, at: usize, change: QuorumChange) {
 /// A node's view of the voters and learners.
 fn quorum(cluster: &Cluster, at: usize) -> (Vec<usize>, Vec<usize>) {
     let quorum = cluster.node(at).quorum();
-    let places = |nodes: &[NodeId]| nodes.iter().copied().map(place).collect();
-    (places(&quorum.voters), places(&quorum.learners))
+    let indexes = |nodes: &[NodeId]| nodes.iter().copied().map(index_of).collect();
+    (indexes(&quorum.voters), indexes(&quorum.learners))
 }
 
 /// Raft sends its current snapshot, and a node ignores a snapshot whose configuration omits it.
 #[test]
 fn a_joining_node_receives_a_snapshot_that_includes_it() {
     for (snapshot_entries_max, topic_count) in [(10_000, 0), (10_000, 20), (4, 20)] {
-        let mut cluster = Cluster::led();
+        let mut cluster = Cluster::with_leader();
         cluster.node_mut(0).config.snapshot_entries_max = snapshot_entries_max;
         for number in 0..topic_count {
             cluster.create(0, number);
@@ -57,7 +57,7 @@ fn a_joining_node_receives_a_snapshot_that_includes_it() {
 /// changes to that configuration.
 #[test]
 fn a_node_with_a_longer_peer_list_discards_its_assumed_configuration() {
-    let mut cluster = Cluster::led();
+    let mut cluster = Cluster::with_leader();
     cluster.create(0, 0);
     cluster.config = |config| config.voters = (0..4).map(node).collect();
     let at = cluster.add_node();
@@ -78,7 +78,7 @@ fn a_node_with_a_longer_peer_list_discards_its_assumed_configuration() {
 /// Raft replaces a premature change with an empty entry, and an invalid change stops every node.
 #[test]
 fn a_change_that_cannot_take_effect_is_refused() {
-    let mut cluster = Cluster::led();
+    let mut cluster = Cluster::with_leader();
     let at = cluster.add_node();
     propose(&mut cluster, 0, AddLearner(node(at))).unwrap();
     let early = propose(&mut cluster, 0, AddLearner(node(1)));
@@ -117,7 +117,7 @@ fn a_change_that_cannot_take_effect_is_refused() {
 /// Elections could need the vote of an empty voter, but only a leader can send it the log.
 #[test]
 fn a_change_is_rejected_if_the_new_voters_are_not_caught_up() {
-    let mut cluster = Cluster::led();
+    let mut cluster = Cluster::with_leader();
     let at = cluster.add_node();
     cluster.lost_kinds = vec![MessageKind::Snapshot];
     change(&mut cluster, 0, AddLearner(node(at)));
@@ -141,7 +141,7 @@ fn a_change_is_rejected_if_the_new_voters_are_not_caught_up() {
 /// In raft, a demoted leader keeps leading.
 #[test]
 fn a_leader_transfers_leadership_before_it_is_demoted() {
-    let mut cluster = Cluster::led();
+    let mut cluster = Cluster::with_leader();
     change(&mut cluster, 0, TransferLeadership(node(2)));
     assert_eq!(cluster.leaders(), [2]);
     change(&mut cluster, 2, AddLearner(node(0)));
@@ -157,13 +157,13 @@ fn a_leader_transfers_leadership_before_it_is_demoted() {
 /// again by confirming the two-voter quorum.
 #[test]
 fn a_leader_that_applies_its_own_demotion_transfers_leadership() {
-    let mut cluster = Cluster::led();
+    let mut cluster = Cluster::with_leader();
     cluster.lost_kinds = vec![MessageKind::AppendResponse];
     propose(&mut cluster, 0, AddLearner(node(1))).unwrap();
     cluster.settle();
     // Node 2 lacks an entry, so that only node 1 can be elected.
     cluster.cut.insert((0, 2));
-    drop(cluster.ask(0, topic(0)));
+    drop(cluster.submit(0, topic(0)));
     cluster.settle();
     cluster.stop(0);
     cluster.heal();
@@ -186,7 +186,7 @@ fn a_leader_that_applies_its_own_demotion_transfers_leadership() {
 /// would elect their own leader while 0, 3 and 4 continue.
 #[test]
 fn a_node_that_acknowledged_a_change_knows_the_previous_one_is_committed() {
-    let mut cluster = Cluster::led();
+    let mut cluster = Cluster::with_leader();
     for _ in 0..2 {
         let at = cluster.add_node();
         change(&mut cluster, 0, AddLearner(node(at)));
@@ -228,7 +228,7 @@ fn apply_at_the_leader(cluster: &mut Cluster, voters: &[usize]) {
         }
         let sent = std::mem::take(&mut *cluster.wires.lock());
         for (from, to, message) in sent {
-            cluster.carry(from, to, &message);
+            cluster.deliver(from, to, &message);
             if from == 0 {
                 cluster.turn(to);
             }
@@ -242,22 +242,22 @@ fn apply_at_the_leader(cluster: &mut Cluster, voters: &[usize]) {
 /// without having all committed entries.
 #[test]
 fn after_shrinking_to_two_voters_an_incomplete_log_cannot_win_an_election() {
-    let mut cluster = Cluster::led();
+    let mut cluster = Cluster::with_leader();
     cluster.create(0, 0);
     propose(&mut cluster, 0, AddLearner(node(2))).unwrap();
     cluster.turn(0);
-    let answer = cluster.ask(0, topic(1));
+    let result = cluster.submit(0, topic(1));
     cluster.turn(0);
     let sent = std::mem::take(&mut *cluster.wires.lock());
     let mut is_first = true;
     for (from, to, message) in sent {
         if to == 2 || std::mem::take(&mut is_first) {
-            cluster.carry(from, to, &message);
+            cluster.deliver(from, to, &message);
         }
     }
     cluster.lost_kinds = vec![MessageKind::Append];
     cluster.pass_ms(200);
-    answer.lock().take().expect("it is committed by 0 and 2").unwrap();
+    result.lock().take().expect("it is committed by 0 and 2").unwrap();
     assert!(quorum(&cluster, 1).0 == [0, 1] && !cluster.has(1, 1));
     rejoin::replace_disk(&mut cluster, 0);
     cluster.heal();
@@ -270,7 +270,7 @@ fn after_shrinking_to_two_voters_an_incomplete_log_cannot_win_an_election() {
 /// it.
 #[test]
 fn a_voter_with_an_unapplied_promotion_does_not_claim_to_be_one_of_two() {
-    let mut cluster = Cluster::led();
+    let mut cluster = Cluster::with_leader();
     change(&mut cluster, 0, AddLearner(node(2)));
     assert!(cluster.node(1).is_one_of_two());
     propose(&mut cluster, 0, AddVoter(node(2))).unwrap();
@@ -294,7 +294,7 @@ fn a_voter_with_an_unapplied_promotion_does_not_claim_to_be_one_of_two() {
 /// Election timeouts follow the current voters, not those at startup.
 #[test]
 fn elections_are_staggered_by_the_current_voters() {
-    let mut cluster = Cluster::led();
+    let mut cluster = Cluster::with_leader();
     for _ in 0..2 {
         let at = cluster.add_node();
         change(&mut cluster, 0, AddLearner(node(at)));

@@ -8,20 +8,20 @@ use super::*;
 
 /// Three stopped nodes of cluster `one`, with topic 0. Node 0's log also has topic 1, which is uncommitted.
 fn survivor() -> Cluster {
-    let mut cluster = Cluster::led();
-    cluster.ask(0, CommandBatch::new(vec![SetClusterId::new("one").into()]));
+    let mut cluster = Cluster::with_leader();
+    cluster.submit(0, CommandBatch::new(vec![SetClusterId::new("one").into()]));
     cluster.create(0, 0);
     cluster.pass_ms(200);
     cluster.lost_kinds = vec![MessageKind::AppendResponse];
-    cluster.ask(0, topic(1));
+    cluster.submit(0, topic(1));
     cluster.settle();
     (0..3).for_each(|at| cluster.stop(at));
     cluster.heal();
     cluster
 }
 
-fn recover(word: &str) -> fn(&mut RaftConfig) {
-    match word {
+fn recover(setting: &str) -> fn(&mut RaftConfig) {
+    match setting {
         "one" => |config| config.recovery = "one".parse().ok(),
         "one:2" => |config| config.recovery = "one:2".parse().ok(),
         "one:7" => |config| config.recovery = "one:7".parse().ok(),
@@ -78,8 +78,8 @@ fn the_surviving_node_recovers_with_its_whole_log() {
 #[test]
 fn recovery_is_refused_while_other_nodes_may_have_more_metadata() {
     let mut cluster = survivor();
-    for (word, reason) in [("another", "belongs to one"), ("one:7", "the next recovery is one")] {
-        cluster.config = recover(word);
+    for (setting, reason) in [("another", "belongs to one"), ("one:7", "the next recovery is one")] {
+        cluster.config = recover(setting);
         let error = refusal(cluster.start(0).err());
         assert!(error.contains(reason), "{error}");
     }

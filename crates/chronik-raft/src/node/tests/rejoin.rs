@@ -21,7 +21,7 @@ fn a_node_with_a_new_disk_is_sent_everything_again() {
             })
             .elect_first()
         } else {
-            Cluster::led()
+            Cluster::with_leader()
         };
         for number in 0..20 {
             cluster.create(0, number);
@@ -47,7 +47,7 @@ fn a_node_with_a_new_disk_is_sent_everything_again() {
 /// Only the leader and the replaced disk have the last entry, and the leader stops before resending it.
 #[test]
 fn a_node_with_a_new_disk_does_not_vote_before_it_has_caught_up() {
-    let mut cluster = Cluster::led();
+    let mut cluster = Cluster::with_leader();
     cluster.create(0, 0);
     cluster.isolate(1);
     cluster.create(0, 1);
@@ -75,7 +75,7 @@ fn a_node_with_a_new_disk_does_not_vote_before_it_has_caught_up() {
 /// If the leader stops or its reply is lost, the node sends its rejoin request to the next leader.
 #[test]
 fn a_rejoin_request_is_retried_until_it_is_accepted() {
-    let mut cluster = Cluster::led();
+    let mut cluster = Cluster::with_leader();
     cluster.create(0, 0);
     replace_disk(&mut cluster, 2);
     cluster.start(2).unwrap();
@@ -104,12 +104,12 @@ fn large_topic(number: u32) -> CommandBatch {
 
 /// Topic 1 was committed by node 0 and by node 2, whose disk is then replaced. Node 1 is partitioned.
 fn committed_with_a_disk_that_is_gone() -> Cluster {
-    let mut cluster = Cluster::led();
+    let mut cluster = Cluster::with_leader();
     cluster.create(0, 0);
     cluster.isolate(1);
-    let answer = cluster.ask(0, large_topic(1));
+    let result = cluster.submit(0, large_topic(1));
     cluster.settle();
-    answer.lock().take().expect("it is committed by 0 and 2").unwrap();
+    result.lock().take().expect("it is committed by 0 and 2").unwrap();
     replace_disk(&mut cluster, 2);
     cluster
 }
@@ -152,7 +152,7 @@ fn a_newly_elected_leader_does_not_restore_a_vote_too_early() {
             }
             let sent = std::mem::take(&mut *cluster.wires.lock());
             for (from, to, message) in sent {
-                cluster.carry(from, to, &message);
+                cluster.deliver(from, to, &message);
             }
         }
     }
@@ -171,7 +171,7 @@ fn a_newly_elected_leader_does_not_restore_a_vote_too_early() {
 /// conflicting entries with equal index and term that Raft can never detect.
 #[test]
 fn a_replaced_disk_never_gives_a_term_two_leaders() {
-    let mut cluster = Cluster::led();
+    let mut cluster = Cluster::with_leader();
     cluster.create(0, 0);
     cluster.isolate(0);
     cluster.pass_ms(3_000);
@@ -223,7 +223,7 @@ fn a_node_with_a_new_disk_has_no_vote_under_a_leader_that_never_knew_the_old_one
 #[test]
 fn vote_after_loss_restores_the_vote_when_a_majority_of_disks_is_lost() {
     for votes_after_loss in [false, true] {
-        let mut cluster = Cluster::led();
+        let mut cluster = Cluster::with_leader();
         cluster.create(0, 0);
         cluster.pass_ms(200);
         cluster.stop(0);
@@ -241,49 +241,49 @@ fn vote_after_loss_restores_the_vote_when_a_majority_of_disks_is_lost() {
 
 /// Leader 0 is paused. Node 1 takes over and commits with node 2, whose disk is then replaced. Node 1 is partitioned
 /// when node 0 resumes, still considering itself the leader.
-fn woken_leader_meets_a_new_disk() -> Cluster {
-    let mut cluster = Cluster::led();
+fn resumed_leader_with_new_disk() -> Cluster {
+    let mut cluster = Cluster::with_leader();
     cluster.create(0, 0);
     cluster.pass_ms(200);
-    let asleep = cluster.nodes[0].take();
+    let paused = cluster.nodes[0].take();
     cluster.pass_ms(3_000);
-    wake_before_a_new_disk(&mut cluster, asleep);
+    resume_with_new_disk(&mut cluster, paused);
     cluster
 }
 
 /// Leader 1 commits with node 2, whose disk is then replaced. Node 1 is partitioned, and node 0 resumes.
-pub(super) fn wake_before_a_new_disk(cluster: &mut Cluster, asleep: Option<RaftNode>) {
+pub(super) fn resume_with_new_disk(cluster: &mut Cluster, paused: Option<RaftNode>) {
     assert_eq!(cluster.leaders(), [1]);
     cluster.create(1, 1);
     replace_disk(cluster, 2);
     cluster.isolate(1);
     cluster.start(2).unwrap();
-    cluster.nodes[0] = asleep;
+    cluster.nodes[0] = paused;
 }
 
 /// Checks that a barrier on the resumed leader never returns an image that lacks an acknowledged topic.
-pub(super) fn check_barrier_of_woken(cluster: &mut Cluster) {
-    let answer = cluster.barrier(0);
+pub(super) fn check_barrier_of_resumed(cluster: &mut Cluster) {
+    let result = cluster.barrier(0);
     cluster.pass_ms(3_000);
-    let image = answer.lock().take().and_then(Result::ok);
+    let image = result.lock().take().and_then(Result::ok);
     assert!(image.is_none_or(|image| image.topic("topic-1").is_some()), "topic 1 was acknowledged before");
 }
 
 #[test]
 fn a_resumed_stale_leader_does_not_restore_the_vote_of_a_new_disk() {
-    let mut cluster = woken_leader_meets_a_new_disk();
+    let mut cluster = resumed_leader_with_new_disk();
     cluster.pass_ms(5_000);
     let led = cluster.leaders().contains(&0);
-    let answer = cluster.ask(0, topic(2));
+    let result = cluster.submit(0, topic(2));
     cluster.pass_ms(1_000);
-    let answered = answer.lock().take();
+    let completed = result.lock().take();
     cluster.heal();
     cluster.pass_ms(5_000);
     let shown = |number| {
         (0..3).map(|at| cluster.nodes[at].as_ref().map(|_| cluster.has(at, number))).collect::<Vec<_>>()
     };
     let text = format!(
-        "0 kept leading: {led}, and returned {answered:?}; topic 1, which is acknowledged: {:?}; topic 2: {:?}; stopped: {:?}",
+        "0 kept leading: {led}, and returned {completed:?}; topic 1, which is acknowledged: {:?}; topic 2: {:?}; stopped: {:?}",
         shown(1),
         shown(2),
         cluster.stopped
@@ -293,14 +293,14 @@ fn a_resumed_stale_leader_does_not_restore_the_vote_of_a_new_disk() {
 
 #[test]
 fn a_resumed_stale_leader_never_completes_a_barrier_with_a_stale_image() {
-    check_barrier_of_woken(&mut woken_leader_meets_a_new_disk());
+    check_barrier_of_resumed(&mut resumed_leader_with_new_disk());
 }
 
 /// An operator restores a node's vote with `vote.after.loss`. Removing the setting afterwards must not take the vote
 /// away again.
 #[test]
 fn vote_after_loss_stays_in_effect_when_the_setting_is_removed() {
-    let mut cluster = Cluster::led();
+    let mut cluster = Cluster::with_leader();
     cluster.create(0, 0);
     cluster.pass_ms(200);
     replace_disk(&mut cluster, 1);
@@ -334,7 +334,7 @@ fn vote_after_loss_stays_in_effect_when_the_setting_is_removed() {
 /// The rejoin state cannot be persisted on the full disk, but must still prevent voting.
 #[test]
 fn a_node_with_a_full_new_disk_does_not_vote() {
-    let mut cluster = Cluster::led();
+    let mut cluster = Cluster::with_leader();
     cluster.create(0, 0);
     cluster.isolate(1);
     cluster.create(0, 1);
@@ -364,7 +364,7 @@ fn disks_that_are_replaced_one_at_a_time_lose_nothing() {
     // Set `REJOIN_SEEDS=32..33` to run a single seed.
     let wanted = std::env::var("REJOIN_SEEDS").unwrap_or_else(|_| "0..60".to_owned());
     let (first, end) = wanted.split_once("..").unwrap();
-    for seed in (first.parse::<u64>().unwrap()..end.parse().unwrap()).step_by(each(4)) {
+    for seed in (first.parse::<u64>().unwrap()..end.parse().unwrap()).step_by(case_step(4)) {
         let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
         let mut below = move |bound: u64| {
             state ^= state << 13;
@@ -379,12 +379,12 @@ fn disks_that_are_replaced_one_at_a_time_lose_nothing() {
             })
             .elect_first()
         } else {
-            Cluster::led()
+            Cluster::with_leader()
         };
         cluster.create(0, 0);
         cluster.pass_ms(200);
         let mut number = 0;
-        let mut asked = Vec::new();
+        let mut submitted = Vec::new();
         let mut replaced: Option<usize> = None;
         for _ in 0..60 {
             match below(10) {
@@ -392,7 +392,7 @@ fn disks_that_are_replaced_one_at_a_time_lose_nothing() {
                     if let [leader, ..] = cluster.leaders()[..] {
                         number += 1;
                         let batch = if below(3) == 0 { large_topic(number) } else { topic(number) };
-                        asked.push((number, cluster.ask(leader, batch)));
+                        submitted.push((number, cluster.submit(leader, batch)));
                     }
                 }
                 4 => {
@@ -418,7 +418,7 @@ fn disks_that_are_replaced_one_at_a_time_lose_nothing() {
                                 cluster.isolate(other);
                                 let leader = cluster.leaders()[0];
                                 number += 1;
-                                asked.push((number, cluster.ask(leader, large_topic(number))));
+                                submitted.push((number, cluster.submit(leader, large_topic(number))));
                                 cluster.settle();
                             }
                         }
@@ -434,7 +434,7 @@ fn disks_that_are_replaced_one_at_a_time_lose_nothing() {
                     }
                 }
             }
-            cluster.go_on(&mut below);
+            cluster.advance_randomly(&mut below);
             for (at, error) in cluster.stopped.iter().enumerate() {
                 assert!(error.is_none(), "seed {seed}: node {at} has stopped: {error:?}");
             }
@@ -447,13 +447,13 @@ fn disks_that_are_replaced_one_at_a_time_lose_nothing() {
         }
         cluster.pass_ms(15_000);
         assert_eq!(cluster.leaders().len(), 1, "seed {seed}");
-        for (number, answer) in &asked {
+        for (number, result) in &submitted {
             let shown: Vec<bool> = (0..3).map(|at| cluster.has(at, *number)).collect();
             assert!(
                 shown.iter().all(|has| *has == shown[0]),
                 "seed {seed}: topic {number} is there on {shown:?}"
             );
-            let is_acknowledged = matches!(&*answer.lock(), Some(Ok(_)));
+            let is_acknowledged = matches!(&*result.lock(), Some(Ok(_)));
             assert!(!is_acknowledged || shown[0], "seed {seed}: topic {number} was acknowledged and is gone");
         }
     }

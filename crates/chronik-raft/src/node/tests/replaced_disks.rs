@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use super::rejoin::{check_barrier_of_woken, replace_disk, wake_before_a_new_disk};
+use super::rejoin::{check_barrier_of_resumed, replace_disk, resume_with_new_disk};
 use super::*;
 
 /// Advances time, delaying each message by `latency_ms`.
 fn pass_slowly(cluster: &mut Cluster, latency_ms: u64, ms: u64) {
-    let mut under_way: BTreeMap<u64, Vec<(usize, usize, PeerMessage)>> = BTreeMap::new();
+    let mut in_flight: BTreeMap<u64, Vec<(usize, usize, PeerMessage)>> = BTreeMap::new();
     for _ in 0..ms {
         cluster.now = cluster.now.plus_ms(1);
         if cluster.now.0.is_multiple_of(TICK_MS) {
@@ -15,14 +15,14 @@ fn pass_slowly(cluster: &mut Cluster, latency_ms: u64, ms: u64) {
                 node.tick();
             }
         }
-        for (from, to, message) in under_way.remove(&cluster.now.0).unwrap_or_default() {
-            cluster.carry(from, to, &message);
+        for (from, to, message) in in_flight.remove(&cluster.now.0).unwrap_or_default() {
+            cluster.deliver(from, to, &message);
         }
         for at in 0..3 {
             cluster.turn(at);
         }
         let sent = std::mem::take(&mut *cluster.wires.lock());
-        under_way.entry(cluster.now.0 + latency_ms).or_default().extend(sent);
+        in_flight.entry(cluster.now.0 + latency_ms).or_default().extend(sent);
     }
 }
 
@@ -48,14 +48,14 @@ fn one_of_two_voters_rejoins_with_a_new_disk() {
 #[test]
 fn a_node_with_a_new_disk_rejoins_over_slow_links() {
     let mut stuck = Vec::new();
-    for latency_ms in [1, 10, 20, 30, 40, 50, 60, 75, 100].into_iter().step_by(each(4)) {
+    for latency_ms in [1, 10, 20, 30, 40, 50, 60, 75, 100].into_iter().step_by(case_step(4)) {
         let mut cluster = Cluster::new();
         pass_slowly(&mut cluster, latency_ms, 5_000);
         assert_eq!(cluster.leaders().len(), 1, "{latency_ms} ms");
         let leader = cluster.leaders()[0];
-        let answer = cluster.ask(leader, topic(0));
+        let result = cluster.submit(leader, topic(0));
         pass_slowly(&mut cluster, latency_ms, 2_000);
-        answer.lock().take().expect("it has completed").unwrap();
+        result.lock().take().expect("it has completed").unwrap();
         assert_eq!(cluster.leaders(), [leader], "{latency_ms} ms");
         let replaced = (leader + 1) % 3;
         replace_disk(&mut cluster, replaced);
@@ -73,7 +73,7 @@ fn a_node_with_a_new_disk_rejoins_over_slow_links() {
 /// so the empty node replies to them.
 #[test]
 fn a_new_disk_does_not_confirm_a_resumed_stale_leader() {
-    let mut cluster = Cluster::led();
+    let mut cluster = Cluster::with_leader();
     cluster.create(0, 0);
     cluster.pass_ms(200);
     cluster.stop(2);
@@ -81,11 +81,11 @@ fn a_new_disk_does_not_confirm_a_resumed_stale_leader() {
     cluster.start(0).unwrap();
     cluster.pass_ms(2_000);
     assert_eq!(cluster.leaders(), [0]);
-    let asleep = cluster.nodes[0].take();
+    let paused = cluster.nodes[0].take();
     cluster.start(2).unwrap();
     cluster.pass_ms(3_000);
-    wake_before_a_new_disk(&mut cluster, asleep);
-    check_barrier_of_woken(&mut cluster);
+    resume_with_new_disk(&mut cluster, paused);
+    check_barrier_of_resumed(&mut cluster);
 }
 
 /// A node with a new disk crashes at each point of installing its first snapshot.
@@ -124,7 +124,7 @@ fn a_node_that_crashes_while_installing_its_first_snapshot_restarts() {
 /// Two nodes stop, are partitioned and return, sometimes one with a new disk while the other has all entries.
 #[test]
 fn replacing_the_disks_of_two_voters_loses_nothing() {
-    for seed in (0..300_u64).step_by(each(4)) {
+    for seed in (0..300_u64).step_by(case_step(4)) {
         let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
         let mut below = move |bound: u64| {
             state ^= state << 13;
@@ -140,14 +140,14 @@ fn replacing_the_disks_of_two_voters_loses_nothing() {
         cluster.stop(2);
         cluster.pass_ms(2_000);
         cluster.create(0, 0);
-        let (mut number, mut asked, mut replaced) = (0, Vec::new(), None);
+        let (mut number, mut submitted, mut replaced) = (0, Vec::new(), None);
         for _ in 0..60 {
             let at = usize::try_from(below(2)).unwrap();
             match below(10) {
                 0..=3 => {
                     if let [leader, ..] = cluster.leaders()[..] {
                         number += 1;
-                        asked.push((number, cluster.ask(leader, topic(number))));
+                        submitted.push((number, cluster.submit(leader, topic(number))));
                     }
                 }
                 4 if cluster.nodes[at].is_some() => cluster.stop(at),
@@ -168,7 +168,7 @@ fn replacing_the_disks_of_two_voters_loses_nothing() {
                 _ if cluster.nodes[at].is_none() => cluster.start(at).unwrap(),
                 _ => {}
             }
-            cluster.go_on(&mut below);
+            cluster.advance_randomly(&mut below);
             assert!(cluster.stopped.iter().all(Option::is_none), "seed {seed}: {:?}", cluster.stopped);
         }
         cluster.heal();
@@ -182,9 +182,9 @@ fn replacing_the_disks_of_two_voters_loses_nothing() {
         }
         cluster.pass_ms(15_000);
         assert_eq!(cluster.leaders().len(), 1, "seed {seed}");
-        for (number, answer) in &asked {
+        for (number, result) in &submitted {
             let shown = [cluster.has(0, *number), cluster.has(1, *number)];
-            let is_acknowledged = matches!(&*answer.lock(), Some(Ok(_)));
+            let is_acknowledged = matches!(&*result.lock(), Some(Ok(_)));
             assert!(
                 shown[0] == shown[1] && (!is_acknowledged || shown[0]),
                 "seed {seed}: topic {number} {shown:?}"
@@ -197,7 +197,7 @@ fn replacing_the_disks_of_two_voters_loses_nothing() {
 /// lost, and the old leader continues.
 #[test]
 fn a_node_with_a_new_disk_and_a_newer_term_rejoins() {
-    let mut cluster = Cluster::led();
+    let mut cluster = Cluster::with_leader();
     cluster.create(0, 0);
     cluster.pass_ms(200);
     replace_disk(&mut cluster, 2);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use chronik_metadata::{MetadataImage, TopicImage};
 use chronik_types::{NodeId, PartitionIndex, TopicId};
 
-use super::types::{Disk, Lead, Node, NodeState, Partition, Plan};
+use super::types::{Disk, LeadershipCost, Node, NodeState, Partition, Plan};
 use crate::topics::is_internal_topic;
 
 /// Planner input that is not in the metadata.
@@ -47,7 +47,7 @@ impl Observed {
             }
         });
         let partitions = image.topics().flat_map(|topic| {
-            let lead = lead(topic);
+            let leadership_cost = leadership_cost(topic);
             let usual = usize::try_from(topic.requested_replication_factor).unwrap_or(0);
             topic.partitions().map(move |(index, partition)| {
                 let replicas = partition.target().to_vec();
@@ -58,7 +58,7 @@ impl Observed {
                     wanted: given.unwrap_or(usual).max(replicas.len()),
                     replicas,
                     bytes: reports.bytes.get(&(topic.id, index)).copied(),
-                    lead,
+                    leadership_cost,
                 }
             })
         });
@@ -76,19 +76,19 @@ impl Observed {
     }
 }
 
-fn lead(topic: &TopicImage) -> Lead {
+fn leadership_cost(topic: &TopicImage) -> LeadershipCost {
     if is_internal_topic(&topic.name) {
-        Lead::Coordinates
-    } else if is_in_turn(topic) {
-        Lead::InTurn
+        LeadershipCost::Coordinator
+    } else if is_round_robin(topic) {
+        LeadershipCost::RoundRobin
     } else {
-        Lead::Light
+        LeadershipCost::Low
     }
 }
 
 /// Whether the topic is assigned round-robin, like `[1,2,3]`, `[2,3,1]`, `[3,1,2]`: each partition's second replica
 /// leads the next partition, and so on. A single partition has no such order.
-fn is_in_turn(topic: &TopicImage) -> bool {
+fn is_round_robin(topic: &TopicImage) -> bool {
     let leader = |index: usize| {
         let index = PartitionIndex(i32::try_from(index).ok()?);
         topic.partition(index)?.target().first().copied()
@@ -127,9 +127,12 @@ mod tests {
             apply(&log, vec![RegisterBroker::new(id, 1, vec![endpoint]).into()]);
             apply(&log, vec![UnfenceBroker::new(id, None).into()]);
         }
-        let in_turn = [[1, 2, 3], [2, 3, 1], [3, 1, 2]];
-        let topics =
-            [("turn", in_turn), ("mixed", [[1, 2, 3], [1, 3, 2], [2, 3, 1]]), (OFFSETS_TOPIC, in_turn)];
+        let round_robin = [[1, 2, 3], [2, 3, 1], [3, 1, 2]];
+        let topics = [
+            ("turn", round_robin),
+            ("mixed", [[1, 2, 3], [1, 3, 2], [2, 3, 1]]),
+            (OFFSETS_TOPIC, round_robin),
+        ];
         for (id, (name, lists)) in (1..).map(TopicId).zip(topics) {
             let mut commands: Vec<Command> = vec![CreateTopic::new(name.to_owned(), id, 3, 3).into()];
             for (index, nodes) in (0..).map(PartitionIndex).zip(lists) {
@@ -152,10 +155,10 @@ mod tests {
         let observed = Observed::new(&log().image(), &reports);
         let summary = Summary::new(&observed.plan());
         assert_eq!(format!("{}: {summary}", Cause::Joined(NodeId(4))), "node 4 joined: 6 replicas, 12 kB");
-        let leads: Vec<Lead> =
-            observed.partitions.iter().step_by(3).map(|partition| partition.lead).collect();
+        let costs: Vec<LeadershipCost> =
+            observed.partitions.iter().step_by(3).map(|partition| partition.leadership_cost).collect();
         // Topics are sorted by name.
-        assert_eq!(leads, [Lead::Coordinates, Lead::Light, Lead::InTurn]);
+        assert_eq!(costs, [LeadershipCost::Coordinator, LeadershipCost::Low, LeadershipCost::RoundRobin]);
     }
 
     /// Format 2 did not record an operator's replica count, so the current count is taken as intended.
@@ -208,14 +211,14 @@ mod tests {
             let held = partitions.filter(|(_, state)| state.replicas.contains(&NodeId(node)));
             held.map(|(key, _)| (key, gigabytes(10))).collect::<BTreeMap<_, _>>()
         };
-        let told = |free_by_node: &[u64]| {
+        let disk_reports = |free_by_node: &[u64]| {
             let disk = |free| Disk { free_bytes: gigabytes(free), size_bytes: gigabytes(1_000) };
             let report = |(node, free)| (NodeId(node), DiskReport { disk: disk(free), held: held(node) });
             (1..).zip(free_by_node.iter().copied()).map(report).collect::<BTreeMap<_, _>>()
         };
         let given = |free_of_fourth: u64, free_of_others: u64| {
             let free = [free_of_others, free_of_others, free_of_others, free_of_fourth];
-            let reports = Reports::default().with_disks(&log.image(), &told(&free));
+            let reports = Reports::default().with_disks(&log.image(), &disk_reports(&free));
             let plan = Observed::new(&log.image(), &reports).plan();
             plan.moves.iter().flat_map(Move::added).filter(|node| *node == NodeId(4)).count()
         };
@@ -240,8 +243,8 @@ mod tests {
                 disk,
                 held: bytes.map(|bytes| ((topic, index), bytes)).into_iter().collect(),
             };
-            let told = [(NodeId(1), report(Some(10))), (NodeId(4), report(held_by_fourth))];
-            let reports = Reports::default().with_disks(&log.image(), &told.into());
+            let disk_reports = [(NodeId(1), report(Some(10))), (NodeId(4), report(held_by_fourth))];
+            let reports = Reports::default().with_disks(&log.image(), &disk_reports.into());
             assert_eq!(reports.bytes[&(topic, index)], 10);
             reports.disks[&NodeId(4)].free_bytes
         };

@@ -15,7 +15,7 @@ const FORWARD_HEAD_BYTES: usize = 22;
 
 /// A deliberately planted bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Sabotage {
+pub(crate) enum PlantedBug {
     None,
     /// Votes that were refused arrive as granted.
     ForgedVotes,
@@ -37,10 +37,10 @@ pub(crate) enum Sabotage {
     MovedPartition,
 }
 
-impl Sabotage {
+impl PlantedBug {
     /// Applies the bug to a message in transit.
-    pub(crate) fn spoil(self, bytes: Bytes, random: &mut Random) -> Bytes {
-        let mut spoiled = bytes.to_vec();
+    pub(crate) fn corrupt(self, bytes: Bytes, random: &mut Random) -> Bytes {
+        let mut corrupted = bytes.to_vec();
         match self {
             Self::ForgedVotes => {
                 let summary = summarize_message(bytes.clone()).unwrap();
@@ -50,25 +50,25 @@ impl Sabotage {
                     return bytes;
                 }
                 // The flag comes after version, type and eight numbers.
-                spoiled[66] = 0;
-                assert!(!summarize_message(spoiled.clone().into()).unwrap().reject);
+                corrupted[66] = 0;
+                assert!(!summarize_message(corrupted.clone().into()).unwrap().reject);
             }
             Self::ChangedEntries => {
                 let summary = summarize_message(bytes.clone()).unwrap();
                 let name = b"topic-";
-                let place = spoiled.windows(name.len()).position(|window| window == name);
+                let place = corrupted.windows(name.len()).position(|window| window == name);
                 let Some(place) = place.filter(|_| summary.kind == MessageKind::Append) else { return bytes };
                 if random.below(10) != 0 {
                     return bytes;
                 }
-                spoiled[place] = b'T';
+                corrupted[place] = b'T';
             }
             Self::EarlyBarriers => {
                 if summarize_message(bytes.clone()).unwrap().kind != MessageKind::BarrierReply {
                     return bytes;
                 }
-                let index = spoiled.len() - 8;
-                spoiled[index..].fill(0);
+                let index = corrupted.len() - 8;
+                corrupted[index..].fill(0);
             }
             Self::None
             | Self::LyingDisk
@@ -78,7 +78,7 @@ impl Sabotage {
             | Self::ForeignIsr
             | Self::MovedPartition => return bytes,
         }
-        spoiled.into()
+        corrupted.into()
     }
 
     /// A forged duplicate to deliver after this message.
@@ -98,7 +98,7 @@ impl Sabotage {
     }
 
     /// Passes a checker a change that the state machine would never make.
-    pub(crate) fn of_partitions(self, node: NodeId, delta: &Delta, checkers: &mut Checkers) {
+    pub(crate) fn inject_partition_change(self, node: NodeId, delta: &Delta, checkers: &mut Checkers) {
         for change in &delta.partitions_changed {
             let Some(old) = &change.old else { continue };
             let mut new = PartitionImage::clone(&change.new);

@@ -13,7 +13,7 @@ pub(super) const REJOINING: &str = "rejoining";
 const DISK_ID: &str = "disk-id";
 
 /// The rejoin index before a leader has supplied one.
-pub(crate) const NO_END_KNOWN: u64 = u64::MAX;
+pub(crate) const REJOIN_INDEX_UNKNOWN: u64 = u64::MAX;
 
 /// Whether this is the name of a state file.
 pub(super) fn is_name(name: &str) -> bool {
@@ -28,7 +28,7 @@ impl LogStore {
     }
 
     /// Loads the directory's id, or assigns `new` if it has none. If the disk is full, a later start assigns one.
-    pub(crate) fn give_disk_id(&mut self, new: DiskId) -> Result<(), StoreError> {
+    pub(crate) fn load_or_assign_disk_id(&mut self, new: DiskId) -> Result<(), StoreError> {
         let path = self.dir.join(DISK_ID);
         let known = match self.disk.read_file(&path) {
             // Treat an unparsable id as missing.
@@ -49,7 +49,7 @@ impl LogStore {
         Ok(())
     }
 
-    /// The index that this node must reach before it votes, if it is rejoining; [`NO_END_KNOWN`] until the leader has
+    /// The index that this node must reach before it votes, if it is rejoining; [`REJOIN_INDEX_UNKNOWN`] until the leader has
     /// supplied it.
     pub(crate) fn rejoining_up_to(&self) -> Option<u64> {
         self.rejoining_up_to
@@ -82,6 +82,6 @@ impl LogStore {
         let contents = self.disk.read_file(&path).map_err(|source| StoreError::io("read", &path, source))?;
         // If the index cannot be parsed, the leader supplies it again.
         let index = std::str::from_utf8(&contents).ok().and_then(|text| text.parse().ok());
-        Ok(Some(index.unwrap_or(NO_END_KNOWN)))
+        Ok(Some(index.unwrap_or(REJOIN_INDEX_UNKNOWN)))
     }
 }

@@ -183,7 +183,7 @@ proptest! {
     #[test]
     fn random_batches_preserve_the_invariants(batches in prop::collection::vec(batch(), 1..40)) {
         let mut image = MetadataImage::default();
-        let mut answered: BTreeMap<u64, (LogIndex, BatchOutcome)> = BTreeMap::new();
+        let mut completed: BTreeMap<u64, (LogIndex, BatchOutcome)> = BTreeMap::new();
         for (batch, index) in std::iter::once(prelude()).chain(batches).zip(1..) {
             let (index, term) = (LogIndex(index), Term(1));
             let step = image.apply(index, term, &batch).unwrap();
@@ -209,7 +209,7 @@ proptest! {
             }
             if let Some(id) = batch.request_id {
                 let now = (step.first_index, step.outcome.clone());
-                let (first, outcome) = answered.entry(id.sequence).or_insert(now.clone());
+                let (first, outcome) = completed.entry(id.sequence).or_insert(now.clone());
                 prop_assert_eq!(*first, now.0, "a request takes effect once");
                 let applied = |outcome: &BatchOutcome| matches!(outcome, BatchOutcome::Applied(_));
                 prop_assert_eq!(applied(outcome), applied(&now.1), "a rejected request stays rejected");

@@ -26,7 +26,7 @@ impl Search {
 
     /// Finds a path from the most loaded node that has one, and returns it last hop first. `hops` returns one hop from
     /// a node to each unvisited node that it can reach.
-    pub(super) fn way(
+    pub(super) fn path(
         &mut self,
         nodes: &[usize],
         count: impl Fn(usize) -> usize,

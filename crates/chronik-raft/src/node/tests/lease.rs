@@ -6,8 +6,8 @@ use super::*;
 use crate::TimeoutSettings;
 
 /// Three nodes with unfenced brokers.
-fn in_service() -> Cluster {
-    let mut cluster = Cluster::led();
+fn unfenced_cluster() -> Cluster {
+    let mut cluster = Cluster::with_leader();
     for at in 0..3 {
         cluster.register(at, 10 + at as u128, true);
     }
@@ -15,17 +15,17 @@ fn in_service() -> Cluster {
     cluster
 }
 
-fn has_contact(cluster: &Cluster, at: usize) -> bool {
+fn has_lease(cluster: &Cluster, at: usize) -> bool {
     cluster.now <= cluster.node(at).contact_until()
 }
 
 /// Advances time until a leader reports a node as silent, and returns that time.
-fn told_silent_at(cluster: &mut Cluster, silent: usize) -> MonotonicMs {
+fn reported_silent_at(cluster: &mut Cluster, silent: usize) -> MonotonicMs {
     for _ in 0..15_000 / TICK_MS {
         let now = cluster.now;
         for at in (0..3).filter(|at| *at != silent) {
-            let told = cluster.node_mut(at).liveness_changes(now);
-            if told.contains(&LivenessChange::Silent { node: node(silent) }) {
+            let reported = cluster.node_mut(at).liveness_changes(now);
+            if reported.contains(&LivenessChange::Silent { node: node(silent) }) {
                 return now;
             }
         }
@@ -36,7 +36,7 @@ fn told_silent_at(cluster: &mut Cluster, silent: usize) -> MonotonicMs {
 
 #[test]
 fn connected_nodes_keep_their_leases() {
-    let mut cluster = in_service();
+    let mut cluster = unfenced_cluster();
     let least_ms = CONTACT_TIMEOUT_MS - CONTACT_INTERVAL_MS - 2 * TICK_MS;
     for _ in 0..100 {
         cluster.pass_ms(TICK_MS);
@@ -49,19 +49,23 @@ fn connected_nodes_keep_their_leases() {
 
 /// Cuts connections, and checks that node `at`'s lease expires before the leader reports it as silent.
 fn check_silence(at: usize, cut: impl FnOnce(&mut Cluster)) {
-    let mut cluster = in_service();
+    let mut cluster = unfenced_cluster();
     let begun = cluster.now;
     cut(&mut cluster);
-    let told = told_silent_at(&mut cluster, at);
+    let reported = reported_silent_at(&mut cluster, at);
     let until = cluster.node(at).contact_until();
     assert!(until <= begun.plus_ms(CONTACT_TIMEOUT_MS), "node {at} renewed its lease without a reply");
-    assert!(until < told, "node {at} was replaced {} ms before its lease expired", until.since_ms(told));
-    let took_ms = told.since_ms(begun);
+    assert!(
+        until < reported,
+        "node {at} was replaced {} ms before its lease expired",
+        until.since_ms(reported)
+    );
+    let took_ms = reported.since_ms(begun);
     assert!(took_ms <= SESSION_TIMEOUT_MS + TICK_MS, "node {at} was reported as silent after {took_ms} ms");
-    assert!((0..3).filter(|other| *other != at).all(|other| has_contact(&cluster, other)));
+    assert!((0..3).filter(|other| *other != at).all(|other| has_lease(&cluster, other)));
     cluster.heal();
     cluster.pass_ms(1_000);
-    assert!((0..3).all(|at| has_contact(&cluster, at)), "the leases are renewed");
+    assert!((0..3).all(|at| has_lease(&cluster, at)), "the leases are renewed");
 }
 
 #[test]
@@ -84,10 +88,10 @@ fn a_node_that_cannot_send_loses_its_lease_before_it_is_fenced() {
 
 #[test]
 fn a_silent_leader_is_reported_sooner_than_a_follower() {
-    let mut cluster = in_service();
+    let mut cluster = unfenced_cluster();
     let begun = cluster.now;
     cluster.isolate(0);
-    let took_ms = told_silent_at(&mut cluster, 0).since_ms(begun);
+    let took_ms = reported_silent_at(&mut cluster, 0).since_ms(begun);
     // An election, plus the former leader's shortened session.
     let most_ms = 700 + FORMER_LEADER_MS + 2 * TICK_MS;
     assert!((CONTACT_TIMEOUT_MS - TICK_MS..=most_ms).contains(&took_ms), "{took_ms} ms");
@@ -122,7 +126,7 @@ fn with_a_longer_session_the_lease_is_longer_and_ends_before_fencing() {
         let mut cluster = with_kafka_timeouts(&[0, 1, 2]);
         let begun = cluster.now;
         cluster.isolate(at);
-        let fenced_at = told_silent_at(&mut cluster, at);
+        let fenced_at = reported_silent_at(&mut cluster, at);
         let lease_end = cluster.node(at).contact_until();
         assert!(
             (6_500..=7_000).contains(&lease_end.since_ms(begun)),
@@ -149,27 +153,27 @@ fn a_broker_with_rare_heartbeats_is_not_fenced_by_a_controller_with_the_default_
 
 #[test]
 fn a_reply_delayed_by_a_pause_renews_the_lease_from_its_request() {
-    for asleep in [0, 1] {
-        let mut cluster = in_service();
+    for paused in [0, 1] {
+        let mut cluster = unfenced_cluster();
         // The request has been sent, and the reply is in its socket when the process is paused.
         cluster.now = cluster.now.plus_ms(CONTACT_INTERVAL_MS);
-        cluster.turn(asleep);
-        let asked = std::mem::take(&mut *cluster.wires.lock());
-        for (from, to, message) in asked {
-            cluster.carry(from, to, &message);
+        cluster.turn(paused);
+        let submitted = std::mem::take(&mut *cluster.wires.lock());
+        for (from, to, message) in submitted {
+            cluster.deliver(from, to, &message);
         }
-        for at in (0..3).filter(|at| *at != asleep) {
+        for at in (0..3).filter(|at| *at != paused) {
             cluster.turn(at);
         }
         cluster.now = cluster.now.plus_ms(10_000);
-        let answers = std::mem::take(&mut *cluster.wires.lock());
-        for (from, to, message) in answers {
-            cluster.carry(from, to, &message);
-            cluster.turn(asleep);
-            assert!(!has_contact(&cluster, asleep), "the reply is older than the lease");
+        let results = std::mem::take(&mut *cluster.wires.lock());
+        for (from, to, message) in results {
+            cluster.deliver(from, to, &message);
+            cluster.turn(paused);
+            assert!(!has_lease(&cluster, paused), "the reply is older than the lease");
         }
         cluster.pass_ms(1_000);
-        assert!(has_contact(&cluster, asleep), "the lease is renewed");
+        assert!(has_lease(&cluster, paused), "the lease is renewed");
     }
 }
 

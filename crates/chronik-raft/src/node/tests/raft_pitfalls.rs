@@ -7,23 +7,24 @@ use chronik_disk::{Crash, Fault, FaultRule, Operation};
 
 #[test]
 fn a_follower_acknowledges_nothing_before_its_sync() {
-    let mut cluster = Cluster::led();
-    cluster.carried.clear();
+    let mut cluster = Cluster::with_leader();
+    cluster.delivered.clear();
     cluster.disks[1].inject(FaultRule::once(Operation::Sync, "wal-", Fault::Io));
     cluster.create(0, 1);
     assert!(matches!(&cluster.stopped[1], Some(RaftError::Store(StoreError::Io { .. }))));
-    let of_1 =
-        |kind| cluster.carried.iter().filter(|(from, _, carried)| *from == 1 && *carried == kind).count();
+    let of_1 = |kind| {
+        cluster.delivered.iter().filter(|(from, _, delivered)| *from == 1 && *delivered == kind).count()
+    };
     assert_eq!(of_1(MessageKind::AppendResponse), 0);
 }
 
 #[test]
 fn one_sync_covers_many_entries_on_every_node() {
-    let mut cluster = Cluster::led();
+    let mut cluster = Cluster::with_leader();
     let before: Vec<u64> = cluster.disks.iter().map(SimDisk::sync_count).collect();
-    let answers: Vec<_> = (0..100).map(|number| cluster.ask(1, topic(number))).collect();
+    let results: Vec<_> = (0..100).map(|number| cluster.submit(1, topic(number))).collect();
     cluster.settle();
-    assert!(answers.iter().all(|answer| matches!(*answer.lock(), Some(Ok(_)))));
+    assert!(results.iter().all(|result| matches!(*result.lock(), Some(Ok(_)))));
     for (disk, before) in cluster.disks.iter().zip(before) {
         assert!(disk.sync_count() - before <= 3, "{} syncs", disk.sync_count() - before);
     }
@@ -62,7 +63,7 @@ fn demote_and_promote() -> ConfChangeV2 {
 
 #[test]
 fn a_joint_configuration_is_left_automatically() {
-    let mut cluster = Cluster::led();
+    let mut cluster = Cluster::with_leader();
     cluster.node_mut(0).raw.propose_conf_change(Vec::new(), demote_and_promote()).unwrap();
     cluster.pass_ms(500);
     for at in [0, 2] {
@@ -76,13 +77,13 @@ fn a_joint_configuration_is_left_automatically() {
 
 #[test]
 fn a_joint_configuration_is_left_under_a_later_leader() {
-    let mut cluster = Cluster::led();
+    let mut cluster = Cluster::with_leader();
     cluster.node_mut(0).raw.propose_conf_change(Vec::new(), demote_and_promote()).unwrap();
     // The first leader appends the change and stops before it is committed. The next leader finds it in its log.
     cluster.turn(0);
     let sent = std::mem::take(&mut *cluster.wires.lock());
     for (from, to, message) in sent {
-        cluster.carry(from, to, &message);
+        cluster.deliver(from, to, &message);
         cluster.turn(to);
     }
     cluster.stop(0);
@@ -101,23 +102,23 @@ fn a_joint_configuration_is_left_under_a_later_leader() {
 
 #[test]
 fn a_proposal_that_raft_drops_is_retried() {
-    let mut cluster = Cluster::led();
+    let mut cluster = Cluster::with_leader();
     // Raft drops proposals during a leadership transfer. The target never receives this transfer.
     cluster.isolate(2);
     cluster.node_mut(0).transfer_leadership(node(2));
-    let answers = [cluster.ask(0, topic(1)), cluster.ask(1, topic(2))];
+    let results = [cluster.submit(0, topic(1)), cluster.submit(1, topic(2))];
     cluster.settle();
-    assert!(answers.iter().all(|answer| answer.lock().is_none()));
+    assert!(results.iter().all(|result| result.lock().is_none()));
     cluster.pass_ms(1_500);
-    for answer in answers {
-        answer.lock().take().expect("it has completed").unwrap();
+    for result in results {
+        result.lock().take().expect("it has completed").unwrap();
     }
     assert_eq!(cluster.leaders(), [0], "the transfer was aborted");
 }
 
 #[test]
 fn a_barrier_waits_for_the_first_commit_of_the_term() {
-    let mut cluster = Cluster::led();
+    let mut cluster = Cluster::with_leader();
     cluster.stop(0);
     cluster.lost_kinds = vec![MessageKind::Append];
     cluster.pass_ms(1_500);
@@ -135,7 +136,7 @@ fn a_barrier_waits_for_the_first_commit_of_the_term() {
 
 #[test]
 fn a_leader_without_a_majority_steps_down() {
-    let mut cluster = Cluster::led();
+    let mut cluster = Cluster::with_leader();
     cluster.isolate(0);
     cluster.pass_ms(1_200);
     assert_eq!(cluster.leaders(), [1], "the old leader steps down by itself");
@@ -143,7 +144,7 @@ fn a_leader_without_a_majority_steps_down() {
 
 #[test]
 fn a_partitioned_node_does_not_disrupt_the_leader_on_its_return() {
-    let mut cluster = Cluster::led();
+    let mut cluster = Cluster::with_leader();
     cluster.isolate(2);
     cluster.pass_ms(5_000);
     assert_eq!(cluster.terms(), [1, 1, 1], "pre-vote keeps it from starting a term");
@@ -189,7 +190,7 @@ fn a_stalled_leader_keeps_the_status_of_a_snapshot_transfer() {
     cluster.pass_ms(1_000);
     cluster.disks[0].reserve_nothing();
     cluster.disks[0].set_capacity_bytes(Some(cluster.disks[0].used_bytes()));
-    drop(cluster.ask(0, topic(9)));
+    drop(cluster.submit(0, topic(9)));
     cluster.turn(0);
     assert!(cluster.node(0).is_stalled());
     cluster.node_mut(0).snapshot_finished(node(2), false);
@@ -214,7 +215,7 @@ fn a_snapshot_dropped_by_the_transport_is_sent_again() {
 
 #[test]
 fn a_full_queue_slows_a_follower_and_does_not_stop_it() {
-    let mut cluster = Cluster::led();
+    let mut cluster = Cluster::with_leader();
     cluster.full_queues.lock().insert((0, 2));
     for number in 0..200 {
         cluster.create(0, number);
@@ -237,7 +238,7 @@ fn deeply_nested_input_does_not_overflow_the_stack() {
 
 #[test]
 fn voters_start_elections_in_id_order() {
-    let mut cluster = Cluster::led();
+    let mut cluster = Cluster::with_leader();
     for _ in 0..3 {
         cluster.stop(0);
         cluster.pass_ms(2_000);
@@ -255,7 +256,7 @@ fn voters_start_elections_in_id_order() {
 #[test]
 fn a_closed_leader_connection_triggers_an_early_election() {
     for order in [[1, 2], [2, 1]] {
-        let mut cluster = Cluster::led();
+        let mut cluster = Cluster::with_leader();
         cluster.create(0, 1);
         cluster.stop(0);
         // Each node detects it separately, and the first may campaign before the second has noticed.
@@ -276,7 +277,7 @@ fn a_closed_leader_connection_triggers_an_early_election() {
 
 #[test]
 fn an_early_election_does_not_split_the_vote() {
-    let mut cluster = Cluster::led();
+    let mut cluster = Cluster::with_leader();
     cluster.stop(0);
     for at in [1, 2] {
         cluster.node_mut(at).campaign();
@@ -287,7 +288,7 @@ fn an_early_election_does_not_split_the_vote() {
 
 #[test]
 fn an_early_election_does_not_depose_a_live_leader() {
-    let mut cluster = Cluster::led();
+    let mut cluster = Cluster::with_leader();
     for at in [1, 2, 0] {
         cluster.node_mut(at).campaign();
         cluster.pass_ms(1_000);

@@ -59,7 +59,7 @@ fn main() {
     drop(MetadataImage::decode_snapshot(&snapshot).unwrap());
     println!("and read in {:?}", clock.elapsed());
 
-    let dir = std::env::temp_dir().join(format!("chronik-raft-figures-{}", std::process::id()));
+    let dir = std::env::temp_dir().join(format!("chronik-raft-benchmark-{}", std::process::id()));
     let mut incarnation = 0;
     let mut open = || {
         incarnation += 1;
@@ -146,8 +146,8 @@ impl Trio {
             }
             let mut idle = true;
             while let Ok((from, to, message)) = self.sent.try_recv() {
-                let place = NODES.iter().position(|node| *node == to).unwrap();
-                self.handles[place].receive(from, message.bytes);
+                let index = NODES.iter().position(|node| *node == to).unwrap();
+                self.handles[index].receive(from, message.bytes);
                 idle = false;
             }
             if idle {
@@ -159,19 +159,19 @@ impl Trio {
 
     /// Proposes at a node and waits for the result.
     fn propose(&mut self, at: usize, batch: CommandBatch) -> Duration {
-        let answered = Arc::new(AtomicBool::new(false));
-        let flag = Arc::clone(&answered);
+        let completed = Arc::new(AtomicBool::new(false));
+        let flag = Arc::clone(&completed);
         let done = Box::new(move |outcome: Result<_, _>| {
             drop(outcome.unwrap());
             flag.store(true, Ordering::Release);
         });
         self.handles[at].propose(batch, done);
-        self.run_until("a proposal", |_| answered.load(Ordering::Acquire))
+        self.run_until("a proposal", |_| completed.load(Ordering::Acquire))
     }
 }
 
 fn three_nodes() {
-    let dir = std::env::temp_dir().join(format!("chronik-raft-figures-{}", std::process::id()));
+    let dir = std::env::temp_dir().join(format!("chronik-raft-benchmark-{}", std::process::id()));
     for node in NODES {
         std::fs::create_dir_all(dir.join(node.to_string())).unwrap();
     }

@@ -28,11 +28,11 @@ const REQUESTS_PER_LEASE_MIN: u64 = 6;
 
 /// The state of this node's quorum lease.
 #[derive(Default)]
-pub(super) struct Contact {
+pub(super) struct Lease {
     /// When the latest confirmed renewal was requested.
     confirmed_at: Option<MonotonicMs>,
     /// When the pending renewal was requested.
-    asking_since: Option<MonotonicMs>,
+    pending_since: Option<MonotonicMs>,
 }
 
 impl RaftNode {
@@ -42,31 +42,31 @@ impl RaftNode {
         if self.is_only_voter() {
             return MonotonicMs(u64::MAX);
         }
-        self.contact.confirmed_at.map_or(MonotonicMs(0), |at| at.plus_ms(self.timeouts.lease_ms()))
+        self.lease.confirmed_at.map_or(MonotonicMs(0), |at| at.plus_ms(self.timeouts.lease_ms()))
     }
 
     /// Returns whether a renewal is due, and if so records it as requested.
-    pub(super) fn is_contact_due(&mut self, now: MonotonicMs) -> bool {
+    pub(super) fn is_renewal_due(&mut self, now: MonotonicMs) -> bool {
         if self.is_only_voter() {
             return false;
         }
         let lease_ms = self.timeouts.lease_ms();
         let interval_ms = CONTACT_INTERVAL_MS.min(lease_ms / REQUESTS_PER_LEASE_MIN);
-        let since = self.contact.asking_since;
+        let since = self.lease.pending_since;
         let is_open = since.is_some_and(|since| now.since_ms(since) < lease_ms);
-        let is_recent = self.contact.confirmed_at.is_some_and(|at| now.since_ms(at) < interval_ms);
+        let is_recent = self.lease.confirmed_at.is_some_and(|at| now.since_ms(at) < interval_ms);
         if is_open || is_recent {
             return false;
         }
-        self.contact.asking_since = Some(now);
+        self.lease.pending_since = Some(now);
         true
     }
 
-    /// Extends the lease after a request sent at `asked_at` was confirmed.
-    pub(super) fn note_contact(&mut self, asked_at: MonotonicMs) {
-        self.contact.confirmed_at = self.contact.confirmed_at.max(Some(asked_at));
-        if self.contact.asking_since.is_some_and(|since| since <= asked_at) {
-            self.contact.asking_since = None;
+    /// Extends the lease after a request sent at `requested_at` was confirmed.
+    pub(super) fn renew_lease(&mut self, requested_at: MonotonicMs) {
+        self.lease.confirmed_at = self.lease.confirmed_at.max(Some(requested_at));
+        if self.lease.pending_since.is_some_and(|since| since <= requested_at) {
+            self.lease.pending_since = None;
         }
     }
 }

@@ -18,7 +18,7 @@ fn is_harmful(name: &str, value: &str) -> bool {
 }
 
 /// A resource's configs without the harmful values.
-pub(super) fn harmless(image: &MetadataImage, resource: &ConfigResource) -> Arc<ConfigMap> {
+pub(super) fn without_harmful(image: &MetadataImage, resource: &ConfigResource) -> Arc<ConfigMap> {
     let Some(configs) = image.configs(resource) else { return Arc::default() };
     if !configs.iter().any(|(name, value)| is_harmful(name, value)) {
         return Arc::clone(configs);

@@ -8,35 +8,35 @@ use std::cmp::Reverse;
 use std::collections::binary_heap::PeekMut;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
-use super::layout::{Layout, Place};
-use super::way::{Hop, Search};
+use super::layout::{Layout, LayoutNode};
+use super::path::{Hop, Search};
 
 /// Balances the replica counts. Replicas that this plan has just added move first, because redirecting them costs no
 /// extra copy.
-pub(super) fn level(layout: &mut Layout) {
-    level_by(layout, |place| &place.gained);
-    level_by(layout, |place| &place.held);
+pub(super) fn balance(layout: &mut Layout) {
+    balance_pool(layout, |position| &position.gained);
+    balance_pool(layout, |position| &position.held);
 }
 
 /// Selects the partitions of a node that may move.
-type Pool = fn(&Place) -> &BTreeSet<usize>;
+type Pool = fn(&LayoutNode) -> &BTreeSet<usize>;
 
-fn level_by(layout: &mut Layout, pool: Pool) {
+fn balance_pool(layout: &mut Layout, pool: Pool) {
     // A move that racks or disks prevent may become possible after other moves, so repeat until a round moves nothing.
     loop {
-        let mut offers = Offers::new(layout, pool);
+        let mut candidates = Candidates::new(layout, pool);
         let mut is_done = true;
-        while let Some(hop) = offers.next(layout) {
+        while let Some(hop) = candidates.next(layout) {
             layout.replace(hop);
             is_done = false;
         }
         let mut search = Search::new(layout.nodes.len());
-        while let Some(way) = search.way(
-            &layout.takers,
+        while let Some(path) = search.path(
+            &layout.active_nodes,
             |node| layout.count(node),
             |from, is_new| hops(layout, pool, from, is_new),
         ) {
-            if !walk(layout, &way) {
+            if !apply_path(layout, &path) {
                 break;
             }
             is_done = false;
@@ -48,10 +48,10 @@ fn level_by(layout: &mut Layout, pool: Pool) {
 }
 
 /// Applies the hops of a path. Two hops of one partition can conflict; then all are undone and the result is `false`.
-fn walk(layout: &mut Layout, way: &[Hop]) -> bool {
-    for (done_count, hop) in way.iter().enumerate() {
-        if !layout.may_go(*hop) {
-            for Hop { part, from, to } in way.iter().take(done_count).rev().copied() {
+fn apply_path(layout: &mut Layout, path: &[Hop]) -> bool {
+    for (done_count, hop) in path.iter().enumerate() {
+        if !layout.can_move(*hop) {
+            for Hop { part, from, to } in path.iter().take(done_count).rev().copied() {
                 layout.replace(Hop { part, from: to, to: from });
             }
             return false;
@@ -66,7 +66,7 @@ fn hops(layout: &Layout, pool: Pool, from: usize, is_new: &dyn Fn(usize) -> bool
     let mut hops = Vec::new();
     // Group by rack, because most partitions can move to all nodes of a rack or to none.
     let mut sought: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
-    for to in layout.takers.iter().copied().filter(|node| is_new(*node)) {
+    for to in layout.active_nodes.iter().copied().filter(|node| is_new(*node)) {
         sought.entry(layout.nodes[to].rack).or_default().push(to);
     }
     for part in pool(&layout.nodes[from]).iter().copied() {
@@ -74,9 +74,9 @@ fn hops(layout: &Layout, pool: Pool, from: usize, is_new: &dyn Fn(usize) -> bool
             break;
         }
         sought.retain(|rack, nodes| {
-            if layout.may_change_rack(part, from, *rack) {
+            if layout.can_change_rack(part, from, *rack) {
                 let hop = |to: usize| Hop { part, from, to };
-                hops.extend(nodes.extract_if(.., |to| layout.may_get(hop(*to))).map(hop));
+                hops.extend(nodes.extract_if(.., |to| layout.can_receive(hop(*to))).map(hop));
             }
             !nodes.is_empty()
         });
@@ -85,7 +85,7 @@ fn hops(layout: &Layout, pool: Pool, from: usize, is_new: &dyn Fn(usize) -> bool
 }
 
 /// The candidate moves between nodes, computed when a pair is first compared.
-struct Offers {
+struct Candidates {
     pool: Pool,
     /// The partitions that a node could move to a rack, regardless of the destination node.
     by_rack: BTreeMap<(usize, usize), Vec<usize>>,
@@ -94,22 +94,22 @@ struct Offers {
     nodes: Vec<usize>,
     /// The nodes that cannot receive a replica from any node with two more. This never reverts, because those nodes'
     /// counts only fall.
-    are_served: Vec<bool>,
+    are_saturated: Vec<bool>,
 }
 
 /// The candidate moves from one node to another.
 struct Pair {
     /// Partitions grouped by topic, smallest first.
     parts: Vec<usize>,
-    offers: BinaryHeap<Offer>,
+    candidates: BinaryHeap<Candidate>,
 }
 
 /// The candidate moves of one topic between two nodes. The greatest candidate is used first.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Offer {
+struct Candidate {
     /// How many more replicas of the topic the source has. It only falls as replicas move, and is refreshed at the top
     /// of the heap.
-    lead: isize,
+    surplus: isize,
     topic: Reverse<usize>,
     /// The start of its range in [`Pair::parts`].
     start: usize,
@@ -117,19 +117,19 @@ struct Offer {
     end: usize,
 }
 
-impl Offers {
+impl Candidates {
     fn new(layout: &Layout, pool: Pool) -> Self {
-        let are_served = vec![false; layout.nodes.len()];
-        let nodes = layout.takers.clone();
-        Self { pool, by_rack: BTreeMap::new(), by_pair: BTreeMap::new(), nodes, are_served }
+        let are_saturated = vec![false; layout.nodes.len()];
+        let nodes = layout.active_nodes.clone();
+        Self { pool, by_rack: BTreeMap::new(), by_pair: BTreeMap::new(), nodes, are_saturated }
     }
 
     fn next(&mut self, layout: &Layout) -> Option<Hop> {
         self.nodes.sort_by_key(|node| layout.load(*node));
         loop {
-            let to = self.nodes.iter().copied().find(|node| !self.are_served[*node])?;
-            for place in (0..self.nodes.len()).rev() {
-                let from = self.nodes[place];
+            let to = self.nodes.iter().copied().find(|node| !self.are_saturated[*node])?;
+            for position in (0..self.nodes.len()).rev() {
+                let from = self.nodes[position];
                 if layout.count(from) < layout.count(to) + 2 {
                     break;
                 }
@@ -137,7 +137,7 @@ impl Offers {
                     return Some(Hop { part, from, to });
                 }
             }
-            self.are_served[to] = true;
+            self.are_saturated[to] = true;
         }
     }
 
@@ -147,30 +147,30 @@ impl Offers {
         let pair = self.by_pair.entry((from, to)).or_insert_with(|| {
             let of_rack = by_rack.entry((from, rack)).or_insert_with(|| {
                 let parts = pool(&layout.nodes[from]).iter().copied();
-                parts.filter(|part| layout.may_change_rack(*part, from, rack)).collect()
+                parts.filter(|part| layout.can_change_rack(*part, from, rack)).collect()
             });
             Pair::new(layout, of_rack, from, to)
         });
-        while let Some(mut offer) = pair.offers.peek_mut() {
-            let lead = layout.lead_in_topic(offer.topic.0, from, to);
-            if lead < offer.lead {
-                offer.lead = lead;
+        while let Some(mut candidate) = pair.candidates.peek_mut() {
+            let surplus = layout.topic_surplus(candidate.topic.0, from, to);
+            if surplus < candidate.surplus {
+                candidate.surplus = surplus;
                 continue;
             }
-            if offer.start == offer.end {
-                PeekMut::pop(offer);
+            if candidate.start == candidate.end {
+                PeekMut::pop(candidate);
                 continue;
             }
             // Break ties by size: move a large replica from a fuller disk, and a small one to a fuller disk.
-            let place = if layout.is_fuller(from, to) {
-                offer.end -= 1;
-                offer.end
+            let position = if layout.is_fuller(from, to) {
+                candidate.end -= 1;
+                candidate.end
             } else {
-                offer.start += 1;
-                offer.start - 1
+                candidate.start += 1;
+                candidate.start - 1
             };
-            let part = pair.parts[place];
-            if layout.may_go(Hop { part, from, to }) {
+            let part = pair.parts[position];
+            if layout.can_move(Hop { part, from, to }) {
                 return Some(part);
             }
         }
@@ -180,18 +180,18 @@ impl Offers {
 
 impl Pair {
     fn new(layout: &Layout, of_rack: &[usize], from: usize, to: usize) -> Self {
-        let may_get = |part: &usize| layout.may_get(Hop { part: *part, from, to });
-        let mut parts: Vec<usize> = of_rack.iter().copied().filter(may_get).collect();
-        let mut offers = Vec::new();
+        let can_receive = |part: &usize| layout.can_receive(Hop { part: *part, from, to });
+        let mut parts: Vec<usize> = of_rack.iter().copied().filter(can_receive).collect();
+        let mut candidates = Vec::new();
         let mut start = 0;
         for parts in parts.chunk_by_mut(|one, other| layout.parts[*one].topic == layout.parts[*other].topic) {
             parts.sort_by_key(|part| layout.parts[*part].bytes);
             let end = start + parts.len();
             let topic = layout.parts[parts[0]].topic;
-            let lead = layout.lead_in_topic(topic, from, to);
-            offers.push(Offer { lead, topic: Reverse(topic), start, end });
+            let surplus = layout.topic_surplus(topic, from, to);
+            candidates.push(Candidate { surplus, topic: Reverse(topic), start, end });
             start = end;
         }
-        Self { parts, offers: offers.into() }
+        Self { parts, candidates: candidates.into() }
     }
 }
