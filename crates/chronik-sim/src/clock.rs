@@ -1,11 +1,11 @@
-//! Time in a world: it stands still until the world moves it.
+//! A virtual clock, which advances only when the simulation moves it.
 
 use chronik_types::{MonotonicMs, Now, TimestampMs};
 
-/// The wall clock when the monotonic one is at 0: some day in 2023.
+/// The wall clock time when the monotonic clock is 0, in November 2023.
 const START_MS: i64 = 1_700_000_000_000;
 
-/// Both clocks of a world, which move together.
+/// A monotonic clock and a wall clock that advance together.
 #[derive(Clone, Copy, Debug)]
 pub struct VirtualClock(Now);
 
@@ -16,12 +16,12 @@ impl Default for VirtualClock {
 }
 
 impl VirtualClock {
-    /// The time.
+    /// The current time.
     pub fn now(&self) -> Now {
         self.0
     }
 
-    /// Moves on to `to`; a time that has passed already changes nothing.
+    /// Advances to `to`. Does nothing if that time has already passed.
     pub fn advance_to(&mut self, to: MonotonicMs) {
         let passed_ms = to.since_ms(self.0.monotonic);
         let wall_ms = self.0.wall.get().saturating_add_unsigned(passed_ms);
@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_clocks_move_together_and_never_back() {
+    fn clocks_advance_together_and_never_go_back() {
         let mut clock = VirtualClock::default();
         clock.advance_to(MonotonicMs(70));
         clock.advance_to(MonotonicMs(50));

@@ -92,14 +92,14 @@ impl<C: Coordinator> Harness<C> {
         for (offset, record) in (0..).map(Offset).zip(log) {
             coordinator
                 .replay(offset, None, record)
-                .map_err(|error| format!("REPLAY: the coordinator wrote what it cannot read: {error}"))?;
+                .map_err(|error| format!("REPLAY: the coordinator cannot read its own record: {error}"))?;
         }
         Ok(coordinator)
     }
 
     fn trace_time(&mut self) {
         let MonotonicMs(now_ms) = self.clock.now().monotonic;
-        self.trace.note(format_args!("it is {now_ms} ms"));
+        self.trace.note(format_args!("time: {now_ms} ms"));
     }
 }
 
@@ -245,7 +245,7 @@ pub(crate) trait Simulation: Sized {
         let appended = std::mem::take(&mut harness.appended);
         let count = appended.len();
         let surviving = harness.rng.index(count + 1);
-        let how = if crashes { "crashes" } else { "is deposed" };
+        let how = if crashes { "crashes" } else { "loses leadership" };
         harness.trace.note(format_args!("the coordinator {how}; {surviving} of {count} writes survive"));
         for write in appended.iter().take(surviving) {
             self.persist(write)?;

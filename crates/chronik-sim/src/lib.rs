@@ -1,12 +1,12 @@
-//! Simulates Chronik's cores: a seed is one history, always the same one, in one thread and without a clock.
+//! Deterministic simulations of Chronik. Each seed produces one history, in a single thread and in virtual time.
 //!
-//! Each world has a module of its own with the actors, the faults and the checkers of its invariants; what worlds
-//! share is here: the virtual [`clock`], the seeded [`rng`], and the [`trace`] by which two runs are compared and a
-//! failed one is told. A world can be sabotaged in each of the ways that a checker exists for, and the tests show
-//! that the checker finds it.
+//! Each simulation is a module with its own clients, faults and invariant checkers: [`cluster`], [`groups`],
+//! [`transactions`] and [`identity`]. They use the seeded [`rng`], and the [`trace`] for comparing two runs and
+//! explaining a failure. The two coordinator simulations also share the virtual [`clock`] and the `harness` module.
+//! Each checker has a planted bug, and the tests show that the checker detects it.
 //!
-//! `cargo run --release -p chronik-sim -- cluster --seeds 0..100000` lives through any range of seeds, and tells the
-//! first history that breaks an invariant; `groups`, `transactions` and `identity` are the other worlds.
+//! `cargo run --release -p chronik-sim -- cluster --seeds 0..100000` runs a range of seeds, and reports the first
+//! history that violates an invariant.
 
 pub mod clock;
 pub mod cluster;

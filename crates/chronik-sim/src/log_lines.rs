@@ -1,4 +1,4 @@
-//! What brokers log while a history is told: the operator's view beside the world's.
+//! Captures the brokers' log output, so that a trace can show it among the simulator's own events.
 
 use std::fmt::{self, Write as _};
 use std::sync::Arc;
@@ -8,12 +8,12 @@ use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Level, Metadata, Subscriber};
 
-/// Keeps what is logged on a thread.
+/// A `tracing` subscriber that stores log lines in memory.
 #[derive(Clone, Default)]
 pub(crate) struct LogLines(Arc<Mutex<Vec<String>>>);
 
 impl LogLines {
-    /// What was logged since this was asked last.
+    /// Removes and returns the lines logged since the last call.
     pub(crate) fn take(&self) -> Vec<String> {
         std::mem::take(&mut *self.0.lock())
     }
@@ -27,7 +27,7 @@ impl Visit for Line {
             "message" => write!(self.0, " {value:?}"),
             name => write!(self.0, " {name}={value:?}"),
         };
-        debug_assert!(written.is_ok(), "a string takes everything");
+        debug_assert!(written.is_ok(), "writing to a string cannot fail");
     }
 }
 

@@ -1,4 +1,4 @@
-//! Lives through ranges of seeds, and tells the first history that breaks an invariant.
+//! The `chronik-sim` command. It runs a range of seeds, and reports the first history that violates an invariant.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -10,13 +10,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use chronik_sim::{cluster, groups, identity, transactions};
 use clap::{Parser, ValueEnum};
 
-/// How many lines of a failed history are shown; what led to the end is near it.
+/// The number of lines shown from the end of a failed history's trace.
 const LINES_SHOWN_MAX: usize = 400;
 
-/// Each so manieth seed is lived through twice, and must tell the same history.
+/// Seeds that are multiples of this number run twice, to check that they are deterministic.
 const LIVED_AGAIN: u64 = 50;
 
-/// What is simulated.
+/// The simulation to run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum World {
     /// The group coordinator and its clients.
@@ -25,46 +25,46 @@ enum World {
     Transactions,
     /// Whole clusters and their clients.
     Cluster,
-    /// Nodes that are wiped, copied and given other addresses.
+    /// Nodes that are wiped, copied and moved to new addresses.
     Identity,
 }
 
-/// Lives through the histories of a world, one for each seed. A seed always tells the same history.
+/// Run deterministic simulations of Chronik. A seed always produces the same history.
 #[derive(Parser)]
-#[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command")]
+#[expect(clippy::struct_excessive_bools, reason = "each is a command-line flag")]
 struct Arguments {
     world: World,
-    /// The seeds, as FIRST..END without the end, or a single one.
+    /// Run these seeds: FIRST..END (END is excluded) or a single seed.
     #[arg(long, default_value = "0..2000", value_parser = seeds)]
     seeds: Range<u64>,
-    /// Tell everything that happens, also where nothing is wrong.
+    /// Print the full trace, even if there is no violation.
     #[arg(long)]
     trace: bool,
-    /// Seeds that are lived through at the same time; as many as there are cores where it is not given.
+    /// Run this many seeds in parallel [default: the number of cores].
     #[arg(long)]
     threads: Option<usize>,
-    /// The nodes of each cluster, 3 or 5; each seed draws its own where it is not given.
+    /// Use this many nodes in each cluster, 3 to 5 [default: chosen by the seed].
     #[arg(long, value_parser = clap::value_parser!(u8).range(3..=5))]
     nodes: Option<u8>,
-    /// What goes wrong in each cluster, separated by commas, instead of what each seed draws.
+    /// Inject only these comma-separated kinds of fault [default: chosen by the seed].
     #[arg(long, value_delimiter = ',', value_parser = fault)]
     faults: Vec<cluster::Fault>,
-    /// Compact the logs of each cluster, and not only where the seed draws it.
+    /// Compact the logs in every cluster, even if the seed does not choose to.
     #[arg(long)]
     compacted: bool,
-    /// Have some producers of each cluster work in transactions.
+    /// Add transactional producers to each cluster.
     #[arg(long)]
     transactions: bool,
-    /// Kill nodes of each cluster, and have them restart at other addresses.
+    /// Kill cluster nodes and restart them at new addresses.
     #[arg(long)]
     new_addresses: bool,
-    /// Move partitions in each cluster, and cancel many of the moves under way.
+    /// Reassign partitions in each cluster, and cancel many reassignments in progress.
     #[arg(long)]
     cancels: bool,
-    /// Go on after a violation, and tell the seed of each.
+    /// Continue after a violation, and print each failing seed.
     #[arg(long)]
     keep_going: bool,
-    /// Print the hash of each history: two builds that behave alike print the same.
+    /// Print each history's hash, to compare the behaviour of two builds.
     #[arg(long)]
     hashes: bool,
 }
@@ -80,10 +80,10 @@ fn seeds(text: &str) -> Result<Range<u64>, String> {
 
 fn fault(text: &str) -> Result<cluster::Fault, String> {
     let named = cluster::Fault::ALL.into_iter().find(|fault| format!("{fault:?}").eq_ignore_ascii_case(text));
-    named.ok_or_else(|| format!("'{text}': there are {:?}", cluster::Fault::ALL))
+    named.ok_or_else(|| format!("unknown fault '{text}'; expected one of {:?}", cluster::Fault::ALL))
 }
 
-/// What was wrong in a history, if anything was, and what happened if that was to be told.
+/// The result of one history, with its trace if tracing was on.
 struct Told {
     finding: Option<String>,
     hash: u64,
@@ -91,14 +91,14 @@ struct Told {
 }
 
 impl Arguments {
-    /// What is wrong where a history is lived through again and is another one.
+    /// Reruns a sample of the seeds, and describes the violation if the hash differs.
     fn differs(&self, seed: u64, hash: u64) -> Option<String> {
         if !seed.is_multiple_of(LIVED_AGAIN) {
             return None;
         }
         let (again, _) = self.live(seed, false);
         (again.hash != hash)
-            .then(|| format!("C12: lived through again, its hash is {:016x} and was {hash:016x}", again.hash))
+            .then(|| format!("C12: the hash was {hash:016x}, but {:016x} in a second run", again.hash))
     }
 
     fn live(&self, seed: u64, is_traced: bool) -> (Told, cluster::Counts) {
@@ -143,7 +143,7 @@ fn main() -> std::io::Result<ExitCode> {
     let count = arguments.seeds.end.saturating_sub(arguments.seeds.start);
     let next = AtomicU64::new(arguments.seeds.start);
     let progress = progress::Progress::new(count);
-    // Whoever finds a violation, the lowest seed that has one is told: it is the same whatever the threads do.
+    // Report the lowest failing seed, so that the result does not depend on thread scheduling.
     let first_failed = AtomicU64::new(u64::MAX);
     let hashes = Mutex::new(BTreeMap::new());
     let threads = arguments.threads.or_else(|| std::thread::available_parallelism().ok().map(usize::from));
@@ -198,20 +198,20 @@ fn main() -> std::io::Result<ExitCode> {
     Ok(if failed == u64::MAX { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// How far a run has come, told from time to time.
+/// Periodic progress reports and the final summary.
 mod progress {
     use std::io::Write as _;
     use std::time::{Duration, Instant};
 
     use chronik_sim::cluster::Counts;
 
-    /// How often it is told.
+    /// The interval between progress reports.
     const PAUSE: Duration = Duration::from_secs(5);
 
     struct State {
         lived_count: u64,
         counts: Counts,
-        /// Seeds of histories in which nothing was acknowledged: there was little to find out in them.
+        /// The seeds in which no record was acknowledged. These histories check very little.
         idle_seeds: Vec<u64>,
         told_at: Instant,
     }
@@ -225,7 +225,7 @@ mod progress {
     impl Progress {
         #[expect(
             clippy::disallowed_methods,
-            reason = "the command tells its own speed; no history hears of it"
+            reason = "the command reports its own speed, which does not affect any history"
         )]
         pub(crate) fn new(seed_count: u64) -> Self {
             let now = Instant::now();
@@ -234,7 +234,7 @@ mod progress {
             Self { seed_count, began_at: now, state: std::sync::Mutex::new(state) }
         }
 
-        /// One more history has ended.
+        /// Records a completed history.
         pub(crate) fn lived(&self, counts: &Counts, idle_seed: Option<u64>) {
             let Ok(mut state) = self.state.lock() else { return };
             state.idle_seeds.extend(idle_seed);
@@ -261,18 +261,18 @@ mod progress {
             count.saturating_mul(1_000).checked_div(ms).unwrap_or(0)
         }
 
-        /// A line for whoever watches. Where nobody does, it is lost.
+        /// Prints a line to stderr, ignoring errors.
         pub(crate) fn line(line: &str) {
             drop(writeln!(std::io::stderr().lock(), "{line}"));
         }
 
-        /// What all histories have seen.
+        /// Formats the totals of all histories.
         pub(crate) fn summary(&self) -> String {
             let elapsed = self.began_at.elapsed();
             let Ok(state) = self.state.lock() else { return String::new() };
             let counts = state.counts;
             let told = format!(
-                "{} seeds in {} s ({}/s): {} events, {} faults, {} ends of processes, {} records \
+                "{} seeds in {} s ({}/s): {} events, {} faults, {} process exits, {} records \
                  acknowledged, {} read",
                 state.lived_count,
                 elapsed.as_secs(),
@@ -287,7 +287,7 @@ mod progress {
                 told
             } else {
                 format!(
-                    "{told}\nfaults: {}\nmessages: {}; topics deleted: {}; partitions moved: {}; moves cancelled: {}; new \
+                    "{told}\nfaults: {}\nmessages: {}; topics deleted: {}; reassignments: {}; cancelled: {}; new \
                      addresses: {}; nodes removed: {}; logs cleaned: {}",
                     counts.faults,
                     counts.messages,

@@ -1,11 +1,11 @@
-//! The randomness of a history.
+//! The seeded random number generator. Changing it invalidates every recorded seed.
 
-/// `SplitMix64`: one number after the other from a seed.
+/// A `SplitMix64` generator.
 #[derive(Clone, Debug)]
 pub struct Rng(u64);
 
 impl Rng {
-    /// The sequence of this seed. Seeds that follow each other have nothing in common.
+    /// Creates a generator. Consecutive seeds give unrelated sequences.
     pub fn new(seed: u64) -> Self {
         Self(seed.wrapping_mul(0x2545_f491_4f6c_dd1d))
     }
@@ -19,22 +19,22 @@ impl Rng {
         mixed ^ (mixed >> 31)
     }
 
-    /// A number below `bound`, 0 where that is 0.
+    /// A number below `bound`, or 0 if `bound` is 0.
     pub fn below(&mut self, bound: u64) -> u64 {
         self.next_u64() % bound.max(1)
     }
 
-    /// True in `percent` of all cases.
+    /// True with a probability of `percent`.
     pub fn chance(&mut self, percent: u64) -> bool {
         self.below(100) < percent
     }
 
-    /// An index into something of `length` elements.
+    /// An index into a collection of `length` elements.
     pub fn index(&mut self, length: usize) -> usize {
         usize::try_from(self.below(length as u64)).unwrap_or(0)
     }
 
-    /// One of a protocol's versions, the last included.
+    /// An API version from `first` to `last`, inclusive.
     pub fn version(&mut self, first: i16, last: i16) -> i16 {
         let count = u64::try_from(last.saturating_sub(first)).unwrap_or(0).saturating_add(1);
         first.saturating_add(i16::try_from(self.below(count)).unwrap_or(0))
@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_is_one_sequence_that_reaches_every_value() {
+    fn seed_determines_sequence_and_ranges_are_covered() {
         let take = |seed| {
             let mut rng = Rng::new(seed);
             (0..50).map(|_| rng.next_u64()).collect::<Vec<_>>()

@@ -1,11 +1,11 @@
-//! What happened in a history, in words, and a hash of them by which two runs are compared. Most histories are lived
-//! through without: the words take longer than the events.
+//! A textual record of a history's events, with a hash for comparing two runs. Tracing is usually off, because
+//! formatting takes longer than the events themselves.
 
-/// The offset basis and the prime of FNV-1a in 64 bits.
+/// The offset basis and prime of 64-bit FNV-1a.
 const BASIS: u64 = 0xcbf2_9ce4_8422_2325;
 const PRIME: u64 = 0x0000_0100_0000_01b3;
 
-/// Everything that happened, in order.
+/// The events of a history, in order.
 #[derive(Clone, Debug)]
 pub struct Trace {
     hash: u64,
@@ -13,12 +13,12 @@ pub struct Trace {
 }
 
 impl Trace {
-    /// A trace that keeps everything, or nothing.
+    /// Creates a trace. If `is_kept` is false, it discards all events.
     pub fn new(is_kept: bool) -> Self {
         Self { hash: BASIS, lines: is_kept.then(Vec::new) }
     }
 
-    /// Notes one event.
+    /// Records one event.
     pub fn note(&mut self, event: std::fmt::Arguments<'_>) {
         let Some(lines) = &mut self.lines else { return };
         let line = event.to_string();
@@ -28,12 +28,12 @@ impl Trace {
         lines.push(line);
     }
 
-    /// The hash of everything that was kept. Two runs of a seed have the same.
+    /// The hash of the recorded lines. It is a constant if tracing is off.
     pub fn hash(&self) -> u64 {
         self.hash
     }
 
-    /// The lines, if they were kept.
+    /// The recorded lines.
     pub fn lines(&self) -> &[String] {
         self.lines.as_deref().unwrap_or_default()
     }
@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_hash_tells_order_and_division_of_what_happened() {
+    fn hash_depends_on_order_and_line_boundaries() {
         let hash = |events: &[&str]| {
             let mut trace = Trace::new(true);
             for event in events {

@@ -1,29 +1,29 @@
-//! Hundreds of histories of whole clusters, and the proof that each checker would find what it is there for.
-//! `scripts/test simulation` lives through thousands.
+//! Runs `cluster` histories, and checks that each planted bug is detected. `scripts/test simulation` runs thousands
+//! more seeds.
 
 use std::collections::BTreeSet;
 
 use chronik_sim::cluster::{Counts, Fault, MessageCounts, Options, Rule, Sabotage, run};
 
-/// How many histories are lived through here. `scripts/test simulation` goes on with the seeds behind them.
+/// The number of seeds run here. `scripts/test simulation` continues with the following seeds.
 const SEEDS: u64 = 40;
-/// How many of those have producers that work in transactions.
+/// The number of seeds that also run with transactional producers.
 const TRANSACTIONAL_SEEDS: u64 = 12;
-/// Histories within which a sabotage must be found.
+/// The number of seeds within which a planted bug must be detected.
 const SABOTAGED_SEEDS: u64 = 400;
 
 #[test]
-fn every_checker_holds_while_every_kind_of_fault_strikes() {
+fn invariants_hold_under_every_kind_of_fault() {
     let mut seen = Counts::default();
     let mut idle_count = 0;
     for seed in 0..SEEDS {
         let outcome = run(seed, Options::default());
         if let Some(finding) = outcome.finding {
             panic!(
-                "seed {seed}: {finding}\nwhat led there: cargo run --release -p chronik-sim -- cluster --seeds {seed} --trace"
+                "seed {seed}: {finding}\nreplay with: cargo run --release -p chronik-sim -- cluster --seeds {seed} --trace"
             );
         }
-        // The only topic of a history may be deleted before its first record, and made again when all is over.
+        // A history's only topic can be deleted before its first record, and recreated only at the end.
         idle_count += u64::from(outcome.counts.acknowledged == 0);
         seen += outcome.counts;
     }
@@ -32,52 +32,52 @@ fn every_checker_holds_while_every_kind_of_fault_strikes() {
     for count in [lost, doubled, late, late_requests, seen.topics_deleted, seen.nodes_removed] {
         assert!(count > 0, "{seen:?}");
     }
-    // Kinds that no seed up to here has drawn strike where they are asked for.
+    // Force each kind of fault that none of these seeds has chosen.
     for fault in Fault::ALL.into_iter().filter(|fault| seen.faults.of(*fault) == 0) {
         let options = Options { faults: vec![fault], ..Options::default() };
         let strikes = |seed| run(seed, options.clone()).counts.faults.of(fault) > 0;
-        assert!((0..40).any(strikes), "{fault:?} has struck nothing");
+        assert!((0..40).any(strikes), "{fault:?} never took effect");
     }
 }
 
 #[test]
-fn c12_a_seed_always_tells_the_same_history_and_another_seed_another() {
+fn c12_same_seed_gives_same_history_and_other_seeds_differ() {
     let mut hashes = BTreeSet::new();
     for seed in 0..4 {
         let told = run(seed, Options { is_traced: true, ..Options::default() });
         let again = run(seed, Options::default());
         assert_eq!((told.hash, told.counts), (again.hash, again.counts), "seed {seed}");
-        assert!(told.lines.len() > 50, "seed {seed} tells {} lines", told.lines.len());
+        assert!(told.lines.len() > 50, "seed {seed} has only {} trace lines", told.lines.len());
         hashes.insert(told.hash);
     }
     assert_eq!(hashes.len(), 4);
     let depending = Options { sabotage: Some(Sabotage::DependOnThePast), ..Options::default() };
     let differs = |seed| run(seed, depending.clone()).hash != run(seed, depending.clone()).hash;
-    assert!((0..12).any(differs), "it would be noticed");
+    assert!((0..12).any(differs), "nondeterminism must change the hash");
 }
 
-/// Whether a breach of this rule alone, told in these words, is found where something is broken on purpose. `known` is a seed that
-/// has shown it; where what ships has changed since, another one shows it, and is searched for.
+/// Asserts that a planted bug violates `rule`, with a message that contains `words`. `known` is a seed that has exposed
+/// the bug before. If a code change has invalidated it, this searches for another.
 fn bites(known: u64, sabotage: Sabotage, faults: &[Fault], rule: Rule, words: &str) {
     bites_where(&Options::default(), known, sabotage, faults, rule, words);
 }
 
-#[expect(clippy::print_stderr, reason = "whoever changes the table reads it")]
+#[expect(clippy::print_stderr, reason = "prints the new seed for the table")]
 fn bites_where(options: &Options, known: u64, sabotage: Sabotage, faults: &[Fault], rule: Rule, words: &str) {
     let options =
         Options { sabotage: Some(sabotage), faults: faults.to_vec(), only: Some(rule), ..options.clone() };
     let seeds = std::iter::once(known).chain(0..SABOTAGED_SEEDS);
     let mut findings = seeds.filter_map(|seed| Some((seed, run(seed, options.clone()).finding?)));
     let Some((seed, finding)) = findings.find(|(_, finding)| finding.text.contains(words)) else {
-        panic!("{sabotage:?} goes unnoticed by {rule:?}");
+        panic!("{sabotage:?} is not detected by {rule:?}");
     };
     assert_eq!(finding.rule, rule);
     if seed != known {
         eprintln!(
-            "{sabotage:?} under {faults:?} breaks {rule:?} {words:?} at {seed} now, and did at {known}"
+            "{sabotage:?} under {faults:?} now violates {rule:?} {words:?} at seed {seed}, instead of {known}"
         );
     }
-    // What ships breaks no rule in the same history. The first ones are lived through as they are anyway.
+    // The same history must pass without the bug. Other tests already run the first seeds with default options.
     let lived_through = if options.transactions { TRANSACTIONAL_SEEDS } else { SEEDS };
     let is_lived_through =
         seed < lived_through && faults.is_empty() && !options.compacted && !options.new_addresses;
@@ -87,16 +87,16 @@ fn bites_where(options: &Options, known: u64, sabotage: Sabotage, faults: &[Faul
     }
 }
 
-/// C4 and C5 of the design of transactions, and that each number is committed once.
+/// Checks C4 and C5, and that each number is committed exactly once.
 #[test]
-fn transactions_are_seen_as_a_whole_or_not_at_all() {
+fn transactions_are_atomic() {
     let options = Options { transactions: true, ..Options::default() };
     let mut acknowledged = 0;
     for seed in 0..TRANSACTIONAL_SEEDS {
         let outcome = run(seed, options.clone());
         if let Some(finding) = outcome.finding {
             panic!(
-                "seed {seed}: {finding}\nwhat led there: cargo run --release -p chronik-sim -- cluster --transactions --seeds \
+                "seed {seed}: {finding}\nreplay with: cargo run --release -p chronik-sim -- cluster --transactions --seeds \
                  {seed} --trace"
             );
         }
@@ -106,7 +106,7 @@ fn transactions_are_seen_as_a_whole_or_not_at_all() {
 }
 
 #[test]
-fn nodes_that_restart_at_other_addresses_are_followed() {
+fn cluster_converges_after_nodes_change_address() {
     let options = Options { new_addresses: true, ..Options::default() };
     let mut changed_count = 0;
     for seed in 0..4 {
@@ -115,11 +115,11 @@ fn nodes_that_restart_at_other_addresses_are_followed() {
         changed_count += outcome.counts.addresses_changed;
     }
     assert!(changed_count > 0);
-    bites_where(&options, 1, Sabotage::KeepOldAddresses, &[], Rule::Convergence, "the metadata has it at");
+    bites_where(&options, 1, Sabotage::KeepOldAddresses, &[], Rule::Convergence, "the metadata lists it at");
 }
 
 #[test]
-fn every_checker_holds_while_moves_are_cancelled() {
+fn invariants_hold_while_reassignments_are_cancelled() {
     let options = Options { cancels: true, nodes: Some(5), ..Options::default() };
     let mut cancelled_count = 0;
     let are_enough = |seed| {
@@ -131,7 +131,7 @@ fn every_checker_holds_while_moves_are_cancelled() {
     assert!((0..SEEDS).any(are_enough));
 }
 
-/// Those that take producers of transactions.
+/// The planted bugs that need transactional producers.
 const TRANSACTIONAL_SABOTAGES: [Sabotage; 13] = [
     Sabotage::HideAborts,
     Sabotage::ReadUndecided,
@@ -149,17 +149,17 @@ const TRANSACTIONAL_SABOTAGES: [Sabotage; 13] = [
 ];
 
 #[test]
-fn torn_transactions_bite() {
+fn detects_transaction_bugs() {
     let options = Options { transactions: true, ..Options::default() };
     for (known, sabotage, words) in [
-        (0, Sabotage::HideAborts, "is read"),
-        (0, Sabotage::ReadUndecided, "is read"),
+        (0, Sabotage::HideAborts, "is visible"),
+        (0, Sabotage::ReadUndecided, "is visible"),
         (2, Sabotage::TurnMarkers, "was read"),
         (0, Sabotage::NameOldAborts, "was read"),
-        (0, Sabotage::TellOldStableOffsets, "went back"),
+        (0, Sabotage::TellOldStableOffsets, "decreased"),
         (10, Sabotage::RepeatMarkers, "was read"),
-        (4, Sabotage::TakeNewestEpoch, "its producer had been replaced"),
-        (25, Sabotage::AcknowledgeLostCommits, "was committed, and another one was read, or none"),
+        (4, Sabotage::TakeNewestEpoch, "its producer was fenced"),
+        (25, Sabotage::AcknowledgeLostCommits, "was committed, but another attempt or none was read"),
         (0, Sabotage::CountAbortedOffsets, "was read"),
         (0, Sabotage::LoseAbortIndexes, "cannot be read"),
     ] {
@@ -168,13 +168,20 @@ fn torn_transactions_bite() {
     for (known, sabotage) in
         [(7, Sabotage::LoseMarkers), (8, Sabotage::AdmitRefused), (28, Sabotage::ForgetOpenTransactions)]
     {
-        bites_where(&options, known, sabotage, &[], Rule::Convergence, "what is decided in copies");
+        bites_where(
+            &options,
+            known,
+            sabotage,
+            &[],
+            Rule::Convergence,
+            "the read_committed consumer of copies",
+        );
     }
 }
 
-/// Where only the last record of each key is kept, other checks find that one is missing.
+/// Compacted logs have separate checks for missing records.
 #[test]
-fn what_is_missing_bites_where_logs_are_compacted() {
+fn detects_missing_records_in_compacted_logs() {
     let compacted = Options { compacted: true, ..Options::default() };
     for (known, sabotage, faults, rule, words) in [
         (
@@ -182,17 +189,17 @@ fn what_is_missing_bites_where_logs_are_compacted() {
             Sabotage::LyingDisk,
             &[Fault::PowerLoss][..],
             Rule::Acknowledged,
-            "was acknowledged, and None is there",
+            "was acknowledged, but the log has None",
         ),
-        (3, Sabotage::SkipRecords, &[], Rule::Skips, "is the last of its key, and was passed over"),
+        (3, Sabotage::SkipRecords, &[], Rule::Skips, "is the latest record of its key, but was skipped"),
         (2, Sabotage::StoreOtherBytes, &[], Rule::SameBytes, "holds"),
     ] {
         bites_where(&compacted, known, sabotage, faults, rule, words);
     }
 }
 
-/// One test for each way to break a rule on purpose: a seed that shows it, what is broken, the faults that it takes where few
-/// seeds have them, the only rule whose checker is looked at, and what it says where it looks at several things.
+/// Defines one test per row. A row gives a seed that exposes the bug, the bug, the faults to force if few seeds choose
+/// them, and the only rule to check. If the rule has several checks, the row ends with part of the expected message.
 macro_rules! sabotages {
     ($($name:ident at $seed:literal: $sabotage:ident $(under $($fault:ident)|+)? breaks $rule:ident $($words:literal)?;)+) => {
         $(
@@ -203,8 +210,8 @@ macro_rules! sabotages {
         )+
 
         #[test]
-        fn every_rule_is_broken_and_every_sabotage_breaks_one() {
-            // What depends on the past breaks no rule of brokers: two histories of a seed differ.
+        fn every_rule_and_every_planted_bug_has_a_test() {
+            // `DependOnThePast` violates no broker invariant. It makes two runs of a seed differ.
             let sabotages = [$(Sabotage::$sabotage,)+ Sabotage::DependOnThePast, Sabotage::KeepOldAddresses];
             let sabotages: Vec<Sabotage> = sabotages.into_iter().chain(TRANSACTIONAL_SABOTAGES).collect();
             assert_eq!(Sabotage::ALL.into_iter().find(|sabotage| !sabotages.contains(sabotage)), None);
@@ -215,74 +222,74 @@ macro_rules! sabotages {
 }
 
 sabotages! {
-    lost_records_bite at 74: LyingDisk under PowerLoss breaks Acknowledged "was acknowledged, and None is there";
-    forgotten_unclean_ends_bite at 161: ForgetUncleanEnds under PowerLoss | Pause | Shutdown breaks Acknowledged "is there";
-    acknowledged_refusals_bite at 0: AcknowledgeRefused breaks Acknowledged "is nowhere";
-    refusals_told_as_known_bite at 0: CallRefusedKnown breaks Acknowledged "is nowhere";
-    deletions_bite at 2: DeleteUnasked breaks Acknowledged "nobody has deleted that much";
-    deletions_elsewhere_bite at 2: DeleteElsewhere breaks Acknowledged "nobody has deleted that much";
-    deletions_of_topics_bite at 0: DeleteTopicsUnasked breaks Acknowledged "were asked for, and";
-    two_values_bite at 19: ForgetUncleanEnds under PowerLoss | Pause | Shutdown breaks OneValue "was Value";
-    other_values_for_late_readers_bite at 0: GiveOthersLate breaks OneValue "is read there";
-    records_of_other_topics_bite at 0: WriteToAnotherTopic breaks OneValue "which was written to another topic";
-    doubled_records_bite at 2: ForgetProducers breaks Order "comes after its record";
-    records_sent_twice_bite at 2: SendTwice breaks Order "and again at";
-    missing_sequences_bite at 13: AcknowledgeRefused breaks Order "is refused with";
-    shared_producer_ids_bite at 1: GiveIdsAgain breaks Order "was given to two producers";
-    skipped_records_bite at 0: SkipRecords breaks Skips "was to come";
-    skipped_records_bite_where_bits_flip at 0: SkipRecords under FlipRead breaks Skips "was to come";
-    unread_deletions_bite at 2: DeleteUnasked breaks Skips "nobody has deleted that much";
-    records_gone_after_they_were_read_bite at 79: LyingDisk under PowerLoss breaks Skips "what was read is gone";
-    old_watermarks_bite at 5: TellOldWatermarks breaks Watermarks "the high watermark went back";
-    uncommitted_reads_bite at 0: TellOldWatermarks breaks Watermarks "was read";
-    old_beginnings_bite at 17: TellOldBeginnings breaks Watermarks "the log's beginning went back";
-    acknowledgements_ahead_bite at 0: AcknowledgeAhead breaks InSync;
-    acknowledgements_ahead_after_a_loss_bite at 1: AcknowledgeAheadAgain under PowerLoss breaks InSync;
-    another_leader_bites at 0: SeeAnotherLeader breaks OneLeader;
-    another_isr_bites at 0: SeeAnotherIsr breaks Images "and was";
-    a_foreign_isr_bites at 0: SeeForeignIsr breaks Images "who is no replica";
-    a_closed_way_back_bites at 0: SeeClosedWay breaks Images "the way there or back is not open";
-    a_return_in_one_epoch_bites at 0: SeeReturnInOneEpoch breaks Images "in which it was dropped";
-    copies_that_are_counted_on_bite at 0: SeeEligibleCopy breaks Images "who is still being sent the log";
-    early_ends_of_moves_bite at 2: SeeEarlyFinish breaks Images "below its minimum";
-    other_targets_bite at 2: MoveElsewhere breaks Moves "its last acknowledged target";
-    copies_that_are_not_synced_bite at 14: LyingDisk breaks Moves "on its disk up to";
-    logs_deleted_by_replay_bite at 0: DeleteByReplay breaks InSync;
-    a_leader_out_of_the_isr_bites at 0: SeeLeaderOutOfIsr breaks Images "the leader is not in sync";
-    shared_topic_ids_bite at 0: GiveTopicIdsAgain breaks Images "was made with the id";
-    changed_entries_bite at 0: ChangeEntries breaks Images "have applied the same and differ";
-    other_bytes_bite at 0: StoreOtherBytes breaks SameBytes;
-    lost_beginnings_bite at 0: LoseBeginnings breaks SameBytes "nobody has deleted that much";
-    damaged_disks_bite at 0: DamageDisks breaks Logs "the batch checksum is";
-    damaged_reads_bite at 0: DamageReads breaks Logs "the batch checksum is";
-    damaged_reads_bite_where_bits_flip at 0: DamageReads under FlipRead breaks Logs "the batch checksum is";
-    moved_batches_bite at 0: MoveBatches breaks Logs "follows offset";
-    old_epochs_bite at 0: AgeBatches breaks Logs "follows offset";
-    torn_logs_bite at 0: TearLogs breaks Logs "ends within a batch";
-    lost_first_segments_bite at 0: LoseFirstSegments breaks Logs "follows offset None";
-    ignored_failed_syncs_bite at 23: IgnoreFailedSyncs breaks FailedSync;
-    forgotten_commits_bite at 1: ForgetCommits breaks Commits;
-    partitions_of_two_owners_bite at 1: AssignTwice breaks Groups "belongs to";
-    old_generations_bite at 75: TellOldGenerations breaks Groups "is told what it owns";
-    commits_of_old_generations_bite at 2: TellOldGenerations breaks Groups "commits";
-    forgotten_commits_of_members_bite at 2: ForgetGroupCommits breaks Groups "is told";
-    forgotten_last_commits_of_members_bite at 2: ForgetLastGroupCommits breaks Groups "is told";
-    nodes_that_never_start_bite at 0: StartApart breaks Convergence "does not serve";
-    nodes_that_never_meet_bite at 0: NeverHeal breaks Convergence "in sync at";
-    producers_without_an_answer_bite at 2: AcknowledgeRefused breaks Convergence "waits for answers";
-    partitions_without_an_owner_bite at 2: AssignNever breaks Convergence "have an owner";
-    leaders_that_do_not_come_back_bite at 1: StopControllers under Pause | CutNode breaks Convergence "is led by";
-    logs_that_wait_for_room_bite at 19: StopMaintenance under DiskFull | PowerLossAll breaks Convergence "in sync at";
-    rotten_records_bite at 0: StopScrubbers under Rot breaks Convergence "has not repaired its disk";
-    ends_that_nobody_hears_of_bite at 0: TellFollowersOldWatermarks breaks Convergence "high watermarks and ends";
-    unread_records_bite at 0: HideLastRecords breaks Convergence "is read up to";
-    panics_bite at 0: Panic breaks Panic "panic: sabotage";
-    logs_that_go_offline_bite at 2: FailLogSyncs breaks Panic "its log directory is offline";
-    metadata_logs_that_end_bite at 0: FailMetadataSyncs breaks Panic "the metadata log ends";
-    nodes_that_do_not_start_bite at 0: RefuseLocks breaks Panic "does not start";
-    duties_without_a_pause_bite at 0: NeverWait breaks Panic "goes round in circles";
-    refused_producers_bite at 4: TellErrors breaks Errors "producer";
-    refused_fetches_bite at 1: TellErrors breaks Errors "a fetch of";
-    refused_members_bite at 187: TellErrors breaks Errors "of group";
-    unasked_answers_bite at 0: AnswerUnasked breaks Errors "was not asked for";
+    detects_lost_records at 74: LyingDisk under PowerLoss breaks Acknowledged "was acknowledged, but the log has None";
+    detects_unreported_unclean_shutdowns at 161: ForgetUncleanEnds under PowerLoss | Pause | Shutdown breaks Acknowledged "but the log has";
+    detects_rejections_reported_as_acknowledged at 0: AcknowledgeRefused breaks Acknowledged "is missing";
+    detects_rejections_reported_as_duplicates at 0: CallRefusedKnown breaks Acknowledged "is missing";
+    detects_unrequested_record_deletions at 2: DeleteUnasked breaks Acknowledged "beyond any requested deletion";
+    detects_deletions_from_the_wrong_partition at 2: DeleteElsewhere breaks Acknowledged "beyond any requested deletion";
+    detects_unrequested_topic_deletions at 0: DeleteTopicsUnasked breaks Acknowledged "were requested, but";
+    detects_two_values_at_one_offset at 19: ForgetUncleanEnds under PowerLoss | Pause | Shutdown breaks OneValue "was Value";
+    detects_different_values_for_late_consumers at 0: GiveOthersLate breaks OneValue "is read there";
+    detects_records_in_the_wrong_topic at 0: WriteToAnotherTopic breaks OneValue "which was written to another topic";
+    detects_duplicate_records at 2: ForgetProducers breaks Order "comes after its record";
+    detects_records_sent_twice at 2: SendTwice breaks Order "and again at";
+    detects_sequence_gaps at 13: AcknowledgeRefused breaks Order "was rejected with";
+    detects_shared_producer_ids at 1: GiveIdsAgain breaks Order "was assigned to two producers";
+    detects_skipped_records at 0: SkipRecords breaks Skips "expected offset";
+    detects_skipped_records_despite_bit_flips at 0: SkipRecords under FlipRead breaks Skips "expected offset";
+    detects_deletion_of_unread_records at 2: DeleteUnasked breaks Skips "beyond any requested deletion";
+    detects_records_lost_after_being_read at 79: LyingDisk under PowerLoss breaks Skips "consumed records were lost";
+    detects_stale_high_watermarks at 5: TellOldWatermarks breaks Watermarks "the high watermark decreased";
+    detects_uncommitted_reads at 0: TellOldWatermarks breaks Watermarks "was read";
+    detects_stale_log_start_offsets at 17: TellOldBeginnings breaks Watermarks "the log start offset decreased";
+    detects_overstated_fetch_offsets at 0: AcknowledgeAhead breaks InSync;
+    detects_overstated_fetch_offsets_after_power_loss at 1: AcknowledgeAheadAgain under PowerLoss breaks InSync;
+    detects_two_leaders_in_one_epoch at 0: SeeAnotherLeader breaks OneLeader;
+    detects_diverging_isrs at 0: SeeAnotherIsr breaks Images "but was";
+    detects_non_replica_in_isr at 0: SeeForeignIsr breaks Images "is not a replica";
+    detects_original_replica_dropped_early at 0: SeeClosedWay breaks Images "replica of the reassignment is missing";
+    detects_replica_readded_in_one_epoch at 0: SeeReturnInOneEpoch breaks Images "in which it was dropped";
+    detects_unsynced_replica_in_elr at 0: SeeEligibleCopy breaks Images "in initial sync is in the ELR";
+    detects_reassignments_completed_early at 2: SeeEarlyFinish breaks Images "below its minimum";
+    detects_wrong_reassignment_targets at 2: MoveElsewhere breaks Moves "its last acknowledged target";
+    detects_new_replicas_not_on_disk at 14: LyingDisk breaks Moves "synced only up to";
+    detects_logs_deleted_by_replay at 0: DeleteByReplay breaks InSync;
+    detects_leader_outside_isr at 0: SeeLeaderOutOfIsr breaks Images "the leader is not in the ISR";
+    detects_shared_topic_ids at 0: GiveTopicIdsAgain breaks Images "was created with the id";
+    detects_altered_metadata_entries at 0: ChangeEntries breaks Images "their images differ";
+    detects_diverging_replicas at 0: StoreOtherBytes breaks SameBytes;
+    detects_advanced_log_start_offsets at 0: LoseBeginnings breaks SameBytes "beyond any requested deletion";
+    detects_corrupt_segments at 0: DamageDisks breaks Logs "the batch checksum is";
+    detects_corrupt_reads at 0: DamageReads breaks Logs "the batch checksum is";
+    detects_corrupt_reads_despite_bit_flips at 0: DamageReads under FlipRead breaks Logs "the batch checksum is";
+    detects_wrong_batch_offsets at 0: MoveBatches breaks Logs "follows offset";
+    detects_decreasing_leader_epochs at 0: AgeBatches breaks Logs "follows offset";
+    detects_torn_batches at 0: TearLogs breaks Logs "ends in the middle of a batch";
+    detects_lost_first_segments at 0: LoseFirstSegments breaks Logs "follows offset None";
+    detects_ignored_sync_failures at 23: IgnoreFailedSyncs breaks FailedSync;
+    detects_lost_commits at 1: ForgetCommits breaks Commits;
+    detects_partitions_with_two_owners at 1: AssignTwice breaks Groups "belongs to";
+    detects_assignments_in_stale_generations at 75: TellOldGenerations breaks Groups "received an assignment";
+    detects_commits_in_stale_generations at 2: TellOldGenerations breaks Groups "a member of generation";
+    detects_lost_member_commits at 2: ForgetGroupCommits breaks Groups "fetched";
+    detects_lost_final_member_commits at 2: ForgetLastGroupCommits breaks Groups "fetched";
+    detects_nodes_that_never_serve at 0: StartApart breaks Convergence "is not serving";
+    detects_permanent_network_partitions at 0: NeverHeal breaks Convergence "incomplete ISR";
+    detects_stuck_producers at 2: AcknowledgeRefused breaks Convergence "is waiting for responses";
+    detects_unassigned_partitions at 2: AssignNever breaks Convergence "have an owner";
+    detects_preferred_leaders_not_restored at 1: StopControllers under Pause | CutNode breaks Convergence "is led by";
+    detects_logs_stuck_after_full_disk at 19: StopMaintenance under DiskFull | PowerLossAll breaks Convergence "incomplete ISR";
+    detects_unrepaired_corruption at 0: StopScrubbers under Rot breaks Convergence "has not repaired its disk";
+    detects_stale_follower_high_watermarks at 0: TellFollowersOldWatermarks breaks Convergence "high watermarks and log end offsets";
+    detects_unread_records at 0: HideLastRecords breaks Convergence "is read up to";
+    detects_panics at 0: Panic breaks Panic "panic: planted bug";
+    detects_offline_log_directories at 2: FailLogSyncs breaks Panic "its log directory is offline";
+    detects_metadata_log_failures at 0: FailMetadataSyncs breaks Panic "the metadata log failed";
+    detects_startup_failures at 0: RefuseLocks breaks Panic "failed to start";
+    detects_busy_loops at 0: NeverWait breaks Panic "busy loop";
+    detects_fatal_producer_errors at 4: TellErrors breaks Errors "producer";
+    detects_fatal_fetch_errors at 1: TellErrors breaks Errors "a fetch of";
+    detects_fatal_member_errors at 187: TellErrors breaks Errors "of group";
+    detects_unrequested_partitions_in_responses at 0: AnswerUnasked breaks Errors "was not requested";
 }

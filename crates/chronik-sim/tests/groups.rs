@@ -1,14 +1,14 @@
-//! Hundreds of histories of groups, and the proof that each checker would find what it is there for.
+//! Runs `groups` histories, and checks that each planted bug is detected.
 
 use std::collections::BTreeSet;
 
 use chronik_sim::groups::{Sabotage, run};
 
-/// How many histories are lived through; `scripts/test --long simulation` goes on to 10,000.
+/// The number of seeds run here. `scripts/test --long simulation` runs 10,000.
 const SEEDS: u64 = 400;
-/// They are lived through by so many tests at once.
+/// The number of parallel tests that share the seeds.
 const SHARES: u64 = 4;
-/// Histories within which a sabotage must be found.
+/// The number of seeds within which a planted bug must be detected.
 const SABOTAGED_SEEDS: u64 = 200;
 
 fn check_share(share: u64) {
@@ -16,47 +16,47 @@ fn check_share(share: u64) {
         if let Err(violation) = run(seed, None, false) {
             let found = &violation.finding;
             panic!(
-                "seed {seed}: {found}\nwhat led there: cargo run -p chronik-sim -- groups --seeds {seed} --trace"
+                "seed {seed}: {found}\nreplay with: cargo run -p chronik-sim -- groups --seeds {seed} --trace"
             );
         }
     }
 }
 
 #[test]
-fn every_checker_holds_in_the_first_share_of_histories() {
+fn invariants_hold_in_first_share_of_seeds() {
     check_share(0);
 }
 
 #[test]
-fn every_checker_holds_in_the_second_share_of_histories() {
+fn invariants_hold_in_second_share_of_seeds() {
     check_share(1);
 }
 
 #[test]
-fn every_checker_holds_in_the_third_share_of_histories() {
+fn invariants_hold_in_third_share_of_seeds() {
     check_share(2);
 }
 
 #[test]
-fn every_checker_holds_in_the_fourth_share_of_histories() {
+fn invariants_hold_in_fourth_share_of_seeds() {
     check_share(3);
 }
 
 #[test]
-fn a_seed_always_tells_the_same_history_and_another_seed_another() {
+fn same_seed_gives_same_history_and_other_seeds_differ() {
     let tell = |seed| run(seed, None, true).unwrap();
     let mut hashes = BTreeSet::new();
     for seed in 0..40 {
         let (hash, lines) = tell(seed);
         assert_eq!((hash, &lines), (tell(seed).0, &tell(seed).1), "seed {seed}");
-        assert!(lines.len() > 50, "seed {seed} has hardly a history: {} lines", lines.len());
+        assert!(lines.len() > 50, "seed {seed} has only {} trace lines", lines.len());
         hashes.insert(hash);
     }
     assert_eq!(hashes.len(), 40);
 }
 
 #[test]
-fn every_checker_bites() {
+fn every_planted_bug_is_detected() {
     for (sabotage, checker) in [
         (Sabotage::ReplyBeforeCommit, "GROUP-1"),
         (Sabotage::LoseCommittedOffsets, "GROUP-2"),
@@ -70,9 +70,9 @@ fn every_checker_bites() {
         (Sabotage::LoseAnswers, "LIVENESS"),
     ] {
         let bitten = (0..SABOTAGED_SEEDS).find_map(|seed| run(seed, Some(sabotage), true).err());
-        let violation = bitten.unwrap_or_else(|| panic!("{sabotage:?} goes unnoticed"));
+        let violation = bitten.unwrap_or_else(|| panic!("{sabotage:?} is not detected"));
         let finding = &violation.finding;
-        assert!(finding.starts_with(checker), "{sabotage:?} is noticed by another checker: {finding}");
-        assert!(!violation.lines.is_empty(), "a violation tells its history");
+        assert!(finding.starts_with(checker), "{sabotage:?} is detected by another checker: {finding}");
+        assert!(!violation.lines.is_empty(), "a violation includes its trace");
     }
 }

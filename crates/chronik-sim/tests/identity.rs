@@ -1,4 +1,4 @@
-//! Histories of wiped, copied and re-addressed nodes, and the proof that each checker detects its planted bug.
+//! Runs `identity` histories, and checks that each planted bug is detected.
 
 use chronik_sim::identity::{PlantedBug, run};
 
@@ -6,7 +6,7 @@ use chronik_sim::identity::{PlantedBug, run};
 const SEEDS: u64 = 30;
 /// A member restarts with metadata that lacks the wiped node's last change of address.
 const REGRESSION_SEED: u64 = 49;
-/// The trace lines that are shown of a failed history.
+/// The number of trace lines shown for a failed history.
 const LINES_SHOWN: usize = 60;
 
 #[test]

@@ -1,21 +1,21 @@
-//! Hundreds of histories of transactions, and the proof that each checker would find what it is there for.
+//! Runs `transactions` histories, and checks that each planted bug is detected.
 
 use std::collections::BTreeSet;
 
 use chronik_sim::transactions::{Sabotage, run};
 
-/// How many histories are lived through; `scripts/test --long simulation` goes on to 10,000.
+/// The number of seeds run here. `scripts/test --long simulation` runs 10,000.
 const SEEDS: u64 = 400;
-/// Histories within which a sabotage must be found.
+/// The number of seeds within which a planted bug must be detected.
 const SABOTAGED_SEEDS: u64 = 200;
-/// How much of a history that breaks a rule is shown.
+/// The number of trace lines shown for a failed history.
 const LINES_SHOWN: usize = 150;
 
 #[test]
-fn every_checker_holds_in_every_history() {
+fn invariants_hold_in_every_history() {
     for seed in 0..SEEDS {
         if let Err(violation) = run(seed, None, false) {
-            let told = run(seed, None, true).expect_err("a seed is one history").lines;
+            let told = run(seed, None, true).expect_err("the same seed fails again").lines;
             let end =
                 told.iter().skip(told.len().saturating_sub(LINES_SHOWN)).map(|line| format!("{line}\n"));
             panic!("{}seed {seed}: {}", end.collect::<String>(), violation.finding);
@@ -24,19 +24,19 @@ fn every_checker_holds_in_every_history() {
 }
 
 #[test]
-fn a_seed_always_tells_the_same_history_and_another_seed_another() {
+fn same_seed_gives_same_history_and_other_seeds_differ() {
     let mut hashes = BTreeSet::new();
     for seed in 0..20 {
         let (hash, lines) = run(seed, None, true).unwrap();
-        assert_eq!((hash, &lines), (run(seed, None, true).unwrap().0, &lines), "seed {seed}");
-        assert!(lines.len() > 50, "seed {seed} has hardly a history: {} lines", lines.len());
+        assert_eq!(run(seed, None, true).unwrap(), (hash, lines.clone()), "seed {seed}");
+        assert!(lines.len() > 50, "seed {seed} has only {} trace lines", lines.len());
         hashes.insert(hash);
     }
     assert_eq!(hashes.len(), 20);
 }
 
 #[test]
-fn every_checker_bites() {
+fn every_planted_bug_is_detected() {
     for (sabotage, checkers) in [
         (Sabotage::AnswerBeforeCommit, &["LOG"][..]),
         (Sabotage::LoseMarkers, &["ZOMBIE", "ATOMIC", "LIVENESS", "MARKER"]),
@@ -48,10 +48,10 @@ fn every_checker_bites() {
         (Sabotage::AnswerTwice, &["ANSWERS"]),
     ] {
         let bitten = (0..SABOTAGED_SEEDS).find_map(|seed| run(seed, Some(sabotage), true).err());
-        let violation = bitten.unwrap_or_else(|| panic!("{sabotage:?} goes unnoticed"));
+        let violation = bitten.unwrap_or_else(|| panic!("{sabotage:?} is not detected"));
         let finding = &violation.finding;
         let is_expected = checkers.iter().any(|checker| finding.starts_with(checker));
-        assert!(is_expected, "{sabotage:?} is noticed by another checker: {finding}");
-        assert!(!violation.lines.is_empty(), "a violation tells its history");
+        assert!(is_expected, "{sabotage:?} is detected by another checker: {finding}");
+        assert!(!violation.lines.is_empty(), "a violation includes its trace");
     }
 }

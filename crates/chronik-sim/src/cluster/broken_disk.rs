@@ -1,4 +1,4 @@
-//! Disks that are broken on purpose, and what lies on them in the end.
+//! Planted bugs in the disk layer, and planted corruption of the final logs.
 
 use std::io::{self, IoSlice};
 use std::path::Path;
@@ -11,26 +11,27 @@ use chronik_protocol::records::BatchIter;
 use super::rot;
 use super::sabotage::Sabotage;
 
-/// Where a batch has the last byte of its base offset and the first of its leader epoch. No checksum covers them.
+/// The positions of the last byte of a batch's base offset and the first byte of its leader epoch. The checksum covers
+/// neither.
 const BASE_OFFSET_END: u64 = 7;
 const LEADER_EPOCH_AT: u64 = 12;
-/// The file in which every log begins.
+/// The name of a log's first segment.
 const FIRST_SEGMENT: &str = "00000000000000000000.log";
-/// Which of a file's syncs fails.
+/// The sync of a file that fails, counted from 1.
 const FAILED_SYNC: u64 = 2;
 
-/// What a disk does wrong.
+/// How a disk misbehaves.
 #[derive(Clone, Copy)]
 pub(super) enum Breakage {
-    /// Syncs of logs do nothing.
+    /// Syncs of log segments do nothing.
     SyncsNothing,
-    /// Nobody hears of failed syncs of logs.
+    /// Failed syncs of log segments are reported as successful.
     HidesFailedSyncs,
-    /// A sync of each file with this in its name fails.
+    /// One sync fails for each file whose path contains this string.
     FailsSyncs(&'static str),
-    /// What is written to files of this kind is lost.
+    /// Writes to files with this extension are dropped.
     LosesWrites(&'static str),
-    /// No directory can be locked.
+    /// Locking a directory always fails.
     LocksNothing,
 }
 
@@ -109,7 +110,7 @@ impl FileLayer for BrokenFile {
                 Ok(())
             }
             Breakage::FailsSyncs(_) if self.sync_count.fetch_add(1, Ordering::Relaxed) + 1 == FAILED_SYNC => {
-                Err(io::Error::other("sabotage"))
+                Err(io::Error::other("planted bug"))
             }
             Breakage::FailsSyncs(_) | Breakage::LosesWrites(_) | Breakage::LocksNothing => {
                 self.file.sync_data()
@@ -118,7 +119,7 @@ impl FileLayer for BrokenFile {
     }
 }
 
-/// Damages every log on a disk, each at its last batch.
+/// Corrupts every non-empty segment on a disk at its last batch, or removes the first segments.
 pub(super) fn damage(disk: &SimDisk, sabotage: Sabotage) {
     for path in rot::segments(disk) {
         let bytes = disk.read_file(&path).unwrap_or_default();
@@ -137,6 +138,6 @@ pub(super) fn damage(disk: &SimDisk, sabotage: Sabotage) {
             Sabotage::LoseFirstSegments => disk.remove_file(&path),
             _ => return,
         };
-        debug_assert!(done.is_ok(), "a file that was read can be changed");
+        debug_assert!(done.is_ok(), "a readable file is writable");
     }
 }

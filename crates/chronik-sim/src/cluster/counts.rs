@@ -1,36 +1,36 @@
-//! What histories have seen, for who wants to know that their faults strike.
+//! Statistics of histories, which show whether the injected faults have any effect.
 
 use std::fmt;
 use std::ops::AddAssign;
 
 use super::plan::Fault;
 
-/// What a history has seen.
+/// The statistics of one or more histories.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Events.
+    /// Events processed.
     pub events: u64,
-    /// Records that were acknowledged with `acks=all`.
+    /// Records acknowledged with `acks=all`.
     pub acknowledged: u64,
-    /// Records that consumers have read.
+    /// Records read by consumers.
     pub read: u64,
-    /// Faults that struck, those of single messages aside.
+    /// Faults that took effect, except those that affect a single message.
     pub faults: FaultCounts,
-    /// Those of single messages.
+    /// Faults that affected a single message.
     pub messages: MessageCounts,
-    /// Topics that were deleted; others were made under their names.
+    /// Topics that were deleted and then recreated.
     pub topics_deleted: u64,
-    /// Partitions that began to move to other nodes, or back.
+    /// Reassignments that were started or cancelled.
     pub partitions_moved: u64,
-    /// Moves that were cancelled.
+    /// Reassignments that were cancelled.
     pub moves_cancelled: u64,
-    /// Restarts at another address.
+    /// Restarts at a new address.
     pub addresses_changed: u64,
-    /// Nodes that left their cluster.
+    /// Nodes that were decommissioned.
     pub nodes_removed: u64,
-    /// How often a log was compacted, or that was given up.
+    /// Log compactions that completed or were abandoned.
     pub logs_cleaned: u64,
-    /// Processes that ended, by whatever cause.
+    /// Process exits, for any reason.
     pub ends: u64,
 }
 
@@ -51,16 +51,16 @@ impl AddAssign for Counts {
     }
 }
 
-/// How often something happened to a single message.
+/// The counts of faults that affect a single message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MessageCounts {
-    /// Messages of the metadata quorum that were lost.
+    /// Raft messages that were lost.
     pub lost: u64,
-    /// Those that arrived twice.
+    /// Raft messages that were duplicated.
     pub doubled: u64,
-    /// Those that later ones could overtake.
+    /// Raft messages that were delayed, so that later ones could overtake them.
     pub late: u64,
-    /// Requests that a node got when whoever had asked had given them up, and could have asked again on another connection.
+    /// Requests that arrived after their sender had given up, and may have retried on another connection.
     pub late_requests: u64,
 }
 
@@ -77,14 +77,14 @@ impl fmt::Display for MessageCounts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "{} lost, {} doubled, {} late, {} requests after they were given up",
+            "{} lost, {} duplicated, {} delayed, {} requests delivered after their timeout",
             self.lost, self.doubled, self.late, self.late_requests
         )
     }
 }
 
-/// How often each kind of fault struck. One that found nothing to strike is not counted: a process that did not run, a
-/// disk of which nothing was read, written or synced while it would have failed.
+/// How often each kind of fault took effect. A fault is not counted if its process was not running, or if the disk was
+/// not read, written or synced while it would have failed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FaultCounts([u64; Fault::ALL.len()]);
 
@@ -97,12 +97,12 @@ impl FaultCounts {
         self.0[fault as usize] = count;
     }
 
-    /// How often one kind struck.
+    /// The count for one kind of fault.
     pub fn of(&self, fault: Fault) -> u64 {
         self.0[fault as usize]
     }
 
-    /// How often any kind struck.
+    /// The count for all kinds of fault.
     pub fn total(&self) -> u64 {
         self.0.iter().sum()
     }
@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_kind_of_fault_has_a_count_of_its_own() {
+    fn each_kind_of_fault_has_its_own_count() {
         let mut counts = FaultCounts::default();
         for (index, fault) in Fault::ALL.into_iter().enumerate() {
             assert_eq!(fault as usize, index, "{fault:?}");
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn the_kinds_that_struck_are_told() {
+    fn display_lists_only_faults_that_occurred() {
         let mut counts = FaultCounts::default();
         assert_eq!(counts.to_string(), "");
         counts.add(Fault::PowerLoss);

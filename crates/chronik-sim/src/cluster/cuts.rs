@@ -1,11 +1,11 @@
-//! Ways to be cut off: who does not reach whom for a while.
+//! Temporary network partitions.
 
 use super::network::{Endpoint, FOR_EVER_MS};
 use super::plan::Fault;
 use super::world::World;
 
 impl World {
-    /// Cuts as this fault does, from this node's side.
+    /// Creates the network partition for this fault, around the given node.
     pub(super) fn cut_something(&mut self, fault: Fault, node: usize) {
         let until_ms = self.now_ms + 50 + self.rng.below(3_000);
         match fault {
@@ -32,7 +32,7 @@ impl World {
             }
             Fault::Split => {
                 let count = self.plan.node_count;
-                // From the node on, all around.
+                // All nodes in ring order, starting with `node`.
                 let side: Vec<usize> = (0..count).map(|step| (node + step) % count).collect();
                 let (left, right) = side.split_at(count / 2);
                 self.cut_apart(left, right, until_ms);
@@ -67,7 +67,7 @@ impl World {
         self.network.block(other, one, until_ms);
     }
 
-    /// Nobody of one side reaches anybody of the other.
+    /// Blocks all traffic between two sets of nodes.
     fn cut_apart(&mut self, left: &[usize], right: &[usize], until_ms: u64) {
         for one in left {
             for other in right {
@@ -76,14 +76,14 @@ impl World {
         }
     }
 
-    /// A node reaches no other.
+    /// Isolates a node from all other nodes.
     fn cut_off(&mut self, node: usize, until_ms: u64) {
         for other in (0..self.plan.node_count).filter(|other| *other != node) {
             self.cut(Endpoint::Node(node), Endpoint::Node(other), until_ms);
         }
     }
 
-    /// A node reaches no other, whatever is mended.
+    /// Isolates a node from all other nodes, with no time limit.
     pub(super) fn cut_off_for_ever(&mut self, node: usize) {
         self.cut_off(node, FOR_EVER_MS);
     }

@@ -1,5 +1,5 @@
-//! What a node wants of the world. Nodes call out in the middle of their work; the world hears of it afterwards, in
-//! order.
+//! The interfaces through which nodes affect the world. A node queues effects while it runs, and the world applies them
+//! afterwards, in order.
 
 use std::sync::Arc;
 
@@ -14,25 +14,25 @@ use chronik_raft::{Dropped, PeerMessage, RaftHandle, Transport};
 use chronik_types::{MonotonicMs, NodeId, PartitionIndex, Term, TopicId};
 use parking_lot::Mutex;
 
-/// What a process does besides answering requests: on a server, each is a thread.
+/// A background task of a process. In the server, each runs on its own thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Duty {
     /// The metadata log.
     Raft,
-    /// One of the node's own duties.
+    /// One of the tasks that `chronik_broker::node` defines.
     Node(NodeDuty),
-    /// Compacting logs.
+    /// Log compaction.
     Clean,
-    /// Registration, until the node serves.
+    /// Startup, from registration until the node serves clients.
     Ready,
-    /// Ending in good order.
+    /// Graceful shutdown.
     Leave,
 }
 
 impl Duty {
     pub(super) const COUNT: usize = 10;
 
-    /// Its number among all duties.
+    /// The task's index, below [`Self::COUNT`].
     pub(super) const fn number(self) -> usize {
         match self {
             Self::Raft => 0,
@@ -49,35 +49,35 @@ impl Duty {
     }
 }
 
-/// A life of a node: one process, from its start to its end.
+/// One process of a node, from start to exit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Life {
     pub(super) node: usize,
     pub(super) number: u64,
 }
 
-/// What has become of a partition.
+/// The new state of a changed partition.
 pub(super) type PartitionNews = (TopicId, PartitionIndex, Arc<PartitionImage>);
 
-/// One thing that a node wants.
+/// An action that the world performs for a node.
 pub(super) enum Effect {
-    /// A duty is due, at once where the time has passed.
+    /// Schedules a task. It runs immediately if the time has passed.
     Due { life: Life, duty: Duty, at_ms: u64 },
-    /// A message of the metadata log.
+    /// Sends a Raft message.
     Raft { life: Life, to: NodeId, message: PeerMessage },
-    /// A follower asks its leader.
+    /// Sends a request to another broker, such as a follower's fetch.
     Fetch { life: Life, to: NodeId, host: String, lane: Lane, frame: Bytes, done: PeerAnswer },
-    /// A node asks the controller.
+    /// Forwards a request to the controller.
     Ask { life: Life, to: NodeId, frame: Bytes, done: Answered },
-    /// A log directory has gone offline, and the process ends with it.
+    /// Ends the process because a log directory went offline.
     Failed { life: Life },
-    /// A request is answered.
+    /// Responds to a request.
     Reply { request: u64, reply: Reply },
-    /// The node has another image.
+    /// Reports the node's new metadata image.
     Image { life: Life, image: Arc<MetadataImage>, changed: Vec<PartitionNews>, deleted: Vec<TopicId> },
 }
 
-/// Where all nodes leave what they want.
+/// The queue of effects, shared by all nodes.
 #[derive(Clone, Default)]
 pub(super) struct Effects(Arc<Mutex<Vec<Effect>>>);
 
@@ -94,7 +94,7 @@ impl Effects {
         self.push(Effect::Due { life, duty, at_ms });
     }
 
-    /// What answers a request; one that is dropped closes the connection.
+    /// Creates the responder for a request. Dropping it without responding closes the connection.
     pub(super) fn responder(&self, request: u64) -> Responder {
         let mut waiting = Waiting { effects: self.clone(), request, is_answered: false };
         Box::new(move |reply| {
@@ -119,7 +119,7 @@ impl Drop for Waiting {
     }
 }
 
-/// Which peers the metadata log's connections lead to at the moment, shared by all nodes.
+/// Which Raft connections are currently up. All nodes share this table.
 #[derive(Clone)]
 pub(super) struct PeersUp(Arc<Mutex<Vec<Vec<bool>>>>);
 
@@ -137,17 +137,17 @@ impl PeersUp {
     }
 }
 
-/// The position of a node among all nodes.
+/// The index of a node in the world's node list.
 pub(super) fn position(node: NodeId) -> usize {
     usize::try_from(node.get()).unwrap_or(1).saturating_sub(1)
 }
 
-/// The id of the node at a position.
+/// The id of the node at an index.
 pub(super) fn node_id(position: usize) -> NodeId {
     NodeId(i32::try_from(position).unwrap_or(0).saturating_add(1))
 }
 
-/// The metadata log's way out of a node.
+/// A node's Raft transport.
 pub(super) struct Outbox {
     pub(super) life: Life,
     pub(super) up: PeersUp,
@@ -164,7 +164,7 @@ impl Transport for Outbox {
     }
 }
 
-/// The way to leaders and to the controller.
+/// A node's connections to other brokers and to the controller.
 pub(super) struct Links {
     pub(super) life: Life,
     pub(super) effects: Effects,
@@ -182,7 +182,7 @@ impl ControllerLink for Links {
     }
 }
 
-/// The metadata log as a broker sees it: whatever is asked of it makes its duty due.
+/// The metadata log given to a broker. Each request to it schedules the Raft task.
 pub(super) struct Metadata {
     pub(super) handle: RaftHandle,
     pub(super) life: Life,
@@ -216,7 +216,7 @@ impl MetadataLog for Metadata {
         self.wake();
     }
 
-    // Not the trait's own answer, with which a broker that is cut off takes itself for the leader for ever (ADR 13).
+    // With the trait's default, an isolated broker would consider itself the leader forever (ADR 13).
     fn contact_until(&self) -> MonotonicMs {
         self.handle.contact_until()
     }
@@ -225,7 +225,7 @@ impl MetadataLog for Metadata {
         self.handle.image()
     }
 
-    /// The world hears of each image before the broker does.
+    /// Reports each image to the world before the broker receives it.
     fn subscribe(&self, listener: MetadataListener) {
         let (life, effects) = (self.life, self.effects.clone());
         self.handle.subscribe(Box::new(move |image, delta| {

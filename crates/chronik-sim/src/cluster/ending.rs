@@ -1,4 +1,4 @@
-//! The end of a history: everything is mended, and must come together again.
+//! The phases of a history, and the checks that the cluster converges after the faults end.
 
 use std::sync::Arc;
 
@@ -15,25 +15,25 @@ use super::node::Node;
 use super::sabotage::Sabotage;
 use super::world::World;
 
-/// How long a cluster may take until it takes its first topics.
+/// The time limit for the cluster to start and create its topics.
 pub(super) const SET_UP_MS_MAX: u64 = 15_000;
-/// How long it may take until everything is as it was, once nothing goes wrong any more. Partitions go back to a broker that was
-/// away for long ten seconds after it has returned.
+/// The time limit for convergence after the faults end. A broker that was offline for long regains its leaderships ten
+/// seconds after it returns.
 pub(super) const CONVERGENCE_MS_MAX: u64 = 15_000;
-/// How much longer producers may take that are told to wait for earlier batches, which are not to come: those whose records
-/// were deleted, and of whom a loss of power has taken what the brokers knew (ADR 14).
+/// The extra time for producers whose leader waits for earlier batches that will never arrive. This happens if their
+/// records were deleted and a power loss destroyed the brokers' producer state (ADR 14).
 const EARLIER_BATCHES_MS_MAX: u64 = 60_000;
 
-/// How much longer it may take until those vote on metadata that are to: a node is in service for ten seconds before.
+/// The extra time for the quorum to reach its intended voters. A node must be active for ten seconds before it votes.
 const QUORUM_MS_MAX: u64 = 30_000;
 
-/// How long a node may take to leave. Whoever votes in its place is in service for ten seconds before.
+/// The time limit for decommissioning a node. Its replacement as a voter must first be active for ten seconds.
 const REMOVAL_MS_MAX: u64 = 40_000;
 
 impl World {
-    /// The whole history.
+    /// Runs the whole history.
     pub(super) fn live(&mut self) {
-        if !self.until(SET_UP_MS_MAX, "the cluster does not begin", Self::not_begun) {
+        if !self.until(SET_UP_MS_MAX, "the cluster did not start", Self::not_begun) {
             return;
         }
         self.begin_faults();
@@ -43,18 +43,18 @@ impl World {
         }
         self.heal();
         self.clients.iter_mut().for_each(Client::finish);
-        if !self.until(REMOVAL_MS_MAX, "after everything was mended", Self::not_left) {
+        if !self.until(REMOVAL_MS_MAX, "after the faults ended", Self::not_left) {
             return;
         }
         let but_told_to_wait = |world: &Self| world.not_settled(Producer::is_idle_or_told_to_wait);
-        if !self.until(CONVERGENCE_MS_MAX, "after everything was mended", but_told_to_wait) {
+        if !self.until(CONVERGENCE_MS_MAX, "after the faults ended", but_told_to_wait) {
             return;
         }
-        if !self.until(QUORUM_MS_MAX, "after everything was mended", Self::other_quorum) {
+        if !self.until(QUORUM_MS_MAX, "after the faults ended", Self::other_quorum) {
             return;
         }
         let all = |world: &Self| world.not_settled(Producer::is_idle);
-        if !self.until(EARLIER_BATCHES_MS_MAX, "after producers were told to wait", all) {
+        if !self.until(EARLIER_BATCHES_MS_MAX, "after producers waited for earlier batches", all) {
             return;
         }
         if let Some(sabotage) = self.sabotage {
@@ -72,7 +72,10 @@ impl World {
         let images: Vec<_> =
             self.nodes.iter().filter_map(|node| Some(node.process.as_ref()?.handle.image())).collect();
         if images.windows(2).any(|pair| *pair[0] != *pair[1]) {
-            self.checkers.report(Rule::Images, "two nodes have applied the same and differ".to_owned());
+            self.checkers.report(
+                Rule::Images,
+                "two nodes applied the same entries, but their images differ".to_owned(),
+            );
         }
         if let Some(image) = images.first() {
             self.checkers.final_targets(image, self.plan.balances_soon);
@@ -82,7 +85,8 @@ impl World {
         }
     }
 
-    /// Lives until `missing` says that nothing is.
+    /// Runs until `missing` returns `None`, and reports a convergence violation if that takes too long. Returns whether
+    /// the history should continue.
     pub(super) fn until(
         &mut self,
         within_ms: u64,
@@ -94,7 +98,7 @@ impl World {
             let Some(text) = missing(self) else { return true };
             if end_ms <= self.now_ms {
                 self.checkers.report(Rule::Convergence, format!("{what}: {text} after {within_ms} ms"));
-                // Where another rule is looked for, the history goes on.
+                // If only another rule is being checked, the history continues.
                 return self.checkers.is_content();
             }
             if !self.live_until(self.now_ms + 50) {
@@ -103,16 +107,16 @@ impl World {
         }
     }
 
-    /// Notes where everything stands.
+    /// Writes the state of every node and log to the trace.
     pub(super) fn tell_state(&mut self) {
         for node in &self.nodes {
             let Some(process) = &node.process else {
-                self.trace.note(format_args!("END node {} does not run", node.id));
+                self.trace.note(format_args!("END node {} is not running", node.id));
                 continue;
             };
             let quorum = process.handle.quorum();
             self.trace.note(format_args!(
-                "END node {}, life {}: serves {}, term {}, leader {:?}, applied {}, contact {:?}",
+                "END node {}, incarnation {}: serving {}, term {}, leader {:?}, applied {}, quorum lease {:?}",
                 node.id,
                 process.life.number,
                 node.serving().is_some(),
@@ -151,7 +155,7 @@ impl World {
         let expected_count = if self.are_joining() { self.plan.node_count } else { self.plan.founder_count };
         for node in &self.nodes[..expected_count] {
             if node.serving().is_none() && !node.whereabouts.is_over() {
-                return Some(format!("node {} does not serve", node.id));
+                return Some(format!("node {} is not serving", node.id));
             }
         }
         let is_set_up = self.clients.iter().all(|client| match client {
@@ -183,7 +187,7 @@ impl World {
                 Client::Admin(_) | Client::Consumer(_) | Client::SettledReader(_) => true,
             };
             if !is_idle {
-                return Some(format!("client {number} waits for answers"));
+                return Some(format!("client {number} is waiting for responses"));
             }
         }
         let owned = self.checkers.owned_count(GROUP);
@@ -195,25 +199,28 @@ impl World {
             for (index, state) in topic.partitions() {
                 let name = TopicPartition { topic: Arc::clone(&topic.name), partition: index };
                 if state.moving.is_some() {
-                    return Some(format!("{name} is still on its way: {state:?}"));
+                    return Some(format!("{name} is still being reassigned: {state:?}"));
                 }
                 let has_log =
                     |node: &&Node| node.process.as_ref().is_some_and(|it| it.logs.get(&name).is_some());
                 let others = self.nodes.iter().filter(|node| !state.replicas.contains(&node.id));
                 if let Some(node) = others.clone().find(has_log) {
                     return Some(format!(
-                        "{name} is held by {:?}, and node {} has a log",
+                        "{name} has the replicas {:?}, but node {} still has a log",
                         state.replicas, node.id
                     ));
                 }
                 if state.isr.len() < state.replicas.len() {
                     return Some(format!(
-                        "{name} is led by {:?} and in sync at {:?} only",
+                        "{name} has the leader {:?} and the incomplete ISR {:?}",
                         state.leader, state.isr
                     ));
                 }
                 if state.leader != state.replicas.first().copied() {
-                    return Some(format!("{name} of {:?} is led by {:?}", state.replicas, state.leader));
+                    return Some(format!(
+                        "{name} with the replicas {:?} is led by {:?}",
+                        state.replicas, state.leader
+                    ));
                 }
                 let logs: Vec<Option<Arc<Log>>> = state
                     .replicas
@@ -226,7 +233,7 @@ impl World {
                 let last = logs.first().map_or(0, end);
                 if logs.iter().any(|log| end(log) != last || watermark(log) != last) {
                     let told: Vec<_> = logs.iter().map(|log| (watermark(log), end(log))).collect();
-                    return Some(format!("high watermarks and ends of {name} are {told:?}"));
+                    return Some(format!("the high watermarks and log end offsets of {name} are {told:?}"));
                 }
                 let positions = self.clients.iter().filter_map(|client| match client {
                     Client::SettledReader(reader) if &*topic.name == COPIES => {
@@ -235,7 +242,7 @@ impl World {
                     _ => None,
                 });
                 if let Some(position) = positions.into_iter().find(|position| *position < last) {
-                    return Some(format!("what is decided in {name} is read up to {position} of {last}"));
+                    return Some(format!("the read_committed consumer of {name} is at {position} of {last}"));
                 }
                 if topic.name.starts_with('t') {
                     ends.push((PartitionKey { topic: topic.id, partition: index.get() }, last));
@@ -260,8 +267,9 @@ impl World {
     }
 }
 
-/// What a second plan would move, if anything. The first need not be empty: the balance acts on events, and leaves what operators and new
-/// topics have made uneven since.
+/// Describes a move that the balancer would still plan after its first plan is applied, if there is one. The first plan
+/// need not be empty: the balancer acts only on events, and tolerates any imbalance that operators and new topics have
+/// caused since.
 fn second_plan(image: &MetadataImage) -> Option<String> {
     let mut observed = Observed::new(image, &Reports::default());
     for change in observed.plan().moves {

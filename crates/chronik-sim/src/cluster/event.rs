@@ -1,52 +1,52 @@
-//! What happens at its time, and the order of what happens at the same.
+//! Scheduled events. Events with the same time run in the order in which they were scheduled.
 
 use bytes::Bytes;
 
 use super::effects::{Duty, Life};
 use super::network::{Answer, Endpoint, Network};
 
-/// Something that happens at its time.
+/// An event in virtual time.
 pub(super) enum Event {
-    /// A duty of a process.
+    /// A background task of a process runs.
     Duty { life: Life, duty: Duty },
-    /// A message of the metadata log arrives.
+    /// A Raft message arrives.
     Raft { from: usize, to: usize, bytes: Bytes, is_snapshot: bool },
-    /// A peer's connection is lost.
+    /// A node loses its Raft connection to a peer.
     PeerLost { at: usize, peer: usize },
-    /// A peer's port is tried.
+    /// A node tries to connect to a peer's Raft port.
     PeerTried { at: usize, peer: usize },
-    /// A follower of a leader that is gone campaigns.
+    /// A follower starts an election because its Raft leader is gone.
     Campaign { at: usize, peer: usize },
     /// A machine, or a process on it, starts.
     Start { node: usize },
-    /// A process is killed, if it still runs.
+    /// A process is killed, if it is still running.
     Kill { life: Life },
-    /// A process goes on.
+    /// A paused process resumes.
     Resume { node: usize },
     /// A request arrives at its server.
     Request { stream: u64, request: u64, frame: Bytes },
-    /// An answer arrives at its asker.
+    /// A response arrives at the sender of the request.
     Response { stream: u64, request: u64, answer: Answer },
-    /// The asker's end of a connection is closed, and the server hears of it.
+    /// The server learns that the client side of a connection has closed.
     Closed { stream: u64 },
-    /// The server's end of a connection is gone, and the asker hears of it.
+    /// The client side learns that the server side of a connection is gone.
     Broken { stream: u64 },
-    /// A request was never sent.
+    /// A request fails because its connection was refused.
     Refused { request: u64 },
-    /// A request has waited for long enough.
+    /// A request times out.
     Timeout { request: u64 },
-    /// A client goes on.
+    /// A client wakes up.
     Wake { client: usize },
-    /// Something goes wrong.
+    /// A fault is injected.
     Fault,
-    /// The checkers look at what nodes know of themselves.
+    /// The periodic checks of the nodes' internal state run.
     Look,
-    /// A disk has room again.
+    /// A full disk has free space again.
     DiskEmptied { node: usize },
 }
 
 impl Event {
-    /// The node that must not stand still for the event to take place.
+    /// The node that handles the event. The event is deferred while that node is paused.
     pub(super) fn node(&self, network: &Network) -> Option<usize> {
         match self {
             Self::Duty { life, .. } => Some(life.node),

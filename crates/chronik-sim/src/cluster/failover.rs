@@ -1,8 +1,9 @@
-//! How long a partition is without a leader that takes writes, in virtual time: the same on any machine.
+//! Bounds the time for which a partition has no writable leader. The tests use virtual time, so machine load cannot
+//! affect them.
 //!
-//! A record is handed to whoever leads the partition every millisecond, with `acks=all`. The gap of a failover is the
-//! longest time between two of those that were acknowledged, from the moment on in which something happens to the
-//! leader. A client adds how long it takes to find the next one.
+//! Every millisecond, a probe sends a record with `acks=all` directly to the partition's leader. The failover gap is
+//! the longest interval between two acknowledged records, starting when the leader fails. A real client also needs time
+//! to find the new leader.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -25,29 +26,29 @@ use super::plan::{AdminPlan, NetworkPlan, Plan};
 use super::world::World;
 use crate::rng::Rng;
 
-/// A topic that no client of the world writes to.
+/// A topic that no simulated client writes to.
 const TOPIC: &str = "kept";
 const PRODUCE_VERSION: i16 = 13;
-/// All nodes have been there for longer than the 10 s after which none of them is the last choice any more.
+/// By this time, all nodes have been up for more than 10 s, so the controller no longer avoids any of them as a leader.
 const SETTLED_MS: u64 = 12_000;
-/// Seeds differ in when the leader goes: heartbeats come every 300 ms, and 10 steps of 37 ms see all of that.
+/// The seed sets when the leader fails. Ten steps of 37 ms cover the heartbeat interval of 300 ms.
 const SEEDS: u64 = 10;
 const STEP_MS: u64 = 37;
-/// How long another leader is waited for: far beyond all bounds.
+/// How long to wait for a new leader. This is far above all the bounds.
 const TAKEN_OVER_MS_MAX: u64 = 10_000;
 
-/// What happens to a leader.
+/// How the leader fails.
 #[derive(Clone, Copy, Debug)]
 enum Loss {
-    /// Its process ends at once, and its connections with it.
+    /// The process is killed, and its connections close.
     Killed,
-    /// It is told to end, and does so in good order.
+    /// The process shuts down gracefully.
     ToldToEnd,
-    /// Nothing reaches it or comes from it any more, and its connections stay open.
+    /// The node is isolated, and its connections stay open.
     CutOff,
 }
 
-/// Three nodes whose network takes no time and loses nothing.
+/// Three nodes on a network without delay or loss.
 fn quiet() -> Plan {
     Plan {
         node_count: 3,
@@ -95,7 +96,7 @@ fn quiet() -> Plan {
     }
 }
 
-/// What is written to one partition, and when that of it which was acknowledged was sent.
+/// Writes to one partition, and records the send time of each acknowledged record.
 struct Probe {
     topic_id: TopicId,
     index: PartitionIndex,
@@ -114,7 +115,7 @@ impl Probe {
         }
     }
 
-    /// A request with one record.
+    /// Encodes a produce request with one record.
     fn request(&self) -> Bytes {
         let mut batch = BatchBuilder::new(BatchOptions {
             producer_id: ProducerId(-1),
@@ -136,7 +137,7 @@ impl Probe {
         encode_request(1, Some("probe"), &request, PRODUCE_VERSION).unwrap()
     }
 
-    /// Hands a record to each node that takes itself for the leader.
+    /// Sends a record to each node that considers itself the leader.
     fn send(&self, world: &mut World) {
         for node in &world.nodes {
             let Some(process) = node.serving() else { continue };
@@ -167,13 +168,13 @@ fn is_taken(reply: Reply) -> bool {
     response.responses[0].partition_responses[0].error_code == 0
 }
 
-/// The gap that a loss leaves, of a leader that leads the metadata log as well, or of one that does not.
+/// Measures the failover gap. `is_controller` selects whether the partition's leader also leads the metadata log.
 fn gap_ms(seed: u64, loss: Loss, is_controller: bool) -> u64 {
     let mut world = World::new(seed, quiet(), Rng::new(seed), None, false);
-    assert!(world.until(SET_UP_MS_MAX, "the cluster does not begin", World::not_begun));
+    assert!(world.until(SET_UP_MS_MAX, "the cluster did not start", World::not_begun));
     assert!(world.live_until(SETTLED_MS + seed * STEP_MS));
     let controller = world.nodes.iter().position(|node| node.process.as_ref().unwrap().handle.is_leader());
-    let controller = node_id(controller.expect("somebody leads the metadata log"));
+    let controller = node_id(controller.expect("the metadata log has a leader"));
     let image = world.nodes[0].process.as_ref().unwrap().handle.image();
     let topic = image.topic(TOPIC).unwrap();
     let (index, leader) = topic
@@ -188,7 +189,7 @@ fn gap_ms(seed: u64, loss: Loss, is_controller: bool) -> u64 {
     let began_ms = world.now_ms;
     match loss {
         Loss::Killed => world.end(position(leader), Crash::Process),
-        Loss::ToldToEnd => assert!(world.tell_to_end(position(leader)), "it serves"),
+        Loss::ToldToEnd => assert!(world.tell_to_end(position(leader)), "the leader is serving"),
         Loss::CutOff => world.cut_off_for_ever(position(leader)),
     }
     let led_by_another = |world: &World| {
@@ -201,9 +202,9 @@ fn gap_ms(seed: u64, loss: Loss, is_controller: bool) -> u64 {
         )
     };
     let mut taken_after_count = 0;
-    // Some more records than the first show that the next leader stays one.
+    // Keep writing, to show that the new leader is stable.
     while taken_after_count < 50 {
-        assert!(world.now_ms < began_ms + TAKEN_OVER_MS_MAX, "seed {seed}: nobody takes over");
+        assert!(world.now_ms < began_ms + TAKEN_OVER_MS_MAX, "seed {seed}: no new leader");
         probe.send(&mut world);
         assert!(world.live_until(world.now_ms + 1), "seed {seed}: {:?}", world.checkers.finding());
         taken_after_count += u64::from(led_by_another(&world));
@@ -212,12 +213,12 @@ fn gap_ms(seed: u64, loss: Loss, is_controller: bool) -> u64 {
     taken_ms.push(began_ms);
     taken_ms.retain(|at_ms| began_ms <= *at_ms);
     taken_ms.sort_unstable();
-    taken_ms.windows(2).map(|pair| pair[1] - pair[0]).max().expect("somebody takes records")
+    taken_ms.windows(2).map(|pair| pair[1] - pair[0]).max().expect("a record was acknowledged")
 }
 
-/// No seed's gap is longer than this.
+/// Asserts that no seed has a gap longer than `gap_ms_max`.
 fn check(loss: Loss, is_controller: bool, gap_ms_max: u64) {
-    // Three of them, unless `scripts/test --long` asks for all.
+    // Three seeds by default, and all of them in `scripts/test --long`.
     let step = if std::env::var_os("CHRONIK_EVERY_CASE").is_some() { 1 } else { 4 };
     let seeds = (0..SEEDS).step_by(step);
     let gaps_ms: Vec<u64> = seeds.map(|seed| gap_ms(seed, loss, is_controller)).collect();
@@ -227,32 +228,32 @@ fn check(loss: Loss, is_controller: bool, gap_ms_max: u64) {
     );
 }
 
-/// Connections close, and a port refuses: that tells the controller at once.
+/// The controller notices immediately, because connections close and the port refuses new ones.
 #[test]
 fn a_killed_leader_is_replaced_within_a_tenth_of_a_second() {
     check(Loss::Killed, false, 100);
 }
 
-/// Here an election comes first. The world's nodes stagger their campaigns by more than the server's do.
+/// A Raft election comes first. Simulated nodes stagger their elections more than the server does.
 #[test]
 fn a_killed_controller_is_replaced_within_a_second() {
     check(Loss::Killed, true, 1_000);
 }
 
-/// A leader that stops refuses records for 50 ms at most, until its followers have everything.
+/// During shutdown, the leader rejects records for at most 50 ms while its followers catch up.
 #[test]
-fn a_planned_stop_hands_over_within_50_ms() {
+fn a_graceful_shutdown_hands_over_within_50_ms() {
     check(Loss::ToldToEnd, false, 50);
     check(Loss::ToldToEnd, true, 50);
 }
 
-/// The controller takes 1.8 s from the last heartbeat on.
+/// The controller acts 1.8 s after the last heartbeat.
 #[test]
 fn a_silent_leader_is_replaced_within_two_seconds() {
     check(Loss::CutOff, false, 2_000);
 }
 
-/// An election takes half a second, and the next controller waits until the silence has lasted for 1.5 s.
+/// The election takes half a second, and the new controller waits until the node has been silent for 1.5 s.
 #[test]
 fn a_silent_controller_is_replaced_within_two_seconds() {
     check(Loss::CutOff, true, 2_000);

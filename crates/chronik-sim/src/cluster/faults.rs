@@ -1,8 +1,8 @@
-//! What goes wrong on purpose, and how everything is mended in the end.
+//! Fault injection, and the repair of all faults at the end of a history.
 //!
-//! A machine without power may lose what was not synced. The cluster promises that nothing acknowledged is lost by that
-//! as long as fewer machines than `min.insync.replicas` lose something before the others have made up for it (KIP-966);
-//! so no more are struck, except where every record is synced before it counts, which promises more.
+//! A machine that loses power may lose unsynced data. The cluster keeps every acknowledged record as long as fewer than
+//! `min.insync.replicas` machines have lost data and not yet caught up (KIP-966). Faults stay within that limit, unless
+//! every record is synced before it is acknowledged.
 
 use chronik_disk::{Crash, DiskState, Fault as DiskFault, FaultRule, Operation};
 use chronik_log::LogError;
@@ -22,17 +22,17 @@ use super::sabotage::Sabotage;
 use super::watched_disk::Flip;
 use super::world::{LOOK_MS, World};
 
-/// How often a process that waits for its registration looks again, as the server does.
+/// How often a starting process checks its registration, as in the server.
 const READY_CHECK_MS: u64 = 20;
-/// For how long after a disk was full it excuses that a process ends.
+/// For how long after a full disk a process exit is tolerated.
 const FULL_DISK_EXCUSES_MS: u64 = 1_000;
-/// How often a machine that loses a file loses its whole disk.
+/// The percentage of `PowerLossAndFile` faults that lose the whole disk.
 const NEW_DISK_PERCENT: u64 = 30;
-/// An hour, which is how far a wall clock jumps at the most.
+/// The largest wall clock jump.
 const HOUR_MS: i64 = 3_600_000;
 
 impl World {
-    /// From now on things go wrong.
+    /// Starts injecting faults.
     pub(super) fn begin_faults(&mut self) {
         self.network.is_faulty = true;
         if let Some(removal) = self.plan.removal {
@@ -44,7 +44,7 @@ impl World {
         }
     }
 
-    /// Strikes once, and sees to it that it strikes again.
+    /// Injects one fault, and schedules the next.
     pub(super) fn break_something(&mut self) {
         if !self.network.is_faulty {
             return;
@@ -59,7 +59,7 @@ impl World {
         }
     }
 
-    /// Whether it struck, as far as that is known at once: what a disk does later is counted there.
+    /// Returns whether the fault took effect immediately. Disk faults that take effect later are counted then.
     fn strike(&mut self, fault: Fault, node: usize) -> bool {
         match fault {
             Fault::Crash => return self.kill(node),
@@ -74,7 +74,7 @@ impl World {
                 self.nodes[node].disk.stop_after(count);
                 self.nodes[node].is_stopping = true;
                 self.nodes[node].excuse_life();
-                // Where it writes nothing, it ends all the same.
+                // Kill the process even if it writes nothing.
                 let at_ms = self.now_ms + 1 + self.rng.below(40);
                 self.at(at_ms, Event::Kill { life });
             }
@@ -82,7 +82,7 @@ impl World {
                 self.note_recoveries();
                 let lost_count = self.nodes.iter().filter(|node| node.has_lost).count();
                 let lost_max = usize::try_from(self.plan.min_insync - 1).unwrap_or(0);
-                // Synced records survive any loss of power, as long as the disk gives them back.
+                // Synced records survive any power loss, unless another fault destroys synced data.
                 let is_safe =
                     self.plan.is_flushed && !self.plan.faults.iter().any(|fault| fault.takes_synced());
                 if !self.nodes[node].has_lost && lost_max <= lost_count && !is_safe {
@@ -98,16 +98,16 @@ impl World {
                 }
                 self.lose_power(node);
                 if self.rng.chance(NEW_DISK_PERCENT) && rot::lose_everything(&self.nodes[node].disk).is_ok() {
-                    self.trace.note(format_args!("{} it has an empty disk", self.now_ms));
+                    self.trace.note(format_args!("{} its disk is replaced with an empty one", self.now_ms));
                     return true;
                 }
                 let Some(path) = rot::lose_file(&self.nodes[node].disk, &mut self.rng) else {
                     self.counts.faults.add(Fault::PowerLoss);
                     return false;
                 };
-                self.trace.note(format_args!("{} {} is gone", self.now_ms, path.display()));
+                self.trace.note(format_args!("{} {} is lost", self.now_ms, path.display()));
             }
-            // With a machine that is lost for good, no whole copy might be left.
+            // If a machine is permanently lost, no complete replica might remain.
             Fault::PowerLossAll if self.nodes.iter().any(|node| node.whereabouts == Whereabouts::Dead) => {
                 return false;
             }
@@ -145,7 +145,7 @@ impl World {
                 if self.nodes[node].process.is_none() || others_lost > 0 {
                     return false;
                 }
-                // Syncs of logs are rare unless each record is synced, those of the metadata log are not.
+                // Segments are rarely synced unless `flush.messages=1`, but the metadata log is synced often.
                 let path = if self.rng.chance(50) { ".log" } else { "wal-" };
                 self.nodes[node].disk.inject(FaultRule::once(Operation::Sync, path, DiskFault::Io));
                 self.nodes[node].sync_failed = true;
@@ -157,7 +157,7 @@ impl World {
                 let free = self.rng.below(3_000);
                 let until_ms = self.now_ms + 100 + self.rng.below(1_500);
                 self.nodes[node].fill_disk(free, until_ms);
-                // The server's watchdog notices a full disk, or a stall with it, or the fault is too short for that.
+                // The server's watchdog reports a full disk or a stalled one, or the fault is too short to be noticed.
                 let noticed = match free % 4 {
                     0 => DiskState::Healthy,
                     1 => DiskState::Stalled,
@@ -176,7 +176,7 @@ impl World {
                 if others.filter(|other| self.nodes[*other].has_lost).count() > 0 {
                     return false;
                 }
-                // A process that starts takes for lost what it reads wrongly often enough.
+                // During recovery, a process discards data that it reads incorrectly often enough.
                 self.nodes[node].has_lost |= self.nodes[node].process.is_none();
                 let bit = u8::try_from(self.rng.below(8)).unwrap_or(0);
                 let flip = Flip { position_bytes: self.rng.index(4_096), bit };
@@ -197,7 +197,7 @@ impl World {
                 };
                 let place = rot::strike(&self.nodes[node].disk, &mut self.rng, committed_end);
                 let Some(place) = place else { return false };
-                self.trace.note(format_args!("{} rot in {place}", self.now_ms));
+                self.trace.note(format_args!("{} corrupted {place}", self.now_ms));
                 self.nodes[node].has_lost = true;
                 self.checkers.rotten_until(self.now_ms + LOOK_MS);
             }
@@ -220,11 +220,11 @@ impl World {
     }
 
     fn down_ms(&mut self) -> u64 {
-        // Some stay away until they are fenced for their silence alone.
+        // Some nodes stay offline long enough to be fenced for missing heartbeats.
         if self.rng.chance(25) { 2_500 } else { 50 + self.rng.below(1_200) }
     }
 
-    /// A process is killed, if one runs, and started again later.
+    /// Kills the node's process, if it is running, and schedules a restart.
     pub(super) fn kill(&mut self, node: usize) -> bool {
         if self.nodes[node].process.is_none() {
             return false;
@@ -235,7 +235,7 @@ impl World {
         true
     }
 
-    /// A machine loses power, and starts again later.
+    /// Cuts a machine's power, and schedules a restart.
     fn lose_power(&mut self, node: usize) {
         if self.nodes[node].whereabouts.is_over() {
             return;
@@ -245,17 +245,17 @@ impl World {
         self.end(node, Crash::PowerLoss { seed });
         self.nodes[node].boot += 1;
         self.nodes[node].has_lost = true;
-        // What was not synced is gone for good now, and not only from the disk.
+        // Unsynced data is now lost from memory too, not only from the disk.
         self.nodes[node].sync_failed = false;
         self.nodes[node].is_off = true;
-        // One that was down already is started by what has ended it.
+        // A node that was already down has a restart scheduled.
         if had_process {
             let down_ms = self.down_ms();
             self.at(self.now_ms + down_ms, Event::Start { node });
         }
     }
 
-    /// A process is told to end, if one serves, and is started again later.
+    /// Starts a graceful shutdown, if the process is serving. The process restarts later.
     pub(super) fn tell_to_end(&mut self, node: usize) -> bool {
         let now = chronik_broker::Clock::now(&self.nodes[node].clock);
         let Some(process) = self.nodes[node].process.as_mut() else { return false };
@@ -267,27 +267,27 @@ impl World {
         true
     }
 
-    /// The end of a process that has left in good order.
+    /// Ends a process that has completed its graceful shutdown.
     pub(super) fn shut_down(&mut self, position: usize) {
         let now = chronik_broker::Clock::now(&self.nodes[position].clock);
         let Some(process) = self.nodes[position].process.as_ref() else { return };
         let broker = Arc::clone(&process.broker);
         broker.stop_waiting(now);
-        // Whoever waited is answered before the connections close.
+        // Respond to pending requests before the connections close.
         self.settle();
         let Some(mut process) = self.nodes[position].process.take() else { return };
         process.cleaner.abandon(now);
         let (life, node) = (process.life, Arc::clone(&process.node));
         drop(process);
         self.counts.ends += 1;
-        self.trace.note(format_args!("{} node {} has left in good order", self.now_ms, node_id(position)));
-        // Where it fails, the next process takes this one for killed.
+        self.trace.note(format_args!("{} node {} has shut down gracefully", self.now_ms, node_id(position)));
+        // If this fails, the next process treats the shutdown as unclean.
         if let Err(error) = node.shut_down(now) {
-            self.trace.note(format_args!("{} its end was not noted: {error}", self.now_ms));
+            self.trace.note(format_args!("{} the clean shutdown was not persisted: {error}", self.now_ms));
         }
         drop((broker, node));
         self.settle();
-        // What was to strike this process does not strike the next.
+        // Faults armed for this process must not hit the next one.
         self.nodes[position].clear_faults();
         self.nodes[position].disk.crash(Crash::Process);
         self.hang_up(life, false);
@@ -295,7 +295,7 @@ impl World {
         self.at(self.now_ms + down_ms, Event::Start { node: position });
     }
 
-    /// A process on its way into service.
+    /// Advances the startup of a process. Returns when to check again.
     pub(super) fn enter_service(&mut self, position: usize) -> Option<MonotonicMs> {
         let node = &mut self.nodes[position];
         let now = chronik_broker::Clock::now(&node.clock);
@@ -303,18 +303,18 @@ impl World {
         match process.node.enter_service(&mut process.entry, now) {
             Ok(false) => Some(MonotonicMs(self.now_ms + READY_CHECK_MS)),
             Ok(true) => {
-                self.trace.note(format_args!("{} node {} serves", self.now_ms, node.id));
+                self.trace.note(format_args!("{} node {} is serving", self.now_ms, node.id));
                 None
             }
             Err(error) => {
-                let text = format!("node {} never serves: {error}", node.id);
+                let text = format!("node {} failed to become ready: {error}", node.id);
                 self.process_failed(position, &text);
                 None
             }
         }
     }
 
-    /// Notes which nodes have made up for what they had lost: they are in all ISRs again.
+    /// Clears `has_lost` on the nodes that have caught up, which means that they are back in all their ISRs.
     pub(super) fn note_recoveries(&mut self) {
         let newest = self
             .nodes
@@ -338,7 +338,7 @@ impl World {
         }
     }
 
-    /// Everything works from now on.
+    /// Ends all faults.
     pub(super) fn heal(&mut self) {
         self.network.heal();
         self.is_mended = true;
@@ -362,8 +362,8 @@ impl World {
                 self.at(self.now_ms, Event::Resume { node: position });
             }
             let node = &self.nodes[position];
-            // As an operator would: a log directory that went offline comes back with its process, and so does a log that could
-            // not be read the same way twice. One that waits for room comes back by itself.
+            // Restart the process, as an operator would, if a log directory is offline or a log returned inconsistent
+            // reads. A log that is waiting for disk space recovers by itself.
             let needs_process = |error: &LogError| !matches!(error, LogError::DiskFull { .. });
             let is_offline = node.process.as_ref().is_some_and(|process| {
                 !process.logs.offline_dirs().is_empty()

@@ -1,4 +1,4 @@
-//! A node that leaves the cluster while it works: it lives until it is forgotten, or dies before.
+//! Decommissioning a node under load. The node either runs until it is unregistered, or fails permanently before that.
 
 use chronik_controller::balance::{NODES_JOINING_CONFIG, joining};
 use chronik_disk::Crash;
@@ -9,41 +9,41 @@ use super::effects::node_id;
 use super::node::disk_id;
 use super::world::World;
 
-/// How often a node that is to die does so, at each look.
+/// The chance, at each periodic check, that a node with `may_die` fails.
 const DIES_PERCENT: u64 = 2;
 
-/// A node that is to leave.
+/// A planned decommissioning.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Removal {
-    /// Its position.
+    /// The index of the node.
     pub(super) node: usize,
-    /// It may die first, and never comes back.
+    /// Whether the node may fail permanently first.
     pub(super) may_die: bool,
 }
 
-/// What has become of a node.
+/// A node's membership in the cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Whereabouts {
-    /// The cluster has not taken it in yet.
+    /// The node has not been admitted yet.
     #[default]
     Outside,
-    /// It belongs to the cluster.
+    /// The node is a member.
     Member,
-    /// So it does, and its machine never starts again.
+    /// The node is a member, but its machine has failed permanently.
     Dead,
-    /// The cluster has forgotten it. Its process serves nobody any more.
+    /// The node is unregistered, and its process no longer serves clients.
     Left,
 }
 
 impl Whereabouts {
-    /// Whether no process is to run there any more.
+    /// Whether the node will never run again.
     pub(super) fn is_over(self) -> bool {
         matches!(self, Self::Dead | Self::Left)
     }
 }
 
 impl World {
-    /// Has the node that is to leave die where that is its lot, and go once the cluster has forgotten it.
+    /// Advances the planned removal: may fail the node permanently, and stops it once it is unregistered.
     pub(super) fn see_off(&mut self) {
         let Some(Removal { node, may_die }) = self.plan.removal.filter(|_| self.are_joining()) else {
             return;
@@ -58,7 +58,7 @@ impl World {
         let Some(leader) = self.leader() else { return };
         let (image, quorum) = (leader.handle.image(), leader.handle.quorum());
         let is_member = |image: &MetadataImage| image.member(node_id(node)).is_some();
-        // The admin does as the controller advises where its own moves have stopped the removal.
+        // If the admin client's own reassignments have blocked the removal, it follows the controller's advice.
         let obstacle = leader.broker.balance_status().obstacle;
         if self.is_mended && obstacle.is_some_and(|text| text.contains(NODES_JOINING_CONFIG)) {
             let listed = joining(&image);
@@ -68,12 +68,13 @@ impl World {
             }
         }
         match self.nodes[node].whereabouts {
-            // A node may be taken in and forgotten between two looks.
+            // A node can be admitted and unregistered between two checks.
             Whereabouts::Outside if is_member(&image) || image.is_removed(disk_id(node_id(node))) => {
                 self.nodes[node].whereabouts = Whereabouts::Member;
             }
             Whereabouts::Member | Whereabouts::Dead if !is_member(&image) => {
-                // It learns of it as the last of what it is sent, or when it connects to one of the others.
+                // The node learns of its removal from the last entries that it receives, or when it connects to another
+                // node.
                 let own = self.nodes[node].process.as_ref().map(|process| process.handle.image());
                 let is_informed = quorum.voters.iter().chain(&quorum.learners).any(|id| *id == node_id(node));
                 if !is_informed || own.is_none_or(|image| !is_member(&image)) {
@@ -84,13 +85,14 @@ impl World {
         }
     }
 
-    /// A machine is lost, if no other has lost anything that is not made up for: two would be too many.
+    /// Fails a machine permanently, unless a node is still recovering lost data. Two losses would exceed the durability
+    /// guarantee.
     fn die(&mut self, node: usize) {
         self.note_recoveries();
         if self.nodes.iter().any(|node| node.has_lost) {
             return;
         }
-        self.trace.note(format_args!("{} node {} dies", self.now_ms, node_id(node)));
+        self.trace.note(format_args!("{} node {} fails permanently", self.now_ms, node_id(node)));
         self.end(node, Crash::Process);
         self.nodes[node].whereabouts = Whereabouts::Dead;
         self.nodes[node].has_lost = true;
@@ -100,30 +102,30 @@ impl World {
         self.trace.note(format_args!("{} node {} has left the cluster", self.now_ms, node_id(node)));
         self.end(node, Crash::Process);
         self.nodes[node].whereabouts = Whereabouts::Left;
-        // Nobody counts on what it had.
+        // The cluster no longer depends on this node's data.
         self.nodes[node].has_lost = false;
         self.counts.nodes_removed += 1;
     }
 
-    /// How many nodes belong to the cluster, or are to.
+    /// The number of nodes that are members or will join.
     pub(super) fn staying_count(&self) -> usize {
         self.nodes.iter().filter(|node| node.whereabouts != Whereabouts::Left).count()
     }
 
-    /// What still names the node that is to leave, if anything does.
+    /// Describes why the planned removal is incomplete, if it is.
     pub(super) fn not_left(&self) -> Option<String> {
         let node = self.plan.removal?.node;
         let id = node_id(node);
         let whereabouts = self.nodes[node].whereabouts;
         if whereabouts != Whereabouts::Left {
-            return Some(format!("node {id} is to leave, and is {whereabouts:?}"));
+            return Some(format!("node {id} should have left, but is {whereabouts:?}"));
         }
-        let Some(leader) = self.leader() else { return Some("nobody leads the metadata log".to_owned()) };
+        let Some(leader) = self.leader() else { return Some("the metadata log has no leader".to_owned()) };
         named(&leader.handle.image(), id)
     }
 }
 
-/// What names a node that has left.
+/// Describes a reference to a removed node in the metadata, if there is one.
 fn named(image: &MetadataImage, id: NodeId) -> Option<String> {
     let is_held = image.topics().flat_map(|topic| topic.partitions()).any(|(_, state)| {
         let moving = state.moving.iter().flat_map(|moving| moving.origin.iter().chain(moving.target.iter()));
@@ -138,9 +140,9 @@ fn named(image: &MetadataImage, id: NodeId) -> Option<String> {
     let what = [
         (is_held, "a partition"),
         (image.broker(id).is_some(), "a registration"),
-        (image.leaving().contains(&id), "the wish that it leaves"),
+        (image.leaving().contains(&id), "the list of leaving nodes"),
     ];
     what.into_iter()
         .find(|(names, _)| *names)
-        .map(|(_, what)| format!("{what} names node {id}, which has left"))
+        .map(|(_, what)| format!("{what} refers to node {id}, which has left"))
 }

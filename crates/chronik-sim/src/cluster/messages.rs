@@ -1,4 +1,4 @@
-//! What nodes and clients say to each other: connections, requests and their answers.
+//! The delivery of Raft messages, requests and responses, and the opening and closing of connections.
 
 use std::sync::Arc;
 
@@ -13,13 +13,13 @@ use super::network::{Answer, Asker, Endpoint, Pending, Port};
 use super::sabotage::Sabotage;
 use super::world::World;
 
-/// How long a connection may take to open, as on the server.
+/// The connect timeout, as in the server.
 const CONNECT_PATIENCE_MS: u64 = 2_000;
-/// How often a node that waits for a peer's port tries it at the most.
+/// The base interval between attempts to connect to a peer's Raft port.
 pub(super) const RECONNECT_MS: u64 = 100;
-/// How much later each further follower campaigns when the leader is gone, as the server does.
+/// The delay between successive followers' elections after the leader is gone, as in the server.
 const CAMPAIGN_STAGGER_MS: u64 = 150;
-/// The bytes of a frame's length.
+/// The size of a frame's length prefix.
 pub(super) const LENGTH_BYTES: usize = 4;
 
 impl World {
@@ -32,7 +32,7 @@ impl World {
         self.at(self.now_ms + 20, Event::PeerTried { at, peer });
     }
 
-    /// A node connects to a peer's port for the metadata log, or learns that nobody is there.
+    /// Connects a node to a peer's Raft port, or handles the failure and schedules a retry.
     pub(super) fn try_peer(&mut self, at: usize, peer: usize) {
         let (here, there) = (Endpoint::Node(at), Endpoint::Node(peer));
         let Some(process) = &self.nodes[at].process else { return };
@@ -71,7 +71,7 @@ impl World {
         let plan = self.network.plan;
         let is_faulty = self.network.is_faulty;
         let is_cut = self.network.is_blocked(self.now_ms, here, there);
-        // What is lost in a cut is most of it; the rest waits in the sender's system.
+        // A network partition loses most messages. The rest wait in the sender's socket buffer.
         let is_lost = is_faulty && self.rng.chance(plan.lost_percent) || is_cut && self.rng.chance(80);
         if is_lost {
             self.counts.messages.lost += 1;
@@ -110,7 +110,7 @@ impl World {
         }
     }
 
-    /// Opens a connection; `None` where it is refused.
+    /// Opens a connection. Returns `None` if it is refused.
     pub(super) fn connect(&mut self, from: Endpoint, to: usize, port: Port) -> Option<u64> {
         let node = &self.nodes[to];
         let there = Endpoint::Node(to);
@@ -128,7 +128,7 @@ impl World {
         Some(self.network.open(self.now_ms, from, to, port, life))
     }
 
-    /// Sends a request over a connection; without one it fails soon.
+    /// Sends a request over a connection. Without a connection, the request fails shortly afterwards.
     pub(super) fn send_request(&mut self, stream: Option<u64>, asker: Asker, frame: Bytes, patience_ms: u64) {
         let request = self.network.next_id();
         let Some(id) = stream else {
@@ -162,7 +162,7 @@ impl World {
         let Some(life) = stream.life else { return };
         let node = &self.nodes[life.node];
         let Some(process) = node.process.as_ref().filter(|process| process.life == life) else {
-            // Whoever comes too late finds the port closed, or the machine without memory of the connection.
+            // The process has exited, so the port is closed or the machine no longer knows the connection.
             return;
         };
         if stream.port == Port::Raft && !process.handle.is_leader() {
@@ -217,8 +217,7 @@ impl World {
         }
     }
 
-    /// The asker's end of a connection closes: whoever waits for an answer on it has none. What was sent may still
-    /// arrive.
+    /// Closes the client side of a connection, and fails its pending requests. Requests already sent may still arrive.
     pub(super) fn close(&mut self, id: u64) {
         let Some(stream) = self.network.streams.get(&id) else { return };
         let (from, to, up_at_ms) = (stream.from, stream.to, stream.up_at_ms);
@@ -246,7 +245,7 @@ impl World {
                     Some(sabotage) => frame.map(|frame| sabotage.follower_answer(lane, frame, &mut self.rng)),
                     None => frame,
                 };
-                done(frame.ok_or_else(|| PeerError("the connection has ended".to_owned())));
+                done(frame.ok_or_else(|| PeerError("the connection is closed".to_owned())));
             }
             Asker::Node { life, done } => {
                 if self.process(Some(life)).is_some() {
@@ -257,7 +256,7 @@ impl World {
     }
 }
 
-/// All parts of a response, read from disk where they lie there.
+/// Concatenates the parts of a response, reading file regions from disk.
 pub(super) fn joined(parts: &[ResponsePart]) -> Option<Bytes> {
     if let [ResponsePart::Bytes(only)] = parts {
         return Some(only.clone());
@@ -268,7 +267,7 @@ pub(super) fn joined(parts: &[ResponsePart]) -> Option<Bytes> {
             ResponsePart::Bytes(bytes) => whole.extend_from_slice(bytes),
             ResponsePart::File { file, position, len_bytes } => {
                 let mut region = vec![0; usize::try_from(*len_bytes).ok()?];
-                // A region that cannot be read closes the connection, as it does on the server.
+                // As in the server, a region that cannot be read closes the connection.
                 let read = file.read_at(&mut region, *position).ok()?;
                 if read < region.len() {
                     return None;

@@ -1,23 +1,22 @@
-//! Whole clusters: brokers, their logs, the metadata quorum and clients, in one thread and in virtual time.
+//! Simulates whole clusters: brokers, their logs, the metadata quorum and clients, in one thread and in virtual time.
 //!
-//! The nodes are put together of the crates that the server is made of; the network between them, their disks and their
-//! clocks belong to the world. A history begins with a cluster that makes its topics, goes on with records and faults,
-//! and ends with everything mended: then all must come together again, and nothing that was acknowledged may be
-//! missing.
+//! The nodes are assembled from the same crates as the server, with a simulated network, disks and clocks. A history
+//! creates topics, runs clients while injecting faults, and then ends all faults. The cluster must then converge, with
+//! no acknowledged record missing.
 
 #![expect(
     clippy::struct_excessive_bools,
     clippy::wildcard_enum_match_arm,
-    reason = "what is drawn for a history is many yeses and noes, and a client looks at a few of all error codes"
+    reason = "a plan has many independent flags, and a client handles only a few error codes"
 )]
 #![expect(
     clippy::needless_pass_by_value,
     clippy::option_option,
-    reason = "an answer that is there, that never comes, and that may still come are told apart, and end with who gets them"
+    reason = "a response is received, failed or still pending, and its recipient consumes it"
 )]
 #![expect(
     clippy::case_sensitive_file_extension_comparisons,
-    reason = "the files are the broker's own, on a disk of the world"
+    reason = "the broker creates these files itself, on a simulated disk"
 )]
 
 mod addresses;
@@ -55,48 +54,48 @@ use crate::rng::Rng;
 use plan::Plan;
 use world::World;
 
-/// How a history is lived through.
+/// Overrides and settings for a history.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
-    /// The number of nodes; 3 or 5 by the seed where it is not given.
+    /// The number of nodes. By default, the seed chooses 3 or 5.
     pub nodes: Option<usize>,
-    /// What goes wrong, instead of what the seed draws; nothing is to leave that to the seed.
+    /// The kinds of fault to inject. If empty, the seed chooses them.
     pub faults: Vec<Fault>,
-    /// Whether logs are compacted in each history, and not only in those that draw it.
+    /// Whether to compact the logs even if the seed does not choose to.
     pub compacted: bool,
-    /// Whether some producers work in transactions.
+    /// Whether to add transactional producers.
     pub transactions: bool,
-    /// Whether nodes restart at other addresses.
+    /// Whether nodes restart at new addresses.
     pub new_addresses: bool,
-    /// Whether partitions move in each history, and many moves are cancelled under way.
+    /// Whether to reassign partitions in every history, and cancel many reassignments in progress.
     pub cancels: bool,
-    /// What is broken on purpose.
+    /// The bug to plant.
     pub sabotage: Option<Sabotage>,
-    /// The only rule whose breaches are reported; a history goes on beyond those of all others.
+    /// If set, only violations of this rule are reported, and the history continues after any others.
     pub only: Option<Rule>,
-    /// Whether what happens is kept in words.
+    /// Whether to record a trace.
     pub is_traced: bool,
 }
 
-/// How a history ended.
+/// The result of a history.
 #[derive(Clone, Debug)]
 pub struct Outcome {
-    /// What was wrong, if anything was.
+    /// The first violation, if there was one.
     pub finding: Option<Finding>,
-    /// The same for two runs of a seed.
+    /// The hash of all events. Two runs of a seed have the same hash.
     pub hash: u64,
-    /// What it has seen.
+    /// The statistics.
     pub counts: Counts,
-    /// What happened, if it was to be kept.
+    /// The trace, or nothing if tracing was off.
     pub lines: Vec<String>,
 }
 
-/// Lives through the history of a seed.
+/// Runs the history of `seed`.
 pub fn run(seed: u64, options: Options) -> Outcome {
     let mut rng = Rng::new(seed ^ 0x5eed_c1a5);
     let mut plan = Plan::draw(&mut rng, options.nodes, &options.faults, options.compacted);
     if options.transactions {
-        // Histories without them stay as they are.
+        // This draws no random number, so histories without transactions are unaffected.
         plan.transactor_count = 1 + usize::try_from(seed % 3).unwrap_or(0);
     }
     if options.new_addresses {

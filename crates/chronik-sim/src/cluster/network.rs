@@ -1,8 +1,8 @@
-//! The network: who reaches whom, how long messages take, and the connections that requests go over.
+//! The simulated network: reachability, latency and connections.
 //!
-//! A connection keeps its messages in order. Where its two ends do not reach each other, what is on its way waits, as
-//! TCP would send it again: a request may so arrive long after its client has given it up and asked again on another
-//! connection. A client that waits in vain closes the connection.
+//! A connection delivers messages in order. During a network partition, messages in flight wait, as TCP would
+//! retransmit them. A request can therefore arrive long after its client has given up and retried on another
+//! connection. A client closes the connection when a request times out.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -16,39 +16,39 @@ use super::effects::Life;
 use super::plan::NetworkPlan;
 use crate::rng::Rng;
 
-/// One end of a way through the network.
+/// A node or client on the network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Endpoint {
     Node(usize),
     Client(usize),
 }
 
-/// Which of a node's ports a connection leads to.
+/// The port that a connection leads to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Port {
-    /// Clients and followers.
+    /// The port for clients and followers.
     Kafka,
-    /// Requests that another node passes on.
+    /// The port for requests forwarded by other nodes.
     Raft,
 }
 
-/// Who hears the answer to a request.
+/// The sender of a request, which receives the response.
 pub(super) enum Asker {
     Client { client: usize, token: u64 },
     Follower { life: Life, to: usize, lane: Lane, done: PeerAnswer },
     Node { life: Life, done: Answered },
 }
 
-/// A request that its asker waits for.
+/// A request whose sender is waiting for the response.
 pub(super) struct Pending {
     pub(super) stream: u64,
     pub(super) asker: Asker,
 }
 
-/// An answer, and the image that its node had when it gave it.
+/// A response, and the metadata image of the responding node at that time.
 #[derive(Clone)]
 pub(super) struct Answer {
-    /// The frame with its length; empty where a request has no answer.
+    /// The frame, with its length prefix. Empty if the request has no response.
     pub(super) frame: Bytes,
     pub(super) image: Arc<MetadataImage>,
     pub(super) node: usize,
@@ -59,34 +59,34 @@ pub(super) struct Stream {
     pub(super) from: Endpoint,
     pub(super) to: usize,
     pub(super) port: Port,
-    /// The process at the other end; `None` where the connection never opened.
+    /// The server process, or `None` if the connection never opened.
     pub(super) life: Option<Life>,
     pub(super) server: Arc<Connection>,
-    /// Nothing overtakes what was sent before, in either direction.
+    /// The latest arrival time in each direction. No message may arrive earlier, which preserves the order.
     pub(super) up_at_ms: u64,
     pub(super) down_at_ms: u64,
-    /// Requests at the server, in their order, and the answers of those that have one already.
+    /// The requests at the server, in order, with their responses if these are ready.
     pub(super) waiting: VecDeque<(u64, Option<Option<Answer>>)>,
 }
 
-/// All of it.
+/// The state of the network.
 pub(super) struct Network {
     pub(super) plan: NetworkPlan,
-    /// Whether anything may go wrong.
+    /// Whether faults are being injected.
     pub(super) is_faulty: bool,
     node_count: usize,
-    /// Until when nothing gets from one end to another.
+    /// The time until which traffic is blocked, by source and destination.
     blocked_until_ms: Vec<Vec<u64>>,
     pub(super) streams: BTreeMap<u64, Stream>,
     pub(super) pending: BTreeMap<u64, Pending>,
-    /// The stream of each request that its server has and has not answered.
+    /// The connection of each request that a server is still processing.
     pub(super) served: BTreeMap<u64, u64>,
     pub(super) client_streams: BTreeMap<(usize, usize), u64>,
     pub(super) follower_streams: BTreeMap<(usize, usize, Lane), u64>,
     next_id: u64,
 }
 
-/// A cut that only healing ends.
+/// The end time of a network partition that only [`Network::heal`] ends.
 pub(super) const FOR_EVER_MS: u64 = u64::MAX / 2;
 
 impl Network {
@@ -118,14 +118,14 @@ impl Network {
         self.next_id
     }
 
-    /// Lets nothing get from one end to another for a while.
+    /// Blocks traffic in one direction until the given time.
     pub(super) fn block(&mut self, from: Endpoint, to: Endpoint, until_ms: u64) {
         let (from, to) = (self.index(from), self.index(to));
         let until = &mut self.blocked_until_ms[from][to];
         *until = until_ms.max(*until);
     }
 
-    /// Everybody reaches everybody.
+    /// Ends all network partitions, and stops injecting faults.
     pub(super) fn heal(&mut self) {
         self.blocked_until_ms.iter_mut().for_each(|row| row.fill(0));
         self.is_faulty = false;
@@ -139,7 +139,7 @@ impl Network {
         now_ms < self.blocked_until_ms(from, to)
     }
 
-    /// When what is sent now arrives, on a connection where it waits for its way to be free.
+    /// The arrival time of a message sent now. A blocked message waits until the network partition ends.
     pub(super) fn arrival_ms(&self, rng: &mut Rng, now_ms: u64, from: Endpoint, to: Endpoint) -> u64 {
         let delay_ms = if rng.chance(90) {
             rng.below(self.plan.delay_ms_max)
@@ -149,13 +149,13 @@ impl Network {
         now_ms.max(self.blocked_until_ms(from, to).min(FOR_EVER_MS)) + delay_ms
     }
 
-    /// How long a request holds up its connection.
+    /// Draws how long a request stalls its connection, which is usually 0.
     pub(super) fn stall_ms(&self, rng: &mut Rng) -> u64 {
         let strikes = self.is_faulty && rng.below(1_000) < self.plan.stalled_per_mille;
         if strikes { 300 + rng.below(4_000) } else { 0 }
     }
 
-    /// A connection to a process, or to nobody.
+    /// Opens a connection to a process. If `life` is `None`, the connection never completes.
     pub(super) fn open(
         &mut self,
         now_ms: u64,
@@ -185,7 +185,7 @@ impl Network {
         id
     }
 
-    /// The requests that wait for an answer on a connection; they are nobody's any more.
+    /// Removes the pending requests of a connection, and returns their senders.
     pub(super) fn give_up(&mut self, stream: u64) -> Vec<Asker> {
         let ids: Vec<u64> =
             self.pending.iter().filter(|(_, pending)| pending.stream == stream).map(|(id, _)| *id).collect();
@@ -194,12 +194,12 @@ impl Network {
         ids.into_iter().filter_map(|id| Some(self.pending.remove(&id)?.asker)).collect()
     }
 
-    /// The connections that lead to a process.
+    /// The connections to a process.
     pub(super) fn streams_to(&self, life: Life) -> Vec<u64> {
         self.streams.iter().filter(|(_, stream)| stream.life == Some(life)).map(|(id, _)| *id).collect()
     }
 
-    /// The connections that a node has opened.
+    /// The connections that an endpoint has opened.
     pub(super) fn streams_of(&self, from: Endpoint) -> Vec<u64> {
         self.streams.iter().filter(|(_, stream)| stream.from == from).map(|(id, _)| *id).collect()
     }

@@ -1,5 +1,4 @@
-//! A machine of the world, and the process on it: the node that ships, with the world's clock, network and disk in place of the
-//! machine's.
+//! A simulated machine and its process. The process is the production node, with a simulated clock, network and disk.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -22,12 +21,12 @@ use super::plan::Plan;
 use super::sabotage::Sabotage;
 use super::watched_disk::{Strikes, WatchedDisk};
 
-/// Where a node keeps everything.
+/// The data directory of every node.
 const DATA_DIR: &str = "/data";
-/// The wall clock when the monotonic one is at 0: some day in 2023.
+/// The wall clock time when the monotonic clock is 0, in November 2023.
 const START_MS: i64 = 1_700_000_000_000;
 
-/// The time of all nodes, and how far one node's wall clock is off.
+/// The time shared by all nodes, and the skew of one node's wall clock.
 #[derive(Clone)]
 pub(super) struct NodeClock {
     pub(super) now_ms: Arc<AtomicU64>,
@@ -43,19 +42,19 @@ impl Clock for NodeClock {
     }
 }
 
-/// How long the cleaner waits when there is nothing to clean, and how much it reads at a time: little, so that what
-/// happens to a process happens to it in the middle of a log.
+/// The cleaner's backoff and read size. Reads are small, so that faults hit the cleaner in the middle of a log.
 const CLEANER_PAUSE_MS: u64 = 200;
 const CLEANER_READS_BYTES: usize = 2 << 10;
 /// Shorter than most outages, so that transaction markers expire while a replica is offline.
 const DELETE_RETENTION_MS: u64 = 300;
-/// How old a record becomes in a compacted log before it is looked at.
+/// The maximum age of a record before it is eligible for compaction.
 const COMPACTION_LAG_MS: u64 = 700;
-/// How long a node is away until others get its replicas, and is in service until it gets its share, where that is soon.
+/// With `balances_soon`: how long a node is offline before its replicas are replaced, and active before it receives its
+/// share.
 const REPLACED_AFTER_MS: u64 = 700;
 const SETTLING_MS: u64 = 300;
 
-/// A process.
+/// A running broker process.
 pub(super) struct Process {
     pub(super) life: Life,
     pub(super) driver: RaftDriver,
@@ -65,57 +64,57 @@ pub(super) struct Process {
     pub(super) broker: Arc<Broker>,
     pub(super) cleaner: CleanerWorker,
     pub(super) entry: Entry,
-    /// Where it has been told to end.
+    /// Set once a graceful shutdown has started.
     pub(super) exit: Option<Exit>,
-    /// The lock of its metadata log.
+    /// The lock on the metadata log's directory.
     _lock: Box<dyn DiskLock>,
-    /// When each duty runs next.
+    /// The next run time of each task.
     pub(super) due_ms: [u64; Duty::COUNT],
 }
 
 /// A machine.
 pub(super) struct Node {
     pub(super) id: NodeId,
-    /// Where it is reached now.
+    /// The current host name.
     pub(super) host: String,
     pub(super) disk: SimDisk,
     pub(super) strikes: Arc<Strikes>,
     pub(super) clock: NodeClock,
-    /// How often the machine has started.
+    /// The number of times the machine has booted.
     pub(super) boot: u64,
-    /// How many processes there were.
+    /// The number of processes started so far.
     pub(super) life_count: u64,
     pub(super) process: Option<Process>,
-    /// What has become of it, where it is to leave the cluster.
+    /// The membership state. It is tracked only for a node that is being decommissioned.
     pub(super) whereabouts: Whereabouts,
-    /// What the cluster has relieved it of at some time. Kept where that is to lead astray.
+    /// Every partition that was ever moved off this node. Only the planted bug `DeleteByReplay` uses it.
     pub(super) relieved_of: BTreeSet<TopicPartition>,
-    /// The machine itself is off.
+    /// Whether the machine is powered off.
     pub(super) is_off: bool,
-    /// The process stands still until then.
+    /// The process is paused until this time.
     pub(super) paused_until_ms: u64,
-    /// Its disk is full until then.
+    /// The disk is full until this time.
     pub(super) full_until_ms: u64,
-    /// Writes that had no room before it was full.
+    /// The number of writes rejected for lack of space before the disk last became full.
     refused_before: u64,
-    /// Its disk may have lost something that is not made up for yet.
+    /// Whether the disk may have lost data that the node has not recovered yet.
     pub(super) has_lost: bool,
-    /// A sync of its disk has failed, which only a new start mends.
+    /// Whether a sync has failed, which only a restart repairs.
     pub(super) sync_failed: bool,
-    /// Syncs that had failed before the process started.
+    /// The number of failed syncs before the process started.
     pub(super) failed_syncs_before: u64,
-    /// Its disk stops in the middle of what it does.
+    /// Whether the disk is set to stop in the middle of an operation.
     pub(super) is_stopping: bool,
-    /// What excuses that a process does not start, or ends.
+    /// The faults that justify a process exiting or failing to start.
     pub(super) excuse: Excuse,
 }
 
-/// What faults of a disk excuse.
+/// The process failures that disk faults justify.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Excuse {
-    /// The process that was struck may end, or processes up to this one may not start: its disk's faults end with it.
+    /// Processes up to this incarnation may exit or fail to start. The disk's faults end with that process.
     pub(super) life: u64,
-    /// Up to this time any process may: the disk is full, or was so recently.
+    /// Any process may fail until this time, because the disk is full or was recently.
     pub(super) until_ms: u64,
 }
 
@@ -128,10 +127,10 @@ impl Excuse {
 impl Node {
     pub(super) fn new(position: usize, now_ms: &Arc<AtomicU64>) -> Self {
         let clock = NodeClock { now_ms: Arc::clone(now_ms), off_by_ms: Arc::default() };
-        // As the server does before anything else.
+        // The server also creates its data directory first.
         let disk = SimDisk::new();
         let made = disk.create_dir_all(Path::new(DATA_DIR)).and_then(|()| disk.sync_dir(Path::new("/")));
-        debug_assert!(made.is_ok(), "an empty disk without faults takes a directory");
+        debug_assert!(made.is_ok(), "creating a directory on an empty disk succeeds");
         Self {
             id: node_id(position),
             host: first_host(node_id(position)),
@@ -155,7 +154,7 @@ impl Node {
         }
     }
 
-    /// Its disk has room for so many bytes only, until then.
+    /// Limits the disk's free space until the given time.
     pub(super) fn fill_disk(&mut self, free_bytes: u64, until_ms: u64) {
         if self.full_until_ms == 0 {
             self.refused_before = self.strikes.refused_count();
@@ -164,21 +163,21 @@ impl Node {
         self.disk.set_capacity_bytes(Some(self.disk.used_bytes() + free_bytes));
     }
 
-    /// Where its disk was full it stays so: what a loss of power has taken of its files is room that others use.
+    /// Keeps a full disk full. Space freed by a power loss is assumed to be taken by other programs.
     pub(super) fn keep_disk_full(&self) {
         if self.full_until_ms > 0 {
             self.disk.set_capacity_bytes(Some(self.disk.used_bytes()));
         }
     }
 
-    /// Tells its process the state of its disk, as the server's watchdog does.
+    /// Reports the disk's state to the process, as the server's watchdog does.
     pub(super) fn report_disk(&self, state: DiskState) {
         if let Some(process) = &self.process {
             process.broker.controller.follow_disk(state);
         }
     }
 
-    /// Its disk has room again. Whether anything was refused meanwhile.
+    /// Removes the disk's space limit. Returns whether a write was rejected while the disk was full.
     pub(super) fn empty_disk(&mut self) -> bool {
         self.disk.set_capacity_bytes(None);
         self.report_disk(DiskState::Healthy);
@@ -187,29 +186,29 @@ impl Node {
         was_full && self.refused_before < self.strikes.refused_count()
     }
 
-    /// What is to strike its process does not strike the next.
+    /// Disarms the faults meant for the current process, so that they do not hit the next one.
     pub(super) fn clear_faults(&self) {
         self.disk.clear_faults();
         self.strikes.disarm();
     }
 
-    /// Whether a fault has led to it that the latest process ends, or has not started.
+    /// Whether a fault justifies the latest process exiting or failing to start.
     pub(super) fn is_excused(&self, now_ms: u64) -> bool {
         self.excuse.covers(self.life_count, now_ms)
     }
 
-    /// What is to strike the process excuses its end, and no other's.
+    /// Allows the current process, and no later one, to exit because of a fault.
     pub(super) fn excuse_life(&mut self) {
         self.excuse.life = self.life_count;
     }
 
-    /// The process, if it takes requests of clients.
+    /// The process, if it is serving clients.
     pub(super) fn serving(&self) -> Option<&Process> {
         self.process.as_ref().filter(|process| process.entry.is_serving())
     }
 }
 
-/// What a process is started with.
+/// The parameters for starting a process.
 pub(super) struct Start<'a> {
     pub(super) seed: u64,
     pub(super) plan: &'a Plan,
@@ -247,7 +246,7 @@ pub(super) fn start(node: &mut Node, start: &Start<'_>) -> Result<Process, Strin
         config.cluster_nodes.push(ClusterNode { host: node.host.clone(), ..listed(node.id) });
     }
 
-    // One that joins knows of nobody.
+    // A joining node starts without voters.
     let founder_count = if life.node < plan.founder_count { plan.founder_count } else { 0 };
     let voters = (0..founder_count).map(node_id).collect();
     let incarnation =
@@ -324,7 +323,8 @@ pub(super) fn start(node: &mut Node, start: &Start<'_>) -> Result<Process, Strin
     })
 }
 
-/// How many voters a controller wants. They are not of one mind, so that the quorum changes with each of them.
+/// The number of voters that a controller aims for. Nodes disagree, so that a change of controller also changes the
+/// quorum.
 pub(super) fn voters_max(controller: NodeId) -> usize {
     if controller.get() % 2 == 0 { 3 } else { 5 }
 }
@@ -333,12 +333,12 @@ fn first_host(id: NodeId) -> String {
     format!("node-{id}")
 }
 
-/// A node as the list of peers has it.
+/// A node's entry in the peer list.
 fn listed(id: NodeId) -> ClusterNode {
     ClusterNode { id, host: first_host(id), kafka_port: 9_092, raft_port: 9_093 }
 }
 
-/// The id of a node's disk, which is never replaced. A removed node is refused by it.
+/// The id of a node's disk, which never changes. The cluster uses it to reject a removed node.
 pub(super) fn disk_id(id: NodeId) -> DiskId {
     DiskId(id.get().unsigned_abs().into())
 }
@@ -349,12 +349,12 @@ fn broker_config(id: NodeId, plan: &Plan) -> BrokerConfig {
     give("min.insync.replicas", plan.min_insync.to_string());
     give("log.segment.bytes", plan.segment_bytes.to_string());
     if plan.is_compacted {
-        // Records can be deleted only where the policy allows it.
+        // `DeleteRecords` requires the `delete` policy.
         let policy = if plan.admin.deletes_records { "compact,delete" } else { "compact" };
         give("log.cleanup.policy", policy.to_owned());
         give("log.cleaner.min.cleanable.ratio", "0.01".to_owned());
         give("log.cleaner.delete.retention.ms", DELETE_RETENTION_MS.to_string());
-        // The log of the groups has segments of a megabyte at least, which are closed for this.
+        // Segments of `__consumer_offsets` hold at least a megabyte, so this lag is needed to roll them.
         give("log.cleaner.max.compaction.lag.ms", COMPACTION_LAG_MS.to_string());
     }
     if plan.is_flushed {
@@ -372,7 +372,7 @@ fn broker_config(id: NodeId, plan: &Plan) -> BrokerConfig {
         replica_lag_time_max_ms: plan.replica_lag_ms,
         replica_fetch_wait_max_ms: plan.replica_wait_ms,
         scrubber: ScrubberOptions { max_bytes_per_second: f64::MAX, interval_ms: plan.scrub_ms },
-        // Little enough that a follower which is behind asks more than once.
+        // Small, so that a lagging follower needs several fetches.
         replica_fetch_max_bytes: 16 << 10,
         offsets_topic_num_partitions: 1,
         offsets_topic_replication_factor: plan.replication_factor,
@@ -405,11 +405,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn c12_a_fault_excuses_the_process_that_it_strikes_and_a_full_disk_those_of_its_time() {
+    fn c12_fault_excuses_its_incarnation_and_full_disk_excuses_a_period() {
         let struck = Excuse { life: 3, until_ms: 0 };
         assert!(struck.covers(3, 10) && !struck.covers(4, 10));
         let full = Excuse { life: 0, until_ms: 1_000 };
         assert!(full.covers(3, 999) && !full.covers(3, 1_000));
-        assert!(!Excuse::default().covers(1, 0), "nothing was struck");
+        assert!(!Excuse::default().covers(1, 0), "no fault was injected");
     }
 }

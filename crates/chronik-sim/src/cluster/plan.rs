@@ -1,63 +1,63 @@
-//! What a seed decides before its history begins: the cluster, its clients, and which faults it has to live with.
+//! The parameters that a seed chooses before its history starts: the cluster, its clients and its faults.
 //!
-//! Each history has a few kinds of fault, at rates of its own, so that different seeds stress different things.
+//! Each history has a few kinds of fault, at its own rates, so that different seeds stress different code.
 
 use super::leaving::Removal;
 use crate::rng::Rng;
 
-/// What can go wrong, beside what the network does to each message.
+/// A kind of fault. The network also loses, duplicates and delays single messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fault {
-    /// A process is killed; the machine goes on.
+    /// A process is killed, and its machine keeps running.
     Crash,
     /// All processes are killed at once.
     CrashAll,
-    /// A process is killed in the middle of an operation on its disk.
+    /// A process is killed in the middle of a disk operation.
     CrashInWrite,
-    /// A machine loses power: a part of what was not synced is lost.
+    /// A machine loses power, and with it some unsynced data.
     PowerLoss,
-    /// A machine loses power, and when it is back, one of its files of records is gone, synced or not, or it has another disk.
+    /// A machine loses power, and restarts with an empty disk or without one segment file, even a synced one.
     PowerLossAndFile,
-    /// All machines lose power at once. Only where every record is synced before it counts.
+    /// All machines lose power at once. Histories with this fault use `flush.messages=1`.
     PowerLossAll,
-    /// A process is told to end, and does so in good order.
+    /// A process shuts down gracefully.
     Shutdown,
-    /// A process stands still.
+    /// A process is paused.
     Pause,
-    /// Two nodes do not reach each other.
+    /// Two nodes cannot reach each other.
     CutPair,
-    /// One node does not reach another, which reaches it.
+    /// Traffic between two nodes is blocked in one direction.
     CutOneWay,
-    /// A node reaches nobody, clients included, or all but those.
+    /// A node is isolated from all other nodes, and possibly from the clients.
     CutNode,
-    /// Two halves that only one node reaches both of.
+    /// The other nodes split into two halves, and only this node reaches both.
     Bridge,
-    /// Two halves reach nobody in each other.
+    /// The cluster splits into two halves.
     Split,
-    /// Each node hears one other only, all around.
+    /// The nodes form a ring, in which each receives traffic from only one other.
     Ring,
-    /// A node hears nobody, or nobody hears it, clients included.
+    /// All traffic to a node, or all traffic from it, is blocked, including that of clients.
     Deafen,
-    /// A client and a node do not reach each other.
+    /// A client and a node cannot reach each other.
     CutClient,
-    /// Connections break.
+    /// Connections are reset.
     Reset,
     /// A sync of a log fails.
     SyncError,
-    /// A disk is full for a while.
+    /// A disk is temporarily full.
     DiskFull,
-    /// What is read from a disk is not what was written, once.
+    /// One disk read returns a flipped bit.
     FlipRead,
-    /// A bit of a record rots on a disk, until it is written over.
+    /// A bit of a record is corrupt on disk until it is overwritten.
     Rot,
     /// A wall clock jumps, by up to an hour in either direction.
     ClockJump,
-    /// A node tries to lead the metadata log.
+    /// A node starts a Raft election.
     Campaign,
 }
 
 impl Fault {
-    /// All of them.
+    /// Every kind of fault.
     pub const ALL: [Self; 23] = [
         Self::Crash,
         Self::CrashAll,
@@ -85,68 +85,70 @@ impl Fault {
     ];
 }
 
-/// What the network does to messages, in percent and milliseconds.
+/// The network's latency and fault rates.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct NetworkPlan {
-    /// Messages of the metadata log that are lost,
+    /// The percentage of Raft messages that are lost.
     pub(super) lost_percent: u64,
-    /// come twice,
+    /// The percentage of Raft messages that are duplicated.
     pub(super) doubled_percent: u64,
-    /// or come so late that others overtake them.
+    /// The percentage of Raft messages that are delayed, so that others overtake them.
     pub(super) late_percent: u64,
-    /// Requests that hold up their connection, for longer than their client waits.
+    /// The rate of requests that stall their connection, often beyond the client's timeout.
     pub(super) stalled_per_mille: u64,
-    /// The longest usual delay,
+    /// The maximum latency of most messages.
     pub(super) delay_ms_max: u64,
-    /// and that of one message in ten.
+    /// The maximum latency of one message in ten.
     pub(super) straggler_ms_max: u64,
 }
 
-/// What admins do while records flow.
+/// The admin client's operations under load.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct AdminPlan {
-    /// Topics are deleted and created again by the same name.
+    /// Whether topics are deleted and recreated with the same name.
     pub(super) recreates: bool,
-    /// The first records of partitions are deleted.
+    /// Whether records are deleted with `DeleteRecords`.
     pub(super) deletes_records: bool,
-    /// `min.insync.replicas` changes.
+    /// Whether `min.insync.replicas` changes.
     pub(super) alters_min_insync: bool,
-    /// Partitions move to other nodes, and back.
+    /// Whether partitions are reassigned.
     pub(super) reassigns: bool,
-    /// Many moves are cancelled as soon as they have begun. A cancel at any other time seldom finds one.
+    /// Whether many reassignments are cancelled as soon as they start. A cancellation at a random time rarely finds one
+    /// in progress.
     pub(super) cancels_at_once: bool,
 }
 
-/// A history before it begins.
+/// The parameters of a history.
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
     pub(super) node_count: usize,
-    /// How many of them found the cluster. The others join it once things go wrong.
+    /// The number of nodes that bootstrap the cluster. The others join once the faults start.
     pub(super) founder_count: usize,
-    /// One of them that leaves it then.
+    /// The node to decommission once the faults start.
     pub(super) removal: Option<Removal>,
-    /// Whether nodes restart at other addresses.
+    /// Whether nodes restart at new addresses.
     pub(super) changes_addresses: bool,
     pub(super) replication_factor: i16,
     pub(super) min_insync: i16,
-    /// Whether every record is synced before it counts (`flush.messages=1`).
+    /// Whether every record is synced before it is acknowledged (`flush.messages=1`).
     pub(super) is_flushed: bool,
     pub(super) topic_count: usize,
     pub(super) partition_count: i32,
-    /// Whether only the last record of each key is kept.
+    /// Whether the logs are compacted.
     pub(super) is_compacted: bool,
     pub(super) segment_bytes: u64,
     pub(super) tail_ring_bytes: u64,
     pub(super) checkpoint_ms: u64,
-    /// The time between two looks for what has rotted.
+    /// The interval between scrubs.
     pub(super) scrub_ms: u64,
-    /// Whether others soon get the replicas of nodes that are away, and nodes that join or return soon their share.
+    /// Whether the balancer quickly replaces the replicas of offline nodes, and quickly gives new or returning nodes
+    /// their share.
     pub(super) balances_soon: bool,
     pub(super) replica_lag_ms: u64,
     pub(super) replica_wait_ms: i32,
-    /// How long a sync takes at the most.
+    /// The maximum duration of a sync.
     pub(super) sync_ms_max: u64,
-    /// How long records flow and things go wrong.
+    /// The duration of the phase with load and faults.
     pub(super) load_ms: u64,
     pub(super) faults: Vec<Fault>,
     /// The mean time between two faults.
@@ -157,21 +159,22 @@ pub(super) struct Plan {
     pub(super) produce_pause_ms: u64,
     pub(super) consumer_count: usize,
     pub(super) group_count: usize,
-    /// The members of one more group.
+    /// The number of members in one additional group.
     pub(super) member_count: usize,
-    /// Producers that work in transactions. The first two have the same id.
+    /// The number of transactional producers. The first two share a transactional id.
     pub(super) transactor_count: usize,
 }
 
-/// Often enough that what has rotted is found before a history ends.
+/// Short enough for the scrubber to find corruption before a history ends.
 const SCRUB_MS: u64 = 1_500;
 
-/// In how many histories nodes join.
+/// The percentage of histories in which nodes join.
 const JOINS_PERCENT: u64 = 20;
-/// In how many of those that have more nodes than replicas one leaves, and in how many of these it may die.
+/// The percentage of histories with a spare node in which one node leaves, and the percentage of those in which it may
+/// fail first.
 const LEAVES_PERCENT: u64 = 50;
 const DIES_PERCENT: u64 = 50;
-/// In how many histories nodes restart at other addresses.
+/// The percentage of histories in which nodes restart at new addresses.
 const NEW_ADDRESSES_PERCENT: u64 = 10;
 
 impl Plan {
@@ -194,7 +197,7 @@ impl Plan {
         if !chosen.is_empty() {
             faults = chosen.to_vec();
         }
-        // No copy is left where all machines lose power and one disk does not give back what it holds.
+        // No replica may survive if all machines lose power and one disk also loses synced data.
         if faults.contains(&Fault::PowerLossAll) {
             faults.retain(|fault| !fault.takes_synced());
         }
@@ -213,25 +216,25 @@ impl Plan {
         let admin = AdminPlan {
             recreates: rng.chance(25),
             deletes_records: rng.chance(20),
-            // Where one copy is enough, one machine without power is too many.
+            // With `min.insync.replicas=1`, a single power loss can lose acknowledged records.
             alters_min_insync: rng.chance(15) && !faults.iter().any(|fault| fault.loses_records()),
             reassigns: rng.chance(40),
             cancels_at_once: false,
         };
-        // What has rotted in a compacted log may stay, where its replicas were cleaned at different times; and where offsets
-        // may be missing, nobody sees that one was read wrongly.
+        // Corruption in a compacted log may be unrepairable if its replicas were cleaned at different times. A misread
+        // offset also goes unnoticed if gaps are allowed.
         let changes_bits = faults.iter().any(|fault| matches!(fault, Fault::Rot | Fault::FlipRead));
         let is_compacted = (compacted || rng.chance(20)) && !changes_bits;
-        // Drawn aside, so that all other histories are as they were.
+        // These draws use a copy of the generator, so that they do not shift the other draws.
         let mut aside = rng.clone();
         let can_join = nodes.is_none() && replication_factor == 3;
         let joining_count = if can_join && aside.chance(JOINS_PERCENT) { 1 + aside.index(2) } else { 0 };
         let all_count = node_count + joining_count;
-        // Elsewhere nobody could take a replica over.
+        // Without a spare node, no node could take over the leaving node's replicas.
         let has_spare = can_join && usize::from(replication_factor.unsigned_abs()) < all_count;
         let removal = (has_spare && aside.chance(LEAVES_PERCENT)).then(|| Removal {
             node: aside.index(all_count),
-            // Where one copy is enough, it may be the only one.
+            // With `min.insync.replicas=1`, the node may have the only copy of a record.
             may_die: aside.chance(DIES_PERCENT) && !admin.alters_min_insync,
         });
         Self {
@@ -269,12 +272,12 @@ impl Plan {
 }
 
 impl Fault {
-    /// Whether a copy of a record can be lost by it.
+    /// Whether the fault can destroy a replica's copy of a record.
     pub(super) fn loses_records(self) -> bool {
         matches!(self, Self::PowerLoss | Self::PowerLossAll | Self::SyncError) || self.takes_synced()
     }
 
-    /// Whether a disk may not give back what was synced.
+    /// Whether the fault can destroy or corrupt synced data.
     pub(super) fn takes_synced(self) -> bool {
         matches!(self, Self::FlipRead | Self::Rot | Self::PowerLossAndFile)
     }

@@ -1,4 +1,4 @@
-//! Nodes that join a cluster while it works, and the voters that come of it.
+//! Nodes that join a running cluster, and the check of the resulting quorum.
 
 use chronik_controller::wanted_voter_count;
 use chronik_metadata::{AdmitNode, CommandBatch, MemberImage, MetadataLog as _};
@@ -9,12 +9,12 @@ use super::node::{Process, disk_id, voters_max};
 use super::world::World;
 
 impl World {
-    /// Whether the nodes that did not found the cluster are on their way into it.
+    /// Whether the nodes that did not bootstrap the cluster have started to join.
     pub(super) fn are_joining(&self) -> bool {
         self.network.is_faulty || self.is_mended
     }
 
-    /// Takes in who wants to join, as the leader of the metadata log does that they ask.
+    /// Admits one waiting node, as the Raft leader does when it receives a join request.
     pub(super) fn admit_joiners(&mut self) {
         if !self.are_joining() || self.plan.founder_count == self.plan.node_count {
             return;
@@ -42,27 +42,27 @@ impl World {
         self.effects.due(life, Duty::Raft, 0);
     }
 
-    /// Who leads the metadata log in the newest term.
+    /// The Raft leader with the highest term.
     pub(super) fn leader(&self) -> Option<&Process> {
         let processes = self.nodes.iter().filter_map(|node| node.process.as_ref());
         let leaders = processes.filter(|process| process.handle.is_leader());
         leaders.max_by_key(|process| process.handle.quorum().term)
     }
 
-    /// What is wrong with the quorum, if others vote than its leader wants.
+    /// Describes how the quorum differs from the one that its leader aims for, if it does.
     pub(super) fn other_quorum(&self) -> Option<String> {
         if self.plan.founder_count == self.plan.node_count && self.plan.removal.is_none() {
             return None;
         }
         let node_count = self.staying_count();
-        let Some(leader) = self.leader() else { return Some("nobody leads the metadata log".to_owned()) };
+        let Some(leader) = self.leader() else { return Some("the metadata log has no leader".to_owned()) };
         let quorum = leader.handle.quorum();
         let id = leader.broker.cluster.node_id();
         let wanted_count = wanted_voter_count(node_count, voters_max(id));
         let is_wanted =
             quorum.voters.len() == wanted_count && quorum.voters.len() + quorum.learners.len() == node_count;
         (!is_wanted).then(|| {
-            format!("{wanted_count} of {node_count} nodes are to vote, and the quorum is {quorum:?}")
+            format!("{wanted_count} of {node_count} nodes should be voters, but the quorum is {quorum:?}")
         })
     }
 }

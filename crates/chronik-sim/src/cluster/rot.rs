@@ -1,4 +1,4 @@
-//! What disks do to records that are synced: bits rot, and files are gone, or all of them.
+//! Faults that destroy synced data: corrupt bits, lost segment files and lost disks.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -9,12 +9,14 @@ use chronik_types::Offset;
 
 use crate::rng::Rng;
 
-/// The first byte of a batch that its checksum covers. What stands before it, Kafka's readers cannot check either.
+/// The first byte of a batch that its checksum covers. Kafka's readers cannot check the earlier bytes either.
 const COVERED_FROM: usize = 21;
 
-/// Inverts a bit of a batch that is synced and committed, in one of the logs, and says where. `None` where there is no such
-/// batch yet. `committed_end` says up to where a partition is committed: what is not may have one copy only, and is in its
-/// leader's memory for as long as that takes.
+/// Flips a bit in a synced and committed batch of a random segment, and returns its location. Returns `None` if the
+/// segment has no such batch.
+///
+/// `committed_end` returns a partition's high watermark. Uncommitted records are spared, because they may have only one
+/// copy, and stay in the leader's memory until they are committed.
 pub(super) fn strike(
     disk: &SimDisk,
     rng: &mut Rng,
@@ -46,7 +48,7 @@ pub(super) fn strike(
     Some(format!("{} at byte {position}", path.display()))
 }
 
-/// Takes one of the logs' segments away, for good.
+/// Permanently removes a random segment file.
 pub(super) fn lose_file(disk: &SimDisk, rng: &mut Rng) -> Option<PathBuf> {
     let mut segments = segments(disk);
     if segments.is_empty() {
@@ -58,7 +60,7 @@ pub(super) fn lose_file(disk: &SimDisk, rng: &mut Rng) -> Option<PathBuf> {
     Some(path)
 }
 
-/// Puts an empty disk in the place of this one.
+/// Empties the data directory, as if the disk had been replaced.
 pub(super) fn lose_everything(disk: &SimDisk) -> io::Result<()> {
     let root = Path::new("/data");
     for entry in disk.read_dir(root)? {
@@ -68,7 +70,7 @@ pub(super) fn lose_everything(disk: &SimDisk) -> io::Result<()> {
     disk.sync_dir(root)
 }
 
-/// The segments of all logs.
+/// The non-empty segment files of all logs.
 pub(super) fn segments(disk: &SimDisk) -> Vec<PathBuf> {
     let root = Path::new("/data");
     let mut found = Vec::new();

@@ -1,6 +1,7 @@
-//! Ways to break a rule on purpose: each shows that a checker finds what it is there for.
+//! Planted bugs. Each violates an invariant on purpose, to show that a checker detects the violation.
 //!
-//! All of them work at the edges of the brokers: on what they write, send and are told. What ships has no switches.
+//! All of them act outside the brokers, on the data that brokers write, send and receive. Production code has no
+//! switches for them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -25,178 +26,178 @@ use super::clients::TIMEOUT_MS;
 use super::effects::Life;
 use crate::rng::Rng;
 
-/// The version of followers' fetches.
+/// The `Fetch` version that followers use.
 const FETCH_VERSION: i16 = 16;
-/// The versions in which brokers send each other markers, and questions about transactions.
+/// The versions of `WriteTxnMarkers` and `AddPartitionsToTxn` that brokers send to each other.
 const MARKERS_VERSION: i16 = 2;
 const QUESTIONS_VERSION: i16 = 5;
-/// Where a batch has its checksum, and where what that covers begins.
+/// The position of a batch's checksum, and the first byte that it covers.
 const CRC_AT: std::ops::Range<usize> = 17..21;
 const CRC_FROM: usize = 21;
-/// States of transactions in the log of their coordinators.
+/// Transaction states, as encoded in `__transaction_state`.
 const EMPTY: u8 = 0;
 const ONGOING: u8 = 1;
-/// A node that is not in any cluster.
+/// A node id that no cluster uses.
 const NO_NODE: NodeId = NodeId(99);
-/// What the metadata log says of a node that was registered.
+/// The prefix of the host name in a broker's registration.
 const HOST: &[u8] = b"node-";
 
-/// What is broken.
+/// A bug that a test can plant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sabotage {
-    /// Disks call logs synced that they have not synced.
+    /// Syncs of log segments report success without syncing.
     LyingDisk,
-    /// A failed sync is told as a success.
+    /// A failed sync is reported as successful.
     IgnoreFailedSyncs,
-    /// A machine that has lost power does not say that it may have lost records (KIP-966).
+    /// After a power loss, a broker does not report that it may have lost records (KIP-966).
     ForgetUncleanEnds,
-    /// A sync of each log fails where no fault was struck,
+    /// One sync of each log segment fails, although no fault was injected.
     FailLogSyncs,
-    /// or of each segment of the metadata log.
+    /// One sync of each metadata log segment fails, although no fault was injected.
     FailMetadataSyncs,
     /// No process can lock its directory.
     RefuseLocks,
-    /// Producers are not told apart, so that what is sent again is stored again.
+    /// Producers retry without idempotence, so retried batches are stored twice.
     ForgetProducers,
-    /// Producers that are content with the leader's word send again what was not answered.
+    /// Producers with `acks=1` retry requests that got no response.
     SendTwice,
-    /// All producers are given the same id.
+    /// All producers receive the same producer id.
     GiveIdsAgain,
-    /// Producers are told that what was refused is acknowledged.
+    /// Rejected batches are reported to producers as acknowledged.
     AcknowledgeRefused,
-    /// Producers are told that what was refused had been there before.
+    /// Rejected batches are reported to producers as duplicates.
     CallRefusedKnown,
-    /// Records get into another topic than their producer's.
+    /// Some records are written to the wrong topic.
     WriteToAnotherTopic,
-    /// Readers are not given every record.
+    /// Some records are not delivered to consumers.
     SkipRecords,
-    /// Who reads when all is over is given other records.
+    /// The consumer that starts after the faults receives different records.
     GiveOthersLate,
-    /// Readers are told old high watermarks.
+    /// Consumers receive stale high watermarks.
     TellOldWatermarks,
-    /// Readers are not given the last record.
+    /// Consumers do not receive the last record.
     HideLastRecords,
-    /// Readers are given damaged records.
+    /// Consumers receive corrupt records.
     DamageReads,
-    /// Readers are told of log starts as they were.
+    /// Consumers receive stale log start offsets.
     TellOldBeginnings,
-    /// Readers are answered for partitions that they have not asked for.
+    /// Fetch responses contain partitions that were not requested.
     AnswerUnasked,
-    /// Clients are told of errors that nothing has led to.
+    /// Clients receive spurious errors.
     TellErrors,
-    /// Records are deleted that nobody wanted deleted.
+    /// Records are deleted without a request that the checkers know of.
     DeleteUnasked,
-    /// Records are deleted of another partition than was wanted.
+    /// Records are deleted from the wrong partition.
     DeleteElsewhere,
-    /// Topics are deleted that nobody wanted deleted.
+    /// Topics are deleted without a request that the checkers know of.
     DeleteTopicsUnasked,
-    /// All topics are told to have the same id.
+    /// All topics are reported with the same id.
     GiveTopicIdsAgain,
-    /// Consumers of decided records are not told what was aborted,
+    /// `read_committed` consumers do not receive the list of aborted transactions.
     HideAborts,
-    /// or read what is not decided yet.
+    /// `read_committed` consumers read beyond the last stable offset.
     ReadUndecided,
-    /// or are told of transactions that were aborted long ago,
+    /// `read_committed` consumers receive long-completed transactions in the aborted list.
     NameOldAborts,
-    /// or that less is decided than there was.
+    /// `read_committed` consumers receive stale last stable offsets.
     TellOldStableOffsets,
-    /// The ends of some transactions are told to partitions the other way round,
+    /// Some commit markers become abort markers, and the reverse.
     TurnMarkers,
-    /// or again, when the next transaction of the producer is open,
+    /// Markers are sent again when the producer's next transaction is open.
     RepeatMarkers,
-    /// or not at all where a partition does not take them at once.
+    /// Markers are not retried if a partition rejects them.
     LoseMarkers,
-    /// Every batch may open a transaction, whatever the coordinator says.
+    /// Any batch can open a transaction, even if the coordinator rejects it.
     AdmitRefused,
-    /// Producers that were replaced are taken for those who have replaced them.
+    /// Fenced producers use the epoch of the producer that replaced them.
     TakeNewestEpoch,
-    /// Producers are told that a transaction is committed when nobody has answered,
+    /// A commit is reported as successful even if it failed or got no response.
     AcknowledgeLostCommits,
-    /// or that offsets count which were aborted.
+    /// Producers advance their position after an aborted transaction.
     CountAbortedOffsets,
-    /// Whoever takes over the coordination of transactions knows of none that is open.
+    /// A new transaction coordinator knows of no open transactions.
     ForgetOpenTransactions,
-    /// What was aborted is not written to the indexes of it.
+    /// Writes to the transaction indexes are dropped.
     LoseAbortIndexes,
-    /// Groups are told old offsets.
+    /// Standalone committers fetch stale offsets.
     ForgetCommits,
-    /// The leader of a group gives a partition to all members.
+    /// The group leader assigns a partition to every member.
     AssignTwice,
-    /// The leader of a group gives a partition to nobody.
+    /// The group leader leaves a partition unassigned.
     AssignNever,
-    /// Members are told of a generation that is over.
+    /// Members see an earlier generation.
     TellOldGenerations,
-    /// Members are told old offsets,
+    /// Members fetch stale offsets.
     ForgetGroupCommits,
-    /// or so only in the end.
+    /// Members fetch stale offsets, but only at the end.
     ForgetLastGroupCommits,
-    /// Followers say that they have more than they have,
+    /// Followers report a fetch offset beyond their log end.
     AcknowledgeAhead,
-    /// or so only once they have been started again.
+    /// Followers report a fetch offset beyond their log end, but only after a restart.
     AcknowledgeAheadAgain,
-    /// Followers store other bytes than their leader.
+    /// Followers store different bytes from their leader.
     StoreOtherBytes,
-    /// Followers never hear that the last record is committed.
+    /// Followers never learn that the last record is committed.
     TellFollowersOldWatermarks,
-    /// A node takes another for the leader than everybody else does.
+    /// One node sees a different leader from the others.
     SeeAnotherLeader,
-    /// A node sees another ISR than everybody else does.
+    /// One node sees a different ISR from the others.
     SeeAnotherIsr,
-    /// All nodes see a member of the ISR that is no replica,
+    /// All nodes see an ISR member that is not a replica.
     SeeForeignIsr,
-    /// or a leader that is not in the ISR.
+    /// All nodes see a leader that is not in the ISR.
     SeeLeaderOutOfIsr,
-    /// All nodes see a partition that moves, and one of those from whom it moves is no replica any more,
+    /// All nodes see a reassignment in progress that has lost one of its original replicas.
     SeeClosedWay,
-    /// or one that has a node back in the leader epoch in which it was dropped,
+    /// All nodes see a replica added back in the leader epoch in which it was dropped.
     SeeReturnInOneEpoch,
-    /// or one that counts on a node which has not been sent all of it yet,
+    /// All nodes see a replica in the ELR that is still in initial sync.
     SeeEligibleCopy,
-    /// or one whose move has ended with the leader alone in sync.
+    /// All nodes see a reassignment complete with only the leader in sync.
     SeeEarlyFinish,
-    /// The admin is told that a partition moves to the nodes that it has named, and the request names them in another order.
+    /// A reassignment request lists the replicas in a different order from the acknowledged target.
     MoveElsewhere,
-    /// A node that restarts at another address announces its first one.
+    /// A node that restarts at a new address advertises its original one.
     KeepOldAddresses,
-    /// Whenever there is news of partitions, a node deletes the logs that it has ever been relieved of, also those that it has again.
+    /// On every partition change, a node deletes each log that was ever moved off it, even if it is a replica again.
     DeleteByReplay,
-    /// Entries of the metadata log change on their way.
+    /// Entries of the metadata log are altered in transit.
     ChangeEntries,
-    /// The controller does nothing any more, once everything is mended.
+    /// The controller task stops when the faults end.
     StopControllers,
-    /// Nobody looks after logs any more, once everything is mended.
+    /// Log maintenance stops when the faults end.
     StopMaintenance,
-    /// or for what has rotted on their disks.
+    /// The scrubber stops when the faults end.
     StopScrubbers,
-    /// A node reaches no other from the beginning.
+    /// One node is isolated from the start.
     StartApart,
-    /// Two nodes never reach each other again.
+    /// A network partition between two nodes never heals.
     NeverHeal,
-    /// Bits have changed on a disk in the end.
+    /// At the end, a bit is flipped in each segment on one disk.
     DamageDisks,
-    /// Batches have other offsets on a disk in the end,
+    /// At the end, batches on one disk get wrong offsets.
     MoveBatches,
-    /// or older epochs,
+    /// At the end, batches on one disk get older leader epochs.
     AgeBatches,
-    /// or the last of a log is not whole,
+    /// At the end, the last batch of each segment on one disk is truncated.
     TearLogs,
-    /// or one replica of each partition begins where it ends,
+    /// At the end, one node moves the start offset of each log to its high watermark.
     LoseBeginnings,
-    /// or has lost its first segment.
+    /// At the end, one node loses the first segment of each log.
     LoseFirstSegments,
     /// A node panics.
     Panic,
-    /// A duty is due again as soon as it is done.
+    /// A task is due again as soon as it has run.
     NeverWait,
-    /// How long messages take depends on what the process has done before.
+    /// Message latency depends on earlier histories in the same process.
     DependOnThePast,
 }
 
-/// Counts on from history to history, as nothing may that a history depends on.
+/// A counter that survives from one history to the next, which deliberately breaks determinism.
 static PAST: AtomicU64 = AtomicU64::new(0);
 
 impl Sabotage {
-    /// All of them.
+    /// Every planted bug.
     pub const ALL: [Self; 73] = [
         Self::LyingDisk,
         Self::IgnoreFailedSyncs,
@@ -273,7 +274,7 @@ impl Sabotage {
         Self::DependOnThePast,
     ];
 
-    /// The disk that a node is given.
+    /// Wraps a node's disk, if the bug affects disks.
     pub(super) fn disk(self, disk: Arc<dyn Disk>) -> Arc<dyn Disk> {
         let breakage = match self {
             Self::LyingDisk => Breakage::SyncsNothing,
@@ -287,7 +288,7 @@ impl Sabotage {
         Arc::new(BrokenDisk { disk, breakage })
     }
 
-    /// What a node says of the end of its last process.
+    /// Alters the node's record of its previous registration.
     pub(super) fn previous_life(
         self,
         previous_life: Option<PreviousLife>,
@@ -301,7 +302,7 @@ impl Sabotage {
         previous_life
     }
 
-    /// What a leader hears of a follower.
+    /// Alters a request from one broker to another.
     pub(super) fn follower_request(self, life: Life, frame: Bytes, rng: &mut Rng) -> Bytes {
         if self == Self::TurnMarkers {
             return turned(frame, rng);
@@ -320,9 +321,9 @@ impl Sabotage {
         encode_request(header.correlation_id, None, &request, FETCH_VERSION).unwrap_or(frame)
     }
 
-    /// What a node hears of another one.
+    /// Alters a response from one broker to another.
     pub(super) fn follower_answer(self, lane: Lane, frame: Bytes, rng: &mut Rng) -> Bytes {
-        assert!(self != Self::Panic || !rng.chance(2), "sabotage");
+        assert!(self != Self::Panic || !rng.chance(2), "planted bug");
         match (self, lane) {
             (Self::LoseMarkers, Lane::Markers) => return placed(&frame).unwrap_or(frame),
             (Self::AdmitRefused, Lane::Questions(_)) => return admitted(&frame).unwrap_or(frame),
@@ -353,14 +354,14 @@ impl Sabotage {
         }
     }
 
-    /// What the checkers hear of a partition's state at a node.
+    /// Alters a node's partition state before the checkers see it.
     pub(super) fn seen(self, node: usize, state: &mut Arc<PartitionImage>) {
         let Some(leader) = state.leader else { return };
         match self {
             Self::SeeAnotherLeader if node == 0 => {
                 let state = Arc::make_mut(state);
                 state.leader = state.replicas.last().copied();
-                // A change that nobody else has seen.
+                // Use a partition epoch that no other node has seen.
                 state.partition_epoch = PartitionEpoch(state.partition_epoch.get() + 1_000_000);
                 state.isr = Arc::clone(&state.replicas);
             }
@@ -388,7 +389,7 @@ impl Sabotage {
         }
     }
 
-    /// What a node hears of the metadata log.
+    /// Alters a Raft message.
     pub(super) fn raft_message(self, bytes: Bytes, rng: &mut Rng) -> Bytes {
         if self != Self::ChangeEntries || !rng.chance(50) {
             return bytes;
@@ -400,9 +401,9 @@ impl Sabotage {
         bytes.into()
     }
 
-    /// What a producer is told of a batch: an error, and the offset of its first record.
+    /// Alters the error code and base offset in a produce response.
     pub(super) fn told_outcome(self, (code, offset): (i16, i64), rng: &mut Rng) -> (i16, i64) {
-        // What follows from such an acknowledgement is told as it is.
+        // Out-of-order errors result from the false acknowledgement, and are left unchanged.
         let follows = code == ErrorCode::OutOfOrderSequenceNumber.code();
         if self == Self::AcknowledgeRefused && code != 0 && !follows {
             (0, -1)
@@ -413,18 +414,18 @@ impl Sabotage {
         }
     }
 
-    /// Which error a client is told.
+    /// Alters the error code that a client sees.
     pub(super) fn told_error(self, code: i16, rng: &mut Rng) -> i16 {
         if self == Self::TellErrors && rng.chance(10) { ErrorCode::UnknownServerError.code() } else { code }
     }
 
-    /// How much longer a message takes.
+    /// The extra latency of a request.
     pub(super) fn delay_ms(self) -> u64 {
         if self == Self::DependOnThePast { PAST.fetch_add(1, Ordering::Relaxed) % 7 } else { 0 }
     }
 }
 
-/// The answer to markers, as if all of them were placed.
+/// Clears all errors in a `WriteTxnMarkers` response.
 fn placed(frame: &Bytes) -> Option<Bytes> {
     let (id, mut response) = decode_response::<WriteTxnMarkersResponse>(frame, MARKERS_VERSION).ok()?;
     let topics = response.markers.iter_mut().flat_map(|marker| &mut marker.topics);
@@ -433,7 +434,7 @@ fn placed(frame: &Bytes) -> Option<Bytes> {
     Some(frame.slice(FRAME_LENGTH_BYTES..))
 }
 
-/// The answer of a coordinator, as if it had agreed to everything.
+/// Clears all errors in an `AddPartitionsToTxn` response.
 fn admitted(frame: &Bytes) -> Option<Bytes> {
     let (id, mut response) = decode_response::<AddPartitionsToTxnResponse>(frame, QUESTIONS_VERSION).ok()?;
     let topics = response.results_by_transaction.iter_mut().flat_map(|result| &mut result.topic_results);
@@ -444,7 +445,7 @@ fn admitted(frame: &Bytes) -> Option<Bytes> {
     Some(frame.slice(FRAME_LENGTH_BYTES..))
 }
 
-/// The same markers, without the numbers by which they are known when they come again.
+/// Removes the transaction numbers, by which brokers recognize duplicates, from a `WriteTxnMarkers` request.
 pub(super) fn unnumbered(frame: &Bytes) -> Option<Bytes> {
     let body = frame.slice(FRAME_LENGTH_BYTES..);
     let mut reader = Reader::new(&body);
@@ -454,7 +455,7 @@ pub(super) fn unnumbered(frame: &Bytes) -> Option<Bytes> {
     encode_request(header.correlation_id, None, &request, header.api_version).ok()
 }
 
-/// The markers of a request, some of them turned round.
+/// Swaps commit and abort in some `WriteTxnMarkers` requests.
 fn turned(frame: Bytes, rng: &mut Rng) -> Bytes {
     let body = frame.slice(FRAME_LENGTH_BYTES..);
     let mut reader = Reader::new(&body);
@@ -471,10 +472,10 @@ fn turned(frame: Bytes, rng: &mut Rng) -> Bytes {
     encode_request(header.correlation_id, None, &request, header.api_version).unwrap_or(frame)
 }
 
-/// The same batches, in which every transaction that is open has not begun, with checksums that fit.
+/// Changes every `Ongoing` transaction state in these batches to `Empty`, and recomputes the checksums.
 fn forgotten(records: &[u8]) -> Bytes {
     let mut bytes = records.to_vec();
-    // In the log of coordinators a transaction's state comes behind its timeout.
+    // In `__transaction_state`, the state follows the transaction timeout.
     let open = [&TIMEOUT_MS.to_be_bytes()[..], &[ONGOING]].concat();
     let mut start = 0;
     for batch in BatchIter::new(records).map_while(Result::ok) {
@@ -492,12 +493,12 @@ fn forgotten(records: &[u8]) -> Bytes {
     bytes.into()
 }
 
-/// The same batches with another byte in the last record of the first, and a checksum that fits.
+/// Changes one byte in the last record of the first batch, and recomputes the checksum.
 fn changed(records: &[u8]) -> Bytes {
     let mut bytes = records.to_vec();
     let size = BatchIter::new(records).next().and_then(Result::ok).map_or(0, |batch| batch.bytes.len());
     if CRC_FROM + 50 < size {
-        // The last byte says that there are no headers; what comes before it is of the value.
+        // The last byte is the header count. The byte before it belongs to the value.
         bytes[size - 2] ^= 0x55;
         let crc = crc32c::crc32c(&bytes[CRC_FROM..size]);
         bytes[CRC_AT].copy_from_slice(&crc.to_be_bytes());

@@ -1,4 +1,4 @@
-//! The disk that a node is given: the world's, with bits that flip on their way from it, and with counts of what was struck.
+//! The disk layer given to each node. It flips bits in reads, and counts the faults that took effect.
 
 use std::io::{self, IoSlice};
 use std::path::Path;
@@ -7,16 +7,16 @@ use std::sync::Arc;
 use chronik_disk::{Disk, DiskFile, DiskLayer, FileLayer, OpenMode, SimDisk};
 use parking_lot::Mutex;
 
-/// A bit that is to flip in the next read of a log that gives anything.
+/// A bit to flip in the next non-empty read of a log segment.
 #[derive(Clone, Copy)]
 pub(super) struct Flip {
-    /// Which byte of what is read, modulo its length.
+    /// The byte's position in the read, modulo the read's length.
     pub(super) position_bytes: usize,
-    /// Which bit of it, 0 to 7.
+    /// The bit, from 0 to 7.
     pub(super) bit: u8,
 }
 
-/// What is to strike the operations of a disk, and what has struck them.
+/// A disk's armed bit flips, and the counts of faults that took effect.
 #[derive(Default)]
 pub(super) struct Strikes(Mutex<State>);
 
@@ -32,17 +32,17 @@ impl Strikes {
         self.0.lock().armed.push(flip);
     }
 
-    /// What was to strike one process does not strike the next.
+    /// Disarms the flips meant for one process, so that they do not hit the next.
     pub(super) fn disarm(&self) {
         self.0.lock().armed.clear();
     }
 
-    /// How many bits have flipped.
+    /// The number of bits flipped.
     pub(super) fn flip_count(&self) -> u64 {
         self.0.lock().flip_count
     }
 
-    /// How many writes had no room.
+    /// The number of writes rejected because the disk was full.
     pub(super) fn refused_count(&self) -> u64 {
         self.0.lock().refused_count
     }
@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_bit_flips_once_in_what_is_read_of_a_log_and_a_write_without_room_is_counted() -> io::Result<()> {
+    fn flip_hits_one_segment_read_and_rejected_writes_are_counted() -> io::Result<()> {
         let (inner, strikes) = (SimDisk::new(), Arc::new(Strikes::default()));
         let disk: &dyn Disk = &WatchedDisk { disk: inner.clone(), strikes: Arc::clone(&strikes) };
         let log = disk.open(Path::new("/0.log"), OpenMode::CreateNew)?;
@@ -127,7 +127,7 @@ mod tests {
             bytes.truncate(count);
             Ok(bytes)
         };
-        assert!(read(&log)?.is_empty(), "nothing to strike");
+        assert!(read(&log)?.is_empty(), "an empty read has no bit to flip");
         for file in [&log, &other] {
             file.write_all_at(&[1, 1], 0)?;
         }

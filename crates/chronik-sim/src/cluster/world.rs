@@ -1,4 +1,4 @@
-//! The world: a queue of events in virtual time, and what each of them does to nodes and clients.
+//! The event loop: a queue of events in virtual time, and their effects on nodes and clients.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -26,13 +26,13 @@ use crate::log_lines::LogLines;
 use crate::rng::Rng;
 use crate::trace::Trace;
 
-/// How long a follower waits for an answer beyond what its leader may hold it, as the server does.
+/// A follower's request timeout, in addition to the fetch's maximum wait, as in the server.
 const FOLLOWER_PATIENCE_MS: u64 = 5_000;
-/// How long a node waits for the controller's answer, as the server does.
+/// The timeout of a request forwarded to the controller, as in the server.
 const ASK_PATIENCE_MS: u64 = 5_000;
-/// How often checkers look at what no client sees.
+/// The interval between the periodic checks of the nodes' internal state.
 pub(super) const LOOK_MS: u64 = 50;
-/// The most events of one millisecond: far beyond what there is to do, and soon reached by what never waits.
+/// The maximum number of events in one millisecond. Normal work stays far below it, and a busy loop soon reaches it.
 const EVENTS_PER_MS_MAX: u64 = 20_000;
 
 /// A cluster and its clients.
@@ -45,10 +45,10 @@ pub(super) struct World {
     queue: BinaryHeap<Reverse<Scheduled>>,
     next_serial: u64,
     events_now: u64,
-    /// What waits for processes that stand still.
+    /// The events deferred for each paused process.
     held: Vec<Vec<Event>>,
     pub(super) nodes: Vec<Node>,
-    /// What is left of the processes that have ended: a timer keeps the cluster that holds it, also after its broker is dropped.
+    /// The `Cluster` of each exited process. A pending timer keeps it alive even after its broker is dropped.
     ended: Vec<Weak<Cluster>>,
     pub(super) network: Network,
     pub(super) up: PeersUp,
@@ -58,17 +58,18 @@ pub(super) struct World {
     pub(super) trace: Trace,
     pub(super) hash: u64,
     pub(super) counts: Counts,
-    /// Nothing goes wrong any more.
+    /// Whether the faults have ended.
     pub(super) is_mended: bool,
     pub(super) sabotage: Option<Sabotage>,
-    /// The last markers that each node was sent, where they are to come again.
+    /// The last markers sent to each node. Only the planted bug `RepeatMarkers` uses them.
     earlier_markers: BTreeMap<usize, Bytes>,
-    /// What brokers log, where it is told.
+    /// The brokers' log output, if tracing is on.
     pub(super) logged: Option<LogLines>,
 }
 
 impl Drop for World {
-    /// What was left for later keeps the brokers that left it, and they keep what they leave it in.
+    /// Breaks reference cycles: pending callbacks keep their brokers alive, and the brokers own the queues of those
+    /// callbacks.
     fn drop(&mut self) {
         self.queue.clear();
         self.held.clear();
@@ -92,7 +93,7 @@ impl World {
         let network = Network::new(plan.network, plan.node_count, clients.len());
         let nodes: Vec<Node> =
             (0..plan.node_count).map(|position| Node::new(position, &shared_now_ms)).collect();
-        // A full disk stops the metadata log at once only where no room is kept for it.
+        // A full disk stops the metadata log immediately only if no space is reserved for it.
         for node in nodes.iter().filter(|_| seed % 2 == 1) {
             node.disk.reserve_nothing();
         }
@@ -140,7 +141,7 @@ impl World {
         self.queue.push(Reverse(Scheduled { at_ms, serial: self.next_serial, event }));
     }
 
-    /// Lives until `until_ms`, or until something is wrong.
+    /// Processes events until `until_ms`. Returns false if a violation is found.
     pub(super) fn live_until(&mut self, until_ms: u64) -> bool {
         while let Some(Reverse(first)) = self.queue.peek() {
             if !self.checkers.is_content() {
@@ -155,7 +156,7 @@ impl World {
             self.shared_now_ms.store(at_ms, Ordering::Relaxed);
             self.counts.events += 1;
             if self.events_now > EVENTS_PER_MS_MAX {
-                self.checkers.report(Rule::Panic, format!("somebody goes round in circles at {at_ms} ms"));
+                self.checkers.report(Rule::Panic, format!("busy loop at {at_ms} ms"));
                 return false;
             }
             self.take_place(event);
@@ -196,7 +197,7 @@ impl World {
                     self.kill(life.node);
                 }
             }
-            // Another pause may have begun meanwhile, and so may other records have filled the disk.
+            // Ignore the event if a later pause has extended this one. `DiskEmptied` does the same.
             Event::Resume { node } if self.now_ms < self.nodes[node].paused_until_ms => {}
             Event::Resume { node } => {
                 let held = std::mem::take(&mut self.held[node]);
@@ -257,7 +258,7 @@ impl World {
         }
     }
 
-    /// Does what nodes have asked for meanwhile.
+    /// Applies the queued effects, until there are none left.
     pub(super) fn settle(&mut self) {
         loop {
             let effects = self.effects.take();
@@ -328,7 +329,8 @@ impl World {
         }
     }
 
-    /// Has a process delete what its node has ever been relieved of, as if old entries of the metadata log were news.
+    /// Makes a process delete every log that was ever moved off its node, as if it replayed old metadata entries as new
+    /// ones.
     fn delete_by_replay(&mut self, life: Life, image: &MetadataImage, changed: &[PartitionNews]) {
         for (topic, index, state) in changed {
             let Some(topic) = image.topic_by_id(*topic) else { continue };
@@ -340,12 +342,12 @@ impl World {
         let node = &self.nodes[life.node];
         let Some(process) = &node.process else { return };
         for name in &node.relieved_of {
-            // Mostly it is gone as it should be.
+            // Usually the log is already gone.
             drop(process.logs.delete(chronik_broker::Clock::now(&node.clock), name));
         }
     }
 
-    /// The process of this life, if it still runs.
+    /// The process of this incarnation, if it is still running.
     pub(super) fn process(&self, life: Option<Life>) -> Option<&node::Process> {
         let life = life?;
         self.nodes[life.node].process.as_ref().filter(|process| process.life == life)
@@ -353,7 +355,7 @@ impl World {
 
     pub(super) fn schedule_duty(&mut self, life: Life, duty: Duty, at_ms: u64) {
         let mut at_ms = at_ms.max(self.now_ms);
-        // Both wait for the disk. So the partitions lag behind the metadata image.
+        // Both tasks wait for the disk, so the partitions lag behind the metadata image.
         if matches!(duty, Duty::Node(NodeDuty::Sync | NodeDuty::Apply)) {
             at_ms += self.rng.below(self.plan.sync_ms_max + 1);
         }
@@ -394,7 +396,7 @@ impl World {
             Duty::Raft => match process.driver.poll(now.monotonic) {
                 Ok(next) => next,
                 Err(error) => {
-                    let text = format!("node {}: the metadata log ends: {error:?}", node.id);
+                    let text = format!("node {}: the metadata log failed: {error:?}", node.id);
                     self.process_failed(life.node, &text);
                     return;
                 }
@@ -410,13 +412,13 @@ impl World {
             Duty::Leave => self.leave(life.node),
         };
         if let Some(next) = next {
-            // A thread that is asked to run again at once has the others run between.
+            // Let other tasks run before a task that is immediately due again.
             let at_ms = if next.0 <= now_ms && duty != Duty::Raft { now_ms + 1 } else { next.0 };
             self.effects.due(life, duty, at_ms);
         }
     }
 
-    /// A process ends because of what its disk has told it.
+    /// Ends a failed process and schedules a restart. This is a violation unless a disk fault justifies it.
     pub(super) fn process_failed(&mut self, node: usize, text: &str) {
         self.trace.note(format_args!("{} {text}", self.now_ms));
         if !self.nodes[node].is_excused(self.now_ms) {
@@ -440,29 +442,31 @@ impl World {
             Start { seed, plan: &self.plan, effects: &self.effects, up: &self.up, sabotage: self.sabotage };
         match node::start(node, &start) {
             Ok(process) => {
-                self.trace
-                    .note(format_args!("{now_ms} node {} starts, life {}", node.id, process.life.number));
+                self.trace.note(format_args!(
+                    "{now_ms} node {} starts, incarnation {}",
+                    node.id, process.life.number
+                ));
                 node.process = Some(process);
                 for peer in (0..self.plan.node_count).filter(|peer| *peer != position) {
-                    // Its own connections, and those of the others, which find it soon.
+                    // The node connects to its peers at once, and they reconnect to it shortly afterwards.
                     self.at(now_ms + 1, Event::PeerTried { at: position, peer });
                     let pause_ms = self.rng.below(RECONNECT_MS);
                     self.at(now_ms + pause_ms, Event::PeerTried { at: peer, peer: position });
                 }
             }
             Err(text) => {
-                let text = format!("node {} does not start: {text}", node.id);
+                let text = format!("node {} failed to start: {text}", node.id);
                 self.process_failed(position, &text);
             }
         }
     }
 
-    /// Ends a process, and with it its connections.
+    /// Ends a process and its connections.
     pub(super) fn end(&mut self, position: usize, crash: Crash) {
         let now_ms = self.now_ms;
         let node = &mut self.nodes[position];
         node.is_stopping = false;
-        // What was to strike this process does not strike the next.
+        // Faults armed for this process must not hit the next one.
         node.clear_faults();
         let Some(process) = node.process.take() else {
             node.disk.crash(crash);
@@ -471,7 +475,7 @@ impl World {
         };
         self.counts.ends += 1;
         let life = process.life;
-        // What is called when it goes must not reach the disk any more.
+        // Destructors must not be able to write to the disk.
         node.disk.stop_after(0);
         self.ended.push(Arc::downgrade(&process.broker.cluster));
         drop(process);
@@ -481,19 +485,20 @@ impl World {
         self.held[position].clear();
         let is_off = matches!(crash, Crash::PowerLoss { .. });
         node.is_off = is_off;
-        self.trace.note(format_args!("{now_ms} node {} ends: {crash:?}", node.id));
-        // The effects of its last moments are nobody's.
+        self.trace.note(format_args!("{now_ms} node {} exits: {crash:?}", node.id));
+        // Drain the effects that the process queued as it was dropped.
         self.settle();
         self.hang_up(life, is_off);
     }
 
-    /// The connections of a process that has ended: its system closes them, unless it has no power for that.
+    /// Closes the connections of an exited process. The operating system closes them at once, unless the machine lost
+    /// power.
     pub(super) fn hang_up(&mut self, life: Life, is_off: bool) {
         let position = life.node;
         for stream in self.network.streams_to(life) {
             let Some(from) = self.network.streams.get(&stream).map(|stream| stream.from) else { continue };
             let at_ms = self.network.arrival_ms(&mut self.rng, self.now_ms, Endpoint::Node(position), from);
-            // A machine that comes back knows nothing of its connections, and says so.
+            // After a power loss, peers notice only when the rebooted machine resets the connection.
             let at_ms = if is_off { at_ms + 1_500 } else { at_ms };
             self.at(at_ms, Event::Broken { stream });
         }
@@ -517,12 +522,12 @@ impl World {
         }
     }
 
-    /// How many bits have flipped on their way from disks.
+    /// The number of bits flipped in reads from all disks.
     pub(super) fn flip_count(&self) -> u64 {
         self.nodes.iter().map(|node| node.strikes.flip_count()).sum()
     }
 
-    /// Lets a client act, and does what it asks for.
+    /// Runs a client, and performs the actions that it queues.
     pub(super) fn with_client(&mut self, number: usize, act: impl FnOnce(&mut Client, &mut Context<'_>)) {
         let mut actions = Vec::new();
         self.checkers.flip_count = self.flip_count();
@@ -555,7 +560,7 @@ impl World {
         }
     }
 
-    /// A process on its way out.
+    /// Advances a graceful shutdown. Returns when to check again.
     fn leave(&mut self, position: usize) -> Option<MonotonicMs> {
         let connected: Vec<_> = (0..self.plan.node_count)
             .filter(|peer| *peer != position && self.up.is_up(position, *peer))

@@ -1,4 +1,4 @@
-//! What is checked of every answer.
+//! The checks of every response.
 
 use chronik_coordinator::{Completion, Response};
 use chronik_protocol::messages::{DeleteGroupsResponse, Message};
@@ -14,7 +14,7 @@ impl World {
     pub(super) fn answer(&mut self, completion: Completion<Response>) -> Result<(), String> {
         let Completion { request_id, mut response } = completion;
         let Some((api_version, asked)) = self.asked.get(&request_id).cloned() else {
-            return Err(format!("ANSWERS: {request_id:?} is answered, and nobody asked"));
+            return Err(format!("ANSWERS: response to the unknown request {request_id:?}"));
         };
         if matches!(asked, Asked::Heartbeat { .. }) && self.sabotage == Some(Sabotage::ForgetHeartbeats) {
             return Ok(());
@@ -29,11 +29,11 @@ impl World {
         }
         let version = if self.sabotage == Some(Sabotage::AnswerInAnotherVersion) { 99 } else { api_version };
         check_form(&response, version)?;
-        self.harness.trace.note(format_args!("answer {}: {response:?}", request_id.0));
+        self.harness.trace.note(format_args!("response {}: {response:?}", request_id.0));
         let times = if self.sabotage == Some(Sabotage::AnswerTwice) { 2 } else { 1 };
         for _ in 0..times {
             if self.answers.insert(request_id, response.clone()).is_some() {
-                return Err(format!("ANSWERS: {request_id:?} is answered twice: {asked:?}"));
+                return Err(format!("ANSWERS: {request_id:?} got two responses: {asked:?}"));
             }
         }
         self.check_answer(&asked, &response)
@@ -70,7 +70,7 @@ impl World {
                 if error == ErrorCode::None {
                     return self.committed.check_offset(group, *partition, *offset);
                 }
-                // A commit that could not be written is made again with the next position.
+                // After a failed write, the client just commits its next position.
                 if !matches!(error, ErrorCode::CoordinatorNotAvailable | ErrorCode::NotCoordinator) {
                     self.tell_member(*client, *generation, error);
                 }
@@ -86,15 +86,17 @@ impl World {
             (Asked::Leave, Response::LeaveGroup(_)) => Ok(()),
             (Asked::Delete { group }, Response::DeleteGroups(results)) => {
                 if results[0].error_code == 0 && self.committed.deletions(group) == 0 {
-                    return Err(format!("GROUP-1: {group} is deleted and the log does not say so"));
+                    return Err(format!(
+                        "GROUP-1: the deletion of {group} was acknowledged, but is not in the log"
+                    ));
                 }
                 Ok(())
             }
-            (asked, response) => Err(format!("ANSWERS: {asked:?} is answered with {response:?}")),
+            (asked, response) => Err(format!("ANSWERS: {asked:?} got the response {response:?}")),
         }
     }
 
-    /// An error that concerns the membership under which the client asked, unless that has ended meanwhile.
+    /// Passes an error to a client, if it is still a member of the generation in which it sent the request.
     fn tell_member(&mut self, client: usize, generation: i32, error: ErrorCode) {
         let client = &mut self.clients[client];
         if client.stage == Stage::Member && client.generation == generation {
@@ -103,7 +105,7 @@ impl World {
     }
 }
 
-/// An answer must fit the version that was asked in.
+/// Checks that a response can be encoded in the version of its request.
 fn check_form(response: &Response, api_version: i16) -> Result<(), String> {
     let mut writer = Writer::new();
     let written = match response {

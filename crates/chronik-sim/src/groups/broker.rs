@@ -1,4 +1,4 @@
-//! The broker around the coordinator: its log, whose appends fail, and the change of coordinators.
+//! Commits the group coordinator's writes in batches, as a broker does.
 
 use chronik_coordinator::{Coordinator as _, Effects, Record, WriteId};
 use chronik_types::Offset;
@@ -6,14 +6,14 @@ use chronik_types::Offset;
 use super::world::World;
 use crate::harness::Simulation as _;
 
-/// Whether the record says that a group is no more.
+/// Whether the record deletes a group.
 fn is_group_tombstone(record: &Record) -> bool {
     record.value.is_none() && record.key.starts_with(&[0, 2])
 }
 
 impl World {
-    /// Commits the first `count` writes that are appended: all at once, but for those that end a group. What is told of
-    /// the group's life before such a write must not be taken for its next.
+    /// Commits the first `count` appended writes together. A write that deletes a group is committed on its own, so
+    /// that the checkers do not attribute earlier responses to a later group with the same id.
     pub(super) fn commit_writes(&mut self, count: usize) -> Result<(), String> {
         let mut untold = Vec::new();
         for write in self.harness.appended.drain(..count).collect::<Vec<_>>() {

@@ -1,4 +1,5 @@
-//! What must hold. The committed log is read here by the messages alone, without the coordinator's own reader.
+//! The invariant checkers. They decode the committed log with the generated codec, independently of the coordinator's
+//! reader.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,19 +10,19 @@ use chronik_protocol::messages::{
 };
 use chronik_protocol::wire::Reader;
 
-/// Why reading the log cannot fail.
-const READABLE: &str = "the coordinator writes what Kafka's schemas can read";
+/// The reason that decoding the log cannot fail.
+const READABLE: &str = "the coordinator's records match Kafka's schemas";
 
-/// What the committed log has ever said.
+/// Everything that the committed log has ever contained.
 #[derive(Default)]
 pub(super) struct CommittedLog {
     /// Group, partition, offset.
     offsets: BTreeSet<(String, i32, i64)>,
-    /// Group and generation: the assignment of every member.
+    /// Each member's assignment, by group and generation.
     assignments: BTreeMap<(String, i32), BTreeMap<String, Bytes>>,
-    /// The highest generation of each group that has not ended.
+    /// The highest generation of each existing group.
     last_generations: BTreeMap<String, i32>,
-    /// How often each group has ended.
+    /// The number of times each group was deleted.
     deletions: BTreeMap<String, u32>,
 }
 
@@ -56,25 +57,25 @@ impl CommittedLog {
         }
     }
 
-    /// How often the group has ended; its generations count from 1 again each time.
+    /// The number of times the group was deleted. Its generations restart at 1 each time.
     pub(super) fn deletions(&self, group: &str) -> u32 {
         self.deletions.get(group).copied().unwrap_or(0)
     }
 
-    /// The highest generation in the log since the group last ended, −1 before the first.
+    /// The highest generation in the log since the group's last deletion, or -1 if there is none.
     pub(super) fn last_generation(&self, group: &str) -> i32 {
         self.last_generations.get(group).copied().unwrap_or(-1)
     }
 
-    /// A commit has been granted.
+    /// Checks that an acknowledged offset commit is in the log.
     pub(super) fn check_offset(&self, group: &str, partition: i32, offset: i64) -> Result<(), String> {
         if self.offsets.contains(&(group.to_owned(), partition, offset)) {
             return Ok(());
         }
-        Err(format!("GROUP-1: {group}-{partition}: offset {offset} is granted and not in the log"))
+        Err(format!("GROUP-1: {group}-{partition}: offset {offset} was acknowledged, but is not in the log"))
     }
 
-    /// An assignment has been given.
+    /// Checks that an assignment returned to a member is in the log.
     pub(super) fn check_assignment(
         &self,
         group: &str,
@@ -92,10 +93,10 @@ impl CommittedLog {
     }
 }
 
-/// Who has been given what.
+/// Checks that a partition has one owner per generation.
 #[derive(Default)]
 pub(super) struct Owners {
-    /// Group, how often it had ended, generation, partition: the owner's instance id, or its member id.
+    /// The owner's instance id or member id, by group, deletion count, generation and partition.
     owners: BTreeMap<(String, u32, i32, u8), String>,
 }
 
@@ -121,20 +122,20 @@ impl Owners {
     }
 }
 
-/// Which coordinator, how often the group had ended, group, generation.
+/// The coordinator incarnation, the group's deletion count, the group and the generation.
 type Generation = (u64, u32, String, i32);
 
-/// What the members of a generation have been told. A coordinator that takes over may begin a generation again
-/// that the last one did not finish.
+/// Checks that all members of a generation receive the same leader and protocol. A new coordinator may restart a
+/// generation that the previous one did not complete.
 #[derive(Default)]
 pub(super) struct Generations {
     told: BTreeMap<Generation, (String, Option<String>)>,
-    /// Leaders that have been replaced under their instance id.
+    /// The groups in which a static member may have been replaced.
     replaced: BTreeSet<String>,
 }
 
 impl Generations {
-    /// `member` has taken the place of another static member.
+    /// Records that a new member may have replaced a static member of the group.
     pub(super) fn replaced(&mut self, group: &str) {
         self.replaced.insert(group.to_owned());
     }
@@ -146,7 +147,7 @@ impl Generations {
         group: &str,
         response: &JoinGroupResponse,
     ) -> Result<(), String> {
-        // A static leader changes its name within a generation; only the protocol is compared then.
+        // A static leader's member id can change within a generation, so compare only the protocol then.
         let leader = if self.replaced.contains(group) { String::new() } else { response.leader.clone() };
         let told = (leader, response.protocol_name.clone());
         let key = (incarnation, deletions, group.to_owned(), response.generation_id);
@@ -154,7 +155,7 @@ impl Generations {
         let differs = first.1 != told.1 || (!told.0.is_empty() && !first.0.is_empty() && first.0 != told.0);
         if differs {
             return Err(format!(
-                "GENERATION: {group}: members of generation {} are told {first:?} and {told:?}",
+                "GENERATION: {group}: members of generation {} received {first:?} and {told:?}",
                 response.generation_id
             ));
         }
@@ -162,11 +163,11 @@ impl Generations {
     }
 }
 
-/// Which generations members have been told of. A generation that is in the log is never told again but as itself; one
-/// that did not get there may be begun again by the next coordinator.
+/// Checks that the generations in `JoinGroup` responses never decrease. A new coordinator may restart a generation only
+/// if it did not reach the log.
 #[derive(Default)]
 pub(super) struct Growth {
-    /// Which coordinator, how often the group had ended, group: the highest generation.
+    /// The highest generation, by coordinator incarnation, deletion count and group.
     told: BTreeMap<(u64, u32, String), i32>,
 }
 
@@ -182,14 +183,14 @@ impl Growth {
         let last = self.told.entry((incarnation, deletions, group.to_owned())).or_insert(last_in_log);
         *last = last_in_log.max(*last);
         if generation < *last {
-            return Err(format!("GROWTH: {group}: generation {generation} is told after {last}"));
+            return Err(format!("GROWTH: {group}: generation {generation} was returned after {last}"));
         }
         *last = generation;
         Ok(())
     }
 }
 
-/// The committed offsets that anyone has seen.
+/// Checks that fetched offsets never decrease.
 #[derive(Default)]
 pub(super) struct Seen {
     offsets: BTreeMap<(String, i32), i64>,
@@ -200,14 +201,14 @@ impl Seen {
         let last = self.offsets.entry((group.to_owned(), partition)).or_insert(-1);
         if offset < *last {
             return Err(format!(
-                "GROUP-2: {group}-{partition}: the offset goes back from {last} to {offset}"
+                "GROUP-2: {group}-{partition}: the offset decreased from {last} to {offset}"
             ));
         }
         *last = offset;
         Ok(())
     }
 
-    /// The group's offsets have been deleted on purpose.
+    /// Forgets a group whose offsets were deleted on request.
     pub(super) fn forget(&mut self, group: &str) {
         self.offsets.retain(|(of, _), _| of != group);
     }

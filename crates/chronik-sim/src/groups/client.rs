@@ -1,5 +1,5 @@
-//! A consumer as clients implement it: joins, syncs, heartbeats, fetches its offsets, commits, and does with each
-//! error what the Java client does.
+//! A simulated consumer. It joins, syncs, sends heartbeats, and fetches and commits offsets. It handles errors as the
+//! Java client does.
 
 use std::collections::BTreeMap;
 
@@ -9,18 +9,18 @@ use chronik_types::{ErrorCode, MonotonicMs};
 
 use crate::harness::error;
 
-/// Where a consumer stands.
+/// A consumer's progress through the group protocol.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Stage {
-    /// It has to join.
+    /// The consumer has to join.
     Out,
-    /// Its `JoinGroup` is on the way.
+    /// Its `JoinGroup` is in flight.
     Joining(RequestId),
-    /// It has joined; the leader knows who else has.
+    /// The consumer has joined. Only the leader receives the member list.
     Joined { members: Vec<String>, assigns: bool },
-    /// Its `SyncGroup` is on the way.
+    /// Its `SyncGroup` is in flight.
     Syncing(RequestId),
-    /// It owns partitions, each with the next offset to commit once that is known.
+    /// The consumer has its assignment.
     Member,
 }
 
@@ -32,14 +32,14 @@ pub(super) struct Client {
     pub(super) instance: Option<String>,
     pub(super) member_id: String,
     pub(super) generation: i32,
-    /// The protocol of the generation, where the version of the answer names it.
+    /// The generation's protocol, if the response version includes it.
     pub(super) protocol_name: Option<String>,
     pub(super) stage: Stage,
     /// Owned partitions; `None` until the committed offset has been fetched.
     pub(super) positions: BTreeMap<i32, Option<i64>>,
-    /// Until then it does nothing: it has crashed, or it is stalled.
+    /// The consumer is crashed or stalled until this time.
     pub(super) away_until: MonotonicMs,
-    /// Changes now and then, which makes it join again.
+    /// The subscription. Changing it makes the consumer rejoin.
     pub(super) metadata: u8,
 }
 
@@ -58,25 +58,25 @@ impl Client {
         }
     }
 
-    /// The process is gone, and with it everything but its configuration.
+    /// Restarts the process, which keeps only its configuration.
     pub(super) fn crash(&mut self) {
         *self = Self { away_until: self.away_until, ..Self::new(self.group.clone(), self.instance.clone()) };
     }
 
-    /// Joins again, under its id.
+    /// Rejoins with the same member id.
     pub(super) fn rejoin(&mut self) {
         self.stage = Stage::Out;
         self.positions.clear();
     }
 
-    /// Starts from nothing.
+    /// Rejoins as a new member.
     pub(super) fn reset(&mut self) {
         self.rejoin();
         self.member_id.clear();
         self.generation = -1;
     }
 
-    /// Which request it is waiting for.
+    /// The request whose response the consumer is waiting for.
     pub(super) fn awaits(&self) -> Option<RequestId> {
         match self.stage {
             Stage::Joining(id) | Stage::Syncing(id) => Some(id),
@@ -84,7 +84,7 @@ impl Client {
         }
     }
 
-    /// Takes the answer that it has been waiting for.
+    /// Handles the awaited response.
     pub(super) fn take(&mut self, response: &Response) {
         match response {
             Response::JoinGroup(response) => self.take_join(response),
@@ -96,7 +96,7 @@ impl Client {
             | Response::TxnOffsetCommit(_)
             | Response::Ended(_)
             | Response::Overtaken
-            | Response::DeleteGroups(_) => unreachable!("it waits for joins and syncs only"),
+            | Response::DeleteGroups(_) => unreachable!("a client waits only for JoinGroup and SyncGroup"),
         }
     }
 

@@ -1,4 +1,4 @@
-//! What must hold at any time, and what must come about once the faults have ended.
+//! The offset and replay checks, and the check that groups converge after the faults end.
 
 use chronik_coordinator::GroupCoordinator;
 use chronik_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
@@ -10,8 +10,7 @@ use super::requests::OneTopic;
 use super::world::{PARTITION_COUNT, World};
 use crate::harness::Simulation as _;
 
-/// How many seconds a group may need to find together: two rebalance timeouts and the sessions of members that are
-/// gone.
+/// The time limit for a group to converge: two rebalance timeouts, plus the sessions of vanished members.
 const SECONDS_MAX: u32 = 120;
 
 fn all_offsets(coordinator: &GroupCoordinator, api_version: i16, group: &str) -> OffsetFetchResponseGroup {
@@ -28,7 +27,7 @@ impl World {
             for index in 0..i32::from(PARTITION_COUNT) {
                 let partition = found.iter().find(|partition| partition.partition_index == index);
                 let offset = partition.map_or(-1, |partition| partition.committed_offset);
-                // A tombstone that was staged before may still delete what a client commits after it.
+                // A tombstone that was staged earlier can still delete an offset that a client commits after it.
                 if offset == -1 && self.committed.deletions(group) > 0 {
                     self.seen.forget(group);
                 }
@@ -38,7 +37,7 @@ impl World {
         Ok(())
     }
 
-    /// Commits what is on its way, and compares with a coordinator that has read the log.
+    /// Commits all pending writes, and compares the coordinator with one that replays the log.
     pub(super) fn check_replay(&mut self) -> Result<(), String> {
         self.commit_all()?;
         let replica = self.harness.load_replica(Self::coordinator_seed(0))?;
@@ -57,7 +56,7 @@ impl World {
         Ok(())
     }
 
-    /// Ends the faults, gives everyone the time to find together, and checks that they have.
+    /// Runs all clients until the groups converge, and checks the final state.
     pub(super) fn heal_and_check(&mut self) -> Result<(), String> {
         for client in &mut self.clients {
             client.away_until = MonotonicMs(0);
@@ -79,7 +78,7 @@ impl World {
         for (id, (_, asked)) in &self.asked {
             let is_awaited = self.clients.iter().any(|client| client.awaits() == Some(*id));
             if !self.answers.contains_key(id) && !is_awaited {
-                return Err(format!("ANSWERS: {id:?} is never answered: {asked:?}"));
+                return Err(format!("ANSWERS: {id:?} got no response: {asked:?}"));
             }
         }
         for group in &self.groups {

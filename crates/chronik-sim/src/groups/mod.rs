@@ -1,20 +1,19 @@
-//! Groups under stress: members that crash, stall, come back, leave and commit, in every version of the requests that
-//! a broker takes; a log whose appends fail and whose uncommitted tail gets lost; coordinators that are deposed, or
-//! crash without a word, and others that begin with what the log has kept.
+//! Simulates the group coordinator. Members crash, stall, return, leave and commit, using every request version that a
+//! broker supports. Appends fail, the uncommitted end of the log is lost, and coordinators lose leadership or crash.
 //!
-//! | checker | holds that |
+//! | Checker | Invariant |
 //! |---|---|
-//! | GROUP-1 | what a reply grants is in the committed log |
-//! | GROUP-2 | the committed offset of a partition never goes back by itself |
-//! | OWNER | a partition has one owner in a generation |
-//! | GENERATION | everyone who joins a generation hears of the same leader and protocol |
-//! | GROWTH | no member is told a generation below one that the group has had |
-//! | REPLAY | a coordinator that replays the committed log knows what the one that wrote it knows |
-//! | ANSWERS | every request is answered, exactly once, unless its coordinator crashed |
-//! | WIRE | an answer can be written in the version of its request |
-//! | LIVENESS | once the faults end, the group is Stable with everyone in it and every partition owned |
+//! | GROUP-1 | Everything that a response acknowledges is in the committed log. |
+//! | GROUP-2 | A partition's committed offset never decreases by itself. |
+//! | OWNER | A partition has one owner per generation. |
+//! | GENERATION | All members of a generation receive the same leader and protocol. |
+//! | GROWTH | No member receives a generation lower than one that the group has had. |
+//! | REPLAY | Replaying the committed log reproduces the state of the coordinator that wrote it. |
+//! | ANSWERS | Every request gets exactly one response, unless its coordinator crashed. |
+//! | WIRE | A response can be encoded in the version of its request. |
+//! | LIVENESS | After the faults end, the group is `Stable`, has all its members, and every partition has an owner. |
 //!
-//! Each is shown to bite by a [`Sabotage`].
+//! Each checker has a [`Sabotage`] that it must detect.
 
 mod answers;
 mod broker;

@@ -1,4 +1,4 @@
-//! What clients ask, in every version that they may ask it in.
+//! The clients' requests, each sent in a random supported version.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,21 +20,21 @@ use chronik_types::TopicId;
 use super::world::{PARTITION_COUNT, Sabotage, World};
 use crate::harness::{Simulation as _, request_context};
 
-/// The one topic.
+/// The only topic.
 const TOPIC: &str = "t0";
 const TOPIC_ID: TopicId = TopicId(1);
-/// The first versions that name topics by id.
+/// The first versions that identify topics by id.
 const IDS_IN_COMMIT: i16 = 10;
 const IDS_IN_FETCH: i16 = 10;
 /// The first version of `SyncGroup` that must name the group's protocol.
 const SYNC_NAMES_PROTOCOL: i16 = 5;
 /// The first version of `LeaveGroup` that names its members in a list.
 const LEAVE_LISTS: i16 = 3;
-/// What every member asks for, in milliseconds.
+/// Every member's timeouts, in milliseconds.
 const SESSION_TIMEOUT_MS: i32 = 10_000;
 const REBALANCE_TIMEOUT_MS: i32 = 20_000;
 
-/// The topics of the world: one.
+/// Topic metadata with a single topic.
 pub(super) struct OneTopic;
 
 impl Topics for OneTopic {
@@ -51,7 +51,7 @@ impl Topics for OneTopic {
     }
 }
 
-/// What a request was about, for the checkers of its answer.
+/// The details of a request that are needed to check its response.
 #[derive(Clone, Debug)]
 pub(super) enum Asked {
     Join { group: String, is_replacement: bool },
@@ -63,7 +63,8 @@ pub(super) enum Asked {
 }
 
 impl World {
-    /// A request under way. Static members exist since the version `static_from`.
+    /// Registers a request in a random version. For a static member, `static_from` is the first version that supports
+    /// it.
     fn ask(&mut self, versions: (i16, i16), static_from: Option<i16>, asked: Asked) -> RequestContext {
         let (first, last) = versions;
         let api_version = self.harness.rng.version(static_from.unwrap_or(first), last);
@@ -156,7 +157,7 @@ impl World {
         self.apply_effects(effects)
     }
 
-    /// Consumes some more of one partition and commits it. The committed offset is fetched before.
+    /// Advances the position in one partition and commits it. Fetches the committed offset first, if it is unknown.
     pub(super) fn send_commit(&mut self, index: usize) -> Result<(), String> {
         let owned: Vec<i32> = self.clients[index].positions.keys().copied().collect();
         if owned.is_empty() {
@@ -167,7 +168,7 @@ impl World {
         let known = client.positions.get(&partition).copied().flatten();
         let position = match known.or_else(|| self.fetch(&client.group, partition)) {
             Some(position) => position.max(0),
-            // Another offset is on its way; it asks again later.
+            // Another commit is pending. Retry later.
             None => return Ok(()),
         };
         let offset = position.saturating_add_unsigned(self.harness.rng.below(5));
@@ -226,7 +227,7 @@ impl World {
     pub(super) fn delete_a_group(&mut self) -> Result<(), String> {
         let group = format!("g{}", self.harness.rng.below(2));
         let context = self.ask((0, 2), None, Asked::Delete { group: group.clone() });
-        // If it is granted its offsets go, now or when the tombstones turn out to have survived.
+        // If the deletion is accepted, the offsets disappear, either now or when the tombstones survive a failover.
         if self.harness.coordinator.describe_group(5, &group).group_state == "Empty" {
             self.seen.forget(&group);
         }
@@ -234,7 +235,7 @@ impl World {
         self.apply_effects(effects)
     }
 
-    /// The stable offset of a partition, −1 where there is none; nothing while one is on its way.
+    /// Fetches a partition's stable offset, which is -1 if there is none. Returns `None` while a commit is pending.
     fn fetch(&mut self, group: &str, partition: i32) -> Option<i64> {
         let api_version = self.harness.rng.version(7, 10);
         let by_id = api_version >= IDS_IN_FETCH;

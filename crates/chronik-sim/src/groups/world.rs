@@ -1,4 +1,4 @@
-//! One history: its actors, its time, and what may happen next.
+//! The state of one history, and its random steps.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,31 +10,31 @@ use super::requests::Asked;
 use crate::harness::{Harness, Simulation};
 use crate::rng::Rng;
 
-/// Partitions of the one topic that every group consumes.
+/// The number of partitions in the topic that every group consumes.
 pub(super) const PARTITION_COUNT: u8 = 6;
 
-/// What is broken on purpose, so that a checker bites.
+/// A bug that a test can plant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sabotage {
-    /// The broker calls a write committed before it is.
+    /// The broker reports a write as committed before it is.
     ReplyBeforeCommit,
     /// A failover loses the last committed offset.
     LoseCommittedOffsets,
-    /// Leaders give a partition to two members.
+    /// Group leaders assign a partition to two members.
     AssignTwice,
-    /// A follower is told another leader.
+    /// The other members receive the wrong leader id.
     NameAnotherLeader,
-    /// Members are told a generation of long ago.
+    /// Members receive an old generation.
     TellAnOldGeneration,
-    /// A record is left out when the log is replayed for comparison.
+    /// A record is omitted when the log is replayed for comparison.
     SkipReplayedRecord,
-    /// An answer is sent twice.
+    /// A response is sent twice.
     AnswerTwice,
-    /// Heartbeats are not answered.
+    /// Heartbeats get no response.
     ForgetHeartbeats,
-    /// Answers carry what their version has no place for.
+    /// Responses are encoded in an unsupported version.
     AnswerInAnotherVersion,
-    /// Answers to syncs never arrive.
+    /// `SyncGroup` responses are lost.
     LoseAnswers,
 }
 
@@ -84,7 +84,7 @@ impl World {
             growth: Growth::default(),
             seen: Seen::default(),
         };
-        world.finish_loading().expect("nothing happens when an empty log is loaded");
+        world.finish_loading().expect("loading an empty log has no effects");
         world
     }
 
@@ -96,7 +96,7 @@ impl World {
         self.tick(index)
     }
 
-    /// A client does what it has to do next.
+    /// Performs a client's next action.
     pub(super) fn tick(&mut self, index: usize) -> Result<(), String> {
         if let Some(awaited) = self.clients[index].awaits() {
             if let Some(response) = self.answers.get(&awaited) {
@@ -157,7 +157,7 @@ impl Simulation for World {
             188..190 => {
                 let index = self.harness.rng.index(self.clients.len());
                 let away_ms = self.harness.rng.below(25_000);
-                self.harness.trace.note(format_args!("client {index} crashes, and is back in {away_ms} ms"));
+                self.harness.trace.note(format_args!("client {index} crashes, and restarts in {away_ms} ms"));
                 let client = &mut self.clients[index];
                 client.away_until = self.harness.clock.now().monotonic.plus_ms(away_ms);
                 client.crash();

@@ -60,11 +60,11 @@ impl World {
         Ok(())
     }
 
-    /// Why a machine is not a healthy voter among those of its role, if it is not.
+    /// Describes why a machine is not a healthy voter among the machines with its role, if it is not.
     fn unhealthy(&self, machine: &Machine) -> Option<String> {
         let place = &machine.place;
         let (Some(running), Some(served)) = (machine.running(), machine.serves(self.now_ms)) else {
-            return Some(format!("{place} does not serve"));
+            return Some(format!("{place} is not serving"));
         };
         let (image, quorum) = (running.raft.image(), running.raft.quorum());
         let is_current = |other: &Machine| {

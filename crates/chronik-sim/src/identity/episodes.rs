@@ -1,4 +1,5 @@
-//! What operators and failed disks do to a healthy cluster. Each episode ends with a healthy cluster again.
+//! Episodes: operator actions and disk failures that hit a healthy cluster. The cluster must be healthy again after
+//! each.
 
 use chronik_identity::Peer;
 use chronik_metadata::{CommandBatch, MetadataLog as _, SetClusterId};
@@ -19,7 +20,8 @@ impl World {
         self.start_in_any_order(MEMBERS.into())?;
         self.settle(Role::Member)?;
         self.cluster_id = self.machines[0].serves(self.now_ms);
-        // A node writes the commit index with the next entry. Until then, a restart forgets the last change of the quorum.
+        // A node persists the commit index only with the next entry. Until then, a restart loses the last quorum
+        // change.
         if let (Some(running), Some(cluster_id)) = (self.machines[0].running(), &self.cluster_id) {
             running
                 .raft
@@ -194,7 +196,7 @@ impl World {
     }
 }
 
-/// A peer list in which this node has its new address.
+/// Returns the peer list with this node's new address.
 fn with_entry(list: &[Peer], place: &Peer) -> Vec<Peer> {
     list.iter().map(|peer| if peer.id == place.id { place } else { peer }.clone()).collect()
 }

@@ -13,7 +13,7 @@ use super::world::{PlantedBug, World};
 /// The longest pause between two attempts to connect, in milliseconds, as in the server.
 const REDIAL_MS_MAX: u64 = 500;
 
-/// The way from one process to one member.
+/// A process's connection state for one member.
 pub(super) struct Link {
     /// The address that the member has reported.
     reported: Option<Peer>,
@@ -170,7 +170,7 @@ impl World {
         })
     }
 
-    /// Has a machine resolve its conflict with a node of another cluster.
+    /// Makes a machine resolve its conflict with a node of another cluster.
     fn resolve(&mut self, index: usize, other: &Peer, has_dialled: bool) {
         if self.has_bug(PlantedBug::IgnoreConflict) {
             return;
@@ -186,7 +186,7 @@ impl World {
         }
     }
 
-    /// Has an empty machine without a peer list ask the controller among the members for admission.
+    /// Requests admission from the members' controller, for an empty machine without a peer list.
     pub(super) fn request_admission(&mut self, index: usize) -> Option<()> {
         let joining = self.machines[index].running().filter(|running| running.list.is_empty())?;
         if joining.admitted_to.is_some() || joining.raft.cluster_id().is_some() {
@@ -225,7 +225,7 @@ impl World {
         None
     }
 
-    /// Hands what a machine has sent to the processes that it is connected to.
+    /// Delivers a machine's outgoing Raft messages to the processes that it is connected to.
     pub(super) fn deliver(&self, index: usize) {
         let machine = &self.machines[index];
         let Some(running) = machine.running() else { return };

@@ -1,4 +1,4 @@
-//! One machine: its settings, its data directory and its process, as `chronik-server` puts them together.
+//! One machine: its settings, data directory and process, assembled as in `chronik-server`.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -19,12 +19,12 @@ use parking_lot::Mutex;
 use super::network::Link;
 use super::world::{Checked, PlantedBug, World};
 
-/// How often a broker repeats what it has to propose, in milliseconds.
+/// How often a broker repeats its proposals, in milliseconds.
 const PROPOSE_MS: u64 = 200;
 /// The first metadata format that has members.
 const MEMBERS_FORMAT: u32 = 3;
 
-/// What the operator means a machine to be.
+/// The purpose that the operator intends for a machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
     /// A member of the first cluster.
@@ -83,9 +83,9 @@ pub(super) struct Machine {
 
 pub(super) enum State {
     Stopped,
-    /// It has exited by itself, for this reason.
+    /// The process exited by itself, for this reason.
     Refused(String),
-    /// It has looked for a cluster since this time.
+    /// The process has been looking for a cluster since this time.
     Surveying(Survey, u64),
     Running(Box<Running>),
 }
@@ -134,7 +134,7 @@ impl Machine {
         if let State::Running(running) = &mut self.state { Some(running) } else { None }
     }
 
-    /// Calls a decision with the state of its process, if that runs.
+    /// Calls a decision function with the process's state, if the process is running.
     pub(super) fn decide<T>(&self, decision: impl FnOnce(&LocalNode<'_>) -> T) -> Option<T> {
         let running = self.running()?;
         Some(decision(&LocalNode {
@@ -149,7 +149,7 @@ impl Machine {
         }))
     }
 
-    /// The cluster in which it would acknowledge records now.
+    /// The id of the cluster in which this machine would acknowledge records now.
     pub(super) fn serves(&self, now_ms: u64) -> Option<String> {
         let running = self.running().filter(|running| now_ms < running.raft.contact_until().0)?;
         let image = running.raft.image();
@@ -300,7 +300,7 @@ impl Running {
         }
     }
 
-    /// Proposes what a broker and its controller would: registration, members and changes of the quorum.
+    /// Makes the proposals of a broker and its controller: registration, members and quorum changes.
     fn propose(&self, place: &Peer, now_ms: u64) {
         let (image, quorum) = (self.raft.image(), self.raft.quorum());
         let propose = |commands: Vec<Command>| self.raft.propose(CommandBatch::new(commands), Box::new(drop));

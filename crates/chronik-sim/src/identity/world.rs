@@ -8,7 +8,7 @@ use super::node::{Machine, Role};
 use crate::rng::Rng;
 use crate::trace::Trace;
 
-/// The name of a checker, a colon, and what it has found.
+/// An `Err` holds the checker's name, a colon, and a description of the violation.
 pub(super) type Checked = Result<(), String>;
 
 /// A decision that is left out, to show that a checker detects the result.
@@ -35,7 +35,7 @@ pub(super) struct World {
     pub(super) machines: Vec<Machine>,
     /// The id of the first cluster.
     pub(super) cluster_id: Option<String>,
-    /// Until when a second cluster may serve, because it cannot have met the first yet.
+    /// Until this time, a second cluster may serve, because it cannot have contacted the first yet.
     pub(super) split_allowed_until_ms: u64,
     host_count: u64,
 }

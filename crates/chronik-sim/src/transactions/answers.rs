@@ -1,4 +1,4 @@
-//! What is checked of every answer, and what a client makes of it.
+//! The checks of every response, and the clients' handling of it.
 
 use chronik_coordinator::{Completion, TransactionResponse};
 use chronik_protocol::messages::{AddPartitionsToTxnResponse, Message};
@@ -11,17 +11,17 @@ use super::requests::{Asked, Sent};
 use super::world::{Sabotage, World};
 use crate::harness::error;
 
-/// What has come of a request: who may write from then on, or why it is refused.
+/// The result of a request: the producer id and epoch to use from now on, or an error.
 pub(super) type Outcome = Result<Producer, ErrorCode>;
 
 impl World {
     pub(super) fn answer(&mut self, completion: Completion<TransactionResponse>) -> Result<(), String> {
         let Completion { request_id, response } = completion;
         let Some(sent) = self.asked.get(&request_id).cloned() else {
-            return Err(format!("ANSWERS: {request_id:?} is answered, and nobody asked"));
+            return Err(format!("ANSWERS: response to the unknown request {request_id:?}"));
         };
         check_form(&response, sent.api_version)?;
-        self.harness.trace.note(format_args!("answer {}: {response:?}", request_id.0));
+        self.harness.trace.note(format_args!("response {}: {response:?}", request_id.0));
         let outcome = match response {
             TransactionResponse::InitProducerId(answer) => {
                 result(answer.error_code, (answer.producer_id, answer.producer_epoch))
@@ -36,7 +36,9 @@ impl World {
             TransactionResponse::Overtaken => {
                 let client = &self.clients[sent.client];
                 if (client.life, client.connection) == (sent.life, sent.connection) {
-                    return Err(format!("ANSWERS: {sent:?} is taken for one that was given up"));
+                    return Err(format!(
+                        "ANSWERS: {sent:?} was treated as abandoned, but its connection is still in use"
+                    ));
                 }
                 Err(ErrorCode::NetworkException)
             }
@@ -48,13 +50,13 @@ impl World {
         let times = if self.sabotage == Some(Sabotage::AnswerTwice) { 2 } else { 1 };
         for _ in 0..times {
             if self.answers.insert(request_id, outcome).is_some() {
-                return Err(format!("ANSWERS: {request_id:?} is answered twice: {sent:?}"));
+                return Err(format!("ANSWERS: {request_id:?} got two responses: {sent:?}"));
             }
         }
         Ok(())
     }
 
-    /// A leader that has asked appends what it was asked for, unless a marker has come meanwhile.
+    /// Appends a batch that the coordinator has verified, unless a marker arrived during the verification.
     fn write(&mut self, sent: &Sent, outcome: Outcome) -> Result<Outcome, String> {
         let Asked::Write { producer, transaction, partition, end_count } = sent.asked else {
             return Ok(outcome);
@@ -69,7 +71,7 @@ impl World {
         Ok(Ok(producer))
     }
 
-    /// What is granted must be in the log, and may not contradict what was granted before.
+    /// Checks that a successful response matches the log, and does not contradict earlier responses.
     fn check_grant(&mut self, sent: &Sent, producer: Producer) -> Result<(), String> {
         let id = self.clients[sent.client].id.clone();
         let value = self.committed.get(&id);
@@ -91,12 +93,14 @@ impl World {
             }
         };
         if !is_written {
-            return Err(format!("LOG: {sent:?} is granted with {producer:?}, and the log has {value:?}"));
+            return Err(format!("LOG: {sent:?} succeeded with {producer:?}, but the log has {value:?}"));
         }
         if let Asked::Init { .. } = sent.asked {
             let open = self.open_of(&id);
             if !open.is_empty() {
-                return Err(format!("ZOMBIE: {producer:?} begins while {open:?} are open"));
+                return Err(format!(
+                    "ZOMBIE: {producer:?} was initialized while transactions {open:?} are open"
+                ));
             }
         }
         if matches!(sent.asked, Asked::Init { .. } | Asked::End { .. }) {
@@ -105,7 +109,7 @@ impl World {
         Ok(())
     }
 
-    /// A client hears the outcome of its request.
+    /// Delivers the result of a request to its client.
     pub(super) fn take(&mut self, index: usize, outcome: Outcome) {
         let client = &mut self.clients[index];
         match outcome {
@@ -116,7 +120,7 @@ impl World {
             Err(error) if is_passing(error) => return,
             Err(error) => {
                 self.harness.trace.note(format_args!("client {index} gives up: {error}"));
-                // Whoever is fenced by a twin stays away for some time, or the two would hinder each other for ever.
+                // A fenced client backs off. Otherwise, two clients with the same id would keep fencing each other.
                 client.away_until = self.harness.clock.now().monotonic.plus_ms(self.harness.rng.below(3_000));
                 let goes_on = !client.goes_on && self.harness.rng.chance(50);
                 client.begin_anew(goes_on);
@@ -156,7 +160,7 @@ fn result(code: i16, producer: Producer) -> Outcome {
     }
 }
 
-/// An answer must fit the version that was asked in.
+/// Checks that a response can be encoded in the version of its request.
 fn check_form(response: &TransactionResponse, api_version: i16) -> Result<(), String> {
     let mut writer = Writer::new();
     let written = match response {

@@ -1,4 +1,5 @@
-//! The broker around the coordinator: its log, whose appends fail, the errands, and the change of coordinators.
+//! The broker's work for the transaction coordinator: committing writes, allocating producer ids and delivering
+//! markers.
 
 use chronik_coordinator::{Coordinator as _, Errand, Markers};
 use chronik_types::{ErrorCode, ProducerId};
@@ -8,14 +9,14 @@ use super::partitions::{Partition, number_of};
 use super::world::{Sabotage, World};
 use crate::harness::Simulation as _;
 
-/// Something that takes other brokers, and the coordinator that has asked for it.
+/// An action that involves other brokers, and the incarnation of the coordinator that requested it.
 pub(super) struct UnderWay {
     pub(super) coordinator: u64,
     pub(super) errand: Errand,
 }
 
 impl World {
-    /// Commits the first `count` writes that are appended.
+    /// Commits the first `count` appended writes, one at a time.
     pub(super) fn commit_writes(&mut self, count: usize) -> Result<(), String> {
         for write in self.harness.appended.drain(..count).collect::<Vec<_>>() {
             let first_offset = self.harness.end_offset();
@@ -28,7 +29,7 @@ impl World {
         Ok(())
     }
 
-    /// One of the errands comes to something.
+    /// Performs a random pending action.
     pub(super) fn run_errand(&mut self) -> Result<(), String> {
         if self.under_way.is_empty() {
             return Ok(());
@@ -45,17 +46,18 @@ impl World {
                     }
                     Ok(ProducerId(self.next_producer_id))
                 };
-                self.harness.trace.note(format_args!("for {ticket} there is {given:?}"));
+                self.harness.trace.note(format_args!("producer id for {ticket}: {given:?}"));
                 let effects = self.harness.coordinator.producer_id(self.harness.clock.now(), ticket, given);
                 self.apply_effects(effects)
             }
             Errand::Markers(markers) => self.place(coordinator, markers),
-            // The clients here wait for nothing else.
+            // Simulated clients do not need their connections closed.
             Errand::EndConnection(_) => Ok(()),
         }
     }
 
-    /// A marker arrives at one of its partitions. It may be under way again, and the coordinator may not hear of it.
+    /// Delivers a marker to one of its partitions. The marker may be lost or duplicated, and its acknowledgement may be
+    /// lost.
     fn place(&mut self, coordinator: u64, mut markers: Markers) -> Result<(), String> {
         let all: Vec<i32> = markers.partitions.iter().map(|(topic, index)| number_of(topic, index)).collect();
         let Some(&number) = all.get(self.harness.rng.index(all.len())) else { return Ok(()) };
@@ -79,7 +81,7 @@ impl World {
                 number: if sabotaged { self.next_marker } else { markers.number },
                 ..markers.clone()
             };
-            // A coordinator that is not the last one any more is refused by whoever has heard of a later one.
+            // A partition rejects markers from an old coordinator once it has seen a later one.
             for transaction in self.partition(number).end(from, &told)? {
                 self.fates.ended(transaction, number, markers.commits)?;
             }
@@ -90,7 +92,7 @@ impl World {
         let mut placed = chronik_coordinator::Partitions::default();
         let (topic, index) = super::partitions::name_of(number);
         placed.insert(topic, index);
-        // Whoever places markers tells the coordinator that has asked for them, and no other.
+        // Only the coordinator that requested the markers receives the acknowledgement.
         if coordinator == self.harness.incarnation {
             let effects =
                 self.harness.coordinator.markers_placed(self.harness.clock.now(), markers.number, &placed);
@@ -107,7 +109,7 @@ impl World {
         self.partitions.entry(number).or_default()
     }
 
-    /// A batch of a transaction is appended.
+    /// Appends a transactional batch.
     pub(super) fn append(&mut self, producer: Producer, transaction: u64, number: i32) -> Result<(), String> {
         if self.partition(number).append(producer, transaction) {
             self.fates.written(transaction, number)?;
@@ -115,7 +117,7 @@ impl World {
         Ok(())
     }
 
-    /// What clients of this id have open in any partition.
+    /// The open transactions of this transactional id, in all partitions.
     pub(super) fn open_of(&self, id: &str) -> Vec<u64> {
         let open = self.partitions.values().flat_map(Partition::open);
         open.filter(|transaction| self.transactions.get(transaction).is_some_and(|of| of == id)).collect()

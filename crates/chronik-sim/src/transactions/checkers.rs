@@ -1,4 +1,5 @@
-//! What must hold. The committed log is read here by the messages alone, without the coordinator's own reader.
+//! The invariant checkers. They decode the committed log with the generated codec, independently of the coordinator's
+//! reader.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,17 +10,17 @@ use chronik_protocol::wire::Reader;
 use super::client::Producer;
 use super::partitions::number_of;
 
-/// Why reading the log cannot fail.
-const READABLE: &str = "the coordinator writes what Kafka's schemas can read";
+/// The reason that decoding the log cannot fail.
+const READABLE: &str = "the coordinator's records match Kafka's schemas";
 
-/// The numbers of the states.
+/// Kafka's codes for the transaction states.
 pub(super) const ONGOING: i8 = 1;
 pub(super) const PREPARE_COMMIT: i8 = 2;
 pub(super) const PREPARE_ABORT: i8 = 3;
 pub(super) const COMPLETE_COMMIT: i8 = 4;
 pub(super) const COMPLETE_ABORT: i8 = 5;
 
-/// What the committed log says of each id, and who has ever been a producer by it.
+/// The latest committed state of each transactional id, and every producer id used so far.
 #[derive(Default)]
 pub(super) struct CommittedLog {
     values: BTreeMap<String, TransactionLogValue>,
@@ -35,7 +36,7 @@ impl CommittedLog {
         self.values.iter()
     }
 
-    /// Whether the newest record of an id has its transaction open in this partition.
+    /// Whether the latest record of a transactional id includes this partition in its transaction.
     pub(super) fn has_partition(&self, id: &str, partition: i32) -> bool {
         let topics = self.values.get(id).and_then(|value| value.transaction_partitions.as_ref());
         topics
@@ -78,29 +79,32 @@ impl CommittedLog {
     }
 }
 
-/// Who was given which epoch.
+/// Checks that each producer id and epoch is assigned to only one client incarnation.
 #[derive(Default)]
 pub(super) struct Given(BTreeMap<Producer, (usize, u64)>);
 
 impl Given {
-    /// Notes that a client, in one of its lives, may write as this producer.
+    /// Records that a client incarnation may write with this producer id and epoch.
     pub(super) fn check(&mut self, producer: Producer, client: usize, life: u64) -> Result<(), String> {
         let first = *self.0.entry(producer).or_insert((client, life));
         if first != (client, life) {
-            return Err(format!("GIVEN: {producer:?} is given to {first:?} and to {:?}", (client, life)));
+            return Err(format!(
+                "GIVEN: {producer:?} was assigned to both {first:?} and {:?}",
+                (client, life)
+            ));
         }
         Ok(())
     }
 }
 
-/// What has become of each transaction.
+/// Checks that each transaction is atomic.
 #[derive(Default)]
 pub(super) struct Fates {
-    /// Where its records are, with the result of their marker.
+    /// The partitions that each transaction wrote to, and whether the marker there committed it.
     partitions: BTreeMap<u64, BTreeMap<i32, Option<bool>>>,
-    /// How its producer wants it to end, from when it says so.
+    /// Whether the producer requested a commit or an abort.
     asked: BTreeMap<u64, bool>,
-    /// What its producer was told.
+    /// The outcome that was acknowledged to the producer.
     told: BTreeMap<u64, bool>,
 }
 
@@ -113,10 +117,10 @@ impl Fates {
         }
     }
 
-    /// A marker has ended a transaction in a partition. Only its producer can have it committed.
+    /// Records that a marker ended a transaction in a partition. Only the producer's request can cause a commit.
     pub(super) fn ended(&mut self, transaction: u64, partition: i32, commits: bool) -> Result<(), String> {
         if commits && self.asked.get(&transaction) != Some(&true) {
-            return Err(format!("ATOMIC: transaction {transaction} is committed, and its producer goes on"));
+            return Err(format!("ATOMIC: transaction {transaction} was committed without a request"));
         }
         self.partitions.entry(transaction).or_default().insert(partition, Some(commits));
         Ok(())
@@ -130,14 +134,14 @@ impl Fates {
         self.told.insert(transaction, commits);
     }
 
-    /// Everything has ended.
+    /// Checks the outcomes, once all transactions have ended.
     pub(super) fn check(&self) -> Result<(), String> {
         for (transaction, partitions) in &self.partitions {
             let results: BTreeSet<Option<bool>> = partitions.values().copied().collect();
             let told = self.told.get(transaction).copied();
             if results.len() > 1 || told.is_some_and(|told| !results.contains(&Some(told))) {
                 return Err(format!(
-                    "ATOMIC: transaction {transaction} ends as {partitions:?}, and its producer heard {told:?}"
+                    "ATOMIC: transaction {transaction} ended as {partitions:?}, but was acknowledged as {told:?}"
                 ));
             }
         }

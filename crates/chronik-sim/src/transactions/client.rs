@@ -1,4 +1,4 @@
-//! A producer with a transactional id: it begins, writes to some partitions, and ends, again and again.
+//! A transactional producer. It repeatedly starts a transaction, writes to some partitions, and commits or aborts.
 
 use chronik_coordinator::RequestId;
 use chronik_types::{ErrorCode, MonotonicMs};
@@ -6,42 +6,42 @@ use chronik_types::{ErrorCode, MonotonicMs};
 /// A producer id with its epoch.
 pub(super) type Producer = (i64, i16);
 
-/// What a client does next.
+/// A client's next step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// It asks for a producer id.
+    /// The client requests a producer id.
     Out,
-    /// It writes to the partitions that are left, and then ends.
+    /// The client writes to the remaining partitions, and then ends the transaction.
     Open,
 }
 
 /// One producer.
 #[derive(Clone, Debug)]
-#[expect(clippy::struct_excessive_bools, reason = "each says something of its own")]
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub(super) struct Client {
     pub(super) id: String,
-    /// Whether it takes another epoch from each end (KIP-890).
+    /// Whether each `EndTxn` bumps the epoch (KIP-890).
     pub(super) raises_epoch: bool,
     pub(super) stage: Stage,
-    /// Who it writes as, or has written as before an error.
+    /// The current producer id and epoch, or the last ones before an error.
     pub(super) producer: Option<Producer>,
-    /// Whether it names that when it asks for an epoch (KIP-360).
+    /// Whether `InitProducerId` includes the previous id and epoch (KIP-360).
     pub(super) goes_on: bool,
-    /// Counts its processes.
+    /// The number of times the process has restarted.
     pub(super) life: u64,
     pub(super) connection: u64,
     pub(super) awaits: Option<RequestId>,
     pub(super) away_until: MonotonicMs,
-    /// Whether it has ended for good.
+    /// Whether the client has stopped permanently.
     pub(super) is_retired: bool,
-    /// Its transaction; each has a number of its own.
+    /// The unique number of the current transaction.
     pub(super) transaction: u64,
-    /// The partitions that it has not written to yet; the last is the next.
+    /// The partitions still to write to, in reverse order.
     pub(super) left: Vec<i32>,
-    /// Whether the next one is in the transaction by now, for clients that add partitions themselves.
+    /// Whether the next partition has been added to the transaction, for clients that add partitions explicitly.
     pub(super) is_added: bool,
     pub(super) commits: bool,
-    /// Transactions that it knows to be committed.
+    /// The number of acknowledged commits.
     pub(super) committed_count: u64,
 }
 
@@ -66,14 +66,14 @@ impl Client {
         }
     }
 
-    /// Its process ends, and another begins that knows nothing.
+    /// Restarts the process, which loses its producer id.
     pub(super) fn crash(&mut self) {
         self.life += 1;
         self.begin_anew(false);
         self.producer = None;
     }
 
-    /// It gives its transaction up, and asks for an epoch.
+    /// Abandons the transaction, and requests a new epoch.
     pub(super) fn begin_anew(&mut self, goes_on: bool) {
         self.stage = Stage::Out;
         self.goes_on = goes_on;
@@ -81,7 +81,7 @@ impl Client {
     }
 }
 
-/// Whether a client asks the same again, by itself.
+/// Whether a client retries automatically after this error.
 pub(super) fn is_passing(error: ErrorCode) -> bool {
     matches!(
         error,

@@ -1,4 +1,4 @@
-//! What must hold at any time, and what must come about once the faults have ended.
+//! The replay check, and the check that all transactions complete after the faults end.
 
 use chronik_types::MonotonicMs;
 
@@ -8,13 +8,13 @@ use super::requests::TIMEOUT_MS;
 use super::world::World;
 use crate::harness::Simulation as _;
 
-/// How many rounds of everybody's turns each producer may need to commit something.
+/// The maximum number of rounds for every producer to commit.
 const ROUNDS_MAX: u32 = 300;
 /// How long one round takes, in milliseconds.
 const ROUND_MS: u64 = 50;
 
 impl World {
-    /// Commits what is on its way, and compares with a coordinator that has read the log.
+    /// Commits all pending writes, and compares the coordinator with one that replays the log.
     pub(super) fn check_replay(&mut self) -> Result<(), String> {
         self.commit_all()?;
         let replica = self.harness.load_replica(Self::coordinator_seed(u64::from(u32::MAX)))?;
@@ -28,13 +28,13 @@ impl World {
         Ok(())
     }
 
-    /// Ends the faults, has every producer commit, and checks what has become of all transactions.
+    /// Runs until every producer has committed, and checks the outcome of all transactions.
     pub(super) fn heal_and_check(&mut self) -> Result<(), String> {
         let mut ids = std::collections::BTreeSet::new();
         for client in &mut self.clients {
             client.away_until = MonotonicMs(0);
             client.committed_count = 0;
-            // Twins would fence each other for ever.
+            // Two clients with the same transactional id would keep fencing each other.
             client.is_retired = !ids.insert(client.id.clone());
         }
         for _ in 0..ROUNDS_MAX {
@@ -51,7 +51,7 @@ impl World {
         for client in &mut self.clients {
             client.is_retired = true;
         }
-        // Whoever has gone silent is aborted.
+        // Wait for abandoned transactions to time out.
         let rounds = u64::from(TIMEOUT_MS.unsigned_abs()) / ROUND_MS + 100;
         for _ in 0..rounds {
             self.go_on(false)?;
@@ -68,13 +68,13 @@ impl World {
         }
         for (id, sent) in &self.asked {
             if !self.answers.contains_key(id) {
-                return Err(format!("ANSWERS: {id:?} is never answered: {sent:?}"));
+                return Err(format!("ANSWERS: {id:?} got no response: {sent:?}"));
             }
         }
         self.fates.check()
     }
 
-    /// Everybody has a turn, and nothing goes wrong.
+    /// Runs one round: the clients if `clients` is set, then the pending writes and actions.
     fn go_on(&mut self, clients: bool) -> Result<(), String> {
         if clients {
             for index in 0..self.clients.len() {

@@ -1,21 +1,21 @@
-//! The transaction coordinator under stress: producers of both protocols, twins that share an id, requests that are lost, or
-//! held up and delivered when their client has long gone on; a log whose appends fail and whose uncommitted tail gets lost;
-//! markers that are late and come twice; coordinators that are deposed, or crash without a word.
+//! Simulates the transaction coordinator. Producers use both transaction protocols, and some share a transactional id.
+//! Requests are lost, or delayed until long after their client has moved on. Appends fail, the uncommitted end of the
+//! log is lost, markers are delayed and duplicated, and coordinators lose leadership or crash.
 //!
-//! | checker | holds that |
+//! | Checker | Invariant |
 //! |---|---|
-//! | LOG | what an answer grants is in the committed log |
-//! | TRANSITION | an id goes only from states to states that Kafka knows, and never back to an earlier epoch |
-//! | GIVEN | no two producers are given the same producer id and epoch |
-//! | ATOMIC | a transaction is committed in all of its partitions, or aborted in all, as its producer was told |
-//! | ZOMBIE | when a producer has begun, nothing of those before it is open |
-//! | MARKER | a marker ends what it is meant for |
-//! | REPLAY | a coordinator that replays the committed log knows what the one that wrote it knows |
-//! | ANSWERS | every request is answered, exactly once, unless its coordinator crashed |
-//! | WIRE | an answer can be written in the version of its request |
-//! | LIVENESS | once the faults end, every producer commits, and nothing stays open |
+//! | LOG | Everything that a response acknowledges is in the committed log. |
+//! | TRANSITION | A transactional id makes only Kafka's state transitions, and its epoch never decreases. |
+//! | GIVEN | No two producers receive the same producer id and epoch. |
+//! | ATOMIC | A transaction commits in all its partitions or aborts in all, as acknowledged to its producer. |
+//! | ZOMBIE | When a producer is initialized, no earlier producer with its id has an open transaction. |
+//! | MARKER | A marker ends only the transaction that it is meant for. |
+//! | REPLAY | Replaying the committed log reproduces the state of the coordinator that wrote it. |
+//! | ANSWERS | Every request gets exactly one response, unless its coordinator crashed. |
+//! | WIRE | A response can be encoded in the version of its request. |
+//! | LIVENESS | After the faults end, every producer commits, and no transaction stays open. |
 //!
-//! Each is shown to bite by a [`Sabotage`].
+//! The tests show that the checkers detect each [`Sabotage`].
 #![allow(clippy::wildcard_enum_match_arm, reason = "a client treats most errors alike")]
 
 mod answers;

@@ -1,4 +1,4 @@
-//! What is asked, by clients and by the leaders of partitions.
+//! The requests that clients and partition leaders send to the coordinator.
 
 use chronik_coordinator::{Effects, RequestContext, RequestId, TransactionResponse};
 use chronik_protocol::messages::add_partitions_to_txn_request::{
@@ -12,23 +12,23 @@ use super::partitions::{OFFSETS, PARTITION_COUNT, name_of};
 use super::world::{Sabotage, World};
 use crate::harness::{Simulation as _, error, request_context};
 
-/// How long the transactions of clients may take, in milliseconds.
+/// The clients' transaction timeout, in milliseconds.
 pub(super) const TIMEOUT_MS: i32 = 10_000;
 
-/// What a request is about.
+/// The content of a request.
 #[derive(Clone, Debug)]
 pub(super) enum Asked {
     /// `InitProducerId`.
     Init { expected: Option<Producer> },
     /// `AddPartitionsToTxn` or `AddOffsetsToTxn` of a client.
     Add { producer: Producer, partition: i32 },
-    /// A Produce, whose leader asks the coordinator where it would open a transaction.
+    /// `Produce`. If the batch would open a transaction, the leader first checks with the coordinator.
     Write { producer: Producer, transaction: u64, partition: i32, end_count: u64 },
     /// `EndTxn`.
     End { producer: Producer, commits: bool },
 }
 
-/// A request on its way.
+/// A request in flight.
 #[derive(Clone, Debug)]
 pub(super) struct Sent {
     pub(super) client: usize,
@@ -40,7 +40,7 @@ pub(super) struct Sent {
 }
 
 impl World {
-    /// A client does what it has to do next.
+    /// Performs a client's next action.
     pub(super) fn tick(&mut self, index: usize) -> Result<(), String> {
         let client = &mut self.clients[index];
         if client.is_retired || client.away_until > self.harness.clock.now().monotonic {
@@ -51,7 +51,7 @@ impl World {
                 client.awaits = None;
                 self.take(index, outcome);
             } else if self.harness.rng.chance(20) {
-                self.harness.trace.note(format_args!("client {index} gives its connection up"));
+                self.harness.trace.note(format_args!("client {index} closes its connection"));
                 self.connect(index);
             } else {
                 return Ok(());
@@ -60,7 +60,7 @@ impl World {
         self.send_next(index)
     }
 
-    /// A client connects anew, and asks again what was not answered.
+    /// Gives a client a new connection, on which it retries its pending request.
     pub(super) fn connect(&mut self, index: usize) {
         self.next_connection += 1;
         self.clients[index].connection = self.next_connection;
@@ -110,15 +110,15 @@ impl World {
             .trace
             .note(format_args!("request {} v{api_version} of {index}: {:?}", request_id.0, sent.asked));
         self.clients[index].awaits = Some(request_id);
-        // An end that comes late does the most harm.
+        // Delay `EndTxn` most often, because a late one does the most harm.
         let held_up = if matches!(sent.asked, Asked::End { .. }) { 3..28 } else { 3..9 };
         match self.harness.rng.below(100) {
             0..3 if self.harness.faults => {
-                self.harness.trace.note(format_args!("it is lost"));
+                self.harness.trace.note(format_args!("the request is lost"));
                 Ok(())
             }
             number if self.harness.faults && held_up.contains(&number) => {
-                self.harness.trace.note(format_args!("it is held up"));
+                self.harness.trace.note(format_args!("the request is delayed"));
                 self.late.push(sent);
                 Ok(())
             }
@@ -126,7 +126,7 @@ impl World {
         }
     }
 
-    /// The coordinator gets a request, or a partition's leader does.
+    /// Delivers a request to the coordinator, or to a partition's leader.
     pub(super) fn deliver(&mut self, mut sent: Sent) -> Result<(), String> {
         if let Asked::Write { producer, transaction, partition, end_count } = &mut sent.asked {
             let admits_everything = self.sabotage == Some(Sabotage::AdmitEverything);
@@ -178,7 +178,7 @@ impl World {
         }
     }
 
-    /// A client that has added a partition writes to it: the leader asks whether it has.
+    /// Writes to a partition that the client has added. The leader verifies this with the coordinator.
     fn write_verified(&mut self, index: usize, producer: Producer, partition: i32) -> Result<(), String> {
         let Client { id, transaction, .. } = self.clients[index].clone();
         let is_checked = !self.partition(partition).has_open(producer);
@@ -197,7 +197,7 @@ impl World {
                 Some(TransactionResponse::AddPartitionsToTxn(result)) => {
                     error(result.topic_results[0].results_by_partition[0].partition_error_code)
                 }
-                other => return Err(format!("ANSWERS: a leader's question is answered with {other:?}")),
+                other => return Err(format!("ANSWERS: a verification got the response {other:?}")),
             }
         } else {
             ErrorCode::None
@@ -220,14 +220,14 @@ impl World {
         client.is_added = false;
     }
 
-    /// A client begins a transaction.
+    /// Starts a client's next transaction.
     pub(super) fn begin_transaction(&mut self, index: usize) {
         self.next_transaction += 1;
         let first = usize::from(!self.clients[index].raises_epoch);
         let count = first + self.harness.rng.index(4 - first);
         let offset = self.harness.rng.index(4);
         let left: Vec<i32> = (0..PARTITION_COUNT).cycle().skip(offset).take(count).collect();
-        // Nothing cannot be committed.
+        // An empty transaction cannot be committed.
         let commits = !left.is_empty() && (!self.harness.faults || self.harness.rng.chance(75));
         let client = &mut self.clients[index];
         client.stage = Stage::Open;

@@ -1,4 +1,4 @@
-//! One history: its actors, its time, and what may happen next.
+//! The state of one history, and its random steps.
 
 use std::collections::BTreeMap;
 
@@ -16,24 +16,24 @@ use super::requests::Sent;
 use crate::harness::{Harness, Simulation};
 use crate::rng::Rng;
 
-/// What is broken on purpose, so that a checker bites.
+/// A bug that a test can plant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sabotage {
-    /// The broker calls a write committed before it is.
+    /// The broker reports a write as committed before it is.
     AnswerBeforeCommit,
-    /// One partition never hears of an end.
+    /// One partition never receives markers.
     LoseMarkers,
-    /// Partitions take a marker again that has ended an earlier transaction.
+    /// Partitions apply a duplicate of a marker that ended an earlier transaction.
     TakeOldMarkers,
-    /// Leaders append what opens a transaction without asking the coordinator.
+    /// Leaders let a batch open a transaction without checking with the coordinator.
     AdmitEverything,
     /// The coordinator cannot tell a client's connections apart.
     MixConnections,
-    /// A producer id is given out twice.
+    /// A producer id is assigned twice.
     GiveProducerIdAgain,
-    /// A record is left out when the log is replayed for comparison.
+    /// A record is omitted when the log is replayed for comparison.
     SkipReplayedRecord,
-    /// An answer is sent twice.
+    /// A response is sent twice.
     AnswerTwice,
 }
 
@@ -42,13 +42,13 @@ pub(super) struct World {
     pub(super) sabotage: Option<Sabotage>,
     pub(super) harness: Harness<TransactionCoordinator>,
     pub(super) clients: Vec<Client>,
-    /// Requests that are held up.
+    /// The delayed requests.
     pub(super) late: Vec<Sent>,
     pub(super) asked: BTreeMap<RequestId, Sent>,
     pub(super) answers: BTreeMap<RequestId, Outcome>,
     pub(super) under_way: Vec<UnderWay>,
     pub(super) partitions: BTreeMap<i32, Partition>,
-    /// Under which id each transaction has begun.
+    /// The transactional id of each transaction.
     pub(super) transactions: BTreeMap<u64, String>,
     pub(super) next_connection: u64,
     pub(super) next_transaction: u64,
@@ -62,7 +62,7 @@ pub(super) struct World {
 impl World {
     pub(super) fn new(seed: u64, sabotage: Option<Sabotage>, is_traced: bool) -> Self {
         let mut rng = Rng::new(seed);
-        // In some histories ids expire while others still use them.
+        // In some histories, transactional ids expire while clients still use them.
         let expires = rng.chance(20);
         let config = TransactionConfig {
             transactional_id_expiration_ms: if expires { 5_000 } else { 604_800_000 },
@@ -99,7 +99,7 @@ impl World {
         for index in 0..world.clients.len() {
             world.connect(index);
         }
-        world.finish_loading().expect("nothing happens when an empty log is loaded");
+        world.finish_loading().expect("loading an empty log has no effects");
         world
     }
 }
@@ -133,7 +133,7 @@ impl Simulation for World {
             180..184 if !self.late.is_empty() => {
                 let index = self.harness.rng.index(self.late.len());
                 let sent = self.late.remove(index);
-                self.harness.trace.note(format_args!("request {} arrives at last", sent.request_id.0));
+                self.harness.trace.note(format_args!("delayed request {} arrives", sent.request_id.0));
                 self.deliver(sent)
             }
             184..187 => {

@@ -1,4 +1,4 @@
-//! What each replica knows of aborted transactions: the same as a reader of its log from the beginning.
+//! Checks that each replica's transaction index lists exactly the aborted transactions in its log.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,19 +7,19 @@ use chronik_protocol::records::{BatchIter, ControlType, EndTxnMarker, RecordIter
 
 use super::replicas::{INFLATED_BYTES_MAX, Stored};
 
-/// A producer, and where its transaction begins and is aborted.
+/// A producer id, the first offset of its transaction, and the offset of the abort marker.
 type Abort = (i64, i64, i64);
 
-/// What is wrong, if anything is.
+/// Describes the first difference between the index and the log, if there is one.
 pub(super) fn fault(log: &Log, stored: &[Stored]) -> Option<String> {
     let expected = in_batches(stored);
     let told = match told(log) {
         Ok(told) => told,
-        Err(error) => return Some(format!("which transactions were aborted cannot be read: {error}")),
+        Err(error) => return Some(format!("the aborted transactions cannot be read: {error}")),
     };
     let different = expected.symmetric_difference(&told).next()?;
-    let whose = if told.contains(different) { "told of" } else { "in the log" };
-    Some(format!("the abort {different:?} is only {whose}"))
+    let whose = if told.contains(different) { "index" } else { "log" };
+    Some(format!("the aborted transaction {different:?} is only in the {whose}"))
 }
 
 fn told(log: &Log) -> Result<BTreeSet<Abort>, LogError> {

@@ -1,5 +1,5 @@
-//! What changes where only the last record of each key is kept: others may be missing, from one replica and not from
-//! another, and no reader may miss the last.
+//! Checks for compacted logs. A superseded record may be missing, on some replicas or all, but no consumer may miss the
+//! latest record of a key.
 
 use std::collections::BTreeMap;
 
@@ -9,11 +9,11 @@ use chronik_protocol::records::{BatchHeader, ControlType, EndTxnMarker, RecordIt
 use super::replicas::{INFLATED_BYTES_MAX, Stored};
 use super::{Checkers, PartitionKey, Rule, Value};
 
-/// The newest offset of each key; none where nothing may be missing.
+/// The latest offset of each key. Empty if the log is not compacted.
 pub(super) struct Newest(BTreeMap<u8, i64>);
 
 impl Newest {
-    /// Whether a record may be missing at this offset, because another of its key came later.
+    /// Whether a later record with the same key supersedes the record at this offset.
     pub(super) fn is_behind(&self, offset: i64, value: Value) -> bool {
         self.0.get(&value.key()).is_some_and(|newest| offset < *newest)
     }
@@ -25,13 +25,14 @@ impl Checkers {
         Newest(found.map(|(offset, value)| (value.key(), *offset)).collect())
     }
 
-    /// A reader was given nothing between these offsets. Whether it may be so is known in the end.
+    /// Records that a consumer received nothing between these offsets. The gap is checked at the end.
     pub(in crate::cluster) fn skips(&mut self, key: PartitionKey, from: i64, to: i64) {
         self.skipped.entry(key).or_default().insert((from, to));
     }
 
-    /// Whether a batch that is refused out of order may have been there, and compacted away. A replica that was copied since knows
-    /// the last batch of each producer only, as on Kafka. That there is a later one is known in the end.
+    /// Whether compaction can explain an out-of-order error for a retried batch. As in Kafka, a replica created after
+    /// compaction knows only the last batch of each producer. [`Self::final_refusals`] checks that a later batch
+    /// exists.
     pub(in crate::cluster) fn may_be_compacted(&mut self, key: PartitionKey, value: Value) -> bool {
         if self.is_compacted {
             self.refused.insert((key, value));
@@ -39,20 +40,21 @@ impl Checkers {
         self.is_compacted
     }
 
-    /// Whatever was refused out of order has been followed by others of its producer.
+    /// Checks that each batch rejected as out of order was followed by a later batch from its producer.
     pub(super) fn final_refusals(&mut self, key: PartitionKey, found: &BTreeMap<i64, Value>) {
         let refused = self.refused.iter().filter(|(of, _)| *of == key).map(|(_, value)| *value);
         let is_later =
             |value: Value, found: &Value| found.producer == value.producer && value.number < found.number;
         let wrong = refused.into_iter().find(|value| !found.values().any(|found| is_later(*value, found)));
         if let Some(value) = wrong {
-            let text =
-                format!("{key}: {value:?} was refused out of order, and nothing of its producer came later");
+            let text = format!(
+                "{key}: {value:?} was rejected as out of order, but its producer has no later record"
+            );
             self.report(Rule::Order, text);
         }
     }
 
-    /// Whatever readers were not given has been followed by another record of its key.
+    /// Checks that each record that consumers skipped was superseded by a later record with its key.
     pub(super) fn final_gaps(&mut self, key: PartitionKey, log_start_offset: i64, newest: &Newest) {
         let known = self.known.get(&key).cloned().unwrap_or_default();
         for (from, to) in self.skipped.remove(&key).unwrap_or_default() {
@@ -61,7 +63,7 @@ impl Checkers {
                 .find(|(offset, value)| !newest.is_behind(**offset, **value));
             if let Some((offset, value)) = missed {
                 let text = format!(
-                    "{key}: {value:?} at offset {offset} is the last of its key, and was passed over"
+                    "{key}: {value:?} at offset {offset} is the latest record of its key, but was skipped"
                 );
                 self.report(Rule::Skips, text);
                 return;
@@ -72,8 +74,8 @@ impl Checkers {
 
 type Record = (Option<Bytes>, Option<Bytes>);
 
-/// What two replicas of a compacted log do not agree on at and behind an offset: the record at one that both have, or which
-/// is the last of a key.
+/// Describes a difference between two replicas of a compacted log, from offset `begin` on: different records at the
+/// same offset, or different latest offsets of a key.
 pub(super) fn difference(one: &[Stored], other: &[Stored], begin: i64) -> Option<String> {
     let (one, other) = (records(one, begin), records(other, begin));
     let differs = one.iter().find(|(offset, record)| other.get(offset).is_some_and(|other| other != *record));
@@ -83,17 +85,19 @@ pub(super) fn difference(one: &[Stored], other: &[Stored], begin: i64) -> Option
     let (one, other) = (last_offsets(&one), last_offsets(&other));
     let keys = one.keys().chain(other.keys());
     let differs = keys.into_iter().find(|key| one.get(*key) != other.get(*key));
-    differs.map(|key| format!("the last of key {key:?} is at {:?} and {:?}", one.get(key), other.get(key)))
+    differs.map(|key| {
+        format!("the latest record of key {key:?} is at {:?} and {:?}", one.get(key), other.get(key))
+    })
 }
 
 fn last_offsets(records: &BTreeMap<i64, Record>) -> BTreeMap<&Option<Bytes>, i64> {
     records.iter().map(|(offset, (key, _))| (key, *offset)).collect()
 }
 
-/// The records but for those of aborted transactions, which one replica may have cleaned away, and the markers.
+/// The records from `begin` on, without markers and aborted records, which one replica may already have compacted away.
 fn records(stored: &[Stored], begin: i64) -> BTreeMap<i64, Record> {
     let mut found = BTreeMap::new();
-    // By producer, whether its next marker aborts.
+    // For each producer, whether its next marker is an abort.
     let mut aborts = BTreeMap::new();
     for batch in stored.iter().rev() {
         let Ok(header) = BatchHeader::parse(&batch.bytes) else { continue };

@@ -1,30 +1,30 @@
-//! C10, GROUP-1 and GROUP-2 of groups with members: in a generation each partition has one owner, a generation that
-//! somebody was told of does not come back as another, and offsets that were acknowledged are there for the next owner.
+//! C10, GROUP-1 and GROUP-2 for groups with members. Each partition has one owner per generation, a generation is never
+//! reused once a member has seen it, and the next owner reads the acknowledged offsets.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Checkers, Rule};
 
-/// A committed offset, and the generation of the member that has committed it.
+/// A committed offset, and the generation of the member that committed it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Commit {
     generation: i32,
     offset: i64,
 }
 
-/// What is known of a partition's committed offset.
+/// The possible values of a partition's committed offset.
 #[derive(Default)]
 struct Committed {
-    /// The last one that was acknowledged.
+    /// The last acknowledged commit.
     last: Option<Commit>,
-    /// Those whose fate is not known: they were late, and may take effect for as long as their generation lasts.
+    /// Commits with an unknown outcome. A delayed commit can take effect for as long as its generation lasts.
     unknown: BTreeSet<Commit>,
 }
 
-/// What members of a group were told.
+/// The assignments and commits that a group's members have observed.
 #[derive(Default)]
 pub(super) struct GroupHistory {
-    /// The newest generation of which a member was told what it owns.
+    /// The latest generation in which a member received an assignment.
     generation: i32,
     /// The owner of each partition in each generation.
     owners: BTreeMap<(i32, i32), String>,
@@ -32,18 +32,18 @@ pub(super) struct GroupHistory {
 }
 
 impl Checkers {
-    /// The newest generation of a group of which a member was told what it owns; 0 before the first.
+    /// The latest generation in which a member of the group received an assignment, or 0 if there is none.
     pub(in crate::cluster) fn newest_generation(&self, group: &str) -> i32 {
         self.groups.get(group).map_or(0, |history| history.generation)
     }
 
-    /// The partitions that somebody owns in the newest generation.
+    /// The number of partitions that have an owner in the latest generation.
     pub(in crate::cluster) fn owned_count(&self, group: &str) -> usize {
         let Some(history) = self.groups.get(group) else { return 0 };
         history.owners.keys().filter(|(generation, _)| *generation == history.generation).count()
     }
 
-    /// A member was told what it owns in a generation. `newest_before` is the newest generation when it asked.
+    /// Checks an assignment that a member received. `newest_before` was the latest generation when it sent the request.
     pub(in crate::cluster) fn assigned(
         &mut self,
         group: &str,
@@ -56,8 +56,8 @@ impl Checkers {
         let mut findings = Vec::new();
         if generation < newest_before {
             findings.push(format!(
-                "group {group}: {member} is told what it owns in generation {generation}, after others were in \
-                 {newest_before}"
+                "group {group}: {member} received an assignment for generation {generation} after generation \
+                 {newest_before} had started"
             ));
         }
         history.generation = history.generation.max(generation);
@@ -75,14 +75,14 @@ impl Checkers {
         }
     }
 
-    /// A member is about to commit.
+    /// Records that a member is about to commit an offset.
     pub(in crate::cluster) fn commits(&mut self, group: &str, generation: i32, partition: i32, offset: i64) {
         let history = self.groups.entry(group.to_owned()).or_default();
         let committed = history.committed.entry(partition).or_default();
         committed.unknown.insert(Commit { generation, offset });
     }
 
-    /// A commit was acknowledged. `newest_before` is the newest generation when the member asked.
+    /// Checks an acknowledged commit. `newest_before` was the latest generation when the member sent it.
     pub(in crate::cluster) fn group_committed(
         &mut self,
         group: &str,
@@ -100,14 +100,14 @@ impl Checkers {
         }
         if generation < newest_before {
             let text = format!(
-                "group {group}: a member of generation {generation} commits {offset} of partition {partition}, after \
-                 others were in {newest_before}"
+                "group {group}: a member of generation {generation} committed offset {offset} of partition \
+                 {partition} after generation {newest_before} had started"
             );
             self.report(Rule::Groups, text);
         }
     }
 
-    /// The owner of a partition in a generation was told which offset is committed; −1 for none.
+    /// Checks the committed offset that a partition's owner fetched. An offset of -1 means that there is none.
     pub(in crate::cluster) fn group_fetched(
         &mut self,
         group: &str,
@@ -116,7 +116,7 @@ impl Checkers {
         offset: i64,
     ) {
         let history = self.groups.entry(group.to_owned()).or_default();
-        // Somebody else may have committed meanwhile, who knows better.
+        // A member of a later generation may have committed since.
         if history.generation != generation {
             return;
         }
@@ -124,14 +124,14 @@ impl Checkers {
         let is_last = offset == committed.last.map_or(-1, |last| last.offset);
         if !is_last && !committed.unknown.iter().any(|unknown| unknown.offset == offset) {
             let text = format!(
-                "group {group}: partition {partition} has committed {:?} or one of {:?}, and its owner in generation \
-                 {generation} is told {offset}",
+                "group {group}: the committed offset of partition {partition} is {:?} or one of {:?}, but \
+                 its owner in generation {generation} fetched {offset}",
                 committed.last, committed.unknown
             );
             self.report(Rule::Groups, text);
             return;
         }
-        // What members of earlier generations have sent is there by now, or is refused.
+        // Commits from earlier generations have either taken effect by now, or will be rejected.
         committed.unknown.retain(|unknown| unknown.generation >= generation);
         if offset >= 0 {
             committed.last = Some(Commit { generation, offset });

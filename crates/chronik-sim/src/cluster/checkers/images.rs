@@ -1,4 +1,4 @@
-//! META-1 to META-3, MOVE-1 to MOVE-4 and C8: what nodes see of partitions.
+//! META-1 to META-3, MOVE-1 to MOVE-4 and C8: checks of the partition states in each node's metadata image.
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ impl Checkers {
             self.partitions.entry((topic, index, partition_epoch)).or_insert_with(|| Arc::clone(state));
         if **known != **state {
             let text = format!(
-                "{}-{index} in partition epoch {partition_epoch} is {state:?} at node {node}, and was {known:?}",
+                "{}-{index} in partition epoch {partition_epoch} is {state:?} on node {node}, but was {known:?}",
                 name()
             );
             self.report(Rule::Images, text);
@@ -32,24 +32,24 @@ impl Checkers {
         let before =
             self.partitions.range((topic, index, i32::MIN)..(topic, index, partition_epoch)).next_back();
         let what = if !state.isr.iter().all(|member| state.replicas.contains(member)) {
-            Some("somebody is in sync who is no replica")
+            Some("an ISR member is not a replica")
         } else if state.leader.is_some_and(|leader| !state.isr.contains(&leader) && !state.isr.is_empty()) {
-            Some("the leader is not in sync")
+            Some("the leader is not in the ISR")
         } else if state.moving.as_ref().is_some_and(|moving| {
             moving.origin.iter().chain(moving.target.iter()).any(|node| !state.replicas.contains(node))
         }) {
-            Some("it moves, and the way there or back is not open")
+            Some("an original or target replica of the reassignment is missing")
         } else if state.dropped.iter().any(|node| state.replicas.contains(node)) {
-            Some("a node is back in the leader epoch in which it was dropped")
+            Some("a node was added back in the leader epoch in which it was dropped")
         } else if before.is_some_and(|(_, before)| counts_on_copy(before, state)) {
-            Some("somebody is counted on who is still being sent the log")
+            Some("a replica in initial sync is in the ELR")
         } else if before.is_some_and(|(_, before)| ends_too_early(before, state, self.min_insync)) {
-            Some("the end of a move has taken the ISR below its minimum")
+            Some("completing the reassignment shrank the ISR below its minimum")
         } else {
             None
         };
         if let Some(what) = what {
-            self.report(Rule::Images, format!("{}-{index} at node {node}: {what}: {state:?}", name()));
+            self.report(Rule::Images, format!("{}-{index} on node {node}: {what}: {state:?}", name()));
         }
         let Some(leader) = state.leader else { return };
         let known = *self.leaders.entry((topic, index, state.leader_epoch)).or_insert(leader);
@@ -64,7 +64,7 @@ impl Checkers {
     }
 }
 
-/// Whether one change has put a new replica into the ELR that was not in sync (MOVE-4).
+/// Whether a single change added a new replica to the ELR although it was not in sync (MOVE-4).
 fn counts_on_copy(before: &PartitionImage, after: &PartitionImage) -> bool {
     let is_new = |node| after.moving.as_ref().is_some_and(|moving| !moving.origin.contains(node));
     let was_counted_on = |node| before.isr.contains(node) || before.elr.contains(node);
@@ -72,7 +72,8 @@ fn counts_on_copy(before: &PartitionImage, after: &PartitionImage) -> bool {
         && after.elr.iter().any(|node| is_new(node) && !was_counted_on(node))
 }
 
-/// Whether the end of a move, and no other change, lies between two states, and has left too few replicas in sync (KAFKA-15665).
+/// Whether the only change between two states completed a reassignment, and left too few replicas in sync
+/// (KAFKA-15665).
 fn ends_too_early(before: &PartitionImage, after: &PartitionImage, min_insync: usize) -> bool {
     let has_ended = before.moving.is_some() && after.moving.is_none() && before.target() == after.target();
     let drops_from_isr = before.isr.iter().any(|node| !after.replicas.contains(node));

@@ -1,4 +1,4 @@
-//! REPL-2 and LOG-3: what no client sees, looked at from time to time.
+//! REPL-2 and LOG-3: periodic checks of broker state that clients cannot observe.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use super::super::node::Node;
 use super::{Checkers, Rule};
 
 impl Checkers {
-    /// Looks at every process.
+    /// Checks every running process.
     pub(in crate::cluster) fn look(&mut self, nodes: &[Node]) {
         let applied =
             nodes.iter().filter_map(|node| Some(node.process.as_ref()?.handle.image().applied_index()));
@@ -19,10 +19,10 @@ impl Checkers {
             let Some(process) = &node.process else { continue };
             let has_failed = node.failed_syncs_before < node.disk.failed_sync_count();
             if has_failed && process.logs.offline_dirs().is_empty() {
-                let text = format!("node {}: a sync has failed, and its log directory is online", node.id);
+                let text = format!("node {}: a sync failed, but its log directory is still online", node.id);
                 self.report(Rule::FailedSync, text);
             }
-            // A process that has just started knows an older image, and leads nothing by it.
+            // A process that has just started has an old image, and does not act as leader on it.
             let image = process.handle.image();
             if !process.entry.is_serving() || image.applied_index() < newest {
                 continue;
@@ -36,23 +36,25 @@ impl Checkers {
                     let missing = state.isr.iter().find_map(|member| {
                         let other = nodes.get(position(*member))?;
                         let process = other.process.as_ref()?;
-                        // One that may have lost something says so when it registers, and is counted on no more.
+                        // A node that may have lost data reports this when it registers, and is then removed from the
+                        // ISR.
                         if other.has_lost && process.broker.cluster.registration(&image) != Some(false) {
                             return None;
                         }
-                        // One that has applied the topic's deletion has nothing of it any more. Its image does not always
-                        // say so: a process that starts again may know the topic from before, as it hears only later
-                        // how far the metadata log is committed.
+                        // A node that has applied the topic's deletion no longer has the log. Its image may still show
+                        // the topic, because a restarted process learns only later how far the metadata log is
+                        // committed.
                         if self.has_deleted(*member, topic.id) {
                             return None;
                         }
-                        // The same holds for a member that a later state has dropped: all processes that applied it may have ended.
+                        // The same applies to a replica that a later state dropped. Every process that applied that
+                        // state may have exited since.
                         let later =
                             (topic.id, index, state.partition_epoch.get())..=(topic.id, index, i32::MAX);
                         if self.partitions.range(later).any(|(_, later)| !later.replicas.contains(member)) {
                             return None;
                         }
-                        // Nor is it known yet what a process has that had no room to recover its log.
+                        // The end offset is unknown if the process had no disk space to recover the log.
                         if process.logs.failed().iter().any(|(failed, _)| *failed == name) {
                             return None;
                         }
@@ -62,8 +64,8 @@ impl Checkers {
                     });
                     if let Some((member, end)) = missing {
                         let text = format!(
-                            "{name}: the high watermark of node {} is {high_watermark}, and {member}, which is in \
-                             sync, has {end}",
+                            "{name}: the high watermark on node {} is {high_watermark}, but the log of ISR \
+                             member {member} ends at {end}",
                             node.id
                         );
                         self.report(Rule::InSync, text);

@@ -1,4 +1,5 @@
-//! What must hold, whatever happens: one file for each kind of knowledge.
+//! The invariant checkers, with one module per subject. They record what clients and nodes observe, and report the
+//! first violation.
 
 mod aborts;
 mod compaction;
@@ -22,51 +23,51 @@ use super::effects::{Life, node_id};
 pub(super) use moves::Target;
 pub(super) use replicas::stored;
 
-/// The rule that a finding breaks, by its names on the reliability page and among the invariants.
+/// An invariant. The ids are those in `docs/contributing/simulation.md`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Rule {
-    /// C1, REPL-5: what was acknowledged is there in the end.
+    /// C1, REPL-5: acknowledged records are present at the end.
     Acknowledged,
-    /// C2: an offset has one value.
+    /// C2: an offset always holds the same record.
     OneValue,
-    /// C3: the order of a producer's records, each once.
+    /// C3: a producer's records appear once and in order.
     Order,
-    /// C6: a reader skips nothing and loses nothing that it has read.
+    /// C6: a consumer skips no record, and no record disappears after it was read.
     Skips,
-    /// C7, REPL-1: within a leader epoch the high watermark and the log's beginning never go back.
+    /// C7, REPL-1: within a leader epoch, the high watermark and the log start offset never decrease.
     Watermarks,
-    /// REPL-2: the high watermark is not beyond what every replica in sync has.
+    /// REPL-2: the high watermark never exceeds the log end offset of an in-sync replica.
     InSync,
     /// C8, REPL-4: a leader epoch has one leader.
     OneLeader,
-    /// META-1, META-2, META-3: nodes see the same partitions, and they make sense.
+    /// META-1, META-2, META-3: all nodes see the same partition states, and each state is valid.
     Images,
-    /// A move ends on its acknowledged target, and a copy is on the disk before it is in sync.
+    /// A reassignment ends on its acknowledged target, and a new replica is on disk before it joins the ISR.
     Moves,
-    /// C9, REPL-3: replicas are the same, byte for byte.
+    /// C9, REPL-3: replicas are byte-identical.
     SameBytes,
-    /// LOG-1, LOG-2: offsets and epochs grow, and every batch is whole.
+    /// LOG-1, LOG-2: offsets increase, epochs do not decrease, and every batch is intact.
     Logs,
-    /// LOG-3: a log directory of which a sync has failed is offline.
+    /// LOG-3: a log directory is offline after a failed sync.
     FailedSync,
-    /// C4, C5: consumers of decided records see transactions as a whole, or not at all.
+    /// C4, C5: `read_committed` consumers see all of a transaction or none of it.
     Transactions,
-    /// C10, GROUP-1, GROUP-2: what a group has committed stays committed.
+    /// C10, GROUP-1, GROUP-2: a group's committed offsets are not lost.
     Commits,
-    /// C10, GROUP-1, GROUP-2: a generation's partitions have one owner each, and offsets go on from owner to owner.
+    /// C10, GROUP-1, GROUP-2: a partition has one owner per generation, which resumes from the previous owner's offset.
     Groups,
-    /// C11: everything works again soon after it was mended.
+    /// C11: the cluster recovers soon after the faults end.
     Convergence,
-    /// C12: nothing panics, and no node ends by itself.
+    /// C12: nothing panics, and no process exits unless a fault has hit it.
     Panic,
-    /// Clients hear errors that tell them to give up.
+    /// No client receives a fatal error.
     Errors,
-    /// The simulation itself is wrong.
+    /// The simulator itself has a bug.
     Defect,
 }
 
 impl Rule {
-    /// All of them.
+    /// Every rule.
     pub const ALL: [Self; 19] = [
         Self::Acknowledged,
         Self::OneValue,
@@ -114,12 +115,12 @@ impl Rule {
     }
 }
 
-/// What broke a rule.
+/// A violation of a rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
-    /// The rule.
+    /// The violated rule.
     pub rule: Rule,
-    /// What happened.
+    /// A description of the violation.
     pub text: String,
 }
 
@@ -129,7 +130,7 @@ impl fmt::Display for Finding {
     }
 }
 
-/// A partition of a topic that is told from others of its name.
+/// A partition, identified by topic id because topic names are reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct PartitionKey {
     pub(super) topic: TopicId,
@@ -142,7 +143,7 @@ impl fmt::Display for PartitionKey {
     }
 }
 
-/// What a record says: who wrote it, as the how-manieth, and for which topic.
+/// The content of a record: its producer, its number among that producer's records, and the intended topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Value {
     pub(super) producer: u32,
@@ -150,18 +151,18 @@ pub(super) struct Value {
     pub(super) topic: TopicId,
 }
 
-/// How many keys records have, so that compaction finds something to do.
+/// The number of distinct record keys. It is small, so that compaction has records to remove.
 const KEYS: u64 = 7;
-/// The bytes of a value before what fills it up.
+/// The size of an encoded value, without padding.
 const VALUE_BYTES: usize = 28;
 
 impl Value {
-    /// The key of its record.
+    /// The record's key.
     pub(super) fn key(self) -> u8 {
         u8::try_from(self.number % KEYS).unwrap_or(0)
     }
 
-    /// As bytes, of a length of its own.
+    /// Encodes the value, padded to a length that depends on its number.
     pub(super) fn encode(self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(VALUE_BYTES + 300);
         bytes.extend_from_slice(&self.producer.to_be_bytes());
@@ -184,98 +185,100 @@ impl Value {
     }
 }
 
-/// All that is known, and what was found.
+/// The observations of a history, and its first violation.
 #[derive(Default)]
 pub(super) struct Checkers {
     finding: Option<Finding>,
-    /// The only rule whose breaches count, if not all do.
+    /// If set, violations of all other rules are ignored.
     pub(super) only: Option<Rule>,
-    /// Values by partition and offset, as far as anybody has read them or was told of them.
+    /// The values that were read or acknowledged, by partition and offset.
     known: BTreeMap<PartitionKey, BTreeMap<i64, Value>>,
-    /// Those among them that were acknowledged.
+    /// The acknowledged subset of `known`.
     acknowledged: BTreeMap<PartitionKey, BTreeMap<i64, Value>>,
     /// Values that were acknowledged without an offset.
     acknowledged_somewhere: BTreeSet<(PartitionKey, Value)>,
     producer_ids: BTreeSet<(i64, i16)>,
-    /// Up to where records were to be deleted. Requests name a topic, and may meet the next one of its name.
+    /// The highest offset in a `DeleteRecords` request, by topic name and partition. A delayed request can hit a later
+    /// topic with the same name.
     deleted_before: BTreeMap<(String, i32), i64>,
     watermarks: BTreeMap<(u64, PartitionKey, LeaderEpoch), (i64, i64)>,
     leaders: BTreeMap<(TopicId, PartitionIndex, LeaderEpoch), NodeId>,
     partitions: BTreeMap<(TopicId, PartitionIndex, i32), Arc<PartitionImage>>,
     created: BTreeMap<TopicId, String>,
-    /// The topics that anybody has seen or made.
+    /// The name of every topic that was created or seen in an image.
     names: BTreeMap<TopicId, String>,
-    /// How often the deletion of a topic was asked for, by its name.
+    /// The number of deletion requests for each topic name.
     deletions_asked: BTreeMap<String, usize>,
-    /// What members of groups were told.
+    /// The observations of each group's members.
     groups: BTreeMap<String, groups::GroupHistory>,
-    /// What is known of transactions.
+    /// The observations of transactions.
     transactions: transactions::TransactionHistory,
     moves: moves::MoveHistory,
-    /// The nodes that have applied each deletion.
+    /// The nodes that have applied each topic's deletion.
     deleted: BTreeMap<TopicId, BTreeSet<NodeId>>,
-    /// How many bits have flipped on the way from disks, each of which may damage what one reader sees,
+    /// The number of bit flips in disk reads. Each can corrupt one consumer's read.
     pub(super) flip_count: u64,
-    /// and how often that was taken for the reason.
+    /// The number of corrupt reads attributed to a bit flip so far.
     damaged_count: u64,
-    /// Up to this time readers may see what has rotted.
+    /// Until this time, consumers may read records that are corrupt on disk.
     rotten_until_ms: u64,
-    /// Whether only the last record of each key is kept.
+    /// Whether the logs are compacted.
     pub(super) is_compacted: bool,
     /// `min.insync.replicas`; 0 in a history that changes it.
     pub(super) min_insync: usize,
-    /// Offsets that readers were not given, up to the one behind the last.
+    /// The offset ranges that consumers skipped. The end is exclusive.
     skipped: BTreeMap<PartitionKey, BTreeSet<(i64, i64)>>,
-    /// What was refused out of order, as it was compacted away before its producer was answered.
+    /// Records whose retry was rejected as out of order, presumably because they were compacted away before being
+    /// acknowledged.
     refused: BTreeSet<(PartitionKey, Value)>,
-    /// The producers that send each record until it is acknowledged, and each once.
+    /// The number of producers that retry each record until it is acknowledged, and must not duplicate it.
     pub(super) strict_producer_count: u32,
 }
 
 impl Checkers {
-    /// Whether nothing was found yet.
+    /// Whether no violation has been found.
     pub(super) fn is_content(&self) -> bool {
         self.finding.is_none()
     }
 
-    /// What was found first.
+    /// The first violation.
     pub(super) fn finding(&self) -> Option<&Finding> {
         self.finding.as_ref()
     }
 
-    /// Something is wrong. Only what is found first counts: the rest may follow from it.
+    /// Reports a violation. Only the first is kept, because later ones may be its consequences.
     pub(super) fn report(&mut self, rule: Rule, text: String) {
         if self.finding.is_none() && self.only.is_none_or(|only| only == rule) {
             self.finding = Some(Finding { rule, text });
         }
     }
 
-    /// The simulation does what it should not.
+    /// Reports a bug in the simulator itself.
     pub(super) fn defect(&mut self, text: &str) {
         self.report(Rule::Defect, text.to_owned());
     }
 
-    /// A producer was given an id.
+    /// Checks that a producer id and epoch are assigned only once.
     pub(super) fn producer_id(&mut self, id: i64, epoch: i16) {
         if !self.producer_ids.insert((id, epoch)) {
-            self.report(Rule::Order, format!("producer id {id} was given to two producers"));
+            self.report(Rule::Order, format!("producer id {id} was assigned to two producers"));
         }
     }
 
-    /// A topic was made, under an id that no other has had.
+    /// Checks that a new topic has an unused id.
     pub(super) fn topic_created(&mut self, name: &str, id: TopicId) {
         self.names.insert(id, name.to_owned());
         if let Some(earlier) = self.created.insert(id, name.to_owned()) {
-            self.report(Rule::Images, format!("{name} was made with the id {id} of {earlier}"));
+            self.report(Rule::Images, format!("{name} was created with the id {id} of {earlier}"));
         }
     }
 
-    /// An admin asks for the deletion of a topic.
+    /// Records that the admin client requested a topic's deletion.
     pub(super) fn asks_deletion(&mut self, name: &str) {
         *self.deletions_asked.entry(name.to_owned()).or_default() += 1;
     }
 
-    /// A node has applied that topics are deleted, for good.
+    /// Records that a node has applied the deletion of these topics.
     pub(super) fn deleted(&mut self, life: Life, topics: &[TopicId]) {
         for topic in topics {
             self.deleted.entry(*topic).or_default().insert(node_id(life.node));
@@ -286,12 +289,12 @@ impl Checkers {
         self.deleted.contains_key(&topic)
     }
 
-    /// Whether a node has applied the deletion of a topic, in this life or an earlier one.
+    /// Whether a node has applied the deletion of a topic, in any of its incarnations.
     fn has_deleted(&self, node: NodeId, topic: TopicId) -> bool {
         self.deleted.get(&topic).is_some_and(|nodes| nodes.contains(&node))
     }
 
-    /// A node has another image, in which these partitions have changed.
+    /// Checks the partitions that changed in a node's new image.
     pub(super) fn image(
         &mut self,
         life: Life,

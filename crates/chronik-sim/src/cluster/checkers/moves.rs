@@ -1,4 +1,5 @@
-//! Moves end where the admin was told that they would, and a copy is on the disk before it is in sync.
+//! Checks that a reassignment ends on its acknowledged target, and that a new replica is on disk before it joins the
+//! ISR.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,22 +11,22 @@ use super::super::node::Node;
 use super::replicas::stored;
 use super::{Checkers, Rule};
 
-/// The nodes that a request names for a partition; `None` is a cancel.
+/// The replicas requested for a partition. `None` cancels the reassignment.
 pub(in crate::cluster) type Target = Option<Vec<NodeId>>;
 
-/// What is known of moves.
+/// The observations of reassignments.
 #[derive(Default)]
 pub(super) struct MoveHistory {
-    /// The last acknowledged target of each partition, and the partition epoch at its answer.
+    /// The last acknowledged target of each partition, and the partition epoch at the time of the response.
     acknowledged: BTreeMap<(TopicId, PartitionIndex), (Vec<NodeId>, i32)>,
-    /// Requests without a clear answer, by the topic's name. Each may take effect at any later time.
+    /// Requests with an unknown outcome, by topic name. Each may take effect at any later time.
     in_doubt: BTreeMap<(String, PartitionIndex), Vec<Target>>,
-    /// The high watermark when a node was last seen without a replica and without a log, and the leader epoch of that.
+    /// The leader epoch and high watermark when a node was last seen with neither a replica nor a log of the partition.
     before_copy: BTreeMap<(TopicId, PartitionIndex, NodeId), (LeaderEpoch, i64)>,
 }
 
 impl Checkers {
-    /// A node with this image has acknowledged a request for a move.
+    /// Records that a node with this image acknowledged a reassignment request.
     pub(in crate::cluster) fn move_acknowledged(
         &mut self,
         image: &MetadataImage,
@@ -43,13 +44,13 @@ impl Checkers {
         }
     }
 
-    /// A request for a move got no answer, or an error after which it may still take effect.
+    /// Records a reassignment request that got no response, or an error after which it may still take effect.
     pub(in crate::cluster) fn move_in_doubt(&mut self, partition: (String, PartitionIndex), target: Target) {
         self.moves.in_doubt.entry(partition).or_default().push(target);
     }
 
-    /// In the end each partition is on its last acknowledged target, unless the cluster has moved it by itself since. A cluster that
-    /// `evens_leads` may have put the list in another order.
+    /// Checks that each partition ends on its last acknowledged target, unless the cluster has since reassigned it
+    /// automatically. If `evens_leads` is set, the cluster may have reordered the replicas.
     pub(in crate::cluster) fn final_targets(&mut self, image: &MetadataImage, evens_leads: bool) {
         for ((id, index), (target, epoch)) in std::mem::take(&mut self.moves.acknowledged) {
             let Some(topic) = image.topic_by_id(id) else { continue };
@@ -72,7 +73,7 @@ impl Checkers {
                 });
             if !is_explained {
                 let text = format!(
-                    "{}-{index} is held by {:?}, and its last acknowledged target is {target:?}",
+                    "{}-{index} has the replicas {:?}, but its last acknowledged target is {target:?}",
                     topic.name, state.replicas
                 );
                 self.report(Rule::Moves, text);
@@ -80,8 +81,8 @@ impl Checkers {
         }
     }
 
-    /// A node that has come into the ISR has on its disk what was committed before it was given the partition. `high_watermark` is the
-    /// leader's, and never goes back in its epoch.
+    /// Checks that a node that joined the ISR has synced every record committed before it became a replica.
+    /// `high_watermark` is the leader's, which never decreases within its epoch.
     pub(super) fn look_at_copies(
         &mut self,
         nodes: &[Node],
@@ -93,7 +94,7 @@ impl Checkers {
         for node in nodes {
             let key = (topic.id, index, node.id);
             let Some(process) = &node.process else {
-                // A fault may take synced records from a node that does not run.
+                // A fault may destroy synced records on a node that is not running.
                 self.moves.before_copy.remove(&key);
                 continue;
             };
@@ -120,8 +121,8 @@ impl Checkers {
                 durable.as_ref().ok().and_then(|batches| batches.last()).map_or(0, |last| last.end_offset);
             if end < committed {
                 let text = format!(
-                    "{name}: node {} is in sync with a copy that is on its disk up to {end}, and {committed} was \
-                     committed before ({:?})",
+                    "{name}: node {} joined the ISR with a replica synced only up to {end}, but {committed} \
+                     was already committed ({:?})",
                     node.id,
                     durable.err()
                 );

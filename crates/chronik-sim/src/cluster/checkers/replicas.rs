@@ -1,4 +1,4 @@
-//! C9, LOG-1 and LOG-2: what lies on the disks in the end.
+//! C9, LOG-1 and LOG-2: checks of the logs on disk at the end of a history.
 
 use std::collections::BTreeMap;
 
@@ -13,10 +13,10 @@ use super::super::effects::position;
 use super::super::node::Node;
 use super::{Checkers, PartitionKey, Rule, Value, aborts, compaction};
 
-/// The most bytes that a batch's records inflate to.
+/// The maximum decompressed size of a batch.
 pub(super) const INFLATED_BYTES_MAX: usize = 1 << 20;
 
-/// One batch as it lies on a disk.
+/// A batch as stored on disk.
 pub(in crate::cluster) struct Stored {
     base_offset: i64,
     pub(super) end_offset: i64,
@@ -24,7 +24,7 @@ pub(in crate::cluster) struct Stored {
 }
 
 impl Checkers {
-    /// Compares all replicas of all partitions with each other and with what is known.
+    /// Compares the replicas of every partition with each other and with the clients' observations.
     pub(in crate::cluster) fn replicas(&mut self, nodes: &[Node]) {
         let Some(image) = nodes.iter().find_map(|node| Some(node.process.as_ref()?.handle.image())) else {
             return;
@@ -48,12 +48,12 @@ impl Checkers {
         for id in replicas {
             let node = &nodes[position(*id)];
             let log = node.process.as_ref().and_then(|process| process.logs.get(&name));
-            // Nobody has written to a partition that was never opened.
+            // A partition whose log was never opened has no records.
             let stored = match &log {
                 Some(log) => match stored(&node.disk, log, self.is_compacted) {
                     Ok(stored) => stored,
                     Err(text) => {
-                        self.report(Rule::Logs, format!("{name} at node {id}: {text}"));
+                        self.report(Rule::Logs, format!("{name} on node {id}: {text}"));
                         continue;
                     }
                 },
@@ -63,13 +63,13 @@ impl Checkers {
                 && !self.is_compacted
                 && let Some(text) = log.as_ref().and_then(|log| aborts::fault(log, &stored))
             {
-                self.report(Rule::Transactions, format!("{name} at node {id}: {text}"));
+                self.report(Rule::Transactions, format!("{name} on node {id}: {text}"));
             }
             let begin = log.map_or(0, |log| log.log_start_offset().get());
-            // Nobody deletes records of other topics, and nothing is old enough to go by itself.
+            // Only the `t` topics receive `DeleteRecords` requests, and no record is old enough to expire.
             let is_due = if topic.name.starts_with('t') { self.may_begin_at(key, begin) } else { begin == 0 };
             if !is_due {
-                let text = format!("{name} at node {id} begins at {begin}, and nobody has deleted that much");
+                let text = format!("{name} on node {id} starts at {begin}, beyond any requested deletion");
                 self.report(Rule::SameBytes, text);
             }
             let Some((other, other_begin, batches)) = &first else {
@@ -79,7 +79,7 @@ impl Checkers {
             let begin = begin.max(*other_begin);
             if self.is_compacted {
                 if let Some(text) = compaction::difference(&stored, batches, begin) {
-                    self.report(Rule::SameBytes, format!("{name} at nodes {id} and {other}: {text}"));
+                    self.report(Rule::SameBytes, format!("{name} on nodes {id} and {other}: {text}"));
                 }
                 continue;
             }
@@ -135,8 +135,8 @@ fn records(batch: &Stored) -> Vec<(i64, Value)> {
     values
 }
 
-/// The batches of a log, in order, as its files have them, or what is wrong with them. Some are missing where they are
-/// compacted.
+/// Reads a log's batches from its segment files, in order, or describes why they are invalid. A compacted log may have
+/// gaps.
 pub(in crate::cluster) fn stored(
     disk: &chronik_disk::SimDisk,
     log: &Log,
@@ -156,13 +156,13 @@ pub(in crate::cluster) fn stored(
         for batch in batches.by_ref() {
             let batch = batch.map_err(|error| format!("{}: {error}", entry.name))?;
             let base_offset = batch.header.base_offset.get();
-            // What was deleted need not be right, and where it ends the next one tells.
+            // A batch below the log start offset may be corrupt. The next batch shows where it ends.
             if let Some(text) = doubt.take().filter(|_| begin < base_offset) {
                 return Err(text);
             }
             doubt = batch.header.check_crc(batch.bytes).err().map(|error| format!("{}: {error}", entry.name));
             let epoch = batch.header.partition_leader_epoch.get();
-            // What was deleted need not be there whole until it goes.
+            // Deleted records may have gaps until their segments are removed.
             let is_next = match next_offset {
                 Some(next_offset) if is_compacted => next_offset <= base_offset,
                 None => is_compacted,
@@ -185,7 +185,7 @@ pub(in crate::cluster) fn stored(
             });
         }
         if batches.remaining_bytes() > 0 {
-            return Err(format!("{} ends within a batch", entry.name));
+            return Err(format!("{} ends in the middle of a batch", entry.name));
         }
     }
     doubt.filter(|_| begin < log.log_end_offset().get()).map_or(Ok(stored), Err)

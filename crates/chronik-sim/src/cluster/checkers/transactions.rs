@@ -1,4 +1,5 @@
-//! C4 and C5: of a transaction consumers of decided records see all in all partitions, and its offsets, or nothing.
+//! C4 and C5: `read_committed` consumers see either all of a transaction, in every partition and with its offsets, or
+//! none of it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,40 +8,41 @@ use chronik_types::LeaderEpoch;
 use super::super::clients::{Attempt, COPY_PARTITIONS};
 use super::{Checkers, Rule};
 
-/// What is known of transactions. Each writes one number, which is committed once, whatever is aborted before.
+/// The observations of transactions. Each transaction writes one number. A number is committed exactly once, however
+/// many attempts were aborted before.
 #[derive(Default)]
 pub(super) struct TransactionHistory {
-    /// Those whose commit was asked for.
+    /// The attempts whose commit was requested.
     asked: BTreeSet<Attempt>,
-    /// Those whose commit was acknowledged, by id and number.
+    /// The attempts whose commit was acknowledged, by transactional id and number.
     committed: BTreeMap<(u32, u64), Attempt>,
-    /// What readers have seen, by id and number, with the partitions.
+    /// The attempts that consumers have read, and in which partitions, by transactional id and number.
     seen: BTreeMap<(u32, u64), (Attempt, BTreeSet<i32>)>,
-    /// The last number of each id in each partition.
+    /// The last number read for each transactional id and partition.
     last: BTreeMap<(u32, i32), u64>,
-    /// How far each id has got in the end.
+    /// The final position of each transactional id.
     ends: BTreeMap<u32, u64>,
-    /// Who has taken over each id last.
+    /// The latest producer id and epoch of each transactional id.
     newest: BTreeMap<u32, (i64, i16)>,
-    /// Those whose producer had been replaced before it first asked for their commit.
+    /// The attempts whose producer was already fenced when it first requested the commit.
     too_late: BTreeSet<Attempt>,
-    /// Up to where everything is decided, by partition and leader epoch.
+    /// The last stable offset, by partition and leader epoch.
     stable: BTreeMap<(i32, LeaderEpoch), i64>,
 }
 
 impl Checkers {
-    /// A producer has taken over an id: all before it are zombies from now on.
+    /// Records that a producer has initialized a transactional id, which fences all earlier producers.
     pub(in crate::cluster) fn producer_takes_over(&mut self, id: u32, producer: (i64, i16)) {
         let newest = self.transactions.newest.entry(id).or_insert(producer);
         *newest = producer.max(*newest);
     }
 
-    /// Who has taken over an id last.
+    /// The latest producer to initialize a transactional id.
     pub(in crate::cluster) fn newest_producer(&self, id: u32) -> Option<(i64, i16)> {
         self.transactions.newest.get(&id).copied()
     }
 
-    /// A producer asks for a commit, which may take place from now on unless another has taken its place.
+    /// Records a commit request. The commit may take effect from now on, unless the producer is already fenced.
     pub(in crate::cluster) fn attempt_may_commit(&mut self, attempt: Attempt, producer: Option<(i64, i16)>) {
         let newest = self.newest_producer(attempt.id);
         if self.transactions.asked.insert(attempt) && producer < newest {
@@ -48,7 +50,7 @@ impl Checkers {
         }
     }
 
-    /// A reader is told up to where everything in a partition is decided, which never goes back within a leader epoch.
+    /// Checks that the last stable offset in fetch responses never decreases within a leader epoch.
     pub(in crate::cluster) fn stable_offset(
         &mut self,
         partition: i32,
@@ -58,21 +60,21 @@ impl Checkers {
         let known = self.transactions.stable.insert((partition, epoch), offset).unwrap_or(offset);
         if offset < known {
             return Err(format!(
-                "in leader epoch {epoch} the last stable offset went back from {known} to {offset}"
+                "in leader epoch {epoch} the last stable offset decreased from {known} to {offset}"
             ));
         }
         Ok(())
     }
 
-    /// A commit is acknowledged.
+    /// Checks an acknowledged commit.
     pub(in crate::cluster) fn attempt_committed(&mut self, attempt: Attempt) {
         let earlier = self.transactions.committed.insert((attempt.id, attempt.number), attempt);
         if let Some(earlier) = earlier.filter(|earlier| *earlier != attempt) {
-            self.report(Rule::Transactions, format!("{earlier:?} was committed, and so is {attempt:?}"));
+            self.report(Rule::Transactions, format!("both {earlier:?} and {attempt:?} were committed"));
         }
     }
 
-    /// A consumer of decided records has read one.
+    /// Checks a record that a `read_committed` consumer has read.
     pub(in crate::cluster) fn attempt_is_read(
         &mut self,
         partition: i32,
@@ -81,31 +83,31 @@ impl Checkers {
         let history = &mut self.transactions;
         let key = (attempt.id, attempt.number);
         if !history.asked.contains(&attempt) {
-            return Err(format!("{attempt:?} is read, and nobody has asked for its commit"));
+            return Err(format!("{attempt:?} is visible, but its commit was never requested"));
         }
         if history.too_late.contains(&attempt) {
-            return Err(format!("{attempt:?} is read, and its producer had been replaced"));
+            return Err(format!("{attempt:?} is visible, but its producer was fenced"));
         }
         if let Some(earlier) = history.last.insert((attempt.id, partition), attempt.number)
             && attempt.number <= earlier
         {
-            return Err(format!("{attempt:?} is read after number {earlier}"));
+            return Err(format!("{attempt:?} is visible after number {earlier}"));
         }
         let (seen, partitions) = history.seen.entry(key).or_insert((attempt, BTreeSet::new()));
         if *seen != attempt {
-            return Err(format!("{seen:?} is read, and {attempt:?} is, too"));
+            return Err(format!("{attempt:?} is visible in addition to {seen:?}"));
         }
         partitions.insert(partition);
         Ok(())
     }
 
-    /// One of those with this id has ended, and knows that the id has got so far.
+    /// Records the position at which a producer with this transactional id finished.
     pub(in crate::cluster) fn transactor_ends(&mut self, id: u32, position: u64) {
         let end = self.transactions.ends.entry(id).or_default();
         *end = position.max(*end);
     }
 
-    /// What has come of all transactions.
+    /// Checks the final outcome of all transactions.
     pub(super) fn final_transactions(&mut self) {
         let history = std::mem::take(&mut self.transactions);
         if let Some(text) = history.fault() {
@@ -122,20 +124,20 @@ impl TransactionHistory {
                 let partitions: BTreeSet<i32> = Attempt::partitions(number).collect();
                 if seen.is_none_or(|(_, seen)| *seen != partitions) {
                     return Some(format!(
-                        "the offsets of {id} are at {end}, and of number {number} in {partitions:?} of {COPY_PARTITIONS} \
-                         partitions {seen:?} was read"
+                        "the position of {id} is {end} and number {number} belongs in {partitions:?} of \
+                         {COPY_PARTITIONS} partitions, but {seen:?} was read"
                     ));
                 }
             }
         }
         let beyond = |key: &(u32, u64)| self.ends.get(&key.0).is_some_and(|end| *end <= key.1);
         if let Some((_, seen)) = self.seen.iter().find(|(key, _)| beyond(key)) {
-            return Some(format!("{seen:?} was read, and the offsets are at {:?}", self.ends));
+            return Some(format!("{seen:?} was read, but the positions are {:?}", self.ends));
         }
         let lost = |(key, attempt): &(&(u32, u64), &Attempt)| {
             self.seen.get(key).is_none_or(|(seen, _)| seen != *attempt)
         };
         let lost = self.committed.iter().find(lost);
-        lost.map(|(_, attempt)| format!("{attempt:?} was committed, and another one was read, or none"))
+        lost.map(|(_, attempt)| format!("{attempt:?} was committed, but another attempt or none was read"))
     }
 }

@@ -1,4 +1,4 @@
-//! C1 to C3: what was acknowledged, what was read, and what is there in the end.
+//! C1 to C3: compares acknowledged records, consumed records and the final logs.
 
 use std::collections::BTreeMap;
 
@@ -7,12 +7,12 @@ use chronik_types::TopicId;
 
 use super::{Checkers, PartitionKey, Rule, Value};
 
-/// For how long a reader may be on the way with what it has read: clients wait no longer.
+/// The longest that a fetch response can be in flight, which is the clients' request timeout.
 const READ_MS_MAX: u64 = 1_500;
 
 impl Checkers {
-    /// Records were acknowledged, the first of them at this offset; −1 where the broker has said only that they are
-    /// there.
+    /// Checks acknowledged records, starting at `offset`. The offset is -1 if the broker reported only that they are
+    /// duplicates.
     pub(in crate::cluster) fn acknowledged(&mut self, key: PartitionKey, offset: i64, values: &[Value]) {
         if offset < 0 {
             self.acknowledged_somewhere.extend(values.iter().map(|value| (key, *value)));
@@ -24,7 +24,7 @@ impl Checkers {
         }
     }
 
-    /// A record was read.
+    /// Checks a record that was read.
     pub(in crate::cluster) fn read(&mut self, key: PartitionKey, offset: i64, value: Value) {
         if value.topic != key.topic {
             let text = format!("{key} offset {offset} holds {value:?}, which was written to another topic");
@@ -36,29 +36,29 @@ impl Checkers {
     fn know(&mut self, key: PartitionKey, offset: i64, value: Value, how: &str) {
         let known = *self.known.entry(key).or_default().entry(offset).or_insert(value);
         if known != value {
-            let text = format!("{key} offset {offset} was {known:?}, and {value:?} is {how} there");
+            let text = format!("{key} offset {offset} was {known:?}, but {value:?} is {how} there");
             self.report(Rule::OneValue, text);
         }
     }
 
-    /// Records have rotted on a disk, until this time.
+    /// Records that a disk holds corrupt records until this time.
     pub(in crate::cluster) fn rotten_until(&mut self, until_ms: u64) {
         self.rotten_until_ms = self.rotten_until_ms.max(until_ms + READ_MS_MAX);
     }
 
-    /// Whether what is wrong with what was read can be a bit that has flipped on its way from a disk. Each is one reader's.
+    /// Attributes a corrupt read to a bit flip, if one is unaccounted for. Each flip explains one read.
     pub(in crate::cluster) fn takes_for_flip(&mut self) -> bool {
         let may_be = self.damaged_count < self.flip_count;
         self.damaged_count += u64::from(may_be);
         may_be
     }
 
-    /// Whether a disk can be the reason that a checksum is wrong.
+    /// Attributes a checksum error to a disk fault, if there is one to explain it.
     pub(in crate::cluster) fn takes_for_damage(&mut self, now_ms: u64) -> bool {
         now_ms < self.rotten_until_ms || self.takes_for_flip()
     }
 
-    /// A batch was read whose checksum is wrong.
+    /// Checks that a disk fault explains a batch with a checksum error.
     pub(in crate::cluster) fn damaged_read(
         &mut self,
         now_ms: u64,
@@ -71,12 +71,12 @@ impl Checkers {
         }
     }
 
-    /// The end of what is known of a partition.
+    /// The offset after the partition's last observed record.
     pub(in crate::cluster) fn known_end(&self, key: PartitionKey) -> Option<i64> {
         self.known.get(&key)?.last_key_value().map(|(offset, _)| offset + 1)
     }
 
-    /// An admin deletes what is before this offset.
+    /// Records that the admin client requested the deletion of the records before this offset.
     pub(in crate::cluster) fn deletes_before(&mut self, topic: &str, partition: i32, offset: i64) {
         let before = self.deleted_before.entry((topic.to_owned(), partition)).or_default();
         *before = offset.max(*before);
@@ -88,21 +88,21 @@ impl Checkers {
         before.copied().unwrap_or(0)
     }
 
-    /// Whether a value is known to have been deleted. A log that began anew behind it knows nothing of it, and refuses it out
-    /// of order when its producer, which was never answered, sends it again; so does Kafka.
+    /// Whether a value is known to have been deleted. A log that was reset to a later start offset has no state for it.
+    /// If its producer never got a response and retries, the broker rejects it as out of order, as Kafka does.
     pub(in crate::cluster) fn is_deleted_value(&self, key: PartitionKey, value: Value) -> bool {
         let known = self.known.get(&key).into_iter().flatten();
         let deleted_before = self.deleted_before(key);
         known.take_while(|(offset, _)| **offset < deleted_before).any(|(_, known)| *known == value)
     }
 
-    /// Whether a partition may begin here.
+    /// Whether requested deletions explain this log start offset.
     pub(in crate::cluster) fn may_begin_at(&self, key: PartitionKey, offset: i64) -> bool {
         offset <= self.deleted_before(key)
     }
 
-    /// Which topics there are in the end: all that were ever there, but for those whose deletion somebody has asked for. A
-    /// request names its topic, and takes no more than one of that name with it.
+    /// Checks that a topic disappeared only if its deletion was requested. A request names its topic, and deletes at
+    /// most one topic with that name.
     pub(super) fn final_topics(&mut self, image: &MetadataImage) {
         let mut gone: BTreeMap<&String, Vec<TopicId>> = BTreeMap::new();
         for (id, name) in self.names.iter().filter(|(id, _)| image.topic_by_id(**id).is_none()) {
@@ -111,14 +111,14 @@ impl Checkers {
         let asked = |name: &String| self.deletions_asked.get(name).copied().unwrap_or(0);
         let lost = gone.into_iter().find(|(name, ids)| asked(name) < ids.len());
         let text = lost.map(|(name, ids)| {
-            format!("{} deletions of {name} were asked for, and {ids:?} are gone", asked(name))
+            format!("{} deletions of {name} were requested, but {ids:?} are gone", asked(name))
         });
         if let Some(text) = text {
             self.report(Rule::Acknowledged, text);
         }
     }
 
-    /// What a partition holds in the end.
+    /// Checks the final records of a partition.
     pub(super) fn final_values(
         &mut self,
         key: PartitionKey,
@@ -126,7 +126,7 @@ impl Checkers {
         found: &BTreeMap<i64, Value>,
     ) {
         if !self.may_begin_at(key, log_start_offset) {
-            let text = format!("{key} begins at {log_start_offset} and nobody has deleted that much");
+            let text = format!("{key} starts at {log_start_offset}, beyond any requested deletion");
             self.report(Rule::Acknowledged, text);
         }
         let acknowledged = self.acknowledged.remove(&key).unwrap_or_default();
@@ -136,8 +136,9 @@ impl Checkers {
                 Some(other) if other == value => {}
                 None if newest.is_behind(*offset, *value) => {}
                 other => {
-                    let text =
-                        format!("{key} offset {offset}: {value:?} was acknowledged, and {other:?} is there");
+                    let text = format!(
+                        "{key} offset {offset}: {value:?} was acknowledged, but the log has {other:?}"
+                    );
                     self.report(Rule::Acknowledged, text);
                     break;
                 }
@@ -149,10 +150,10 @@ impl Checkers {
         let mut offsets: BTreeMap<Value, i64> = BTreeMap::new();
         for (offset, value) in found {
             self.read(key, *offset, *value);
-            // Who is content with the leader's word sends each record once, in whatever order they arrive.
+            // An `acks=1` producer sends each record once, and its records may arrive in any order.
             if self.strict_producer_count <= value.producer {
                 if let Some(at) = offsets.insert(*value, *offset) {
-                    let text = format!("{key}: {value:?} lies at offset {at} and again at {offset}");
+                    let text = format!("{key}: {value:?} is at offset {at} and again at {offset}");
                     self.report(Rule::Order, text);
                     break;
                 }
@@ -174,12 +175,13 @@ impl Checkers {
             !is_there && !self.may_be_gone(key, log_start_offset, *value, found)
         });
         if let Some(value) = missing {
-            self.report(Rule::Acknowledged, format!("{key}: {value:?} was acknowledged, and is nowhere"));
+            self.report(Rule::Acknowledged, format!("{key}: {value:?} was acknowledged, but is missing"));
         }
     }
 
-    /// Whether a value that was acknowledged without its offset may have been deleted: it was read among what was, or nobody
-    /// has read it and all that is left of its producer came later.
+    /// Whether a value acknowledged without an offset may have been compacted away or deleted. It was deleted if it was
+    /// read below the deletion offset. It may have been if it was never read, and only later records of its producer
+    /// remain.
     fn may_be_gone(
         &self,
         key: PartitionKey,

@@ -1,12 +1,12 @@
-//! C7: within a leader epoch neither the high watermark nor the log's beginning goes back.
+//! C7: within a leader epoch, the high watermark and the log start offset never decrease.
 
 use chronik_types::LeaderEpoch;
 
 use super::{Checkers, PartitionKey, Rule};
 
 impl Checkers {
-    /// A leader has told a reader where its log begins and up to where it is committed. What two readers are told may
-    /// reach them in another order.
+    /// Checks the offsets in a leader's fetch response. Each consumer is checked separately, because responses to
+    /// different consumers may be reordered.
     pub(in crate::cluster) fn watermark(
         &mut self,
         reader: u64,
@@ -20,13 +20,13 @@ impl Checkers {
         *known = (known_watermark.max(high_watermark), known_start.max(log_start_offset));
         if high_watermark < known_watermark {
             let text = format!(
-                "{key} in leader epoch {epoch}: the high watermark went back from {known_watermark} to {high_watermark}"
+                "{key} in leader epoch {epoch}: the high watermark decreased from {known_watermark} to {high_watermark}"
             );
             self.report(Rule::Watermarks, text);
         }
         if log_start_offset < known_start {
             let text = format!(
-                "{key} in leader epoch {epoch}: the log's beginning went back from {known_start} to {log_start_offset}"
+                "{key} in leader epoch {epoch}: the log start offset decreased from {known_start} to {log_start_offset}"
             );
             self.report(Rule::Watermarks, text);
         }

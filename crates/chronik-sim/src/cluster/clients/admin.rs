@@ -1,5 +1,5 @@
-//! The admin: it makes the topics, and while records flow it deletes them, makes them anew, deletes their first records,
-//! changes how many replicas must be in sync, moves partitions to other nodes, and has a node leave the cluster.
+//! The admin client. It creates the topics. Under load, it deletes and recreates topics, deletes records, changes
+//! `min.insync.replicas`, reassigns partitions and decommissions a node.
 
 use std::collections::BTreeMap;
 
@@ -35,9 +35,9 @@ const RECORDS_VERSION: i16 = 2;
 const ALTER_VERSION: i16 = 1;
 const REASSIGN_VERSION: i16 = 1;
 const ROUTING: u64 = 0;
-/// How long an admin waits: as long as the broker may.
+/// The request timeout, which covers the longest that the broker may take.
 const PATIENCE_MS: u64 = 3_000;
-/// Kafka's numbers of topics and brokers among resources, and of setting a config.
+/// Kafka's codes for the topic and broker resource types, and for the config operation `SET`.
 const TOPIC_RESOURCE: i8 = 2;
 const BROKER_RESOURCE: i8 = 4;
 const SET: i8 = 0;
@@ -60,15 +60,15 @@ pub(in crate::cluster) struct Admin {
     min_insync: i16,
     names: Vec<String>,
     routing: Routing,
-    /// Topics that are to be made.
+    /// The topics that still have to be created.
     missing: Vec<String>,
     asked: BTreeMap<u64, Asked>,
     next_token: u64,
-    /// A node that is to leave the cluster, until that is taken up.
+    /// The node to decommission, until the cluster accepts the request.
     leaving: Option<NodeId>,
-    /// It was seen in the cluster.
+    /// Whether that node has been seen as a member.
     was_member: bool,
-    /// A node that is to be named in `cluster.nodes.joining`.
+    /// The node to add to `cluster.nodes.joining`.
     pub(super) joining: Option<NodeId>,
     is_finishing: bool,
 }
@@ -77,7 +77,7 @@ impl Admin {
     pub(super) fn new(plan: &Plan) -> Self {
         let names: Vec<String> = (0..plan.topic_count).map(|topic| format!("t{topic}")).collect();
         let mut missing = names.clone();
-        // Committed offsets are of a topic of their own, which is never deleted.
+        // Offsets are committed for a separate topic, which is never deleted.
         missing.push("kept".to_owned());
         if 0 < plan.transactor_count {
             missing.push(COPIES.to_owned());
@@ -108,7 +108,7 @@ impl Admin {
         self.leaving = Some(node);
     }
 
-    /// Whether all topics are there, as far as the admin knows.
+    /// Whether all topics have been created and no request is in flight.
     pub(in crate::cluster) fn is_idle(&self) -> bool {
         self.missing.is_empty() && self.asked.is_empty()
     }
@@ -173,7 +173,7 @@ impl Admin {
                     timeout_ms: 2_000,
                     ..DeleteTopicsRequest::default()
                 };
-                context.trace.note(format_args!("{} {name} is to be deleted", context.now_ms));
+                context.trace.note(format_args!("{} deleting {name}", context.now_ms));
                 if context.sabotage != Some(Sabotage::DeleteTopicsUnasked) {
                     context.checkers.asks_deletion(&name);
                 }
@@ -206,7 +206,8 @@ impl Admin {
         }
     }
 
-    /// Moves a partition, of groups too, or cancels its move. It keeps as many replicas as must be in sync.
+    /// Reassigns a partition, possibly of `__consumer_offsets`, or cancels its reassignment. The target has at least
+    /// `min.insync.replicas` replicas.
     fn reassign(&mut self, context: &mut Context<'_>, name: String) {
         let name = match context.rng.below(8) {
             0 => "__consumer_offsets".to_owned(),
@@ -226,7 +227,7 @@ impl Admin {
         self.ask_for_replicas(context, name, index, replicas);
     }
 
-    /// Without replicas it is a cancel.
+    /// Sends a reassignment request. `None` cancels the reassignment.
     fn ask_for_replicas(
         &mut self,
         context: &mut Context<'_>,
@@ -238,7 +239,7 @@ impl Admin {
         if let Some(nodes) = replicas.as_mut().filter(|_| context.sabotage == Some(Sabotage::MoveElsewhere)) {
             nodes.reverse();
         }
-        context.trace.note(format_args!("{} {name}-{index} is to be held by {replicas:?}", context.now_ms));
+        context.trace.note(format_args!("{} reassigning {name}-{index} to {replicas:?}", context.now_ms));
         let partition_index = i32::try_from(index).unwrap_or(0);
         let request = AlterPartitionReassignmentsRequest {
             topics: vec![ReassignableTopic {
@@ -253,7 +254,7 @@ impl Admin {
         context.call_patiently(node, REASSIGN_VERSION, &request, token, PATIENCE_MS);
     }
 
-    /// Sets a config of all brokers to a node.
+    /// Sets a cluster-wide broker config to a node id.
     fn name_node(&mut self, context: &mut Context<'_>, config: &str, node: NodeId, asked: Asked) {
         let request = IncrementalAlterConfigsRequest {
             resources: vec![AlterConfigsResource {
@@ -295,7 +296,7 @@ impl Admin {
         };
         context
             .trace
-            .note(format_args!("{} records of {name}-{index} before {offset} are to go", context.now_ms));
+            .note(format_args!("{} deleting records of {name}-{index} before {offset}", context.now_ms));
         let token = self.token(Asked::Records(key));
         context.call_patiently(leader, RECORDS_VERSION, &request, token, PATIENCE_MS);
     }
@@ -320,15 +321,19 @@ impl Admin {
                     self.missing.retain(|missing| *missing != name);
                     self.routing.distrust();
                 }
-                context.trace.note(format_args!("{} topic {name} is made: {error:?}", context.now_ms));
+                context
+                    .trace
+                    .note(format_args!("{} CreateTopics response for {name}: {error:?}", context.now_ms));
             }
             Asked::Delete(name) => {
                 let response = context.read::<DeleteTopicsResponse>(answer, DELETE_VERSION);
                 let error =
                     response.as_ref().and_then(|response| Some(response.responses.first()?.error_code));
-                context.trace.note(format_args!("{} {name} is deleted: {error:?}", context.now_ms));
+                context
+                    .trace
+                    .note(format_args!("{} DeleteTopics response for {name}: {error:?}", context.now_ms));
                 context.counts.topics_deleted += u64::from(error == Some(0));
-                // Whether it is gone or not: it is there in the end.
+                // Recreate the topic whether or not the deletion succeeded, so that it exists at the end.
                 self.missing.push(name);
                 self.routing.distrust();
             }
@@ -337,7 +342,7 @@ impl Admin {
                 let part = response.as_ref().and_then(|response| response.topics.first()?.partitions.first());
                 if let Some(part) = part {
                     context.trace.note(format_args!(
-                        "{} records of {key} are deleted: error {}, low watermark {}",
+                        "{} DeleteRecords response for {key}: error {}, low watermark {}",
                         context.now_ms, part.error_code, part.low_watermark
                     ));
                 }
@@ -353,13 +358,13 @@ impl Admin {
                 };
                 let is_member = answer.image.member(node).is_some();
                 self.was_member |= is_member;
-                // Where the first answer was lost, it may have left by now.
+                // If an earlier response was lost, the node may already have left.
                 if result.error_code == 0 || self.was_member && !is_member {
                     self.leaving = None;
                 }
                 let told = result.error_message.as_deref().unwrap_or_default();
                 context.trace.note(format_args!(
-                    "{} node {node} is to leave: error {} {told}",
+                    "{} decommission response for node {node}: error {} {told}",
                     context.now_ms, result.error_code
                 ));
             }
@@ -379,7 +384,7 @@ impl Admin {
         let response = context.read::<AlterPartitionReassignmentsResponse>(answer, REASSIGN_VERSION);
         let part = response.as_ref().and_then(|response| response.responses.first()?.partitions.first());
         let (error, is_cancel) = (part.map(|part| part.error_code), target.is_none());
-        context.trace.note(format_args!("{} {name} moves: {error:?}", context.now_ms));
+        context.trace.note(format_args!("{} reassignment response for {name}: {error:?}", context.now_ms));
         context.counts.moves_cancelled += u64::from(is_cancel && error == Some(0));
         context.counts.partitions_moved += u64::from(error == Some(0));
         let partition = PartitionIndex(i32::try_from(index).unwrap_or(0));

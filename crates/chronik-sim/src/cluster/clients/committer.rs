@@ -1,7 +1,7 @@
-//! A consumer's other half: it commits ever larger offsets to its group, and asks what is committed.
+//! A client that commits increasing offsets and fetches them back.
 //!
-//! It is the only one of its group and commits without membership, so that what it is told must be the last that was
-//! acknowledged to it, or one whose fate it does not know: a request that was late may take effect at any time.
+//! It is the only client of its group, and commits without joining. A fetched offset must therefore be its last
+//! acknowledged commit, or a commit with an unknown outcome: a delayed request can take effect at any time.
 
 use std::collections::BTreeSet;
 
@@ -22,7 +22,7 @@ use crate::cluster::sabotage::Sabotage;
 
 const COMMIT_VERSION: i16 = 8;
 const FETCH_VERSION: i16 = 8;
-/// A topic that is never deleted: its offsets would go with it.
+/// A topic that is never deleted, because that would delete its offsets.
 const TOPIC: &str = "kept";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -39,14 +39,14 @@ pub(in crate::cluster) struct Committer {
     under_way: Option<(u64, Asked)>,
     next_token: u64,
     next_offset: i64,
-    /// The last offset that was acknowledged.
+    /// The last acknowledged offset.
     acknowledged: Option<i64>,
-    /// Offsets whose fate is not known.
+    /// The offsets of commits with an unknown outcome.
     unknown: BTreeSet<i64>,
-    /// A commit was acknowledged, so that its topic is there.
+    /// Whether a commit has been acknowledged, which proves that the topic exists.
     knows_topic: bool,
     is_finishing: bool,
-    /// What was committed last was read back after everything was mended.
+    /// Whether the last commit was read back after the faults ended.
     is_confirmed: bool,
 }
 
@@ -167,7 +167,7 @@ impl Committer {
         }
     }
 
-    /// It looks for its coordinator again, whatever has gone wrong.
+    /// Handles an error. Any error makes the client look up its coordinator again.
     fn take_error(&mut self, context: &mut Context<'_>, code: i16) {
         self.coordinator = None;
         match ErrorCode::from_code(code) {
@@ -177,11 +177,11 @@ impl Committer {
                 | ErrorCode::CoordinatorLoadInProgress
                 | ErrorCode::UnstableOffsetCommit,
             ) => {}
-            // The admin has not made the topic yet.
+            // The admin client has not created the topic yet.
             Some(ErrorCode::UnknownTopicOrPartition) if !self.knows_topic => {}
-            // A client tells its application of others.
+            // A real client would report any other error to the application.
             _ => {
-                let text = format!("the committer of {} is answered {code}", self.group);
+                let text = format!("the committer of {} received error {code}", self.group);
                 context.checkers.report(Rule::Errors, text);
             }
         }
@@ -203,10 +203,8 @@ impl Committer {
         }
         let is_last = committed == self.acknowledged.unwrap_or(-1);
         if !is_last && !self.unknown.contains(&committed) {
-            let text = format!(
-                "group {} has committed {:?}, and is told {committed}",
-                self.group, self.acknowledged
-            );
+            let text =
+                format!("group {} committed {:?}, but fetched {committed}", self.group, self.acknowledged);
             context.checkers.report(Rule::Commits, text);
         }
         self.is_confirmed = self.is_finishing;

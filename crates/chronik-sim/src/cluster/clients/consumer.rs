@@ -1,6 +1,6 @@
-//! A consumer that reads every partition of its topics from the beginning, each at a position that it keeps itself
-//! (`assign`), and holds what it reads against what was acknowledged and read before. One reads along; another comes when
-//! all is over, and is to find the same.
+//! A consumer that reads every partition of its topics from the beginning, tracking its own positions (`assign`). It
+//! verifies each record against earlier acknowledgements and reads. One consumer runs during the faults. A second
+//! starts after them, and must read the same records.
 
 use std::collections::BTreeMap;
 
@@ -23,32 +23,32 @@ const VERSION: i16 = 16;
 const LIST_VERSION: i16 = 7;
 const ROUTING: u64 = 0;
 const FIRST_FETCH: u64 = 2;
-/// Ask for the first offset that there is.
+/// The `ListOffsets` timestamp that requests the log start offset.
 const EARLIEST: i64 = -2;
-/// The most bytes that a batch's records inflate to.
+/// The maximum decompressed size of a batch.
 const INFLATED_BYTES_MAX: usize = 1 << 20;
 
-/// What is asked of one node.
+/// A request in flight to one node.
 enum Asked {
     Fetch(Vec<(PartitionKey, i64)>),
     Earliest(PartitionKey),
 }
 
 pub(in crate::cluster) struct Consumer {
-    /// It reads nothing until everything is mended.
+    /// Whether it starts reading only after the faults end.
     is_late: bool,
     is_waiting: bool,
-    /// Records may be missing, where others of their keys came later.
+    /// Whether compaction may have removed records.
     is_compacted: bool,
     wait_ms: i32,
     routing: Routing,
     /// The next offset of each partition.
     pub(in crate::cluster) positions: BTreeMap<PartitionKey, i64>,
-    /// Partitions that are read from a node now.
+    /// The requests in flight and their nodes, by token.
     under_way: BTreeMap<u64, (usize, Asked)>,
-    /// Not asked for before.
+    /// The end of each partition's backoff.
     not_before_ms: BTreeMap<PartitionKey, u64>,
-    /// Those whose position lies before the log's beginning.
+    /// The partitions whose position was out of range, with that position.
     lost: BTreeMap<PartitionKey, i64>,
     next_token: u64,
 }
@@ -70,7 +70,7 @@ impl Consumer {
         }
     }
 
-    /// From now on a late one reads too.
+    /// Starts the late consumer.
     pub(super) fn finish(&mut self) {
         self.is_waiting = false;
     }
@@ -85,7 +85,7 @@ impl Consumer {
         context.wake_in(40);
     }
 
-    /// Asks every leader for what nobody is asked for yet.
+    /// Sends each idle leader a request for its partitions that have none in flight.
     fn pump(&mut self, context: &mut Context<'_>) {
         let mut by_leader: BTreeMap<usize, Vec<(PartitionKey, i64)>> = BTreeMap::new();
         for topic in self.routing.topics.values() {
@@ -146,8 +146,8 @@ impl Consumer {
         }
     }
 
-    /// The epoch of the leader that a partition is read from. A node that has not heard of it yet says so, where it would
-    /// take the position for one beyond its log's end (KIP-320).
+    /// The leader epoch to send in requests. A node that does not know this epoch yet returns an epoch error, instead
+    /// of reporting the position as out of range (KIP-320).
     fn leader_epoch(&self, key: PartitionKey) -> i32 {
         let topic = self.routing.by_id(key.topic);
         topic.map_or(LeaderEpoch::NONE, |topic| topic.leader(key.partition).epoch).get()
@@ -205,7 +205,7 @@ impl Consumer {
             return;
         };
         if response.error_code != 0 {
-            let text = format!("a fetch is refused with {}", response.error_code);
+            let text = format!("a fetch failed with error {}", response.error_code);
             context.checkers.report(Rule::Errors, text);
             for (key, _) in parts {
                 self.back_off(context, *key);
@@ -219,7 +219,7 @@ impl Consumer {
                 }
                 let key = PartitionKey { topic: topic.topic_id, partition: data.partition_index };
                 let Some((_, position)) = parts.iter().find(|(other, _)| *other == key) else {
-                    let text = format!("{key} was not asked for, and is answered");
+                    let text = format!("a fetch response contains {key}, which was not requested");
                     context.checkers.report(Rule::Errors, text);
                     continue;
                 };
@@ -245,12 +245,12 @@ impl Consumer {
                 self.back_off(context, key);
                 return;
             }
-            // The broker has noticed.
+            // The broker detected the corruption.
             Some(ErrorCode::CorruptMessage) if context.checkers.takes_for_damage(context.now_ms) => {
                 self.back_off(context, key);
                 return;
             }
-            // These pass.
+            // Retriable errors.
             Some(
                 ErrorCode::NotLeaderOrFollower
                 | ErrorCode::LeaderNotAvailable
@@ -264,9 +264,9 @@ impl Consumer {
                 self.back_off(context, key);
                 return;
             }
-            // A client tells its application of others.
+            // A real client would report any other error to the application.
             _ => {
-                let text = format!("a fetch of {key} at {position} is refused with {}", data.error_code);
+                let text = format!("a fetch of {key} at {position} failed with error {}", data.error_code);
                 context.checkers.report(Rule::Errors, text);
                 self.back_off(context, key);
                 return;
@@ -307,7 +307,7 @@ impl Consumer {
                 self.take_values(context, key, position, &Read { values, next_offset }, data.high_watermark);
             }
             Ok(None) => {}
-            // Its bytes were changed on the way from the disk; what is read next is whole again.
+            // A disk fault may have corrupted the bytes. A later read will be intact.
             Err(text) => {
                 context.trace.note(format_args!("{} {key} at {position}: {text}", context.now_ms));
                 context.checkers.damaged_read(context.now_ms, key, position, &text);
@@ -330,22 +330,22 @@ impl Consumer {
                 context.checkers.skips(key, expected, *offset);
                 expected = *offset;
             }
-            // A bit of a base offset, which no checksum covers, was read wrongly.
+            // A bit flipped in a base offset, which the checksum does not cover.
             if *offset != expected && context.checkers.takes_for_flip() {
-                let text = format!("after {expected} was to come, offset {offset} came");
+                let text = format!("expected offset {expected}, but read {offset}");
                 context.trace.note(format_args!("{} {key}: {text}", context.now_ms));
                 self.back_off(context, key);
                 return;
             }
             if *offset != expected {
-                let text = format!("{key}: after {expected} was to come, offset {offset} came");
+                let text = format!("{key}: expected offset {expected}, but read {offset}");
                 context.checkers.report(Rule::Skips, text);
                 self.back_off(context, key);
                 return;
             }
             if high_watermark <= *offset {
                 let text =
-                    format!("{key}: offset {offset} was read, and the high watermark is {high_watermark}");
+                    format!("{key}: offset {offset} was read, but the high watermark is {high_watermark}");
                 context.checkers.report(Rule::Watermarks, text);
                 self.back_off(context, key);
                 return;
@@ -369,18 +369,18 @@ impl Consumer {
             self.back_off(context, key);
             return;
         };
-        // It was asked for by name, which may be the next topic's by now.
+        // The request used the topic's name, which may now belong to a recreated topic.
         if context.checkers.is_deleted(key.topic) {
             self.back_off(context, key);
             return;
         }
         let Some(position) = self.lost.remove(&key) else { return };
         if part.offset <= position {
-            // A log's start is on the disk with the next checkpoint only, as on Kafka: a loss of power may bring back what was
-            // deleted.
+            // As in Kafka, the log start offset is persisted only with the next checkpoint, so a power loss can bring
+            // deleted records back.
             if !context.checkers.may_begin_at(key, position + 1) {
                 let text = format!(
-                    "{key}: {position} is out of range although the log begins at {}: what was read is gone",
+                    "{key}: {position} is out of range although the log starts at {}: consumed records were lost",
                     part.offset
                 );
                 context.checkers.report(Rule::Skips, text);
@@ -388,13 +388,13 @@ impl Consumer {
             return;
         }
         if !context.checkers.may_begin_at(key, part.offset) {
-            let text = format!("{key} begins at {} and nobody has deleted that much", part.offset);
+            let text = format!("{key} starts at {}, beyond any requested deletion", part.offset);
             context.checkers.report(Rule::Skips, text);
         }
         self.positions.insert(key, part.offset);
     }
 
-    /// The partitions that are not read up to these ends.
+    /// The first partition that is not consumed up to its end, with that end and the consumer's position.
     pub(in crate::cluster) fn behind<'a>(
         &self,
         ends: impl Iterator<Item = (PartitionKey, i64)> + 'a,
@@ -404,35 +404,36 @@ impl Consumer {
     }
 }
 
-/// What a fetch has brought.
+/// The records of one partition in a fetch response.
 struct Read {
     values: Vec<(i64, Value)>,
-    /// Behind the last batch, whose last records may be missing.
+    /// The offset after the last batch, whose last records may have been compacted away.
     next_offset: i64,
 }
 
-/// The records at and above `position`; `None` where there is nothing.
+/// Decodes the records from `position` on. Returns `None` if there are no new batches.
 fn read(records: &Bytes, position: i64) -> Result<Option<Read>, String> {
     let mut values = Vec::new();
     let mut next_offset = position;
     for batch in BatchIter::new(records) {
         let batch = batch.map_err(|error| error.to_string())?;
         batch.header.check_crc(batch.bytes).map_err(|error| error.to_string())?;
-        let last_offset = batch.header.last_offset().ok_or("a batch that ends nowhere")?;
+        let last_offset = batch.header.last_offset().ok_or("the last offset of a batch is invalid")?;
         next_offset = next_offset.max(last_offset.get() + 1);
         let mut records =
             RecordIter::new(batch.bytes, INFLATED_BYTES_MAX).map_err(|error| error.to_string())?;
         while let Some(record) = records.next_record().map_err(|error| error.to_string())? {
             if position <= record.offset.get() {
                 let value = record.value.and_then(Value::decode);
-                values.push((record.offset.get(), value.ok_or("a value that nobody has written")?));
+                values
+                    .push((record.offset.get(), value.ok_or("a record has a value that no producer wrote")?));
             }
         }
     }
     Ok((position < next_offset).then_some(Read { values, next_offset }))
 }
 
-/// The same bytes but for the last.
+/// Returns a copy with the last byte corrupted.
 fn damaged(records: &Bytes) -> Bytes {
     let mut bytes = records.to_vec();
     if let Some(last) = bytes.last_mut() {

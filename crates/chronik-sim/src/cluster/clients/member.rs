@@ -1,8 +1,8 @@
-//! A member of a group: it joins, is given partitions, asks what is committed of them, commits more and more of them, and
-//! does with each error what clients do. Now and then it leaves, is gone without a word, or has another subscription.
+//! A consumer group member. It joins, receives partitions, fetches their committed offsets and commits increasing ones.
+//! It handles errors as real clients do. Occasionally it leaves, vanishes without leaving, or changes its subscription.
 //!
-//! Members of a polite group never go without a word, and have sessions of a minute: a coordinator that waits for one that has
-//! left keeps the group from coming together in time, whichever coordinator it had told.
+//! A *polite* member never vanishes, and has a session timeout of one minute. If any coordinator keeps waiting for a
+//! polite member that has left, the group therefore fails to converge in time.
 
 use std::collections::BTreeMap;
 
@@ -32,28 +32,28 @@ const HEARTBEAT_VERSION: i16 = 4;
 const LEAVE_VERSION: i16 = 5;
 const COMMIT_VERSION: i16 = 8;
 const FETCH_VERSION: i16 = 8;
-/// The group of all members, and its topic, which is never deleted: its offsets would go with it.
+/// The group of all members, and its topic. The topic is never deleted, because that would delete its offsets.
 pub(in crate::cluster) const GROUP: &str = "members";
 const TOPIC: &str = "kept";
-/// How many partitions there are to own.
+/// The number of partitions to assign.
 pub(in crate::cluster) const OWNED_PARTITIONS: u8 = 3;
-/// Short enough that who is gone without a word does not keep the others waiting for long.
+/// Short, so that a vanished member does not delay the group for long.
 pub(in crate::cluster) const SESSION_TIMEOUT_MS: i32 = 1_500;
 const REBALANCE_TIMEOUT_MS: i32 = 1_500;
-/// Both timeouts of a polite member: longer than a history lasts.
+/// The session and rebalance timeout of a polite member, which is longer than a history.
 const POLITE_TIMEOUT_MS: i32 = 60_000;
-/// How long a member waits for the others beyond that.
+/// The request timeout for `JoinGroup` and `SyncGroup`.
 const REBALANCE_PATIENCE_MS: u64 = 3_500;
 /// Coordinators hold a commit for up to five seconds.
 const COMMIT_PATIENCE_MS: u64 = 2_500;
 
-/// Where a member stands.
+/// A member's progress through the group protocol.
 enum Stage {
-    /// It has to join.
+    /// The member has to join.
     Out,
-    /// It has joined; the leader knows who else has.
+    /// The member has joined. Only the leader receives the member list.
     Joined { members: Vec<String>, assigns: bool },
-    /// It owns partitions, each with the offset that is committed, once that is known.
+    /// The member owns partitions. Each has its committed offset, once that is fetched.
     In { positions: BTreeMap<i32, Option<i64>> },
 }
 
@@ -72,21 +72,21 @@ enum Asked {
 pub(in crate::cluster) struct Member {
     pause_ms: u64,
     is_polite: bool,
-    /// A polite member repeats that it leaves until it is heard.
+    /// Whether a polite member is retrying `LeaveGroup` until it succeeds.
     is_leaving: bool,
     coordinator: Option<usize>,
     member_id: String,
     generation: i32,
     protocol_name: Option<String>,
-    /// Its subscription; another one makes it join again.
+    /// The subscription. Changing it makes the member rejoin.
     metadata: u8,
     stage: Stage,
     under_way: Option<(u64, Asked)>,
     next_token: u64,
     is_finishing: bool,
-    /// A commit was acknowledged, so that its topic is there.
+    /// Whether a commit has been acknowledged, which proves that the topic exists.
     knows_topic: bool,
-    /// In this generation the coordinator has taken its word after everything was mended.
+    /// The generation in which the coordinator accepted a heartbeat or commit after the faults ended.
     confirmed_in: Option<i32>,
 }
 
@@ -115,7 +115,7 @@ impl Member {
         self.forget_positions();
     }
 
-    /// It asks for what is committed again.
+    /// Makes the member fetch its committed offsets again.
     fn forget_positions(&mut self) {
         if let Stage::In { positions } = &mut self.stage {
             for position in positions.values_mut() {
@@ -124,8 +124,8 @@ impl Member {
         }
     }
 
-    /// Whether it is in the group's newest generation, was heard there after everything was mended, and has read back
-    /// what is committed.
+    /// Whether the member is in the latest generation, was confirmed in it after the faults ended, and has read back
+    /// its committed offsets.
     pub(in crate::cluster) fn is_settled(&self, newest_generation: i32) -> bool {
         matches!(&self.stage, Stage::In { positions } if positions.values().all(Option::is_some))
             && self.generation == newest_generation
@@ -169,7 +169,8 @@ impl Member {
             name: name.to_owned(),
             metadata: Bytes::copy_from_slice(&[self.metadata]),
         };
-        // An id whose answer is lost is waited for, like a member that is gone; so the first request has a short session.
+        // If the response with the new member id is lost, the coordinator waits for that id to expire. The first
+        // request therefore has a short session timeout.
         let is_known = self.is_polite && !self.member_id.is_empty();
         let request = JoinGroupRequest {
             group_id: GROUP.to_owned(),
@@ -208,7 +209,7 @@ impl Member {
         Asked::Sync { newest_before: context.checkers.newest_generation(GROUP) }
     }
 
-    /// What a member does that owns its partitions.
+    /// Chooses and sends the next request of a member that has its assignment.
     fn work(
         &mut self,
         context: &mut Context<'_>,
@@ -222,7 +223,7 @@ impl Member {
         if !self.is_finishing && context.rng.chance(3) {
             return self.go(context, coordinator, token);
         }
-        // In the end it only stays, so that its group comes to rest.
+        // At the end, the member only sends heartbeats, so that the group becomes stable.
         let is_done = self.confirmed_in == Some(self.generation);
         if !owned.is_empty() && !is_done && context.rng.chance(60) {
             let (partition, position) = owned[context.rng.index(owned.len())];
@@ -238,7 +239,7 @@ impl Member {
         Some(Asked::Heartbeat)
     }
 
-    /// Leaves, is gone, or joins again.
+    /// Leaves the group, vanishes or rejoins, at random.
     fn go(&mut self, context: &mut Context<'_>, coordinator: usize, token: u64) -> Option<Asked> {
         match context.rng.below(3) {
             0 => {
@@ -385,7 +386,7 @@ impl Member {
                         self.is_leaving = false;
                         self.reset();
                     }
-                    // It has not been heard, and says so again elsewhere.
+                    // The request failed. Look up the coordinator and retry.
                     Some(_) | None if self.is_leaving => self.coordinator = None,
                     Some(_) | None => {}
                 }
@@ -396,7 +397,7 @@ impl Member {
     fn confirm(&mut self) {
         if self.is_finishing && self.confirmed_in != Some(self.generation) {
             self.confirmed_in = Some(self.generation);
-            // Nobody commits after this, and what was committed last is to be read back.
+            // The member commits nothing after this, and reads back its last commits.
             self.forget_positions();
         }
     }
@@ -468,29 +469,29 @@ impl Member {
             | ErrorCode::CoordinatorNotAvailable
             | ErrorCode::CoordinatorLoadInProgress => self.coordinator = None,
             ErrorCode::RebalanceInProgress => self.stage = Stage::Out,
-            // It is still a member, as Java's consumer has it.
+            // As in the Java consumer, the member keeps its id.
             ErrorCode::IllegalGeneration if self.is_polite => self.stage = Stage::Out,
             ErrorCode::UnknownMemberId | ErrorCode::IllegalGeneration => self.reset(),
-            // Another commit is on its way; it asks again.
+            // Another commit is pending. Retry.
             ErrorCode::UnstableOffsetCommit => {}
-            // The admin has not made the topic yet.
+            // The admin client has not created the topic yet.
             ErrorCode::UnknownTopicOrPartition if !self.knows_topic => {}
-            // A client tells its application of others.
+            // A real client would report any other error to the application.
             _ => {
-                let text = format!("{} of group {GROUP} is answered {error}", self.member_id);
+                let text = format!("{} of group {GROUP} received {error}", self.member_id);
                 context.checkers.report(Rule::Errors, text);
             }
         }
     }
 }
 
-/// The generation of which a member is told, or with which it has committed.
+/// The generation to report to the checkers, which a planted bug can lower.
 fn told_generation(context: &mut Context<'_>, generation: i32) -> i32 {
     let is_old = context.sabotage == Some(Sabotage::TellOldGenerations) && context.rng.chance(20);
     if is_old { generation - 1 } else { generation }
 }
 
-/// What the leader gives each member: all partitions, in turn.
+/// The leader's round-robin assignment of all partitions. Empty for other members.
 fn shares(members: &[String], assigns: bool, sabotage: Option<Sabotage>) -> Vec<(String, Vec<u8>)> {
     if !assigns {
         return Vec::new();

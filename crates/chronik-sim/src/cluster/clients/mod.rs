@@ -1,4 +1,4 @@
-//! Clients that speak Kafka's protocol to the brokers, and hold what they are told against what they know.
+//! Simulated clients. They use the Kafka protocol, and pass the responses to the checkers.
 
 mod admin;
 mod committer;
@@ -30,20 +30,20 @@ pub(super) use producer::Producer;
 pub(super) use settled::SettledReader;
 pub(super) use transactor::{Attempt, COPIES, COPY_PARTITIONS, TIMEOUT_MS, Transactor};
 
-/// How long a client waits for an answer before it closes the connection.
+/// The default request timeout, after which a client closes the connection.
 const PATIENCE_MS: u64 = 1_500;
-/// The version in which members and committers ask for their coordinator.
+/// The `FindCoordinator` version that members and committers use.
 const FIND_VERSION: i16 = 4;
 
-/// What a client wants of the world.
+/// An action that the world performs for a client.
 pub(super) enum Action {
-    /// Sends a request to a node, over the one connection that leads there.
+    /// Sends a request over the client's single connection to a node.
     Call { node: usize, frame: Bytes, token: u64, patience_ms: u64 },
-    /// Acts again at this time.
+    /// Wakes the client at this time.
     Wake { at_ms: u64 },
 }
 
-/// What a client acts with.
+/// The parts of the world that a client can use.
 pub(super) struct Context<'a> {
     pub(super) now_ms: u64,
     pub(super) node_count: usize,
@@ -56,7 +56,7 @@ pub(super) struct Context<'a> {
 }
 
 impl Context<'_> {
-    /// Sends a request; its answer comes with the token.
+    /// Sends a request. The response is delivered with the same token.
     pub(super) fn call<M: Message>(&mut self, node: usize, version: i16, request: &M, token: u64) {
         self.call_patiently(node, version, request, token, PATIENCE_MS);
     }
@@ -72,7 +72,7 @@ impl Context<'_> {
         let correlation_id = i32::try_from(token & 0x7fff_ffff).unwrap_or(0);
         match encode_request(correlation_id, Some("simulated"), request, version) {
             Ok(frame) => self.actions.push(Action::Call { node, frame, token, patience_ms }),
-            Err(error) => self.checkers.defect(&format!("{} v{version} cannot be written: {error}", M::NAME)),
+            Err(error) => self.checkers.defect(&format!("{} v{version} cannot be encoded: {error}", M::NAME)),
         }
     }
 
@@ -80,23 +80,23 @@ impl Context<'_> {
         self.actions.push(Action::Wake { at_ms: self.now_ms + pause_ms });
     }
 
-    /// Reads an answer; `None` where there is none.
+    /// Decodes a response. Returns `None` if the request failed or the response is invalid.
     pub(super) fn read<M: Message>(&mut self, answer: Option<&Answer>, version: i16) -> Option<M> {
         match decode_response::<M>(&answer?.frame.slice(4.min(answer?.frame.len())..), version) {
             Ok((_, message)) => Some(message),
             Err(error) => {
-                self.checkers.defect(&format!("{} v{version} cannot be read: {error}", M::NAME));
+                self.checkers.defect(&format!("{} v{version} cannot be decoded: {error}", M::NAME));
                 None
             }
         }
     }
 
-    /// Which error a client is told of.
+    /// The error code that the client sees, which a planted bug can change.
     pub(super) fn told_error(&mut self, code: i16) -> i16 {
         self.sabotage.map_or(code, |sabotage| sabotage.told_error(code, self.rng))
     }
 
-    /// Asks some node which one coordinates a group.
+    /// Sends `FindCoordinator` for a group to a random node.
     pub(super) fn find_coordinator(&mut self, group: &str, token: u64) {
         let request = FindCoordinatorRequest {
             coordinator_keys: vec![group.to_owned()],
@@ -106,7 +106,7 @@ impl Context<'_> {
         self.call(node, FIND_VERSION, &request, token);
     }
 
-    /// What that node has said.
+    /// The coordinator in a successful `FindCoordinator` response.
     pub(super) fn coordinator_found(&mut self, answer: Option<&Answer>) -> Option<usize> {
         let response = self.read::<FindCoordinatorResponse>(answer, FIND_VERSION)?;
         let found = response.coordinators.first().filter(|found| found.error_code == 0)?;
@@ -130,13 +130,13 @@ pub(super) enum Client {
 }
 
 impl Client {
-    /// The clients of a history, the admin first.
+    /// Creates the clients of a history, starting with the admin client.
     pub(super) fn all(seed: u64, plan: &Plan, sabotage: Option<Sabotage>) -> Vec<Self> {
         let mut clients = vec![Self::Admin(Admin::new(plan))];
         for number in 0..plan.producer_count {
             clients.push(Self::Producer(Producer::new(number, plan, true, sabotage)));
         }
-        // One that is content with the leader's word.
+        // The `acks=1` producer.
         clients.push(Self::Producer(Producer::new(plan.producer_count, plan, false, sabotage)));
         for _ in 0..plan.consumer_count {
             clients.push(Self::Consumer(Consumer::new(plan, false)));
@@ -169,7 +169,7 @@ impl Client {
         }
     }
 
-    /// A request is answered, or never will be.
+    /// Delivers a response, or `None` if the request failed.
     pub(super) fn answered(&mut self, context: &mut Context<'_>, token: u64, answer: Option<Answer>) {
         let answer = answer.as_ref();
         match self {
@@ -183,21 +183,21 @@ impl Client {
         }
     }
 
-    /// Cancelled moves are to begin again, by giving this node its share.
+    /// Restarts cancelled reassignments by requesting a share of the replicas for this node.
     pub(super) fn begin_moves_again(&mut self, node: NodeId) {
         if let Self::Admin(admin) = self {
             admin.joining = Some(node);
         }
     }
 
-    /// A node is to leave the cluster.
+    /// Makes the admin client decommission a node.
     pub(super) fn remove(&mut self, node: NodeId) {
         if let Self::Admin(admin) = self {
             admin.remove(node);
         }
     }
 
-    /// Nothing new is begun from now on; what is under way comes to its end.
+    /// Makes the client finish its current work and start no more.
     pub(super) fn finish(&mut self) {
         match self {
             Self::Admin(admin) => admin.finish(),

@@ -1,6 +1,5 @@
-//! Producers. One that is idempotent sends each batch until it is acknowledged, in the order of its partition and with
-//! a few under way at a time, as Kafka's own client does; the other sends each batch once, and asks for the leader's
-//! word only.
+//! Producers. Like the Java client, an idempotent producer retries each batch until it is acknowledged, keeps the order
+//! within a partition, and has a few batches in flight. The other kind sends each batch once, with `acks=1`.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -19,38 +18,40 @@ use crate::cluster::network::Answer;
 use crate::cluster::plan::Plan;
 use crate::cluster::sabotage::Sabotage;
 
-/// Names topics by id, so that a record never gets into a topic of the same name that came later.
+/// This version identifies topics by id, so that a record never reaches a recreated topic with the same name.
 const VERSION: i16 = 13;
 const INIT_VERSION: i16 = 4;
-/// Tokens of what is no batch.
+/// The tokens of requests other than `Produce`.
 const ROUTING: u64 = 0;
 const INIT: u64 = 1;
 const FIRST_BATCH: u64 = 2;
-/// The wall clock when the world begins.
+/// The wall clock time at the start of a history.
 const START_MS: i64 = 1_700_000_000_000;
 
 struct Batch {
     values: Vec<Value>,
     base_sequence: i32,
-    /// The request that it is in.
+    /// The token of its request, if it is in flight.
     sent: Option<u64>,
 }
 
-/// What is on its way to one partition.
+/// The unacknowledged batches of one partition.
 #[derive(Default)]
 struct Lane {
     batches: VecDeque<Batch>,
     next_sequence: i32,
-    /// Whether the broker knows the producer: it takes any first sequence of one that it does not know, as Kafka does.
+    /// Whether the broker knows this producer. Like Kafka, it accepts any first sequence number from an unknown
+    /// producer.
     is_known: bool,
-    /// Its first batch was refused the last time because others may come before it, or as nobody leads.
+    /// Whether the first batch last failed with `LEADER_NOT_AVAILABLE`: the leader is waiting for earlier batches, or
+    /// there is no leader.
     is_told_to_wait: bool,
 }
 
 pub(in crate::cluster) struct Producer {
     number: u32,
     is_idempotent: bool,
-    /// Whether each record is sent until all replicas in sync have it.
+    /// Whether the producer uses `acks=all` and retries until each record is acknowledged.
     is_strict: bool,
     in_flight_max: usize,
     pause_ms: u64,
@@ -60,7 +61,7 @@ pub(in crate::cluster) struct Producer {
     is_asking_id: bool,
     routing: Routing,
     lanes: BTreeMap<(TopicId, i32), Lane>,
-    /// The lane of each request under way.
+    /// The partition of each request in flight.
     sent: BTreeMap<u64, (TopicId, i32)>,
     next_token: u64,
     next_value: u64,
@@ -99,12 +100,12 @@ impl Producer {
         self.is_finishing = true;
     }
 
-    /// Whether nothing waits to be acknowledged.
+    /// Whether no batch is waiting to be acknowledged.
     pub(in crate::cluster) fn is_idle(&self) -> bool {
         self.lanes.values().all(|lane| lane.batches.is_empty())
     }
 
-    /// The same, but for what a leader wants earlier batches for.
+    /// Like [`Self::is_idle`], but ignores partitions whose leader is waiting for earlier batches.
     pub(in crate::cluster) fn is_idle_or_told_to_wait(&self) -> bool {
         self.lanes.values().all(|lane| lane.batches.is_empty() || lane.is_told_to_wait)
     }
@@ -146,7 +147,7 @@ impl Producer {
     fn begin_batch(&mut self, context: &mut Context<'_>) {
         let name = &self.names[context.rng.index(self.names.len())];
         let Some(topic) = self.routing.topics.get(name) else { return };
-        // Nothing else tells a producer that has nothing under way of the next topic of this name.
+        // An idle producer has no other way to learn that the topic was recreated.
         if context.checkers.is_deleted(topic.id) {
             self.routing.distrust();
             return;
@@ -154,7 +155,7 @@ impl Producer {
         let partition =
             i32::try_from(context.rng.below(self.partition_count.unsigned_abs().into())).unwrap_or(0);
         let lane = self.lanes.entry((topic.id, partition)).or_default();
-        // What nobody takes does not pile up without end.
+        // Limit the backlog of an unavailable partition.
         if lane.batches.len() >= 10 {
             return;
         }
@@ -170,7 +171,7 @@ impl Producer {
         lane.batches.push_back(Batch { values, base_sequence, sent: None });
     }
 
-    /// Sends what may be sent: in order, and never a batch whose predecessor has to be sent again.
+    /// Sends waiting batches in order. A batch is never sent while an earlier one is waiting for a retry.
     fn pump(&mut self, context: &mut Context<'_>) {
         if context.now_ms < self.retry_at_ms {
             return;
@@ -180,8 +181,8 @@ impl Producer {
             let (topic_id, partition) = key;
             let leader = self.routing.by_id(topic_id).and_then(|topic| topic.leader(partition).node);
             let Some(lane) = self.lanes.get_mut(&key) else { continue };
-            // A node that has heard of nothing for long may know the topic no more, or not yet; only one that was deleted
-            // takes with it what was not acknowledged.
+            // A node with stale metadata may not know the topic. Drop unacknowledged batches only if the topic was
+            // really deleted.
             if context.checkers.is_deleted(topic_id) {
                 if lane.batches.iter().all(|batch| batch.sent.is_none()) {
                     self.lanes.remove(&key);
@@ -294,7 +295,7 @@ impl Producer {
                 lane.is_known = true;
                 let Some(batch) = lane.batches.remove(position) else { return };
                 let offset = outcome.map_or(-1, |(_, offset)| offset);
-                // A batch that has been there is acknowledged, and where it is the broker does not say.
+                // A duplicate batch counts as acknowledged, although the broker does not return its offset.
                 if is_strict {
                     let key = PartitionKey { topic: key.0, partition: key.1 };
                     context.counts.acknowledged += batch.values.len() as u64;
@@ -308,20 +309,20 @@ impl Producer {
                 }
                 return;
             }
-            // It has been there, and is not needed any more.
+            // The batch was appended earlier, and has since been deleted or compacted away.
             _ if was_deleted => {
                 lane.batches.remove(position);
                 return;
             }
             _ if is_refused => {
                 let text = format!(
-                    "producer {} is refused with {error} in partition {} of {}, where everything before was \
-                     acknowledged (sequence {})",
+                    "producer {} was rejected with {error} in partition {} of {}, although all earlier \
+                     batches were acknowledged (sequence {})",
                     self.number, key.1, key.0, lane.batches[position].base_sequence
                 );
                 context.checkers.report(Rule::Order, text);
             }
-            // These pass; the first two where what comes before is sent again.
+            // Retriable errors. The first two clear once the earlier batches are retried.
             ErrorCode::OutOfOrderSequenceNumber
             | ErrorCode::UnknownProducerId
             | ErrorCode::NetworkException
@@ -333,9 +334,9 @@ impl Producer {
             | ErrorCode::NotEnoughReplicasAfterAppend
             | ErrorCode::RequestTimedOut
             | ErrorCode::KafkaStorageError => {}
-            // A client tells its application of others.
+            // A real client would report any other error to the application.
             _ => {
-                let text = format!("producer {} is refused with {error}", self.number);
+                let text = format!("producer {} received {error}", self.number);
                 context.checkers.report(Rule::Errors, text);
             }
         }
@@ -364,14 +365,14 @@ fn encode(context: &mut Context<'_>, batch: &Batch, producer: Option<(i64, i16)>
         if let Err(error) =
             builder.append(TimestampMs(time), Some(&[value.key()]), Some(&value.encode()), &[])
         {
-            context.checkers.defect(&format!("a record cannot be written: {error}"));
+            context.checkers.defect(&format!("a record cannot be encoded: {error}"));
             return None;
         }
     }
     match builder.finish() {
         Ok(bytes) => Some(bytes.freeze()),
         Err(error) => {
-            context.checkers.defect(&format!("a batch cannot be written: {error}"));
+            context.checkers.defect(&format!("a batch cannot be encoded: {error}"));
             None
         }
     }

@@ -1,7 +1,7 @@
-//! Where a client finds what it looks for: topics by name, their ids, their leaders.
+//! A client's metadata cache: topic ids and partition leaders, by topic name.
 //!
-//! Nodes know different pasts. As Kafka's clients do (KIP-320), one that has heard of a leader epoch believes nobody who
-//! knows an older one only, and says its epoch to those that it reads from.
+//! Nodes can return stale metadata. Like Kafka's clients (KIP-320), the cache ignores a leader with an older epoch than
+//! it has already seen. Consumers send the cached epoch in their requests.
 
 use std::collections::BTreeMap;
 
@@ -12,10 +12,10 @@ use chronik_types::{ErrorCode, LeaderEpoch, TopicId};
 use super::Context;
 use crate::cluster::network::Answer;
 
-/// The version that names topics by id.
+/// A `Metadata` version that returns topic ids.
 const VERSION: i16 = 12;
 
-/// A topic as a client knows it.
+/// A cached topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct KnownTopic {
     pub(super) id: TopicId,
@@ -23,17 +23,17 @@ pub(super) struct KnownTopic {
 }
 
 impl KnownTopic {
-    /// Who leads a partition.
+    /// The leader of a partition.
     pub(super) fn leader(&self, partition: i32) -> KnownLeader {
         let index = usize::try_from(partition).ok();
         index.and_then(|index| self.leaders.get(index)).copied().unwrap_or_default()
     }
 }
 
-/// Who leads a partition, as a client knows it.
+/// The cached leader of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct KnownLeader {
-    /// The node, if one leads.
+    /// The node, if the partition has a leader.
     pub(super) node: Option<usize>,
     pub(super) epoch: LeaderEpoch,
 }
@@ -44,15 +44,15 @@ impl Default for KnownLeader {
     }
 }
 
-/// What a client knows of topics.
+/// The metadata cache.
 #[derive(Default)]
 pub(super) struct Routing {
     names: Vec<String>,
     pub(super) topics: BTreeMap<String, KnownTopic>,
-    /// The last leaders that were believed, beyond answers in which their topic is missing.
+    /// The latest accepted leaders. They are kept even if a response omits their topic.
     believed: BTreeMap<(TopicId, i32), KnownLeader>,
     is_asking: bool,
-    /// Somebody has found it to be wrong.
+    /// Whether the cache needs a refresh.
     is_stale: bool,
     not_before_ms: u64,
 }
@@ -62,12 +62,12 @@ impl Routing {
         Self { names, is_stale: true, ..Self::default() }
     }
 
-    /// What is known is wrong.
+    /// Marks the cache as stale.
     pub(super) fn distrust(&mut self) {
         self.is_stale = true;
     }
 
-    /// Asks a node, if something is wrong and nobody is asked already.
+    /// Requests metadata from a random node, if the cache is stale and no request is in flight.
     pub(super) fn refresh(&mut self, context: &mut Context<'_>, token: u64) {
         if self.is_asking || !self.is_stale || context.now_ms < self.not_before_ms {
             return;
@@ -86,7 +86,7 @@ impl Routing {
         context.call(node, VERSION, &request, token);
     }
 
-    /// Takes the answer.
+    /// Updates the cache from a response.
     pub(super) fn answered(&mut self, context: &mut Context<'_>, answer: Option<&Answer>) {
         self.is_asking = false;
         match context.read::<MetadataResponse>(answer, VERSION) {
@@ -128,7 +128,7 @@ impl Routing {
         }
     }
 
-    /// The topic of this id, if it is still known under any name.
+    /// The topic with this id, if it is still cached.
     pub(super) fn by_id(&self, id: TopicId) -> Option<&KnownTopic> {
         self.topics.values().find(|topic| topic.id == id)
     }
@@ -163,21 +163,21 @@ mod tests {
     }
 
     #[test]
-    fn kip_320_a_leader_of_an_older_epoch_is_not_believed() {
+    fn kip_320_leader_with_older_epoch_is_ignored() {
         let (id, next_id) = (TopicId::from_bytes([1; 16]), TopicId::from_bytes([2; 16]));
         let mut routing = Routing::new(vec!["t".to_owned()]);
         routing.learn(told(id, 2, 0));
         assert_eq!(leader(&routing, id), (Some(1), 0));
         routing.learn(told(id, 3, 1));
         routing.learn(told(id, 2, 0));
-        assert_eq!(leader(&routing, id), (Some(2), 1), "by a node that has not heard of the next leader");
+        assert_eq!(leader(&routing, id), (Some(2), 1), "a stale leader is ignored");
         routing.learn(missing());
         assert_eq!(routing.by_id(id), None);
         routing.learn(told(id, 2, 0));
-        assert_eq!(leader(&routing, id), (Some(2), 1), "nor after one that has not heard of the topic");
+        assert_eq!(leader(&routing, id), (Some(2), 1), "the epoch survives a response without the topic");
         routing.learn(told(id, -1, 1));
-        assert_eq!(leader(&routing, id), (None, 1), "in the same epoch there may be nobody");
+        assert_eq!(leader(&routing, id), (None, 1), "the leader can be lost within an epoch");
         routing.learn(told(next_id, 2, 0));
-        assert_eq!(leader(&routing, next_id), (Some(1), 0), "another topic's epochs are its own");
+        assert_eq!(leader(&routing, next_id), (Some(1), 0), "a recreated topic has its own epochs");
     }
 }

@@ -1,4 +1,5 @@
-//! A consumer of decided records (`isolation.level=read_committed`): it leaves out what it is told was aborted, as Kafka's clients do.
+//! A consumer with `isolation.level=read_committed`. Like Kafka's clients, it skips the aborted transactions listed in
+//! each response.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +26,7 @@ pub(in crate::cluster) struct SettledReader {
     wait_ms: i32,
     routing: Routing,
     positions: BTreeMap<i32, i64>,
-    /// One partition at a time, and the epoch of the leader that is asked.
+    /// The single fetch in flight: its token, partition and leader epoch.
     under_way: Option<(u64, i32, LeaderEpoch)>,
     next_partition: i32,
     next_token: u64,
@@ -43,7 +44,7 @@ impl SettledReader {
         }
     }
 
-    /// Where it is in a partition.
+    /// The next offset to fetch from a partition.
     pub(in crate::cluster) fn position(&self, partition: i32) -> i64 {
         self.positions.get(&partition).copied().unwrap_or(0)
     }
@@ -104,7 +105,7 @@ impl SettledReader {
             response.responses.into_iter().next().and_then(|topic| topic.partitions.into_iter().next())
         });
         let Some(mut data) = data.filter(|data| data.error_code == ErrorCode::None.code()) else {
-            // The other consumers look at what is wrong.
+            // The other consumers check error codes.
             self.routing.distrust();
             return;
         };
@@ -138,7 +139,7 @@ impl SettledReader {
         let mut aborted = BTreeSet::new();
         for batch in BatchIter::new(records) {
             let Ok(batch) = batch else { break };
-            // What a bad disk gives is read again.
+            // Fetch a corrupt batch again.
             if batch.header.check_crc(batch.bytes).is_err() {
                 break;
             }
@@ -164,11 +165,14 @@ impl SettledReader {
                 }
                 if data.last_stable_offset <= offset {
                     return Err(format!(
-                        "{offset} is read, and the last stable offset is {}",
+                        "offset {offset} is visible, but the last stable offset is {}",
                         data.last_stable_offset
                     ));
                 }
-                let value = record.value.and_then(Value::decode).ok_or("a value that nobody has written")?;
+                let value = record
+                    .value
+                    .and_then(Value::decode)
+                    .ok_or("a record has a value that no producer wrote")?;
                 context.checkers.attempt_is_read(partition, Attempt::of(value))?;
                 context.counts.read += 1;
             }
@@ -179,7 +183,7 @@ impl SettledReader {
     }
 }
 
-/// What a reader is told where that is broken on purpose.
+/// Applies a planted bug to a fetch response.
 fn mislead(context: &mut Context<'_>, data: &mut PartitionData) {
     let records = data.records.as_deref().unwrap_or_default();
     match context.sabotage {

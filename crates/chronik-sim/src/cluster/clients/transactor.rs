@@ -1,9 +1,9 @@
-//! A producer that does each step of its work in one transaction: it reads from its group how far it is, writes the next number to some
-//! partitions, and commits that it is one further.
+//! A transactional producer. It fetches its position from its group's offsets. Each transaction then writes the next
+//! number to several partitions, and commits the next position.
 //!
-//! Others may have the same transactional id and the same group. Whoever comes later keeps the earlier ones out, so that each number is
-//! committed once, whoever does it. Some are clients of `transaction.version` 2: what they write joins their transaction by itself, and each
-//! end gives them another epoch (KIP-890).
+//! Producers can share a transactional id and group. A later producer fences the earlier ones, so each number is
+//! committed exactly once. Some producers use `transaction.version` 2 (KIP-890): partitions are added to the
+//! transaction implicitly, and each `EndTxn` bumps the epoch.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -30,18 +30,18 @@ use crate::cluster::network::Answer;
 use crate::cluster::plan::Plan;
 use crate::cluster::sabotage::Sabotage;
 
-/// The topic that is written to, which is never deleted.
+/// The output topic, which is never deleted.
 pub(in crate::cluster) const COPIES: &str = "copies";
-/// Its partitions.
+/// The number of partitions of the output topic.
 pub(in crate::cluster) const COPY_PARTITIONS: i32 = 3;
 /// The topic whose offsets are committed.
 const SOURCE: &str = "kept";
 const ROUTING: u64 = 0;
-/// How long a transaction may take: less than one that is held up for long does.
+/// The transaction timeout. It is short enough for a long delay to exceed it.
 pub(in crate::cluster) const TIMEOUT_MS: i32 = 2_000;
-/// The wall clock when the world begins.
+/// The wall clock time at the start of a history.
 const START_MS: i64 = 1_700_000_000_000;
-/// Attempts at one number are told apart in the values.
+/// The range of attempt serials within a value's number.
 const ATTEMPTS_MAX: u64 = 1 << 20;
 
 const FIND_VERSION: i16 = 4;
@@ -73,13 +73,13 @@ enum Step {
     End { commits: bool },
 }
 
-/// What a transaction writes, as its value says: the number, and whose how-manieth attempt at it.
+/// The content that a transaction writes: a number, and the attempt to commit it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::cluster) struct Attempt {
-    /// Who shares an id.
+    /// The transactional id, as a number.
     pub(in crate::cluster) id: u32,
     pub(in crate::cluster) number: u64,
-    /// Which one of all attempts of its producers.
+    /// Distinguishes the attempts of all producers with this transactional id.
     pub(in crate::cluster) serial: u64,
 }
 
@@ -92,17 +92,17 @@ impl Attempt {
         Self { id: value.producer, number: value.number / ATTEMPTS_MAX, serial: value.number % ATTEMPTS_MAX }
     }
 
-    /// Where a number is written to.
+    /// The partitions that a number is written to.
     pub(in crate::cluster) fn partitions(number: u64) -> impl Iterator<Item = i32> {
         (0..COPY_PARTITIONS).filter(move |partition| number % 4 != u64::from(partition.unsigned_abs()))
     }
 }
 
 pub(in crate::cluster) struct Transactor {
-    /// Tells it from those who have the same id.
+    /// Distinguishes this producer from others with the same transactional id.
     own: u64,
     id: u32,
-    /// Whether each end of a transaction gives it another epoch.
+    /// Whether each `EndTxn` bumps the epoch (`transaction.version` 2).
     is_raised: bool,
     pause_ms: u64,
     routing: Routing,
@@ -119,7 +119,7 @@ pub(in crate::cluster) struct Transactor {
     retry_at_ms: u64,
     failures: u32,
     is_finishing: bool,
-    /// It has asked for its position once more, and nothing of it is open.
+    /// Whether the producer has finished, knows its position and has no open transaction.
     is_done: bool,
 }
 
@@ -127,7 +127,7 @@ impl Transactor {
     pub(super) fn new(seed: u64, own: usize, plan: &Plan) -> Self {
         Self {
             own: own as u64,
-            // The first two are twins.
+            // The first two producers share a transactional id.
             id: u32::try_from(own.saturating_sub(1)).unwrap_or(0),
             is_raised: !(seed + own as u64).is_multiple_of(2),
             pause_ms: plan.produce_pause_ms,
@@ -175,7 +175,7 @@ impl Transactor {
         }
     }
 
-    /// Whoever does not know how things stand takes the id over, and so has everything aborted that is open.
+    /// Starts again with `InitProducerId`, which aborts any open transaction of the transactional id.
     fn begin_anew(&mut self) {
         self.producer = None;
         self.sequences.clear();
@@ -186,7 +186,7 @@ impl Transactor {
         self.attempt += 1;
         self.steps.clear();
         if self.is_raised && context.rng.chance(5) {
-            // Such a client cannot know whether anything was added, and ends what may be nothing.
+            // With version 2, a client cannot know whether a partition was added, so it may abort an empty transaction.
             self.steps.push_back(Step::End { commits: false });
             return;
         }
@@ -219,7 +219,7 @@ impl Transactor {
         }
     }
 
-    /// The name, the id and the epoch that each request of a transaction begins with.
+    /// The transactional id, producer id and epoch to send in requests.
     fn identity(&self, context: &Context<'_>) -> (String, i64, i16) {
         let newest = context.checkers.newest_producer(self.id);
         let taken = newest.filter(|_| context.sabotage == Some(Sabotage::TakeNewestEpoch));
@@ -228,11 +228,11 @@ impl Transactor {
     }
 
     fn attempt(&self) -> Attempt {
-        // Attempts of twins differ.
+        // Producers that share a transactional id use different serials.
         Attempt { id: self.id, number: self.position, serial: self.attempt * 16 + self.own }
     }
 
-    /// Sends what a step takes. False where it is not known yet where to.
+    /// Sends the request for a step. Returns false if the destination is not known yet.
     fn send(&mut self, context: &mut Context<'_>, step: Step, token: u64) -> bool {
         let (transactional_id, producer_id, producer_epoch) = self.identity(context);
         let coordinator = match step {
@@ -252,7 +252,7 @@ impl Transactor {
             }
             (Step::Write(partition), _) => return self.write(context, partition, token),
             (_, None) => {
-                // It is looked for first, and then the step is done.
+                // Look up the coordinator first, and then retry the step.
                 let find = matches!(step, Step::AskPosition | Step::CommitOffsets);
                 self.steps.push_front(if find { Step::FindGroup } else { Step::FindCoordinator });
                 return false;
@@ -361,12 +361,12 @@ impl Transactor {
         });
         let time = TimestampMs(START_MS.saturating_add_unsigned(context.now_ms));
         let value = self.attempt().value(topic);
-        // Each has a key of its own, so that nothing is compacted away.
+        // Each record has a unique key, so that compaction keeps it.
         let built = builder.append(time, Some(&value.number.to_be_bytes()), Some(&value.encode()), &[]);
         match built.and_then(|()| builder.finish()) {
             Ok(records) => Some(records.freeze()),
             Err(error) => {
-                context.checkers.defect(&format!("a batch cannot be written: {error}"));
+                context.checkers.defect(&format!("a batch cannot be encoded: {error}"));
                 None
             }
         }
@@ -404,7 +404,7 @@ impl Transactor {
         self.take_error(context, step, error);
     }
 
-    /// What comes of a step.
+    /// Applies the response to a step, and returns its error code.
     fn take(&mut self, context: &mut Context<'_>, step: Step, answer: Option<&Answer>) -> ErrorCode {
         let code = match step {
             Step::FindCoordinator | Step::FindGroup => {
@@ -503,7 +503,7 @@ impl Transactor {
         self.failures += 1;
         self.routing.distrust();
         match error {
-            // These pass.
+            // Retriable errors.
             ErrorCode::NetworkException
             | ErrorCode::NotCoordinator
             | ErrorCode::CoordinatorNotAvailable
@@ -522,22 +522,22 @@ impl Transactor {
                 } else if !matches!(step, Step::Write(_)) {
                     self.coordinator = None;
                 }
-                // Applications lose their patience, too.
+                // Applications also give up sometimes.
                 if 8 < self.failures || context.rng.chance(5) {
                     self.failures = 0;
                     self.begin_anew();
                 }
             }
-            // Somebody else has the id, or the transaction has taken too long.
+            // Another producer has taken over the transactional id, or the transaction timed out.
             ErrorCode::ProducerFenced | ErrorCode::InvalidProducerEpoch => {
-                // Else the two would keep each other from work.
+                // Without a backoff, the two producers would keep fencing each other.
                 let pause_ms = if self.is_finishing { 300 } else { 1_500 };
                 self.retry_at_ms = context.now_ms + context.rng.below(pause_ms);
                 self.begin_anew();
             }
-            // A client tells its application of others.
+            // A real client would report any other error to the application.
             _ => {
-                let text = format!("{} is refused with {error} at {step:?}", self.name());
+                let text = format!("{} received {error} at {step:?}", self.name());
                 context.checkers.report(Rule::Errors, text);
                 self.begin_anew();
             }
