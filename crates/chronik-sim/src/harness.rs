@@ -99,7 +99,7 @@ impl<C: Coordinator> Harness<C> {
 
     fn trace_time(&mut self) {
         let MonotonicMs(now_ms) = self.clock.now().monotonic;
-        self.trace.note(format_args!("time: {now_ms} ms"));
+        self.trace.record(format_args!("time: {now_ms} ms"));
     }
 }
 
@@ -149,7 +149,7 @@ pub(crate) trait Simulation: Sized {
     fn run(mut self, seed: u64) -> RunResult {
         let outcome = (0..Self::STEPS).try_for_each(|_| self.step()).and_then(|()| {
             self.harness().faults = false;
-            self.harness().trace.note(format_args!("the faults end"));
+            self.harness().trace.record(format_args!("the faults end"));
             self.recover_and_check()
         });
         with_trace(seed, outcome, &self.harness().trace)
@@ -172,12 +172,12 @@ pub(crate) trait Simulation: Sized {
             let (id, now) = (write.id, harness.clock.now());
             if harness.injects_fault(4) {
                 let error = APPEND_ERRORS[harness.rng.index(APPEND_ERRORS.len())];
-                harness.trace.note(format_args!("write {} fails: {error}", id.0));
+                harness.trace.record(format_args!("write {} fails: {error}", id.0));
                 let effects = harness.coordinator.failed(now, id, error);
                 self.apply_effects(effects)?;
                 continue;
             }
-            harness.trace.note(format_args!("write {} of {} records", id.0, write.records().len()));
+            harness.trace.record(format_args!("write {} of {} records", id.0, write.records().len()));
             harness.appended.push_back(write);
             if harness.reports_commit_early {
                 let effects = harness.coordinator.committed(now, id, harness.end_offset());
@@ -246,7 +246,7 @@ pub(crate) trait Simulation: Sized {
         let count = appended.len();
         let surviving = harness.rng.index(count + 1);
         let how = if crashes { "crashes" } else { "loses leadership" };
-        harness.trace.note(format_args!("the coordinator {how}; {surviving} of {count} writes survive"));
+        harness.trace.record(format_args!("the coordinator {how}; {surviving} of {count} writes survive"));
         for write in appended.iter().take(surviving) {
             self.persist(write)?;
         }

@@ -14,7 +14,7 @@ use clap::{Parser, ValueEnum};
 const LINES_SHOWN_MAX: usize = 400;
 
 /// Seeds that are multiples of this number run twice, to check that they are deterministic.
-const LIVED_AGAIN: u64 = 50;
+const RERUN_INTERVAL: u64 = 50;
 
 /// The simulation to run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -84,7 +84,7 @@ fn fault(text: &str) -> Result<cluster::Fault, String> {
 }
 
 /// The result of one history, with its trace if tracing was on.
-struct Told {
+struct Report {
     finding: Option<String>,
     hash: u64,
     lines: Vec<String>,
@@ -92,16 +92,16 @@ struct Told {
 
 impl Arguments {
     /// Reruns a sample of the seeds, and describes the violation if the hash differs.
-    fn differs(&self, seed: u64, hash: u64) -> Option<String> {
-        if !seed.is_multiple_of(LIVED_AGAIN) {
+    fn check_determinism(&self, seed: u64, hash: u64) -> Option<String> {
+        if !seed.is_multiple_of(RERUN_INTERVAL) {
             return None;
         }
-        let (again, _) = self.live(seed, false);
+        let (again, _) = self.run(seed, false);
         (again.hash != hash)
             .then(|| format!("C12: the hash was {hash:016x}, but {:016x} in a second run", again.hash))
     }
 
-    fn live(&self, seed: u64, is_traced: bool) -> (Told, cluster::Counts) {
+    fn run(&self, seed: u64, is_traced: bool) -> (Report, cluster::Counts) {
         match self.world {
             World::Groups | World::Transactions | World::Identity => {
                 let run = if self.world == World::Groups {
@@ -111,13 +111,13 @@ impl Arguments {
                 } else {
                     transactions::run(seed, None, is_traced)
                 };
-                let told = match run {
-                    Ok((hash, lines)) => Told { finding: None, hash, lines },
+                let report = match run {
+                    Ok((hash, lines)) => Report { finding: None, hash, lines },
                     Err(violation) => {
-                        Told { finding: Some(violation.finding), hash: 0, lines: violation.lines }
+                        Report { finding: Some(violation.finding), hash: 0, lines: violation.lines }
                     }
                 };
-                (told, cluster::Counts::default())
+                (report, cluster::Counts::default())
             }
             World::Cluster => {
                 let options = cluster::Options {
@@ -132,7 +132,7 @@ impl Arguments {
                 };
                 let outcome = cluster::run(seed, options);
                 let finding = outcome.finding.map(|finding| finding.to_string());
-                (Told { finding, hash: outcome.hash, lines: outcome.lines }, outcome.counts)
+                (Report { finding, hash: outcome.hash, lines: outcome.lines }, outcome.counts)
             }
         }
     }
@@ -156,13 +156,13 @@ fn main() -> std::io::Result<ExitCode> {
                     if arguments.seeds.end <= seed || is_over {
                         return;
                     }
-                    let (told, counts) = arguments.live(seed, false);
+                    let (report, counts) = arguments.run(seed, false);
                     if arguments.hashes
                         && let Ok(mut hashes) = hashes.lock()
                     {
-                        hashes.insert(seed, told.hash);
+                        hashes.insert(seed, report.hash);
                     }
-                    let finding = told.finding.or_else(|| arguments.differs(seed, told.hash));
+                    let finding = report.finding.or_else(|| arguments.check_determinism(seed, report.hash));
                     if let Some(finding) = finding {
                         first_failed.fetch_min(seed, Ordering::Relaxed);
                         if arguments.keep_going {
@@ -170,7 +170,7 @@ fn main() -> std::io::Result<ExitCode> {
                         }
                     }
                     let is_idle = arguments.world == World::Cluster && counts.acknowledged == 0;
-                    progress.lived(&counts, is_idle.then_some(seed));
+                    progress.record(&counts, is_idle.then_some(seed));
                 }
             });
         }
@@ -185,15 +185,15 @@ fn main() -> std::io::Result<ExitCode> {
         writeln!(out, "{count} seeds, no violation")?;
         return Ok(ExitCode::SUCCESS);
     }
-    let told = if failed == u64::MAX { arguments.seeds.start } else { failed };
-    let (outcome, _) = arguments.live(told, true);
+    let seed = if failed == u64::MAX { arguments.seeds.start } else { failed };
+    let (outcome, _) = arguments.run(seed, true);
     let shown = if arguments.trace { 0 } else { outcome.lines.len().saturating_sub(LINES_SHOWN_MAX) };
     for line in outcome.lines.iter().skip(shown) {
         writeln!(out, "{line}")?;
     }
     match &outcome.finding {
-        None => writeln!(out, "seed {told}: no violation, trace hash {:016x}", outcome.hash)?,
-        Some(finding) => writeln!(out, "seed {told}: {finding}")?,
+        None => writeln!(out, "seed {seed}: no violation, trace hash {:016x}", outcome.hash)?,
+        Some(finding) => writeln!(out, "seed {seed}: {finding}")?,
     }
     Ok(if failed == u64::MAX { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
@@ -206,19 +206,19 @@ mod progress {
     use chronik_sim::cluster::Counts;
 
     /// The interval between progress reports.
-    const PAUSE: Duration = Duration::from_secs(5);
+    const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
     struct State {
-        lived_count: u64,
+        completed_count: u64,
         counts: Counts,
         /// The seeds in which no record was acknowledged. These histories check very little.
         idle_seeds: Vec<u64>,
-        told_at: Instant,
+        reported_at: Instant,
     }
 
     pub(crate) struct Progress {
         seed_count: u64,
-        began_at: Instant,
+        started_at: Instant,
         state: std::sync::Mutex<State>,
     }
 
@@ -229,28 +229,32 @@ mod progress {
         )]
         pub(crate) fn new(seed_count: u64) -> Self {
             let now = Instant::now();
-            let state =
-                State { lived_count: 0, counts: Counts::default(), idle_seeds: Vec::new(), told_at: now };
-            Self { seed_count, began_at: now, state: std::sync::Mutex::new(state) }
+            let state = State {
+                completed_count: 0,
+                counts: Counts::default(),
+                idle_seeds: Vec::new(),
+                reported_at: now,
+            };
+            Self { seed_count, started_at: now, state: std::sync::Mutex::new(state) }
         }
 
         /// Records a completed history.
-        pub(crate) fn lived(&self, counts: &Counts, idle_seed: Option<u64>) {
+        pub(crate) fn record(&self, counts: &Counts, idle_seed: Option<u64>) {
             let Ok(mut state) = self.state.lock() else { return };
             state.idle_seeds.extend(idle_seed);
-            state.lived_count += 1;
+            state.completed_count += 1;
             state.counts += *counts;
-            if state.told_at.elapsed() < PAUSE {
+            if state.reported_at.elapsed() < REPORT_INTERVAL {
                 return;
             }
-            let since = state.told_at.elapsed();
-            state.told_at += since;
-            let per_second = Self::per_second(state.lived_count, self.began_at.elapsed());
-            let left = self.seed_count.saturating_sub(state.lived_count);
+            let since = state.reported_at.elapsed();
+            state.reported_at += since;
+            let per_second = Self::per_second(state.completed_count, self.started_at.elapsed());
+            let left = self.seed_count.saturating_sub(state.completed_count);
             let left_s = left.checked_div(per_second.max(1)).unwrap_or(0);
             let line = format!(
                 "{}/{} seeds, {per_second} seeds/s, {left_s} s left",
-                state.lived_count, self.seed_count
+                state.completed_count, self.seed_count
             );
             drop(state);
             Self::line(&line);
@@ -268,26 +272,26 @@ mod progress {
 
         /// Formats the totals of all histories.
         pub(crate) fn summary(&self) -> String {
-            let elapsed = self.began_at.elapsed();
+            let elapsed = self.started_at.elapsed();
             let Ok(state) = self.state.lock() else { return String::new() };
             let counts = state.counts;
-            let told = format!(
+            let report = format!(
                 "{} seeds in {} s ({}/s): {} events, {} faults, {} process exits, {} records \
                  acknowledged, {} read",
-                state.lived_count,
+                state.completed_count,
                 elapsed.as_secs(),
-                Self::per_second(state.lived_count, elapsed),
+                Self::per_second(state.completed_count, elapsed),
                 counts.events,
                 counts.faults.total(),
-                counts.ends,
+                counts.exits,
                 counts.acknowledged,
                 counts.read
             );
-            let told = if counts.faults.total() == 0 {
-                told
+            let report = if counts.faults.total() == 0 {
+                report
             } else {
                 format!(
-                    "{told}\nfaults: {}\nmessages: {}; topics deleted: {}; reassignments: {}; cancelled: {}; new \
+                    "{report}\nfaults: {}\nmessages: {}; topics deleted: {}; reassignments: {}; cancelled: {}; new \
                      addresses: {}; nodes removed: {}; logs cleaned: {}",
                     counts.faults,
                     counts.messages,
@@ -300,7 +304,11 @@ mod progress {
                 )
             };
             let idle = &state.idle_seeds;
-            if idle.is_empty() { told } else { format!("{told}\nnothing was acknowledged in seeds {idle:?}") }
+            if idle.is_empty() {
+                report
+            } else {
+                format!("{report}\nnothing was acknowledged in seeds {idle:?}")
+            }
         }
     }
 }

@@ -13,13 +13,13 @@ pub struct Trace {
 }
 
 impl Trace {
-    /// Creates a trace. If `is_kept` is false, it discards all events.
-    pub fn new(is_kept: bool) -> Self {
-        Self { hash: BASIS, lines: is_kept.then(Vec::new) }
+    /// Creates a trace. If `is_enabled` is false, it discards all events.
+    pub fn new(is_enabled: bool) -> Self {
+        Self { hash: BASIS, lines: is_enabled.then(Vec::new) }
     }
 
     /// Records one event.
-    pub fn note(&mut self, event: std::fmt::Arguments<'_>) {
+    pub fn record(&mut self, event: std::fmt::Arguments<'_>) {
         let Some(lines) = &mut self.lines else { return };
         let line = event.to_string();
         for byte in line.bytes().chain([b'\n']) {
@@ -48,7 +48,7 @@ mod tests {
         let hash = |events: &[&str]| {
             let mut trace = Trace::new(true);
             for event in events {
-                trace.note(format_args!("{event}"));
+                trace.record(format_args!("{event}"));
             }
             assert_eq!(trace.lines(), events);
             trace.hash()

@@ -3,14 +3,14 @@
 
 use std::collections::BTreeSet;
 
-use chronik_sim::cluster::{Counts, Fault, MessageCounts, Options, Rule, Sabotage, run};
+use chronik_sim::cluster::{Counts, Fault, MessageCounts, Options, PlantedBug, Rule, run};
 
 /// The number of seeds run here. `scripts/test simulation` continues with the following seeds.
 const SEEDS: u64 = 40;
 /// The number of seeds that also run with transactional producers.
 const TRANSACTIONAL_SEEDS: u64 = 12;
 /// The number of seeds within which a planted bug must be detected.
-const SABOTAGED_SEEDS: u64 = 400;
+const SEARCH_SEEDS: u64 = 400;
 
 #[test]
 fn invariants_hold_under_every_kind_of_fault() {
@@ -28,15 +28,15 @@ fn invariants_hold_under_every_kind_of_fault() {
         seen += outcome.counts;
     }
     assert!(idle_count <= 2, "{idle_count} histories have no acknowledged record");
-    let MessageCounts { lost, doubled, late, late_requests } = seen.messages;
-    for count in [lost, doubled, late, late_requests, seen.topics_deleted, seen.nodes_removed] {
+    let MessageCounts { lost, duplicated, late, late_requests } = seen.messages;
+    for count in [lost, duplicated, late, late_requests, seen.topics_deleted, seen.nodes_removed] {
         assert!(count > 0, "{seen:?}");
     }
     // Force each kind of fault that none of these seeds has chosen.
     for fault in Fault::ALL.into_iter().filter(|fault| seen.faults.of(*fault) == 0) {
         let options = Options { faults: vec![fault], ..Options::default() };
-        let strikes = |seed| run(seed, options.clone()).counts.faults.of(fault) > 0;
-        assert!((0..40).any(strikes), "{fault:?} never took effect");
+        let takes_effect = |seed| run(seed, options.clone()).counts.faults.of(fault) > 0;
+        assert!((0..40).any(takes_effect), "{fault:?} never took effect");
     }
 }
 
@@ -44,46 +44,52 @@ fn invariants_hold_under_every_kind_of_fault() {
 fn c12_same_seed_gives_same_history_and_other_seeds_differ() {
     let mut hashes = BTreeSet::new();
     for seed in 0..4 {
-        let told = run(seed, Options { is_traced: true, ..Options::default() });
+        let traced = run(seed, Options { is_traced: true, ..Options::default() });
         let again = run(seed, Options::default());
-        assert_eq!((told.hash, told.counts), (again.hash, again.counts), "seed {seed}");
-        assert!(told.lines.len() > 50, "seed {seed} has only {} trace lines", told.lines.len());
-        hashes.insert(told.hash);
+        assert_eq!((traced.hash, traced.counts), (again.hash, again.counts), "seed {seed}");
+        assert!(traced.lines.len() > 50, "seed {seed} has only {} trace lines", traced.lines.len());
+        hashes.insert(traced.hash);
     }
     assert_eq!(hashes.len(), 4);
-    let depending = Options { sabotage: Some(Sabotage::DependOnThePast), ..Options::default() };
+    let depending = Options { bug: Some(PlantedBug::Nondeterminism), ..Options::default() };
     let differs = |seed| run(seed, depending.clone()).hash != run(seed, depending.clone()).hash;
     assert!((0..12).any(differs), "nondeterminism must change the hash");
 }
 
 /// Asserts that a planted bug violates `rule`, with a message that contains `words`. `known` is a seed that has exposed
 /// the bug before. If a code change has invalidated it, this searches for another.
-fn bites(known: u64, sabotage: Sabotage, faults: &[Fault], rule: Rule, words: &str) {
-    bites_where(&Options::default(), known, sabotage, faults, rule, words);
+fn assert_detected(known: u64, bug: PlantedBug, faults: &[Fault], rule: Rule, words: &str) {
+    assert_detected_with(&Options::default(), known, bug, faults, rule, words);
 }
 
 #[expect(clippy::print_stderr, reason = "prints the new seed for the table")]
-fn bites_where(options: &Options, known: u64, sabotage: Sabotage, faults: &[Fault], rule: Rule, words: &str) {
-    let options =
-        Options { sabotage: Some(sabotage), faults: faults.to_vec(), only: Some(rule), ..options.clone() };
-    let seeds = std::iter::once(known).chain(0..SABOTAGED_SEEDS);
+fn assert_detected_with(
+    options: &Options,
+    known: u64,
+    bug: PlantedBug,
+    faults: &[Fault],
+    rule: Rule,
+    words: &str,
+) {
+    let options = Options { bug: Some(bug), faults: faults.to_vec(), only: Some(rule), ..options.clone() };
+    let seeds = std::iter::once(known).chain(0..SEARCH_SEEDS);
     let mut findings = seeds.filter_map(|seed| Some((seed, run(seed, options.clone()).finding?)));
     let Some((seed, finding)) = findings.find(|(_, finding)| finding.text.contains(words)) else {
-        panic!("{sabotage:?} is not detected by {rule:?}");
+        panic!("{bug:?} is not detected by {rule:?}");
     };
     assert_eq!(finding.rule, rule);
     if seed != known {
         eprintln!(
-            "{sabotage:?} under {faults:?} now violates {rule:?} {words:?} at seed {seed}, instead of {known}"
+            "{bug:?} under {faults:?} now violates {rule:?} {words:?} at seed {seed}, instead of {known}"
         );
     }
     // The same history must pass without the bug. Other tests already run the first seeds with default options.
-    let lived_through = if options.transactions { TRANSACTIONAL_SEEDS } else { SEEDS };
-    let is_lived_through =
-        seed < lived_through && faults.is_empty() && !options.compacted && !options.new_addresses;
-    if !is_lived_through {
-        let control = run(seed, Options { sabotage: None, ..options }).finding;
-        assert_eq!(control, None, "seed {seed} without {sabotage:?}");
+    let covered_seeds = if options.transactions { TRANSACTIONAL_SEEDS } else { SEEDS };
+    let is_covered =
+        seed < covered_seeds && faults.is_empty() && !options.compacted && !options.new_addresses;
+    if !is_covered {
+        let control = run(seed, Options { bug: None, ..options }).finding;
+        assert_eq!(control, None, "seed {seed} without {bug:?}");
     }
 }
 
@@ -115,7 +121,14 @@ fn cluster_converges_after_nodes_change_address() {
         changed_count += outcome.counts.addresses_changed;
     }
     assert!(changed_count > 0);
-    bites_where(&options, 1, Sabotage::KeepOldAddresses, &[], Rule::Convergence, "the metadata lists it at");
+    assert_detected_with(
+        &options,
+        1,
+        PlantedBug::KeepOldAddresses,
+        &[],
+        Rule::Convergence,
+        "the metadata lists it at",
+    );
 }
 
 #[test]
@@ -132,46 +145,48 @@ fn invariants_hold_while_reassignments_are_cancelled() {
 }
 
 /// The planted bugs that need transactional producers.
-const TRANSACTIONAL_SABOTAGES: [Sabotage; 13] = [
-    Sabotage::HideAborts,
-    Sabotage::ReadUndecided,
-    Sabotage::NameOldAborts,
-    Sabotage::TellOldStableOffsets,
-    Sabotage::TurnMarkers,
-    Sabotage::RepeatMarkers,
-    Sabotage::LoseMarkers,
-    Sabotage::AdmitRefused,
-    Sabotage::TakeNewestEpoch,
-    Sabotage::AcknowledgeLostCommits,
-    Sabotage::CountAbortedOffsets,
-    Sabotage::ForgetOpenTransactions,
-    Sabotage::LoseAbortIndexes,
+const TRANSACTIONAL_BUGS: [PlantedBug; 13] = [
+    PlantedBug::HideAborts,
+    PlantedBug::ReadUncommitted,
+    PlantedBug::ListOldAborts,
+    PlantedBug::StaleStableOffsets,
+    PlantedBug::InvertMarkers,
+    PlantedBug::RepeatMarkers,
+    PlantedBug::LoseMarkers,
+    PlantedBug::IgnoreVerification,
+    PlantedBug::TakeNewestEpoch,
+    PlantedBug::AcknowledgeLostCommits,
+    PlantedBug::CountAbortedOffsets,
+    PlantedBug::ForgetOpenTransactions,
+    PlantedBug::LoseAbortIndexes,
 ];
 
 #[test]
 fn detects_transaction_bugs() {
     let options = Options { transactions: true, ..Options::default() };
-    for (known, sabotage, words) in [
-        (0, Sabotage::HideAborts, "is visible"),
-        (0, Sabotage::ReadUndecided, "is visible"),
-        (2, Sabotage::TurnMarkers, "was read"),
-        (0, Sabotage::NameOldAborts, "was read"),
-        (0, Sabotage::TellOldStableOffsets, "decreased"),
-        (10, Sabotage::RepeatMarkers, "was read"),
-        (4, Sabotage::TakeNewestEpoch, "its producer was fenced"),
-        (25, Sabotage::AcknowledgeLostCommits, "was committed, but another attempt or none was read"),
-        (0, Sabotage::CountAbortedOffsets, "was read"),
-        (0, Sabotage::LoseAbortIndexes, "cannot be read"),
+    for (known, bug, words) in [
+        (0, PlantedBug::HideAborts, "is visible"),
+        (0, PlantedBug::ReadUncommitted, "is visible"),
+        (2, PlantedBug::InvertMarkers, "was read"),
+        (0, PlantedBug::ListOldAborts, "was read"),
+        (0, PlantedBug::StaleStableOffsets, "decreased"),
+        (10, PlantedBug::RepeatMarkers, "was read"),
+        (4, PlantedBug::TakeNewestEpoch, "its producer was fenced"),
+        (25, PlantedBug::AcknowledgeLostCommits, "was committed, but another attempt or none was read"),
+        (0, PlantedBug::CountAbortedOffsets, "was read"),
+        (0, PlantedBug::LoseAbortIndexes, "cannot be read"),
     ] {
-        bites_where(&options, known, sabotage, &[], Rule::Transactions, words);
+        assert_detected_with(&options, known, bug, &[], Rule::Transactions, words);
     }
-    for (known, sabotage) in
-        [(7, Sabotage::LoseMarkers), (8, Sabotage::AdmitRefused), (28, Sabotage::ForgetOpenTransactions)]
-    {
-        bites_where(
+    for (known, bug) in [
+        (7, PlantedBug::LoseMarkers),
+        (8, PlantedBug::IgnoreVerification),
+        (28, PlantedBug::ForgetOpenTransactions),
+    ] {
+        assert_detected_with(
             &options,
             known,
-            sabotage,
+            bug,
             &[],
             Rule::Convergence,
             "the read_committed consumer of copies",
@@ -183,86 +198,86 @@ fn detects_transaction_bugs() {
 #[test]
 fn detects_missing_records_in_compacted_logs() {
     let compacted = Options { compacted: true, ..Options::default() };
-    for (known, sabotage, faults, rule, words) in [
+    for (known, bug, faults, rule, words) in [
         (
             57,
-            Sabotage::LyingDisk,
+            PlantedBug::LyingDisk,
             &[Fault::PowerLoss][..],
             Rule::Acknowledged,
             "was acknowledged, but the log has None",
         ),
-        (3, Sabotage::SkipRecords, &[], Rule::Skips, "is the latest record of its key, but was skipped"),
-        (2, Sabotage::StoreOtherBytes, &[], Rule::SameBytes, "holds"),
+        (3, PlantedBug::SkipRecords, &[], Rule::Skips, "is the latest record of its key, but was skipped"),
+        (2, PlantedBug::StoreOtherBytes, &[], Rule::SameBytes, "holds"),
     ] {
-        bites_where(&compacted, known, sabotage, faults, rule, words);
+        assert_detected_with(&compacted, known, bug, faults, rule, words);
     }
 }
 
 /// Defines one test per row. A row gives a seed that exposes the bug, the bug, the faults to force if few seeds choose
 /// them, and the only rule to check. If the rule has several checks, the row ends with part of the expected message.
-macro_rules! sabotages {
-    ($($name:ident at $seed:literal: $sabotage:ident $(under $($fault:ident)|+)? breaks $rule:ident $($words:literal)?;)+) => {
+macro_rules! planted_bug_tests {
+    ($($name:ident at $seed:literal: $bug:ident $(under $($fault:ident)|+)? breaks $rule:ident $($words:literal)?;)+) => {
         $(
             #[test]
             fn $name() {
-                bites($seed, Sabotage::$sabotage, &[$($(Fault::$fault),+)?], Rule::$rule, concat!($($words)?));
+                assert_detected($seed, PlantedBug::$bug, &[$($(Fault::$fault),+)?], Rule::$rule, concat!($($words)?));
             }
         )+
 
         #[test]
         fn every_rule_and_every_planted_bug_has_a_test() {
-            // `DependOnThePast` violates no broker invariant. It makes two runs of a seed differ.
-            let sabotages = [$(Sabotage::$sabotage,)+ Sabotage::DependOnThePast, Sabotage::KeepOldAddresses];
-            let sabotages: Vec<Sabotage> = sabotages.into_iter().chain(TRANSACTIONAL_SABOTAGES).collect();
-            assert_eq!(Sabotage::ALL.into_iter().find(|sabotage| !sabotages.contains(sabotage)), None);
+            // `Nondeterminism` violates no broker invariant. It makes two runs of a seed differ.
+            let bugs = [$(PlantedBug::$bug,)+ PlantedBug::Nondeterminism, PlantedBug::KeepOldAddresses];
+            let bugs: Vec<PlantedBug> = bugs.into_iter().chain(TRANSACTIONAL_BUGS).collect();
+            assert_eq!(PlantedBug::ALL.into_iter().find(|bug| !bugs.contains(bug)), None);
             let rules = [$(Rule::$rule,)+ Rule::Defect, Rule::Transactions];
             assert_eq!(Rule::ALL.into_iter().find(|rule| !rules.contains(rule)), None);
         }
     };
 }
 
-sabotages! {
+planted_bug_tests! {
     detects_lost_records at 74: LyingDisk under PowerLoss breaks Acknowledged "was acknowledged, but the log has None";
-    detects_unreported_unclean_shutdowns at 161: ForgetUncleanEnds under PowerLoss | Pause | Shutdown breaks Acknowledged "but the log has";
-    detects_rejections_reported_as_acknowledged at 0: AcknowledgeRefused breaks Acknowledged "is missing";
-    detects_rejections_reported_as_duplicates at 0: CallRefusedKnown breaks Acknowledged "is missing";
-    detects_unrequested_record_deletions at 2: DeleteUnasked breaks Acknowledged "beyond any requested deletion";
+    detects_unreported_unclean_shutdowns at 161: HideUncleanShutdowns under PowerLoss | Pause | Shutdown breaks Acknowledged "but the log has";
+    detects_rejections_reported_as_acknowledged at 0: AcknowledgeRejected breaks Acknowledged "is missing";
+    detects_rejections_reported_as_duplicates at 0: ReportRejectedAsDuplicate breaks Acknowledged "is missing";
+    detects_unrequested_record_deletions at 2: DeleteUnrequested breaks Acknowledged "beyond any requested deletion";
     detects_deletions_from_the_wrong_partition at 2: DeleteElsewhere breaks Acknowledged "beyond any requested deletion";
-    detects_unrequested_topic_deletions at 0: DeleteTopicsUnasked breaks Acknowledged "were requested, but";
-    detects_two_values_at_one_offset at 19: ForgetUncleanEnds under PowerLoss | Pause | Shutdown breaks OneValue "was Value";
-    detects_different_values_for_late_consumers at 0: GiveOthersLate breaks OneValue "is read there";
+    detects_unrequested_topic_deletions at 0: DeleteTopicsUnrequested breaks Acknowledged "were requested, but";
+    detects_two_values_at_one_offset at 19: HideUncleanShutdowns under PowerLoss | Pause | Shutdown breaks OneValue "was Value";
+    detects_different_values_for_late_consumers at 0: AlterLateReads breaks OneValue "is read there";
     detects_records_in_the_wrong_topic at 0: WriteToAnotherTopic breaks OneValue "which was written to another topic";
-    detects_duplicate_records at 2: ForgetProducers breaks Order "comes after its record";
+    detects_duplicate_records at 2: DisableIdempotence breaks Order "comes after its record";
     detects_records_sent_twice at 2: SendTwice breaks Order "and again at";
-    detects_sequence_gaps at 13: AcknowledgeRefused breaks Order "was rejected with";
-    detects_shared_producer_ids at 1: GiveIdsAgain breaks Order "was assigned to two producers";
+    detects_sequence_gaps at 13: AcknowledgeRejected breaks Order "was rejected with";
+    detects_shared_producer_ids at 1: ReuseProducerIds breaks Order "was assigned to two producers";
     detects_skipped_records at 0: SkipRecords breaks Skips "expected offset";
     detects_skipped_records_despite_bit_flips at 0: SkipRecords under FlipRead breaks Skips "expected offset";
-    detects_deletion_of_unread_records at 2: DeleteUnasked breaks Skips "beyond any requested deletion";
+    detects_deletion_of_unread_records at 2: DeleteUnrequested breaks Skips "beyond any requested deletion";
     detects_records_lost_after_being_read at 79: LyingDisk under PowerLoss breaks Skips "consumed records were lost";
-    detects_stale_high_watermarks at 5: TellOldWatermarks breaks Watermarks "the high watermark decreased";
-    detects_uncommitted_reads at 0: TellOldWatermarks breaks Watermarks "was read";
-    detects_stale_log_start_offsets at 17: TellOldBeginnings breaks Watermarks "the log start offset decreased";
+    detects_stale_high_watermarks at 5: StaleWatermarks breaks Watermarks "the high watermark decreased";
+    detects_uncommitted_reads at 0: StaleWatermarks breaks Watermarks "was read";
+    detects_stale_log_start_offsets at 17: StaleLogStarts breaks Watermarks "the log start offset decreased";
     detects_overstated_fetch_offsets at 0: AcknowledgeAhead breaks InSync;
-    detects_overstated_fetch_offsets_after_power_loss at 1: AcknowledgeAheadAgain under PowerLoss breaks InSync;
+    detects_overstated_fetch_offsets_after_power_loss at 1: AcknowledgeAheadAfterRestart under PowerLoss breaks InSync;
     detects_two_leaders_in_one_epoch at 0: SeeAnotherLeader breaks OneLeader;
     detects_diverging_isrs at 0: SeeAnotherIsr breaks Images "but was";
     detects_non_replica_in_isr at 0: SeeForeignIsr breaks Images "is not a replica";
-    detects_original_replica_dropped_early at 0: SeeClosedWay breaks Images "replica of the reassignment is missing";
+    detects_original_replica_dropped_early at 0: SeeOriginDropped breaks Images "replica of the reassignment is missing";
     detects_replica_readded_in_one_epoch at 0: SeeReturnInOneEpoch breaks Images "in which it was dropped";
-    detects_unsynced_replica_in_elr at 0: SeeEligibleCopy breaks Images "in initial sync is in the ELR";
+    detects_unsynced_replica_in_elr at 0: SeeUnsyncedInElr breaks Images "in initial sync is in the ELR";
     detects_reassignments_completed_early at 2: SeeEarlyFinish breaks Images "below its minimum";
-    detects_wrong_reassignment_targets at 2: MoveElsewhere breaks Moves "its last acknowledged target";
-    detects_new_replicas_not_on_disk at 14: LyingDisk breaks Moves "synced only up to";
+    detects_wrong_reassignment_targets at 2: MoveElsewhere breaks Reassignments "its last acknowledged target";
+    detects_new_replicas_not_on_disk at 14: LyingDisk breaks Reassignments "synced only up to";
     detects_logs_deleted_by_replay at 0: DeleteByReplay breaks InSync;
     detects_leader_outside_isr at 0: SeeLeaderOutOfIsr breaks Images "the leader is not in the ISR";
-    detects_shared_topic_ids at 0: GiveTopicIdsAgain breaks Images "was created with the id";
+    detects_shared_topic_ids at 0: ReuseTopicIds breaks Images "was created with the id";
     detects_altered_metadata_entries at 0: ChangeEntries breaks Images "their images differ";
     detects_diverging_replicas at 0: StoreOtherBytes breaks SameBytes;
-    detects_advanced_log_start_offsets at 0: LoseBeginnings breaks SameBytes "beyond any requested deletion";
-    detects_corrupt_segments at 0: DamageDisks breaks Logs "the batch checksum is";
-    detects_corrupt_reads at 0: DamageReads breaks Logs "the batch checksum is";
-    detects_corrupt_reads_despite_bit_flips at 0: DamageReads under FlipRead breaks Logs "the batch checksum is";
+    detects_advanced_log_start_offsets at 0: AdvanceLogStarts breaks SameBytes "beyond any requested deletion";
+    detects_corrupt_segments at 0: CorruptDisks breaks Logs "the batch checksum is";
+    detects_corrupt_reads at 0: CorruptReads breaks Logs "the batch checksum is";
+    detects_corrupt_reads_despite_bit_flips at 0: CorruptReads under FlipRead breaks Logs "the batch checksum is";
     detects_wrong_batch_offsets at 0: MoveBatches breaks Logs "follows offset";
     detects_decreasing_leader_epochs at 0: AgeBatches breaks Logs "follows offset";
     detects_torn_batches at 0: TearLogs breaks Logs "ends in the middle of a batch";
@@ -270,26 +285,26 @@ sabotages! {
     detects_ignored_sync_failures at 23: IgnoreFailedSyncs breaks FailedSync;
     detects_lost_commits at 1: ForgetCommits breaks Commits;
     detects_partitions_with_two_owners at 1: AssignTwice breaks Groups "belongs to";
-    detects_assignments_in_stale_generations at 75: TellOldGenerations breaks Groups "received an assignment";
-    detects_commits_in_stale_generations at 2: TellOldGenerations breaks Groups "a member of generation";
+    detects_assignments_in_stale_generations at 75: StaleGenerations breaks Groups "received an assignment";
+    detects_commits_in_stale_generations at 2: StaleGenerations breaks Groups "a member of generation";
     detects_lost_member_commits at 2: ForgetGroupCommits breaks Groups "fetched";
     detects_lost_final_member_commits at 2: ForgetLastGroupCommits breaks Groups "fetched";
-    detects_nodes_that_never_serve at 0: StartApart breaks Convergence "is not serving";
+    detects_nodes_that_never_serve at 0: StartIsolated breaks Convergence "is not serving";
     detects_permanent_network_partitions at 0: NeverHeal breaks Convergence "incomplete ISR";
-    detects_stuck_producers at 2: AcknowledgeRefused breaks Convergence "is waiting for responses";
+    detects_stuck_producers at 2: AcknowledgeRejected breaks Convergence "is waiting for responses";
     detects_unassigned_partitions at 2: AssignNever breaks Convergence "have an owner";
     detects_preferred_leaders_not_restored at 1: StopControllers under Pause | CutNode breaks Convergence "is led by";
     detects_logs_stuck_after_full_disk at 19: StopMaintenance under DiskFull | PowerLossAll breaks Convergence "incomplete ISR";
     detects_unrepaired_corruption at 0: StopScrubbers under Rot breaks Convergence "has not repaired its disk";
-    detects_stale_follower_high_watermarks at 0: TellFollowersOldWatermarks breaks Convergence "high watermarks and log end offsets";
+    detects_stale_follower_high_watermarks at 0: StaleFollowerWatermarks breaks Convergence "high watermarks and log end offsets";
     detects_unread_records at 0: HideLastRecords breaks Convergence "is read up to";
     detects_panics at 0: Panic breaks Panic "panic: planted bug";
     detects_offline_log_directories at 2: FailLogSyncs breaks Panic "its log directory is offline";
     detects_metadata_log_failures at 0: FailMetadataSyncs breaks Panic "the metadata log failed";
     detects_startup_failures at 0: RefuseLocks breaks Panic "failed to start";
-    detects_busy_loops at 0: NeverWait breaks Panic "busy loop";
-    detects_fatal_producer_errors at 4: TellErrors breaks Errors "producer";
-    detects_fatal_fetch_errors at 1: TellErrors breaks Errors "a fetch of";
-    detects_fatal_member_errors at 187: TellErrors breaks Errors "of group";
-    detects_unrequested_partitions_in_responses at 0: AnswerUnasked breaks Errors "was not requested";
+    detects_busy_loops at 0: BusyLoop breaks Panic "busy loop";
+    detects_fatal_producer_errors at 4: SpuriousErrors breaks Errors "producer";
+    detects_fatal_fetch_errors at 1: SpuriousErrors breaks Errors "a fetch of";
+    detects_fatal_member_errors at 187: SpuriousErrors breaks Errors "of group";
+    detects_unrequested_partitions_in_responses at 0: UnrequestedPartitions breaks Errors "was not requested";
 }

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use chronik_sim::groups::{Sabotage, run};
+use chronik_sim::groups::{PlantedBug, run};
 
 /// The number of seeds run here. `scripts/test --long simulation` runs 10,000.
 const SEEDS: u64 = 400;
 /// The number of parallel tests that share the seeds.
 const SHARES: u64 = 4;
 /// The number of seeds within which a planted bug must be detected.
-const SABOTAGED_SEEDS: u64 = 200;
+const SEARCH_SEEDS: u64 = 200;
 
 fn check_share(share: u64) {
     for seed in (0..SEEDS).filter(|seed| seed % SHARES == share) {
@@ -44,11 +44,11 @@ fn invariants_hold_in_fourth_share_of_seeds() {
 
 #[test]
 fn same_seed_gives_same_history_and_other_seeds_differ() {
-    let tell = |seed| run(seed, None, true).unwrap();
+    let traced = |seed| run(seed, None, true).unwrap();
     let mut hashes = BTreeSet::new();
     for seed in 0..40 {
-        let (hash, lines) = tell(seed);
-        assert_eq!((hash, &lines), (tell(seed).0, &tell(seed).1), "seed {seed}");
+        let (hash, lines) = traced(seed);
+        assert_eq!((hash, &lines), (traced(seed).0, &traced(seed).1), "seed {seed}");
         assert!(lines.len() > 50, "seed {seed} has only {} trace lines", lines.len());
         hashes.insert(hash);
     }
@@ -57,22 +57,22 @@ fn same_seed_gives_same_history_and_other_seeds_differ() {
 
 #[test]
 fn every_planted_bug_is_detected() {
-    for (sabotage, checker) in [
-        (Sabotage::ReplyBeforeCommit, "GROUP-1"),
-        (Sabotage::LoseCommittedOffsets, "GROUP-2"),
-        (Sabotage::AssignTwice, "OWNER"),
-        (Sabotage::NameAnotherLeader, "GENERATION"),
-        (Sabotage::TellAnOldGeneration, "GROWTH"),
-        (Sabotage::SkipReplayedRecord, "REPLAY"),
-        (Sabotage::AnswerTwice, "ANSWERS"),
-        (Sabotage::ForgetHeartbeats, "ANSWERS"),
-        (Sabotage::AnswerInAnotherVersion, "WIRE"),
-        (Sabotage::LoseAnswers, "LIVENESS"),
+    for (bug, checker) in [
+        (PlantedBug::ReplyBeforeCommit, "GROUP-1"),
+        (PlantedBug::LoseCommittedOffsets, "GROUP-2"),
+        (PlantedBug::AssignTwice, "OWNER"),
+        (PlantedBug::WrongLeader, "GENERATION"),
+        (PlantedBug::StaleGeneration, "GROWTH"),
+        (PlantedBug::SkipReplayedRecord, "REPLAY"),
+        (PlantedBug::RespondTwice, "RESPONSES"),
+        (PlantedBug::ForgetHeartbeats, "RESPONSES"),
+        (PlantedBug::WrongResponseVersion, "WIRE"),
+        (PlantedBug::LoseResponses, "LIVENESS"),
     ] {
-        let bitten = (0..SABOTAGED_SEEDS).find_map(|seed| run(seed, Some(sabotage), true).err());
-        let violation = bitten.unwrap_or_else(|| panic!("{sabotage:?} is not detected"));
+        let detected = (0..SEARCH_SEEDS).find_map(|seed| run(seed, Some(bug), true).err());
+        let violation = detected.unwrap_or_else(|| panic!("{bug:?} is not detected"));
         let finding = &violation.finding;
-        assert!(finding.starts_with(checker), "{sabotage:?} is detected by another checker: {finding}");
+        assert!(finding.starts_with(checker), "{bug:?} is detected by another checker: {finding}");
         assert!(!violation.lines.is_empty(), "a violation includes its trace");
     }
 }

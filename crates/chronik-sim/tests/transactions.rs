@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use chronik_sim::transactions::{Sabotage, run};
+use chronik_sim::transactions::{PlantedBug, run};
 
 /// The number of seeds run here. `scripts/test --long simulation` runs 10,000.
 const SEEDS: u64 = 400;
 /// The number of seeds within which a planted bug must be detected.
-const SABOTAGED_SEEDS: u64 = 200;
+const SEARCH_SEEDS: u64 = 200;
 /// The number of trace lines shown for a failed history.
 const LINES_SHOWN: usize = 150;
 
@@ -15,9 +15,9 @@ const LINES_SHOWN: usize = 150;
 fn invariants_hold_in_every_history() {
     for seed in 0..SEEDS {
         if let Err(violation) = run(seed, None, false) {
-            let told = run(seed, None, true).expect_err("the same seed fails again").lines;
+            let lines = run(seed, None, true).expect_err("the same seed fails again").lines;
             let end =
-                told.iter().skip(told.len().saturating_sub(LINES_SHOWN)).map(|line| format!("{line}\n"));
+                lines.iter().skip(lines.len().saturating_sub(LINES_SHOWN)).map(|line| format!("{line}\n"));
             panic!("{}seed {seed}: {}", end.collect::<String>(), violation.finding);
         }
     }
@@ -37,21 +37,21 @@ fn same_seed_gives_same_history_and_other_seeds_differ() {
 
 #[test]
 fn every_planted_bug_is_detected() {
-    for (sabotage, checkers) in [
-        (Sabotage::AnswerBeforeCommit, &["LOG"][..]),
-        (Sabotage::LoseMarkers, &["ZOMBIE", "ATOMIC", "LIVENESS", "MARKER"]),
-        (Sabotage::TakeOldMarkers, &["ATOMIC", "MARKER"]),
-        (Sabotage::AdmitEverything, &["ATOMIC", "LIVENESS", "ZOMBIE"]),
-        (Sabotage::MixConnections, &["ATOMIC"]),
-        (Sabotage::GiveProducerIdAgain, &["TRANSITION", "GIVEN"]),
-        (Sabotage::SkipReplayedRecord, &["REPLAY"]),
-        (Sabotage::AnswerTwice, &["ANSWERS"]),
+    for (bug, checkers) in [
+        (PlantedBug::ReplyBeforeCommit, &["LOG"][..]),
+        (PlantedBug::LoseMarkers, &["ZOMBIE", "ATOMIC", "LIVENESS", "MARKER"]),
+        (PlantedBug::ApplyOldMarkers, &["ATOMIC", "MARKER"]),
+        (PlantedBug::SkipVerification, &["ATOMIC", "LIVENESS", "ZOMBIE"]),
+        (PlantedBug::MixConnections, &["ATOMIC"]),
+        (PlantedBug::ReuseProducerId, &["TRANSITION", "UNIQUE"]),
+        (PlantedBug::SkipReplayedRecord, &["REPLAY"]),
+        (PlantedBug::RespondTwice, &["RESPONSES"]),
     ] {
-        let bitten = (0..SABOTAGED_SEEDS).find_map(|seed| run(seed, Some(sabotage), true).err());
-        let violation = bitten.unwrap_or_else(|| panic!("{sabotage:?} is not detected"));
+        let detected = (0..SEARCH_SEEDS).find_map(|seed| run(seed, Some(bug), true).err());
+        let violation = detected.unwrap_or_else(|| panic!("{bug:?} is not detected"));
         let finding = &violation.finding;
         let is_expected = checkers.iter().any(|checker| finding.starts_with(checker));
-        assert!(is_expected, "{sabotage:?} is detected by another checker: {finding}");
+        assert!(is_expected, "{bug:?} is detected by another checker: {finding}");
         assert!(!violation.lines.is_empty(), "a violation includes its trace");
     }
 }

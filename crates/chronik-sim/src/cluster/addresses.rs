@@ -8,22 +8,22 @@ use chronik_metadata::MetadataLog as _;
 use super::world::World;
 
 /// The percentage of restarts that change the address.
-const MOVES_PERCENT: u64 = 60;
+const NEW_ADDRESS_PERCENT: u64 = 60;
 
 impl World {
     /// Randomly gives a new address to a node that is about to restart.
     pub(super) fn readdress(&mut self, position: usize) {
         let node = &mut self.nodes[position];
-        if self.plan.changes_addresses && 0 < node.life_count && self.rng.chance(MOVES_PERCENT) {
-            node.host = format!("node-{}-{}", node.id, node.life_count);
+        if self.plan.changes_addresses && 0 < node.incarnation_count && self.rng.chance(NEW_ADDRESS_PERCENT) {
+            node.host = format!("node-{}-{}", node.id, node.incarnation_count);
             self.counts.addresses_changed += 1;
             self.trace
-                .note(format_args!("{} node {} has the new address {}", self.now_ms, node.id, node.host));
+                .record(format_args!("{} node {} has the new address {}", self.now_ms, node.id, node.host));
         }
     }
 
     /// Describes a member whose address in the metadata is out of date, if there is one.
-    pub(super) fn old_address(&self) -> Option<String> {
+    pub(super) fn stale_address(&self) -> Option<String> {
         let image = self.leader()?.handle.image();
         self.nodes.iter().find_map(|node| {
             let member = image.member(node.id).filter(|member| member.host != node.host)?;

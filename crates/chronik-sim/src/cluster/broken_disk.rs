@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use chronik_disk::{Disk, DiskFile, DiskLayer, DiskLock, FileLayer, OpenMode, SimDisk};
 use chronik_protocol::records::BatchIter;
 
-use super::rot;
-use super::sabotage::Sabotage;
+use super::corruption;
+use super::planted_bugs::PlantedBug;
 
 /// The positions of the last byte of a batch's base offset and the first byte of its leader epoch. The checksum covers
 /// neither.
@@ -120,22 +120,22 @@ impl FileLayer for BrokenFile {
 }
 
 /// Corrupts every non-empty segment on a disk at its last batch, or removes the first segments.
-pub(super) fn damage(disk: &SimDisk, sabotage: Sabotage) {
-    for path in rot::segments(disk) {
+pub(super) fn corrupt_logs(disk: &SimDisk, bug: PlantedBug) {
+    for path in corruption::segments(disk) {
         let bytes = disk.read_file(&path).unwrap_or_default();
         let sizes = BatchIter::new(&bytes).map_while(Result::ok).map(|batch| batch.bytes.len());
         let Some(last_size) = sizes.last() else { continue };
         let size = bytes.len() as u64;
         let last = size.saturating_sub(last_size as u64);
-        let done = match sabotage {
-            Sabotage::DamageDisks => disk.corrupt(&path, size - 1, 1),
-            Sabotage::MoveBatches => disk.corrupt(&path, last + BASE_OFFSET_END, 0x40),
-            Sabotage::AgeBatches => disk.corrupt(&path, last + LEADER_EPOCH_AT, 0x80),
-            Sabotage::TearLogs => {
+        let done = match bug {
+            PlantedBug::CorruptDisks => disk.corrupt(&path, size - 1, 1),
+            PlantedBug::MoveBatches => disk.corrupt(&path, last + BASE_OFFSET_END, 0x40),
+            PlantedBug::AgeBatches => disk.corrupt(&path, last + LEADER_EPOCH_AT, 0x80),
+            PlantedBug::TearLogs => {
                 disk.open(&path, OpenMode::ReadWrite).and_then(|file| file.truncate(size - 1))
             }
-            Sabotage::LoseFirstSegments if !path.ends_with(FIRST_SEGMENT) => Ok(()),
-            Sabotage::LoseFirstSegments => disk.remove_file(&path),
+            PlantedBug::LoseFirstSegments if !path.ends_with(FIRST_SEGMENT) => Ok(()),
+            PlantedBug::LoseFirstSegments => disk.remove_file(&path),
             _ => return,
         };
         debug_assert!(done.is_ok(), "a readable file is writable");

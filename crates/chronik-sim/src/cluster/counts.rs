@@ -31,7 +31,7 @@ pub struct Counts {
     /// Log compactions that completed or were abandoned.
     pub logs_cleaned: u64,
     /// Process exits, for any reason.
-    pub ends: u64,
+    pub exits: u64,
 }
 
 impl AddAssign for Counts {
@@ -47,7 +47,7 @@ impl AddAssign for Counts {
         self.addresses_changed += other.addresses_changed;
         self.nodes_removed += other.nodes_removed;
         self.logs_cleaned += other.logs_cleaned;
-        self.ends += other.ends;
+        self.exits += other.exits;
     }
 }
 
@@ -57,7 +57,7 @@ pub struct MessageCounts {
     /// Raft messages that were lost.
     pub lost: u64,
     /// Raft messages that were duplicated.
-    pub doubled: u64,
+    pub duplicated: u64,
     /// Raft messages that were delayed, so that later ones could overtake them.
     pub late: u64,
     /// Requests that arrived after their sender had given up, and may have retried on another connection.
@@ -67,7 +67,7 @@ pub struct MessageCounts {
 impl AddAssign for MessageCounts {
     fn add_assign(&mut self, other: Self) {
         self.lost += other.lost;
-        self.doubled += other.doubled;
+        self.duplicated += other.duplicated;
         self.late += other.late;
         self.late_requests += other.late_requests;
     }
@@ -78,7 +78,7 @@ impl fmt::Display for MessageCounts {
         write!(
             f,
             "{} lost, {} duplicated, {} delayed, {} requests delivered after their timeout",
-            self.lost, self.doubled, self.late, self.late_requests
+            self.lost, self.duplicated, self.late, self.late_requests
         )
     }
 }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use chronik_broker::node::Duty as NodeDuty;
+use chronik_broker::node::Duty as NodeTask;
 use chronik_broker::{Answered, ControllerLink, Lane, PeerAnswer, PeerClient, Reply, Responder};
 use chronik_metadata::{
     BarrierDone, CommandBatch, MetadataImage, MetadataListener, MetadataLog, PartitionImage, ProposalDone,
@@ -16,11 +16,11 @@ use parking_lot::Mutex;
 
 /// A background task of a process. In the server, each runs on its own thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Duty {
+pub(super) enum Task {
     /// The metadata log.
     Raft,
     /// One of the tasks that `chronik_broker::node` defines.
-    Node(NodeDuty),
+    Node(NodeTask),
     /// Log compaction.
     Clean,
     /// Startup, from registration until the node serves clients.
@@ -29,52 +29,57 @@ pub(super) enum Duty {
     Leave,
 }
 
-impl Duty {
+impl Task {
     pub(super) const COUNT: usize = 10;
 
     /// The task's index, below [`Self::COUNT`].
     pub(super) const fn number(self) -> usize {
         match self {
             Self::Raft => 0,
-            Self::Node(NodeDuty::Timers) => 1,
-            Self::Node(NodeDuty::Controller) => 2,
-            Self::Node(NodeDuty::Maintenance) => 3,
-            Self::Node(NodeDuty::Scrub) => 4,
+            Self::Node(NodeTask::Timers) => 1,
+            Self::Node(NodeTask::Controller) => 2,
+            Self::Node(NodeTask::Maintenance) => 3,
+            Self::Node(NodeTask::Scrub) => 4,
             Self::Clean => 5,
-            Self::Node(NodeDuty::Sync) => 6,
+            Self::Node(NodeTask::Sync) => 6,
             Self::Ready => 7,
             Self::Leave => 8,
-            Self::Node(NodeDuty::Apply) => 9,
+            Self::Node(NodeTask::Apply) => 9,
         }
     }
 }
 
 /// One process of a node, from start to exit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Life {
+pub(super) struct Incarnation {
     pub(super) node: usize,
     pub(super) number: u64,
 }
 
 /// The new state of a changed partition.
-pub(super) type PartitionNews = (TopicId, PartitionIndex, Arc<PartitionImage>);
+pub(super) type PartitionUpdate = (TopicId, PartitionIndex, Arc<PartitionImage>);
 
 /// An action that the world performs for a node.
 pub(super) enum Effect {
     /// Schedules a task. It runs immediately if the time has passed.
-    Due { life: Life, duty: Duty, at_ms: u64 },
+    Due { incarnation: Incarnation, task: Task, at_ms: u64 },
     /// Sends a Raft message.
-    Raft { life: Life, to: NodeId, message: PeerMessage },
+    Raft { incarnation: Incarnation, to: NodeId, message: PeerMessage },
     /// Sends a request to another broker, such as a follower's fetch.
-    Fetch { life: Life, to: NodeId, host: String, lane: Lane, frame: Bytes, done: PeerAnswer },
+    Fetch { incarnation: Incarnation, to: NodeId, host: String, lane: Lane, frame: Bytes, done: PeerAnswer },
     /// Forwards a request to the controller.
-    Ask { life: Life, to: NodeId, frame: Bytes, done: Answered },
+    Forward { incarnation: Incarnation, to: NodeId, frame: Bytes, done: Answered },
     /// Ends the process because a log directory went offline.
-    Failed { life: Life },
+    Failed { incarnation: Incarnation },
     /// Responds to a request.
     Reply { request: u64, reply: Reply },
     /// Reports the node's new metadata image.
-    Image { life: Life, image: Arc<MetadataImage>, changed: Vec<PartitionNews>, deleted: Vec<TopicId> },
+    Image {
+        incarnation: Incarnation,
+        image: Arc<MetadataImage>,
+        changed: Vec<PartitionUpdate>,
+        deleted: Vec<TopicId>,
+    },
 }
 
 /// The queue of effects, shared by all nodes.
@@ -90,29 +95,29 @@ impl Effects {
         std::mem::take(&mut *self.0.lock())
     }
 
-    pub(super) fn due(&self, life: Life, duty: Duty, at_ms: u64) {
-        self.push(Effect::Due { life, duty, at_ms });
+    pub(super) fn due(&self, incarnation: Incarnation, task: Task, at_ms: u64) {
+        self.push(Effect::Due { incarnation, task, at_ms });
     }
 
     /// Creates the responder for a request. Dropping it without responding closes the connection.
     pub(super) fn responder(&self, request: u64) -> Responder {
-        let mut waiting = Waiting { effects: self.clone(), request, is_answered: false };
+        let mut waiting = ResponseGuard { effects: self.clone(), request, has_responded: false };
         Box::new(move |reply| {
-            waiting.is_answered = true;
+            waiting.has_responded = true;
             waiting.effects.push(Effect::Reply { request, reply });
         })
     }
 }
 
-struct Waiting {
+struct ResponseGuard {
     effects: Effects,
     request: u64,
-    is_answered: bool,
+    has_responded: bool,
 }
 
-impl Drop for Waiting {
+impl Drop for ResponseGuard {
     fn drop(&mut self) {
-        if !self.is_answered {
+        if !self.has_responded {
             let reply = Reply::Close("the request was dropped".to_owned());
             self.effects.push(Effect::Reply { request: self.request, reply });
         }
@@ -149,49 +154,49 @@ pub(super) fn node_id(position: usize) -> NodeId {
 
 /// A node's Raft transport.
 pub(super) struct Outbox {
-    pub(super) life: Life,
+    pub(super) incarnation: Incarnation,
     pub(super) up: PeersUp,
     pub(super) effects: Effects,
 }
 
 impl Transport for Outbox {
     fn send(&mut self, to: NodeId, message: PeerMessage) -> Result<(), Dropped> {
-        if !self.up.is_up(self.life.node, position(to)) {
+        if !self.up.is_up(self.incarnation.node, position(to)) {
             return Err(Dropped);
         }
-        self.effects.push(Effect::Raft { life: self.life, to, message });
+        self.effects.push(Effect::Raft { incarnation: self.incarnation, to, message });
         Ok(())
     }
 }
 
 /// A node's connections to other brokers and to the controller.
 pub(super) struct Links {
-    pub(super) life: Life,
+    pub(super) incarnation: Incarnation,
     pub(super) effects: Effects,
 }
 
 impl PeerClient for Links {
     fn call(&self, to: NodeId, lane: Lane, (host, _port): (String, u16), frame: Bytes, done: PeerAnswer) {
-        self.effects.push(Effect::Fetch { life: self.life, to, host, lane, frame, done });
+        self.effects.push(Effect::Fetch { incarnation: self.incarnation, to, host, lane, frame, done });
     }
 }
 
 impl ControllerLink for Links {
     fn ask(&self, to: NodeId, frame: Bytes, done: Answered) {
-        self.effects.push(Effect::Ask { life: self.life, to, frame, done });
+        self.effects.push(Effect::Forward { incarnation: self.incarnation, to, frame, done });
     }
 }
 
 /// The metadata log given to a broker. Each request to it schedules the Raft task.
 pub(super) struct Metadata {
     pub(super) handle: RaftHandle,
-    pub(super) life: Life,
+    pub(super) incarnation: Incarnation,
     pub(super) effects: Effects,
 }
 
 impl Metadata {
     fn wake(&self) {
-        self.effects.due(self.life, Duty::Raft, 0);
+        self.effects.due(self.incarnation, Task::Raft, 0);
     }
 }
 
@@ -227,13 +232,13 @@ impl MetadataLog for Metadata {
 
     /// Reports each image to the world before the broker receives it.
     fn subscribe(&self, listener: MetadataListener) {
-        let (life, effects) = (self.life, self.effects.clone());
+        let (incarnation, effects) = (self.incarnation, self.effects.clone());
         self.handle.subscribe(Box::new(move |image, delta| {
             let changed = delta.partitions_changed.iter();
             let changed =
                 changed.map(|change| (change.topic_id, change.partition, Arc::clone(&change.new))).collect();
             let deleted = delta.topics_deleted.iter().map(|topic| topic.id).collect();
-            effects.push(Effect::Image { life, image: Arc::clone(image), changed, deleted });
+            effects.push(Effect::Image { incarnation, image: Arc::clone(image), changed, deleted });
             listener(image, delta);
         }));
     }

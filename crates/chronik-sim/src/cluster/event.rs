@@ -2,13 +2,13 @@
 
 use bytes::Bytes;
 
-use super::effects::{Duty, Life};
-use super::network::{Answer, Endpoint, Network};
+use super::effects::{Incarnation, Task};
+use super::network::{Endpoint, Network, Response};
 
 /// An event in virtual time.
 pub(super) enum Event {
     /// A background task of a process runs.
-    Duty { life: Life, duty: Duty },
+    Task { incarnation: Incarnation, task: Task },
     /// A Raft message arrives.
     Raft { from: usize, to: usize, bytes: Bytes, is_snapshot: bool },
     /// A node loses its Raft connection to a peer.
@@ -20,13 +20,13 @@ pub(super) enum Event {
     /// A machine, or a process on it, starts.
     Start { node: usize },
     /// A process is killed, if it is still running.
-    Kill { life: Life },
+    Kill { incarnation: Incarnation },
     /// A paused process resumes.
     Resume { node: usize },
     /// A request arrives at its server.
     Request { stream: u64, request: u64, frame: Bytes },
     /// A response arrives at the sender of the request.
-    Response { stream: u64, request: u64, answer: Answer },
+    Response { stream: u64, request: u64, response: Response },
     /// The server learns that the client side of a connection has closed.
     Closed { stream: u64 },
     /// The client side learns that the server side of a connection is gone.
@@ -40,7 +40,7 @@ pub(super) enum Event {
     /// A fault is injected.
     Fault,
     /// The periodic checks of the nodes' internal state run.
-    Look,
+    Check,
     /// A full disk has free space again.
     DiskEmptied { node: usize },
 }
@@ -49,7 +49,7 @@ impl Event {
     /// The node that handles the event. The event is deferred while that node is paused.
     pub(super) fn node(&self, network: &Network) -> Option<usize> {
         match self {
-            Self::Duty { life, .. } => Some(life.node),
+            Self::Task { incarnation, .. } => Some(incarnation.node),
             Self::Raft { to, .. } => Some(*to),
             Self::PeerLost { at, .. } | Self::PeerTried { at, .. } | Self::Campaign { at, .. } => Some(*at),
             Self::Request { stream, .. } | Self::Closed { stream } => {
@@ -66,32 +66,32 @@ impl Event {
             | Self::Timeout { .. }
             | Self::Wake { .. }
             | Self::Fault
-            | Self::Look
+            | Self::Check
             | Self::DiskEmptied { .. } => None,
         }
     }
 
     pub(super) fn number(&self) -> u64 {
         match self {
-            Self::Duty { life, duty } => {
-                100 + life.number * 1_000 + (life.node * 10) as u64 + duty.number() as u64
+            Self::Task { incarnation, task } => {
+                100 + incarnation.number * 1_000 + (incarnation.node * 10) as u64 + task.number() as u64
             }
             Self::Raft { from, to, bytes, .. } => u64::from(crc32c::crc32c(bytes)) + (from * 10 + to) as u64,
             Self::PeerLost { at, peer } => 1_000 + (at * 10 + peer) as u64,
             Self::PeerTried { at, peer } => 2_000 + (at * 10 + peer) as u64,
             Self::Campaign { at, peer } => 3_000 + (at * 10 + peer) as u64,
             Self::Start { node } => 4_000 + *node as u64,
-            Self::Kill { life } => 30 + life.node as u64,
+            Self::Kill { incarnation } => 30 + incarnation.node as u64,
             Self::Resume { node } => 5_000 + *node as u64,
             Self::Request { request, frame, .. } => u64::from(crc32c::crc32c(frame)) + request,
-            Self::Response { request, answer, .. } => u64::from(crc32c::crc32c(&answer.frame)) + request,
+            Self::Response { request, response, .. } => u64::from(crc32c::crc32c(&response.frame)) + request,
             Self::Closed { stream } => 6_000 + stream,
             Self::Broken { stream } => 7_000 + stream,
             Self::Refused { request } => 8_000 + request,
             Self::Timeout { request } => 9_000 + request,
             Self::Wake { client } => 10_000 + *client as u64,
             Self::Fault => 1,
-            Self::Look => 2,
+            Self::Check => 2,
             Self::DiskEmptied { node } => 20 + *node as u64,
         }
     }

@@ -19,8 +19,8 @@ use chronik_protocol::records::{BatchBuilder, BatchOptions};
 use chronik_types::{PartitionIndex, ProducerEpoch, ProducerId, TimestampMs, TopicId};
 use parking_lot::Mutex;
 
+use super::convergence::SET_UP_MS_MAX;
 use super::effects::{node_id, position};
-use super::ending::SET_UP_MS_MAX;
 use super::messages::{LENGTH_BYTES, joined};
 use super::plan::{AdminPlan, NetworkPlan, Plan};
 use super::world::World;
@@ -35,7 +35,7 @@ const SETTLED_MS: u64 = 12_000;
 const SEEDS: u64 = 10;
 const STEP_MS: u64 = 37;
 /// How long to wait for a new leader. This is far above all the bounds.
-const TAKEN_OVER_MS_MAX: u64 = 10_000;
+const FAILOVER_MS_MAX: u64 = 10_000;
 
 /// How the leader fails.
 #[derive(Clone, Copy, Debug)]
@@ -43,7 +43,7 @@ enum Loss {
     /// The process is killed, and its connections close.
     Killed,
     /// The process shuts down gracefully.
-    ToldToEnd,
+    Shutdown,
     /// The node is isolated, and its connections stay open.
     CutOff,
 }
@@ -52,7 +52,7 @@ enum Loss {
 fn quiet() -> Plan {
     Plan {
         node_count: 3,
-        founder_count: 3,
+        bootstrap_count: 3,
         removal: None,
         changes_addresses: false,
         replication_factor: 3,
@@ -74,7 +74,7 @@ fn quiet() -> Plan {
         fault_pause_ms: 0,
         network: NetworkPlan {
             lost_percent: 0,
-            doubled_percent: 0,
+            duplicated_percent: 0,
             late_percent: 0,
             stalled_per_mille: 0,
             delay_ms_max: 1,
@@ -101,7 +101,7 @@ struct Probe {
     topic_id: TopicId,
     index: PartitionIndex,
     connection: Arc<Connection>,
-    taken_ms: Arc<Mutex<Vec<u64>>>,
+    acknowledged_ms: Arc<Mutex<Vec<u64>>>,
 }
 
 impl Probe {
@@ -111,7 +111,7 @@ impl Probe {
             topic_id,
             index,
             connection: Arc::new(Connection::new(ConnectionId(u64::MAX), address, address)),
-            taken_ms: Arc::default(),
+            acknowledged_ms: Arc::default(),
         }
     }
 
@@ -146,12 +146,12 @@ impl Probe {
             if leader != Some(node.id) {
                 continue;
             }
-            let (sent_ms, taken_ms) = (world.now_ms, Arc::clone(&self.taken_ms));
+            let (sent_ms, acknowledged_ms) = (world.now_ms, Arc::clone(&self.acknowledged_ms));
             let now = chronik_broker::Clock::now(&node.clock);
             let body = BytesMut::from(&self.request()[LENGTH_BYTES..]);
             let responder = Box::new(move |reply| {
-                if is_taken(reply) {
-                    taken_ms.lock().push(sent_ms);
+                if is_acknowledged(reply) {
+                    acknowledged_ms.lock().push(sent_ms);
                 }
             });
             process.broker.handle(now, &self.connection, body, responder);
@@ -160,7 +160,7 @@ impl Probe {
     }
 }
 
-fn is_taken(reply: Reply) -> bool {
+fn is_acknowledged(reply: Reply) -> bool {
     let Reply::Response(response) = reply else { return false };
     let frame = joined(&response.parts).unwrap();
     let (_, response) =
@@ -171,8 +171,8 @@ fn is_taken(reply: Reply) -> bool {
 /// Measures the failover gap. `is_controller` selects whether the partition's leader also leads the metadata log.
 fn gap_ms(seed: u64, loss: Loss, is_controller: bool) -> u64 {
     let mut world = World::new(seed, quiet(), Rng::new(seed), None, false);
-    assert!(world.until(SET_UP_MS_MAX, "the cluster did not start", World::not_begun));
-    assert!(world.live_until(SETTLED_MS + seed * STEP_MS));
+    assert!(world.wait_until(SET_UP_MS_MAX, "the cluster did not start", World::not_started));
+    assert!(world.run_until(SETTLED_MS + seed * STEP_MS));
     let controller = world.nodes.iter().position(|node| node.process.as_ref().unwrap().handle.is_leader());
     let controller = node_id(controller.expect("the metadata log has a leader"));
     let image = world.nodes[0].process.as_ref().unwrap().handle.image();
@@ -184,13 +184,13 @@ fn gap_ms(seed: u64, loss: Loss, is_controller: bool) -> u64 {
         .expect("each node leads one of the partitions");
     let probe = Probe::new(topic.id, index);
     probe.send(&mut world);
-    assert!(world.live_until(world.now_ms + 1));
+    assert!(world.run_until(world.now_ms + 1));
 
     let began_ms = world.now_ms;
     match loss {
         Loss::Killed => world.end(position(leader), Crash::Process),
-        Loss::ToldToEnd => assert!(world.tell_to_end(position(leader)), "the leader is serving"),
-        Loss::CutOff => world.cut_off_for_ever(position(leader)),
+        Loss::Shutdown => assert!(world.request_shutdown(position(leader)), "the leader is serving"),
+        Loss::CutOff => world.isolate_forever(position(leader)),
     }
     let led_by_another = |world: &World| {
         world.nodes.iter().filter(|node| node.id != leader).filter_map(|node| node.process.as_ref()).any(
@@ -201,19 +201,19 @@ fn gap_ms(seed: u64, loss: Loss, is_controller: bool) -> u64 {
             },
         )
     };
-    let mut taken_after_count = 0;
+    let mut sent_after_count = 0;
     // Keep writing, to show that the new leader is stable.
-    while taken_after_count < 50 {
-        assert!(world.now_ms < began_ms + TAKEN_OVER_MS_MAX, "seed {seed}: no new leader");
+    while sent_after_count < 50 {
+        assert!(world.now_ms < began_ms + FAILOVER_MS_MAX, "seed {seed}: no new leader");
         probe.send(&mut world);
-        assert!(world.live_until(world.now_ms + 1), "seed {seed}: {:?}", world.checkers.finding());
-        taken_after_count += u64::from(led_by_another(&world));
+        assert!(world.run_until(world.now_ms + 1), "seed {seed}: {:?}", world.checkers.finding());
+        sent_after_count += u64::from(led_by_another(&world));
     }
-    let mut taken_ms = probe.taken_ms.lock().clone();
-    taken_ms.push(began_ms);
-    taken_ms.retain(|at_ms| began_ms <= *at_ms);
-    taken_ms.sort_unstable();
-    taken_ms.windows(2).map(|pair| pair[1] - pair[0]).max().expect("a record was acknowledged")
+    let mut acknowledged_ms = probe.acknowledged_ms.lock().clone();
+    acknowledged_ms.push(began_ms);
+    acknowledged_ms.retain(|at_ms| began_ms <= *at_ms);
+    acknowledged_ms.sort_unstable();
+    acknowledged_ms.windows(2).map(|pair| pair[1] - pair[0]).max().expect("a record was acknowledged")
 }
 
 /// Asserts that no seed has a gap longer than `gap_ms_max`.
@@ -243,8 +243,8 @@ fn a_killed_controller_is_replaced_within_a_second() {
 /// During shutdown, the leader rejects records for at most 50 ms while its followers catch up.
 #[test]
 fn a_graceful_shutdown_hands_over_within_50_ms() {
-    check(Loss::ToldToEnd, false, 50);
-    check(Loss::ToldToEnd, true, 50);
+    check(Loss::Shutdown, false, 50);
+    check(Loss::Shutdown, true, 50);
 }
 
 /// The controller acts 1.8 s after the last heartbeat.

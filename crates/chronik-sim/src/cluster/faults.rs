@@ -11,16 +11,16 @@ use chronik_types::MonotonicMs;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::effects::{Duty, node_id};
+use super::corruption;
+use super::effects::{Task, node_id};
 use super::event::Event;
-use super::leaving::Whereabouts;
-use super::network::{Endpoint, FOR_EVER_MS};
+use super::network::{Endpoint, FOREVER_MS};
 use super::node::Excuse;
 use super::plan::Fault;
-use super::rot;
-use super::sabotage::Sabotage;
+use super::planted_bugs::PlantedBug;
+use super::removal::Membership;
 use super::watched_disk::Flip;
-use super::world::{LOOK_MS, World};
+use super::world::{CHECK_INTERVAL_MS, World};
 
 /// How often a starting process checks its registration, as in the server.
 const READY_CHECK_MS: u64 = 20;
@@ -45,7 +45,7 @@ impl World {
     }
 
     /// Injects one fault, and schedules the next.
-    pub(super) fn break_something(&mut self) {
+    pub(super) fn inject_fault(&mut self) {
         if !self.network.is_faulty {
             return;
         }
@@ -53,14 +53,14 @@ impl World {
         self.at(self.now_ms + pause_ms, Event::Fault);
         let fault = self.plan.faults[self.rng.index(self.plan.faults.len())];
         let node = self.rng.index(self.plan.node_count);
-        self.trace.note(format_args!("{} FAULT {fault:?} at node {}", self.now_ms, node_id(node)));
-        if self.strike(fault, node) {
+        self.trace.record(format_args!("{} FAULT {fault:?} at node {}", self.now_ms, node_id(node)));
+        if self.apply_fault(fault, node) {
             self.counts.faults.add(fault);
         }
     }
 
     /// Returns whether the fault took effect immediately. Disk faults that take effect later are counted then.
-    fn strike(&mut self, fault: Fault, node: usize) -> bool {
+    fn apply_fault(&mut self, fault: Fault, node: usize) -> bool {
         match fault {
             Fault::Crash => return self.kill(node),
             Fault::CrashAll => {
@@ -69,50 +69,52 @@ impl World {
             }
             Fault::CrashInWrite => {
                 let Some(process) = &self.nodes[node].process else { return false };
-                let life = process.life;
+                let incarnation = process.incarnation;
                 let count = self.rng.below(8);
                 self.nodes[node].disk.stop_after(count);
                 self.nodes[node].is_stopping = true;
-                self.nodes[node].excuse_life();
+                self.nodes[node].excuse_incarnation();
                 // Kill the process even if it writes nothing.
                 let at_ms = self.now_ms + 1 + self.rng.below(40);
-                self.at(at_ms, Event::Kill { life });
+                self.at(at_ms, Event::Kill { incarnation });
             }
             Fault::PowerLoss => {
-                self.note_recoveries();
+                self.update_recoveries();
                 let lost_count = self.nodes.iter().filter(|node| node.has_lost).count();
                 let lost_max = usize::try_from(self.plan.min_insync - 1).unwrap_or(0);
                 // Synced records survive any power loss, unless another fault destroys synced data.
-                let is_safe =
-                    self.plan.is_flushed && !self.plan.faults.iter().any(|fault| fault.takes_synced());
+                let is_safe = self.plan.is_flushed
+                    && !self.plan.faults.iter().any(|fault| fault.destroys_synced_data());
                 if !self.nodes[node].has_lost && lost_max <= lost_count && !is_safe {
                     return false;
                 }
                 self.lose_power(node);
             }
             Fault::PowerLossAndFile => {
-                self.note_recoveries();
+                self.update_recoveries();
                 let others = (0..self.plan.node_count).filter(|other| *other != node);
                 if others.filter(|other| self.nodes[*other].has_lost).count() > 0 {
                     return false;
                 }
                 self.lose_power(node);
-                if self.rng.chance(NEW_DISK_PERCENT) && rot::lose_everything(&self.nodes[node].disk).is_ok() {
-                    self.trace.note(format_args!("{} its disk is replaced with an empty one", self.now_ms));
+                if self.rng.chance(NEW_DISK_PERCENT)
+                    && corruption::lose_everything(&self.nodes[node].disk).is_ok()
+                {
+                    self.trace.record(format_args!("{} its disk is replaced with an empty one", self.now_ms));
                     return true;
                 }
-                let Some(path) = rot::lose_file(&self.nodes[node].disk, &mut self.rng) else {
+                let Some(path) = corruption::lose_file(&self.nodes[node].disk, &mut self.rng) else {
                     self.counts.faults.add(Fault::PowerLoss);
                     return false;
                 };
-                self.trace.note(format_args!("{} {} is lost", self.now_ms, path.display()));
+                self.trace.record(format_args!("{} {} is lost", self.now_ms, path.display()));
             }
             // If a machine is permanently lost, no complete replica might remain.
-            Fault::PowerLossAll if self.nodes.iter().any(|node| node.whereabouts == Whereabouts::Dead) => {
+            Fault::PowerLossAll if self.nodes.iter().any(|node| node.membership == Membership::Dead) => {
                 return false;
             }
             Fault::PowerLossAll => (0..self.plan.node_count).for_each(|node| self.lose_power(node)),
-            Fault::Shutdown => return self.tell_to_end(node),
+            Fault::Shutdown => return self.request_shutdown(node),
             Fault::Pause => {
                 if self.nodes[node].process.is_none() {
                     return false;
@@ -129,7 +131,7 @@ impl World {
             | Fault::Split
             | Fault::Ring
             | Fault::Deafen
-            | Fault::CutClient => self.cut_something(fault, node),
+            | Fault::CutClient => self.partition_network(fault, node),
             Fault::Reset => {
                 let mut streams: Vec<u64> = self.network.streams.keys().copied().collect();
                 streams.retain(|_| self.rng.chance(50));
@@ -139,7 +141,7 @@ impl World {
                 return !streams.is_empty();
             }
             Fault::SyncError => {
-                self.note_recoveries();
+                self.update_recoveries();
                 let others = (0..self.plan.node_count).filter(|other| *other != node);
                 let others_lost = others.filter(|other| self.nodes[*other].has_lost).count();
                 if self.nodes[node].process.is_none() || others_lost > 0 {
@@ -149,7 +151,7 @@ impl World {
                 let path = if self.rng.chance(50) { ".log" } else { "wal-" };
                 self.nodes[node].disk.inject(FaultRule::once(Operation::Sync, path, DiskFault::Io));
                 self.nodes[node].sync_failed = true;
-                self.nodes[node].excuse_life();
+                self.nodes[node].excuse_incarnation();
                 self.nodes[node].has_lost = true;
                 return false;
             }
@@ -164,14 +166,14 @@ impl World {
                     _ => DiskState::Full,
                 };
                 self.nodes[node].report_disk(noticed);
-                self.schedule(node, Duty::Node(chronik_broker::node::Duty::Controller), self.now_ms);
+                self.schedule(node, Task::Node(chronik_broker::node::Duty::Controller), self.now_ms);
                 let excuse = &mut self.nodes[node].excuse;
                 excuse.until_ms = excuse.until_ms.max(until_ms + FULL_DISK_EXCUSES_MS);
                 self.at(until_ms, Event::DiskEmptied { node });
                 return false;
             }
             Fault::FlipRead => {
-                self.note_recoveries();
+                self.update_recoveries();
                 let others = (0..self.plan.node_count).filter(|other| *other != node);
                 if others.filter(|other| self.nodes[*other].has_lost).count() > 0 {
                     return false;
@@ -180,11 +182,11 @@ impl World {
                 self.nodes[node].has_lost |= self.nodes[node].process.is_none();
                 let bit = u8::try_from(self.rng.below(8)).unwrap_or(0);
                 let flip = Flip { position_bytes: self.rng.index(4_096), bit };
-                self.nodes[node].strikes.arm(flip);
+                self.nodes[node].disk_faults.arm(flip);
                 return false;
             }
             Fault::Rot => {
-                self.note_recoveries();
+                self.update_recoveries();
                 let others = (0..self.plan.node_count).filter(|other| *other != node);
                 if others.filter(|other| self.nodes[*other].has_lost).count() > 0 {
                     return false;
@@ -195,11 +197,11 @@ impl World {
                     let replicas = logs.iter().filter(|log| log.topic_partition().to_string() == name);
                     replicas.map(|log| log.high_watermark()).max()
                 };
-                let place = rot::strike(&self.nodes[node].disk, &mut self.rng, committed_end);
-                let Some(place) = place else { return false };
-                self.trace.note(format_args!("{} corrupted {place}", self.now_ms));
+                let location = corruption::flip_bit(&self.nodes[node].disk, &mut self.rng, committed_end);
+                let Some(location) = location else { return false };
+                self.trace.record(format_args!("{} corrupted {location}", self.now_ms));
                 self.nodes[node].has_lost = true;
-                self.checkers.rotten_until(self.now_ms + LOOK_MS);
+                self.checkers.corrupt_until(self.now_ms + CHECK_INTERVAL_MS);
             }
             Fault::ClockJump => {
                 let off_by_ms = i64::try_from(self.rng.below(7_200_000)).unwrap_or(0) - HOUR_MS;
@@ -208,15 +210,17 @@ impl World {
             Fault::Campaign => {
                 let Some(process) = &self.nodes[node].process else { return false };
                 process.handle.leader_gone();
-                self.schedule(node, Duty::Raft, 0);
+                self.schedule(node, Task::Raft, 0);
             }
         }
         true
     }
 
-    fn schedule(&mut self, node: usize, duty: Duty, at_ms: u64) {
-        let Some(life) = self.nodes[node].process.as_ref().map(|process| process.life) else { return };
-        self.schedule_duty(life, duty, at_ms);
+    fn schedule(&mut self, node: usize, task: Task, at_ms: u64) {
+        let Some(incarnation) = self.nodes[node].process.as_ref().map(|process| process.incarnation) else {
+            return;
+        };
+        self.schedule_task(incarnation, task, at_ms);
     }
 
     fn down_ms(&mut self) -> u64 {
@@ -237,7 +241,7 @@ impl World {
 
     /// Cuts a machine's power, and schedules a restart.
     fn lose_power(&mut self, node: usize) {
-        if self.nodes[node].whereabouts.is_over() {
+        if self.nodes[node].membership.is_gone() {
             return;
         }
         let seed = self.rng.next_u64();
@@ -256,14 +260,14 @@ impl World {
     }
 
     /// Starts a graceful shutdown, if the process is serving. The process restarts later.
-    pub(super) fn tell_to_end(&mut self, node: usize) -> bool {
+    pub(super) fn request_shutdown(&mut self, node: usize) -> bool {
         let now = chronik_broker::Clock::now(&self.nodes[node].clock);
         let Some(process) = self.nodes[node].process.as_mut() else { return false };
         if process.exit.is_some() || !process.entry.is_serving() {
             return false;
         }
         process.exit = Some(process.node.begin_to_leave(now));
-        self.schedule(node, Duty::Leave, self.now_ms);
+        self.schedule(node, Task::Leave, self.now_ms);
         true
     }
 
@@ -277,20 +281,24 @@ impl World {
         self.settle();
         let Some(mut process) = self.nodes[position].process.take() else { return };
         process.cleaner.abandon(now);
-        let (life, node) = (process.life, Arc::clone(&process.node));
+        let (incarnation, node) = (process.incarnation, Arc::clone(&process.node));
         drop(process);
-        self.counts.ends += 1;
-        self.trace.note(format_args!("{} node {} has shut down gracefully", self.now_ms, node_id(position)));
+        self.counts.exits += 1;
+        self.trace.record(format_args!(
+            "{} node {} has shut down gracefully",
+            self.now_ms,
+            node_id(position)
+        ));
         // If this fails, the next process treats the shutdown as unclean.
         if let Err(error) = node.shut_down(now) {
-            self.trace.note(format_args!("{} the clean shutdown was not persisted: {error}", self.now_ms));
+            self.trace.record(format_args!("{} the clean shutdown was not persisted: {error}", self.now_ms));
         }
         drop((broker, node));
         self.settle();
         // Faults armed for this process must not hit the next one.
         self.nodes[position].clear_faults();
         self.nodes[position].disk.crash(Crash::Process);
-        self.hang_up(life, false);
+        self.close_connections(incarnation, false);
         let down_ms = self.down_ms();
         self.at(self.now_ms + down_ms, Event::Start { node: position });
     }
@@ -303,7 +311,7 @@ impl World {
         match process.node.enter_service(&mut process.entry, now) {
             Ok(false) => Some(MonotonicMs(self.now_ms + READY_CHECK_MS)),
             Ok(true) => {
-                self.trace.note(format_args!("{} node {} is serving", self.now_ms, node.id));
+                self.trace.record(format_args!("{} node {} is serving", self.now_ms, node.id));
                 None
             }
             Err(error) => {
@@ -315,7 +323,7 @@ impl World {
     }
 
     /// Clears `has_lost` on the nodes that have caught up, which means that they are back in all their ISRs.
-    pub(super) fn note_recoveries(&mut self) {
+    pub(super) fn update_recoveries(&mut self) {
         let newest = self
             .nodes
             .iter()
@@ -341,14 +349,14 @@ impl World {
     /// Ends all faults.
     pub(super) fn heal(&mut self) {
         self.network.heal();
-        self.is_mended = true;
-        if self.sabotage == Some(Sabotage::NeverHeal) {
-            self.cut(Endpoint::Node(0), Endpoint::Node(1), FOR_EVER_MS);
+        self.is_healed = true;
+        if self.bug == Some(PlantedBug::NeverHeal) {
+            self.cut(Endpoint::Node(0), Endpoint::Node(1), FOREVER_MS);
         }
-        self.trace.note(format_args!("{} HEAL", self.now_ms));
+        self.trace.record(format_args!("{} HEAL", self.now_ms));
         for position in 0..self.plan.node_count {
             let node = &mut self.nodes[position];
-            if node.whereabouts.is_over() {
+            if node.membership.is_gone() {
                 continue;
             }
             node.clear_faults();

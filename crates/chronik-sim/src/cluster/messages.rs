@@ -6,15 +6,15 @@ use bytes::{Bytes, BytesMut};
 use chronik_broker::{PeerError, Reply, ResponsePart};
 use chronik_metadata::MetadataLog as _;
 
-use super::effects::{Duty, node_id};
+use super::effects::{Task, node_id};
 use super::event::Event;
-use super::leaving::Whereabouts;
-use super::network::{Answer, Asker, Endpoint, Pending, Port};
-use super::sabotage::Sabotage;
+use super::network::{Endpoint, Pending, Port, Requester, Response};
+use super::planted_bugs::PlantedBug;
+use super::removal::Membership;
 use super::world::World;
 
 /// The connect timeout, as in the server.
-const CONNECT_PATIENCE_MS: u64 = 2_000;
+const CONNECT_TIMEOUT_MS: u64 = 2_000;
 /// The base interval between attempts to connect to a peer's Raft port.
 pub(super) const RECONNECT_MS: u64 = 100;
 /// The delay between successive followers' elections after the leader is gone, as in the server.
@@ -27,7 +27,7 @@ impl World {
         self.up.set(at, peer, false);
         if let Some(process) = &self.nodes[at].process {
             process.handle.peer_unreachable(node_id(peer));
-            self.effects.due(process.life, Duty::Raft, 0);
+            self.effects.due(process.incarnation, Task::Raft, 0);
         }
         self.at(self.now_ms + 20, Event::PeerTried { at, peer });
     }
@@ -37,7 +37,7 @@ impl World {
         let (here, there) = (Endpoint::Node(at), Endpoint::Node(peer));
         let Some(process) = &self.nodes[at].process else { return };
         if self.up.is_up(at, peer) && self.nodes[peer].process.is_some()
-            || self.nodes[peer].whereabouts == Whereabouts::Left
+            || self.nodes[peer].membership == Membership::Left
         {
             return;
         }
@@ -49,11 +49,11 @@ impl World {
             return;
         }
         if !is_cut {
-            let (handle, life, id) = (process.handle.clone(), process.life, node_id(peer));
+            let (handle, incarnation, id) = (process.handle.clone(), process.incarnation, node_id(peer));
             let quorum = handle.quorum();
             if quorum.is_leader {
                 handle.peer_gone(id);
-                self.effects.due(life, Duty::Raft, 0);
+                self.effects.due(incarnation, Task::Raft, 0);
             }
             if quorum.leader == Some(id) {
                 let others = quorum.voters.iter().filter(|voter| **voter != id);
@@ -82,8 +82,8 @@ impl World {
             }
             return;
         }
-        let copies = if is_faulty && self.rng.chance(plan.doubled_percent) { 2_u64 } else { 1 };
-        self.counts.messages.doubled += copies - 1;
+        let copies = if is_faulty && self.rng.chance(plan.duplicated_percent) { 2_u64 } else { 1 };
+        self.counts.messages.duplicated += copies - 1;
         for _ in 0..copies {
             let mut at_ms = self.network.arrival_ms(&mut self.rng, self.now_ms, here, there);
             if is_faulty && self.rng.chance(plan.late_percent) {
@@ -91,22 +91,22 @@ impl World {
                 self.counts.messages.late += 1;
             }
             let mut bytes = message.bytes.clone();
-            if let Some(sabotage) = self.sabotage {
-                bytes = sabotage.raft_message(bytes, &mut self.rng);
+            if let Some(bug) = self.bug {
+                bytes = bug.raft_message(bytes, &mut self.rng);
             }
             self.at(at_ms, Event::Raft { from, to, bytes, is_snapshot: message.is_snapshot });
         }
     }
 
-    pub(super) fn take_raft_message(&mut self, from: usize, to: usize, bytes: Bytes, is_snapshot: bool) {
+    pub(super) fn on_raft_message(&mut self, from: usize, to: usize, bytes: Bytes, is_snapshot: bool) {
         let arrived = self.nodes[to].process.as_ref();
         if let Some(process) = arrived {
             process.handle.receive(node_id(from), bytes);
-            self.effects.due(process.life, Duty::Raft, 0);
+            self.effects.due(process.incarnation, Task::Raft, 0);
         }
         if is_snapshot && let Some(sender) = &self.nodes[from].process {
             sender.handle.snapshot_finished(node_id(to), self.nodes[to].process.is_some());
-            self.effects.due(sender.life, Duty::Raft, 0);
+            self.effects.due(sender.incarnation, Task::Raft, 0);
         }
     }
 
@@ -121,34 +121,40 @@ impl World {
             Port::Kafka => node.serving(),
             Port::Raft => node.process.as_ref(),
         };
-        let life = process.filter(|_| !is_cut).map(|process| process.life);
-        if life.is_none() && !is_cut {
+        let incarnation = process.filter(|_| !is_cut).map(|process| process.incarnation);
+        if incarnation.is_none() && !is_cut {
             return None;
         }
-        Some(self.network.open(self.now_ms, from, to, port, life))
+        Some(self.network.open(self.now_ms, from, to, port, incarnation))
     }
 
     /// Sends a request over a connection. Without a connection, the request fails shortly afterwards.
-    pub(super) fn send_request(&mut self, stream: Option<u64>, asker: Asker, frame: Bytes, patience_ms: u64) {
+    pub(super) fn send_request(
+        &mut self,
+        stream: Option<u64>,
+        requester: Requester,
+        frame: Bytes,
+        timeout_ms: u64,
+    ) {
         let request = self.network.next_id();
         let Some(id) = stream else {
-            self.network.pending.insert(request, Pending { stream: 0, asker });
+            self.network.pending.insert(request, Pending { stream: 0, requester });
             let pause_ms = 1 + self.rng.below(3);
             self.at(self.now_ms + pause_ms, Event::Refused { request });
             return;
         };
-        self.network.pending.insert(request, Pending { stream: id, asker });
+        self.network.pending.insert(request, Pending { stream: id, requester });
         let stream = self.network.streams.get(&id);
         let Some((from, to, up_at_ms)) = stream
-            .filter(|stream| stream.life.is_some())
+            .filter(|stream| stream.incarnation.is_some())
             .map(|stream| (stream.from, stream.to, stream.up_at_ms))
         else {
-            self.at(self.now_ms + patience_ms.min(CONNECT_PATIENCE_MS), Event::Timeout { request });
+            self.at(self.now_ms + timeout_ms.min(CONNECT_TIMEOUT_MS), Event::Timeout { request });
             return;
         };
-        self.at(self.now_ms + patience_ms, Event::Timeout { request });
+        self.at(self.now_ms + timeout_ms, Event::Timeout { request });
         let stall_ms = self.network.stall_ms(&mut self.rng);
-        let slow_ms = self.sabotage.map_or(0, Sabotage::delay_ms);
+        let slow_ms = self.bug.map_or(0, PlantedBug::delay_ms);
         let at_ms = self.network.arrival_ms(&mut self.rng, self.now_ms, from, Endpoint::Node(to));
         let at_ms = (at_ms + stall_ms + slow_ms).max(up_at_ms);
         if let Some(stream) = self.network.streams.get_mut(&id) {
@@ -157,11 +163,11 @@ impl World {
         self.at(at_ms, Event::Request { stream: id, request, frame });
     }
 
-    pub(super) fn take_request(&mut self, id: u64, request: u64, frame: &Bytes) {
+    pub(super) fn on_request(&mut self, id: u64, request: u64, frame: &Bytes) {
         let Some(stream) = self.network.streams.get_mut(&id) else { return };
-        let Some(life) = stream.life else { return };
-        let node = &self.nodes[life.node];
-        let Some(process) = node.process.as_ref().filter(|process| process.life == life) else {
+        let Some(incarnation) = stream.incarnation else { return };
+        let node = &self.nodes[incarnation.node];
+        let Some(process) = node.process.as_ref().filter(|process| process.incarnation == incarnation) else {
             // The process has exited, so the port is closed or the machine no longer knows the connection.
             return;
         };
@@ -178,29 +184,28 @@ impl World {
         process.broker.handle(now, &connection, body, self.effects.responder(request));
     }
 
-    pub(super) fn take_reply(&mut self, request: u64, reply: Reply) {
+    pub(super) fn on_reply(&mut self, request: u64, reply: Reply) {
         let Some(id) = self.network.served.remove(&request) else { return };
         let Some(stream) = self.network.streams.get_mut(&id) else { return };
-        let Some(process) = stream
-            .life
-            .and_then(|life| self.nodes[life.node].process.as_ref().filter(|process| process.life == life))
-        else {
+        let Some(process) = stream.incarnation.and_then(|incarnation| {
+            self.nodes[incarnation.node].process.as_ref().filter(|process| process.incarnation == incarnation)
+        }) else {
             return;
         };
         let frame = match reply {
             Reply::Response(response) | Reply::Last(response, _) => joined(&response.parts),
             Reply::Nothing => Some(Bytes::new()),
             Reply::Close(reason) => {
-                self.trace.note(format_args!("{} connection {id} is closed: {reason}", self.now_ms));
+                self.trace.record(format_args!("{} connection {id} is closed: {reason}", self.now_ms));
                 None
             }
         };
-        let answer = frame.map(|frame| Answer { frame, image: process.handle.image(), node: stream.to });
+        let response = frame.map(|frame| Response { frame, image: process.handle.image(), node: stream.to });
         if let Some(slot) = stream.waiting.iter_mut().find(|(waiting, _)| *waiting == request) {
-            slot.1 = Some(answer);
+            slot.1 = Some(response);
         }
         let (from, to) = (stream.from, stream.to);
-        while let Some((request, answer)) =
+        while let Some((request, response)) =
             self.network.streams.get_mut(&id).and_then(|stream| match stream.waiting.front() {
                 Some((_, Some(_))) => stream.waiting.pop_front(),
                 Some((_, None)) | None => None,
@@ -210,8 +215,8 @@ impl World {
             let Some(stream) = self.network.streams.get_mut(&id) else { return };
             let at_ms = at_ms.max(stream.down_at_ms);
             stream.down_at_ms = at_ms;
-            match answer.flatten() {
-                Some(answer) => self.at(at_ms, Event::Response { stream: id, request, answer }),
+            match response.flatten() {
+                Some(response) => self.at(at_ms, Event::Response { stream: id, request, response }),
                 None => self.at(at_ms, Event::Broken { stream: id }),
             }
         }
@@ -223,33 +228,34 @@ impl World {
         let (from, to, up_at_ms) = (stream.from, stream.to, stream.up_at_ms);
         let at_ms = self.network.arrival_ms(&mut self.rng, self.now_ms, from, Endpoint::Node(to));
         self.at(at_ms.max(up_at_ms), Event::Closed { stream: id });
-        for asker in self.network.give_up(id) {
-            self.answered(asker, None);
+        for requester in self.network.give_up(id) {
+            self.on_response(requester, None);
         }
     }
 
-    pub(super) fn answered(&mut self, asker: Asker, answer: Option<Answer>) {
-        match asker {
-            Asker::Client { client, token } => {
-                self.with_client(client, |client, context| client.answered(context, token, answer));
+    pub(super) fn on_response(&mut self, requester: Requester, response: Option<Response>) {
+        match requester {
+            Requester::Client { client, token } => {
+                self.with_client(client, |client, context| client.on_response(context, token, response));
             }
-            Asker::Follower { life, to, lane, done } => {
-                if self.process(Some(life)).is_none() {
+            Requester::Follower { incarnation, to, lane, done } => {
+                if self.process(Some(incarnation)).is_none() {
                     return;
                 }
-                if answer.is_none() {
-                    self.network.follower_streams.remove(&(life.node, to, lane));
+                if response.is_none() {
+                    self.network.follower_streams.remove(&(incarnation.node, to, lane));
                 }
-                let frame = answer.map(|answer| answer.frame.slice(LENGTH_BYTES.min(answer.frame.len())..));
-                let frame = match self.sabotage {
-                    Some(sabotage) => frame.map(|frame| sabotage.follower_answer(lane, frame, &mut self.rng)),
+                let frame =
+                    response.map(|response| response.frame.slice(LENGTH_BYTES.min(response.frame.len())..));
+                let frame = match self.bug {
+                    Some(bug) => frame.map(|frame| bug.follower_response(lane, frame, &mut self.rng)),
                     None => frame,
                 };
                 done(frame.ok_or_else(|| PeerError("the connection is closed".to_owned())));
             }
-            Asker::Node { life, done } => {
-                if self.process(Some(life)).is_some() {
-                    done(answer.map(|answer| answer.frame));
+            Requester::Node { incarnation, done } => {
+                if self.process(Some(incarnation)).is_some() {
+                    done(response.map(|response| response.frame));
                 }
             }
         }

@@ -23,22 +23,22 @@ mod addresses;
 mod broken_disk;
 mod checkers;
 mod clients;
+mod convergence;
+mod corruption;
 mod counts;
-mod cuts;
 mod effects;
-mod ending;
 mod event;
 #[cfg(test)]
 mod failover;
 mod faults;
-mod leaving;
 mod messages;
 mod network;
+mod network_partitions;
 mod node;
 mod plan;
+mod planted_bugs;
 mod quorum;
-mod rot;
-mod sabotage;
+mod removal;
 mod watched_disk;
 mod world;
 
@@ -47,7 +47,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 pub use checkers::{Finding, Rule};
 pub use counts::{Counts, FaultCounts, MessageCounts};
 pub use plan::Fault;
-pub use sabotage::Sabotage;
+pub use planted_bugs::PlantedBug;
 
 use crate::log_lines::LogLines;
 use crate::rng::Rng;
@@ -70,7 +70,7 @@ pub struct Options {
     /// Whether to reassign partitions in every history, and cancel many reassignments in progress.
     pub cancels: bool,
     /// The bug to plant.
-    pub sabotage: Option<Sabotage>,
+    pub bug: Option<PlantedBug>,
     /// If set, only violations of this rule are reported, and the history continues after any others.
     pub only: Option<Rule>,
     /// Whether to record a trace.
@@ -104,8 +104,8 @@ pub fn run(seed: u64, options: Options) -> Outcome {
     }
     plan.admin.reassigns |= options.cancels;
     plan.admin.cancels_at_once = options.cancels;
-    let mut world = World::new(seed, plan, rng, options.sabotage, options.is_traced);
-    world.trace.note(format_args!("{:?}", world.plan));
+    let mut world = World::new(seed, plan, rng, options.bug, options.is_traced);
+    world.trace.record(format_args!("{:?}", world.plan));
     world.checkers.only = options.only;
     world.checkers.strict_producer_count = u32::try_from(world.plan.producer_count).unwrap_or(0);
     world.checkers.is_compacted = world.plan.is_compacted;
@@ -114,18 +114,18 @@ pub fn run(seed: u64, options: Options) -> Outcome {
     }
     let logged = options.is_traced.then(LogLines::default);
     world.logged.clone_from(&logged);
-    let live = AssertUnwindSafe(|| match logged {
-        Some(logged) => tracing::subscriber::with_default(logged, || world.live()),
-        None => world.live(),
+    let run = AssertUnwindSafe(|| match logged {
+        Some(logged) => tracing::subscriber::with_default(logged, || world.run()),
+        None => world.run(),
     });
-    let lived = catch_unwind(live);
-    if let Err(panic) = lived {
+    let result = catch_unwind(run);
+    if let Err(panic) = result {
         let text = panic.downcast_ref::<&str>().map(|text| (*text).to_owned());
         let text = text.or_else(|| panic.downcast_ref::<String>().cloned()).unwrap_or_default();
         world.checkers.report(Rule::Panic, format!("panic: {text}"));
     }
-    if options.is_traced && !world.checkers.is_content() {
-        world.tell_state();
+    if options.is_traced && !world.checkers.is_ok() {
+        world.trace_state();
     }
     let failed_sync_count = world.nodes.iter().map(|node| node.disk.failed_sync_count()).sum();
     let flip_count = world.flip_count();

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use chronik_broker::{Answered, Connection, ConnectionId, Lane, PeerAnswer};
 use chronik_metadata::MetadataImage;
 
-use super::effects::Life;
+use super::effects::Incarnation;
 use super::plan::NetworkPlan;
 use crate::rng::Rng;
 
@@ -33,21 +33,21 @@ pub(super) enum Port {
 }
 
 /// The sender of a request, which receives the response.
-pub(super) enum Asker {
+pub(super) enum Requester {
     Client { client: usize, token: u64 },
-    Follower { life: Life, to: usize, lane: Lane, done: PeerAnswer },
-    Node { life: Life, done: Answered },
+    Follower { incarnation: Incarnation, to: usize, lane: Lane, done: PeerAnswer },
+    Node { incarnation: Incarnation, done: Answered },
 }
 
 /// A request whose sender is waiting for the response.
 pub(super) struct Pending {
     pub(super) stream: u64,
-    pub(super) asker: Asker,
+    pub(super) requester: Requester,
 }
 
 /// A response, and the metadata image of the responding node at that time.
 #[derive(Clone)]
-pub(super) struct Answer {
+pub(super) struct Response {
     /// The frame, with its length prefix. Empty if the request has no response.
     pub(super) frame: Bytes,
     pub(super) image: Arc<MetadataImage>,
@@ -60,13 +60,13 @@ pub(super) struct Stream {
     pub(super) to: usize,
     pub(super) port: Port,
     /// The server process, or `None` if the connection never opened.
-    pub(super) life: Option<Life>,
+    pub(super) incarnation: Option<Incarnation>,
     pub(super) server: Arc<Connection>,
     /// The latest arrival time in each direction. No message may arrive earlier, which preserves the order.
     pub(super) up_at_ms: u64,
     pub(super) down_at_ms: u64,
     /// The requests at the server, in order, with their responses if these are ready.
-    pub(super) waiting: VecDeque<(u64, Option<Option<Answer>>)>,
+    pub(super) waiting: VecDeque<(u64, Option<Option<Response>>)>,
 }
 
 /// The state of the network.
@@ -87,7 +87,7 @@ pub(super) struct Network {
 }
 
 /// The end time of a network partition that only [`Network::heal`] ends.
-pub(super) const FOR_EVER_MS: u64 = u64::MAX / 2;
+pub(super) const FOREVER_MS: u64 = u64::MAX / 2;
 
 impl Network {
     pub(super) fn new(plan: NetworkPlan, node_count: usize, client_count: usize) -> Self {
@@ -121,8 +121,8 @@ impl Network {
     /// Blocks traffic in one direction until the given time.
     pub(super) fn block(&mut self, from: Endpoint, to: Endpoint, until_ms: u64) {
         let (from, to) = (self.index(from), self.index(to));
-        let until = &mut self.blocked_until_ms[from][to];
-        *until = until_ms.max(*until);
+        let wait_until = &mut self.blocked_until_ms[from][to];
+        *wait_until = until_ms.max(*wait_until);
     }
 
     /// Ends all network partitions, and stops injecting faults.
@@ -146,23 +146,23 @@ impl Network {
         } else {
             rng.below(self.plan.straggler_ms_max)
         };
-        now_ms.max(self.blocked_until_ms(from, to).min(FOR_EVER_MS)) + delay_ms
+        now_ms.max(self.blocked_until_ms(from, to).min(FOREVER_MS)) + delay_ms
     }
 
     /// Draws how long a request stalls its connection, which is usually 0.
     pub(super) fn stall_ms(&self, rng: &mut Rng) -> u64 {
-        let strikes = self.is_faulty && rng.below(1_000) < self.plan.stalled_per_mille;
-        if strikes { 300 + rng.below(4_000) } else { 0 }
+        let stalls = self.is_faulty && rng.below(1_000) < self.plan.stalled_per_mille;
+        if stalls { 300 + rng.below(4_000) } else { 0 }
     }
 
-    /// Opens a connection to a process. If `life` is `None`, the connection never completes.
+    /// Opens a connection to a process. If `incarnation` is `None`, the connection never completes.
     pub(super) fn open(
         &mut self,
         now_ms: u64,
         from: Endpoint,
         to: usize,
         port: Port,
-        life: Option<Life>,
+        incarnation: Option<Incarnation>,
     ) -> u64 {
         let id = self.next_id();
         let address = |last: usize, port| {
@@ -175,7 +175,7 @@ impl Network {
             from,
             to,
             port,
-            life,
+            incarnation,
             server,
             up_at_ms: now_ms,
             down_at_ms: now_ms,
@@ -186,17 +186,21 @@ impl Network {
     }
 
     /// Removes the pending requests of a connection, and returns their senders.
-    pub(super) fn give_up(&mut self, stream: u64) -> Vec<Asker> {
+    pub(super) fn give_up(&mut self, stream: u64) -> Vec<Requester> {
         let ids: Vec<u64> =
             self.pending.iter().filter(|(_, pending)| pending.stream == stream).map(|(id, _)| *id).collect();
         self.client_streams.retain(|_, known| *known != stream);
         self.follower_streams.retain(|_, known| *known != stream);
-        ids.into_iter().filter_map(|id| Some(self.pending.remove(&id)?.asker)).collect()
+        ids.into_iter().filter_map(|id| Some(self.pending.remove(&id)?.requester)).collect()
     }
 
     /// The connections to a process.
-    pub(super) fn streams_to(&self, life: Life) -> Vec<u64> {
-        self.streams.iter().filter(|(_, stream)| stream.life == Some(life)).map(|(id, _)| *id).collect()
+    pub(super) fn streams_to(&self, incarnation: Incarnation) -> Vec<u64> {
+        self.streams
+            .iter()
+            .filter(|(_, stream)| stream.incarnation == Some(incarnation))
+            .map(|(id, _)| *id)
+            .collect()
     }
 
     /// The connections that an endpoint has opened.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use chronik_broker::config::{BalanceConfig, BrokerValues, ClusterNode, GroupConfig};
-use chronik_broker::node::{Duty as NodeDuty, Entry, Exit, NodeParts, OpenMetadata, open_metadata};
+use chronik_broker::node::{Duty as NodeTask, Entry, Exit, NodeParts, OpenMetadata, open_metadata};
 use chronik_broker::{Broker, BrokerConfig, Clock, Recovery};
 use chronik_disk::{Disk, DiskLock, DiskState, SimDisk};
 use chronik_log::{Cleaner, CleanerOptions, CleanerWorker, LogManager, ManagerOptions, ScrubberOptions};
@@ -15,11 +15,11 @@ use chronik_raft::{RaftConfig, RaftDriver, RaftHandle};
 use chronik_types::{DiskId, MonotonicMs, NodeId, Now, TimestampMs, TopicPartition};
 
 use super::clients::SESSION_TIMEOUT_MS;
-use super::effects::{Duty, Effect, Effects, Life, Links, Metadata, Outbox, PeersUp, node_id};
-use super::leaving::Whereabouts;
+use super::effects::{Effect, Effects, Incarnation, Links, Metadata, Outbox, PeersUp, Task, node_id};
 use super::plan::Plan;
-use super::sabotage::Sabotage;
-use super::watched_disk::{Strikes, WatchedDisk};
+use super::planted_bugs::PlantedBug;
+use super::removal::Membership;
+use super::watched_disk::{DiskFaults, WatchedDisk};
 
 /// The data directory of every node.
 const DATA_DIR: &str = "/data";
@@ -56,7 +56,7 @@ const SETTLING_MS: u64 = 300;
 
 /// A running broker process.
 pub(super) struct Process {
-    pub(super) life: Life,
+    pub(super) incarnation: Incarnation,
     pub(super) driver: RaftDriver,
     pub(super) handle: RaftHandle,
     pub(super) node: Arc<chronik_broker::node::Node>,
@@ -69,7 +69,7 @@ pub(super) struct Process {
     /// The lock on the metadata log's directory.
     _lock: Box<dyn DiskLock>,
     /// The next run time of each task.
-    pub(super) due_ms: [u64; Duty::COUNT],
+    pub(super) due_ms: [u64; Task::COUNT],
 }
 
 /// A machine.
@@ -78,17 +78,17 @@ pub(super) struct Node {
     /// The current host name.
     pub(super) host: String,
     pub(super) disk: SimDisk,
-    pub(super) strikes: Arc<Strikes>,
+    pub(super) disk_faults: Arc<DiskFaults>,
     pub(super) clock: NodeClock,
     /// The number of times the machine has booted.
     pub(super) boot: u64,
     /// The number of processes started so far.
-    pub(super) life_count: u64,
+    pub(super) incarnation_count: u64,
     pub(super) process: Option<Process>,
     /// The membership state. It is tracked only for a node that is being decommissioned.
-    pub(super) whereabouts: Whereabouts,
+    pub(super) membership: Membership,
     /// Every partition that was ever moved off this node. Only the planted bug `DeleteByReplay` uses it.
-    pub(super) relieved_of: BTreeSet<TopicPartition>,
+    pub(super) moved_away: BTreeSet<TopicPartition>,
     /// Whether the machine is powered off.
     pub(super) is_off: bool,
     /// The process is paused until this time.
@@ -96,7 +96,7 @@ pub(super) struct Node {
     /// The disk is full until this time.
     pub(super) full_until_ms: u64,
     /// The number of writes rejected for lack of space before the disk last became full.
-    refused_before: u64,
+    rejected_before: u64,
     /// Whether the disk may have lost data that the node has not recovered yet.
     pub(super) has_lost: bool,
     /// Whether a sync has failed, which only a restart repairs.
@@ -113,14 +113,14 @@ pub(super) struct Node {
 #[derive(Clone, Copy, Default)]
 pub(super) struct Excuse {
     /// Processes up to this incarnation may exit or fail to start. The disk's faults end with that process.
-    pub(super) life: u64,
+    pub(super) incarnation: u64,
     /// Any process may fail until this time, because the disk is full or was recently.
     pub(super) until_ms: u64,
 }
 
 impl Excuse {
-    fn covers(self, life: u64, now_ms: u64) -> bool {
-        life <= self.life || now_ms < self.until_ms
+    fn covers(self, incarnation: u64, now_ms: u64) -> bool {
+        incarnation <= self.incarnation || now_ms < self.until_ms
     }
 }
 
@@ -135,17 +135,17 @@ impl Node {
             id: node_id(position),
             host: first_host(node_id(position)),
             disk,
-            strikes: Arc::default(),
+            disk_faults: Arc::default(),
             clock,
             boot: 1,
-            life_count: 0,
+            incarnation_count: 0,
             process: None,
-            whereabouts: Whereabouts::default(),
-            relieved_of: BTreeSet::new(),
+            membership: Membership::default(),
+            moved_away: BTreeSet::new(),
             is_off: false,
             paused_until_ms: 0,
             full_until_ms: 0,
-            refused_before: 0,
+            rejected_before: 0,
             has_lost: false,
             sync_failed: false,
             failed_syncs_before: 0,
@@ -157,7 +157,7 @@ impl Node {
     /// Limits the disk's free space until the given time.
     pub(super) fn fill_disk(&mut self, free_bytes: u64, until_ms: u64) {
         if self.full_until_ms == 0 {
-            self.refused_before = self.strikes.refused_count();
+            self.rejected_before = self.disk_faults.rejected_count();
         }
         self.full_until_ms = self.full_until_ms.max(until_ms);
         self.disk.set_capacity_bytes(Some(self.disk.used_bytes() + free_bytes));
@@ -183,23 +183,23 @@ impl Node {
         self.report_disk(DiskState::Healthy);
         let was_full = self.full_until_ms > 0;
         self.full_until_ms = 0;
-        was_full && self.refused_before < self.strikes.refused_count()
+        was_full && self.rejected_before < self.disk_faults.rejected_count()
     }
 
     /// Disarms the faults meant for the current process, so that they do not hit the next one.
     pub(super) fn clear_faults(&self) {
         self.disk.clear_faults();
-        self.strikes.disarm();
+        self.disk_faults.disarm();
     }
 
     /// Whether a fault justifies the latest process exiting or failing to start.
     pub(super) fn is_excused(&self, now_ms: u64) -> bool {
-        self.excuse.covers(self.life_count, now_ms)
+        self.excuse.covers(self.incarnation_count, now_ms)
     }
 
     /// Allows the current process, and no later one, to exit because of a fault.
-    pub(super) fn excuse_life(&mut self) {
-        self.excuse.life = self.life_count;
+    pub(super) fn excuse_incarnation(&mut self) {
+        self.excuse.incarnation = self.incarnation_count;
     }
 
     /// The process, if it is serving clients.
@@ -214,14 +214,15 @@ pub(super) struct Start<'a> {
     pub(super) plan: &'a Plan,
     pub(super) effects: &'a Effects,
     pub(super) up: &'a PeersUp,
-    pub(super) sabotage: Option<Sabotage>,
+    pub(super) bug: Option<PlantedBug>,
 }
 
 /// Starts a process on the machine's disk.
 pub(super) fn start(node: &mut Node, start: &Start<'_>) -> Result<Process, String> {
-    node.life_count += 1;
-    let life = Life { node: usize::try_from(node.id.get() - 1).unwrap_or(0), number: node.life_count };
-    let told = |error: &dyn std::error::Error| {
+    node.incarnation_count += 1;
+    let incarnation =
+        Incarnation { node: usize::try_from(node.id.get() - 1).unwrap_or(0), number: node.incarnation_count };
+    let describe = |error: &dyn std::error::Error| {
         let mut text = error.to_string();
         let mut source = error.source();
         while let Some(cause) = source {
@@ -231,15 +232,15 @@ pub(super) fn start(node: &mut Node, start: &Start<'_>) -> Result<Process, Strin
         text
     };
     let disk: Arc<dyn Disk> =
-        Arc::new(WatchedDisk { disk: node.disk.clone(), strikes: Arc::clone(&node.strikes) });
-    let disk = match start.sabotage {
-        Some(sabotage) => sabotage.disk(disk),
+        Arc::new(WatchedDisk { disk: node.disk.clone(), disk_faults: Arc::clone(&node.disk_faults) });
+    let disk = match start.bug {
+        Some(bug) => bug.disk(disk),
         None => disk,
     };
     let now = node.clock.now();
     let (plan, effects) = (start.plan, start.effects);
     let mut config = broker_config(node.id, plan);
-    if plan.changes_addresses && start.sabotage != Some(Sabotage::KeepOldAddresses) {
+    if plan.changes_addresses && start.bug != Some(PlantedBug::KeepOldAddresses) {
         config.reached_at.0.clone_from(&node.host);
         config.replication_address = Some(config.reached_at.clone());
         config.cluster_nodes.retain(|listed| listed.id != node.id);
@@ -247,14 +248,15 @@ pub(super) fn start(node: &mut Node, start: &Start<'_>) -> Result<Process, Strin
     }
 
     // A joining node starts without voters.
-    let founder_count = if life.node < plan.founder_count { plan.founder_count } else { 0 };
-    let voters = (0..founder_count).map(node_id).collect();
-    let incarnation =
-        start.seed.wrapping_mul(1_000_003) ^ (u64::try_from(life.node).unwrap_or(0) << 32) ^ life.number;
-    let raft = RaftConfig::new(node.id, voters, incarnation);
-    let outbox = Outbox { life, up: start.up.clone(), effects: effects.clone() };
+    let bootstrap_count = if incarnation.node < plan.bootstrap_count { plan.bootstrap_count } else { 0 };
+    let voters = (0..bootstrap_count).map(node_id).collect();
+    let process_seed = start.seed.wrapping_mul(1_000_003)
+        ^ (u64::try_from(incarnation.node).unwrap_or(0) << 32)
+        ^ incarnation.number;
+    let raft = RaftConfig::new(node.id, voters, process_seed);
+    let outbox = Outbox { incarnation, up: start.up.clone(), effects: effects.clone() };
     let opened = open_metadata(&disk, Path::new(DATA_DIR), raft, Box::new(outbox), now.monotonic);
-    let OpenMetadata { driver, handle, replayed_to, lock } = opened.map_err(|error| told(&error))?;
+    let OpenMetadata { driver, handle, replayed_to, lock } = opened.map_err(|error| describe(&error))?;
 
     let options = ManagerOptions {
         boot_id: format!("boot-{}", node.boot),
@@ -266,26 +268,26 @@ pub(super) fn start(node: &mut Node, start: &Start<'_>) -> Result<Process, Strin
     let recovery = Recovery::begin(disk, PathBuf::from(DATA_DIR), options, &config, handle.image(), now);
     let failed = effects.clone();
     let mut recovered = recovery
-        .map_err(|error| told(&error))?
-        .finish(now, Box::new(move || failed.push(Effect::Failed { life })));
-    if let Some(sabotage) = start.sabotage {
-        recovered.previous_life = sabotage.previous_life(recovered.previous_life, &handle.image(), node.id);
+        .map_err(|error| describe(&error))?
+        .finish(now, Box::new(move || failed.push(Effect::Failed { incarnation })));
+    if let Some(bug) = start.bug {
+        recovered.previous_life = bug.previous_life(recovered.previous_life, &handle.image(), node.id);
     }
-    let links = Arc::new(Links { life, effects: effects.clone() });
+    let links = Arc::new(Links { incarnation, effects: effects.clone() });
     let mut seed = [0; 32];
-    seed[..8].copy_from_slice(&incarnation.to_be_bytes());
+    seed[..8].copy_from_slice(&process_seed.to_be_bytes());
     seed[8..16].copy_from_slice(&start.seed.to_be_bytes());
     let wakes = effects.clone();
     let running = Arc::new(chronik_broker::node::Node::start(NodeParts {
         config,
         recovered,
         raft: Arc::new(handle.clone()),
-        metadata: Arc::new(Metadata { handle: handle.clone(), life, effects: effects.clone() }),
+        metadata: Arc::new(Metadata { handle: handle.clone(), incarnation, effects: effects.clone() }),
         replayed_to,
         peers: links.clone(),
         clock: Arc::new(node.clock.clone()),
         seed,
-        wake: Arc::new(move |duty, at| wakes.due(life, Duty::Node(duty), at.0)),
+        wake: Arc::new(move |task, at| wakes.due(incarnation, Task::Node(task), at.0)),
     }));
     running.broker.cluster.set_controller_link(links);
     let cleaner_options = CleanerOptions {
@@ -296,20 +298,20 @@ pub(super) fn start(node: &mut Node, start: &Start<'_>) -> Result<Process, Strin
     };
     let replicas = Arc::clone(&running.broker.followers);
     let cleaner = Cleaner::with_replicas(Arc::clone(&running.logs), cleaner_options, replicas).worker();
-    let cleans = plan.is_compacted.then_some(Duty::Clean);
-    let duties = [
-        Duty::Raft,
-        Duty::Node(NodeDuty::Timers),
-        Duty::Node(NodeDuty::Controller),
-        Duty::Node(NodeDuty::Maintenance),
-        Duty::Node(NodeDuty::Scrub),
-        Duty::Ready,
+    let cleans = plan.is_compacted.then_some(Task::Clean);
+    let tasks = [
+        Task::Raft,
+        Task::Node(NodeTask::Timers),
+        Task::Node(NodeTask::Controller),
+        Task::Node(NodeTask::Maintenance),
+        Task::Node(NodeTask::Scrub),
+        Task::Ready,
     ];
-    for duty in duties.into_iter().chain(cleans) {
-        effects.due(life, duty, 0);
+    for task in tasks.into_iter().chain(cleans) {
+        effects.due(incarnation, task, 0);
     }
     Ok(Process {
-        life,
+        incarnation,
         driver,
         handle,
         logs: Arc::clone(&running.logs),
@@ -319,7 +321,7 @@ pub(super) fn start(node: &mut Node, start: &Start<'_>) -> Result<Process, Strin
         entry: Entry::default(),
         exit: None,
         _lock: lock,
-        due_ms: [u64::MAX; Duty::COUNT],
+        due_ms: [u64::MAX; Task::COUNT],
     })
 }
 
@@ -360,7 +362,7 @@ fn broker_config(id: NodeId, plan: &Plan) -> BrokerConfig {
     if plan.is_flushed {
         give("log.flush.interval.messages", "1".to_owned());
     }
-    let cluster_nodes = (0..plan.founder_count).map(node_id).map(listed);
+    let cluster_nodes = (0..plan.bootstrap_count).map(node_id).map(listed);
     BrokerConfig {
         node_id: id,
         disk_id: disk_id(id),
@@ -406,9 +408,9 @@ mod tests {
 
     #[test]
     fn c12_fault_excuses_its_incarnation_and_full_disk_excuses_a_period() {
-        let struck = Excuse { life: 3, until_ms: 0 };
+        let struck = Excuse { incarnation: 3, until_ms: 0 };
         assert!(struck.covers(3, 10) && !struck.covers(4, 10));
-        let full = Excuse { life: 0, until_ms: 1_000 };
+        let full = Excuse { incarnation: 0, until_ms: 1_000 };
         assert!(full.covers(3, 999) && !full.covers(3, 1_000));
         assert!(!Excuse::default().covers(1, 0), "no fault was injected");
     }

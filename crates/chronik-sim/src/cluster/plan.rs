@@ -2,7 +2,7 @@
 //!
 //! Each history has a few kinds of fault, at its own rates, so that different seeds stress different code.
 
-use super::leaving::Removal;
+use super::removal::Removal;
 use crate::rng::Rng;
 
 /// A kind of fault. The network also loses, duplicates and delays single messages.
@@ -91,7 +91,7 @@ pub(super) struct NetworkPlan {
     /// The percentage of Raft messages that are lost.
     pub(super) lost_percent: u64,
     /// The percentage of Raft messages that are duplicated.
-    pub(super) doubled_percent: u64,
+    pub(super) duplicated_percent: u64,
     /// The percentage of Raft messages that are delayed, so that others overtake them.
     pub(super) late_percent: u64,
     /// The rate of requests that stall their connection, often beyond the client's timeout.
@@ -123,7 +123,7 @@ pub(super) struct AdminPlan {
 pub(super) struct Plan {
     pub(super) node_count: usize,
     /// The number of nodes that bootstrap the cluster. The others join once the faults start.
-    pub(super) founder_count: usize,
+    pub(super) bootstrap_count: usize,
     /// The node to decommission once the faults start.
     pub(super) removal: Option<Removal>,
     /// Whether nodes restart at new addresses.
@@ -199,7 +199,7 @@ impl Plan {
         }
         // No replica may survive if all machines lose power and one disk also loses synced data.
         if faults.contains(&Fault::PowerLossAll) {
-            faults.retain(|fault| !fault.takes_synced());
+            faults.retain(|fault| !fault.destroys_synced_data());
         }
         let all_lose_power = faults.contains(&Fault::PowerLossAll);
         let is_flushed = rng.chance(10) || all_lose_power;
@@ -207,7 +207,7 @@ impl Plan {
             |rng: &mut Rng, percent, below| if rng.chance(percent) { 1 + rng.below(below) } else { 0 };
         let network = NetworkPlan {
             lost_percent: sometimes(rng, 30, 15),
-            doubled_percent: sometimes(rng, 30, 10),
+            duplicated_percent: sometimes(rng, 30, 10),
             late_percent: sometimes(rng, 30, 10),
             stalled_per_mille: sometimes(rng, 30, 20),
             delay_ms_max: [2, 5, 20][rng.index(3)],
@@ -240,7 +240,7 @@ impl Plan {
         Self {
             is_compacted,
             node_count: all_count,
-            founder_count: node_count,
+            bootstrap_count: node_count,
             removal,
             changes_addresses: aside.chance(NEW_ADDRESSES_PERCENT),
             replication_factor,
@@ -274,11 +274,11 @@ impl Plan {
 impl Fault {
     /// Whether the fault can destroy a replica's copy of a record.
     pub(super) fn loses_records(self) -> bool {
-        matches!(self, Self::PowerLoss | Self::PowerLossAll | Self::SyncError) || self.takes_synced()
+        matches!(self, Self::PowerLoss | Self::PowerLossAll | Self::SyncError) || self.destroys_synced_data()
     }
 
     /// Whether the fault can destroy or corrupt synced data.
-    pub(super) fn takes_synced(self) -> bool {
+    pub(super) fn destroys_synced_data(self) -> bool {
         matches!(self, Self::FlipRead | Self::Rot | Self::PowerLossAndFile)
     }
 }

@@ -3,28 +3,28 @@
 use chronik_controller::wanted_voter_count;
 use chronik_metadata::{AdmitNode, CommandBatch, MemberImage, MetadataLog as _};
 
-use super::effects::Duty;
-use super::leaving::Whereabouts;
+use super::effects::Task;
 use super::node::{Process, disk_id, voters_max};
+use super::removal::Membership;
 use super::world::World;
 
 impl World {
     /// Whether the nodes that did not bootstrap the cluster have started to join.
     pub(super) fn are_joining(&self) -> bool {
-        self.network.is_faulty || self.is_mended
+        self.network.is_faulty || self.is_healed
     }
 
     /// Admits one waiting node, as the Raft leader does when it receives a join request.
     pub(super) fn admit_joiners(&mut self) {
-        if !self.are_joining() || self.plan.founder_count == self.plan.node_count {
+        if !self.are_joining() || self.plan.bootstrap_count == self.plan.node_count {
             return;
         }
         let Some(leader) = self.leader() else { return };
-        let (handle, life) = (leader.handle.clone(), leader.life);
+        let (handle, incarnation) = (leader.handle.clone(), leader.incarnation);
         let image = handle.image();
-        let joining = self.nodes[self.plan.founder_count..].iter();
+        let joining = self.nodes[self.plan.bootstrap_count..].iter();
         let mut waiting = joining.filter(|node| {
-            let is_new = node.whereabouts == Whereabouts::Outside;
+            let is_new = node.membership == Membership::Outside;
             is_new && node.process.is_some() && image.member(node.id).is_none()
         });
         let Some(node) = waiting.next().filter(|_| image.members().len() != 0) else {
@@ -39,7 +39,7 @@ impl World {
         };
         let batch = CommandBatch::new(vec![AdmitNode::new(&member).into()]);
         handle.propose_as_leader(handle.quorum().term, batch, Box::new(drop));
-        self.effects.due(life, Duty::Raft, 0);
+        self.effects.due(incarnation, Task::Raft, 0);
     }
 
     /// The Raft leader with the highest term.
@@ -50,8 +50,8 @@ impl World {
     }
 
     /// Describes how the quorum differs from the one that its leader aims for, if it does.
-    pub(super) fn other_quorum(&self) -> Option<String> {
-        if self.plan.founder_count == self.plan.node_count && self.plan.removal.is_none() {
+    pub(super) fn quorum_mismatch(&self) -> Option<String> {
+        if self.plan.bootstrap_count == self.plan.node_count && self.plan.removal.is_none() {
             return None;
         }
         let node_count = self.staying_count();

@@ -18,16 +18,16 @@ pub(super) struct Flip {
 
 /// A disk's armed bit flips, and the counts of faults that took effect.
 #[derive(Default)]
-pub(super) struct Strikes(Mutex<State>);
+pub(super) struct DiskFaults(Mutex<State>);
 
 #[derive(Default)]
 struct State {
     armed: Vec<Flip>,
     flip_count: u64,
-    refused_count: u64,
+    rejected_count: u64,
 }
 
-impl Strikes {
+impl DiskFaults {
     pub(super) fn arm(&self, flip: Flip) {
         self.0.lock().armed.push(flip);
     }
@@ -43,8 +43,8 @@ impl Strikes {
     }
 
     /// The number of writes rejected because the disk was full.
-    pub(super) fn refused_count(&self) -> u64 {
-        self.0.lock().refused_count
+    pub(super) fn rejected_count(&self) -> u64 {
+        self.0.lock().rejected_count
     }
 
     fn flip(&self, path: &Path, read: &mut [u8]) {
@@ -58,11 +58,11 @@ impl Strikes {
         state.flip_count += 1;
     }
 
-    fn note<T>(&self, outcome: io::Result<T>) -> io::Result<T> {
+    fn count_rejection<T>(&self, outcome: io::Result<T>) -> io::Result<T> {
         if let Err(error) = &outcome
             && error.kind() == io::ErrorKind::StorageFull
         {
-            self.0.lock().refused_count += 1;
+            self.0.lock().rejected_count += 1;
         }
         outcome
     }
@@ -70,13 +70,13 @@ impl Strikes {
 
 pub(super) struct WatchedDisk {
     pub(super) disk: SimDisk,
-    pub(super) strikes: Arc<Strikes>,
+    pub(super) disk_faults: Arc<DiskFaults>,
 }
 
 struct WatchedFile {
     file: Arc<dyn DiskFile>,
     path: Box<Path>,
-    strikes: Arc<Strikes>,
+    disk_faults: Arc<DiskFaults>,
 }
 
 impl DiskLayer for WatchedDisk {
@@ -86,7 +86,7 @@ impl DiskLayer for WatchedDisk {
 
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         let file = self.disk.open(path, mode)?;
-        Ok(Arc::new(WatchedFile { file, path: path.into(), strikes: Arc::clone(&self.strikes) }))
+        Ok(Arc::new(WatchedFile { file, path: path.into(), disk_faults: Arc::clone(&self.disk_faults) }))
     }
 }
 
@@ -97,16 +97,16 @@ impl FileLayer for WatchedFile {
 
     fn read_at(&self, buffer: &mut [u8], offset_bytes: u64) -> io::Result<usize> {
         let count = self.file.read_at(buffer, offset_bytes)?;
-        self.strikes.flip(&self.path, &mut buffer[..count]);
+        self.disk_faults.flip(&self.path, &mut buffer[..count]);
         Ok(count)
     }
 
     fn write_all_at(&self, bytes: &[u8], offset_bytes: u64) -> io::Result<()> {
-        self.strikes.note(self.file.write_all_at(bytes, offset_bytes))
+        self.disk_faults.count_rejection(self.file.write_all_at(bytes, offset_bytes))
     }
 
     fn write_all_vectored_at(&self, slices: &mut [IoSlice<'_>], offset_bytes: u64) -> io::Result<()> {
-        self.strikes.note(self.file.write_all_vectored_at(slices, offset_bytes))
+        self.disk_faults.count_rejection(self.file.write_all_vectored_at(slices, offset_bytes))
     }
 }
 
@@ -116,11 +116,11 @@ mod tests {
 
     #[test]
     fn flip_hits_one_segment_read_and_rejected_writes_are_counted() -> io::Result<()> {
-        let (inner, strikes) = (SimDisk::new(), Arc::new(Strikes::default()));
-        let disk: &dyn Disk = &WatchedDisk { disk: inner.clone(), strikes: Arc::clone(&strikes) };
+        let (inner, disk_faults) = (SimDisk::new(), Arc::new(DiskFaults::default()));
+        let disk: &dyn Disk = &WatchedDisk { disk: inner.clone(), disk_faults: Arc::clone(&disk_faults) };
         let log = disk.open(Path::new("/0.log"), OpenMode::CreateNew)?;
         let other = disk.open(Path::new("/other"), OpenMode::CreateNew)?;
-        strikes.arm(Flip { position_bytes: 5, bit: 9 });
+        disk_faults.arm(Flip { position_bytes: 5, bit: 9 });
         let read = |file: &Arc<dyn DiskFile>| -> io::Result<Vec<u8>> {
             let mut bytes = vec![0; 2];
             let count = file.read_at(&mut bytes, 0)?;
@@ -131,17 +131,17 @@ mod tests {
         for file in [&log, &other] {
             file.write_all_at(&[1, 1], 0)?;
         }
-        assert_eq!((read(&other)?, strikes.flip_count()), (vec![1, 1], 0));
-        assert_eq!((read(&log)?, strikes.flip_count()), (vec![1, 3], 1));
-        assert_eq!((read(&log)?, strikes.flip_count()), (vec![1, 1], 1));
-        strikes.arm(Flip { position_bytes: 0, bit: 0 });
-        strikes.disarm();
+        assert_eq!((read(&other)?, disk_faults.flip_count()), (vec![1, 1], 0));
+        assert_eq!((read(&log)?, disk_faults.flip_count()), (vec![1, 3], 1));
+        assert_eq!((read(&log)?, disk_faults.flip_count()), (vec![1, 1], 1));
+        disk_faults.arm(Flip { position_bytes: 0, bit: 0 });
+        disk_faults.disarm();
         assert_eq!(read(&log)?, [1, 1]);
 
-        assert_eq!(strikes.refused_count(), 0);
+        assert_eq!(disk_faults.rejected_count(), 0);
         inner.set_capacity_bytes(Some(4));
         assert!(log.write_all_at(&[1], 2).is_err());
-        assert_eq!(strikes.refused_count(), 1);
+        assert_eq!(disk_faults.rejected_count(), 1);
         Ok(())
     }
 }

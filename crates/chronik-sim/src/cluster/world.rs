@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use bytes::{Bytes, BytesMut};
-use chronik_broker::node::Duty as NodeDuty;
+use chronik_broker::node::Duty as NodeTask;
 use chronik_broker::{Cluster, Lane};
 use chronik_disk::Crash;
 use chronik_metadata::{MetadataImage, MetadataLog as _};
@@ -15,23 +15,23 @@ use chronik_types::{MonotonicMs, Now, TimestampMs, TopicPartition};
 use super::checkers::{Checkers, Rule};
 use super::clients::{Action, Client, Context};
 use super::counts::Counts;
-use super::effects::{Duty, Effect, Effects, Life, PartitionNews, PeersUp, node_id, position};
+use super::effects::{Effect, Effects, Incarnation, PartitionUpdate, PeersUp, Task, node_id, position};
 use super::event::{Event, Scheduled};
 use super::messages::{LENGTH_BYTES, RECONNECT_MS};
-use super::network::{Asker, Endpoint, Network, Port};
+use super::network::{Endpoint, Network, Port, Requester};
 use super::node::{self, Node, Start};
 use super::plan::{Fault, Plan};
-use super::sabotage::{Sabotage, unnumbered};
+use super::planted_bugs::{PlantedBug, strip_marker_numbers};
 use crate::log_lines::LogLines;
 use crate::rng::Rng;
 use crate::trace::Trace;
 
 /// A follower's request timeout, in addition to the fetch's maximum wait, as in the server.
-const FOLLOWER_PATIENCE_MS: u64 = 5_000;
+const FOLLOWER_TIMEOUT_MS: u64 = 5_000;
 /// The timeout of a request forwarded to the controller, as in the server.
-const ASK_PATIENCE_MS: u64 = 5_000;
+const FORWARD_TIMEOUT_MS: u64 = 5_000;
 /// The interval between the periodic checks of the nodes' internal state.
-pub(super) const LOOK_MS: u64 = 50;
+pub(super) const CHECK_INTERVAL_MS: u64 = 50;
 /// The maximum number of events in one millisecond. Normal work stays far below it, and a busy loop soon reaches it.
 const EVENTS_PER_MS_MAX: u64 = 20_000;
 
@@ -46,7 +46,7 @@ pub(super) struct World {
     next_serial: u64,
     events_now: u64,
     /// The events deferred for each paused process.
-    held: Vec<Vec<Event>>,
+    deferred: Vec<Vec<Event>>,
     pub(super) nodes: Vec<Node>,
     /// The `Cluster` of each exited process. A pending timer keeps it alive even after its broker is dropped.
     ended: Vec<Weak<Cluster>>,
@@ -59,8 +59,8 @@ pub(super) struct World {
     pub(super) hash: u64,
     pub(super) counts: Counts,
     /// Whether the faults have ended.
-    pub(super) is_mended: bool,
-    pub(super) sabotage: Option<Sabotage>,
+    pub(super) is_healed: bool,
+    pub(super) bug: Option<PlantedBug>,
     /// The last markers sent to each node. Only the planted bug `RepeatMarkers` uses them.
     earlier_markers: BTreeMap<usize, Bytes>,
     /// The brokers' log output, if tracing is on.
@@ -72,7 +72,7 @@ impl Drop for World {
     /// callbacks.
     fn drop(&mut self) {
         self.queue.clear();
-        self.held.clear();
+        self.deferred.clear();
         self.network.streams.clear();
         for node in &mut self.nodes {
             node.disk.stop_after(0);
@@ -87,9 +87,9 @@ impl Drop for World {
 }
 
 impl World {
-    pub(super) fn new(seed: u64, plan: Plan, rng: Rng, sabotage: Option<Sabotage>, is_traced: bool) -> Self {
+    pub(super) fn new(seed: u64, plan: Plan, rng: Rng, bug: Option<PlantedBug>, is_traced: bool) -> Self {
         let shared_now_ms = Arc::new(AtomicU64::new(0));
-        let clients = Client::all(seed, &plan, sabotage);
+        let clients = Client::all(seed, &plan, bug);
         let network = Network::new(plan.network, plan.node_count, clients.len());
         let nodes: Vec<Node> =
             (0..plan.node_count).map(|position| Node::new(position, &shared_now_ms)).collect();
@@ -101,7 +101,7 @@ impl World {
             seed,
             nodes,
             ended: Vec::new(),
-            held: (0..plan.node_count).map(|_| Vec::new()).collect(),
+            deferred: (0..plan.node_count).map(|_| Vec::new()).collect(),
             up: PeersUp::new(plan.node_count),
             network,
             plan,
@@ -117,17 +117,17 @@ impl World {
             trace: Trace::new(is_traced),
             hash: 0,
             counts: Counts::default(),
-            is_mended: false,
-            sabotage,
+            is_healed: false,
+            bug,
             earlier_markers: BTreeMap::new(),
             logged: None,
         };
-        world.at(LOOK_MS, Event::Look);
+        world.at(CHECK_INTERVAL_MS, Event::Check);
         for node in 0..world.plan.node_count {
             world.at(0, Event::Start { node });
         }
-        if sabotage == Some(Sabotage::StartApart) {
-            world.cut_off_for_ever(0);
+        if bug == Some(PlantedBug::StartIsolated) {
+            world.isolate_forever(0);
         }
         for client in 0..world.clients.len() {
             world.at(100, Event::Wake { client });
@@ -142,9 +142,9 @@ impl World {
     }
 
     /// Processes events until `until_ms`. Returns false if a violation is found.
-    pub(super) fn live_until(&mut self, until_ms: u64) -> bool {
+    pub(super) fn run_until(&mut self, until_ms: u64) -> bool {
         while let Some(Reverse(first)) = self.queue.peek() {
-            if !self.checkers.is_content() {
+            if !self.checkers.is_ok() {
                 return false;
             }
             if until_ms < first.at_ms {
@@ -159,27 +159,27 @@ impl World {
                 self.checkers.report(Rule::Panic, format!("busy loop at {at_ms} ms"));
                 return false;
             }
-            self.take_place(event);
+            self.process_event(event);
         }
         self.now_ms = until_ms.max(self.now_ms);
         self.shared_now_ms.store(self.now_ms, Ordering::Relaxed);
-        self.checkers.is_content()
+        self.checkers.is_ok()
     }
 
-    fn take_place(&mut self, event: Event) {
+    fn process_event(&mut self, event: Event) {
         if let Some(node) = event.node(&self.network)
             && self.now_ms < self.nodes[node].paused_until_ms
         {
-            self.held[node].push(event);
+            self.deferred[node].push(event);
             return;
         }
         self.hash = (self.hash ^ self.now_ms.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ event.number())
             .wrapping_mul(0x0000_0100_0000_01b3)
             .rotate_left(23);
         match event {
-            Event::Duty { life, duty } => self.run_duty(life, duty),
+            Event::Task { incarnation, task } => self.run_task(incarnation, task),
             Event::Raft { from, to, bytes, is_snapshot } => {
-                self.take_raft_message(from, to, bytes, is_snapshot);
+                self.on_raft_message(from, to, bytes, is_snapshot);
             }
             Event::PeerLost { at, peer } => self.lose_peer(at, peer),
             Event::PeerTried { at, peer } => self.try_peer(at, peer),
@@ -188,35 +188,35 @@ impl World {
                     && process.handle.quorum().leader == Some(node_id(peer))
                 {
                     process.handle.leader_gone();
-                    self.effects.due(process.life, Duty::Raft, 0);
+                    self.effects.due(process.incarnation, Task::Raft, 0);
                 }
             }
             Event::Start { node } => self.start(node),
-            Event::Kill { life } => {
-                if self.process(Some(life)).is_some() {
-                    self.kill(life.node);
+            Event::Kill { incarnation } => {
+                if self.process(Some(incarnation)).is_some() {
+                    self.kill(incarnation.node);
                 }
             }
             // Ignore the event if a later pause has extended this one. `DiskEmptied` does the same.
             Event::Resume { node } if self.now_ms < self.nodes[node].paused_until_ms => {}
             Event::Resume { node } => {
-                let held = std::mem::take(&mut self.held[node]);
+                let deferred = std::mem::take(&mut self.deferred[node]);
                 self.nodes[node].paused_until_ms = 0;
-                for event in held {
+                for event in deferred {
                     self.at(self.now_ms, event);
                 }
             }
-            Event::Request { stream, request, frame } => self.take_request(stream, request, &frame),
-            Event::Response { stream, request, answer } => {
+            Event::Request { stream, request, frame } => self.on_request(stream, request, &frame),
+            Event::Response { stream, request, response } => {
                 if self.network.streams.contains_key(&stream)
                     && let Some(pending) = self.network.pending.remove(&request)
                 {
-                    self.answered(pending.asker, Some(answer));
+                    self.on_response(pending.requester, Some(response));
                 }
             }
             Event::Closed { stream } => {
                 if let Some(stream) = self.network.streams.remove(&stream)
-                    && let Some(process) = self.process(stream.life)
+                    && let Some(process) = self.process(stream.incarnation)
                 {
                     process.broker.connection_closed(&stream.server);
                 }
@@ -224,7 +224,7 @@ impl World {
             Event::Broken { stream } => self.close(stream),
             Event::Refused { request } => {
                 if let Some(pending) = self.network.pending.remove(&request) {
-                    self.answered(pending.asker, None);
+                    self.on_response(pending.requester, None);
                 }
             }
             Event::Timeout { request } => {
@@ -233,15 +233,15 @@ impl World {
                 }
             }
             Event::Wake { client } => self.with_client(client, Client::wake),
-            Event::Fault => self.break_something(),
-            Event::Look => {
+            Event::Fault => self.inject_fault(),
+            Event::Check => {
                 self.admit_joiners();
-                self.see_off();
-                self.checkers.look(&self.nodes);
+                self.advance_removal();
+                self.checkers.check_nodes(&self.nodes);
                 if self.nodes.iter().any(|node| node.disk.is_rotten()) {
-                    self.checkers.rotten_until(self.now_ms + LOOK_MS);
+                    self.checkers.corrupt_until(self.now_ms + CHECK_INTERVAL_MS);
                 }
-                self.at(self.now_ms + LOOK_MS, Event::Look);
+                self.at(self.now_ms + CHECK_INTERVAL_MS, Event::Check);
             }
             Event::DiskEmptied { node } if self.now_ms < self.nodes[node].full_until_ms => {}
             Event::DiskEmptied { node } => {
@@ -253,7 +253,7 @@ impl World {
         self.settle();
         if let Some(logged) = &self.logged {
             for line in logged.take() {
-                self.trace.note(format_args!("{}     {line}", self.now_ms));
+                self.trace.record(format_args!("{}     {line}", self.now_ms));
             }
         }
     }
@@ -266,161 +266,186 @@ impl World {
                 return;
             }
             for effect in effects {
-                self.follow(effect);
+                self.apply_effect(effect);
             }
         }
     }
 
-    fn follow(&mut self, effect: Effect) {
+    fn apply_effect(&mut self, effect: Effect) {
         match effect {
-            Effect::Due { life, duty, at_ms } => self.schedule_duty(life, duty, at_ms),
-            Effect::Raft { life, to, message } => self.send_raft_message(life.node, position(to), &message),
-            Effect::Fetch { life, to, host, lane, frame, done } => {
+            Effect::Due { incarnation, task, at_ms } => self.schedule_task(incarnation, task, at_ms),
+            Effect::Raft { incarnation, to, message } => {
+                self.send_raft_message(incarnation.node, position(to), &message);
+            }
+            Effect::Fetch { incarnation, to, host, lane, frame, done } => {
                 let to = position(to);
-                let key = (life.node, to, lane);
+                let key = (incarnation.node, to, lane);
                 let known = self.network.follower_streams.get(&key).copied();
                 let is_there = host == self.nodes[to].host;
-                let dial = || is_there.then(|| self.connect(Endpoint::Node(life.node), to, Port::Kafka))?;
+                let dial =
+                    || is_there.then(|| self.connect(Endpoint::Node(incarnation.node), to, Port::Kafka))?;
                 let stream = known.or_else(dial);
                 if let Some(stream) = stream {
                     self.network.follower_streams.insert(key, stream);
                 }
-                let patience_ms = FOLLOWER_PATIENCE_MS + u64::from(self.plan.replica_wait_ms.unsigned_abs());
-                if self.sabotage == Some(Sabotage::RepeatMarkers) && lane == Lane::Markers {
-                    let earlier = unnumbered(&frame).and_then(|frame| self.earlier_markers.insert(to, frame));
+                let timeout_ms = FOLLOWER_TIMEOUT_MS + u64::from(self.plan.replica_wait_ms.unsigned_abs());
+                if self.bug == Some(PlantedBug::RepeatMarkers) && lane == Lane::Markers {
+                    let earlier =
+                        strip_marker_numbers(&frame).and_then(|frame| self.earlier_markers.insert(to, frame));
                     if let Some(earlier) = earlier {
-                        let asker = Asker::Follower { life, to, lane, done: Box::new(|_| ()) };
-                        self.send_request(stream, asker, earlier, patience_ms);
+                        let requester = Requester::Follower { incarnation, to, lane, done: Box::new(|_| ()) };
+                        self.send_request(stream, requester, earlier, timeout_ms);
                     }
                 }
-                let frame = match self.sabotage {
-                    Some(sabotage) => sabotage.follower_request(life, frame, &mut self.rng),
+                let frame = match self.bug {
+                    Some(bug) => bug.follower_request(incarnation, frame, &mut self.rng),
                     None => frame,
                 };
-                self.send_request(stream, Asker::Follower { life, to, lane, done }, frame, patience_ms);
+                self.send_request(
+                    stream,
+                    Requester::Follower { incarnation, to, lane, done },
+                    frame,
+                    timeout_ms,
+                );
             }
-            Effect::Ask { life, to, frame, done } => {
-                let stream = self.connect(Endpoint::Node(life.node), position(to), Port::Raft);
+            Effect::Forward { incarnation, to, frame, done } => {
+                let stream = self.connect(Endpoint::Node(incarnation.node), position(to), Port::Raft);
                 let mut whole = BytesMut::with_capacity(frame.len() + LENGTH_BYTES);
                 whole.extend_from_slice(&u32::try_from(frame.len()).unwrap_or(0).to_be_bytes());
                 whole.extend_from_slice(&frame);
-                self.send_request(stream, Asker::Node { life, done }, whole.freeze(), ASK_PATIENCE_MS);
+                self.send_request(
+                    stream,
+                    Requester::Node { incarnation, done },
+                    whole.freeze(),
+                    FORWARD_TIMEOUT_MS,
+                );
             }
-            Effect::Failed { life } => {
-                let lives = |process: &node::Process| process.life == life;
-                if self.nodes[life.node].process.as_ref().is_some_and(lives) {
-                    let text = format!("node {}: its log directory is offline", self.nodes[life.node].id);
-                    self.process_failed(life.node, &text);
+            Effect::Failed { incarnation } => {
+                let is_current = |process: &node::Process| process.incarnation == incarnation;
+                if self.nodes[incarnation.node].process.as_ref().is_some_and(is_current) {
+                    let text =
+                        format!("node {}: its log directory is offline", self.nodes[incarnation.node].id);
+                    self.process_failed(incarnation.node, &text);
                 }
             }
-            Effect::Reply { request, reply } => self.take_reply(request, reply),
-            Effect::Image { life, image, mut changed, deleted } => {
-                self.checkers.deleted(life, &deleted);
-                if let Some(sabotage) = self.sabotage {
+            Effect::Reply { request, reply } => self.on_reply(request, reply),
+            Effect::Image { incarnation, image, mut changed, deleted } => {
+                self.checkers.deleted(incarnation, &deleted);
+                if let Some(bug) = self.bug {
                     for (_, _, state) in &mut changed {
-                        sabotage.seen(life.node, state);
+                        bug.seen(incarnation.node, state);
                     }
-                    if sabotage == Sabotage::DeleteByReplay {
-                        self.delete_by_replay(life, &image, &changed);
+                    if bug == PlantedBug::DeleteByReplay {
+                        self.delete_by_replay(incarnation, &image, &changed);
                     }
                 }
-                self.checkers.image(life, &image, &changed);
+                self.checkers.image(incarnation, &image, &changed);
             }
         }
     }
 
     /// Makes a process delete every log that was ever moved off its node, as if it replayed old metadata entries as new
     /// ones.
-    fn delete_by_replay(&mut self, life: Life, image: &MetadataImage, changed: &[PartitionNews]) {
+    fn delete_by_replay(
+        &mut self,
+        incarnation: Incarnation,
+        image: &MetadataImage,
+        changed: &[PartitionUpdate],
+    ) {
         for (topic, index, state) in changed {
             let Some(topic) = image.topic_by_id(*topic) else { continue };
             let name = TopicPartition { topic: Arc::clone(&topic.name), partition: *index };
             for node in state.dropped.iter() {
-                self.nodes[position(*node)].relieved_of.insert(name.clone());
+                self.nodes[position(*node)].moved_away.insert(name.clone());
             }
         }
-        let node = &self.nodes[life.node];
+        let node = &self.nodes[incarnation.node];
         let Some(process) = &node.process else { return };
-        for name in &node.relieved_of {
+        for name in &node.moved_away {
             // Usually the log is already gone.
             drop(process.logs.delete(chronik_broker::Clock::now(&node.clock), name));
         }
     }
 
     /// The process of this incarnation, if it is still running.
-    pub(super) fn process(&self, life: Option<Life>) -> Option<&node::Process> {
-        let life = life?;
-        self.nodes[life.node].process.as_ref().filter(|process| process.life == life)
+    pub(super) fn process(&self, incarnation: Option<Incarnation>) -> Option<&node::Process> {
+        let incarnation = incarnation?;
+        self.nodes[incarnation.node].process.as_ref().filter(|process| process.incarnation == incarnation)
     }
 
-    pub(super) fn schedule_duty(&mut self, life: Life, duty: Duty, at_ms: u64) {
+    pub(super) fn schedule_task(&mut self, incarnation: Incarnation, task: Task, at_ms: u64) {
         let mut at_ms = at_ms.max(self.now_ms);
         // Both tasks wait for the disk, so the partitions lag behind the metadata image.
-        if matches!(duty, Duty::Node(NodeDuty::Sync | NodeDuty::Apply)) {
+        if matches!(task, Task::Node(NodeTask::Sync | NodeTask::Apply)) {
             at_ms += self.rng.below(self.plan.sync_ms_max + 1);
         }
-        let Some(process) = self.nodes[life.node].process.as_mut().filter(|process| process.life == life)
+        let Some(process) = self.nodes[incarnation.node]
+            .process
+            .as_mut()
+            .filter(|process| process.incarnation == incarnation)
         else {
             return;
         };
-        let due_ms = &mut process.due_ms[duty.number()];
+        let due_ms = &mut process.due_ms[task.number()];
         if at_ms < *due_ms {
             *due_ms = at_ms;
-            self.at(at_ms, Event::Duty { life, duty });
+            self.at(at_ms, Event::Task { incarnation, task });
         }
     }
 
-    fn run_duty(&mut self, life: Life, duty: Duty) {
+    fn run_task(&mut self, incarnation: Incarnation, task: Task) {
         let now_ms = self.now_ms;
-        let node = &mut self.nodes[life.node];
+        let node = &mut self.nodes[incarnation.node];
         let now = chronik_broker::Clock::now(&node.clock);
-        let Some(process) = node.process.as_mut().filter(|process| process.life == life) else { return };
-        let due_ms = &mut process.due_ms[duty.number()];
+        let Some(process) = node.process.as_mut().filter(|process| process.incarnation == incarnation) else {
+            return;
+        };
+        let due_ms = &mut process.due_ms[task.number()];
         if now_ms < *due_ms {
             return;
         }
         *due_ms = u64::MAX;
-        let stopped = match self.sabotage {
-            Some(Sabotage::StopControllers) => Some(Duty::Node(NodeDuty::Controller)),
-            Some(Sabotage::StopMaintenance) => Some(Duty::Node(NodeDuty::Maintenance)),
-            Some(Sabotage::StopScrubbers) => Some(Duty::Node(NodeDuty::Scrub)),
+        let stopped = match self.bug {
+            Some(PlantedBug::StopControllers) => Some(Task::Node(NodeTask::Controller)),
+            Some(PlantedBug::StopMaintenance) => Some(Task::Node(NodeTask::Maintenance)),
+            Some(PlantedBug::StopScrubbers) => Some(Task::Node(NodeTask::Scrub)),
             _ => None,
         };
-        if self.is_mended && stopped == Some(duty) {
+        if self.is_healed && stopped == Some(task) {
             return;
         }
-        if self.sabotage == Some(Sabotage::NeverWait) {
-            self.effects.due(life, duty, now_ms);
+        if self.bug == Some(PlantedBug::BusyLoop) {
+            self.effects.due(incarnation, task, now_ms);
         }
-        let next = match duty {
-            Duty::Raft => match process.driver.poll(now.monotonic) {
+        let next = match task {
+            Task::Raft => match process.driver.poll(now.monotonic) {
                 Ok(next) => next,
                 Err(error) => {
                     let text = format!("node {}: the metadata log failed: {error:?}", node.id);
-                    self.process_failed(life.node, &text);
+                    self.process_failed(incarnation.node, &text);
                     return;
                 }
             },
-            Duty::Node(duty) => process.node.run(duty, now),
-            Duty::Clean => {
+            Task::Node(task) => process.node.run(task, now),
+            Task::Clean => {
                 let was_busy = process.cleaner.is_busy();
                 let next = process.cleaner.step(now);
                 self.counts.logs_cleaned += u64::from(was_busy && !process.cleaner.is_busy());
                 Some(next)
             }
-            Duty::Ready => self.enter_service(life.node),
-            Duty::Leave => self.leave(life.node),
+            Task::Ready => self.enter_service(incarnation.node),
+            Task::Leave => self.leave(incarnation.node),
         };
         if let Some(next) = next {
             // Let other tasks run before a task that is immediately due again.
-            let at_ms = if next.0 <= now_ms && duty != Duty::Raft { now_ms + 1 } else { next.0 };
-            self.effects.due(life, duty, at_ms);
+            let at_ms = if next.0 <= now_ms && task != Task::Raft { now_ms + 1 } else { next.0 };
+            self.effects.due(incarnation, task, at_ms);
         }
     }
 
     /// Ends a failed process and schedules a restart. This is a violation unless a disk fault justifies it.
     pub(super) fn process_failed(&mut self, node: usize, text: &str) {
-        self.trace.note(format_args!("{} {text}", self.now_ms));
+        self.trace.record(format_args!("{} {text}", self.now_ms));
         if !self.nodes[node].is_excused(self.now_ms) {
             self.checkers.report(Rule::Panic, text.to_owned());
         }
@@ -430,7 +455,7 @@ impl World {
     }
 
     fn start(&mut self, position: usize) {
-        if self.nodes[position].process.is_some() || self.nodes[position].whereabouts.is_over() {
+        if self.nodes[position].process.is_some() || self.nodes[position].membership.is_gone() {
             return;
         }
         self.readdress(position);
@@ -438,13 +463,12 @@ impl World {
         let node = &mut self.nodes[position];
         node.is_off = false;
         node.failed_syncs_before = node.disk.failed_sync_count();
-        let start =
-            Start { seed, plan: &self.plan, effects: &self.effects, up: &self.up, sabotage: self.sabotage };
+        let start = Start { seed, plan: &self.plan, effects: &self.effects, up: &self.up, bug: self.bug };
         match node::start(node, &start) {
             Ok(process) => {
-                self.trace.note(format_args!(
+                self.trace.record(format_args!(
                     "{now_ms} node {} starts, incarnation {}",
-                    node.id, process.life.number
+                    node.id, process.incarnation.number
                 ));
                 node.process = Some(process);
                 for peer in (0..self.plan.node_count).filter(|peer| *peer != position) {
@@ -473,8 +497,8 @@ impl World {
             node.keep_disk_full();
             return;
         };
-        self.counts.ends += 1;
-        let life = process.life;
+        self.counts.exits += 1;
+        let incarnation = process.incarnation;
         // Destructors must not be able to write to the disk.
         node.disk.stop_after(0);
         self.ended.push(Arc::downgrade(&process.broker.cluster));
@@ -482,20 +506,20 @@ impl World {
         node.disk.crash(crash);
         node.keep_disk_full();
         node.paused_until_ms = 0;
-        self.held[position].clear();
+        self.deferred[position].clear();
         let is_off = matches!(crash, Crash::PowerLoss { .. });
         node.is_off = is_off;
-        self.trace.note(format_args!("{now_ms} node {} exits: {crash:?}", node.id));
+        self.trace.record(format_args!("{now_ms} node {} exits: {crash:?}", node.id));
         // Drain the effects that the process queued as it was dropped.
         self.settle();
-        self.hang_up(life, is_off);
+        self.close_connections(incarnation, is_off);
     }
 
     /// Closes the connections of an exited process. The operating system closes them at once, unless the machine lost
     /// power.
-    pub(super) fn hang_up(&mut self, life: Life, is_off: bool) {
-        let position = life.node;
-        for stream in self.network.streams_to(life) {
+    pub(super) fn close_connections(&mut self, incarnation: Incarnation, is_off: bool) {
+        let position = incarnation.node;
+        for stream in self.network.streams_to(incarnation) {
             let Some(from) = self.network.streams.get(&stream).map(|stream| stream.from) else { continue };
             let at_ms = self.network.arrival_ms(&mut self.rng, self.now_ms, Endpoint::Node(position), from);
             // After a power loss, peers notice only when the rebooted machine resets the connection.
@@ -524,7 +548,7 @@ impl World {
 
     /// The number of bits flipped in reads from all disks.
     pub(super) fn flip_count(&self) -> u64 {
-        self.nodes.iter().map(|node| node.strikes.flip_count()).sum()
+        self.nodes.iter().map(|node| node.disk_faults.flip_count()).sum()
     }
 
     /// Runs a client, and performs the actions that it queues.
@@ -539,21 +563,21 @@ impl World {
                 checkers: &mut self.checkers,
                 trace: &mut self.trace,
                 counts: &mut self.counts,
-                sabotage: self.sabotage,
+                bug: self.bug,
                 actions: &mut actions,
             };
             act(&mut self.clients[number], &mut context);
         }
         for action in actions {
             match action {
-                Action::Call { node, frame, token, patience_ms } => {
+                Action::Call { node, frame, token, timeout_ms } => {
                     let key = (number, node);
                     let known = self.network.client_streams.get(&key).copied();
                     let stream = known.or_else(|| self.connect(Endpoint::Client(number), node, Port::Kafka));
                     if let Some(stream) = stream {
                         self.network.client_streams.insert(key, stream);
                     }
-                    self.send_request(stream, Asker::Client { client: number, token }, frame, patience_ms);
+                    self.send_request(stream, Requester::Client { client: number, token }, frame, timeout_ms);
                 }
                 Action::Wake { at_ms } => self.at(at_ms, Event::Wake { client: number }),
             }
@@ -570,7 +594,7 @@ impl World {
         let now = chronik_broker::Clock::now(&node.clock);
         let process = node.process.as_mut()?;
         let next = process.node.leave(process.exit.as_mut()?, &connected, now);
-        self.effects.due(process.life, Duty::Raft, 0);
+        self.effects.due(process.incarnation, Task::Raft, 0);
         if next.is_none() {
             self.shut_down(position);
         }

@@ -15,24 +15,24 @@ impl World {
     /// Commits the first `count` appended writes together. A write that deletes a group is committed on its own, so
     /// that the checkers do not attribute earlier responses to a later group with the same id.
     pub(super) fn commit_writes(&mut self, count: usize) -> Result<(), String> {
-        let mut untold = Vec::new();
+        let mut unreported = Vec::new();
         for write in self.harness.appended.drain(..count).collect::<Vec<_>>() {
-            let ends_group = write.records().iter().any(is_group_tombstone);
-            if ends_group {
-                self.tell_committed(std::mem::take(&mut untold))?;
+            let deletes_group = write.records().iter().any(is_group_tombstone);
+            if deletes_group {
+                self.report_committed(std::mem::take(&mut unreported))?;
             }
-            untold.push((write.id, self.harness.end_offset()));
+            unreported.push((write.id, self.harness.end_offset()));
             self.persist(&write)?;
-            if ends_group {
-                self.tell_committed(std::mem::take(&mut untold))?;
+            if deletes_group {
+                self.report_committed(std::mem::take(&mut unreported))?;
             }
         }
-        self.tell_committed(untold)
+        self.report_committed(unreported)
     }
 
-    fn tell_committed(&mut self, writes: Vec<(WriteId, Offset)>) -> Result<(), String> {
+    fn report_committed(&mut self, writes: Vec<(WriteId, Offset)>) -> Result<(), String> {
         let Some((last, _)) = writes.last() else { return Ok(()) };
-        self.harness.trace.note(format_args!("writes up to {} are committed", last.0));
+        self.harness.trace.record(format_args!("writes up to {} are committed", last.0));
         let mut effects = Effects::default();
         for (id, first_offset) in writes {
             let of_one = self.harness.coordinator.committed(self.harness.clock.now(), id, first_offset);

@@ -129,7 +129,7 @@ type Generation = (u64, u32, String, i32);
 /// generation that the previous one did not complete.
 #[derive(Default)]
 pub(super) struct Generations {
-    told: BTreeMap<Generation, (String, Option<String>)>,
+    returned: BTreeMap<Generation, (String, Option<String>)>,
     /// The groups in which a static member may have been replaced.
     replaced: BTreeSet<String>,
 }
@@ -149,13 +149,14 @@ impl Generations {
     ) -> Result<(), String> {
         // A static leader's member id can change within a generation, so compare only the protocol then.
         let leader = if self.replaced.contains(group) { String::new() } else { response.leader.clone() };
-        let told = (leader, response.protocol_name.clone());
+        let returned = (leader, response.protocol_name.clone());
         let key = (incarnation, deletions, group.to_owned(), response.generation_id);
-        let first = self.told.entry(key).or_insert_with(|| told.clone());
-        let differs = first.1 != told.1 || (!told.0.is_empty() && !first.0.is_empty() && first.0 != told.0);
+        let first = self.returned.entry(key).or_insert_with(|| returned.clone());
+        let differs =
+            first.1 != returned.1 || (!returned.0.is_empty() && !first.0.is_empty() && first.0 != returned.0);
         if differs {
             return Err(format!(
-                "GENERATION: {group}: members of generation {} received {first:?} and {told:?}",
+                "GENERATION: {group}: members of generation {} received {first:?} and {returned:?}",
                 response.generation_id
             ));
         }
@@ -166,12 +167,12 @@ impl Generations {
 /// Checks that the generations in `JoinGroup` responses never decrease. A new coordinator may restart a generation only
 /// if it did not reach the log.
 #[derive(Default)]
-pub(super) struct Growth {
+pub(super) struct GenerationOrder {
     /// The highest generation, by coordinator incarnation, deletion count and group.
-    told: BTreeMap<(u64, u32, String), i32>,
+    returned: BTreeMap<(u64, u32, String), i32>,
 }
 
-impl Growth {
+impl GenerationOrder {
     pub(super) fn check(
         &mut self,
         incarnation: u64,
@@ -180,7 +181,7 @@ impl Growth {
         generation: i32,
         last_in_log: i32,
     ) -> Result<(), String> {
-        let last = self.told.entry((incarnation, deletions, group.to_owned())).or_insert(last_in_log);
+        let last = self.returned.entry((incarnation, deletions, group.to_owned())).or_insert(last_in_log);
         *last = last_in_log.max(*last);
         if generation < *last {
             return Err(format!("GROWTH: {group}: generation {generation} was returned after {last}"));
@@ -192,11 +193,11 @@ impl Growth {
 
 /// Checks that fetched offsets never decrease.
 #[derive(Default)]
-pub(super) struct Seen {
+pub(super) struct FetchedOffsets {
     offsets: BTreeMap<(String, i32), i64>,
 }
 
-impl Seen {
+impl FetchedOffsets {
     pub(super) fn check(&mut self, group: &str, partition: i32, offset: i64) -> Result<(), String> {
         let last = self.offsets.entry((group.to_owned(), partition)).or_insert(-1);
         if offset < *last {

@@ -13,7 +13,7 @@ use crate::harness::error;
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Stage {
     /// The consumer has to join.
-    Out,
+    Unjoined,
     /// Its `JoinGroup` is in flight.
     Joining(RequestId),
     /// The consumer has joined. Only the leader receives the member list.
@@ -38,7 +38,7 @@ pub(super) struct Client {
     /// Owned partitions; `None` until the committed offset has been fetched.
     pub(super) positions: BTreeMap<i32, Option<i64>>,
     /// The consumer is crashed or stalled until this time.
-    pub(super) away_until: MonotonicMs,
+    pub(super) paused_until: MonotonicMs,
     /// The subscription. Changing it makes the consumer rejoin.
     pub(super) metadata: u8,
 }
@@ -51,21 +51,22 @@ impl Client {
             member_id: String::new(),
             generation: -1,
             protocol_name: None,
-            stage: Stage::Out,
+            stage: Stage::Unjoined,
             positions: BTreeMap::new(),
-            away_until: MonotonicMs(0),
+            paused_until: MonotonicMs(0),
             metadata: 0,
         }
     }
 
     /// Restarts the process, which keeps only its configuration.
     pub(super) fn crash(&mut self) {
-        *self = Self { away_until: self.away_until, ..Self::new(self.group.clone(), self.instance.clone()) };
+        *self =
+            Self { paused_until: self.paused_until, ..Self::new(self.group.clone(), self.instance.clone()) };
     }
 
     /// Rejoins with the same member id.
     pub(super) fn rejoin(&mut self) {
-        self.stage = Stage::Out;
+        self.stage = Stage::Unjoined;
         self.positions.clear();
     }
 
@@ -77,18 +78,18 @@ impl Client {
     }
 
     /// The request whose response the consumer is waiting for.
-    pub(super) fn awaits(&self) -> Option<RequestId> {
+    pub(super) fn awaited_request(&self) -> Option<RequestId> {
         match self.stage {
             Stage::Joining(id) | Stage::Syncing(id) => Some(id),
-            Stage::Out | Stage::Joined { .. } | Stage::Member => None,
+            Stage::Unjoined | Stage::Joined { .. } | Stage::Member => None,
         }
     }
 
     /// Handles the awaited response.
-    pub(super) fn take(&mut self, response: &Response) {
+    pub(super) fn on_response(&mut self, response: &Response) {
         match response {
-            Response::JoinGroup(response) => self.take_join(response),
-            Response::SyncGroup(response) => self.take_sync(response),
+            Response::JoinGroup(response) => self.on_join(response),
+            Response::SyncGroup(response) => self.on_sync(response),
             Response::Heartbeat(_)
             | Response::LeaveGroup(_)
             | Response::OffsetCommit(_)
@@ -100,7 +101,7 @@ impl Client {
         }
     }
 
-    fn take_join(&mut self, response: &JoinGroupResponse) {
+    fn on_join(&mut self, response: &JoinGroupResponse) {
         let error = error(response.error_code);
         if error == ErrorCode::None {
             self.member_id.clone_from(&response.member_id);
@@ -111,24 +112,24 @@ impl Client {
             self.stage = Stage::Joined { members, assigns };
         } else if error == ErrorCode::MemberIdRequired {
             self.member_id.clone_from(&response.member_id);
-            self.stage = Stage::Out;
+            self.stage = Stage::Unjoined;
         } else {
-            self.take_error(error);
+            self.on_error(error);
         }
     }
 
-    fn take_sync(&mut self, response: &SyncGroupResponse) {
+    fn on_sync(&mut self, response: &SyncGroupResponse) {
         let error = error(response.error_code);
         if error == ErrorCode::None {
             self.stage = Stage::Member;
             self.positions =
                 response.assignment.iter().map(|partition| (i32::from(*partition), None)).collect();
         } else {
-            self.take_error(error);
+            self.on_error(error);
         }
     }
 
-    pub(super) fn take_error(&mut self, error: ErrorCode) {
+    pub(super) fn on_error(&mut self, error: ErrorCode) {
         if matches!(
             error,
             ErrorCode::UnknownMemberId

@@ -9,27 +9,27 @@
 //! | GENERATION | All members of a generation receive the same leader and protocol. |
 //! | GROWTH | No member receives a generation lower than one that the group has had. |
 //! | REPLAY | Replaying the committed log reproduces the state of the coordinator that wrote it. |
-//! | ANSWERS | Every request gets exactly one response, unless its coordinator crashed. |
+//! | RESPONSES | Every request gets exactly one response, unless its coordinator crashed. |
 //! | WIRE | A response can be encoded in the version of its request. |
 //! | LIVENESS | After the faults end, the group is `Stable`, has all its members, and every partition has an owner. |
 //!
-//! Each checker has a [`Sabotage`] that it must detect.
+//! Each checker has a [`PlantedBug`] that it must detect.
 
-mod answers;
 mod broker;
 mod checkers;
 mod client;
-mod ending;
+mod convergence;
 mod requests;
+mod responses;
 mod world;
 
-pub use world::Sabotage;
+pub use world::PlantedBug;
 use world::World;
 
 use crate::RunResult;
 use crate::harness::Simulation as _;
 
 /// Runs the history of `seed`.
-pub fn run(seed: u64, sabotage: Option<Sabotage>, is_traced: bool) -> RunResult {
-    World::new(seed, sabotage, is_traced).run(seed)
+pub fn run(seed: u64, bug: Option<PlantedBug>, is_traced: bool) -> RunResult {
+    World::new(seed, bug, is_traced).run(seed)
 }

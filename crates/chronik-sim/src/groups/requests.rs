@@ -17,7 +17,7 @@ use chronik_protocol::messages::{
 };
 use chronik_types::TopicId;
 
-use super::world::{PARTITION_COUNT, Sabotage, World};
+use super::world::{PARTITION_COUNT, PlantedBug, World};
 use crate::harness::{Simulation as _, request_context};
 
 /// The only topic.
@@ -53,7 +53,7 @@ impl Topics for OneTopic {
 
 /// The details of a request that are needed to check its response.
 #[derive(Clone, Debug)]
-pub(super) enum Asked {
+pub(super) enum RequestKind {
     Join { group: String, is_replacement: bool },
     Sync { group: String, generation: i32, member: String, owner: String },
     Commit { group: String, generation: i32, partition: i32, offset: i64, client: usize },
@@ -65,12 +65,17 @@ pub(super) enum Asked {
 impl World {
     /// Registers a request in a random version. For a static member, `static_from` is the first version that supports
     /// it.
-    fn ask(&mut self, versions: (i16, i16), static_from: Option<i16>, asked: Asked) -> RequestContext {
+    fn register_request(
+        &mut self,
+        versions: (i16, i16),
+        static_from: Option<i16>,
+        kind: RequestKind,
+    ) -> RequestContext {
         let (first, last) = versions;
         let api_version = self.harness.rng.version(static_from.unwrap_or(first), last);
         let request_id = self.harness.next_request_id();
-        self.harness.trace.note(format_args!("request {} v{api_version}: {asked:?}", request_id.0));
-        self.asked.insert(request_id, (api_version, asked));
+        self.harness.trace.record(format_args!("request {} v{api_version}: {kind:?}", request_id.0));
+        self.requests.insert(request_id, (api_version, kind));
         request_context(request_id, api_version, 0)
     }
 
@@ -91,8 +96,8 @@ impl World {
             reason: None,
         };
         let is_replacement = client.instance.is_some() && client.member_id.is_empty();
-        let asked = Asked::Join { group: client.group, is_replacement };
-        let context = self.ask((0, 9), client.instance.map(|_| 5), asked);
+        let kind = RequestKind::Join { group: client.group, is_replacement };
+        let context = self.register_request((0, 9), client.instance.map(|_| 5), kind);
         self.clients[index].stage = super::client::Stage::Joining(context.request_id);
         let effects = self.harness.coordinator.join_group(self.harness.clock.now(), &context, &request);
         self.apply_effects(effects)
@@ -110,19 +115,19 @@ impl World {
             for (partition, owner) in (0..PARTITION_COUNT).zip(members.iter().cycle()) {
                 parts.entry(owner).or_default().push(partition);
             }
-            if self.sabotage == Some(Sabotage::AssignTwice) {
+            if self.bug == Some(PlantedBug::AssignTwice) {
                 for member in members {
                     parts.entry(member).or_default().push(0);
                 }
             }
         }
-        let asked = Asked::Sync {
+        let kind = RequestKind::Sync {
             group: client.group.clone(),
             generation: client.generation,
             owner: client.instance.clone().unwrap_or_else(|| client.member_id.clone()),
             member: client.member_id.clone(),
         };
-        let context = self.ask((0, 5), client.instance.as_ref().map(|_| 3), asked);
+        let context = self.register_request((0, 5), client.instance.as_ref().map(|_| 3), kind);
         let names_protocol = context.api_version >= SYNC_NAMES_PROTOCOL;
         let assignment = |(member, part): (&str, Vec<u8>)| SyncGroupRequestAssignment {
             member_id: member.to_owned(),
@@ -150,9 +155,9 @@ impl World {
             member_id: client.member_id.clone(),
             group_instance_id: client.instance.clone(),
         };
-        let asked = Asked::Heartbeat { client: index, generation: client.generation };
+        let kind = RequestKind::Heartbeat { client: index, generation: client.generation };
         let static_from = client.instance.as_ref().map(|_| 3);
-        let context = self.ask((0, 4), static_from, asked);
+        let context = self.register_request((0, 4), static_from, kind);
         let effects = self.harness.coordinator.heartbeat(self.harness.clock.now(), &context, &request);
         self.apply_effects(effects)
     }
@@ -173,14 +178,14 @@ impl World {
         };
         let offset = position.saturating_add_unsigned(self.harness.rng.below(5));
         self.clients[index].positions.insert(partition, Some(offset));
-        let asked = Asked::Commit {
+        let kind = RequestKind::Commit {
             group: client.group.clone(),
             generation: client.generation,
             partition,
             offset,
             client: index,
         };
-        let context = self.ask((2, 10), client.instance.as_ref().map(|_| 7), asked);
+        let context = self.register_request((2, 10), client.instance.as_ref().map(|_| 7), kind);
         let by_id = context.api_version >= IDS_IN_COMMIT;
         let request = OffsetCommitRequest {
             group_id: client.group,
@@ -206,7 +211,8 @@ impl World {
 
     pub(super) fn send_leave(&mut self, index: usize) -> Result<(), String> {
         let client = self.clients[index].clone();
-        let context = self.ask((0, 5), client.instance.as_ref().map(|_| LEAVE_LISTS), Asked::Leave);
+        let context =
+            self.register_request((0, 5), client.instance.as_ref().map(|_| LEAVE_LISTS), RequestKind::Leave);
         let mut request = LeaveGroupRequest { group_id: client.group, ..Default::default() };
         if context.api_version < LEAVE_LISTS {
             request.member_id = client.member_id;
@@ -226,10 +232,10 @@ impl World {
 
     pub(super) fn delete_a_group(&mut self) -> Result<(), String> {
         let group = format!("g{}", self.harness.rng.below(2));
-        let context = self.ask((0, 2), None, Asked::Delete { group: group.clone() });
+        let context = self.register_request((0, 2), None, RequestKind::Delete { group: group.clone() });
         // If the deletion is accepted, the offsets disappear, either now or when the tombstones survive a failover.
         if self.harness.coordinator.describe_group(5, &group).group_state == "Empty" {
-            self.seen.forget(&group);
+            self.fetched.forget(&group);
         }
         let effects = self.harness.coordinator.delete_groups(self.harness.clock.now(), &context, &[group]);
         self.apply_effects(effects)
@@ -248,8 +254,8 @@ impl World {
             }]),
             ..Default::default()
         };
-        let answer = self.harness.coordinator.offset_fetch(api_version, &request, true, &OneTopic);
-        let partition = &answer.topics[0].partitions[0];
+        let response = self.harness.coordinator.offset_fetch(api_version, &request, true, &OneTopic);
+        let partition = &response.topics[0].partitions[0];
         (partition.error_code == 0).then_some(partition.committed_offset)
     }
 }

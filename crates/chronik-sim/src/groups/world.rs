@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_coordinator::{Completion, GroupConfig, GroupCoordinator, Record, RequestId, Response};
 
-use super::checkers::{CommittedLog, Generations, Growth, Owners, Seen};
+use super::checkers::{CommittedLog, FetchedOffsets, GenerationOrder, Generations, Owners};
 use super::client::{Client, Stage};
-use super::requests::Asked;
+use super::requests::RequestKind;
 use crate::harness::{Harness, Simulation};
 use crate::rng::Rng;
 
@@ -15,7 +15,7 @@ pub(super) const PARTITION_COUNT: u8 = 6;
 
 /// A bug that a test can plant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Sabotage {
+pub enum PlantedBug {
     /// The broker reports a write as committed before it is.
     ReplyBeforeCommit,
     /// A failover loses the last committed offset.
@@ -23,38 +23,38 @@ pub enum Sabotage {
     /// Group leaders assign a partition to two members.
     AssignTwice,
     /// The other members receive the wrong leader id.
-    NameAnotherLeader,
+    WrongLeader,
     /// Members receive an old generation.
-    TellAnOldGeneration,
+    StaleGeneration,
     /// A record is omitted when the log is replayed for comparison.
     SkipReplayedRecord,
     /// A response is sent twice.
-    AnswerTwice,
+    RespondTwice,
     /// Heartbeats get no response.
     ForgetHeartbeats,
     /// Responses are encoded in an unsupported version.
-    AnswerInAnotherVersion,
+    WrongResponseVersion,
     /// `SyncGroup` responses are lost.
-    LoseAnswers,
+    LoseResponses,
 }
 
 /// One history.
 pub(super) struct World {
-    pub(super) sabotage: Option<Sabotage>,
+    pub(super) bug: Option<PlantedBug>,
     pub(super) harness: Harness<GroupCoordinator>,
     pub(super) clients: Vec<Client>,
     pub(super) groups: BTreeSet<String>,
-    pub(super) asked: BTreeMap<RequestId, (i16, Asked)>,
-    pub(super) answers: BTreeMap<RequestId, Response>,
+    pub(super) requests: BTreeMap<RequestId, (i16, RequestKind)>,
+    pub(super) responses: BTreeMap<RequestId, Response>,
     pub(super) committed: CommittedLog,
     pub(super) owners: Owners,
     pub(super) generations: Generations,
-    pub(super) growth: Growth,
-    pub(super) seen: Seen,
+    pub(super) generation_order: GenerationOrder,
+    pub(super) fetched: FetchedOffsets,
 }
 
 impl World {
-    pub(super) fn new(seed: u64, sabotage: Option<Sabotage>, is_traced: bool) -> Self {
+    pub(super) fn new(seed: u64, bug: Option<PlantedBug>, is_traced: bool) -> Self {
         let mut rng = Rng::new(seed);
         let config = GroupConfig {
             group_initial_rebalance_delay_ms: [0, 500, 3_000][rng.index(3)],
@@ -69,28 +69,28 @@ impl World {
             }
         }
         let mut harness = Harness::new(rng, config, seed, is_traced);
-        harness.reports_commit_early = sabotage == Some(Sabotage::ReplyBeforeCommit);
-        harness.skips_replayed_record = sabotage == Some(Sabotage::SkipReplayedRecord);
+        harness.reports_commit_early = bug == Some(PlantedBug::ReplyBeforeCommit);
+        harness.skips_replayed_record = bug == Some(PlantedBug::SkipReplayedRecord);
         let mut world = Self {
-            sabotage,
+            bug,
             harness,
             groups: clients.iter().map(|client| client.group.clone()).collect(),
             clients,
-            asked: BTreeMap::new(),
-            answers: BTreeMap::new(),
+            requests: BTreeMap::new(),
+            responses: BTreeMap::new(),
             committed: CommittedLog::default(),
             owners: Owners::default(),
             generations: Generations::default(),
-            growth: Growth::default(),
-            seen: Seen::default(),
+            generation_order: GenerationOrder::default(),
+            fetched: FetchedOffsets::default(),
         };
         world.finish_loading().expect("loading an empty log has no effects");
         world
     }
 
-    fn tick_someone(&mut self) -> Result<(), String> {
+    fn tick_random_client(&mut self) -> Result<(), String> {
         let index = self.harness.rng.index(self.clients.len());
-        if self.clients[index].away_until > self.harness.clock.now().monotonic {
+        if self.clients[index].paused_until > self.harness.clock.now().monotonic {
             return Ok(());
         }
         self.tick(index)
@@ -98,24 +98,24 @@ impl World {
 
     /// Performs a client's next action.
     pub(super) fn tick(&mut self, index: usize) -> Result<(), String> {
-        if let Some(awaited) = self.clients[index].awaits() {
-            if let Some(response) = self.answers.get(&awaited) {
-                let lost = self.sabotage == Some(Sabotage::LoseAnswers)
-                    && matches!(response, Response::SyncGroup(_));
+        if let Some(awaited) = self.clients[index].awaited_request() {
+            if let Some(response) = self.responses.get(&awaited) {
+                let lost =
+                    self.bug == Some(PlantedBug::LoseResponses) && matches!(response, Response::SyncGroup(_));
                 if lost {
                     return Ok(());
                 }
-                self.clients[index].take(response);
+                self.clients[index].on_response(response);
             } else {
                 if self.harness.injects_fault(2) {
-                    self.harness.trace.note(format_args!("client {index} loses its connection"));
+                    self.harness.trace.record(format_args!("client {index} loses its connection"));
                     self.clients[index].rejoin();
                 }
                 return Ok(());
             }
         }
         match self.clients[index].stage.clone() {
-            Stage::Out => self.send_join(index),
+            Stage::Unjoined => self.send_join(index),
             Stage::Joined { members, assigns } => self.send_sync(index, &members, assigns),
             Stage::Member => match self.harness.rng.below(100) {
                 0..60 => self.send_commit(index),
@@ -148,7 +148,7 @@ impl Simulation for World {
 
     fn step(&mut self) -> Result<(), String> {
         match self.harness.rng.below(200) {
-            0..154 => self.tick_someone()?,
+            0..154 => self.tick_random_client()?,
             154..172 => {
                 let ms = [10, 200, 1_500, 4_000][self.harness.rng.index(4)];
                 self.advance(ms)?;
@@ -156,17 +156,19 @@ impl Simulation for World {
             172..188 => self.commit_some()?,
             188..190 => {
                 let index = self.harness.rng.index(self.clients.len());
-                let away_ms = self.harness.rng.below(25_000);
-                self.harness.trace.note(format_args!("client {index} crashes, and restarts in {away_ms} ms"));
+                let pause_ms = self.harness.rng.below(25_000);
+                self.harness
+                    .trace
+                    .record(format_args!("client {index} crashes, and restarts in {pause_ms} ms"));
                 let client = &mut self.clients[index];
-                client.away_until = self.harness.clock.now().monotonic.plus_ms(away_ms);
+                client.paused_until = self.harness.clock.now().monotonic.plus_ms(pause_ms);
                 client.crash();
             }
             190..194 => {
                 let index = self.harness.rng.index(self.clients.len());
-                let away_ms = self.harness.rng.below(40_000);
-                self.harness.trace.note(format_args!("client {index} stalls for {away_ms} ms"));
-                self.clients[index].away_until = self.harness.clock.now().monotonic.plus_ms(away_ms);
+                let pause_ms = self.harness.rng.below(40_000);
+                self.harness.trace.record(format_args!("client {index} stalls for {pause_ms} ms"));
+                self.clients[index].paused_until = self.harness.clock.now().monotonic.plus_ms(pause_ms);
             }
             194 => self.fail_over(false)?,
             195 => self.fail_over(true)?,
@@ -177,7 +179,7 @@ impl Simulation for World {
     }
 
     fn recover_and_check(&mut self) -> Result<(), String> {
-        self.heal_and_check()
+        self.converge_and_check()
     }
 
     fn commit(&mut self, count: usize) -> Result<(), String> {
@@ -185,7 +187,7 @@ impl Simulation for World {
     }
 
     fn on_response(&mut self, completion: Completion<Response>) -> Result<(), String> {
-        self.answer(completion)
+        self.check_response(completion)
     }
 
     fn on_record(&mut self, record: &Record) -> Result<(), String> {
@@ -195,15 +197,15 @@ impl Simulation for World {
 
     fn on_coordinator_crash(&mut self) {
         for client in &mut self.clients {
-            if client.awaits().is_some_and(|id| !self.answers.contains_key(&id)) {
+            if client.awaited_request().is_some_and(|id| !self.responses.contains_key(&id)) {
                 client.rejoin();
             }
         }
-        self.asked.retain(|id, _| self.answers.contains_key(id));
+        self.requests.retain(|id, _| self.responses.contains_key(id));
     }
 
     fn before_replay(&mut self) {
-        if self.sabotage == Some(Sabotage::LoseCommittedOffsets) {
+        if self.bug == Some(PlantedBug::LoseCommittedOffsets) {
             let offset = self.harness.log.iter().rposition(|record| record.key[1] == 1);
             offset.map(|at| self.harness.log.remove(at));
         }

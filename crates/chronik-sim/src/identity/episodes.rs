@@ -36,7 +36,7 @@ impl World {
             0 => self.wipe_and_start(member),
             1 if self.machines[0].list.len() == 1 => self.wipe_while_others_are_offline(),
             1 => self.wipe_majority(member),
-            2 => self.rehearse_restore(),
+            2 => self.restore_from_copies(),
             3 => self.clone_member(member),
             4 => self.move_member(member),
             5 => self.move_cluster(),
@@ -49,7 +49,7 @@ impl World {
 
     fn wipe(&mut self, index: usize) {
         self.stop(index);
-        self.note(index, "is wiped");
+        self.record(index, "is wiped");
         self.machines[index].directory = Directory::empty();
     }
 
@@ -117,7 +117,7 @@ impl World {
     }
 
     /// Two or three copies start with their own peer list, in any order with the originals, and some machines restart.
-    fn rehearse_restore(&mut self) -> Checked {
+    fn restore_from_copies(&mut self) -> Checked {
         let list = self.new_addresses();
         let omitted = self.rng.index(2 * MEMBERS.len());
         for index in MEMBERS {

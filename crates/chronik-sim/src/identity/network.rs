@@ -120,7 +120,7 @@ impl World {
         }
         let place = self.machines[from].place.clone();
         if let Err(refusal) = self.validate(from, to, address.id, cluster_id.as_deref())? {
-            self.note(from, &format!("is refused by {address}: {:?}", refusal.kind));
+            self.record(from, &format!("is refused by {address}: {:?}", refusal.kind));
             if refusal.kind == RefusalKind::Cluster {
                 self.resolve(to, &place, address.id == self.machines[to].place.id);
                 self.resolve(from, address, false);

@@ -165,7 +165,7 @@ pub(super) fn member(place: &Peer, disk_id: DiskId) -> MemberImage {
 
 impl World {
     pub(super) fn start(&mut self, index: usize) -> Checked {
-        self.note(index, "starts");
+        self.record(index, "starts");
         let (now_ms, skips_survey) = (self.now_ms, self.has_bug(PlantedBug::SkipSurvey));
         let machine = &mut self.machines[index];
         let Directory { has_log, identity, has_conflict, .. } = &machine.directory;
@@ -180,12 +180,12 @@ impl World {
     }
 
     pub(super) fn stop(&mut self, index: usize) {
-        self.note(index, "stops");
+        self.record(index, "stops");
         self.machines[index].state = State::Stopped;
     }
 
     pub(super) fn refuse(&mut self, index: usize, reason: &str) {
-        self.note(index, &format!("exits: {reason}"));
+        self.record(index, &format!("exits: {reason}"));
         self.machines[index].state = State::Refused(reason.to_owned());
     }
 
@@ -249,7 +249,7 @@ impl World {
             links,
         };
         self.machines[index].state = State::Running(Box::new(running));
-        self.note(index, &format!("has opened its metadata log: {change:?}"));
+        self.record(index, &format!("has opened its metadata log: {change:?}"));
         if let AddressChange::Node(former) = change
             && !self.has_bug(PlantedBug::TrustNewAddress)
         {

@@ -76,9 +76,9 @@ impl World {
         self.bug == Some(bug)
     }
 
-    pub(super) fn note(&mut self, machine: usize, event: &str) {
+    pub(super) fn record(&mut self, machine: usize, event: &str) {
         let Machine { role, place, .. } = &self.machines[machine];
-        self.trace.note(format_args!("{} {role:?} {place} {event}", self.now_ms));
+        self.trace.record(format_args!("{} {role:?} {place} {event}", self.now_ms));
     }
 
     /// Advances all running machines by one tick, beginning with a random one.

@@ -6,13 +6,13 @@ use chronik_types::{ErrorCode, ProducerId};
 
 use super::client::Producer;
 use super::partitions::{Partition, number_of};
-use super::world::{Sabotage, World};
+use super::world::{PlantedBug, World};
 use crate::harness::Simulation as _;
 
 /// An action that involves other brokers, and the incarnation of the coordinator that requested it.
-pub(super) struct UnderWay {
+pub(super) struct PendingAction {
     pub(super) coordinator: u64,
-    pub(super) errand: Errand,
+    pub(super) action: Errand,
 }
 
 impl World {
@@ -21,7 +21,7 @@ impl World {
         for write in self.harness.appended.drain(..count).collect::<Vec<_>>() {
             let first_offset = self.harness.end_offset();
             self.persist(&write)?;
-            self.harness.trace.note(format_args!("write {} is committed", write.id.0));
+            self.harness.trace.record(format_args!("write {} is committed", write.id.0));
             let effects =
                 self.harness.coordinator.committed(self.harness.clock.now(), write.id, first_offset);
             self.apply_effects(effects)?;
@@ -30,27 +30,28 @@ impl World {
     }
 
     /// Performs a random pending action.
-    pub(super) fn run_errand(&mut self) -> Result<(), String> {
-        if self.under_way.is_empty() {
+    pub(super) fn run_action(&mut self) -> Result<(), String> {
+        if self.pending_actions.is_empty() {
             return Ok(());
         }
-        let index = self.harness.rng.index(self.under_way.len());
-        let UnderWay { coordinator, errand } = self.under_way.remove(index);
-        match errand {
+        let index = self.harness.rng.index(self.pending_actions.len());
+        let PendingAction { coordinator, action } = self.pending_actions.remove(index);
+        match action {
             Errand::ProducerId { ticket } => {
-                let given = if self.harness.injects_fault(10) {
+                let assigned = if self.harness.injects_fault(10) {
                     Err(ErrorCode::CoordinatorLoadInProgress)
                 } else {
-                    if self.sabotage != Some(Sabotage::GiveProducerIdAgain) {
+                    if self.bug != Some(PlantedBug::ReuseProducerId) {
                         self.next_producer_id += 1;
                     }
                     Ok(ProducerId(self.next_producer_id))
                 };
-                self.harness.trace.note(format_args!("producer id for {ticket}: {given:?}"));
-                let effects = self.harness.coordinator.producer_id(self.harness.clock.now(), ticket, given);
+                self.harness.trace.record(format_args!("producer id for {ticket}: {assigned:?}"));
+                let effects =
+                    self.harness.coordinator.producer_id(self.harness.clock.now(), ticket, assigned);
                 self.apply_effects(effects)
             }
-            Errand::Markers(markers) => self.place(coordinator, markers),
+            Errand::Markers(markers) => self.deliver_marker(coordinator, markers),
             // Simulated clients do not need their connections closed.
             Errand::EndConnection(_) => Ok(()),
         }
@@ -58,32 +59,32 @@ impl World {
 
     /// Delivers a marker to one of its partitions. The marker may be lost or duplicated, and its acknowledgement may be
     /// lost.
-    fn place(&mut self, coordinator: u64, mut markers: Markers) -> Result<(), String> {
+    fn deliver_marker(&mut self, coordinator: u64, mut markers: Markers) -> Result<(), String> {
         let all: Vec<i32> = markers.partitions.iter().map(|(topic, index)| number_of(topic, index)).collect();
         let Some(&number) = all.get(self.harness.rng.index(all.len())) else { return Ok(()) };
         let is_lost = self.harness.injects_fault(20);
-        let again = markers.clone();
+        let duplicate = markers.clone();
         if is_lost || self.harness.rng.chance(20) {
-            let errand = Errand::Markers(again);
-            self.under_way.push(UnderWay { coordinator, errand });
+            let action = Errand::Markers(duplicate);
+            self.pending_actions.push(PendingAction { coordinator, action });
         }
         if is_lost && self.harness.rng.chance(50) {
             return Ok(());
         }
-        self.harness.trace.note(format_args!("markers {} of {coordinator} reach {number}", markers.number));
-        if self.sabotage != Some(Sabotage::LoseMarkers) || number != 0 {
-            let sabotaged = self.sabotage == Some(Sabotage::TakeOldMarkers);
-            let from = if sabotaged { u64::MAX } else { coordinator };
-            if sabotaged {
+        self.harness.trace.record(format_args!("markers {} of {coordinator} reach {number}", markers.number));
+        if self.bug != Some(PlantedBug::LoseMarkers) || number != 0 {
+            let is_planted = self.bug == Some(PlantedBug::ApplyOldMarkers);
+            let from = if is_planted { u64::MAX } else { coordinator };
+            if is_planted {
                 self.next_marker += 1;
             }
-            let told = Markers {
-                number: if sabotaged { self.next_marker } else { markers.number },
+            let delivered = Markers {
+                number: if is_planted { self.next_marker } else { markers.number },
                 ..markers.clone()
             };
             // A partition rejects markers from an old coordinator once it has seen a later one.
-            for transaction in self.partition(number).end(from, &told)? {
-                self.fates.ended(transaction, number, markers.commits)?;
+            for transaction in self.partition(number).end(from, &delivered)? {
+                self.outcomes.ended(transaction, number, markers.commits)?;
             }
         }
         if is_lost {
@@ -100,7 +101,7 @@ impl World {
         }
         markers.partitions.remove(topic, index);
         if !markers.partitions.is_empty() {
-            self.under_way.push(UnderWay { coordinator, errand: Errand::Markers(markers) });
+            self.pending_actions.push(PendingAction { coordinator, action: Errand::Markers(markers) });
         }
         Ok(())
     }
@@ -112,7 +113,7 @@ impl World {
     /// Appends a transactional batch.
     pub(super) fn append(&mut self, producer: Producer, transaction: u64, number: i32) -> Result<(), String> {
         if self.partition(number).append(producer, transaction) {
-            self.fates.written(transaction, number)?;
+            self.outcomes.written(transaction, number)?;
         }
         Ok(())
     }

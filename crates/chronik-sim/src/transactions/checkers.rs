@@ -68,10 +68,10 @@ impl CommittedLog {
             return Err(format!("TRANSITION: {id} goes from {previous:?} to {next:?}"));
         }
         let Some(next) = next else { return Ok(()) };
-        let goes_on = previous.as_ref().is_some_and(|previous| previous.producer_id == next.producer_id);
+        let has_same_id = previous.as_ref().is_some_and(|previous| previous.producer_id == next.producer_id);
         let is_later =
             previous.as_ref().is_some_and(|previous| previous.producer_epoch <= next.producer_epoch);
-        if if goes_on { !is_later } else { !self.producer_ids.insert(next.producer_id) } {
+        if if has_same_id { !is_later } else { !self.producer_ids.insert(next.producer_id) } {
             return Err(format!("TRANSITION: {id} goes back from {previous:?} to {next:?}"));
         }
         self.values.insert(id, next);
@@ -81,16 +81,21 @@ impl CommittedLog {
 
 /// Checks that each producer id and epoch is assigned to only one client incarnation.
 #[derive(Default)]
-pub(super) struct Given(BTreeMap<Producer, (usize, u64)>);
+pub(super) struct AssignedEpochs(BTreeMap<Producer, (usize, u64)>);
 
-impl Given {
+impl AssignedEpochs {
     /// Records that a client incarnation may write with this producer id and epoch.
-    pub(super) fn check(&mut self, producer: Producer, client: usize, life: u64) -> Result<(), String> {
-        let first = *self.0.entry(producer).or_insert((client, life));
-        if first != (client, life) {
+    pub(super) fn check(
+        &mut self,
+        producer: Producer,
+        client: usize,
+        incarnation: u64,
+    ) -> Result<(), String> {
+        let first = *self.0.entry(producer).or_insert((client, incarnation));
+        if first != (client, incarnation) {
             return Err(format!(
-                "GIVEN: {producer:?} was assigned to both {first:?} and {:?}",
-                (client, life)
+                "UNIQUE: {producer:?} was assigned to both {first:?} and {:?}",
+                (client, incarnation)
             ));
         }
         Ok(())
@@ -99,16 +104,16 @@ impl Given {
 
 /// Checks that each transaction is atomic.
 #[derive(Default)]
-pub(super) struct Fates {
+pub(super) struct TransactionOutcomes {
     /// The partitions that each transaction wrote to, and whether the marker there committed it.
     partitions: BTreeMap<u64, BTreeMap<i32, Option<bool>>>,
     /// Whether the producer requested a commit or an abort.
-    asked: BTreeMap<u64, bool>,
+    requested: BTreeMap<u64, bool>,
     /// The outcome that was acknowledged to the producer.
-    told: BTreeMap<u64, bool>,
+    acknowledged: BTreeMap<u64, bool>,
 }
 
-impl Fates {
+impl TransactionOutcomes {
     pub(super) fn written(&mut self, transaction: u64, partition: i32) -> Result<(), String> {
         let of_partition = self.partitions.entry(transaction).or_default().entry(partition).or_default();
         match of_partition {
@@ -119,29 +124,31 @@ impl Fates {
 
     /// Records that a marker ended a transaction in a partition. Only the producer's request can cause a commit.
     pub(super) fn ended(&mut self, transaction: u64, partition: i32, commits: bool) -> Result<(), String> {
-        if commits && self.asked.get(&transaction) != Some(&true) {
+        if commits && self.requested.get(&transaction) != Some(&true) {
             return Err(format!("ATOMIC: transaction {transaction} was committed without a request"));
         }
         self.partitions.entry(transaction).or_default().insert(partition, Some(commits));
         Ok(())
     }
 
-    pub(super) fn asked(&mut self, transaction: u64, commits: bool) {
-        self.asked.insert(transaction, commits);
+    pub(super) fn requested(&mut self, transaction: u64, commits: bool) {
+        self.requested.insert(transaction, commits);
     }
 
-    pub(super) fn told(&mut self, transaction: u64, commits: bool) {
-        self.told.insert(transaction, commits);
+    pub(super) fn acknowledged(&mut self, transaction: u64, commits: bool) {
+        self.acknowledged.insert(transaction, commits);
     }
 
     /// Checks the outcomes, once all transactions have ended.
     pub(super) fn check(&self) -> Result<(), String> {
         for (transaction, partitions) in &self.partitions {
             let results: BTreeSet<Option<bool>> = partitions.values().copied().collect();
-            let told = self.told.get(transaction).copied();
-            if results.len() > 1 || told.is_some_and(|told| !results.contains(&Some(told))) {
+            let acknowledged = self.acknowledged.get(transaction).copied();
+            if results.len() > 1
+                || acknowledged.is_some_and(|acknowledged| !results.contains(&Some(acknowledged)))
+            {
                 return Err(format!(
-                    "ATOMIC: transaction {transaction} ended as {partitions:?}, but was acknowledged as {told:?}"
+                    "ATOMIC: transaction {transaction} ended as {partitions:?}, but was acknowledged as {acknowledged:?}"
                 ));
             }
         }

@@ -10,7 +10,7 @@ pub(super) type Producer = (i64, i16);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
     /// The client requests a producer id.
-    Out,
+    Uninitialized,
     /// The client writes to the remaining partitions, and then ends the transaction.
     Open,
 }
@@ -21,23 +21,23 @@ pub(super) enum Stage {
 pub(super) struct Client {
     pub(super) id: String,
     /// Whether each `EndTxn` bumps the epoch (KIP-890).
-    pub(super) raises_epoch: bool,
+    pub(super) bumps_epoch: bool,
     pub(super) stage: Stage,
     /// The current producer id and epoch, or the last ones before an error.
     pub(super) producer: Option<Producer>,
     /// Whether `InitProducerId` includes the previous id and epoch (KIP-360).
-    pub(super) goes_on: bool,
+    pub(super) resumes: bool,
     /// The number of times the process has restarted.
-    pub(super) life: u64,
+    pub(super) incarnation: u64,
     pub(super) connection: u64,
-    pub(super) awaits: Option<RequestId>,
-    pub(super) away_until: MonotonicMs,
+    pub(super) awaited_request: Option<RequestId>,
+    pub(super) paused_until: MonotonicMs,
     /// Whether the client has stopped permanently.
     pub(super) is_retired: bool,
     /// The unique number of the current transaction.
     pub(super) transaction: u64,
     /// The partitions still to write to, in reverse order.
-    pub(super) left: Vec<i32>,
+    pub(super) remaining: Vec<i32>,
     /// Whether the next partition has been added to the transaction, for clients that add partitions explicitly.
     pub(super) is_added: bool,
     pub(super) commits: bool,
@@ -46,20 +46,20 @@ pub(super) struct Client {
 }
 
 impl Client {
-    pub(super) fn new(id: String, raises_epoch: bool) -> Self {
+    pub(super) fn new(id: String, bumps_epoch: bool) -> Self {
         Self {
             id,
-            raises_epoch,
-            stage: Stage::Out,
+            bumps_epoch,
+            stage: Stage::Uninitialized,
             producer: None,
-            goes_on: false,
-            life: 0,
+            resumes: false,
+            incarnation: 0,
             connection: 0,
-            awaits: None,
-            away_until: MonotonicMs(0),
+            awaited_request: None,
+            paused_until: MonotonicMs(0),
             is_retired: false,
             transaction: 0,
-            left: Vec::new(),
+            remaining: Vec::new(),
             is_added: false,
             commits: true,
             committed_count: 0,
@@ -68,21 +68,21 @@ impl Client {
 
     /// Restarts the process, which loses its producer id.
     pub(super) fn crash(&mut self) {
-        self.life += 1;
-        self.begin_anew(false);
+        self.incarnation += 1;
+        self.reinitialize(false);
         self.producer = None;
     }
 
     /// Abandons the transaction, and requests a new epoch.
-    pub(super) fn begin_anew(&mut self, goes_on: bool) {
-        self.stage = Stage::Out;
-        self.goes_on = goes_on;
-        self.awaits = None;
+    pub(super) fn reinitialize(&mut self, resumes: bool) {
+        self.stage = Stage::Uninitialized;
+        self.resumes = resumes;
+        self.awaited_request = None;
     }
 }
 
 /// Whether a client retries automatically after this error.
-pub(super) fn is_passing(error: ErrorCode) -> bool {
+pub(super) fn is_retriable(error: ErrorCode) -> bool {
     matches!(
         error,
         ErrorCode::ConcurrentTransactions

@@ -6,34 +6,34 @@
 //! |---|---|
 //! | LOG | Everything that a response acknowledges is in the committed log. |
 //! | TRANSITION | A transactional id makes only Kafka's state transitions, and its epoch never decreases. |
-//! | GIVEN | No two producers receive the same producer id and epoch. |
+//! | UNIQUE | No two producers receive the same producer id and epoch. |
 //! | ATOMIC | A transaction commits in all its partitions or aborts in all, as acknowledged to its producer. |
 //! | ZOMBIE | When a producer is initialized, no earlier producer with its id has an open transaction. |
 //! | MARKER | A marker ends only the transaction that it is meant for. |
 //! | REPLAY | Replaying the committed log reproduces the state of the coordinator that wrote it. |
-//! | ANSWERS | Every request gets exactly one response, unless its coordinator crashed. |
+//! | RESPONSES | Every request gets exactly one response, unless its coordinator crashed. |
 //! | WIRE | A response can be encoded in the version of its request. |
 //! | LIVENESS | After the faults end, every producer commits, and no transaction stays open. |
 //!
-//! The tests show that the checkers detect each [`Sabotage`].
+//! The tests show that the checkers detect each [`PlantedBug`].
 #![allow(clippy::wildcard_enum_match_arm, reason = "a client treats most errors alike")]
 
-mod answers;
 mod broker;
 mod checkers;
 mod client;
-mod ending;
+mod convergence;
 mod partitions;
 mod requests;
+mod responses;
 mod world;
 
-pub use world::Sabotage;
+pub use world::PlantedBug;
 use world::World;
 
 use crate::RunResult;
 use crate::harness::Simulation as _;
 
 /// Runs the history of `seed`.
-pub fn run(seed: u64, sabotage: Option<Sabotage>, is_traced: bool) -> RunResult {
-    World::new(seed, sabotage, is_traced).run(seed)
+pub fn run(seed: u64, bug: Option<PlantedBug>, is_traced: bool) -> RunResult {
+    World::new(seed, bug, is_traced).run(seed)
 }

@@ -7,46 +7,46 @@ use chronik_coordinator::{
     TransactionResponse,
 };
 
-use super::answers::Outcome;
-use super::broker::UnderWay;
-use super::checkers::{CommittedLog, Fates, Given};
+use super::broker::PendingAction;
+use super::checkers::{AssignedEpochs, CommittedLog, TransactionOutcomes};
 use super::client::Client;
 use super::partitions::Partition;
-use super::requests::Sent;
+use super::requests::SentRequest;
+use super::responses::Outcome;
 use crate::harness::{Harness, Simulation};
 use crate::rng::Rng;
 
 /// A bug that a test can plant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Sabotage {
+pub enum PlantedBug {
     /// The broker reports a write as committed before it is.
-    AnswerBeforeCommit,
+    ReplyBeforeCommit,
     /// One partition never receives markers.
     LoseMarkers,
     /// Partitions apply a duplicate of a marker that ended an earlier transaction.
-    TakeOldMarkers,
+    ApplyOldMarkers,
     /// Leaders let a batch open a transaction without checking with the coordinator.
-    AdmitEverything,
+    SkipVerification,
     /// The coordinator cannot tell a client's connections apart.
     MixConnections,
     /// A producer id is assigned twice.
-    GiveProducerIdAgain,
+    ReuseProducerId,
     /// A record is omitted when the log is replayed for comparison.
     SkipReplayedRecord,
     /// A response is sent twice.
-    AnswerTwice,
+    RespondTwice,
 }
 
 /// One history.
 pub(super) struct World {
-    pub(super) sabotage: Option<Sabotage>,
+    pub(super) bug: Option<PlantedBug>,
     pub(super) harness: Harness<TransactionCoordinator>,
     pub(super) clients: Vec<Client>,
     /// The delayed requests.
-    pub(super) late: Vec<Sent>,
-    pub(super) asked: BTreeMap<RequestId, Sent>,
-    pub(super) answers: BTreeMap<RequestId, Outcome>,
-    pub(super) under_way: Vec<UnderWay>,
+    pub(super) delayed: Vec<SentRequest>,
+    pub(super) requests: BTreeMap<RequestId, SentRequest>,
+    pub(super) responses: BTreeMap<RequestId, Outcome>,
+    pub(super) pending_actions: Vec<PendingAction>,
     pub(super) partitions: BTreeMap<i32, Partition>,
     /// The transactional id of each transaction.
     pub(super) transactions: BTreeMap<u64, String>,
@@ -55,12 +55,12 @@ pub(super) struct World {
     pub(super) next_producer_id: i64,
     pub(super) next_marker: u64,
     pub(super) committed: CommittedLog,
-    pub(super) given: Given,
-    pub(super) fates: Fates,
+    pub(super) assigned: AssignedEpochs,
+    pub(super) outcomes: TransactionOutcomes,
 }
 
 impl World {
-    pub(super) fn new(seed: u64, sabotage: Option<Sabotage>, is_traced: bool) -> Self {
+    pub(super) fn new(seed: u64, bug: Option<PlantedBug>, is_traced: bool) -> Self {
         let mut rng = Rng::new(seed);
         // In some histories, transactional ids expire while clients still use them.
         let expires = rng.chance(20);
@@ -76,16 +76,16 @@ impl World {
             }
         }
         let mut harness = Harness::new(rng, config, 0, is_traced);
-        harness.reports_commit_early = sabotage == Some(Sabotage::AnswerBeforeCommit);
-        harness.skips_replayed_record = sabotage == Some(Sabotage::SkipReplayedRecord);
+        harness.reports_commit_early = bug == Some(PlantedBug::ReplyBeforeCommit);
+        harness.skips_replayed_record = bug == Some(PlantedBug::SkipReplayedRecord);
         let mut world = Self {
-            sabotage,
+            bug,
             harness,
             clients,
-            late: Vec::new(),
-            asked: BTreeMap::new(),
-            answers: BTreeMap::new(),
-            under_way: Vec::new(),
+            delayed: Vec::new(),
+            requests: BTreeMap::new(),
+            responses: BTreeMap::new(),
+            pending_actions: Vec::new(),
             partitions: BTreeMap::new(),
             transactions: BTreeMap::new(),
             next_connection: 0,
@@ -93,8 +93,8 @@ impl World {
             next_producer_id: 0,
             next_marker: 0,
             committed: CommittedLog::default(),
-            given: Given::default(),
-            fates: Fates::default(),
+            assigned: AssignedEpochs::default(),
+            outcomes: TransactionOutcomes::default(),
         };
         for index in 0..world.clients.len() {
             world.connect(index);
@@ -125,29 +125,29 @@ impl Simulation for World {
                 self.tick(index)
             }
             90..130 => self.commit_some(),
-            130..160 => self.run_errand(),
+            130..160 => self.run_action(),
             160..180 => {
                 let ms = [1, 10, 10, 50, 50, 200, 200, 4_000][self.harness.rng.index(8)];
                 self.advance(ms)
             }
-            180..184 if !self.late.is_empty() => {
-                let index = self.harness.rng.index(self.late.len());
-                let sent = self.late.remove(index);
-                self.harness.trace.note(format_args!("delayed request {} arrives", sent.request_id.0));
+            180..184 if !self.delayed.is_empty() => {
+                let index = self.harness.rng.index(self.delayed.len());
+                let sent = self.delayed.remove(index);
+                self.harness.trace.record(format_args!("delayed request {} arrives", sent.request_id.0));
                 self.deliver(sent)
             }
             184..187 => {
                 let index = self.harness.rng.index(self.clients.len());
-                self.harness.trace.note(format_args!("client {index} crashes"));
+                self.harness.trace.record(format_args!("client {index} crashes"));
                 self.clients[index].crash();
                 self.connect(index);
                 Ok(())
             }
             187..189 => {
                 let index = self.harness.rng.index(self.clients.len());
-                let away_ms = self.harness.rng.below(15_000);
-                self.harness.trace.note(format_args!("client {index} stalls for {away_ms} ms"));
-                self.clients[index].away_until = self.harness.clock.now().monotonic.plus_ms(away_ms);
+                let pause_ms = self.harness.rng.below(15_000);
+                self.harness.trace.record(format_args!("client {index} stalls for {pause_ms} ms"));
+                self.clients[index].paused_until = self.harness.clock.now().monotonic.plus_ms(pause_ms);
                 Ok(())
             }
             189 => self.fail_over(false),
@@ -158,7 +158,7 @@ impl Simulation for World {
     }
 
     fn recover_and_check(&mut self) -> Result<(), String> {
-        self.heal_and_check()
+        self.converge_and_check()
     }
 
     fn commit(&mut self, count: usize) -> Result<(), String> {
@@ -166,7 +166,7 @@ impl Simulation for World {
     }
 
     fn on_response(&mut self, completion: Completion<TransactionResponse>) -> Result<(), String> {
-        self.answer(completion)
+        self.check_response(completion)
     }
 
     fn on_record(&mut self, record: &Record) -> Result<(), String> {
@@ -175,22 +175,22 @@ impl Simulation for World {
 
     fn on_coordinator_crash(&mut self) {
         for index in 0..self.clients.len() {
-            let awaits = self.clients[index].awaits;
-            if awaits.is_some_and(|id| !self.answers.contains_key(&id)) {
+            let awaited_request = self.clients[index].awaited_request;
+            if awaited_request.is_some_and(|id| !self.responses.contains_key(&id)) {
                 self.connect(index);
             }
         }
-        self.asked.retain(|id, _| self.answers.contains_key(id));
+        self.requests.retain(|id, _| self.responses.contains_key(id));
     }
 
     fn before_replay(&mut self) {
         // Delayed requests were sent to the previous coordinator and cannot reach the new one.
-        self.late.clear();
+        self.delayed.clear();
     }
 
     fn after_effects(&mut self) {
-        for errand in self.harness.coordinator.take_errands() {
-            self.under_way.push(UnderWay { coordinator: self.harness.incarnation, errand });
+        for action in self.harness.coordinator.take_errands() {
+            self.pending_actions.push(PendingAction { coordinator: self.harness.incarnation, action });
         }
     }
 }

@@ -11,19 +11,19 @@ use super::replicas::{INFLATED_BYTES_MAX, Stored};
 type Abort = (i64, i64, i64);
 
 /// Describes the first difference between the index and the log, if there is one.
-pub(super) fn fault(log: &Log, stored: &[Stored]) -> Option<String> {
+pub(super) fn find_mismatch(log: &Log, stored: &[Stored]) -> Option<String> {
     let expected = in_batches(stored);
-    let told = match told(log) {
-        Ok(told) => told,
+    let indexed = match indexed(log) {
+        Ok(indexed) => indexed,
         Err(error) => return Some(format!("the aborted transactions cannot be read: {error}")),
     };
-    let different = expected.symmetric_difference(&told).next()?;
-    let whose = if told.contains(different) { "index" } else { "log" };
-    Some(format!("the aborted transaction {different:?} is only in the {whose}"))
+    let different = expected.symmetric_difference(&indexed).next()?;
+    let source = if indexed.contains(different) { "index" } else { "log" };
+    Some(format!("the aborted transaction {different:?} is only in the {source}"))
 }
 
-fn told(log: &Log) -> Result<BTreeSet<Abort>, LogError> {
-    let mut told = BTreeSet::new();
+fn indexed(log: &Log) -> Result<BTreeSet<Abort>, LogError> {
+    let mut indexed = BTreeSet::new();
     let mut start_offset = log.log_start_offset();
     loop {
         let request = ReadRequest {
@@ -34,12 +34,12 @@ fn told(log: &Log) -> Result<BTreeSet<Abort>, LogError> {
         };
         let (read, aborted) = log.read_decided(request)?;
         if read.len_bytes == 0 {
-            return Ok(told);
+            return Ok(indexed);
         }
         let parts = aborted
             .iter()
             .map(|abort| (abort.producer_id.get(), abort.first_offset.get(), abort.marker_offset.get()));
-        told.extend(parts);
+        indexed.extend(parts);
         start_offset = read.next_offset;
     }
 }

@@ -14,7 +14,7 @@ pub(super) struct Newest(BTreeMap<u8, i64>);
 
 impl Newest {
     /// Whether a later record with the same key supersedes the record at this offset.
-    pub(super) fn is_behind(&self, offset: i64, value: Value) -> bool {
+    pub(super) fn is_superseded(&self, offset: i64, value: Value) -> bool {
         self.0.get(&value.key()).is_some_and(|newest| offset < *newest)
     }
 }
@@ -31,21 +31,21 @@ impl Checkers {
     }
 
     /// Whether compaction can explain an out-of-order error for a retried batch. As in Kafka, a replica created after
-    /// compaction knows only the last batch of each producer. [`Self::final_refusals`] checks that a later batch
+    /// compaction knows only the last batch of each producer. [`Self::final_rejections`] checks that a later batch
     /// exists.
     pub(in crate::cluster) fn may_be_compacted(&mut self, key: PartitionKey, value: Value) -> bool {
         if self.is_compacted {
-            self.refused.insert((key, value));
+            self.rejected.insert((key, value));
         }
         self.is_compacted
     }
 
     /// Checks that each batch rejected as out of order was followed by a later batch from its producer.
-    pub(super) fn final_refusals(&mut self, key: PartitionKey, found: &BTreeMap<i64, Value>) {
-        let refused = self.refused.iter().filter(|(of, _)| *of == key).map(|(_, value)| *value);
+    pub(super) fn final_rejections(&mut self, key: PartitionKey, found: &BTreeMap<i64, Value>) {
+        let rejected = self.rejected.iter().filter(|(of, _)| *of == key).map(|(_, value)| *value);
         let is_later =
             |value: Value, found: &Value| found.producer == value.producer && value.number < found.number;
-        let wrong = refused.into_iter().find(|value| !found.values().any(|found| is_later(*value, found)));
+        let wrong = rejected.into_iter().find(|value| !found.values().any(|found| is_later(*value, found)));
         if let Some(value) = wrong {
             let text = format!(
                 "{key}: {value:?} was rejected as out of order, but its producer has no later record"
@@ -60,7 +60,7 @@ impl Checkers {
         for (from, to) in self.skipped.remove(&key).unwrap_or_default() {
             let missed = known
                 .range(from.max(log_start_offset)..to.max(log_start_offset))
-                .find(|(offset, value)| !newest.is_behind(**offset, **value));
+                .find(|(offset, value)| !newest.is_superseded(**offset, **value));
             if let Some((offset, value)) = missed {
                 let text = format!(
                     "{key}: {value:?} at offset {offset} is the latest record of its key, but was skipped"

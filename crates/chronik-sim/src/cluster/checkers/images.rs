@@ -5,18 +5,18 @@ use std::sync::Arc;
 use chronik_metadata::{MetadataImage, PartitionImage};
 use chronik_types::{PartitionIndex, TopicId};
 
-use super::super::effects::{Life, node_id};
+use super::super::effects::{Incarnation, node_id};
 use super::{Checkers, Rule};
 
 impl Checkers {
     pub(super) fn partition_image(
         &mut self,
-        life: Life,
+        incarnation: Incarnation,
         image: &MetadataImage,
         (topic, index): (TopicId, PartitionIndex),
         state: &Arc<PartitionImage>,
     ) {
-        let node = node_id(life.node);
+        let node = node_id(incarnation.node);
         let partition_epoch = state.partition_epoch.get();
         let name =
             || image.topic_by_id(topic).map_or_else(|| topic.to_string(), |topic| topic.name.to_string());
@@ -41,7 +41,7 @@ impl Checkers {
             Some("an original or target replica of the reassignment is missing")
         } else if state.dropped.iter().any(|node| state.replicas.contains(node)) {
             Some("a node was added back in the leader epoch in which it was dropped")
-        } else if before.is_some_and(|(_, before)| counts_on_copy(before, state)) {
+        } else if before.is_some_and(|(_, before)| adds_unsynced_to_elr(before, state)) {
             Some("a replica in initial sync is in the ELR")
         } else if before.is_some_and(|(_, before)| ends_too_early(before, state, self.min_insync)) {
             Some("completing the reassignment shrank the ISR below its minimum")
@@ -65,7 +65,7 @@ impl Checkers {
 }
 
 /// Whether a single change added a new replica to the ELR although it was not in sync (MOVE-4).
-fn counts_on_copy(before: &PartitionImage, after: &PartitionImage) -> bool {
+fn adds_unsynced_to_elr(before: &PartitionImage, after: &PartitionImage) -> bool {
     let is_new = |node| after.moving.as_ref().is_some_and(|moving| !moving.origin.contains(node));
     let was_counted_on = |node| before.isr.contains(node) || before.elr.contains(node);
     after.partition_epoch.get() == before.partition_epoch.get() + 1

@@ -5,8 +5,8 @@ mod aborts;
 mod compaction;
 mod groups;
 mod images;
-mod looks;
-mod moves;
+mod periodic;
+mod reassignments;
 mod replicas;
 mod transactions;
 mod values;
@@ -19,8 +19,8 @@ use std::sync::Arc;
 use chronik_metadata::{MetadataImage, PartitionImage};
 use chronik_types::{LeaderEpoch, NodeId, PartitionIndex, TopicId};
 
-use super::effects::{Life, node_id};
-pub(super) use moves::Target;
+use super::effects::{Incarnation, node_id};
+pub(super) use reassignments::Target;
 pub(super) use replicas::stored;
 
 /// An invariant. The ids are those in `docs/contributing/simulation.md`.
@@ -43,7 +43,7 @@ pub enum Rule {
     /// META-1, META-2, META-3: all nodes see the same partition states, and each state is valid.
     Images,
     /// A reassignment ends on its acknowledged target, and a new replica is on disk before it joins the ISR.
-    Moves,
+    Reassignments,
     /// C9, REPL-3: replicas are byte-identical.
     SameBytes,
     /// LOG-1, LOG-2: offsets increase, epochs do not decrease, and every batch is intact.
@@ -77,7 +77,7 @@ impl Rule {
         Self::InSync,
         Self::OneLeader,
         Self::Images,
-        Self::Moves,
+        Self::Reassignments,
         Self::SameBytes,
         Self::Logs,
         Self::FailedSync,
@@ -100,7 +100,7 @@ impl Rule {
             Self::InSync => "REPL-2",
             Self::OneLeader => "C8 REPL-4",
             Self::Images => "META",
-            Self::Moves => "MOVE",
+            Self::Reassignments => "MOVE",
             Self::SameBytes => "C9 REPL-3",
             Self::Logs => "LOG-1 LOG-2",
             Self::FailedSync => "LOG-3",
@@ -208,20 +208,20 @@ pub(super) struct Checkers {
     /// The name of every topic that was created or seen in an image.
     names: BTreeMap<TopicId, String>,
     /// The number of deletion requests for each topic name.
-    deletions_asked: BTreeMap<String, usize>,
+    deletion_requests: BTreeMap<String, usize>,
     /// The observations of each group's members.
     groups: BTreeMap<String, groups::GroupHistory>,
     /// The observations of transactions.
     transactions: transactions::TransactionHistory,
-    moves: moves::MoveHistory,
+    reassignments: reassignments::ReassignmentHistory,
     /// The nodes that have applied each topic's deletion.
     deleted: BTreeMap<TopicId, BTreeSet<NodeId>>,
     /// The number of bit flips in disk reads. Each can corrupt one consumer's read.
     pub(super) flip_count: u64,
     /// The number of corrupt reads attributed to a bit flip so far.
-    damaged_count: u64,
+    attributed_count: u64,
     /// Until this time, consumers may read records that are corrupt on disk.
-    rotten_until_ms: u64,
+    corrupt_until_ms: u64,
     /// Whether the logs are compacted.
     pub(super) is_compacted: bool,
     /// `min.insync.replicas`; 0 in a history that changes it.
@@ -230,14 +230,14 @@ pub(super) struct Checkers {
     skipped: BTreeMap<PartitionKey, BTreeSet<(i64, i64)>>,
     /// Records whose retry was rejected as out of order, presumably because they were compacted away before being
     /// acknowledged.
-    refused: BTreeSet<(PartitionKey, Value)>,
+    rejected: BTreeSet<(PartitionKey, Value)>,
     /// The number of producers that retry each record until it is acknowledged, and must not duplicate it.
     pub(super) strict_producer_count: u32,
 }
 
 impl Checkers {
     /// Whether no violation has been found.
-    pub(super) fn is_content(&self) -> bool {
+    pub(super) fn is_ok(&self) -> bool {
         self.finding.is_none()
     }
 
@@ -274,14 +274,14 @@ impl Checkers {
     }
 
     /// Records that the admin client requested a topic's deletion.
-    pub(super) fn asks_deletion(&mut self, name: &str) {
-        *self.deletions_asked.entry(name.to_owned()).or_default() += 1;
+    pub(super) fn deletion_requested(&mut self, name: &str) {
+        *self.deletion_requests.entry(name.to_owned()).or_default() += 1;
     }
 
     /// Records that a node has applied the deletion of these topics.
-    pub(super) fn deleted(&mut self, life: Life, topics: &[TopicId]) {
+    pub(super) fn deleted(&mut self, incarnation: Incarnation, topics: &[TopicId]) {
         for topic in topics {
-            self.deleted.entry(*topic).or_default().insert(node_id(life.node));
+            self.deleted.entry(*topic).or_default().insert(node_id(incarnation.node));
         }
     }
 
@@ -297,7 +297,7 @@ impl Checkers {
     /// Checks the partitions that changed in a node's new image.
     pub(super) fn image(
         &mut self,
-        life: Life,
+        incarnation: Incarnation,
         image: &MetadataImage,
         changed: &[(TopicId, PartitionIndex, Arc<PartitionImage>)],
     ) {
@@ -305,7 +305,7 @@ impl Checkers {
             if let Some(topic) = image.topic_by_id(*topic) {
                 self.names.entry(topic.id).or_insert_with(|| topic.name.to_string());
             }
-            self.partition_image(life, image, (*topic, *index), state);
+            self.partition_image(incarnation, image, (*topic, *index), state);
         }
     }
 }

@@ -8,7 +8,7 @@ use chronik_metadata::{MetadataLog as _, TopicImage};
 use chronik_protocol::records::{BatchIter, RecordIter};
 use chronik_types::{NodeId, PartitionIndex, TopicPartition};
 
-use super::super::clients::COPIES;
+use super::super::clients::OUTPUT_TOPIC;
 use super::super::effects::position;
 use super::super::node::Node;
 use super::{Checkers, PartitionKey, Rule, Value, aborts, compaction};
@@ -32,7 +32,7 @@ impl Checkers {
         for topic in image.topics() {
             for (index, state) in topic.partitions() {
                 self.partition(nodes, topic, index, &state.replicas);
-                if !self.is_content() {
+                if !self.is_ok() {
                     return;
                 }
             }
@@ -59,15 +59,15 @@ impl Checkers {
                 },
                 None => Vec::new(),
             };
-            if &*topic.name == COPIES
+            if &*topic.name == OUTPUT_TOPIC
                 && !self.is_compacted
-                && let Some(text) = log.as_ref().and_then(|log| aborts::fault(log, &stored))
+                && let Some(text) = log.as_ref().and_then(|log| aborts::find_mismatch(log, &stored))
             {
                 self.report(Rule::Transactions, format!("{name} on node {id}: {text}"));
             }
             let begin = log.map_or(0, |log| log.log_start_offset().get());
             // Only the `t` topics receive `DeleteRecords` requests, and no record is old enough to expire.
-            let is_due = if topic.name.starts_with('t') { self.may_begin_at(key, begin) } else { begin == 0 };
+            let is_due = if topic.name.starts_with('t') { self.may_start_at(key, begin) } else { begin == 0 };
             if !is_due {
                 let text = format!("{name} on node {id} starts at {begin}, beyond any requested deletion");
                 self.report(Rule::SameBytes, text);
@@ -91,13 +91,14 @@ impl Checkers {
                     (Some(one), Some(two)) if one.bytes == two.bytes => {}
                     (one, two) => {
                         let at = one.or(two).map_or(0, |batch| batch.base_offset);
-                        let told = |batch: Option<&Stored>| {
-                            batch.map_or_else(|| "nothing".to_owned(), |batch| format!("{:?}", tell(batch)))
+                        let describe = |batch: Option<&Stored>| {
+                            batch
+                                .map_or_else(|| "nothing".to_owned(), |batch| format!("{:?}", summary(batch)))
                         };
                         let text = format!(
                             "{name} at offset {at}: node {id} has {}, node {other} has {}",
-                            told(one),
-                            told(two)
+                            describe(one),
+                            describe(two)
                         );
                         self.report(Rule::SameBytes, text);
                         break;
@@ -119,7 +120,7 @@ impl Checkers {
     }
 }
 
-fn tell(batch: &Stored) -> (i64, usize, Vec<(i64, Value)>) {
+fn summary(batch: &Stored) -> (i64, usize, Vec<(i64, Value)>) {
     (batch.base_offset, batch.bytes.len(), records(batch))
 }
 
@@ -146,7 +147,7 @@ pub(in crate::cluster) fn stored(
     let mut stored = Vec::new();
     let begin = log.log_start_offset().get();
     let (mut next_offset, mut last_epoch) = (None, i32::MIN);
-    let mut doubt = None;
+    let mut crc_error = None;
     for entry in disk.read_dir(&dir).map_err(|error| error.to_string())? {
         if !entry.name.ends_with(".log") {
             continue;
@@ -157,10 +158,11 @@ pub(in crate::cluster) fn stored(
             let batch = batch.map_err(|error| format!("{}: {error}", entry.name))?;
             let base_offset = batch.header.base_offset.get();
             // A batch below the log start offset may be corrupt. The next batch shows where it ends.
-            if let Some(text) = doubt.take().filter(|_| begin < base_offset) {
+            if let Some(text) = crc_error.take().filter(|_| begin < base_offset) {
                 return Err(text);
             }
-            doubt = batch.header.check_crc(batch.bytes).err().map(|error| format!("{}: {error}", entry.name));
+            crc_error =
+                batch.header.check_crc(batch.bytes).err().map(|error| format!("{}: {error}", entry.name));
             let epoch = batch.header.partition_leader_epoch.get();
             // Deleted records may have gaps until their segments are removed.
             let is_next = match next_offset {
@@ -188,5 +190,5 @@ pub(in crate::cluster) fn stored(
             return Err(format!("{} ends in the middle of a batch", entry.name));
         }
     }
-    doubt.filter(|_| begin < log.log_end_offset().get()).map_or(Ok(stored), Err)
+    crc_error.filter(|_| begin < log.log_end_offset().get()).map_or(Ok(stored), Err)
 }

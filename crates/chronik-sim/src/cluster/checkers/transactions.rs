@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_types::LeaderEpoch;
 
-use super::super::clients::{Attempt, COPY_PARTITIONS};
+use super::super::clients::{Attempt, OUTPUT_PARTITIONS};
 use super::{Checkers, Rule};
 
 /// The observations of transactions. Each transaction writes one number. A number is committed exactly once, however
@@ -13,7 +13,7 @@ use super::{Checkers, Rule};
 #[derive(Default)]
 pub(super) struct TransactionHistory {
     /// The attempts whose commit was requested.
-    asked: BTreeSet<Attempt>,
+    requested: BTreeSet<Attempt>,
     /// The attempts whose commit was acknowledged, by transactional id and number.
     committed: BTreeMap<(u32, u64), Attempt>,
     /// The attempts that consumers have read, and in which partitions, by transactional id and number.
@@ -25,7 +25,7 @@ pub(super) struct TransactionHistory {
     /// The latest producer id and epoch of each transactional id.
     newest: BTreeMap<u32, (i64, i16)>,
     /// The attempts whose producer was already fenced when it first requested the commit.
-    too_late: BTreeSet<Attempt>,
+    fenced: BTreeSet<Attempt>,
     /// The last stable offset, by partition and leader epoch.
     stable: BTreeMap<(i32, LeaderEpoch), i64>,
 }
@@ -45,8 +45,8 @@ impl Checkers {
     /// Records a commit request. The commit may take effect from now on, unless the producer is already fenced.
     pub(in crate::cluster) fn attempt_may_commit(&mut self, attempt: Attempt, producer: Option<(i64, i16)>) {
         let newest = self.newest_producer(attempt.id);
-        if self.transactions.asked.insert(attempt) && producer < newest {
-            self.transactions.too_late.insert(attempt);
+        if self.transactions.requested.insert(attempt) && producer < newest {
+            self.transactions.fenced.insert(attempt);
         }
     }
 
@@ -82,10 +82,10 @@ impl Checkers {
     ) -> Result<(), String> {
         let history = &mut self.transactions;
         let key = (attempt.id, attempt.number);
-        if !history.asked.contains(&attempt) {
+        if !history.requested.contains(&attempt) {
             return Err(format!("{attempt:?} is visible, but its commit was never requested"));
         }
-        if history.too_late.contains(&attempt) {
+        if history.fenced.contains(&attempt) {
             return Err(format!("{attempt:?} is visible, but its producer was fenced"));
         }
         if let Some(earlier) = history.last.insert((attempt.id, partition), attempt.number)
@@ -110,14 +110,14 @@ impl Checkers {
     /// Checks the final outcome of all transactions.
     pub(super) fn final_transactions(&mut self) {
         let history = std::mem::take(&mut self.transactions);
-        if let Some(text) = history.fault() {
+        if let Some(text) = history.find_violation() {
             self.report(Rule::Transactions, text);
         }
     }
 }
 
 impl TransactionHistory {
-    fn fault(&self) -> Option<String> {
+    fn find_violation(&self) -> Option<String> {
         for (id, end) in &self.ends {
             for number in 0..*end {
                 let seen = self.seen.get(&(*id, number));
@@ -125,7 +125,7 @@ impl TransactionHistory {
                 if seen.is_none_or(|(_, seen)| *seen != partitions) {
                     return Some(format!(
                         "the position of {id} is {end} and number {number} belongs in {partitions:?} of \
-                         {COPY_PARTITIONS} partitions, but {seen:?} was read"
+                         {OUTPUT_PARTITIONS} partitions, but {seen:?} was read"
                     ));
                 }
             }

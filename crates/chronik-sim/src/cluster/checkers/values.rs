@@ -19,7 +19,7 @@ impl Checkers {
             return;
         }
         for (offset, value) in (offset..).zip(values) {
-            self.know(key, offset, *value, "acknowledged");
+            self.observe(key, offset, *value, "acknowledged");
             self.acknowledged.entry(key).or_default().insert(offset, *value);
         }
     }
@@ -30,10 +30,10 @@ impl Checkers {
             let text = format!("{key} offset {offset} holds {value:?}, which was written to another topic");
             self.report(Rule::OneValue, text);
         }
-        self.know(key, offset, value, "read");
+        self.observe(key, offset, value, "read");
     }
 
-    fn know(&mut self, key: PartitionKey, offset: i64, value: Value, how: &str) {
+    fn observe(&mut self, key: PartitionKey, offset: i64, value: Value, how: &str) {
         let known = *self.known.entry(key).or_default().entry(offset).or_insert(value);
         if known != value {
             let text = format!("{key} offset {offset} was {known:?}, but {value:?} is {how} there");
@@ -42,31 +42,31 @@ impl Checkers {
     }
 
     /// Records that a disk holds corrupt records until this time.
-    pub(in crate::cluster) fn rotten_until(&mut self, until_ms: u64) {
-        self.rotten_until_ms = self.rotten_until_ms.max(until_ms + READ_MS_MAX);
+    pub(in crate::cluster) fn corrupt_until(&mut self, until_ms: u64) {
+        self.corrupt_until_ms = self.corrupt_until_ms.max(until_ms + READ_MS_MAX);
     }
 
     /// Attributes a corrupt read to a bit flip, if one is unaccounted for. Each flip explains one read.
-    pub(in crate::cluster) fn takes_for_flip(&mut self) -> bool {
-        let may_be = self.damaged_count < self.flip_count;
-        self.damaged_count += u64::from(may_be);
+    pub(in crate::cluster) fn attribute_to_flip(&mut self) -> bool {
+        let may_be = self.attributed_count < self.flip_count;
+        self.attributed_count += u64::from(may_be);
         may_be
     }
 
     /// Attributes a checksum error to a disk fault, if there is one to explain it.
-    pub(in crate::cluster) fn takes_for_damage(&mut self, now_ms: u64) -> bool {
-        now_ms < self.rotten_until_ms || self.takes_for_flip()
+    pub(in crate::cluster) fn attribute_to_disk(&mut self, now_ms: u64) -> bool {
+        now_ms < self.corrupt_until_ms || self.attribute_to_flip()
     }
 
     /// Checks that a disk fault explains a batch with a checksum error.
-    pub(in crate::cluster) fn damaged_read(
+    pub(in crate::cluster) fn corrupt_read(
         &mut self,
         now_ms: u64,
         key: PartitionKey,
         position: i64,
         text: &str,
     ) {
-        if !self.takes_for_damage(now_ms) {
+        if !self.attribute_to_disk(now_ms) {
             self.report(Rule::Logs, format!("{key} at {position}: {text}"));
         }
     }
@@ -97,7 +97,7 @@ impl Checkers {
     }
 
     /// Whether requested deletions explain this log start offset.
-    pub(in crate::cluster) fn may_begin_at(&self, key: PartitionKey, offset: i64) -> bool {
+    pub(in crate::cluster) fn may_start_at(&self, key: PartitionKey, offset: i64) -> bool {
         offset <= self.deleted_before(key)
     }
 
@@ -108,10 +108,10 @@ impl Checkers {
         for (id, name) in self.names.iter().filter(|(id, _)| image.topic_by_id(**id).is_none()) {
             gone.entry(name).or_default().push(*id);
         }
-        let asked = |name: &String| self.deletions_asked.get(name).copied().unwrap_or(0);
-        let lost = gone.into_iter().find(|(name, ids)| asked(name) < ids.len());
+        let requested = |name: &String| self.deletion_requests.get(name).copied().unwrap_or(0);
+        let lost = gone.into_iter().find(|(name, ids)| requested(name) < ids.len());
         let text = lost.map(|(name, ids)| {
-            format!("{} deletions of {name} were requested, but {ids:?} are gone", asked(name))
+            format!("{} deletions of {name} were requested, but {ids:?} are gone", requested(name))
         });
         if let Some(text) = text {
             self.report(Rule::Acknowledged, text);
@@ -125,7 +125,7 @@ impl Checkers {
         log_start_offset: i64,
         found: &BTreeMap<i64, Value>,
     ) {
-        if !self.may_begin_at(key, log_start_offset) {
+        if !self.may_start_at(key, log_start_offset) {
             let text = format!("{key} starts at {log_start_offset}, beyond any requested deletion");
             self.report(Rule::Acknowledged, text);
         }
@@ -134,7 +134,7 @@ impl Checkers {
         for (offset, value) in acknowledged.range(log_start_offset..) {
             match found.get(offset) {
                 Some(other) if other == value => {}
-                None if newest.is_behind(*offset, *value) => {}
+                None if newest.is_superseded(*offset, *value) => {}
                 other => {
                     let text = format!(
                         "{key} offset {offset}: {value:?} was acknowledged, but the log has {other:?}"
@@ -145,7 +145,7 @@ impl Checkers {
             }
         }
         self.final_gaps(key, log_start_offset, &newest);
-        self.final_refusals(key, found);
+        self.final_rejections(key, found);
         let mut last: BTreeMap<u32, (u64, i64)> = BTreeMap::new();
         let mut offsets: BTreeMap<Value, i64> = BTreeMap::new();
         for (offset, value) in found {

@@ -22,12 +22,12 @@ use chronik_types::{ErrorCode, NodeId, PartitionIndex, TopicId};
 use super::Context;
 use super::member::OWNED_PARTITIONS;
 use super::routing::Routing;
-use super::transactor::{COPIES, COPY_PARTITIONS};
+use super::transactor::{OUTPUT_PARTITIONS, OUTPUT_TOPIC};
 use crate::cluster::checkers::{PartitionKey, Target};
 use crate::cluster::effects::node_id;
-use crate::cluster::network::Answer;
+use crate::cluster::network::Response;
 use crate::cluster::plan::{AdminPlan, Plan};
-use crate::cluster::sabotage::Sabotage;
+use crate::cluster::planted_bugs::PlantedBug;
 
 const CREATE_VERSION: i16 = 7;
 const DELETE_VERSION: i16 = 6;
@@ -36,14 +36,14 @@ const ALTER_VERSION: i16 = 1;
 const REASSIGN_VERSION: i16 = 1;
 const ROUTING: u64 = 0;
 /// The request timeout, which covers the longest that the broker may take.
-const PATIENCE_MS: u64 = 3_000;
+const REQUEST_TIMEOUT_MS: u64 = 3_000;
 /// Kafka's codes for the topic and broker resource types, and for the config operation `SET`.
 const TOPIC_RESOURCE: i8 = 2;
 const BROKER_RESOURCE: i8 = 4;
 const SET: i8 = 0;
 
 #[derive(Clone, PartialEq, Eq)]
-enum Asked {
+enum RequestKind {
     Create(String),
     Delete(String),
     Records(PartitionKey),
@@ -62,7 +62,7 @@ pub(in crate::cluster) struct Admin {
     routing: Routing,
     /// The topics that still have to be created.
     missing: Vec<String>,
-    asked: BTreeMap<u64, Asked>,
+    in_flight: BTreeMap<u64, RequestKind>,
     next_token: u64,
     /// The node to decommission, until the cluster accepts the request.
     leaving: Option<NodeId>,
@@ -80,7 +80,7 @@ impl Admin {
         // Offsets are committed for a separate topic, which is never deleted.
         missing.push("kept".to_owned());
         if 0 < plan.transactor_count {
-            missing.push(COPIES.to_owned());
+            missing.push(OUTPUT_TOPIC.to_owned());
         }
         Self {
             plan: plan.admin,
@@ -91,7 +91,7 @@ impl Admin {
             routing: Routing::new(names.clone()),
             names,
             missing,
-            asked: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
             next_token: 1,
             leaving: None,
             was_member: false,
@@ -110,38 +110,38 @@ impl Admin {
 
     /// Whether all topics have been created and no request is in flight.
     pub(in crate::cluster) fn is_idle(&self) -> bool {
-        self.missing.is_empty() && self.asked.is_empty()
+        self.missing.is_empty() && self.in_flight.is_empty()
     }
 
     pub(super) fn wake(&mut self, context: &mut Context<'_>) {
-        if self.asked.is_empty() {
+        if self.in_flight.is_empty() {
             if let Some(name) = self.missing.first().cloned() {
                 self.create(context, name);
             } else if let Some(node) = self.leaving
                 && (self.is_finishing || context.rng.chance(30))
             {
-                self.name_node(context, NODES_LEAVING_CONFIG, node, Asked::Leave(node));
+                self.set_node_config(context, NODES_LEAVING_CONFIG, node, RequestKind::Leave(node));
             } else if let Some(node) = self.joining.take() {
-                self.name_node(context, NODES_JOINING_CONFIG, node, Asked::Alter);
+                self.set_node_config(context, NODES_JOINING_CONFIG, node, RequestKind::Alter);
             } else if !self.is_finishing {
                 self.routing.refresh(context, ROUTING);
-                self.disturb(context);
+                self.random_operation(context);
             }
         }
         let pause_ms = if self.missing.is_empty() { 100 + context.rng.below(600) } else { 30 };
         context.wake_in(pause_ms);
     }
 
-    fn token(&mut self, asked: Asked) -> u64 {
+    fn token(&mut self, kind: RequestKind) -> u64 {
         self.next_token += 1;
-        self.asked.insert(self.next_token, asked);
+        self.in_flight.insert(self.next_token, kind);
         self.next_token
     }
 
     fn create(&mut self, context: &mut Context<'_>, name: String) {
         let partition_count = match name.as_str() {
             "kept" => i32::from(OWNED_PARTITIONS),
-            COPIES => COPY_PARTITIONS,
+            OUTPUT_TOPIC => OUTPUT_PARTITIONS,
             _ => self.partition_count,
         };
         let request = CreateTopicsRequest {
@@ -154,34 +154,37 @@ impl Admin {
             timeout_ms: 2_000,
             ..CreateTopicsRequest::default()
         };
-        let token = self.token(Asked::Create(name));
+        let token = self.token(RequestKind::Create(name));
         let node = context.any_node();
-        context.call_patiently(node, CREATE_VERSION, &request, token, PATIENCE_MS);
+        context.call_with_timeout(node, CREATE_VERSION, &request, token, REQUEST_TIMEOUT_MS);
     }
 
-    fn disturb(&mut self, context: &mut Context<'_>) {
+    fn random_operation(&mut self, context: &mut Context<'_>) {
         let name = self.names[context.rng.index(self.names.len())].clone();
         let node = context.any_node();
         match context.rng.below(6) {
-            3..=5 if self.plan.reassigns || context.sabotage == Some(Sabotage::DeleteByReplay) => {
+            3..=5 if self.plan.reassigns || context.bug == Some(PlantedBug::DeleteByReplay) => {
                 self.reassign(context, name);
             }
-            0 if self.plan.recreates || context.sabotage == Some(Sabotage::DeleteTopicsUnasked) => {
+            0 if self.plan.recreates || context.bug == Some(PlantedBug::DeleteTopicsUnrequested) => {
                 let topic = DeleteTopicState { name: Some(name.clone()), topic_id: TopicId::ZERO };
                 let request = DeleteTopicsRequest {
                     topics: vec![topic],
                     timeout_ms: 2_000,
                     ..DeleteTopicsRequest::default()
                 };
-                context.trace.note(format_args!("{} deleting {name}", context.now_ms));
-                if context.sabotage != Some(Sabotage::DeleteTopicsUnasked) {
-                    context.checkers.asks_deletion(&name);
+                context.trace.record(format_args!("{} deleting {name}", context.now_ms));
+                if context.bug != Some(PlantedBug::DeleteTopicsUnrequested) {
+                    context.checkers.deletion_requested(&name);
                 }
-                let token = self.token(Asked::Delete(name));
-                context.call_patiently(node, DELETE_VERSION, &request, token, PATIENCE_MS);
+                let token = self.token(RequestKind::Delete(name));
+                context.call_with_timeout(node, DELETE_VERSION, &request, token, REQUEST_TIMEOUT_MS);
             }
             1 if self.plan.deletes_records
-                || matches!(context.sabotage, Some(Sabotage::DeleteUnasked | Sabotage::DeleteElsewhere)) =>
+                || matches!(
+                    context.bug,
+                    Some(PlantedBug::DeleteUnrequested | PlantedBug::DeleteElsewhere)
+                ) =>
             {
                 self.delete_records(context, &name);
             }
@@ -199,8 +202,8 @@ impl Admin {
                     }],
                     ..IncrementalAlterConfigsRequest::default()
                 };
-                let token = self.token(Asked::Alter);
-                context.call_patiently(node, ALTER_VERSION, &request, token, PATIENCE_MS);
+                let token = self.token(RequestKind::Alter);
+                context.call_with_timeout(node, ALTER_VERSION, &request, token, REQUEST_TIMEOUT_MS);
             }
             _ => {}
         }
@@ -224,11 +227,11 @@ impl Admin {
             target.push(nodes.swap_remove(context.rng.index(nodes.len())));
         }
         let replicas = (!context.rng.chance(25)).then_some(target);
-        self.ask_for_replicas(context, name, index, replicas);
+        self.request_reassignment(context, name, index, replicas);
     }
 
     /// Sends a reassignment request. `None` cancels the reassignment.
-    fn ask_for_replicas(
+    fn request_reassignment(
         &mut self,
         context: &mut Context<'_>,
         name: String,
@@ -236,10 +239,10 @@ impl Admin {
         mut replicas: Option<Vec<i32>>,
     ) {
         let target = replicas.as_ref().map(|nodes| nodes.iter().copied().map(NodeId).collect());
-        if let Some(nodes) = replicas.as_mut().filter(|_| context.sabotage == Some(Sabotage::MoveElsewhere)) {
+        if let Some(nodes) = replicas.as_mut().filter(|_| context.bug == Some(PlantedBug::MoveElsewhere)) {
             nodes.reverse();
         }
-        context.trace.note(format_args!("{} reassigning {name}-{index} to {replicas:?}", context.now_ms));
+        context.trace.record(format_args!("{} reassigning {name}-{index} to {replicas:?}", context.now_ms));
         let partition_index = i32::try_from(index).unwrap_or(0);
         let request = AlterPartitionReassignmentsRequest {
             topics: vec![ReassignableTopic {
@@ -249,13 +252,13 @@ impl Admin {
             timeout_ms: 2_000,
             ..AlterPartitionReassignmentsRequest::default()
         };
-        let token = self.token(Asked::Reassign { name, index, target });
+        let token = self.token(RequestKind::Reassign { name, index, target });
         let node = context.any_node();
-        context.call_patiently(node, REASSIGN_VERSION, &request, token, PATIENCE_MS);
+        context.call_with_timeout(node, REASSIGN_VERSION, &request, token, REQUEST_TIMEOUT_MS);
     }
 
     /// Sets a cluster-wide broker config to a node id.
-    fn name_node(&mut self, context: &mut Context<'_>, config: &str, node: NodeId, asked: Asked) {
+    fn set_node_config(&mut self, context: &mut Context<'_>, config: &str, node: NodeId, kind: RequestKind) {
         let request = IncrementalAlterConfigsRequest {
             resources: vec![AlterConfigsResource {
                 resource_type: BROKER_RESOURCE,
@@ -268,9 +271,9 @@ impl Admin {
             }],
             ..IncrementalAlterConfigsRequest::default()
         };
-        let token = self.token(asked);
+        let token = self.token(kind);
         let via = context.any_node();
-        context.call_patiently(via, ALTER_VERSION, &request, token, PATIENCE_MS);
+        context.call_with_timeout(via, ALTER_VERSION, &request, token, REQUEST_TIMEOUT_MS);
     }
 
     fn delete_records(&mut self, context: &mut Context<'_>, name: &str) {
@@ -280,9 +283,9 @@ impl Admin {
         let key = PartitionKey { topic: topic.id, partition: i32::try_from(index).unwrap_or(0) };
         let Some(end) = context.checkers.known_end(key) else { return };
         let offset = i64::try_from(context.rng.below(end.unsigned_abs())).unwrap_or(0);
-        match context.sabotage {
-            Some(Sabotage::DeleteUnasked) => {}
-            Some(Sabotage::DeleteElsewhere) => {
+        match context.bug {
+            Some(PlantedBug::DeleteUnrequested) => {}
+            Some(PlantedBug::DeleteElsewhere) => {
                 context.checkers.deletes_before(name, key.partition + 1, offset);
             }
             _ => context.checkers.deletes_before(name, key.partition, offset),
@@ -296,80 +299,80 @@ impl Admin {
         };
         context
             .trace
-            .note(format_args!("{} deleting records of {name}-{index} before {offset}", context.now_ms));
-        let token = self.token(Asked::Records(key));
-        context.call_patiently(leader, RECORDS_VERSION, &request, token, PATIENCE_MS);
+            .record(format_args!("{} deleting records of {name}-{index} before {offset}", context.now_ms));
+        let token = self.token(RequestKind::Records(key));
+        context.call_with_timeout(leader, RECORDS_VERSION, &request, token, REQUEST_TIMEOUT_MS);
     }
 
-    pub(super) fn answered(&mut self, context: &mut Context<'_>, token: u64, answer: Option<&Answer>) {
+    pub(super) fn on_response(&mut self, context: &mut Context<'_>, token: u64, received: Option<&Response>) {
         if token == ROUTING {
-            self.routing.answered(context, answer);
+            self.routing.on_response(context, received);
             return;
         }
-        let Some(asked) = self.asked.remove(&token) else { return };
-        match asked {
-            Asked::Create(name) => {
-                let response = context.read::<CreateTopicsResponse>(answer, CREATE_VERSION);
+        let Some(kind) = self.in_flight.remove(&token) else { return };
+        match kind {
+            RequestKind::Create(name) => {
+                let response = context.read::<CreateTopicsResponse>(received, CREATE_VERSION);
                 let result = response.as_ref().and_then(|response| response.topics.first());
                 let error = result.and_then(|topic| ErrorCode::from_code(topic.error_code));
                 if matches!(error, Some(ErrorCode::None | ErrorCode::TopicAlreadyExists)) {
                     if let Some(result) = result.filter(|result| result.error_code == 0) {
-                        let is_old = context.sabotage == Some(Sabotage::GiveTopicIdsAgain);
+                        let is_old = context.bug == Some(PlantedBug::ReuseTopicIds);
                         let id = if is_old { TopicId::ZERO } else { result.topic_id };
                         context.checkers.topic_created(&name, id);
                     }
                     self.missing.retain(|missing| *missing != name);
-                    self.routing.distrust();
+                    self.routing.invalidate();
                 }
                 context
                     .trace
-                    .note(format_args!("{} CreateTopics response for {name}: {error:?}", context.now_ms));
+                    .record(format_args!("{} CreateTopics response for {name}: {error:?}", context.now_ms));
             }
-            Asked::Delete(name) => {
-                let response = context.read::<DeleteTopicsResponse>(answer, DELETE_VERSION);
+            RequestKind::Delete(name) => {
+                let response = context.read::<DeleteTopicsResponse>(received, DELETE_VERSION);
                 let error =
                     response.as_ref().and_then(|response| Some(response.responses.first()?.error_code));
                 context
                     .trace
-                    .note(format_args!("{} DeleteTopics response for {name}: {error:?}", context.now_ms));
+                    .record(format_args!("{} DeleteTopics response for {name}: {error:?}", context.now_ms));
                 context.counts.topics_deleted += u64::from(error == Some(0));
                 // Recreate the topic whether or not the deletion succeeded, so that it exists at the end.
                 self.missing.push(name);
-                self.routing.distrust();
+                self.routing.invalidate();
             }
-            Asked::Records(key) => {
-                let response = context.read::<DeleteRecordsResponse>(answer, RECORDS_VERSION);
+            RequestKind::Records(key) => {
+                let response = context.read::<DeleteRecordsResponse>(received, RECORDS_VERSION);
                 let part = response.as_ref().and_then(|response| response.topics.first()?.partitions.first());
                 if let Some(part) = part {
-                    context.trace.note(format_args!(
+                    context.trace.record(format_args!(
                         "{} DeleteRecords response for {key}: error {}, low watermark {}",
                         context.now_ms, part.error_code, part.low_watermark
                     ));
                 }
-                self.routing.distrust();
+                self.routing.invalidate();
             }
-            Asked::Alter => {}
-            Asked::Leave(node) => {
-                let response = context.read::<IncrementalAlterConfigsResponse>(answer, ALTER_VERSION);
-                let (Some(result), Some(answer)) =
-                    (response.as_ref().and_then(|response| response.responses.first()), answer)
+            RequestKind::Alter => {}
+            RequestKind::Leave(node) => {
+                let response = context.read::<IncrementalAlterConfigsResponse>(received, ALTER_VERSION);
+                let (Some(result), Some(received)) =
+                    (response.as_ref().and_then(|response| response.responses.first()), received)
                 else {
                     return;
                 };
-                let is_member = answer.image.member(node).is_some();
+                let is_member = received.image.member(node).is_some();
                 self.was_member |= is_member;
                 // If an earlier response was lost, the node may already have left.
                 if result.error_code == 0 || self.was_member && !is_member {
                     self.leaving = None;
                 }
-                let told = result.error_message.as_deref().unwrap_or_default();
-                context.trace.note(format_args!(
-                    "{} decommission response for node {node}: error {} {told}",
+                let error_message = result.error_message.as_deref().unwrap_or_default();
+                context.trace.record(format_args!(
+                    "{} decommission response for node {node}: error {} {error_message}",
                     context.now_ms, result.error_code
                 ));
             }
-            Asked::Reassign { name, index, target } => {
-                self.reassigned(context, (name, index), target, answer);
+            RequestKind::Reassign { name, index, target } => {
+                self.reassigned(context, (name, index), target, received);
             }
         }
     }
@@ -379,18 +382,18 @@ impl Admin {
         context: &mut Context<'_>,
         (name, index): (String, u64),
         target: Target,
-        answer: Option<&Answer>,
+        received: Option<&Response>,
     ) {
-        let response = context.read::<AlterPartitionReassignmentsResponse>(answer, REASSIGN_VERSION);
+        let response = context.read::<AlterPartitionReassignmentsResponse>(received, REASSIGN_VERSION);
         let part = response.as_ref().and_then(|response| response.responses.first()?.partitions.first());
         let (error, is_cancel) = (part.map(|part| part.error_code), target.is_none());
-        context.trace.note(format_args!("{} reassignment response for {name}: {error:?}", context.now_ms));
+        context.trace.record(format_args!("{} reassignment response for {name}: {error:?}", context.now_ms));
         context.counts.moves_cancelled += u64::from(is_cancel && error == Some(0));
         context.counts.partitions_moved += u64::from(error == Some(0));
         let partition = PartitionIndex(i32::try_from(index).unwrap_or(0));
-        match error.and_then(ErrorCode::from_code).zip(answer) {
-            Some((ErrorCode::None, answer)) => {
-                context.checkers.move_acknowledged(&answer.image, (&name, partition), target);
+        match error.and_then(ErrorCode::from_code).zip(received) {
+            Some((ErrorCode::None, received)) => {
+                context.checkers.reassignment_acknowledged(&received.image, (&name, partition), target);
             }
             Some((
                 ErrorCode::InvalidReplicaAssignment
@@ -398,10 +401,10 @@ impl Admin {
                 | ErrorCode::UnknownTopicOrPartition,
                 _,
             )) => {}
-            Some(_) | None => context.checkers.move_in_doubt((name.clone(), partition), target),
+            Some(_) | None => context.checkers.reassignment_in_doubt((name.clone(), partition), target),
         }
         if self.plan.cancels_at_once && !is_cancel && context.rng.chance(70) {
-            self.ask_for_replicas(context, name, index, None);
+            self.request_reassignment(context, name, index, None);
         }
     }
 }

@@ -16,9 +16,9 @@ use chronik_types::ErrorCode;
 
 use super::Context;
 use crate::cluster::checkers::Rule;
-use crate::cluster::network::Answer;
+use crate::cluster::network::Response;
 use crate::cluster::plan::Plan;
-use crate::cluster::sabotage::Sabotage;
+use crate::cluster::planted_bugs::PlantedBug;
 
 const COMMIT_VERSION: i16 = 8;
 const FETCH_VERSION: i16 = 8;
@@ -26,7 +26,7 @@ const FETCH_VERSION: i16 = 8;
 const TOPIC: &str = "kept";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Asked {
+enum RequestKind {
     Coordinator,
     Commit(i64),
     Fetch,
@@ -36,7 +36,7 @@ pub(in crate::cluster) struct Committer {
     group: String,
     pause_ms: u64,
     coordinator: Option<usize>,
-    under_way: Option<(u64, Asked)>,
+    in_flight: Option<(u64, RequestKind)>,
     next_token: u64,
     next_offset: i64,
     /// The last acknowledged offset.
@@ -56,7 +56,7 @@ impl Committer {
             group: format!("g{number}"),
             pause_ms: plan.produce_pause_ms,
             coordinator: None,
-            under_way: None,
+            in_flight: None,
             next_token: 1,
             next_offset: 1,
             acknowledged: None,
@@ -76,7 +76,7 @@ impl Committer {
     }
 
     pub(super) fn wake(&mut self, context: &mut Context<'_>) {
-        if self.under_way.is_none() && !self.is_idle() {
+        if self.in_flight.is_none() && !self.is_idle() {
             self.act(context);
         }
         if !self.is_idle() {
@@ -90,7 +90,7 @@ impl Committer {
         self.next_token += 1;
         let Some(coordinator) = self.coordinator else {
             context.find_coordinator(&self.group, token);
-            self.under_way = Some((token, Asked::Coordinator));
+            self.in_flight = Some((token, RequestKind::Coordinator));
             return;
         };
         if self.is_finishing || context.rng.chance(30) {
@@ -108,7 +108,7 @@ impl Committer {
                 ..OffsetFetchRequest::default()
             };
             context.call(coordinator, FETCH_VERSION, &request, token);
-            self.under_way = Some((token, Asked::Fetch));
+            self.in_flight = Some((token, RequestKind::Fetch));
             return;
         }
         let offset = self.next_offset;
@@ -129,46 +129,46 @@ impl Committer {
         };
         self.unknown.insert(offset);
         // Coordinators hold a commit for up to five seconds.
-        context.call_patiently(coordinator, COMMIT_VERSION, &request, token, 2_500);
-        self.under_way = Some((token, Asked::Commit(offset)));
+        context.call_with_timeout(coordinator, COMMIT_VERSION, &request, token, 2_500);
+        self.in_flight = Some((token, RequestKind::Commit(offset)));
     }
 
-    pub(super) fn answered(&mut self, context: &mut Context<'_>, token: u64, answer: Option<&Answer>) {
-        let Some((_, asked)) = self.under_way.take_if(|(under_way, _)| *under_way == token) else { return };
-        if answer.is_none() {
+    pub(super) fn on_response(&mut self, context: &mut Context<'_>, token: u64, received: Option<&Response>) {
+        let Some((_, kind)) = self.in_flight.take_if(|(in_flight, _)| *in_flight == token) else { return };
+        if received.is_none() {
             self.coordinator = None;
             return;
         }
-        match asked {
-            Asked::Coordinator => self.coordinator = context.coordinator_found(answer),
-            Asked::Commit(offset) => {
-                let response = context.read::<OffsetCommitResponse>(answer, COMMIT_VERSION);
+        match kind {
+            RequestKind::Coordinator => self.coordinator = context.coordinator_found(received),
+            RequestKind::Commit(offset) => {
+                let response = context.read::<OffsetCommitResponse>(received, COMMIT_VERSION);
                 let part = response.as_ref().and_then(|response| response.topics.first()?.partitions.first());
-                let code = part.map(|part| context.told_error(part.error_code));
+                let code = part.map(|part| context.reported_error(part.error_code));
                 match code.map(ErrorCode::from_code) {
                     Some(Some(ErrorCode::None)) => {
                         self.knows_topic = true;
                         context
                             .trace
-                            .note(format_args!("{} {} committed {offset}", context.now_ms, self.group));
+                            .record(format_args!("{} {} committed {offset}", context.now_ms, self.group));
                         self.acknowledged = Some(offset);
                         self.unknown.remove(&offset);
                     }
                     error => {
-                        context.trace.note(format_args!(
+                        context.trace.record(format_args!(
                             "{} {} commit of {offset}: {error:?}",
                             context.now_ms, self.group
                         ));
-                        self.take_error(context, code.unwrap_or(0));
+                        self.on_error(context, code.unwrap_or(0));
                     }
                 }
             }
-            Asked::Fetch => self.take_committed(context, answer),
+            RequestKind::Fetch => self.on_offset_fetch(context, received),
         }
     }
 
     /// Handles an error. Any error makes the client look up its coordinator again.
-    fn take_error(&mut self, context: &mut Context<'_>, code: i16) {
+    fn on_error(&mut self, context: &mut Context<'_>, code: i16) {
         self.coordinator = None;
         match ErrorCode::from_code(code) {
             Some(
@@ -187,18 +187,18 @@ impl Committer {
         }
     }
 
-    fn take_committed(&mut self, context: &mut Context<'_>, answer: Option<&Answer>) {
-        let Some(response) = context.read::<OffsetFetchResponse>(answer, FETCH_VERSION) else { return };
+    fn on_offset_fetch(&mut self, context: &mut Context<'_>, received: Option<&Response>) {
+        let Some(response) = context.read::<OffsetFetchResponse>(received, FETCH_VERSION) else { return };
         let group = response.groups.first();
         let part = group.and_then(|group| group.topics.first()?.partitions.first());
         let group_code = group.map_or(0, |group| group.error_code);
         let code = if group_code == 0 { part.map_or(0, |part| part.error_code) } else { group_code };
         let Some(part) = part.filter(|_| code == 0) else {
-            self.take_error(context, code);
+            self.on_error(context, code);
             return;
         };
         let mut committed = part.committed_offset;
-        if context.sabotage == Some(Sabotage::ForgetCommits) && committed > 3 {
+        if context.bug == Some(PlantedBug::ForgetCommits) && committed > 3 {
             committed -= 3;
         }
         let is_last = committed == self.acknowledged.unwrap_or(-1);

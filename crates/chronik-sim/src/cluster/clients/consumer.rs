@@ -15,9 +15,9 @@ use chronik_types::{ErrorCode, LeaderEpoch, PartitionIndex};
 use super::Context;
 use super::routing::Routing;
 use crate::cluster::checkers::{PartitionKey, Rule, Value};
-use crate::cluster::network::Answer;
+use crate::cluster::network::Response;
 use crate::cluster::plan::Plan;
-use crate::cluster::sabotage::Sabotage;
+use crate::cluster::planted_bugs::PlantedBug;
 
 const VERSION: i16 = 16;
 const LIST_VERSION: i16 = 7;
@@ -29,7 +29,7 @@ const EARLIEST: i64 = -2;
 const INFLATED_BYTES_MAX: usize = 1 << 20;
 
 /// A request in flight to one node.
-enum Asked {
+enum RequestKind {
     Fetch(Vec<(PartitionKey, i64)>),
     Earliest(PartitionKey),
 }
@@ -45,11 +45,11 @@ pub(in crate::cluster) struct Consumer {
     /// The next offset of each partition.
     pub(in crate::cluster) positions: BTreeMap<PartitionKey, i64>,
     /// The requests in flight and their nodes, by token.
-    under_way: BTreeMap<u64, (usize, Asked)>,
+    in_flight: BTreeMap<u64, (usize, RequestKind)>,
     /// The end of each partition's backoff.
     not_before_ms: BTreeMap<PartitionKey, u64>,
     /// The partitions whose position was out of range, with that position.
-    lost: BTreeMap<PartitionKey, i64>,
+    out_of_range: BTreeMap<PartitionKey, i64>,
     next_token: u64,
 }
 
@@ -63,9 +63,9 @@ impl Consumer {
             wait_ms: plan.replica_wait_ms,
             routing: Routing::new(names),
             positions: BTreeMap::new(),
-            under_way: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
             not_before_ms: BTreeMap::new(),
-            lost: BTreeMap::new(),
+            out_of_range: BTreeMap::new(),
             next_token: FIRST_FETCH,
         }
     }
@@ -92,28 +92,28 @@ impl Consumer {
             for (index, leader) in topic.leaders.iter().map(|leader| leader.node).enumerate() {
                 let key = PartitionKey { topic: topic.id, partition: i32::try_from(index).unwrap_or(0) };
                 let is_early = self.not_before_ms.get(&key).is_some_and(|at_ms| context.now_ms < *at_ms);
-                let is_asked = self.under_way.values().any(|(_, asked)| match asked {
-                    Asked::Fetch(parts) => parts.iter().any(|(other, _)| *other == key),
-                    Asked::Earliest(other) => *other == key,
+                let is_requested = self.in_flight.values().any(|(_, kind)| match kind {
+                    RequestKind::Fetch(parts) => parts.iter().any(|(other, _)| *other == key),
+                    RequestKind::Earliest(other) => *other == key,
                 });
-                if let (Some(leader), false, false) = (leader, is_early, is_asked) {
+                if let (Some(leader), false, false) = (leader, is_early, is_requested) {
                     let position = *self.positions.entry(key).or_insert(0);
                     by_leader.entry(leader).or_default().push((key, position));
                 }
             }
         }
         for (leader, parts) in by_leader {
-            let is_busy = self.under_way.values().any(|(node, _)| *node == leader);
+            let is_busy = self.in_flight.values().any(|(node, _)| *node == leader);
             if is_busy {
                 continue;
             }
             let token = self.next_token;
             self.next_token += 1;
-            if let Some((key, _)) = parts.iter().find(|(key, _)| self.lost.contains_key(key)) {
-                self.ask_earliest(context, leader, *key, token);
+            if let Some((key, _)) = parts.iter().find(|(key, _)| self.out_of_range.contains_key(key)) {
+                self.request_earliest(context, leader, *key, token);
             } else {
                 context.call(leader, VERSION, &self.request(&parts), token);
-                self.under_way.insert(token, (leader, Asked::Fetch(parts)));
+                self.in_flight.insert(token, (leader, RequestKind::Fetch(parts)));
             }
         }
     }
@@ -153,7 +153,7 @@ impl Consumer {
         topic.map_or(LeaderEpoch::NONE, |topic| topic.leader(key.partition).epoch).get()
     }
 
-    fn ask_earliest(&mut self, context: &mut Context<'_>, leader: usize, key: PartitionKey, token: u64) {
+    fn request_earliest(&mut self, context: &mut Context<'_>, leader: usize, key: PartitionKey, token: u64) {
         let name = self.routing.topics.iter().find(|(_, topic)| topic.id == key.topic);
         let Some((name, _)) = name else { return };
         let request = ListOffsetsRequest {
@@ -169,16 +169,16 @@ impl Consumer {
             ..ListOffsetsRequest::default()
         };
         context.call(leader, LIST_VERSION, &request, token);
-        self.under_way.insert(token, (leader, Asked::Earliest(key)));
+        self.in_flight.insert(token, (leader, RequestKind::Earliest(key)));
     }
 
-    pub(super) fn answered(&mut self, context: &mut Context<'_>, token: u64, answer: Option<&Answer>) {
+    pub(super) fn on_response(&mut self, context: &mut Context<'_>, token: u64, received: Option<&Response>) {
         if token == ROUTING {
-            self.routing.answered(context, answer);
-        } else if let Some((_, asked)) = self.under_way.remove(&token) {
-            match asked {
-                Asked::Fetch(parts) => self.take_fetched(context, &parts, answer),
-                Asked::Earliest(key) => self.take_earliest(context, key, answer),
+            self.routing.on_response(context, received);
+        } else if let Some((_, kind)) = self.in_flight.remove(&token) {
+            match kind {
+                RequestKind::Fetch(parts) => self.on_fetch(context, &parts, received),
+                RequestKind::Earliest(key) => self.on_earliest(context, key, received),
             }
         }
         self.routing.refresh(context, ROUTING);
@@ -186,19 +186,19 @@ impl Consumer {
     }
 
     fn back_off(&mut self, context: &mut Context<'_>, key: PartitionKey) {
-        self.routing.distrust();
+        self.routing.invalidate();
         let pause_ms = 10 + context.rng.below(50);
         self.not_before_ms.insert(key, context.now_ms + pause_ms);
     }
 
-    fn take_fetched(
+    fn on_fetch(
         &mut self,
         context: &mut Context<'_>,
         parts: &[(PartitionKey, i64)],
-        answer: Option<&Answer>,
+        received: Option<&Response>,
     ) {
-        let response = context.read::<FetchResponse>(answer, VERSION);
-        let (Some(response), Some(answer)) = (response, answer) else {
+        let response = context.read::<FetchResponse>(received, VERSION);
+        let (Some(response), Some(received)) = (response, received) else {
             for (key, _) in parts {
                 self.back_off(context, *key);
             }
@@ -214,7 +214,7 @@ impl Consumer {
         }
         for topic in response.responses {
             for mut data in topic.partitions {
-                if context.sabotage == Some(Sabotage::AnswerUnasked) && context.rng.chance(2) {
+                if context.bug == Some(PlantedBug::UnrequestedPartitions) && context.rng.chance(2) {
                     data.partition_index += 1_000;
                 }
                 let key = PartitionKey { topic: topic.topic_id, partition: data.partition_index };
@@ -223,30 +223,30 @@ impl Consumer {
                     context.checkers.report(Rule::Errors, text);
                     continue;
                 };
-                self.take_partition(context, key, *position, data, answer);
+                self.on_partition(context, key, *position, data, received);
             }
         }
     }
 
-    fn take_partition(
+    fn on_partition(
         &mut self,
         context: &mut Context<'_>,
         key: PartitionKey,
         position: i64,
         mut data: PartitionData,
-        answer: &Answer,
+        received: &Response,
     ) {
-        data.error_code = context.told_error(data.error_code);
+        data.error_code = context.reported_error(data.error_code);
         match ErrorCode::from_code(data.error_code) {
             Some(ErrorCode::None) => {}
             Some(ErrorCode::OffsetOutOfRange) => {
-                context.trace.note(format_args!("{} {key}: {position} is out of range", context.now_ms));
-                self.lost.insert(key, position);
+                context.trace.record(format_args!("{} {key}: {position} is out of range", context.now_ms));
+                self.out_of_range.insert(key, position);
                 self.back_off(context, key);
                 return;
             }
             // The broker detected the corruption.
-            Some(ErrorCode::CorruptMessage) if context.checkers.takes_for_damage(context.now_ms) => {
+            Some(ErrorCode::CorruptMessage) if context.checkers.attribute_to_disk(context.now_ms) => {
                 self.back_off(context, key);
                 return;
             }
@@ -272,51 +272,51 @@ impl Consumer {
                 return;
             }
         }
-        if context.sabotage == Some(Sabotage::TellOldWatermarks) && context.rng.chance(20) {
+        if context.bug == Some(PlantedBug::StaleWatermarks) && context.rng.chance(20) {
             data.high_watermark = data.high_watermark.saturating_sub(2).max(0);
         }
-        if context.sabotage == Some(Sabotage::TellOldBeginnings) && context.rng.chance(20) {
+        if context.bug == Some(PlantedBug::StaleLogStarts) && context.rng.chance(20) {
             data.log_start_offset = data.log_start_offset.saturating_sub(2).max(0);
         }
-        let epoch = answer
+        let epoch = received
             .image
             .topic_by_id(key.topic)
             .and_then(|topic| topic.partition(PartitionIndex(key.partition)))
-            .filter(|state| state.leader == Some(super::super::effects::node_id(answer.node)))
+            .filter(|state| state.leader == Some(super::super::effects::node_id(received.node)))
             .map(|state| state.leader_epoch);
         if let Some(epoch) = epoch {
             let reader = u64::from(self.is_late);
             context.checkers.watermark(reader, key, epoch, data.high_watermark, data.log_start_offset);
         }
         let mut records = data.records.unwrap_or_default();
-        if context.sabotage == Some(Sabotage::DamageReads) && context.rng.chance(20) {
-            records = damaged(&records);
+        if context.bug == Some(PlantedBug::CorruptReads) && context.rng.chance(20) {
+            records = corrupted(&records);
         }
         match read(&records, position) {
             Ok(Some(Read { mut values, mut next_offset })) => {
-                if context.sabotage == Some(Sabotage::SkipRecords) && values.len() > 2 {
+                if context.bug == Some(PlantedBug::SkipRecords) && values.len() > 2 {
                     values.remove(0);
                 }
-                if context.sabotage == Some(Sabotage::HideLastRecords) {
+                if context.bug == Some(PlantedBug::HideLastRecords) {
                     values.retain(|(offset, _)| offset + 1 < data.high_watermark);
                     next_offset = next_offset.min(data.high_watermark - 1).max(position);
                 }
-                if context.sabotage == Some(Sabotage::GiveOthersLate) && self.is_late && values.len() > 1 {
+                if context.bug == Some(PlantedBug::AlterLateReads) && self.is_late && values.len() > 1 {
                     values[0].1 = values[1].1;
                 }
-                self.take_values(context, key, position, &Read { values, next_offset }, data.high_watermark);
+                self.on_values(context, key, position, &Read { values, next_offset }, data.high_watermark);
             }
             Ok(None) => {}
             // A disk fault may have corrupted the bytes. A later read will be intact.
             Err(text) => {
-                context.trace.note(format_args!("{} {key} at {position}: {text}", context.now_ms));
-                context.checkers.damaged_read(context.now_ms, key, position, &text);
+                context.trace.record(format_args!("{} {key} at {position}: {text}", context.now_ms));
+                context.checkers.corrupt_read(context.now_ms, key, position, &text);
                 self.back_off(context, key);
             }
         }
     }
 
-    fn take_values(
+    fn on_values(
         &mut self,
         context: &mut Context<'_>,
         key: PartitionKey,
@@ -331,9 +331,9 @@ impl Consumer {
                 expected = *offset;
             }
             // A bit flipped in a base offset, which the checksum does not cover.
-            if *offset != expected && context.checkers.takes_for_flip() {
+            if *offset != expected && context.checkers.attribute_to_flip() {
                 let text = format!("expected offset {expected}, but read {offset}");
-                context.trace.note(format_args!("{} {key}: {text}", context.now_ms));
+                context.trace.record(format_args!("{} {key}: {text}", context.now_ms));
                 self.back_off(context, key);
                 return;
             }
@@ -358,12 +358,12 @@ impl Consumer {
             context.checkers.skips(key, expected, read.next_offset);
             expected = read.next_offset;
         }
-        context.trace.note(format_args!("{} read {key} from {position} to {expected}", context.now_ms));
+        context.trace.record(format_args!("{} read {key} from {position} to {expected}", context.now_ms));
         self.positions.insert(key, expected);
     }
 
-    fn take_earliest(&mut self, context: &mut Context<'_>, key: PartitionKey, answer: Option<&Answer>) {
-        let response = context.read::<ListOffsetsResponse>(answer, LIST_VERSION);
+    fn on_earliest(&mut self, context: &mut Context<'_>, key: PartitionKey, received: Option<&Response>) {
+        let response = context.read::<ListOffsetsResponse>(received, LIST_VERSION);
         let part = response.as_ref().and_then(|response| response.topics.first()?.partitions.first());
         let Some(part) = part.filter(|part| part.error_code == 0) else {
             self.back_off(context, key);
@@ -374,11 +374,11 @@ impl Consumer {
             self.back_off(context, key);
             return;
         }
-        let Some(position) = self.lost.remove(&key) else { return };
+        let Some(position) = self.out_of_range.remove(&key) else { return };
         if part.offset <= position {
             // As in Kafka, the log start offset is persisted only with the next checkpoint, so a power loss can bring
             // deleted records back.
-            if !context.checkers.may_begin_at(key, position + 1) {
+            if !context.checkers.may_start_at(key, position + 1) {
                 let text = format!(
                     "{key}: {position} is out of range although the log starts at {}: consumed records were lost",
                     part.offset
@@ -387,7 +387,7 @@ impl Consumer {
             }
             return;
         }
-        if !context.checkers.may_begin_at(key, part.offset) {
+        if !context.checkers.may_start_at(key, part.offset) {
             let text = format!("{key} starts at {}, beyond any requested deletion", part.offset);
             context.checkers.report(Rule::Skips, text);
         }
@@ -434,7 +434,7 @@ fn read(records: &Bytes, position: i64) -> Result<Option<Read>, String> {
 }
 
 /// Returns a copy with the last byte corrupted.
-fn damaged(records: &Bytes) -> Bytes {
+fn corrupted(records: &Bytes) -> Bytes {
     let mut bytes = records.to_vec();
     if let Some(last) = bytes.last_mut() {
         *last ^= 0x55;

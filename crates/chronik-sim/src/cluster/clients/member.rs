@@ -23,8 +23,8 @@ use chronik_types::ErrorCode;
 
 use super::Context;
 use crate::cluster::checkers::Rule;
-use crate::cluster::network::Answer;
-use crate::cluster::sabotage::Sabotage;
+use crate::cluster::network::Response;
+use crate::cluster::planted_bugs::PlantedBug;
 
 const JOIN_VERSION: i16 = 9;
 const SYNC_VERSION: i16 = 5;
@@ -43,22 +43,22 @@ const REBALANCE_TIMEOUT_MS: i32 = 1_500;
 /// The session and rebalance timeout of a polite member, which is longer than a history.
 const POLITE_TIMEOUT_MS: i32 = 60_000;
 /// The request timeout for `JoinGroup` and `SyncGroup`.
-const REBALANCE_PATIENCE_MS: u64 = 3_500;
+const JOIN_TIMEOUT_MS: u64 = 3_500;
 /// Coordinators hold a commit for up to five seconds.
-const COMMIT_PATIENCE_MS: u64 = 2_500;
+const COMMIT_TIMEOUT_MS: u64 = 2_500;
 
 /// A member's progress through the group protocol.
 enum Stage {
     /// The member has to join.
-    Out,
+    Unjoined,
     /// The member has joined. Only the leader receives the member list.
     Joined { members: Vec<String>, assigns: bool },
     /// The member owns partitions. Each has its committed offset, once that is fetched.
-    In { positions: BTreeMap<i32, Option<i64>> },
+    Assigned { positions: BTreeMap<i32, Option<i64>> },
 }
 
 #[derive(Clone, Copy)]
-enum Asked {
+enum RequestKind {
     Coordinator,
     Join,
     Sync { newest_before: i32 },
@@ -81,7 +81,7 @@ pub(in crate::cluster) struct Member {
     /// The subscription. Changing it makes the member rejoin.
     metadata: u8,
     stage: Stage,
-    under_way: Option<(u64, Asked)>,
+    in_flight: Option<(u64, RequestKind)>,
     next_token: u64,
     is_finishing: bool,
     /// Whether a commit has been acknowledged, which proves that the topic exists.
@@ -101,8 +101,8 @@ impl Member {
             generation: -1,
             protocol_name: None,
             metadata: 0,
-            stage: Stage::Out,
-            under_way: None,
+            stage: Stage::Unjoined,
+            in_flight: None,
             next_token: 1,
             is_finishing: false,
             knows_topic: false,
@@ -117,7 +117,7 @@ impl Member {
 
     /// Makes the member fetch its committed offsets again.
     fn forget_positions(&mut self) {
-        if let Stage::In { positions } = &mut self.stage {
+        if let Stage::Assigned { positions } = &mut self.stage {
             for position in positions.values_mut() {
                 *position = None;
             }
@@ -126,14 +126,14 @@ impl Member {
 
     /// Whether the member is in the latest generation, was confirmed in it after the faults ended, and has read back
     /// its committed offsets.
-    pub(in crate::cluster) fn is_settled(&self, newest_generation: i32) -> bool {
-        matches!(&self.stage, Stage::In { positions } if positions.values().all(Option::is_some))
+    pub(in crate::cluster) fn has_converged(&self, newest_generation: i32) -> bool {
+        matches!(&self.stage, Stage::Assigned { positions } if positions.values().all(Option::is_some))
             && self.generation == newest_generation
             && self.confirmed_in == Some(newest_generation)
     }
 
     pub(super) fn wake(&mut self, context: &mut Context<'_>) {
-        if self.under_way.is_none() {
+        if self.in_flight.is_none() {
             self.act(context);
         }
         let pause_ms = 5 + context.rng.below(self.pause_ms);
@@ -145,26 +145,26 @@ impl Member {
         self.next_token += 1;
         let Some(coordinator) = self.coordinator else {
             context.find_coordinator(GROUP, token);
-            self.under_way = Some((token, Asked::Coordinator));
+            self.in_flight = Some((token, RequestKind::Coordinator));
             return;
         };
-        let asked = match &self.stage {
-            Stage::Out if self.is_leaving => Some(self.leave(context, coordinator, token)),
-            Stage::Out => Some(self.join(context, coordinator, token)),
+        let kind = match &self.stage {
+            Stage::Unjoined if self.is_leaving => Some(self.leave(context, coordinator, token)),
+            Stage::Unjoined => Some(self.join(context, coordinator, token)),
             Stage::Joined { members, assigns } => {
-                let parts = shares(members, *assigns, context.sabotage);
+                let parts = assign_round_robin(members, *assigns, context.bug);
                 Some(self.sync(context, coordinator, token, parts))
             }
-            Stage::In { positions } => {
+            Stage::Assigned { positions } => {
                 let owned: Vec<(i32, Option<i64>)> =
                     positions.iter().map(|(key, value)| (*key, *value)).collect();
-                self.work(context, coordinator, token, &owned)
+                self.next_request(context, coordinator, token, &owned)
             }
         };
-        self.under_way = asked.map(|asked| (token, asked));
+        self.in_flight = kind.map(|kind| (token, kind));
     }
 
-    fn join(&self, context: &mut Context<'_>, coordinator: usize, token: u64) -> Asked {
+    fn join(&self, context: &mut Context<'_>, coordinator: usize, token: u64) -> RequestKind {
         let protocol = |name: &str| JoinGroupRequestProtocol {
             name: name.to_owned(),
             metadata: Bytes::copy_from_slice(&[self.metadata]),
@@ -181,8 +181,8 @@ impl Member {
             protocols: vec![protocol("range"), protocol("sticky")],
             ..JoinGroupRequest::default()
         };
-        context.call_patiently(coordinator, JOIN_VERSION, &request, token, REBALANCE_PATIENCE_MS);
-        Asked::Join
+        context.call_with_timeout(coordinator, JOIN_VERSION, &request, token, JOIN_TIMEOUT_MS);
+        RequestKind::Join
     }
 
     fn sync(
@@ -191,7 +191,7 @@ impl Member {
         coordinator: usize,
         token: u64,
         parts: Vec<(String, Vec<u8>)>,
-    ) -> Asked {
+    ) -> RequestKind {
         let assignment = |(member_id, part): (String, Vec<u8>)| SyncGroupRequestAssignment {
             member_id,
             assignment: part.into(),
@@ -205,23 +205,23 @@ impl Member {
             assignments: parts.into_iter().map(assignment).collect(),
             ..SyncGroupRequest::default()
         };
-        context.call_patiently(coordinator, SYNC_VERSION, &request, token, REBALANCE_PATIENCE_MS);
-        Asked::Sync { newest_before: context.checkers.newest_generation(GROUP) }
+        context.call_with_timeout(coordinator, SYNC_VERSION, &request, token, JOIN_TIMEOUT_MS);
+        RequestKind::Sync { newest_before: context.checkers.newest_generation(GROUP) }
     }
 
     /// Chooses and sends the next request of a member that has its assignment.
-    fn work(
+    fn next_request(
         &mut self,
         context: &mut Context<'_>,
         coordinator: usize,
         token: u64,
         owned: &[(i32, Option<i64>)],
-    ) -> Option<Asked> {
+    ) -> Option<RequestKind> {
         if let Some((partition, _)) = owned.iter().find(|(_, position)| position.is_none()) {
             return Some(Self::fetch(context, coordinator, token, *partition));
         }
         if !self.is_finishing && context.rng.chance(3) {
-            return self.go(context, coordinator, token);
+            return self.disrupt(context, coordinator, token);
         }
         // At the end, the member only sends heartbeats, so that the group becomes stable.
         let is_done = self.confirmed_in == Some(self.generation);
@@ -236,20 +236,20 @@ impl Member {
             ..HeartbeatRequest::default()
         };
         context.call(coordinator, HEARTBEAT_VERSION, &request, token);
-        Some(Asked::Heartbeat)
+        Some(RequestKind::Heartbeat)
     }
 
     /// Leaves the group, vanishes or rejoins, at random.
-    fn go(&mut self, context: &mut Context<'_>, coordinator: usize, token: u64) -> Option<Asked> {
+    fn disrupt(&mut self, context: &mut Context<'_>, coordinator: usize, token: u64) -> Option<RequestKind> {
         match context.rng.below(3) {
             0 => {
-                let asked = self.leave(context, coordinator, token);
+                let kind = self.leave(context, coordinator, token);
                 self.is_leaving = self.is_polite;
                 if !self.is_polite {
                     self.reset();
                 }
-                self.stage = Stage::Out;
-                Some(asked)
+                self.stage = Stage::Unjoined;
+                Some(kind)
             }
             1 if self.is_polite => None,
             1 => {
@@ -258,23 +258,23 @@ impl Member {
             }
             _ => {
                 self.metadata = self.metadata.wrapping_add(1);
-                self.stage = Stage::Out;
+                self.stage = Stage::Unjoined;
                 None
             }
         }
     }
 
-    fn leave(&self, context: &mut Context<'_>, coordinator: usize, token: u64) -> Asked {
+    fn leave(&self, context: &mut Context<'_>, coordinator: usize, token: u64) -> RequestKind {
         let request = LeaveGroupRequest {
             group_id: GROUP.to_owned(),
             members: vec![MemberIdentity { member_id: self.member_id.clone(), ..MemberIdentity::default() }],
             ..LeaveGroupRequest::default()
         };
-        context.call_patiently(coordinator, LEAVE_VERSION, &request, token, COMMIT_PATIENCE_MS);
-        Asked::Leave
+        context.call_with_timeout(coordinator, LEAVE_VERSION, &request, token, COMMIT_TIMEOUT_MS);
+        RequestKind::Leave
     }
 
-    fn fetch(context: &mut Context<'_>, coordinator: usize, token: u64, partition: i32) -> Asked {
+    fn fetch(context: &mut Context<'_>, coordinator: usize, token: u64, partition: i32) -> RequestKind {
         let request = OffsetFetchRequest {
             groups: vec![OffsetFetchRequestGroup {
                 group_id: GROUP.to_owned(),
@@ -289,7 +289,7 @@ impl Member {
             ..OffsetFetchRequest::default()
         };
         context.call(coordinator, FETCH_VERSION, &request, token);
-        Asked::Fetch { partition }
+        RequestKind::Fetch { partition }
     }
 
     fn commit(
@@ -299,7 +299,7 @@ impl Member {
         token: u64,
         partition: i32,
         offset: i64,
-    ) -> Asked {
+    ) -> RequestKind {
         let request = OffsetCommitRequest {
             group_id: GROUP.to_owned(),
             generation_id_or_member_epoch: self.generation,
@@ -316,71 +316,71 @@ impl Member {
             ..OffsetCommitRequest::default()
         };
         context.checkers.commits(GROUP, self.generation, partition, offset);
-        if let Stage::In { positions } = &mut self.stage {
+        if let Stage::Assigned { positions } = &mut self.stage {
             positions.insert(partition, Some(offset));
         }
-        context.call_patiently(coordinator, COMMIT_VERSION, &request, token, COMMIT_PATIENCE_MS);
+        context.call_with_timeout(coordinator, COMMIT_VERSION, &request, token, COMMIT_TIMEOUT_MS);
         let newest_before = context.checkers.newest_generation(GROUP);
-        Asked::Commit { partition, offset, generation: self.generation, newest_before }
+        RequestKind::Commit { partition, offset, generation: self.generation, newest_before }
     }
 
     fn reset(&mut self) {
-        self.stage = Stage::Out;
+        self.stage = Stage::Unjoined;
         self.member_id.clear();
         self.generation = -1;
     }
 
-    pub(super) fn answered(&mut self, context: &mut Context<'_>, token: u64, answer: Option<&Answer>) {
-        let Some((_, asked)) = self.under_way.take_if(|(under_way, _)| *under_way == token) else { return };
-        if answer.is_none() {
+    pub(super) fn on_response(&mut self, context: &mut Context<'_>, token: u64, received: Option<&Response>) {
+        let Some((_, kind)) = self.in_flight.take_if(|(in_flight, _)| *in_flight == token) else { return };
+        if received.is_none() {
             self.coordinator = None;
             return;
         }
-        match asked {
-            Asked::Coordinator => self.coordinator = context.coordinator_found(answer),
-            Asked::Join => {
-                if let Some(response) = context.read::<JoinGroupResponse>(answer, JOIN_VERSION) {
-                    self.take_join(context, response);
+        match kind {
+            RequestKind::Coordinator => self.coordinator = context.coordinator_found(received),
+            RequestKind::Join => {
+                if let Some(response) = context.read::<JoinGroupResponse>(received, JOIN_VERSION) {
+                    self.on_join(context, response);
                 }
             }
-            Asked::Sync { newest_before } => {
-                if let Some(response) = context.read::<SyncGroupResponse>(answer, SYNC_VERSION) {
-                    self.take_sync(context, &response, newest_before);
+            RequestKind::Sync { newest_before } => {
+                if let Some(response) = context.read::<SyncGroupResponse>(received, SYNC_VERSION) {
+                    self.on_sync(context, &response, newest_before);
                 }
             }
-            Asked::Fetch { partition } => {
-                if let Some(response) = context.read::<OffsetFetchResponse>(answer, FETCH_VERSION) {
-                    self.take_committed(context, partition, &response);
+            RequestKind::Fetch { partition } => {
+                if let Some(response) = context.read::<OffsetFetchResponse>(received, FETCH_VERSION) {
+                    self.on_offset_fetch(context, partition, &response);
                 }
             }
-            Asked::Commit { partition, offset, generation, newest_before } => {
-                let response = context.read::<OffsetCommitResponse>(answer, COMMIT_VERSION);
+            RequestKind::Commit { partition, offset, generation, newest_before } => {
+                let response = context.read::<OffsetCommitResponse>(received, COMMIT_VERSION);
                 let part = response.as_ref().and_then(|response| response.topics.first()?.partitions.first());
-                let code = part.map(|part| context.told_error(part.error_code));
+                let code = part.map(|part| context.reported_error(part.error_code));
                 let Some(error) = code.and_then(ErrorCode::from_code) else { return };
-                context.trace.note(format_args!(
+                context.trace.record(format_args!(
                     "{} {} commits {offset} of {partition} in generation {generation}: {error}",
                     context.now_ms, self.member_id
                 ));
                 if error == ErrorCode::None {
-                    let generation = told_generation(context, generation);
+                    let generation = reported_generation(context, generation);
                     self.knows_topic = true;
                     context.checkers.group_committed(GROUP, generation, newest_before, partition, offset);
                     self.confirm();
                 } else {
-                    self.take_error(context, error);
+                    self.on_error(context, error);
                 }
             }
-            Asked::Heartbeat => {
-                let response = context.read::<HeartbeatResponse>(answer, HEARTBEAT_VERSION);
+            RequestKind::Heartbeat => {
+                let response = context.read::<HeartbeatResponse>(received, HEARTBEAT_VERSION);
                 match response.and_then(|response| ErrorCode::from_code(response.error_code)) {
                     Some(ErrorCode::None) => self.confirm(),
-                    Some(error) => self.take_error(context, error),
+                    Some(error) => self.on_error(context, error),
                     None => {}
                 }
             }
-            Asked::Leave => {
-                let response = context.read::<LeaveGroupResponse>(answer, LEAVE_VERSION);
+            RequestKind::Leave => {
+                let response = context.read::<LeaveGroupResponse>(received, LEAVE_VERSION);
                 match response.and_then(|response| ErrorCode::from_code(response.error_code)) {
                     Some(ErrorCode::None) if self.is_leaving => {
                         self.is_leaving = false;
@@ -402,7 +402,7 @@ impl Member {
         }
     }
 
-    fn take_join(&mut self, context: &mut Context<'_>, response: JoinGroupResponse) {
+    fn on_join(&mut self, context: &mut Context<'_>, response: JoinGroupResponse) {
         match ErrorCode::from_code(response.error_code) {
             Some(ErrorCode::None) => {
                 let members = response.members.into_iter().map(|member| member.member_id).collect();
@@ -413,30 +413,30 @@ impl Member {
                 self.stage = Stage::Joined { members, assigns };
             }
             Some(ErrorCode::MemberIdRequired) => self.member_id = response.member_id,
-            Some(error) => self.take_error(context, error),
+            Some(error) => self.on_error(context, error),
             None => {}
         }
     }
 
-    fn take_sync(&mut self, context: &mut Context<'_>, response: &SyncGroupResponse, newest_before: i32) {
+    fn on_sync(&mut self, context: &mut Context<'_>, response: &SyncGroupResponse, newest_before: i32) {
         match ErrorCode::from_code(response.error_code) {
             Some(ErrorCode::None) => {
                 let owned = &response.assignment;
-                context.trace.note(format_args!(
+                context.trace.record(format_args!(
                     "{} {} owns {owned:?} in generation {}",
                     context.now_ms, self.member_id, self.generation
                 ));
-                let generation = told_generation(context, self.generation);
+                let generation = reported_generation(context, self.generation);
                 context.checkers.assigned(GROUP, &self.member_id, generation, newest_before, owned);
                 let positions = owned.iter().map(|partition| (i32::from(*partition), None)).collect();
-                self.stage = Stage::In { positions };
+                self.stage = Stage::Assigned { positions };
             }
-            Some(error) => self.take_error(context, error),
+            Some(error) => self.on_error(context, error),
             None => {}
         }
     }
 
-    fn take_committed(&mut self, context: &mut Context<'_>, partition: i32, response: &OffsetFetchResponse) {
+    fn on_offset_fetch(&mut self, context: &mut Context<'_>, partition: i32, response: &OffsetFetchResponse) {
         let group = response.groups.first();
         let part = group.and_then(|group| group.topics.first()?.partitions.first());
         let code = group.map_or(0, |group| group.error_code);
@@ -445,32 +445,32 @@ impl Member {
             (Some(ErrorCode::None), Some(part)) => {
                 let mut offset = part.committed_offset;
                 let is_last = self.confirmed_in == Some(self.generation);
-                let is_old = match context.sabotage {
-                    Some(Sabotage::ForgetGroupCommits) => true,
-                    Some(Sabotage::ForgetLastGroupCommits) => is_last,
+                let is_old = match context.bug {
+                    Some(PlantedBug::ForgetGroupCommits) => true,
+                    Some(PlantedBug::ForgetLastGroupCommits) => is_last,
                     _ => false,
                 };
                 if is_old && offset > 3 {
                     offset -= 3;
                 }
                 context.checkers.group_fetched(GROUP, self.generation, partition, offset);
-                if let Stage::In { positions } = &mut self.stage {
+                if let Stage::Assigned { positions } = &mut self.stage {
                     positions.insert(partition, Some(offset));
                 }
             }
-            (Some(error), _) if error != ErrorCode::None => self.take_error(context, error),
+            (Some(error), _) if error != ErrorCode::None => self.on_error(context, error),
             _ => {}
         }
     }
 
-    fn take_error(&mut self, context: &mut Context<'_>, error: ErrorCode) {
+    fn on_error(&mut self, context: &mut Context<'_>, error: ErrorCode) {
         match error {
             ErrorCode::NotCoordinator
             | ErrorCode::CoordinatorNotAvailable
             | ErrorCode::CoordinatorLoadInProgress => self.coordinator = None,
-            ErrorCode::RebalanceInProgress => self.stage = Stage::Out,
+            ErrorCode::RebalanceInProgress => self.stage = Stage::Unjoined,
             // As in the Java consumer, the member keeps its id.
-            ErrorCode::IllegalGeneration if self.is_polite => self.stage = Stage::Out,
+            ErrorCode::IllegalGeneration if self.is_polite => self.stage = Stage::Unjoined,
             ErrorCode::UnknownMemberId | ErrorCode::IllegalGeneration => self.reset(),
             // Another commit is pending. Retry.
             ErrorCode::UnstableOffsetCommit => {}
@@ -486,29 +486,29 @@ impl Member {
 }
 
 /// The generation to report to the checkers, which a planted bug can lower.
-fn told_generation(context: &mut Context<'_>, generation: i32) -> i32 {
-    let is_old = context.sabotage == Some(Sabotage::TellOldGenerations) && context.rng.chance(20);
+fn reported_generation(context: &mut Context<'_>, generation: i32) -> i32 {
+    let is_old = context.bug == Some(PlantedBug::StaleGenerations) && context.rng.chance(20);
     if is_old { generation - 1 } else { generation }
 }
 
 /// The leader's round-robin assignment of all partitions. Empty for other members.
-fn shares(members: &[String], assigns: bool, sabotage: Option<Sabotage>) -> Vec<(String, Vec<u8>)> {
+fn assign_round_robin(members: &[String], assigns: bool, bug: Option<PlantedBug>) -> Vec<(String, Vec<u8>)> {
     if !assigns {
         return Vec::new();
     }
-    let mut shares: Vec<(String, Vec<u8>)> =
+    let mut assign_round_robin: Vec<(String, Vec<u8>)> =
         members.iter().map(|member| (member.clone(), Vec::new())).collect();
-    let count = shares.len().max(1);
-    let given_count = OWNED_PARTITIONS - u8::from(sabotage == Some(Sabotage::AssignNever));
+    let count = assign_round_robin.len().max(1);
+    let given_count = OWNED_PARTITIONS - u8::from(bug == Some(PlantedBug::AssignNever));
     for partition in 0..given_count {
-        if let Some((_, share)) = shares.get_mut(usize::from(partition) % count) {
+        if let Some((_, share)) = assign_round_robin.get_mut(usize::from(partition) % count) {
             share.push(partition);
         }
     }
-    if sabotage == Some(Sabotage::AssignTwice) {
-        for (_, share) in shares.iter_mut().skip(1) {
+    if bug == Some(PlantedBug::AssignTwice) {
+        for (_, share) in assign_round_robin.iter_mut().skip(1) {
             share.push(0);
         }
     }
-    shares
+    assign_round_robin
 }

@@ -5,8 +5,8 @@ mod committer;
 mod consumer;
 mod member;
 mod producer;
+mod read_committed;
 mod routing;
-mod settled;
 mod transactor;
 
 use bytes::Bytes;
@@ -16,9 +16,9 @@ use chronik_types::NodeId;
 
 use super::checkers::Checkers;
 use super::counts::Counts;
-use super::network::Answer;
+use super::network::Response;
 use super::plan::Plan;
-use super::sabotage::Sabotage;
+use super::planted_bugs::PlantedBug;
 use crate::rng::Rng;
 use crate::trace::Trace;
 
@@ -27,18 +27,18 @@ pub(super) use committer::Committer;
 pub(super) use consumer::Consumer;
 pub(super) use member::{GROUP, Member, OWNED_PARTITIONS, SESSION_TIMEOUT_MS};
 pub(super) use producer::Producer;
-pub(super) use settled::SettledReader;
-pub(super) use transactor::{Attempt, COPIES, COPY_PARTITIONS, TIMEOUT_MS, Transactor};
+pub(super) use read_committed::ReadCommittedConsumer;
+pub(super) use transactor::{Attempt, OUTPUT_PARTITIONS, OUTPUT_TOPIC, TIMEOUT_MS, Transactor};
 
 /// The default request timeout, after which a client closes the connection.
-const PATIENCE_MS: u64 = 1_500;
+const REQUEST_TIMEOUT_MS: u64 = 1_500;
 /// The `FindCoordinator` version that members and committers use.
 const FIND_VERSION: i16 = 4;
 
 /// An action that the world performs for a client.
 pub(super) enum Action {
     /// Sends a request over the client's single connection to a node.
-    Call { node: usize, frame: Bytes, token: u64, patience_ms: u64 },
+    Call { node: usize, frame: Bytes, token: u64, timeout_ms: u64 },
     /// Wakes the client at this time.
     Wake { at_ms: u64 },
 }
@@ -51,27 +51,27 @@ pub(super) struct Context<'a> {
     pub(super) checkers: &'a mut Checkers,
     pub(super) trace: &'a mut Trace,
     pub(super) counts: &'a mut Counts,
-    pub(super) sabotage: Option<Sabotage>,
+    pub(super) bug: Option<PlantedBug>,
     pub(super) actions: &'a mut Vec<Action>,
 }
 
 impl Context<'_> {
     /// Sends a request. The response is delivered with the same token.
     pub(super) fn call<M: Message>(&mut self, node: usize, version: i16, request: &M, token: u64) {
-        self.call_patiently(node, version, request, token, PATIENCE_MS);
+        self.call_with_timeout(node, version, request, token, REQUEST_TIMEOUT_MS);
     }
 
-    pub(super) fn call_patiently<M: Message>(
+    pub(super) fn call_with_timeout<M: Message>(
         &mut self,
         node: usize,
         version: i16,
         request: &M,
         token: u64,
-        patience_ms: u64,
+        timeout_ms: u64,
     ) {
         let correlation_id = i32::try_from(token & 0x7fff_ffff).unwrap_or(0);
         match encode_request(correlation_id, Some("simulated"), request, version) {
-            Ok(frame) => self.actions.push(Action::Call { node, frame, token, patience_ms }),
+            Ok(frame) => self.actions.push(Action::Call { node, frame, token, timeout_ms }),
             Err(error) => self.checkers.defect(&format!("{} v{version} cannot be encoded: {error}", M::NAME)),
         }
     }
@@ -81,8 +81,8 @@ impl Context<'_> {
     }
 
     /// Decodes a response. Returns `None` if the request failed or the response is invalid.
-    pub(super) fn read<M: Message>(&mut self, answer: Option<&Answer>, version: i16) -> Option<M> {
-        match decode_response::<M>(&answer?.frame.slice(4.min(answer?.frame.len())..), version) {
+    pub(super) fn read<M: Message>(&mut self, received: Option<&Response>, version: i16) -> Option<M> {
+        match decode_response::<M>(&received?.frame.slice(4.min(received?.frame.len())..), version) {
             Ok((_, message)) => Some(message),
             Err(error) => {
                 self.checkers.defect(&format!("{} v{version} cannot be decoded: {error}", M::NAME));
@@ -92,8 +92,8 @@ impl Context<'_> {
     }
 
     /// The error code that the client sees, which a planted bug can change.
-    pub(super) fn told_error(&mut self, code: i16) -> i16 {
-        self.sabotage.map_or(code, |sabotage| sabotage.told_error(code, self.rng))
+    pub(super) fn reported_error(&mut self, code: i16) -> i16 {
+        self.bug.map_or(code, |bug| bug.reported_error(code, self.rng))
     }
 
     /// Sends `FindCoordinator` for a group to a random node.
@@ -107,8 +107,8 @@ impl Context<'_> {
     }
 
     /// The coordinator in a successful `FindCoordinator` response.
-    pub(super) fn coordinator_found(&mut self, answer: Option<&Answer>) -> Option<usize> {
-        let response = self.read::<FindCoordinatorResponse>(answer, FIND_VERSION)?;
+    pub(super) fn coordinator_found(&mut self, received: Option<&Response>) -> Option<usize> {
+        let response = self.read::<FindCoordinatorResponse>(received, FIND_VERSION)?;
         let found = response.coordinators.first().filter(|found| found.error_code == 0)?;
         usize::try_from(found.node_id - 1).ok()
     }
@@ -126,18 +126,18 @@ pub(super) enum Client {
     Committer(Committer),
     Member(Member),
     Transactor(Transactor),
-    SettledReader(SettledReader),
+    ReadCommittedConsumer(ReadCommittedConsumer),
 }
 
 impl Client {
     /// Creates the clients of a history, starting with the admin client.
-    pub(super) fn all(seed: u64, plan: &Plan, sabotage: Option<Sabotage>) -> Vec<Self> {
+    pub(super) fn all(seed: u64, plan: &Plan, bug: Option<PlantedBug>) -> Vec<Self> {
         let mut clients = vec![Self::Admin(Admin::new(plan))];
         for number in 0..plan.producer_count {
-            clients.push(Self::Producer(Producer::new(number, plan, true, sabotage)));
+            clients.push(Self::Producer(Producer::new(number, plan, true, bug)));
         }
         // The `acks=1` producer.
-        clients.push(Self::Producer(Producer::new(plan.producer_count, plan, false, sabotage)));
+        clients.push(Self::Producer(Producer::new(plan.producer_count, plan, false, bug)));
         for _ in 0..plan.consumer_count {
             clients.push(Self::Consumer(Consumer::new(plan, false)));
         }
@@ -152,7 +152,7 @@ impl Client {
             clients.push(Self::Transactor(Transactor::new(seed, number, plan)));
         }
         if 0 < plan.transactor_count {
-            clients.push(Self::SettledReader(SettledReader::new(plan)));
+            clients.push(Self::ReadCommittedConsumer(ReadCommittedConsumer::new(plan)));
         }
         clients
     }
@@ -165,26 +165,26 @@ impl Client {
             Self::Committer(committer) => committer.wake(context),
             Self::Member(member) => member.wake(context),
             Self::Transactor(transactor) => transactor.wake(context),
-            Self::SettledReader(reader) => reader.wake(context),
+            Self::ReadCommittedConsumer(reader) => reader.wake(context),
         }
     }
 
     /// Delivers a response, or `None` if the request failed.
-    pub(super) fn answered(&mut self, context: &mut Context<'_>, token: u64, answer: Option<Answer>) {
-        let answer = answer.as_ref();
+    pub(super) fn on_response(&mut self, context: &mut Context<'_>, token: u64, received: Option<Response>) {
+        let received = received.as_ref();
         match self {
-            Self::Admin(admin) => admin.answered(context, token, answer),
-            Self::Producer(producer) => producer.answered(context, token, answer),
-            Self::Consumer(consumer) => consumer.answered(context, token, answer),
-            Self::Committer(committer) => committer.answered(context, token, answer),
-            Self::Member(member) => member.answered(context, token, answer),
-            Self::Transactor(transactor) => transactor.answered(context, token, answer),
-            Self::SettledReader(reader) => reader.answered(context, token, answer),
+            Self::Admin(admin) => admin.on_response(context, token, received),
+            Self::Producer(producer) => producer.on_response(context, token, received),
+            Self::Consumer(consumer) => consumer.on_response(context, token, received),
+            Self::Committer(committer) => committer.on_response(context, token, received),
+            Self::Member(member) => member.on_response(context, token, received),
+            Self::Transactor(transactor) => transactor.on_response(context, token, received),
+            Self::ReadCommittedConsumer(reader) => reader.on_response(context, token, received),
         }
     }
 
     /// Restarts cancelled reassignments by requesting a share of the replicas for this node.
-    pub(super) fn begin_moves_again(&mut self, node: NodeId) {
+    pub(super) fn restart_reassignments(&mut self, node: NodeId) {
         if let Self::Admin(admin) = self {
             admin.joining = Some(node);
         }
@@ -206,7 +206,7 @@ impl Client {
             Self::Committer(committer) => committer.finish(),
             Self::Member(member) => member.finish(),
             Self::Transactor(transactor) => transactor.finish(),
-            Self::SettledReader(_) => {}
+            Self::ReadCommittedConsumer(_) => {}
         }
     }
 }

@@ -14,9 +14,9 @@ use chronik_types::{ErrorCode, ProducerEpoch, ProducerId, TimestampMs, TopicId};
 use super::Context;
 use super::routing::Routing;
 use crate::cluster::checkers::{PartitionKey, Rule, Value};
-use crate::cluster::network::Answer;
+use crate::cluster::network::Response;
 use crate::cluster::plan::Plan;
-use crate::cluster::sabotage::Sabotage;
+use crate::cluster::planted_bugs::PlantedBug;
 
 /// This version identifies topics by id, so that a record never reaches a recreated topic with the same name.
 const VERSION: i16 = 13;
@@ -37,7 +37,7 @@ struct Batch {
 
 /// The unacknowledged batches of one partition.
 #[derive(Default)]
-struct Lane {
+struct PartitionQueue {
     batches: VecDeque<Batch>,
     next_sequence: i32,
     /// Whether the broker knows this producer. Like Kafka, it accepts any first sequence number from an unknown
@@ -45,7 +45,7 @@ struct Lane {
     is_known: bool,
     /// Whether the first batch last failed with `LEADER_NOT_AVAILABLE`: the leader is waiting for earlier batches, or
     /// there is no leader.
-    is_told_to_wait: bool,
+    is_blocked: bool,
 }
 
 pub(in crate::cluster) struct Producer {
@@ -58,9 +58,9 @@ pub(in crate::cluster) struct Producer {
     partition_count: i32,
     names: Vec<String>,
     id: Option<(i64, i16)>,
-    is_asking_id: bool,
+    is_requesting_id: bool,
     routing: Routing,
-    lanes: BTreeMap<(TopicId, i32), Lane>,
+    queues: BTreeMap<(TopicId, i32), PartitionQueue>,
     /// The partition of each request in flight.
     sent: BTreeMap<u64, (TopicId, i32)>,
     next_token: u64,
@@ -72,11 +72,11 @@ pub(in crate::cluster) struct Producer {
 }
 
 impl Producer {
-    pub(super) fn new(number: usize, plan: &Plan, is_idempotent: bool, sabotage: Option<Sabotage>) -> Self {
+    pub(super) fn new(number: usize, plan: &Plan, is_idempotent: bool, bug: Option<PlantedBug>) -> Self {
         let names: Vec<String> = (0..plan.topic_count).map(|topic| format!("t{topic}")).collect();
         Self {
             number: u32::try_from(number).unwrap_or(0),
-            is_idempotent: is_idempotent && sabotage != Some(Sabotage::ForgetProducers),
+            is_idempotent: is_idempotent && bug != Some(PlantedBug::DisableIdempotence),
             is_strict: is_idempotent,
             in_flight_max: if is_idempotent { 3 } else { 1 },
             pause_ms: plan.produce_pause_ms,
@@ -84,8 +84,8 @@ impl Producer {
             routing: Routing::new(names.clone()),
             names,
             id: None,
-            is_asking_id: false,
-            lanes: BTreeMap::new(),
+            is_requesting_id: false,
+            queues: BTreeMap::new(),
             sent: BTreeMap::new(),
             next_token: FIRST_BATCH,
             next_value: 0,
@@ -102,12 +102,12 @@ impl Producer {
 
     /// Whether no batch is waiting to be acknowledged.
     pub(in crate::cluster) fn is_idle(&self) -> bool {
-        self.lanes.values().all(|lane| lane.batches.is_empty())
+        self.queues.values().all(|queue| queue.batches.is_empty())
     }
 
     /// Like [`Self::is_idle`], but ignores partitions whose leader is waiting for earlier batches.
-    pub(in crate::cluster) fn is_idle_or_told_to_wait(&self) -> bool {
-        self.lanes.values().all(|lane| lane.batches.is_empty() || lane.is_told_to_wait)
+    pub(in crate::cluster) fn is_idle_or_blocked(&self) -> bool {
+        self.queues.values().all(|queue| queue.batches.is_empty() || queue.is_blocked)
     }
 
     pub(super) fn wake(&mut self, context: &mut Context<'_>) {
@@ -115,8 +115,8 @@ impl Producer {
             return;
         }
         self.routing.refresh(context, ROUTING);
-        if self.is_idempotent && self.id.is_none() && !self.is_asking_id {
-            self.is_asking_id = true;
+        if self.is_idempotent && self.id.is_none() && !self.is_requesting_id {
+            self.is_requesting_id = true;
             let node = context.any_node();
             let request = InitProducerIdRequest {
                 transactional_id: None,
@@ -149,14 +149,14 @@ impl Producer {
         let Some(topic) = self.routing.topics.get(name) else { return };
         // An idle producer has no other way to learn that the topic was recreated.
         if context.checkers.is_deleted(topic.id) {
-            self.routing.distrust();
+            self.routing.invalidate();
             return;
         }
         let partition =
             i32::try_from(context.rng.below(self.partition_count.unsigned_abs().into())).unwrap_or(0);
-        let lane = self.lanes.entry((topic.id, partition)).or_default();
+        let queue = self.queues.entry((topic.id, partition)).or_default();
         // Limit the backlog of an unavailable partition.
-        if lane.batches.len() >= 10 {
+        if queue.batches.len() >= 10 {
             return;
         }
         let count = 1 + context.rng.below(4);
@@ -166,9 +166,9 @@ impl Producer {
                 Value { producer: self.number, number: self.next_value, topic: topic.id }
             })
             .collect();
-        let base_sequence = lane.next_sequence;
-        lane.next_sequence += i32::try_from(count).unwrap_or(0);
-        lane.batches.push_back(Batch { values, base_sequence, sent: None });
+        let base_sequence = queue.next_sequence;
+        queue.next_sequence += i32::try_from(count).unwrap_or(0);
+        queue.batches.push_back(Batch { values, base_sequence, sent: None });
     }
 
     /// Sends waiting batches in order. A batch is never sent while an earlier one is waiting for a retry.
@@ -176,42 +176,42 @@ impl Producer {
         if context.now_ms < self.retry_at_ms {
             return;
         }
-        let keys: Vec<(TopicId, i32)> = self.lanes.keys().copied().collect();
+        let keys: Vec<(TopicId, i32)> = self.queues.keys().copied().collect();
         for key in keys {
             let (topic_id, partition) = key;
             let leader = self.routing.by_id(topic_id).and_then(|topic| topic.leader(partition).node);
-            let Some(lane) = self.lanes.get_mut(&key) else { continue };
+            let Some(queue) = self.queues.get_mut(&key) else { continue };
             // A node with stale metadata may not know the topic. Drop unacknowledged batches only if the topic was
             // really deleted.
             if context.checkers.is_deleted(topic_id) {
-                if lane.batches.iter().all(|batch| batch.sent.is_none()) {
-                    self.lanes.remove(&key);
+                if queue.batches.iter().all(|batch| batch.sent.is_none()) {
+                    self.queues.remove(&key);
                 }
                 continue;
             }
             let Some(leader) = leader else {
-                self.routing.distrust();
+                self.routing.invalidate();
                 continue;
             };
-            let first_waiting = lane.batches.iter().position(|batch| batch.sent.is_none());
+            let first_waiting = queue.batches.iter().position(|batch| batch.sent.is_none());
             let Some(first) = first_waiting else { continue };
-            if lane.batches.iter().skip(first).any(|batch| batch.sent.is_some()) {
+            if queue.batches.iter().skip(first).any(|batch| batch.sent.is_some()) {
                 continue;
             }
-            let in_flight_max = if lane.is_known { self.in_flight_max } else { 1 };
-            for position in first..lane.batches.len().min(in_flight_max) {
-                let Some(batch) = lane.batches.get_mut(position) else { break };
+            let in_flight_max = if queue.is_known { self.in_flight_max } else { 1 };
+            for position in first..queue.batches.len().min(in_flight_max) {
+                let Some(batch) = queue.batches.get_mut(position) else { break };
                 let token = self.next_token;
                 self.next_token += 1;
                 batch.sent = Some(token);
                 self.sent.insert(token, key);
                 let producer = self.id.filter(|_| self.is_idempotent);
                 let Some(records) = encode(context, batch, producer) else { return };
-                let is_misled = context.sabotage == Some(Sabotage::WriteToAnotherTopic);
+                let is_misdirected = context.bug == Some(PlantedBug::WriteToAnotherTopic);
                 let mut others =
                     self.routing.topics.values().map(|topic| topic.id).filter(|id| *id != topic_id);
                 let topic_id =
-                    others.next().filter(|_| is_misled && context.rng.chance(20)).unwrap_or(topic_id);
+                    others.next().filter(|_| is_misdirected && context.rng.chance(20)).unwrap_or(topic_id);
                 let request = ProduceRequest {
                     acks: if self.is_strict { -1 } else { 1 },
                     timeout_ms: 1_000,
@@ -230,15 +230,15 @@ impl Producer {
         }
     }
 
-    pub(super) fn answered(&mut self, context: &mut Context<'_>, token: u64, answer: Option<&Answer>) {
+    pub(super) fn on_response(&mut self, context: &mut Context<'_>, token: u64, received: Option<&Response>) {
         match token {
-            ROUTING => self.routing.answered(context, answer),
+            ROUTING => self.routing.on_response(context, received),
             INIT => {
-                self.is_asking_id = false;
-                if let Some(response) = context.read::<InitProducerIdResponse>(answer, INIT_VERSION)
+                self.is_requesting_id = false;
+                if let Some(response) = context.read::<InitProducerIdResponse>(received, INIT_VERSION)
                     && response.error_code == 0
                 {
-                    let is_old = context.sabotage == Some(Sabotage::GiveIdsAgain);
+                    let is_old = context.bug == Some(PlantedBug::ReuseProducerIds);
                     let id = if is_old { 0 } else { response.producer_id };
                     context.checkers.producer_id(id, response.producer_epoch);
                     self.id = Some((id, response.producer_epoch));
@@ -246,8 +246,8 @@ impl Producer {
             }
             token => {
                 let Some(key) = self.sent.remove(&token) else { return };
-                let response = context.read::<ProduceResponse>(answer, VERSION);
-                self.take_outcome(context, token, key, response);
+                let response = context.read::<ProduceResponse>(received, VERSION);
+                self.on_produce_response(context, token, key, response);
             }
         }
         if context.now_ms >= self.retry_at_ms {
@@ -256,7 +256,7 @@ impl Producer {
         }
     }
 
-    fn take_outcome(
+    fn on_produce_response(
         &mut self,
         context: &mut Context<'_>,
         token: u64,
@@ -267,39 +267,39 @@ impl Producer {
         let part =
             response.as_ref().and_then(|response| response.responses.first()?.partition_responses.first());
         let outcome = part.map(|part| {
-            let told = (part.error_code, part.base_offset);
-            let told = context.sabotage.map_or(told, |sabotage| sabotage.told_outcome(told, context.rng));
-            (ErrorCode::from_code(told.0), told.1)
+            let outcome = (part.error_code, part.base_offset);
+            let outcome = context.bug.map_or(outcome, |bug| bug.reported_outcome(outcome, context.rng));
+            (ErrorCode::from_code(outcome.0), outcome.1)
         });
-        let Some(lane) = self.lanes.get_mut(&key) else { return };
-        let Some(position) = lane.batches.iter().position(|batch| batch.sent == Some(token)) else { return };
+        let Some(queue) = self.queues.get_mut(&key) else { return };
+        let Some(position) = queue.batches.iter().position(|batch| batch.sent == Some(token)) else { return };
         let error = match outcome {
             Some((Some(error), _)) => error,
             Some((None, _)) => ErrorCode::UnknownServerError,
             None => ErrorCode::NetworkException,
         };
         if position == 0 {
-            lane.is_told_to_wait = error == ErrorCode::LeaderNotAvailable;
+            queue.is_blocked = error == ErrorCode::LeaderNotAvailable;
         }
-        let first = lane.batches[position].values.first();
+        let first = queue.batches[position].values.first();
         let partition = PartitionKey { topic: key.0, partition: key.1 };
-        let is_refused = matches!(error, ErrorCode::OutOfOrderSequenceNumber | ErrorCode::UnknownProducerId)
+        let is_rejected = matches!(error, ErrorCode::OutOfOrderSequenceNumber | ErrorCode::UnknownProducerId)
             && position == 0;
-        let was_deleted = is_refused
+        let was_deleted = is_rejected
             && first.is_some_and(|value| {
                 context.checkers.is_deleted_value(partition, *value)
                     || context.checkers.may_be_compacted(partition, *value)
             });
         match error {
             ErrorCode::None | ErrorCode::DuplicateSequenceNumber => {
-                lane.is_known = true;
-                let Some(batch) = lane.batches.remove(position) else { return };
+                queue.is_known = true;
+                let Some(batch) = queue.batches.remove(position) else { return };
                 let offset = outcome.map_or(-1, |(_, offset)| offset);
                 // A duplicate batch counts as acknowledged, although the broker does not return its offset.
                 if is_strict {
                     let key = PartitionKey { topic: key.0, partition: key.1 };
                     context.counts.acknowledged += batch.values.len() as u64;
-                    context.trace.note(format_args!(
+                    context.trace.record(format_args!(
                         "{} acknowledged {key} offset {offset}: {} values from {}",
                         context.now_ms,
                         batch.values.len(),
@@ -311,14 +311,14 @@ impl Producer {
             }
             // The batch was appended earlier, and has since been deleted or compacted away.
             _ if was_deleted => {
-                lane.batches.remove(position);
+                queue.batches.remove(position);
                 return;
             }
-            _ if is_refused => {
+            _ if is_rejected => {
                 let text = format!(
                     "producer {} was rejected with {error} in partition {} of {}, although all earlier \
                      batches were acknowledged (sequence {})",
-                    self.number, key.1, key.0, lane.batches[position].base_sequence
+                    self.number, key.1, key.0, queue.batches[position].base_sequence
                 );
                 context.checkers.report(Rule::Order, text);
             }
@@ -340,13 +340,15 @@ impl Producer {
                 context.checkers.report(Rule::Errors, text);
             }
         }
-        if is_strict || context.sabotage == Some(Sabotage::SendTwice) {
-            lane.batches[position].sent = None;
+        if is_strict || context.bug == Some(PlantedBug::SendTwice) {
+            queue.batches[position].sent = None;
         } else {
-            lane.batches.remove(position);
+            queue.batches.remove(position);
         }
-        context.trace.note(format_args!("{} producer {}: {error} in {}", context.now_ms, self.number, key.1));
-        self.routing.distrust();
+        context
+            .trace
+            .record(format_args!("{} producer {}: {error} in {}", context.now_ms, self.number, key.1));
+        self.routing.invalidate();
         self.retry_at_ms = context.now_ms + 10 + context.rng.below(60);
     }
 }

@@ -10,7 +10,7 @@ use chronik_protocol::messages::{MetadataRequest, MetadataResponse};
 use chronik_types::{ErrorCode, LeaderEpoch, TopicId};
 
 use super::Context;
-use crate::cluster::network::Answer;
+use crate::cluster::network::Response;
 
 /// A `Metadata` version that returns topic ids.
 const VERSION: i16 = 12;
@@ -50,8 +50,8 @@ pub(super) struct Routing {
     names: Vec<String>,
     pub(super) topics: BTreeMap<String, KnownTopic>,
     /// The latest accepted leaders. They are kept even if a response omits their topic.
-    believed: BTreeMap<(TopicId, i32), KnownLeader>,
-    is_asking: bool,
+    accepted: BTreeMap<(TopicId, i32), KnownLeader>,
+    is_refreshing: bool,
     /// Whether the cache needs a refresh.
     is_stale: bool,
     not_before_ms: u64,
@@ -63,16 +63,16 @@ impl Routing {
     }
 
     /// Marks the cache as stale.
-    pub(super) fn distrust(&mut self) {
+    pub(super) fn invalidate(&mut self) {
         self.is_stale = true;
     }
 
     /// Requests metadata from a random node, if the cache is stale and no request is in flight.
     pub(super) fn refresh(&mut self, context: &mut Context<'_>, token: u64) {
-        if self.is_asking || !self.is_stale || context.now_ms < self.not_before_ms {
+        if self.is_refreshing || !self.is_stale || context.now_ms < self.not_before_ms {
             return;
         }
-        self.is_asking = true;
+        self.is_refreshing = true;
         self.is_stale = false;
         self.not_before_ms = context.now_ms + 30;
         let topic =
@@ -87,9 +87,9 @@ impl Routing {
     }
 
     /// Updates the cache from a response.
-    pub(super) fn answered(&mut self, context: &mut Context<'_>, answer: Option<&Answer>) {
-        self.is_asking = false;
-        match context.read::<MetadataResponse>(answer, VERSION) {
+    pub(super) fn on_response(&mut self, context: &mut Context<'_>, received: Option<&Response>) {
+        self.is_refreshing = false;
+        match context.read::<MetadataResponse>(received, VERSION) {
             Some(response) => self.learn(response),
             None => self.is_stale = true,
         }
@@ -109,20 +109,20 @@ impl Routing {
             }
             let mut leaders = vec![KnownLeader::default(); topic.partitions.len()];
             for partition in topic.partitions {
-                let told = KnownLeader {
+                let reported = KnownLeader {
                     node: usize::try_from(partition.leader_id - 1).ok(),
                     epoch: LeaderEpoch(partition.leader_epoch),
                 };
-                let believed =
-                    self.believed.entry((topic.topic_id, partition.partition_index)).or_insert(told);
-                if believed.epoch <= told.epoch {
-                    *believed = told;
+                let accepted =
+                    self.accepted.entry((topic.topic_id, partition.partition_index)).or_insert(reported);
+                if accepted.epoch <= reported.epoch {
+                    *accepted = reported;
                 }
                 let index = usize::try_from(partition.partition_index).unwrap_or(usize::MAX);
                 if let Some(slot) = leaders.get_mut(index) {
-                    *slot = *believed;
+                    *slot = *accepted;
                 }
-                self.is_stale |= believed.node.is_none();
+                self.is_stale |= accepted.node.is_none();
             }
             self.topics.insert(name, KnownTopic { id: topic.topic_id, leaders });
         }
@@ -140,7 +140,7 @@ mod tests {
 
     use super::*;
 
-    fn told(id: TopicId, leader_id: i32, leader_epoch: i32) -> MetadataResponse {
+    fn response(id: TopicId, leader_id: i32, leader_epoch: i32) -> MetadataResponse {
         let partition = MetadataResponsePartition { leader_id, leader_epoch, ..Default::default() };
         let topic = MetadataResponseTopic {
             name: Some("t".to_owned()),
@@ -166,18 +166,18 @@ mod tests {
     fn kip_320_leader_with_older_epoch_is_ignored() {
         let (id, next_id) = (TopicId::from_bytes([1; 16]), TopicId::from_bytes([2; 16]));
         let mut routing = Routing::new(vec!["t".to_owned()]);
-        routing.learn(told(id, 2, 0));
+        routing.learn(response(id, 2, 0));
         assert_eq!(leader(&routing, id), (Some(1), 0));
-        routing.learn(told(id, 3, 1));
-        routing.learn(told(id, 2, 0));
+        routing.learn(response(id, 3, 1));
+        routing.learn(response(id, 2, 0));
         assert_eq!(leader(&routing, id), (Some(2), 1), "a stale leader is ignored");
         routing.learn(missing());
         assert_eq!(routing.by_id(id), None);
-        routing.learn(told(id, 2, 0));
+        routing.learn(response(id, 2, 0));
         assert_eq!(leader(&routing, id), (Some(2), 1), "the epoch survives a response without the topic");
-        routing.learn(told(id, -1, 1));
+        routing.learn(response(id, -1, 1));
         assert_eq!(leader(&routing, id), (None, 1), "the leader can be lost within an epoch");
-        routing.learn(told(next_id, 2, 0));
+        routing.learn(response(next_id, 2, 0));
         assert_eq!(leader(&routing, next_id), (Some(1), 0), "a recreated topic has its own epochs");
     }
 }

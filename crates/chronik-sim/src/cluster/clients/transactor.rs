@@ -26,14 +26,14 @@ use chronik_types::{ErrorCode, ProducerEpoch, ProducerId, TimestampMs, TopicId};
 use super::Context;
 use super::routing::Routing;
 use crate::cluster::checkers::{Rule, Value};
-use crate::cluster::network::Answer;
+use crate::cluster::network::Response;
 use crate::cluster::plan::Plan;
-use crate::cluster::sabotage::Sabotage;
+use crate::cluster::planted_bugs::PlantedBug;
 
 /// The output topic, which is never deleted.
-pub(in crate::cluster) const COPIES: &str = "copies";
+pub(in crate::cluster) const OUTPUT_TOPIC: &str = "copies";
 /// The number of partitions of the output topic.
-pub(in crate::cluster) const COPY_PARTITIONS: i32 = 3;
+pub(in crate::cluster) const OUTPUT_PARTITIONS: i32 = 3;
 /// The topic whose offsets are committed.
 const SOURCE: &str = "kept";
 const ROUTING: u64 = 0;
@@ -57,15 +57,15 @@ struct Versions {
     end: i16,
 }
 
-const FIRST_PROTOCOL: Versions = Versions { produce: 11, commit: 3, end: 3 };
-const SECOND_PROTOCOL: Versions = Versions { produce: 12, commit: 5, end: 5 };
+const TRANSACTION_V1: Versions = Versions { produce: 11, commit: 3, end: 3 };
+const TRANSACTION_V2: Versions = Versions { produce: 12, commit: 5, end: 5 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
     FindCoordinator,
-    Begin,
+    InitProducerId,
     FindGroup,
-    AskPosition,
+    FetchPosition,
     AddPartitions,
     Write(i32),
     AddOffsets,
@@ -94,16 +94,16 @@ impl Attempt {
 
     /// The partitions that a number is written to.
     pub(in crate::cluster) fn partitions(number: u64) -> impl Iterator<Item = i32> {
-        (0..COPY_PARTITIONS).filter(move |partition| number % 4 != u64::from(partition.unsigned_abs()))
+        (0..OUTPUT_PARTITIONS).filter(move |partition| number % 4 != u64::from(partition.unsigned_abs()))
     }
 }
 
 pub(in crate::cluster) struct Transactor {
     /// Distinguishes this producer from others with the same transactional id.
-    own: u64,
+    index: u64,
     id: u32,
     /// Whether each `EndTxn` bumps the epoch (`transaction.version` 2).
-    is_raised: bool,
+    bumps_epoch: bool,
     pause_ms: u64,
     routing: Routing,
     coordinator: Option<usize>,
@@ -114,7 +114,7 @@ pub(in crate::cluster) struct Transactor {
     steps: VecDeque<Step>,
     position: u64,
     attempt: u64,
-    under_way: Option<(u64, Step)>,
+    in_flight: Option<(u64, Step)>,
     next_token: u64,
     retry_at_ms: u64,
     failures: u32,
@@ -124,14 +124,14 @@ pub(in crate::cluster) struct Transactor {
 }
 
 impl Transactor {
-    pub(super) fn new(seed: u64, own: usize, plan: &Plan) -> Self {
+    pub(super) fn new(seed: u64, index: usize, plan: &Plan) -> Self {
         Self {
-            own: own as u64,
+            index: index as u64,
             // The first two producers share a transactional id.
-            id: u32::try_from(own.saturating_sub(1)).unwrap_or(0),
-            is_raised: !(seed + own as u64).is_multiple_of(2),
+            id: u32::try_from(index.saturating_sub(1)).unwrap_or(0),
+            bumps_epoch: !(seed + index as u64).is_multiple_of(2),
             pause_ms: plan.produce_pause_ms,
-            routing: Routing::new(vec![COPIES.to_owned()]),
+            routing: Routing::new(vec![OUTPUT_TOPIC.to_owned()]),
             coordinator: None,
             group_coordinator: None,
             producer: None,
@@ -139,7 +139,7 @@ impl Transactor {
             steps: VecDeque::new(),
             position: 0,
             attempt: 0,
-            under_way: None,
+            in_flight: None,
             next_token: ROUTING + 1,
             retry_at_ms: 0,
             failures: 0,
@@ -149,7 +149,7 @@ impl Transactor {
     }
 
     fn versions(&self) -> Versions {
-        if self.is_raised { SECOND_PROTOCOL } else { FIRST_PROTOCOL }
+        if self.bumps_epoch { TRANSACTION_V2 } else { TRANSACTION_V1 }
     }
 
     fn name(&self) -> String {
@@ -166,7 +166,7 @@ impl Transactor {
 
     pub(super) fn wake(&mut self, context: &mut Context<'_>) {
         self.routing.refresh(context, ROUTING);
-        if self.under_way.is_none() && self.retry_at_ms <= context.now_ms && !self.is_done {
+        if self.in_flight.is_none() && self.retry_at_ms <= context.now_ms && !self.is_done {
             self.act(context);
         }
         if !self.is_done {
@@ -176,30 +176,31 @@ impl Transactor {
     }
 
     /// Starts again with `InitProducerId`, which aborts any open transaction of the transactional id.
-    fn begin_anew(&mut self) {
+    fn reinitialize(&mut self) {
         self.producer = None;
         self.sequences.clear();
-        self.steps = [Step::FindCoordinator, Step::Begin, Step::FindGroup, Step::AskPosition].into();
+        self.steps =
+            [Step::FindCoordinator, Step::InitProducerId, Step::FindGroup, Step::FetchPosition].into();
     }
 
     fn plan_transaction(&mut self, context: &mut Context<'_>) {
         self.attempt += 1;
         self.steps.clear();
-        if self.is_raised && context.rng.chance(5) {
+        if self.bumps_epoch && context.rng.chance(5) {
             // With version 2, a client cannot know whether a partition was added, so it may abort an empty transaction.
             self.steps.push_back(Step::End { commits: false });
             return;
         }
-        self.steps.extend((!self.is_raised).then_some(Step::AddPartitions));
+        self.steps.extend((!self.bumps_epoch).then_some(Step::AddPartitions));
         self.steps.extend(Attempt::partitions(self.position).map(Step::Write));
-        self.steps.extend((!self.is_raised).then_some(Step::AddOffsets));
+        self.steps.extend((!self.bumps_epoch).then_some(Step::AddOffsets));
         self.steps.push_back(Step::CommitOffsets);
         self.steps.push_back(Step::End { commits: !context.rng.chance(25) });
     }
 
     fn act(&mut self, context: &mut Context<'_>) {
         if self.producer.is_none() && self.steps.is_empty() {
-            self.begin_anew();
+            self.reinitialize();
         }
         if self.steps.is_empty() {
             if self.is_finishing {
@@ -213,7 +214,7 @@ impl Transactor {
         let token = self.next_token;
         if self.send(context, step, token) {
             self.next_token += 1;
-            self.under_way = Some((token, step));
+            self.in_flight = Some((token, step));
         } else {
             self.retry_at_ms = context.now_ms + 20;
         }
@@ -222,23 +223,25 @@ impl Transactor {
     /// The transactional id, producer id and epoch to send in requests.
     fn identity(&self, context: &Context<'_>) -> (String, i64, i16) {
         let newest = context.checkers.newest_producer(self.id);
-        let taken = newest.filter(|_| context.sabotage == Some(Sabotage::TakeNewestEpoch));
+        let taken = newest.filter(|_| context.bug == Some(PlantedBug::TakeNewestEpoch));
         let (producer_id, producer_epoch) = self.producer.max(taken).unwrap_or((-1, -1));
         (self.name(), producer_id, producer_epoch)
     }
 
     fn attempt(&self) -> Attempt {
         // Producers that share a transactional id use different serials.
-        Attempt { id: self.id, number: self.position, serial: self.attempt * 16 + self.own }
+        Attempt { id: self.id, number: self.position, serial: self.attempt * 16 + self.index }
     }
 
     /// Sends the request for a step. Returns false if the destination is not known yet.
     fn send(&mut self, context: &mut Context<'_>, step: Step, token: u64) -> bool {
         let (transactional_id, producer_id, producer_epoch) = self.identity(context);
         let coordinator = match step {
-            Step::AskPosition | Step::CommitOffsets => self.group_coordinator,
+            Step::FetchPosition | Step::CommitOffsets => self.group_coordinator,
             Step::FindCoordinator | Step::FindGroup | Step::Write(_) => None,
-            Step::Begin | Step::AddPartitions | Step::AddOffsets | Step::End { .. } => self.coordinator,
+            Step::InitProducerId | Step::AddPartitions | Step::AddOffsets | Step::End { .. } => {
+                self.coordinator
+            }
         };
         match (step, coordinator) {
             (Step::FindCoordinator | Step::FindGroup, _) => {
@@ -253,19 +256,19 @@ impl Transactor {
             (Step::Write(partition), _) => return self.write(context, partition, token),
             (_, None) => {
                 // Look up the coordinator first, and then retry the step.
-                let find = matches!(step, Step::AskPosition | Step::CommitOffsets);
+                let find = matches!(step, Step::FetchPosition | Step::CommitOffsets);
                 self.steps.push_front(if find { Step::FindGroup } else { Step::FindCoordinator });
                 return false;
             }
-            (Step::Begin, Some(node)) => {
+            (Step::InitProducerId, Some(node)) => {
                 let request = InitProducerIdRequest {
                     transactional_id: Some(transactional_id),
                     transaction_timeout_ms: TIMEOUT_MS,
                     ..InitProducerIdRequest::default()
                 };
-                context.call_patiently(node, INIT_VERSION, &request, token, 2_500);
+                context.call_with_timeout(node, INIT_VERSION, &request, token, 2_500);
             }
-            (Step::AskPosition, Some(node)) => {
+            (Step::FetchPosition, Some(node)) => {
                 let request = OffsetFetchRequest {
                     groups: vec![OffsetFetchRequestGroup {
                         group_id: transactional_id,
@@ -287,18 +290,18 @@ impl Transactor {
                     v3_and_below_producer_id: producer_id,
                     v3_and_below_producer_epoch: producer_epoch,
                     v3_and_below_topics: vec![AddPartitionsToTxnTopic {
-                        name: COPIES.to_owned(),
+                        name: OUTPUT_TOPIC.to_owned(),
                         partitions: Attempt::partitions(self.position).collect(),
                     }],
                     ..AddPartitionsToTxnRequest::default()
                 };
-                context.call_patiently(node, ADD_VERSION, &request, token, 2_500);
+                context.call_with_timeout(node, ADD_VERSION, &request, token, 2_500);
             }
             (Step::AddOffsets, Some(node)) => {
                 let group_id = transactional_id.clone();
                 let request =
                     AddOffsetsToTxnRequest { transactional_id, producer_id, producer_epoch, group_id };
-                context.call_patiently(node, ADD_VERSION, &request, token, 2_500);
+                context.call_with_timeout(node, ADD_VERSION, &request, token, 2_500);
             }
             (Step::CommitOffsets, Some(node)) => {
                 let request = TxnOffsetCommitRequest {
@@ -315,24 +318,24 @@ impl Transactor {
                     }],
                     ..TxnOffsetCommitRequest::default()
                 };
-                context.call_patiently(node, self.versions().commit, &request, token, 2_500);
+                context.call_with_timeout(node, self.versions().commit, &request, token, 2_500);
             }
             (Step::End { commits: committed }, Some(node)) => {
                 let request = EndTxnRequest { transactional_id, producer_id, producer_epoch, committed };
                 if committed {
                     context.checkers.attempt_may_commit(self.attempt(), self.producer);
                 }
-                context.call_patiently(node, self.versions().end, &request, token, 2_500);
+                context.call_with_timeout(node, self.versions().end, &request, token, 2_500);
             }
         }
         true
     }
 
     fn write(&mut self, context: &mut Context<'_>, partition: i32, token: u64) -> bool {
-        let topic = self.routing.topics.get(COPIES);
+        let topic = self.routing.topics.get(OUTPUT_TOPIC);
         let found = topic.and_then(|topic| Some((topic.id, topic.leader(partition).node?)));
         let Some((topic_id, leader)) = found else {
-            self.routing.distrust();
+            self.routing.invalidate();
             return false;
         };
         let Some(records) = self.records(context, topic_id, partition) else { return false };
@@ -341,7 +344,7 @@ impl Transactor {
             acks: -1,
             timeout_ms: 1_000,
             topic_data: vec![TopicProduceData {
-                name: COPIES.to_owned(),
+                name: OUTPUT_TOPIC.to_owned(),
                 partition_data: vec![PartitionProduceData { index: partition, records: Some(records) }],
                 ..TopicProduceData::default()
             }],
@@ -372,52 +375,57 @@ impl Transactor {
         }
     }
 
-    pub(super) fn answered(&mut self, context: &mut Context<'_>, token: u64, answer: Option<&Answer>) {
+    pub(super) fn on_response(&mut self, context: &mut Context<'_>, token: u64, received: Option<&Response>) {
         if token == ROUTING {
-            self.routing.answered(context, answer);
+            self.routing.on_response(context, received);
             return;
         }
-        let Some((_, step)) = self.under_way.take_if(|(under_way, _)| *under_way == token) else { return };
-        let error = self.take(context, step, answer);
+        let Some((_, step)) = self.in_flight.take_if(|(in_flight, _)| *in_flight == token) else { return };
+        let error = self.apply_response(context, step, received);
         if error == ErrorCode::None {
             self.failures = 0;
             self.steps.pop_front();
             if self.steps.is_empty() {
-                context.trace.note(format_args!(
+                context.trace.record(format_args!(
                     "{} {} ({}) is at {} as {:?}",
                     context.now_ms,
                     self.name(),
-                    self.own,
+                    self.index,
                     self.position,
                     self.producer
                 ));
             }
             return;
         }
-        context.trace.note(format_args!(
+        context.trace.record(format_args!(
             "{} {} ({}) {step:?} of {:?}: {error}",
             context.now_ms,
             self.name(),
-            self.own,
+            self.index,
             self.attempt()
         ));
-        self.take_error(context, step, error);
+        self.on_error(context, step, error);
     }
 
     /// Applies the response to a step, and returns its error code.
-    fn take(&mut self, context: &mut Context<'_>, step: Step, answer: Option<&Answer>) -> ErrorCode {
+    fn apply_response(
+        &mut self,
+        context: &mut Context<'_>,
+        step: Step,
+        received: Option<&Response>,
+    ) -> ErrorCode {
         let code = match step {
             Step::FindCoordinator | Step::FindGroup => {
-                let response = context.read::<FindCoordinatorResponse>(answer, FIND_VERSION);
+                let response = context.read::<FindCoordinatorResponse>(received, FIND_VERSION);
                 let found = response.and_then(|response| response.coordinators.into_iter().next());
                 let node = found.as_ref().and_then(|found| usize::try_from(found.node_id - 1).ok());
-                let place =
+                let slot =
                     if step == Step::FindGroup { &mut self.group_coordinator } else { &mut self.coordinator };
-                *place = node;
+                *slot = node;
                 found.map(|found| found.error_code)
             }
-            Step::Begin => {
-                let response = context.read::<InitProducerIdResponse>(answer, INIT_VERSION);
+            Step::InitProducerId => {
+                let response = context.read::<InitProducerIdResponse>(received, INIT_VERSION);
                 response.map(|response| {
                     if response.error_code == 0 {
                         let given = (response.producer_id, response.producer_epoch);
@@ -428,8 +436,8 @@ impl Transactor {
                     response.error_code
                 })
             }
-            Step::AskPosition => {
-                let response = context.read::<OffsetFetchResponse>(answer, FETCH_VERSION);
+            Step::FetchPosition => {
+                let response = context.read::<OffsetFetchResponse>(received, FETCH_VERSION);
                 let group = response.as_ref().and_then(|response| response.groups.first());
                 group.map(|group| {
                     let part = group.topics.first().and_then(|topic| topic.partitions.first());
@@ -442,7 +450,7 @@ impl Transactor {
                 })
             }
             Step::AddPartitions => {
-                let response = context.read::<AddPartitionsToTxnResponse>(answer, ADD_VERSION);
+                let response = context.read::<AddPartitionsToTxnResponse>(received, ADD_VERSION);
                 response.map(|response| {
                     let topics = response.results_by_topic_v3_and_below.into_iter();
                     let mut codes = topics
@@ -452,11 +460,11 @@ impl Transactor {
                 })
             }
             Step::AddOffsets => {
-                let response = context.read::<AddOffsetsToTxnResponse>(answer, ADD_VERSION);
+                let response = context.read::<AddOffsetsToTxnResponse>(received, ADD_VERSION);
                 response.map(|response| response.error_code)
             }
             Step::Write(partition) => {
-                let response = context.read::<ProduceResponse>(answer, self.versions().produce);
+                let response = context.read::<ProduceResponse>(received, self.versions().produce);
                 let part = response
                     .as_ref()
                     .and_then(|response| response.responses.first()?.partition_responses.first());
@@ -468,23 +476,23 @@ impl Transactor {
                 if is_known { Some(0) } else { code }
             }
             Step::CommitOffsets => {
-                let response = context.read::<TxnOffsetCommitResponse>(answer, self.versions().commit);
+                let response = context.read::<TxnOffsetCommitResponse>(received, self.versions().commit);
                 response.and_then(|response| Some(response.topics.first()?.partitions.first()?.error_code))
             }
             Step::End { commits } => {
-                let response = context.read::<EndTxnResponse>(answer, self.versions().end);
-                let is_lost = context.sabotage == Some(Sabotage::AcknowledgeLostCommits);
+                let response = context.read::<EndTxnResponse>(received, self.versions().end);
+                let is_lost = context.bug == Some(PlantedBug::AcknowledgeLostCommits);
                 if response.as_ref().is_some_and(|response| response.error_code == 0) || is_lost {
                     if commits {
                         context.checkers.attempt_committed(self.attempt());
                         context.counts.acknowledged += 1;
                     }
-                    if commits || context.sabotage == Some(Sabotage::CountAbortedOffsets) {
+                    if commits || context.bug == Some(PlantedBug::CountAbortedOffsets) {
                         self.position += 1;
                     }
                 }
                 if let Some(EndTxnResponse { error_code: 0, producer_id, producer_epoch, .. }) = response
-                    && self.is_raised
+                    && self.bumps_epoch
                 {
                     context.checkers.producer_id(producer_id, producer_epoch);
                     self.producer = Some((producer_id, producer_epoch));
@@ -494,14 +502,14 @@ impl Transactor {
             }
         };
         code.map_or(ErrorCode::NetworkException, |code| {
-            ErrorCode::from_code(context.told_error(code)).unwrap_or(ErrorCode::UnknownServerError)
+            ErrorCode::from_code(context.reported_error(code)).unwrap_or(ErrorCode::UnknownServerError)
         })
     }
 
-    fn take_error(&mut self, context: &mut Context<'_>, step: Step, error: ErrorCode) {
+    fn on_error(&mut self, context: &mut Context<'_>, step: Step, error: ErrorCode) {
         self.retry_at_ms = context.now_ms + 10 + context.rng.below(60);
         self.failures += 1;
-        self.routing.distrust();
+        self.routing.invalidate();
         match error {
             // Retriable errors.
             ErrorCode::NetworkException
@@ -517,7 +525,7 @@ impl Transactor {
             | ErrorCode::KafkaStorageError
             | ErrorCode::UnstableOffsetCommit
             | ErrorCode::ConcurrentTransactions => {
-                if matches!(step, Step::AskPosition | Step::CommitOffsets) {
+                if matches!(step, Step::FetchPosition | Step::CommitOffsets) {
                     self.group_coordinator = None;
                 } else if !matches!(step, Step::Write(_)) {
                     self.coordinator = None;
@@ -525,7 +533,7 @@ impl Transactor {
                 // Applications also give up sometimes.
                 if 8 < self.failures || context.rng.chance(5) {
                     self.failures = 0;
-                    self.begin_anew();
+                    self.reinitialize();
                 }
             }
             // Another producer has taken over the transactional id, or the transaction timed out.
@@ -533,13 +541,13 @@ impl Transactor {
                 // Without a backoff, the two producers would keep fencing each other.
                 let pause_ms = if self.is_finishing { 300 } else { 1_500 };
                 self.retry_at_ms = context.now_ms + context.rng.below(pause_ms);
-                self.begin_anew();
+                self.reinitialize();
             }
             // A real client would report any other error to the application.
             _ => {
                 let text = format!("{} received {error} at {step:?}", self.name());
                 context.checkers.report(Rule::Errors, text);
-                self.begin_anew();
+                self.reinitialize();
             }
         }
     }

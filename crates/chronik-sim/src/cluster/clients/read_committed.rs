@@ -11,34 +11,34 @@ use chronik_types::{ErrorCode, LeaderEpoch};
 
 use super::Context;
 use super::routing::Routing;
-use super::transactor::{Attempt, COPIES, COPY_PARTITIONS};
+use super::transactor::{Attempt, OUTPUT_PARTITIONS, OUTPUT_TOPIC};
 use crate::cluster::checkers::{Rule, Value};
-use crate::cluster::network::Answer;
+use crate::cluster::network::Response;
 use crate::cluster::plan::Plan;
-use crate::cluster::sabotage::Sabotage;
+use crate::cluster::planted_bugs::PlantedBug;
 
 const VERSION: i16 = 13;
 const ROUTING: u64 = 0;
 const READ_COMMITTED: i8 = 1;
 const INFLATED_BYTES_MAX: usize = 1 << 20;
 
-pub(in crate::cluster) struct SettledReader {
+pub(in crate::cluster) struct ReadCommittedConsumer {
     wait_ms: i32,
     routing: Routing,
     positions: BTreeMap<i32, i64>,
     /// The single fetch in flight: its token, partition and leader epoch.
-    under_way: Option<(u64, i32, LeaderEpoch)>,
+    in_flight: Option<(u64, i32, LeaderEpoch)>,
     next_partition: i32,
     next_token: u64,
 }
 
-impl SettledReader {
+impl ReadCommittedConsumer {
     pub(super) fn new(plan: &Plan) -> Self {
         Self {
             wait_ms: plan.replica_wait_ms.min(60),
-            routing: Routing::new(vec![COPIES.to_owned()]),
+            routing: Routing::new(vec![OUTPUT_TOPIC.to_owned()]),
             positions: BTreeMap::new(),
-            under_way: None,
+            in_flight: None,
             next_partition: 0,
             next_token: ROUTING + 1,
         }
@@ -51,7 +51,7 @@ impl SettledReader {
 
     pub(super) fn wake(&mut self, context: &mut Context<'_>) {
         self.routing.refresh(context, ROUTING);
-        if self.under_way.is_none() {
+        if self.in_flight.is_none() {
             self.fetch(context);
         }
         context.wake_in(15);
@@ -59,14 +59,14 @@ impl SettledReader {
 
     fn fetch(&mut self, context: &mut Context<'_>) {
         let partition = self.next_partition;
-        self.next_partition = (partition + 1) % COPY_PARTITIONS;
-        let Some(topic) = self.routing.topics.get(COPIES) else { return };
+        self.next_partition = (partition + 1) % OUTPUT_PARTITIONS;
+        let Some(topic) = self.routing.topics.get(OUTPUT_TOPIC) else { return };
         let leader = topic.leader(partition);
         let Some(node) = leader.node else {
-            self.routing.distrust();
+            self.routing.invalidate();
             return;
         };
-        let reads_all = context.sabotage == Some(Sabotage::ReadUndecided);
+        let reads_all = context.bug == Some(PlantedBug::ReadUncommitted);
         let request = FetchRequest {
             max_wait_ms: self.wait_ms,
             min_bytes: 1,
@@ -88,39 +88,39 @@ impl SettledReader {
         let token = self.next_token;
         self.next_token += 1;
         context.call(node, VERSION, &request, token);
-        self.under_way = Some((token, partition, leader.epoch));
+        self.in_flight = Some((token, partition, leader.epoch));
     }
 
-    pub(super) fn answered(&mut self, context: &mut Context<'_>, token: u64, answer: Option<&Answer>) {
+    pub(super) fn on_response(&mut self, context: &mut Context<'_>, token: u64, received: Option<&Response>) {
         if token == ROUTING {
-            self.routing.answered(context, answer);
+            self.routing.on_response(context, received);
             return;
         }
-        let Some((_, partition, epoch)) = self.under_way.take_if(|(under_way, ..)| *under_way == token)
+        let Some((_, partition, epoch)) = self.in_flight.take_if(|(in_flight, ..)| *in_flight == token)
         else {
             return;
         };
-        let response = context.read::<FetchResponse>(answer, VERSION);
+        let response = context.read::<FetchResponse>(received, VERSION);
         let data = response.and_then(|response| {
             response.responses.into_iter().next().and_then(|topic| topic.partitions.into_iter().next())
         });
         let Some(mut data) = data.filter(|data| data.error_code == ErrorCode::None.code()) else {
             // The other consumers check error codes.
-            self.routing.distrust();
+            self.routing.invalidate();
             return;
         };
-        mislead(context, &mut data);
-        let told = if LeaderEpoch::NONE < epoch {
+        apply_planted_bug(context, &mut data);
+        let checked = if LeaderEpoch::NONE < epoch {
             context.checkers.stable_offset(partition, epoch, data.last_stable_offset)
         } else {
             Ok(())
         };
-        if let Err(text) = told.and_then(|()| self.take(context, partition, &data)) {
-            context.checkers.report(Rule::Transactions, format!("{COPIES}-{partition}: {text}"));
+        if let Err(text) = checked.and_then(|()| self.on_records(context, partition, &data)) {
+            context.checkers.report(Rule::Transactions, format!("{OUTPUT_TOPIC}-{partition}: {text}"));
         }
     }
 
-    fn take(
+    fn on_records(
         &mut self,
         context: &mut Context<'_>,
         partition: i32,
@@ -184,17 +184,17 @@ impl SettledReader {
 }
 
 /// Applies a planted bug to a fetch response.
-fn mislead(context: &mut Context<'_>, data: &mut PartitionData) {
+fn apply_planted_bug(context: &mut Context<'_>, data: &mut PartitionData) {
     let records = data.records.as_deref().unwrap_or_default();
-    match context.sabotage {
-        Some(Sabotage::HideAborts) => data.aborted_transactions = Some(Vec::new()),
-        Some(Sabotage::NameOldAborts) => {
+    match context.bug {
+        Some(PlantedBug::HideAborts) => data.aborted_transactions = Some(Vec::new()),
+        Some(PlantedBug::ListOldAborts) => {
             let first = BatchIter::new(records).next().and_then(Result::ok);
             let producer_id = first.map_or(-1, |batch| batch.header.producer_id.get());
             let old = AbortedTransaction { producer_id, first_offset: 0 };
             data.aborted_transactions.get_or_insert_default().push(old);
         }
-        Some(Sabotage::TellOldStableOffsets) if records.is_empty() && context.rng.chance(20) => {
+        Some(PlantedBug::StaleStableOffsets) if records.is_empty() && context.rng.chance(20) => {
             data.last_stable_offset = data.last_stable_offset.saturating_sub(1).max(0);
         }
         _ => {}

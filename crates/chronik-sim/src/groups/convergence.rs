@@ -22,16 +22,16 @@ impl World {
     pub(super) fn check_offsets(&mut self) -> Result<(), String> {
         let api_version = self.harness.rng.version(2, 10);
         for group in &self.groups {
-            let answer = all_offsets(&self.harness.coordinator, api_version, group);
-            let found = answer.topics.first().map_or(&[][..], |topic| &topic.partitions);
+            let response = all_offsets(&self.harness.coordinator, api_version, group);
+            let found = response.topics.first().map_or(&[][..], |topic| &topic.partitions);
             for index in 0..i32::from(PARTITION_COUNT) {
                 let partition = found.iter().find(|partition| partition.partition_index == index);
                 let offset = partition.map_or(-1, |partition| partition.committed_offset);
                 // A tombstone that was staged earlier can still delete an offset that a client commits after it.
                 if offset == -1 && self.committed.deletions(group) > 0 {
-                    self.seen.forget(group);
+                    self.fetched.forget(group);
                 }
-                self.seen.check(group, index, offset)?;
+                self.fetched.check(group, index, offset)?;
             }
         }
         Ok(())
@@ -57,9 +57,9 @@ impl World {
     }
 
     /// Runs all clients until the groups converge, and checks the final state.
-    pub(super) fn heal_and_check(&mut self) -> Result<(), String> {
+    pub(super) fn converge_and_check(&mut self) -> Result<(), String> {
         for client in &mut self.clients {
-            client.away_until = MonotonicMs(0);
+            client.paused_until = MonotonicMs(0);
         }
         for _ in 0..SECONDS_MAX {
             for _ in 0..2 {
@@ -70,24 +70,24 @@ impl World {
             }
             self.advance(1_000)?;
             self.check_offsets()?;
-            if self.groups.iter().all(|group| self.check_group_is_whole(group).is_ok()) {
+            if self.groups.iter().all(|group| self.check_group_converged(group).is_ok()) {
                 break;
             }
         }
         self.commit_all()?;
-        for (id, (_, asked)) in &self.asked {
-            let is_awaited = self.clients.iter().any(|client| client.awaits() == Some(*id));
-            if !self.answers.contains_key(id) && !is_awaited {
-                return Err(format!("ANSWERS: {id:?} got no response: {asked:?}"));
+        for (id, (_, kind)) in &self.requests {
+            let is_awaited = self.clients.iter().any(|client| client.awaited_request() == Some(*id));
+            if !self.responses.contains_key(id) && !is_awaited {
+                return Err(format!("RESPONSES: {id:?} got no response: {kind:?}"));
             }
         }
         for group in &self.groups {
-            self.check_group_is_whole(group)?;
+            self.check_group_converged(group)?;
         }
         self.check_replay()
     }
 
-    fn check_group_is_whole(&self, group: &str) -> Result<(), String> {
+    fn check_group_converged(&self, group: &str) -> Result<(), String> {
         let of_group: Vec<&Client> = self.clients.iter().filter(|client| client.group == group).collect();
         let members: Vec<&&Client> = of_group.iter().filter(|client| client.stage == Stage::Member).collect();
         let expected = of_group.len().min(self.harness.config.group_max_size);

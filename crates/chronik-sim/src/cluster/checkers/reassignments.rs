@@ -16,7 +16,7 @@ pub(in crate::cluster) type Target = Option<Vec<NodeId>>;
 
 /// The observations of reassignments.
 #[derive(Default)]
-pub(super) struct MoveHistory {
+pub(super) struct ReassignmentHistory {
     /// The last acknowledged target of each partition, and the partition epoch at the time of the response.
     acknowledged: BTreeMap<(TopicId, PartitionIndex), (Vec<NodeId>, i32)>,
     /// Requests with an unknown outcome, by topic name. Each may take effect at any later time.
@@ -27,7 +27,7 @@ pub(super) struct MoveHistory {
 
 impl Checkers {
     /// Records that a node with this image acknowledged a reassignment request.
-    pub(in crate::cluster) fn move_acknowledged(
+    pub(in crate::cluster) fn reassignment_acknowledged(
         &mut self,
         image: &MetadataImage,
         (name, index): (&str, PartitionIndex),
@@ -40,19 +40,23 @@ impl Checkers {
             earlier.rev().find_map(|(_, state)| Some(state.moving.as_ref()?.origin.to_vec()))
         };
         if let Some(target) = target.or_else(origin) {
-            self.moves.acknowledged.insert((topic.id, index), (target, epoch));
+            self.reassignments.acknowledged.insert((topic.id, index), (target, epoch));
         }
     }
 
     /// Records a reassignment request that got no response, or an error after which it may still take effect.
-    pub(in crate::cluster) fn move_in_doubt(&mut self, partition: (String, PartitionIndex), target: Target) {
-        self.moves.in_doubt.entry(partition).or_default().push(target);
+    pub(in crate::cluster) fn reassignment_in_doubt(
+        &mut self,
+        partition: (String, PartitionIndex),
+        target: Target,
+    ) {
+        self.reassignments.in_doubt.entry(partition).or_default().push(target);
     }
 
     /// Checks that each partition ends on its last acknowledged target, unless the cluster has since reassigned it
-    /// automatically. If `evens_leads` is set, the cluster may have reordered the replicas.
-    pub(in crate::cluster) fn final_targets(&mut self, image: &MetadataImage, evens_leads: bool) {
-        for ((id, index), (target, epoch)) in std::mem::take(&mut self.moves.acknowledged) {
+    /// automatically. If `balances_leaders` is set, the cluster may have reordered the replicas.
+    pub(in crate::cluster) fn final_targets(&mut self, image: &MetadataImage, balances_leaders: bool) {
+        for ((id, index), (target, epoch)) in std::mem::take(&mut self.reassignments.acknowledged) {
             let Some(topic) = image.topic_by_id(id) else { continue };
             let Some(state) = topic.partition(index) else { continue };
             let moves_from = |epoch: i32| {
@@ -62,12 +66,12 @@ impl Checkers {
             let is_on = |nodes: &[NodeId]| {
                 let has_same = nodes.len() == state.replicas.len()
                     && nodes.iter().all(|node| state.replicas.contains(node));
-                *state.replicas == *nodes || evens_leads && has_same
+                *state.replicas == *nodes || balances_leaders && has_same
             };
-            let in_doubt = self.moves.in_doubt.get(&(topic.name.to_string(), index));
+            let in_doubt = self.reassignments.in_doubt.get(&(topic.name.to_string(), index));
             let is_explained = is_on(&target)
                 || moves_from(epoch).any(|moving| moving.is_automatic)
-                || in_doubt.into_iter().flatten().any(|asked| match asked {
+                || in_doubt.into_iter().flatten().any(|requested| match requested {
                     Some(nodes) => is_on(nodes),
                     None => moves_from(i32::MIN).any(|moving| is_on(&moving.origin)),
                 });
@@ -76,14 +80,14 @@ impl Checkers {
                     "{}-{index} has the replicas {:?}, but its last acknowledged target is {target:?}",
                     topic.name, state.replicas
                 );
-                self.report(Rule::Moves, text);
+                self.report(Rule::Reassignments, text);
             }
         }
     }
 
     /// Checks that a node that joined the ISR has synced every record committed before it became a replica.
     /// `high_watermark` is the leader's, which never decreases within its epoch.
-    pub(super) fn look_at_copies(
+    pub(super) fn check_new_replicas(
         &mut self,
         nodes: &[Node],
         (topic, index): (&TopicImage, PartitionIndex),
@@ -95,7 +99,7 @@ impl Checkers {
             let key = (topic.id, index, node.id);
             let Some(process) = &node.process else {
                 // A fault may destroy synced records on a node that is not running.
-                self.moves.before_copy.remove(&key);
+                self.reassignments.before_copy.remove(&key);
                 continue;
             };
             let log = process.logs.get(&name).filter(|log| log.topic_id() == topic.id);
@@ -106,10 +110,12 @@ impl Checkers {
                 own.is_some_and(|own| own.partition_epoch == state.partition_epoch)
             };
             if !is_given && log.is_none() && knows_epoch() {
-                self.moves.before_copy.insert(key, (state.leader_epoch, high_watermark));
+                self.reassignments.before_copy.insert(key, (state.leader_epoch, high_watermark));
             }
             let Some(log) = log.filter(|_| state.isr.contains(&node.id)) else { continue };
-            let Some((leader_epoch, committed)) = self.moves.before_copy.remove(&key) else { continue };
+            let Some((leader_epoch, committed)) = self.reassignments.before_copy.remove(&key) else {
+                continue;
+            };
             if leader_epoch != state.leader_epoch
                 || committed <= log.log_start_offset().get()
                 || node.disk.is_rotten()
@@ -126,7 +132,7 @@ impl Checkers {
                     node.id,
                     durable.err()
                 );
-                self.report(Rule::Moves, text);
+                self.report(Rule::Reassignments, text);
             }
         }
     }

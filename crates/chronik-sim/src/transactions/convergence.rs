@@ -29,16 +29,16 @@ impl World {
     }
 
     /// Runs until every producer has committed, and checks the outcome of all transactions.
-    pub(super) fn heal_and_check(&mut self) -> Result<(), String> {
+    pub(super) fn converge_and_check(&mut self) -> Result<(), String> {
         let mut ids = std::collections::BTreeSet::new();
         for client in &mut self.clients {
-            client.away_until = MonotonicMs(0);
+            client.paused_until = MonotonicMs(0);
             client.committed_count = 0;
             // Two clients with the same transactional id would keep fencing each other.
             client.is_retired = !ids.insert(client.id.clone());
         }
         for _ in 0..ROUNDS_MAX {
-            self.go_on(true)?;
+            self.run_round(true)?;
             if self.clients.iter().all(|client| client.is_retired || client.committed_count > 1) {
                 break;
             }
@@ -54,7 +54,7 @@ impl World {
         // Wait for abandoned transactions to time out.
         let rounds = u64::from(TIMEOUT_MS.unsigned_abs()) / ROUND_MS + 100;
         for _ in 0..rounds {
-            self.go_on(false)?;
+            self.run_round(false)?;
         }
         self.check_replay()?;
         for (id, value) in self.committed.ids() {
@@ -66,24 +66,24 @@ impl World {
         if !open.is_empty() {
             return Err(format!("LIVENESS: {open:?} stay open"));
         }
-        for (id, sent) in &self.asked {
-            if !self.answers.contains_key(id) {
-                return Err(format!("ANSWERS: {id:?} got no response: {sent:?}"));
+        for (id, sent) in &self.requests {
+            if !self.responses.contains_key(id) {
+                return Err(format!("RESPONSES: {id:?} got no response: {sent:?}"));
             }
         }
-        self.fates.check()
+        self.outcomes.check()
     }
 
     /// Runs one round: the clients if `clients` is set, then the pending writes and actions.
-    fn go_on(&mut self, clients: bool) -> Result<(), String> {
+    fn run_round(&mut self, clients: bool) -> Result<(), String> {
         if clients {
             for index in 0..self.clients.len() {
                 self.tick(index)?;
             }
         }
         self.commit(self.harness.appended.len())?;
-        for _ in 0..self.under_way.len() {
-            self.run_errand()?;
+        for _ in 0..self.pending_actions.len() {
+            self.run_action()?;
         }
         self.advance(ROUND_MS)
     }

@@ -1,12 +1,12 @@
 //! Temporary network partitions.
 
-use super::network::{Endpoint, FOR_EVER_MS};
+use super::network::{Endpoint, FOREVER_MS};
 use super::plan::Fault;
 use super::world::World;
 
 impl World {
     /// Creates the network partition for this fault, around the given node.
-    pub(super) fn cut_something(&mut self, fault: Fault, node: usize) {
+    pub(super) fn partition_network(&mut self, fault: Fault, node: usize) {
         let until_ms = self.now_ms + 50 + self.rng.below(3_000);
         match fault {
             Fault::CutPair => {
@@ -18,7 +18,7 @@ impl World {
                 self.network.block(Endpoint::Node(node), Endpoint::Node(other), until_ms);
             }
             Fault::CutNode => {
-                self.cut_off(node, until_ms);
+                self.isolate(node, until_ms);
                 if self.rng.chance(50) {
                     for client in 0..self.clients.len() {
                         self.cut(Endpoint::Node(node), Endpoint::Client(client), until_ms);
@@ -28,14 +28,14 @@ impl World {
             Fault::Bridge => {
                 let others: Vec<usize> = (0..self.plan.node_count).filter(|other| *other != node).collect();
                 let (left, right) = others.split_at(others.len() / 2);
-                self.cut_apart(left, right, until_ms);
+                self.separate(left, right, until_ms);
             }
             Fault::Split => {
                 let count = self.plan.node_count;
                 // All nodes in ring order, starting with `node`.
                 let side: Vec<usize> = (0..count).map(|step| (node + step) % count).collect();
                 let (left, right) = side.split_at(count / 2);
-                self.cut_apart(left, right, until_ms);
+                self.separate(left, right, until_ms);
             }
             Fault::Ring => {
                 let count = self.plan.node_count;
@@ -68,7 +68,7 @@ impl World {
     }
 
     /// Blocks all traffic between two sets of nodes.
-    fn cut_apart(&mut self, left: &[usize], right: &[usize], until_ms: u64) {
+    fn separate(&mut self, left: &[usize], right: &[usize], until_ms: u64) {
         for one in left {
             for other in right {
                 self.cut(Endpoint::Node(*one), Endpoint::Node(*other), until_ms);
@@ -77,14 +77,14 @@ impl World {
     }
 
     /// Isolates a node from all other nodes.
-    fn cut_off(&mut self, node: usize, until_ms: u64) {
+    fn isolate(&mut self, node: usize, until_ms: u64) {
         for other in (0..self.plan.node_count).filter(|other| *other != node) {
             self.cut(Endpoint::Node(node), Endpoint::Node(other), until_ms);
         }
     }
 
     /// Isolates a node from all other nodes, with no time limit.
-    pub(super) fn cut_off_for_ever(&mut self, node: usize) {
-        self.cut_off(node, FOR_EVER_MS);
+    pub(super) fn isolate_forever(&mut self, node: usize) {
+        self.isolate(node, FOREVER_MS);
     }
 }

@@ -11,7 +11,7 @@ use super::{Checkers, Rule};
 
 impl Checkers {
     /// Checks every running process.
-    pub(in crate::cluster) fn look(&mut self, nodes: &[Node]) {
+    pub(in crate::cluster) fn check_nodes(&mut self, nodes: &[Node]) {
         let applied =
             nodes.iter().filter_map(|node| Some(node.process.as_ref()?.handle.image().applied_index()));
         let Some(newest) = applied.max() else { return };
@@ -32,7 +32,7 @@ impl Checkers {
                     let name = TopicPartition { topic: Arc::clone(&topic.name), partition: index };
                     let log = process.logs.get(&name).filter(|log| log.topic_id() == topic.id);
                     let Some(high_watermark) = log.map(|log| log.high_watermark().get()) else { continue };
-                    self.look_at_copies(nodes, (topic, index), state, high_watermark);
+                    self.check_new_replicas(nodes, (topic, index), state, high_watermark);
                     let missing = state.isr.iter().find_map(|member| {
                         let other = nodes.get(position(*member))?;
                         let process = other.process.as_ref()?;

@@ -6,42 +6,42 @@ use chronik_protocol::wire::Writer;
 use chronik_types::ErrorCode;
 
 use super::client::Stage;
-use super::requests::Asked;
-use super::world::{Sabotage, World};
+use super::requests::RequestKind;
+use super::world::{PlantedBug, World};
 use crate::harness::error;
 
 impl World {
-    pub(super) fn answer(&mut self, completion: Completion<Response>) -> Result<(), String> {
+    pub(super) fn check_response(&mut self, completion: Completion<Response>) -> Result<(), String> {
         let Completion { request_id, mut response } = completion;
-        let Some((api_version, asked)) = self.asked.get(&request_id).cloned() else {
-            return Err(format!("ANSWERS: response to the unknown request {request_id:?}"));
+        let Some((api_version, kind)) = self.requests.get(&request_id).cloned() else {
+            return Err(format!("RESPONSES: response to the unknown request {request_id:?}"));
         };
-        if matches!(asked, Asked::Heartbeat { .. }) && self.sabotage == Some(Sabotage::ForgetHeartbeats) {
+        if matches!(kind, RequestKind::Heartbeat { .. }) && self.bug == Some(PlantedBug::ForgetHeartbeats) {
             return Ok(());
         }
         if let Response::JoinGroup(join) = &mut response {
-            if self.sabotage == Some(Sabotage::NameAnotherLeader) && join.leader != join.member_id {
+            if self.bug == Some(PlantedBug::WrongLeader) && join.leader != join.member_id {
                 join.leader.push('x');
             }
-            if self.sabotage == Some(Sabotage::TellAnOldGeneration) && join.generation_id > 2 {
+            if self.bug == Some(PlantedBug::StaleGeneration) && join.generation_id > 2 {
                 join.generation_id -= 2;
             }
         }
-        let version = if self.sabotage == Some(Sabotage::AnswerInAnotherVersion) { 99 } else { api_version };
-        check_form(&response, version)?;
-        self.harness.trace.note(format_args!("response {}: {response:?}", request_id.0));
-        let times = if self.sabotage == Some(Sabotage::AnswerTwice) { 2 } else { 1 };
+        let version = if self.bug == Some(PlantedBug::WrongResponseVersion) { 99 } else { api_version };
+        check_encoding(&response, version)?;
+        self.harness.trace.record(format_args!("response {}: {response:?}", request_id.0));
+        let times = if self.bug == Some(PlantedBug::RespondTwice) { 2 } else { 1 };
         for _ in 0..times {
-            if self.answers.insert(request_id, response.clone()).is_some() {
-                return Err(format!("ANSWERS: {request_id:?} got two responses: {asked:?}"));
+            if self.responses.insert(request_id, response.clone()).is_some() {
+                return Err(format!("RESPONSES: {request_id:?} got two responses: {kind:?}"));
             }
         }
-        self.check_answer(&asked, &response)
+        self.check_content(&kind, &response)
     }
 
-    fn check_answer(&mut self, asked: &Asked, response: &Response) -> Result<(), String> {
-        match (asked, response) {
-            (Asked::Join { group, is_replacement }, Response::JoinGroup(response)) => {
+    fn check_content(&mut self, kind: &RequestKind, response: &Response) -> Result<(), String> {
+        match (kind, response) {
+            (RequestKind::Join { group, is_replacement }, Response::JoinGroup(response)) => {
                 if *is_replacement {
                     self.generations.replaced(group);
                 }
@@ -51,10 +51,16 @@ impl World {
                 let deletions = self.committed.deletions(group);
                 let last_in_log = self.committed.last_generation(group);
                 let generation = response.generation_id;
-                self.growth.check(self.harness.incarnation, deletions, group, generation, last_in_log)?;
+                self.generation_order.check(
+                    self.harness.incarnation,
+                    deletions,
+                    group,
+                    generation,
+                    last_in_log,
+                )?;
                 self.generations.check(self.harness.incarnation, deletions, group, response)
             }
-            (Asked::Sync { group, generation, member, owner }, Response::SyncGroup(response)) => {
+            (RequestKind::Sync { group, generation, member, owner }, Response::SyncGroup(response)) => {
                 if response.error_code != 0 {
                     return Ok(());
                 }
@@ -63,7 +69,7 @@ impl World {
                 self.owners.check(group, deletions, *generation, owner, &response.assignment)
             }
             (
-                Asked::Commit { group, generation, partition, offset, client },
+                RequestKind::Commit { group, generation, partition, offset, client },
                 Response::OffsetCommit(response),
             ) => {
                 let error = error(response.topics[0].partitions[0].error_code);
@@ -72,19 +78,19 @@ impl World {
                 }
                 // After a failed write, the client just commits its next position.
                 if !matches!(error, ErrorCode::CoordinatorNotAvailable | ErrorCode::NotCoordinator) {
-                    self.tell_member(*client, *generation, error);
+                    self.deliver_error(*client, *generation, error);
                 }
                 Ok(())
             }
-            (Asked::Heartbeat { client, generation }, Response::Heartbeat(response)) => {
+            (RequestKind::Heartbeat { client, generation }, Response::Heartbeat(response)) => {
                 let error = error(response.error_code);
                 if !matches!(error, ErrorCode::None | ErrorCode::NotCoordinator) {
-                    self.tell_member(*client, *generation, error);
+                    self.deliver_error(*client, *generation, error);
                 }
                 Ok(())
             }
-            (Asked::Leave, Response::LeaveGroup(_)) => Ok(()),
-            (Asked::Delete { group }, Response::DeleteGroups(results)) => {
+            (RequestKind::Leave, Response::LeaveGroup(_)) => Ok(()),
+            (RequestKind::Delete { group }, Response::DeleteGroups(results)) => {
                 if results[0].error_code == 0 && self.committed.deletions(group) == 0 {
                     return Err(format!(
                         "GROUP-1: the deletion of {group} was acknowledged, but is not in the log"
@@ -92,21 +98,21 @@ impl World {
                 }
                 Ok(())
             }
-            (asked, response) => Err(format!("ANSWERS: {asked:?} got the response {response:?}")),
+            (kind, response) => Err(format!("RESPONSES: {kind:?} got the response {response:?}")),
         }
     }
 
     /// Passes an error to a client, if it is still a member of the generation in which it sent the request.
-    fn tell_member(&mut self, client: usize, generation: i32, error: ErrorCode) {
+    fn deliver_error(&mut self, client: usize, generation: i32, error: ErrorCode) {
         let client = &mut self.clients[client];
         if client.stage == Stage::Member && client.generation == generation {
-            client.take_error(error);
+            client.on_error(error);
         }
     }
 }
 
 /// Checks that a response can be encoded in the version of its request.
-fn check_form(response: &Response, api_version: i16) -> Result<(), String> {
+fn check_encoding(response: &Response, api_version: i16) -> Result<(), String> {
     let mut writer = Writer::new();
     let written = match response {
         Response::JoinGroup(response) => response.encode(&mut writer, api_version),

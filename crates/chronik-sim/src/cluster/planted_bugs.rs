@@ -23,14 +23,14 @@ use chronik_types::{ErrorCode, NodeId, PartitionEpoch};
 
 use super::broken_disk::{Breakage, BrokenDisk};
 use super::clients::TIMEOUT_MS;
-use super::effects::Life;
+use super::effects::Incarnation;
 use crate::rng::Rng;
 
 /// The `Fetch` version that followers use.
 const FETCH_VERSION: i16 = 16;
 /// The versions of `WriteTxnMarkers` and `AddPartitionsToTxn` that brokers send to each other.
 const MARKERS_VERSION: i16 = 2;
-const QUESTIONS_VERSION: i16 = 5;
+const VERIFICATION_VERSION: i16 = 5;
 /// The position of a batch's checksum, and the first byte that it covers.
 const CRC_AT: std::ops::Range<usize> = 17..21;
 const CRC_FROM: usize = 21;
@@ -44,13 +44,13 @@ const HOST: &[u8] = b"node-";
 
 /// A bug that a test can plant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Sabotage {
+pub enum PlantedBug {
     /// Syncs of log segments report success without syncing.
     LyingDisk,
     /// A failed sync is reported as successful.
     IgnoreFailedSyncs,
     /// After a power loss, a broker does not report that it may have lost records (KIP-966).
-    ForgetUncleanEnds,
+    HideUncleanShutdowns,
     /// One sync of each log segment fails, although no fault was injected.
     FailLogSyncs,
     /// One sync of each metadata log segment fails, although no fault was injected.
@@ -58,57 +58,57 @@ pub enum Sabotage {
     /// No process can lock its directory.
     RefuseLocks,
     /// Producers retry without idempotence, so retried batches are stored twice.
-    ForgetProducers,
+    DisableIdempotence,
     /// Producers with `acks=1` retry requests that got no response.
     SendTwice,
     /// All producers receive the same producer id.
-    GiveIdsAgain,
+    ReuseProducerIds,
     /// Rejected batches are reported to producers as acknowledged.
-    AcknowledgeRefused,
+    AcknowledgeRejected,
     /// Rejected batches are reported to producers as duplicates.
-    CallRefusedKnown,
+    ReportRejectedAsDuplicate,
     /// Some records are written to the wrong topic.
     WriteToAnotherTopic,
     /// Some records are not delivered to consumers.
     SkipRecords,
     /// The consumer that starts after the faults receives different records.
-    GiveOthersLate,
+    AlterLateReads,
     /// Consumers receive stale high watermarks.
-    TellOldWatermarks,
+    StaleWatermarks,
     /// Consumers do not receive the last record.
     HideLastRecords,
     /// Consumers receive corrupt records.
-    DamageReads,
+    CorruptReads,
     /// Consumers receive stale log start offsets.
-    TellOldBeginnings,
+    StaleLogStarts,
     /// Fetch responses contain partitions that were not requested.
-    AnswerUnasked,
+    UnrequestedPartitions,
     /// Clients receive spurious errors.
-    TellErrors,
+    SpuriousErrors,
     /// Records are deleted without a request that the checkers know of.
-    DeleteUnasked,
+    DeleteUnrequested,
     /// Records are deleted from the wrong partition.
     DeleteElsewhere,
     /// Topics are deleted without a request that the checkers know of.
-    DeleteTopicsUnasked,
+    DeleteTopicsUnrequested,
     /// All topics are reported with the same id.
-    GiveTopicIdsAgain,
+    ReuseTopicIds,
     /// `read_committed` consumers do not receive the list of aborted transactions.
     HideAborts,
     /// `read_committed` consumers read beyond the last stable offset.
-    ReadUndecided,
+    ReadUncommitted,
     /// `read_committed` consumers receive long-completed transactions in the aborted list.
-    NameOldAborts,
+    ListOldAborts,
     /// `read_committed` consumers receive stale last stable offsets.
-    TellOldStableOffsets,
+    StaleStableOffsets,
     /// Some commit markers become abort markers, and the reverse.
-    TurnMarkers,
+    InvertMarkers,
     /// Markers are sent again when the producer's next transaction is open.
     RepeatMarkers,
     /// Markers are not retried if a partition rejects them.
     LoseMarkers,
     /// Any batch can open a transaction, even if the coordinator rejects it.
-    AdmitRefused,
+    IgnoreVerification,
     /// Fenced producers use the epoch of the producer that replaced them.
     TakeNewestEpoch,
     /// A commit is reported as successful even if it failed or got no response.
@@ -126,7 +126,7 @@ pub enum Sabotage {
     /// The group leader leaves a partition unassigned.
     AssignNever,
     /// Members see an earlier generation.
-    TellOldGenerations,
+    StaleGenerations,
     /// Members fetch stale offsets.
     ForgetGroupCommits,
     /// Members fetch stale offsets, but only at the end.
@@ -134,11 +134,11 @@ pub enum Sabotage {
     /// Followers report a fetch offset beyond their log end.
     AcknowledgeAhead,
     /// Followers report a fetch offset beyond their log end, but only after a restart.
-    AcknowledgeAheadAgain,
+    AcknowledgeAheadAfterRestart,
     /// Followers store different bytes from their leader.
     StoreOtherBytes,
     /// Followers never learn that the last record is committed.
-    TellFollowersOldWatermarks,
+    StaleFollowerWatermarks,
     /// One node sees a different leader from the others.
     SeeAnotherLeader,
     /// One node sees a different ISR from the others.
@@ -148,11 +148,11 @@ pub enum Sabotage {
     /// All nodes see a leader that is not in the ISR.
     SeeLeaderOutOfIsr,
     /// All nodes see a reassignment in progress that has lost one of its original replicas.
-    SeeClosedWay,
+    SeeOriginDropped,
     /// All nodes see a replica added back in the leader epoch in which it was dropped.
     SeeReturnInOneEpoch,
     /// All nodes see a replica in the ELR that is still in initial sync.
-    SeeEligibleCopy,
+    SeeUnsyncedInElr,
     /// All nodes see a reassignment complete with only the leader in sync.
     SeeEarlyFinish,
     /// A reassignment request lists the replicas in a different order from the acknowledged target.
@@ -170,11 +170,11 @@ pub enum Sabotage {
     /// The scrubber stops when the faults end.
     StopScrubbers,
     /// One node is isolated from the start.
-    StartApart,
+    StartIsolated,
     /// A network partition between two nodes never heals.
     NeverHeal,
     /// At the end, a bit is flipped in each segment on one disk.
-    DamageDisks,
+    CorruptDisks,
     /// At the end, batches on one disk get wrong offsets.
     MoveBatches,
     /// At the end, batches on one disk get older leader epochs.
@@ -182,55 +182,55 @@ pub enum Sabotage {
     /// At the end, the last batch of each segment on one disk is truncated.
     TearLogs,
     /// At the end, one node moves the start offset of each log to its high watermark.
-    LoseBeginnings,
+    AdvanceLogStarts,
     /// At the end, one node loses the first segment of each log.
     LoseFirstSegments,
     /// A node panics.
     Panic,
     /// A task is due again as soon as it has run.
-    NeverWait,
+    BusyLoop,
     /// Message latency depends on earlier histories in the same process.
-    DependOnThePast,
+    Nondeterminism,
 }
 
 /// A counter that survives from one history to the next, which deliberately breaks determinism.
-static PAST: AtomicU64 = AtomicU64::new(0);
+static SHARED_COUNTER: AtomicU64 = AtomicU64::new(0);
 
-impl Sabotage {
+impl PlantedBug {
     /// Every planted bug.
     pub const ALL: [Self; 73] = [
         Self::LyingDisk,
         Self::IgnoreFailedSyncs,
-        Self::ForgetUncleanEnds,
+        Self::HideUncleanShutdowns,
         Self::FailLogSyncs,
         Self::FailMetadataSyncs,
         Self::RefuseLocks,
-        Self::ForgetProducers,
+        Self::DisableIdempotence,
         Self::SendTwice,
-        Self::GiveIdsAgain,
-        Self::AcknowledgeRefused,
-        Self::CallRefusedKnown,
+        Self::ReuseProducerIds,
+        Self::AcknowledgeRejected,
+        Self::ReportRejectedAsDuplicate,
         Self::WriteToAnotherTopic,
         Self::SkipRecords,
-        Self::GiveOthersLate,
-        Self::TellOldWatermarks,
+        Self::AlterLateReads,
+        Self::StaleWatermarks,
         Self::HideLastRecords,
-        Self::DamageReads,
-        Self::TellOldBeginnings,
-        Self::AnswerUnasked,
-        Self::TellErrors,
-        Self::DeleteUnasked,
+        Self::CorruptReads,
+        Self::StaleLogStarts,
+        Self::UnrequestedPartitions,
+        Self::SpuriousErrors,
+        Self::DeleteUnrequested,
         Self::DeleteElsewhere,
-        Self::DeleteTopicsUnasked,
-        Self::GiveTopicIdsAgain,
+        Self::DeleteTopicsUnrequested,
+        Self::ReuseTopicIds,
         Self::HideAborts,
-        Self::ReadUndecided,
-        Self::NameOldAborts,
-        Self::TellOldStableOffsets,
-        Self::TurnMarkers,
+        Self::ReadUncommitted,
+        Self::ListOldAborts,
+        Self::StaleStableOffsets,
+        Self::InvertMarkers,
         Self::RepeatMarkers,
         Self::LoseMarkers,
-        Self::AdmitRefused,
+        Self::IgnoreVerification,
         Self::TakeNewestEpoch,
         Self::AcknowledgeLostCommits,
         Self::CountAbortedOffsets,
@@ -239,20 +239,20 @@ impl Sabotage {
         Self::ForgetCommits,
         Self::AssignTwice,
         Self::AssignNever,
-        Self::TellOldGenerations,
+        Self::StaleGenerations,
         Self::ForgetGroupCommits,
         Self::ForgetLastGroupCommits,
         Self::AcknowledgeAhead,
-        Self::AcknowledgeAheadAgain,
+        Self::AcknowledgeAheadAfterRestart,
         Self::StoreOtherBytes,
-        Self::TellFollowersOldWatermarks,
+        Self::StaleFollowerWatermarks,
         Self::SeeAnotherLeader,
         Self::SeeAnotherIsr,
         Self::SeeForeignIsr,
         Self::SeeLeaderOutOfIsr,
-        Self::SeeClosedWay,
+        Self::SeeOriginDropped,
         Self::SeeReturnInOneEpoch,
-        Self::SeeEligibleCopy,
+        Self::SeeUnsyncedInElr,
         Self::SeeEarlyFinish,
         Self::MoveElsewhere,
         Self::KeepOldAddresses,
@@ -261,17 +261,17 @@ impl Sabotage {
         Self::StopControllers,
         Self::StopMaintenance,
         Self::StopScrubbers,
-        Self::StartApart,
+        Self::StartIsolated,
         Self::NeverHeal,
-        Self::DamageDisks,
+        Self::CorruptDisks,
         Self::MoveBatches,
         Self::AgeBatches,
         Self::TearLogs,
-        Self::LoseBeginnings,
+        Self::AdvanceLogStarts,
         Self::LoseFirstSegments,
         Self::Panic,
-        Self::NeverWait,
-        Self::DependOnThePast,
+        Self::BusyLoop,
+        Self::Nondeterminism,
     ];
 
     /// Wraps a node's disk, if the bug affects disks.
@@ -295,7 +295,7 @@ impl Sabotage {
         image: &MetadataImage,
         node: NodeId,
     ) -> Option<PreviousLife> {
-        if self == Self::ForgetUncleanEnds {
+        if self == Self::HideUncleanShutdowns {
             let broker = image.broker(node)?;
             return Some(PreviousLife { epoch: broker.epoch, incarnations: Vec::new() });
         }
@@ -303,11 +303,11 @@ impl Sabotage {
     }
 
     /// Alters a request from one broker to another.
-    pub(super) fn follower_request(self, life: Life, frame: Bytes, rng: &mut Rng) -> Bytes {
-        if self == Self::TurnMarkers {
-            return turned(frame, rng);
+    pub(super) fn follower_request(self, incarnation: Incarnation, frame: Bytes, rng: &mut Rng) -> Bytes {
+        if self == Self::InvertMarkers {
+            return invert_markers(frame, rng);
         }
-        let is_again = self == Self::AcknowledgeAheadAgain && 1 < life.number;
+        let is_again = self == Self::AcknowledgeAheadAfterRestart && 1 < incarnation.number;
         if self != Self::AcknowledgeAhead && !is_again || !rng.chance(20) {
             return frame;
         }
@@ -322,29 +322,32 @@ impl Sabotage {
     }
 
     /// Alters a response from one broker to another.
-    pub(super) fn follower_answer(self, lane: Lane, frame: Bytes, rng: &mut Rng) -> Bytes {
+    pub(super) fn follower_response(self, lane: Lane, frame: Bytes, rng: &mut Rng) -> Bytes {
         assert!(self != Self::Panic || !rng.chance(2), "planted bug");
         match (self, lane) {
-            (Self::LoseMarkers, Lane::Markers) => return placed(&frame).unwrap_or(frame),
-            (Self::AdmitRefused, Lane::Questions(_)) => return admitted(&frame).unwrap_or(frame),
+            (Self::LoseMarkers, Lane::Markers) => return clear_marker_errors(&frame).unwrap_or(frame),
+            (Self::IgnoreVerification, Lane::Questions(_)) => {
+                return clear_verification_errors(&frame).unwrap_or(frame);
+            }
             _ => {}
         }
-        let is_struck = match self {
+        let is_affected = match self {
             Self::StoreOtherBytes => rng.chance(20),
-            Self::TellFollowersOldWatermarks | Self::ForgetOpenTransactions => true,
+            Self::StaleFollowerWatermarks | Self::ForgetOpenTransactions => true,
             _ => false,
         };
-        if !is_struck {
+        if !is_affected {
             return frame;
         }
         let Ok((id, mut response)) = decode_response::<FetchResponse>(&frame, FETCH_VERSION) else {
             return frame;
         };
         for partition in response.responses.iter_mut().flat_map(|topic| topic.partitions.iter_mut()) {
-            if self == Self::TellFollowersOldWatermarks {
+            if self == Self::StaleFollowerWatermarks {
                 partition.high_watermark = partition.high_watermark.saturating_sub(1).max(0);
             } else {
-                let change = if self == Self::ForgetOpenTransactions { forgotten } else { changed };
+                let change =
+                    if self == Self::ForgetOpenTransactions { erase_open_transactions } else { alter_record };
                 partition.records = partition.records.take().map(|records| change(&records));
             }
         }
@@ -366,7 +369,7 @@ impl Sabotage {
                 state.isr = Arc::clone(&state.replicas);
             }
             Self::SeeAnotherIsr if node == 0 => Arc::make_mut(state).isr = [leader].into(),
-            Self::SeeClosedWay => {
+            Self::SeeOriginDropped => {
                 let state = Arc::make_mut(state);
                 let origin = state.moving.as_ref().map(|moving| Arc::clone(&moving.origin));
                 let gone = origin.and_then(|origin| origin.iter().copied().find(|node| *node != leader));
@@ -375,7 +378,7 @@ impl Sabotage {
                 (state.replicas, state.isr) = (others(&state.replicas), others(&state.isr));
             }
             Self::SeeReturnInOneEpoch => Arc::make_mut(state).dropped = [leader].into(),
-            Self::SeeEligibleCopy => {
+            Self::SeeUnsyncedInElr => {
                 let state = Arc::make_mut(state);
                 state.elr = state.replicas.iter().copied().filter(|node| state.is_copying(*node)).collect();
             }
@@ -394,39 +397,43 @@ impl Sabotage {
         if self != Self::ChangeEntries || !rng.chance(50) {
             return bytes;
         }
-        let place = bytes.windows(HOST.len()).position(|window| window == HOST);
-        let Some(place) = place else { return bytes };
+        let position = bytes.windows(HOST.len()).position(|window| window == HOST);
+        let Some(position) = position else { return bytes };
         let mut bytes = bytes.to_vec();
-        bytes[place] = b'N';
+        bytes[position] = b'N';
         bytes.into()
     }
 
     /// Alters the error code and base offset in a produce response.
-    pub(super) fn told_outcome(self, (code, offset): (i16, i64), rng: &mut Rng) -> (i16, i64) {
+    pub(super) fn reported_outcome(self, (code, offset): (i16, i64), rng: &mut Rng) -> (i16, i64) {
         // Out-of-order errors result from the false acknowledgement, and are left unchanged.
         let follows = code == ErrorCode::OutOfOrderSequenceNumber.code();
-        if self == Self::AcknowledgeRefused && code != 0 && !follows {
+        if self == Self::AcknowledgeRejected && code != 0 && !follows {
             (0, -1)
-        } else if self == Self::CallRefusedKnown && code != 0 && !follows {
+        } else if self == Self::ReportRejectedAsDuplicate && code != 0 && !follows {
             (ErrorCode::DuplicateSequenceNumber.code(), -1)
         } else {
-            (self.told_error(code, rng), offset)
+            (self.reported_error(code, rng), offset)
         }
     }
 
     /// Alters the error code that a client sees.
-    pub(super) fn told_error(self, code: i16, rng: &mut Rng) -> i16 {
-        if self == Self::TellErrors && rng.chance(10) { ErrorCode::UnknownServerError.code() } else { code }
+    pub(super) fn reported_error(self, code: i16, rng: &mut Rng) -> i16 {
+        if self == Self::SpuriousErrors && rng.chance(10) {
+            ErrorCode::UnknownServerError.code()
+        } else {
+            code
+        }
     }
 
     /// The extra latency of a request.
     pub(super) fn delay_ms(self) -> u64 {
-        if self == Self::DependOnThePast { PAST.fetch_add(1, Ordering::Relaxed) % 7 } else { 0 }
+        if self == Self::Nondeterminism { SHARED_COUNTER.fetch_add(1, Ordering::Relaxed) % 7 } else { 0 }
     }
 }
 
 /// Clears all errors in a `WriteTxnMarkers` response.
-fn placed(frame: &Bytes) -> Option<Bytes> {
+fn clear_marker_errors(frame: &Bytes) -> Option<Bytes> {
     let (id, mut response) = decode_response::<WriteTxnMarkersResponse>(frame, MARKERS_VERSION).ok()?;
     let topics = response.markers.iter_mut().flat_map(|marker| &mut marker.topics);
     topics.flat_map(|topic| &mut topic.partitions).for_each(|partition| partition.error_code = 0);
@@ -435,18 +442,19 @@ fn placed(frame: &Bytes) -> Option<Bytes> {
 }
 
 /// Clears all errors in an `AddPartitionsToTxn` response.
-fn admitted(frame: &Bytes) -> Option<Bytes> {
-    let (id, mut response) = decode_response::<AddPartitionsToTxnResponse>(frame, QUESTIONS_VERSION).ok()?;
+fn clear_verification_errors(frame: &Bytes) -> Option<Bytes> {
+    let (id, mut response) =
+        decode_response::<AddPartitionsToTxnResponse>(frame, VERIFICATION_VERSION).ok()?;
     let topics = response.results_by_transaction.iter_mut().flat_map(|result| &mut result.topic_results);
     topics
         .flat_map(|topic| &mut topic.results_by_partition)
         .for_each(|result| result.partition_error_code = 0);
-    let frame = encode_response(id, &response, QUESTIONS_VERSION).ok()?;
+    let frame = encode_response(id, &response, VERIFICATION_VERSION).ok()?;
     Some(frame.slice(FRAME_LENGTH_BYTES..))
 }
 
 /// Removes the transaction numbers, by which brokers recognize duplicates, from a `WriteTxnMarkers` request.
-pub(super) fn unnumbered(frame: &Bytes) -> Option<Bytes> {
+pub(super) fn strip_marker_numbers(frame: &Bytes) -> Option<Bytes> {
     let body = frame.slice(FRAME_LENGTH_BYTES..);
     let mut reader = Reader::new(&body);
     let header = RequestHeader::decode(&mut reader).ok()?;
@@ -456,7 +464,7 @@ pub(super) fn unnumbered(frame: &Bytes) -> Option<Bytes> {
 }
 
 /// Swaps commit and abort in some `WriteTxnMarkers` requests.
-fn turned(frame: Bytes, rng: &mut Rng) -> Bytes {
+fn invert_markers(frame: Bytes, rng: &mut Rng) -> Bytes {
     let body = frame.slice(FRAME_LENGTH_BYTES..);
     let mut reader = Reader::new(&body);
     let Ok(header) = RequestHeader::decode(&mut reader) else { return frame };
@@ -473,7 +481,7 @@ fn turned(frame: Bytes, rng: &mut Rng) -> Bytes {
 }
 
 /// Changes every `Ongoing` transaction state in these batches to `Empty`, and recomputes the checksums.
-fn forgotten(records: &[u8]) -> Bytes {
+fn erase_open_transactions(records: &[u8]) -> Bytes {
     let mut bytes = records.to_vec();
     // In `__transaction_state`, the state follows the transaction timeout.
     let open = [&TIMEOUT_MS.to_be_bytes()[..], &[ONGOING]].concat();
@@ -494,7 +502,7 @@ fn forgotten(records: &[u8]) -> Bytes {
 }
 
 /// Changes one byte in the last record of the first batch, and recomputes the checksum.
-fn changed(records: &[u8]) -> Bytes {
+fn alter_record(records: &[u8]) -> Bytes {
     let mut bytes = records.to_vec();
     let size = BatchIter::new(records).next().and_then(Result::ok).map_or(0, |batch| batch.bytes.len());
     if CRC_FROM + 50 < size {

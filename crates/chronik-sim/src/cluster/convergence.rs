@@ -9,10 +9,10 @@ use chronik_types::TopicPartition;
 
 use super::broken_disk;
 use super::checkers::{PartitionKey, Rule, stored};
-use super::clients::{COPIES, Client, GROUP, OWNED_PARTITIONS, Producer};
+use super::clients::{Client, GROUP, OUTPUT_TOPIC, OWNED_PARTITIONS, Producer};
 use super::effects::position;
 use super::node::Node;
-use super::sabotage::Sabotage;
+use super::planted_bugs::PlantedBug;
 use super::world::World;
 
 /// The time limit for the cluster to start and create its topics.
@@ -32,35 +32,35 @@ const REMOVAL_MS_MAX: u64 = 40_000;
 
 impl World {
     /// Runs the whole history.
-    pub(super) fn live(&mut self) {
-        if !self.until(SET_UP_MS_MAX, "the cluster did not start", Self::not_begun) {
+    pub(super) fn run(&mut self) {
+        if !self.wait_until(SET_UP_MS_MAX, "the cluster did not start", Self::not_started) {
             return;
         }
         self.begin_faults();
         let load_ms = self.plan.load_ms;
-        if !self.live_until(self.now_ms + load_ms) {
+        if !self.run_until(self.now_ms + load_ms) {
             return;
         }
         self.heal();
         self.clients.iter_mut().for_each(Client::finish);
-        if !self.until(REMOVAL_MS_MAX, "after the faults ended", Self::not_left) {
+        if !self.wait_until(REMOVAL_MS_MAX, "after the faults ended", Self::not_removed) {
             return;
         }
-        let but_told_to_wait = |world: &Self| world.not_settled(Producer::is_idle_or_told_to_wait);
-        if !self.until(CONVERGENCE_MS_MAX, "after the faults ended", but_told_to_wait) {
+        let except_blocked = |world: &Self| world.not_converged(Producer::is_idle_or_blocked);
+        if !self.wait_until(CONVERGENCE_MS_MAX, "after the faults ended", except_blocked) {
             return;
         }
-        if !self.until(QUORUM_MS_MAX, "after the faults ended", Self::other_quorum) {
+        if !self.wait_until(QUORUM_MS_MAX, "after the faults ended", Self::quorum_mismatch) {
             return;
         }
-        let all = |world: &Self| world.not_settled(Producer::is_idle);
-        if !self.until(EARLIER_BATCHES_MS_MAX, "after producers waited for earlier batches", all) {
+        let all = |world: &Self| world.not_converged(Producer::is_idle);
+        if !self.wait_until(EARLIER_BATCHES_MS_MAX, "after producers waited for earlier batches", all) {
             return;
         }
-        if let Some(sabotage) = self.sabotage {
-            broken_disk::damage(&self.nodes[0].disk, sabotage);
+        if let Some(bug) = self.bug {
+            broken_disk::corrupt_logs(&self.nodes[0].disk, bug);
             let last = self.nodes.last().and_then(|node| node.process.as_ref());
-            if sabotage == Sabotage::LoseBeginnings
+            if bug == PlantedBug::AdvanceLogStarts
                 && let Some(process) = last
             {
                 for log in process.logs.logs() {
@@ -87,38 +87,38 @@ impl World {
 
     /// Runs until `missing` returns `None`, and reports a convergence violation if that takes too long. Returns whether
     /// the history should continue.
-    pub(super) fn until(
+    pub(super) fn wait_until(
         &mut self,
         within_ms: u64,
-        what: &str,
+        context: &str,
         missing: impl Fn(&Self) -> Option<String>,
     ) -> bool {
         let end_ms = self.now_ms + within_ms;
         loop {
             let Some(text) = missing(self) else { return true };
             if end_ms <= self.now_ms {
-                self.checkers.report(Rule::Convergence, format!("{what}: {text} after {within_ms} ms"));
+                self.checkers.report(Rule::Convergence, format!("{context}: {text} after {within_ms} ms"));
                 // If only another rule is being checked, the history continues.
-                return self.checkers.is_content();
+                return self.checkers.is_ok();
             }
-            if !self.live_until(self.now_ms + 50) {
+            if !self.run_until(self.now_ms + 50) {
                 return false;
             }
         }
     }
 
     /// Writes the state of every node and log to the trace.
-    pub(super) fn tell_state(&mut self) {
+    pub(super) fn trace_state(&mut self) {
         for node in &self.nodes {
             let Some(process) = &node.process else {
-                self.trace.note(format_args!("END node {} is not running", node.id));
+                self.trace.record(format_args!("END node {} is not running", node.id));
                 continue;
             };
             let quorum = process.handle.quorum();
-            self.trace.note(format_args!(
+            self.trace.record(format_args!(
                 "END node {}, incarnation {}: serving {}, term {}, leader {:?}, applied {}, quorum lease {:?}",
                 node.id,
-                process.life.number,
+                process.incarnation.number,
                 node.serving().is_some(),
                 quorum.term,
                 quorum.leader,
@@ -135,7 +135,7 @@ impl World {
                         .iter()
                         .map(|producer| (producer.producer_id.get(), producer.last_sequence))
                         .collect();
-                    self.trace.note(format_args!(
+                    self.trace.record(format_args!(
                         "END     {name} {}: {} to {} of {}, producers {producers:?}, leader {:?} in {}, isr {:?}, elr {:?}",
                         log.topic_id(),
                         log.log_start_offset(),
@@ -151,10 +151,11 @@ impl World {
         }
     }
 
-    pub(super) fn not_begun(&self) -> Option<String> {
-        let expected_count = if self.are_joining() { self.plan.node_count } else { self.plan.founder_count };
+    pub(super) fn not_started(&self) -> Option<String> {
+        let expected_count =
+            if self.are_joining() { self.plan.node_count } else { self.plan.bootstrap_count };
         for node in &self.nodes[..expected_count] {
-            if node.serving().is_none() && !node.whereabouts.is_over() {
+            if node.serving().is_none() && !node.membership.is_gone() {
                 return Some(format!("node {} is not serving", node.id));
             }
         }
@@ -165,8 +166,8 @@ impl World {
         (!is_set_up).then(|| "topics are missing".to_owned())
     }
 
-    fn not_settled(&self, is_done: impl Fn(&Producer) -> bool) -> Option<String> {
-        if let Some(text) = self.not_begun().or_else(|| self.old_address()) {
+    fn not_converged(&self, is_done: impl Fn(&Producer) -> bool) -> Option<String> {
+        if let Some(text) = self.not_started().or_else(|| self.stale_address()) {
             return Some(text);
         }
         let images: Vec<_> =
@@ -182,9 +183,9 @@ impl World {
             let is_idle = match client {
                 Client::Producer(producer) => is_done(producer),
                 Client::Committer(committer) => committer.is_idle(),
-                Client::Member(member) => member.is_settled(self.checkers.newest_generation(GROUP)),
+                Client::Member(member) => member.has_converged(self.checkers.newest_generation(GROUP)),
                 Client::Transactor(transactor) => transactor.is_idle(),
-                Client::Admin(_) | Client::Consumer(_) | Client::SettledReader(_) => true,
+                Client::Admin(_) | Client::Consumer(_) | Client::ReadCommittedConsumer(_) => true,
             };
             if !is_idle {
                 return Some(format!("client {number} is waiting for responses"));
@@ -232,11 +233,13 @@ impl World {
                     |log: &Option<Arc<Log>>| log.as_ref().map_or(0, |log| log.high_watermark().get());
                 let last = logs.first().map_or(0, end);
                 if logs.iter().any(|log| end(log) != last || watermark(log) != last) {
-                    let told: Vec<_> = logs.iter().map(|log| (watermark(log), end(log))).collect();
-                    return Some(format!("the high watermarks and log end offsets of {name} are {told:?}"));
+                    let offsets: Vec<_> = logs.iter().map(|log| (watermark(log), end(log))).collect();
+                    return Some(format!(
+                        "the high watermarks and log end offsets of {name} are {offsets:?}"
+                    ));
                 }
                 let positions = self.clients.iter().filter_map(|client| match client {
-                    Client::SettledReader(reader) if &*topic.name == COPIES => {
+                    Client::ReadCommittedConsumer(reader) if &*topic.name == OUTPUT_TOPIC => {
                         Some(reader.position(index.get()))
                     }
                     _ => None,

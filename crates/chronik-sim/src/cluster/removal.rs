@@ -23,7 +23,7 @@ pub(super) struct Removal {
 
 /// A node's membership in the cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Whereabouts {
+pub(super) enum Membership {
     /// The node has not been admitted yet.
     #[default]
     Outside,
@@ -35,50 +35,50 @@ pub(super) enum Whereabouts {
     Left,
 }
 
-impl Whereabouts {
+impl Membership {
     /// Whether the node will never run again.
-    pub(super) fn is_over(self) -> bool {
+    pub(super) fn is_gone(self) -> bool {
         matches!(self, Self::Dead | Self::Left)
     }
 }
 
 impl World {
     /// Advances the planned removal: may fail the node permanently, and stops it once it is unregistered.
-    pub(super) fn see_off(&mut self) {
+    pub(super) fn advance_removal(&mut self) {
         let Some(Removal { node, may_die }) = self.plan.removal.filter(|_| self.are_joining()) else {
             return;
         };
-        if self.nodes[node].whereabouts == Whereabouts::Left {
+        if self.nodes[node].membership == Membership::Left {
             return;
         }
-        if may_die && !self.is_mended && self.nodes[node].serving().is_some() && self.rng.chance(DIES_PERCENT)
+        if may_die && !self.is_healed && self.nodes[node].serving().is_some() && self.rng.chance(DIES_PERCENT)
         {
-            self.die(node);
+            self.fail_permanently(node);
         }
         let Some(leader) = self.leader() else { return };
         let (image, quorum) = (leader.handle.image(), leader.handle.quorum());
         let is_member = |image: &MetadataImage| image.member(node_id(node)).is_some();
         // If the admin client's own reassignments have blocked the removal, it follows the controller's advice.
         let obstacle = leader.broker.balance_status().obstacle;
-        if self.is_mended && obstacle.is_some_and(|text| text.contains(NODES_JOINING_CONFIG)) {
+        if self.is_healed && obstacle.is_some_and(|text| text.contains(NODES_JOINING_CONFIG)) {
             let listed = joining(&image);
             let mut staying = image.members().map(|member| member.id);
             if let Some(other) = staying.find(|id| *id != node_id(node) && !listed.contains(id)) {
-                self.clients.iter_mut().for_each(|client| client.begin_moves_again(other));
+                self.clients.iter_mut().for_each(|client| client.restart_reassignments(other));
             }
         }
-        match self.nodes[node].whereabouts {
+        match self.nodes[node].membership {
             // A node can be admitted and unregistered between two checks.
-            Whereabouts::Outside if is_member(&image) || image.is_removed(disk_id(node_id(node))) => {
-                self.nodes[node].whereabouts = Whereabouts::Member;
+            Membership::Outside if is_member(&image) || image.is_removed(disk_id(node_id(node))) => {
+                self.nodes[node].membership = Membership::Member;
             }
-            Whereabouts::Member | Whereabouts::Dead if !is_member(&image) => {
+            Membership::Member | Membership::Dead if !is_member(&image) => {
                 // The node learns of its removal from the last entries that it receives, or when it connects to another
                 // node.
                 let own = self.nodes[node].process.as_ref().map(|process| process.handle.image());
                 let is_informed = quorum.voters.iter().chain(&quorum.learners).any(|id| *id == node_id(node));
                 if !is_informed || own.is_none_or(|image| !is_member(&image)) {
-                    self.leave_for_good(node);
+                    self.finish_removal(node);
                 }
             }
             _ => {}
@@ -87,21 +87,21 @@ impl World {
 
     /// Fails a machine permanently, unless a node is still recovering lost data. Two losses would exceed the durability
     /// guarantee.
-    fn die(&mut self, node: usize) {
-        self.note_recoveries();
+    fn fail_permanently(&mut self, node: usize) {
+        self.update_recoveries();
         if self.nodes.iter().any(|node| node.has_lost) {
             return;
         }
-        self.trace.note(format_args!("{} node {} fails permanently", self.now_ms, node_id(node)));
+        self.trace.record(format_args!("{} node {} fails permanently", self.now_ms, node_id(node)));
         self.end(node, Crash::Process);
-        self.nodes[node].whereabouts = Whereabouts::Dead;
+        self.nodes[node].membership = Membership::Dead;
         self.nodes[node].has_lost = true;
     }
 
-    fn leave_for_good(&mut self, node: usize) {
-        self.trace.note(format_args!("{} node {} has left the cluster", self.now_ms, node_id(node)));
+    fn finish_removal(&mut self, node: usize) {
+        self.trace.record(format_args!("{} node {} has left the cluster", self.now_ms, node_id(node)));
         self.end(node, Crash::Process);
-        self.nodes[node].whereabouts = Whereabouts::Left;
+        self.nodes[node].membership = Membership::Left;
         // The cluster no longer depends on this node's data.
         self.nodes[node].has_lost = false;
         self.counts.nodes_removed += 1;
@@ -109,24 +109,24 @@ impl World {
 
     /// The number of nodes that are members or will join.
     pub(super) fn staying_count(&self) -> usize {
-        self.nodes.iter().filter(|node| node.whereabouts != Whereabouts::Left).count()
+        self.nodes.iter().filter(|node| node.membership != Membership::Left).count()
     }
 
     /// Describes why the planned removal is incomplete, if it is.
-    pub(super) fn not_left(&self) -> Option<String> {
+    pub(super) fn not_removed(&self) -> Option<String> {
         let node = self.plan.removal?.node;
         let id = node_id(node);
-        let whereabouts = self.nodes[node].whereabouts;
-        if whereabouts != Whereabouts::Left {
-            return Some(format!("node {id} should have left, but is {whereabouts:?}"));
+        let membership = self.nodes[node].membership;
+        if membership != Membership::Left {
+            return Some(format!("node {id} should have left, but is {membership:?}"));
         }
         let Some(leader) = self.leader() else { return Some("the metadata log has no leader".to_owned()) };
-        named(&leader.handle.image(), id)
+        find_reference(&leader.handle.image(), id)
     }
 }
 
 /// Describes a reference to a removed node in the metadata, if there is one.
-fn named(image: &MetadataImage, id: NodeId) -> Option<String> {
+fn find_reference(image: &MetadataImage, id: NodeId) -> Option<String> {
     let is_held = image.topics().flat_map(|topic| topic.partitions()).any(|(_, state)| {
         let moving = state.moving.iter().flat_map(|moving| moving.origin.iter().chain(moving.target.iter()));
         state

@@ -17,7 +17,7 @@ const COVERED_FROM: usize = 21;
 ///
 /// `committed_end` returns a partition's high watermark. Uncommitted records are spared, because they may have only one
 /// copy, and stay in the leader's memory until they are committed.
-pub(super) fn strike(
+pub(super) fn flip_bit(
     disk: &SimDisk,
     rng: &mut Rng,
     committed_end: impl Fn(&str) -> Option<Offset>,
@@ -30,20 +30,20 @@ pub(super) fn strike(
     let path = &segments[rng.index(segments.len())];
     let bytes = contents(&durable, path);
     let end = path.parent().and_then(Path::file_name).and_then(|name| committed_end(name.to_str()?))?;
-    let mut places = Vec::new();
+    let mut ranges = Vec::new();
     let mut start = 0;
     for batch in BatchIter::new(&bytes).map_while(Result::ok) {
         let next = start + batch.bytes.len();
         if batch.header.last_offset().is_some_and(|last| last < end) {
-            places.push(start + COVERED_FROM..next);
+            ranges.push(start + COVERED_FROM..next);
         }
         start = next;
     }
-    if places.is_empty() {
+    if ranges.is_empty() {
         return None;
     }
-    let place = places.swap_remove(rng.index(places.len()));
-    let position = place.start + rng.index(place.len());
+    let range = ranges.swap_remove(rng.index(ranges.len()));
+    let position = range.start + rng.index(range.len());
     disk.rot(path, position as u64, 1 << rng.below(8)).ok()?;
     Some(format!("{} at byte {position}", path.display()))
 }
