@@ -18,13 +18,13 @@ use crate::config::{BrokerConfig, topic_log_config};
 use crate::controller::RestartState;
 use crate::partitions::MetadataQueue;
 use crate::peer::PeerClient;
-use crate::registration_file::{self, LastLife, PreviousLife};
+use crate::registration_file::{self, PreviousRegistration, RegistrationFile};
 
 /// A data directory whose logs are locked and listed, but not recovered yet.
 pub struct Recovery {
     logs: StartingLogManager,
-    registration_file: LastLife,
-    previous_life: Option<PreviousLife>,
+    registration_file: RegistrationFile,
+    previous_registration: Option<PreviousRegistration>,
     disk_epoch: Option<BrokerEpoch>,
 }
 
@@ -33,9 +33,9 @@ pub struct Recovered {
     /// The logs.
     pub logs: Arc<LogManager>,
     /// This node's registration file.
-    pub registration_file: LastLife,
+    pub registration_file: RegistrationFile,
     /// The registration under which the logs were last written, unless they may have lost records since.
-    pub previous_life: Option<PreviousLife>,
+    pub previous_registration: Option<PreviousRegistration>,
     /// The last broker epoch recorded on this disk, even if records were lost since.
     pub disk_epoch: Option<BrokerEpoch>,
 }
@@ -66,7 +66,7 @@ impl Recovery {
         image: Arc<MetadataImage>,
         now: Now,
     ) -> Result<Self, LogError> {
-        let registration_file = LastLife::new(Arc::clone(&disk), &data_dir, options.boot_id.clone());
+        let registration_file = RegistrationFile::new(Arc::clone(&disk), &data_dir, options.boot_id.clone());
         let (previous_life, disk_epoch) = (registration_file.previous(), registration_file.disk_epoch());
         let values = config.topic_values.at(&image, config.node_id);
         let config_for = move |topic: &str| topic_log_config(&image, &values, topic);
@@ -76,7 +76,7 @@ impl Recovery {
             tracing::warn!("Local log data was lost; other replicas take precedence");
             registration_file::report(file.invalidate());
         }));
-        Ok(Self { logs, registration_file, previous_life, disk_epoch })
+        Ok(Self { logs, registration_file, previous_registration: previous_life, disk_epoch })
     }
 
     /// Returns the number of partitions to recover.
@@ -94,7 +94,7 @@ impl Recovery {
     /// From now on a log directory failure calls `on_offline` and invalidates the registration file. The directory's
     /// contents are then uncertain, so the next registration reports possible data loss (KIP-966).
     pub fn finish(self, now: Now, on_offline: Box<dyn Fn() + Send + Sync>) -> Recovered {
-        let Self { logs, registration_file, previous_life, disk_epoch } = self;
+        let Self { logs, registration_file, previous_registration: previous_life, disk_epoch } = self;
         let logs = logs.finish(now);
         let file = registration_file.clone();
         logs.set_offline_listener(Box::new(move || {
@@ -102,14 +102,14 @@ impl Recovery {
             on_offline();
         }));
         let previous_life = previous_life.filter(|_| !logs.has_lost_records());
-        Recovered { logs, registration_file, previous_life, disk_epoch }
+        Recovered { logs, registration_file, previous_registration: previous_life, disk_epoch }
     }
 }
 
 impl Recovered {
     /// Creates the broker and subscribes it to the metadata log.
     pub fn into_broker(self, config: BrokerConfig, deps: BrokerDeps) -> Arc<Broker> {
-        let Self { logs, registration_file, previous_life, disk_epoch } = self;
+        let Self { logs, registration_file, previous_registration: previous_life, disk_epoch } = self;
         let BrokerDeps { metadata, replayed_to, image_changed, peers, clock, seed } = deps;
         let broker = Broker::new(BrokerParts {
             config,

@@ -24,7 +24,7 @@ use crate::producer_ids::ProducerIds;
 use crate::quorum_lease::QuorumLease;
 use crate::quotas::Quotas;
 use crate::random::Random;
-use crate::replication::Followers;
+use crate::replication::ReplicaFetchers;
 use crate::reply::RecordMemory;
 use crate::stats::{PartitionChangeCounters, PartitionChanges};
 use crate::transactions::Transactions;
@@ -64,7 +64,7 @@ pub struct Broker {
     /// The partitions with a replica on this broker.
     pub partitions: Arc<Partitions>,
     /// The replica fetchers, which replicate partitions from their leaders.
-    pub followers: Arc<Followers>,
+    pub fetchers: Arc<ReplicaFetchers>,
     /// The group coordinator.
     pub groups: Arc<Groups>,
     /// The transaction coordinator.
@@ -109,7 +109,7 @@ impl Broker {
             cluster.config.transactions.clone(),
         );
         let coordinators = Arc::clone(&transactions) as Arc<dyn Coordinators>;
-        let followers = Arc::new(Followers::new(Arc::clone(&partitions), peers));
+        let followers = Arc::new(ReplicaFetchers::new(Arc::clone(&partitions), peers));
         Arc::new(Self {
             controller: Arc::new(Controller::new(
                 Arc::clone(&groups),
@@ -117,7 +117,7 @@ impl Broker {
                 restart_state,
                 &partitions,
             )),
-            followers,
+            fetchers: followers,
             fetch_sessions: FetchSessions::new(
                 cluster.config.max_incremental_fetch_session_cache_slots,
                 cluster.config.fetch_session_bytes_max,
@@ -181,7 +181,7 @@ impl Broker {
     }
 
     /// Returns the number of authentications, by mechanism and by whether they succeeded.
-    pub fn login_counts(&self) -> BTreeMap<(Mechanism, bool), u64> {
+    pub fn authentication_counts(&self) -> BTreeMap<(Mechanism, bool), u64> {
         self.authenticator.counts()
     }
 
@@ -240,7 +240,7 @@ impl Broker {
         self.metadata_queue.drain(|changes| {
             let delta = &changes.delta;
             self.partitions.apply(delta, changes.broker_configs_changed);
-            self.followers.follow_image(&changes.image, delta);
+            self.fetchers.follow_image(&changes.image, delta);
             self.groups.apply(delta);
             self.transactions.apply(delta);
             // Last, because it takes longest and no other partition waits for it.
@@ -248,7 +248,7 @@ impl Broker {
         });
         if self.partitions.has_postponed() {
             self.partitions.retry_postponed();
-            self.followers.follow_blocked();
+            self.fetchers.follow_blocked();
         }
         let has_postponed = self.partitions.has_postponed();
         has_postponed.then(|| self.cluster.clock.now().monotonic.plus_ms(ROLE_CHANGE_RETRY_MS))
@@ -256,7 +256,7 @@ impl Broker {
 
     /// Starts the periodic checks for lagging replicas, hanging transactions and an expired quorum lease. Call it once.
     pub fn start_replica_checks(self: &Arc<Self>, now: Now) {
-        self.followers.start_checks(now);
+        self.fetchers.start_checks(now);
         self.start_lease_checks(now);
         let active_producers = Arc::clone(&self.transactions) as Arc<dyn ActiveProducers>;
         HangingTransactions::watch(now, &self.partitions, &self.marker_receiver, active_producers);

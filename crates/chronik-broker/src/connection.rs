@@ -17,7 +17,7 @@ mod client_quotas;
 mod sasl;
 
 pub(crate) use authorized_topics::AuthorizedTopics;
-pub use client_info::Introduction;
+pub use client_info::ClientInfo;
 pub(crate) use client_quotas::{ClientQuotas, SpentQuota};
 pub(crate) use sasl::{SaslState, Session, Step};
 
@@ -54,13 +54,13 @@ pub struct Access {
     /// The listener's SASL mechanisms. If empty, SASL is not required.
     pub mechanisms: Arc<[Mechanism]>,
     /// Whether clients may skip SASL, for use while they migrate to authentication.
-    pub is_login_optional: bool,
+    pub is_sasl_optional: bool,
     /// The principal of the client's TLS certificate.
-    pub certified: Option<Principal>,
+    pub certificate_principal: Option<Principal>,
     /// The authenticated cluster node, if the peer is one. It may use only the inter-node APIs.
     pub node: Option<NodeId>,
     /// The browser's address, if the peer is a node's console. It replaces the peer address.
-    pub visitor_address: Option<std::net::IpAddr>,
+    pub console_user_address: Option<std::net::IpAddr>,
     /// Whether the connection is encrypted.
     pub is_encrypted: bool,
 }
@@ -89,7 +89,7 @@ pub struct Connection {
     quotas: ArcSwapOption<ClientQuotas>,
     /// When the connection is unmuted, in milliseconds on the monotonic clock.
     muted_until: AtomicU64,
-    client_info: OnceLock<Introduction>,
+    client_info: OnceLock<ClientInfo>,
     is_frame_released: AtomicBool,
     closed: AtomicBool,
     parked: Mutex<BTreeMap<u64, Arc<dyn Parked>>>,
@@ -133,15 +133,15 @@ impl Connection {
     /// Sets the listener's requirements and the identity from the handshake.
     #[must_use]
     pub fn with_access(self, access: Access) -> Self {
-        if let Some(principal) = &access.certified {
+        if let Some(principal) = &access.certificate_principal {
             *self.principal.write() = Arc::new(principal.clone());
         }
         let is_open = access.mechanisms.is_empty()
-            || access.is_login_optional
-            || access.certified.is_some()
+            || access.is_sasl_optional
+            || access.certificate_principal.is_some()
             || access.node.is_some();
         let authenticated_until = AtomicU64::new(if is_open { NEVER_EXPIRES } else { 0 });
-        let peer = SocketAddr::new(access.visitor_address.unwrap_or(self.peer.ip()), self.peer.port());
+        let peer = SocketAddr::new(access.console_user_address.unwrap_or(self.peer.ip()), self.peer.port());
         Self { peer, access, authenticated_until, ..self }
     }
 
@@ -186,7 +186,7 @@ impl Connection {
     }
 
     /// Returns whether the client has a valid session, or needs none.
-    pub fn is_open(&self, now: MonotonicMs) -> bool {
+    pub fn is_authenticated(&self, now: MonotonicMs) -> bool {
         now.0 < self.authenticated_until.load(Ordering::Acquire)
     }
 
@@ -225,7 +225,7 @@ impl Connection {
     }
 
     /// Reports that the request being handled no longer holds its frame, although it may still wait for replicas.
-    pub fn note_frame_released(&self) {
+    pub fn mark_frame_released(&self) {
         self.is_frame_released.store(true, Ordering::Relaxed);
     }
 

@@ -396,7 +396,7 @@ impl Partition {
     /// Returns whether the log's identity must be synced first. False for a failed log, whose operations report the
     /// failure.
     fn needs_identity_sync(&self) -> bool {
-        !self.log.is_identified() && self.log.check_usable().is_ok()
+        !self.log.is_topic_id_durable() && self.log.check_usable().is_ok()
     }
 
     /// Runs `work`, which changes the log: at once, or on the sync thread after the log's identity is synced.
@@ -404,7 +404,7 @@ impl Partition {
         let clock = Arc::clone(&self.services.clock);
         if self.needs_identity_sync() {
             // If the sync failed, `work` gets the same error from the log.
-            self.services.flush_queue.identify(&self.log, Box::new(move |_| work(clock.now())));
+            self.services.flush_queue.sync_topic_id(&self.log, Box::new(move |_| work(clock.now())));
         } else {
             work(clock.now());
         }
@@ -517,7 +517,7 @@ impl Partition {
             let leads = replicas.leads_in(epoch);
             let end = replicas.counted_end();
             let effects =
-                replicas.leader().filter(|_| leads).map(|leader| leader.appended(now.monotonic, end));
+                replicas.leader().filter(|_| leads).map(|leader| leader.on_append(now.monotonic, end));
             let deferred = self.follow_up(&mut replicas, effects.unwrap_or_default());
             let high_watermark = self.high_watermark();
             for (AppendJob { confirmation, done, .. }, result) in waiting.into_iter().zip(results) {

@@ -337,7 +337,7 @@ impl Partitions {
                 continue;
             }
             if named.is_none() {
-                if log.leave_alone() {
+                if log.mark_unclaimed() {
                     tracing::warn!(
                         path = %log.path().display(),
                         "this directory belongs to no known topic; it is left unchanged and may be deleted"

@@ -12,13 +12,13 @@ pub(crate) const CLIENT_ID: &str = "chronik-replica-fetcher";
 /// One of the connections to another broker. Responses on a connection arrive in order, and a fetch may be parked, so
 /// each kind of traffic has its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Lane {
+pub enum PeerChannel {
     /// Fetches for partitions that are caught up. The leader parks each request until it has new data.
     Main,
     /// Fetches for newly followed or lagging partitions. They neither wait for the main channel nor starve it.
-    Newcomers,
+    CatchUp,
     /// Fetches for replicas being added to this broker, until they first catch up. Throttled, and a few at a time.
-    Moves,
+    InitialSync,
     /// Fetches of single batches from any replica, to repair corruption.
     Repairs,
     /// Requests to partition leaders for their start and end offsets.
@@ -30,18 +30,18 @@ pub enum Lane {
     /// Transaction markers for partitions that the other broker leads.
     Markers,
     /// Transaction markers for partitions that are slow to commit them.
-    LateMarkers,
+    SlowMarkers,
     /// Verification requests from partition leaders to a transaction coordinator. There are `VERIFICATION_CHANNELS`
     /// of these.
-    Questions(u8),
+    Verification(u8),
 }
 
 /// The number of verification requests that one broker may have in flight to another.
 pub(crate) const VERIFICATION_CHANNELS: usize = 2;
 
-impl Lane {
+impl PeerChannel {
     /// The channels that carry replica fetches.
-    pub(crate) const ALL: [Self; 3] = [Self::Main, Self::Newcomers, Self::Moves];
+    pub(crate) const ALL: [Self; 3] = [Self::Main, Self::CatchUp, Self::InitialSync];
 }
 
 /// Why a request got no response. The connection is no longer usable.
@@ -51,13 +51,20 @@ pub struct PeerError(pub String);
 
 /// Called once with the response frame, without its length prefix, or with an error. It may block, because it appends
 /// fetched records.
-pub type PeerAnswer = Box<dyn FnOnce(Result<Bytes, PeerError>) + Send>;
+pub type PeerCallback = Box<dyn FnOnce(Result<Bytes, PeerError>) + Send>;
 
 /// Sends requests to other brokers.
 pub trait PeerClient: Send + Sync {
     /// Sends a complete frame, including its length prefix, to the broker at `address`. Requests on one channel arrive
     /// in order, and the caller keeps at most one in flight. Never blocks, and never calls `done` before it returns.
-    fn call(&self, to: NodeId, channel: Lane, address: (String, u16), frame: Bytes, done: PeerAnswer);
+    fn call(
+        &self,
+        to: NodeId,
+        channel: PeerChannel,
+        address: (String, u16),
+        frame: Bytes,
+        done: PeerCallback,
+    );
 }
 
 /// Returns a broker's replication address, or its client address if an older build registered it without one.
@@ -72,7 +79,14 @@ pub(crate) fn endpoint_of(image: &MetadataImage, node: NodeId) -> Option<(String
 pub struct NoPeerClient;
 
 impl PeerClient for NoPeerClient {
-    fn call(&self, to: NodeId, _channel: Lane, _address: (String, u16), _frame: Bytes, _done: PeerAnswer) {
+    fn call(
+        &self,
+        to: NodeId,
+        _channel: PeerChannel,
+        _address: (String, u16),
+        _frame: Bytes,
+        _done: PeerCallback,
+    ) {
         tracing::error!("cannot reach broker {to}: this node was started without a cluster");
     }
 }

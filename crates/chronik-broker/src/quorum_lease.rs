@@ -75,7 +75,7 @@ impl Expire for LeaseCheck {
         // At startup the broker has had no lease yet, and serves no requests.
         let next = if until == MonotonicMs(0) {
             now.monotonic.plus_ms(CHECK_MS)
-        } else if broker.cluster.is_in_contact(now.monotonic) {
+        } else if broker.cluster.has_quorum_lease(now.monotonic) {
             if broker.quorum_lease.is_lost.swap(false, Ordering::AcqRel) {
                 tracing::info!("This node regained contact with the metadata quorum");
                 // Start the members' session timeouts now, whether or not they reconnect.

@@ -35,7 +35,7 @@ const INCARNATIONS_MAX: usize = 64;
 
 /// The registration under which the logs were written, if they have lost nothing since.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PreviousLife {
+pub struct PreviousRegistration {
     /// The broker epoch of the last confirmed registration.
     pub epoch: BrokerEpoch,
     /// The incarnations that have started since, in order.
@@ -44,7 +44,7 @@ pub struct PreviousLife {
 
 /// The file that records this node's registration.
 #[derive(Clone)]
-pub struct LastLife {
+pub struct RegistrationFile {
     disk: Arc<dyn Disk>,
     path: PathBuf,
     boot_id: String,
@@ -60,7 +60,7 @@ struct Process {
     is_invalidated: bool,
 }
 
-impl LastLife {
+impl RegistrationFile {
     /// Creates a handle for the file in `dir`. `boot_id` identifies the machine's current boot; if it is empty, every
     /// start counts as a reboot.
     pub fn new(disk: Arc<dyn Disk>, dir: &Path, boot_id: String) -> Self {
@@ -68,7 +68,7 @@ impl LastLife {
     }
 
     /// Returns the registration under which the logs were last written, unless they may have lost records since.
-    pub fn previous(&self) -> Option<PreviousLife> {
+    pub fn previous(&self) -> Option<PreviousRegistration> {
         let record = Record::parse(&self.disk.read_file(&self.path).ok()?)?;
         let is_same_boot = !record.boot_id.is_empty() && record.boot_id == self.boot_id;
         (record.is_clean || is_same_boot).then_some(record.registration)
@@ -86,14 +86,17 @@ impl LastLife {
 
     /// Records that this incarnation has started, before it registers with `previous`. Also clears the graceful
     /// shutdown flag, because the process may write to its logs even if it cannot persist its registration.
-    pub fn begin(&self, previous: Option<&PreviousLife>, incarnation: u128) -> io::Result<()> {
+    pub fn begin(&self, previous: Option<&PreviousRegistration>, incarnation: u128) -> io::Result<()> {
         let mut process = self.process.lock();
         process.incarnation = Some(incarnation);
         match previous.filter(|_| !process.is_invalidated) {
-            Some(PreviousLife { epoch, incarnations }) => {
+            Some(PreviousRegistration { epoch, incarnations }) => {
                 let forgotten = incarnations.len().saturating_sub(INCARNATIONS_MAX - 1);
                 let incarnations = incarnations.iter().skip(forgotten).copied().chain([incarnation]);
-                self.write(PreviousLife { epoch: *epoch, incarnations: incarnations.collect() }, false)
+                self.write(
+                    PreviousRegistration { epoch: *epoch, incarnations: incarnations.collect() },
+                    false,
+                )
             }
             // There is nothing to invalidate, and the next process must also find no file.
             None if self.is_first() => Ok(()),
@@ -131,7 +134,7 @@ impl LastLife {
         let written = self.disk.replace_file(&self.path, text.as_bytes());
         // An empty file survives a power loss. If nothing can be written, a missing file has the same effect.
         written.or_else(|_| self.disk.replace_file(&self.path, b"")).or_else(|_| {
-            self.disk.remove_file_if_there(&self.path)?;
+            self.disk.remove_file_if_exists(&self.path)?;
             self.path.parent().map_or(Ok(()), |dir| self.disk.sync_dir(dir))
         })
     }
@@ -148,10 +151,13 @@ impl LastLife {
         if process.is_invalidated {
             return Ok(());
         }
-        self.write(PreviousLife { epoch, incarnations: process.incarnation.into_iter().collect() }, is_clean)
+        self.write(
+            PreviousRegistration { epoch, incarnations: process.incarnation.into_iter().collect() },
+            is_clean,
+        )
     }
 
-    fn write(&self, registration: PreviousLife, is_clean: bool) -> io::Result<()> {
+    fn write(&self, registration: PreviousRegistration, is_clean: bool) -> io::Result<()> {
         let record = Record { registration, boot_id: self.boot_id.clone(), is_clean };
         let text = record.to_text();
         match self.disk.replace_file(&self.path, text.as_bytes()) {
@@ -192,7 +198,7 @@ pub(crate) fn report(outcome: io::Result<()>) {
 
 /// The file's contents.
 struct Record {
-    registration: PreviousLife,
+    registration: PreviousRegistration,
     boot_id: String,
     is_clean: bool,
 }
@@ -212,7 +218,7 @@ impl Record {
                 // The end marker shows that the file is complete.
                 "end" => {
                     return Some(Self {
-                        registration: PreviousLife { epoch, incarnations },
+                        registration: PreviousRegistration { epoch, incarnations },
                         boot_id,
                         is_clean,
                     });
@@ -226,7 +232,7 @@ impl Record {
     }
 
     fn to_text(&self) -> String {
-        let Self { registration: PreviousLife { epoch, incarnations }, boot_id, is_clean } = self;
+        let Self { registration: PreviousRegistration { epoch, incarnations }, boot_id, is_clean } = self;
         let mut lines = vec![
             VERSION.to_owned(),
             format!("broker.epoch={epoch}"),
@@ -242,7 +248,7 @@ impl Record {
 /// Keeps the registration file current. It sees each registration before the cluster relies on this process's replicas
 /// under it; otherwise a crash after the registration would look like data loss.
 pub struct RegistrationTracker {
-    record: LastLife,
+    record: RegistrationFile,
     persisted: Mutex<Option<BrokerEpoch>>,
 }
 
@@ -273,14 +279,14 @@ mod tests {
     const DIR: &str = "/data";
 
     /// Returns a disk, and a function that opens the file on it under a given boot id.
-    fn machine() -> (SimDisk, impl Fn(&str) -> LastLife) {
+    fn machine() -> (SimDisk, impl Fn(&str) -> RegistrationFile) {
         let disk = SimDisk::new();
         disk.create_dir_all(Path::new(DIR)).unwrap();
         let as_disk: Arc<dyn Disk> = Arc::new(disk.clone());
-        (disk, move |boot: &str| LastLife::new(Arc::clone(&as_disk), Path::new(DIR), boot.to_owned()))
+        (disk, move |boot: &str| RegistrationFile::new(Arc::clone(&as_disk), Path::new(DIR), boot.to_owned()))
     }
 
-    fn epoch(record: &LastLife) -> Option<BrokerEpoch> {
+    fn epoch(record: &RegistrationFile) -> Option<BrokerEpoch> {
         record.previous().map(|registration| registration.epoch)
     }
 
@@ -294,7 +300,7 @@ mod tests {
             record
         };
         let known = |epoch: i64, incarnations: &[u128]| {
-            Some(PreviousLife { epoch: BrokerEpoch(epoch), incarnations: incarnations.to_vec() })
+            Some(PreviousRegistration { epoch: BrokerEpoch(epoch), incarnations: incarnations.to_vec() })
         };
         let first = begin("a", 1);
         assert_eq!(on("a").previous(), None, "there was no earlier registration");

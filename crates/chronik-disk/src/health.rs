@@ -186,7 +186,7 @@ impl DiskHealth {
         };
         let path = self.options.dir.join(PROBE_FILE);
         let written = self.write(&path, len_bytes, probe == Probe::Sync);
-        written.and(self.disk.remove_file_if_there(&path))
+        written.and(self.disk.remove_file_if_exists(&path))
     }
 
     fn write(&self, path: &Path, len_bytes: u64, is_synced: bool) -> io::Result<()> {

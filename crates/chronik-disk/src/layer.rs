@@ -10,67 +10,67 @@ use crate::{DirEntry, Disk, DiskFile, DiskLock, DiskSpace, FileSystem, OpenMode}
 /// A disk wrapper. Methods that it does not override are delegated to the wrapped disk.
 pub trait DiskLayer: Send + Sync + 'static {
     /// The wrapped disk.
-    fn below(&self) -> &dyn Disk;
+    fn inner(&self) -> &dyn Disk;
 
     /// See [`Disk::open`].
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        self.below().open(path, mode)
+        self.inner().open(path, mode)
     }
 
     /// See [`Disk::rename`].
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.below().rename(from, to)
+        self.inner().rename(from, to)
     }
 
     /// See [`Disk::sync_dir`].
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        self.below().sync_dir(path)
+        self.inner().sync_dir(path)
     }
 
     /// See [`Disk::file_system`].
     fn file_system(&self, path: &Path) -> io::Result<Arc<dyn FileSystem>> {
-        self.below().file_system(path)
+        self.inner().file_system(path)
     }
 
     /// See [`Disk::lock`].
     fn lock(&self, path: &Path) -> io::Result<Box<dyn DiskLock>> {
-        self.below().lock(path)
+        self.inner().lock(path)
     }
 }
 
 /// A file wrapper. Methods that it does not override are delegated to the wrapped file.
 pub trait FileLayer: Send + Sync + 'static {
     /// The wrapped file.
-    fn below(&self) -> &dyn DiskFile;
+    fn inner(&self) -> &dyn DiskFile;
 
     /// See [`DiskFile::read_at`].
     fn read_at(&self, buffer: &mut [u8], offset_bytes: u64) -> io::Result<usize> {
-        self.below().read_at(buffer, offset_bytes)
+        self.inner().read_at(buffer, offset_bytes)
     }
 
     /// See [`DiskFile::write_all_at`].
     fn write_all_at(&self, bytes: &[u8], offset_bytes: u64) -> io::Result<()> {
-        self.below().write_all_at(bytes, offset_bytes)
+        self.inner().write_all_at(bytes, offset_bytes)
     }
 
     /// See [`DiskFile::write_all_vectored_at`].
     fn write_all_vectored_at(&self, slices: &mut [IoSlice<'_>], offset_bytes: u64) -> io::Result<()> {
-        self.below().write_all_vectored_at(slices, offset_bytes)
+        self.inner().write_all_vectored_at(slices, offset_bytes)
     }
 
     /// See [`DiskFile::evict_from_cache`].
     fn evict_from_cache(&self, offset_bytes: u64, len_bytes: u64) {
-        self.below().evict_from_cache(offset_bytes, len_bytes);
+        self.inner().evict_from_cache(offset_bytes, len_bytes);
     }
 
     /// See [`DiskFile::read_ahead`].
     fn read_ahead(&self, offset_bytes: u64, len_bytes: u64) {
-        self.below().read_ahead(offset_bytes, len_bytes);
+        self.inner().read_ahead(offset_bytes, len_bytes);
     }
 
     /// See [`DiskFile::sync_data`].
     fn sync_data(&self) -> io::Result<()> {
-        self.below().sync_data()
+        self.inner().sync_data()
     }
 
     /// See [`DiskFile::raw_fd`]. Returns `None` by default, because reads through the descriptor would bypass the
@@ -86,11 +86,11 @@ impl<L: DiskLayer> Disk for L {
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        self.below().create_dir_all(path)
+        self.inner().create_dir_all(path)
     }
 
     fn read_dir(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
-        self.below().read_dir(path)
+        self.inner().read_dir(path)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -98,15 +98,15 @@ impl<L: DiskLayer> Disk for L {
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
-        self.below().remove_file(path)
+        self.inner().remove_file(path)
     }
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
-        self.below().remove_dir_all(path)
+        self.inner().remove_dir_all(path)
     }
 
     fn exists(&self, path: &Path) -> io::Result<bool> {
-        self.below().exists(path)
+        self.inner().exists(path)
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
@@ -118,7 +118,7 @@ impl<L: DiskLayer> Disk for L {
     }
 
     fn space(&self, path: &Path) -> io::Result<DiskSpace> {
-        self.below().space(path)
+        self.inner().space(path)
     }
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn DiskLock>> {
@@ -140,11 +140,11 @@ impl<F: FileLayer> DiskFile for F {
     }
 
     fn truncate(&self, len_bytes: u64) -> io::Result<()> {
-        self.below().truncate(len_bytes)
+        self.inner().truncate(len_bytes)
     }
 
     fn reserve(&self, len_bytes: u64) -> io::Result<()> {
-        self.below().reserve(len_bytes)
+        self.inner().reserve(len_bytes)
     }
 
     fn sync_data(&self) -> io::Result<()> {
@@ -152,7 +152,7 @@ impl<F: FileLayer> DiskFile for F {
     }
 
     fn len_bytes(&self) -> io::Result<u64> {
-        self.below().len_bytes()
+        self.inner().len_bytes()
     }
 
     fn evict_from_cache(&self, offset_bytes: u64, len_bytes: u64) {

@@ -23,7 +23,7 @@ use std::sync::Arc;
 pub use health::{DISK_CHECK_MS, DiskHealth, DiskHealthOptions, DiskState};
 pub use layer::{DiskLayer, FileLayer};
 pub use real::{LockHolder, RealDisk};
-pub use reservation::{KeptRoom, is_disk_full};
+pub use reservation::{SpaceReservation, is_disk_full};
 pub use sim::{Crash, Fault, FaultRule, Operation, SECTOR_BYTES, SimDisk};
 
 /// How a file is opened.
@@ -81,7 +81,7 @@ pub trait Disk: Send + Sync + 'static {
     fn lock(&self, path: &Path) -> io::Result<Box<dyn DiskLock>>;
 
     /// Removes a file. Succeeds if the file does not exist.
-    fn remove_file_if_there(&self, path: &Path) -> io::Result<()> {
+    fn remove_file_if_exists(&self, path: &Path) -> io::Result<()> {
         match self.remove_file(path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
             Ok(()) | Err(_) => Ok(()),

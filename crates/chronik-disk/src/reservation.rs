@@ -15,14 +15,14 @@ pub fn is_disk_full(error: &io::Error) -> bool {
 
 /// Disk space reserved beyond the end of a file (see [`DiskFile::reserve`]).
 #[derive(Debug, Default)]
-pub struct KeptRoom {
+pub struct SpaceReservation {
     ahead_bytes: u64,
     step_bytes: u64,
     /// The file length up to which space is known to be reserved.
     end_position: u64,
 }
 
-impl KeptRoom {
+impl SpaceReservation {
     /// Creates a reservation of `ahead_bytes` that grows in steps of `step_bytes`. The steps let a nearly full disk
     /// grant part of it, and spare most appends a system call.
     pub const fn new(ahead_bytes: u64, step_bytes: u64) -> Self {
@@ -30,7 +30,7 @@ impl KeptRoom {
     }
 
     /// Extends the reservation beyond a file of `len_bytes`, as far as free space allows.
-    pub fn keep(&mut self, file: &dyn DiskFile, len_bytes: u64) -> io::Result<()> {
+    pub fn reserve_ahead(&mut self, file: &dyn DiskFile, len_bytes: u64) -> io::Result<()> {
         let mut step_bytes = self.step_bytes;
         while self.end_position < len_bytes.saturating_add(self.ahead_bytes) {
             let next = self.end_position.max(len_bytes).saturating_add(step_bytes);
@@ -57,13 +57,13 @@ impl KeptRoom {
     }
 
     /// The reserved space beyond a file of `len_bytes`.
-    pub fn kept_bytes(&self, len_bytes: u64) -> u64 {
+    pub fn reserved_bytes(&self, len_bytes: u64) -> u64 {
         self.end_position.saturating_sub(len_bytes)
     }
 
     /// Releases up to `wanted_bytes` of the reservation for other writers. Also truncates the file to `len_bytes`,
     /// which frees the remains of a failed write.
-    pub fn lend(&mut self, file: &dyn DiskFile, len_bytes: u64, wanted_bytes: u64) -> io::Result<()> {
+    pub fn release(&mut self, file: &dyn DiskFile, len_bytes: u64, wanted_bytes: u64) -> io::Result<()> {
         let rest = self.end_position.saturating_sub(wanted_bytes);
         self.end_position = 0;
         file.truncate(len_bytes)?;

@@ -217,7 +217,7 @@ impl SimDisk {
     }
 
     /// Simulates a file system that cannot reserve space, and drops existing reservations.
-    pub fn reserve_nothing(&self) {
+    pub fn disable_reservations(&self) {
         let mut state = self.state.lock();
         state.are_reservations_disabled = true;
         state.tree.release_reservations();
@@ -255,21 +255,21 @@ impl SimDisk {
         file.corrupt(usize_from(offset_bytes)?, mask)
     }
 
-    /// Makes reads return flipped bits for a stored byte, until the byte is rewritten or [`SimDisk::restore`] is
+    /// Makes reads return flipped bits for a stored byte, until the byte is rewritten or [`SimDisk::revert_corruption`] is
     /// called.
-    pub fn rot(&self, path: &Path, offset_bytes: u64, mask: u8) -> io::Result<()> {
+    pub fn corrupt_reversibly(&self, path: &Path, offset_bytes: u64, mask: u8) -> io::Result<()> {
         let mut state = self.state.lock();
         let id = state.tree.lookup(path)?;
         state.tree.file_mut(id)?.corrupt_reversibly(usize_from(offset_bytes)?, mask)
     }
 
     /// Undoes all reversible corruption.
-    pub fn restore(&self) {
+    pub fn revert_corruption(&self) {
         self.state.lock().tree.revert_corruption();
     }
 
     /// Whether any reversibly corrupted byte has not been rewritten yet.
-    pub fn is_rotten(&self) -> bool {
+    pub fn has_reversible_corruption(&self) -> bool {
         self.state.lock().tree.has_reversible_corruption()
     }
 

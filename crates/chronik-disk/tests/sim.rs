@@ -221,9 +221,9 @@ fn reversible_corruption_lasts_until_it_is_overwritten_or_reverted() {
     file.sync_data().unwrap();
     disk.sync_dir(Path::new("/d")).unwrap();
     for at in [1, 3, 5] {
-        disk.rot(Path::new(FILE), at, 0x20).unwrap();
+        disk.corrupt_reversibly(Path::new(FILE), at, 0x20).unwrap();
     }
-    assert!(disk.rot(Path::new(FILE), 6, 1).is_err());
+    assert!(disk.corrupt_reversibly(Path::new(FILE), 6, 1).is_err());
     assert_eq!(contents(&disk), b"aBcDeF");
     let mut part = [0; 2];
     assert_eq!(file.read_at(&mut part, 3).unwrap(), 2);
@@ -235,10 +235,10 @@ fn reversible_corruption_lasts_until_it_is_overwritten_or_reverted() {
     file.sync_data().unwrap();
     disk.crash(Crash::PowerLoss { seed: 1 });
     assert_eq!(contents(&disk), b"axcDef", "corruption survives a power loss");
-    assert!(disk.is_rotten());
-    disk.restore();
+    assert!(disk.has_reversible_corruption());
+    disk.revert_corruption();
     assert_eq!(contents(&disk), b"axcdef");
-    assert!(!disk.is_rotten());
+    assert!(!disk.has_reversible_corruption());
 }
 
 #[test]
@@ -277,7 +277,7 @@ fn a_file_grows_into_its_reservation_on_a_full_disk() {
     other.write_all_at(&[1; 100], 400).expect("truncation released the reservation");
     is_full(file.write_all_at(&[2; 1], 500));
     disk.set_capacity_bytes(None);
-    disk.reserve_nothing();
+    disk.disable_reservations();
     file.reserve(5_000).expect("reserve succeeds without file system support");
     assert_eq!(disk.used_bytes(), 1_000);
 }
@@ -286,7 +286,7 @@ fn a_file_grows_into_its_reservation_on_a_full_disk() {
 fn disabling_reservations_releases_existing_ones() {
     let (disk, file) = with_file();
     file.reserve(600).unwrap();
-    disk.reserve_nothing();
+    disk.disable_reservations();
     assert_eq!(disk.used_bytes(), 0);
 }
 

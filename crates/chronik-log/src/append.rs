@@ -10,18 +10,18 @@ pub enum AppendOrigin {
     /// its timestamp.
     Client,
     /// Like `Client`, but the batch may also open a transaction.
-    Admitted(Admission),
+    Verified(VerificationGuard),
     /// A coordinator on this broker. Fields are set as for `Client`, but there is no sequence check and no size limit.
     Coordinator,
     /// Like `Coordinator`, within a producer's transaction (`TxnOffsetCommit`). With a guard, the batch may open the
     /// transaction.
-    InTransaction(Option<Admission>),
+    InTransaction(Option<VerificationGuard>),
     /// A transaction coordinator that writes a marker. If no transaction is open, the marker is written only if it has
     /// a later coordinator epoch than the log knows.
     EndOfTransaction(TransactionNumber),
     /// The leader, aborting a hanging transaction that no coordinator knows. The marker is written only if the
     /// transaction is still [marked as possibly hanging](crate::Log::doubt_transaction).
-    EndOfDoubted,
+    HangingTransactionAbort,
 }
 
 impl AppendOrigin {
@@ -29,16 +29,17 @@ impl AppendOrigin {
     #[must_use]
     pub fn for_producer(self) -> Self {
         match self {
-            Self::Admitted(admission) => Self::InTransaction(Some(admission)),
+            Self::Verified(admission) => Self::InTransaction(Some(admission)),
             Self::Client => Self::InTransaction(None),
-            Self::Coordinator | Self::InTransaction(_) | Self::EndOfTransaction(_) | Self::EndOfDoubted => {
-                self
-            }
+            Self::Coordinator
+            | Self::InTransaction(_)
+            | Self::EndOfTransaction(_)
+            | Self::HangingTransactionAbort => self,
         }
     }
 
     pub(crate) fn is_client(self) -> bool {
-        matches!(self, Self::Client | Self::Admitted(_))
+        matches!(self, Self::Client | Self::Verified(_))
     }
 
     /// The transaction that a marker is meant to end, if the marker comes from a transaction coordinator.
@@ -50,11 +51,11 @@ impl AppendOrigin {
     /// producer.
     pub(crate) fn may_open_transaction(self, leader_epoch: LeaderEpoch, marker_count: u32) -> bool {
         match self {
-            Self::Admitted(admission) | Self::InTransaction(Some(admission)) => {
+            Self::Verified(admission) | Self::InTransaction(Some(admission)) => {
                 admission.leader_epoch == leader_epoch && admission.marker_count == marker_count
             }
             Self::Client | Self::InTransaction(None) => false,
-            Self::Coordinator | Self::EndOfTransaction(_) | Self::EndOfDoubted => true,
+            Self::Coordinator | Self::EndOfTransaction(_) | Self::HangingTransactionAbort => true,
         }
     }
 }
@@ -65,20 +66,20 @@ impl AppendOrigin {
 /// the partition is part of the transaction. The producer's next marker invalidates the guard. This keeps a late batch
 /// from reopening a completed transaction, which would then hang.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Admission {
+pub struct VerificationGuard {
     /// A broker that was a follower in between may have missed a marker.
     pub(crate) leader_epoch: LeaderEpoch,
     /// How many markers of the producer the log had seen.
     pub(crate) marker_count: u32,
-    /// See [`Admission::beginning_at_zero`].
+    /// See [`Admission::require_zero_sequence`].
     pub(crate) begins_at_zero: bool,
 }
 
-impl Admission {
+impl VerificationGuard {
     /// Requires sequence number 0 if the log has no state for the producer. Use this for producers whose epoch is
     /// bumped with each transaction.
     #[must_use]
-    pub fn beginning_at_zero(self) -> Self {
+    pub fn require_zero_sequence(self) -> Self {
         Self { begins_at_zero: true, ..self }
     }
 }

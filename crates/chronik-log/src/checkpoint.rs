@@ -13,7 +13,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use chronik_disk::{Disk, KeptRoom, OpenMode, overwrite};
+use chronik_disk::{Disk, OpenMode, SpaceReservation, overwrite};
 use chronik_types::{TopicId, TopicPartition};
 
 use crate::bytes_io::{ByteReader, put_i32, put_i64, put_str, put_u32, put_u64, put_u128};
@@ -302,7 +302,7 @@ pub(crate) fn load(disk: &dyn Disk, dir: &Path) -> Loaded {
 pub(crate) fn store(disk: &dyn Disk, dir: &Path, contents: &[u8], synced: bool) -> io::Result<()> {
     if synced {
         disk.replace_file(&dir.join(SYNCED), contents)?;
-        return disk.remove_file_if_there(&dir.join(RECENT));
+        return disk.remove_file_if_exists(&dir.join(RECENT));
     }
     let temporary = dir.join(format!("{RECENT}{}", names::TMP));
     let file = disk.open(&temporary, OpenMode::Create)?;
@@ -314,6 +314,6 @@ pub(crate) fn store(disk: &dyn Disk, dir: &Path, contents: &[u8], synced: bool) 
 pub(crate) fn require_space(disk: &dyn Disk, dir: &Path, len_bytes: u64) -> io::Result<()> {
     let file = disk.open(&dir.join(format!("{RECENT}{}", names::TMP)), OpenMode::Create)?;
     file.truncate(0)?;
-    KeptRoom::default().require(&*file, len_bytes)?;
+    SpaceReservation::default().require(&*file, len_bytes)?;
     file.truncate(0)
 }

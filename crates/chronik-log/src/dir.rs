@@ -236,7 +236,7 @@ impl LogDir {
     /// Removes the failed-sync marker. Call this once all data that the failure may have affected has been rewritten.
     pub(crate) fn clear_failed_sync_marker(&self) {
         let marker = self.path.join(names::SYNC_FAILED);
-        if let Err(error) = self.disk.remove_file_if_there(&marker) {
+        if let Err(error) = self.disk.remove_file_if_exists(&marker) {
             tracing::warn!(path = %marker.display(), %error, "cannot remove the failed-sync marker; the next startup will rewrite unsynced data again");
         }
     }

@@ -27,7 +27,7 @@ pub enum AppendError {
     },
     /// Some records are invalid, so the whole batch is rejected.
     #[error("{0}")]
-    Records(RefusedRecords),
+    Records(RejectedRecords),
     /// The batch could not be written in the topic's codec.
     #[error("cannot recompress the batch to the topic's compression.type: {0}")]
     Recompress(#[source] Arc<CompressError>),
@@ -81,7 +81,7 @@ pub enum AppendError {
         "producer {producer_id} has no open transaction on this partition, and the batch was not verified \
          with its transaction coordinator"
     )]
-    NotAdmitted {
+    NotVerified {
         /// The producer.
         producer_id: ProducerId,
     },
@@ -126,7 +126,7 @@ pub enum AppendError {
     #[error(
         "the batch ending at offset {last_offset} was appended, but another leader may either commit or truncate it"
     )]
-    Undecided {
+    CommitUnknown {
         /// The batch's last offset.
         last_offset: Offset,
     },
@@ -151,10 +151,10 @@ impl AppendError {
             Self::InvalidProducerEpoch { .. } => ErrorCode::InvalidProducerEpoch,
             Self::InvalidTxnState { .. } => ErrorCode::InvalidTxnState,
             // The transaction has just ended. When the producer retries, verification returns the coordinator's error.
-            Self::NotAdmitted { .. } => ErrorCode::NotEnoughReplicas,
+            Self::NotVerified { .. } => ErrorCode::NotEnoughReplicas,
             Self::TransactionCoordinatorFenced { .. } => ErrorCode::TransactionCoordinatorFenced,
             Self::LeaderEpochAhead { .. } => ErrorCode::CorruptMessage,
-            Self::LeaderEpochRegressed { .. } | Self::Undecided { .. } => ErrorCode::NotLeaderOrFollower,
+            Self::LeaderEpochRegressed { .. } | Self::CommitUnknown { .. } => ErrorCode::NotLeaderOrFollower,
             Self::Recompress(_) | Self::UnexpectedOffset { .. } | Self::OffsetsExhausted => {
                 ErrorCode::UnknownServerError
             }
@@ -165,7 +165,7 @@ impl AppendError {
 
 /// The invalid records that caused a batch to be rejected (KIP-467).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RefusedRecords {
+pub struct RejectedRecords {
     /// The first invalid records, in order.
     pub faults: Arc<[RecordFault]>,
     /// The total number of invalid records.
@@ -176,7 +176,7 @@ pub struct RefusedRecords {
     pub timestamp_max: TimestampMs,
 }
 
-impl RefusedRecords {
+impl RejectedRecords {
     /// The Kafka error code. An invalid timestamp takes precedence over other faults.
     pub fn error_code(&self) -> ErrorCode {
         let is_time = |fault: &RecordFault| fault.kind != RecordFaultKind::NoKey;
@@ -198,7 +198,7 @@ impl RefusedRecords {
     }
 }
 
-impl fmt::Display for RefusedRecords {
+impl fmt::Display for RejectedRecords {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} records in the batch were rejected", self.fault_count)?;
         if let Some(first) = self.faults.first() {

@@ -43,7 +43,7 @@ struct PinnedFile {
 }
 
 impl FileLayer for PinnedFile {
-    fn below(&self) -> &dyn DiskFile {
+    fn inner(&self) -> &dyn DiskFile {
         &*self.file
     }
 

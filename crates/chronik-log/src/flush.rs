@@ -71,7 +71,7 @@ impl FlushQueue {
 
     /// Queues a sync of the log's topic id, which must precede its first batch. `done` runs on the flush thread. If no
     /// [waker is set](Self::set_waker), there is no flush thread, so the sync and `done` run on the calling thread.
-    pub fn identify(&self, log: &Arc<Log>, done: TopicIdSyncDone) {
+    pub fn sync_topic_id(&self, log: &Arc<Log>, done: TopicIdSyncDone) {
         let Some(wake) = self.waker.get() else { return done(log.ensure_topic_id_durable()) };
         let was_empty = {
             let mut topic_id_requests = self.topic_id_requests.lock();
@@ -95,7 +95,7 @@ impl FlushQueue {
     }
 
     /// Syncs all queued topic ids and then runs their callbacks.
-    pub fn identify_queued(&self) {
+    pub fn sync_queued_topic_ids(&self) {
         let topic_id_requests = std::mem::take(&mut *self.topic_id_requests.lock());
         let logs: Vec<Arc<Log>> = topic_id_requests.iter().map(|(log, _)| Arc::clone(log)).collect();
         sync_topic_ids(&logs);
@@ -106,7 +106,7 @@ impl FlushQueue {
 
     /// Drains the queue, syncs each file once, and runs the callbacks.
     pub fn sync_batch(&self) -> SyncedBatch {
-        self.identify_queued();
+        self.sync_queued_topic_ids();
         let requests = std::mem::take(&mut *self.requests.lock());
         // Keep the request order, so that simulations do not depend on the memory addresses of the logs.
         let mut positions: BTreeMap<*const Log, usize> = BTreeMap::new();
@@ -122,7 +122,7 @@ impl FlushQueue {
         for requests in by_log {
             // This way the first record of a new topic waits for at most one other log, however many are in their
             // initial sync.
-            self.identify_queued();
+            self.sync_queued_topic_ids();
             let Some(first) = requests.first() else { continue };
             let up_to = requests.iter().map(|request| request.up_to).max().unwrap_or(first.up_to);
             let outcome = first.log.sync_up_to(up_to);

@@ -22,7 +22,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use chronik_disk::{Disk, DiskFile, KeptRoom, OpenMode};
+use chronik_disk::{Disk, DiskFile, OpenMode, SpaceReservation};
 use chronik_types::{TopicId, TopicPartition};
 
 use crate::bytes_io::{ByteReader, put_i64, put_str, put_u32, put_u128};
@@ -93,7 +93,7 @@ pub(crate) struct Journal {
     generation: u64,
     file: Option<Arc<dyn DiskFile>>,
     len_bytes: u64,
-    reservation: KeptRoom,
+    reservation: SpaceReservation,
 }
 
 impl Journal {
@@ -103,7 +103,7 @@ impl Journal {
             generation,
             file: None,
             len_bytes: 0,
-            reservation: KeptRoom::new(RESERVED_BYTES, RESERVE_STEP_BYTES),
+            reservation: SpaceReservation::new(RESERVED_BYTES, RESERVE_STEP_BYTES),
         }
     }
 
@@ -125,10 +125,10 @@ impl Journal {
             self.len_bytes = file.len_bytes()?;
             Arc::clone(self.file.insert(file))
         };
-        let mut kept = self.reservation.keep(&*file, self.len_bytes);
+        let mut kept = self.reservation.reserve_ahead(&*file, self.len_bytes);
         if kept.is_err() && is_new {
             self.release_older_reservations(disk);
-            kept = self.reservation.keep(&*file, self.len_bytes);
+            kept = self.reservation.reserve_ahead(&*file, self.len_bytes);
         }
         if let Err(error) = kept {
             tracing::debug!(path = %self.path().display(), %error, "cannot reserve more disk space for the journal");
@@ -138,7 +138,7 @@ impl Journal {
 
     /// Releases the reserved disk space.
     pub(crate) fn release_reservation(&mut self) -> io::Result<()> {
-        self.file.as_ref().map_or(Ok(()), |file| self.reservation.lend(&**file, self.len_bytes, u64::MAX))
+        self.file.as_ref().map_or(Ok(()), |file| self.reservation.release(&**file, self.len_bytes, u64::MAX))
     }
 
     /// Appends an entry and returns the file. The caller syncs the file if the entry must survive a power loss.

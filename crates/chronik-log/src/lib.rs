@@ -58,20 +58,21 @@ mod txn_index;
 mod validate;
 
 pub use append::{
-    Admission, AppendOrigin, Appended, PendingBatch, ReplicaAppended, TransactionNumber, UNKNOWN_OFFSET,
+    AppendOrigin, Appended, PendingBatch, ReplicaAppended, TransactionNumber, UNKNOWN_OFFSET,
+    VerificationGuard,
 };
 pub use cleaner::{Cleaner, CleanerOptions, CleanerWorker, CompactedOffsetDone, OtherReplicas};
 pub use config::{CleanupPolicy, LogConfig, ManagerOptions};
-pub use error::{AppendError, LogError, RefusedRecords};
+pub use error::{AppendError, LogError, RejectedRecords};
 pub use flush::{FlushDone, FlushQueue, SyncedBatch, TopicIdSyncDone};
 pub use log::{EpochEndOffset, Log};
 pub use lookup::{OffsetQuery, TimestampAndOffset};
 pub use manager::{ConfigSource, LogDirDescription, LogManager};
-pub use names::{KAFKAS_PROPERTIES, is_chroniks_own, is_kafkas_checkpoint};
+pub use names::{KAFKA_META_PROPERTIES, is_chronik_file, is_kafka_checkpoint};
 pub use producer_state::ProducerSummary;
 pub use reader::{FileRegion, ReadData, ReadRequest, ReadResult, ReadSource};
 pub use repair::Repair;
-pub use scrub::{Damage, ScrubStep, Scrubber, ScrubberOptions};
+pub use scrub::{Corruption, ScrubStep, Scrubber, ScrubberOptions};
 pub use startup::StartingLogManager;
 pub use stats::{LogCounters, LogStats};
 pub use tail_ring::MemoryBudget;

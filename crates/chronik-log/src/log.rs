@@ -35,7 +35,8 @@ use crate::segment::Segment;
 use crate::tail_ring::TailRing;
 use crate::topic_id_sync::PendingTopicIdSync;
 use crate::{
-    Admission, AppendError, AppendOrigin, LogConfig, LogError, ProducerSummary, ReadRequest, holes, names,
+    AppendError, AppendOrigin, LogConfig, LogError, ProducerSummary, ReadRequest, VerificationGuard, holes,
+    names,
 };
 
 /// The value of `first_unstable_offset` if there is no unstable transaction.
@@ -103,7 +104,7 @@ pub(crate) struct Writer {
     /// The time of the oldest unsynced append.
     pub(crate) unsynced_since: Option<MonotonicMs>,
     pub(crate) last_append: MonotonicMs,
-    /// See [`Log::note_election`].
+    /// See [`Log::record_election`].
     pub(crate) elected: Option<MonotonicMs>,
 }
 
@@ -239,7 +240,7 @@ impl Log {
     }
 
     /// Marks the log as [unclaimed](Self::is_unclaimed). Returns true if it was not already.
-    pub fn leave_alone(&self) -> bool {
+    pub fn mark_unclaimed(&self) -> bool {
         !self.unclaimed.swap(true, Ordering::AcqRel)
     }
 
@@ -302,13 +303,17 @@ impl Log {
     ///
     /// Returns `None` for a duplicate, and for a batch that will be rejected for another reason. A batch without a
     /// sequence number comes from a coordinator that writes on the producer's behalf.
-    pub fn needs_admission(&self, header: &BatchHeader, leader_epoch: LeaderEpoch) -> Option<Admission> {
+    pub fn needs_verification(
+        &self,
+        header: &BatchHeader,
+        leader_epoch: LeaderEpoch,
+    ) -> Option<VerificationGuard> {
         let writer = self.writer.lock();
         let next_offset = self.log_end_offset().get();
         let origin =
             if header.base_sequence < 0 { AppendOrigin::Client.for_producer() } else { AppendOrigin::Client };
         let prepared = writer.producers.prepare(header, next_offset, None, origin, leader_epoch);
-        let is_needed = matches!(prepared, Err(AppendError::NotAdmitted { .. }));
+        let is_needed = matches!(prepared, Err(AppendError::NotVerified { .. }));
         is_needed.then(|| writer.producers.admission(header.producer_id, leader_epoch))
     }
 
@@ -326,9 +331,9 @@ impl Log {
     ///
     /// For example, if an unclean election loses a marker, the transaction never ends and blocks `read_committed`
     /// consumers forever. The leader marks it, queries all coordinators, and aborts it with
-    /// [`AppendOrigin::EndOfDoubted`] if none knows it. If the producer has started its next transaction in the
+    /// [`AppendOrigin::HangingTransactionAbort`] if none knows it. If the producer has started its next transaction in the
     /// meantime, the mark is gone and nothing is aborted.
-    pub fn doubt_transaction(&self, producer_id: ProducerId, first_offset: Offset) -> bool {
+    pub fn mark_possibly_hanging(&self, producer_id: ProducerId, first_offset: Offset) -> bool {
         let mut writer = self.writer.lock();
         let is_open = writer.producers.mark_possibly_hanging(producer_id, first_offset);
         if is_open {
@@ -405,12 +410,12 @@ impl Log {
     }
 
     /// Removes all holes, accepting the log's contents as complete.
-    pub fn forget_hole(&self) -> Result<(), LogError> {
+    pub fn clear_holes(&self) -> Result<(), LogError> {
         self.clear_holes_except(|_| false)
     }
 
     /// Removes the holes below the log start offset, accepting that those records were deleted.
-    pub fn forget_late_beginning(&self) -> Result<(), LogError> {
+    pub fn clear_holes_before_start(&self) -> Result<(), LogError> {
         self.clear_holes_except(|hole| self.log_start_offset().get() <= hole)
     }
 
@@ -435,7 +440,7 @@ impl Log {
         }
         let path = self.path().join(names::HOLE);
         if kept.is_empty() {
-            let removed = self.dir.disk.remove_file_if_there(&path);
+            let removed = self.dir.disk.remove_file_if_exists(&path);
             removed.map_err(|source| self.dir.change_failed("remove", &path, source))?;
         } else {
             let written = self.dir.disk.replace_file(&path, holes::format(&kept).as_bytes());
@@ -508,7 +513,7 @@ impl Log {
     /// Like [`end_offset_for_epoch`](Self::end_offset_for_epoch), but includes a compaction gap that follows the
     /// epoch's last record. A consumer may have read records of that epoch in the gap, and must not mistake their
     /// removal for a truncation.
-    pub fn end_offset_for_readers(&self, leader_epoch: LeaderEpoch) -> Option<EpochEndOffset> {
+    pub fn end_offset_for_consumers(&self, leader_epoch: LeaderEpoch) -> Option<EpochEndOffset> {
         let end = self.end_offset_for_epoch(leader_epoch)?;
         let next = self.read(ReadRequest {
             start_offset: end.end_offset,
@@ -543,7 +548,7 @@ impl Log {
 
     /// Records that this replica has just taken over from another leader. Producers may still have batches in flight to
     /// that leader (ADR 14).
-    pub fn note_election(&self, now: Now) {
+    pub fn record_election(&self, now: Now) {
         self.writer.lock().elected = Some(now.monotonic);
     }
 

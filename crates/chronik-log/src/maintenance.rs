@@ -46,7 +46,7 @@ pub(crate) fn run(manager: &LogManager, now: Now) -> MonotonicMs {
     let options = &manager.shared.options;
     manager.recover_waiting(now);
     let logs = manager.logs();
-    let holds_deletions = manager.holds_deletions();
+    let holds_deletions = manager.are_deletions_paused();
     let retention_is_due = due.retention <= now.monotonic && !holds_deletions;
     if retention_is_due {
         due.retention = now.monotonic.plus_ms(options.retention_check_interval_ms);
@@ -324,7 +324,7 @@ fn write_checkpoint(
     add(&manager.shared.counters.checkpoint_count, 1);
     for generation in std::mem::take(&mut *managed_dir.old_journals.lock()) {
         let path = journal::path(&dir.path, generation);
-        if let Err(error) = manager.disk.remove_file_if_there(&path) {
+        if let Err(error) = manager.disk.remove_file_if_exists(&path) {
             tracing::warn!(path = %path.display(), %error, "cannot remove an old journal");
         }
     }

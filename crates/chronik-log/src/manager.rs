@@ -44,7 +44,7 @@ pub struct LogManager {
     creating: Mutex<()>,
     flush_queue: Arc<FlushQueue>,
     renamed_count: AtomicU64,
-    /// See [`LogManager::hold_deletions`].
+    /// See [`LogManager::pause_deletions`].
     holds_deletions: AtomicBool,
     pub(crate) maintenance: Mutex<crate::maintenance::Schedule>,
 }
@@ -127,20 +127,20 @@ impl LogManager {
         }
     }
 
-    /// Suspends time and size retention and compaction until [`Self::allow_deletions`]. Use this while
+    /// Suspends time and size retention and compaction until [`Self::resume_deletions`]. Use this while
     /// the logs' settings may be stale.
-    pub fn hold_deletions(&self) {
+    pub fn pause_deletions(&self) {
         self.holds_deletions.store(true, Ordering::Release);
     }
 
     /// Resumes retention and compaction. Call this once the settings of all logs are current.
-    pub fn allow_deletions(&self) {
+    pub fn resume_deletions(&self) {
         self.holds_deletions.store(false, Ordering::Release);
         self.shared.wake_maintenance();
     }
 
     /// Whether retention and compaction are suspended.
-    pub fn holds_deletions(&self) -> bool {
+    pub fn are_deletions_paused(&self) -> bool {
         self.holds_deletions.load(Ordering::Acquire)
     }
 
@@ -347,7 +347,7 @@ impl LogManager {
 
     /// Whether any partition failed to recover only because the disk is full. It is not known yet whether such a
     /// partition has lost records. [`LogManager::maintain`] recovers it once there is space.
-    pub fn waits_for_room(&self) -> bool {
+    pub fn is_waiting_for_space(&self) -> bool {
         self.failed.read().values().any(FailedLog::waits_for_room)
     }
 

@@ -40,7 +40,7 @@ pub(crate) const STRAY_DIR: &str = "-stray";
 /// In a log directory: the lock against a second process.
 pub(crate) const LOCK: &str = ".lock";
 /// In a log directory: Kafka's cluster and node ids. Chronik never writes this file.
-pub const KAFKAS_PROPERTIES: &str = "meta.properties";
+pub const KAFKA_META_PROPERTIES: &str = "meta.properties";
 /// In a log directory: left by a clean shutdown.
 pub(crate) const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
 /// In a log directory: left by a process after a failed sync.
@@ -55,13 +55,13 @@ pub(crate) const LOG_START_CHECKPOINT: &str = "log-start-offset-checkpoint";
 pub(crate) const CLEANER_CHECKPOINT: &str = "cleaner-offset-checkpoint";
 
 /// Whether `name` is a file that only Chronik creates in a log directory.
-pub fn is_chroniks_own(name: &str) -> bool {
+pub fn is_chronik_file(name: &str) -> bool {
     let name = name.strip_suffix(TMP).unwrap_or(name);
     name == SYNC_FAILED || checkpoint::is_name(name) || journal::parse_name(name).is_some()
 }
 
 /// Whether `name` is one of Kafka's checkpoint files in a log directory. Chronik writes these too.
-pub fn is_kafkas_checkpoint(name: &str) -> bool {
+pub fn is_kafka_checkpoint(name: &str) -> bool {
     [RECOVERY_POINT_CHECKPOINT, HIGH_WATERMARK_CHECKPOINT, LOG_START_CHECKPOINT, CLEANER_CHECKPOINT]
         .contains(&name)
 }
@@ -131,12 +131,12 @@ mod tests {
     #[test]
     fn chronik_files_are_distinguished_from_kafka_files() {
         for own in ["chronik-journal-7", "chronik-checkpoint", "chronik-checkpoint.recent.tmp", SYNC_FAILED] {
-            assert!(is_chroniks_own(own) && !is_kafkas_checkpoint(own), "{own}");
+            assert!(is_chronik_file(own) && !is_kafka_checkpoint(own), "{own}");
         }
         for other in ["chronik", "chronik-7", "chronik-journal-x", LOCK, CLEAN_SHUTDOWN, "meta.properties"] {
-            assert!(!is_chroniks_own(other), "{other}");
+            assert!(!is_chronik_file(other), "{other}");
         }
-        assert!(is_kafkas_checkpoint("replication-offset-checkpoint"));
+        assert!(is_kafka_checkpoint("replication-offset-checkpoint"));
     }
 
     #[test]

@@ -19,7 +19,7 @@ const PAGE_BYTES_MAX: u64 = 2 << 20;
 impl FileRegion {
     /// Advises the kernel that the file is being read once, sequentially: reads ahead of this region and evicts the
     /// data before it.
-    pub fn copy_through(&self) {
+    pub fn advise_sequential_read(&self) {
         if 0 < self.position && self.position % ADVISE_INTERVAL_BYTES + self.len_bytes < ADVISE_INTERVAL_BYTES
         {
             return;
@@ -34,7 +34,7 @@ impl FileRegion {
 impl Log {
     /// Evicts from the page cache the `len_bytes` that precede the last `kept_bytes` of the log. The last page always
     /// stays until the next call, because an append would otherwise have to read it from disk.
-    pub fn forget_end(&self, len_bytes: u64, kept_bytes: u64) {
+    pub fn evict_tail_from_cache(&self, len_bytes: u64, kept_bytes: u64) {
         // The active segment's last byte stays outside the range, so the page cache keeps that segment's last page.
         let mut kept_bytes = kept_bytes.max(1);
         let mut left_bytes = len_bytes.saturating_add(PAGE_BYTES_MAX);

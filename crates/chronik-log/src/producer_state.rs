@@ -22,7 +22,7 @@ use chronik_protocol::records::{BatchHeader, ControlType, EndTxnMarker, Timestam
 use chronik_types::{LeaderEpoch, Limit, Offset, ProducerEpoch, ProducerId, TimestampMs, Usage};
 
 use crate::AppendError;
-use crate::append::{Admission, AppendOrigin, TransactionNumber};
+use crate::append::{AppendOrigin, TransactionNumber, VerificationGuard};
 use crate::bytes_io::{ByteReader, put_i16, put_i32, put_i64, put_u32};
 use crate::open_transactions::{EndedTransaction, EndedTransactions, OpenTransactions};
 use crate::txn_index::AbortedTransaction;
@@ -87,7 +87,7 @@ pub(crate) struct ProducerEntry {
     marker_count: u32,
     /// The offset of the last marker, or an upper bound for it. `None` if this process has not seen a marker yet.
     marker_offset: Option<i64>,
-    /// Whether the open transaction may be unknown to all coordinators; see [`crate::Log::doubt_transaction`].
+    /// Whether the open transaction may be unknown to all coordinators; see [`crate::Log::mark_possibly_hanging`].
     is_possibly_hanging: bool,
     /// The [number](TransactionNumber::number) of the last transaction that this process has seen ended in the current
     /// coordinator epoch.
@@ -461,7 +461,7 @@ impl ProducerState {
                     current_epoch: current.coordinator_epoch,
                 });
             }
-            if origin == AppendOrigin::EndOfDoubted && !current.is_possibly_hanging {
+            if origin == AppendOrigin::HangingTransactionAbort && !current.is_possibly_hanging {
                 return Ok(Prepared::Ended { is_repeated: true });
             }
             if let Some(TransactionNumber { number, .. }) = ended {
@@ -484,7 +484,7 @@ impl ProducerState {
                 && !is_open
                 && !origin.may_open_transaction(leader_epoch, current.marker_count)
             {
-                return Err(AppendError::NotAdmitted { producer_id: header.producer_id });
+                return Err(AppendError::NotVerified { producer_id: header.producer_id });
             }
             if current.current_txn_first_offset.is_some() && !header.attributes.is_transactional() {
                 return Err(AppendError::InvalidTxnState { producer_id: header.producer_id });
@@ -495,9 +495,9 @@ impl ProducerState {
     }
 
     /// Creates the guard that a batch needs to open a transaction. The producer's next marker invalidates it.
-    pub(crate) fn admission(&self, producer_id: ProducerId, leader_epoch: LeaderEpoch) -> Admission {
+    pub(crate) fn admission(&self, producer_id: ProducerId, leader_epoch: LeaderEpoch) -> VerificationGuard {
         let marker_count = self.entries.get(&producer_id.get()).map_or(0, |entry| entry.marker_count);
-        Admission { leader_epoch, marker_count, begins_at_zero: false }
+        VerificationGuard { leader_epoch, marker_count, begins_at_zero: false }
     }
 
     /// Invalidates a producer's guards, because a transaction without records in this log has ended. Its late batches
@@ -795,7 +795,8 @@ fn check_follows(
     let follows = if current.producer_epoch == -1 {
         // The producer is unknown, possibly because its records were deleted. Accept any sequence, unless the producer
         // restarts at 0 with each transaction.
-        sequence == 0 || !matches!(origin, AppendOrigin::Admitted(Admission { begins_at_zero: true, .. }))
+        sequence == 0
+            || !matches!(origin, AppendOrigin::Verified(VerificationGuard { begins_at_zero: true, .. }))
     } else if header.producer_epoch.get() != current.producer_epoch {
         sequence == 0
     } else {
@@ -886,7 +887,7 @@ mod tests {
         let prepare = |state: &ProducerState, header: &BatchHeader| {
             let admission = state.admission(ProducerId(1), LeaderEpoch(0));
             let offset = header.base_offset.get();
-            state.prepare(header, offset, None, AppendOrigin::Admitted(admission), LeaderEpoch(0))
+            state.prepare(header, offset, None, AppendOrigin::Verified(admission), LeaderEpoch(0))
         };
         let is_duplicate = |outcome| matches!(outcome, Ok(Prepared::Duplicate(_)));
         assert!(is_duplicate(prepare(&state, &batch(1, 200))), "within its transaction");

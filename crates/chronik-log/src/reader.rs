@@ -161,7 +161,7 @@ impl Log {
                 }
                 Err(error) => {
                     if matches!(error, ScanError::Batch { .. }) {
-                        self.suspect(request.start_offset);
+                        self.report_suspected_corruption(request.start_offset);
                     }
                     return Err(self.read_failed(target.base_offset, error));
                 }
@@ -171,7 +171,7 @@ impl Log {
 
     /// Reports that the batches from `offset` on may be corrupt or could not be read. The [`Scrubber`](crate::Scrubber)
     /// verifies them soon.
-    pub fn suspect(&self, offset: Offset) {
+    pub fn report_suspected_corruption(&self, offset: Offset) {
         self.dir.shared.suspect(&self.partition, offset.get());
     }
 
@@ -242,7 +242,7 @@ impl Log {
                     let overlaps_previous = found.header.base_offset.get() < previous_end;
                     if overlaps_previous && !is_followed_by(&found, start_offset, &*file, target) {
                         // This is the requested batch, but its header is corrupt.
-                        self.suspect(request.start_offset);
+                        self.report_suspected_corruption(request.start_offset);
                         break found;
                     }
                     previous_end = previous_end.max(found.last_offset().saturating_add(1));
@@ -267,7 +267,7 @@ impl Log {
             if result.log_end_offset.get() <= first.last_offset() {
                 // No valid batch extends beyond the log end offset. The header is corrupt, and no read would ever
                 // return this batch.
-                self.suspect(request.start_offset);
+                self.report_suspected_corruption(request.start_offset);
             }
             return Ok(Some(result));
         }

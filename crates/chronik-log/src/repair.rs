@@ -9,7 +9,7 @@ use chronik_protocol::records::{Batch, BatchHeader, BatchIter, CRC_COVERS_FROM, 
 use chronik_types::Offset;
 
 use crate::scan::BatchWalker;
-use crate::scrub::{Damage, SegmentSnapshot};
+use crate::scrub::{Corruption, SegmentSnapshot};
 use crate::stats::add;
 use crate::{Log, LogError, names};
 
@@ -22,13 +22,13 @@ pub enum Repair {
         len_bytes: u64,
     },
     /// The other replica's batches do not match, because it was compacted differently or this log has changed.
-    Unfit,
+    Mismatch,
 }
 
 impl Log {
     /// Overwrites a corrupt batch, and any corrupt batches directly after it, with another replica's batches from
-    /// [`Damage::offset`] on. Writes nothing unless the replacement is certain to be the original data.
-    pub fn repair(&self, damage: &Damage, theirs: &[u8]) -> Result<Repair, LogError> {
+    /// [`Corruption::offset`] on. Writes nothing unless the replacement is certain to be the original data.
+    pub fn repair(&self, damage: &Corruption, theirs: &[u8]) -> Result<Repair, LogError> {
         // Keep segments from being truncated or replaced during the repair.
         let _segments_lock = self.segments_lock.lock();
         self.check_usable()?;
@@ -37,16 +37,16 @@ impl Log {
             .segment_snapshot_at(location.segment)
             .filter(|snapshot| snapshot.base_offset == location.segment)
         else {
-            return Ok(Repair::Unfit);
+            return Ok(Repair::Mismatch);
         };
         if !self.is_unchanged(&location) {
-            return Ok(Repair::Unfit);
+            return Ok(Repair::Mismatch);
         }
         let path = self.file_path(location.segment, names::LOG);
         let opened = self.dir.open(&path, OpenMode::ReadWrite);
         let file = opened.map_err(|source| LogError::io("open", &path, source))?;
         let Some((position, batches)) = self.find_replacement(&snapshot, damage, &*file, theirs) else {
-            return Ok(Repair::Unfit);
+            return Ok(Repair::Mismatch);
         };
         file.write_all_at(batches, position)
             .map_err(|source| self.dir.write_failed("repair", &path, source))?;
@@ -59,7 +59,7 @@ impl Log {
     fn find_replacement<'a>(
         &self,
         snapshot: &SegmentSnapshot,
-        damage: &Damage,
+        damage: &Corruption,
         file: &dyn DiskFile,
         theirs: &'a [u8],
     ) -> Option<(u64, &'a [u8])> {
@@ -82,7 +82,7 @@ impl Log {
 /// the end of the segment. If their offsets have no gaps, they must be the original data.
 fn match_contiguous_run(
     snapshot: &SegmentSnapshot,
-    damage: &Damage,
+    damage: &Corruption,
     file: &dyn DiskFile,
     theirs: &[Batch<'_>],
 ) -> Option<usize> {
@@ -116,7 +116,7 @@ fn match_contiguous_run(
 /// compaction has left gaps, because the position then does not determine the offset.
 fn match_by_content<'a>(
     snapshot: &SegmentSnapshot,
-    damage: &Damage,
+    damage: &Corruption,
     file: &dyn DiskFile,
     theirs: &[Batch<'a>],
 ) -> Option<(u64, &'a [u8])> {
@@ -140,7 +140,7 @@ fn match_by_content<'a>(
 /// Whether `ours` starts with a corrupt copy of `batch`, which is one of `theirs`.
 fn is_corrupt_copy(
     snapshot: &SegmentSnapshot,
-    damage: &Damage,
+    damage: &Corruption,
     ours: &[u8],
     batch: &Batch<'_>,
     theirs: &[Batch<'_>],

@@ -57,7 +57,7 @@ impl Default for ScrubberOptions {
 
 /// A corrupt batch in a log.
 #[derive(Clone)]
-pub struct Damage {
+pub struct Corruption {
     /// The log.
     pub log: Arc<Log>,
     /// The offset after the previous batch. The corrupt batch starts here, or later if compaction has left a gap.
@@ -73,15 +73,15 @@ pub struct Damage {
     pub(crate) location: BatchLocation,
 }
 
-impl Damage {
+impl Corruption {
     /// Counts a repair request to another replica, and returns the number of earlier requests.
-    pub fn count_question(&self) -> usize {
+    pub fn count_request(&self) -> usize {
         self.request_count.fetch_add(1, Ordering::Relaxed)
     }
 
     /// The offset to fetch from another replica. That replica may have more data in a compaction gap than one fetch
     /// returns, so every second round starts at the offset in the batch's header.
-    pub fn wanted_offset(&self, round: usize) -> Offset {
+    pub fn fetch_offset(&self, round: usize) -> Offset {
         let offset = if round % 2 == 1 { self.claimed_offset.max(self.offset) } else { self.offset };
         // The log start offset may be within the batch.
         offset.max(self.log.log_start_offset())
@@ -105,7 +105,7 @@ pub struct ScrubStep {
     /// The time of the next step.
     pub next: MonotonicMs,
     /// The corruption that this step found, if any.
-    pub damage: Option<Damage>,
+    pub corruption: Option<Corruption>,
 }
 
 /// Verifies the logs of a manager, one at a time.
@@ -129,7 +129,7 @@ pub struct Scrubber {
 struct Recheck {
     scan: RangeScan,
     /// The corruption last found in this range.
-    found: Option<Damage>,
+    found: Option<Corruption>,
     not_before: MonotonicMs,
 }
 
@@ -160,7 +160,7 @@ enum Outcome {
     /// The range is finished, or cannot be read for now.
     Finished,
     /// A corrupt batch, and the end offset of its segment.
-    Corrupt(Damage, i64),
+    Corrupt(Corruption, i64),
 }
 
 impl Scrubber {
@@ -183,7 +183,7 @@ impl Scrubber {
     pub fn step(&mut self, now: Now) -> ScrubStep {
         let now = now.monotonic;
         if now < self.throttled_until {
-            return ScrubStep { next: self.throttled_until, damage: None };
+            return ScrubStep { next: self.throttled_until, corruption: None };
         }
         if self.rechecks.len() < RECHECKS_MAX
             && let Some((log, offset)) = self.manager.take_corruption_report()
@@ -209,7 +209,7 @@ impl Scrubber {
             u64::from(damage.as_ref().is_some_and(|damage| damage.attempt == 0)),
         );
         self.throttled_until = self.throttle.spend(now, read_bytes, self.options.max_bytes_per_second);
-        ScrubStep { next: self.throttled_until.max(self.next_due()), damage }
+        ScrubStep { next: self.throttled_until.max(self.next_due()), corruption: damage }
     }
 
     /// Whether a pass is in progress.
@@ -223,7 +223,7 @@ impl Scrubber {
         self.rechecks.iter().map(|recheck| recheck.not_before).fold(regular, MonotonicMs::min)
     }
 
-    fn run_recheck(&mut self, now: MonotonicMs, mut recheck: Recheck) -> (u64, Option<Damage>) {
+    fn run_recheck(&mut self, now: MonotonicMs, mut recheck: Recheck) -> (u64, Option<Corruption>) {
         let (read_bytes, outcome) = recheck.scan.step();
         let damage = match outcome {
             Outcome::Finished => None,
@@ -243,14 +243,15 @@ impl Scrubber {
     }
 
     /// Makes the recheck of known corruption due now. Returns false if the corruption is not known.
-    fn expedite_recheck(&mut self, now: MonotonicMs, damage: &Damage) -> bool {
-        let is_same = |found: &Damage| found.offset == damage.offset && Arc::ptr_eq(&found.log, &damage.log);
+    fn expedite_recheck(&mut self, now: MonotonicMs, damage: &Corruption) -> bool {
+        let is_same =
+            |found: &Corruption| found.offset == damage.offset && Arc::ptr_eq(&found.log, &damage.log);
         let known = self.rechecks.iter_mut().find(|recheck| recheck.found.as_ref().is_some_and(is_same));
         known.map(|known| known.not_before = now).is_some()
     }
 
     /// Continues the regular pass over all logs.
-    fn continue_pass(&mut self, now: MonotonicMs) -> (u64, Option<Damage>) {
+    fn continue_pass(&mut self, now: MonotonicMs) -> (u64, Option<Corruption>) {
         if !self.is_pass_in_progress() && now < self.next_pass {
             return (0, None);
         }
@@ -287,12 +288,12 @@ impl Scrubber {
         &mut self,
         now: MonotonicMs,
         scan: RangeScan,
-        found: Option<Damage>,
-        damage: Damage,
-    ) -> Damage {
+        found: Option<Corruption>,
+        damage: Corruption,
+    ) -> Corruption {
         let damage = match found.filter(|found| found.offset == damage.offset) {
-            Some(Damage { attempt, request_count, .. }) => {
-                Damage { attempt: attempt.saturating_add(1), request_count, ..damage }
+            Some(Corruption { attempt, request_count, .. }) => {
+                Corruption { attempt: attempt.saturating_add(1), request_count, ..damage }
             }
             None => damage,
         };
@@ -343,7 +344,7 @@ impl RangeScan {
             Err(VerifyError::Batch { position, offset, claimed_offset, reason }) => {
                 // The batch may precede this step's start offset. The next step must start with it.
                 (self.next_offset, self.cursor) = (self.next_offset.min(offset), None);
-                let damage = Damage {
+                let damage = Corruption {
                     log: Arc::clone(log),
                     offset: Offset(offset),
                     claimed_offset: Offset(claimed_offset),

@@ -286,7 +286,7 @@ impl StartingLogManager {
         });
         let is_first_startup = loaded.checkpoint.is_none() && loaded.corrupt.is_empty();
         let has_kafka_files = !kafka_high_watermark.is_empty()
-            || entries.iter().any(|entry| entry.name == names::KAFKAS_PROPERTIES);
+            || entries.iter().any(|entry| entry.name == names::KAFKA_META_PROPERTIES);
         let is_written_by_kafka = was_opened_by_kafka || is_first_startup && has_kafka_files;
         if !is_written_by_kafka {
             kafka_log_start.clear();

@@ -6,7 +6,7 @@
 //! be durable too, or a power loss could bring that log back.
 //!
 //! Both need syncs, which can take seconds. Threads that serve clients therefore delegate them to the flush thread
-//! ([`FlushQueue::identify`](crate::FlushQueue::identify)) before they append or delete records. Any other caller
+//! ([`FlushQueue::sync_topic_id`](crate::FlushQueue::identify)) before they append or delete records. Any other caller
 //! blocks on the syncs.
 
 use std::io;
@@ -57,7 +57,7 @@ impl PendingTopicIdSync {
 
 impl Log {
     /// Whether the topic id is durable, so that an append does not have to sync it.
-    pub fn is_identified(&self) -> bool {
+    pub fn is_topic_id_durable(&self) -> bool {
         self.pending_topic_id_sync.write_count.load(Ordering::Acquire) == 0
     }
 
@@ -70,7 +70,7 @@ impl Log {
     /// log.
     pub(crate) fn ensure_topic_id_durable(&self) -> Result<(), LogError> {
         // This terminates, because a log without an id is assigned one only once.
-        while !self.is_identified() {
+        while !self.is_topic_id_durable() {
             let write_count = self.pending_topic_id_sync.write_count.load(Ordering::Acquire);
             self.pending_topic_id_sync.sync_deletions()?;
             self.sync_id()?;
@@ -94,7 +94,7 @@ impl Log {
 /// Like [`Log::ensure_topic_id_durable`], for many logs with one sync per directory. Skips the logs of a directory if
 /// that would not be faster, or if the sync fails.
 pub(crate) fn sync_topic_ids(logs: &[Arc<Log>]) {
-    let mut rest: Vec<&Arc<Log>> = logs.iter().filter(|log| !log.is_identified()).collect();
+    let mut rest: Vec<&Arc<Log>> = logs.iter().filter(|log| !log.is_topic_id_durable()).collect();
     while let Some(first) = rest.first() {
         let dir = Arc::clone(&first.dir);
         let (here, elsewhere): (Vec<_>, Vec<_>) =

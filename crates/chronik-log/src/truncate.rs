@@ -393,7 +393,7 @@ impl Log {
         writer.dir_unsynced |= !remove.is_empty();
         for &snapshot in &remove {
             let path = self.file_path(snapshot, names::SNAPSHOT);
-            let removed = self.dir.disk.remove_file_if_there(&path);
+            let removed = self.dir.disk.remove_file_if_exists(&path);
             removed.map_err(|source| self.dir.change_failed("remove", &path, source))?;
         }
         Ok(!remove.is_empty())

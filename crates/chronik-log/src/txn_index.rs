@@ -107,15 +107,15 @@ impl Search {
 impl Log {
     /// Reads batches and the aborted transactions that overlap them: those whose marker is at or after the requested
     /// offset and that start before the end of the returned data.
-    pub fn read_decided(
+    pub fn read_committed(
         &self,
         request: ReadRequest,
     ) -> Result<(ReadResult, Vec<AbortedTransaction>), LogError> {
-        self.read_decided_from(request, crate::ReadSource::Any)
+        self.read_committed_from(request, crate::ReadSource::Any)
     }
 
-    /// Like [`Self::read_decided`], from the given source.
-    pub fn read_decided_from(
+    /// Like [`Self::read_committed`], from the given source.
+    pub fn read_committed_from(
         &self,
         request: ReadRequest,
         source: crate::ReadSource,

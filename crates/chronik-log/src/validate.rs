@@ -14,7 +14,7 @@ use chronik_types::{Now, TimestampMs};
 
 use crate::append::{AppendOrigin, PendingBatch};
 use crate::log::Log;
-use crate::{AppendError, LogConfig, RefusedRecords};
+use crate::{AppendError, LogConfig, RejectedRecords};
 
 /// A batch that may be appended.
 #[derive(Debug)]
@@ -49,11 +49,11 @@ pub(crate) fn validate(
 ) -> Result<ValidatedBatch, AppendError> {
     let PendingBatch { batch, origin } = pending;
     match origin {
-        AppendOrigin::Client | AppendOrigin::Admitted(_) => validate_client(batch, origin, config, now),
+        AppendOrigin::Client | AppendOrigin::Verified(_) => validate_client(batch, origin, config, now),
         AppendOrigin::Coordinator
         | AppendOrigin::InTransaction(_)
         | AppendOrigin::EndOfTransaction(_)
-        | AppendOrigin::EndOfDoubted => {
+        | AppendOrigin::HangingTransactionAbort => {
             let header = check_own_batch(&batch).map_err(AppendError::Batch)?;
             let facts = RecordsFacts { max_timestamp: header.max_timestamp, ..RecordsFacts::default() };
             Ok(stamped(batch, header, &facts, origin, log_append_time(config, now)))
@@ -128,7 +128,7 @@ fn check_faults(facts: &RecordsFacts, config: &LogConfig, now: Now) -> Result<()
         return Ok(());
     }
     let RecordRules { timestamp_min, timestamp_max, .. } = rules(config, now);
-    Err(AppendError::Records(RefusedRecords {
+    Err(AppendError::Records(RejectedRecords {
         faults: facts.faults.as_slice().into(),
         fault_count: facts.fault_count,
         timestamp_min,

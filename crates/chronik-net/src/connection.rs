@@ -265,7 +265,7 @@ impl Task {
             seat,
             peer: Peer::Unknown,
             believes_nodes: true,
-            is_noted_without_login: !connection.access.is_login_optional,
+            is_noted_without_login: !connection.access.is_sasl_optional,
             unproved: None,
             connection,
             stream,
@@ -284,7 +284,7 @@ impl Task {
 
     /// Whether the client has yet to say who it is.
     fn is_unproved(&self) -> bool {
-        !self.connection.is_open(self.shared.clock.monotonic())
+        !self.connection.is_authenticated(self.shared.clock.monotonic())
     }
 
     /// Sees to whether somebody has logged in who has to, and has not taken too long.

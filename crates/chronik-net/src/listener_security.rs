@@ -129,8 +129,8 @@ impl Entrance {
                 let mechanisms = Arc::clone(&self.mechanisms.encrypted);
                 let access = Access {
                     mechanisms,
-                    is_login_optional,
-                    certified,
+                    is_sasl_optional: is_login_optional,
+                    certificate_principal: certified,
                     is_encrypted: true,
                     ..Access::default()
                 };
@@ -142,7 +142,10 @@ impl Entrance {
             (None, true) => Err(CloseReason::OtherProtocol { spoken: "TLS", wanted: self.wanted() }),
             (_, false) => {
                 let mechanisms = Arc::clone(&self.mechanisms.plain);
-                Ok((Stream::Plain(stream), Access { mechanisms, is_login_optional, ..Access::default() }))
+                Ok((
+                    Stream::Plain(stream),
+                    Access { mechanisms, is_sasl_optional: is_login_optional, ..Access::default() },
+                ))
             }
         }
     }

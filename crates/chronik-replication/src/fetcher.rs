@@ -106,12 +106,12 @@ impl<K: Ord + Clone> Fetcher<K> {
     }
 
     /// The position last sent to the leader, to which its response refers.
-    pub fn told(&self, key: &K) -> Option<FetchPosition> {
+    pub fn sent_position(&self, key: &K) -> Option<FetchPosition> {
         self.partitions.get(key).and_then(|slot| slot.sent)
     }
 
     /// Updates a partition's position. Ignored if the partition is now followed in another leader epoch.
-    pub fn moved(&mut self, key: &K, position: FetchPosition) {
+    pub fn update_position(&mut self, key: &K, position: FetchPosition) {
         if let Some(slot) = self.partitions.get_mut(key)
             && slot.position.current_leader_epoch == position.current_leader_epoch
         {
@@ -123,7 +123,7 @@ impl<K: Ord + Clone> Fetcher<K> {
     }
 
     /// The partitions whose current position has been sent to the leader.
-    pub fn asked(&self) -> impl Iterator<Item = K> + '_ {
+    pub fn requested(&self) -> impl Iterator<Item = K> + '_ {
         self.partitions
             .iter()
             .filter(|(_, slot)| slot.sent == Some(slot.position))
@@ -191,7 +191,7 @@ impl<K: Ord + Clone> Fetcher<K> {
     }
 
     /// Handles a response that carries `session_id`, which is 0 if the leader granted no session.
-    pub fn answered(&mut self, session_id: i32) {
+    pub fn on_response(&mut self, session_id: i32) {
         self.is_in_flight = false;
         if session_id == 0 {
             self.reset_session();
@@ -206,7 +206,7 @@ impl<K: Ord + Clone> Fetcher<K> {
     }
 
     /// Handles a failed request or an unknown session. The next request opens a new session.
-    pub fn failed(&mut self) {
+    pub fn on_failure(&mut self) {
         self.is_in_flight = false;
         self.reset_session();
     }
@@ -254,20 +254,20 @@ mod tests {
         }
         assert_eq!(request(&mut fetcher, 0), (0, 0, vec![(1, 0), (2, 0), (3, 0)], vec![]));
         assert_eq!(fetcher.next_request(MonotonicMs(0)), None, "one at a time");
-        fetcher.answered(7);
+        fetcher.on_response(7);
         fetcher.follow(2, at(5));
         assert_eq!(request(&mut fetcher, 0), (7, 1, vec![(2, 5)], vec![]));
-        fetcher.answered(7);
+        fetcher.on_response(7);
         fetcher.stop(&1);
         fetcher.delay(&3, MonotonicMs(10));
         assert_eq!(request(&mut fetcher, 9), (7, 2, vec![], vec![1, 3]));
-        fetcher.answered(7);
+        fetcher.on_response(7);
         assert_eq!(fetcher.next_resume(), Some(MonotonicMs(10)));
         fetcher.follow(1, at(2));
         assert_eq!(request(&mut fetcher, 10), (7, 3, vec![(1, 2), (3, 0)], vec![]));
-        fetcher.failed();
+        fetcher.on_failure();
         assert_eq!(request(&mut fetcher, 10), (0, 0, vec![(1, 2), (2, 5), (3, 0)], vec![]));
-        fetcher.answered(0);
+        fetcher.on_response(0);
         assert_eq!(request(&mut fetcher, 10).1, 0, "without a session every request is a full fetch");
     }
 
@@ -277,11 +277,11 @@ mod tests {
         fetcher.follow(1, at(3));
         fetcher.follow(2, at(3));
         request(&mut fetcher, 0);
-        fetcher.answered(7);
+        fetcher.on_response(7);
         fetcher.stop(&1);
         fetcher.follow(1, at(3));
         assert_eq!(request(&mut fetcher, 0), (7, 1, vec![(1, 3)], vec![]));
-        fetcher.answered(7);
+        fetcher.on_response(7);
         fetcher.delay(&1, MonotonicMs(5));
         fetcher.delay(&2, MonotonicMs(6));
         assert_eq!(fetcher.next_request(MonotonicMs(4)), None, "all partitions are paused");
@@ -298,12 +298,12 @@ mod tests {
         let mut serve = || {
             let (_, _, fetch, _) = request(&mut fetcher, 0);
             for (key, offset) in &fetch[..2] {
-                fetcher.moved(key, at(offset + 1));
+                fetcher.update_position(key, at(offset + 1));
             }
             for (key, offset) in &fetch[2..] {
-                fetcher.moved(key, at(*offset));
+                fetcher.update_position(key, at(*offset));
             }
-            fetcher.answered(0);
+            fetcher.on_response(0);
             fetch.iter().map(|(key, _)| *key).collect::<Vec<_>>()
         };
         assert_eq!(serve(), [1, 2, 3, 4]);

@@ -23,7 +23,7 @@ pub struct EpochEnd {
 }
 
 /// The view of the follower's log that [`next_step`] needs.
-pub trait OwnLog {
+pub trait LocalLog {
     /// The log end offset.
     fn log_end_offset(&self) -> Offset;
     /// The log start offset.
@@ -37,7 +37,7 @@ pub trait OwnLog {
 
 /// One partition of the leader's fetch response, without the records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Answer {
+pub struct LeaderResponse {
     /// The partition's error code.
     pub error: ErrorCode,
     /// The leader's log start offset, or −1 if it is not given.
@@ -66,7 +66,7 @@ pub enum Step {
 
 /// Decides how to handle the response to a fetch from `fetched_from`. If that is no longer the log end offset, the
 /// response is stale and is ignored.
-pub fn next_step(log: &dyn OwnLog, fetched_from: Offset, response: &Answer) -> Step {
+pub fn next_step(log: &dyn LocalLog, fetched_from: Offset, response: &LeaderResponse) -> Step {
     let end = log.log_end_offset();
     if fetched_from != end {
         return Step::Wait { delay_ms: 0 };

@@ -14,7 +14,7 @@ use chronik_types::{BrokerEpoch, LeaderEpoch, MonotonicMs, NodeId, Offset, Parti
 
 /// The state of a partition in the metadata image, as input for its leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LeaderTerm {
+pub struct LeaderPartitionState {
     /// The assigned replicas, including this node.
     pub replicas: Vec<NodeId>,
     /// The in-sync replicas, including this node.
@@ -23,7 +23,7 @@ pub struct LeaderTerm {
     pub elr: Vec<NodeId>,
     /// New replicas that have not caught up yet. The leader does not wait for them or count them toward the minimum
     /// ISR.
-    pub copying: Vec<NodeId>,
+    pub in_initial_sync: Vec<NodeId>,
     /// Whether this node or an earlier leader was elected uncleanly, and no leader has reported since that it has
     /// recovered (KIP-704).
     pub is_recovering: bool,
@@ -197,7 +197,7 @@ impl Leader {
     pub fn new(
         now: MonotonicMs,
         node: NodeId,
-        term: &LeaderTerm,
+        term: &LeaderPartitionState,
         membership: &dyn Membership,
         log_end_offset: Offset,
         high_watermark: Offset,
@@ -218,7 +218,7 @@ impl Leader {
             epoch_start_offset: log_end_offset,
             isr: in_order(&term.replicas, &term.isr),
             elr: in_order(&term.replicas, &term.elr),
-            copying: term.copying.clone(),
+            copying: term.in_initial_sync.clone(),
             is_recovering: term.is_recovering,
             replicas: term.replicas.clone(),
             pending: None,
@@ -246,7 +246,7 @@ impl Leader {
 
     /// Whether the high watermark has reached the start offset of this leader epoch. Until then the latest committed
     /// offset is unknown, and requests for it fail with `OFFSET_NOT_AVAILABLE` (KIP-207).
-    pub fn is_settled(&self) -> bool {
+    pub fn is_epoch_start_committed(&self) -> bool {
         self.high_watermark >= self.epoch_start_offset
     }
 
@@ -267,13 +267,13 @@ impl Leader {
     }
 
     /// Whether `node` is a new replica that has not caught up yet.
-    pub fn is_copied_to(&self, node: NodeId) -> bool {
+    pub fn is_in_initial_sync(&self, node: NodeId) -> bool {
         self.copying.contains(&node)
     }
 
     /// The total number of records that the replicas in their initial sync still lack. `None` if there are no such
     /// replicas.
-    pub fn records_to_copy(&self, log_start_offset: Offset) -> Option<u64> {
+    pub fn initial_sync_lag(&self, log_start_offset: Offset) -> Option<u64> {
         let missing = |node: &NodeId| {
             let end = self.followers.get(node).and_then(|progress| progress.log_end_offset);
             let end = end.unwrap_or(log_start_offset).max(log_start_offset);
@@ -332,7 +332,7 @@ impl Leader {
     }
 
     /// Handles brokers that became active or inactive.
-    pub fn membership_changed(&mut self, now: MonotonicMs, membership: &dyn Membership) -> Effects {
+    pub fn on_membership_change(&mut self, now: MonotonicMs, membership: &dyn Membership) -> Effects {
         for (node, progress) in &mut self.followers {
             let live_epoch = membership.live_epoch(*node);
             if live_epoch.is_some() && live_epoch != progress.live_epoch && !self.isr.contains(node) {
@@ -347,14 +347,14 @@ impl Leader {
     }
 
     /// Handles an append to the leader's log. If the topic requires a sync, call this after the sync.
-    pub fn appended(&mut self, now: MonotonicMs, log_end_offset: Offset) -> Effects {
+    pub fn on_append(&mut self, now: MonotonicMs, log_end_offset: Offset) -> Effects {
         self.log_end_offset = self.log_end_offset.max(log_end_offset);
         self.advance_high_watermark(now)
     }
 
     /// Handles a follower's fetch. Ignores a fetch from a node that is not a replica. Also ignores a delayed fetch from
     /// an earlier incarnation of a broker, whose records may have been lost (KIP-903).
-    pub fn fetched(&mut self, now: MonotonicMs, fetch: FollowerFetch) -> Effects {
+    pub fn on_fetch(&mut self, now: MonotonicMs, fetch: FollowerFetch) -> Effects {
         let leader_end = self.log_end_offset;
         let Some(progress) = self.followers.get_mut(&fetch.node) else { return Effects::default() };
         if fetch.broker_epoch == Some(INELIGIBLE_EPOCH) {
@@ -396,7 +396,7 @@ impl Leader {
 
     /// Applies a new partition state from the metadata image, within the same leader epoch. Ignores a state that is not
     /// newer.
-    pub fn changed(&mut self, now: MonotonicMs, term: &LeaderTerm) -> Effects {
+    pub fn on_partition_change(&mut self, now: MonotonicMs, term: &LeaderPartitionState) -> Effects {
         if term.partition_epoch <= self.partition_epoch {
             return Effects::default();
         }
@@ -414,8 +414,8 @@ impl Leader {
 
     /// Applies a change to the set or order of replicas. Keeps the progress of the remaining replicas; that of new ones
     /// is unknown.
-    fn update_replicas(&mut self, now: MonotonicMs, term: &LeaderTerm) {
-        self.copying.clone_from(&term.copying);
+    fn update_replicas(&mut self, now: MonotonicMs, term: &LeaderPartitionState) {
+        self.copying.clone_from(&term.in_initial_sync);
         if self.replicas == term.replicas {
             return;
         }
@@ -428,7 +428,7 @@ impl Leader {
 
     /// Handles the rejection of a proposal, which can then never take effect. Call this once, and only after passing
     /// all earlier metadata changes to [`Self::changed`]: one of them may be an earlier attempt of the same proposal.
-    pub fn refused(&mut self, now: MonotonicMs, partition_epoch: PartitionEpoch) -> Effects {
+    pub fn on_proposal_rejected(&mut self, now: MonotonicMs, partition_epoch: PartitionEpoch) -> Effects {
         if self.pending.as_ref().is_some_and(|pending| pending.partition_epoch == partition_epoch) {
             self.pending = None;
             return self.advance_high_watermark(now);
@@ -438,7 +438,7 @@ impl Leader {
 
     /// Returns the pending proposal for a retry after an unknown outcome. It may still take effect, so both the old and
     /// the new ISR count. The partition epoch check makes the retry harmless.
-    pub fn again(&self, partition_epoch: PartitionEpoch) -> Option<IsrProposal> {
+    pub fn proposal_to_retry(&self, partition_epoch: PartitionEpoch) -> Option<IsrProposal> {
         self.pending.clone().filter(|pending| pending.partition_epoch == partition_epoch)
     }
 

@@ -15,6 +15,6 @@ mod leader;
 
 pub use fetcher::{FetchPlan, FetchPosition, Fetcher};
 pub use leader::{
-    Effects, FollowerFetch, INELIGIBLE_EPOCH, IsrCause, IsrProposal, Leader, LeaderSettings, LeaderTerm,
-    Membership, ReplicaState,
+    Effects, FollowerFetch, INELIGIBLE_EPOCH, IsrCause, IsrProposal, Leader, LeaderPartitionState,
+    LeaderSettings, Membership, ReplicaState,
 };

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use chronik_broker::config::{BrokerConfig, BrokerValues};
 use chronik_broker::node::{
-    Duty, Entry, METADATA_DIR, Node, NodeParts, OpenMetadata, OpenMetadataError, Wake,
+    METADATA_DIR, Node, NodeParts, OpenMetadata, OpenMetadataError, Startup, Task, Wake,
     open_metadata_with_timeouts,
 };
 use chronik_broker::{
@@ -140,10 +140,14 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
     let process = Process {
         id: system::random_seed()?.first_chunk().copied().map_or(0, u128::from_le_bytes),
         registration: recovered.disk_epoch,
-        incarnations: recovered.previous_life.iter().flat_map(|life| life.incarnations.clone()).collect(),
+        incarnations: recovered
+            .previous_registration
+            .iter()
+            .flat_map(|life| life.incarnations.clone())
+            .collect(),
     };
 
-    let wakers: Arc<[Waker]> = Duty::ALL.iter().map(|_| Waker::new()).collect();
+    let wakers: Arc<[Waker]> = Task::ALL.iter().map(|_| Waker::new()).collect();
     let node = Arc::new(Node::start(NodeParts {
         config: broker_config,
         recovered,
@@ -174,7 +178,7 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
         disk: disk_health,
         broker: Arc::clone(&broker),
         raft: raft.clone(),
-        controller: wakers.get(Duty::Controller as usize).cloned().unwrap_or_default(),
+        controller: wakers.get(Task::Controller as usize).cloned().unwrap_or_default(),
         client_ports: external_ports.chain([kafka_port]).collect(),
     };
     let disk_workers = start_disk_watch(disk_watch, clock, &env.on_panic)?;
@@ -349,9 +353,9 @@ impl Environment {
 
     /// Starts one thread for each of the node's background tasks.
     fn start_tasks(&self, node: &Arc<Node>, wakers: &[Waker]) -> Result<Vec<Worker>, Box<dyn Error>> {
-        node.broker.followers.set_idle_gauge(idle_cores::gauge());
+        node.broker.fetchers.set_idle_gauge(idle_cores::gauge());
         let mut workers = Vec::new();
-        for (task, waker) in Duty::ALL.into_iter().zip(wakers) {
+        for (task, waker) in Task::ALL.into_iter().zip(wakers) {
             let node = Arc::clone(node);
             let run = move |now| node.run(task, now);
             workers.push(Worker::start(
@@ -374,7 +378,7 @@ impl Environment {
         workers: &mut Vec<Worker>,
     ) -> Result<process::Listening, Box<dyn Error>> {
         let cleaners_at_start = config.cleaner_options(hash_secret()?);
-        let replicas = Arc::clone(&node.broker.followers);
+        let replicas = Arc::clone(&node.broker.fetchers);
         let cleaner = Cleaner::with_replicas(Arc::clone(&node.logs), cleaners_at_start.clone(), replicas);
         let cleaners = start_cleaners(config, &cleaner, self.clock, &self.on_panic)?;
         let cleaner_wakers: Vec<Waker> = cleaners.iter().map(|worker| worker.waker().clone()).collect();
@@ -399,7 +403,7 @@ impl Environment {
 fn wake_callback(wakers: Arc<[Waker]>, links: Option<PeerLinks>) -> Wake {
     Arc::new(move |task, at| {
         // The controller task is woken on every metadata change.
-        if let Some(links) = links.as_ref().filter(|_| task == Duty::Controller) {
+        if let Some(links) = links.as_ref().filter(|_| task == Task::Controller) {
             links.members_changed();
         }
         if let Some(waker) = wakers.get(task as usize) {
@@ -568,11 +572,11 @@ async fn removed(network: Option<Arc<PeerNetwork>>) -> String {
 async fn enter_service(node: &Node, clock: Clock, network: Option<&PeerNetwork>) -> Result<(), ProposeError> {
     let started = clock.monotonic();
     let is_new = network.is_some() && node.image().cluster_id().is_none();
-    let mut entry = Entry::default();
+    let mut entry = Startup::default();
     let mut has_said = false;
     let mut has_said_full = false;
-    while !node.enter_service(&mut entry, clock.now())? {
-        if !has_said_full && node.broker.controller.waits_for_room() {
+    while !node.advance_startup(&mut entry, clock.now())? {
+        if !has_said_full && node.broker.controller.waits_for_disk_space() {
             has_said_full = true;
             tracing::warn!(
                 "This node joins its cluster once there is room on its disk to recover its logs: free space or add some"
@@ -607,7 +611,7 @@ async fn hide_former_addresses(node: &Node, network: &PeerNetwork) {
         let former: Vec<_> = image.brokers().filter(|broker| network.is_at_former_address(broker)).collect();
         if former.iter().all(|broker| broker.fenced) {
             for broker in former {
-                node.broker.cluster.stop_naming(broker.id);
+                node.broker.cluster.stop_listing(broker.id);
             }
             return;
         }
@@ -623,8 +627,8 @@ fn is_founded(image: &MetadataImage) -> bool {
 /// Hands over what this node leads. A single node has nobody to hand over to.
 async fn leave(node: Arc<Node>, clock: Clock, network: Option<Arc<PeerNetwork>>, hand_over_ms_max: u64) {
     let Some(network) = network else { return };
-    let mut exit = node.begin_to_leave(clock.now()).with_hand_over_limit(hand_over_ms_max);
-    while let Some(next) = node.leave(&mut exit, &network.connected(), clock.now()) {
+    let mut exit = node.begin_shutdown(clock.now()).with_hand_over_limit(hand_over_ms_max);
+    while let Some(next) = node.advance_shutdown(&mut exit, &network.connected(), clock.now()) {
         sleep(Duration::from_millis(next.since_ms(clock.monotonic()))).await;
     }
 }

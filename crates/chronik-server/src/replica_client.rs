@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes, BytesMut};
-use chronik_broker::{Lane, PeerAnswer, PeerClient, PeerError};
+use chronik_broker::{PeerCallback, PeerChannel, PeerClient, PeerError};
 use chronik_net::panic_text;
 use chronik_net::tls::replica_handshake::{self, NotOpened};
 use chronik_net::tls::{NodeProof, Stream};
@@ -57,7 +57,7 @@ struct Call {
     to: NodeId,
     address: (String, u16),
     frame: Bytes,
-    done: PeerAnswer,
+    done: PeerCallback,
 }
 
 /// What bounds an answer.
@@ -123,8 +123,9 @@ pub(crate) struct Timeouts {
 
 impl Timeouts {
     /// How long a connection of this lane may be silent before it is closed.
-    fn silence_max(self, lane: Lane) -> Duration {
-        let is_replica_fetch = matches!(lane, Lane::Main | Lane::Newcomers | Lane::Moves);
+    fn silence_max(self, lane: PeerChannel) -> Duration {
+        let is_replica_fetch =
+            matches!(lane, PeerChannel::Main | PeerChannel::CatchUp | PeerChannel::InitialSync);
         let extra = if is_replica_fetch { self.socket } else { self.socket.min(SILENCE_EXTRA) };
         self.fetch_wait.saturating_add(extra)
     }
@@ -136,7 +137,7 @@ pub(crate) struct ReplicaClient {
     response_bytes_max: usize,
     timeouts: Timeouts,
     prover: Prover,
-    connections: Mutex<BTreeMap<(NodeId, Lane), mpsc::Sender<Call>>>,
+    connections: Mutex<BTreeMap<(NodeId, PeerChannel), mpsc::Sender<Call>>>,
     on_panic: OnPanic,
 }
 
@@ -152,7 +153,7 @@ impl ReplicaClient {
         Self { runtime, response_bytes_max, timeouts, prover, connections: Mutex::default(), on_panic }
     }
 
-    fn connection(&self, lane: Lane) -> mpsc::Sender<Call> {
+    fn connection(&self, lane: PeerChannel) -> mpsc::Sender<Call> {
         let bounds = Bounds {
             response_bytes_max: self.response_bytes_max,
             silence_max: self.timeouts.silence_max(lane),
@@ -172,7 +173,7 @@ impl ReplicaClient {
 }
 
 impl PeerClient for ReplicaClient {
-    fn call(&self, to: NodeId, lane: Lane, address: (String, u16), frame: Bytes, done: PeerAnswer) {
+    fn call(&self, to: NodeId, lane: PeerChannel, address: (String, u16), frame: Bytes, done: PeerCallback) {
         let sender =
             self.connections.lock().entry((to, lane)).or_insert_with(|| self.connection(lane)).clone();
         if let Err(refused) = sender.try_send(Call { to, address, frame, done }) {
@@ -333,7 +334,7 @@ mod tests {
             let done = Box::new(move |outcome: Result<Bytes, PeerError>| {
                 sender.send(outcome.map_err(|error| error.0)).expect("somebody waits");
             });
-            client.call(NODE, Lane::Main, ("127.0.0.1".to_owned(), port), frame(text), done);
+            client.call(NODE, PeerChannel::Main, ("127.0.0.1".to_owned(), port), frame(text), done);
             answer.recv_timeout(Duration::from_secs(30)).expect("an answer")
         };
         assert_eq!(ask("one", port), Ok(Bytes::from_static(b"one")));
@@ -352,8 +353,8 @@ mod tests {
 
     #[test]
     fn replica_fetches_wait_for_the_socket_timeout_and_other_requests_do_not() {
-        assert_eq!(TIMEOUTS.silence_max(Lane::Main), TIMEOUTS.socket);
-        assert_eq!(TIMEOUTS.silence_max(Lane::Markers), SILENCE_EXTRA);
+        assert_eq!(TIMEOUTS.silence_max(PeerChannel::Main), TIMEOUTS.socket);
+        assert_eq!(TIMEOUTS.silence_max(PeerChannel::Markers), SILENCE_EXTRA);
         let runtime = runtime();
         let silent = runtime.block_on(TcpListener::bind("127.0.0.1:0")).expect("a port");
         let address = ("127.0.0.1".to_owned(), silent.local_addr().expect("an address").port());
@@ -362,7 +363,7 @@ mod tests {
         let client = ReplicaClient::new(runtime.handle().clone(), 1 << 20, timeouts, prover(), on_panic);
         let (sender, outcome) = channel();
         let done = Box::new(move |result| sender.send(result).expect("the test waits"));
-        client.call(NODE, Lane::Main, address, frame("one"), done);
+        client.call(NODE, PeerChannel::Main, address, frame("one"), done);
         let error =
             outcome.recv_timeout(Duration::from_secs(30)).expect("an outcome").expect_err("a timeout");
         assert!(error.0.contains("for 70 ms"), "{error}");
@@ -376,7 +377,7 @@ mod tests {
             Arc::new(move |_: &str, text: &str| sender.send(text.to_owned()).expect("somebody waits"));
         let client = ReplicaClient::new(runtime.handle().clone(), 1 << 20, TIMEOUTS, prover(), on_panic);
         let done = Box::new(|_| panic!("this cannot be"));
-        client.call(NODE, Lane::Main, ("127.0.0.1".to_owned(), 1), frame("one"), done);
+        client.call(NODE, PeerChannel::Main, ("127.0.0.1".to_owned(), 1), frame("one"), done);
         assert_eq!(told.recv_timeout(Duration::from_secs(30)).as_deref(), Ok("this cannot be"));
     }
 }

@@ -19,7 +19,7 @@ use crate::broker::Broker;
 use crate::context::RequestContext;
 use crate::reply::{Reply, Responder, Response};
 
-use super::{ApiSpec, OFFERS};
+use super::{API_SPECS, ApiSpec};
 
 /// The handler of this API.
 pub(super) struct ApiVersions;
@@ -53,7 +53,7 @@ impl Api for ApiVersions {
             &request.client_software_name,
             &request.client_software_version,
         );
-        response.api_keys = OFFERS.iter().copied().map(entry).collect();
+        response.api_keys = API_SPECS.iter().copied().map(entry).collect();
         add_features(&broker.cluster.metadata.image(), &mut response);
         context.reply(&response);
     }
@@ -84,7 +84,7 @@ pub(super) fn refuse_version(correlation_id: i32, responder: Responder) {
     let mut response =
         ApiVersionsResponse { error_code: ErrorCode::UnsupportedVersion.code(), ..Default::default() };
     response.api_keys =
-        OFFERS.iter().filter(|spec| spec.api_key == ApiKey::ApiVersions).copied().map(entry).collect();
+        API_SPECS.iter().filter(|spec| spec.api_key == ApiKey::ApiVersions).copied().map(entry).collect();
     match frame::encode_response(correlation_id, &response, 0) {
         Ok(bytes) => responder(Reply::Response(Response::from(bytes))),
         Err(error) => responder(Reply::Close(error.to_string())),

@@ -65,7 +65,7 @@ impl Api for DescribeQuorum {
         let client_id = forwarded_client_id(&context);
         let frame = encode_request(header.correlation_id, Some(&client_id), &request, header.api_version);
         match frame {
-            Ok(frame) => link.ask(
+            Ok(frame) => link.forward(
                 leader,
                 frame.slice(FRAME_LENGTH_BYTES..),
                 Box::new(move |response| match response {

@@ -146,7 +146,7 @@ pub(crate) const APIS: &[ApiEntry] = &[
 ];
 
 /// The APIs and versions that this broker advertises, in key order.
-pub const OFFERS: [ApiSpec; APIS.len()] = {
+pub const API_SPECS: [ApiSpec; APIS.len()] = {
     let mut specs = [APIS[0].spec; APIS.len()];
     let mut at = 1;
     while at < APIS.len() {
@@ -218,7 +218,7 @@ fn dispatch(
     let frame_bytes = frame.len();
     let header_bytes = frame_bytes.saturating_sub(reader.remaining());
     let (api_key, version) = (header.api_key, header.api_version);
-    if !connection.is_open(now.monotonic) && !PRE_AUTHENTICATION_APIS.contains(&api_key) {
+    if !connection.is_authenticated(now.monotonic) && !PRE_AUTHENTICATION_APIS.contains(&api_key) {
         let reason = if connection.awaits_authentication() {
             "without authenticating: set its security.protocol to SASL_SSL or SASL_PLAINTEXT, and set \
              sasl.mechanism"

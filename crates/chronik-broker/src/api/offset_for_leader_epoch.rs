@@ -69,5 +69,5 @@ fn find(
     let partition = broker.partitions.partition_by_name(topic, wanted.partition)?;
     partition.check_leader_epoch(wanted.current_leader_epoch)?;
     partition.check_leader()?;
-    Ok(partition.log().end_offset_for_readers(LeaderEpoch(wanted.leader_epoch)))
+    Ok(partition.log().end_offset_for_consumers(LeaderEpoch(wanted.leader_epoch)))
 }

@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::{Bytes, BytesMut};
 use chronik_controller::{Refusal, is_internal_topic};
-use chronik_log::{AppendError, AppendOrigin, Appended, RefusedRecords, UNKNOWN_OFFSET};
+use chronik_log::{AppendError, AppendOrigin, Appended, RejectedRecords, UNKNOWN_OFFSET};
 use chronik_metadata::MetadataImage;
 use chronik_protocol::messages;
 use chronik_protocol::produce::{
@@ -257,7 +257,7 @@ fn append(
         broker.admissions.admit(now, RequestKind::Produce(version), &transactional_id, transactional);
     }
     if unwritten_count.load(Ordering::Relaxed) == 0 {
-        connection.note_frame_released();
+        connection.mark_frame_released();
     }
     // The client's timeout limits the wait for replicas, but not the wait for the leader's own log.
     outcomes.wait_until((acks == ACKS_ALL).then(|| now.monotonic.plus_ms(timeout_ms)));
@@ -568,7 +568,7 @@ fn includes_log_start(code: ErrorCode) -> bool {
     )
 }
 
-fn record_errors(refused: &RefusedRecords) -> Vec<RecordError> {
+fn record_errors(refused: &RejectedRecords) -> Vec<RecordError> {
     let errors = refused.faults.iter().enumerate().map(|(count, fault)| RecordError {
         batch_index: fault.index,
         message: (count < DESCRIBED_RECORDS_MAX).then(|| refused.describe(fault)),

@@ -219,7 +219,7 @@ impl Permissions<'_> {
     /// Returns whether denials are not enforced for this request.
     fn is_audit_only(&self) -> bool {
         let Some(Checked { access_control, api_key, .. }) = &self.0 else { return true };
-        access_control.mode == Authorization::Rehearsed && !ALWAYS_ENFORCED.contains(api_key)
+        access_control.mode == Authorization::AuditOnly && !ALWAYS_ENFORCED.contains(api_key)
     }
 }
 

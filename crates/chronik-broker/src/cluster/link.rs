@@ -10,13 +10,13 @@ use super::Cluster;
 use crate::connection::{ConnectionId, Connections};
 
 /// Receives the complete response frame of a forwarded request, or `None` if no response arrived.
-pub type Answered = Box<dyn FnOnce(Option<Bytes>) + Send>;
+pub type ForwardCallback = Box<dyn FnOnce(Option<Bytes>) + Send>;
 
 /// Forwards requests to the controller, and reports the state of the connections to other nodes.
 pub trait ControllerLink: Send + Sync {
     /// Forwards `frame`, a request without its length prefix, to `to`, which responds only while it is the Raft leader.
     /// Does not block. Calls `done` once, within a few seconds.
-    fn ask(&self, to: NodeId, frame: Bytes, done: Answered);
+    fn forward(&self, to: NodeId, frame: Bytes, done: ForwardCallback);
 
     /// Returns whether this node is connected to `node`.
     fn is_connected(&self, node: NodeId) -> bool {

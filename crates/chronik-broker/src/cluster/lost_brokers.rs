@@ -60,7 +60,7 @@ impl LostBrokers {
 
 impl Cluster {
     /// Leaves a fenced broker out of Metadata responses at once, instead of after the usual delay.
-    pub fn stop_naming(&self, node: NodeId) {
+    pub fn stop_listing(&self, node: NodeId) {
         let mut seen = self.lost_brokers.seen.lock();
         seen.unfenced.remove(&node);
         seen.fenced_at.remove(&node);

@@ -28,7 +28,7 @@ use crate::random::Random;
 use crate::timers::Timers;
 
 pub(crate) use endpoints::is_reachable;
-pub use link::{Answered, ControllerLink};
+pub use link::{ControllerLink, ForwardCallback};
 pub(crate) use lost_brokers::LostBrokers;
 pub(crate) use proposals::Planned;
 
@@ -120,7 +120,7 @@ impl Cluster {
     }
 
     /// Returns whether this incarnation is registered and unfenced.
-    pub fn is_in_service(&self) -> bool {
+    pub fn is_unfenced(&self) -> bool {
         let image = self.metadata.image();
         let own = image.broker(self.node_id());
         own.is_some_and(|broker| broker.incarnation == self.incarnation && !broker.fenced)
@@ -167,7 +167,7 @@ impl Cluster {
     }
 
     /// Returns whether this node holds a quorum lease, so that its view of the cluster is current.
-    pub fn is_in_contact(&self, now: MonotonicMs) -> bool {
+    pub fn has_quorum_lease(&self, now: MonotonicMs) -> bool {
         now <= self.metadata.contact_until()
     }
 
@@ -176,7 +176,7 @@ impl Cluster {
         partition.leader.filter(|leader| {
             *leader != self.node_id()
                 || partition.replicas.len() < 2
-                || self.is_in_contact(self.clock.now().monotonic)
+                || self.has_quorum_lease(self.clock.now().monotonic)
         })
     }
 
@@ -184,7 +184,7 @@ impl Cluster {
     /// could fence it.
     pub(crate) fn is_unreachable_without_quorum(&self, node: NodeId) -> bool {
         let is_disconnected = || self.controller_link.get().is_some_and(|link| !link.is_connected(node));
-        node != self.node_id() && !self.is_in_contact(self.clock.now().monotonic) && is_disconnected()
+        node != self.node_id() && !self.has_quorum_lease(self.clock.now().monotonic) && is_disconnected()
     }
 }
 

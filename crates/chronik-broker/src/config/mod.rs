@@ -55,7 +55,7 @@ pub struct BrokerConfig {
     /// The advertised address. If `None`, each client gets the address that it connected to.
     pub advertised: Option<(String, u16)>,
     /// The address to register if `advertised` is `None`. Other brokers use it, and return it to their clients.
-    pub reached_at: (String, u16),
+    pub default_address: (String, u16),
     /// The address from which other nodes replicate. If `None`, they use the client address.
     pub replication_address: Option<(String, u16)>,
     /// The advertised addresses of the additional listeners.
@@ -129,7 +129,7 @@ impl Default for BrokerConfig {
             cluster_nodes: Vec::new(),
             cluster_voters_max: 5,
             advertised: None,
-            reached_at: ("localhost".to_owned(), 9092),
+            default_address: ("localhost".to_owned(), 9092),
             replication_address: None,
             external_endpoints: Vec::new(),
             rack: None,

@@ -11,7 +11,7 @@ pub enum Authorization {
     /// Denials are counted and logged but not enforced, for use while clients migrate to authentication. Changes to
     /// ACLs, users and quotas are still enforced: otherwise an unauthenticated client could grant itself lasting
     /// access.
-    Rehearsed,
+    AuditOnly,
     /// Requests that no ACL allows are denied.
     Enforced,
 }
@@ -31,10 +31,10 @@ pub struct SecurityConfig {
     /// `connections.max.reauth.ms`: the session lifetime after which clients must re-authenticate. 0 disables it.
     pub reauth_ms_max: u64,
     /// `connection.failed.authentication.delay.ms`: the delay before the response to a failed authentication.
-    pub failed_login_delay_ms: u64,
+    pub failed_authentication_delay_ms: u64,
     /// The value to store in the metadata's "secured" flag, or `None` to leave it unchanged. The flag says that all
     /// clients must authenticate, and stops a node that has lost its security settings from opening its ports.
-    pub noted: Option<bool>,
+    pub secured_flag: Option<bool>,
 }
 
 impl Default for SecurityConfig {
@@ -45,8 +45,8 @@ impl Default for SecurityConfig {
             allow_everyone_if_no_acl_found: false,
             users: Vec::new(),
             reauth_ms_max: 0,
-            failed_login_delay_ms: 100,
-            noted: None,
+            failed_authentication_delay_ms: 100,
+            secured_flag: None,
         }
     }
 }

@@ -9,7 +9,7 @@ const FIELD_CHARS_MAX: usize = 100;
 
 /// A client's self-reported, unverified identity.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Introduction {
+pub struct ClientInfo {
     /// `client.id`, or empty.
     pub client_id: String,
     /// The client library's name, such as `apache-kafka-java`. Older clients do not send it.
@@ -24,11 +24,11 @@ impl Connection {
         let [client_id, software, version] =
             [client_id, software, version].map(|field| field.chars().take(FIELD_CHARS_MAX).collect());
         // An error means that it is already set.
-        drop(self.client_info.set(Introduction { client_id, software, version }));
+        drop(self.client_info.set(ClientInfo { client_id, software, version }));
     }
 
     /// Returns the client's identity, if it has reported one.
-    pub fn introduction(&self) -> Option<&Introduction> {
+    pub fn client_info(&self) -> Option<&ClientInfo> {
         OnceLock::get(&self.client_info)
     }
 }

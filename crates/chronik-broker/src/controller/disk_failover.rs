@@ -58,7 +58,7 @@ impl Controller {
         } else if failover.is_silenced.load(Ordering::Acquire) {
             // Repeated, because a busy metadata thread can drop it.
             cluster.metadata.set_broker_incarnation(cluster.incarnation);
-            failover.is_silenced.store(!cluster.is_in_service(), Ordering::Release);
+            failover.is_silenced.store(!cluster.is_unfenced(), Ordering::Release);
         }
     }
 
@@ -87,7 +87,7 @@ impl Controller {
         let is_first = !failover.is_silenced.swap(true, Ordering::AcqRel);
         // Without a lease, the metadata thread is blocked or partitioned, and the controller fences this broker.
         let must_fence = cluster.registration(&image) == Some(false)
-            && cluster.is_in_contact(now)
+            && cluster.has_quorum_lease(now)
             && is_due(&failover.next_fencing_at, now, FENCING_RETRY_MS);
         if is_first || must_fence {
             // Only the registered incarnation sends heartbeats.

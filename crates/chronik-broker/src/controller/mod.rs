@@ -30,8 +30,8 @@ use chronik_types::{BrokerEpoch, LogIndex, NodeId, Term};
 use crate::cluster::Cluster;
 use crate::groups::Groups;
 use crate::partitions::Partitions;
-use crate::registration_file::PreviousLife;
-use crate::replication::Followers;
+use crate::registration_file::PreviousRegistration;
+use crate::replication::ReplicaFetchers;
 
 use balance::Balance;
 pub use balance::BalanceStatus;
@@ -49,7 +49,7 @@ pub(crate) use topic_creation::CreationTrigger;
 /// The state left by this node's earlier incarnations.
 pub(crate) struct RestartState {
     /// The registration under which the logs were last written, unless they may have lost records since.
-    pub(crate) previous_registration: Option<PreviousLife>,
+    pub(crate) previous_registration: Option<PreviousRegistration>,
     /// Whether this node has never been registered with these log directories.
     pub(crate) is_first_incarnation: bool,
     /// The last broker epoch recorded in these log directories, even if records were lost since.
@@ -61,7 +61,7 @@ pub struct Controller {
     cluster: Arc<Cluster>,
     partitions: Arc<Partitions>,
     groups: Arc<Groups>,
-    fetchers: Arc<Followers>,
+    fetchers: Arc<ReplicaFetchers>,
     restart_state: RestartState,
     disk_failover: DiskFailover,
     initialization: Initialization,
@@ -80,7 +80,7 @@ pub struct Controller {
 impl Controller {
     pub(crate) fn new(
         groups: Arc<Groups>,
-        fetchers: Arc<Followers>,
+        fetchers: Arc<ReplicaFetchers>,
         restart_state: RestartState,
         partitions: &Arc<Partitions>,
     ) -> Self {

@@ -10,7 +10,7 @@ use chronik_metadata::{
 use chronik_types::{BrokerEpoch, MonotonicMs, Now};
 
 use super::Controller;
-use crate::PreviousLife;
+use crate::PreviousRegistration;
 use crate::cluster::REPLICATION;
 
 /// The name of the listener that every broker has.
@@ -28,20 +28,20 @@ impl Controller {
     pub fn may_register(&self) -> bool {
         let is_known =
             self.cluster.metadata.is_leader() || self.cluster.metadata.image().cluster_id().is_some();
-        is_known && !self.waits_for_room()
+        is_known && !self.waits_for_disk_space()
     }
 
     /// Returns whether registration waits for disk space to recover the logs. Reporting possible data loss would make
     /// the cluster discard replicas that may be the last ones. Reporting none would make it trust logs that were never
     /// validated.
-    pub fn waits_for_room(&self) -> bool {
+    pub fn waits_for_disk_space(&self) -> bool {
         self.cluster.is_in_cluster()
             && self.previous_registration().is_some()
-            && self.partitions.logs.waits_for_room()
+            && self.partitions.logs.is_waiting_for_space()
     }
 
     /// Returns the registration under which the logs were written, unless they may have lost records since.
-    fn previous_registration(&self) -> Option<&PreviousLife> {
+    fn previous_registration(&self) -> Option<&PreviousRegistration> {
         self.restart_state.previous_registration.as_ref().filter(|_| !self.partitions.logs.has_lost_records())
     }
 
@@ -77,7 +77,8 @@ impl Controller {
     /// Registers this broker, and assigns the cluster id if there is none. Calls `done` once that is applied. A
     /// standalone node is unfenced at once; in a cluster, the controller unfences the broker after its first heartbeat.
     pub fn register(self: &Arc<Self>, done: ProposalDone) {
-        let (host, port) = self.cluster.config.advertised.as_ref().unwrap_or(&self.cluster.config.reached_at);
+        let (host, port) =
+            self.cluster.config.advertised.as_ref().unwrap_or(&self.cluster.config.default_address);
         let endpoint = |listener: &str, host: &str, port: u16| Endpoint {
             listener: listener.to_owned(),
             host: host.to_owned(),

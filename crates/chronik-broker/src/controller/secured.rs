@@ -16,7 +16,7 @@ const RETRY_MS: u64 = 1_000;
 impl Controller {
     /// On the Raft leader, updates the flag to match this node's configuration.
     pub(super) fn persist_secured_flag(self: &Arc<Self>, now: Now) -> Option<MonotonicMs> {
-        let noted = self.cluster.config.security.noted?;
+        let noted = self.cluster.config.security.secured_flag?;
         let (image, quorum) = (self.cluster.metadata.image(), self.cluster.metadata.quorum());
         if !quorum.is_leader || image.format_version() < FORMAT || image.is_secured() == noted {
             return None;

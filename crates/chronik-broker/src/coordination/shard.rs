@@ -489,7 +489,7 @@ impl<C: Coordinator> Shard<C> {
 
     fn log_unknown_outcome(&self, error: &AppendError) {
         let partition = self.id.map(|shard_id| shard_id.index.get());
-        if matches!(error, AppendError::Undecided { .. }) {
+        if matches!(error, AppendError::CommitUnknown { .. }) {
             // This is normal when another broker takes over the leadership.
             tracing::debug!(topic = C::TOPIC, partition, "reloading the coordinator from its log: {error}");
         } else {

@@ -52,7 +52,7 @@ impl Writes {
 pub(super) fn is_certain(error: &AppendError) -> bool {
     !matches!(
         error,
-        AppendError::Undecided { .. } | AppendError::Log(LogError::Io { .. } | LogError::Offline { .. })
+        AppendError::CommitUnknown { .. } | AppendError::Log(LogError::Io { .. } | LogError::Offline { .. })
     )
 }
 

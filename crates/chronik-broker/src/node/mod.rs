@@ -7,8 +7,8 @@
 //! 1. [`open_metadata`] opens the metadata log, which defines the topics and their configs.
 //! 2. [`Recovery`](crate::Recovery) recovers the logs, on any number of threads.
 //! 3. [`Node::start`] creates the broker and schedules its background tasks.
-//! 4. [`Node::enter_service`] registers the broker and waits until it is unfenced.
-//! 5. [`Node::leave`] hands over its leaderships, and [`Node::shut_down`] closes the logs.
+//! 4. [`Node::advance_startup`] registers the broker and waits until it is unfenced.
+//! 5. [`Node::advance_shutdown`] hands over its leaderships, and [`Node::shut_down`] closes the logs.
 
 mod metadata;
 mod running;
@@ -21,6 +21,6 @@ pub use metadata::{
     open_metadata_with_timeouts,
 };
 pub use running::{Node, NodeParts, ShutDownError};
-pub use shutdown::Exit;
-pub use startup::Entry;
-pub use task::{Duty, Wake};
+pub use shutdown::Shutdown;
+pub use startup::Startup;
+pub use task::{Task, Wake};

@@ -13,10 +13,10 @@ use crate::clock::SharedClock;
 use crate::config::BrokerConfig;
 use crate::partitions::MetadataQueue;
 use crate::peer::PeerClient;
-use crate::registration_file::LastLife;
+use crate::registration_file::RegistrationFile;
 
 use super::metadata::Quorum;
-use super::task::{Duty, Wake};
+use super::task::{Task, Wake};
 
 /// The inputs of [`Node::start`].
 pub struct NodeParts {
@@ -49,7 +49,7 @@ pub struct Node {
     pub(super) raft: Arc<dyn Quorum>,
     pub(super) metadata: Arc<MetadataQueue>,
     pub(super) clock: SharedClock,
-    registration_file: LastLife,
+    registration_file: RegistrationFile,
 }
 
 /// Why a graceful shutdown was not recorded. No data is lost: the next process treats this one as killed.
@@ -79,20 +79,20 @@ impl Node {
     pub fn start(parts: NodeParts) -> Self {
         let NodeParts { config, recovered, raft, metadata, replayed_to, peers, clock, seed, wake } = parts;
         let (logs, registration_file) = (Arc::clone(&recovered.logs), recovered.registration_file.clone());
-        let waker = |task: Duty| {
+        let waker = |task: Task| {
             let wake = Arc::clone(&wake);
             move || wake(task, MonotonicMs(0))
         };
-        let metadata = Arc::new(MetadataQueue::new(metadata, Box::new(waker(Duty::Apply))));
-        logs.flush_queue().set_waker(Box::new(waker(Duty::Sync)));
+        let metadata = Arc::new(MetadataQueue::new(metadata, Box::new(waker(Task::Apply))));
+        logs.flush_queue().set_waker(Box::new(waker(Task::Sync)));
         // A topic's retention may have been raised while this node was offline.
-        logs.hold_deletions();
+        logs.pause_deletions();
         let broker = recovered.into_broker(
             config,
             BrokerDeps {
                 metadata: Arc::clone(&metadata),
                 replayed_to,
-                image_changed: Box::new(waker(Duty::Controller)),
+                image_changed: Box::new(waker(Task::Controller)),
                 peers,
                 clock: Arc::clone(&clock),
                 seed,
@@ -105,10 +105,10 @@ impl Node {
             }
         }));
         let timers = Arc::clone(&wake);
-        broker.set_timer_waker(Box::new(move |deadline| timers(Duty::Timers, deadline)));
+        broker.set_timer_waker(Box::new(move |deadline| timers(Task::Timers, deadline)));
         broker.start_replica_checks(clock.now());
-        logs.set_maintenance_waker(Box::new(waker(Duty::Maintenance)));
-        logs.set_scrub_waker(Box::new(waker(Duty::Scrub)));
+        logs.set_maintenance_waker(Box::new(waker(Task::Maintenance)));
+        logs.set_scrub_waker(Box::new(waker(Task::Scrub)));
         Self { broker, logs, raft, metadata, clock, registration_file }
     }
 

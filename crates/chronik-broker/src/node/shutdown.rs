@@ -23,13 +23,13 @@ const LINGER_MS: u64 = 150;
 type Outcome = Arc<Mutex<Option<Result<usize, ProposeError>>>>;
 
 /// The progress of a graceful shutdown.
-pub struct Exit {
+pub struct Shutdown {
     began: MonotonicMs,
     hand_over_ms_max: u64,
     stage: Stage,
 }
 
-impl Exit {
+impl Shutdown {
     /// Sets how long the handover may take, in milliseconds.
     #[must_use]
     pub fn with_hand_over_limit(self, hand_over_ms_max: u64) -> Self {
@@ -45,16 +45,25 @@ enum Stage {
 
 impl Node {
     /// Starts to hand over this node's leaderships. A standalone node has nothing to hand over.
-    pub fn begin_to_leave(&self, now: Now) -> Exit {
+    pub fn begin_shutdown(&self, now: Now) -> Shutdown {
         let outcome = Outcome::default();
         let slot = Arc::clone(&outcome);
         self.broker.controller.hand_over(Box::new(move |handed_over| *slot.lock() = Some(handed_over)));
-        Exit { began: now.monotonic, hand_over_ms_max: HAND_OVER_MS_MAX, stage: Stage::HandingOver(outcome) }
+        Shutdown {
+            began: now.monotonic,
+            hand_over_ms_max: HAND_OVER_MS_MAX,
+            stage: Stage::HandingOver(outcome),
+        }
     }
 
     /// Advances the shutdown. Returns when to call it again, or `None` once client connections may be closed.
     /// `connected` lists the nodes that this node can reach.
-    pub fn leave(&self, shutdown: &mut Exit, connected: &[NodeId], now: Now) -> Option<MonotonicMs> {
+    pub fn advance_shutdown(
+        &self,
+        shutdown: &mut Shutdown,
+        connected: &[NodeId],
+        now: Now,
+    ) -> Option<MonotonicMs> {
         let now = now.monotonic;
         let lingering = Stage::Lingering { until: now.plus_ms(LINGER_MS) };
         match &shutdown.stage {

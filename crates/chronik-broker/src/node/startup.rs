@@ -17,7 +17,7 @@ use super::running::Node;
 
 /// The progress of a node's startup.
 #[derive(Default)]
-pub struct Entry {
+pub struct Startup {
     stage: Stage,
     /// Whether a metadata read barrier is in flight.
     is_barrier_in_flight: Arc<AtomicBool>,
@@ -32,7 +32,7 @@ enum Stage {
     Serving,
 }
 
-impl Entry {
+impl Startup {
     /// Returns whether startup is complete.
     pub fn is_serving(&self) -> bool {
         matches!(self.stage, Stage::Serving)
@@ -41,7 +41,7 @@ impl Entry {
 
 impl Node {
     /// Advances the startup, and returns whether the node can serve clients. An error is permanent.
-    pub fn enter_service(&self, startup: &mut Entry, now: Now) -> Result<bool, ProposeError> {
+    pub fn advance_startup(&self, startup: &mut Startup, now: Now) -> Result<bool, ProposeError> {
         let broker = &self.broker;
         if matches!(startup.stage, Stage::Unregistered) && broker.controller.may_register() {
             let outcome = Arc::new(Mutex::new(None));
@@ -66,11 +66,11 @@ impl Node {
         }
         // This runs even if the node cannot register yet, because it may need the disk space that deletions free.
         let are_settings_known = self.has_current_configs(startup);
-        let is_in_contact = broker.cluster.is_in_contact(now.monotonic);
+        let is_in_contact = broker.cluster.has_quorum_lease(now.monotonic);
         if are_settings_known
             && matches!(startup.stage, Stage::Registered)
             && is_in_contact
-            && broker.cluster.is_in_service()
+            && broker.cluster.is_unfenced()
             && broker.cluster.is_initialized()
         {
             // The image is now current, so it shows which logs belong to this broker.
@@ -84,14 +84,14 @@ impl Node {
 
     /// Returns whether the image is known to be current, so that retention and compaction use the right topic configs.
     /// If not, starts a read barrier unless one is in flight.
-    fn has_current_configs(&self, startup: &Entry) -> bool {
-        let are_known = !self.logs.holds_deletions();
+    fn has_current_configs(&self, startup: &Startup) -> bool {
+        let are_known = !self.logs.are_deletions_paused();
         if !are_known && !startup.is_barrier_in_flight.swap(true, Ordering::AcqRel) {
             let (logs, is_barrier_in_flight) =
                 (Arc::clone(&self.logs), Arc::clone(&startup.is_barrier_in_flight));
             self.metadata.barrier(Box::new(move |outcome| {
                 if outcome.is_ok() {
-                    logs.allow_deletions();
+                    logs.resume_deletions();
                 }
                 is_barrier_in_flight.store(false, Ordering::Release);
             }));

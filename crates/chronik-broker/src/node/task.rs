@@ -14,7 +14,7 @@ const MAINTENANCE_PAUSE_MS: u64 = 5;
 /// A background task of a node. The server runs each on its own thread. The Raft driver and the log cleaners are run
 /// separately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Duty {
+pub enum Task {
     /// Expires timers: parked fetches, delayed joins and all other deadlines.
     Timers,
     /// Runs the controller's work, such as elections and balancing.
@@ -29,7 +29,7 @@ pub enum Duty {
     Apply,
 }
 
-impl Duty {
+impl Task {
     /// All tasks, in the order in which the server stops them.
     pub const ALL: [Self; 6] =
         [Self::Timers, Self::Controller, Self::Maintenance, Self::Scrub, Self::Sync, Self::Apply];
@@ -48,15 +48,15 @@ impl Duty {
 }
 
 /// Schedules a task to run at a given time, from any thread. A time in the past, such as 0, means immediately.
-pub type Wake = Arc<dyn Fn(Duty, MonotonicMs) + Send + Sync>;
+pub type Wake = Arc<dyn Fn(Task, MonotonicMs) + Send + Sync>;
 
 impl Node {
     /// Runs a task's due work. Returns when to run it again unless it is woken first.
-    pub fn run(&self, task: Duty, now: Now) -> Option<MonotonicMs> {
+    pub fn run(&self, task: Task, now: Now) -> Option<MonotonicMs> {
         match task {
-            Duty::Timers => self.broker.run_timers(now),
-            Duty::Controller => self.broker.controller.run(now),
-            Duty::Maintenance => {
+            Task::Timers => self.broker.run_timers(now),
+            Task::Controller => self.broker.controller.run(now),
+            Task::Maintenance => {
                 let wanted = self.logs.maintain(now);
                 // Measure from the end of the run, so that slow maintenance still pauses between runs.
                 let ended = self.clock.now().monotonic;
@@ -64,9 +64,9 @@ impl Node {
                     wanted.clamp(ended.plus_ms(MAINTENANCE_PAUSE_MS), ended.plus_ms(MAINTENANCE_INTERVAL_MS)),
                 )
             }
-            Duty::Apply => self.broker.apply_metadata(),
-            Duty::Scrub => Some(self.broker.followers.scrub(now)),
-            Duty::Sync => {
+            Task::Apply => self.broker.apply_metadata(),
+            Task::Scrub => Some(self.broker.fetchers.scrub(now)),
+            Task::Sync => {
                 self.logs.flush_queue().sync_batch();
                 None
             }

@@ -76,7 +76,9 @@ impl Partition {
                 Err(_) => {}
                 Ok(_) if is_piece => {
                     if copy.is_active.load(Ordering::Acquire) {
-                        partition.log.forget_end(piece_bytes, copy.piece_bytes.load(Ordering::Acquire));
+                        partition
+                            .log
+                            .evict_tail_from_cache(piece_bytes, copy.piece_bytes.load(Ordering::Acquire));
                     }
                     copy.is_piece_syncing.store(false, Ordering::Release);
                 }

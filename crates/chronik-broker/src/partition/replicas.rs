@@ -232,7 +232,7 @@ pub(super) fn deposed(epoch: LeaderEpoch, latest_epoch: LeaderEpoch) -> AppendEr
 /// Returns the error for a batch that is in the log, but whose commit this broker no longer awaits. A deposed leader
 /// must fail every waiting append.
 pub(super) fn undecided(appended: &Appended) -> AppendError {
-    AppendError::Undecided { last_offset: appended.last_offset }
+    AppendError::CommitUnknown { last_offset: appended.last_offset }
 }
 
 /// Fails the requests that waited for this broker as leader, so that their clients look for the new one.

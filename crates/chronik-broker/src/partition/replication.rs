@@ -7,7 +7,7 @@ use bytes::Bytes;
 use chronik_log::{AppendError, Log, LogError};
 use chronik_metadata::MetadataImage;
 use chronik_protocol::records::BatchHeader;
-use chronik_replication::follower::{self, BACKOFF_MS, EpochEnd, OwnLog, STORAGE_BACKOFF_MS, Step};
+use chronik_replication::follower::{self, BACKOFF_MS, EpochEnd, LocalLog, STORAGE_BACKOFF_MS, Step};
 use chronik_replication::{
     Effects, FetchPosition, FollowerFetch, IsrProposal, Leader, LeaderSettings, Membership,
 };
@@ -81,7 +81,7 @@ impl Membership for LeaderContext<'_> {
 /// Adapts a log to the follower state machine.
 struct LogView<'a>(&'a Log);
 
-impl OwnLog for LogView<'_> {
+impl LocalLog for LogView<'_> {
     fn log_end_offset(&self) -> Offset {
         self.0.log_end_offset()
     }
@@ -231,7 +231,7 @@ impl Partition {
     pub(crate) fn replica_fetched(self: &Arc<Self>, now: Now, epoch: LeaderEpoch, fetch: FollowerFetch) {
         self.with_leader(now, |leader| {
             if leader.leader_epoch() == epoch {
-                leader.fetched(now.monotonic, fetch)
+                leader.on_fetch(now.monotonic, fetch)
             } else {
                 Effects::default()
             }
@@ -240,14 +240,14 @@ impl Partition {
 
     /// Handles brokers becoming active or inactive.
     pub(crate) fn membership_changed(self: &Arc<Self>, now: Now, leader_context: &LeaderContext<'_>) {
-        self.with_leader(now, |leader| leader.membership_changed(now.monotonic, leader_context));
+        self.with_leader(now, |leader| leader.on_membership_change(now.monotonic, leader_context));
     }
 
     /// Shrinks the ISR if replicas lag, and repeats an ISR proposal whose outcome is unknown.
     pub(crate) fn check_replicas(self: &Arc<Self>, now: Now) {
         let unknown = self.replicas.lock().unknown_proposal.take();
         self.with_leader(now, |leader| {
-            let again = unknown.and_then(|epoch| leader.again(epoch));
+            let again = unknown.and_then(|epoch| leader.proposal_to_retry(epoch));
             let effects = leader.check(now.monotonic);
             Effects { propose: effects.propose.or(again), ..effects }
         });
@@ -265,14 +265,14 @@ impl Partition {
 
     /// Returns whether this broker leads and `node` is in its initial sync of the partition.
     pub(crate) fn is_initial_sync_target(&self, node: NodeId) -> bool {
-        self.replicas.lock().leader().is_some_and(|leader| leader.is_copied_to(node))
+        self.replicas.lock().leader().is_some_and(|leader| leader.is_in_initial_sync(node))
     }
 
     /// On the leader, estimates the bytes that replicas in their initial sync still lack. Assumes that all records have
     /// the same size.
     pub(crate) fn bytes_to_copy(&self) -> Option<u64> {
         let start = self.log.log_start_offset();
-        let missing_count = self.replicas.lock().leader()?.records_to_copy(start)?;
+        let missing_count = self.replicas.lock().leader()?.initial_sync_lag(start)?;
         let count = u128::try_from(self.log.log_end_offset().get() - start.get()).unwrap_or(0).max(1);
         let bytes = u128::from(self.log.size_bytes()) * u128::from(missing_count) / count;
         Some(u64::try_from(bytes).unwrap_or(u64::MAX))
@@ -280,7 +280,7 @@ impl Partition {
 
     /// Returns whether this broker leads and its high watermark has caught up since the election (KIP-207).
     pub(crate) fn is_settled(&self) -> bool {
-        self.replicas.lock().leader().is_some_and(|leader| leader.is_settled())
+        self.replicas.lock().leader().is_some_and(|leader| leader.is_epoch_start_committed())
     }
 
     /// On the leader, returns the largest replica lag in records.
@@ -305,7 +305,7 @@ impl Partition {
         }
         self.with_leader(now, |leader| {
             if leader.leader_epoch() == proposal.leader_epoch {
-                leader.refused(now.monotonic, proposal.partition_epoch)
+                leader.on_proposal_rejected(now.monotonic, proposal.partition_epoch)
             } else {
                 Effects::default()
             }
@@ -373,7 +373,7 @@ impl Partition {
 
     fn apply_in_order(&self, now: Now, response: LeaderResponse) -> Result<u64, AppendError> {
         self.log.check_usable()?;
-        let summary = follower::Answer {
+        let summary = follower::LeaderResponse {
             error: response.error,
             log_start_offset: response.log_start_offset,
             diverging: response.diverging,
@@ -455,13 +455,13 @@ impl Partition {
 
     /// Resolves a hole with the leader's log start offset. If this log starts later than it used to but no later than
     /// the leader's, nothing is missing at the start. A hole further on remains, and is truncated if that is allowed.
-    fn settle_hole(&self, now: Now, response: &follower::Answer) -> Result<(), LogError> {
+    fn settle_hole(&self, now: Now, response: &follower::LeaderResponse) -> Result<(), LogError> {
         let is_served = response.error.is_none() || response.error == ErrorCode::OffsetOutOfRange;
         if !is_served || response.log_start_offset < Offset::ZERO {
             return Ok(());
         }
         if self.log.log_start_offset() <= response.log_start_offset {
-            self.log.forget_late_beginning()?;
+            self.log.clear_holes_before_start()?;
         }
         match self.log.hole() {
             Some(hole) if self.may_truncate.load(Ordering::Acquire) => self.truncate_at_hole(now, hole),

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use chronik_log::LogError;
 use chronik_metadata::{MetadataImage, PartitionImage};
-use chronik_replication::{Effects, Leader, LeaderTerm};
+use chronik_replication::{Effects, Leader, LeaderPartitionState};
 use chronik_types::{LeaderEpoch, NodeId, Now};
 use parking_lot::{Mutex, MutexGuard};
 
@@ -162,11 +162,11 @@ impl Partition {
         leader_context: &LeaderContext<'_>,
         completions: &mut Completions,
     ) -> Result<(), RoleChangeError> {
-        let term = LeaderTerm {
+        let term = LeaderPartitionState {
             replicas: state.replicas.to_vec(),
             isr: state.isr.to_vec(),
             elr: state.elr.to_vec(),
-            copying: state.replicas.iter().copied().filter(|node| state.is_copying(*node)).collect(),
+            in_initial_sync: state.replicas.iter().copied().filter(|node| state.is_copying(*node)).collect(),
             is_recovering: state.is_recovering,
             leader_epoch: state.leader_epoch,
             partition_epoch: state.partition_epoch,
@@ -182,10 +182,10 @@ impl Partition {
             return Ok(());
         }
         // This log is now authoritative, so any records missing from it are lost.
-        self.log.forget_hole()?;
+        self.log.clear_holes()?;
         self.log.begin_epoch(state.leader_epoch)?;
         if LeaderEpoch(0) < state.leader_epoch && state.replicas.len() > 1 {
-            self.log.note_election(now);
+            self.log.record_election(now);
         }
         let end = self.log.log_end_offset();
         let mut leader = Leader::new(
@@ -198,7 +198,7 @@ impl Partition {
             leader_context.settings,
         );
         // If the leader is the only in-sync replica, its whole log is committed.
-        let appended = leader.appended(now.monotonic, end);
+        let appended = leader.on_append(now.monotonic, end);
         let configured = leader.configure(now.monotonic, leader_context.settings);
         let effects = Effects {
             high_watermark: configured.high_watermark.or(appended.high_watermark),
@@ -216,13 +216,13 @@ impl Partition {
     fn update_leader_state(
         &self,
         now: Now,
-        term: &LeaderTerm,
+        term: &LeaderPartitionState,
         leader_context: &LeaderContext<'_>,
     ) -> Option<Deferred> {
         let mut replicas = self.replicas.lock();
         let leader = replicas.leader().filter(|leader| leader.leader_epoch() == term.leader_epoch)?;
-        let changed = leader.changed(now.monotonic, term);
-        let entered = leader.membership_changed(now.monotonic, leader_context);
+        let changed = leader.on_partition_change(now.monotonic, term);
+        let entered = leader.on_membership_change(now.monotonic, leader_context);
         let configured = leader.configure(now.monotonic, leader_context.settings);
         let high_watermark = configured.high_watermark.or(entered.high_watermark).or(changed.high_watermark);
         let effects = Effects { high_watermark, propose: changed.propose.or(configured.propose) };

@@ -36,7 +36,7 @@ impl Partition {
                 control_type: ControlType::Abort,
                 coordinator_epoch: open.coordinator_epoch.max(0),
             },
-            origin: AppendOrigin::EndOfDoubted,
+            origin: AppendOrigin::HangingTransactionAbort,
         })
     }
 

@@ -10,8 +10,8 @@ use chronik_protocol::messages::list_offsets_request::{ListOffsetsPartition, Lis
 use chronik_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use chronik_types::{ErrorCode, LeaderEpoch, NodeId, TopicPartition};
 
-use super::Followers;
-use crate::peer::{CLIENT_ID, Lane, PeerError, endpoint_of};
+use super::ReplicaFetchers;
+use crate::peer::{CLIENT_ID, PeerChannel, PeerError, endpoint_of};
 
 /// The `ListOffsets` version, which is flexible and supported by every build.
 pub(super) const VERSION: i16 = 7;
@@ -36,10 +36,10 @@ pub type BoundsCallback = Box<dyn FnOnce(BTreeMap<TopicPartition, PartitionBound
 
 type OffsetsCallback = Box<dyn FnOnce(BTreeMap<TopicPartition, i64>) + Send>;
 
-impl Followers {
+impl ReplicaFetchers {
     /// Requests the offset ranges of `partitions` from `leader`. The result omits partitions that it does not lead, and
     /// is empty if it does not respond. Keep at most one request per leader in flight.
-    pub fn ask_bounds(
+    pub fn request_bounds(
         self: &Arc<Self>,
         leader: NodeId,
         partitions: &Arc<[TopicPartition]>,
@@ -80,7 +80,7 @@ impl Followers {
                 BTreeMap::new()
             }));
         };
-        self.peers.call(leader, Lane::Bounds, address, frame, Box::new(on_response));
+        self.peers.call(leader, PeerChannel::Bounds, address, frame, Box::new(on_response));
     }
 }
 

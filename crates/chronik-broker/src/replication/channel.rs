@@ -12,9 +12,9 @@ use chronik_types::{ErrorCode, MonotonicMs, NodeId, Now};
 
 use super::request::{Bounds, DecodedResponse, decode, encode, to_leader_response};
 use super::throttle::{Rates, response_bytes_max};
-use super::{Channels, Followers, Key};
+use super::{Channels, Key, ReplicaFetchers};
 use crate::partition::Applied;
-use crate::peer::{Lane, PeerError, endpoint_of};
+use crate::peer::{PeerChannel, PeerError, endpoint_of};
 use crate::timers::{Expire, TimerKey};
 
 /// The backoff after the first failure, in milliseconds. Each further failure doubles it.
@@ -91,7 +91,7 @@ impl ChannelState {
     /// Returns the size limit for the response to the current request, if all its partitions are throttled. Other
     /// responses are not limited, because producers may wait for them.
     fn throttled_bytes_max(&self) -> Option<i32> {
-        let bytes_max = self.fetcher.asked().try_fold(0, |most: u64, key| {
+        let bytes_max = self.fetcher.requested().try_fold(0, |most: u64, key| {
             Some(most.max(response_bytes_max(self.throttled.get(&key)?, self.round_trip_ms.unwrap_or(0))?))
         });
         bytes_max?.try_into().ok()
@@ -138,7 +138,7 @@ impl ChannelState {
     }
 
     fn failed(&mut self, now: MonotonicMs) {
-        self.fetcher.failed();
+        self.fetcher.on_failure();
         self.round_trip_ms = None;
         let pause_ms = BACKOFF_MS_MIN.checked_shl(self.failure_count.min(8)).unwrap_or(BACKOFF_MS_MAX);
         self.failure_count = self.failure_count.saturating_add(1);
@@ -148,9 +148,9 @@ impl ChannelState {
 
 /// The timer that resumes a channel after a delay.
 struct Retry {
-    fetchers: Weak<Followers>,
+    fetchers: Weak<ReplicaFetchers>,
     leader: NodeId,
-    channel: Lane,
+    channel: PeerChannel,
 }
 
 impl Expire for Retry {
@@ -162,13 +162,13 @@ impl Expire for Retry {
     }
 }
 
-impl Followers {
+impl ReplicaFetchers {
     /// Sends a channel's next request, if it has partitions to fetch and no request in flight.
-    pub(super) fn send_next(self: &Arc<Self>, now: Now, leader: NodeId, channel: Lane) {
+    pub(super) fn send_next(self: &Arc<Self>, now: Now, leader: NodeId, channel: PeerChannel) {
         if self.cluster.is_stopping() {
             return;
         }
-        if channel == Lane::Main {
+        if channel == PeerChannel::Main {
             self.promote_caught_up(leader);
         }
         let image = self.cluster.metadata.image();
@@ -180,7 +180,7 @@ impl Followers {
             return;
         };
         let mut bounds = Bounds {
-            max_wait_ms: if channel == Lane::Main {
+            max_wait_ms: if channel == PeerChannel::Main {
                 self.cluster.config.replica_fetch_wait_max_ms
             } else {
                 CATCH_UP_WAIT_MS
@@ -197,7 +197,7 @@ impl Followers {
             }
             state.not_before = None;
             self.delay_throttled(now.monotonic, &image, &mut state);
-            if channel == Lane::Moves {
+            if channel == PeerChannel::InitialSync {
                 self.pause_if_disk_is_low(now.monotonic, &mut state);
             }
             state.delay_unflushed(now.monotonic, |key| self.partitions.is_syncing(key));
@@ -229,7 +229,13 @@ impl Followers {
         self.peers.call(leader, channel, address, frame, done);
     }
 
-    fn rearm(self: &Arc<Self>, state: &mut ChannelState, leader: NodeId, channel: Lane, at: MonotonicMs) {
+    fn rearm(
+        self: &Arc<Self>,
+        state: &mut ChannelState,
+        leader: NodeId,
+        channel: PeerChannel,
+        at: MonotonicMs,
+    ) {
         if let Some(timer) = state.timer.take() {
             self.cluster.timers.disarm(timer);
         }
@@ -262,7 +268,12 @@ impl Followers {
         });
     }
 
-    fn on_response(self: &Arc<Self>, leader: NodeId, channel: Lane, response: Result<Bytes, PeerError>) {
+    fn on_response(
+        self: &Arc<Self>,
+        leader: NodeId,
+        channel: PeerChannel,
+        response: Result<Bytes, PeerError>,
+    ) {
         let now = self.cluster.clock.now();
         let decoded = response.and_then(|frame| {
             decode(&frame).map_err(|error| PeerError(format!("cannot decode its response: {error}")))
@@ -273,7 +284,7 @@ impl Followers {
                 let session_id = decoded.session_id;
                 self.process_response(now, leader, channel, decoded);
                 let mut state = state.lock();
-                state.fetcher.answered(session_id);
+                state.fetcher.on_response(session_id);
                 state.failure_count = 0;
                 let took_ms = now.monotonic.since_ms(state.requested_at);
                 state.round_trip_ms = Some(state.round_trip_ms.map_or(took_ms, |ms| ms.min(took_ms)));
@@ -293,7 +304,7 @@ impl Followers {
                 );
                 if is_session {
                     // Create a new session without a backoff.
-                    state.fetcher.failed();
+                    state.fetcher.on_failure();
                 } else {
                     state.failed(now.monotonic);
                     drop(state);
@@ -309,28 +320,34 @@ impl Followers {
         }
         let now = self.cluster.clock.now();
         self.send_next(now, leader, channel);
-        let main_is_idle = channel == Lane::Newcomers && {
-            let main = self.channel(leader, Lane::Main);
+        let main_is_idle = channel == PeerChannel::CatchUp && {
+            let main = self.channel(leader, PeerChannel::Main);
             let main = main.lock();
             !main.fetcher.is_in_flight()
         };
         if main_is_idle {
-            self.send_next(now, leader, Lane::Main);
+            self.send_next(now, leader, PeerChannel::Main);
         }
     }
 
     /// Applies each partition's part of the response, and updates its fetch position and channel.
-    fn process_response(self: &Arc<Self>, now: Now, leader: NodeId, channel: Lane, decoded: DecodedResponse) {
+    fn process_response(
+        self: &Arc<Self>,
+        now: Now,
+        leader: NodeId,
+        channel: PeerChannel,
+        decoded: DecodedResponse,
+    ) {
         let state = self.channel(leader, channel);
         let image = self.cluster.metadata.image();
         let mut named = BTreeSet::new();
         let mut fallen_behind = Vec::new();
         let mut synced = Vec::new();
         for (key, data) in decoded.partitions {
-            if channel != Lane::Main {
+            if channel != PeerChannel::Main {
                 named.insert(key);
             }
-            let Some(requested) = state.lock().fetcher.told(&key) else { continue };
+            let Some(requested) = state.lock().fetcher.sent_position(&key) else { continue };
             let response = to_leader_response(requested, data);
             let high_watermark = response.high_watermark;
             let size_bytes = response.records.len() as u64;
@@ -362,7 +379,7 @@ impl Followers {
                 Applied::Wait { .. } | Applied::Over => requested.fetch_offset.get(),
             };
             let missing = high_watermark.get().saturating_sub(end);
-            if channel == Lane::Moves && 0 < size_bytes {
+            if channel == PeerChannel::InitialSync && 0 < size_bytes {
                 let record_count = end.saturating_sub(requested.fetch_offset.get());
                 let gained_bytes = self.initial_syncs.gained_bytes(&key, size_bytes, record_count, missing);
                 self.charge_gained(now.monotonic, &state, key, gained_bytes);
@@ -374,29 +391,31 @@ impl Followers {
             }
             match applied {
                 Applied::At(position) => {
-                    state.fetcher.moved(&key, position);
+                    state.fetcher.update_position(&key, position);
                     let is_behind = position.fetch_offset < high_watermark;
                     match channel {
-                        Lane::Main if is_behind => fallen_behind.push(key),
-                        Lane::Newcomers | Lane::Moves if is_behind => {
+                        PeerChannel::Main if is_behind => fallen_behind.push(key),
+                        PeerChannel::CatchUp | PeerChannel::InitialSync if is_behind => {
                             state.behind.insert(key);
                             state.caught_up.remove(&key);
-                            if channel == Lane::Moves {
+                            if channel == PeerChannel::InitialSync {
                                 self.warn_if_not_gaining(now.monotonic, &image, key, missing);
                             }
                         }
-                        Lane::Newcomers | Lane::Moves if !is_served => drop(state.behind.remove(&key)),
+                        PeerChannel::CatchUp | PeerChannel::InitialSync if !is_served => {
+                            state.behind.remove(&key);
+                        }
                         // After the flush, the next fetch shows whether more records remain. That fetch may admit this
                         // replica to the ISR, where producers wait for it, so stop throttling it.
-                        Lane::Newcomers | Lane::Moves if is_syncing => {
+                        PeerChannel::CatchUp | PeerChannel::InitialSync if is_syncing => {
                             state.behind.remove(&key);
                             state.throttled.remove(&key);
                         }
-                        Lane::Moves => {
+                        PeerChannel::InitialSync => {
                             state.behind.remove(&key);
                             synced.push(key);
                         }
-                        Lane::Newcomers => {
+                        PeerChannel::CatchUp => {
                             state.behind.remove(&key);
                             state.throttled.remove(&key);
                             // Promote it even if the response had records, because a producer may already wait for the
@@ -404,18 +423,18 @@ impl Followers {
                             state.caught_up.insert(key);
                         }
                         // The main channel needs no action here, and the others carry no replica fetches.
-                        Lane::Main
-                        | Lane::Repairs
-                        | Lane::Bounds
-                        | Lane::Compaction
-                        | Lane::Disks
-                        | Lane::Markers
-                        | Lane::LateMarkers
-                        | Lane::Questions(_) => {}
+                        PeerChannel::Main
+                        | PeerChannel::Repairs
+                        | PeerChannel::Bounds
+                        | PeerChannel::Compaction
+                        | PeerChannel::Disks
+                        | PeerChannel::Markers
+                        | PeerChannel::SlowMarkers
+                        | PeerChannel::Verification(_) => {}
                     }
                 }
                 Applied::Wait { position, delay_ms } => {
-                    state.fetcher.moved(&key, position);
+                    state.fetcher.update_position(&key, position);
                     if delay_ms > 0 {
                         state.fetcher.delay(&key, now.monotonic.plus_ms(delay_ms));
                     }
@@ -431,13 +450,13 @@ impl Followers {
                 }
             }
         }
-        if matches!(channel, Lane::Newcomers | Lane::Moves) {
+        if matches!(channel, PeerChannel::CatchUp | PeerChannel::InitialSync) {
             // An incremental response omits the partitions that have no changes.
             let mut state = state.lock();
             let silent =
-                state.fetcher.asked().filter(|key| !named.contains(key) && !state.behind.contains(key));
+                state.fetcher.requested().filter(|key| !named.contains(key) && !state.behind.contains(key));
             let silent: Vec<Key> = silent.collect();
-            if channel == Lane::Moves {
+            if channel == PeerChannel::InitialSync {
                 synced.extend(silent);
             } else {
                 state.caught_up.extend(silent);
@@ -448,7 +467,7 @@ impl Followers {
         }
         if !fallen_behind.is_empty() {
             self.demote_lagging(leader, &fallen_behind);
-            self.send_next(now, leader, Lane::Newcomers);
+            self.send_next(now, leader, PeerChannel::CatchUp);
         }
     }
 }
@@ -481,13 +500,14 @@ mod tests {
     }
 
     /// Stops a partition while it is being moved between channels.
-    fn stop_while(begins_in: Lane, go_over: impl Fn(&Followers, NodeId) + Sync) {
+    fn stop_while(begins_in: PeerChannel, go_over: impl Fn(&ReplicaFetchers, NodeId) + Sync) {
         let fixture = three_brokers();
-        let fetchers = &fixture.broker.followers;
+        let fetchers = &fixture.broker.fetchers;
         let leader = NodeId(2);
         let position = position();
         let epoch = position.current_leader_epoch;
-        let channels = [Lane::Newcomers, Lane::Main].map(|channel| fetchers.channel(leader, channel));
+        let channels =
+            [PeerChannel::CatchUp, PeerChannel::Main].map(|channel| fetchers.channel(leader, channel));
         // Nothing is ever sent, so `recv_timeout` acts as a sleep.
         let (_silent, receiver) = mpsc::channel::<()>();
         for held in &channels {
@@ -515,21 +535,21 @@ mod tests {
     #[test]
     fn demoted_partition_still_waits_for_its_flush() {
         let fixture = three_brokers();
-        let fetchers = &fixture.broker.followers;
-        let main = fetchers.channel(NodeId(2), Lane::Main);
+        let fetchers = &fixture.broker.fetchers;
+        let main = fetchers.channel(NodeId(2), PeerChannel::Main);
         main.lock().follow(key(), position());
         main.lock().wait_for_sync(key());
         fetchers.demote_lagging(NodeId(2), &[key()]);
-        assert_eq!(fetchers.channel(NodeId(2), Lane::Newcomers).lock().syncing, [key()].into());
+        assert_eq!(fetchers.channel(NodeId(2), PeerChannel::CatchUp).lock().syncing, [key()].into());
     }
 
     #[test]
     fn partition_stopped_during_promotion_is_in_no_channel() {
-        stop_while(Lane::Newcomers, Followers::promote_caught_up);
+        stop_while(PeerChannel::CatchUp, ReplicaFetchers::promote_caught_up);
     }
 
     #[test]
     fn partition_stopped_during_demotion_is_in_no_channel() {
-        stop_while(Lane::Main, |fetchers, leader| fetchers.demote_lagging(leader, &[key()]));
+        stop_while(PeerChannel::Main, |fetchers, leader| fetchers.demote_lagging(leader, &[key()]));
     }
 }

@@ -16,8 +16,8 @@ use chronik_types::{ErrorCode, NodeId, Offset, TopicId, TopicPartition};
 use parking_lot::Mutex;
 
 use super::bounds::{VERSION, encode};
-use super::{ANY_REPLICA_READER, Followers};
-use crate::peer::{Lane, PeerError, endpoint_of};
+use super::{ANY_REPLICA_READER, ReplicaFetchers};
+use crate::peer::{PeerChannel, PeerError, endpoint_of};
 
 /// The `ListOffsets` timestamp that requests [`Log::compacted_offset`]. It is far from those that Kafka assigns, from −1 down.
 pub(crate) const COMPACTED_OFFSET: i64 = -1_000_001;
@@ -66,7 +66,7 @@ impl Query {
     }
 }
 
-impl OtherReplicas for Followers {
+impl OtherReplicas for ReplicaFetchers {
     fn query_compacted_offset(self: Arc<Self>, log: &Log, done: CompactedOffsetDone) {
         let image = self.cluster.metadata.image();
         let name = log.topic_partition();
@@ -102,7 +102,7 @@ impl OtherReplicas for Followers {
     }
 }
 
-impl Followers {
+impl ReplicaFetchers {
     /// Sends the queries that wait for a broker, until none is left.
     fn send_queries(self: &Arc<Self>, node: NodeId) {
         while let Some(queries) = self.take_queries(node) {
@@ -121,7 +121,7 @@ impl Followers {
                     fetchers.send_queries(node);
                 }
             };
-            self.peers.call(node, Lane::Compaction, address, frame, Box::new(done));
+            self.peers.call(node, PeerChannel::Compaction, address, frame, Box::new(done));
             return;
         }
     }

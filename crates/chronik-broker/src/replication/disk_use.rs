@@ -9,8 +9,8 @@ use chronik_protocol::frame::{decode_response, encode_request};
 use chronik_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 use chronik_types::{NodeId, PartitionIndex};
 
-use super::Followers;
-use crate::peer::{CLIENT_ID, Lane, PeerError, endpoint_of};
+use super::ReplicaFetchers;
+use crate::peer::{CLIENT_ID, PeerChannel, PeerError, endpoint_of};
 
 /// The first `DescribeLogDirs` version that returns the disk size (KIP-827).
 const VERSION: i16 = 4;
@@ -18,7 +18,7 @@ const VERSION: i16 = 4;
 /// Called once with the broker's report, or `None` if the request failed.
 pub(crate) type DiskReportCallback = Box<dyn FnOnce(Option<DiskReport>) + Send>;
 
-impl Followers {
+impl ReplicaFetchers {
     /// Requests a disk report from a broker, which may be this one. Keep at most one request per broker in flight.
     pub(crate) fn request_disk_report(&self, broker: NodeId, done: DiskReportCallback) {
         let image = self.cluster.metadata.image();
@@ -47,7 +47,7 @@ impl Followers {
                 |response| report(&image, &response),
             ));
         };
-        self.peers.call(broker, Lane::Disks, address, frame, Box::new(on_response));
+        self.peers.call(broker, PeerChannel::Disks, address, frame, Box::new(on_response));
     }
 
     fn own_disk(&self, image: &MetadataImage) -> Option<DiskReport> {

@@ -17,8 +17,8 @@ use parking_lot::Mutex;
 
 use super::channel::ChannelState;
 use super::throttle::throttle_name;
-use super::{Followers, Key};
-use crate::peer::Lane;
+use super::{Key, ReplicaFetchers};
+use crate::peer::PeerChannel;
 
 /// The number of concurrent initial syncs: enough to keep a disk busy, and few enough that the first finish soon.
 const INITIAL_SYNCS_MAX: usize = 4;
@@ -59,7 +59,7 @@ struct Progress {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Placement {
     /// On this channel.
-    Into(Lane),
+    Into(PeerChannel),
     /// Nowhere yet: it is queued.
     Later,
 }
@@ -70,17 +70,17 @@ impl InitialSyncs {
         let mut syncs = self.0.lock();
         if !state.is_copying(own) {
             syncs.completed.remove(&key);
-            return Placement::Into(Lane::Newcomers);
+            return Placement::Into(PeerChannel::CatchUp);
         }
         if syncs.completed.contains(&key) {
-            return Placement::Into(Lane::Newcomers);
+            return Placement::Into(PeerChannel::CatchUp);
         }
         syncs.waiting.insert((state.isr.len(), key));
         syncs.in_sync.insert(key, state.isr.len());
         let is_first = syncs.waiting.first().is_some_and(|(_, first)| *first == key);
         if syncs.running.len() < INITIAL_SYNCS_MAX && is_first {
             syncs.take_first();
-            return Placement::Into(Lane::Moves);
+            return Placement::Into(PeerChannel::InitialSync);
         }
         Placement::Later
     }
@@ -160,7 +160,7 @@ fn has_disk_space(space: DiskSpace) -> bool {
     needed <= space.usable_bytes
 }
 
-impl Followers {
+impl ReplicaFetchers {
     /// Starts queued syncs while slots are free. Returns the leaders to fetch from.
     pub(super) fn start_queued_syncs(&self, image: &MetadataImage) -> BTreeSet<NodeId> {
         let mut leaders = BTreeSet::new();
@@ -172,10 +172,10 @@ impl Followers {
                 continue;
             };
             let position = self.partitions.fetch_position(topic, key.1, epoch);
-            self.follow_in(image, leader, Lane::Moves, key, position);
+            self.follow_in(image, leader, PeerChannel::InitialSync, key, position);
             // A concurrent `stop` may have run before the partition was added to the channel.
             if self.followed.lock().get(&key) != Some(&(leader, epoch)) {
-                self.channel(leader, Lane::Moves).lock().stop(&key);
+                self.channel(leader, PeerChannel::InitialSync).lock().stop(&key);
                 self.initial_syncs.leave(&key);
                 continue;
             }
@@ -195,10 +195,10 @@ impl Followers {
             self.initial_syncs.completed(*key);
         }
         let now = self.cluster.clock.now();
-        self.send_next(now, leader, Lane::Newcomers);
+        self.send_next(now, leader, PeerChannel::CatchUp);
         for other in self.start_queued_syncs(&self.cluster.metadata.image()) {
             if other != leader {
-                self.send_next(now, other, Lane::Moves);
+                self.send_next(now, other, PeerChannel::InitialSync);
             }
         }
     }
@@ -287,7 +287,7 @@ mod tests {
         let entries: Vec<Placement> = (0..7)
             .map(|index| syncs.enter(key(index), &moving(if index == 6 { 1 } else { 3 }), own))
             .collect();
-        let (now, later) = (Placement::Into(Lane::Moves), Placement::Later);
+        let (now, later) = (Placement::Into(PeerChannel::InitialSync), Placement::Later);
         assert_eq!(entries, [now, now, now, now, later, later, later]);
         assert_eq!(syncs.next(), None);
         syncs.completed(key(0));
@@ -296,7 +296,7 @@ mod tests {
         syncs.leave(&key(4));
         assert_eq!(syncs.next(), Some(key(5)), "partition 4 left the queue");
         let again = syncs.enter(key(0), &moving(3), own);
-        assert_eq!(again, Placement::Into(Lane::Newcomers), "it already completed its initial sync");
+        assert_eq!(again, Placement::Into(PeerChannel::CatchUp), "it already completed its initial sync");
         syncs.forget(&key(0));
         syncs.leave(&key(2));
         assert_eq!(syncs.enter(key(0), &moving(3), own), now, "it was removed and added again");

@@ -26,7 +26,7 @@ use parking_lot::Mutex;
 
 use crate::cluster::Cluster;
 use crate::partitions::Partitions;
-use crate::peer::{Lane, PeerClient};
+use crate::peer::{PeerChannel, PeerClient};
 use crate::timers::Expire;
 
 pub use bounds::{BoundsCallback, PartitionBounds};
@@ -55,7 +55,7 @@ const CHECK_MS_MAX: u64 = 1_000;
 type SharedChannel = Arc<Mutex<ChannelState>>;
 
 /// The replica fetchers of this broker.
-pub struct Followers {
+pub struct ReplicaFetchers {
     cluster: Arc<Cluster>,
     partitions: Arc<Partitions>,
     repairs: Repairs,
@@ -67,7 +67,7 @@ pub struct Followers {
     ///
     /// This lock is also held while a partition's leader is chosen, so that the newest image wins.
     blocked: Mutex<BTreeSet<Key>>,
-    channels: Mutex<BTreeMap<(NodeId, Lane), SharedChannel>>,
+    channels: Mutex<BTreeMap<(NodeId, PeerChannel), SharedChannel>>,
     unreachable: UnreachableLeaders,
     throttle: Throttle,
     headroom: Headroom,
@@ -82,7 +82,7 @@ struct Channels<'a> {
     main: &'a mut ChannelState,
 }
 
-impl Followers {
+impl ReplicaFetchers {
     pub(crate) fn new(partitions: Arc<Partitions>, peers: Arc<dyn PeerClient>) -> Self {
         let cluster = Arc::clone(&partitions.cluster);
         Self {
@@ -107,7 +107,7 @@ impl Followers {
         debug_assert!(is_first, "the idle gauge is set once");
     }
 
-    fn channel(&self, leader: NodeId, channel: Lane) -> SharedChannel {
+    fn channel(&self, leader: NodeId, channel: PeerChannel) -> SharedChannel {
         Arc::clone(self.channels.lock().entry((leader, channel)).or_default())
     }
 
@@ -126,7 +126,8 @@ impl Followers {
     /// Locks the fetch channels to a leader. The lock order is the order in which partitions pass through them.
     fn with_channels<T>(&self, leader: NodeId, run: impl FnOnce(Channels<'_>) -> T) -> T {
         let [initial_sync, catch_up, main] =
-            [Lane::Moves, Lane::Newcomers, Lane::Main].map(|channel| self.channel(leader, channel));
+            [PeerChannel::InitialSync, PeerChannel::CatchUp, PeerChannel::Main]
+                .map(|channel| self.channel(leader, channel));
         let mut initial_sync = initial_sync.lock();
         let mut catch_up = catch_up.lock();
         let mut main = main.lock();
@@ -134,7 +135,7 @@ impl Followers {
     }
 }
 
-impl Followers {
+impl ReplicaFetchers {
     /// Starts and stops fetching partitions according to a metadata change.
     pub(crate) fn follow_image(self: &Arc<Self>, image: &MetadataImage, delta: &Delta) {
         let mut touched = BTreeSet::new();
@@ -164,7 +165,7 @@ impl Followers {
     fn fetch_at_once(self: &Arc<Self>, leaders: BTreeSet<NodeId>) {
         let now = self.cluster.clock.now();
         for leader in leaders {
-            for channel in Lane::ALL {
+            for channel in PeerChannel::ALL {
                 self.channel(leader, channel).lock().try_at_once();
                 self.send_next(now, leader, channel);
             }
@@ -241,14 +242,14 @@ impl Followers {
         &self,
         image: &MetadataImage,
         leader: NodeId,
-        channel: Lane,
+        channel: PeerChannel,
         key: Key,
         position: FetchPosition,
     ) {
         let rates = self.throttle_rates(image, key);
         let state = self.channel(leader, channel);
         let mut state = state.lock();
-        if channel == Lane::Moves || !rates.is_empty() {
+        if channel == PeerChannel::InitialSync || !rates.is_empty() {
             state.follow_throttled(key, position, rates);
         } else {
             state.follow(key, position);
@@ -285,7 +286,7 @@ impl Followers {
     }
 
     /// Returns the number of leaders that have been unreachable for longer than a restart takes.
-    pub fn unreached_leader_count(&self) -> usize {
+    pub fn unreachable_leader_count(&self) -> usize {
         self.unreachable.warned_count()
     }
 
@@ -316,7 +317,7 @@ impl Followers {
 
 /// The periodic timer that checks for lagging replicas and retries blocked work.
 struct ReplicaCheck {
-    fetchers: Weak<Followers>,
+    fetchers: Weak<ReplicaFetchers>,
     pause_ms: u64,
 }
 

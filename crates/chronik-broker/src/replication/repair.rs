@@ -8,14 +8,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use chronik_log::{Damage, LogManager, Repair, ScrubStep, Scrubber, ScrubberOptions};
+use chronik_log::{Corruption, LogManager, Repair, ScrubStep, Scrubber, ScrubberOptions};
 use chronik_metadata::MetadataImage;
 use chronik_types::{MonotonicMs, NodeId, Now};
 use parking_lot::Mutex;
 
-use super::Followers;
+use super::ReplicaFetchers;
 use super::request::{decode, encode_repair};
-use crate::peer::{Lane, PeerError, endpoint_of};
+use crate::peer::{PeerChannel, PeerError, endpoint_of};
 
 /// The state of repairs.
 pub(crate) struct Repairs {
@@ -31,18 +31,18 @@ impl Repairs {
     }
 }
 
-impl Followers {
+impl ReplicaFetchers {
     /// Scans a small part of the logs for corruption, and requests a repair if it finds any. Returns when to run again.
     /// Call it from one thread only; it blocks on disk IO.
     pub fn scrub(self: &Arc<Self>, now: Now) -> MonotonicMs {
-        let ScrubStep { next, damage } = self.repairs.scrubber.lock().step(now);
+        let ScrubStep { next, corruption: damage } = self.repairs.scrubber.lock().step(now);
         if let Some(damage) = damage {
             self.request_repair(damage);
         }
         next
     }
 
-    fn request_repair(self: &Arc<Self>, damage: Damage) {
+    fn request_repair(self: &Arc<Self>, damage: Corruption) {
         let image = self.cluster.metadata.image();
         let sources = self.other_replicas(&image, &damage);
         let (partition, offset) = (damage.log.topic_partition(), damage.offset);
@@ -65,9 +65,9 @@ impl Followers {
             return;
         }
         // Try each replica in turn, then start another round.
-        let request_number = damage.count_question();
+        let request_number = damage.count_request();
         let (round, at) = (request_number / sources.len(), request_number % sources.len());
-        let wanted_offset = damage.wanted_offset(round);
+        let wanted_offset = damage.fetch_offset(round);
         let target = sources.get(at).and_then(|source| Some((*source, endpoint_of(&image, *source)?)));
         let frame = encode_repair(damage.log.topic_id(), partition.partition, wanted_offset);
         let (Some((source, address)), Ok(frame)) = (target, frame) else {
@@ -80,11 +80,11 @@ impl Followers {
             repair(&damage, source, response);
             fetchers.repairs.is_request_in_flight.store(false, Ordering::Release);
         });
-        self.peers.call(source, Lane::Repairs, address, frame, done);
+        self.peers.call(source, PeerChannel::Repairs, address, frame, done);
     }
 
     /// Returns the partition's other active replicas: the leader first, then the ISR, then the rest.
-    fn other_replicas(&self, image: &MetadataImage, damage: &Damage) -> Vec<NodeId> {
+    fn other_replicas(&self, image: &MetadataImage, damage: &Corruption) -> Vec<NodeId> {
         let topic = image.topic_by_id(damage.log.topic_id());
         let index = damage.log.topic_partition().partition;
         let Some(state) = topic.and_then(|topic| topic.partition(index)) else { return Vec::new() };
@@ -100,7 +100,7 @@ impl Followers {
 }
 
 /// Applies a repair response. If it does not help, the corruption is found again and the next replica is tried.
-fn repair(damage: &Damage, source: NodeId, response: Result<Bytes, PeerError>) {
+fn repair(damage: &Corruption, source: NodeId, response: Result<Bytes, PeerError>) {
     let partition = damage.log.topic_partition();
     let offset = damage.offset;
     let records = match response.map(|frame| decode(&frame)) {
@@ -118,7 +118,7 @@ fn repair(damage: &Damage, source: NodeId, response: Result<Bytes, PeerError>) {
         Ok(Repair::Done { len_bytes }) => tracing::info!(
             "{partition} is repaired at offset {offset}: copied {len_bytes} bytes from broker {source}"
         ),
-        Ok(Repair::Unfit) => {
+        Ok(Repair::Mismatch) => {
             tracing::debug!(
                 "{partition} is not repaired at offset {offset}: broker {source} has no matching batch"
             );

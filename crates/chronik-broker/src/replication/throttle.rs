@@ -19,7 +19,7 @@ use chronik_types::{MonotonicMs, NodeId, PartitionIndex};
 use parking_lot::Mutex;
 
 use super::channel::ChannelState;
-use super::{Followers, Key};
+use super::{Key, ReplicaFetchers};
 use crate::config::MOVE_BYTES_PER_SECOND;
 
 /// Kafka's throttle configs: the topic configs that list replicas, and the broker configs that set rates in bytes per
@@ -140,7 +140,7 @@ pub(super) fn throttle_name(image: &MetadataImage, (topic_id, _): Key) -> &'stat
     }
 }
 
-impl Followers {
+impl ReplicaFetchers {
     /// Returns the throttle rates for a partition that is out of sync on this broker. A partition that is not being
     /// reassigned is throttled only by an explicit Kafka throttle.
     pub(super) fn throttle_rates(&self, image: &MetadataImage, (topic_id, index): Key) -> Rates {

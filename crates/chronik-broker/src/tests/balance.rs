@@ -31,7 +31,7 @@ use parking_lot::Mutex;
 use super::Fixture;
 use super::leadership::apply;
 use crate::config::{BrokerConfig, ClusterNode};
-use crate::{Lane, PeerAnswer, PeerClient, PeerError};
+use crate::{PeerCallback, PeerChannel, PeerClient, PeerError};
 
 const MINUTE_MS: u64 = 60_000;
 /// How often the controller looks here, as it does when something has changed.
@@ -604,8 +604,15 @@ fn a_node_that_has_joined_gets_its_share_although_all_nodes_restart() {
 struct Disks(Mutex<BTreeMap<NodeId, i64>>);
 
 impl PeerClient for Disks {
-    fn call(&self, to: NodeId, lane: Lane, _address: (String, u16), _frame: Bytes, done: PeerAnswer) {
-        if lane == Lane::Disks {
+    fn call(
+        &self,
+        to: NodeId,
+        lane: PeerChannel,
+        _address: (String, u16),
+        _frame: Bytes,
+        done: PeerCallback,
+    ) {
+        if lane == PeerChannel::Disks {
             let Some(full_percent) = self.0.lock().get(&to).copied() else {
                 return done(Err(PeerError("no answer".to_owned())));
             };

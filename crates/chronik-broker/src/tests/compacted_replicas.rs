@@ -23,7 +23,7 @@ use super::leadership::{apply, lead, three_brokers};
 use super::{Fixture, code};
 use crate::clock::Clock as _;
 use crate::partition::LeaderResponse;
-use crate::{Lane, PeerAnswer, PeerClient};
+use crate::{PeerCallback, PeerChannel, PeerClient};
 
 /// A batch of one record with a key; without a value it deletes that.
 fn keyed(key: &str, value: Option<&str>) -> BytesMut {
@@ -200,11 +200,11 @@ fn a_replica_that_is_cut_where_records_are_missing_brings_no_deleted_key_back() 
 
 /// Keeps the cleaner's requests until a test responds to them.
 #[derive(Default)]
-struct CompactionPeers(Mutex<BTreeMap<NodeId, (ListOffsetsRequest, PeerAnswer)>>);
+struct CompactionPeers(Mutex<BTreeMap<NodeId, (ListOffsetsRequest, PeerCallback)>>);
 
 impl PeerClient for CompactionPeers {
-    fn call(&self, to: NodeId, lane: Lane, _address: (String, u16), frame: Bytes, done: PeerAnswer) {
-        if lane == Lane::Compaction {
+    fn call(&self, to: NodeId, lane: PeerChannel, _address: (String, u16), frame: Bytes, done: PeerCallback) {
+        if lane == PeerChannel::Compaction {
             let frame = frame.slice(FRAME_LENGTH_BYTES..);
             let mut reader = Reader::new(&frame);
             let header = RequestHeader::decode(&mut reader).unwrap();
@@ -234,7 +234,7 @@ fn the_removal_bound_is_the_lowest_compacted_offset_and_zero_if_a_replica_is_unk
     let query = || {
         let (sender, receiver) = mpsc::channel();
         let done = Box::new(move |offset: Offset| sender.send(offset.get()).unwrap());
-        Arc::clone(&own.broker.followers).query_compacted_offset(own.partition("shared", 0).log(), done);
+        Arc::clone(&own.broker.fetchers).query_compacted_offset(own.partition("shared", 0).log(), done);
         receiver
     };
     let respond = |node: i32, replica: &Fixture, change: fn(&mut ListOffsetsRequest)| {

@@ -25,7 +25,7 @@ use super::leadership::{TOPIC, apply, batch, fetched, lead, produce, three_broke
 use super::{Fixture, NODE, Pending, code, response};
 use crate::clock::Clock as _;
 use crate::partition::Confirmation;
-use crate::{Answered, ControllerLink};
+use crate::{ControllerLink, ForwardCallback};
 
 /// How long the broker has contact for at first.
 const CONTACT_MS: u64 = 500;
@@ -125,7 +125,7 @@ fn described(fixture: &Fixture, topic: &str) -> DescribeTopicPartitionsResponseP
 struct NoWay;
 
 impl ControllerLink for NoWay {
-    fn ask(&self, _to: NodeId, _frame: Bytes, done: Answered) {
+    fn forward(&self, _to: NodeId, _frame: Bytes, done: ForwardCallback) {
         done(None);
     }
 
@@ -357,7 +357,7 @@ fn a_commit_in_the_log_of_which_nobody_can_tell_more_is_read_from_there() {
     let (fixture, home) = coordinating_shared();
     let pending = commit(&fixture, 6);
     let now = fixture.clock.now();
-    let undecided = AppendError::Undecided { last_offset: Offset(0) };
+    let undecided = AppendError::CommitUnknown { last_offset: Offset(0) };
     fixture.broker.groups.shard_of(now, "g").decide(now, 0, Err(undecided));
     assert_eq!(told(&pending), ErrorCode::NotCoordinator);
     assert_eq!(committed_or_error(&fixture, "g"), Err(ErrorCode::CoordinatorLoadInProgress));

@@ -22,21 +22,21 @@ use parking_lot::Mutex;
 use super::Fixture;
 use super::fetchers::request_of;
 use super::leadership::{apply, batch, three_brokers};
-use crate::node::Duty;
-use crate::{Lane, PeerAnswer, PeerClient};
+use crate::node::Task;
+use crate::{PeerCallback, PeerChannel, PeerClient};
 
 const MOVED: TopicId = TopicId(8);
 const PARTITION_COUNT: i32 = 6;
 
 /// What the session of a lane has, by partition, and who waits for an answer.
-type Session = (BTreeMap<i32, i64>, Option<PeerAnswer>);
+type Session = (BTreeMap<i32, i64>, Option<PeerCallback>);
 
 /// Leaders that answer when they are told to, and the `max_bytes` of the last request in each lane.
 #[derive(Default)]
-struct Leaders(Mutex<BTreeMap<(NodeId, Lane), Session>>, Mutex<BTreeMap<Lane, i32>>);
+struct Leaders(Mutex<BTreeMap<(NodeId, PeerChannel), Session>>, Mutex<BTreeMap<PeerChannel, i32>>);
 
 impl PeerClient for Leaders {
-    fn call(&self, to: NodeId, lane: Lane, _address: (String, u16), frame: Bytes, done: PeerAnswer) {
+    fn call(&self, to: NodeId, lane: PeerChannel, _address: (String, u16), frame: Bytes, done: PeerCallback) {
         let request = request_of(&frame);
         self.1.lock().insert(lane, request.max_bytes);
         let mut lanes = self.0.lock();
@@ -56,7 +56,7 @@ impl PeerClient for Leaders {
 
 impl Leaders {
     /// Which partitions a leader is asked for in a lane, and from where.
-    fn asked(&self, leader: i32, lane: Lane) -> Vec<(i32, i64)> {
+    fn asked(&self, leader: i32, lane: PeerChannel) -> Vec<(i32, i64)> {
         let lanes = self.0.lock();
         let asked = lanes.get(&(NodeId(leader), lane)).filter(|(_, waiting)| waiting.is_some());
         asked.map_or_else(Vec::new, |(session, _)| session.iter().map(|(index, at)| (*index, *at)).collect())
@@ -67,13 +67,13 @@ impl Leaders {
     fn answer(&self, partition_index: i32, records: &Bytes, high_watermark: i64) {
         let records = Some(records.clone());
         self.answer_in(
-            Lane::Moves,
+            PeerChannel::InitialSync,
             &PartitionData { partition_index, high_watermark, records, ..Default::default() },
         );
     }
 
     /// Leader 2 answers the request under way in a lane, with `given` for one partition and no records for the others.
-    fn answer_in(&self, lane: Lane, given: &PartitionData) {
+    fn answer_in(&self, lane: PeerChannel, given: &PartitionData) {
         let (session, done) = {
             let mut lanes = self.0.lock();
             let (session, waiting) = lanes.get_mut(&(NodeId(2), lane)).expect("it is asked");
@@ -135,7 +135,10 @@ fn record_at(offset: i64, size_bytes: usize) -> Bytes {
 fn next_copied(fixture: &Fixture, leader: &Leaders) -> Option<i64> {
     fixture.pass(1_000);
     leader.answer(0, &Bytes::new(), 9);
-    leader.asked(2, Lane::Moves).into_iter().find_map(|(index, offset)| (index == 1).then_some(offset))
+    leader
+        .asked(2, PeerChannel::InitialSync)
+        .into_iter()
+        .find_map(|(index, offset)| (index == 1).then_some(offset))
 }
 
 /// Where the log of partition 1 ends after a loss of power.
@@ -154,7 +157,7 @@ fn a_copy_that_is_asked_for_from_its_end_survives_a_loss_of_power() {
             assert_eq!(next_copied(&fixture, &leader), Some(offset));
             leader.answer(1, &record_at(offset, 5_000), 3);
         }
-        fixture.run(Duty::Sync);
+        fixture.run(Task::Sync);
         assert_eq!(next_copied(&fixture, &leader), Some(3));
         assert_eq!(end_after_power_loss(fixture, seed), Some(Offset(3)), "seed {seed}");
     }
@@ -167,8 +170,8 @@ fn a_copy_is_synced_before_the_first_fetch_of_the_next_process() {
     leader.answer(1, &record(), 1);
     let leader = Arc::new(Leaders::default());
     let fixture = fixture.killed(Arc::clone(&leader) as Arc<dyn PeerClient>);
-    assert!(!leader.asked(2, Lane::Moves).contains(&(1, 1)));
-    fixture.run(Duty::Sync);
+    assert!(!leader.asked(2, PeerChannel::InitialSync).contains(&(1, 1)));
+    fixture.run(Task::Sync);
     assert_eq!(next_copied(&fixture, &leader), Some(1));
     assert_eq!(end_after_power_loss(fixture, 0), Some(Offset(1)));
 }
@@ -180,7 +183,7 @@ fn the_first_record_after_an_empty_copy_waits_for_no_sync() {
     let partition = fixture.partition("moved", 1);
     leader.answer(1, &Bytes::new(), 0);
     let first = PartitionData { partition_index: 1, records: Some(record()), ..Default::default() };
-    leader.answer_in(Lane::Newcomers, &first);
+    leader.answer_in(PeerChannel::CatchUp, &first);
     assert_eq!((partition.log().log_end_offset(), partition.is_syncing()), (Offset(1), false));
 }
 
@@ -195,13 +198,13 @@ fn a_copy_that_is_cut_on_its_way_is_still_synced_at_its_end() {
     assert_eq!(next_copied(&fixture, &leader), Some(2));
     let diverging_epoch = EpochEndOffset { epoch: 0, end_offset: 1 };
     let cut = PartitionData { partition_index: 1, high_watermark: -1, diverging_epoch, ..Default::default() };
-    leader.answer_in(Lane::Moves, &cut);
+    leader.answer_in(PeerChannel::InitialSync, &cut);
     assert_eq!(next_copied(&fixture, &leader), None, "what is left may be all that is committed");
-    fixture.run(Duty::Sync);
+    fixture.run(Task::Sync);
     assert_eq!(next_copied(&fixture, &leader), Some(1));
     leader.answer(1, &record_at(1, 10), 2);
-    assert_eq!((next_copied(&fixture, &leader), leader.asked(2, Lane::Newcomers)), (None, vec![]));
-    fixture.run(Duty::Sync);
+    assert_eq!((next_copied(&fixture, &leader), leader.asked(2, PeerChannel::CatchUp)), (None, vec![]));
+    fixture.run(Task::Sync);
     assert_eq!(next_copied(&fixture, &leader), Some(2));
 }
 
@@ -214,25 +217,29 @@ fn a_copy_goes_on_while_a_piece_is_synced_until_32_mib_wait_behind_it() {
         leader.answer(1, &record_at(offset, 4 << 20), 99);
     }
     assert_eq!(next_copied(&fixture, &leader), None);
-    fixture.run(Duty::Sync);
+    fixture.run(Task::Sync);
     assert_eq!(next_copied(&fixture, &leader), Some(9));
 }
 
 #[test]
 fn partitions_are_copied_four_at_a_time_and_are_on_the_disk_before_they_count() {
     let (fixture, leader) = given();
-    assert_eq!(leader.asked(2, Lane::Moves), [(0, 0), (1, 0), (2, 0), (3, 0)]);
+    assert_eq!(leader.asked(2, PeerChannel::InitialSync), [(0, 0), (1, 0), (2, 0), (3, 0)]);
     leader.answer(1, &record(), 1);
     fixture.pass(1_000);
     let unsynced = [(0, 0), (2, 0), (3, 0)];
-    assert_eq!(leader.asked(2, Lane::Moves), unsynced, "who asks from offset 1 has the record");
-    fixture.run(Duty::Sync);
+    assert_eq!(leader.asked(2, PeerChannel::InitialSync), unsynced, "who asks from offset 1 has the record");
+    fixture.run(Task::Sync);
     leader.answer(0, &Bytes::new(), 9);
     fixture.pass(5);
-    assert_eq!(leader.asked(2, Lane::Moves), [(0, 0), (1, 1), (2, 0), (3, 0)]);
+    assert_eq!(leader.asked(2, PeerChannel::InitialSync), [(0, 0), (1, 1), (2, 0), (3, 0)]);
     leader.answer(1, &Bytes::new(), 1);
-    assert_eq!(leader.asked(2, Lane::Newcomers), [(1, 1)], "it has everything");
-    assert_eq!(leader.asked(2, Lane::Moves), [(0, 0), (2, 0), (3, 0), (4, 0)], "and makes room for the next");
+    assert_eq!(leader.asked(2, PeerChannel::CatchUp), [(1, 1)], "it has everything");
+    assert_eq!(
+        leader.asked(2, PeerChannel::InitialSync),
+        [(0, 0), (2, 0), (3, 0), (4, 0)],
+        "and makes room for the next"
+    );
 }
 
 #[test]
@@ -242,10 +249,10 @@ fn another_leader_is_asked_for_nothing_either_until_a_copy_is_on_the_disk() {
     let next = SetPartitionLeader::new(MOVED, PartitionIndex(1), Some(NodeId(3)));
     apply(&fixture, vec![next.into()]);
     fixture.pass(1_000);
-    assert_eq!(leader.asked(3, Lane::Moves), []);
-    fixture.run(Duty::Sync);
+    assert_eq!(leader.asked(3, PeerChannel::InitialSync), []);
+    fixture.run(Task::Sync);
     fixture.pass(5);
-    assert_eq!(leader.asked(3, Lane::Moves), [(1, 1)]);
+    assert_eq!(leader.asked(3, PeerChannel::InitialSync), [(1, 1)]);
 }
 
 #[test]
@@ -267,23 +274,23 @@ fn copies_keep_to_a_rate_and_those_that_an_operator_slows_down_to_theirs() {
     );
     fixture.pass(1_000);
     leader.answer(0, &record(), 9);
-    assert_eq!(leader.asked(2, Lane::Moves), [(1, 0), (2, 0), (3, 0)]);
+    assert_eq!(leader.asked(2, PeerChannel::InitialSync), [(1, 0), (2, 0), (3, 0)]);
     leader.answer(1, &record(), 9);
-    assert_eq!(leader.asked(2, Lane::Moves), []);
+    assert_eq!(leader.asked(2, PeerChannel::InitialSync), []);
     fixture.pass(999);
-    assert_eq!(leader.asked(2, Lane::Moves), []);
+    assert_eq!(leader.asked(2, PeerChannel::InitialSync), []);
     fixture.pass(1);
-    assert_eq!(leader.asked(2, Lane::Moves), [(1, 1), (2, 0), (3, 0)]);
+    assert_eq!(leader.asked(2, PeerChannel::InitialSync), [(1, 1), (2, 0), (3, 0)]);
     fixture.pass(10_000);
     leader.answer(1, &Bytes::new(), 9);
-    assert_eq!(leader.asked(2, Lane::Moves), [(0, 1), (1, 1), (2, 0), (3, 0)]);
+    assert_eq!(leader.asked(2, PeerChannel::InitialSync), [(0, 1), (1, 1), (2, 0), (3, 0)]);
 }
 
 /// Partition 1 gets a megabyte at `offset`. Gives the milliseconds until the leader is asked again.
 fn pause_after_a_megabyte(fixture: &Fixture, leader: &Leaders, offset: i64, high_watermark: i64) -> u64 {
     leader.answer(1, &record_at(offset, 1_000_000), high_watermark);
     let mut pause_ms = 0;
-    while !leader.asked(2, Lane::Moves).contains(&(1, offset + 1)) && pause_ms < 1_000 {
+    while !leader.asked(2, PeerChannel::InitialSync).contains(&(1, offset + 1)) && pause_ms < 1_000 {
         fixture.pass(1);
         pause_ms += 1;
     }
@@ -295,7 +302,7 @@ fn a_copy_gains_ground_more_slowly_on_busy_cores_and_still_keeps_up_with_writers
     let (fixture, leader) = given();
     let idle_percent = Arc::new(AtomicU64::new(0));
     let told = Arc::clone(&idle_percent);
-    fixture.broker.followers.set_idle_gauge(Box::new(move |_| Some(told.load(Ordering::Relaxed))));
+    fixture.broker.fetchers.set_idle_gauge(Box::new(move |_| Some(told.load(Ordering::Relaxed))));
     let steps = [(90, 50), (25, 50), (0, 50), (0, 51), (0, 51), (35, 51)];
     let pauses_ms = (0..).zip(steps).map(|(offset, (idle, high_watermark))| {
         idle_percent.store(idle, Ordering::Relaxed);
@@ -312,17 +319,17 @@ fn a_copy_gains_ground_more_slowly_on_busy_cores_and_still_keeps_up_with_writers
 #[test]
 fn a_copy_that_gains_nothing_does_not_wait_for_the_gain_of_another() {
     let (fixture, leader) = given();
-    fixture.broker.followers.set_idle_gauge(Box::new(|_| Some(0)));
+    fixture.broker.fetchers.set_idle_gauge(Box::new(|_| Some(0)));
     assert_eq!(pause_after_a_megabyte(&fixture, &leader, 0, 9), 100);
     assert_eq!(pause_after_a_megabyte(&fixture, &leader, 1, 10), 20);
     leader.answer(0, &record_at(0, 1_000_000), 9);
     fixture.pass(20);
-    assert_eq!(leader.asked(2, Lane::Moves), [(1, 2)]);
+    assert_eq!(leader.asked(2, PeerChannel::InitialSync), [(1, 2)]);
     leader.answer(1, &record_at(2, 1_000_000), 11);
     fixture.pass(80);
     leader.answer(1, &Bytes::new(), 11);
     assert_eq!(
-        leader.asked(2, Lane::Moves),
+        leader.asked(2, PeerChannel::InitialSync),
         [(0, 1), (1, 3), (2, 0), (3, 0)],
         "nor does it hold up the others"
     );
@@ -331,7 +338,7 @@ fn a_copy_that_gains_nothing_does_not_wait_for_the_gain_of_another() {
 #[test]
 fn a_throttle_of_kafka_holds_on_busy_cores_too() {
     let (fixture, leader) = given();
-    fixture.broker.followers.set_idle_gauge(Box::new(|_| Some(0)));
+    fixture.broker.fetchers.set_idle_gauge(Box::new(|_| Some(0)));
     let topic = ConfigResource::Topic("moved".into());
     let rate = Some("50000000".to_owned());
     let commands = vec![
@@ -361,13 +368,17 @@ fn the_throttle_of_a_leader_alone_slows_down_the_partitions_that_it_names() {
     let (fixture, leader) = given();
     throttle_leader(&fixture, &leader, "0:2,1:2,2:1,2:3");
     leader.answer(0, &record(), 9);
-    assert_eq!(leader.asked(2, Lane::Moves), [(2, 0), (3, 0)], "partitions 0 and 1 share the rate");
+    assert_eq!(
+        leader.asked(2, PeerChannel::InitialSync),
+        [(2, 0), (3, 0)],
+        "partitions 0 and 1 share the rate"
+    );
     fixture.pass(499);
     leader.answer(2, &record(), 9);
-    assert_eq!(leader.asked(2, Lane::Moves), [(2, 1), (3, 0)]);
+    assert_eq!(leader.asked(2, PeerChannel::InitialSync), [(2, 1), (3, 0)]);
     fixture.pass(1);
     leader.answer(3, &Bytes::new(), 9);
-    assert_eq!(leader.asked(2, Lane::Moves), [(0, 1), (1, 0), (2, 1), (3, 0)]);
+    assert_eq!(leader.asked(2, PeerChannel::InitialSync), [(0, 1), (1, 0), (2, 1), (3, 0)]);
 }
 
 /// Broker 4 is given two partitions of another topic, and counts once where they come from the same leader.
@@ -397,9 +408,13 @@ fn the_rate_of_a_leader_is_shared_among_those_that_copy_from_it() {
         throttle_leader(&fixture, &leader, "*");
         leader.answer(0, &record(), 9);
         fixture.pass(record_ms - 1);
-        assert_eq!(leader.asked(2, Lane::Moves), [], "broker 4 copies from {other_leader}");
+        assert_eq!(leader.asked(2, PeerChannel::InitialSync), [], "broker 4 copies from {other_leader}");
         fixture.pass(1);
-        assert_eq!(leader.asked(2, Lane::Moves), [(0, 1), (1, 0), (2, 0), (3, 0)], "from {other_leader}");
+        assert_eq!(
+            leader.asked(2, PeerChannel::InitialSync),
+            [(0, 1), (1, 0), (2, 0), (3, 0)],
+            "from {other_leader}"
+        );
     }
 }
 
@@ -412,9 +427,9 @@ fn who_has_had_everything_is_held_up_by_no_rate() {
     apply(&fixture, vec![a_byte_per_second.into()]);
     fixture.pass(1_000);
     leader.answer(1, &record(), 1);
-    fixture.run(Duty::Sync);
+    fixture.run(Task::Sync);
     fixture.pass(5);
-    assert_eq!(leader.asked(2, Lane::Moves), [(1, 1)]);
+    assert_eq!(leader.asked(2, PeerChannel::InitialSync), [(1, 1)]);
 }
 
 /// A full disk would take all other partitions of a broker out of sync too.
@@ -424,22 +439,22 @@ fn copies_stop_while_there_is_little_room() {
     fixture.disk.set_capacity_bytes(Some(fixture.disk.used_bytes() + 1));
     leader.answer(0, &Bytes::new(), 9);
     fixture.pass(60_000);
-    assert_eq!(leader.asked(2, Lane::Moves), []);
+    assert_eq!(leader.asked(2, PeerChannel::InitialSync), []);
     add_partition_in_sync(&fixture, MOVED, PARTITION_COUNT);
     assert_eq!(
-        leader.asked(2, Lane::Newcomers),
+        leader.asked(2, PeerChannel::CatchUp),
         [(PARTITION_COUNT, 0)],
         "a replica in sync is still fetched"
     );
     fixture.disk.set_capacity_bytes(None);
     fixture.pass(5_000);
-    assert_eq!(leader.asked(2, Lane::Moves).len(), 4);
+    assert_eq!(leader.asked(2, PeerChannel::InitialSync).len(), 4);
 }
 
 #[test]
 fn answers_hold_milliseconds_of_the_rate_until_producers_may_wait_for_the_copy() {
     let (fixture, leader) = given();
-    let max_bytes = || leader.1.lock()[&Lane::Moves];
+    let max_bytes = || leader.1.lock()[&PeerChannel::InitialSync];
     assert_eq!(max_bytes(), 250_000, "5 ms at 50 MB/s");
     for (took_ms, wanted) in [(20, 2_000_000), (1, 250_000), (20, 250_000)] {
         fixture.pass(took_ms);
@@ -451,7 +466,7 @@ fn answers_hold_milliseconds_of_the_rate_until_producers_may_wait_for_the_copy()
         );
     }
     leader.answer(1, &record(), 1);
-    fixture.run(Duty::Sync);
+    fixture.run(Task::Sync);
     fixture.pass(5);
     leader.answer(0, &Bytes::new(), 9);
     assert_eq!(max_bytes(), fixture.broker.cluster.config.replica_fetch_response_max_bytes);
@@ -473,7 +488,7 @@ fn add_partition_in_sync(fixture: &Fixture, topic: TopicId, index: i32) {
 fn a_new_partition_is_fetched_at_once_while_copies_wait() {
     let (fixture, leader) = given();
     add_partition_in_sync(&fixture, MOVED, PARTITION_COUNT);
-    assert_eq!(leader.asked(2, Lane::Newcomers), [(PARTITION_COUNT, 0)]);
+    assert_eq!(leader.asked(2, PeerChannel::CatchUp), [(PARTITION_COUNT, 0)]);
 }
 
 #[test]
@@ -494,5 +509,5 @@ fn a_topic_that_is_made_again_during_its_move_leaves_no_log() {
         let partition = fixture.partition("moved", index);
         assert_eq!((partition.log().topic_id(), partition.log().log_end_offset()), (TopicId(9), Offset(0)));
     }
-    assert_eq!((leader.asked(2, Lane::Moves), fixture.image().moving_count()), (vec![], 0));
+    assert_eq!((leader.asked(2, PeerChannel::InitialSync), fixture.image().moving_count()), (vec![], 0));
 }

@@ -57,7 +57,7 @@ impl Deref for TestDisk {
 }
 
 impl DiskLayer for TestDisk {
-    fn below(&self) -> &dyn Disk {
+    fn inner(&self) -> &dyn Disk {
         &self.below
     }
 
@@ -108,7 +108,7 @@ impl TestFile {
 }
 
 impl FileLayer for TestFile {
-    fn below(&self) -> &dyn DiskFile {
+    fn inner(&self) -> &dyn DiskFile {
         &*self.below
     }
 

@@ -5,13 +5,13 @@ use chronik_metadata::{DeleteTopic, UnfenceBroker};
 use chronik_types::{NodeId, TopicId};
 
 use super::leadership::{INDEX, TOPIC, apply, create_shared, fetched, produce, three_brokers};
-use super::{Duty, Fixture, NODE};
+use super::{Fixture, NODE, Task};
 
 /// The leader and the ISR of `shared-0`, after the broker has had time to act on the state of its disk.
 fn settle(fixture: &Fixture, state: DiskState) -> (Option<i32>, Vec<i32>) {
     for _ in 0..4 {
         fixture.broker.controller.follow_disk(state);
-        fixture.run(Duty::Controller);
+        fixture.run(Task::Controller);
         fixture.pass(100);
     }
     let image = fixture.image();
@@ -31,7 +31,7 @@ fn a_full_leader_hands_over_once_its_followers_have_all_records() {
     assert_eq!(settle(&fixture, DiskState::Full), (Some(1), vec![1, 2, 3]));
     fetched(&fixture, 2, 1, 0);
     assert_eq!(settle(&fixture, DiskState::Full), (Some(2), vec![2, 3]));
-    assert!(fixture.broker.cluster.is_in_service() && sends_heartbeats(&fixture));
+    assert!(fixture.broker.cluster.is_unfenced() && sends_heartbeats(&fixture));
 }
 
 #[test]
@@ -58,13 +58,13 @@ fn a_withdrawal_that_is_lost_is_proposed_again() {
 fn a_stalled_broker_fences_itself_and_sends_no_heartbeats_until_the_disk_returns() {
     let fixture = three_brokers();
     assert_eq!(settle(&fixture, DiskState::Stalled), (Some(2), vec![2, 3]));
-    assert!(!fixture.broker.cluster.is_in_service() && !sends_heartbeats(&fixture));
+    assert!(!fixture.broker.cluster.is_unfenced() && !sends_heartbeats(&fixture));
     assert!(fixture.broker.controller.is_out_for_stalled_disk());
     settle(&fixture, DiskState::Healthy);
     assert!(sends_heartbeats(&fixture) && !fixture.broker.controller.is_out_for_stalled_disk());
     apply(&fixture, vec![UnfenceBroker::new(NODE, None).into()]);
     settle(&fixture, DiskState::Healthy);
-    assert!(fixture.broker.cluster.is_in_service());
+    assert!(fixture.broker.cluster.is_unfenced());
 }
 
 #[test]
@@ -83,6 +83,6 @@ fn a_single_node_stays_in_service_whatever_its_disk_does() {
     fixture.create_topic("shared", 1, &[]);
     for state in [DiskState::Full, DiskState::Stalled] {
         assert_eq!(settle(&fixture, state), (Some(1), vec![1]));
-        assert!(fixture.broker.cluster.is_in_service() && sends_heartbeats(&fixture));
+        assert!(fixture.broker.cluster.is_unfenced() && sends_heartbeats(&fixture));
     }
 }

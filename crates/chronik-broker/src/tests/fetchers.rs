@@ -17,25 +17,39 @@ use parking_lot::Mutex;
 
 use super::leadership::{TOPIC, apply, create_shared, fetched, lead, three_brokers};
 use super::{Fixture, LOG_DIR};
-use crate::node::Duty;
-use crate::{Lane, PeerAnswer, PeerClient};
+use crate::node::Task;
+use crate::{PeerCallback, PeerChannel, PeerClient};
 
 /// The way to leaders that never answer.
 #[derive(Default)]
-struct Silent(Mutex<Vec<(NodeId, Bytes, PeerAnswer)>>);
+struct Silent(Mutex<Vec<(NodeId, Bytes, PeerCallback)>>);
 
 impl PeerClient for Silent {
-    fn call(&self, to: NodeId, _lane: Lane, _address: (String, u16), frame: Bytes, done: PeerAnswer) {
+    fn call(
+        &self,
+        to: NodeId,
+        _lane: PeerChannel,
+        _address: (String, u16),
+        frame: Bytes,
+        done: PeerCallback,
+    ) {
         self.0.lock().push((to, frame, done));
     }
 }
 
 /// The way to a leader that answers what it is told to.
 #[derive(Default)]
-struct Told(Mutex<BTreeMap<Lane, (FetchRequest, PeerAnswer)>>);
+struct Told(Mutex<BTreeMap<PeerChannel, (FetchRequest, PeerCallback)>>);
 
 impl PeerClient for Told {
-    fn call(&self, _to: NodeId, lane: Lane, _address: (String, u16), frame: Bytes, done: PeerAnswer) {
+    fn call(
+        &self,
+        _to: NodeId,
+        lane: PeerChannel,
+        _address: (String, u16),
+        frame: Bytes,
+        done: PeerCallback,
+    ) {
         let earlier = self.0.lock().insert(lane, (request_of(&frame), done));
         assert!(earlier.is_none(), "one request is under way in each lane");
     }
@@ -43,13 +57,13 @@ impl PeerClient for Told {
 
 impl Told {
     /// Whether the request under way in a lane names `shared-0`, if there is one under way.
-    fn names(&self, lane: Lane) -> Option<bool> {
+    fn names(&self, lane: PeerChannel) -> Option<bool> {
         let requests = self.0.lock();
         requests.get(&lane).map(|(request, _)| request.topics.iter().any(|topic| topic.topic_id == TOPIC))
     }
 
     /// Answers the request under way in a lane without records: with this high watermark of `shared-0`, or in silence.
-    fn answer(&self, lane: Lane, high_watermark: Option<i64>) {
+    fn answer(&self, lane: PeerChannel, high_watermark: Option<i64>) {
         let (_, done) = self.0.lock().remove(&lane).expect("a request is under way");
         let partition = |high_watermark| PartitionData { high_watermark, ..Default::default() };
         let topics = high_watermark.map(|high_watermark| FetchableTopicResponse {
@@ -57,7 +71,7 @@ impl Told {
             partitions: vec![partition(high_watermark)],
             ..Default::default()
         });
-        let session_id = if lane == Lane::Main { 1 } else { 2 };
+        let session_id = if lane == PeerChannel::Main { 1 } else { 2 };
         let body =
             FetchResponse { session_id, responses: topics.into_iter().collect(), ..Default::default() };
         done(Ok(encode_response(0, &body, 16).unwrap().slice(FRAME_LENGTH_BYTES..)));
@@ -90,7 +104,7 @@ fn follower_of_empty(is_full: bool) -> (Fixture, Arc<Silent>) {
     fixture.partition("shared", 0);
     lead(&fixture, 2);
     fixture.pass(60_000);
-    fixture.run(Duty::Maintenance);
+    fixture.run(Task::Maintenance);
     let remains = fixture.crash(Crash::Process);
     let disk = &remains.disk;
     if is_full {
@@ -108,7 +122,7 @@ fn follower_of_empty(is_full: bool) -> (Fixture, Arc<Silent>) {
 
 fn pass_seconds(fixture: &Fixture, count: u64) {
     for _ in 0..count {
-        fixture.run(Duty::Maintenance);
+        fixture.run(Task::Maintenance);
         fixture.pass(1_000);
     }
 }
@@ -155,7 +169,7 @@ fn a_partition_is_in_the_lane_of_newcomers_while_it_lacks_committed_records_and_
     let peers = Arc::new(Told::default());
     let fixture = three_brokers().killed(Arc::clone(&peers) as Arc<dyn PeerClient>);
     lead(&fixture, 2);
-    let (main, newcomers) = (Lane::Main, Lane::Newcomers);
+    let (main, newcomers) = (PeerChannel::Main, PeerChannel::CatchUp);
     assert_eq!((peers.names(newcomers), peers.names(main)), (Some(true), None));
     peers.answer(newcomers, Some(9));
     assert_eq!((peers.names(newcomers), peers.names(main)), (Some(false), None), "it lacks nine");

@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use super::leadership::{TOPIC, apply, create_shared, fetched, lead, lead_topic, produce, three_brokers};
 use super::{Fixture, LOG_DIR, code, response};
 use crate::clock::Clock as _;
-use crate::node::Duty;
+use crate::node::Task;
 use crate::partition::{Applied, Confirmation, LeaderResponse, Partition};
 
 /// A batch of one record.
@@ -679,12 +679,12 @@ fn kip_516_a_directory_that_no_topic_owns_is_set_aside_also_when_a_full_disk_has
     let remains = fixture.crash(Crash::Process);
     let disk = &remains.disk;
     disk.remove_file(&Path::new(LOG_DIR).join("again-0/leader-epoch-checkpoint")).unwrap();
-    disk.reserve_nothing();
+    disk.disable_reservations();
     disk.set_capacity_bytes(Some(disk.used_bytes()));
     let fixture = remains.in_new_cluster().start();
     assert!(fixture.broker.partitions.logs.get(&name).is_none());
     fixture.disk.set_capacity_bytes(None);
-    fixture.run(Duty::Maintenance);
+    fixture.run(Task::Maintenance);
     assert!(fixture.broker.partitions.logs.get(&name).is_some());
     fixture.create_topic("again", 1, &[]);
     let partition = fixture.broker.partitions.partition_by_name("again", 0).unwrap();

@@ -11,7 +11,7 @@ use chronik_types::{BrokerEpoch, LeaderEpoch, Offset};
 
 use super::followers::{answer, batch, follow_first, stamped, take};
 use super::leadership::{apply, lead, three_brokers};
-use crate::LastLife;
+use crate::RegistrationFile;
 use crate::partition::LeaderResponse;
 
 /// The first of two batches finds room, and the file of the leader epochs, which the second one needs, does not.
@@ -58,7 +58,7 @@ struct QuotaFile(Arc<dyn DiskFile>);
 const EDQUOT: i32 = 122;
 
 impl DiskLayer for Quota {
-    fn below(&self) -> &dyn Disk {
+    fn inner(&self) -> &dyn Disk {
         &self.0
     }
 
@@ -68,7 +68,7 @@ impl DiskLayer for Quota {
 }
 
 impl FileLayer for QuotaFile {
-    fn below(&self) -> &dyn DiskFile {
+    fn inner(&self) -> &dyn DiskFile {
         &*self.0
     }
 
@@ -85,7 +85,7 @@ impl FileLayer for QuotaFile {
 fn a_process_that_begins_with_its_quota_used_up_is_known() {
     let disk = SimDisk::new();
     disk.create_dir_all(Path::new("/data")).unwrap();
-    let record = LastLife::new(Arc::new(Quota(disk.clone())), Path::new("/data"), "boot".to_owned());
+    let record = RegistrationFile::new(Arc::new(Quota(disk.clone())), Path::new("/data"), "boot".to_owned());
     record.persist(BrokerEpoch(7), true).unwrap();
     disk.set_capacity_bytes(Some(disk.used_bytes()));
     record.begin(record.previous().as_ref(), 1).expect("it is written over");
@@ -98,7 +98,8 @@ fn a_record_that_was_written_over_tells_of_no_clean_end_that_is_over() {
         let disk = SimDisk::new();
         disk.create_dir_all(Path::new("/data")).unwrap();
         disk.sync_dir(Path::new("/")).unwrap();
-        let on = |boot: &str| LastLife::new(Arc::new(disk.clone()), Path::new("/data"), boot.to_owned());
+        let on =
+            |boot: &str| RegistrationFile::new(Arc::new(disk.clone()), Path::new("/data"), boot.to_owned());
         on("a").persist(BrokerEpoch(7), true).unwrap();
         for incarnation in 0..seed % 70 {
             let record = on("a");

@@ -267,7 +267,7 @@ fn a_commit_that_has_rotted_is_not_passed_over() {
         let path =
             Path::new(LOG_DIR).join(format!("{OFFSETS_TOPIC}-{}/00000000000000000000.log", home().get()));
         let fixture = fixture.shut_down().begin(None);
-        fixture.disk.rot(&path, position_bytes, 3).unwrap();
+        fixture.disk.corrupt_reversibly(&path, position_bytes, 3).unwrap();
         let fixture = fixture.entered();
         for _ in 0..5 {
             load_all(&fixture);
@@ -275,7 +275,7 @@ fn a_commit_that_has_rotted_is_not_passed_over() {
         }
         let told = committed_or_error(&fixture, "g");
         assert!(told.is_err(), "byte {position_bytes}: {told:?}");
-        fixture.disk.restore();
+        fixture.disk.revert_corruption();
         for _ in 0..100 {
             load_all(&fixture);
             fixture.pass(100);

@@ -10,7 +10,7 @@ use chronik_types::{ErrorCode, NodeId, PartitionIndex, TopicId};
 use super::groups::{commit, committed, coordinating};
 use super::leadership::{apply, lead, produce, three_brokers};
 use super::{Fixture, NODE};
-use crate::node::Duty;
+use crate::node::Task;
 
 /// Deletes the topic `t` and creates it again, in two entries.
 fn recreate_topic(fixture: &Fixture) {
@@ -32,7 +32,7 @@ fn an_offset_committed_for_a_recreated_topic_survives_the_deletion_of_the_old_on
     fixture.hold_applies();
     recreate_topic(&fixture);
     assert_eq!(commit(&fixture, "g", None, 7), ErrorCode::None);
-    fixture.run(Duty::Apply);
+    fixture.run(Task::Apply);
     assert_eq!(committed(&fixture, &["g"]), [7]);
 }
 
@@ -56,7 +56,7 @@ fn a_coordinator_that_was_elected_before_a_deletion_applies_it() {
         apply(&fixture, vec![SetPartitionLeader::new(topic_id, index, leader).into()]);
     }
     recreate_topic(&fixture);
-    fixture.run(Duty::Apply);
+    fixture.run(Task::Apply);
     for _ in 0..20 {
         fixture.pass(10);
     }
@@ -67,7 +67,7 @@ fn a_coordinator_that_was_elected_before_a_deletion_applies_it() {
 fn a_follower_fetches_from_the_new_leader_only_after_its_postponed_role_change() {
     let fixture = three_brokers();
     let partition = fixture.partition("shared", 0);
-    let fetched_leader = || fixture.broker.followers.fetched_leader((partition.topic_id, partition.index));
+    let fetched_leader = || fixture.broker.fetchers.fetched_leader((partition.topic_id, partition.index));
     let _first = produce(&fixture, 9);
     fixture.hold_applies();
     let (has_begun, begun) = mpsc::channel();
@@ -80,12 +80,12 @@ fn a_follower_fetches_from_the_new_leader_only_after_its_postponed_role_change()
         scope.spawn(|| drop(produce(&fixture, 9)));
         begun.recv().unwrap();
         lead(&fixture, 2);
-        fixture.run(Duty::Apply);
+        fixture.run(Task::Apply);
         let during_write = fetched_leader();
         drop(release);
         during_write
     });
     assert_eq!(during_write, None, "the log end offset is not final yet");
-    assert_eq!(fixture.run(Duty::Apply), None);
+    assert_eq!(fixture.run(Task::Apply), None);
     assert_eq!(fetched_leader(), Some(NodeId(2)));
 }

@@ -23,7 +23,7 @@ use chronik_types::{ErrorCode, Limit, LimitKind, ProducerEpoch, ProducerId};
 
 use super::groups::coordinating;
 use super::transactional_ids::begin_as;
-use super::{Duty, Fixture, Pending, code, produce, response};
+use super::{Fixture, Pending, Task, code, produce, response};
 use crate::peer::CLIENT_ID;
 use crate::reply::Reply;
 
@@ -201,7 +201,7 @@ fn new_producers_are_refused_at_the_limit_of_the_partition_or_the_node_until_oth
     assert_eq!(produce_as(&fixture, 1, 1, 0).0, OK, "a known producer");
     assert_eq!(produce_as(&fixture, -1, -1, 0).0, OK, "a producer without an id");
     fixture.pass(DAY_MS);
-    fixture.run(Duty::Maintenance);
+    fixture.run(Task::Maintenance);
     assert_eq!((states.used(), produce_as(&fixture, 4, 0, 0).0), (0, OK));
 }
 
@@ -221,6 +221,6 @@ fn recovered_producers_above_the_limit_keep_working_until_their_topic_is_deleted
         DeleteTopicsRequest { topic_names: vec!["t".to_owned()], timeout_ms: 1_000, ..Default::default() };
     let _: DeleteTopicsResponse = fixture.call(5, &request);
     fixture.pass(60_000);
-    fixture.run(Duty::Maintenance);
+    fixture.run(Task::Maintenance);
     assert_eq!(states.used(), 0);
 }

@@ -103,7 +103,7 @@ fn nothing_is_answered_before_somebody_has_logged_in() {
     assert!(is_served(&fixture));
     assert_eq!(*fixture.connection.principal(), Principal::user("admin"));
     assert_eq!(choose(&fixture, 1, "PLAIN"), ErrorCode::IllegalSaslState, "a session without an end");
-    let counts = fixture.broker.login_counts();
+    let counts = fixture.broker.authentication_counts();
     assert_eq!((counts[&(SHA_512, true)], counts[&(SHA_512, false)]), (1, 1));
 }
 
@@ -269,7 +269,7 @@ fn a_token_may_come_with_the_name_of_its_own_user_only() {
         assert_eq!(is_served(&fixture), user == "svc");
     }
     authenticate(&fixture, b"\x01");
-    assert_eq!(fixture.broker.login_counts()[&(Mechanism::OAuthBearer, false)], 1);
+    assert_eq!(fixture.broker.authentication_counts()[&(Mechanism::OAuthBearer, false)], 1);
 }
 
 #[test]
@@ -344,7 +344,7 @@ fn a_full_password_queue_disconnects_without_an_error_and_skips_clients_that_hav
     }
     assert!(0 < disconnected_count);
     assert_eq!(run_hashes(&hashes) + disconnected_count, 200);
-    assert!(fixture.broker.login_counts().is_empty(), "no password was checked");
+    assert!(fixture.broker.authentication_counts().is_empty(), "no password was checked");
     send_plain(&mut fixture, "al", &padding);
     assert_eq!(run_hashes(&hashes), 1, "the queue has capacity again");
 }

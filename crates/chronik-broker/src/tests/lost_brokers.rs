@@ -15,14 +15,14 @@ use super::leadership::{INDEX, apply, lead, lead_topic, three_brokers};
 use super::{Fixture, Pending, response};
 use crate::clock::Clock as _;
 use crate::cluster::LostBrokers;
-use crate::{Answered, ControllerLink};
+use crate::{ControllerLink, ForwardCallback};
 
 /// A way to the others on which the connection to broker 2 may have ended.
 #[derive(Default)]
 struct Link(AtomicBool);
 
 impl ControllerLink for Link {
-    fn ask(&self, _to: NodeId, _frame: Bytes, done: Answered) {
+    fn forward(&self, _to: NodeId, _frame: Bytes, done: ForwardCallback) {
         done(None);
     }
 

@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 
 use super::leadership::{apply, batch, lead, produce, three_brokers};
 use super::{Fixture, LOG_DIR, NODE, response};
-use crate::node::Duty;
+use crate::node::Task;
 
 const MANY: TopicId = TopicId(500);
 const ALL: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
@@ -114,7 +114,7 @@ fn the_raft_thread_makes_no_file_operation() {
     let topic = ConfigResource::Topic("many".into());
     without_io(vec![SetConfig::new(&topic, "segment.bytes", Some("2000000".to_owned())).into()]);
     assert_eq!(led_count(&fixture), 0);
-    fixture.run(Duty::Apply);
+    fixture.run(Task::Apply);
     assert_eq!(led_count(&fixture), 49);
     assert_eq!(fixture.partition("many", 0).log().config().segment_bytes, 2_000_000);
 
@@ -125,7 +125,7 @@ fn the_raft_thread_makes_no_file_operation() {
 
     without_io(vec![DeleteTopic::new(MANY).into()]);
     assert!(has_log(&fixture, 0));
-    fixture.run(Duty::Apply);
+    fixture.run(Task::Apply);
     assert!((0..50).all(|index| !has_log(&fixture, index)));
 }
 
@@ -157,14 +157,14 @@ fn a_write_that_hangs_delays_neither_the_raft_thread_nor_other_partitions() {
         let writer = scope.spawn(|| append(&fixture, 0));
         begun.recv().unwrap();
         apply(&fixture, elect(3, 2));
-        assert!(fixture.run(Duty::Apply).is_some(), "the role change of partition 0 is postponed");
+        assert!(fixture.run(Task::Apply).is_some(), "the role change of partition 0 is postponed");
         assert_eq!(led_count(&fixture), 0);
-        assert!(matches!(*waiting.lock(), Some(Err(AppendError::Undecided { .. }))));
+        assert!(matches!(*waiting.lock(), Some(Err(AppendError::CommitUnknown { .. }))));
         drop(release);
         writer.join().unwrap()
     });
-    assert!(matches!(*hanging.lock(), Some(Err(AppendError::Undecided { .. }))));
-    assert_eq!(fixture.run(Duty::Apply), None);
+    assert!(matches!(*hanging.lock(), Some(Err(AppendError::CommitUnknown { .. }))));
+    assert_eq!(fixture.run(Task::Apply), None);
     let open = fixture.broker.partitions.open_partitions();
     assert!(open.iter().all(|partition| partition.leader_epoch() == LeaderEpoch(1)));
 }
@@ -188,10 +188,10 @@ fn a_response_follows_the_effect_of_its_proposal() {
         DeleteTopicsRequest { topic_names: vec!["many".to_owned()], timeout_ms: 1_000, ..Default::default() };
     fixture.metadata.hold();
     let pending = fixture.send(5, &request);
-    fixture.run(Duty::Apply);
+    fixture.run(Task::Apply);
     assert_eq!(fixture.metadata.release(), 1);
     assert!(fixture.image().topic("many").is_none() && pending.lock().is_none() && has_log(&fixture, 0));
-    fixture.run(Duty::Apply);
+    fixture.run(Task::Apply);
     assert!(pending.lock().is_some() && !has_log(&fixture, 0));
 }
 
@@ -203,7 +203,7 @@ fn a_topic_created_again_while_the_apply_thread_lags_gets_a_new_log() {
     apply(&fixture, vec![DeleteTopic::new(MANY).into()]);
     apply(&fixture, create(TopicId(501), 1, &ALL, 1, &[NODE]));
     assert!(matches!(*append(&fixture, 0).lock(), Some(Ok(Offset::ZERO))));
-    fixture.run(Duty::Apply);
+    fixture.run(Task::Apply);
     assert!(matches!(*append(&fixture, 0).lock(), Some(Ok(Offset(1)))), "the new log is kept");
     let listed = chronik_disk::Disk::read_dir(&*fixture.disk, LOG_DIR.as_ref()).unwrap();
     assert!(!listed.iter().any(|entry| entry.name.ends_with("-stray")), "the old log is deleted");
@@ -218,7 +218,7 @@ fn merged_reassignments_delete_a_log_only_if_the_last_one_takes_it_away() {
     apply(&fixture, vec![assign(&fixture, 0, others), assign(&fixture, 1, others)]);
     apply(&fixture, vec![assign(&fixture, 0, &ALL)]);
     apply(&fixture, elect(2, 3));
-    fixture.run(Duty::Apply);
+    fixture.run(Task::Apply);
     assert_eq!((has_log(&fixture, 0), has_log(&fixture, 1)), (true, false));
 }
 
@@ -232,7 +232,7 @@ fn a_log_is_kept_if_a_newer_image_assigns_its_partition_again() {
     // The next delta is not among those that the apply thread takes.
     fixture.metadata.subscribe(Box::new(|_, _| ()));
     apply(&fixture, vec![assign(&fixture, 0, &ALL)]);
-    fixture.run(Duty::Apply);
+    fixture.run(Task::Apply);
     assert!(has_log(&fixture, 0));
 }
 
@@ -244,11 +244,11 @@ fn a_handover_counts_as_committed_before_it_is_applied() {
     let is_applied = Arc::new(Mutex::new(false));
     let slot = Arc::clone(&is_applied);
     fixture.broker.controller.hand_over(Box::new(move |outcome| *slot.lock() = outcome.is_ok()));
-    fixture.run(Duty::Apply);
+    fixture.run(Task::Apply);
     assert_eq!(fixture.broker.controller.committed_hand_over(), None);
     assert_eq!(fixture.metadata.release(), 1);
     assert_eq!((fixture.broker.controller.committed_hand_over(), *is_applied.lock()), (Some(0), false));
-    fixture.run(Duty::Apply);
+    fixture.run(Task::Apply);
     assert_eq!((led_count(&fixture), *is_applied.lock()), (0, true));
 }
 
@@ -307,7 +307,7 @@ fn preferred_leaders_return_in_steps() {
     apply(&fixture, create(MANY, 1_200, &ALL, 2, &ALL));
     let mut counts = vec![0];
     for _ in 0..25 {
-        fixture.run(Duty::Controller);
+        fixture.run(Task::Controller);
         let image = fixture.image();
         counts.push(
             image.topic("many").unwrap().partitions().filter(|(_, state)| state.leader == Some(NODE)).count(),

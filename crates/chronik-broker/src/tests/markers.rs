@@ -21,18 +21,25 @@ use parking_lot::Mutex;
 use super::leadership::{apply, fetched, lead, numbered, three_brokers};
 use super::transactional_ids::{add, add_as, begin, begin_as, end, end_as, state, state_of};
 use super::{Fixture, Pending, code, response};
-use crate::{Lane, PeerAnswer, PeerClient};
+use crate::{PeerCallback, PeerChannel, PeerClient};
 
 const NONE: ErrorCode = ErrorCode::None;
 const TOPIC_A: TopicId = TopicId(21);
 
 /// The requests with markers that other brokers have not answered yet.
 #[derive(Default)]
-struct Sent(Mutex<Vec<(Lane, PeerAnswer)>>);
+struct Sent(Mutex<Vec<(PeerChannel, PeerCallback)>>);
 
 impl PeerClient for Sent {
-    fn call(&self, _to: NodeId, lane: Lane, _address: (String, u16), _frame: Bytes, done: PeerAnswer) {
-        if matches!(lane, Lane::Markers | Lane::LateMarkers) {
+    fn call(
+        &self,
+        _to: NodeId,
+        lane: PeerChannel,
+        _address: (String, u16),
+        _frame: Bytes,
+        done: PeerCallback,
+    ) {
+        if matches!(lane, PeerChannel::Markers | PeerChannel::SlowMarkers) {
             self.0.lock().push((lane, done));
         }
     }
@@ -49,7 +56,7 @@ impl Sent {
         done(Ok(frame.slice(FRAME_LENGTH_BYTES..)));
     }
 
-    fn lanes(&self) -> Vec<Lane> {
+    fn lanes(&self) -> Vec<PeerChannel> {
         self.0.lock().iter().map(|(lane, _)| *lane).collect()
     }
 }
@@ -104,7 +111,7 @@ fn a_partition_that_takes_no_marker_delays_only_its_own_transactions() {
     sent.answer(1, ErrorCode::RequestTimedOut);
     fixture.pass(100);
     commit("free", 0);
-    assert_eq!(sent.lanes(), [Lane::LateMarkers, Lane::Markers]);
+    assert_eq!(sent.lanes(), [PeerChannel::SlowMarkers, PeerChannel::Markers]);
     sent.answer(0, NONE);
     assert_eq!(["stuck", "free"].map(|id| state_of(&fixture, id)), ["PrepareCommit", "CompleteCommit"]);
     sent.answer(1, NONE);

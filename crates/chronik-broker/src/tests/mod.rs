@@ -80,10 +80,10 @@ use crate::broker::Broker;
 use crate::clock::Clock;
 use crate::config::BrokerConfig;
 use crate::connection::{Connection, ConnectionId};
-use crate::node::{Duty, Entry, Node, NodeParts, Quorum};
+use crate::node::{Node, NodeParts, Quorum, Startup, Task};
 use crate::partition::Partition;
 use crate::reply::{Reply, ResponsePart};
-use crate::{PeerClient, PreviousLife};
+use crate::{PeerClient, PreviousRegistration};
 
 use disk::TestDisk;
 
@@ -295,12 +295,12 @@ impl Remains {
     }
 
     /// The next process, which has not registered yet.
-    fn begin(self, previous_life: Option<PreviousLife>) -> Fixture {
+    fn begin(self, previous_life: Option<PreviousRegistration>) -> Fixture {
         self.begin_with(previous_life, Arc::new(crate::NoPeerClient))
     }
 
     /// One that reaches others by `peers`.
-    fn begin_with(self, previous_life: Option<PreviousLife>, peers: Arc<dyn PeerClient>) -> Fixture {
+    fn begin_with(self, previous_life: Option<PreviousRegistration>, peers: Arc<dyn PeerClient>) -> Fixture {
         let Self { config, metadata, clock, disk } = self;
         let recovery = Recovery::begin(
             Arc::new(disk.clone()),
@@ -313,16 +313,16 @@ impl Remains {
         let mut recovered = recovery.unwrap().finish(clock.now(), Box::new(|| ()));
         // Another process has another incarnation.
         let seed = if previous_life.is_some() { [8; 32] } else { [7; 32] };
-        recovered.previous_life = previous_life;
+        recovered.previous_registration = previous_life;
         let are_syncs_held = Arc::new(AtomicBool::new(false));
         let (logs, is_held) = (Arc::downgrade(&recovered.logs), Arc::clone(&are_syncs_held));
         // Duties run when a test says so. Only the first record of a log does not wait for that.
         let wake = move |duty, _| {
-            if duty == Duty::Sync
+            if duty == Task::Sync
                 && !is_held.load(Ordering::Relaxed)
                 && let Some(logs) = logs.upgrade()
             {
-                logs.flush_queue().identify_queued();
+                logs.flush_queue().sync_queued_topic_ids();
             }
         };
         let node = Node::start(NodeParts {
@@ -397,12 +397,12 @@ impl Fixture {
 
     /// Takes the node into service. A node of a cluster stays a step before that: the controller has not assigned `__meta`.
     fn entered(self) -> Self {
-        let mut entry = Entry::default();
-        self.node.enter_service(&mut entry, self.clock.now()).unwrap();
+        let mut entry = Startup::default();
+        self.node.advance_startup(&mut entry, self.clock.now()).unwrap();
         // A single node is in service once it is registered; in a cluster the controller has to hear of it.
         self.metadata.hear(LivenessChange::Returned { node: NODE });
-        let is_serving = self.node.enter_service(&mut entry, self.clock.now()).unwrap();
-        assert!(self.broker.cluster.is_in_service());
+        let is_serving = self.node.advance_startup(&mut entry, self.clock.now()).unwrap();
+        assert!(self.broker.cluster.is_unfenced());
         assert_eq!(is_serving, self.broker.cluster.is_initialized());
         self
     }
@@ -424,7 +424,7 @@ impl Fixture {
     }
 
     /// Gives a duty of the node a turn.
-    fn run(&self, duty: Duty) -> Option<MonotonicMs> {
+    fn run(&self, duty: Task) -> Option<MonotonicMs> {
         self.node.run(duty, self.clock.now())
     }
 
@@ -479,7 +479,7 @@ impl Fixture {
     /// Moves the clock and lets what is due happen.
     fn pass(&self, ms: u64) {
         *self.clock.0.lock() += ms;
-        self.run(Duty::Timers);
+        self.run(Task::Timers);
     }
 
     /// Cleans what is committed of compacted logs.

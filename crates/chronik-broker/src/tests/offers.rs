@@ -5,7 +5,7 @@ use chronik_protocol::frame::{FRAME_LENGTH_BYTES, encode_request};
 use chronik_protocol::messages::CreateTopicsRequest;
 
 use super::Fixture;
-use crate::api::{APIS, OFFERS};
+use crate::api::{API_SPECS, APIS};
 use crate::reply::Reply;
 use crate::{Operation, Quota, RequiredAcl, Resource};
 
@@ -30,7 +30,7 @@ fn what_is_not_offered_closes_the_connection() {
     for key in ApiKey::ALL {
         let Some(versions) = key.versions() else { continue };
         for version in versions.min_version..=versions.max_version {
-            let is_offered = OFFERS.iter().any(|offer| {
+            let is_offered = API_SPECS.iter().any(|offer| {
                 offer.api_key == *key && (offer.min_version..=offer.max_version).contains(&version)
             });
             if is_offered {
@@ -69,18 +69,21 @@ fn who_reads_what_was_written_waits_for_it() {
 
 #[test]
 fn each_api_says_what_kafka_asks_for_and_what_it_counts() {
-    let offer = |api_key: ApiKey| OFFERS.into_iter().find(|offer| offer.api_key == api_key).unwrap();
+    let offer = |api_key: ApiKey| API_SPECS.into_iter().find(|offer| offer.api_key == api_key).unwrap();
     let write = RequiredAcl { operation: Operation::Write, resource: Resource::Topic };
     assert_eq!(
         (offer(ApiKey::Produce).required_acl, offer(ApiKey::Produce).quota),
         (Some(write), Quota::Produce)
     );
-    let open: Vec<ApiKey> =
-        OFFERS.into_iter().filter(|offer| offer.required_acl.is_none()).map(|offer| offer.api_key).collect();
+    let open: Vec<ApiKey> = API_SPECS
+        .into_iter()
+        .filter(|offer| offer.required_acl.is_none())
+        .map(|offer| offer.api_key)
+        .collect();
     let always =
         [ApiKey::SaslHandshake, ApiKey::ApiVersions, ApiKey::SaslAuthenticate, ApiKey::DescribeCluster];
     assert_eq!(open, always, "nobody has to have a right for these");
-    let mutations = OFFERS.into_iter().filter(|offer| matches!(offer.quota, Quota::Mutation { .. }));
+    let mutations = API_SPECS.into_iter().filter(|offer| matches!(offer.quota, Quota::Mutation { .. }));
     let mutations: Vec<ApiKey> = mutations.map(|offer| offer.api_key).collect();
     assert_eq!(mutations, [ApiKey::CreateTopics, ApiKey::DeleteTopics, ApiKey::CreatePartitions]);
 }

@@ -13,7 +13,7 @@ use chronik_protocol::records::BatchOptions;
 use chronik_types::{ErrorCode, PartitionIndex, ProducerEpoch, ProducerId};
 
 use super::{Fixture, code};
-use crate::node::Duty;
+use crate::node::Task;
 
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
@@ -230,7 +230,7 @@ fn kip_320_a_single_node_that_has_lost_records_tells_who_has_read_them() {
     fixture.create_topic("a", 1, &[]);
     fixture.append("a", 0, &[1_000_000], BatchOptions::default());
     fixture.partition("a", 0).log().sync().unwrap();
-    fixture.run(Duty::Maintenance);
+    fixture.run(Task::Maintenance);
     fixture.append("a", 0, &[1_000_001], BatchOptions::default());
     fixture.append("a", 0, &[1_000_002], BatchOptions::default());
     let read_in = fixture.partition("a", 0).leader_epoch();

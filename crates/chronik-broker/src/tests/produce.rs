@@ -19,7 +19,7 @@ use chronik_types::{ErrorCode, Offset, ProducerEpoch, ProducerId, TimestampMs};
 
 use super::{Fixture, code, response};
 use crate::clock::Clock as _;
-use crate::node::Duty;
+use crate::node::Task;
 use crate::reply::Reply;
 
 const CODECS: [Compression; 5] =
@@ -393,7 +393,7 @@ fn the_high_watermark_waits_for_every_sync_below_it() {
     assert!(second.lock().is_none(), "the second record of two waits for its sync");
     assert!(third.lock().is_none(), "what lies behind it is not committed before it");
     assert_eq!((high_watermark(), fixture.partition("a", 0).log().log_end_offset().get()), (1, 3));
-    fixture.run(Duty::Sync);
+    fixture.run(Task::Sync);
     for (pending, base_offset) in [(second, 1), (third, 2)] {
         let answer = answered(&pending);
         let found = &answer.responses[0].partition_responses[0];
@@ -411,7 +411,7 @@ fn a_failed_sync_fails_what_lies_behind_it_too() {
     send();
     let waiting = [send(), send()];
     fixture.disk.inject(FaultRule::always(Operation::Sync, ".log", Fault::Io));
-    fixture.run(Duty::Sync);
+    fixture.run(Task::Sync);
     for pending in &waiting {
         let answer: ProduceResponse = response(pending, 8);
         let found = &answer.responses[0].partition_responses[0];

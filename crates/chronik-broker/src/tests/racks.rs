@@ -21,7 +21,7 @@ use super::leadership::{INDEX, TOPIC, apply, create_shared, fetched, lead};
 use super::{Fixture, Pending, code, response};
 use crate::config::{BrokerConfig, ClusterNode};
 use crate::partition::LeaderResponse;
-use crate::{Answered, ControllerLink};
+use crate::{ControllerLink, ForwardCallback};
 
 /// What consumers ask with. Racks are told from version 11 on.
 const VERSION: i16 = 12;
@@ -196,7 +196,7 @@ fn a_replica_that_lacks_the_offset_is_not_named_and_nobody_for_what_is_deleted()
 struct Link(AtomicBool);
 
 impl ControllerLink for Link {
-    fn ask(&self, _to: NodeId, _frame: Bytes, done: Answered) {
+    fn forward(&self, _to: NodeId, _frame: Bytes, done: ForwardCallback) {
         done(None);
     }
 

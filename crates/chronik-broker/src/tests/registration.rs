@@ -12,8 +12,8 @@ use chronik_types::{BrokerEpoch, NodeId, PartitionIndex, TopicId};
 use super::disk::TestDisk;
 use super::leadership::{INDEX, TOPIC, apply, lead, three_brokers};
 use super::{LOG_DIR, NODE, Remains};
-use crate::PreviousLife;
-use crate::node::Duty;
+use crate::PreviousRegistration;
+use crate::node::Task;
 
 /// KIP-966, replication point 6. A full disk loses nothing, and may hide what is lost.
 #[test]
@@ -24,7 +24,7 @@ fn kip_966_a_broker_tells_what_its_logs_hold_once_it_has_room_to_look_at_them() 
         super::followers::follow_first(&fixture, "a");
         fixture.partition("shared", 0).log().sync().unwrap();
         fixture.pass(60_000);
-        fixture.run(Duty::Maintenance);
+        fixture.run(Task::Maintenance);
         let epoch = fixture.broker.cluster.registered_epoch().unwrap();
         let remains = fixture.crash(Crash::Process);
         let disk = remains.disk.clone();
@@ -34,13 +34,13 @@ fn kip_966_a_broker_tells_what_its_logs_hold_once_it_has_room_to_look_at_them() 
             disk.remove_file(&dir.join("00000000000000000000.log")).unwrap();
         }
         disk.set_capacity_bytes(Some(disk.used_bytes()));
-        let previous_life = PreviousLife { epoch, incarnations: Vec::new() };
+        let previous_life = PreviousRegistration { epoch, incarnations: Vec::new() };
         let fixture = remains.begin(Some(previous_life));
         let broker = &fixture.broker;
-        assert!(broker.controller.waits_for_room() && !broker.controller.may_register());
+        assert!(broker.controller.waits_for_disk_space() && !broker.controller.may_register());
         disk.set_capacity_bytes(None);
-        fixture.run(Duty::Maintenance);
-        assert!(!broker.controller.waits_for_room() && broker.controller.may_register());
+        fixture.run(Task::Maintenance);
+        assert!(!broker.controller.waits_for_disk_space() && broker.controller.may_register());
         let image = fixture.registered().image();
         let state = image.topic_by_id(TOPIC).and_then(|topic| topic.partition(PartitionIndex(0))).unwrap();
         assert_eq!(state.isr.contains(&NODE), !is_damaged, "{:?}", state.isr);
@@ -86,12 +86,12 @@ fn kip_966_a_broker_with_an_empty_disk_says_so_though_it_has_led_groups() {
     );
     let remains = Remains { disk: TestDisk::default(), ..fixture.remains() };
     // Nothing is known of the last registration; it only makes this another process.
-    let unknown = PreviousLife { epoch: BrokerEpoch(-1), incarnations: Vec::new() };
+    let unknown = PreviousRegistration { epoch: BrokerEpoch(-1), incarnations: Vec::new() };
     let fixture = remains.begin(Some(unknown));
     let image = fixture.image();
     fixture.broker.metadata_changed(&image, &Delta::between(&MetadataImage::default(), &image));
-    fixture.run(Duty::Apply);
-    fixture.run(Duty::Timers);
+    fixture.run(Task::Apply);
+    fixture.run(Task::Timers);
     let image = fixture.registered().image();
     let state = image.topic_by_id(TOPIC).and_then(|topic| topic.partition(INDEX)).unwrap();
     assert_eq!(*state.isr, [], "it would lead, and the others would throw away what they have");

@@ -17,9 +17,9 @@ use super::followers::{answer, batch, stamped, take};
 use super::leadership::{TOPIC, lead, three_brokers};
 use super::{Fixture, LOG_DIR, code, response};
 use crate::clock::Clock as _;
-use crate::node::Duty;
+use crate::node::Task;
 use crate::partition::LeaderResponse;
-use crate::{Lane, PeerAnswer, PeerClient};
+use crate::{PeerCallback, PeerChannel, PeerClient};
 
 /// Two batches, of which a follower knows that they are committed.
 fn records() -> [Bytes; 2] {
@@ -37,11 +37,11 @@ fn follower() -> Fixture {
 
 /// Repairs that other brokers are asked for.
 #[derive(Default)]
-struct Asked(Mutex<Vec<(NodeId, FetchRequest, PeerAnswer)>>);
+struct Asked(Mutex<Vec<(NodeId, FetchRequest, PeerCallback)>>);
 
 impl PeerClient for Asked {
-    fn call(&self, to: NodeId, lane: Lane, _address: (String, u16), frame: Bytes, done: PeerAnswer) {
-        if lane == Lane::Repairs {
+    fn call(&self, to: NodeId, lane: PeerChannel, _address: (String, u16), frame: Bytes, done: PeerCallback) {
+        if lane == PeerChannel::Repairs {
             self.0.lock().push((to, request_of(&frame), done));
         }
     }
@@ -89,17 +89,17 @@ fn what_is_committed_is_read_from_any_replica_by_who_says_so() {
 fn a_rotten_batch_is_written_over_with_another_replicas() {
     let fixture = follower();
     fixture.pass(60_000);
-    fixture.run(Duty::Maintenance);
+    fixture.run(Task::Maintenance);
     let asked = Arc::new(Asked::default());
     let fixture = fixture.killed(Arc::clone(&asked) as Arc<dyn PeerClient>);
     let path = Path::new(LOG_DIR).join("shared-0/00000000000000000000.log");
     let [first, second] = records();
     let sound = [first, second.clone()].concat();
     assert_eq!(fixture.partition("shared", 0).high_watermark(), Offset(2));
-    fixture.disk.rot(&path, sound.len() as u64 - 3, 4).unwrap();
+    fixture.disk.corrupt_reversibly(&path, sound.len() as u64 - 3, 4).unwrap();
     let scrub = |fixture: &Fixture| {
         for _ in 0..200 {
-            fixture.broker.followers.scrub(fixture.clock.now());
+            fixture.broker.fetchers.scrub(fixture.clock.now());
             fixture.pass(10);
         }
     };
@@ -139,18 +139,18 @@ fn every_replica_is_asked_about_every_damaged_place() {
         log.set_high_watermark(Offset(2));
     }
     fixture.pass(60_000);
-    fixture.run(Duty::Maintenance);
+    fixture.run(Task::Maintenance);
     let asked = Arc::new(Asked::default());
     let fixture = fixture.killed(Arc::clone(&asked) as Arc<dyn PeerClient>);
     let [first, second] = records();
     for topic in ["other", "shared"] {
         let path = Path::new(LOG_DIR).join(format!("{topic}-0/00000000000000000000.log"));
-        fixture.disk.rot(&path, (first.len() + second.len()) as u64 - 3, 4).unwrap();
+        fixture.disk.corrupt_reversibly(&path, (first.len() + second.len()) as u64 - 3, 4).unwrap();
     }
     let mut who = std::collections::BTreeMap::<_, Vec<i32>>::new();
     for _ in 0..2_000 {
         let now = fixture.clock.now();
-        let next = fixture.broker.followers.scrub(now);
+        let next = fixture.broker.fetchers.scrub(now);
         for (to, request, done) in std::mem::take(&mut *asked.0.lock()) {
             // Nobody has anything that fits; it is enough to see who is asked.
             who.entry(request.topics[0].topic_id).or_default().push(to.get());

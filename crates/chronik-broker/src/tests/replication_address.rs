@@ -14,16 +14,16 @@ use parking_lot::Mutex;
 use super::leadership::{apply, lead, three_brokers_with};
 use super::{Fixture, NODE};
 use crate::config::BrokerConfig;
-use crate::{Lane, PeerAnswer, PeerClient, PeerError};
+use crate::{PeerCallback, PeerChannel, PeerClient, PeerError};
 
 type Address = (String, u16);
 
 /// The way to leaders, with the address at which each was asked.
 #[derive(Default)]
-struct Dialled(Mutex<Vec<(Address, PeerAnswer)>>);
+struct Dialled(Mutex<Vec<(Address, PeerCallback)>>);
 
 impl PeerClient for Dialled {
-    fn call(&self, _to: NodeId, _lane: Lane, address: Address, _frame: Bytes, done: PeerAnswer) {
+    fn call(&self, _to: NodeId, _lane: PeerChannel, address: Address, _frame: Bytes, done: PeerCallback) {
         self.0.lock().push((address, done));
     }
 }
@@ -32,7 +32,7 @@ impl Dialled {
     /// Nobody answers at any of these addresses, which are given.
     fn refuse_all(&self) -> Vec<Address> {
         let calls = std::mem::take(&mut *self.0.lock());
-        let refuse = |(address, done): (Address, PeerAnswer)| {
+        let refuse = |(address, done): (Address, PeerCallback)| {
             done(Err(PeerError("connection refused".to_owned())));
             address
         };
@@ -90,10 +90,10 @@ fn a_leader_that_stays_out_of_reach_is_counted_until_another_leads() {
         }
     };
     pass(3);
-    assert_eq!(fixture.broker.followers.unreached_leader_count(), 0, "it may be restarting");
+    assert_eq!(fixture.broker.fetchers.unreachable_leader_count(), 0, "it may be restarting");
     pass(5);
-    assert_eq!(fixture.broker.followers.unreached_leader_count(), 1);
+    assert_eq!(fixture.broker.fetchers.unreachable_leader_count(), 1);
     lead(&fixture, 1);
     pass(2);
-    assert_eq!(fixture.broker.followers.unreached_leader_count(), 0);
+    assert_eq!(fixture.broker.fetchers.unreachable_leader_count(), 0);
 }

@@ -66,7 +66,7 @@ use chronik_security::{
 use chronik_types::{ErrorCode, NodeId, TimestampMs, TopicId};
 
 use super::{Fixture, LOCAL, code, connection, response};
-use crate::api::OFFERS;
+use crate::api::API_SPECS;
 use crate::config::{Authorization, BrokerConfig, SecurityConfig};
 use crate::connection::{Access, Connection, ConnectionId};
 
@@ -85,7 +85,7 @@ fn secured(authorization: Authorization) -> Fixture {
 
 /// This user comes.
 pub(super) fn be(fixture: &mut Fixture, user: &str) {
-    let access = Access { certified: Some(Principal::user(user)), ..Access::default() };
+    let access = Access { certificate_principal: Some(Principal::user(user)), ..Access::default() };
     come(fixture, access);
 }
 
@@ -355,7 +355,7 @@ fn every_api_refuses_whoever_has_no_right() {
     be(&mut fixture, "eve");
     let heard = ask_for_everything(&fixture);
     let needing: Vec<ApiKey> =
-        OFFERS.iter().filter(|offer| offer.required_acl.is_some()).map(|offer| offer.api_key).collect();
+        API_SPECS.iter().filter(|offer| offer.required_acl.is_some()).map(|offer| offer.api_key).collect();
     assert_eq!(heard.iter().map(|(api_key, _)| *api_key).collect::<Vec<_>>(), needing);
     for (api_key, error) in heard {
         let found = NOT_OF_CLUSTER.iter().find(|(_, api_keys)| api_keys.contains(&api_key));
@@ -372,7 +372,7 @@ const KEPT: [ApiKey; 4] =
 
 #[test]
 fn while_rights_are_rehearsed_only_rights_are_kept() {
-    let mut fixture = secured(Authorization::Rehearsed);
+    let mut fixture = secured(Authorization::AuditOnly);
     be(&mut fixture, "eve");
     for (api_key, error) in ask_for_everything(&fixture) {
         let is_kept = KEPT.contains(&api_key);

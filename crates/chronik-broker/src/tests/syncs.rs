@@ -13,7 +13,7 @@ use chronik_protocol::messages::{
 use super::groups::{commit_request, find};
 use super::produce::{keyed, request};
 use super::{Fixture, Pending, response};
-use crate::node::Duty;
+use crate::node::Task;
 
 /// A broker whose syncing thread does nothing until it is told to.
 fn with_syncing_thread() -> Fixture {
@@ -24,7 +24,7 @@ fn with_syncing_thread() -> Fixture {
 
 /// Lets the syncing thread do what it was asked for.
 fn sync(fixture: &Fixture) {
-    thread::scope(|scope| scope.spawn(|| fixture.run(Duty::Sync)).join()).unwrap();
+    thread::scope(|scope| scope.spawn(|| fixture.run(Task::Sync)).join()).unwrap();
 }
 
 fn produce(fixture: &Fixture, topic: &str, index: i32) -> Pending {

@@ -8,7 +8,7 @@ use chronik_protocol::messages::{ListTransactionsRequest, ListTransactionsRespon
 use chronik_types::{ErrorCode, NodeId, Now, ProducerId};
 use parking_lot::Mutex;
 
-use crate::peer::Lane;
+use crate::peer::PeerChannel;
 
 use super::Transactions;
 use super::hanging::{ActiveProducers, ActiveProducersCallback};
@@ -64,7 +64,7 @@ impl ActiveProducers for Transactions {
                 continue;
             }
             let gathered = Arc::clone(&gathered);
-            self.peers.send(leader, Lane::LateMarkers, &request, VERSION, move |now, response| {
+            self.peers.send(leader, PeerChannel::SlowMarkers, &request, VERSION, move |now, response| {
                 add_response(&gathered, now, leader, response);
             });
         }

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use chronik_coordinator::Producer;
 use chronik_disk::DiskState;
-use chronik_log::{Admission, AppendOrigin};
+use chronik_log::{AppendOrigin, VerificationGuard};
 use chronik_protocol::records::{BatchAttributes, BatchHeader};
 use chronik_types::{
     ErrorCode, LeaderEpoch, MonotonicMs, Now, Offset, PartitionIndex, ProducerEpoch, ProducerId, TopicId,
@@ -144,13 +144,13 @@ pub(crate) fn header_of_offsets(
 }
 
 /// Returns the admission that a batch needs, or `None` if it needs no verification.
-fn needed(partition: &Partition, header: &BatchHeader, kind: RequestKind) -> Option<Admission> {
+fn needed(partition: &Partition, header: &BatchHeader, kind: RequestKind) -> Option<VerificationGuard> {
     let log = partition.log();
     if log.has_open_transaction(header.producer_id, header.producer_epoch) {
         return None;
     }
-    let admission = log.needs_admission(header, partition.leader_epoch())?;
-    Some(if kind.adds() { admission.beginning_at_zero() } else { admission })
+    let admission = log.needs_verification(header, partition.leader_epoch())?;
+    Some(if kind.adds() { admission.require_zero_sequence() } else { admission })
 }
 
 /// A producer in a partition.
@@ -177,7 +177,7 @@ struct Front {
 }
 
 impl Front {
-    fn needed(&self) -> Option<Admission> {
+    fn needed(&self) -> Option<VerificationGuard> {
         needed(&self.partition, &self.header, self.kind)
     }
 }
@@ -271,7 +271,11 @@ impl Admissions {
     }
 
     /// Returns the admission that the queue's first batch needs now, if it differs from the `requested` one.
-    fn needed_instead(&self, key: Key, requested: Admission) -> Option<(Arc<Partition>, Admission)> {
+    fn needed_instead(
+        &self,
+        key: Key,
+        requested: VerificationGuard,
+    ) -> Option<(Arc<Partition>, VerificationGuard)> {
         let front = self.waiting.lock().get(&key)?.front()?.front();
         let admission = front.needed().filter(|needed| *needed != requested)?;
         Some((front.partition, admission))
@@ -329,7 +333,7 @@ struct PendingVerification {
     admissions: Arc<Admissions>,
     request: VerificationRequest,
     /// For each partition, its queue and the admission to append with.
-    queues: Vec<(Key, Admission)>,
+    queues: Vec<(Key, VerificationGuard)>,
     /// The deadline for retries.
     retried_until: MonotonicMs,
     /// Whether to accept the response even if markers were written since the request.
@@ -356,7 +360,7 @@ impl PendingVerification {
         }
     }
 
-    fn add(&mut self, partition: &Partition, key: Key, admission: Admission) {
+    fn add(&mut self, partition: &Partition, key: Key, admission: VerificationGuard) {
         let name = TopicPartition { topic: Arc::clone(&partition.topic), partition: partition.index };
         self.request.partitions.push(name);
         self.queues.push((key, admission));
@@ -397,7 +401,7 @@ impl PendingVerification {
                 again.add(&partition, *key, admission);
                 continue;
             }
-            let decided = if code.is_none() { Ok(AppendOrigin::Admitted(*admission)) } else { Err(code) };
+            let decided = if code.is_none() { Ok(AppendOrigin::Verified(*admission)) } else { Err(code) };
             self.admissions.decide(now, *key, self.request.producer.epoch, decided);
         }
         if !again.queues.is_empty() {

@@ -103,7 +103,7 @@ impl HangingTransactions {
         // Mark them in the log. A producer that continues one must then be verified by its coordinator, which clears
         // the mark.
         suspects.retain(|(partition, producer_id, first_offset)| {
-            partition.log().doubt_transaction(*producer_id, *first_offset)
+            partition.log().mark_possibly_hanging(*producer_id, *first_offset)
         });
         if suspects.is_empty() {
             return;

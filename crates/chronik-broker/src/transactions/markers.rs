@@ -22,7 +22,7 @@ use parking_lot::Mutex;
 
 use crate::cluster::Cluster;
 use crate::partition::TransactionEnd;
-use crate::peer::Lane;
+use crate::peer::PeerChannel;
 use crate::timers::Expire;
 
 use super::TransactionShard;
@@ -180,7 +180,7 @@ impl MarkerSender {
         let Some((at, mut pending)) = queues.take(to) else { return };
         let request = request_of(&mut pending);
         let sender = Arc::clone(self);
-        let channel = if is_slow { Lane::LateMarkers } else { Lane::Markers };
+        let channel = if is_slow { PeerChannel::SlowMarkers } else { PeerChannel::Markers };
         let done = move |now: Now, response: Option<WriteTxnMarkersResponse>| {
             let queues = if is_slow { &sender.slow_queues } else { &sender.queues };
             queues.release(to, at);

@@ -9,7 +9,7 @@ use chronik_types::{NodeId, Now};
 use parking_lot::Mutex;
 
 use crate::cluster::Cluster;
-use crate::peer::{CLIENT_ID, Lane, PeerClient, endpoint_of};
+use crate::peer::{CLIENT_ID, PeerChannel, PeerClient, endpoint_of};
 
 /// A typed client for requests to other brokers.
 pub(crate) struct Peers {
@@ -27,7 +27,7 @@ impl Peers {
     pub(super) fn send<Q: Message, R: Message>(
         &self,
         to: NodeId,
-        channel: Lane,
+        channel: PeerChannel,
         request: &Q,
         version: i16,
         done: impl FnOnce(Now, Option<R>) + Send + 'static,

@@ -16,7 +16,7 @@ use chronik_types::{ErrorCode, NodeId, Now};
 
 use crate::coordination::Shards;
 use crate::partitions::Partitions;
-use crate::peer::{Lane, VERIFICATION_CHANNELS};
+use crate::peer::{PeerChannel, VERIFICATION_CHANNELS};
 
 use super::admission::{VerificationCallback, VerificationRequest};
 use super::peers::{Peers, Queues};
@@ -114,7 +114,7 @@ impl Verifier {
                 done(now, codes_of(&verification, result));
             }
         };
-        let channel = Lane::Questions(u8::try_from(at).unwrap_or(0));
+        let channel = PeerChannel::Verification(u8::try_from(at).unwrap_or(0));
         self.peers.send(to, channel, &request, VERSION, on_response);
         if is_more {
             self.send_next(to);

@@ -15,7 +15,7 @@ struct GatedDisk(SimDisk, Gate);
 struct GatedFile(Arc<dyn DiskFile>, Gate);
 
 impl DiskLayer for GatedDisk {
-    fn below(&self) -> &dyn Disk {
+    fn inner(&self) -> &dyn Disk {
         &self.0
     }
 
@@ -35,7 +35,7 @@ impl GatedFile {
 }
 
 impl FileLayer for GatedFile {
-    fn below(&self) -> &dyn DiskFile {
+    fn inner(&self) -> &dyn DiskFile {
         &*self.0
     }
 

@@ -343,7 +343,7 @@ impl CleanerWorker {
                 pass.discard_output();
                 if matches!(error, CleanError::Batch { .. }) {
                     // Ask the scrubber to get the batch repaired.
-                    pass.log.suspect(Offset(pass.next_offset));
+                    pass.log.report_suspected_corruption(Offset(pass.next_offset));
                 }
                 self.cleaner.release(&pass.log, now, Err(&error));
                 now.monotonic
@@ -370,7 +370,7 @@ impl CleanerWorker {
     }
 
     fn begin(&mut self, now: Now, options: &CleanerOptions) -> bool {
-        if self.cleaner.manager.holds_deletions() {
+        if self.cleaner.manager.are_deletions_paused() {
             return false;
         }
         let Some((log, cleanable_range)) = self.cleaner.choose(now) else { return false };

@@ -155,7 +155,7 @@ pub(super) fn discard(log: &Log, base_offset: i64) {
     for extension in EXTENSIONS {
         for suffix in [names::CLEANED, names::SWAP] {
             let path = names::with_suffix(&log.file_path(base_offset, extension), suffix);
-            if let Err(error) = log.dir.disk.remove_file_if_there(&path) {
+            if let Err(error) = log.dir.disk.remove_file_if_exists(&path) {
                 tracing::warn!(path = %path.display(), %error, "cannot remove the file; will retry at the next startup");
             }
         }

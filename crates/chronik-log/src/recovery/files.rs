@@ -134,7 +134,7 @@ impl Recovery<'_> {
     fn remove(&self, name: &str) -> Result<(), LogError> {
         let path = self.path.join(name);
         // The file may be gone: restoring the topic id after the listing renames a temporary file with the same name.
-        self.dir.disk.remove_file_if_there(&path).map_err(|e| self.dir.write_failed("remove", &path, e))
+        self.dir.disk.remove_file_if_exists(&path).map_err(|e| self.dir.write_failed("remove", &path, e))
     }
 
     fn rename(&self, from: &str, to: &str) -> Result<(), LogError> {
@@ -200,7 +200,7 @@ impl Recovery<'_> {
     pub(super) fn remove_file(&mut self, offset: i64, extension: &str) -> Result<(), LogError> {
         let path = self.dir.file_path(&self.partition, offset, extension);
         self.files.remove(&(offset, extension.to_owned()));
-        let removed = self.dir.disk.remove_file_if_there(&path);
+        let removed = self.dir.disk.remove_file_if_exists(&path);
         removed.map_err(|source| self.dir.write_failed("remove", &path, source))
     }
 

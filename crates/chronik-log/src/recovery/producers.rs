@@ -54,7 +54,7 @@ pub(crate) fn rebuild_producers(
         }
         tracing::warn!(path = %path.display(), "the producer snapshot is corrupt; falling back to an earlier one");
         corrupt.push(offset);
-        let removed = dir.disk.remove_file_if_there(&path);
+        let removed = dir.disk.remove_file_if_exists(&path);
         removed.map_err(|source| dir.write_failed("remove", &path, source))?;
     }
     for segment in segments.iter().filter(|segment| from_offset < segment.next_offset) {

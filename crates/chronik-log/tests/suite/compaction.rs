@@ -228,10 +228,10 @@ fn nothing_is_cleaned_while_deletions_are_paused() {
         history.append(&log, &mut rng, SHAPE, now_at(at), LeaderEpoch(0)).unwrap();
     }
     log.set_high_watermark(log.log_end_offset());
-    node.manager.hold_deletions();
+    node.manager.pause_deletions();
     clean(&mut worker(&node.manager, small_steps()), now_at(1_000));
     assert_eq!(log.cleaned_up_to(), None);
-    node.manager.allow_deletions();
+    node.manager.resume_deletions();
     clean(&mut worker(&node.manager, small_steps()), now_at(1_000));
     assert!(log.cleaned_up_to().is_some());
 }

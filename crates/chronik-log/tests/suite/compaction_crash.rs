@@ -285,7 +285,7 @@ fn a_cleaned_active_segment_is_fully_recovered_after_compaction_is_disabled() {
         let node = truncated_after_compaction(known_count, 1, 1);
         let found = all_consumed(&node.log(), 700);
         // The process crashes before the cleaner writes its checkpoint.
-        node.disk.remove_file_if_there(&dir().join("cleaner-offset-checkpoint")).unwrap();
+        node.disk.remove_file_if_exists(&dir().join("cleaner-offset-checkpoint")).unwrap();
         let config = Arc::new(LogConfig { cleanup_policy: CleanupPolicy::DELETE, ..config() });
         let node = restart(Node { config, ..node }, Crash::Process, "boot-1");
         assert_eq!(all_consumed(&node.log(), 700), found, "{known_count} batches in the checkpoint");

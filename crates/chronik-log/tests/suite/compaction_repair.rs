@@ -46,11 +46,11 @@ fn an_older_identical_record_does_not_overwrite_a_valid_one() {
     let before = offsets();
     assert_eq!(before.get(7..10), Some(&[7, 10, 11][..]));
     let batch_bytes = u64::try_from(all_batches(&node.log(), 1_000)[0].len()).unwrap();
-    node.disk.rot(&segment(0, "log"), batch_bytes * 9 + 68, 1).unwrap();
+    node.disk.corrupt_reversibly(&segment(0, "log"), batch_bytes * 9 + 68, 1).unwrap();
     let found = pass(&mut Scrubber::new(node.manager.clone(), scrubbing()), &mut 0);
     let theirs = bytes_of(&read_from(&other.log(), found[0].offset.get(), 1 << 20));
     assert!(matches!(node.log().repair(&found[0], &theirs).unwrap(), Repair::Done { .. }));
-    assert!(!node.disk.is_rotten());
+    assert!(!node.disk.has_reversible_corruption());
     assert_eq!(offsets(), before);
 }
 
@@ -75,11 +75,11 @@ fn check_repair_from_uncompacted_replica(corrupt_index: u64) {
     assert_eq!(offsets, [0, 3, 4], "1 and 2 are superseded by 3");
     let path = segment(0, "log");
     let first_len = u64::try_from(all_batches(&node.log(), 1_000)[0].len()).unwrap();
-    node.disk.rot(&path, first_len * corrupt_index + 70, 1).unwrap();
+    node.disk.corrupt_reversibly(&path, first_len * corrupt_index + 70, 1).unwrap();
     let found = pass(&mut Scrubber::new(node.manager.clone(), scrubbing()), &mut 0);
     let theirs = bytes_of(&read_from(&other.log(), found[0].offset.get(), 1 << 20));
     let repaired = node.log().repair(&found[0], &theirs).unwrap();
-    if repaired != Repair::Unfit {
+    if repaired != Repair::Mismatch {
         let after: Vec<i64> = all_consumed(&node.log(), 1_000).iter().map(|(offset, _)| *offset).collect();
         let before: Vec<i64> = before.iter().map(|(offset, _)| *offset).collect();
         assert_eq!(
@@ -151,12 +151,12 @@ fn repairs_of_compacted_logs_lose_nothing() {
             continue;
         }
         let before: Vec<i64> = all_consumed(&node.log(), 1_000).iter().map(|(offset, _)| *offset).collect();
-        node.disk.rot(&path, rng.below(len), 1 << rng.below(8)).unwrap();
+        node.disk.corrupt_reversibly(&path, rng.below(len), 1 << rng.below(8)).unwrap();
         let found = pass(&mut Scrubber::new(node.manager.clone(), scrubbing()), &mut 0);
         let Some(damage) = found.first() else { continue };
         let theirs = bytes_of(&read_from(&other.log(), damage.offset.get(), 1 << 20));
         match node.log().repair(damage, &theirs).unwrap() {
-            Repair::Unfit => mismatched += 1,
+            Repair::Mismatch => mismatched += 1,
             Repair::Done { .. } => {
                 done += 1;
                 if pass(&mut Scrubber::new(node.manager.clone(), scrubbing()), &mut 0).is_empty() {

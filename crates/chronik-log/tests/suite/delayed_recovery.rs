@@ -81,7 +81,7 @@ struct GatedFile {
 }
 
 impl DiskLayer for GatedDisk {
-    fn below(&self) -> &dyn Disk {
+    fn inner(&self) -> &dyn Disk {
         &self.inner
     }
 
@@ -98,7 +98,7 @@ impl DiskLayer for GatedDisk {
 }
 
 impl FileLayer for GatedFile {
-    fn below(&self) -> &dyn DiskFile {
+    fn inner(&self) -> &dyn DiskFile {
         &*self.inner
     }
 
@@ -127,14 +127,14 @@ fn waiting() -> (Node, Arc<Gate>) {
     disk.crash(Crash::Process);
     drop(manager);
     disk.remove_file(&partition_dir().join("leader-epoch-checkpoint")).unwrap();
-    disk.reserve_nothing();
+    disk.disable_reservations();
     disk.set_capacity_bytes(Some(disk.used_bytes()));
     let gate = Arc::new(Gate::default());
     let gated: Arc<dyn Disk> =
         Arc::new(GatedDisk { inner: disk.clone(), gate: Arc::clone(&gate), journal_gate: Arc::default() });
     let manager = open_manager(&gated, &dir(), options("boot-1"), &config, now_at(0)).unwrap();
     disk.set_capacity_bytes(None);
-    assert!(manager.waits_for_room() && manager.get(&other(0)).is_some());
+    assert!(manager.is_waiting_for_space() && manager.get(&other(0)).is_some());
     (Node { disk, manager, config }, gate)
 }
 
@@ -176,7 +176,7 @@ fn a_recovery_does_not_block_operations_on_other_logs() {
         };
         open(&other(1)).unwrap();
         assert!(matches!(open(&partition()), Err(LogError::DiskFull { .. })));
-        assert!(node.manager.get(&partition()).is_none() && node.manager.waits_for_room());
+        assert!(node.manager.get(&partition()).is_none() && node.manager.is_waiting_for_space());
     });
     assert!(node.manager.failed().is_empty());
     assert_eq!(node.log().log_end_offset(), Offset(40));
@@ -251,16 +251,16 @@ fn a_recovery_that_fails_on_a_full_disk_is_retried_after_a_backoff() {
     let (node, gate) = waiting();
     node.disk.inject(FaultRule::always(Operation::Open, "leader-epoch-checkpoint", Fault::NoSpace));
     node.manager.maintain(now_at(1_000));
-    assert!(node.manager.waits_for_room());
+    assert!(node.manager.is_waiting_for_space());
     node.disk.clear_faults();
     let read_count = gate.read_count();
     for ms in [300_000, 301_000, 329_999] {
         node.manager.maintain(now_at(ms));
-        assert!(node.manager.waits_for_room(), "{ms}");
+        assert!(node.manager.is_waiting_for_space(), "{ms}");
     }
     assert_eq!(gate.read_count(), read_count);
     node.manager.maintain(now_at(330_000));
-    assert!(!node.manager.waits_for_room());
+    assert!(!node.manager.is_waiting_for_space());
     assert_eq!(node.log().log_end_offset(), Offset(40));
 }
 
@@ -323,7 +323,7 @@ fn a_recovery_that_failed_on_a_full_disk_succeeds_once_there_is_space() {
     disk.crash(Crash::Process);
     drop(node);
     disk.remove_file(&partition_dir().join("leader-epoch-checkpoint")).unwrap();
-    disk.reserve_nothing();
+    disk.disable_reservations();
     disk.set_capacity_bytes(Some(disk.used_bytes()));
     let node = Node::on(disk, small_segments(), "boot-1");
     let open = || node.manager.get_or_create(&partition(), TOPIC_ID, Arc::clone(&node.config));
@@ -331,7 +331,7 @@ fn a_recovery_that_failed_on_a_full_disk_succeeds_once_there_is_space() {
         assert!(matches!(open(), Err(LogError::DiskFull { .. })));
         assert_eq!(node.manager.failed().len(), 1);
         assert!(
-            node.manager.waits_for_room() && !node.manager.has_lost_records(),
+            node.manager.is_waiting_for_space() && !node.manager.has_lost_records(),
             "any data loss is still unknown"
         );
     }
@@ -379,12 +379,12 @@ fn a_delayed_recovery_reports_data_loss_if_and_only_if_there_was_any() {
             disk.remove_file(&segment(0, "log")).unwrap();
         }
         let mut node = None;
-        disk.reserve_nothing();
+        disk.disable_reservations();
         for run in 0..3 {
             disk.set_capacity_bytes(Some(disk.used_bytes()));
             let waiting = Node::on(disk.clone(), small_segments(), "boot-1");
             assert_eq!(
-                (waiting.manager.waits_for_room(), waiting.manager.has_lost_records()),
+                (waiting.manager.is_waiting_for_space(), waiting.manager.has_lost_records()),
                 (true, false),
                 "run {run}, {is_corrupt}: {:?}",
                 waiting.manager.failed()
@@ -395,7 +395,7 @@ fn a_delayed_recovery_reports_data_loss_if_and_only_if_there_was_any() {
             let log = waiting.manager.get_or_create(&other, TopicId(9), Arc::clone(&waiting.config)).unwrap();
             append(&log, batch(BASE_MS, &[b"more"])).unwrap();
             waiting.manager.maintain(now_at(40_000 + run * 20_000));
-            assert!(waiting.manager.waits_for_room(), "run {run}");
+            assert!(waiting.manager.is_waiting_for_space(), "run {run}");
             if run == 1 {
                 assert!(matches!(waiting.manager.shutdown(now_at(70_000)), Err(LogError::DiskFull { .. })));
             }
@@ -407,7 +407,7 @@ fn a_delayed_recovery_reports_data_loss_if_and_only_if_there_was_any() {
         let node = node.unwrap();
         disk.set_capacity_bytes(None);
         node.manager.maintain(now_at(120_000));
-        assert!(!node.manager.waits_for_room());
+        assert!(!node.manager.is_waiting_for_space());
         assert_eq!(node.manager.has_lost_records(), is_corrupt);
         let log = node.log();
         assert_eq!(log.hole().is_some(), is_corrupt);

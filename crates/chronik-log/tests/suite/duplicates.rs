@@ -94,7 +94,7 @@ fn duplicates_are_in_the_log() {
                     let options = ScrubberOptions { max_bytes_per_second: f64::MAX, interval_ms: 1 << 40 };
                     let mut scrubber = Scrubber::new(node.manager.clone(), options);
                     for _ in 0..60 {
-                        let damage = scrubber.step(now_at(now_ms)).damage;
+                        let damage = scrubber.step(now_at(now_ms)).corruption;
                         let finding = damage.map(|damage| (damage.offset, damage.reason));
                         assert_eq!(finding, None, "seed {seed} step {step}: nothing is corrupt: {trace:#?}");
                     }

@@ -164,7 +164,7 @@ fn retention_skips_an_unclaimed_log() {
     let log = node.log();
     append_values(&log, 40);
     log.set_high_watermark(Offset(40));
-    assert!(log.leave_alone() && !log.leave_alone());
+    assert!(log.mark_unclaimed() && !log.mark_unclaimed());
     node.manager.maintain(now_at(10_000_000));
     assert_eq!(log.log_start_offset(), Offset(0));
     // The log's topic claims it after all.

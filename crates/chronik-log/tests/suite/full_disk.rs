@@ -42,7 +42,7 @@ fn with_log_waiting_for_space() -> Node {
     disk.remove_file(&partition_dir().join("partition.metadata")).unwrap();
     full(&disk);
     let node = Node::on(disk, config(), "boot-1");
-    assert!(node.manager.waits_for_room());
+    assert!(node.manager.is_waiting_for_space());
     node
 }
 
@@ -71,7 +71,7 @@ fn a_deletion_on_a_full_disk_is_journaled_before_the_name_is_reused() {
         } else {
             node.manager.maintain(now_at(30_000));
         }
-        assert!(node.manager.waits_for_room(), "so that there is no checkpoint");
+        assert!(node.manager.is_waiting_for_space(), "so that there is no checkpoint");
         let node = node.restart(Crash::Process, "boot-1");
         let log = node.manager.get(&other());
         assert_eq!(log.as_ref().map(|log| log.topic_id()), is_recreated.then_some(recreated));
@@ -80,7 +80,7 @@ fn a_deletion_on_a_full_disk_is_journaled_before_the_name_is_reused() {
         }
         node.disk.set_capacity_bytes(None);
         node.manager.maintain(now_at(60_000));
-        assert!(!node.manager.waits_for_room() && !node.manager.has_lost_records(), "{is_recreated}");
+        assert!(!node.manager.is_waiting_for_space() && !node.manager.has_lost_records(), "{is_recreated}");
     }
 }
 
@@ -93,7 +93,7 @@ fn records_deleted_on_a_full_disk_do_not_reappear() {
     assert_eq!(log.delete_records(Offset(30)).unwrap(), Offset(30));
     free_some_space(&node.disk);
     node.manager.maintain(now_at(20_000));
-    assert!(node.manager.waits_for_room(), "so that there is no checkpoint");
+    assert!(node.manager.is_waiting_for_space(), "so that there is no checkpoint");
     drop(log);
     let node = node.restart(Crash::Process, "boot-1");
     assert!(Offset(30) <= node.manager.get(&other()).unwrap().log_start_offset());
@@ -115,7 +115,7 @@ fn segments_deleted_by_retention_on_a_full_disk_are_not_reported_as_lost() {
         node.manager.maintain(now_at(now_ms));
     }
     assert!(node.disk.used_bytes() < used_bytes, "and their files are gone");
-    assert!(node.manager.waits_for_room(), "so that there is no checkpoint");
+    assert!(node.manager.is_waiting_for_space(), "so that there is no checkpoint");
     let start = log.log_start_offset();
     drop(log);
     let node = node.restart(Crash::Process, "boot-1");

@@ -359,7 +359,7 @@ fn a_compacted_log_without_a_checkpoint_ends_after_its_last_record() {
     drop(log);
     let node = node.restart(Crash::PowerLoss { seed: 1 }, "boot-2");
     let log = node.log();
-    log.forget_hole().unwrap();
+    log.clear_holes().unwrap();
     log.begin_epoch(LeaderEpoch(1)).unwrap();
     assert_eq!(log.log_end_offset(), lost_tail.header.base_offset, "the log ends after its last record");
 }
@@ -370,7 +370,7 @@ fn a_compacted_log_without_a_checkpoint_ends_after_its_last_record() {
 fn segments_deleted_on_a_full_disk_are_never_reported_as_lost() {
     let deleted_on_a_full_disk = || {
         let node = Node::new(small_segments());
-        node.disk.reserve_nothing();
+        node.disk.disable_reservations();
         append_up_to(&node.log(), 40, 0);
         node.log().set_high_watermark(Offset(40));
         node.log().sync().unwrap();
@@ -398,7 +398,7 @@ fn segments_deleted_on_a_full_disk_are_never_reported_as_lost() {
         disk.remove_file(&file("leader-epoch-checkpoint")).unwrap();
         disk.inject(FaultRule::once(Operation::Write, "leader-epoch-checkpoint", Fault::NoSpace));
         let mut node = Node::on(disk, small_segments(), "boot-1");
-        assert!(node.manager.waits_for_room() && !node.manager.has_lost_records());
+        assert!(node.manager.is_waiting_for_space() && !node.manager.has_lost_records());
         if kill_count == 2 {
             node = node.restart(Crash::Process, "boot-1");
         }
@@ -445,7 +445,7 @@ fn cleaned_after(checkpoint: bool) -> Node {
         ..small_segments()
     };
     let node = Node::new(config);
-    node.disk.reserve_nothing();
+    node.disk.disable_reservations();
     let log = node.log();
     for at in 0..40_i64 {
         let mut builder = BatchBuilder::new(BatchOptions::default());
@@ -549,7 +549,7 @@ fn a_log_with_a_missing_start_also_reports_later_holes() {
             node = node.restart(Crash::Process, boot);
         }
         let log = node.log();
-        log.forget_late_beginning().unwrap();
+        log.clear_holes_before_start().unwrap();
         assert_eq!((log.hole(), log.hole_within()), (Some(second), Some(second)), "{what}");
         drop(log);
         let node = node.restart(Crash::Process, "boot-3");
@@ -560,7 +560,7 @@ fn a_log_with_a_missing_start_also_reports_later_holes() {
         assert_eq!((log.hole(), log.hole_within()), (Some(second), Some(third)), "{what}");
         log.truncate_to(now_at(30_000), third).unwrap();
         assert_eq!((log.hole(), log.hole_within()), (Some(second), None), "{what}");
-        log.forget_late_beginning().unwrap();
+        log.clear_holes_before_start().unwrap();
         assert_eq!(log.hole(), None, "{what}");
         assert!(!node.disk.exists(&file("hole")).unwrap(), "{what}");
     }
@@ -690,7 +690,7 @@ fn corruption_before_the_log_start_is_a_hole_at_the_log_start() {
         assert_eq!(log.hole(), Some(Offset(6)), "{what}");
         if damage != SegmentFault::Empty {
             // A follower does this once its leader's log start offset shows that nothing is missing at the start.
-            log.forget_late_beginning().unwrap();
+            log.clear_holes_before_start().unwrap();
             assert_eq!(log.hole_within(), Some(Offset(6)), "{what}");
         }
         log.truncate_to(now_at(1_000), Offset(6)).unwrap();
@@ -738,7 +738,7 @@ fn with_a_gap_and_a_start() -> (SimDisk, i64, i64) {
     let node = Node::on(disk, small_segments(), "boot-1");
     let log = node.log();
     assert_eq!(log.hole(), Some(Offset(gap)));
-    log.forget_hole().unwrap();
+    log.clear_holes().unwrap();
     append_up_to(&log, 70, 0);
     log.sync().unwrap();
     node.manager.maintain(now_at(20_000));
@@ -772,7 +772,7 @@ fn a_retried_recovery_gives_the_same_result_as_an_immediate_one() {
                 disk.inject(FaultRule::once(operation, path, fault));
                 let failing = Node::on(disk.clone(), small_segments(), "boot-1");
                 assert!(failing.manager.is_failed(&partition()), "{what}");
-                assert!(!failing.manager.waits_for_room(), "{what}");
+                assert!(!failing.manager.is_waiting_for_space(), "{what}");
                 let other = TopicPartition::new("other", 0);
                 let other = failing.manager.get_or_create(&other, TopicId(9), Arc::clone(&failing.config));
                 append(&other.unwrap(), batch(BASE_MS, &[b"goes on"])).unwrap();

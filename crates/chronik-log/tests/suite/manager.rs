@@ -48,13 +48,13 @@ fn retention_by_time_empties_the_log_and_keeps_its_offsets() {
 #[test]
 fn retention_deletes_nothing_while_deletions_are_paused() {
     let (node, log) = filled(&LogConfig { retention_ms: Some(HOUR_MS), ..LogConfig::default() }, BASE_MS);
-    node.manager.hold_deletions();
+    node.manager.pause_deletions();
     for hour in 1..5 {
         let next = node.manager.maintain(now_at(hour * HOUR_MS));
         assert!(now_at(hour * HOUR_MS).monotonic < next, "maintenance does not spin");
     }
     assert_eq!(log.log_start_offset(), Offset(0));
-    node.manager.allow_deletions();
+    node.manager.resume_deletions();
     node.manager.maintain(now_at(5 * HOUR_MS));
     assert_eq!(log.log_start_offset(), Offset(20));
 }
@@ -390,7 +390,7 @@ fn a_new_topic_id_is_synced_between_the_logs_of_one_sync_batch() {
     let (sender, order) = std::sync::mpsc::channel();
     let (new_sender, same) = (sender.clone(), Arc::clone(&node));
     let request_topic_id_sync = move |_| {
-        same.manager.flush_queue().identify(&new, Box::new(move |_| new_sender.send("new").unwrap()));
+        same.manager.flush_queue().sync_topic_id(&new, Box::new(move |_| new_sender.send("new").unwrap()));
     };
     queue.request(&first, Offset(0), Some(Box::new(request_topic_id_sync)));
     queue.request(&second, Offset(0), Some(Box::new(move |_| sender.send("second").unwrap())));
@@ -574,7 +574,7 @@ struct SlowFile {
 }
 
 impl DiskLayer for SlowSync {
-    fn below(&self) -> &dyn Disk {
+    fn inner(&self) -> &dyn Disk {
         &self.disk
     }
 
@@ -588,7 +588,7 @@ impl DiskLayer for SlowSync {
 }
 
 impl FileLayer for SlowFile {
-    fn below(&self) -> &dyn DiskFile {
+    fn inner(&self) -> &dyn DiskFile {
         &*self.file
     }
 
@@ -654,11 +654,11 @@ fn kafkas_log_start_offset_is_not_applied_to_a_recreated_topic() {
 #[test]
 fn delete_records_does_not_trigger_time_retention_while_deletions_are_paused() {
     let (node, log) = filled(&LogConfig { retention_ms: Some(HOUR_MS), ..LogConfig::default() }, BASE_MS);
-    node.manager.hold_deletions();
+    node.manager.pause_deletions();
     log.delete_records(Offset(1)).unwrap();
     node.manager.maintain(now_at(5 * HOUR_MS));
     assert_eq!(log.log_start_offset(), Offset(1));
-    node.manager.allow_deletions();
+    node.manager.resume_deletions();
     node.manager.maintain(now_at(10 * HOUR_MS));
     assert!(Offset(1) < log.log_start_offset());
 }

@@ -27,7 +27,7 @@ struct OpenFile {
 }
 
 impl DiskLayer for FewFiles {
-    fn below(&self) -> &dyn Disk {
+    fn inner(&self) -> &dyn Disk {
         &self.disk
     }
 
@@ -42,7 +42,7 @@ impl DiskLayer for FewFiles {
 }
 
 impl FileLayer for OpenFile {
-    fn below(&self) -> &dyn DiskFile {
+    fn inner(&self) -> &dyn DiskFile {
         &*self.file
     }
 }

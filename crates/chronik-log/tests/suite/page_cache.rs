@@ -28,7 +28,7 @@ struct RecordingDisk(SimDisk, AdviceLog);
 struct RecordingFile(Arc<dyn DiskFile>, AdviceLog);
 
 impl DiskLayer for RecordingDisk {
-    fn below(&self) -> &dyn Disk {
+    fn inner(&self) -> &dyn Disk {
         &self.0
     }
 
@@ -38,7 +38,7 @@ impl DiskLayer for RecordingDisk {
 }
 
 impl FileLayer for RecordingFile {
-    fn below(&self) -> &dyn DiskFile {
+    fn inner(&self) -> &dyn DiskFile {
         &*self.0
     }
 
@@ -63,10 +63,10 @@ fn the_last_page_stays_cached_until_the_next_eviction() {
     for _ in 0..4 {
         append(&log, piece.clone()).unwrap();
     }
-    log.forget_end(piece_bytes, 0);
+    log.evict_tail_from_cache(piece_bytes, 0);
     // A page is at most 2 MiB.
     assert_eq!(*advice.lock(), [Advice::Evict(3 * piece_bytes - 2 * MIB - 1..4 * piece_bytes - 1)]);
-    log.forget_end(piece_bytes, piece_bytes);
+    log.evict_tail_from_cache(piece_bytes, piece_bytes);
     assert_eq!(
         advice.lock()[1..],
         [Advice::Evict(0..3 * piece_bytes)],
@@ -80,12 +80,12 @@ fn a_sequential_read_prefetches_ahead_and_evicts_behind() {
     let disk = RecordingDisk(SimDisk::new(), Arc::clone(&advice));
     let file = Disk::open(&disk, Path::new("/segment"), OpenMode::Create).unwrap();
     let after = |position: u64| {
-        FileRegion::new(Arc::clone(&file), position, MIB).copy_through();
+        FileRegion::new(Arc::clone(&file), position, MIB).advise_sequential_read();
         std::mem::take(&mut *advice.lock())
     };
     assert_eq!(after(0), [Advice::ReadAhead(MIB..7 * MIB), Advice::Evict(0..0)]);
     assert_eq!(after(20 * MIB), []);
     assert_eq!(after(21 * MIB), [Advice::ReadAhead(22 * MIB..28 * MIB), Advice::Evict(5 * MIB..21 * MIB)]);
-    FileRegion::new(Arc::clone(&file), 0, 10 * MIB).copy_through();
+    FileRegion::new(Arc::clone(&file), 0, 10 * MIB).advise_sequential_read();
     assert_eq!(advice.lock()[0], Advice::ReadAhead(10 * MIB..30 * MIB), "all of the next fetch");
 }

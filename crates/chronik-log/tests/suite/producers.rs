@@ -222,7 +222,7 @@ fn a_snapshot_has_all_batches_that_a_producer_may_retry() {
     }
     node.manager.shutdown(now_at(20_000)).unwrap();
     for checkpoint in ["chronik-checkpoint", "chronik-checkpoint.recent"] {
-        node.disk.remove_file_if_there(&dir().join(checkpoint)).unwrap();
+        node.disk.remove_file_if_exists(&dir().join(checkpoint)).unwrap();
     }
     let node = node.restart(Crash::Process, "boot-1");
     let log = node.log();
@@ -289,7 +289,7 @@ fn after_an_election_a_sequence_gap_gets_a_retriable_error() {
         Err(ErrorCode::OutOfOrderSequenceNumber),
         "there was no earlier leader"
     );
-    log.note_election(now_at(1_000));
+    log.record_election(now_at(1_000));
     assert_eq!(append_at(1_000, (1, 0), 2), wait);
     assert_eq!(append_at(1_000, (1, 0), 1), Ok(false));
     assert_eq!(append_at(1_000, (1, 0), 2), Ok(false));
@@ -301,7 +301,7 @@ fn after_an_election_a_sequence_gap_gets_a_retriable_error() {
     assert_eq!(append_at(1_000, (1, 1), 1), Ok(false));
     assert_eq!(append_at(60_999, (1, 1), 9), wait);
     assert_eq!(append_at(61_000, (1, 1), 9), Err(ErrorCode::OutOfOrderSequenceNumber));
-    log.note_election(now_at(70_000));
+    log.record_election(now_at(70_000));
     assert_eq!(append_at(129_999, (2, 0), 3), wait, "an unknown producer");
     assert_eq!(append_at(130_000, (2, 0), 3), Ok(false));
     assert_eq!(append_at(130_000, (1, 1), 1), Ok(true));
@@ -309,7 +309,7 @@ fn after_an_election_a_sequence_gap_gets_a_retriable_error() {
     // If records have been deleted, the producer's may be among them.
     log.set_high_watermark(log.log_end_offset());
     log.delete_records(Offset(1)).unwrap();
-    log.note_election(now_at(140_000));
+    log.record_election(now_at(140_000));
     assert_eq!(append_at(149_999, (4, 0), 3), wait);
     assert_eq!(append_at(150_000, (4, 0), 3), Ok(false));
 }
@@ -325,7 +325,7 @@ fn after_an_election_gaps_are_detected_across_a_sequence_wrap() {
     };
     let max = i32::MAX;
     assert_eq!(append(max - 1), Ok(false));
-    log.note_election(now_at(0));
+    log.record_election(now_at(0));
     assert_eq!(append(0), Err(ErrorCode::LeaderNotAvailable), "the last one before it is missing");
     assert_eq!(append(2), Err(ErrorCode::LeaderNotAvailable));
     assert_eq!(append(max), Ok(false));

@@ -6,7 +6,7 @@ use crate::common::scrubbing::{pass, scrubbing};
 use crate::common::{Node, append, append_values, bases, bytes_of, idempotent, now_at, read_from, segment};
 use chronik_disk::{Crash, Disk, Fault, FaultRule, Operation, SimDisk};
 use chronik_log::{
-    Damage, LogConfig, LogError, ManagerOptions, ReadRequest, Repair, Scrubber, ScrubberOptions,
+    Corruption, LogConfig, LogError, ManagerOptions, ReadRequest, Repair, Scrubber, ScrubberOptions,
 };
 use chronik_protocol::records::BatchIter;
 use chronik_types::Offset;
@@ -56,7 +56,7 @@ fn every_byte_of_a_batch_is_repaired() {
     let mut now_ms = 0;
     assert!(pass(&mut scrubber, &mut now_ms).is_empty());
     for position in starts[2]..starts[3] {
-        node.disk.rot(&path, position, 0x10).unwrap();
+        node.disk.corrupt_reversibly(&path, position, 0x10).unwrap();
         assert_ne!(node.disk.read_file(&path).unwrap(), before);
         let found = pass(&mut scrubber, &mut now_ms);
         let at = position - starts[2];
@@ -69,7 +69,7 @@ fn every_byte_of_a_batch_is_repaired() {
         let repaired = node.log().repair(damage, &theirs(&other, damage.offset)).unwrap();
         assert_eq!(repaired, Repair::Done { len_bytes: starts[3] - starts[2] }, "byte {at}");
         assert_eq!(node.disk.read_file(&path).unwrap(), before, "byte {at}");
-        assert!(!node.disk.is_rotten());
+        assert!(!node.disk.has_reversible_corruption());
         assert!(pass(&mut scrubber, &mut now_ms).is_empty(), "byte {at}");
     }
     let synced = node.disk.durable_copy();
@@ -87,7 +87,7 @@ fn adjacent_corrupt_batches_are_repaired_together() {
         let last = last.min(starts.len() - 2);
         for start in &starts[first..=last] {
             for position in [*start + 9, *start + 40] {
-                node.disk.rot(&path, position, 0xff).unwrap();
+                node.disk.corrupt_reversibly(&path, position, 0xff).unwrap();
             }
         }
         let mut scrubber = Scrubber::new(node.manager.clone(), scrubbing());
@@ -105,7 +105,7 @@ fn a_mismatched_replacement_is_not_written() {
     let (node, other) = (replica(), replica());
     let path = segment(bases(&node.disk)[1], "log");
     let starts = starts(&node, &path);
-    node.disk.rot(&path, starts[1] + 70, 1).unwrap();
+    node.disk.corrupt_reversibly(&path, starts[1] + 70, 1).unwrap();
     let before = node.disk.read_file(&path).unwrap();
     let found = pass(&mut Scrubber::new(node.manager.clone(), scrubbing()), &mut 0);
     let (damage, log) = (&found[0], node.log());
@@ -130,11 +130,11 @@ fn a_mismatched_replacement_is_not_written() {
         ("batches of other lengths", longer),
     ];
     for (what, theirs) in cases {
-        assert_eq!(log.repair(damage, &theirs).unwrap(), Repair::Unfit, "{what}");
+        assert_eq!(log.repair(damage, &theirs).unwrap(), Repair::Mismatch, "{what}");
     }
     assert_eq!(node.disk.read_file(&path).unwrap(), before);
     log.truncate_to(now_at(0), Offset(35)).unwrap();
-    assert_eq!(log.repair(damage, &good).unwrap(), Repair::Unfit, "the log was truncated since");
+    assert_eq!(log.repair(damage, &good).unwrap(), Repair::Mismatch, "the log was truncated since");
 }
 
 /// A bit flip during a read is not corruption, and the scrubber ignores uncommitted data.
@@ -147,7 +147,7 @@ fn transient_read_errors_and_uncommitted_data_are_not_reported() {
     node.disk.inject(FaultRule::once(Operation::Read, path.to_str().unwrap(), flip));
     assert!(pass(&mut scrubber, &mut 0).is_empty());
     node.log().set_high_watermark(Offset(3));
-    node.disk.rot(&path, 100, 1).unwrap();
+    node.disk.corrupt_reversibly(&path, 100, 1).unwrap();
     assert!(pass(&mut scrubber, &mut 10_000).is_empty());
 }
 
@@ -163,27 +163,27 @@ fn a_segment_without_index_entries_is_scrubbed_to_its_end() {
     }
     node.log().set_high_watermark(node.log().log_end_offset());
     let path = segment(0, "log");
-    node.disk.rot(&path, starts(&node, &path)[90] + 100, 1).unwrap();
+    node.disk.corrupt_reversibly(&path, starts(&node, &path)[90] + 100, 1).unwrap();
     let found_by = |scrubber: &mut Scrubber| pass(scrubber, &mut 0).first().map(|damage| damage.offset);
     let mut scrubber = Scrubber::new(node.manager.clone(), scrubbing());
     assert_eq!(found_by(&mut scrubber), Some(Offset(90)));
     let mut scrubber =
         Scrubber::new(node.manager.clone(), ScrubberOptions { interval_ms: 1 << 40, ..scrubbing() });
-    node.disk.restore();
+    node.disk.revert_corruption();
     assert_eq!(found_by(&mut scrubber), None);
-    node.disk.rot(&path, starts(&node, &path)[90] + 100, 1).unwrap();
-    node.log().suspect(Offset(89));
+    node.disk.corrupt_reversibly(&path, starts(&node, &path)[90] + 100, 1).unwrap();
+    node.log().report_suspected_corruption(Offset(89));
     assert_eq!(found_by(&mut scrubber), Some(Offset(90)));
     // A corrupt offset shows only at the next batch, which may be the first of the next step.
     for batch in 20..32 {
-        node.disk.restore();
-        node.disk.rot(&path, starts(&node, &path)[batch] + 7, 32).unwrap();
+        node.disk.revert_corruption();
+        node.disk.corrupt_reversibly(&path, starts(&node, &path)[batch] + 7, 32).unwrap();
         let mut scrubber = Scrubber::new(node.manager.clone(), scrubbing());
         let mut now_ms = 0;
         let found = pass(&mut scrubber, &mut now_ms);
-        let is_it = |damage: &Damage| damage.offset == Offset(i64::try_from(batch).unwrap());
+        let is_it = |damage: &Corruption| damage.offset == Offset(i64::try_from(batch).unwrap());
         assert!(found.len() > 1 && found.iter().all(is_it), "batch {batch} is reported until it is repaired");
-        node.disk.restore();
+        node.disk.revert_corruption();
         assert!(pass(&mut scrubber, &mut now_ms).is_empty(), "batch {batch} is valid");
     }
 }
@@ -198,8 +198,8 @@ fn corruption_reports_from_readers_are_checked_immediately() {
     assert!(pass(&mut scrubber, &mut now_ms).is_empty());
     let (first, second) = (bases(&node.disk)[1], bases(&node.disk)[2]);
     // An invalid length makes a read fail, but corrupt records do not.
-    node.disk.rot(&segment(first, "log"), 8, 0x80).unwrap();
-    node.disk.rot(&segment(second, "log"), 70, 1).unwrap();
+    node.disk.corrupt_reversibly(&segment(first, "log"), 8, 0x80).unwrap();
+    node.disk.corrupt_reversibly(&segment(second, "log"), 70, 1).unwrap();
     assert!(pass(&mut scrubber, &mut now_ms).is_empty(), "no regular pass is due");
     let read = |offset: i64| {
         node.log().read(ReadRequest {
@@ -212,12 +212,12 @@ fn corruption_reports_from_readers_are_checked_immediately() {
     assert!(matches!(read(first), Err(LogError::Corrupt { .. })));
     assert_eq!(pass(&mut scrubber, &mut now_ms)[0].offset, Offset(first));
     read(second).unwrap();
-    node.log().suspect(Offset(second));
+    node.log().report_suspected_corruption(Offset(second));
     let found = pass(&mut scrubber, &mut now_ms);
     assert!(found.iter().any(|damage| damage.offset == Offset(second)));
     // The corruption counts as new only once, however many readers report it.
     for _ in 0..5 {
-        node.log().suspect(Offset(second));
+        node.log().report_suspected_corruption(Offset(second));
         let found = pass(&mut scrubber, &mut now_ms);
         let again = found.iter().find(|damage| damage.offset == Offset(second)).unwrap();
         assert!(again.attempt > 0);
@@ -240,10 +240,10 @@ fn a_batch_that_contains_the_log_start_offset_can_be_fetched_for_repair() {
     let (node, other) = (replica(), replica());
     let path = segment(0, "log");
     let len = node.disk.read_file(&path).unwrap().len() as u64 / 10;
-    node.disk.rot(&path, len * 2 + 70, 1).unwrap();
+    node.disk.corrupt_reversibly(&path, len * 2 + 70, 1).unwrap();
     let found = pass(&mut Scrubber::new(node.manager.clone(), scrubbing()), &mut 0);
     let request = ReadRequest {
-        start_offset: found[0].wanted_offset(0),
+        start_offset: found[0].fetch_offset(0),
         max_bytes: 1 << 20,
         at_least_one_batch: true,
         upper_bound_offset: Offset(i64::MAX),
@@ -264,8 +264,8 @@ fn corruption_in_deleted_records_does_not_hide_later_corruption() {
     node.log().delete_records(Offset(12)).unwrap();
     let path = segment(0, "log");
     let len = node.disk.read_file(&path).unwrap().len() as u64 / 100;
-    node.disk.rot(&path, len * 5 + 65, 1).unwrap();
-    node.disk.rot(&path, len * 50 + 65, 1).unwrap();
+    node.disk.corrupt_reversibly(&path, len * 5 + 65, 1).unwrap();
+    node.disk.corrupt_reversibly(&path, len * 50 + 65, 1).unwrap();
     let mut scrubber = Scrubber::new(node.manager.clone(), scrubbing());
     let mut found = Vec::new();
     for round in 0..20 {
@@ -290,7 +290,7 @@ fn a_header_that_overstates_its_offsets_does_not_hide_later_batches() {
             let bytes = node.disk.read_file(&segment(0, "log")).unwrap();
             let sizes = BatchIter::new(&bytes).map(|batch| batch.unwrap().bytes.len() as u64);
             let position = sizes.take(corrupt).sum::<u64>() + position_bytes;
-            node.disk.rot(&segment(0, "log"), position, 1).unwrap();
+            node.disk.corrupt_reversibly(&segment(0, "log"), position, 1).unwrap();
             for offset in i64::try_from(corrupt).unwrap() + 1..6 {
                 let read = read_from(&node.log(), offset, 1);
                 let found = (read.first_offset, read.next_offset, read.is_held_back);
@@ -311,7 +311,7 @@ fn a_header_that_understates_its_offsets_is_not_skipped() {
     let node = node.restart(Crash::Process, "boot-1");
     // Offset 2 becomes 0.
     let position = starts(&node, &segment(0, "log"))[2] + 7;
-    node.disk.rot(&segment(0, "log"), position, 2).unwrap();
+    node.disk.corrupt_reversibly(&segment(0, "log"), position, 2).unwrap();
     let read = read_from(&node.log(), 2, 1);
     let outcome = (read.first_offset, read.next_offset, read.is_held_back);
     assert!(read.first_offset < Offset(3), "{outcome:?}");

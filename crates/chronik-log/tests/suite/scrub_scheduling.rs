@@ -21,7 +21,7 @@ fn a_large_corrupt_batch_counts_as_new_only_once() {
     node.log().set_high_watermark(node.log().log_end_offset());
     let path = segment(0, "log");
     let len = node.disk.read_file(&path).unwrap().len() as u64 / 10;
-    node.disk.rot(&path, len * 5 + 100, 1).unwrap();
+    node.disk.corrupt_reversibly(&path, len * 5 + 100, 1).unwrap();
     let mut scrubber =
         Scrubber::new(node.manager.clone(), ScrubberOptions { interval_ms: 1 << 40, ..scrubbing() });
     let mut now_ms = 0;
@@ -46,7 +46,7 @@ fn corrupt_node() -> Node {
     node.log().set_high_watermark(node.log().log_end_offset());
     let path = segment(0, "log");
     let len = node.disk.read_file(&path).unwrap().len() as u64 / 200;
-    node.disk.rot(&path, len * 5 + 100, 1).unwrap();
+    node.disk.corrupt_reversibly(&path, len * 5 + 100, 1).unwrap();
     node
 }
 
@@ -55,9 +55,9 @@ fn corrupt_node() -> Node {
 fn run_minute_with_false_reports(node: &Node, scrubber: &mut Scrubber, mut now_ms: u64) -> Vec<(u64, u32)> {
     let mut findings = Vec::new();
     for at in 0..60_000 / 31 {
-        node.log().suspect(Offset(20 + at % 150));
+        node.log().report_suspected_corruption(Offset(20 + at % 150));
         let step = scrubber.step(now_at(now_ms));
-        findings.extend(step.damage.map(|damage| (now_ms, damage.attempt)));
+        findings.extend(step.corruption.map(|damage| (now_ms, damage.attempt)));
         now_ms += 31;
     }
     findings
@@ -90,7 +90,7 @@ fn corruption_is_rechecked_despite_constant_reports() {
 #[test]
 fn reads_for_reports_count_toward_the_rate_limit() {
     let node = corrupt_node();
-    node.disk.restore();
+    node.disk.revert_corruption();
     let woken = Arc::new(AtomicBool::new(false));
     let wakes = Arc::clone(&woken);
     node.manager.set_scrub_waker(Box::new(move || wakes.store(true, Ordering::SeqCst)));
@@ -99,7 +99,7 @@ fn reads_for_reports_count_toward_the_rate_limit() {
     let mut next = 0;
     for now_ms in 0..10_000_u64 {
         if now_ms % 10 == 0 {
-            node.log().suspect(Offset(i64::try_from(now_ms / 10 % 190).unwrap()));
+            node.log().report_suspected_corruption(Offset(i64::try_from(now_ms / 10 % 190).unwrap()));
         }
         if woken.swap(false, Ordering::SeqCst) || next <= now_ms {
             next = scrubber.step(now_at(now_ms)).next.0;

@@ -40,7 +40,7 @@ fn end(log: &Log, producer: i64, is_committed: bool) -> i64 {
 /// Reads like a `read_committed` consumer. Returns the aborted transactions to skip and the next offset.
 fn consume_committed(log: &Log, from: i64, max_bytes: usize) -> (Vec<AbortedTransaction>, i64) {
     let (read, aborted) = log
-        .read_decided(ReadRequest {
+        .read_committed(ReadRequest {
             start_offset: Offset(from),
             max_bytes,
             at_least_one_batch: true,
@@ -351,8 +351,8 @@ fn sent(epoch: i16, sequence: i32) -> bytes::BytesMut {
 /// Appends a batch, with verification if needed. Returns whether it was needed, and the offset or the error.
 fn send(log: &Log, epoch: i16, sequence: i32) -> (bool, Result<i64, ErrorCode>) {
     let batch = sent(epoch, sequence);
-    let guard = log.needs_admission(&BatchHeader::parse(&batch).unwrap(), LeaderEpoch(0));
-    let origin = guard.map_or(AppendOrigin::Client, AppendOrigin::Admitted);
+    let guard = log.needs_verification(&BatchHeader::parse(&batch).unwrap(), LeaderEpoch(0));
+    let origin = guard.map_or(AppendOrigin::Client, AppendOrigin::Verified);
     let appended = log.append(now_at(0), batch, origin, LeaderEpoch(0));
     (guard.is_some(), outcome(appended))
 }
@@ -470,15 +470,15 @@ fn a_batch_opens_a_transaction_only_after_verification() {
     let header = |epoch, sequence| BatchHeader::parse(&sent(epoch, sequence)).unwrap();
     let rejected = || outcome(append(&log, sent(0, 0)));
     assert_eq!(rejected(), Err(ErrorCode::NotEnoughReplicas));
-    let early = log.needs_admission(&header(0, 0), LeaderEpoch(0)).unwrap();
+    let early = log.needs_verification(&header(0, 0), LeaderEpoch(0)).unwrap();
     // The transaction ends before the batch is appended.
     assert_eq!(write_marker(&log, 0, 0, TransactionNumber::default()), Ok(true));
-    let late = log.append(now_at(0), sent(0, 0), AppendOrigin::Admitted(early), LeaderEpoch(0));
+    let late = log.append(now_at(0), sent(0, 0), AppendOrigin::Verified(early), LeaderEpoch(0));
     assert_eq!(outcome(late), Err(ErrorCode::NotEnoughReplicas));
     // A marker invalidates the guard even if it is not written.
-    let early = log.needs_admission(&header(0, 0), LeaderEpoch(0)).unwrap();
+    let early = log.needs_verification(&header(0, 0), LeaderEpoch(0)).unwrap();
     assert_eq!(write_marker(&log, 0, 0, TransactionNumber::default()), Ok(false));
-    let late = log.append(now_at(0), sent(0, 0), AppendOrigin::Admitted(early), LeaderEpoch(0));
+    let late = log.append(now_at(0), sent(0, 0), AppendOrigin::Verified(early), LeaderEpoch(0));
     assert_eq!(outcome(late), Err(ErrorCode::NotEnoughReplicas));
     assert_eq!(send(&log, 0, 0), (true, Ok(1)));
     assert!(log.has_open_transaction(ProducerId(1), ProducerEpoch(0)));
@@ -489,19 +489,19 @@ fn a_batch_opens_a_transaction_only_after_verification() {
     assert_eq!(send(&log, 0, 1), (false, Ok(2)));
     assert_eq!(send(&log, 0, 7), (false, Err(ErrorCode::OutOfOrderSequenceNumber)));
     // Another leader may have ended the transaction in between.
-    let earlier = log.needs_admission(&header(0, 2), LeaderEpoch(0)).unwrap();
-    let later = log.append(now_at(0), sent(0, 2), AppendOrigin::Admitted(earlier), LeaderEpoch(2));
+    let earlier = log.needs_verification(&header(0, 2), LeaderEpoch(0)).unwrap();
+    let later = log.append(now_at(0), sent(0, 2), AppendOrigin::Verified(earlier), LeaderEpoch(2));
     assert_eq!(outcome(later), Err(ErrorCode::NotEnoughReplicas));
     // An unknown producer may start at any sequence, unless its sequence restarts with each transaction.
     let of_other = || {
         let options = BatchOptions { base_sequence: 3, is_transactional: true, ..of(2) };
         batch_with(options, BASE_MS, &[b"v"])
     };
-    let guard = log.needs_admission(&BatchHeader::parse(&of_other()).unwrap(), LeaderEpoch(2)).unwrap();
-    let at_zero = AppendOrigin::Admitted(guard.beginning_at_zero());
+    let guard = log.needs_verification(&BatchHeader::parse(&of_other()).unwrap(), LeaderEpoch(2)).unwrap();
+    let at_zero = AppendOrigin::Verified(guard.require_zero_sequence());
     let appended = log.append(now_at(0), of_other(), at_zero, LeaderEpoch(2));
     assert_eq!(outcome(appended), Err(ErrorCode::OutOfOrderSequenceNumber));
-    let appended = log.append(now_at(0), of_other(), AppendOrigin::Admitted(guard), LeaderEpoch(2));
+    let appended = log.append(now_at(0), of_other(), AppendOrigin::Verified(guard), LeaderEpoch(2));
     assert_eq!(outcome(appended), Ok(4));
 }
 
@@ -514,18 +514,18 @@ fn a_hanging_transaction_is_aborted_unless_its_producer_continues() {
     let abort = || {
         let marker =
             control_batch(BatchOptions { producer_epoch: ProducerEpoch(0), ..of(1) }, BASE_MS, false);
-        log.append(now_at(0), marker, AppendOrigin::EndOfDoubted, LeaderEpoch(0)).unwrap()
+        log.append(now_at(0), marker, AppendOrigin::HangingTransactionAbort, LeaderEpoch(0)).unwrap()
     };
     assert_eq!(log.open_transactions(), []);
     assert_eq!(send(&log, 0, 0), (true, Ok(0)));
     assert_eq!(log.open_transactions()[0].current_txn_start_offset, Some(Offset(0)));
     assert!(abort().is_duplicate, "the transaction is not marked as possibly hanging");
-    assert!(!log.doubt_transaction(ProducerId(1), Offset(7)));
-    assert!(log.doubt_transaction(ProducerId(1), Offset(0)));
+    assert!(!log.mark_possibly_hanging(ProducerId(1), Offset(7)));
+    assert!(log.mark_possibly_hanging(ProducerId(1), Offset(0)));
     assert_eq!(log.first_unstable_offset(), Some(Offset(0)));
     assert_eq!(send(&log, 0, 1), (true, Ok(1)), "its coordinator knows it");
     assert!(abort().is_duplicate);
-    assert!(log.doubt_transaction(ProducerId(1), Offset(0)));
+    assert!(log.mark_possibly_hanging(ProducerId(1), Offset(0)));
     assert!(!abort().is_duplicate);
     log.set_high_watermark(log.log_end_offset());
     assert_eq!(log.first_unstable_offset(), None);

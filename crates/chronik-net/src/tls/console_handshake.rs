@@ -21,8 +21,8 @@ pub async fn admit(mut socket: TcpStream, keys: &NodeKeys) -> io::Result<(Stream
     let Visitor { principal, address } = Visitor::parse(&introduction)
         .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "it names no visitor of a console"))?;
     let access = Access {
-        certified: Some(principal),
-        visitor_address: Some(address),
+        certificate_principal: Some(principal),
+        console_user_address: Some(address),
         is_encrypted: true,
         ..Access::default()
     };

@@ -110,7 +110,7 @@ impl Service for Toy {
         let _version = frame.get_i16();
         let correlation = frame.get_i32();
         if api_key == APPEND {
-            connection.note_frame_released();
+            connection.mark_frame_released();
         }
         if api_key == PARK || api_key == APPEND {
             // Counted only then: whoever sees that it has been handled may release it at once.

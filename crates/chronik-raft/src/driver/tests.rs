@@ -279,7 +279,7 @@ fn a_full_disk_rejects_proposals_until_space_is_freed() {
     let disk = disk();
     let mut driver = open(&disk, config()).unwrap();
     create_topic(&mut driver, 0).unwrap();
-    disk.reserve_nothing();
+    disk.disable_reservations();
     disk.set_capacity_bytes(Some(disk.used_bytes() + 40));
     let handle = driver.handle();
     let waiting = submit(&handle, CommandBatch::new(vec![create(1)]));
@@ -319,7 +319,7 @@ fn a_node_that_starts_on_a_full_disk_leads_and_commits() {
 fn a_stalled_proposal_times_out() {
     let disk = disk();
     let mut driver = open(&disk, config()).unwrap();
-    disk.reserve_nothing();
+    disk.disable_reservations();
     disk.set_capacity_bytes(Some(disk.used_bytes()));
     let waiting = submit(&driver.handle(), CommandBatch::new(vec![create(1)]));
     driver.poll(MonotonicMs(0)).unwrap();

@@ -67,7 +67,7 @@ impl LogStore {
         self.rejoining_unwritten = true;
         let written = match index {
             Some(index) => self.disk.replace_file(&path, index.to_string().as_bytes()),
-            None => self.disk.remove_file_if_there(&path).and_then(|()| self.disk.sync_dir(&self.dir)),
+            None => self.disk.remove_file_if_exists(&path).and_then(|()| self.disk.sync_dir(&self.dir)),
         };
         written.map_err(|source| StoreError::write(&path, source))?;
         self.rejoining_unwritten = false;

@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use chronik_disk::{Disk, DiskFile, KeptRoom, OpenMode, SECTOR_BYTES, is_disk_full};
+use chronik_disk::{Disk, DiskFile, OpenMode, SECTOR_BYTES, SpaceReservation, is_disk_full};
 
 use super::error::StoreError;
 use super::snapshot_file::write_atomically;
@@ -47,7 +47,7 @@ pub(super) struct Wal {
     sequence: u64,
     file: Arc<dyn DiskFile>,
     len_bytes: u64,
-    reservation: KeptRoom,
+    reservation: SpaceReservation,
     /// Whether the disk was too full for the whole reservation.
     is_reservation_short: bool,
 }
@@ -87,7 +87,7 @@ impl Wal {
             sequence,
             file,
             len_bytes: contents.len() as u64,
-            reservation: KeptRoom::new(RESERVED_BYTES, RESERVATION_STEP_BYTES),
+            reservation: SpaceReservation::new(RESERVED_BYTES, RESERVATION_STEP_BYTES),
             is_reservation_short: false,
         };
         wal.reserve_space(0);
@@ -145,7 +145,7 @@ impl Wal {
             sequence,
             file,
             len_bytes: position as u64,
-            reservation: KeptRoom::new(RESERVED_BYTES, RESERVATION_STEP_BYTES),
+            reservation: SpaceReservation::new(RESERVED_BYTES, RESERVATION_STEP_BYTES),
             is_reservation_short: false,
         };
         wal.reserve_space(0);
@@ -186,7 +186,7 @@ impl Wal {
     /// Reserves disk space beyond the next `upcoming_bytes`, as far as there is any. A failure is not an error, because
     /// everything works without the reservation until the disk is full.
     pub(super) fn reserve_space(&mut self, upcoming_bytes: u64) {
-        let kept = self.reservation.keep(&*self.file, self.len_bytes.saturating_add(upcoming_bytes));
+        let kept = self.reservation.reserve_ahead(&*self.file, self.len_bytes.saturating_add(upcoming_bytes));
         self.is_reservation_short = kept.as_ref().is_err_and(is_disk_full);
         if let Err(error) = kept {
             tracing::debug!(path = %self.path.display(), %error, "cannot reserve more disk space for the metadata log");
@@ -200,12 +200,12 @@ impl Wal {
 
     /// The space reserved beyond the end of the file.
     pub(super) fn reserved_bytes(&self) -> u64 {
-        self.reservation.kept_bytes(self.len_bytes)
+        self.reservation.reserved_bytes(self.len_bytes)
     }
 
     /// Truncates the file after its last complete frame, and releases `released_bytes` of the reserved space.
     pub(super) fn release_space(&mut self, released_bytes: u64) -> Result<(), StoreError> {
-        let released = self.reservation.lend(&*self.file, self.len_bytes, released_bytes);
+        let released = self.reservation.release(&*self.file, self.len_bytes, released_bytes);
         released.map_err(|source| StoreError::io("truncate", &self.path, source))
     }
 }

@@ -12,7 +12,7 @@ pub(crate) struct LyingDisk(pub(crate) SimDisk);
 struct LyingFile(Arc<dyn DiskFile>);
 
 impl DiskLayer for LyingDisk {
-    fn below(&self) -> &dyn Disk {
+    fn inner(&self) -> &dyn Disk {
         &self.0
     }
 
@@ -33,7 +33,7 @@ impl DiskLayer for LyingDisk {
 }
 
 impl FileLayer for LyingFile {
-    fn below(&self) -> &dyn DiskFile {
+    fn inner(&self) -> &dyn DiskFile {
         &*self.0
     }
 

@@ -116,7 +116,7 @@ impl World {
             disk.sync_dir(Path::new("/")).unwrap();
             // A full disk stalls a node immediately only if its log has no reserved space.
             if seed / 4 % 2 == 1 {
-                disk.reserve_nothing();
+                disk.disable_reservations();
             }
             world.nodes.push(Node {
                 // Includes node id 0, which is not a valid raft id.
@@ -295,7 +295,7 @@ impl World {
         disk.create_dir_all(Path::new("/data")).unwrap();
         disk.sync_dir(Path::new("/")).unwrap();
         if self.seed / 4 % 2 == 1 {
-            disk.reserve_nothing();
+            disk.disable_reservations();
         }
         self.full.remove(&number);
         self.nodes[number].disk = disk;

@@ -7,7 +7,7 @@ struct Model {
     end: i64,
 }
 
-impl OwnLog for Model {
+impl LocalLog for Model {
     fn log_end_offset(&self) -> Offset {
         Offset(self.end)
     }
@@ -31,16 +31,16 @@ fn model(epochs: &[(i32, i64)], end: i64) -> Model {
     Model { epochs: epochs.to_vec(), start: epochs.first().map_or(end, |(_, start)| *start), end }
 }
 
-fn diverging(epoch: i32, end: i64) -> Answer {
-    Answer {
+fn diverging(epoch: i32, end: i64) -> LeaderResponse {
+    LeaderResponse {
         error: ErrorCode::None,
         log_start_offset: Offset(0),
         diverging: Some(EpochEnd { leader_epoch: LeaderEpoch(epoch), end_offset: Offset(end) }),
     }
 }
 
-fn failed(error: ErrorCode, log_start_offset: i64) -> Answer {
-    Answer { error, log_start_offset: Offset(log_start_offset), diverging: None }
+fn failed(error: ErrorCode, log_start_offset: i64) -> LeaderResponse {
+    LeaderResponse { error, log_start_offset: Offset(log_start_offset), diverging: None }
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! A simulated broker that drives the code under test as leader and follower, like the real broker's partitions do.
 
-use chronik_replication::follower::{Answer, EpochEnd, OwnLog, Step, high_watermark, next_step};
-use chronik_replication::{Effects, FollowerFetch, IsrProposal, Leader, LeaderTerm};
+use chronik_replication::follower::{EpochEnd, LeaderResponse, LocalLog, Step, high_watermark, next_step};
+use chronik_replication::{Effects, FollowerFetch, IsrProposal, Leader, LeaderPartitionState};
 use chronik_types::{BrokerEpoch, ErrorCode, LeaderEpoch, MonotonicMs, NodeId, Offset, PartitionEpoch};
 
 use crate::checks::ObservedProgress;
@@ -59,7 +59,7 @@ impl Node {
     }
 }
 
-impl OwnLog for Node {
+impl LocalLog for Node {
     fn log_end_offset(&self) -> Offset {
         Offset(i64::try_from(self.log.len()).expect("short"))
     }
@@ -133,11 +133,11 @@ impl World {
         let image = &self.images[node.image_version];
         let membership = |node: NodeId| image.live.get(&node.get()).copied().map(BrokerEpoch);
         let ids = |nodes: &[i32]| nodes.iter().copied().map(NodeId).collect();
-        let term = LeaderTerm {
+        let term = LeaderPartitionState {
             replicas: ids(&image.replicas),
             isr: ids(&image.isr),
             elr: ids(&image.elr),
-            copying: if self.mutation == Mutation::CountInitialSyncs {
+            in_initial_sync: if self.mutation == Mutation::CountInitialSyncs {
                 Vec::new()
             } else {
                 ids(&image.copying())
@@ -148,14 +148,14 @@ impl World {
         };
         let mut effects = match &mut node.leader {
             Some(leader) if leader.leader_epoch() == term.leader_epoch => {
-                vec![leader.changed(now, &term), leader.membership_changed(now, &membership)]
+                vec![leader.on_partition_change(now, &term), leader.on_membership_change(now, &membership)]
             }
             Some(_) | None => {
                 let (end, hw) = (node.log_end_offset(), Offset(node.hw));
                 node.resign();
                 node.observed = ObservedProgress::default();
                 let leader = Leader::new(now, NodeId(id), &term, &membership, end, hw, self.settings);
-                vec![node.leader.insert(leader).appended(now, end)]
+                vec![node.leader.insert(leader).on_append(now, end)]
             }
         };
         effects.push(node.leader.as_mut().expect("it leads").configure(now, self.settings));
@@ -226,7 +226,7 @@ impl World {
         };
         node.log.push(Entry { epoch: leader.leader_epoch().get(), value, appended_at: now });
         node.waiting.push(Waiting { offset, value });
-        let mut effects = leader.appended(MonotonicMs(now), Offset(offset + 1));
+        let mut effects = leader.on_append(MonotonicMs(now), Offset(offset + 1));
         self.next_value += 1;
         if self.mutation == Mutation::CommitAlone {
             effects.high_watermark = Some(Offset(offset + 1));
@@ -240,11 +240,11 @@ impl World {
         let node = self.node(id);
         let Some(leader) = &mut node.leader else { return };
         // Retry a proposal that has no response.
-        let again = node.proposed.and_then(|epoch| leader.again(epoch));
+        let again = node.proposed.and_then(|epoch| leader.proposal_to_retry(epoch));
         let mut effects = leader.check(now);
         if let Some(again) = again {
             if mutation == Mutation::ForgetProposals {
-                let refused = leader.refused(now, again.partition_epoch);
+                let refused = leader.on_proposal_rejected(now, again.partition_epoch);
                 effects.high_watermark = refused.high_watermark.or(effects.high_watermark);
             } else {
                 effects.propose = Some(again);
@@ -259,8 +259,8 @@ impl World {
     pub(crate) fn on_rejection(&mut self, id: i32, proposal: &IsrProposal) {
         let now = MonotonicMs(self.now);
         let Some(leader) = &mut self.node(id).leader else { return };
-        if leader.again(proposal.partition_epoch).as_ref() == Some(proposal) {
-            let effects = leader.refused(now, proposal.partition_epoch);
+        if leader.proposal_to_retry(proposal.partition_epoch).as_ref() == Some(proposal) {
+            let effects = leader.on_proposal_rejected(now, proposal.partition_epoch);
             self.trace_line(format_args!("the proposal of node {id} is rejected"));
             self.apply_effects(id, effects);
         }
@@ -279,7 +279,8 @@ impl World {
         let diverging = (last_epoch >= 0)
             .then(|| ours.unwrap_or(EpochEnd { leader_epoch: LeaderEpoch(-1), end_offset: Offset(0) }))
             .filter(|ours| ours.leader_epoch.get() != last_epoch || ours.end_offset.get() < offset);
-        let mut response = Answer { error: ErrorCode::None, log_start_offset: Offset(0), diverging: None };
+        let mut response =
+            LeaderResponse { error: ErrorCode::None, log_start_offset: Offset(0), diverging: None };
         let mut records = Vec::new();
         match node.leader.as_mut().filter(|leader| leader.leader_epoch() == LeaderEpoch(leader_epoch)) {
             None => response.error = ErrorCode::NotLeaderOrFollower,
@@ -299,7 +300,7 @@ impl World {
                     fetch_offset: Offset(offset),
                     log_start_offset: Offset(0),
                 };
-                let effects = leader.fetched(MonotonicMs(self.now), fetch);
+                let effects = leader.on_fetch(MonotonicMs(self.now), fetch);
                 node.observed.fetch(from, offset);
                 self.apply_effects(to, effects);
             }
@@ -326,7 +327,7 @@ impl World {
     pub(crate) fn on_response(
         &mut self,
         fetch: Fetch,
-        response: &Answer,
+        response: &LeaderResponse,
         records: Vec<Entry>,
         leaders_hw: i64,
     ) {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chronik_replication::follower::OwnLog as _;
+use chronik_replication::follower::LocalLog as _;
 use chronik_types::{NodeId, Offset};
 
 use crate::broker::Node;
@@ -84,7 +84,7 @@ impl World {
         if image.isr.len() < minimum || !image.elr.is_empty() {
             return;
         }
-        let pending = node.proposed.and_then(|epoch| leader.again(epoch));
+        let pending = node.proposed.and_then(|epoch| leader.proposal_to_retry(epoch));
         let is_proposed = |replica| pending.as_ref().is_some_and(|pending| pending.isr.contains(&replica));
         let mut due = node.log_end_offset();
         for replica in image.replicas.iter().copied().filter(|replica| *replica != id) {

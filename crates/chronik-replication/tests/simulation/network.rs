@@ -1,7 +1,7 @@
 //! The network, which loses, delays, repeats and reorders messages.
 
 use chronik_replication::IsrProposal;
-use chronik_replication::follower::Answer;
+use chronik_replication::follower::LeaderResponse;
 use rand::RngExt;
 
 use crate::broker::Entry;
@@ -25,7 +25,7 @@ pub(crate) struct Fetch {
 #[derive(Clone, Debug)]
 pub(crate) enum Message {
     Fetch(Fetch),
-    Response { fetch: Fetch, response: Answer, records: Vec<Entry>, leaders_hw: i64 },
+    Response { fetch: Fetch, response: LeaderResponse, records: Vec<Entry>, leaders_hw: i64 },
     Propose { from: i32, proposal: IsrProposal },
     Rejected { to: i32, proposal: IsrProposal, image_version: usize },
     Finish(Finish),

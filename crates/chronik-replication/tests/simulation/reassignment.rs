@@ -1,6 +1,6 @@
 //! Starts, retargets, cancels and finishes reassignments, like the real controller does.
 
-use chronik_replication::follower::OwnLog as _;
+use chronik_replication::follower::LocalLog as _;
 
 use crate::image::{Image, Reassignment, filtered};
 use crate::mutation::Mutation;

@@ -51,7 +51,7 @@ impl Config {
                 .advertise
                 .as_ref()
                 .map(|advertise| (advertise.host.clone(), advertise.port.unwrap_or(kafka_port))),
-            reached_at: ("localhost".to_owned(), kafka_port),
+            default_address: ("localhost".to_owned(), kafka_port),
             replication_address: self.replication_address(),
             rack: self.rack.clone(),
             num_partitions: self.num_partitions,

@@ -123,7 +123,7 @@ impl Config {
         SecurityConfig {
             authorization: match self.security_mode() {
                 SecurityMode::Enforced => Authorization::Enforced,
-                SecurityMode::Transition => Authorization::Rehearsed,
+                SecurityMode::Transition => Authorization::AuditOnly,
                 SecurityMode::Off if self.authorizer_class_name.is_some() => Authorization::Enforced,
                 SecurityMode::Off => Authorization::Off,
             },
@@ -131,8 +131,8 @@ impl Config {
             allow_everyone_if_no_acl_found: self.allow_everyone_if_no_acl_found,
             users: self.jaas_users().unwrap_or_default().into_iter().chain(admin).collect(),
             reauth_ms_max: self.connections_max_reauth_ms,
-            failed_login_delay_ms: self.connection_failed_authentication_delay_ms,
-            noted: match self.security_mode() {
+            failed_authentication_delay_ms: self.connection_failed_authentication_delay_ms,
+            secured_flag: match self.security_mode() {
                 SecurityMode::Enforced => Some(true),
                 // Only an explicit `security=off` disables security on a secured cluster.
                 SecurityMode::Off => self.security.map(|_| false),

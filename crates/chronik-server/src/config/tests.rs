@@ -822,7 +822,7 @@ fn one_secret_secures_nodes_and_clients() {
     assert!(transition.listener_settings().unwrap()[0].is_lenient);
     let off = config(&[], &[secret, ("CHRONIK_SECURITY", "off")], None);
     assert_eq!(
-        (security_summary(&off).as_str(), off.broker(1).security.noted),
+        (security_summary(&off).as_str(), off.broker(1).security.secured_flag),
         ("trusted Off   ", Some(false))
     );
     let password = config(&[], &[("CHRONIK_ADMIN_PASSWORD", "hunter2")], None);

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use chronik_admin::{Connected, Event};
-use chronik_broker::{Connection, Introduction};
+use chronik_broker::{ClientInfo, Connection};
 use chronik_client::{Address, Bootstrap, Security, Visitor, parse_properties};
 use chronik_console::{Access, Console, Entry, Guard, Surroundings};
 use chronik_metadata::MetadataLog as _;
@@ -232,8 +232,8 @@ impl Surroundings for NodeSurroundings {
 
     fn clients(&self) -> Option<Vec<Connected>> {
         let connected = |connection: Arc<Connection>| {
-            let Introduction { client_id, software, version } =
-                connection.introduction().cloned().unwrap_or_default();
+            let ClientInfo { client_id, software, version } =
+                connection.client_info().cloned().unwrap_or_default();
             Connected {
                 node: self.node,
                 client_id,

@@ -71,7 +71,7 @@ impl RemoteBounds {
                 state.known.extend(received);
                 state.in_flight.remove(&leader);
             };
-            node.broker.followers.ask_bounds(leader, &partitions.into(), Box::new(on_response));
+            node.broker.fetchers.request_bounds(leader, &partitions.into(), Box::new(on_response));
         }
     }
 }

@@ -328,7 +328,7 @@ fn collect_replicas(into: &mut Exposition<'_>, node: &NodeSources, placement: &P
     into.gauge(
         "chronik_unreached_leaders",
         "Leaders that this node has been unable to fetch from for several seconds.",
-        node.broker.followers.unreached_leader_count(),
+        node.broker.fetchers.unreachable_leader_count(),
     )?;
     into.gauge("chronik_replicas", "Replicas of all partitions of the cluster.", placement.replica_count)?;
     into.gauge(

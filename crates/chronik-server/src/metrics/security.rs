@@ -46,7 +46,7 @@ pub(super) fn collect(
 
 /// Writes the counts of successful and failed authentications.
 pub(super) fn collect_authentications(into: &mut Exposition<'_>, node: &NodeSources) -> fmt::Result {
-    let counts = node.broker.login_counts();
+    let counts = node.broker.authentication_counts();
     if counts.is_empty() {
         return Ok(());
     }

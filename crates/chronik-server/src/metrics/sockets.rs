@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fmt;
 
-use chronik_broker::OFFERS;
+use chronik_broker::API_SPECS;
 use chronik_net::{ApiStats, Gauges, LATENCY_BOUNDS_US, RequestStats};
 
 use super::exposition::Exposition;
@@ -75,7 +75,7 @@ fn collect_libraries(into: &mut Exposition<'_>, stats: &RequestStats) -> fmt::Re
     let label = |text: &str| text.chars().take(LIBRARY_CHARS_MAX).collect::<String>();
     let mut counts: BTreeMap<(String, String), u64> = BTreeMap::new();
     for connection in stats.open() {
-        if let Some(client) = connection.introduction().filter(|client| !client.software.is_empty()) {
+        if let Some(client) = connection.client_info().filter(|client| !client.software.is_empty()) {
             *counts.entry((label(&client.software), label(&client.version))).or_default() += 1;
         }
     }
@@ -89,7 +89,7 @@ fn collect_libraries(into: &mut Exposition<'_>, stats: &RequestStats) -> fmt::Re
 }
 
 fn collect_requests(into: &mut Exposition<'_>, stats: &RequestStats) -> fmt::Result {
-    let offered = OFFERS.iter().map(|offer| (offer.api_key.name(), Some(offer.api_key as i16)));
+    let offered = API_SPECS.iter().map(|offer| (offer.api_key.name(), Some(offer.api_key as i16)));
     let apis: Vec<(&str, ApiStats)> = offered
         .chain([(UNKNOWN, None)])
         .map(|(name, key)| (name, stats.of(key)))

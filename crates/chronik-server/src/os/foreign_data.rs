@@ -17,10 +17,10 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use chronik_broker::LastLife;
+use chronik_broker::RegistrationFile;
 use chronik_broker::node::{METADATA_DIR, METADATA_LOCK};
 use chronik_disk::{DirEntry, Disk, RealDisk};
-use chronik_log::{KAFKAS_PROPERTIES, is_chroniks_own, is_kafkas_checkpoint};
+use chronik_log::{KAFKA_META_PROPERTIES, is_chronik_file, is_kafka_checkpoint};
 
 use crate::os::system::DataDirError;
 
@@ -64,19 +64,19 @@ fn find(disk: &Arc<dyn Disk>, path: &Path) -> io::Result<Option<Foreign>> {
         return Ok(None);
     }
     // Once `raft` is removed from a directory that both have used, Kafka starts there, and what is in it is Kafka's.
-    if has(KAFKAS_PROPERTIES) {
-        return kafkas(KAFKAS_PROPERTIES);
+    if has(KAFKA_META_PROPERTIES) {
+        return kafkas(KAFKA_META_PROPERTIES);
     }
-    let is_own = |entry: &DirEntry| !entry.is_dir && is_chroniks_own(&entry.name);
+    let is_own = |entry: &DirEntry| !entry.is_dir && is_chronik_file(&entry.name);
     if entries.iter().any(is_own)
-        || LastLife::new(Arc::clone(disk), path, String::new()).disk_epoch().is_some()
+        || RegistrationFile::new(Arc::clone(disk), path, String::new()).disk_epoch().is_some()
     {
         return Ok(None);
     }
     if has(KAFKAS_METADATA) {
         return kafkas(KAFKAS_METADATA);
     }
-    if let Some(found) = entries.iter().find(|entry| !entry.is_dir && is_kafkas_checkpoint(&entry.name)) {
+    if let Some(found) = entries.iter().find(|entry| !entry.is_dir && is_kafka_checkpoint(&entry.name)) {
         return kafkas(&found.name);
     }
     let holds_something = |entry: &&DirEntry| {

@@ -29,7 +29,7 @@ fn waiting<T>(wait: impl FnOnce() -> T) -> T {
 }
 
 impl<D: Disk> DiskLayer for RuntimeDisk<D> {
-    fn below(&self) -> &dyn Disk {
+    fn inner(&self) -> &dyn Disk {
         &self.0
     }
 
@@ -49,7 +49,7 @@ impl<D: Disk> DiskLayer for RuntimeDisk<D> {
 }
 
 impl FileLayer for RuntimeFile {
-    fn below(&self) -> &dyn DiskFile {
+    fn inner(&self) -> &dyn DiskFile {
         &*self.0
     }
 
@@ -110,7 +110,7 @@ mod tests {
     }
 
     impl DiskLayer for SlowDisk {
-        fn below(&self) -> &dyn Disk {
+        fn inner(&self) -> &dyn Disk {
             &RealDisk
         }
 
@@ -128,7 +128,7 @@ mod tests {
     }
 
     impl FileLayer for SlowFile {
-        fn below(&self) -> &dyn DiskFile {
+        fn inner(&self) -> &dyn DiskFile {
             &*self.0
         }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use chronik_broker::{Lane, PeerAnswer, PeerClient, PeerError};
+use chronik_broker::{PeerCallback, PeerChannel, PeerClient, PeerError};
 use chronik_metadata::MetadataLog as _;
 use chronik_raft::RaftHandle;
 use chronik_types::{MonotonicMs, NodeId};
@@ -47,7 +47,7 @@ fn is_accepted(raft: &RaftHandle) -> bool {
 }
 
 impl PeerClient for ReplicaGuard {
-    fn call(&self, to: NodeId, lane: Lane, address: (String, u16), frame: Bytes, done: PeerAnswer) {
+    fn call(&self, to: NodeId, lane: PeerChannel, address: (String, u16), frame: Bytes, done: PeerCallback) {
         let (host, port) = &address;
         if self.addresses.is_former_endpoint(to, host, *port) {
             let error =

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use chronik_broker::{
-    Access, Answered, Connection, ConnectionId, ControllerLink, Reply, Response, ResponsePart,
+    Access, Connection, ConnectionId, ControllerLink, ForwardCallback, Reply, Response, ResponsePart,
 };
 use chronik_metadata::MetadataLog as _;
 use chronik_net::tls;
@@ -30,7 +30,7 @@ const DESCRIBE_QUORUM: i16 = 55;
 const PEER_CONNECTION: ConnectionId = ConnectionId(u64::MAX);
 
 impl ControllerLink for PeerNetwork {
-    fn ask(&self, to: NodeId, frame: Bytes, done: Answered) {
+    fn forward(&self, to: NodeId, frame: Bytes, done: ForwardCallback) {
         let shared = Arc::clone(&self.shared);
         self.runtime.spawn(async move {
             let asking = ask(&shared, to, &frame);

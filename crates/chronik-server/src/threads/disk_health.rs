@@ -105,7 +105,7 @@ impl Duty for Watchdog {
         }
         let disconnect_ms = match state {
             DiskState::Stalled if broker.controller.is_out_for_stalled_disk() => Some(STALLED_DISCONNECT_MS),
-            DiskState::Full if !broker.cluster.is_in_contact(now) => Some(FULL_DISCONNECT_MS),
+            DiskState::Full if !broker.cluster.has_quorum_lease(now) => Some(FULL_DISCONNECT_MS),
             DiskState::Healthy | DiskState::Full | DiskState::Stalled => None,
         };
         if let Some(pause_ms) = disconnect_ms.filter(|_| self.next_disconnect_at <= now) {

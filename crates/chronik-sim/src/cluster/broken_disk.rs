@@ -60,7 +60,7 @@ struct BrokenFile {
 }
 
 impl DiskLayer for BrokenDisk {
-    fn below(&self) -> &dyn Disk {
+    fn inner(&self) -> &dyn Disk {
         &*self.disk
     }
 
@@ -84,7 +84,7 @@ impl DiskLayer for BrokenDisk {
 }
 
 impl FileLayer for BrokenFile {
-    fn below(&self) -> &dyn DiskFile {
+    fn inner(&self) -> &dyn DiskFile {
         &*self.file
     }
 

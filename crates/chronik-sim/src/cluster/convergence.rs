@@ -252,7 +252,7 @@ impl World {
                 }
             }
         }
-        for node in self.nodes.iter().filter(|node| node.disk.is_rotten()) {
+        for node in self.nodes.iter().filter(|node| node.disk.has_reversible_corruption()) {
             let logs = node.process.as_ref().map(|process| process.logs.logs()).unwrap_or_default();
             if let Some(text) =
                 logs.iter().find_map(|log| stored(&node.disk, log, self.plan.is_compacted).err())

@@ -44,7 +44,7 @@ pub(super) fn flip_bit(
     }
     let range = ranges.swap_remove(rng.index(ranges.len()));
     let position = range.start + rng.index(range.len());
-    disk.rot(path, position as u64, 1 << rng.below(8)).ok()?;
+    disk.corrupt_reversibly(path, position as u64, 1 << rng.below(8)).ok()?;
     Some(format!("{} at byte {position}", path.display()))
 }
 

@@ -4,8 +4,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use chronik_broker::node::Duty as NodeTask;
-use chronik_broker::{Answered, ControllerLink, Lane, PeerAnswer, PeerClient, Reply, Responder};
+use chronik_broker::node::Task as NodeTask;
+use chronik_broker::{
+    ControllerLink, ForwardCallback, PeerCallback, PeerChannel, PeerClient, Reply, Responder,
+};
 use chronik_metadata::{
     BarrierDone, CommandBatch, MetadataImage, MetadataListener, MetadataLog, PartitionImage, ProposalDone,
     QuorumChange, QuorumChangeDone, QuorumState,
@@ -66,9 +68,16 @@ pub(super) enum Effect {
     /// Sends a Raft message.
     Raft { incarnation: Incarnation, to: NodeId, message: PeerMessage },
     /// Sends a request to another broker, such as a follower's fetch.
-    Fetch { incarnation: Incarnation, to: NodeId, host: String, lane: Lane, frame: Bytes, done: PeerAnswer },
+    Fetch {
+        incarnation: Incarnation,
+        to: NodeId,
+        host: String,
+        lane: PeerChannel,
+        frame: Bytes,
+        done: PeerCallback,
+    },
     /// Forwards a request to the controller.
-    Forward { incarnation: Incarnation, to: NodeId, frame: Bytes, done: Answered },
+    Forward { incarnation: Incarnation, to: NodeId, frame: Bytes, done: ForwardCallback },
     /// Ends the process because a log directory went offline.
     Failed { incarnation: Incarnation },
     /// Responds to a request.
@@ -176,13 +185,20 @@ pub(super) struct Links {
 }
 
 impl PeerClient for Links {
-    fn call(&self, to: NodeId, lane: Lane, (host, _port): (String, u16), frame: Bytes, done: PeerAnswer) {
+    fn call(
+        &self,
+        to: NodeId,
+        lane: PeerChannel,
+        (host, _port): (String, u16),
+        frame: Bytes,
+        done: PeerCallback,
+    ) {
         self.effects.push(Effect::Fetch { incarnation: self.incarnation, to, host, lane, frame, done });
     }
 }
 
 impl ControllerLink for Links {
-    fn ask(&self, to: NodeId, frame: Bytes, done: Answered) {
+    fn forward(&self, to: NodeId, frame: Bytes, done: ForwardCallback) {
         self.effects.push(Effect::Forward { incarnation: self.incarnation, to, frame, done });
     }
 }

@@ -166,7 +166,7 @@ impl World {
                     _ => DiskState::Full,
                 };
                 self.nodes[node].report_disk(noticed);
-                self.schedule(node, Task::Node(chronik_broker::node::Duty::Controller), self.now_ms);
+                self.schedule(node, Task::Node(chronik_broker::node::Task::Controller), self.now_ms);
                 let excuse = &mut self.nodes[node].excuse;
                 excuse.until_ms = excuse.until_ms.max(until_ms + FULL_DISK_EXCUSES_MS);
                 self.at(until_ms, Event::DiskEmptied { node });
@@ -266,7 +266,7 @@ impl World {
         if process.exit.is_some() || !process.entry.is_serving() {
             return false;
         }
-        process.exit = Some(process.node.begin_to_leave(now));
+        process.exit = Some(process.node.begin_shutdown(now));
         self.schedule(node, Task::Leave, self.now_ms);
         true
     }
@@ -308,7 +308,7 @@ impl World {
         let node = &mut self.nodes[position];
         let now = chronik_broker::Clock::now(&node.clock);
         let process = node.process.as_mut()?;
-        match process.node.enter_service(&mut process.entry, now) {
+        match process.node.advance_startup(&mut process.entry, now) {
             Ok(false) => Some(MonotonicMs(self.now_ms + READY_CHECK_MS)),
             Ok(true) => {
                 self.trace.record(format_args!("{} node {} is serving", self.now_ms, node.id));
@@ -331,7 +331,7 @@ impl World {
             .max_by_key(|image| image.applied_index());
         let Some(image) = newest else { return };
         for node in &mut self.nodes {
-            if !node.has_lost || node.sync_failed || node.disk.is_rotten() {
+            if !node.has_lost || node.sync_failed || node.disk.has_reversible_corruption() {
                 continue;
             }
             let Some(process) = &node.process else { continue };

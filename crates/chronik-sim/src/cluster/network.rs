@@ -9,7 +9,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use chronik_broker::{Answered, Connection, ConnectionId, Lane, PeerAnswer};
+use chronik_broker::{Connection, ConnectionId, ForwardCallback, PeerCallback, PeerChannel};
 use chronik_metadata::MetadataImage;
 
 use super::effects::Incarnation;
@@ -35,8 +35,8 @@ pub(super) enum Port {
 /// The sender of a request, which receives the response.
 pub(super) enum Requester {
     Client { client: usize, token: u64 },
-    Follower { incarnation: Incarnation, to: usize, lane: Lane, done: PeerAnswer },
-    Node { incarnation: Incarnation, done: Answered },
+    Follower { incarnation: Incarnation, to: usize, lane: PeerChannel, done: PeerCallback },
+    Node { incarnation: Incarnation, done: ForwardCallback },
 }
 
 /// A request whose sender is waiting for the response.
@@ -82,7 +82,7 @@ pub(super) struct Network {
     /// The connection of each request that a server is still processing.
     pub(super) served: BTreeMap<u64, u64>,
     pub(super) client_streams: BTreeMap<(usize, usize), u64>,
-    pub(super) follower_streams: BTreeMap<(usize, usize, Lane), u64>,
+    pub(super) follower_streams: BTreeMap<(usize, usize, PeerChannel), u64>,
     next_id: u64,
 }
 

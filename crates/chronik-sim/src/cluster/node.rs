@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use chronik_broker::config::{BalanceConfig, BrokerValues, ClusterNode, GroupConfig};
-use chronik_broker::node::{Duty as NodeTask, Entry, Exit, NodeParts, OpenMetadata, open_metadata};
+use chronik_broker::node::{NodeParts, OpenMetadata, Shutdown, Startup, Task as NodeTask, open_metadata};
 use chronik_broker::{Broker, BrokerConfig, Clock, Recovery};
 use chronik_disk::{Disk, DiskLock, DiskState, SimDisk};
 use chronik_log::{Cleaner, CleanerOptions, CleanerWorker, LogManager, ManagerOptions, ScrubberOptions};
@@ -63,9 +63,9 @@ pub(super) struct Process {
     pub(super) logs: Arc<LogManager>,
     pub(super) broker: Arc<Broker>,
     pub(super) cleaner: CleanerWorker,
-    pub(super) entry: Entry,
+    pub(super) entry: Startup,
     /// Set once a graceful shutdown has started.
-    pub(super) exit: Option<Exit>,
+    pub(super) exit: Option<Shutdown>,
     /// The lock on the metadata log's directory.
     _lock: Box<dyn DiskLock>,
     /// The next run time of each task.
@@ -241,8 +241,8 @@ pub(super) fn start(node: &mut Node, start: &Start<'_>) -> Result<Process, Strin
     let (plan, effects) = (start.plan, start.effects);
     let mut config = broker_config(node.id, plan);
     if plan.changes_addresses && start.bug != Some(PlantedBug::KeepOldAddresses) {
-        config.reached_at.0.clone_from(&node.host);
-        config.replication_address = Some(config.reached_at.clone());
+        config.default_address.0.clone_from(&node.host);
+        config.replication_address = Some(config.default_address.clone());
         config.cluster_nodes.retain(|listed| listed.id != node.id);
         config.cluster_nodes.push(ClusterNode { host: node.host.clone(), ..listed(node.id) });
     }
@@ -271,7 +271,8 @@ pub(super) fn start(node: &mut Node, start: &Start<'_>) -> Result<Process, Strin
         .map_err(|error| describe(&error))?
         .finish(now, Box::new(move || failed.push(Effect::Failed { incarnation })));
     if let Some(bug) = start.bug {
-        recovered.previous_life = bug.previous_life(recovered.previous_life, &handle.image(), node.id);
+        recovered.previous_registration =
+            bug.previous_registration(recovered.previous_registration, &handle.image(), node.id);
     }
     let links = Arc::new(Links { incarnation, effects: effects.clone() });
     let mut seed = [0; 32];
@@ -296,7 +297,7 @@ pub(super) fn start(node: &mut Node, start: &Start<'_>) -> Result<Process, Strin
         backoff_ms: CLEANER_PAUSE_MS,
         ..CleanerOptions::default()
     };
-    let replicas = Arc::clone(&running.broker.followers);
+    let replicas = Arc::clone(&running.broker.fetchers);
     let cleaner = Cleaner::with_replicas(Arc::clone(&running.logs), cleaner_options, replicas).worker();
     let cleans = plan.is_compacted.then_some(Task::Clean);
     let tasks = [
@@ -318,7 +319,7 @@ pub(super) fn start(node: &mut Node, start: &Start<'_>) -> Result<Process, Strin
         broker: Arc::clone(&running.broker),
         node: running,
         cleaner,
-        entry: Entry::default(),
+        entry: Startup::default(),
         exit: None,
         _lock: lock,
         due_ms: [u64::MAX; Task::COUNT],
@@ -368,7 +369,7 @@ fn broker_config(id: NodeId, plan: &Plan) -> BrokerConfig {
         disk_id: disk_id(id),
         cluster_nodes: cluster_nodes.collect(),
         cluster_voters_max: voters_max(id),
-        reached_at: (first_host(id), 9_092),
+        default_address: (first_host(id), 9_092),
         default_replication_factor: plan.replication_factor,
         auto_create_topics_enable: false,
         replica_lag_time_max_ms: plan.replica_lag_ms,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use chronik_broker::{Lane, PreviousLife};
+use chronik_broker::{PeerChannel, PreviousRegistration};
 use chronik_disk::Disk;
 use chronik_metadata::{MetadataImage, PartitionImage};
 use chronik_protocol::api::ApiKey;
@@ -291,13 +291,13 @@ impl PlantedBug {
     /// Alters the node's record of its previous registration.
     pub(super) fn previous_life(
         self,
-        previous_life: Option<PreviousLife>,
+        previous_life: Option<PreviousRegistration>,
         image: &MetadataImage,
         node: NodeId,
-    ) -> Option<PreviousLife> {
+    ) -> Option<PreviousRegistration> {
         if self == Self::HideUncleanShutdowns {
             let broker = image.broker(node)?;
-            return Some(PreviousLife { epoch: broker.epoch, incarnations: Vec::new() });
+            return Some(PreviousRegistration { epoch: broker.epoch, incarnations: Vec::new() });
         }
         previous_life
     }
@@ -322,11 +322,11 @@ impl PlantedBug {
     }
 
     /// Alters a response from one broker to another.
-    pub(super) fn follower_response(self, lane: Lane, frame: Bytes, rng: &mut Rng) -> Bytes {
+    pub(super) fn follower_response(self, lane: PeerChannel, frame: Bytes, rng: &mut Rng) -> Bytes {
         assert!(self != Self::Panic || !rng.chance(2), "planted bug");
         match (self, lane) {
-            (Self::LoseMarkers, Lane::Markers) => return clear_marker_errors(&frame).unwrap_or(frame),
-            (Self::IgnoreVerification, Lane::Questions(_)) => {
+            (Self::LoseMarkers, PeerChannel::Markers) => return clear_marker_errors(&frame).unwrap_or(frame),
+            (Self::IgnoreVerification, PeerChannel::Verification(_)) => {
                 return clear_verification_errors(&frame).unwrap_or(frame);
             }
             _ => {}

@@ -80,7 +80,7 @@ struct WatchedFile {
 }
 
 impl DiskLayer for WatchedDisk {
-    fn below(&self) -> &dyn Disk {
+    fn inner(&self) -> &dyn Disk {
         &self.disk
     }
 
@@ -91,7 +91,7 @@ impl DiskLayer for WatchedDisk {
 }
 
 impl FileLayer for WatchedFile {
-    fn below(&self) -> &dyn DiskFile {
+    fn inner(&self) -> &dyn DiskFile {
         &*self.file
     }
 

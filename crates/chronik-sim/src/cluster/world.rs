@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use bytes::{Bytes, BytesMut};
-use chronik_broker::node::Duty as NodeTask;
-use chronik_broker::{Cluster, Lane};
+use chronik_broker::node::Task as NodeTask;
+use chronik_broker::{Cluster, PeerChannel};
 use chronik_disk::Crash;
 use chronik_metadata::{MetadataImage, MetadataLog as _};
 use chronik_types::{MonotonicMs, Now, TimestampMs, TopicPartition};
@@ -95,7 +95,7 @@ impl World {
             (0..plan.node_count).map(|position| Node::new(position, &shared_now_ms)).collect();
         // A full disk stops the metadata log immediately only if no space is reserved for it.
         for node in nodes.iter().filter(|_| seed % 2 == 1) {
-            node.disk.reserve_nothing();
+            node.disk.disable_reservations();
         }
         let mut world = Self {
             seed,
@@ -238,7 +238,7 @@ impl World {
                 self.admit_joiners();
                 self.advance_removal();
                 self.checkers.check_nodes(&self.nodes);
-                if self.nodes.iter().any(|node| node.disk.is_rotten()) {
+                if self.nodes.iter().any(|node| node.disk.has_reversible_corruption()) {
                     self.checkers.corrupt_until(self.now_ms + CHECK_INTERVAL_MS);
                 }
                 self.at(self.now_ms + CHECK_INTERVAL_MS, Event::Check);
@@ -289,7 +289,7 @@ impl World {
                     self.network.follower_streams.insert(key, stream);
                 }
                 let timeout_ms = FOLLOWER_TIMEOUT_MS + u64::from(self.plan.replica_wait_ms.unsigned_abs());
-                if self.bug == Some(PlantedBug::RepeatMarkers) && lane == Lane::Markers {
+                if self.bug == Some(PlantedBug::RepeatMarkers) && lane == PeerChannel::Markers {
                     let earlier =
                         strip_marker_numbers(&frame).and_then(|frame| self.earlier_markers.insert(to, frame));
                     if let Some(earlier) = earlier {
@@ -593,7 +593,7 @@ impl World {
         let node = &mut self.nodes[position];
         let now = chronik_broker::Clock::now(&node.clock);
         let process = node.process.as_mut()?;
-        let next = process.node.leave(process.exit.as_mut()?, &connected, now);
+        let next = process.node.advance_shutdown(process.exit.as_mut()?, &connected, now);
         self.effects.due(process.incarnation, Task::Raft, 0);
         if next.is_none() {
             self.shut_down(position);

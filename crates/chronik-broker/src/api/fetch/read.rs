@@ -315,7 +315,7 @@ fn try_read(
     let read_from = |source| match limits.isolation {
         Isolation::ReadUncommitted => log.read_from(request, source).map(|read| (read, None)),
         Isolation::ReadCommitted => {
-            log.read_decided_from(request, source).map(|(read, aborted)| (read, Some(aborted)))
+            log.read_committed_from(request, source).map(|(read, aborted)| (read, Some(aborted)))
         }
     };
     let mut read = read_from(ReadSource::Any);
@@ -402,5 +402,5 @@ fn divergence(
     if end.is_none() || is_replica {
         return Ok(end);
     }
-    Ok(log.end_offset_for_readers(LeaderEpoch(fetch.last_fetched_epoch)).filter(diverges))
+    Ok(log.end_offset_for_consumers(LeaderEpoch(fetch.last_fetched_epoch)).filter(diverges))
 }

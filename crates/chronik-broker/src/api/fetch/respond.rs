@@ -94,13 +94,13 @@ pub(super) fn fetched(broker: &Broker, context: RequestContext, plan: &FetchPlan
             if let (ReadData::File(region), Some(replica)) = (&outcome.data, plan.limits.replica)
                 && partition.is_initial_sync_target(replica.node)
             {
-                region.copy_through();
+                region.advise_sequential_read();
             }
             if matches!(outcome.data, ReadData::File(_))
                 && partition.is_repeated_read(plan.limits.replica.is_some(), offset)
             {
                 // A client that fetches the same offset again may have found the data corrupt.
-                partition.log().suspect(offset);
+                partition.log().report_suspected_corruption(offset);
             }
         }
         let has_changed =

@@ -1,6 +1,6 @@
 //! Helpers for driving a scrubber.
 
-use chronik_log::{Damage, Scrubber, ScrubberOptions};
+use chronik_log::{Corruption, Scrubber, ScrubberOptions};
 
 use super::now_at;
 
@@ -9,12 +9,12 @@ pub(crate) fn scrubbing() -> ScrubberOptions {
 }
 
 /// Runs one scrubber pass and returns the corruption that it found.
-pub(crate) fn pass(scrubber: &mut Scrubber, now_ms: &mut u64) -> Vec<Damage> {
+pub(crate) fn pass(scrubber: &mut Scrubber, now_ms: &mut u64) -> Vec<Corruption> {
     let mut found = Vec::new();
     let end = *now_ms + 1_000;
     while *now_ms < end {
         let step = scrubber.step(now_at(*now_ms));
-        found.extend(step.damage);
+        found.extend(step.corruption);
         *now_ms = step.next.0.clamp(*now_ms + 1, end);
     }
     found

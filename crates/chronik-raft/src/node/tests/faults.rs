@@ -8,7 +8,7 @@ use prost::Message as _;
 fn a_leader_with_a_full_disk_rejects_proposals_and_is_replaced() {
     let mut cluster = Cluster::with_leader();
     cluster.create(0, 0);
-    cluster.disks[0].reserve_nothing();
+    cluster.disks[0].disable_reservations();
     cluster.disks[0].set_capacity_bytes(Some(cluster.disks[0].used_bytes() + 20));
     let stuck = cluster.submit(0, topic(1));
     cluster.settle();
@@ -33,7 +33,7 @@ fn a_leader_with_a_full_disk_rejects_proposals_and_is_replaced() {
 #[test]
 fn a_stalled_node_has_no_deadline_before_its_next_tick() {
     let mut cluster = Cluster::with_leader();
-    cluster.disks[1].reserve_nothing();
+    cluster.disks[1].disable_reservations();
     cluster.disks[1].set_capacity_bytes(Some(cluster.disks[1].used_bytes()));
     let stuck = cluster.submit(1, topic(1));
     // Long enough for a retry to be overdue, which must wait while nothing can be written.
@@ -48,7 +48,7 @@ fn a_stalled_node_has_no_deadline_before_its_next_tick() {
 #[test]
 fn a_follower_with_a_full_disk_does_not_vote() {
     let mut cluster = Cluster::with_leader();
-    cluster.disks[1].reserve_nothing();
+    cluster.disks[1].disable_reservations();
     cluster.disks[1].set_capacity_bytes(Some(cluster.disks[1].used_bytes()));
     cluster.stop(0);
     cluster.delivered.clear();

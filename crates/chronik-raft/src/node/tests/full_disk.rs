@@ -77,7 +77,7 @@ fn as_quota(error: io::Error) -> io::Error {
 }
 
 impl DiskLayer for Quota {
-    fn below(&self) -> &dyn Disk {
+    fn inner(&self) -> &dyn Disk {
         &self.0
     }
 
@@ -87,7 +87,7 @@ impl DiskLayer for Quota {
 }
 
 impl FileLayer for QuotaFile {
-    fn below(&self) -> &dyn DiskFile {
+    fn inner(&self) -> &dyn DiskFile {
         &*self.0
     }
 
@@ -106,7 +106,7 @@ fn an_exceeded_quota_counts_as_a_full_disk() {
     let below: Arc<dyn Disk> = Arc::new(Quota(disk.clone()));
     let mut alone = RaftNode::open(config, below, Path::new(DIR), Box::new(wire), Box::new(Ignored)).unwrap();
     alone.advance(MonotonicMs(0)).unwrap();
-    disk.reserve_nothing();
+    disk.disable_reservations();
     disk.set_capacity_bytes(Some(disk.used_bytes()));
     alone.propose(MonotonicMs(0), topic(0), None, Box::new(|_| {}));
     alone.advance(MonotonicMs(0)).expect("it waits for disk space instead of stopping");
@@ -122,7 +122,7 @@ struct ContestedFile {
 }
 
 impl DiskLayer for Contested {
-    fn below(&self) -> &dyn Disk {
+    fn inner(&self) -> &dyn Disk {
         &self.0
     }
 
@@ -132,7 +132,7 @@ impl DiskLayer for Contested {
 }
 
 impl FileLayer for ContestedFile {
-    fn below(&self) -> &dyn DiskFile {
+    fn inner(&self) -> &dyn DiskFile {
         &*self.below
     }
 

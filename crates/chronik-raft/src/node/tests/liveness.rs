@@ -143,7 +143,7 @@ fn a_broker_returns_when_it_has_caught_up() {
 fn a_broker_that_cannot_follow_the_metadata_is_replaced() {
     let mut cluster = unfenced_cluster();
     let disk = cluster.disks[2].clone();
-    disk.reserve_nothing();
+    disk.disable_reservations();
     disk.set_capacity_bytes(Some(disk.used_bytes()));
     // The log reserves 4 MB if the file system supports it.
     let mut number = 0;

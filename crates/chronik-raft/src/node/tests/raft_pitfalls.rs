@@ -188,7 +188,7 @@ fn a_stalled_leader_keeps_the_status_of_a_snapshot_transfer() {
     cluster.heal();
     cluster.lost_kinds = vec![MessageKind::Snapshot];
     cluster.pass_ms(1_000);
-    cluster.disks[0].reserve_nothing();
+    cluster.disks[0].disable_reservations();
     cluster.disks[0].set_capacity_bytes(Some(cluster.disks[0].used_bytes()));
     drop(cluster.submit(0, topic(9)));
     cluster.turn(0);

@@ -47,7 +47,8 @@ pub(super) async fn check(
         broker.handle(clock.now(), &connection, request, Box::new(move |reply| drop(sender.send(reply))));
         is_checked &= matches!(answer.await, Ok(Reply::Response(_) | Reply::Last(..)));
     }
-    let principal = connection.is_open(clock.monotonic()).then(|| Principal::clone(&connection.principal()));
+    let principal =
+        connection.is_authenticated(clock.monotonic()).then(|| Principal::clone(&connection.principal()));
     broker.connection_closed(&connection);
     if is_checked { Ok(principal) } else { Err(Unchecked) }
 }

@@ -32,7 +32,7 @@ fn indexed(log: &Log) -> Result<BTreeSet<Abort>, LogError> {
             at_least_one_batch: true,
             upper_bound_offset: log.log_end_offset(),
         };
-        let (read, aborted) = log.read_decided(request)?;
+        let (read, aborted) = log.read_committed(request)?;
         if read.len_bytes == 0 {
             return Ok(indexed);
         }

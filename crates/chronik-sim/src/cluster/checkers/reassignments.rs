@@ -118,7 +118,7 @@ impl Checkers {
             };
             if leader_epoch != state.leader_epoch
                 || committed <= log.log_start_offset().get()
-                || node.disk.is_rotten()
+                || node.disk.has_reversible_corruption()
             {
                 continue;
             }
