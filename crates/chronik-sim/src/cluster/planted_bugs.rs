@@ -289,9 +289,9 @@ impl PlantedBug {
     }
 
     /// Alters the node's record of its previous registration.
-    pub(super) fn previous_life(
+    pub(super) fn previous_registration(
         self,
-        previous_life: Option<PreviousRegistration>,
+        previous_registration: Option<PreviousRegistration>,
         image: &MetadataImage,
         node: NodeId,
     ) -> Option<PreviousRegistration> {
@@ -299,7 +299,7 @@ impl PlantedBug {
             let broker = image.broker(node)?;
             return Some(PreviousRegistration { epoch: broker.epoch, incarnations: Vec::new() });
         }
-        previous_life
+        previous_registration
     }
 
     /// Alters a request from one broker to another.
