@@ -420,9 +420,7 @@ class Group:
 
     def _record_evictions(self, log: offsets_log.GroupLog) -> None:
         """Record the members that the broker's log shows as evicted. On a busy machine, sessions may expire."""
-        pattern = re.compile(
-            r"^\[([^\]]+)\].*(session of member|session expired|removed members|has failed|not sync)"
-        )
+        pattern = re.compile(r"^\[([^\]]+)\].*(session of member|session expired|removed members|has failed|not sync)")
         ids = re.compile(rf"({re.escape(self.name)}-m\d+|{re.escape(self.topic)}-instance-\d+)(-[\w-]{{22,36}})")
         logs = [path.read_text(errors="replace") for path in self.broker_logs if path.exists()]
         for line in "".join(logs).splitlines():

@@ -93,9 +93,9 @@ def lz4_cases() -> Iterator[Case]:
     yield "a block for each byte", lz4(b"".join(packed(GOOD[at : at + 1]) for at in range(len(GOOD)))), True
     for size, expected in [(0x30, False), (0x40, True), (0x50, True), (0x60, True), (0x70, True)]:
         yield f"block size {size >> 4}", lz4(blocks, size=size), expected
-    yield "a reserved bit behind the block size", lz4(blocks, size=0x41), False
+    yield "a reserved bit after the block size", lz4(blocks, size=0x41), False
     yield "a reserved bit before the block size", lz4(blocks, size=0xC0), False
-    yield "blocks that may depend on those before", lz4(blocks, flags=0x40), False
+    yield "blocks that may depend on earlier blocks", lz4(blocks, flags=0x40), False
     yield "version 0", lz4(blocks, flags=0x20), False
     yield "version 2", lz4(blocks, flags=0xA0), False
     yield "a dictionary", lz4(blocks, flags=0x61, fields=u32(1)), False
@@ -104,7 +104,7 @@ def lz4_cases() -> Iterator[Case]:
     # Before message format 1, Kafka's clients included the magic number in the header checksum.
     old = xxh32(whole[:6]) >> 8 & 0xFF
     yield "the old checksum of the header", whole[:6] + bytes([old]) + whole[7:], False
-    yield "its size", lz4(blocks, flags=0x68, fields=struct.pack("<Q", len(GOOD))), True
+    yield "a content size", lz4(blocks, flags=0x68, fields=struct.pack("<Q", len(GOOD))), True
     yield "a wrong size", lz4(blocks, flags=0x68, fields=struct.pack("<Q", 7)), True
     yield "a checksum of the contents", lz4(blocks + bytes(4) + u32(xxh32(GOOD)), flags=0x64, end=b""), True
     yield "a wrong checksum of the contents", lz4(blocks + bytes(4) + u32(7), flags=0x64, end=b""), True
@@ -114,19 +114,19 @@ def lz4_cases() -> Iterator[Case]:
         yield f"a checksum of a {name} block", lz4(checked, flags=0x70), True
         yield f"a wrong checksum of a {name} block", lz4(checked[:-1] + bytes([checked[-1] ^ 1]), flags=0x70), False
     yield "no checksum of a block", lz4(blocks, flags=0x70), False
-    yield "no end", lz4(blocks, end=b""), False
+    yield "a missing end", lz4(blocks, end=b""), False
     yield "half an end", lz4(blocks, end=bytes(2)), False
     yield "a stored block of no bytes as the end", lz4(blocks, end=u32(0x80000000)), True
     yield "a block that is too long", lz4(plain(GOOD + bytes(1 << 16))), False
-    yield "garbage behind the frame", whole + b"garbage garbage", True
-    yield "one more byte behind the frame", whole + b"\x04", True
+    yield "garbage after the frame", whole + b"garbage garbage", True
+    yield "one more byte after the frame", whole + b"\x04", True
     yield "a second frame", whole + lz4(plain(GOOD)), True
     yield "records in two frames", lz4(plain(GOOD[:half])) + lz4(plain(GOOD[half:])), False
-    yield "an empty frame before", lz4(b"") + whole, False
-    yield "a skippable frame before", b"\x50\x2a\x4d\x18" + u32(3) + b"abc" + whole, False
-    yield "a compressed block of no bytes behind the records", lz4(blocks + u32(1) + b"\0"), True
-    yield "and more behind that", lz4(blocks + u32(1) + b"\0" + plain(b"more")), True
-    yield "a frame that is cut in its header", whole[:6], False
+    yield "an empty frame at the start", lz4(b"") + whole, False
+    yield "a skippable frame at the start", b"\x50\x2a\x4d\x18" + u32(3) + b"abc" + whole, False
+    yield "a compressed block of no bytes after the records", lz4(blocks + u32(1) + b"\0"), True
+    yield "more bytes after that", lz4(blocks + u32(1) + b"\0" + plain(b"more")), True
+    yield "a frame that is truncated in its header", whole[:6], False
     yield "no frame", b"", False
     for literals, expected in [(0, False), (3, False), (4, True), (12, True)]:
         yield f"a match and {literals} more bytes", lz4(repeating(literals)), expected
@@ -145,28 +145,28 @@ def gzip_cases() -> Iterator[Case]:
     whole = gzip(GOOD)
     yield "one member", whole, True
     yield "records in two members", gzip(GOOD[:half]) + gzip(GOOD[half:]), True
-    yield "an empty member before", gzip(b"") + whole, True
-    yield "an empty member behind", whole + gzip(b""), True
+    yield "an empty member at the start", gzip(b"") + whole, True
+    yield "an empty member at the end", whole + gzip(b""), True
     yield "too many records in a second member", whole + whole, False
-    yield "garbage behind the member", whole + b"garbage garbage garbage garbage", True
-    yield "one more byte behind the member", whole + b"\x1f", True
-    yield "half a member behind the member", whole + gzip(b"")[:10], True
-    yield "half a header behind the member", whole + gzip(b"")[:9], True
-    yield "most of a member behind the member", whole + gzip(b"")[:19], False
-    yield "a damaged member behind the member", whole + gzip(b"", crc=1), False
+    yield "garbage after the member", whole + b"garbage garbage garbage garbage", True
+    yield "one more byte after the member", whole + b"\x1f", True
+    yield "half a member after the member", whole + gzip(b"")[:10], True
+    yield "half a header after the member", whole + gzip(b"")[:9], True
+    yield "most of a member after the member", whole + gzip(b"")[:19], False
+    yield "a damaged member after the member", whole + gzip(b"", crc=1), False
     yield "a wrong checksum", gzip(GOOD, crc=1), False
     yield "a wrong size", gzip(GOOD, size=1), False
-    yield "a text", gzip(GOOD, flags=1), True
+    yield "plain text", gzip(GOOD, flags=1), True
     yield "a name and a comment", gzip(GOOD, flags=0x18, fields=b"name\0comment\0"), True
-    yield "more fields", gzip(GOOD, flags=4, fields=b"\x03\x00abc"), True
-    yield "more fields than there are", gzip(GOOD, flags=4, fields=b"\xff\xff"), False
+    yield "extra fields", gzip(GOOD, flags=4, fields=b"\x03\x00abc"), True
+    yield "extra fields longer than the member", gzip(GOOD, flags=4, fields=b"\xff\xff"), False
     head = gzip(GOOD, flags=2)[:10]
     check = struct.pack("<H", zlib.crc32(head) & 0xFFFF)
     yield "a checksum of the header", gzip(GOOD, flags=2, fields=check), True
     yield "a wrong checksum of the header", gzip(GOOD, flags=2, fields=b"\0\0"), False
     yield "a reserved flag", gzip(GOOD, flags=0x20), True
     yield "another method", b"\x1f\x8b\x07" + whole[3:], False
-    yield "no end", whole[:-8], False
+    yield "a missing end", whole[:-8], False
     yield "half an end", whole[:-3], False
     yield "no member", b"", False
 
@@ -194,25 +194,25 @@ def snappy_cases() -> Iterator[Case]:
     yield "one block", whole, True
     yield "two blocks", snappy(literal(GOOD[:half]), literal(GOOD[half:])), True
     yield "two streams", snappy(literal(GOOD[:half])) + snappy(literal(GOOD[half:])), True
-    yield "a stream without blocks before", snappy() + whole, True
-    yield "a stream without blocks behind", whole + snappy(), True
+    yield "a stream without blocks at the start", snappy() + whole, True
+    yield "a stream without blocks at the end", whole + snappy(), True
     yield "a raw block", literal(GOOD), True
     yield "two raw blocks", literal(GOOD[:half]) + literal(GOOD[half:]), False
-    yield "an empty block before", snappy(literal(b""), literal(GOOD)), True
-    yield "an empty block behind", snappy(literal(GOOD), literal(b"")), True
-    yield "an empty block and more behind", snappy(literal(GOOD), literal(b""), literal(b"more")), False
+    yield "an empty block at the start", snappy(literal(b""), literal(GOOD)), True
+    yield "an empty block at the end", snappy(literal(GOOD), literal(b"")), True
+    yield "an empty block and more at the end", snappy(literal(GOOD), literal(b""), literal(b"more")), False
     yield "a newer version", snappy(literal(GOOD), version=9), True
     yield "a version that only newer ones read", snappy(literal(GOOD), version=9, compatible=9), True
     yield "version 0", snappy(literal(GOOD), version=0), True
-    yield "version 0 behind", whole + snappy(version=0), False
-    yield "half a header behind", whole + SNAPPY_HEADER, False
-    yield "what begins like a header behind", whole + SNAPPY_HEADER[:4] + b"garbage garbage", True
-    yield "one more byte behind", whole + b"\x00", True
-    yield "three more bytes behind", whole + b"\x00\x00\x00", True
-    yield "a block of length 0 behind", whole + bytes(4), False
-    yield "a block that is cut behind", whole + chunk(literal(b"abc"))[:-1], False
-    yield "a negative length behind", whole + b"\xff\xff\xff\xff", False
-    yield "garbage behind", whole + b"garbage garbage", False
+    yield "version 0 at the end", whole + snappy(version=0), False
+    yield "half a header at the end", whole + SNAPPY_HEADER, False
+    yield "bytes that resemble a header at the end", whole + SNAPPY_HEADER[:4] + b"garbage garbage", True
+    yield "one more byte at the end", whole + b"\x00", True
+    yield "three more bytes at the end", whole + b"\x00\x00\x00", True
+    yield "a block of length 0 at the end", whole + bytes(4), False
+    yield "a block that is truncated at the end", whole + chunk(literal(b"abc"))[:-1], False
+    yield "a negative length at the end", whole + b"\xff\xff\xff\xff", False
+    yield "garbage at the end", whole + b"garbage garbage", False
     yield "a block longer than its declared length", snappy(uvarint(3) + literal(GOOD)[1:]), False
     yield "half a header", whole[:8], False
     yield "a header alone", whole[:16], False
@@ -230,19 +230,19 @@ def zstd_cases() -> Iterator[Case]:
     whole = zstd(GOOD)
     yield "one frame", whole, True
     yield "records in two frames", zstd(GOOD[:half]) + zstd(GOOD[half:]), True
-    yield "an empty frame before", zstd(b"") + whole, True
-    yield "an empty frame behind", whole + zstd(b""), True
-    yield "a skippable frame before", b"\x50\x2a\x4d\x18" + u32(3) + b"abc" + whole, True
-    yield "a skippable frame behind", whole + b"\x50\x2a\x4d\x18" + u32(3) + b"abc", True
+    yield "an empty frame at the start", zstd(b"") + whole, True
+    yield "an empty frame at the end", whole + zstd(b""), True
+    yield "a skippable frame at the start", b"\x50\x2a\x4d\x18" + u32(3) + b"abc" + whole, True
+    yield "a skippable frame at the end", whole + b"\x50\x2a\x4d\x18" + u32(3) + b"abc", True
     yield "a wrong checksum", zstd(GOOD, bytes(4)), False
     yield "no checksum", zstd(GOOD, b""), False
     yield "a reserved bit", zstd(GOOD, flags=8), False
     yield "an unused bit", zstd(GOOD, flags=16), True
-    yield "garbage behind", whole + b"garbage garbage", False
-    yield "one more byte behind", whole + b"\x28", True
-    yield "half a frame behind", whole + whole[:9], True
-    yield "records in two frames of which one is cut", zstd(GOOD[:half]) + zstd(GOOD[half:], b""), True
-    yield "no end", whole[:-1], False
+    yield "garbage at the end", whole + b"garbage garbage", False
+    yield "one more byte at the end", whole + b"\x28", True
+    yield "half a frame at the end", whole + whole[:9], True
+    yield "records in two frames of which one is truncated", zstd(GOOD[:half]) + zstd(GOOD[half:], b""), True
+    yield "a missing end", whole[:-1], False
     yield "no frame", b"", False
 
 

@@ -101,15 +101,15 @@ def assert_rejected(connection: Connection, topic: str, label: str, records: byt
 
 def test_malformed_records_are_rejected(bootstrap: str) -> None:
     invalid_batches = [
-        ("more records than there are", GOOD, 3),
-        ("fewer records than there are", GOOD, 1),
+        ("a record count that is too high", GOOD, 3),
+        ("a record count that is too low", GOOD, 1),
         ("bytes after the last record", GOOD + b"xx", 2),
         ("a negative length", varint(-5) + GOOD, 2),
         ("a record longer than its fields", sized(body() + b"zz"), 1),
         ("a record shorter than its fields", sized(body()[:-3]), 1),
         ("a negative number of headers", sized(body(tail=varint(-1))), 1),
         ("a header without a key", sized(body(tail=varint(1) + varint(-1) + varint(-1))), 1),
-        ("headers that are not there", sized(body(tail=varint(5))), 1),
+        ("missing headers", sized(body(tail=varint(5))), 1),
         ("a key longer than the record", sized(i8(0) + varint(0) + varint(0) + varint(100) + b"k"), 1),
         ("a record of no bytes", b"\x00", 1),
         ("no records with a count of 1", b"", 1),
