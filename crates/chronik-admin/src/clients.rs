@@ -6,7 +6,7 @@ use chronik_client::{Client, Deadline};
 use serde::{Deserialize, Serialize};
 
 use crate::error::AdminError;
-use crate::ports::gather;
+use crate::http_port::fetch_from_all;
 
 /// A client's connection to one node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,20 +58,24 @@ pub struct NodeClients {
 
 /// Fetches the connected clients from all nodes.
 pub fn clients(client: &Client, deadline: Deadline) -> Result<Clients, AdminError> {
-    let (told, missing) = gather::<NodeClients>(client, "/api/v1/clients?own=1", "clients", deadline)?;
-    Ok(Clients { clients: summarize_clients(told.into_iter().flat_map(|node| node.connections)), missing })
+    let (reported, missing) =
+        fetch_from_all::<NodeClients>(client, "/api/v1/clients?own=1", "clients", deadline)?;
+    Ok(Clients {
+        clients: summarize_clients(reported.into_iter().flat_map(|node| node.connections)),
+        missing,
+    })
 }
 
 /// Groups connections by client id, library, host and user.
 pub fn summarize_clients(connections: impl Iterator<Item = Connected>) -> Vec<ClientSummary> {
-    let mut alike: BTreeMap<[String; 4], (usize, BTreeSet<i32>)> = BTreeMap::new();
+    let mut grouped: BTreeMap<[String; 4], (usize, BTreeSet<i32>)> = BTreeMap::new();
     for Connected { node, client_id, software, host, user } in connections {
-        let (count, nodes) = alike.entry([client_id, software, host, user]).or_default();
+        let (count, nodes) = grouped.entry([client_id, software, host, user]).or_default();
         *count += 1;
         nodes.insert(node);
     }
-    let mut clients = Vec::with_capacity(alike.len());
-    for ([client_id, software, host, user], (connection_count, nodes)) in alike {
+    let mut clients = Vec::with_capacity(grouped.len());
+    for ([client_id, software, host, user], (connection_count, nodes)) in grouped {
         let nodes = nodes.into_iter().collect();
         clients.push(ClientSummary { client_id, software, host, user, connection_count, nodes });
     }
@@ -94,10 +98,10 @@ mod tests {
         };
         let connections = [connection(1, "a"), connection(3, "b"), connection(2, "b"), connection(3, "b")];
         let clients = summarize_clients(connections.into_iter());
-        let told: Vec<_> = clients
+        let reported: Vec<_> = clients
             .iter()
             .map(|client| (client.client_id.as_str(), client.connection_count, client.nodes.as_slice()))
             .collect();
-        assert_eq!(told, [("b", 3, &[2, 3][..]), ("a", 1, &[1][..])]);
+        assert_eq!(reported, [("b", 3, &[2, 3][..]), ("a", 1, &[1][..])]);
     }
 }

@@ -7,7 +7,7 @@ use chronik_protocol::messages::incremental_alter_configs_request::{AlterConfigs
 use chronik_protocol::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest};
 use serde::Serialize;
 
-use crate::error::{AdminError, error_of, reason};
+use crate::error::{AdminError, reason, to_error};
 
 /// A resource that has configs.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,7 +24,7 @@ pub enum Resource {
 
 impl Resource {
     /// Returns the resource type and name used in Kafka requests.
-    fn on_the_wire(&self) -> (i8, String) {
+    fn to_wire(&self) -> (i8, String) {
         match self {
             Self::Topic(name) => (2, name.clone()),
             Self::Node(id) => (4, id.to_string()),
@@ -34,7 +34,7 @@ impl Resource {
     }
 
     /// Returns the name used in messages, such as `topic orders`.
-    pub fn title(&self) -> String {
+    pub fn display_name(&self) -> String {
         match self {
             Self::Topic(name) => format!("topic {name}"),
             Self::Node(id) => format!("node {id}"),
@@ -57,7 +57,8 @@ pub enum Source {
     /// A dynamic cluster-wide config.
     Cluster,
     /// The node's static configuration.
-    Start,
+    #[serde(rename = "start")]
+    Static,
     /// The built-in default.
     Default,
     /// A source that this client does not recognize.
@@ -88,7 +89,7 @@ pub fn describe_configs(
     deadline: Deadline,
 ) -> Result<Vec<Result<Vec<Config>, String>>, AdminError> {
     let described = |resource: &Resource| {
-        let (resource_type, resource_name) = resource.on_the_wire();
+        let (resource_type, resource_name) = resource.to_wire();
         let keys = names.map(|names| names.iter().map(|name| (*name).to_owned()).collect());
         DescribeConfigsResource { resource_type, resource_name, configuration_keys: keys }
     };
@@ -104,7 +105,7 @@ pub fn describe_configs(
     } else if !resources.is_empty() {
         results = client.any(&request(resources), deadline)?.results;
     }
-    let described = results.into_iter().map(|result| match error_of(result.error_code) {
+    let described = results.into_iter().map(|result| match to_error(result.error_code) {
         None => Ok(result.configs.into_iter().map(Config::read).collect()),
         Some(_) => Err(reason(result.error_code, result.error_message.as_deref())),
     });
@@ -117,7 +118,7 @@ impl Config {
             1 => Source::Topic,
             2 => Source::Node,
             3 => Source::Cluster,
-            4 => Source::Start,
+            4 => Source::Static,
             5 => Source::Default,
             8 => Source::Group,
             _ => Source::Other,
@@ -137,12 +138,12 @@ pub fn alter_configs(
     client: &Client,
     resource: &Resource,
     changes: &[(String, Option<String>)],
-    is_rehearsal: bool,
+    validate_only: bool,
     deadline: Deadline,
 ) -> Result<(), AdminError> {
     const SET: i8 = 0;
     const DELETE: i8 = 1;
-    let (resource_type, resource_name) = resource.on_the_wire();
+    let (resource_type, resource_name) = resource.to_wire();
     let configs = changes.iter().map(|(name, value)| AlterableConfig {
         name: name.clone(),
         config_operation: if value.is_some() { SET } else { DELETE },
@@ -150,15 +151,15 @@ pub fn alter_configs(
     });
     let request = IncrementalAlterConfigsRequest {
         resources: vec![AlterConfigsResource { resource_type, resource_name, configs: configs.collect() }],
-        validate_only: is_rehearsal,
+        validate_only,
     };
-    let answer = match resource {
+    let response = match resource {
         Resource::Node(id) => client.node(*id, &request, deadline)?,
         Resource::Topic(_) | Resource::AllNodes | Resource::Group(_) => client.any(&request, deadline)?,
     };
-    let failed = answer.responses.iter().find(|response| error_of(response.error_code).is_some());
+    let failed = response.responses.iter().find(|response| to_error(response.error_code).is_some());
     failed.map_or(Ok(()), |failed| {
-        let attempt = format!("cannot change the configs of {}", resource.title());
-        Err(AdminError::refused(attempt, failed.error_code, failed.error_message.as_deref()))
+        let operation = format!("cannot change the configs of {}", resource.display_name());
+        Err(AdminError::rejected(operation, failed.error_code, failed.error_message.as_deref()))
     })
 }

@@ -7,7 +7,7 @@ use chronik_protocol::messages::DescribeLogDirsRequest;
 use chronik_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
 use chronik_types::TopicPartition;
 
-use crate::error::{error_of, node_failure, not_responding, reason};
+use crate::error::{node_failure_message, not_responding, reason, to_error};
 use crate::layout::Layout;
 
 /// The disk usage of one node.
@@ -45,14 +45,14 @@ pub fn disks(
     });
     let request = DescribeLogDirsRequest { topics: named };
     let requests = layout.nodes.iter().map(|node| (node.id, request.clone())).collect();
-    let answers = client.each(requests, deadline).into_iter();
-    answers
-        .map(|(id, answer)| {
-            let described = answer.map_err(|error| node_failure(id, &error)).and_then(|answer| {
-                if error_of(answer.error_code).is_some() {
-                    return Err(not_responding(id, reason(answer.error_code, None)));
+    let responses = client.each(requests, deadline).into_iter();
+    responses
+        .map(|(id, response)| {
+            let described = response.map_err(|error| node_failure_message(id, &error)).and_then(|response| {
+                if to_error(response.error_code).is_some() {
+                    return Err(not_responding(id, reason(response.error_code, None)));
                 }
-                Ok(read(answer.results))
+                Ok(read(response.results))
             });
             (id, described)
         })
@@ -65,7 +65,7 @@ fn read(
     let mut disks = NodeDisks::default();
     let mut partitions = Vec::new();
     for directory in directories {
-        if error_of(directory.error_code).is_some() {
+        if to_error(directory.error_code).is_some() {
             disks.failed.push(format!("{}: {}", directory.log_dir, reason(directory.error_code, None)));
             continue;
         }
@@ -92,7 +92,7 @@ fn read(
 }
 
 /// Returns the size of the leader's replica, or of the largest replica if the leader's size is unknown.
-pub fn copy_bytes(
+pub fn replica_bytes(
     disks: &BTreeMap<i32, Result<NodeDisks, String>>,
     id: &TopicPartition,
     leader: Option<i32>,

@@ -8,20 +8,22 @@ use chronik_client::{Bootstrap, Client, Deadline};
 use chronik_types::{TimestampMs, TopicPartition};
 use serde::Serialize;
 
-use crate::checks::{Finding, Level, examine, examine_changes, examine_clusters, examine_machines};
+use crate::checks::{
+    Finding, Level, check_cluster_ids, run_http_checks, run_protocol_checks, run_sample_checks,
+};
 use crate::disks::{NodeDisks, disks};
 use crate::error::AdminError;
 use crate::events::{Event, events};
-use crate::groups::{Gathered, gather_groups};
+use crate::groups::{GroupList, fetch_groups};
 use crate::layout::Layout;
 use crate::offsets::{Offsets, Place, offsets_at};
 use crate::snapshot::Snapshot;
 
 /// The interval between the two samples. It is slightly longer than a consumer's default auto-commit interval.
-const BETWEEN_LOOKS: Duration = Duration::from_millis(5_500);
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(5_500);
 
 /// The timeout for HTTP ports. It is short because these ports are often unreachable from other machines.
-const MACHINES_MAX: Duration = Duration::from_secs(2);
+const HTTP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The names of all checks, as used in findings.
 pub const CHECKS: [&str; 15] = [
@@ -43,14 +45,14 @@ pub const CHECKS: [&str; 15] = [
 ];
 
 /// The checks that need the HTTP ports of Chronik nodes.
-const OF_MACHINES: [&str; 4] = ["limits", "clocks", "data", "exposed"];
+const HTTP_CHECKS: [&str; 4] = ["limits", "clocks", "data", "exposed"];
 
 /// The checks that need a second sample.
-const SLOW: [&str; 3] = ["disks", "retention", "groups"];
+const SAMPLED_CHECKS: [&str; 3] = ["disks", "retention", "groups"];
 
 /// The result of a `doctor` run.
 #[derive(Clone, Debug, Serialize)]
-pub struct Examination {
+pub struct DoctorReport {
     /// Whether no finding is an error.
     pub is_well: bool,
     /// The findings, most severe first.
@@ -64,10 +66,10 @@ pub struct Examination {
 
 /// The cluster's state a few seconds after the first snapshot.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct SecondLook {
+pub(crate) struct SecondSample {
     pub(crate) ends: Offsets,
     pub(crate) newest: Offsets,
-    pub(crate) groups: Gathered,
+    pub(crate) groups: GroupList,
     pub(crate) disks: BTreeMap<i32, Result<NodeDisks, String>>,
     /// Recent events of Chronik nodes. Empty for Kafka.
     pub(crate) events: Vec<Event>,
@@ -77,7 +79,7 @@ pub(crate) struct SecondLook {
     pub(crate) began: TimestampMs,
 }
 
-impl SecondLook {
+impl SecondSample {
     fn take(
         client: &Client,
         snapshot: &Snapshot,
@@ -86,7 +88,7 @@ impl SecondLook {
         deadline: Deadline,
     ) -> Result<Self, AdminError> {
         // Topics may have been deleted since the first sample.
-        let layout = Layout::of_all(client, deadline)?;
+        let layout = Layout::fetch_all(client, deadline)?;
         let ids = || layout.ids();
         let ends = offsets_at(client, &layout, ids(), Place::End, deadline)?;
         // The largest timestamp matters only for partitions that were written to between the samples.
@@ -97,7 +99,7 @@ impl SecondLook {
         let written: Vec<TopicPartition> = ids().filter(is_written).collect();
         // Brokers before Kafka 3.0 do not support this query.
         let newest = offsets_at(client, &layout, written, Place::Newest, deadline).unwrap_or_default();
-        let (groups, disks) = (gather_groups(client, deadline), disks(client, &layout, None, deadline));
+        let (groups, disks) = (fetch_groups(client, deadline), disks(client, &layout, None, deadline));
         Ok(Self {
             ends,
             newest,
@@ -122,42 +124,44 @@ pub fn doctor(
     only: &[String],
     now: impl Fn() -> TimestampMs,
     limit: Duration,
-) -> Result<Examination, AdminError> {
+) -> Result<DoctorReport, AdminError> {
     let is_wanted = |check: &str| only.is_empty() || only.iter().any(|wanted| wanted == check);
     let began = now();
     let snapshot = Snapshot::take(client, Deadline::after(limit))?;
     // The other checks run during the pause.
-    let pause = Deadline::after(BETWEEN_LOOKS);
-    let ports = Deadline::after(limit.min(MACHINES_MAX));
-    let of_machines: Vec<&str> = OF_MACHINES.into_iter().filter(|check| is_wanted(check)).collect();
+    let pause = Deadline::after(SAMPLE_INTERVAL);
+    let ports = Deadline::after(limit.min(HTTP_TIMEOUT));
+    let http_checks: Vec<&str> = HTTP_CHECKS.into_iter().filter(|check| is_wanted(check)).collect();
     let mut skipped = Vec::new();
     let (mut findings, events) = thread::scope(|scope| {
-        let by_kafka = scope.spawn(|| examine(client, bootstrap, &snapshot, Deadline::after(limit)));
+        let protocol_checks =
+            scope.spawn(|| run_protocol_checks(client, bootstrap, &snapshot, Deadline::after(limit)));
         let clusters = is_wanted("reach")
-            .then(|| scope.spawn(|| examine_clusters(bootstrap, &snapshot.layout, Deadline::after(limit))));
-        let told = scope.spawn(|| is_wanted("groups").then(|| events(client, ports).ok()).flatten());
+            .then(|| scope.spawn(|| check_cluster_ids(bootstrap, &snapshot.layout, Deadline::after(limit))));
+        let event_fetch = scope.spawn(|| is_wanted("groups").then(|| events(client, ports).ok()).flatten());
         let mut findings = Vec::new();
-        if !of_machines.is_empty() || is_wanted("versions") {
-            let (found, obstacle) = examine_machines(client, &now, ports);
+        if !http_checks.is_empty() || is_wanted("versions") {
+            let (found, skip_reason) = run_http_checks(client, &now, ports);
             findings = found;
-            let obstacle = obstacle.filter(|_| !of_machines.is_empty());
-            skipped.extend(obstacle.map(|obstacle| format!("{}: {obstacle}", of_machines.join(", "))));
+            let skip_reason = skip_reason.filter(|_| !http_checks.is_empty());
+            skipped
+                .extend(skip_reason.map(|skip_reason| format!("{}: {skip_reason}", http_checks.join(", "))));
         }
-        findings.splice(..0, clusters.into_iter().flat_map(joined).chain(joined(by_kafka)));
-        (findings, joined(told).unwrap_or_default().events)
+        findings.splice(..0, clusters.into_iter().flat_map(join_thread).chain(join_thread(protocol_checks)));
+        (findings, join_thread(event_fetch).unwrap_or_default().events)
     });
-    if SLOW.iter().any(|check| is_wanted(check)) {
+    if SAMPLED_CHECKS.iter().any(|check| is_wanted(check)) {
         Deadline::after(Duration::MAX).pause(pause.remaining().unwrap_or_default());
-        let second = SecondLook::take(client, &snapshot, began, now(), Deadline::after(limit))?;
-        findings.extend(examine_changes(&snapshot, &SecondLook { events, ..second }));
+        let second = SecondSample::take(client, &snapshot, began, now(), Deadline::after(limit))?;
+        findings.extend(run_sample_checks(&snapshot, &SecondSample { events, ..second }));
     }
     findings.retain(|finding| is_wanted(finding.check));
     findings.sort_by_key(|finding| finding.level);
     let passed = CHECKS
         .into_iter()
         .filter(|check| is_wanted(check) && findings.iter().all(|found| found.check != *check))
-        .filter(|check| skipped.is_empty() || !OF_MACHINES.contains(check));
-    Ok(Examination {
+        .filter(|check| skipped.is_empty() || !HTTP_CHECKS.contains(check));
+    Ok(DoctorReport {
         is_well: findings.iter().all(|finding| finding.level != Level::Error),
         passed: passed.collect(),
         findings,
@@ -165,6 +169,6 @@ pub fn doctor(
     })
 }
 
-pub(crate) fn joined<T>(thread: thread::ScopedJoinHandle<'_, T>) -> T {
+pub(crate) fn join_thread<T>(thread: thread::ScopedJoinHandle<'_, T>) -> T {
     thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }

@@ -11,43 +11,43 @@ pub enum AdminError {
     #[error(transparent)]
     Client(#[from] ClientError),
     /// The cluster rejected the request.
-    #[error("{attempt}: {reason}")]
-    Refused {
+    #[error("{operation}: {reason}")]
+    Rejected {
         /// The failed operation and its object, such as `cannot delete orders`.
-        attempt: String,
+        operation: String,
         /// The cause.
         reason: String,
     },
     /// The operation is temporarily impossible, for example because a partition's leader is offline or being elected.
-    #[error("{attempt}: {reason}")]
-    Away {
+    #[error("{operation}: {reason}")]
+    Unavailable {
         /// The failed operation and its object.
-        attempt: String,
+        operation: String,
         /// The cause.
         reason: String,
     },
     /// The request is invalid, for example because it names a topic that does not exist.
     #[error("{0}")]
-    Wrong(String),
+    Invalid(String),
 }
 
 impl AdminError {
     /// Builds the error for a rejected request, including the broker's message if there is one.
-    pub fn refused(attempt: impl Into<String>, code: i16, message: Option<&str>) -> Self {
-        Self::Refused { attempt: attempt.into(), reason: reason(code, message) }
+    pub fn rejected(operation: impl Into<String>, code: i16, message: Option<&str>) -> Self {
+        Self::Rejected { operation: operation.into(), reason: reason(code, message) }
     }
 
     /// Builds the error for a topic that does not exist.
     pub fn no_topic(name: &str) -> Self {
-        Self::Wrong(format!("topic {name} does not exist; run 'chronik topic list' to see all topics"))
+        Self::Invalid(format!("topic {name} does not exist; run 'chronik topic list' to see all topics"))
     }
 
     /// Returns whether the cluster was unreachable or temporarily unavailable.
-    pub fn is_silence(&self) -> bool {
+    pub fn is_unavailable(&self) -> bool {
         match self {
             Self::Client(error) => error.is_silence(),
-            Self::Away { .. } => true,
-            Self::Refused { .. } | Self::Wrong(_) => false,
+            Self::Unavailable { .. } => true,
+            Self::Rejected { .. } | Self::Invalid(_) => false,
         }
     }
 }
@@ -63,7 +63,7 @@ pub fn reason(code: i16, message: Option<&str>) -> String {
 }
 
 /// Converts `code` to an error, or `None` for success. Unknown codes become `UnknownServerError`.
-pub(crate) fn error_of(code: i16) -> Option<ErrorCode> {
+pub(crate) fn to_error(code: i16) -> Option<ErrorCode> {
     match ErrorCode::from_code(code) {
         Some(ErrorCode::None) => None,
         Some(error) => Some(error),
@@ -72,9 +72,9 @@ pub(crate) fn error_of(code: i16) -> Option<ErrorCode> {
 }
 
 /// Describes a failed request in a sentence that names the node exactly once.
-pub(crate) fn node_failure(node: i32, error: &ClientError) -> String {
+pub(crate) fn node_failure_message(node: i32, error: &ClientError) -> String {
     if let ClientError::Again(first) = error {
-        node_failure(node, first)
+        node_failure_message(node, first)
     } else if matches!(error, ClientError::Advertised { .. } | ClientError::NodeAway(_)) {
         error.to_string()
     } else {

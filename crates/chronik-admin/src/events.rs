@@ -5,7 +5,7 @@ use chronik_types::log_event::RebalanceCause;
 use serde::{Deserialize, Serialize};
 
 use crate::error::AdminError;
-use crate::ports::gather;
+use crate::http_port::fetch_from_all;
 
 /// How the text of a rebalance event starts on nodes that report no [`EventKind`].
 const UNTYPED_REBALANCE_PREFIX: &str = "preparing to rebalance: ";
@@ -26,9 +26,9 @@ pub struct Event {
     /// Whether `about` is a group rather than a topic.
     #[serde(default)]
     pub is_about_group: bool,
-    /// The description for people. Programs use `kind` and `cause` instead.
+    /// A human-readable description. Programs should use `kind` and `cause` instead.
     pub text: String,
-    /// What happened. Older nodes do not report it.
+    /// The event type. Older nodes do not report it.
     pub kind: Option<EventKind>,
     /// The cause of a rebalance.
     #[serde(default, with = "cause_label")]
@@ -70,12 +70,12 @@ mod cause_label {
     }
 }
 
-/// What nodes tell of their events.
+/// The events that the nodes report.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Events {
-    /// The events, the oldest first.
+    /// The events, oldest first.
     pub events: Vec<Event>,
-    /// Sentences about nodes that do not tell theirs.
+    /// An error message for each node that could not be queried.
     #[serde(default)]
     pub missing: Vec<String>,
 }
@@ -90,28 +90,28 @@ impl Event {
         }
     }
 
-    /// Whether it has to do with something of that name.
+    /// Returns whether the event concerns the topic or group `name`, or has the name as a word in its text.
     pub fn mentions(&self, name: &str) -> bool {
         let is_part = |char: char| char.is_alphanumeric() || "._".contains(char);
         self.about.as_deref() == Some(name)
-            || self.text.match_indices(name).any(|(place, _)| {
-                let before = self.text.get(..place).and_then(|before| before.chars().next_back());
-                let after = self.text.get(place + name.len()..).and_then(|after| after.chars().next());
+            || self.text.match_indices(name).any(|(index, _)| {
+                let before = self.text.get(..index).and_then(|before| before.chars().next_back());
+                let after = self.text.get(index + name.len()..).and_then(|after| after.chars().next());
                 !before.is_some_and(|char| is_part(char) || char == '-') && !after.is_some_and(is_part)
             })
     }
 }
 
-/// Asks all nodes for their newest events.
+/// Fetches the most recent events from all nodes.
 pub fn events(client: &Client, deadline: Deadline) -> Result<Events, AdminError> {
     events_by_query(client, "", deadline)
 }
 
-/// The same, narrowed down by the nodes: `query` is such as `&about=orders&limit=300`.
+/// Like [`events`], but each node applies a filter. `query` holds URL parameters such as `&about=orders&limit=300`.
 pub fn events_by_query(client: &Client, query: &str, deadline: Deadline) -> Result<Events, AdminError> {
-    let (told, missing) =
-        gather::<Events>(client, &format!("/api/v1/events?own=1{query}"), "events", deadline)?;
-    let mut events: Vec<Event> = told.into_iter().flat_map(|node| node.events).collect();
+    let (reported, missing) =
+        fetch_from_all::<Events>(client, &format!("/api/v1/events?own=1{query}"), "events", deadline)?;
+    let mut events: Vec<Event> = reported.into_iter().flat_map(|node| node.events).collect();
     events.sort();
     Ok(Events { events, missing })
 }
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn typed_rebalance_is_recognized_whatever_its_text() {
+    fn typed_rebalance_is_recognized_regardless_of_its_text() {
         let fields = json!({"kind": "rebalance_started", "cause": "left", "reason": "members left: m"});
         let event = parse("reworded", &fields);
         assert_eq!(
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_found_as_words() {
+    fn names_match_only_whole_words() {
         let event = |about: Option<&str>, text: &str| Event {
             about: about.map(ToOwned::to_owned),
             text: text.to_owned(),

@@ -9,8 +9,8 @@ use chronik_protocol::messages::metadata_response::{MetadataResponsePartition, M
 use chronik_protocol::messages::{MetadataRequest, MetadataResponse};
 use chronik_types::{ErrorCode, TopicPartition};
 
-use crate::error::{AdminError, error_of};
-use crate::pulse::Operations;
+use crate::error::{AdminError, to_error};
+use crate::probe::Operations;
 
 /// The cluster's metadata.
 #[derive(Clone, Debug, Default)]
@@ -49,7 +49,7 @@ pub struct Partition {
 
 impl Layout {
     /// Fetches the metadata of all topics.
-    pub fn of_all(client: &Client, deadline: Deadline) -> Result<Self, AdminError> {
+    pub fn fetch_all(client: &Client, deadline: Deadline) -> Result<Self, AdminError> {
         let request = MetadataRequest { topics: None, ..MetadataRequest::default() };
         Ok(Self::read(client.metadata(&request, deadline)?, client))
     }
@@ -64,13 +64,13 @@ impl Layout {
             include_topic_authorized_operations: true,
             ..MetadataRequest::default()
         };
-        let answer = client.metadata(&request, deadline)?;
-        let readable = answer
+        let response = client.metadata(&request, deadline)?;
+        let readable = response
             .topics
             .iter()
-            .filter(|topic| Operations::of(topic.topic_authorized_operations).may_describe_configs());
+            .filter(|topic| Operations::from_bits(topic.topic_authorized_operations).may_describe_configs());
         let readable = readable.filter_map(|topic| topic.name.as_deref().map(Arc::from)).collect();
-        Ok((Self::read(answer, client), readable))
+        Ok((Self::read(response, client), readable))
     }
 
     /// Fetches the metadata of the named topics. Fails if one does not exist.
@@ -79,14 +79,14 @@ impl Layout {
         names: impl IntoIterator<Item = impl Into<String>>,
         deadline: Deadline,
     ) -> Result<Self, AdminError> {
-        let answer = ask_about(client, names, deadline)?;
-        for topic in &answer.topics {
+        let response = request_metadata(client, names, deadline)?;
+        for topic in &response.topics {
             let name = topic.name.as_deref().unwrap_or_default();
-            match error_of(topic.error_code) {
+            match to_error(topic.error_code) {
                 None | Some(ErrorCode::LeaderNotAvailable) => {}
                 Some(ErrorCode::UnknownTopicOrPartition) => return Err(AdminError::no_topic(name)),
                 Some(_) => {
-                    return Err(AdminError::refused(
+                    return Err(AdminError::rejected(
                         format!("cannot describe {name}"),
                         topic.error_code,
                         None,
@@ -94,26 +94,26 @@ impl Layout {
                 }
             }
         }
-        Ok(Self::read(answer, client))
+        Ok(Self::read(response, client))
     }
 
     /// Fetches the metadata of previously known topics. Deleted topics are returned without partitions.
-    pub(crate) fn of_remaining(
+    pub(crate) fn fetch_existing(
         client: &Client,
         names: impl IntoIterator<Item = impl Into<String>>,
         deadline: Deadline,
     ) -> Result<Self, AdminError> {
-        Ok(Self::read(ask_about(client, names, deadline)?, client))
+        Ok(Self::read(request_metadata(client, names, deadline)?, client))
     }
 
-    fn read(answer: MetadataResponse, client: &Client) -> Self {
-        let topics = answer.topics.into_iter().filter_map(|topic| {
+    fn read(response: MetadataResponse, client: &Client) -> Self {
+        let topics = response.topics.into_iter().filter_map(|topic| {
             let name = topic.name.as_deref().map(Arc::from)?;
             Some((name, Topic::read(topic)))
         });
         Self {
-            cluster_id: answer.cluster_id,
-            controller: Some(answer.controller_id).filter(|id| *id >= 0),
+            cluster_id: response.cluster_id,
+            controller: Some(response.controller_id).filter(|id| *id >= 0),
             nodes: client.nodes(),
             topics: topics.collect(),
         }
@@ -122,8 +122,8 @@ impl Layout {
     /// Looks up a partition.
     pub fn partition(&self, id: &TopicPartition) -> Option<&Partition> {
         let partitions = &self.topics.get(&id.topic)?.partitions;
-        let place = partitions.binary_search_by_key(&id.partition.0, |partition| partition.index).ok()?;
-        partitions.get(place)
+        let index = partitions.binary_search_by_key(&id.partition.0, |partition| partition.index).ok()?;
+        partitions.get(index)
     }
 
     /// Iterates over all partitions with their topic names.
@@ -168,12 +168,12 @@ impl Partition {
     }
 
     /// Returns whether the partition is under-replicated.
-    pub fn is_behind(&self) -> bool {
+    pub fn is_under_replicated(&self) -> bool {
         self.in_sync.len() < self.replicas.len()
     }
 }
 
-fn ask_about(
+fn request_metadata(
     client: &Client,
     names: impl IntoIterator<Item = impl Into<String>>,
     deadline: Deadline,

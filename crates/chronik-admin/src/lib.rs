@@ -13,19 +13,19 @@ mod doctor;
 mod error;
 mod events;
 mod groups;
+mod http_port;
 mod layout;
-mod moves;
 mod nodes;
 mod offsets;
 mod overview;
-mod ports;
-mod progress;
-mod pulse;
+mod probe;
+mod reassignments;
 mod records;
 mod snapshot;
 mod text;
 mod time;
 mod topics;
+mod update;
 
 pub use changes::{
     NewTopic, add_partitions, commit_offsets, create_topics, delete_group, delete_topics, trim,
@@ -33,25 +33,25 @@ pub use changes::{
 pub use checks::{Finding, Level, Subject, check, check_without};
 pub use clients::{ClientSummary, Clients, Connected, NodeClients, clients, summarize_clients};
 pub use configs::{Config, Resource, Source, alter_configs, describe_configs};
-pub use disks::{NodeDisks, copy_bytes, disks};
-pub use doctor::{CHECKS, Examination, doctor};
+pub use disks::{NodeDisks, disks, replica_bytes};
+pub use doctor::{CHECKS, DoctorReport, doctor};
 pub use error::{AdminError, reason};
 pub use events::{Event, EventKind, Events, events, events_by_query};
 pub use groups::{
-    Gathered, GatheredGroup, GroupDetail, GroupPartition, GroupSummary, Member, describe_group,
-    gather_groups, members_refusal,
+    Group, GroupDetail, GroupList, GroupPartition, GroupSummary, Member, active_members_error,
+    describe_group, fetch_groups,
 };
 pub use layout::{Layout, Partition, Topic};
-pub use moves::{Move, list_moves, moves, reassign, spread};
 pub use nodes::{MemberNode, QuorumRole, lost_rack, member_nodes, remove_node};
-pub use offsets::{Found, Offsets, Place, offsets_at, why_missing};
+pub use offsets::{OffsetAndTimestamp, Offsets, Place, missing_offset_error, offsets_at};
 pub use overview::{NodeState, NodeSummary, Overview};
-pub use progress::{Progress, Selection};
-pub use pulse::{Operations, cluster_operations};
+pub use probe::{Operations, cluster_operations};
+pub use reassignments::{Reassignment, list_reassignments, plan_replication_factor, reassign, reassignments};
 pub use records::{
-    BATCH_BYTES_MAX, NewRecord, Producer, Range, Reader, Record, RecordHeader, Sent, last_records,
+    BATCH_BYTES_MAX, NewRecord, Producer, Range, Reader, Record, RecordHeader, RecordMetadata, last_records,
 };
 pub use snapshot::{Snapshot, TopicSettings};
-pub use text::{counted, grouped, shell_word};
-pub use time::{iso_time, parse_moment, parse_span, short_time};
+pub use text::{counted, shell_quote, with_separators};
+pub use time::{iso_time, parse_duration, parse_timestamp, short_time};
 pub use topics::{PartitionDetail, TopicDetail, TopicSummary, describe_topics, summarize_topics};
+pub use update::{SnapshotUpdate, UpdateScope};

@@ -17,8 +17,8 @@ use crate::snapshot::{fenced, quorum};
 const LEAVING: &str = "cluster.nodes.leaving";
 /// The free space to reserve on disks that receive a node's replicas: this percentage or the byte count below,
 /// whichever is less. Brokers stop copying below that reserve.
-const KEPT_FREE_PERCENT: u64 = 5;
-const KEPT_FREE_BYTES: u64 = 10_000_000_000;
+const RESERVED_PERCENT: u64 = 5;
+const RESERVED_BYTES: u64 = 10_000_000_000;
 
 /// A node of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -44,22 +44,25 @@ pub struct MemberNode {
 #[serde(rename_all = "snake_case")]
 pub enum QuorumRole {
     /// The leader.
-    Leads,
+    #[serde(rename = "leads")]
+    Leader,
     /// A voter.
-    Votes,
+    #[serde(rename = "votes")]
+    Voter,
     /// A learner, which replicates the log but does not vote.
-    Learns,
+    #[serde(rename = "learns")]
+    Learner,
     /// Not a member of the quorum.
     None,
 }
 
 impl QuorumRole {
     /// Returns the label for text output.
-    pub const fn word(self) -> &'static str {
+    pub const fn label(self) -> &'static str {
         match self {
-            Self::Leads => "leader",
-            Self::Votes => "voter",
-            Self::Learns => "learner",
+            Self::Leader => "leader",
+            Self::Voter => "voter",
+            Self::Learner => "learner",
             Self::None => "-",
         }
     }
@@ -70,7 +73,7 @@ pub fn member_nodes(client: &Client, deadline: Deadline) -> Result<Vec<MemberNod
     // Fetch this first. Otherwise a node that is unregistered between the requests would appear as a member that is not
     // leaving.
     let leaving = leaving(client, deadline)?;
-    let layout = Layout::of_all(client, deadline)?;
+    let layout = Layout::fetch_all(client, deadline)?;
     let quorum = quorum(client, deadline).unwrap_or_default();
     let mut addresses: BTreeMap<i32, Option<String>> =
         quorum.voters.keys().chain(&quorum.learners).map(|node| (*node, None)).collect();
@@ -84,9 +87,9 @@ pub fn member_nodes(client: &Client, deadline: Deadline) -> Result<Vec<MemberNod
         is_in_service: layout.has_node(node),
         is_leaving: leaving.contains(&node),
         role: match node {
-            _ if quorum.leader == Some(node) => QuorumRole::Leads,
-            _ if quorum.voters.contains_key(&node) => QuorumRole::Votes,
-            _ if quorum.learners.contains(&node) => QuorumRole::Learns,
+            _ if quorum.leader == Some(node) => QuorumRole::Leader,
+            _ if quorum.voters.contains_key(&node) => QuorumRole::Voter,
+            _ if quorum.learners.contains(&node) => QuorumRole::Learner,
             _ => QuorumRole::None,
         },
         leader_count: layout.partitions().filter(|(_, partition)| partition.leader == Some(node)).count(),
@@ -113,33 +116,33 @@ fn leaving(client: &Client, deadline: Deadline) -> Result<BTreeSet<i32>, AdminEr
 pub fn remove_node(
     client: &Client,
     node: i32,
-    is_rehearsal: bool,
+    validate_only: bool,
     deadline: Deadline,
 ) -> Result<(), AdminError> {
     // Detect Kafka with an invalid value: Kafka accepts any value for an unknown config, and would then do nothing.
-    let nonsense = (LEAVING.to_owned(), Some("no node".to_owned()));
-    match alter_configs(client, &Resource::AllNodes, &[nonsense], true, deadline) {
-        Err(AdminError::Refused { .. }) => {}
+    let invalid = (LEAVING.to_owned(), Some("no node".to_owned()));
+    match alter_configs(client, &Resource::AllNodes, &[invalid], true, deadline) {
+        Err(AdminError::Rejected { .. }) => {}
         Err(error) => return Err(error),
         Ok(()) => {
-            return Err(AdminError::Wrong(format!(
+            return Err(AdminError::Invalid(format!(
                 "cannot remove node {node}: only Chronik decommissions nodes automatically; on Kafka, \
                  reassign its partitions with kafka-reassign-partitions.sh"
             )));
         }
     }
-    let layout = Layout::of_all(client, deadline)?;
-    let missing_room = missing_room(&layout, &disks(client, &layout, None, deadline), node);
+    let layout = Layout::fetch_all(client, deadline)?;
+    let space_shortage = space_shortage(&layout, &disks(client, &layout, None, deadline), node);
     let mut leaving = leaving(client, deadline)?;
     leaving.insert(node);
     let value = leaving.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
     let change = (LEAVING.to_owned(), Some(value));
-    let is_rehearsal = is_rehearsal || missing_room.is_some();
-    match (alter_configs(client, &Resource::AllNodes, &[change], is_rehearsal, deadline), missing_room) {
-        (Ok(()), Some(room)) => Err(AdminError::Wrong(room)),
-        (Err(AdminError::Refused { reason, .. }), room) => Err(AdminError::Refused {
-            attempt: format!("cannot remove node {node}"),
-            reason: reason + &room.map(|room| format!("; {room}")).unwrap_or_default(),
+    let validate_only = validate_only || space_shortage.is_some();
+    match (alter_configs(client, &Resource::AllNodes, &[change], validate_only, deadline), space_shortage) {
+        (Ok(()), Some(shortage)) => Err(AdminError::Invalid(shortage)),
+        (Err(AdminError::Rejected { reason, .. }), shortage) => Err(AdminError::Rejected {
+            operation: format!("cannot remove node {node}"),
+            reason: reason + &shortage.map(|shortage| format!("; {shortage}")).unwrap_or_default(),
         }),
         (outcome, _) => outcome,
     }
@@ -160,35 +163,35 @@ type Disks = BTreeMap<i32, Result<NodeDisks, String>>;
 
 /// Returns an error message if the other nodes lack the disk space for this node's logs. Disks of unknown size are
 /// assumed to be large enough.
-fn missing_room(layout: &Layout, disks: &Disks, node: i32) -> Option<String> {
-    let held_bytes = match disks.get(&node) {
+fn space_shortage(layout: &Layout, disks: &Disks, node: i32) -> Option<String> {
+    let stored_bytes = match disks.get(&node) {
         Some(Ok(own)) => own.log_bytes,
         Some(Err(_)) | None => bytes_by_other_replicas(layout, disks, node),
     };
     let others = disks.iter().filter(|(other, _)| **other != node);
     let free = others.map(|(_, other)| {
         let other = other.as_ref().ok()?;
-        let kept = KEPT_FREE_BYTES.min(other.total_bytes? / 100 * KEPT_FREE_PERCENT);
-        Some(other.free_bytes?.saturating_sub(kept))
+        let reserved = RESERVED_BYTES.min(other.total_bytes? / 100 * RESERVED_PERCENT);
+        Some(other.free_bytes?.saturating_sub(reserved))
     });
-    let free = free.sum::<Option<u64>>().filter(|free| *free < held_bytes)?;
+    let free = free.sum::<Option<u64>>().filter(|free| *free < stored_bytes)?;
     Some(format!(
-        "node {node} stores {held_bytes} bytes, but the other nodes have only {free} available: free disk \
+        "node {node} stores {stored_bytes} bytes, but the other nodes have only {free} available: free disk \
          space on them, or add a node first"
     ))
 }
 
 /// Estimates an unreachable node's log size from the largest other replica of each of its partitions.
 fn bytes_by_other_replicas(layout: &Layout, disks: &Disks, node: i32) -> u64 {
-    let mut held_bytes = 0_u64;
+    let mut stored_bytes = 0_u64;
     for (name, topic) in &layout.topics {
         for partition in topic.partitions.iter().filter(|partition| partition.replicas.contains(&node)) {
             let id = TopicPartition::new(Arc::clone(name), partition.index);
             let sizes = disks.values().flatten().filter_map(|other| other.partitions.get(&id));
-            held_bytes = held_bytes.saturating_add(sizes.copied().max().unwrap_or(0));
+            stored_bytes = stored_bytes.saturating_add(sizes.copied().max().unwrap_or(0));
         }
     }
-    held_bytes
+    stored_bytes
 }
 
 #[cfg(test)]
@@ -203,9 +206,9 @@ mod tests {
     }
 
     /// Checks the removal of node 1, which stores `log_bytes` and has plenty of free space itself.
-    fn missing(log_bytes: u64, others: &[Result<NodeDisks, String>]) -> Option<String> {
+    fn shortage(log_bytes: u64, others: &[Result<NodeDisks, String>]) -> Option<String> {
         let own = Ok(NodeDisks { log_bytes, ..disk(1_000 * GB, 900 * GB) });
-        missing_room(
+        space_shortage(
             &Layout::default(),
             &(1..).zip([own].into_iter().chain(others.iter().cloned())).collect(),
             1,
@@ -216,9 +219,9 @@ mod tests {
     fn reserved_space_is_not_available() {
         // The reserves are 5 GB, 10 GB and all the remaining space.
         let others = [disk(100 * GB, 8 * GB), disk(1_000 * GB, 14 * GB), disk(100 * GB, GB)].map(Ok);
-        assert_eq!(missing(7 * GB, &others), None);
+        assert_eq!(shortage(7 * GB, &others), None);
         assert_eq!(
-            missing(7 * GB + 1, &others).unwrap(),
+            shortage(7 * GB + 1, &others).unwrap(),
             "node 1 stores 7000000001 bytes, but the other nodes have only 7000000000 available: free disk \
              space on them, or add a node first"
         );
@@ -226,11 +229,11 @@ mod tests {
 
     #[test]
     fn disk_of_unknown_size_does_not_block_removal() {
-        let (full, silent) = (Ok(disk(100 * GB, 0)), Err("no response".to_owned()));
-        assert!(missing(GB, &[full.clone(), full.clone()]).is_some());
-        assert_eq!(missing(GB, &[full.clone(), Ok(NodeDisks::default())]), None);
-        assert_eq!(missing(GB, &[full.clone(), silent.clone()]), None);
-        assert_eq!(missing_room(&Layout::default(), &[(1, silent), (2, full)].into(), 1), None);
+        let (full, unreachable) = (Ok(disk(100 * GB, 0)), Err("no response".to_owned()));
+        assert!(shortage(GB, &[full.clone(), full.clone()]).is_some());
+        assert_eq!(shortage(GB, &[full.clone(), Ok(NodeDisks::default())]), None);
+        assert_eq!(shortage(GB, &[full.clone(), unreachable.clone()]), None);
+        assert_eq!(space_shortage(&Layout::default(), &[(1, unreachable), (2, full)].into(), 1), None);
     }
 
     /// Node 1 hosts partition 0 but not partition 1. Nodes 2 and 3 have 3 GB available each.
@@ -248,8 +251,8 @@ mod tests {
                 [(0, bytes), (1, 50 * GB)].map(|(index, bytes)| (TopicPartition::new("logs", index), bytes));
             Ok(NodeDisks { partitions: sizes.into(), ..disk(100 * GB, 8 * GB) })
         };
-        let missing = |bytes| missing_room(&layout, &[(2, holding(GB)), (3, holding(bytes))].into(), 1);
-        assert_eq!(missing(6 * GB), None);
-        assert!(missing(7 * GB).unwrap().starts_with("node 1 stores 7000000000 bytes"));
+        let shortage = |bytes| space_shortage(&layout, &[(2, holding(GB)), (3, holding(bytes))].into(), 1);
+        assert_eq!(shortage(6 * GB), None);
+        assert!(shortage(7 * GB).unwrap().starts_with("node 1 stores 7000000000 bytes"));
     }
 }

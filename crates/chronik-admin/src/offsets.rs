@@ -9,11 +9,11 @@ use chronik_protocol::messages::ListOffsetsRequest;
 use chronik_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use chronik_types::{TimestampMs, TopicPartition};
 
-use crate::error::{AdminError, error_of};
+use crate::error::{AdminError, to_error};
 use crate::layout::Layout;
 
 /// The retry backoff after a leader change. Retries last as long as the wait for an unresponsive node.
-const PAUSE: Duration = Duration::from_millis(200);
+const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 
 /// The offset to look up in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,7 +32,7 @@ pub enum Place {
 
 impl Place {
     /// Returns the isolation level and timestamp for the `ListOffsets` request.
-    const fn on_the_wire(self) -> (i8, i64) {
+    const fn to_wire(self) -> (i8, i64) {
         match self {
             Self::Start => (0, -2),
             Self::End => (0, -1),
@@ -45,7 +45,7 @@ impl Place {
 
 /// The result of an offset lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Found {
+pub struct OffsetAndTimestamp {
     /// The offset, or -1 if no record matches.
     pub offset: i64,
     /// The record's timestamp, for lookups by timestamp.
@@ -53,7 +53,7 @@ pub struct Found {
 }
 
 /// Lookup results by partition. Partitions whose leader is offline or unreachable are omitted.
-pub type Offsets = BTreeMap<TopicPartition, Found>;
+pub type Offsets = BTreeMap<TopicPartition, OffsetAndTimestamp>;
 
 /// Looks up an offset in each partition, querying all leaders concurrently. Retries with the new leader after a leader
 /// change.
@@ -61,40 +61,40 @@ pub fn offsets_at(
     client: &Client,
     layout: &Layout,
     partitions: impl IntoIterator<Item = TopicPartition>,
-    place: Place,
+    spec: Place,
     deadline: Deadline,
 ) -> Result<Offsets, AdminError> {
-    let tries_max = (deadline.straggler_max().as_millis() / PAUSE.as_millis()).max(1);
+    let tries_max = (deadline.straggler_max().as_millis() / RETRY_BACKOFF.as_millis()).max(1);
     let mut found = Vec::new();
     let mut wanted: Vec<TopicPartition> = partitions.into_iter().collect();
-    let mut newer = None;
+    let mut refreshed = None;
     for tries in 1..=tries_max {
-        let requests = requests(newer.as_ref().unwrap_or(layout), &wanted, place);
+        let requests = requests(refreshed.as_ref().unwrap_or(layout), &wanted, spec);
         let mut moved = Vec::new();
-        for answer in client.each(requests, deadline).into_values().flatten() {
-            for topic in answer.topics {
+        for response in client.each(requests, deadline).into_values().flatten() {
+            for topic in response.topics {
                 let name: Arc<str> = topic.name.into();
                 for partition in topic.partitions {
                     let id = TopicPartition::new(Arc::clone(&name), partition.partition_index);
-                    match error_of(partition.error_code) {
+                    match to_error(partition.error_code) {
                         None => {
                             let timestamp = TimestampMs(partition.timestamp);
-                            found.push((id, Found { offset: partition.offset, timestamp }));
+                            found.push((id, OffsetAndTimestamp { offset: partition.offset, timestamp }));
                         }
                         Some(error) if error.is_retriable() => moved.push(id),
                         Some(_) => {
-                            let attempt = format!("cannot list the offsets of {id}");
-                            return Err(AdminError::refused(attempt, partition.error_code, None));
+                            let operation = format!("cannot list the offsets of {id}");
+                            return Err(AdminError::rejected(operation, partition.error_code, None));
                         }
                     }
                 }
             }
         }
-        if moved.is_empty() || tries == tries_max || !deadline.pause(PAUSE) {
+        if moved.is_empty() || tries == tries_max || !deadline.pause(RETRY_BACKOFF) {
             break;
         }
         let topics: BTreeSet<&str> = moved.iter().map(|id| &*id.topic).collect();
-        newer = Some(Layout::of_remaining(client, topics, deadline)?);
+        refreshed = Some(Layout::fetch_existing(client, topics, deadline)?);
         wanted = moved;
     }
     // The responses form sorted runs, so collecting them is faster than inserting them one by one.
@@ -112,7 +112,7 @@ fn within<'a, T>(
 
 /// Returns a lookup function for one topic's partitions, which must be called with ascending indexes. It searches the
 /// map only once.
-pub(crate) fn in_order<'a, T>(
+pub(crate) fn in_partition_order<'a, T>(
     map: &'a BTreeMap<TopicPartition, T>,
     topic: &Arc<str>,
 ) -> impl FnMut(i32) -> Option<&'a T> + use<'a, T> {
@@ -124,26 +124,33 @@ pub(crate) fn in_order<'a, T>(
 }
 
 /// Returns the reason why [`offsets_at`] omitted a partition.
-pub fn why_missing(client: &Client, layout: &Layout, id: &TopicPartition, deadline: Deadline) -> AdminError {
-    let attempt = format!("cannot read {id}");
+pub fn missing_offset_error(
+    client: &Client,
+    layout: &Layout,
+    id: &TopicPartition,
+    deadline: Deadline,
+) -> AdminError {
+    let operation = format!("cannot read {id}");
     let Some(leader) = layout.partition(id).and_then(|partition| partition.leader) else {
         let reason = "the partition has no leader; run 'chronik status' for details".to_owned();
-        return AdminError::Away { attempt, reason };
+        return AdminError::Unavailable { operation, reason };
     };
     // If the leader was unreachable, the client returns the cached error without sending this request.
-    let question = ListOffsetsRequest { replica_id: -1, ..ListOffsetsRequest::default() };
-    match client.node(leader, &question, deadline) {
+    let request = ListOffsetsRequest { replica_id: -1, ..ListOffsetsRequest::default() };
+    match client.node(leader, &request, deadline) {
         Err(error) => error.into(),
-        Ok(_) => AdminError::Away { attempt, reason: "its leader is changing; try again".to_owned() },
+        Ok(_) => {
+            AdminError::Unavailable { operation, reason: "its leader is changing; try again".to_owned() }
+        }
     }
 }
 
 fn requests(
     layout: &Layout,
     partitions: &[TopicPartition],
-    place: Place,
+    spec: Place,
 ) -> BTreeMap<i32, ListOffsetsRequest> {
-    let (isolation_level, timestamp) = place.on_the_wire();
+    let (isolation_level, timestamp) = spec.to_wire();
     let mut requests: BTreeMap<i32, ListOffsetsRequest> = BTreeMap::new();
     for id in partitions {
         let Some(leader) = layout.partition(id).and_then(|partition| partition.leader) else { continue };

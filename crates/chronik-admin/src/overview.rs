@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use crate::checks::{Finding, Level, check, check_without};
 use crate::snapshot::Snapshot;
-use crate::text::{counted, some_of};
+use crate::text::{abbreviated_list, counted};
 
 /// A summary of cluster health.
 #[derive(Clone, Debug, Serialize)]
@@ -55,35 +55,37 @@ pub enum NodeState {
     /// Active, but its disk is full.
     Full,
     /// Active, but unreachable from this client.
-    Silent,
+    #[serde(rename = "silent")]
+    Unreachable,
     /// Offline or fenced.
-    Away,
+    #[serde(rename = "away")]
+    Offline,
 }
 
 impl NodeState {
     /// Returns the label for text output.
-    pub const fn word(self) -> &'static str {
+    pub const fn label(self) -> &'static str {
         match self {
             Self::Ready => "ready",
             Self::Full => "full",
-            Self::Silent => "unreachable",
-            Self::Away => "offline",
+            Self::Unreachable => "unreachable",
+            Self::Offline => "offline",
         }
     }
 }
 
 impl Overview {
     /// Summarizes the health of a cluster.
-    pub fn of(snapshot: &Snapshot) -> Self {
+    pub fn new(snapshot: &Snapshot) -> Self {
         let findings = check(snapshot);
         let nodes = nodes(snapshot);
         let count = |level| findings.iter().filter(|finding| finding.level == level).count();
-        let matters = match (count(Level::Error), count(Level::Warning)) {
+        let suffix = match (count(Level::Error), count(Level::Warning)) {
             (0, 0) => String::new(),
             (0, warnings) => format!(" {} found.", counted(warnings, "warning")),
             (errors, _) => format!(" {} found.", counted(errors, "error")),
         };
-        let verdict = readiness(&nodes) + &matters;
+        let verdict = readiness(&nodes) + &suffix;
         Self {
             is_well: count(Level::Error) == 0,
             verdict,
@@ -94,7 +96,7 @@ impl Overview {
     }
 
     /// Reports whether a node is safe to stop now.
-    pub fn without(snapshot: &Snapshot, node: i32) -> Self {
+    pub fn without_node(snapshot: &Snapshot, node: i32) -> Self {
         let findings = check_without(snapshot, node);
         let is_known = snapshot.operations.may_describe();
         let is_well = findings.is_empty() && is_known;
@@ -119,7 +121,7 @@ fn readiness(nodes: &[NodeSummary]) -> String {
     let others: Vec<String> = nodes
         .iter()
         .filter(|node| node.state != NodeState::Ready)
-        .map(|node| format!("node {} is {}", node.node, node.state.word()))
+        .map(|node| format!("node {} is {}", node.node, node.state.label()))
         .collect();
     let ready = nodes.len() - others.len();
     match (others.as_slice(), ready) {
@@ -128,30 +130,33 @@ fn readiness(nodes: &[NodeSummary]) -> String {
         ([], ready) => format!("All {ready} nodes are ready."),
         (others, ready) => {
             let nodes = counted(nodes.len(), "node");
-            format!("{ready} of {nodes} are ready: {}.", some_of(others))
+            format!("{ready} of {nodes} are ready: {}.", abbreviated_list(others))
         }
     }
 }
 
 fn nodes(snapshot: &Snapshot) -> Vec<NodeSummary> {
-    let mut leads: BTreeMap<i32, usize> = BTreeMap::new();
-    let mut holds: BTreeMap<i32, usize> = BTreeMap::new();
+    let mut leader_counts: BTreeMap<i32, usize> = BTreeMap::new();
+    let mut replica_counts: BTreeMap<i32, usize> = BTreeMap::new();
     for (_, partition) in snapshot.layout.partitions() {
         for replica in &partition.replicas {
-            *holds.entry(*replica).or_default() += 1;
+            *replica_counts.entry(*replica).or_default() += 1;
         }
         if let Some(leader) = partition.leader {
-            *leads.entry(leader).or_default() += 1;
+            *leader_counts.entry(leader).or_default() += 1;
         }
     }
-    let in_service = snapshot.layout.nodes.iter().map(|node| (node.id, Some(node.address.to_string())));
-    let away = snapshot.away().into_iter().map(|id| (id, snapshot.fenced.get(&id).map(ToString::to_string)));
+    let active = snapshot.layout.nodes.iter().map(|node| (node.id, Some(node.address.to_string())));
+    let offline = snapshot
+        .offline_nodes()
+        .into_iter()
+        .map(|id| (id, snapshot.fenced.get(&id).map(ToString::to_string)));
     let controller = snapshot.quorum_leader.or(snapshot.layout.controller);
-    let mut nodes: Vec<NodeSummary> = in_service
-        .chain(away)
+    let mut nodes: Vec<NodeSummary> = active
+        .chain(offline)
         .map(|(id, address)| {
             let disks = snapshot.disks.get(&id);
-            let told =
+            let usage =
                 disks.and_then(|disks| disks.as_ref().ok()).filter(|_| snapshot.operations.may_describe());
             NodeSummary {
                 node: id,
@@ -159,15 +164,15 @@ fn nodes(snapshot: &Snapshot) -> Vec<NodeSummary> {
                 state: match disks {
                     Some(Ok(disks)) if disks.free_bytes == Some(0) => NodeState::Full,
                     Some(Ok(_)) => NodeState::Ready,
-                    Some(Err(_)) => NodeState::Silent,
-                    None => NodeState::Away,
+                    Some(Err(_)) => NodeState::Unreachable,
+                    None => NodeState::Offline,
                 },
                 is_controller: controller == Some(id),
-                leader_count: leads.get(&id).copied().unwrap_or(0),
-                replica_count: holds.get(&id).copied().unwrap_or(0),
-                log_bytes: told.map(|disks| disks.log_bytes),
-                disk_bytes: told.and_then(|disks| disks.total_bytes),
-                disk_free_bytes: told.and_then(|disks| disks.free_bytes),
+                leader_count: leader_counts.get(&id).copied().unwrap_or(0),
+                replica_count: replica_counts.get(&id).copied().unwrap_or(0),
+                log_bytes: usage.map(|disks| disks.log_bytes),
+                disk_bytes: usage.and_then(|disks| disks.total_bytes),
+                disk_free_bytes: usage.and_then(|disks| disks.free_bytes),
             }
         })
         .collect();

@@ -10,20 +10,20 @@ use chronik_types::ErrorCode;
 
 use crate::configs::{Resource, describe_configs};
 use crate::disks::{NodeDisks, disks};
-use crate::error::{AdminError, error_of};
-use crate::groups::{Gathered, gather_groups};
+use crate::error::{AdminError, to_error};
+use crate::groups::{GroupList, fetch_groups};
 use crate::layout::Layout;
 use crate::offsets::{Offsets, Place, offsets_at};
-use crate::pulse::{Described, Operations, describe_cluster, probe};
+use crate::probe::{ClusterDescription, Operations, describe_cluster, probe};
 
 /// A voter counts as inactive if the leader has had no contact with it for this many milliseconds. Active voters
 /// exchange several messages per second.
-const VOTER_SILENT_MS: i64 = 5_000;
+const VOTER_INACTIVE_MS: i64 = 5_000;
 
 /// The state of a cluster at one time. Data that cannot be fetched is omitted and does not fail the snapshot.
 #[derive(Clone, Debug, Default)]
 pub struct Snapshot {
-    /// Nodes, topics, partitions.
+    /// The nodes, topics and partitions.
     pub layout: Layout,
     /// The fenced nodes and their addresses.
     pub fenced: BTreeMap<i32, Address>,
@@ -38,7 +38,7 @@ pub struct Snapshot {
     /// The topic settings that the checks need.
     pub settings: BTreeMap<Arc<str>, TopicSettings>,
     /// The groups.
-    pub groups: Gathered,
+    pub groups: GroupList,
     /// The start offset of each partition.
     pub starts: Offsets,
     /// The end offset of each partition.
@@ -65,10 +65,10 @@ impl Snapshot {
     /// Fetches a snapshot. Unreachable nodes cause an error only if no node returns the topic metadata.
     pub fn take(client: &Client, deadline: Deadline) -> Result<Self, AdminError> {
         // Skip requests that the ACLs would deny, because each denial is written to the audit log.
-        let Described { fenced, operations } = describe_cluster(client, deadline);
+        let ClusterDescription { fenced, operations } = describe_cluster(client, deadline);
         let operations = operations.unwrap_or_default();
         let (mut layout, readable) = if operations.may_describe_configs() {
-            let layout = Layout::of_all(client, deadline)?;
+            let layout = Layout::fetch_all(client, deadline)?;
             let names = layout.topics.keys().cloned().collect();
             (layout, names)
         } else {
@@ -79,14 +79,15 @@ impl Snapshot {
         let disks = if operations.may_describe() {
             disks(client, &layout, None, deadline)
         } else {
-            let answers = probe(client, layout.nodes.iter().map(|node| node.id), deadline);
-            answers.map(|(node, answer)| (node, answer.map(|()| NodeDisks::default()))).collect()
+            let responses = probe(client, layout.nodes.iter().map(|node| node.id), deadline);
+            responses.map(|(node, response)| (node, response.map(|()| NodeDisks::default()))).collect()
         };
         // `DescribeQuorum` is forwarded to the controller, so shorten the wait if the controller is unreachable.
-        let is_silent = layout.controller.and_then(|node| disks.get(&node)).is_some_and(Result::is_err);
-        let patience = if is_silent { deadline.at_most(deadline.straggler_max()) } else { deadline };
-        let quorum = operations.may_describe().then(|| quorum(client, patience)).flatten();
-        let groups = gather_groups(client, deadline);
+        let is_unreachable = layout.controller.and_then(|node| disks.get(&node)).is_some_and(Result::is_err);
+        let quorum_deadline =
+            if is_unreachable { deadline.at_most(deadline.straggler_max()) } else { deadline };
+        let quorum = operations.may_describe().then(|| quorum(client, quorum_deadline)).flatten();
+        let groups = fetch_groups(client, deadline);
         Ok(Self {
             fenced,
             settings: topic_settings(client, &readable, deadline),
@@ -107,15 +108,15 @@ impl Snapshot {
     pub fn has_same_nodes(&self, client: &Client, deadline: Deadline) -> bool {
         fenced(client, deadline) == self.fenced
             && probe(client, self.disks.keys().copied(), deadline)
-                .all(|(node, answer)| self.disks.get(&node).map(Result::is_ok) == Some(answer.is_ok()))
+                .all(|(node, response)| self.disks.get(&node).map(Result::is_ok) == Some(response.is_ok()))
     }
 
     /// Simulates stopping a node. Its leaderships pass to another in-sync replica, if there is one.
     #[must_use]
-    pub fn without(mut self, node: i32) -> Self {
+    pub fn without_node(mut self, node: i32) -> Self {
         self.layout.nodes.retain(|other| other.id != node);
-        if let Some(takes_part) = self.voters.get_mut(&node) {
-            *takes_part = false;
+        if let Some(is_active) = self.voters.get_mut(&node) {
+            *is_active = false;
         }
         for topic in self.layout.topics.values_mut() {
             for partition in &mut topic.partitions {
@@ -130,7 +131,7 @@ impl Snapshot {
     }
 
     /// Returns the number of in-sync replicas that `acks=all` requires. Kafka caps it at the replication factor.
-    pub fn needed_in_sync(&self, topic: &Arc<str>, replica_count: usize) -> Option<usize> {
+    pub fn required_in_sync(&self, topic: &Arc<str>, replica_count: usize) -> Option<usize> {
         self.settings.get(topic).map(|settings| settings.min_in_sync.min(replica_count))
     }
 }
@@ -158,12 +159,12 @@ pub(crate) fn quorum(client: &Client, deadline: Deadline) -> Option<Quorum> {
             partitions: vec![PartitionData { partition_index: 0 }],
         }],
     };
-    let answer = client.any(&request, deadline).ok()?;
-    if error_of(answer.error_code) == Some(ErrorCode::ClusterAuthorizationFailed) {
+    let response = client.any(&request, deadline).ok()?;
+    if to_error(response.error_code) == Some(ErrorCode::ClusterAuthorizationFailed) {
         return None;
     }
-    let partition = answer.topics.into_iter().flat_map(|topic| topic.partitions).next();
-    let partition = partition.filter(|partition| error_of(partition.error_code).is_none());
+    let partition = response.topics.into_iter().flat_map(|topic| topic.partitions).next();
+    let partition = partition.filter(|partition| to_error(partition.error_code).is_none());
     let Some(partition) = partition.filter(|partition| partition.leader_id >= 0) else {
         return Some(Quorum::default());
     };
@@ -173,12 +174,12 @@ pub(crate) fn quorum(client: &Client, deadline: Deadline) -> Option<Quorum> {
     let voters = partition.current_voters;
     let now =
         voters.iter().find(|voter| voter.replica_id == leader).map(|voter| voter.last_caught_up_timestamp);
-    let takes_part = |id: i32, last_fetch: i64| {
-        id == leader || now.is_none_or(|now| now.saturating_sub(last_fetch) < VOTER_SILENT_MS)
+    let is_active = |id: i32, last_fetch: i64| {
+        id == leader || now.is_none_or(|now| now.saturating_sub(last_fetch) < VOTER_INACTIVE_MS)
     };
     let voters = voters
         .iter()
-        .map(|voter| (voter.replica_id, takes_part(voter.replica_id, voter.last_fetch_timestamp)));
+        .map(|voter| (voter.replica_id, is_active(voter.replica_id, voter.last_fetch_timestamp)));
     Some(Quorum { leader: Some(leader), voters: voters.collect(), learners })
 }
 

@@ -1,11 +1,11 @@
 //! Formats numbers, counts and names for messages.
 
 /// Formats a number with thousands separators.
-pub fn grouped(number: u64) -> String {
+pub fn with_separators(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::with_capacity(digits.len() + digits.len() / 3);
-    for (place, digit) in digits.chars().enumerate() {
-        if place > 0 && (digits.len() - place).is_multiple_of(3) {
+    for (index, digit) in digits.chars().enumerate() {
+        if index > 0 && (digits.len() - index).is_multiple_of(3) {
             text.push(',');
         }
         text.push(digit);
@@ -17,11 +17,11 @@ pub fn grouped(number: u64) -> String {
 pub fn counted(count: impl TryInto<u64>, noun: &str) -> String {
     let count = count.try_into().unwrap_or(u64::MAX);
     let plural = if count == 1 { "" } else { "s" };
-    format!("{} {noun}{plural}", grouped(count))
+    format!("{} {noun}{plural}", with_separators(count))
 }
 
 /// Quotes a name for use in a suggested shell command.
-pub fn shell_word(word: &str) -> String {
+pub fn shell_quote(word: &str) -> String {
     let is_plain = |char: char| char.is_ascii_alphanumeric() || "._-/:=@%+,".contains(char);
     if !word.is_empty() && word.chars().all(is_plain) && !word.starts_with('-') {
         word.to_owned()
@@ -31,7 +31,7 @@ pub fn shell_word(word: &str) -> String {
 }
 
 /// Lists the first three names, followed by the number of remaining ones.
-pub(crate) fn some_of<T: std::fmt::Display>(names: &[T]) -> String {
+pub(crate) fn abbreviated_list<T: std::fmt::Display>(names: &[T]) -> String {
     const SHOWN_MAX: usize = 3;
     let shown: Vec<String> = names.iter().take(SHOWN_MAX).map(ToString::to_string).collect();
     match names.len().checked_sub(SHOWN_MAX).filter(|more| *more > 0) {
@@ -49,7 +49,7 @@ mod tests {
         for (number, wanted) in
             [(0, "0"), (999, "999"), (1000, "1,000"), (66_528, "66,528"), (1_234_567, "1,234,567")]
         {
-            assert_eq!(grouped(number), wanted);
+            assert_eq!(with_separators(number), wanted);
         }
         assert_eq!(counted(1_usize, "record"), "1 record");
         assert_eq!(counted(2_000_usize, "record"), "2,000 records");
@@ -60,7 +60,7 @@ mod tests {
         for (word, wanted) in
             [("billing", "billing"), ("a b", "'a b'"), ("it's", r"'it'\''s'"), ("", "''"), ("-x", "'-x'")]
         {
-            assert_eq!(shell_word(word), wanted);
+            assert_eq!(shell_quote(word), wanted);
         }
     }
 }

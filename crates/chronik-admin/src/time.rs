@@ -38,7 +38,7 @@ fn parts(time: TimestampMs) -> Option<(String, String)> {
 }
 
 /// Parses a duration such as `30m`, `1h30m`, `7d` or `500ms`.
-pub fn parse_span(text: &str) -> Option<Duration> {
+pub fn parse_duration(text: &str) -> Option<Duration> {
     let mut rest = text;
     let mut sum_ms = 0_u64;
     while !rest.is_empty() {
@@ -64,11 +64,11 @@ pub fn parse_span(text: &str) -> Option<Duration> {
 
 /// Parses a point in time. `2h` means two hours ago. `21:30` means today, or yesterday if that would be in the future.
 /// `2026-12-21`, `2026-12-21T21:30` and `2026-12-21T21:30+01:00` are also accepted. The default zone is UTC.
-pub fn parse_moment(text: &str, now: TimestampMs) -> Option<TimestampMs> {
+pub fn parse_timestamp(text: &str, now: TimestampMs) -> Option<TimestampMs> {
     if text == "now" {
         return Some(now);
     }
-    if let Some(span) = parse_span(text) {
+    if let Some(span) = parse_duration(text) {
         let ago_ms = i64::try_from(span.as_millis()).ok()?;
         return Some(TimestampMs(now.0.saturating_sub(ago_ms).max(0)));
     }
@@ -128,8 +128,8 @@ fn split_zone(text: &str) -> Option<(&str, i64)> {
     if let Some(clock) = text.strip_suffix('Z') {
         return Some((clock, 0));
     }
-    let Some(place) = text.find(['+', '-']) else { return Some((text, 0)) };
-    let (clock, zone) = text.split_at(place);
+    let Some(index) = text.find(['+', '-']) else { return Some((text, 0)) };
+    let (clock, zone) = text.split_at(index);
     let offset = parse_clock(zone.get(1..)?)?;
     Some((clock, if zone.starts_with('-') { -offset } else { offset }))
 }
@@ -144,7 +144,7 @@ mod tests {
     #[test]
     fn relative_and_absolute_times_are_parsed() {
         let check = |text: &str, wanted: Option<&str>| {
-            let moment = parse_moment(text, NOW).and_then(iso_time);
+            let moment = parse_timestamp(text, NOW).and_then(iso_time);
             assert_eq!(moment.as_deref(), wanted, "{text}");
         };
         check("now", Some("2026-12-22T04:05:06.789Z"));
@@ -169,7 +169,7 @@ mod tests {
     fn formatted_times_round_trip() {
         for ms in [0, 951_782_400_000, 1_709_164_799_999, NOW.0, 253_402_300_799_999] {
             let time = TimestampMs(ms);
-            assert_eq!(parse_moment(&iso_time(time).unwrap(), NOW), Some(time));
+            assert_eq!(parse_timestamp(&iso_time(time).unwrap(), NOW), Some(time));
         }
         assert_eq!(iso_time(TimestampMs::NONE), None);
         assert_eq!(iso_time(TimestampMs(i64::MAX)), None);
@@ -179,10 +179,10 @@ mod tests {
 
     #[test]
     fn durations_require_units() {
-        assert_eq!(parse_span("5m"), Some(Duration::from_mins(5)));
-        assert_eq!(parse_span("1d12h"), Some(Duration::from_hours(36)));
+        assert_eq!(parse_duration("5m"), Some(Duration::from_mins(5)));
+        assert_eq!(parse_duration("1d12h"), Some(Duration::from_hours(36)));
         for wrong in ["", "5", "m5", "-5m", "5 m", "99999999999999999999s"] {
-            assert_eq!(parse_span(wrong), None, "{wrong}");
+            assert_eq!(parse_duration(wrong), None, "{wrong}");
         }
     }
 }

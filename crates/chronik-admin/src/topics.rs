@@ -8,10 +8,10 @@ use chronik_types::TopicPartition;
 use serde::Serialize;
 
 use crate::configs::{Config, Resource, Source, describe_configs};
-use crate::disks::{copy_bytes, disks};
+use crate::disks::{disks, replica_bytes};
 use crate::error::AdminError;
 use crate::layout::{Layout, Partition, Topic};
-use crate::offsets::{Place, in_order, offsets_at};
+use crate::offsets::{Place, in_partition_order, offsets_at};
 use crate::snapshot::Snapshot;
 
 /// A topic's entry in the topic list.
@@ -48,20 +48,21 @@ pub fn summarize_topics(snapshot: &Snapshot) -> Vec<TopicSummary> {
         }
     }
     let summarize = |(name, topic): (&Arc<str>, &Topic)| {
-        let (mut starts, mut ends) = (in_order(&snapshot.starts, name), in_order(&snapshot.ends, name));
+        let (mut starts, mut ends) =
+            (in_partition_order(&snapshot.starts, name), in_partition_order(&snapshot.ends, name));
         let record_count = |partition: &Partition| {
             u64::try_from(ends(partition.index)?.offset.saturating_sub(starts(partition.index)?.offset)).ok()
         };
         let size = |partition: &Partition| {
             let id = TopicPartition::new(Arc::clone(name), partition.index);
-            copy_bytes(&snapshot.disks, &id, partition.leader)
+            replica_bytes(&snapshot.disks, &id, partition.leader)
         };
         TopicSummary {
             topic: Arc::clone(name),
             is_internal: topic.is_internal,
             partition_count: topic.partitions.len(),
             replica_count: topic.replica_count(),
-            behind_count: topic.partitions.iter().filter(|partition| partition.is_behind()).count(),
+            behind_count: topic.partitions.iter().filter(|partition| partition.is_under_replicated()).count(),
             offline_count: topic.partitions.iter().filter(|partition| partition.leader.is_none()).count(),
             record_count: topic.partitions.iter().map(record_count).sum(),
             is_record_count_bound: snapshot.settings.get(name).is_some_and(|settings| settings.is_compacted),
@@ -138,7 +139,7 @@ pub fn describe_topics(
                 leader: partition.leader,
                 start: starts.get(&id).map(|found| found.offset),
                 end: ends.get(&id).map(|found| found.offset),
-                size_bytes: copy_bytes(&disks, &id, partition.leader),
+                size_bytes: replica_bytes(&disks, &id, partition.leader),
                 replicas: partition.replicas,
                 in_sync: partition.in_sync,
             }

@@ -4,7 +4,7 @@
 use std::ffi::OsString;
 use std::time::Duration;
 
-use chronik_admin::parse_span;
+use chronik_admin::parse_duration;
 use clap::{Args, ColorChoice, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, ValueEnum};
 
 use crate::commands::{
@@ -144,7 +144,7 @@ pub(crate) enum ClusterCommand {
 
 /// Parses a duration argument.
 pub(crate) fn span(text: &str) -> Result<Duration, String> {
-    parse_span(text).ok_or_else(|| "expected a duration such as 30s, 5m or 2h".to_owned())
+    parse_duration(text).ok_or_else(|| "expected a duration such as 30s, 5m or 2h".to_owned())
 }
 
 #[cfg(test)]

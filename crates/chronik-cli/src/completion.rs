@@ -5,7 +5,7 @@ use std::ffi::{OsStr, OsString};
 use std::path::Path;
 use std::time::Duration;
 
-use chronik_admin::{Layout, gather_groups};
+use chronik_admin::{Layout, fetch_groups};
 use chronik_client::{Client, Deadline};
 use clap::CommandFactory as _;
 use clap_complete::CompleteEnv;
@@ -35,14 +35,14 @@ pub(crate) fn program() -> (String, String) {
 
 pub(crate) fn topics(current: &OsStr) -> Vec<CompletionCandidate> {
     candidates(current, |client, deadline| {
-        let layout = Layout::of_all(client, deadline).ok()?;
+        let layout = Layout::fetch_all(client, deadline).ok()?;
         Some(layout.topics.keys().map(ToString::to_string).collect())
     })
 }
 
 pub(crate) fn groups(current: &OsStr) -> Vec<CompletionCandidate> {
     candidates(current, |client, deadline| {
-        Some(gather_groups(client, deadline).groups.into_iter().map(|group| group.id).collect())
+        Some(fetch_groups(client, deadline).groups.into_iter().map(|group| group.id).collect())
     })
 }
 

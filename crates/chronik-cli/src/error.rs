@@ -46,7 +46,7 @@ pub(crate) enum CliError {
     },
     /// The cluster rejected the request.
     #[error(transparent)]
-    Refused(AdminError),
+    Rejected(AdminError),
     /// A file cannot be read.
     #[error("cannot read {path}: {source}")]
     File {
@@ -64,14 +64,14 @@ pub(crate) enum CliError {
 impl CliError {
     /// Returns the error for a topic that does not exist.
     pub(crate) fn no_topic(name: &str) -> Self {
-        Self::Refused(AdminError::no_topic(name))
+        Self::Rejected(AdminError::no_topic(name))
     }
 
     /// Returns the process exit code. A closed pipe, as with `| head`, counts as success.
     pub(crate) fn code(&self) -> u8 {
         match self {
             Self::Output(error) if error.kind() == io::ErrorKind::BrokenPipe => 0,
-            Self::Refused(_) | Self::Output(_) => 1,
+            Self::Rejected(_) | Self::Output(_) => 1,
             Self::Usage(_) | Self::File { .. } => 2,
             Self::Unreachable { .. } => 3,
         }

@@ -22,9 +22,11 @@ const BATCH_BYTES_MAX: usize = 1 << 30;
 pub(crate) struct Segment {
     pub(crate) file: String,
     pub(crate) record_count: u64,
-    pub(crate) sound_bytes: u64,
-    /// The corruption found after `sound_bytes`, if any.
-    pub(crate) damage: Option<String>,
+    #[serde(rename = "sound_bytes")]
+    pub(crate) valid_bytes: u64,
+    /// The corruption found after `valid_bytes`, if any.
+    #[serde(rename = "damage")]
+    pub(crate) corruption: Option<String>,
 }
 
 /// Returns `path` if it is a file, otherwise the segments below it, sorted by partition and base offset.
@@ -74,7 +76,7 @@ pub(crate) fn read(
     };
     let mut segment = Segment { file: path.display().to_string(), ..Segment::default() };
     let (mut batch, mut last_offset) = (Vec::new(), None);
-    let damage = 'batches: loop {
+    let corruption = 'batches: loop {
         batch.clear();
         if fill(&mut batch, BATCH_HEADER_BYTES)? == 0 {
             return Ok(segment);
@@ -109,9 +111,9 @@ pub(crate) fn read(
             }
         }
         last_offset = header.last_offset();
-        segment.sound_bytes += header.size_bytes as u64;
+        segment.valid_bytes += header.size_bytes as u64;
     };
-    Ok(Segment { damage: Some(damage), ..segment })
+    Ok(Segment { corruption: Some(corruption), ..segment })
 }
 
 fn unreadable(path: &Path) -> impl Fn(io::Error) -> CliError {

@@ -79,12 +79,12 @@ impl Session {
 
     /// Converts an admin error. If the cluster was unreachable, the next operation reconnects.
     pub(crate) fn failure(&mut self, error: AdminError) -> CliError {
-        if error.is_silence() {
+        if error.is_unavailable() {
             // Mention the address's source only if the connection never succeeded.
             let origin = self.client.take().is_none().then(|| self.target.bootstrap.origin.clone());
             CliError::Unreachable { origin, source: error }
         } else {
-            CliError::Refused(error)
+            CliError::Rejected(error)
         }
     }
 

@@ -1,6 +1,6 @@
 //! Converts settings with units, such as `retention=30d`, to and from Kafka's names and values.
 
-use chronik_admin::parse_span;
+use chronik_admin::parse_duration;
 
 /// A setting and its new value. `None` restores the cluster default.
 pub(crate) type Change = (String, Option<String>);
@@ -42,7 +42,7 @@ pub(crate) fn parse(text: &str) -> Result<Change, String> {
         name => full_name(name),
     };
     let number = match name.rsplit('.').next() {
-        Some("ms") => parse_span(value).map(|span| span.as_millis().to_string()),
+        Some("ms") => parse_duration(value).map(|span| span.as_millis().to_string()),
         Some("bytes") => parse_size(value).map(|bytes| bytes.to_string()),
         Some(_) | None => None,
     };

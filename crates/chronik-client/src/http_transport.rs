@@ -18,7 +18,7 @@ use ureq::{Agent, Body, Error};
 use crate::deadline::Deadline;
 use crate::stream::Stream;
 
-/// Sends `GET url` over `stream` and returns the response, whatever its status. `deadline` also limits reading
+/// Sends `GET url` over `stream` and returns the response, regardless of its status. `deadline` also limits reading
 /// the body.
 pub(crate) fn get(
     stream: Stream,

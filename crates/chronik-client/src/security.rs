@@ -21,7 +21,7 @@ pub struct Security {
     /// The bearer token for the HTTP ports of secured nodes.
     http_token: Option<Secret>,
     /// The console user on whose behalf requests are sent. If set, `tls` uses the node keys.
-    pub(crate) visitor: Option<Visitor>,
+    pub(crate) console_user: Option<Visitor>,
 }
 
 /// A SASL mechanism and its credentials.
@@ -89,14 +89,14 @@ impl Security {
             tls: is_encrypted.then(|| Tls::from_settings(&get, checks_names)).transpose()?,
             sasl: uses_sasl.then(|| SaslCredentials::from_settings(&get)).transpose()?,
             http_token: None,
-            visitor: None,
+            console_user: None,
         })
     }
 
     /// Builds the settings with which a node's console acts on behalf of a console user. `node_keys` authenticate the
     /// console as part of the cluster.
-    pub fn of_visitor(node_keys: Arc<rustls::ClientConfig>, visitor: Visitor) -> Self {
-        Self { tls: Some(Tls { config: node_keys }), visitor: Some(visitor), ..Self::default() }
+    pub fn of_visitor(node_keys: Arc<rustls::ClientConfig>, console_user: Visitor) -> Self {
+        Self { tls: Some(Tls { config: node_keys }), console_user: Some(console_user), ..Self::default() }
     }
 
     /// Sets the bearer token for the HTTP ports of secured nodes.

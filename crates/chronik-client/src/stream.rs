@@ -34,8 +34,8 @@ impl Stream {
         let Some(tls) = &security.tls else { return Ok(Self::Plain(socket)) };
         let mut stream = Self::encrypted(socket, address, tls)
             .map_err(|source| ClientError::Connect { address: address.clone(), source })?;
-        if let Some(visitor) = &security.visitor {
-            stream.send_console_handshake(visitor, deadline.at_most(CONNECT_MAX)).map_err(|source| {
+        if let Some(console_user) = &security.console_user {
+            stream.send_console_handshake(console_user, deadline.at_most(CONNECT_MAX)).map_err(|source| {
                 ClientError::Broken {
                     address: address.clone(),
                     request: "the cluster secret handshake",
@@ -46,10 +46,10 @@ impl Stream {
         Ok(stream)
     }
 
-    fn send_console_handshake(&mut self, visitor: &Visitor, deadline: Deadline) -> io::Result<()> {
+    fn send_console_handshake(&mut self, console_user: &Visitor, deadline: Deadline) -> io::Result<()> {
         self.set_timeout(deadline.remaining().ok_or(io::ErrorKind::TimedOut)?)?;
         self.socket().write_all(&[Visitor::BEGINNING])?;
-        self.write_all(&visitor.encode().ok_or(io::ErrorKind::InvalidInput)?)?;
+        self.write_all(&console_user.encode().ok_or(io::ErrorKind::InvalidInput)?)?;
         self.flush()
     }
 

@@ -145,11 +145,11 @@ fn read(name: &'static str, path: &str) -> Result<Pem, SecurityError> {
 }
 
 impl Pem {
-    fn missing_error(&self, what: &str) -> SecurityError {
+    fn missing_error(&self, item: &str) -> SecurityError {
         SecurityError::File {
             name: self.name,
             path: self.path.clone(),
-            reason: format!("no {what} found in PEM format"),
+            reason: format!("no {item} found in PEM format"),
         }
     }
 }

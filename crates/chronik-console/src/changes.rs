@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_admin::{
-    AdminError, Layout, NewRecord, Offsets, Place, Producer, Resource, add_partitions, alter_configs,
-    commit_offsets, counted, create_topics, delete_group, delete_topics, describe_group, members_refusal,
-    moves, offsets_at, parse_moment, reassign, spread, trim,
+    AdminError, Layout, NewRecord, Offsets, Place, Producer, Resource, active_members_error, add_partitions,
+    alter_configs, commit_offsets, counted, create_topics, delete_group, delete_topics, describe_group,
+    offsets_at, parse_timestamp, plan_replication_factor, reassign, reassignments, trim,
 };
 use chronik_client::{Client, Deadline};
 use chronik_types::{TimestampMs, TopicPartition};
@@ -73,12 +73,11 @@ pub(crate) fn handle(collector: &Arc<Collector>, segments: &[&str], body: &[u8])
         Ok(client) => client,
         Err(reason) => return Answer::refusal(503, &reason),
     };
-    let change =
-        Change { client, now: collector.surroundings().now(), deadline: Deadline::after(CHANGE_TIMEOUT) };
+    let change = Change { client, now: collector.host().now(), deadline: Deadline::after(CHANGE_TIMEOUT) };
     match change.apply(segments, body) {
         Ok(Some(done)) => Answer::json(&json!({ "done": done })),
         Ok(None) => Answer::refusal(404, "Unknown operation."),
-        Err(error @ (AdminError::Client(_) | AdminError::Away { .. })) => {
+        Err(error @ (AdminError::Client(_) | AdminError::Unavailable { .. })) => {
             Answer::refusal(503, &format!("{error}."))
         }
         Err(error) => Answer::refusal(409, &format!("{error}.")),
@@ -113,8 +112,8 @@ impl Change {
             }
             ["topics", topic, "replicas"] => {
                 let Count { count } = parse_body(body)?;
-                let layout = Layout::of_all(client, deadline)?;
-                let targets = spread(&layout, topic, usize::try_from(count).unwrap_or(0))?;
+                let layout = Layout::fetch_all(client, deadline)?;
+                let targets = plan_replication_factor(&layout, topic, usize::try_from(count).unwrap_or(0))?;
                 let targets = targets.into_iter().map(|(id, nodes)| (id, Some(nodes)));
                 reassign(client, &targets.collect(), deadline)?;
                 format!(
@@ -135,7 +134,7 @@ impl Change {
                 format!("Deleted group {group}.")
             }
             ["moves", "cancel"] => {
-                let cancellations = moves(client, deadline)?.into_iter();
+                let cancellations = reassignments(client, deadline)?.into_iter();
                 let cancellations: BTreeMap<_, _> = cancellations
                     .map(|it| (TopicPartition::new(it.topic.as_str(), it.partition), None))
                     .collect();
@@ -184,9 +183,9 @@ impl Change {
             "start" => starts.clone(),
             "end" => ends.clone(),
             text => {
-                let time = parse_moment(text, self.now);
+                let time = parse_timestamp(text, self.now);
                 let time = time.ok_or_else(|| {
-                    AdminError::Wrong(format!(
+                    AdminError::Invalid(format!(
                         "invalid position '{text}'; expected start, end, or a time such as 2h, 21:30 or \
                          2026-12-21T21:30"
                     ))
@@ -201,9 +200,9 @@ impl Change {
         };
         let positions: BTreeMap<_, _> = layout.ids().filter_map(position).collect();
         if positions.len() < layout.ids().count() {
-            let attempt = "cannot look up the target offsets".to_owned();
-            return Err(AdminError::Away {
-                attempt,
+            let operation = "cannot look up the target offsets".to_owned();
+            return Err(AdminError::Unavailable {
+                operation,
                 reason: "a partition leader is not responding".to_owned(),
             });
         }
@@ -225,7 +224,7 @@ impl Change {
 
     fn reset(&self, group: &str, wanted: &Reset) -> Result<String, AdminError> {
         let detail = describe_group(&self.client, group, self.deadline)?;
-        if let Some(refusal) = members_refusal(&detail) {
+        if let Some(refusal) = active_members_error(&detail) {
             return Err(refusal);
         }
         let topics = detail.partitions.iter().map(|partition| partition.topic.to_string());
@@ -233,7 +232,7 @@ impl Change {
         let mut topics: Vec<String> =
             wanted.topic.clone().map_or_else(|| topics.collect(), |topic| vec![topic]);
         if topics.is_empty() {
-            return Err(AdminError::Wrong(format!("{group} has no committed offsets; specify a topic")));
+            return Err(AdminError::Invalid(format!("{group} has no committed offsets; specify a topic")));
         }
         topics.dedup();
         let layout = Layout::of(&self.client, &topics, self.deadline)?;
@@ -246,12 +245,13 @@ impl Change {
 }
 
 fn parse_body<T: DeserializeOwned>(body: &[u8]) -> Result<T, AdminError> {
-    serde_json::from_slice(body).map_err(|error| AdminError::Wrong(format!("invalid request body: {error}")))
+    serde_json::from_slice(body)
+        .map_err(|error| AdminError::Invalid(format!("invalid request body: {error}")))
 }
 
 fn confirm(name: &str, confirmed: &Confirmed) -> Result<(), AdminError> {
     if confirmed.name == name {
         return Ok(());
     }
-    Err(AdminError::Wrong(format!("nothing was deleted: the confirmation did not match '{name}'")))
+    Err(AdminError::Invalid(format!("nothing was deleted: the confirmation did not match '{name}'")))
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_admin::{Move, Overview, Progress, Snapshot, list_moves};
+use chronik_admin::{Overview, Reassignment, Snapshot, SnapshotUpdate, list_reassignments};
 use chronik_client::{Bootstrap, Client, Deadline, Security};
 use parking_lot::{Condvar, Mutex};
 
@@ -36,7 +36,7 @@ pub(crate) struct Watcher {
 /// Maintains the cluster view of one console. Its thread runs only while there are open pages or recent requests.
 pub(crate) struct Collector {
     entry: Entry,
-    surroundings: Arc<dyn Surroundings>,
+    host: Arc<dyn Surroundings>,
     state: Mutex<State>,
     /// Signalled when a refresh has finished or failed.
     refreshed: Condvar,
@@ -75,18 +75,18 @@ struct State {
 }
 
 impl Collector {
-    pub(crate) fn new(entry: Entry, surroundings: Arc<dyn Surroundings>) -> Arc<Self> {
+    pub(crate) fn new(entry: Entry, host: Arc<dyn Surroundings>) -> Arc<Self> {
         Arc::new(Self {
             entry,
-            surroundings,
+            host,
             state: Mutex::default(),
             refreshed: Condvar::new(),
             changed: Condvar::new(),
         })
     }
 
-    pub(crate) fn surroundings(&self) -> &dyn Surroundings {
-        &*self.surroundings
+    pub(crate) fn host(&self) -> &dyn Surroundings {
+        &*self.host
     }
 
     /// Returns the node that hosts the console.
@@ -97,7 +97,7 @@ impl Collector {
     /// Creates a collector for the same cluster with other credentials.
     pub(crate) fn with_security(&self, security: Security) -> Arc<Self> {
         let bootstrap = Bootstrap { security: Arc::new(security), ..self.entry.bootstrap.clone() };
-        Self::new(Entry { bootstrap, node: self.entry.node }, Arc::clone(&self.surroundings))
+        Self::new(Entry { bootstrap, node: self.entry.node }, Arc::clone(&self.host))
     }
 
     /// Triggers an immediate refresh after the console has changed the cluster.
@@ -142,8 +142,8 @@ impl Collector {
     }
 
     fn connect(&self, deadline: Deadline) -> Result<Client, String> {
-        if let Some(obstacle) = self.surroundings.obstacle() {
-            return Err(obstacle);
+        if let Some(reason) = self.host.obstacle() {
+            return Err(reason);
         }
         let client = Client::connect_to(&self.entry.bootstrap, self.entry.node, deadline)
             .map_err(|error| self.unreachable_message(&error))?;
@@ -223,7 +223,7 @@ impl Collector {
         }
         *ages = Ages::default();
         self.state.lock().has_changed = false;
-        let metadata_version = self.surroundings.metadata_version();
+        let metadata_version = self.host.metadata_version();
         let result = self.fetch_snapshot(deadline);
         let mut state = self.state.lock();
         (state.is_fresh, state.metadata_version) = (true, metadata_version);
@@ -248,8 +248,8 @@ impl Collector {
         let watched = state.watchers.iter().map(|watcher| &watcher.interest);
         let interests: Vec<Interest> =
             watched.chain(state.requested.iter().map(|(requested, _)| requested)).cloned().collect();
-        let is_current = state.metadata_version.is_some()
-            && state.metadata_version == self.surroundings.metadata_version();
+        let is_current =
+            state.metadata_version.is_some() && state.metadata_version == self.host.metadata_version();
         drop(state);
         // Reassignments progress, and a quorum recovers, without any metadata change.
         let is_stable = is_current && last.moves.is_empty() && last.overview.is_well;
@@ -258,9 +258,9 @@ impl Collector {
             Refresh::Full => return None,
             _ if !last.snapshot.has_same_nodes(&client, deadline) => return None,
             Refresh::Nodes => return Some(refresh),
-            Refresh::Lists => Progress::of_all(&client, &last.snapshot, deadline).ok()?,
+            Refresh::Lists => SnapshotUpdate::fetch_all(&client, &last.snapshot, deadline).ok()?,
             Refresh::Selected(selection) => {
-                Progress::of(&client, &last.snapshot, selection, deadline).ok()?
+                SnapshotUpdate::fetch_selected(&client, &last.snapshot, selection, deadline).ok()?
             }
         };
         // Drop this reference, so that the snapshot is updated in place unless a request holds it.
@@ -268,7 +268,7 @@ impl Collector {
         let mut state = self.state.lock();
         let view = Arc::make_mut(state.view.as_mut()?);
         progress.apply(Arc::make_mut(&mut view.snapshot));
-        view.at = self.surroundings.now();
+        view.at = self.host.now();
         if matches!(refresh, Refresh::Lists) {
             let (snapshot, moves) = (Arc::clone(&view.snapshot), Arc::clone(&view.moves));
             self.store_view(&mut state, snapshot, moves);
@@ -276,7 +276,7 @@ impl Collector {
         Some(refresh)
     }
 
-    fn fetch_snapshot(&self, deadline: Deadline) -> Result<(Snapshot, Vec<Move>), String> {
+    fn fetch_snapshot(&self, deadline: Deadline) -> Result<(Snapshot, Vec<Reassignment>), String> {
         let known = self.state.lock().client.clone();
         let client = known.map_or_else(|| self.connect(deadline), Ok)?;
         let snapshot = Snapshot::take(&client, deadline).map_err(|error| {
@@ -286,23 +286,25 @@ impl Collector {
         })?;
         // Listing reassignments needs a controller. Brokers before Kafka 2.4 do not support it, so errors are ignored.
         let can_list = snapshot.operations.may_describe() && !snapshot.is_leaderless;
-        let fetch =
-            || list_moves(&client, &snapshot.layout, &snapshot.disks, deadline.at_most(STRAGGLER_MAX)).ok();
+        let fetch = || {
+            list_reassignments(&client, &snapshot.layout, &snapshot.disks, deadline.at_most(STRAGGLER_MAX))
+                .ok()
+        };
         let moves = can_list.then(fetch).flatten().unwrap_or_default();
         Ok((snapshot, moves))
     }
 
     /// Builds the view from a snapshot and adds a sample to the history.
-    fn store_view(&self, state: &mut State, snapshot: Arc<Snapshot>, moves: Arc<Vec<Move>>) {
-        let at = self.surroundings.now();
-        let latency = self.surroundings.produce_p99_ms().filter(|_| snapshot.operations.may_describe());
+    fn store_view(&self, state: &mut State, snapshot: Arc<Snapshot>, moves: Arc<Vec<Reassignment>>) {
+        let at = self.host.now();
+        let latency = self.host.produce_p99_ms().filter(|_| snapshot.operations.may_describe());
         let rates = state.history.add(at.get(), &snapshot, latency);
         state.last_error = None;
         state.view = Some(Arc::new(ClusterView {
             at,
             last_error: None,
             node: self.entry.node,
-            overview: Arc::new(Overview::of(&snapshot)),
+            overview: Arc::new(Overview::new(&snapshot)),
             snapshot,
             moves,
             rates: Arc::new(rates),

@@ -72,9 +72,9 @@ mod tests {
     #[test]
     fn cross_origin_and_unknown_host_requests_are_rejected() {
         let guard = Guard::new(["Kafka.example".to_owned()]);
-        let check = |host: &str, origin: Option<&str>, fetch_site: Option<&str>, is_answered: bool| {
+        let check = |host: &str, origin: Option<&str>, fetch_site: Option<&str>, is_accepted: bool| {
             let refusal = guard.refusal(Origin { host: Some(host), origin, fetch_site, is_encrypted: false });
-            assert_eq!(refusal.is_none(), is_answered, "{host} {origin:?} {fetch_site:?}: {refusal:?}");
+            assert_eq!(refusal.is_none(), is_accepted, "{host} {origin:?} {fetch_site:?}: {refusal:?}");
         };
         for host in
             ["localhost:9644", "127.0.0.1:9644", "[::1]:9644", "::1", "kafka.example", "KAFKA.example:80", ""]

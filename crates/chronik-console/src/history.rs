@@ -146,7 +146,7 @@ fn float(value: u64) -> f64 {
 
 #[cfg(test)]
 mod tests {
-    use chronik_admin::{Found, Topic};
+    use chronik_admin::{OffsetAndTimestamp, Topic};
     use chronik_types::{TimestampMs, TopicPartition};
 
     use super::*;
@@ -155,7 +155,7 @@ mod tests {
         let mut snapshot = Snapshot::default();
         for (name, offset) in ends {
             snapshot.layout.topics.insert(Arc::from(*name), Topic::default());
-            let end = Found { offset: *offset, timestamp: TimestampMs::NONE };
+            let end = OffsetAndTimestamp { offset: *offset, timestamp: TimestampMs::NONE };
             snapshot.ends.insert(TopicPartition::new(*name, 0), end);
         }
         snapshot

@@ -127,8 +127,8 @@ impl Console {
     pub const API: &'static str = "/api/v1/";
 
     /// Creates a console. It sends no requests to the cluster until it is first used.
-    pub fn new(entry: Entry, access: Access, surroundings: Arc<dyn Surroundings>) -> Self {
-        Self { collector: Collector::new(entry, surroundings), access, readers: Arc::default(), user: None }
+    pub fn new(entry: Entry, access: Access, host: Arc<dyn Surroundings>) -> Self {
+        Self { collector: Collector::new(entry, host), access, readers: Arc::default(), user: None }
     }
 
     /// Creates the console of a logged-in user, with its own view and plots. It connects with `security`, so the

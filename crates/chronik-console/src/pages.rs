@@ -4,8 +4,8 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use chronik_admin::{
-    GatheredGroup, GroupDetail, Layout, Overview, Resource, TopicSummary, copy_bytes, counted,
-    describe_configs, iso_time, summarize_topics,
+    Group, GroupDetail, Layout, Overview, Resource, TopicSummary, counted, describe_configs, iso_time,
+    replica_bytes, summarize_topics,
 };
 use chronik_client::Deadline;
 use chronik_types::TopicPartition;
@@ -106,13 +106,9 @@ fn topics(view: &ClusterView, query: &Query) -> Value {
 }
 
 /// Returns the groups that consume a topic, each with its lag in that topic.
-fn readers<'a>(
-    view: &ClusterView,
-    topic: &Arc<str>,
-    groups: impl Iterator<Item = &'a GatheredGroup>,
-) -> Vec<Value> {
+fn readers<'a>(view: &ClusterView, topic: &Arc<str>, groups: impl Iterator<Item = &'a Group>) -> Vec<Value> {
     let snapshot = &view.snapshot;
-    let row = |group: &GatheredGroup| {
+    let row = |group: &Group| {
         json!({
             "group": group.id,
             "state": group.state,
@@ -135,7 +131,7 @@ fn topic(view: &ClusterView, name: &str) -> Option<Value> {
             "in_sync": partition.in_sync,
             "start": snapshot.starts.get(&id).map(|found| found.offset),
             "end": snapshot.ends.get(&id).map(|found| found.offset),
-            "size_bytes": copy_bytes(&snapshot.disks, &id, partition.leader),
+            "size_bytes": replica_bytes(&snapshot.disks, &id, partition.leader),
         })
     });
     Some(json!({
@@ -144,7 +140,7 @@ fn topic(view: &ClusterView, name: &str) -> Option<Value> {
         "is_compacted": snapshot.settings.get(name).is_some_and(|settings| settings.is_compacted),
         "rate": view.rates.get(name),
         "partitions": partitions.collect::<Vec<_>>(),
-        "groups": readers(view, name, snapshot.groups.readers_of(name)),
+        "groups": readers(view, name, snapshot.groups.consumers_of(name)),
     }))
 }
 
@@ -168,7 +164,7 @@ pub(crate) fn topic_configs(collector: &Arc<Collector>, name: &str) -> Answer {
 fn groups(view: &ClusterView, query: &Query) -> Value {
     let snapshot = &view.snapshot;
     let all = &snapshot.groups.groups;
-    let summary = |group: &GatheredGroup| group.summary(&snapshot.layout, &snapshot.starts, &snapshot.ends);
+    let summary = |group: &Group| group.summary(&snapshot.layout, &snapshot.starts, &snapshot.ends);
     let mut groups: Vec<_> =
         all.iter().filter(|group| matches_search(&group.id, query)).map(summary).collect();
     if query.get("sort") == Some("lag") {
@@ -223,7 +219,7 @@ fn explain_lag(group: &GroupDetail) -> String {
 fn nodes(view: &ClusterView) -> Value {
     let snapshot = &view.snapshot;
     let row = |node: &chronik_admin::NodeSummary| {
-        let without = Overview::without(snapshot, node.node);
+        let without = Overview::without_node(snapshot, node.node);
         let mut row = json!(node);
         if let Some(row) = row.as_object_mut() {
             row.insert("votes".to_owned(), json!(snapshot.voters.contains_key(&node.node)));

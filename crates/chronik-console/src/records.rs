@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_admin::{AdminError, Layout, Place, Range, Reader, Record, offsets_at, parse_moment};
+use chronik_admin::{AdminError, Layout, Place, Range, Reader, Record, offsets_at, parse_timestamp};
 use chronik_client::{Client, Deadline};
 use chronik_types::{TimestampMs, TopicPartition};
 use serde_json::json;
@@ -49,9 +49,9 @@ fn unavailable(reason: &str) -> Answer {
 
 fn failed(error: &AdminError) -> Answer {
     let status = match error {
-        AdminError::Client(_) | AdminError::Away { .. } => 503,
-        AdminError::Refused { .. } => 502,
-        AdminError::Wrong(_) => 404,
+        AdminError::Client(_) | AdminError::Unavailable { .. } => 503,
+        AdminError::Rejected { .. } => 502,
+        AdminError::Invalid(_) => 404,
     };
     Answer::refusal(status, &format!("{error}."))
 }
@@ -171,7 +171,7 @@ fn begin(
     if let Ok(offset) = from.parse::<i64>() {
         return Ok(ends.keys().map(|partition| (*partition, offset)).collect());
     }
-    let time = parse_moment(from, collector.surroundings().now());
+    let time = parse_timestamp(from, collector.host().now());
     let time = time.ok_or_else(|| {
         bad_request(format!("Invalid start position '{from}'. Use start, an offset, or a time such as 21:30, 2026-12-21T21:30 or 2h."))
     })?;
@@ -222,7 +222,7 @@ fn read_one(client: &Client, topic: &str, partition: i32, offset: i64) -> Result
     let starts = offsets_at(client, &layout, [id.clone()], Place::Start, deadline)?;
     let offset_of = |found: &chronik_admin::Offsets| found.get(&id).map(|found| found.offset);
     let (Some(start), Some(end)) = (offset_of(&starts), offset_of(&ends)) else {
-        return Err(chronik_admin::why_missing(client, &layout, &id, deadline));
+        return Err(chronik_admin::missing_offset_error(client, &layout, &id, deadline));
     };
     if offset < start || end <= offset {
         return Ok(None);

@@ -42,8 +42,7 @@ impl Reports<'_> {
             self.restricted_user(|operations| operations.may_describe() && operations.may_describe_configs());
         let view = limited.map(|(_, collector)| collector.view(Interest::Nodes)).transpose()?;
         let (is_own, about) = (query.get("own").is_some(), query.get("about"));
-        let mut all =
-            Events { events: self.node.surroundings().events().unwrap_or_default(), missing: Vec::new() };
+        let mut all = Events { events: self.node.host().events().unwrap_or_default(), missing: Vec::new() };
         if !is_own {
             let named = about.map(|name| format!("&about={}", encode(name))).unwrap_or_default();
             let narrowed = if view.is_none() { format!("{named}&limit={EVENTS_MAX}") } else { named };
@@ -81,7 +80,7 @@ impl Reports<'_> {
     pub(crate) fn clients(&self, query: &Query) -> Result<Answer, String> {
         let only = self.restricted_user(Operations::may_describe).map(|(principal, _)| principal);
         let is_shown = |principal: &str| only.is_none_or(|only| only == principal);
-        let own = || self.node.surroundings().clients().unwrap_or_default().into_iter();
+        let own = || self.node.host().clients().unwrap_or_default().into_iter();
         if query.get("own").is_some() {
             let connections = own().filter(|connection| is_shown(&connection.user)).collect();
             return Ok(Answer::json(&NodeClients { connections }));

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_admin::{GatheredGroup, Selection, Snapshot};
+use chronik_admin::{Group, Snapshot, UpdateScope};
 
 /// The interval between rounds. Every round at least checks which nodes respond.
 pub(crate) const ROUND: Duration = Duration::from_secs(2);
@@ -48,7 +48,7 @@ pub(crate) enum Refresh {
     /// The offsets of all topics and groups.
     Lists,
     /// The offsets of selected topics and groups.
-    Selected(Selection),
+    Selected(UpdateScope),
     /// Only the liveness of the nodes.
     Nodes,
 }
@@ -110,7 +110,7 @@ fn is_due(age: Duration, interval_per_entry: Duration, entry_count: usize) -> bo
 fn entry_count<'a>(
     snapshot: &Snapshot,
     topics: impl Iterator<Item = &'a Arc<str>>,
-    groups: impl Iterator<Item = &'a GatheredGroup>,
+    groups: impl Iterator<Item = &'a Group>,
 ) -> usize {
     let partitions =
         topics.filter_map(|name| snapshot.layout.topics.get(name)).map(|topic| topic.partitions.len());
@@ -121,19 +121,17 @@ fn entry_count<'a>(
 
 /// Selects the topics and groups that have open pages, along with the groups that consume those topics and the topics
 /// that those groups consume.
-fn select(snapshot: &Snapshot, interests: &[Interest]) -> Selection {
-    let mut selection = Selection::default();
+fn select(snapshot: &Snapshot, interests: &[Interest]) -> UpdateScope {
+    let mut selection = UpdateScope::default();
     for interest in interests {
         match interest {
             Interest::Topic(name) => {
                 let name = Arc::from(name.as_str());
-                selection.groups.extend(snapshot.groups.readers_of(&name).map(|group| group.id.clone()));
+                selection.groups.extend(snapshot.groups.consumers_of(&name).map(|group| group.id.clone()));
                 selection.topics.insert(name);
             }
             Interest::Group(id) => {
-                selection
-                    .topics
-                    .extend(snapshot.groups.get(id).into_iter().flat_map(GatheredGroup::topics).cloned());
+                selection.topics.extend(snapshot.groups.get(id).into_iter().flat_map(Group::topics).cloned());
                 selection.groups.insert(id.clone());
             }
             Interest::Nodes | Interest::Lists => {}
@@ -155,7 +153,7 @@ mod tests {
         for name in (0..topic_count).map(|number| format!("{number:03}")) {
             let topic = Topic { partitions: vec![Partition::default(); 10], ..Topic::default() };
             snapshot.layout.topics.insert(name.as_str().into(), topic);
-            snapshot.groups.groups.push(GatheredGroup {
+            snapshot.groups.groups.push(Group {
                 commits: Some((0..10).map(|index| (TopicPartition::new(name.as_str(), index), 0)).collect()),
                 id: name,
                 state: String::new(),

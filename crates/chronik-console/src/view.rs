@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use chronik_admin::{Move, Overview, Snapshot};
+use chronik_admin::{Overview, Reassignment, Snapshot};
 use chronik_types::TimestampMs;
 use serde_json::Value;
 
@@ -18,7 +18,7 @@ pub(crate) struct ClusterView {
     pub(crate) node: Option<i32>,
     pub(crate) snapshot: Arc<Snapshot>,
     /// The reassignments in progress.
-    pub(crate) moves: Arc<Vec<Move>>,
+    pub(crate) moves: Arc<Vec<Reassignment>>,
     pub(crate) overview: Arc<Overview>,
     /// Records per second of each topic.
     pub(crate) rates: Arc<BTreeMap<Arc<str>, f64>>,

@@ -9,8 +9,8 @@ use chronik_protocol::messages::offset_commit_request::{
 use chronik_protocol::messages::{DeleteGroupsRequest, OffsetCommitRequest};
 use chronik_types::{ErrorCode, TopicPartition};
 
-use super::PAUSE;
-use crate::error::{AdminError, error_of};
+use super::RETRY_BACKOFF;
+use crate::error::{AdminError, to_error};
 use crate::layout::Layout;
 
 /// Commits offsets for an empty group, creating the group if it does not exist.
@@ -42,22 +42,22 @@ pub fn commit_offsets(
         topics,
         ..OffsetCommitRequest::default()
     };
-    let attempt = || format!("cannot reset {group}");
+    let operation = || format!("cannot reset {group}");
     loop {
-        let answer = client.node(coordinator(client, group, deadline)?, &request, deadline)?;
-        let mut partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
-        let Some(failed) = partitions.find(|partition| error_of(partition.error_code).is_some()) else {
+        let response = client.node(coordinator(client, group, deadline)?, &request, deadline)?;
+        let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+        let Some(failed) = partitions.find(|partition| to_error(partition.error_code).is_some()) else {
             return Ok(());
         };
-        match error_of(failed.error_code) {
+        match to_error(failed.error_code) {
             Some(
                 ErrorCode::UnknownMemberId | ErrorCode::RebalanceInProgress | ErrorCode::IllegalGeneration,
             ) => {
-                let words = "a member has joined the group; stop its consumers first";
-                return Err(AdminError::refused(attempt(), failed.error_code, Some(words)));
+                let message = "a member has joined the group; stop its consumers first";
+                return Err(AdminError::rejected(operation(), failed.error_code, Some(message)));
             }
-            Some(error) if error.is_retriable() && deadline.pause(PAUSE) => {}
-            Some(_) | None => return Err(AdminError::refused(attempt(), failed.error_code, None)),
+            Some(error) if error.is_retriable() && deadline.pause(RETRY_BACKOFF) => {}
+            Some(_) | None => return Err(AdminError::rejected(operation(), failed.error_code, None)),
         }
     }
 }
@@ -66,13 +66,13 @@ pub fn commit_offsets(
 pub fn delete_group(client: &Client, group: &str, deadline: Deadline) -> Result<(), AdminError> {
     let request = DeleteGroupsRequest { groups_names: vec![group.to_owned()] };
     loop {
-        let answer = client.node(coordinator(client, group, deadline)?, &request, deadline)?;
-        let code = answer.results.first().map_or(0, |result| result.error_code);
-        match error_of(code) {
+        let response = client.node(coordinator(client, group, deadline)?, &request, deadline)?;
+        let code = response.results.first().map_or(0, |result| result.error_code);
+        match to_error(code) {
             None => return Ok(()),
-            Some(error) if error.is_retriable() && deadline.pause(PAUSE) => {}
+            Some(error) if error.is_retriable() && deadline.pause(RETRY_BACKOFF) => {}
             Some(_) => {
-                return Err(AdminError::refused(format!("cannot delete group {group}"), code, None));
+                return Err(AdminError::rejected(format!("cannot delete group {group}"), code, None));
             }
         }
     }
@@ -81,19 +81,23 @@ pub fn delete_group(client: &Client, group: &str, deadline: Deadline) -> Result<
 /// Finds a group's coordinator. Retries, because the first lookup in a cluster creates `__consumer_offsets`.
 fn coordinator(client: &Client, group: &str, deadline: Deadline) -> Result<i32, AdminError> {
     loop {
-        let answer = client.coordinator(group, deadline)?;
-        match error_of(answer.error_code) {
+        let response = client.coordinator(group, deadline)?;
+        match to_error(response.error_code) {
             None => {
                 // Refresh the metadata if the client does not know that node's address.
-                if !client.nodes().iter().any(|node| node.id == answer.node_id) {
+                if !client.nodes().iter().any(|node| node.id == response.node_id) {
                     Layout::of(client, [""; 0], deadline)?;
                 }
-                return Ok(answer.node_id);
+                return Ok(response.node_id);
             }
-            Some(error) if error.is_retriable() && deadline.pause(PAUSE) => {}
+            Some(error) if error.is_retriable() && deadline.pause(RETRY_BACKOFF) => {}
             Some(_) => {
-                let attempt = format!("cannot find the coordinator of {group}");
-                return Err(AdminError::refused(attempt, answer.error_code, answer.error_message.as_deref()));
+                let operation = format!("cannot find the coordinator of {group}");
+                return Err(AdminError::rejected(
+                    operation,
+                    response.error_code,
+                    response.error_message.as_deref(),
+                ));
             }
         }
     }

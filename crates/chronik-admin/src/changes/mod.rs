@@ -14,11 +14,11 @@ use crate::error::AdminError;
 use crate::layout::Layout;
 
 /// The retry backoff while a coordinator or leader is being elected.
-const PAUSE: Duration = Duration::from_millis(200);
+const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 
 /// Sends a request to the controller, which `ZooKeeper`-based clusters require. Falls back to any node if the
 /// controller is unknown or the request was never sent.
-pub(crate) fn ask_controller<Q: Ask>(
+pub(crate) fn send_to_controller<Q: Ask>(
     client: &Client,
     request: &Q,
     deadline: Deadline,
@@ -26,7 +26,7 @@ pub(crate) fn ask_controller<Q: Ask>(
     let controller = Layout::of(client, [""; 0], deadline)?.controller;
     match controller.map(|id| client.node(id, request, deadline)) {
         Some(Err(error)) if !error.is_unsent() => Err(error.into()),
-        Some(Ok(answer)) => Ok(answer),
+        Some(Ok(response)) => Ok(response),
         Some(Err(_)) | None => Ok(client.any(request, deadline)?),
     }
 }

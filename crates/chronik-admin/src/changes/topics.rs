@@ -12,8 +12,8 @@ use chronik_protocol::messages::{
 use chronik_types::TopicPartition;
 use serde::Serialize;
 
-use super::{ask_controller, timeout_ms};
-use crate::error::{AdminError, error_of};
+use super::{send_to_controller, timeout_ms};
+use crate::error::{AdminError, to_error};
 use crate::layout::Layout;
 
 /// A topic that was created, or would be in a dry run.
@@ -35,7 +35,7 @@ pub fn create_topics(
     partition_count: Option<i32>,
     replica_count: Option<i16>,
     configs: &[(String, Option<String>)],
-    is_rehearsal: bool,
+    validate_only: bool,
     deadline: Deadline,
 ) -> Result<Vec<NewTopic>, AdminError> {
     let configs =
@@ -51,13 +51,13 @@ pub fn create_topics(
     let request = CreateTopicsRequest {
         topics: names.iter().map(topic).collect(),
         timeout_ms: timeout_ms(deadline),
-        validate_only: is_rehearsal,
+        validate_only,
     };
-    let answer = ask_controller(client, &request, deadline)?;
-    let made = answer.topics.into_iter().map(|topic| {
-        if error_of(topic.error_code).is_some() {
-            let attempt = format!("cannot create {}", topic.name);
-            return Err(AdminError::refused(attempt, topic.error_code, topic.error_message.as_deref()));
+    let response = send_to_controller(client, &request, deadline)?;
+    let created = response.topics.into_iter().map(|topic| {
+        if to_error(topic.error_code).is_some() {
+            let operation = format!("cannot create {}", topic.name);
+            return Err(AdminError::rejected(operation, topic.error_code, topic.error_message.as_deref()));
         }
         Ok(NewTopic {
             topic: topic.name,
@@ -65,7 +65,7 @@ pub fn create_topics(
             replica_count: Some(topic.replication_factor).filter(|count| *count > 0),
         })
     });
-    made.collect()
+    created.collect()
 }
 
 /// Increases a topic's partition count to `count`.
@@ -73,19 +73,19 @@ pub fn add_partitions(
     client: &Client,
     topic: &str,
     count: i32,
-    is_rehearsal: bool,
+    validate_only: bool,
     deadline: Deadline,
 ) -> Result<(), AdminError> {
     let request = CreatePartitionsRequest {
         topics: vec![CreatePartitionsTopic { name: topic.to_owned(), count, assignments: None }],
         timeout_ms: timeout_ms(deadline),
-        validate_only: is_rehearsal,
+        validate_only,
     };
-    let answer = ask_controller(client, &request, deadline)?;
-    let failed = answer.results.iter().find(|result| error_of(result.error_code).is_some());
+    let response = send_to_controller(client, &request, deadline)?;
+    let failed = response.results.iter().find(|result| to_error(result.error_code).is_some());
     failed.map_or(Ok(()), |failed| {
-        let attempt = format!("cannot increase the partition count of {topic} to {count}");
-        Err(AdminError::refused(attempt, failed.error_code, failed.error_message.as_deref()))
+        let operation = format!("cannot increase the partition count of {topic} to {count}");
+        Err(AdminError::rejected(operation, failed.error_code, failed.error_message.as_deref()))
     })
 }
 
@@ -96,11 +96,11 @@ pub fn delete_topics(client: &Client, names: &[String], deadline: Deadline) -> R
         timeout_ms: timeout_ms(deadline),
         ..DeleteTopicsRequest::default()
     };
-    let answer = ask_controller(client, &request, deadline)?;
-    let failed = answer.responses.iter().find(|response| error_of(response.error_code).is_some());
+    let response = send_to_controller(client, &request, deadline)?;
+    let failed = response.responses.iter().find(|response| to_error(response.error_code).is_some());
     failed.map_or(Ok(()), |failed| {
-        let attempt = format!("cannot delete {}", failed.name.as_deref().unwrap_or_default());
-        Err(AdminError::refused(attempt, failed.error_code, failed.error_message.as_deref()))
+        let operation = format!("cannot delete {}", failed.name.as_deref().unwrap_or_default());
+        Err(AdminError::rejected(operation, failed.error_code, failed.error_message.as_deref()))
     })
 }
 
@@ -113,11 +113,12 @@ pub fn trim(
 ) -> Result<(), AdminError> {
     let mut requests: BTreeMap<i32, DeleteRecordsRequest> = BTreeMap::new();
     for (id, offset) in offsets {
-        let leader =
-            layout.partition(id).and_then(|partition| partition.leader).ok_or_else(|| AdminError::Away {
-                attempt: format!("cannot trim {id}"),
+        let leader = layout.partition(id).and_then(|partition| partition.leader).ok_or_else(|| {
+            AdminError::Unavailable {
+                operation: format!("cannot trim {id}"),
                 reason: "the partition has no leader; run 'chronik status' for details".to_owned(),
-            })?;
+            }
+        })?;
         let request = requests
             .entry(leader)
             .or_insert_with(|| DeleteRecordsRequest { timeout_ms: timeout_ms(deadline), topics: Vec::new() });
@@ -130,12 +131,12 @@ pub fn trim(
                 .push(DeleteRecordsPartition { partition_index: id.partition.0, offset: *offset });
         }
     }
-    for answer in client.each(requests, deadline).into_values() {
-        for topic in answer?.topics {
+    for response in client.each(requests, deadline).into_values() {
+        for topic in response?.topics {
             for partition in topic.partitions {
-                if error_of(partition.error_code).is_some() {
-                    let attempt = format!("cannot trim {}-{}", topic.name, partition.partition_index);
-                    return Err(AdminError::refused(attempt, partition.error_code, None));
+                if to_error(partition.error_code).is_some() {
+                    let operation = format!("cannot trim {}-{}", topic.name, partition.partition_index);
+                    return Err(AdminError::rejected(operation, partition.error_code, None));
                 }
             }
         }

@@ -8,9 +8,9 @@ use chronik_protocol::messages::describe_configs_request::DescribeConfigsResourc
 use chronik_types::ErrorCode;
 
 use super::Finding;
-use crate::error::error_of;
+use crate::error::to_error;
 use crate::layout::Layout;
-use crate::text::some_of;
+use crate::text::abbreviated_list;
 
 const CHECK: &str = "advertised";
 const ADVICE: &str =
@@ -26,21 +26,21 @@ pub(super) fn check(client: &Client, layout: &Layout, deadline: Deadline) -> Vec
         if nodes.len() > 1 {
             let sentence = format!(
                 "nodes {} all advertise {address}, but each node needs its own address",
-                some_of(nodes)
+                abbreviated_list(nodes)
             );
             findings.push(Finding::error(CHECK, sentence).advise(ADVICE));
         }
         if matches!(address.host.as_str(), "0.0.0.0" | "::") {
             let sentence = format!(
                 "node {} advertises {}, which clients cannot connect to",
-                some_of(nodes),
+                abbreviated_list(nodes),
                 address.host
             );
             findings.push(Finding::error(CHECK, sentence).advise(ADVICE));
         }
     }
     // A broker only describes its own configs, so a rejection means that the address leads to another broker.
-    let question = |node: i32| DescribeConfigsRequest {
+    let request = |node: i32| DescribeConfigsRequest {
         resources: vec![DescribeConfigsResource {
             resource_type: 4,
             resource_name: node.to_string(),
@@ -48,12 +48,12 @@ pub(super) fn check(client: &Client, layout: &Layout, deadline: Deadline) -> Vec
         }],
         ..DescribeConfigsRequest::default()
     };
-    let questions = layout.nodes.iter().map(|node| (node.id, question(node.id))).collect();
-    for (node, answer) in client.each(questions, deadline) {
-        match answer {
-            Ok(answer) => {
-                let code = answer.results.first().map_or(0, |result| result.error_code);
-                if error_of(code) == Some(ErrorCode::InvalidRequest) {
+    let requests = layout.nodes.iter().map(|node| (node.id, request(node.id))).collect();
+    for (node, response) in client.each(requests, deadline) {
+        match response {
+            Ok(response) => {
+                let code = response.results.first().map_or(0, |result| result.error_code);
+                if to_error(code) == Some(ErrorCode::InvalidRequest) {
                     let sentence = format!("the advertised address of node {node} leads to a different node");
                     findings.push(Finding::error(CHECK, sentence).advise(ADVICE));
                 }

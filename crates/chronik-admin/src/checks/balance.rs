@@ -6,7 +6,7 @@ use std::sync::Arc;
 use chronik_types::TopicPartition;
 
 use super::Finding;
-use crate::disks::copy_bytes;
+use crate::disks::replica_bytes;
 use crate::snapshot::Snapshot;
 
 const CHECK: &str = "balance";
@@ -21,7 +21,7 @@ const COUNT_MIN: usize = 10;
 
 pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
     let mut findings: Vec<Finding> =
-        snapshot.layout.topics.keys().filter_map(|name| heavy(snapshot, name)).collect();
+        snapshot.layout.topics.keys().filter_map(|name| oversized_partition(snapshot, name)).collect();
     let partitions = || snapshot.layout.partitions().map(|(_, partition)| partition);
     if let Some((node, count, share)) = busiest(snapshot, partitions().filter_map(|it| it.leader)) {
         let sentence = format!("node {node} leads {count} partitions; an even share is {share}");
@@ -37,9 +37,9 @@ pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
 }
 
 /// Returns the most frequent node, its count and the even share, if the count is far above that share.
-fn busiest(snapshot: &Snapshot, named: impl Iterator<Item = i32>) -> Option<(i32, usize, usize)> {
+fn busiest(snapshot: &Snapshot, node_ids: impl Iterator<Item = i32>) -> Option<(i32, usize, usize)> {
     let mut counts: BTreeMap<i32, usize> = snapshot.layout.nodes.iter().map(|node| (node.id, 0)).collect();
-    for node in named {
+    for node in node_ids {
         *counts.entry(node).or_default() += 1;
     }
     let share = counts.values().sum::<usize>() / counts.len().max(1);
@@ -48,11 +48,11 @@ fn busiest(snapshot: &Snapshot, named: impl Iterator<Item = i32>) -> Option<(i32
 }
 
 /// Reports a partition that is far larger than the others of its topic.
-fn heavy(snapshot: &Snapshot, name: &Arc<str>) -> Option<Finding> {
+fn oversized_partition(snapshot: &Snapshot, name: &Arc<str>) -> Option<Finding> {
     let topic = snapshot.layout.topics.get(name).filter(|topic| topic.partitions.len() > 2)?;
     let sizes = topic.partitions.iter().filter_map(|partition| {
         let id = TopicPartition::new(Arc::clone(name), partition.index);
-        Some((copy_bytes(&snapshot.disks, &id, partition.leader)?, partition.index))
+        Some((replica_bytes(&snapshot.disks, &id, partition.leader)?, partition.index))
     });
     let sizes: Vec<(u64, i32)> = sizes.collect();
     let (largest, index) = *sizes.iter().max()?;

@@ -11,7 +11,7 @@ use super::Finding;
 use super::reach::CHECK;
 use crate::configs::{Resource, describe_configs};
 use crate::layout::Layout;
-use crate::text::some_of;
+use crate::text::abbreviated_list;
 
 /// The most addresses that are contacted at once, each on its own thread.
 const ADDRESSES_AT_ONCE_MAX: usize = 64;
@@ -38,14 +38,14 @@ pub(crate) fn check(bootstrap: &Bootstrap, layout: &Layout, deadline: Deadline) 
         thread::scope(|scope| {
             let spawn = |address| scope.spawn(move || views_of(bootstrap, address, deadline));
             let threads: Vec<_> = addresses.iter().map(spawn).collect();
-            views.extend(threads.into_iter().flat_map(crate::doctor::joined));
+            views.extend(threads.into_iter().flat_map(crate::doctor::join_thread));
         });
     }
-    different_ids(&views).or_else(|| copies(&views, deadline)).into_iter().collect()
+    different_ids(&views).or_else(|| cloned_clusters(&views, deadline)).into_iter().collect()
 }
 
-/// One view for an address, or one for each of its IP addresses if they belong to different clusters. Other checks report
-/// addresses that do not respond.
+/// Returns one view for an address, or one for each of its IP addresses if they belong to different clusters. Other
+/// checks report addresses that do not respond.
 fn views_of(bootstrap: &Bootstrap, address: &Address, deadline: Deadline) -> Vec<View> {
     let sockets = survey(address, deadline).unwrap_or_default();
     let open = sockets.iter().filter(|(_, is_open)| *is_open);
@@ -80,15 +80,18 @@ fn different_ids(views: &[View]) -> Option<Finding> {
     if by_id.len() < 2 {
         return None;
     }
-    let clusters: Vec<String> =
-        by_id.iter().map(|(id, addresses)| format!("cluster {id} at {}", some_of(addresses))).collect();
+    let clusters: Vec<String> = by_id
+        .iter()
+        .map(|(id, addresses)| format!("cluster {id} at {}", abbreviated_list(addresses)))
+        .collect();
     let sentence =
         format!("the addresses belong to {} different clusters: {}", clusters.len(), clusters.join("; "));
     Some(Finding::error(CHECK, sentence).advise(ADVICE))
 }
 
-/// Clusters that were started from copies of the same data directories share their id, but each has its own process for a node id.
-fn copies(views: &[View], deadline: Deadline) -> Option<Finding> {
+/// Detects clusters that were started from copies of the same data directories. They share a cluster id, but each has
+/// its own process for a given node id.
+fn cloned_clusters(views: &[View], deadline: Deadline) -> Option<Finding> {
     let (first, others) = views.split_first()?;
     let nodes = first.client.nodes();
     others.iter().find_map(|other| {

@@ -8,7 +8,7 @@ const CHECK: &str = "data";
 pub(super) fn check(scrapes: &[(i32, &str)]) -> Vec<Finding> {
     let findings = scrapes.iter().filter_map(|(node, text)| {
         let (file_system, _) = labelled(text, "chronik_data_dir_info").next()?;
-        let place = match file_system {
+        let location = match file_system {
             "overlay" | "aufs" | "fuse.fuse-overlayfs" => {
                 "in the container's writable layer and is lost when the container is removed"
             }
@@ -18,8 +18,10 @@ pub(super) fn check(scrapes: &[(i32, &str)]) -> Vec<Finding> {
             }
             _ => return None,
         };
-        let finding =
-            Finding::warning(CHECK, format!("the data directory of node {node} is {place} ({file_system})"));
+        let finding = Finding::warning(
+            CHECK,
+            format!("the data directory of node {node} is {location} ({file_system})"),
+        );
         Some(finding.advise("put CHRONIK_DATA_DIR on a volume or a local disk").about(Subject::Node(*node)))
     });
     findings.collect()

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{Finding, Subject};
-use crate::doctor::SecondLook;
+use crate::doctor::SecondSample;
 use crate::snapshot::Snapshot;
 
 const CHECK: &str = "disks";
@@ -39,7 +39,7 @@ pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
 
 /// Reports disks that the logs will fill within a day. Only log growth counts, up to the retention limits. Other
 /// programs' files and replicas that are catching up are ignored, because their growth is temporary.
-pub(super) fn check_growth(snapshot: &Snapshot, second: &SecondLook) -> Vec<Finding> {
+pub(super) fn check_growth(snapshot: &Snapshot, second: &SecondSample) -> Vec<Finding> {
     let findings = second.disks.iter().filter_map(|(node, later)| {
         let (first, later) = (snapshot.disks.get(node)?.as_ref().ok()?, later.as_ref().ok()?);
         let growing = later.partitions.iter().filter_map(|(id, size)| {
@@ -55,9 +55,9 @@ pub(super) fn check_growth(snapshot: &Snapshot, second: &SecondLook) -> Vec<Find
         let free = later.free_bytes?;
         (1..=HOURS_MAX).find_map(|hours| {
             let mut topics: BTreeMap<&str, u128> = BTreeMap::new();
-            for (topic, rate, room) in &growing {
+            for (topic, rate, headroom) in &growing {
                 *topics.entry(topic).or_default() +=
-                    u128::from(rate.saturating_mul(hours * HOUR_S).min(*room));
+                    u128::from(rate.saturating_mul(hours * HOUR_S).min(*headroom));
             }
             let (topic, _) = topics.iter().max_by_key(|(_, bytes)| **bytes)?;
             (topics.values().sum::<u128>() > u128::from(free)).then(|| {

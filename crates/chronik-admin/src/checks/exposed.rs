@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use super::Finding;
 use super::scrape::labelled;
-use crate::text::some_of;
+use crate::text::abbreviated_list;
 
 const CHECK: &str = "exposed";
 
@@ -23,7 +23,7 @@ pub(super) fn check(scrapes: &[(i32, &str)]) -> Vec<Finding> {
     }
     let findings = open.into_iter().map(|(port, nodes)| {
         let noun = if nodes.len() == 1 { "node" } else { "nodes" };
-        let nodes = some_of(&Vec::from_iter(nodes));
+        let nodes = abbreviated_list(&Vec::from_iter(nodes));
         let sentence = format!(
             "port {port} of {noun} {nodes} requires no authentication: without ACLs, any client that reaches \
              it can delete topics"

@@ -1,12 +1,12 @@
 //! The `groups` check: finds groups with lag but no members, idle or stalled consumers, and repeated rebalances.
 
 use super::{Finding, Subject};
-use crate::doctor::SecondLook;
+use crate::doctor::SecondSample;
 use crate::events::Event;
-use crate::groups::GatheredGroup;
+use crate::groups::Group;
 use crate::snapshot::Snapshot;
-use crate::text::{grouped, shell_word};
-use crate::time::parse_moment;
+use crate::text::{shell_quote, with_separators};
+use crate::time::parse_timestamp;
 
 const CHECK: &str = "groups";
 /// The maximum number of groups reported individually. The rest are only counted.
@@ -17,7 +17,7 @@ const REBALANCES_MIN: usize = 5;
 const RECENT_MINUTES: i64 = 5;
 
 pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
-    let mut left: Vec<(&str, u64)> = snapshot
+    let mut abandoned: Vec<(&str, u64)> = snapshot
         .groups
         .groups
         .iter()
@@ -27,26 +27,26 @@ pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
             (lag > 0).then_some((group.id.as_str(), lag))
         })
         .collect();
-    left.sort_by_key(|(_, lag)| std::cmp::Reverse(*lag));
-    let mut findings: Vec<Finding> = left
+    abandoned.sort_by_key(|(_, lag)| std::cmp::Reverse(*lag));
+    let mut findings: Vec<Finding> = abandoned
         .iter()
         .take(NAMED_MAX)
         .map(|(id, lag)| {
-            let sentence = format!("{id} has no members, and its lag is {}", grouped(*lag));
+            let sentence = format!("{id} has no members, and its lag is {}", with_separators(*lag));
             Finding::warning(CHECK, sentence)
-                .advise(format!("chronik group describe {}", shell_word(id)))
+                .advise(format!("chronik group describe {}", shell_quote(id)))
                 .about(Subject::Group((*id).to_owned()))
         })
         .collect();
-    if left.len() > NAMED_MAX {
-        let sentence = format!("{} more groups have lag and no members", left.len() - NAMED_MAX);
+    if abandoned.len() > NAMED_MAX {
+        let sentence = format!("{} more groups have lag and no members", abandoned.len() - NAMED_MAX);
         findings.push(Finding::warning(CHECK, sentence).advise("chronik group list --sort lag"));
     }
     findings
 }
 
 /// Reports active groups with idle members, stalled members, or committed offsets that retention has deleted.
-pub(super) fn check_movement(snapshot: &Snapshot, second: &SecondLook) -> Vec<Finding> {
+pub(super) fn check_consumers(snapshot: &Snapshot, second: &SecondSample) -> Vec<Finding> {
     let mut findings = Vec::new();
     for group in snapshot.groups.groups.iter().filter(|group| !group.members.is_empty()) {
         let id = &group.id;
@@ -60,18 +60,18 @@ pub(super) fn check_movement(snapshot: &Snapshot, second: &SecondLook) -> Vec<Fi
         }
         let Some((first, later)) = group.commits.as_ref().zip(second.commits(id)) else { continue };
         for member in &group.members {
-            let stands = member.partitions.iter().find(|partition| {
+            let stalled = member.partitions.iter().find(|partition| {
                 let committed = first.get(*partition);
                 let end = snapshot.ends.get(*partition).map(|found| found.offset);
                 committed.is_some() && committed == later.get(*partition) && committed.copied() < end
             });
-            if let Some(partition) = stands {
+            if let Some(partition) = stalled {
                 let name = &member.client_id;
                 let sentence = format!(
                     "consumer {name} of {id} is stalled: it has lag on {partition}, but its committed offset \
                      is not advancing"
                 );
-                let advice = format!("chronik consume --next {}", shell_word(id));
+                let advice = format!("chronik consume --next {}", shell_quote(id));
                 let finding = Finding::warning(CHECK, sentence).advise(advice);
                 findings.push(finding.about(Subject::Group(id.clone())));
             }
@@ -83,7 +83,7 @@ pub(super) fn check_movement(snapshot: &Snapshot, second: &SecondLook) -> Vec<Fi
             let sentence = format!("{id}: offset {committed} of {partition} was deleted before it was read");
             findings.push(
                 Finding::warning(CHECK, sentence)
-                    .advise(format!("chronik group describe {}", shell_word(id)))
+                    .advise(format!("chronik group describe {}", shell_quote(id)))
                     .about(Subject::Group(id.clone())),
             );
         }
@@ -92,19 +92,19 @@ pub(super) fn check_movement(snapshot: &Snapshot, second: &SecondLook) -> Vec<Fi
 }
 
 /// Reports groups that rebalance repeatedly, or that are rebalancing in both samples.
-pub(super) fn check_rebalances(snapshot: &Snapshot, second: &SecondLook) -> Vec<Finding> {
+pub(super) fn check_rebalances(snapshot: &Snapshot, second: &SecondSample) -> Vec<Finding> {
     let since = second.began.0.saturating_sub(RECENT_MINUTES * 60_000);
-    let is_rebalancing = |group: &GatheredGroup| {
+    let is_rebalancing = |group: &Group| {
         matches!(&*group.state, "PreparingRebalance" | "CompletingRebalance" | "Assigning" | "Reconciling")
     };
     let findings = snapshot.groups.groups.iter().filter_map(|group| {
         let id = &group.id;
         let recent = second.events.iter().filter(|event| {
             event.about.as_ref() == Some(id)
-                && parse_moment(&event.time, second.began).is_some_and(|time| time.0 >= since)
+                && parse_timestamp(&event.time, second.began).is_some_and(|time| time.0 >= since)
         });
         let causes: Vec<&str> = recent.filter_map(Event::rebalance_reason).collect();
-        let trouble = if causes.len() >= REBALANCES_MIN && causes.len() > 2 * group.members.len() {
+        let problem = if causes.len() >= REBALANCES_MIN && causes.len() > 2 * group.members.len() {
             format!("has rebalanced {} times in {RECENT_MINUTES} minutes", causes.len())
         } else if is_rebalancing(group)
             && second.groups.groups.iter().any(|it| it.id == *id && is_rebalancing(it))
@@ -115,9 +115,11 @@ pub(super) fn check_rebalances(snapshot: &Snapshot, second: &SecondLook) -> Vec<
         };
         let cause = causes.last().map(|cause| format!("; latest cause: {cause}")).unwrap_or_default();
         let command = if causes.is_empty() { "group describe" } else { "events" };
-        let finding = Finding::warning(CHECK, format!("{id} {trouble}{cause}"));
+        let finding = Finding::warning(CHECK, format!("{id} {problem}{cause}"));
         Some(
-            finding.advise(format!("chronik {command} {}", shell_word(id))).about(Subject::Group(id.clone())),
+            finding
+                .advise(format!("chronik {command} {}", shell_quote(id)))
+                .about(Subject::Group(id.clone())),
         )
     });
     findings.collect()

@@ -9,7 +9,7 @@ use super::{Finding, Subject};
 use crate::configs::{Resource, describe_configs};
 use crate::layout::Layout;
 use crate::snapshot::Snapshot;
-use crate::text::some_of;
+use crate::text::abbreviated_list;
 
 pub(super) const CHECK: &str = "loss";
 /// The maximum number of topics named in a suggested command, to keep the output short.
@@ -32,8 +32,10 @@ pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
     let mut findings = Vec::new();
     let single = topics(|replicas, _| replicas == 1);
     if !single.is_empty() {
-        let sentence =
-            format!("{}: the replication factor is 1, so losing a node loses data", some_of(&single));
+        let sentence = format!(
+            "{}: the replication factor is 1, so losing a node loses data",
+            abbreviated_list(&single)
+        );
         let replicas = snapshot.layout.nodes.len().min(REPLICAS_WANTED);
         findings.push(finding(sentence, &single, &format!("replicas={replicas}")));
     }
@@ -41,7 +43,7 @@ pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
     if !loose.is_empty() {
         let sentence = format!(
             "{}: min.insync.replicas is 1, so acks=all may write to only one replica",
-            some_of(&loose)
+            abbreviated_list(&loose)
         );
         findings.push(finding(sentence, &loose, "min.insync.replicas=2"));
     }
@@ -49,7 +51,7 @@ pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
     if !tight.is_empty() {
         let sentence = format!(
             "{}: min.insync.replicas is not below the replication factor, so one stopped node blocks writes",
-            some_of(&tight)
+            abbreviated_list(&tight)
         );
         let advice = "add a replica, or lower min.insync.replicas";
         findings.push(Finding::warning(CHECK, sentence).advise(advice).about(first(&tight)));
@@ -77,7 +79,8 @@ pub(super) fn check_elections(client: &Client, layout: &Layout, deadline: Deadli
         configs.ok()?.pop()?.value?.eq_ignore_ascii_case("true").then_some(name)
     });
     let unclean: Vec<&Arc<str>> = unclean.collect();
-    let sentence = format!("{}: {UNCLEAN} lets an out-of-sync replica become leader", some_of(&unclean));
+    let sentence =
+        format!("{}: {UNCLEAN} lets an out-of-sync replica become leader", abbreviated_list(&unclean));
     (!unclean.is_empty()).then(|| finding(sentence, &unclean, &format!("{UNCLEAN}=false")))
 }
 

@@ -7,8 +7,8 @@ mod data;
 mod disks;
 mod exposed;
 mod groups;
+mod host;
 mod loss;
-mod machine;
 mod nodes;
 mod partitions;
 mod quorum;
@@ -24,11 +24,11 @@ use chronik_client::{Bootstrap, Client, Deadline};
 use chronik_types::TimestampMs;
 use serde::Serialize;
 
-use crate::doctor::SecondLook;
-use crate::ports::get_from_all;
+use crate::doctor::SecondSample;
+use crate::http_port::get_from_all;
 use crate::snapshot::Snapshot;
 
-pub(crate) use clusters::check as examine_clusters;
+pub(crate) use clusters::check as check_cluster_ids;
 
 /// The severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -99,7 +99,7 @@ pub fn check(snapshot: &Snapshot) -> Vec<Finding> {
         quorum::check,
         partitions::check_online,
         partitions::check_writable,
-        partitions::check_copies,
+        partitions::check_under_replicated,
         disks::check,
         loss::check,
         groups::check,
@@ -110,14 +110,14 @@ pub fn check(snapshot: &Snapshot) -> Vec<Finding> {
 }
 
 /// Runs the snapshot checks and the checks that send further Kafka requests from this machine.
-pub(crate) fn examine(
+pub(crate) fn run_protocol_checks(
     client: &Client,
     bootstrap: &Bootstrap,
     snapshot: &Snapshot,
     deadline: Deadline,
 ) -> Vec<Finding> {
     let mut findings = check(snapshot);
-    nodes::add_last_heard(client, snapshot, &mut findings, deadline);
+    nodes::add_last_fetch_time(client, snapshot, &mut findings, deadline);
     findings.extend(loss::check_elections(client, &snapshot.layout, deadline));
     findings.extend(loss::check_offsets(snapshot));
     findings.extend(racks::check(snapshot));
@@ -125,50 +125,50 @@ pub(crate) fn examine(
     findings.extend(advertised::check(client, &snapshot.layout, deadline));
     findings.extend(versions::check(client, &snapshot.layout, deadline));
     findings.extend(balance::check(snapshot));
-    findings.extend(retention::check_room(snapshot));
+    findings.extend(retention::check_disk_space(snapshot));
     findings
 }
 
 /// Runs the checks that compare two samples.
-pub(crate) fn examine_changes(snapshot: &Snapshot, second: &SecondLook) -> Vec<Finding> {
+pub(crate) fn run_sample_checks(snapshot: &Snapshot, second: &SecondSample) -> Vec<Finding> {
     let mut findings = retention::check_age(snapshot, &second.ends, &second.newest, second.began);
     findings.extend(disks::check_growth(snapshot, second));
-    findings.extend(groups::check_movement(snapshot, second));
+    findings.extend(groups::check_consumers(snapshot, second));
     findings.extend(groups::check_rebalances(snapshot, second));
     findings
 }
 
 /// Runs the checks that read `/metrics`. Also returns the first reason why a node could not be checked.
-pub(crate) fn examine_machines(
+pub(crate) fn run_http_checks(
     client: &Client,
     now: impl Fn() -> TimestampMs,
     deadline: Deadline,
 ) -> (Vec<Finding>, Option<String>) {
-    let asked_at = now();
-    let mut answers: BTreeMap<_, _> = get_from_all(client, "/metrics", deadline)
+    let sent_at = now();
+    let mut responses: BTreeMap<_, _> = get_from_all(client, "/metrics", deadline)
         .into_iter()
         .map(|(node, result)| (node, result.map_err(|error| error.to_string())))
         .collect();
-    for (node, answer) in &mut answers {
-        match answer.as_ref().map(|answer| answer.status) {
+    for (node, response) in &mut responses {
+        match response.as_ref().map(|response| response.status) {
             Ok(200) | Err(_) => {}
-            Ok(401) => *answer = Err(format!("node {node} requires a token: set CHRONIK_METRICS_TOKEN")),
-            Ok(status) => *answer = Err(format!("node {node} returned HTTP status {status} for /metrics")),
+            Ok(401) => *response = Err(format!("node {node} requires a token: set CHRONIK_METRICS_TOKEN")),
+            Ok(status) => *response = Err(format!("node {node} returned HTTP status {status} for /metrics")),
         }
     }
-    let mut findings = machine::check(&answers, asked_at, now());
+    let mut findings = host::check(&responses, sent_at, now());
     let scrapes =
-        answers.iter().filter_map(|(node, answer)| Some((*node, answer.as_ref().ok()?.body.as_str())));
+        responses.iter().filter_map(|(node, response)| Some((*node, response.as_ref().ok()?.body.as_str())));
     let scrapes: Vec<(i32, &str)> = scrapes.collect();
     for check in [data::check, exposed::check, versions::check_builds] {
         findings.extend(check(&scrapes));
     }
-    (findings, answers.into_values().find_map(Result::err))
+    (findings, responses.into_values().find_map(Result::err))
 }
 
 /// Returns the errors that stopping `node` would cause.
 pub fn check_without(snapshot: &Snapshot, node: i32) -> Vec<Finding> {
-    let then = snapshot.clone().without(node);
+    let then = snapshot.clone().without_node(node);
     let checks = [quorum::check, partitions::check_online, partitions::check_writable];
     let findings = checks.iter().flat_map(|check| check(&then));
     findings.filter(|finding| finding.level == Level::Error).collect()

@@ -9,20 +9,22 @@ use chronik_types::TimestampMs;
 
 use super::{Finding, Subject};
 use crate::snapshot::Snapshot;
-use crate::text::some_of;
+use crate::text::abbreviated_list;
 use crate::time::iso_time;
 
 const CHECK: &str = "nodes";
 
 pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
-    let away: Vec<i32> = snapshot.away().into_iter().collect();
+    let offline: Vec<i32> = snapshot.offline_nodes().into_iter().collect();
     let mut findings = Vec::new();
-    match away.as_slice() {
+    match offline.as_slice() {
         [] => {}
         [one] => {
             findings.push(Finding::error(CHECK, format!("node {one} is offline")).about(Subject::Node(*one)));
         }
-        several => findings.push(Finding::error(CHECK, format!("nodes {} are offline", some_of(several)))),
+        several => {
+            findings.push(Finding::error(CHECK, format!("nodes {} are offline", abbreviated_list(several))));
+        }
     }
     for (id, disks) in &snapshot.disks {
         if let Err(failure) = disks {
@@ -34,19 +36,19 @@ pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
 
 /// Appends the time of the node's last metadata fetch to the finding about an offline node, if the quorum leader knows
 /// it.
-pub(super) fn add_last_heard(
+pub(super) fn add_last_fetch_time(
     client: &Client,
     snapshot: &Snapshot,
     findings: &mut [Finding],
     deadline: Deadline,
 ) {
-    let Some(node) = snapshot.away().pop_first() else { return };
-    let is_about_it = |it: &&mut Finding| it.check == CHECK && it.about == Some(Subject::Node(node));
-    let Some(finding) = findings.iter_mut().find(is_about_it) else { return };
+    let Some(node) = snapshot.offline_nodes().pop_first() else { return };
+    let is_about_node = |it: &&mut Finding| it.check == CHECK && it.about == Some(Subject::Node(node));
+    let Some(finding) = findings.iter_mut().find(is_about_node) else { return };
     let partitions = vec![PartitionData { partition_index: 0 }];
     let topics = vec![TopicData { topic_name: "__cluster_metadata".to_owned(), partitions }];
-    let Ok(answer) = client.any(&DescribeQuorumRequest { topics }, deadline) else { return };
-    let logs = answer.topics.iter().flat_map(|topic| &topic.partitions);
+    let Ok(response) = client.any(&DescribeQuorumRequest { topics }, deadline) else { return };
+    let logs = response.topics.iter().flat_map(|topic| &topic.partitions);
     let mut replicas = logs.flat_map(|log| log.current_voters.iter().chain(&log.observers));
     let replica = replicas.find(|replica| replica.replica_id == node && replica.last_fetch_timestamp > 0);
     if let Some(time) = replica.and_then(|replica| iso_time(TimestampMs(replica.last_fetch_timestamp))) {
@@ -56,7 +58,7 @@ pub(super) fn add_last_heard(
 
 impl Snapshot {
     /// Returns the nodes that are registered or host replicas but are not active.
-    pub fn away(&self) -> BTreeSet<i32> {
+    pub fn offline_nodes(&self) -> BTreeSet<i32> {
         let replicas = self.layout.partitions().flat_map(|(_, partition)| partition.replicas.iter().copied());
         let mut known: BTreeSet<i32> = replicas.chain(self.fenced.keys().copied()).collect();
         for node in &self.layout.nodes {

@@ -7,7 +7,7 @@ use chronik_types::TopicPartition;
 use super::{Finding, Subject};
 use crate::layout::Partition;
 use crate::snapshot::Snapshot;
-use crate::text::some_of;
+use crate::text::abbreviated_list;
 
 const CHECK: &str = "partitions";
 
@@ -20,7 +20,7 @@ pub(super) fn check_online(snapshot: &Snapshot) -> Vec<Finding> {
         several => format!(
             "{} partitions are offline because no in-sync replica is available: {}",
             several.len(),
-            some_of(several)
+            abbreviated_list(several)
         ),
     };
     vec![Finding::error(CHECK, sentence).about(first(&offline))]
@@ -29,41 +29,42 @@ pub(super) fn check_online(snapshot: &Snapshot) -> Vec<Finding> {
 /// Reports partitions whose leader rejects `acks=all`.
 pub(super) fn check_writable(snapshot: &Snapshot) -> Vec<Finding> {
     let needed = |topic: &Arc<str>, partition: &Partition| {
-        snapshot.needed_in_sync(topic, partition.replicas.len()).filter(|_| partition.leader.is_some())
+        snapshot.required_in_sync(topic, partition.replicas.len()).filter(|_| partition.leader.is_some())
     };
-    let refusing = partitions(snapshot, |topic, partition| {
+    let rejecting = partitions(snapshot, |topic, partition| {
         needed(topic, partition).is_some_and(|needed| partition.in_sync.len() < needed)
     });
-    let sentence = match refusing.as_slice() {
+    let sentence = match rejecting.as_slice() {
         [] => return Vec::new(),
         [one] => {
             let partition = snapshot.layout.partition(one);
-            let here = partition.map_or(0, |partition| partition.in_sync.len());
+            let in_sync_count = partition.map_or(0, |partition| partition.in_sync.len());
             let needed = partition.and_then(|partition| needed(&one.topic, partition)).unwrap_or(0);
-            format!("{one} rejects acks=all: {here} of {needed} required replicas in sync")
+            format!("{one} rejects acks=all: {in_sync_count} of {needed} required replicas in sync")
         }
         several => {
             format!(
                 "{} partitions reject acks=all because fewer than min.insync.replicas are in sync: {}",
                 several.len(),
-                some_of(several)
+                abbreviated_list(several)
             )
         }
     };
-    vec![Finding::error(CHECK, sentence).about(first(&refusing))]
+    vec![Finding::error(CHECK, sentence).about(first(&rejecting))]
 }
 
 /// Reports under-replicated partitions.
-pub(super) fn check_copies(snapshot: &Snapshot) -> Vec<Finding> {
-    let behind = partitions(snapshot, |_, partition| partition.leader.is_some() && partition.is_behind());
-    let sentence = match behind.as_slice() {
+pub(super) fn check_under_replicated(snapshot: &Snapshot) -> Vec<Finding> {
+    let under_replicated =
+        partitions(snapshot, |_, partition| partition.leader.is_some() && partition.is_under_replicated());
+    let sentence = match under_replicated.as_slice() {
         [] => return Vec::new(),
         [one] => format!("{one} is under-replicated"),
         several => {
-            format!("{} partitions are under-replicated: {}", several.len(), some_of(several))
+            format!("{} partitions are under-replicated: {}", several.len(), abbreviated_list(several))
         }
     };
-    vec![Finding::error(CHECK, sentence).about(first(&behind))]
+    vec![Finding::error(CHECK, sentence).about(first(&under_replicated))]
 }
 
 /// Returns the first partition's topic as the subject.

@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 use super::Finding;
 use crate::snapshot::Snapshot;
-use crate::text::some_of;
+use crate::text::abbreviated_list;
 
 const CHECK: &str = "quorum";
 
@@ -14,27 +14,28 @@ pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
              is online";
         return vec![Finding::error(CHECK, sentence)];
     }
-    let silent: Vec<i32> = snapshot.voters.iter().filter(|(_, here)| !**here).map(|(id, _)| *id).collect();
-    if silent.is_empty() {
+    let inactive: Vec<i32> =
+        snapshot.voters.iter().filter(|(_, active)| !**active).map(|(id, _)| *id).collect();
+    if inactive.is_empty() {
         return Vec::new();
     }
-    let (voters, here) = (snapshot.voters.len(), snapshot.voters.len() - silent.len());
+    let (voters, active) = (snapshot.voters.len(), snapshot.voters.len() - inactive.len());
     let majority = voters / 2 + 1;
-    let finding = match here.cmp(&majority) {
+    let finding = match active.cmp(&majority) {
         Ordering::Less => {
-            let back = some_of(&silent);
+            let offline = abbreviated_list(&inactive);
             let sentence = format!(
-                "{here} of {voters} voters are active, but {majority} are required: metadata changes are \
-                 blocked; offline voters: {back}"
+                "{active} of {voters} voters are active, but {majority} are required: metadata changes are \
+                 blocked; offline voters: {offline}"
             );
             Finding::error(CHECK, sentence)
         }
         Ordering::Equal => {
             let sentence =
-                format!("{here} of {voters} voters are active: losing another blocks all metadata changes");
+                format!("{active} of {voters} voters are active: losing another blocks all metadata changes");
             Finding::warning(CHECK, sentence)
         }
-        Ordering::Greater => Finding::warning(CHECK, format!("{here} of {voters} voters are active")),
+        Ordering::Greater => Finding::warning(CHECK, format!("{active} of {voters} voters are active")),
     };
     vec![finding]
 }

@@ -8,7 +8,7 @@ use chronik_types::TopicPartition;
 use super::loss::CHECK;
 use super::{Finding, Subject};
 use crate::snapshot::Snapshot;
-use crate::text::{counted, some_of};
+use crate::text::{abbreviated_list, counted};
 
 pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
     let nodes = &snapshot.layout.nodes;
@@ -20,7 +20,7 @@ pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
     if let Some(first) = without_rack.first() {
         let sentence = format!(
             "replicas are not spread over racks, because no rack is set on node {}",
-            some_of(&without_rack)
+            abbreviated_list(&without_rack)
         );
         let advice = "set CHRONIK_RACK (broker.rack) on every node";
         return vec![Finding::warning(CHECK, sentence).advise(advice).about(Subject::Node(*first))];
@@ -42,7 +42,8 @@ pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
     );
     let finding = |partitions: &[TopicPartition], state: &str| {
         let topic = partitions.first()?.topic.to_string();
-        let sentence = format!("{} {state}: {}", counted(partitions.len(), "partition"), some_of(partitions));
+        let sentence =
+            format!("{} {state}: {}", counted(partitions.len(), "partition"), abbreviated_list(partitions));
         Some(Finding::warning(CHECK, sentence).advise(&advice).about(Subject::Topic(topic)))
     };
     let confined = finding(&confined, "with all replicas in one rack");

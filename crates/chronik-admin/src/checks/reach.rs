@@ -9,8 +9,8 @@ pub(super) const CHECK: &str = "reach";
 pub(super) fn check(bootstrap: &Bootstrap, deadline: Deadline) -> Vec<Finding> {
     let mut findings = Vec::new();
     for address in &bootstrap.addresses {
-        let numbers = match survey(address, deadline) {
-            Ok(numbers) => numbers,
+        let sockets = match survey(address, deadline) {
+            Ok(sockets) => sockets,
             Err(error) => {
                 findings.push(Finding::error(
                     CHECK,
@@ -19,12 +19,12 @@ pub(super) fn check(bootstrap: &Bootstrap, deadline: Deadline) -> Vec<Finding> {
                 continue;
             }
         };
-        let works = numbers.iter().find(|(_, is_open)| *is_open).map(|(number, _)| number.ip());
-        let closed = numbers.iter().find(|(_, is_open)| !is_open).map(|(number, _)| number.ip());
+        let works = sockets.iter().find(|(_, is_open)| *is_open).map(|(socket, _)| socket.ip());
+        let closed = sockets.iter().find(|(_, is_open)| !is_open).map(|(socket, _)| socket.ip());
         match (works, closed) {
             (None, _) => findings.push(Finding::error(CHECK, format!("nothing is listening on {address}"))),
             // Clients that try only the first IP address fail to connect.
-            (Some(works), Some(closed)) if numbers.first().is_some_and(|(_, is_open)| !is_open) => {
+            (Some(works), Some(closed)) if sockets.first().is_some_and(|(_, is_open)| !is_open) => {
                 let host = &address.host;
                 let sentence = format!(
                     "{host} resolves to {closed} first, but nothing is listening there; {works} works"

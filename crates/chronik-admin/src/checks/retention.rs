@@ -6,7 +6,7 @@ use std::sync::Arc;
 use chronik_types::{TimestampMs, TopicPartition};
 
 use super::Finding;
-use crate::disks::copy_bytes;
+use crate::disks::replica_bytes;
 use crate::offsets::Offsets;
 use crate::snapshot::Snapshot;
 use crate::text::counted;
@@ -41,8 +41,8 @@ pub(super) fn check_age(
         if let Some(age_ms) = ages.min().filter(|age_ms| *age_ms > retention_ms) {
             let sentence = format!(
                 "{name}: records are {} old on arrival and expire immediately, because retention.ms is {}",
-                span(age_ms),
-                span(retention_ms)
+                format_duration(age_ms),
+                format_duration(retention_ms)
             );
             let advice = format!("chronik topic alter {name} message.timestamp.type=LogAppendTime");
             findings.push(Finding::error(CHECK, sentence).advise(advice));
@@ -52,7 +52,7 @@ pub(super) fn check_age(
 }
 
 /// Reports topics whose `retention.bytes`, which applies per partition, exceeds a node's free disk space.
-pub(super) fn check_room(snapshot: &Snapshot) -> Vec<Finding> {
+pub(super) fn check_disk_space(snapshot: &Snapshot) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (name, topic) in &snapshot.layout.topics {
         let Some(limit) = snapshot.settings.get(name).and_then(|settings| settings.retention_bytes) else {
@@ -60,10 +60,10 @@ pub(super) fn check_room(snapshot: &Snapshot) -> Vec<Finding> {
         };
         for (node, disks) in &snapshot.disks {
             let Some(free) = disks.as_ref().ok().and_then(|disks| disks.free_bytes) else { continue };
-            let held = topic.partitions.iter().filter(|partition| partition.replicas.contains(node));
-            let growth = held.map(|partition| {
+            let hosted = topic.partitions.iter().filter(|partition| partition.replicas.contains(node));
+            let growth = hosted.map(|partition| {
                 let id = TopicPartition::new(Arc::clone(name), partition.index);
-                limit.saturating_sub(copy_bytes(&snapshot.disks, &id, Some(*node)).unwrap_or(0))
+                limit.saturating_sub(replica_bytes(&snapshot.disks, &id, Some(*node)).unwrap_or(0))
             });
             let growth: u64 = growth.fold(0, u64::saturating_add);
             if growth > free {
@@ -82,7 +82,7 @@ pub(super) fn check_room(snapshot: &Snapshot) -> Vec<Finding> {
 }
 
 /// Formats a duration, rounded to its largest unit: `12 days`.
-fn span(ms: i64) -> String {
+fn format_duration(ms: i64) -> String {
     let units = [(86_400_000, "day"), (3_600_000, "hour"), (60_000, "minute"), (1_000, "second")];
     let (unit_ms, unit) = units.into_iter().find(|(unit_ms, _)| ms >= *unit_ms).unwrap_or((1, "millisecond"));
     counted(ms.saturating_add(unit_ms / 2) / unit_ms, unit)

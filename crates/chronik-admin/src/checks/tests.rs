@@ -8,21 +8,21 @@ use chronik_types::TopicPartition;
 use super::*;
 use crate::disks::NodeDisks;
 use crate::events::Event;
-use crate::groups::{GatheredGroup, Member};
+use crate::groups::{Group, Member};
 use crate::layout::{Layout, Partition, Topic};
-use crate::offsets::{Found, Offsets};
+use crate::offsets::{OffsetAndTimestamp, Offsets};
 use crate::overview::Overview;
 use crate::snapshot::{Snapshot, TopicSettings};
 
 /// Builds a cluster with three voters and the given active nodes. Each topic is `NAME MIN_ISR REPLICAS/ISR…`; the first
 /// in-sync replica is the leader.
-fn cluster(here: &[i32], topics: &[&str]) -> Snapshot {
+fn cluster(active: &[i32], topics: &[&str]) -> Snapshot {
     let address = |id: &i32| Address { host: format!("node-{id}"), port: 9092 };
-    let nodes = here.iter().map(|id| Node { id: *id, address: address(id), rack: None });
+    let nodes = active.iter().map(|id| Node { id: *id, address: address(id), rack: None });
     let mut snapshot = Snapshot {
         layout: Layout { nodes: nodes.collect(), controller: Some(1), ..Layout::default() },
-        voters: (1..=3).map(|id| (id, here.contains(&id))).collect(),
-        disks: here.iter().map(|id| (*id, Ok(NodeDisks::default()))).collect::<BTreeMap<_, _>>(),
+        voters: (1..=3).map(|id| (id, active.contains(&id))).collect(),
+        disks: active.iter().map(|id| (*id, Ok(NodeDisks::default()))).collect::<BTreeMap<_, _>>(),
         ..Snapshot::default()
     };
     for line in topics {
@@ -55,7 +55,7 @@ fn sentences(snapshot: &Snapshot) -> Vec<String> {
 fn healthy_cluster_has_no_findings() {
     let snapshot = cluster(&[1, 2, 3], &["orders 2 1,2,3/1,2,3 2,3,1/2,3,1"]);
     assert_eq!(sentences(&snapshot), [""; 0]);
-    assert_eq!(Overview::of(&snapshot).verdict, "All 3 nodes are ready.");
+    assert_eq!(Overview::new(&snapshot).verdict, "All 3 nodes are ready.");
 }
 
 #[test]
@@ -71,15 +71,15 @@ fn offline_node_and_its_effects_are_reported() {
         "audit: min.insync.replicas is not below the replication factor, so one stopped node blocks writes",
     ];
     assert_eq!(sentences(&snapshot), wanted);
-    let overview = Overview::of(&snapshot);
+    let overview = Overview::new(&snapshot);
     assert_eq!(overview.verdict, "2 of 3 nodes are ready: node 2 is offline. 4 errors found.");
     assert!(!overview.is_well);
 }
 
 #[test]
 fn node_is_safe_to_stop_only_if_the_others_suffice() {
-    let check = |here: &[i32], topics: &[&str], node: i32, wanted: &[&str]| {
-        let findings = check_without(&cluster(here, topics), node);
+    let check = |active: &[i32], topics: &[&str], node: i32, wanted: &[&str]| {
+        let findings = check_without(&cluster(active, topics), node);
         let sentences: Vec<&str> = findings.iter().map(|finding| finding.sentence.as_str()).collect();
         assert_eq!(sentences, wanted, "{topics:?} without {node}");
     };
@@ -102,7 +102,7 @@ fn node_is_safe_to_stop_only_if_the_others_suffice() {
     );
 }
 
-fn said(findings: impl IntoIterator<Item = Finding>) -> Vec<String> {
+fn messages(findings: impl IntoIterator<Item = Finding>) -> Vec<String> {
     findings.into_iter().map(|finding| finding.sentence).collect()
 }
 
@@ -111,7 +111,7 @@ fn orders(partition: i32) -> TopicPartition {
 }
 
 fn offsets(offset: i64, timestamp: i64) -> Offsets {
-    Offsets::from([(orders(0), Found { offset, timestamp: TimestampMs(timestamp) })])
+    Offsets::from([(orders(0), OffsetAndTimestamp { offset, timestamp: TimestampMs(timestamp) })])
 }
 
 /// Builds the disk of node 1, with its free space and the sizes of the partitions of `orders` in MB.
@@ -131,36 +131,39 @@ fn node_with_a_full_disk_is_not_ready() {
         sentences(&snapshot),
         ["the disk of node 1 is full: the node rejects writes until space is freed"]
     );
-    assert_eq!(Overview::of(&snapshot).verdict, "2 of 3 nodes are ready: node 1 is full. 1 error found.");
+    assert_eq!(Overview::new(&snapshot).verdict, "2 of 3 nodes are ready: node 1 is full. 1 error found.");
 }
 
 #[test]
 fn disk_forecast_counts_only_log_growth_within_retention() {
     let mut snapshot = Snapshot { disks: disk(90_000, &[100]), ..cluster(&[1], &["orders 1 1/1"]) };
-    let look = |snapshot: &Snapshot, disks| {
-        said(examine_changes(snapshot, &SecondLook { disks, elapsed_ms: 5_000, ..SecondLook::default() }))
+    let run = |snapshot: &Snapshot, disks| {
+        messages(run_sample_checks(
+            snapshot,
+            &SecondSample { disks, elapsed_ms: 5_000, ..SecondSample::default() },
+        ))
     };
     let wanted = "the disk of node 1 will be full within 9 h at the current rate; orders is growing fastest";
-    assert_eq!(look(&snapshot, disk(90_000, &[115])), [wanted]);
-    assert_eq!(look(&snapshot, disk(1_000, &[100])), [""; 0], "another program used the space");
+    assert_eq!(run(&snapshot, disk(90_000, &[115])), [wanted]);
+    assert_eq!(run(&snapshot, disk(1_000, &[100])), [""; 0], "another program used the space");
     snapshot.settings.get_mut("orders").unwrap().retention_ms = Some(3_600_000);
-    assert_eq!(look(&snapshot, disk(90_000, &[115])), [""; 0], "retention limits the growth");
+    assert_eq!(run(&snapshot, disk(90_000, &[115])), [""; 0], "retention limits the growth");
 }
 
 #[test]
 fn records_that_expire_on_arrival_are_reported() {
     let mut snapshot = Snapshot { ends: offsets(0, 0), ..cluster(&[1], &["orders 1 1/1"]) };
     snapshot.settings.get_mut("orders").unwrap().retention_ms = Some(1_000);
-    let look = |newest| {
+    let run = |newest| {
         let (ends, began) = (offsets(1, 0), TimestampMs(9_000_000));
-        said(examine_changes(
+        messages(run_sample_checks(
             &snapshot,
-            &SecondLook { ends, newest, began, elapsed_ms: 5_000, ..SecondLook::default() },
+            &SecondSample { ends, newest, began, elapsed_ms: 5_000, ..SecondSample::default() },
         ))
     };
-    assert_eq!(look(offsets(0, 9_000_001)), [""; 0]);
+    assert_eq!(run(offsets(0, 9_000_001)), [""; 0]);
     assert_eq!(
-        look(offsets(0, 1_800_000)),
+        run(offsets(0, 1_800_000)),
         [
             "orders: records are 2 hours old on arrival and expire immediately, because retention.ms is 1 second"
         ]
@@ -172,7 +175,7 @@ fn retention_bytes_applies_per_partition() {
     let mut snapshot = Snapshot { disks: disk(5_000, &[]), ..cluster(&[1], &["orders 1 1/1 1/1"]) };
     for (limit, count) in [(2_000_000_000, 0), (3_000_000_000, 1)] {
         snapshot.settings.get_mut("orders").unwrap().retention_bytes = Some(limit);
-        assert_eq!(retention::check_room(&snapshot).len(), count);
+        assert_eq!(retention::check_disk_space(&snapshot).len(), count);
     }
 }
 
@@ -185,22 +188,22 @@ fn imbalance_is_reported() {
         "node 1 leads 12 partitions; an even share is 4",
         "node 1 hosts 12 replicas; an even share is 4",
     ];
-    assert_eq!(said(balance::check(&snapshot)), wanted);
+    assert_eq!(messages(balance::check(&snapshot)), wanted);
 }
 
 #[test]
 fn offsets_topic_with_too_few_replicas_is_reported() {
-    let look = |here: &[i32]| said(loss::check_offsets(&cluster(here, &["__consumer_offsets 1 1/1"])));
-    assert_eq!(look(&[1]), [""; 0]);
+    let run = |active: &[i32]| messages(loss::check_offsets(&cluster(active, &["__consumer_offsets 1 1/1"])));
+    assert_eq!(run(&[1]), [""; 0]);
     assert_eq!(
-        look(&[1, 2, 3]),
+        run(&[1, 2, 3]),
         ["__consumer_offsets has 1 of 3 replicas: losing a node may lose committed offsets"]
     );
 }
 
 #[test]
 fn idle_stalled_and_rebalancing_groups_are_reported() {
-    let look = |state: &str, committed: i64, rebalanced_at: &str| {
+    let run = |state: &str, committed: i64, rebalanced_at: &str| {
         let member = |partitions| Member {
             id: "m".into(),
             client_id: "reader".into(),
@@ -209,7 +212,7 @@ fn idle_stalled_and_rebalancing_groups_are_reported() {
             partitions,
         };
         let mut snapshot = Snapshot { starts: offsets(20, 0), ends: offsets(30, 0), ..Snapshot::default() };
-        snapshot.groups.groups.push(GatheredGroup {
+        snapshot.groups.groups.push(Group {
             id: "billing".into(),
             state: state.into(),
             kind: "classic".into(),
@@ -217,7 +220,7 @@ fn idle_stalled_and_rebalancing_groups_are_reported() {
             members: vec![member(vec![orders(0)]), member(Vec::new())],
             commits: Some(BTreeMap::from([(orders(0), committed)])),
         });
-        let told = serde_json::json!({
+        let json = serde_json::json!({
             "time": format!("1970-01-01T{rebalanced_at}:00.000Z"),
             "node": 1,
             "number": 1,
@@ -225,11 +228,11 @@ fn idle_stalled_and_rebalancing_groups_are_reported() {
             "about": "billing",
             "text": "preparing to rebalance: member m joined",
         });
-        let event: Event = serde_json::from_value(told).unwrap();
+        let event: Event = serde_json::from_value(json).unwrap();
         let (groups, events, began) = (snapshot.groups.clone(), vec![event; 5], TimestampMs(3_600_000));
-        said(examine_changes(
+        messages(run_sample_checks(
             &snapshot,
-            &SecondLook { groups, events, began, elapsed_ms: 5_000, ..SecondLook::default() },
+            &SecondSample { groups, events, began, elapsed_ms: 5_000, ..SecondSample::default() },
         ))
     };
     let wanted = [
@@ -238,8 +241,8 @@ fn idle_stalled_and_rebalancing_groups_are_reported() {
         "billing: offset 10 of orders-0 was deleted before it was read",
         "billing has rebalanced 5 times in 5 minutes; latest cause: member m joined",
     ];
-    assert_eq!(look("Stable", 10, "00:58"), wanted);
-    assert_eq!(look("PreparingRebalance", 30, "00:10"), ["billing is still rebalancing after 5 s"]);
+    assert_eq!(run("Stable", 10, "00:58"), wanted);
+    assert_eq!(run("PreparingRebalance", 30, "00:10"), ["billing is still rebalancing after 5 s"]);
 }
 
 #[test]
@@ -256,17 +259,17 @@ fn problems_in_node_metrics_are_reported() {
         scrape("1.1", "overlay", "0.0.0.0:3", 0),
     ];
     let scrapes: Vec<(i32, &str)> = (1..).zip(texts.iter().map(String::as_str)).collect();
-    let look = |scrapes| {
-        said([data::check, exposed::check, versions::check_builds].map(|check| check(scrapes)).concat())
+    let run = |scrapes| {
+        messages([data::check, exposed::check, versions::check_builds].map(|check| check(scrapes)).concat())
     };
-    assert_eq!(look(&scrapes[..2]), [""; 0]);
+    assert_eq!(run(&scrapes[..2]), [""; 0]);
     let wanted = [
         "the data directory of node 3 is in the container's writable layer and is lost when the container is \
          removed (overlay)",
         "port 3 of node 3 requires no authentication: without ACLs, any client that reaches it can delete topics",
         "the nodes run different releases: 1.0 on 1, 2; 1.1 on 3",
     ];
-    assert_eq!(look(&scrapes), wanted);
+    assert_eq!(run(&scrapes), wanted);
 }
 
 #[test]
@@ -276,7 +279,7 @@ fn partitions_in_too_few_racks_are_reported() {
         for (node, rack) in snapshot.layout.nodes.iter_mut().zip(racks) {
             node.rack = rack.map(str::to_owned);
         }
-        assert_eq!(said(racks::check(&snapshot)), wanted, "{racks:?}, {topics:?}");
+        assert_eq!(messages(racks::check(&snapshot)), wanted, "{racks:?}, {topics:?}");
     };
     let racks = ["a", "a", "b", "c"].map(Some);
     check(

@@ -7,7 +7,7 @@ use chronik_client::{Client, Deadline};
 use super::Finding;
 use super::scrape::labelled;
 use crate::layout::Layout;
-use crate::text::some_of;
+use crate::text::abbreviated_list;
 
 const CHECK: &str = "versions";
 
@@ -20,11 +20,11 @@ pub(super) fn check(client: &Client, layout: &Layout, deadline: Deadline) -> Vec
         let known = newest.entry(*api).or_insert(*last);
         *known = (*known).max(*last);
     }
-    let is_older = |spoken: &BTreeMap<i16, (i16, i16)>| {
-        newest.iter().any(|(api, newest)| spoken.get(api).is_none_or(|(_, last)| last < newest))
+    let is_older = |supported: &BTreeMap<i16, (i16, i16)>| {
+        newest.iter().any(|(api, newest)| supported.get(api).is_none_or(|(_, last)| last < newest))
     };
     let older: Vec<i32> =
-        versions.iter().filter(|(_, spoken)| is_older(spoken)).map(|(node, _)| *node).collect();
+        versions.iter().filter(|(_, supported)| is_older(supported)).map(|(node, _)| *node).collect();
     match older.as_slice() {
         [] => Vec::new(),
         [one] => vec![Finding::warning(
@@ -32,8 +32,10 @@ pub(super) fn check(client: &Client, layout: &Layout, deadline: Deadline) -> Vec
             format!("node {one} runs an older version: the upgrade is not finished"),
         )],
         several => {
-            let sentence =
-                format!("nodes {} run an older version: the upgrade is not finished", some_of(several));
+            let sentence = format!(
+                "nodes {} run an older version: the upgrade is not finished",
+                abbreviated_list(several)
+            );
             vec![Finding::warning(CHECK, sentence)]
         }
     }
@@ -51,6 +53,6 @@ pub(super) fn check_builds(scrapes: &[(i32, &str)]) -> Vec<Finding> {
         return Vec::new();
     }
     let builds: Vec<String> =
-        builds.iter().map(|(build, nodes)| format!("{build} on {}", some_of(nodes))).collect();
+        builds.iter().map(|(build, nodes)| format!("{build} on {}", abbreviated_list(nodes))).collect();
     vec![Finding::warning(CHECK, format!("the nodes run different releases: {}", builds.join("; ")))]
 }

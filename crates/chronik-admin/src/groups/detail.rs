@@ -7,8 +7,8 @@ use chronik_client::{Client, Deadline};
 use chronik_types::TopicPartition;
 use serde::Serialize;
 
-use super::gather::{add_details, lag_of, list_groups};
-use super::{GatheredGroup, Member, no_group};
+use super::fetch::{add_details, lag_of, list_groups};
+use super::{Group, Member, no_group};
 use crate::error::AdminError;
 use crate::layout::Layout;
 use crate::offsets::{Offsets, Place, offsets_at};
@@ -59,7 +59,9 @@ pub fn describe_group(client: &Client, id: &str, deadline: Deadline) -> Result<G
     let Some(group) = listed.groups.into_iter().find(|group| group.id == id) else {
         // The group may exist on a coordinator that did not respond.
         return Err(match listed.missing.into_iter().next() {
-            Some(missing) => AdminError::Away { attempt: format!("cannot find group {id}"), reason: missing },
+            Some(missing) => {
+                AdminError::Unavailable { operation: format!("cannot find group {id}"), reason: missing }
+            }
             None => no_group(id),
         });
     };
@@ -68,7 +70,7 @@ pub fn describe_group(client: &Client, id: &str, deadline: Deadline) -> Result<G
     let [group] = groups;
     let topics: Vec<String> = group.topics().into_iter().map(ToString::to_string).collect();
     // A topic may have been deleted after the commit.
-    let mut layout = Layout::of_all(client, deadline)?;
+    let mut layout = Layout::fetch_all(client, deadline)?;
     layout.topics.retain(|name, _| topics.iter().any(|topic| **topic == **name));
     let starts = offsets_at(client, &layout, layout.ids(), Place::Start, deadline)?;
     let ends = offsets_at(client, &layout, layout.ids(), Place::End, deadline)?;
@@ -77,7 +79,7 @@ pub fn describe_group(client: &Client, id: &str, deadline: Deadline) -> Result<G
 
 impl GroupDetail {
     /// Combines a group with the start and end offsets of its partitions.
-    pub fn assemble(group: GatheredGroup, layout: &Layout, starts: &Offsets, ends: &Offsets) -> Self {
+    pub fn assemble(group: Group, layout: &Layout, starts: &Offsets, ends: &Offsets) -> Self {
         let lag = group.lag(layout, starts, ends);
         let readers: BTreeMap<&TopicPartition, &str> = group
             .members
@@ -118,7 +120,7 @@ impl GroupDetail {
 
 /// Returns the error for resetting a group with active members, which would overwrite the new offsets. Returns `None`
 /// if the group is empty.
-pub fn members_refusal(group: &GroupDetail) -> Option<AdminError> {
+pub fn active_members_error(group: &GroupDetail) -> Option<AdminError> {
     const NAMED_MAX: usize = 5;
     if group.members.is_empty() {
         return None;
@@ -129,8 +131,8 @@ pub fn members_refusal(group: &GroupDetail) -> Option<AdminError> {
     let more = group.members.len().saturating_sub(NAMED_MAX);
     let more = if more > 0 { format!(" and {more} more") } else { String::new() };
     let members = counted(group.members.len(), "member");
-    Some(AdminError::Refused {
-        attempt: format!("cannot reset {}", group.group),
+    Some(AdminError::Rejected {
+        operation: format!("cannot reset {}", group.group),
         reason: format!("the group has {members}; stop its consumers first: {names}{more}"),
     })
 }

@@ -1,14 +1,14 @@
 //! Consumer groups: members, committed offsets and lag.
 
 mod detail;
-mod gather;
+mod fetch;
 mod members;
 
 use serde::Serialize;
 
-pub use detail::{GroupDetail, GroupPartition, describe_group, members_refusal};
-pub(crate) use gather::add_details;
-pub use gather::{Gathered, GatheredGroup, gather_groups};
+pub use detail::{GroupDetail, GroupPartition, active_members_error, describe_group};
+pub(crate) use fetch::add_details;
+pub use fetch::{Group, GroupList, fetch_groups};
 pub use members::Member;
 
 use crate::error::AdminError;
@@ -35,7 +35,7 @@ pub struct GroupSummary {
     pub topics: Vec<String>,
 }
 
-impl GatheredGroup {
+impl Group {
     /// Summarizes the group.
     pub fn summary(&self, layout: &Layout, starts: &Offsets, ends: &Offsets) -> GroupSummary {
         GroupSummary {
@@ -52,5 +52,5 @@ impl GatheredGroup {
 
 /// Builds the error for a group that does not exist.
 pub(crate) fn no_group(id: &str) -> AdminError {
-    AdminError::Wrong(format!("group {id} does not exist; run 'chronik group list' to see all groups"))
+    AdminError::Invalid(format!("group {id} does not exist; run 'chronik group list' to see all groups"))
 }

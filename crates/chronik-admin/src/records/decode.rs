@@ -57,20 +57,20 @@ fn copy(id: &TopicPartition, record: &StoredRecord<'_>) -> Record {
 /// offset; the abort marker ends it.
 struct Aborted<'a> {
     /// The transactions not reached yet, sorted by descending first offset.
-    to_come: Vec<&'a AbortedTransaction>,
+    upcoming: Vec<&'a AbortedTransaction>,
     producers: BTreeSet<i64>,
 }
 
 impl<'a> Aborted<'a> {
     fn new(transactions: &'a [AbortedTransaction]) -> Self {
-        let mut to_come: Vec<_> = transactions.iter().collect();
-        to_come.sort_by_key(|transaction| std::cmp::Reverse(transaction.first_offset));
-        Self { to_come, producers: BTreeSet::new() }
+        let mut upcoming: Vec<_> = transactions.iter().collect();
+        upcoming.sort_by_key(|transaction| std::cmp::Reverse(transaction.first_offset));
+        Self { upcoming, producers: BTreeSet::new() }
     }
 
     /// Returns whether a batch is a control batch or belongs to an aborted transaction.
     fn hides(&mut self, batch: &Batch<'_>, last_offset: i64) -> Result<bool, BatchError> {
-        while let Some(begun) = self.to_come.pop_if(|transaction| transaction.first_offset <= last_offset) {
+        while let Some(begun) = self.upcoming.pop_if(|transaction| transaction.first_offset <= last_offset) {
             self.producers.insert(begun.producer_id);
         }
         let producer_id = batch.header.producer_id.get();

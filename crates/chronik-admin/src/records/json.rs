@@ -8,7 +8,7 @@ use serde::ser::SerializeMap as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{NewRecord, Record, RecordHeader, base64};
-use crate::time::{iso_time, parse_moment};
+use crate::time::{iso_time, parse_timestamp};
 
 impl Serialize for Record {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -114,7 +114,7 @@ impl<'de> Deserialize<'de> for NewRecord {
             None => None,
             Some(Time::Number(ms)) => Some(TimestampMs(ms)),
             Some(Time::Text(text)) => {
-                let time = parse_moment(&text, TimestampMs::NONE).filter(|_| text.contains('-'));
+                let time = parse_timestamp(&text, TimestampMs::NONE).filter(|_| text.contains('-'));
                 Some(time.ok_or_else(|| {
                     D::Error::custom(format!(
                         "invalid time '{text}'; expected a time such as 2026-12-21T22:31:48.720Z"

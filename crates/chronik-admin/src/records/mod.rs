@@ -12,7 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use chronik_types::TimestampMs;
 
-pub use producer::{BATCH_BYTES_MAX, NewRecord, Producer, Sent};
+pub use producer::{BATCH_BYTES_MAX, NewRecord, Producer, RecordMetadata};
 pub use reader::{Range, Reader};
 pub use tail::last_records;
 

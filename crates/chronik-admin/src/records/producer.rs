@@ -13,7 +13,7 @@ use chronik_protocol::records::{BatchBuilder, BatchOptions, Header};
 use chronik_types::{ErrorCode, ProducerEpoch, ProducerId, TimestampMs};
 
 use super::RecordHeader;
-use crate::error::{AdminError, error_of, reason};
+use crate::error::{AdminError, reason, to_error};
 use crate::layout::Layout;
 
 /// The number of bytes buffered before a send: half of a topic's default `max.message.bytes`.
@@ -21,7 +21,7 @@ pub const BATCH_BYTES_MAX: usize = 512 * 1024;
 /// The maximum encoding overhead of a record, excluding headers.
 const RECORD_EXTRA_BYTES: usize = 32;
 /// The retry backoff while a partition has no leader or too few in-sync replicas.
-const PAUSE: Duration = Duration::from_millis(200);
+const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 
 /// A record to be written.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -40,7 +40,7 @@ pub struct NewRecord {
 
 /// The location of a batch that was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Sent {
+pub struct RecordMetadata {
     /// The partition.
     pub partition: i32,
     /// The offset of the first record.
@@ -63,7 +63,7 @@ pub struct Producer {
     waiting: BTreeMap<i32, Vec<NewRecord>>,
     waiting_bytes: usize,
     /// Selects the partition for records without a key. It advances with each send.
-    turn: usize,
+    round_robin: usize,
 }
 
 impl Producer {
@@ -77,15 +77,15 @@ impl Producer {
             producer_epoch: -1,
             ..InitProducerIdRequest::default()
         };
-        let answer = loop {
-            let answer = client.any(&request, deadline)?;
-            match error_of(answer.error_code) {
-                None => break answer,
-                Some(error) if error.is_retriable() && deadline.pause(PAUSE) => {}
+        let response = loop {
+            let response = client.any(&request, deadline)?;
+            match to_error(response.error_code) {
+                None => break response,
+                Some(error) if error.is_retriable() && deadline.pause(RETRY_BACKOFF) => {}
                 Some(_) => {
-                    return Err(AdminError::refused(
+                    return Err(AdminError::rejected(
                         "cannot initialize the producer",
-                        answer.error_code,
+                        response.error_code,
                         None,
                     ));
                 }
@@ -95,31 +95,31 @@ impl Producer {
             client,
             layout,
             topic: topic.into(),
-            identity: (ProducerId(answer.producer_id), ProducerEpoch(answer.producer_epoch)),
+            identity: (ProducerId(response.producer_id), ProducerEpoch(response.producer_epoch)),
             sequences: BTreeMap::new(),
             waiting: BTreeMap::new(),
             waiting_bytes: 0,
-            turn: usize::try_from(seed % 65_536).unwrap_or(0),
+            round_robin: usize::try_from(seed % 65_536).unwrap_or(0),
         })
     }
 
     /// Buffers a record. Returns true if the buffer is full and the caller should [send](Self::send).
     pub fn add(&mut self, record: NewRecord) -> Result<bool, AdminError> {
         let count = self.layout.topics.get(&self.topic).map_or(0, |topic| topic.partitions.len());
-        let wrong = |text: String| Err(AdminError::Wrong(text));
+        let invalid = |text: String| Err(AdminError::Invalid(text));
         let partition = match (record.partition, &record.key) {
             (Some(partition), _) if usize::try_from(partition).is_ok_and(|partition| partition < count) => {
                 partition
             }
             (Some(partition), _) => {
                 let topic = &self.topic;
-                return wrong(format!(
+                return invalid(format!(
                     "partition {partition} does not exist: {topic} has {count} partitions; use --by-key to \
                      partition by key instead"
                 ));
             }
             (None, Some(key)) => partition_of_key(key, i32::try_from(count).unwrap_or(i32::MAX)).unwrap_or(0),
-            (None, None) => i32::try_from(self.turn % count.max(1)).unwrap_or(0),
+            (None, None) => i32::try_from(self.round_robin % count.max(1)).unwrap_or(0),
         };
         let headers = record.headers.iter();
         let header_bytes: usize =
@@ -132,9 +132,9 @@ impl Producer {
 
     /// Sends the buffered records and waits until all in-sync replicas have them. `now` is used for records without a
     /// timestamp.
-    pub fn send(&mut self, now: TimestampMs, deadline: Deadline) -> Result<Vec<Sent>, AdminError> {
+    pub fn send(&mut self, now: TimestampMs, deadline: Deadline) -> Result<Vec<RecordMetadata>, AdminError> {
         self.waiting_bytes = 0;
-        self.turn = self.turn.wrapping_add(1);
+        self.round_robin = self.round_robin.wrapping_add(1);
         let mut parts: Vec<(i32, Vec<NewRecord>)> = std::mem::take(&mut self.waiting).into_iter().collect();
         let mut sent = Vec::new();
         while !parts.is_empty() {
@@ -143,8 +143,8 @@ impl Producer {
             let mut later = Vec::new();
             for (partition, records) in parts {
                 match round.entry(partition) {
-                    std::collections::btree_map::Entry::Vacant(place) => {
-                        place.insert(records);
+                    std::collections::btree_map::Entry::Vacant(entry) => {
+                        entry.insert(records);
                     }
                     std::collections::btree_map::Entry::Occupied(_) => later.push((partition, records)),
                 }
@@ -160,69 +160,73 @@ impl Producer {
         &mut self,
         round: BTreeMap<i32, Vec<NewRecord>>,
         now: TimestampMs,
-        sent: &mut Vec<Sent>,
+        sent: &mut Vec<RecordMetadata>,
         deadline: Deadline,
     ) -> Result<Vec<(i32, Vec<NewRecord>)>, AdminError> {
         let requests = self.requests(&round, now, deadline)?;
         let mut outcomes: BTreeMap<i32, PartitionProduceResponse> = BTreeMap::new();
-        let mut trouble = None;
-        for answer in self.client.each(requests, deadline).into_values() {
-            match answer {
-                Ok(answer) => {
-                    let topics = answer.responses.into_iter().flat_map(|topic| topic.partition_responses);
+        let mut retriable_error = None;
+        for response in self.client.each(requests, deadline).into_values() {
+            match response {
+                Ok(response) => {
+                    let topics = response.responses.into_iter().flat_map(|topic| topic.partition_responses);
                     outcomes.extend(topics.map(|partition| (partition.index, partition)));
                 }
-                Err(error) if error.is_silence() => trouble = Some(AdminError::Client(error)),
+                Err(error) if error.is_silence() => retriable_error = Some(AdminError::Client(error)),
                 Err(error) => return Err(error.into()),
             }
         }
-        let mut again = Vec::new();
+        let mut retries = Vec::new();
         for (partition, mut records) in round {
-            let attempt = || format!("cannot write to {}-{partition}", self.topic);
+            let operation = || format!("cannot write to {}-{partition}", self.topic);
             let Some(outcome) = outcomes.get(&partition) else {
-                again.push((partition, records));
+                retries.push((partition, records));
                 continue;
             };
-            match error_of(outcome.error_code) {
+            match to_error(outcome.error_code) {
                 None | Some(ErrorCode::DuplicateSequenceNumber) => {
                     let sequence = self.sequences.entry(partition).or_default();
                     *sequence = next_sequence(*sequence, records.len());
-                    sent.push(Sent { partition, first_offset: outcome.base_offset, count: records.len() });
+                    sent.push(RecordMetadata {
+                        partition,
+                        first_offset: outcome.base_offset,
+                        count: records.len(),
+                    });
                 }
                 Some(ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge) if records.len() > 1 => {
                     let second = records.split_off(records.len() / 2);
-                    again.push((partition, records));
-                    again.push((partition, second));
+                    retries.push((partition, records));
+                    retries.push((partition, second));
                 }
                 Some(ErrorCode::MessageTooLarge) => {
                     let advice = "the record exceeds the topic's max.message.bytes";
-                    return Err(AdminError::refused(attempt(), outcome.error_code, Some(advice)));
+                    return Err(AdminError::rejected(operation(), outcome.error_code, Some(advice)));
                 }
                 Some(error) if error.is_retriable() => {
                     let reason = reason(outcome.error_code, outcome.error_message.as_deref());
-                    trouble = Some(AdminError::Away { attempt: attempt(), reason });
-                    again.push((partition, records));
+                    retriable_error = Some(AdminError::Unavailable { operation: operation(), reason });
+                    retries.push((partition, records));
                 }
                 Some(_) => {
                     let faults = outcome
                         .record_errors
                         .iter()
                         .filter_map(|fault| fault.batch_index_error_message.as_deref());
-                    let words = faults.chain(outcome.error_message.as_deref()).next();
-                    return Err(AdminError::refused(attempt(), outcome.error_code, words));
+                    let message = faults.chain(outcome.error_message.as_deref()).next();
+                    return Err(AdminError::rejected(operation(), outcome.error_code, message));
                 }
             }
         }
-        if trouble.is_some() || outcomes.is_empty() {
-            if !deadline.pause(PAUSE) {
-                return Err(trouble.unwrap_or_else(|| AdminError::Away {
-                    attempt: format!("cannot write to {}", self.topic),
+        if retriable_error.is_some() || outcomes.is_empty() {
+            if !deadline.pause(RETRY_BACKOFF) {
+                return Err(retriable_error.unwrap_or_else(|| AdminError::Unavailable {
+                    operation: format!("cannot write to {}", self.topic),
                     reason: "its partitions have no leader; run 'chronik status' for details".to_owned(),
                 }));
             }
             self.layout = Layout::of(&self.client, [&*self.topic], deadline)?;
         }
-        Ok(again)
+        Ok(retries)
     }
 
     fn requests(
@@ -265,7 +269,7 @@ impl Producer {
             ..BatchOptions::default()
         });
         let failed = |error| {
-            AdminError::Wrong(format!("cannot encode a record for {}-{partition}: {error}", self.topic))
+            AdminError::Invalid(format!("cannot encode a record for {}-{partition}: {error}", self.topic))
         };
         for record in records {
             let headers = record.headers.iter();

@@ -12,7 +12,7 @@ use chronik_types::{ErrorCode, TimestampMs, TopicPartition};
 
 use super::Record;
 use super::decode::records;
-use crate::error::{AdminError, error_of, reason};
+use crate::error::{AdminError, reason, to_error};
 use crate::layout::Layout;
 use crate::offsets::{Place, offsets_at};
 
@@ -22,7 +22,7 @@ const FETCH_BYTES_MAX: usize = 32 * 1024 * 1024;
 const PARTITION_BYTES_MAX: usize = 1024 * 1024;
 const PARTITION_BYTES_MIN: usize = 16 * 1024;
 /// The retry backoff while a partition has no leader.
-const PAUSE: Duration = Duration::from_millis(200);
+const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 /// The fetch wait time.
 const WAIT: Duration = Duration::from_millis(100);
 /// The isolation level that hides open and aborted transactions.
@@ -104,8 +104,8 @@ impl Reader {
             if deadline.remaining().is_none()
                 && let Some(id) = self.waiting.keys().next()
             {
-                return Err(AdminError::Away {
-                    attempt: format!("cannot read {id}"),
+                return Err(AdminError::Unavailable {
+                    operation: format!("cannot read {id}"),
                     reason: format!("its leader returned no records for {} s", limit.as_secs()),
                 });
             }
@@ -138,26 +138,26 @@ impl Reader {
             return Ok(false);
         }
         let requests = self.requests(wait);
-        let mut trouble = None;
-        let mut is_progress = false;
+        let mut retriable_error = None;
+        let mut has_advanced = false;
         if requests.is_empty() {
-            trouble = Some(self.without_leader());
+            retriable_error = Some(self.without_leader());
         }
-        for answer in self.client.each(requests, deadline).into_values() {
-            match answer {
-                Ok(answer) => is_progress |= self.take(answer, &mut trouble, deadline)?,
-                Err(error) if error.is_silence() => trouble = Some(AdminError::Client(error)),
+        for response in self.client.each(requests, deadline).into_values() {
+            match response {
+                Ok(response) => has_advanced |= self.take(response, &mut retriable_error, deadline)?,
+                Err(error) if error.is_silence() => retriable_error = Some(AdminError::Client(error)),
                 Err(error) => return Err(error.into()),
             }
         }
-        let Some(trouble) = trouble else { return Ok(is_progress) };
+        let Some(retriable_error) = retriable_error else { return Ok(has_advanced) };
         // The leaders may have changed, so refresh the metadata before the next attempt.
-        if !deadline.pause(PAUSE) {
-            return Err(trouble);
+        if !deadline.pause(RETRY_BACKOFF) {
+            return Err(retriable_error);
         }
         let topics: BTreeSet<String> = self.waiting.keys().map(|id| id.topic.to_string()).collect();
         self.layout = Layout::of(&self.client, topics, deadline)?;
-        Ok(is_progress)
+        Ok(has_advanced)
     }
 
     /// Returns the number of leaders that the next fetch contacts.
@@ -204,47 +204,50 @@ impl Reader {
     /// Processes a fetch response. A retriable error is stored in `retriable_error`.
     fn take(
         &mut self,
-        answer: FetchResponse,
-        trouble: &mut Option<AdminError>,
+        response: FetchResponse,
+        retriable_error: &mut Option<AdminError>,
         deadline: Deadline,
     ) -> Result<bool, AdminError> {
-        if error_of(answer.error_code).is_some() {
-            return Err(AdminError::refused("cannot fetch", answer.error_code, None));
+        if to_error(response.error_code).is_some() {
+            return Err(AdminError::rejected("cannot fetch", response.error_code, None));
         }
-        let mut is_progress = false;
-        for topic in answer.responses {
+        let mut has_advanced = false;
+        for topic in response.responses {
             let name: Arc<str> = topic.topic.into();
             for data in topic.partitions {
                 let id = TopicPartition::new(Arc::clone(&name), data.partition_index);
-                match error_of(data.error_code) {
-                    None => is_progress |= self.take_partition(&id, &data)?,
+                match to_error(data.error_code) {
+                    None => has_advanced |= self.take_partition(&id, &data)?,
                     Some(ErrorCode::OffsetOutOfRange) => self.skip_to_start(&id, deadline)?,
                     Some(error) if error.is_retriable() => {
-                        let attempt = format!("cannot read {id}");
-                        *trouble = Some(AdminError::Away { attempt, reason: reason(data.error_code, None) });
+                        let operation = format!("cannot read {id}");
+                        *retriable_error = Some(AdminError::Unavailable {
+                            operation,
+                            reason: reason(data.error_code, None),
+                        });
                     }
                     Some(_) => {
-                        return Err(AdminError::refused(format!("cannot read {id}"), data.error_code, None));
+                        return Err(AdminError::rejected(format!("cannot read {id}"), data.error_code, None));
                     }
                 }
             }
         }
-        Ok(is_progress)
+        Ok(has_advanced)
     }
 
     fn take_partition(&mut self, id: &TopicPartition, data: &PartitionData) -> Result<bool, AdminError> {
         let Some(mut cursor) = self.waiting.remove(id) else { return Ok(false) };
         let (records, next) =
-            records(id, data, cursor.next, cursor.until).map_err(|error| AdminError::Refused {
-                attempt: format!("cannot read {id} from offset {}", cursor.next),
+            records(id, data, cursor.next, cursor.until).map_err(|error| AdminError::Rejected {
+                operation: format!("cannot read {id} from offset {}", cursor.next),
                 reason: error.to_string(),
             })?;
-        let is_progress = cursor.next < next;
+        let has_advanced = cursor.next < next;
         cursor.next = next;
         cursor.records = records;
         cursor.leader_end = data.last_stable_offset;
         self.put(id.clone(), cursor);
-        Ok(is_progress)
+        Ok(has_advanced)
     }
 
     /// Skips to the log start offset after retention has deleted the next record.
@@ -253,8 +256,8 @@ impl Reader {
         let Some(start) = starts.get(id).map(|found| found.offset) else { return Ok(()) };
         if let Some(cursor) = self.waiting.get_mut(id) {
             if start <= cursor.next {
-                return Err(AdminError::Refused {
-                    attempt: format!("cannot read {id} from offset {}", cursor.next),
+                return Err(AdminError::Rejected {
+                    operation: format!("cannot read {id} from offset {}", cursor.next),
                     reason: "the offset no longer exists; the topic may have been recreated".to_owned(),
                 });
             }
@@ -265,8 +268,8 @@ impl Reader {
 
     fn without_leader(&self) -> AdminError {
         let first = self.waiting.keys().next().map(ToString::to_string).unwrap_or_default();
-        AdminError::Away {
-            attempt: format!("cannot read {first}"),
+        AdminError::Unavailable {
+            operation: format!("cannot read {first}"),
             reason: "the partition has no leader; run 'chronik status' for details".to_owned(),
         }
     }

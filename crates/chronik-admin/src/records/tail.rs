@@ -12,7 +12,7 @@ use crate::error::AdminError;
 use crate::layout::Layout;
 
 /// The maximum number of records buffered for the partitions being read at once.
-const HELD_MAX: usize = 100_000;
+const BUFFERED_RECORDS_MAX: usize = 100_000;
 
 /// Returns the latest `count` records across all ranges, oldest first.
 ///
@@ -26,13 +26,13 @@ pub fn last_records(
     limit: Duration,
 ) -> Result<Vec<Record>, AdminError> {
     let mut newest: Vec<(TimestampMs, Record)> = Vec::new();
-    let at_once = (HELD_MAX / count.max(1)).max(1);
-    for some in ranges.chunks(at_once) {
+    let chunk_size = (BUFFERED_RECORDS_MAX / count.max(1)).max(1);
+    for chunk in ranges.chunks(chunk_size) {
         let mut tails: BTreeMap<TopicPartition, Tail> =
-            some.iter().map(|(id, range)| (id.clone(), Tail::new(*range))).collect();
-        while tails.values().any(|tail| tail.lacks(count)) {
-            let lacking = tails.iter_mut().filter(|(_, tail)| tail.lacks(count));
-            let parts: Vec<_> = lacking.map(|(id, tail)| (id.clone(), tail.step_back(count))).collect();
+            chunk.iter().map(|(id, range)| (id.clone(), Tail::new(*range))).collect();
+        while tails.values().any(|tail| tail.needs_more(count)) {
+            let incomplete = tails.iter_mut().filter(|(_, tail)| tail.needs_more(count));
+            let parts: Vec<_> = incomplete.map(|(id, tail)| (id.clone(), tail.step_back(count))).collect();
             let mut reader = Reader::new(client.clone(), layout.clone(), parts);
             while let Some(record) = reader.next(limit)? {
                 let id = TopicPartition::new(Arc::clone(&record.topic), record.partition);
@@ -47,7 +47,7 @@ pub fn last_records(
                 tail.join(count);
             }
         }
-        newest.extend(tails.into_values().flat_map(Tail::in_order));
+        newest.extend(tails.into_values().flat_map(Tail::with_sort_keys));
         // The sort is stable and a partition's keys never decrease, so its records stay in offset order.
         newest.sort_by_key(|(time, _)| *time);
         newest.drain(..newest.len().saturating_sub(count));
@@ -72,7 +72,7 @@ impl Tail {
         Self { start: range.from, from: range.until, step: 0, records, earlier }
     }
 
-    fn lacks(&self, count: usize) -> bool {
+    fn needs_more(&self, count: usize) -> bool {
         self.records.len() < count && self.start < self.from
     }
 
@@ -92,7 +92,7 @@ impl Tail {
     }
 
     /// Pairs each record with the largest timestamp up to and including it.
-    fn in_order(self) -> impl Iterator<Item = (TimestampMs, Record)> {
+    fn with_sort_keys(self) -> impl Iterator<Item = (TimestampMs, Record)> {
         self.records.into_iter().scan(TimestampMs::NONE, |time, record| {
             *time = (*time).max(record.timestamp);
             Some((*time, record))

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use chronik_admin::{Layout, clients, gather_groups};
+use chronik_admin::{Layout, clients, fetch_groups};
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 
@@ -41,10 +41,10 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
             });
         }
         if let Some(topic) = &arguments.topic {
-            let gathered = session.execute(|client, deadline| {
-                Layout::of(client, [topic], deadline).map(|_| gather_groups(client, deadline))
+            let listed = session.execute(|client, deadline| {
+                Layout::of(client, [topic], deadline).map(|_| fetch_groups(client, deadline))
             })?;
-            let members = gathered.groups.iter().flat_map(|group| &group.members);
+            let members = listed.groups.iter().flat_map(|group| &group.members);
             let readers: Vec<_> =
                 members.filter(|it| it.partitions.iter().any(|id| *id.topic == **topic)).collect();
             let address =
@@ -54,7 +54,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
                     reader.client_id == it.client_id && address(&reader.host) == address(&it.host)
                 })
             });
-            found.missing.extend(gathered.missing);
+            found.missing.extend(listed.missing);
         }
         if session.is_json() {
             session.output.json(&found)?;

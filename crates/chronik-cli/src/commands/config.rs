@@ -134,7 +134,7 @@ fn show(session: &mut Session, get: &Get) -> Result<Exit, CliError> {
     configs.sort_by(|one, other| one.name.cmp(&other.name));
     configs.retain(|config| get.all || !get.names.is_empty() || config.source != Source::Default);
     if session.is_json() {
-        session.output.json(&ConfigOutput { of: resource.title(), configs: &configs })?;
+        session.output.json(&ConfigOutput { of: resource.display_name(), configs: &configs })?;
         return Ok(Exit::Success);
     }
     if let Some(documentation) = configs.first().and_then(|config| config.documentation.as_ref())
@@ -143,7 +143,7 @@ fn show(session: &mut Session, get: &Get) -> Result<Exit, CliError> {
         session.output.line(documentation)?;
     }
     if configs.is_empty() {
-        session.output.line(&format!("No settings are set explicitly for {}.", resource.title()))?;
+        session.output.line(&format!("No settings are set explicitly for {}.", resource.display_name()))?;
         return Ok(Exit::Success);
     }
     let mut table = Table::new(&["SETTING", "VALUE", "SOURCE"]);
@@ -153,7 +153,7 @@ fn show(session: &mut Session, get: &Get) -> Result<Exit, CliError> {
             Source::Group => "group",
             Source::Node => "node",
             Source::Cluster => "cluster",
-            Source::Start => "static config",
+            Source::Static => "static config",
             Source::Default => "default",
             Source::Other => "-",
         };
@@ -171,8 +171,8 @@ fn configs(session: &mut Session, resource: &Resource, names: &[String]) -> Resu
     let resources = std::slice::from_ref(resource);
     let described = session.execute(|client, deadline| {
         let described = describe_configs(client, resources, names, deadline)?.into_iter().next();
-        described.unwrap_or_else(|| Ok(Vec::new())).map_err(|reason| chronik_admin::AdminError::Refused {
-            attempt: format!("cannot describe the settings of {}", resource.title()),
+        described.unwrap_or_else(|| Ok(Vec::new())).map_err(|reason| chronik_admin::AdminError::Rejected {
+            operation: format!("cannot describe the settings of {}", resource.display_name()),
             reason,
         })
     })?;
@@ -181,7 +181,7 @@ fn configs(session: &mut Session, resource: &Resource, names: &[String]) -> Resu
     {
         return Err(CliError::Usage(format!(
             "{} has no setting {missing}; use --all to list its settings",
-            resource.title()
+            resource.display_name()
         )));
     }
     Ok(described)
@@ -207,9 +207,9 @@ fn change(
         let is = before.iter().find(|config| config.name == *setting).and_then(|config| config.value.clone());
         let text = |value: &Option<String>| value.as_ref().map(|value| format_value(setting, value));
         let becomes_text = text(becomes).unwrap_or_else(|| "unset".to_owned());
-        plan.table.row([resource.title(), setting.clone(), dash(text(&is)), becomes_text]);
+        plan.table.row([resource.display_name(), setting.clone(), dash(text(&is)), becomes_text]);
         let (setting, becomes) = (setting.clone(), becomes.clone());
-        plan.changes.push(ConfigChange { of: resource.title(), setting, is, becomes });
+        plan.changes.push(ConfigChange { of: resource.display_name(), setting, is, becomes });
     }
     // Validate first, so that an invalid change fails before the confirmation prompt.
     session.execute(|client, deadline| alter_configs(client, resource, changes, true, deadline))?;

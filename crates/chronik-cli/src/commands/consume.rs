@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use chronik_admin::{Layout, Place, Range, Reader, Record, counted, last_records, offsets_at, why_missing};
+use chronik_admin::{
+    Layout, Place, Range, Reader, Record, counted, last_records, missing_offset_error, offsets_at,
+};
 use chronik_client::{Client, Deadline};
 use chronik_types::TopicPartition;
 use clap::Args;
@@ -144,7 +146,7 @@ fn ranges(
     let mut parts = Vec::with_capacity(ids.len());
     for id in ids {
         let (Some(start), Some(end)) = (starts.get(&id), ends.get(&id)) else {
-            return Err(why_missing(client, layout, &id, deadline));
+            return Err(missing_offset_error(client, layout, &id, deadline));
         };
         let (start, end) = (start.offset, end.offset.max(start.offset));
         let offset_or = |offsets: &Option<BTreeMap<TopicPartition, i64>>, otherwise: i64| {
@@ -185,7 +187,7 @@ fn follow(session: &mut Session, mut reader: Reader, printer: &mut Printer<'_>) 
         let wait = if reader.leader_count() > 1 { FOLLOW_WAIT_SHARED } else { FOLLOW_WAIT };
         match reader.fetch(wait, Deadline::after(session.timeout())) {
             Ok(_) => {}
-            Err(error) if error.is_silence() => {
+            Err(error) if error.is_unavailable() => {
                 let message = format!("waiting: {error}");
                 if message != last_message {
                     note(&message);

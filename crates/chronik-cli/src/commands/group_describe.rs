@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use chronik_admin::{GroupDetail, GroupPartition, counted, describe_group, grouped};
+use chronik_admin::{GroupDetail, GroupPartition, counted, describe_group, with_separators};
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 
@@ -66,8 +66,9 @@ pub(crate) fn table<'a>(group: &GroupDetail, partitions: impl Iterator<Item = &'
     let names = member_names(group);
     let mut table = Table::new(&["TOPIC", ">PARTITION", ">COMMITTED", ">END", ">LAG", "MEMBER", ""]);
     for partition in partitions {
-        let offset =
-            |offset: Option<i64>| dash(offset.and_then(|offset| u64::try_from(offset).ok()).map(grouped));
+        let offset = |offset: Option<i64>| {
+            dash(offset.and_then(|offset| u64::try_from(offset).ok()).map(with_separators))
+        };
         let member =
             partition.member.as_deref().map(|id| names.get(id).cloned().unwrap_or_else(|| id.to_owned()));
         table.row([
@@ -75,7 +76,7 @@ pub(crate) fn table<'a>(group: &GroupDetail, partitions: impl Iterator<Item = &'
             partition.partition.to_string(),
             offset(partition.committed),
             offset(partition.end),
-            dash(partition.lag.map(grouped)),
+            dash(partition.lag.map(with_separators)),
             dash(member),
             remark(partition).to_owned(),
         ]);
@@ -101,7 +102,7 @@ fn summary(group: &GroupDetail) -> String {
         other => format!("{name} is in state {other}, with {members}."),
     };
     let lag = match group.lag {
-        Some(lag) => format!("Its lag is {}.", grouped(lag)),
+        Some(lag) => format!("Its lag is {}.", with_separators(lag)),
         None => "Its lag is unknown because some nodes did not respond.".to_owned(),
     };
     format!("{state} {lag}")

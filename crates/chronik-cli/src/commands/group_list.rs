@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use chronik_admin::{GroupSummary, Layout, Place, gather_groups, grouped, offsets_at};
+use chronik_admin::{GroupSummary, Layout, Place, fetch_groups, offsets_at, with_separators};
 use clap::{Args, ValueEnum};
 use serde::Serialize;
 
@@ -40,12 +40,12 @@ struct GroupListOutput<'a> {
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
     session.show(arguments.watch, |session| {
         let (mut groups, missing) = session.execute(|client, deadline| {
-            let layout = Layout::of_all(client, deadline)?;
-            let gathered = gather_groups(client, deadline);
+            let layout = Layout::fetch_all(client, deadline)?;
+            let listed = fetch_groups(client, deadline);
             let starts = offsets_at(client, &layout, layout.ids(), Place::Start, deadline)?;
             let ends = offsets_at(client, &layout, layout.ids(), Place::End, deadline)?;
-            let groups = gathered.groups.iter().map(|group| group.summary(&layout, &starts, &ends));
-            Ok((groups.collect::<Vec<_>>(), gathered.missing))
+            let groups = listed.groups.iter().map(|group| group.summary(&layout, &starts, &ends));
+            Ok((groups.collect::<Vec<_>>(), listed.missing))
         })?;
         groups.retain(|group| arguments.find.as_ref().is_none_or(|text| group.group.contains(text.as_str())));
         if arguments.sort == Sort::Lag {
@@ -66,7 +66,7 @@ fn print(session: &mut Session, groups: &[GroupSummary], missing: &[String]) -> 
             group.group.clone(),
             group.state.clone(),
             group.member_count.to_string(),
-            dash(group.lag.map(grouped)),
+            dash(group.lag.map(with_separators)),
             if group.topics.is_empty() { "-".to_owned() } else { group.topics.join(", ") },
         ]);
     }

@@ -4,8 +4,8 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use chronik_admin::{
-    AdminError, Place, commit_offsets, counted, describe_group, grouped, members_refusal, offsets_at,
-    why_missing,
+    AdminError, Place, active_members_error, commit_offsets, counted, describe_group, missing_offset_error,
+    offsets_at, with_separators,
 };
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
@@ -57,11 +57,11 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     let group = match session.execute(|client, deadline| describe_group(client, name, deadline)) {
         Ok(group) => Some(group),
         // The first commit creates the group.
-        Err(CliError::Refused(AdminError::Wrong(_))) if !arguments.topics.is_empty() => None,
+        Err(CliError::Rejected(AdminError::Invalid(_))) if !arguments.topics.is_empty() => None,
         Err(error) => return Err(error),
     };
-    if let Some(refusal) = group.as_ref().and_then(members_refusal) {
-        return Err(CliError::Refused(refusal));
+    if let Some(error) = group.as_ref().and_then(active_members_error) {
+        return Err(CliError::Rejected(error));
     }
     let selection =
         Selection { topics: &arguments.topics, partitions: &arguments.partitions, group: Some(name) };
@@ -71,7 +71,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
         let starts = offsets_at(client, &layout, ids.clone(), Place::Start, deadline)?;
         let ends = offsets_at(client, &layout, ids.clone(), Place::End, deadline)?;
         if let Some(id) = ids.iter().find(|id| !starts.contains_key(id) || !ends.contains_key(id)) {
-            return Err(why_missing(client, &layout, id, deadline));
+            return Err(missing_offset_error(client, &layout, id, deadline));
         }
         Ok((starts, ends, arguments.to.offsets(client, &layout, &ids, deadline)?))
     })?;
@@ -91,7 +91,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
             (starts.get(&id).map_or(0, |it| it.offset), ends.get(&id).map_or(0, |it| it.offset));
         let becomes = wanted.min(end).max(start);
         let committed = commits.get(&(&*id.topic, id.partition.0)).copied();
-        let number = |offset: i64| grouped(u64::try_from(offset).unwrap_or(0));
+        let number = |offset: i64| with_separators(u64::try_from(offset).unwrap_or(0));
         let (topic, partition) = (id.topic.to_string(), id.partition.0.to_string());
         plan.table.row([
             topic,

@@ -66,8 +66,8 @@ fn dump(session: &mut Session, path: &Path) -> Result<Exit, CliError> {
             let record = Record { topic, partition, offset, timestamp, key, value, headers };
             printer.print(&mut session.output, &[record], now)
         })?;
-        if let Some(damage) = damage(&segment) {
-            session.output.remark(&damage)?;
+        if let Some(corruption) = corruption(&segment) {
+            session.output.remark(&corruption)?;
             exit = Exit::Unhealthy;
         }
     }
@@ -84,7 +84,7 @@ fn verify(session: &mut Session, path: &Path) -> Result<Exit, CliError> {
         })?);
     }
     drop(progress);
-    let corruptions: Vec<String> = segments.iter().filter_map(damage).collect();
+    let corruptions: Vec<String> = segments.iter().filter_map(corruption).collect();
     let is_well = corruptions.is_empty();
     if session.is_json() {
         session.output.json(&VerifyOutput { is_well, segments: &segments })?;
@@ -97,11 +97,11 @@ fn verify(session: &mut Session, path: &Path) -> Result<Exit, CliError> {
         let records =
             counted(segments.iter().map(|segment| segment.record_count).sum::<u64>(), "valid record");
         session.output.line(&format!("{verdict} {}, with {records}.", counted(segments.len(), "segment")))?;
-        corruptions.iter().try_for_each(|damage| session.output.line(damage))?;
+        corruptions.iter().try_for_each(|corruption| session.output.line(corruption))?;
     }
     Ok(Exit::from_health(is_well))
 }
 
-fn damage(segment: &Segment) -> Option<String> {
-    Some(format!("x {} at byte {}: {}", segment.file, segment.sound_bytes, segment.damage.as_ref()?))
+fn corruption(segment: &Segment) -> Option<String> {
+    Some(format!("x {} at byte {}: {}", segment.file, segment.valid_bytes, segment.corruption.as_ref()?))
 }

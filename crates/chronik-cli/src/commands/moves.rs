@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use chronik_admin::{Move, moves, reassign};
+use chronik_admin::{Reassignment, reassign, reassignments};
 use chronik_types::TopicPartition;
 use clap::{Args, Subcommand};
 use clap_complete::engine::ArgValueCompleter;
@@ -54,7 +54,7 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<Exit, CliEr
 }
 
 fn list(session: &mut Session) -> Result<Exit, CliError> {
-    let moves = session.execute(moves)?;
+    let moves = session.execute(reassignments)?;
     if session.is_json() {
         session.output.json(&moves)?;
     } else if moves.is_empty() {
@@ -65,7 +65,7 @@ fn list(session: &mut Session) -> Result<Exit, CliError> {
     Ok(Exit::Success)
 }
 
-fn table(moves: &[Move]) -> Table {
+fn table(moves: &[Reassignment]) -> Table {
     let mut table =
         Table::new(&["TOPIC", ">PARTITION", "TARGET REPLICAS", "ADDING", "REMOVING", ">REMAINING"]);
     for it in moves {
@@ -84,7 +84,7 @@ fn table(moves: &[Move]) -> Table {
 }
 
 fn cancel(session: &mut Session, arguments: &CancelArguments) -> Result<Exit, CliError> {
-    let mut found = session.execute(moves)?;
+    let mut found = session.execute(reassignments)?;
     found.retain(|it| arguments.all || arguments.topics.contains(&it.topic));
     if found.is_empty() {
         let scope =

@@ -53,10 +53,10 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
 
 fn show(session: &mut Session, id: i32) -> Result<Exit, CliError> {
     let snapshot = session.execute(Snapshot::take)?;
-    let without = Overview::without(&snapshot, id);
+    let without = Overview::without_node(&snapshot, id);
     let Some(node) = without.nodes.iter().find(|node| node.node == id) else {
         let text = format!("node {id} does not exist; run 'chronik node list' to see all nodes");
-        return Err(CliError::Refused(AdminError::Wrong(text)));
+        return Err(CliError::Rejected(AdminError::Invalid(text)));
     };
     let rack = snapshot.layout.nodes.iter().find(|node| node.id == id).and_then(|node| node.rack.as_deref());
     let topics = &topic_usage(&snapshot, id);
@@ -77,10 +77,10 @@ fn show(session: &mut Session, id: i32) -> Result<Exit, CliError> {
         .map(|(logs, free)| format!(" Its logs use {}; {} of disk space is free.", bytes(logs), bytes(free)));
     session.output.line(&format!(
         "Node {id}{address}{rack} is {}.{}",
-        node.state.word(),
+        node.state.label(),
         disk.unwrap_or_default()
     ))?;
-    if node.state != NodeState::Away {
+    if node.state != NodeState::Offline {
         session.output.line(&without.verdict)?;
         session.output.findings(&without.findings, false)?;
     }

@@ -42,7 +42,7 @@ pub(super) fn table(nodes: &[MemberNode]) -> Table {
             node.node.to_string(),
             dash(node.address.as_ref()),
             state.to_owned(),
-            node.role.word().to_owned(),
+            node.role.label().to_owned(),
             node.leader_count.to_string(),
             node.replica_count.to_string(),
         ]);

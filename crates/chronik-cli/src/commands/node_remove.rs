@@ -74,7 +74,7 @@ fn wait(session: &mut Session, node: i32) -> Result<(), CliError> {
                     let text = format!(
                         "the removal of node {node} was cancelled: cluster.nodes.leaving no longer lists it"
                     );
-                    return Err(CliError::Refused(AdminError::Wrong(text)));
+                    return Err(CliError::Rejected(AdminError::Invalid(text)));
                 }
                 let elapsed_ms = now().0.abs_diff(began.0);
                 if member.is_leaving && last_reported != Some(member.replica_count) {
@@ -86,7 +86,7 @@ fn wait(session: &mut Session, node: i32) -> Result<(), CliError> {
                     note(&format!(
                         "the removal of node {node} has made no progress for a minute. GET /cluster on the \
                          controller's HTTP port lists the reassignments in progress, and the cause under \
-                         waits_because; the controller logs the same cause as \"Balancing waits\""
+                         waits_because; the controller logs the same cause as \"Balancing is stalled\""
                     ));
                 }
             }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
-use chronik_admin::{AdminError, Layout, Place, describe_group, iso_time, offsets_at, parse_moment};
+use chronik_admin::{AdminError, Layout, Place, describe_group, iso_time, offsets_at, parse_timestamp};
 use chronik_client::{Client, Deadline};
 use chronik_types::{TimestampMs, TopicPartition};
 
@@ -36,7 +36,7 @@ impl FromStr for Position {
         {
             return Ok(Self::Offset(offset));
         }
-        let moment = parse_moment(text, now()).map(Self::Time);
+        let moment = parse_timestamp(text, now()).map(Self::Time);
         moment.ok_or_else(|| "expected 'start', 'end', an offset such as 5192, or a time such as 2h, 21:30 or 2026-12-21T21:30".to_owned())
     }
 }
@@ -102,7 +102,7 @@ impl Selection<'_> {
                 layout.topics.iter().find(|(_, topic)| topic.partitions.iter().all(|it| it.index != *wanted))
             {
                 let count = topic.1.partitions.len();
-                return Err(AdminError::Wrong(format!(
+                return Err(AdminError::Invalid(format!(
                     "partition {wanted} does not exist: {} has {count} partitions",
                     topic.0
                 )));

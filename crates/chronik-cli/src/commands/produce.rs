@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io::{self, IsTerminal as _};
 
 use bytes::Bytes;
-use chronik_admin::{AdminError, NewRecord, Producer, RecordHeader, Sent, counted};
+use chronik_admin::{AdminError, NewRecord, Producer, RecordHeader, RecordMetadata, counted};
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 use serde::Serialize;
@@ -195,8 +195,10 @@ impl Writer {
     }
 
     fn send(&mut self, session: &mut Session) -> Result<(), CliError> {
-        let sent: Result<Vec<Sent>, AdminError> = self.producer.send(now(), session.deadline());
-        for Sent { partition, first_offset, count } in sent.map_err(|error| session.failure(error))? {
+        let sent: Result<Vec<RecordMetadata>, AdminError> = self.producer.send(now(), session.deadline());
+        for RecordMetadata { partition, first_offset, count } in
+            sent.map_err(|error| session.failure(error))?
+        {
             self.progress.advance(count);
             self.sent.entry(partition).or_insert((first_offset, 0)).1 += count;
         }

@@ -47,13 +47,13 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
 
 fn fetch_overview(session: &mut Session, without: Option<i32>) -> Result<Overview, CliError> {
     let snapshot = session.execute(Snapshot::take)?;
-    let Some(node) = without else { return Ok(Overview::of(&snapshot)) };
-    if !snapshot.layout.has_node(node) && !snapshot.away().contains(&node) {
+    let Some(node) = without else { return Ok(Overview::new(&snapshot)) };
+    if !snapshot.layout.has_node(node) && !snapshot.offline_nodes().contains(&node) {
         return Err(CliError::Usage(format!(
             "invalid --without: node {node} does not exist; run 'chronik node list' to see all nodes"
         )));
     }
-    Ok(Overview::without(&snapshot, node))
+    Ok(Overview::without_node(&snapshot, node))
 }
 
 /// Polls until the cluster is healthy or the deadline passes, and returns the last result. Prints the verdict whenever
@@ -95,11 +95,11 @@ fn print(session: &mut Session, overview: &Overview, is_stop_check: bool) -> Res
         let mut table = Table::new(&headers);
         for node in &overview.nodes {
             let free = node.disk_free_bytes.zip(node.disk_bytes.filter(|total| *total > 0));
-            let is_offline = node.state == NodeState::Away;
+            let is_offline = node.state == NodeState::Offline;
             table.row([
                 format!("{}{}", node.node, if node.is_controller { "*" } else { "" }),
                 dash(node.address.as_ref()),
-                node.state.word().to_owned(),
+                node.state.label().to_owned(),
                 dash(Some(node.leader_count).filter(|_| !is_offline)),
                 node.replica_count.to_string(),
                 dash(node.log_bytes.map(bytes)),

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use chronik_admin::{Layout, Resource, add_partitions, alter_configs, describe_topics, reassign, spread};
+use chronik_admin::{
+    Layout, Resource, add_partitions, alter_configs, describe_topics, plan_replication_factor, reassign,
+};
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 use serde::Serialize;
@@ -92,11 +94,11 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
             }
             if let Some(count) = replicas {
                 // Fetch the metadata again, to include the partitions that were just added.
-                let layout = Layout::of_all(client, deadline)?;
+                let layout = Layout::fetch_all(client, deadline)?;
                 let mut targets = BTreeMap::new();
                 for name in &names {
-                    let spread = spread(&layout, name, count)?;
-                    targets.extend(spread.into_iter().map(|(id, nodes)| (id, Some(nodes))));
+                    let assignments = plan_replication_factor(&layout, name, count)?;
+                    targets.extend(assignments.into_iter().map(|(id, nodes)| (id, Some(nodes))));
                 }
                 if !validate_only && !targets.is_empty() {
                     reassign(client, &targets, deadline)?;

@@ -1,6 +1,6 @@
 //! `topic describe`: shows a topic's settings and partitions.
 
-use chronik_admin::{PartitionDetail, TopicDetail, counted, describe_topics, grouped};
+use chronik_admin::{PartitionDetail, TopicDetail, counted, describe_topics, with_separators};
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 use serde::Serialize;
@@ -57,7 +57,7 @@ fn show(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> 
 
 fn row(partition: &PartitionDetail) -> [String; 7] {
     let offset =
-        |offset: Option<i64>| dash(offset.and_then(|offset| u64::try_from(offset).ok()).map(grouped));
+        |offset: Option<i64>| dash(offset.and_then(|offset| u64::try_from(offset).ok()).map(with_separators));
     let is_fully_replicated = partition.in_sync.len() == partition.replicas.len();
     let in_sync = if is_fully_replicated {
         "all".to_owned()

@@ -3,7 +3,7 @@
 
 use std::cmp::Reverse;
 
-use chronik_admin::{Snapshot, TopicSummary, grouped, summarize_topics};
+use chronik_admin::{Snapshot, TopicSummary, summarize_topics, with_separators};
 use clap::{Args, ValueEnum};
 use serde::Serialize;
 
@@ -114,5 +114,5 @@ fn in_sync(topic: &TopicSummary) -> String {
 
 fn records(topic: &TopicSummary) -> String {
     let bound = if topic.is_record_count_bound && topic.record_count > Some(0) { "≤ " } else { "" };
-    dash(topic.record_count.map(|count| format!("{bound}{}", grouped(count))))
+    dash(topic.record_count.map(|count| format!("{bound}{}", with_separators(count))))
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use chronik_admin::{Place, counted, grouped, offsets_at, trim, why_missing};
+use chronik_admin::{Place, counted, missing_offset_error, offsets_at, trim, with_separators};
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 use serde::Serialize;
@@ -54,7 +54,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
         let wanted = arguments.before.offsets(client, &layout, &ids, deadline)?;
         let is_known = |id| starts.contains_key(id) && ends.contains_key(id) && wanted.contains_key(id);
         if let Some(id) = ids.iter().find(|id| !is_known(*id)) {
-            return Err(why_missing(client, &layout, id, deadline));
+            return Err(missing_offset_error(client, &layout, id, deadline));
         }
         Ok((layout, starts, ends, wanted))
     })?;
@@ -70,7 +70,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
         if becomes <= start.offset {
             continue;
         }
-        let number = |offset: i64| grouped(u64::try_from(offset).unwrap_or(0));
+        let number = |offset: i64| with_separators(u64::try_from(offset).unwrap_or(0));
         let deleted = counted(becomes - start.offset, "record");
         plan.table.row([
             id.partition.0.to_string(),

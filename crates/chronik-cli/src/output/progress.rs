@@ -2,7 +2,7 @@
 
 use std::io::{self, IsTerminal as _, Write as _};
 
-use chronik_admin::{counted, grouped};
+use chronik_admin::{counted, with_separators};
 use chronik_types::TimestampMs;
 
 use crate::clock::now;
@@ -59,10 +59,15 @@ fn line(done: u64, total: Option<u64>, elapsed_ms: i64) -> String {
     let elapsed_ms = u64::try_from(elapsed_ms).unwrap_or(0).max(1);
     let rate = done.saturating_mul(1000) / elapsed_ms;
     let Some(total) = total else {
-        return format!("{}, {}/s", counted(done, "record"), grouped(rate));
+        return format!("{}, {}/s", counted(done, "record"), with_separators(rate));
     };
     let left = total.saturating_sub(done) / rate.max(1);
-    format!("{} of {}, {}/s, {left} s left", grouped(done), counted(total, "record"), grouped(rate))
+    format!(
+        "{} of {}, {}/s, {left} s left",
+        with_separators(done),
+        counted(total, "record"),
+        with_separators(rate)
+    )
 }
 
 #[cfg(test)]

@@ -15,27 +15,27 @@ const CLOCKS: &str = "clocks";
 /// Usage above this percentage of a limit gets a warning.
 const USED_PERCENT_MAX: f64 = 80.0;
 /// Smaller skew cannot be distinguished from latency, because the `Date` header has a resolution of one second.
-const OFF_MS_MIN: i64 = 3_000;
+const SKEW_MS_MIN: i64 = 3_000;
 
 /// Checks the `/metrics` responses. `sent_at` is the time of the first request, `received_at` that of the last
 /// response.
 pub(super) fn check(
-    answers: &BTreeMap<i32, Result<HttpAnswer, String>>,
-    asked_at: TimestampMs,
-    answered_at: TimestampMs,
+    responses: &BTreeMap<i32, Result<HttpAnswer, String>>,
+    sent_at: TimestampMs,
+    received_at: TimestampMs,
 ) -> Vec<Finding> {
     let mut findings = Vec::new();
-    for (node, answer) in answers {
-        let Ok(answer) = answer else { continue };
-        findings.extend(limits(*node, &answer.body));
-        if let Some(off_ms) =
-            answer.date.as_deref().and_then(date).map(|date| off(date, asked_at, answered_at))
-            && off_ms.abs() >= OFF_MS_MIN
+    for (node, response) in responses {
+        let Ok(response) = response else { continue };
+        findings.extend(limits(*node, &response.body));
+        if let Some(skew) =
+            response.date.as_deref().and_then(date).map(|date| skew_ms(date, sent_at, received_at))
+            && skew.abs() >= SKEW_MS_MIN
         {
-            let way = if off_ms > 0 { "ahead of" } else { "behind" };
-            let seconds = off_ms.abs() / 1_000;
+            let direction = if skew > 0 { "ahead of" } else { "behind" };
+            let seconds = skew.abs() / 1_000;
             let sentence = format!(
-                "the clock of node {node} is {seconds} s {way} this machine's clock, which affects retention \
+                "the clock of node {node} is {seconds} s {direction} this machine's clock, which affects retention \
                  and timestamps"
             );
             findings.push(Finding::warning(CLOCKS, sentence).about(Subject::Node(*node)));
@@ -45,9 +45,9 @@ pub(super) fn check(
 }
 
 /// Returns how far `date` lies outside the request's time window, in milliseconds.
-fn off(date: TimestampMs, asked_at: TimestampMs, answered_at: TimestampMs) -> i64 {
+fn skew_ms(date: TimestampMs, sent_at: TimestampMs, received_at: TimestampMs) -> i64 {
     // `Date` is rounded down: 12:00:05 covers times up to 12:00:05.999.
-    let (first, last) = (asked_at.0 - 999, answered_at.0);
+    let (first, last) = (sent_at.0 - 999, received_at.0);
     if date.0 < first { date.0 - first } else { (date.0 - last).max(0) }
 }
 
@@ -104,20 +104,21 @@ mod tests {
     fn clock_skew_and_file_descriptor_usage_are_reported() {
         let now = date("Tue, 22 Dec 2026 11:59:38 GMT").unwrap();
         assert_eq!(crate::time::iso_time(now).as_deref(), Some("2026-12-22T11:59:38.000Z"));
-        let look = |open: u32, date: &str, wanted: &[&str]| {
+        let assert_findings = |open: u32, date: &str, wanted: &[&str]| {
             let body =
                 format!("# TYPE process_open_fds gauge\nprocess_open_fds {open}\nprocess_max_fds 1000\n");
-            let answer = HttpAnswer { status: 200, date: Some(format!("Tue, 22 Dec 2026 {date} GMT")), body };
-            let answers = BTreeMap::from([(1, Ok(answer)), (2, Err("closed".to_owned()))]);
-            let found = check(&answers, TimestampMs(now.0 + 900), TimestampMs(now.0 + 1_200));
+            let response =
+                HttpAnswer { status: 200, date: Some(format!("Tue, 22 Dec 2026 {date} GMT")), body };
+            let responses = BTreeMap::from([(1, Ok(response)), (2, Err("closed".to_owned()))]);
+            let found = check(&responses, TimestampMs(now.0 + 900), TimestampMs(now.0 + 1_200));
             let found: Vec<String> = found.into_iter().map(|finding| finding.sentence).collect();
             assert_eq!(found.len(), wanted.len(), "{found:?}");
             assert!(found.iter().zip(wanted).all(|(found, wanted)| found.starts_with(wanted)), "{found:?}");
         };
-        look(10, "11:59:38", &[]);
-        look(10, "11:59:41", &[]);
-        look(10, "11:59:43", &["the clock of node 1 is 3 s ahead of"]);
-        look(10, "11:59:30", &["the clock of node 1 is 7 s behind"]);
-        look(801, "11:59:38", &["node 1 uses 801 of its 1000 file descriptors"]);
+        assert_findings(10, "11:59:38", &[]);
+        assert_findings(10, "11:59:41", &[]);
+        assert_findings(10, "11:59:43", &["the clock of node 1 is 3 s ahead of"]);
+        assert_findings(10, "11:59:30", &["the clock of node 1 is 7 s behind"]);
+        assert_findings(801, "11:59:38", &["node 1 uses 801 of its 1000 file descriptors"]);
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use chronik_client::{Address, Client, Deadline};
 use chronik_protocol::messages::{DescribeClusterRequest, MetadataRequest};
 
-use crate::error::node_failure;
+use crate::error::node_failure_message;
 
 /// The operations that the user is authorized for on a resource, as a bit field (KIP-430). If the broker does not
 /// report them, all operations are assumed to be allowed.
@@ -16,7 +16,7 @@ impl Operations {
     const DESCRIBE: i32 = 1 << 8;
     const DESCRIBE_CONFIGS: i32 = 1 << 10;
 
-    pub(crate) fn of(bits: i32) -> Self {
+    pub(crate) fn from_bits(bits: i32) -> Self {
         Self(Some(bits).filter(|bits| *bits >= 0))
     }
 
@@ -33,27 +33,27 @@ impl Operations {
 
 /// The relevant parts of a `DescribeCluster` response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Described {
+pub(crate) struct ClusterDescription {
     /// The fenced nodes. Kafka reports them from version 4.0.
     pub(crate) fenced: BTreeMap<i32, Address>,
     /// The user's authorized operations on the cluster, or `None` if they were not reported.
     pub(crate) operations: Option<Operations>,
 }
 
-pub(crate) fn describe_cluster(client: &Client, deadline: Deadline) -> Described {
+pub(crate) fn describe_cluster(client: &Client, deadline: Deadline) -> ClusterDescription {
     let request = DescribeClusterRequest {
         include_fenced_brokers: true,
         include_cluster_authorized_operations: true,
         ..DescribeClusterRequest::default()
     };
-    let Ok(answer) = client.any(&request, deadline) else { return Described::default() };
-    let fenced = answer.brokers.into_iter().filter(|broker| broker.is_fenced).map(|broker| {
+    let Ok(response) = client.any(&request, deadline) else { return ClusterDescription::default() };
+    let fenced = response.brokers.into_iter().filter(|broker| broker.is_fenced).map(|broker| {
         let port = u16::try_from(broker.port).unwrap_or(0);
         (broker.broker_id, Address { host: broker.host, port })
     });
-    let operations =
-        Some(Operations::of(answer.cluster_authorized_operations)).filter(|told| told.0.is_some());
-    Described { fenced: fenced.collect(), operations }
+    let operations = Some(Operations::from_bits(response.cluster_authorized_operations))
+        .filter(|reported| reported.0.is_some());
+    ClusterDescription { fenced: fenced.collect(), operations }
 }
 
 /// Returns the user's authorized operations on the cluster, or `None` if they were not reported.
@@ -68,8 +68,8 @@ pub(crate) fn probe(
     deadline: Deadline,
 ) -> impl Iterator<Item = (i32, Result<(), String>)> {
     let request = MetadataRequest { topics: Some(Vec::new()), ..MetadataRequest::default() };
-    let answers = client.each(nodes.map(|node| (node, request.clone())).collect(), deadline);
-    answers
-        .into_iter()
-        .map(|(node, answer)| (node, answer.map(drop).map_err(|error| node_failure(node, &error))))
+    let responses = client.each(nodes.map(|node| (node, request.clone())).collect(), deadline);
+    responses.into_iter().map(|(node, response)| {
+        (node, response.map(drop).map_err(|error| node_failure_message(node, &error)))
+    })
 }

@@ -10,14 +10,14 @@ use chronik_protocol::messages::describe_configs_request::DescribeConfigsResourc
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 
-use crate::error::{AdminError, error_of, reason};
+use crate::error::{AdminError, reason, to_error};
 
 /// The broker config that holds the bound HTTP port, even if the node picked the port itself.
 const HTTP_PORT: &str = "http.port";
 /// Kafka's config resource type for a broker.
 const BROKER_RESOURCE: i8 = 4;
 
-/// Why a node's HTTP port could not be queried.
+/// The reason a node's HTTP port could not be queried.
 #[derive(Debug, Error)]
 pub(crate) enum PortError {
     /// The `DescribeConfigs` request failed.
@@ -48,7 +48,7 @@ fn http_addresses(client: &Client, deadline: Deadline) -> BTreeMap<i32, Result<A
     let requests = nodes.keys().map(|id| (*id, request(*id))).collect();
     let addresses = client.each(requests, deadline).into_iter().map(|(id, response)| {
         let address = response.map_err(PortError::Lookup).and_then(|response| {
-            if let Some(failed) = response.results.iter().find(|result| error_of(result.error_code).is_some())
+            if let Some(failed) = response.results.iter().find(|result| to_error(result.error_code).is_some())
             {
                 let reason = reason(failed.error_code, failed.error_message.as_deref());
                 return Err(PortError::LookupRejected { node: id, reason });
@@ -100,7 +100,7 @@ pub(crate) fn get_from_all(
 /// Fetches a JSON document from every node. Returns the documents, and a message for each node that provided none.
 ///
 /// `subject` is a plural noun for those messages, such as `events`. Fails if no node has an HTTP port.
-pub(crate) fn gather<T: DeserializeOwned>(
+pub(crate) fn fetch_from_all<T: DeserializeOwned>(
     client: &Client,
     path: &str,
     subject: &str,
@@ -110,7 +110,7 @@ pub(crate) fn gather<T: DeserializeOwned>(
     if responses.values().all(|response| matches!(response, Err(PortError::NoPort(_)))) {
         let message =
             format!("listing {subject} requires Chronik's HTTP port, and no node of this cluster has one");
-        return Err(AdminError::Wrong(message));
+        return Err(AdminError::Invalid(message));
     }
     let (mut documents, mut missing) = (Vec::new(), Vec::new());
     for (node, response) in responses {

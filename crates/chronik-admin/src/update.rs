@@ -7,13 +7,13 @@ use chronik_client::{Client, Deadline};
 use chronik_types::TopicPartition;
 
 use crate::error::AdminError;
-use crate::groups::{Gathered, add_details, gather_groups};
+use crate::groups::{GroupList, add_details, fetch_groups};
 use crate::offsets::{Offsets, Place, offsets_at};
 use crate::snapshot::Snapshot;
 
 /// The topics and groups to refresh.
 #[derive(Clone, Debug, Default)]
-pub struct Selection {
+pub struct UpdateScope {
     /// The topics, by name.
     pub topics: BTreeSet<Arc<str>>,
     /// The groups, by id.
@@ -22,32 +22,32 @@ pub struct Selection {
 
 /// An update to a snapshot's offsets and groups.
 #[derive(Debug)]
-pub struct Progress {
+pub struct SnapshotUpdate {
     starts: Offsets,
     ends: Offsets,
-    groups: Gathered,
-    is_of_all: bool,
+    groups: GroupList,
+    is_complete: bool,
 }
 
-impl Progress {
+impl SnapshotUpdate {
     /// Fetches the end offsets of all partitions, and all groups.
-    pub fn of_all(client: &Client, snapshot: &Snapshot, deadline: Deadline) -> Result<Self, AdminError> {
-        let groups = gather_groups(client, deadline);
+    pub fn fetch_all(client: &Client, snapshot: &Snapshot, deadline: Deadline) -> Result<Self, AdminError> {
+        let groups = fetch_groups(client, deadline);
         let ends = offsets_at(client, &snapshot.layout, snapshot.layout.ids(), Place::End, deadline)?;
-        Ok(Self { starts: Offsets::new(), ends, groups, is_of_all: true })
+        Ok(Self { starts: Offsets::new(), ends, groups, is_complete: true })
     }
 
     /// Fetches the selected topics and groups of the snapshot.
-    pub fn of(
+    pub fn fetch_selected(
         client: &Client,
         snapshot: &Snapshot,
-        selection: &Selection,
+        selection: &UpdateScope,
         deadline: Deadline,
     ) -> Result<Self, AdminError> {
         let mut groups: Vec<_> =
             selection.groups.iter().filter_map(|id| snapshot.groups.get(id)).cloned().collect();
         add_details(client, &mut groups, deadline);
-        let find = |place| {
+        let find = |spec| {
             let topics =
                 selection.topics.iter().filter_map(|name| snapshot.layout.topics.get_key_value(name));
             let ids = topics.flat_map(|(name, topic)| {
@@ -56,23 +56,23 @@ impl Progress {
                     .iter()
                     .map(|partition| TopicPartition::new(Arc::clone(name), partition.index))
             });
-            offsets_at(client, &snapshot.layout, ids, place, deadline)
+            offsets_at(client, &snapshot.layout, ids, spec, deadline)
         };
-        let groups = Gathered { groups, missing: Vec::new() };
-        Ok(Self { starts: find(Place::Start)?, ends: find(Place::End)?, groups, is_of_all: false })
+        let groups = GroupList { groups, missing: Vec::new() };
+        Ok(Self { starts: find(Place::Start)?, ends: find(Place::End)?, groups, is_complete: false })
     }
 
     /// Applies the update to the snapshot.
     pub fn apply(self, snapshot: &mut Snapshot) {
-        if self.is_of_all {
+        if self.is_complete {
             (snapshot.ends, snapshot.groups) = (self.ends, self.groups);
             return;
         }
         snapshot.starts.extend(self.starts);
         snapshot.ends.extend(self.ends);
         for group in self.groups.groups {
-            let place = snapshot.groups.place(&group.id);
-            if let Some(known) = place.and_then(|place| snapshot.groups.groups.get_mut(place)) {
+            let index = snapshot.groups.index(&group.id);
+            if let Some(known) = index.and_then(|index| snapshot.groups.groups.get_mut(index)) {
                 *known = group;
             }
         }

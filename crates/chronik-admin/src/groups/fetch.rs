@@ -13,9 +13,9 @@ use chronik_protocol::messages::{
 use chronik_types::TopicPartition;
 
 use super::Member;
-use crate::error::{error_of, reason};
+use crate::error::{reason, to_error};
 use crate::layout::Layout;
-use crate::offsets::{Offsets, in_order};
+use crate::offsets::{Offsets, in_partition_order};
 
 /// The first version of `OffsetFetch` that supports multiple groups.
 const MANY_GROUPS_VERSION: i16 = 8;
@@ -26,7 +26,7 @@ const CLASSIC: &str = "classic";
 
 /// A group as reported by its coordinator.
 #[derive(Clone, Debug)]
-pub struct GatheredGroup {
+pub struct Group {
     /// The group id.
     pub id: String,
     /// Kafka's name for the group state.
@@ -43,81 +43,76 @@ pub struct GatheredGroup {
 
 /// The groups of all coordinators that responded.
 #[derive(Clone, Debug, Default)]
-pub struct Gathered {
+pub struct GroupList {
     /// The groups, sorted by id.
-    pub groups: Vec<GatheredGroup>,
+    pub groups: Vec<Group>,
     /// An error message for each node that could not be queried.
     pub missing: Vec<String>,
 }
 
-impl Gathered {
+impl GroupList {
     /// Returns the group with this id.
-    pub fn get(&self, id: &str) -> Option<&GatheredGroup> {
-        self.groups.get(self.place(id)?)
+    pub fn get(&self, id: &str) -> Option<&Group> {
+        self.groups.get(self.index(id)?)
     }
 
     /// Returns the groups that consume a topic.
-    pub fn readers_of(&self, topic: &Arc<str>) -> impl Iterator<Item = &GatheredGroup> {
+    pub fn consumers_of(&self, topic: &Arc<str>) -> impl Iterator<Item = &Group> {
         self.groups.iter().filter(move |group| group.topics().contains(topic))
     }
 
-    pub(crate) fn place(&self, id: &str) -> Option<usize> {
+    pub(crate) fn index(&self, id: &str) -> Option<usize> {
         self.groups.binary_search_by(|group| group.id.as_str().cmp(id)).ok()
     }
 }
 
 /// Fetches all groups with their members and committed offsets.
-pub fn gather_groups(client: &Client, deadline: Deadline) -> Gathered {
-    let mut gathered = list_groups(client, deadline);
-    add_details(client, &mut gathered.groups, deadline);
-    gathered
+pub fn fetch_groups(client: &Client, deadline: Deadline) -> GroupList {
+    let mut list = list_groups(client, deadline);
+    add_details(client, &mut list.groups, deadline);
+    list
 }
 
 /// Lists the groups that each node coordinates.
-pub(super) fn list_groups(client: &Client, deadline: Deadline) -> Gathered {
-    let mut gathered = Gathered::default();
+pub(super) fn list_groups(client: &Client, deadline: Deadline) -> GroupList {
+    let mut list = GroupList::default();
     let requests = client.nodes().into_iter().map(|node| (node.id, ListGroupsRequest::default())).collect();
-    for (node, answer) in client.each(requests, deadline) {
-        let why = match answer {
-            Ok(answer) if error_of(answer.error_code).is_none() => {
-                gathered
-                    .groups
-                    .extend(answer.groups.into_iter().map(|group| GatheredGroup::listed(node, group)));
+    for (node, response) in client.each(requests, deadline) {
+        let why = match response {
+            Ok(response) if to_error(response.error_code).is_none() => {
+                list.groups.extend(response.groups.into_iter().map(|group| Group::listed(node, group)));
                 continue;
             }
-            Ok(answer) => reason(answer.error_code, None),
+            Ok(response) => reason(response.error_code, None),
             Err(error) => error.to_string(),
         };
-        gathered.missing.push(format!("cannot list the groups that node {node} coordinates: {why}"));
+        list.missing.push(format!("cannot list the groups that node {node} coordinates: {why}"));
     }
-    gathered.groups.sort_by(|one, other| one.id.cmp(&other.id));
-    gathered
+    list.groups.sort_by(|one, other| one.id.cmp(&other.id));
+    list
 }
 
 /// Fetches the members and committed offsets of listed groups.
-pub(crate) fn add_details(client: &Client, groups: &mut [GatheredGroup], deadline: Deadline) {
+pub(crate) fn add_details(client: &Client, groups: &mut [Group], deadline: Deadline) {
     add_members(client, groups, deadline);
     add_commits(client, groups, deadline);
 }
 
-fn ids_by_coordinator(
-    groups: &[GatheredGroup],
-    is_asked: impl Fn(&str) -> bool,
-) -> BTreeMap<i32, Vec<String>> {
+fn ids_by_coordinator(groups: &[Group], is_selected: impl Fn(&str) -> bool) -> BTreeMap<i32, Vec<String>> {
     let mut ids: BTreeMap<i32, Vec<String>> = BTreeMap::new();
-    for group in groups.iter().filter(|group| is_asked(&group.kind)) {
+    for group in groups.iter().filter(|group| is_selected(&group.kind)) {
         ids.entry(group.coordinator).or_default().push(group.id.clone());
     }
     ids
 }
 
-fn add_members(client: &Client, groups: &mut [GatheredGroup], deadline: Deadline) {
+fn add_members(client: &Client, groups: &mut [Group], deadline: Deadline) {
     let mut described: BTreeMap<String, (String, Vec<Member>)> = BTreeMap::new();
     let classic = ids_by_coordinator(groups, |kind| kind == CLASSIC).into_iter();
     let requests =
         classic.map(|(node, groups)| (node, DescribeGroupsRequest { groups, ..Default::default() }));
-    for answer in client.each(requests.collect(), deadline).into_values().flatten() {
-        for group in answer.groups.into_iter().filter(|group| error_of(group.error_code).is_none()) {
+    for response in client.each(requests.collect(), deadline).into_values().flatten() {
+        for group in response.groups.into_iter().filter(|group| to_error(group.error_code).is_none()) {
             let members = group.members.into_iter().map(Member::classic).collect();
             described.insert(group.group_id, (group.group_state, members));
         }
@@ -127,8 +122,8 @@ fn add_members(client: &Client, groups: &mut [GatheredGroup], deadline: Deadline
         .map(|(node, group_ids)| (node, ConsumerGroupDescribeRequest { group_ids, ..Default::default() }))
         .collect::<BTreeMap<_, _>>();
     if !requests.is_empty() {
-        for answer in client.each(requests, deadline).into_values().flatten() {
-            for group in answer.groups.into_iter().filter(|group| error_of(group.error_code).is_none()) {
+        for response in client.each(requests, deadline).into_values().flatten() {
+            for group in response.groups.into_iter().filter(|group| to_error(group.error_code).is_none()) {
                 let members = group.members.into_iter().map(Member::consumer).collect();
                 described.insert(group.group_id, (group.group_state, members));
             }
@@ -142,7 +137,7 @@ fn add_members(client: &Client, groups: &mut [GatheredGroup], deadline: Deadline
     }
 }
 
-fn add_commits(client: &Client, groups: &mut [GatheredGroup], deadline: Deadline) {
+fn add_commits(client: &Client, groups: &mut [Group], deadline: Deadline) {
     let mut commits = BTreeMap::new();
     let ids = ids_by_coordinator(groups, |kind| kind != "share");
     let about = |id: &String| OffsetFetchRequestGroup {
@@ -158,8 +153,8 @@ fn add_commits(client: &Client, groups: &mut [GatheredGroup], deadline: Deadline
             for id in ids {
                 let request =
                     OffsetFetchRequest { groups: vec![about(&id)], ..OffsetFetchRequest::default() };
-                if let Ok(answer) = client.node(node, &request, deadline) {
-                    read_commits(answer, Some(id), &mut commits);
+                if let Ok(response) = client.node(node, &request, deadline) {
+                    read_commits(response, Some(id), &mut commits);
                 }
             }
         } else {
@@ -168,8 +163,8 @@ fn add_commits(client: &Client, groups: &mut [GatheredGroup], deadline: Deadline
         }
     }
     if !requests.is_empty() {
-        for answer in client.each(requests, deadline).into_values().flatten() {
-            read_commits(answer, None, &mut commits);
+        for response in client.each(requests, deadline).into_values().flatten() {
+            read_commits(response, None, &mut commits);
         }
     }
     for group in groups {
@@ -179,13 +174,13 @@ fn add_commits(client: &Client, groups: &mut [GatheredGroup], deadline: Deadline
 
 /// Extracts committed offsets from a multi-group response, or from an older single-group response for the group `only`.
 fn read_commits(
-    answer: OffsetFetchResponse,
+    response: OffsetFetchResponse,
     only: Option<String>,
     commits: &mut BTreeMap<String, BTreeMap<TopicPartition, i64>>,
 ) {
     if let Some(id) = only {
-        if error_of(answer.error_code).is_none() {
-            let topics = answer.topics.into_iter().flat_map(|topic| {
+        if to_error(response.error_code).is_none() {
+            let topics = response.topics.into_iter().flat_map(|topic| {
                 let partitions = topic.partitions.into_iter();
                 of_topic(topic.name, partitions.map(|it| (it.partition_index, it.committed_offset)))
             });
@@ -193,7 +188,7 @@ fn read_commits(
         }
         return;
     }
-    for group in answer.groups.into_iter().filter(|group| error_of(group.error_code).is_none()) {
+    for group in response.groups.into_iter().filter(|group| to_error(group.error_code).is_none()) {
         let topics = group.topics.into_iter().flat_map(|topic| {
             let partitions = topic.partitions.into_iter();
             of_topic(topic.name, partitions.map(|it| (it.partition_index, it.committed_offset)))
@@ -212,7 +207,7 @@ fn of_topic(
     committed.map(move |(index, offset)| (TopicPartition::new(Arc::clone(&name), index), offset))
 }
 
-impl GatheredGroup {
+impl Group {
     fn listed(coordinator: i32, group: ListedGroup) -> Self {
         let kind = Some(group.group_type.to_lowercase()).filter(|kind| !kind.is_empty());
         Self {
@@ -244,8 +239,8 @@ impl GatheredGroup {
 
     /// Returns the group's lag in one topic.
     pub fn lag_in(&self, topic: &Arc<str>, layout: &Layout, starts: &Offsets, ends: &Offsets) -> Option<u64> {
-        let mut commits = in_order(self.commits.as_ref()?, topic);
-        let (mut starts, mut ends) = (in_order(starts, topic), in_order(ends, topic));
+        let mut commits = in_partition_order(self.commits.as_ref()?, topic);
+        let (mut starts, mut ends) = (in_partition_order(starts, topic), in_partition_order(ends, topic));
         let mut sum = 0_u64;
         for partition in layout.topics.get(topic).map_or(&[][..], |topic| &topic.partitions) {
             let (start, end) = (starts(partition.index)?.offset, ends(partition.index)?.offset);

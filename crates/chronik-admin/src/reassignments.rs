@@ -12,13 +12,13 @@ use chronik_types::TopicPartition;
 use serde::Serialize;
 
 use crate::disks::{NodeDisks, disks};
-use crate::error::{AdminError, error_of};
+use crate::error::{AdminError, to_error};
 use crate::layout::{Layout, Partition};
 use crate::text::counted;
 
 /// A partition reassignment in progress.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Move {
+pub struct Reassignment {
     /// The topic.
     pub topic: String,
     /// The partition index.
@@ -36,34 +36,38 @@ pub struct Move {
 }
 
 /// Lists the reassignments in progress, using `disks` to compute their progress.
-pub fn list_moves(
+pub fn list_reassignments(
     client: &Client,
     layout: &Layout,
     disks: &BTreeMap<i32, Result<NodeDisks, String>>,
     deadline: Deadline,
-) -> Result<Vec<Move>, AdminError> {
+) -> Result<Vec<Reassignment>, AdminError> {
     let request = ListPartitionReassignmentsRequest { timeout_ms: 5_000, topics: None };
-    let answer = client.any(&request, deadline)?;
-    if error_of(answer.error_code).is_some() {
-        let attempt = "cannot list partition reassignments";
-        return Err(AdminError::refused(attempt, answer.error_code, answer.error_message.as_deref()));
+    let response = client.any(&request, deadline)?;
+    if to_error(response.error_code).is_some() {
+        let operation = "cannot list partition reassignments";
+        return Err(AdminError::rejected(operation, response.error_code, response.error_message.as_deref()));
     }
-    let mut moves = Vec::new();
-    for topic in answer.topics {
+    let mut reassignments = Vec::new();
+    for topic in response.topics {
         let name: Arc<str> = topic.name.into();
         for partition in topic.partitions {
             let id = TopicPartition::new(Arc::clone(&name), partition.partition_index);
-            let held = |node: i32| {
+            let hosted = |node: i32| {
                 disks.get(&node)?.as_ref().ok().map(|disks| disks.partitions.get(&id).copied().unwrap_or(0))
             };
             let leader = layout.partition(&id).and_then(|partition| partition.leader);
-            let whole = leader.and_then(held);
-            let copied: Option<u64> = partition.adding_replicas.iter().map(|node| held(*node)).sum();
-            let left = whole.and_then(|whole| {
-                partition.adding_replicas.iter().map(|node| Some(whole.saturating_sub(held(*node)?))).sum()
+            let leader_bytes = leader.and_then(hosted);
+            let copied: Option<u64> = partition.adding_replicas.iter().map(|node| hosted(*node)).sum();
+            let left = leader_bytes.and_then(|leader_bytes| {
+                partition
+                    .adding_replicas
+                    .iter()
+                    .map(|node| Some(leader_bytes.saturating_sub(hosted(*node)?)))
+                    .sum()
             });
             let removing = &partition.removing_replicas;
-            moves.push(Move {
+            reassignments.push(Reassignment {
                 topic: name.to_string(),
                 partition: partition.partition_index,
                 to: partition.replicas.iter().filter(|node| !removing.contains(node)).copied().collect(),
@@ -74,15 +78,15 @@ pub fn list_moves(
             });
         }
     }
-    moves.sort_by(|one, other| (&one.topic, one.partition).cmp(&(&other.topic, other.partition)));
-    Ok(moves)
+    reassignments.sort_by(|one, other| (&one.topic, one.partition).cmp(&(&other.topic, other.partition)));
+    Ok(reassignments)
 }
 
 /// Fetches the metadata and disk usage, then lists the reassignments in progress.
-pub fn moves(client: &Client, deadline: Deadline) -> Result<Vec<Move>, AdminError> {
-    let layout = Layout::of_all(client, deadline)?;
+pub fn reassignments(client: &Client, deadline: Deadline) -> Result<Vec<Reassignment>, AdminError> {
+    let layout = Layout::fetch_all(client, deadline)?;
     let disks = disks(client, &layout, None, deadline);
-    list_moves(client, &layout, &disks, deadline)
+    list_reassignments(client, &layout, &disks, deadline)
 }
 
 /// Reassigns partitions to the given replicas. `None` cancels a partition's reassignment.
@@ -106,17 +110,17 @@ pub fn reassign(
         topics,
         ..AlterPartitionReassignmentsRequest::default()
     };
-    let answer = crate::changes::ask_controller(client, &request, deadline)?;
-    if error_of(answer.error_code).is_some() {
-        let attempt = "cannot reassign partitions";
-        return Err(AdminError::refused(attempt, answer.error_code, answer.error_message.as_deref()));
+    let response = crate::changes::send_to_controller(client, &request, deadline)?;
+    if to_error(response.error_code).is_some() {
+        let operation = "cannot reassign partitions";
+        return Err(AdminError::rejected(operation, response.error_code, response.error_message.as_deref()));
     }
-    for topic in &answer.responses {
-        let failed = topic.partitions.iter().find(|partition| error_of(partition.error_code).is_some());
+    for topic in &response.responses {
+        let failed = topic.partitions.iter().find(|partition| to_error(partition.error_code).is_some());
         if let Some(partition) = failed {
-            let attempt = format!("cannot reassign {}-{}", topic.name, partition.partition_index);
-            return Err(AdminError::refused(
-                attempt,
+            let operation = format!("cannot reassign {}-{}", topic.name, partition.partition_index);
+            return Err(AdminError::rejected(
+                operation,
                 partition.error_code,
                 partition.error_message.as_deref(),
             ));
@@ -129,28 +133,28 @@ pub fn reassign(
 ///
 /// Existing replicas are kept as far as possible, preferring the leader and then the in-sync replicas. New replicas go
 /// to racks without one first, then to the nodes with the fewest replicas.
-pub fn spread(
+pub fn plan_replication_factor(
     layout: &Layout,
     topic: &str,
     count: usize,
 ) -> Result<BTreeMap<TopicPartition, Vec<i32>>, AdminError> {
     if count == 0 || layout.nodes.len() < count {
         let nodes = counted(layout.nodes.len(), "node");
-        return Err(AdminError::Wrong(format!(
+        return Err(AdminError::Invalid(format!(
             "{topic} cannot have {}: each replica needs its own node, and the cluster has {nodes} online",
             counted(count, "replica")
         )));
     }
     let (name, described) = layout.topics.get_key_value(topic).ok_or_else(|| AdminError::no_topic(topic))?;
-    let mut held: BTreeMap<i32, usize> = layout.nodes.iter().map(|node| (node.id, 0)).collect();
+    let mut hosted: BTreeMap<i32, usize> = layout.nodes.iter().map(|node| (node.id, 0)).collect();
     for (_, partition) in layout.partitions() {
         for replica in &partition.replicas {
-            held.entry(*replica).and_modify(|held| *held += 1);
+            hosted.entry(*replica).and_modify(|hosted| *hosted += 1);
         }
     }
     let mut targets = BTreeMap::new();
     for partition in &described.partitions {
-        let replicas = spread_one(layout, partition, count, &mut held);
+        let replicas = plan_partition(layout, partition, count, &mut hosted);
         if replicas != partition.replicas {
             targets.insert(TopicPartition::new(Arc::clone(name), partition.index), replicas);
         }
@@ -158,35 +162,34 @@ pub fn spread(
     Ok(targets)
 }
 
-fn spread_one(
+fn plan_partition(
     layout: &Layout,
     partition: &Partition,
     count: usize,
-    held: &mut BTreeMap<i32, usize>,
+    hosted: &mut BTreeMap<i32, usize>,
 ) -> Vec<i32> {
     let rack =
         |node: i32| layout.nodes.iter().find(|other| other.id == node).and_then(|node| node.rack.as_deref());
     let mut kept = partition.replicas.clone();
     while kept.len() > count {
         // Drop the last of the least useful replicas. The others keep their order, and with it the preferred leader.
-        let worth = |node: i32| {
+        let priority = |node: i32| {
             (partition.leader == Some(node), partition.in_sync.contains(&node), layout.has_node(node))
         };
-        let least = (0..kept.len()).rev().min_by_key(|place| kept.get(*place).map(|node| worth(*node)));
+        let least = (0..kept.len()).rev().min_by_key(|index| kept.get(*index).map(|node| priority(*node)));
         if let Some(least) = least {
-            let gone = kept.remove(least);
-            held.entry(gone).and_modify(|held| *held = held.saturating_sub(1));
+            let removed = kept.remove(least);
+            hosted.entry(removed).and_modify(|hosted| *hosted = hosted.saturating_sub(1));
         }
     }
     while kept.len() < count {
-        let free = held.iter().filter(|(node, _)| !kept.contains(node));
-        let best = free.min_by_key(|(node, held)| {
-            let has_neighbour =
-                rack(**node).is_some() && kept.iter().any(|other| rack(*other) == rack(**node));
-            (has_neighbour, **held, **node)
+        let free = hosted.iter().filter(|(node, _)| !kept.contains(node));
+        let best = free.min_by_key(|(node, hosted)| {
+            let shares_rack = rack(**node).is_some() && kept.iter().any(|other| rack(*other) == rack(**node));
+            (shares_rack, **hosted, **node)
         });
         let Some(best) = best.map(|(node, _)| *node) else { break };
-        held.entry(best).and_modify(|held| *held += 1);
+        hosted.entry(best).and_modify(|hosted| *hosted += 1);
         kept.push(best);
     }
     kept
@@ -216,11 +219,11 @@ mod tests {
     }
 
     fn check(layout: &Layout, count: usize, wanted: &[(i32, &[i32])]) {
-        let spread = spread(layout, "t", count).unwrap();
-        let spread: Vec<(i32, Vec<i32>)> =
-            spread.into_iter().map(|(id, nodes)| (id.partition.0, nodes)).collect();
+        let plan = plan_replication_factor(layout, "t", count).unwrap();
+        let plan: Vec<(i32, Vec<i32>)> =
+            plan.into_iter().map(|(id, nodes)| (id.partition.0, nodes)).collect();
         let wanted: Vec<(i32, Vec<i32>)> = wanted.iter().map(|(id, nodes)| (*id, nodes.to_vec())).collect();
-        assert_eq!(spread, wanted);
+        assert_eq!(plan, wanted);
     }
 
     #[test]
@@ -230,9 +233,9 @@ mod tests {
         check(&flat, 2, &[(0, &[1, 2]), (1, &[2, 3])]);
         check(&flat, 3, &[(0, &[1, 2, 3]), (1, &[2, 1, 3]), (2, &[1, 3, 2])]);
         assert!(
-            spread(&flat, "t", 4).is_err()
-                && spread(&flat, "t", 0).is_err()
-                && spread(&flat, "x", 1).is_err()
+            plan_replication_factor(&flat, "t", 4).is_err()
+                && plan_replication_factor(&flat, "t", 0).is_err()
+                && plan_replication_factor(&flat, "x", 1).is_err()
         );
     }
 
