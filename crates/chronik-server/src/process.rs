@@ -458,7 +458,7 @@ fn bind_http(config: &mut Config) -> Result<Option<HttpPort>, Box<dyn Error>> {
         Some(port) => Some(http::open(&config.http_bind.as_ref().unwrap_or(&config.bind).0, port)?),
     };
     if let Some(address) = http.as_ref().and_then(|http| http.addresses().into_iter().next()) {
-        config.values.choose("http.port", address.port().to_string());
+        config.values.set_effective("http.port", address.port().to_string());
     }
     Ok(http)
 }

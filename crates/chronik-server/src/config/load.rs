@@ -183,6 +183,14 @@ impl Values {
         self.set.entry(name).or_insert((text, written));
     }
 
+    /// Records the value in effect, such as the port that was bound for port 0. An explicit setting keeps its source.
+    pub fn set_effective(&mut self, name: &'static str, text: String) {
+        match self.set.get_mut(name) {
+            Some((configured, _)) => *configured = text,
+            None => self.choose(name, text),
+        }
+    }
+
     /// The original text of one of Kafka's listener settings.
     pub fn kafka_listeners(&self, name: &str) -> Option<&str> {
         self.listeners.text(name)
