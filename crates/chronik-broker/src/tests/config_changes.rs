@@ -269,7 +269,7 @@ fn what_cannot_be_is_refused_in_kafkas_words() {
             "Config value append is not allowed for config key: log.retention.ms",
         ),
         (CLIENT_METRICS, "", &[], InvalidRequest, "Subscription name can't be empty"),
-        (CLIENT_METRICS, "m", &[(set, "interval.ms", Some("500"))], InvalidRequest, "no metrics of clients"),
+        (CLIENT_METRICS, "m", &[(set, "interval.ms", Some("500"))], InvalidRequest, "collect client metrics"),
         (GROUP, "", &[], InvalidRequest, "Default group resources are not allowed."),
         (GROUP, "g", &[(set, "bogus", Some("5"))], InvalidConfig, "Unknown group config name: bogus"),
         (7, "a", &[], InvalidRequest, "Unknown resource type 7"),
