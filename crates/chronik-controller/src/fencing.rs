@@ -89,7 +89,7 @@ mod tests {
     #[test]
     fn simultaneous_changes_form_one_proposal_with_the_current_broker_epochs() {
         let image = image(&[(1, false), (2, true), (3, false)]);
-        let heard = [
+        let changes = [
             LivenessChange::Gone { node: NodeId(1) },
             LivenessChange::Returned { node: NodeId(2) },
             LivenessChange::Silent { node: NodeId(3) },
@@ -100,6 +100,6 @@ mod tests {
             FenceBroker::new(NodeId(3), epoch(3)).into(),
             UnfenceBroker::new(NodeId(2), epoch(2)).into(),
         ];
-        assert_eq!(fencing_commands(&image, &heard), expected);
+        assert_eq!(fencing_commands(&image, &changes), expected);
     }
 }

@@ -132,10 +132,10 @@ impl Planner<'_> {
 
     /// Whether a majority of these voters is alive.
     fn has_live_majority(&self, voters: impl Iterator<Item = NodeId>) -> bool {
-        let lives = voters.map(|voter| self.health(voter).silent_ms < LIVING_MS);
-        let (living_count, count) =
-            lives.fold((0, 0), |(living, count), lives| (living + usize::from(lives), count + 1));
-        count / 2 < living_count
+        let is_alive = voters.map(|voter| self.health(voter).silent_ms < LIVING_MS);
+        let (alive_count, count) =
+            is_alive.fold((0, 0), |(alive, count), is_alive| (alive + usize::from(is_alive), count + 1));
+        count / 2 < alive_count
     }
 
     /// Picks a learner to promote.

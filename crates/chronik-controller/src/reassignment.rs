@@ -110,14 +110,14 @@ impl<'a> RequestedReassignments<'a> {
         moving: Reassignment,
         wanted: Option<u32>,
     ) {
-        let begun = PartitionImage { wanted, ..begin(state, moving) };
+        let started = PartitionImage { wanted, ..begin(state, moving) };
         // If no replica has to catch up and the leader stays, complete the reassignment immediately.
-        let end = end_of_move((topic_id, index), &begun, (self.min_insync_of)(topic), &self.active);
+        let end = end_of_move((topic_id, index), &started, (self.min_insync_of)(topic), &self.active);
         if let Some(end) = end.filter(|end| !end.is_led_by_another) {
             self.commands.extend(end.commands);
-        } else if state.replicas != begun.replicas || state.moving != begun.moving {
-            let moving = begun.moving.as_deref();
-            let command = SetReplicas::new(topic_id, index, state.partition_epoch, &begun.replicas, moving);
+        } else if state.replicas != started.replicas || state.moving != started.moving {
+            let moving = started.moving.as_deref();
+            let command = SetReplicas::new(topic_id, index, state.partition_epoch, &started.replicas, moving);
             self.commands.push(command.with_wanted(wanted).into());
         }
     }

@@ -124,7 +124,7 @@ fn an_offline_voter_is_demoted_after_its_replacement_is_promoted() {
 }
 
 #[test]
-fn no_change_leaves_a_quorum_without_a_living_majority() {
+fn no_change_leaves_a_quorum_without_a_live_majority() {
     let silent = NodeHealth { silent_ms: LIVING_MS, ..HEALTHY };
     // Two of five voters are offline and one has just gone silent. After demoting an offline one, only two of four
     // would be alive.
@@ -224,17 +224,17 @@ proptest! {
                 _ => {}
             }
         }
-        let lives = |cluster: &Cluster| {
-            let living = cluster.voters.iter().filter(|voter| cluster.health[*voter].silent_ms < LIVING_MS);
-            cluster.voters.len() / 2 < living.count()
+        let is_alive = |cluster: &Cluster| {
+            let alive = cluster.voters.iter().filter(|voter| cluster.health[*voter].silent_ms < LIVING_MS);
+            cluster.voters.len() / 2 < alive.count()
         };
         let leader = cluster.voters.iter().copied().find(|voter| cluster.health[voter] == HEALTHY);
-        prop_assume!(leader.is_some() && lives(&cluster));
+        prop_assume!(leader.is_some() && is_alive(&cluster));
         cluster.leader = leader.unwrap();
         let mut step_count = 0;
         while let Some(change) = cluster.next() {
             cluster.take(change);
-            prop_assert!(lives(&cluster), "{change:?} leads to {cluster:?}");
+            prop_assert!(is_alive(&cluster), "{change:?} leads to {cluster:?}");
             step_count += 1;
             prop_assert!(step_count < 50, "no convergence: {cluster:?}");
         }

@@ -48,14 +48,14 @@ pub(super) struct Liveness {
     heartbeat_to: u64,
     /// The current term, and when this node learned of it.
     term_since: (Term, MonotonicMs),
-    heard: BTreeMap<NodeId, LastHeartbeat>,
+    last_heartbeats: BTreeMap<NodeId, LastHeartbeat>,
     /// The brokers whose processes have exited, with the broker epoch and the time of detection. The epoch keeps an old
     /// observation, made under another leader, from applying to a later process.
     gone: BTreeMap<NodeId, (BrokerEpoch, MonotonicMs)>,
     /// The leader that this node last followed, and the time of its last message.
     former_leader: Option<(NodeId, MonotonicMs)>,
     /// The term in which this node tracks heartbeats as the leader, and since when.
-    listening: Option<(Term, MonotonicMs)>,
+    tracking: Option<(Term, MonotonicMs)>,
     last_run: Option<MonotonicMs>,
     /// When each liveness change was last reported.
     reported: BTreeMap<LivenessChange, MonotonicMs>,
@@ -122,8 +122,8 @@ impl RaftNode {
     /// Counts a lease request as a heartbeat, because the broker extends its lease when it gets the reply (ADR 13).
     pub(super) fn on_lease_request(&mut self, node: NodeId) {
         let now = self.now;
-        if let Some(heard) = self.liveness.heard.get_mut(&node) {
-            heard.at = now;
+        if let Some(latest) = self.liveness.last_heartbeats.get_mut(&node) {
+            latest.at = now;
         }
     }
 
@@ -159,14 +159,14 @@ impl RaftNode {
             fenced: registered.fenced,
             catching_up_to: Some(self.raw.raft.raft_log.committed),
         };
-        let heard = self.liveness.heard.entry(node).or_insert(first);
-        let same_broker = heard.incarnation == incarnation && heard.broker_epoch == broker_epoch;
-        if !same_broker || heard.fenced != first.fenced {
-            *heard = first;
+        let latest = self.liveness.last_heartbeats.entry(node).or_insert(first);
+        let same_broker = latest.incarnation == incarnation && latest.broker_epoch == broker_epoch;
+        if !same_broker || latest.fenced != first.fenced {
+            *latest = first;
         }
-        heard.at = self.now;
-        if heard.catching_up_to.is_some_and(|target| target <= applied_index) {
-            heard.catching_up_to = None;
+        latest.at = self.now;
+        if latest.catching_up_to.is_some_and(|target| target <= applied_index) {
+            latest.catching_up_to = None;
         }
         self.liveness.gone.remove(&node);
         self.liveness.stale = true;
@@ -181,9 +181,9 @@ impl RaftNode {
 
     /// When `node`'s session expires, if it is the previous leader.
     fn former_leader_silent_at(&self, node: NodeId, since: MonotonicMs) -> Option<MonotonicMs> {
-        let (_, heard_at) = self.liveness.former_leader.filter(|(former, _)| *former == node)?;
+        let (_, last_message_at) = self.liveness.former_leader.filter(|(former, _)| *former == node)?;
         let lease_ms_max = self.timeouts.session_ms().saturating_sub(self.timeouts.heartbeat_ms());
-        Some(since.plus_ms(FORMER_LEADER_MS.min(lease_ms_max)).max(heard_at.plus_ms(lease_ms_max)))
+        Some(since.plus_ms(FORMER_LEADER_MS.min(lease_ms_max)).max(last_message_at.plus_ms(lease_ms_max)))
     }
 
     /// Schedules a comparison, because an image change may have added or removed brokers.
@@ -197,12 +197,12 @@ impl RaftNode {
         let term = self.term();
         // A leader does not know the commit index until it has applied the first entry of its term.
         if !self.is_leader() || self.stalled.is_some() || self.image.applied_term() != term {
-            self.liveness.listening = None;
+            self.liveness.tracking = None;
             self.liveness.next_check = None;
             return Vec::new();
         }
-        let since = match self.liveness.listening {
-            Some((listening, since)) if listening == term => {
+        let since = match self.liveness.tracking {
+            Some((tracking, since)) if tracking == term => {
                 if PAUSE_MS < pause_ms && !self.is_only_voter() {
                     self.discount_pause(now, pause_ms, since)
                 } else {
@@ -210,8 +210,8 @@ impl RaftNode {
                 }
             }
             Some(_) | None => {
-                self.liveness.listening = Some((term, now));
-                self.liveness.heard.clear();
+                self.liveness.tracking = Some((term, now));
+                self.liveness.last_heartbeats.clear();
                 self.liveness.reported.clear();
                 // Older exits were the previous leader's responsibility, and may have been false alarms.
                 let session_ms = self.timeouts.session_ms();
@@ -247,11 +247,11 @@ impl RaftNode {
     /// Excludes a pause from every broker's silence; silence before the pause still counts. Returns the adjusted start
     /// of tracking.
     fn discount_pause(&mut self, now: MonotonicMs, pause_ms: u64, since: MonotonicMs) -> MonotonicMs {
-        for heard in self.liveness.heard.values_mut() {
-            heard.at = heard.at.plus_ms(pause_ms).min(now);
+        for latest in self.liveness.last_heartbeats.values_mut() {
+            latest.at = latest.at.plus_ms(pause_ms).min(now);
         }
         let since = since.plus_ms(pause_ms).min(now);
-        self.liveness.listening = Some((self.term(), since));
+        self.liveness.tracking = Some((self.term(), since));
         self.liveness.stale = true;
         since
     }
@@ -265,39 +265,39 @@ impl RaftNode {
         let mut differences = BTreeSet::new();
         let mut next_silence: Option<MonotonicMs> = None;
         let (image, session_ms) = (&self.image, self.timeouts.session_ms());
-        self.liveness.heard.retain(|node, _| image.broker(*node).is_some());
+        self.liveness.last_heartbeats.retain(|node, _| image.broker(*node).is_some());
         self.liveness
             .gone
             .retain(|node, (epoch, _)| image.broker(*node).is_some_and(|broker| broker.epoch == *epoch));
         for broker in self.image.brokers() {
             let node = broker.id;
             let is_own = node == self.config.node_id;
-            let own_lives = is_own && Some(broker.incarnation) == self.liveness.own_incarnation;
-            let heard = self.liveness.heard.get(&node).filter(|heard| {
-                heard.incarnation == broker.incarnation && heard.broker_epoch == broker.epoch.get()
+            let is_own_alive = is_own && Some(broker.incarnation) == self.liveness.own_incarnation;
+            let latest = self.liveness.last_heartbeats.get(&node).filter(|latest| {
+                latest.incarnation == broker.incarnation && latest.broker_epoch == broker.epoch.get()
             });
             if broker.fenced {
                 // A broker that has since gone silent or exited has not returned.
-                let is_back = heard.is_some_and(|heard| {
-                    heard.fenced
-                        && heard.catching_up_to.is_none()
-                        && now.since_ms(heard.at) < session_ms
+                let is_back = latest.is_some_and(|latest| {
+                    latest.fenced
+                        && latest.catching_up_to.is_none()
+                        && now.since_ms(latest.at) < session_ms
                         && !self.liveness.gone.contains_key(&node)
                 });
-                if own_lives || is_back {
+                if is_own_alive || is_back {
                     differences.insert(LivenessChange::Returned { node });
                 }
                 continue;
             }
-            if own_lives {
+            if is_own_alive {
                 continue;
             }
             if self.liveness.gone.contains_key(&node) {
                 differences.insert(LivenessChange::Gone { node });
                 continue;
             }
-            let silent_at = match heard {
-                Some(heard) => heard.at.plus_ms(session_ms),
+            let silent_at = match latest {
+                Some(latest) => latest.at.plus_ms(session_ms),
                 None => {
                     self.former_leader_silent_at(node, since).unwrap_or_else(|| since.plus_ms(session_ms))
                 }

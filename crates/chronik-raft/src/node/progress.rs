@@ -18,7 +18,7 @@ pub(super) struct Progress {
 
 #[derive(Clone, Copy, Default)]
 struct Seen {
-    heard_at: Option<MonotonicMs>,
+    last_message_at: Option<MonotonicMs>,
     /// The leader's last index at the replica's latest message.
     leader_end: u64,
     /// The time and the leader's last index at the message before that.
@@ -34,9 +34,9 @@ impl RaftNode {
         }
         let leader_end = self.raw.raft.raft_log.last_index();
         let seen = self.progress.replicas.entry(from).or_default();
-        if seen.heard_at != Some(self.now) {
-            seen.before = seen.heard_at.map(|at| (at, seen.leader_end));
-            seen.heard_at = Some(self.now);
+        if seen.last_message_at != Some(self.now) {
+            seen.before = seen.last_message_at.map(|at| (at, seen.leader_end));
+            seen.last_message_at = Some(self.now);
             seen.leader_end = leader_end;
         }
     }
@@ -54,7 +54,7 @@ impl RaftNode {
         let tracker = self.raw.raft.prs();
         for (node, seen) in &mut self.progress.replicas {
             let matched = tracker.get(raft_id(*node)).map_or(0, |progress| progress.matched);
-            if seen.heard_at != Some(now) {
+            if seen.last_message_at != Some(now) {
                 continue;
             }
             // Under load a replica always lags slightly. It counts as caught up at its previous message if it now has
@@ -94,7 +94,7 @@ impl RaftNode {
                 Some(ReplicaState {
                     node,
                     log_end_index: LogIndex(matched),
-                    last_fetch: seen.heard_at,
+                    last_fetch: seen.last_message_at,
                     last_caught_up: seen.caught_up_at,
                 })
             })

@@ -46,7 +46,7 @@ pub(super) struct Proposals {
 
 struct Outstanding {
     batch: CommandBatch,
-    begun_at: MonotonicMs,
+    started_at: MonotonicMs,
     deadline: MonotonicMs,
     done: ProposalDone,
     /// If set, only this node may append the proposal, as the leader of this term.
@@ -138,7 +138,7 @@ impl RaftNode {
         let stage = Stage::NoLeader;
         self.proposals.outstanding.insert(
             sequence,
-            Outstanding { batch, begun_at: now, deadline, done, only_term, stage, sent_count: 0 },
+            Outstanding { batch, started_at: now, deadline, done, only_term, stage, sent_count: 0 },
         );
         self.attempt(now, sequence);
     }
@@ -321,7 +321,7 @@ impl RaftNode {
         let Some(proposal) = own.and_then(|id| self.proposals.outstanding.remove(&id.sequence)) else {
             return;
         };
-        self.metrics.proposal_latency_ms.record(self.now.since_ms(proposal.begun_at));
+        self.metrics.proposal_latency_ms.record(self.now.since_ms(proposal.started_at));
         (proposal.done)(match outcome {
             BatchOutcome::Applied(outputs) => Ok(Applied { index: first_index, outputs }),
             BatchOutcome::Refused { command_position, error } => {

@@ -35,7 +35,7 @@ pub(super) struct Reads {
 
 struct Round {
     waiting: Vec<BarrierDone>,
-    begun_at: MonotonicMs,
+    started_at: MonotonicMs,
     deadline: MonotonicMs,
     stage: Stage,
 }
@@ -96,7 +96,7 @@ impl RaftNode {
                 if waiting.is_empty() { self.timeouts.lease_ms() } else { self.config.proposal_timeout_ms };
             let deadline = now.plus_ms(wait_ms);
             let stage = Stage::Requested { of: Leadership::default(), retry_at: now };
-            self.reads.rounds.insert(round, Round { waiting, begun_at: now, deadline, stage });
+            self.reads.rounds.insert(round, Round { waiting, started_at: now, deadline, stage });
         }
         for (number, round) in &mut self.reads.rounds {
             if let Stage::Requested { of, retry_at } = &mut round.stage
@@ -186,12 +186,12 @@ impl RaftNode {
             Stage::Requested { .. } => false,
             Stage::Confirmed { index } => index <= applied_index,
         });
-        let (begun, waiting): (Vec<MonotonicMs>, Vec<Vec<BarrierDone>>) =
-            reached.map(|(_, round)| (round.begun_at, round.waiting)).unzip();
+        let (starts, waiting): (Vec<MonotonicMs>, Vec<Vec<BarrierDone>>) =
+            reached.map(|(_, round)| (round.started_at, round.waiting)).unzip();
         let reached: Vec<BarrierDone> = waiting.into_iter().flatten().collect();
         self.reads.waiting_count = self.reads.waiting_count.saturating_sub(reached.len());
-        if let Some(begun_at) = begun.into_iter().max() {
-            self.renew_lease(begun_at);
+        if let Some(started_at) = starts.into_iter().max() {
+            self.renew_lease(started_at);
         }
         for done in reached {
             done(Ok(Arc::clone(&self.image)));

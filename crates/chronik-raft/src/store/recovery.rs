@@ -27,15 +27,15 @@ const ELSEWHERE: &str = "elsewhere";
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct RecoveryState {
     number: u64,
-    is_begun: bool,
+    is_started: bool,
     is_elsewhere: bool,
 }
 
 impl LogStore {
     /// The number of this metadata's last completed recovery; 0 if there was none.
     pub(crate) fn recovery(&self) -> u64 {
-        let RecoveryState { number, is_begun, .. } = self.recovery;
-        number.saturating_sub(u64::from(is_begun))
+        let RecoveryState { number, is_started, .. } = self.recovery;
+        number.saturating_sub(u64::from(is_started))
     }
 
     fn recovery_path(&self) -> PathBuf {
@@ -44,7 +44,7 @@ impl LogStore {
 
     fn write_recovery(&mut self, state: RecoveryState) -> Result<(), StoreError> {
         let path = self.recovery_path();
-        let words = [(state.is_begun, BEGINS), (state.is_elsewhere, ELSEWHERE)];
+        let words = [(state.is_started, BEGINS), (state.is_elsewhere, ELSEWHERE)];
         let word = words.into_iter().find(|(is_so, _)| *is_so).map_or("", |(_, word)| word);
         let text = format!("{} {word}", state.number);
         let written = self.disk.replace_file(&path, text.trim_end().as_bytes());
@@ -71,7 +71,7 @@ impl LogStore {
         let number = words.next().and_then(|number| number.parse().ok()).ok_or_else(corrupt)?;
         let word = words.next();
         self.recovery =
-            RecoveryState { number, is_begun: word == Some(BEGINS), is_elsewhere: word == Some(ELSEWHERE) };
+            RecoveryState { number, is_started: word == Some(BEGINS), is_elsewhere: word == Some(ELSEWHERE) };
         if self.recovery.is_elsewhere {
             self.drop_metadata()?;
             self.write_recovery(RecoveryState { number, ..RecoveryState::default() })?;
@@ -95,8 +95,8 @@ impl LogStore {
 
     /// Completes or rolls back a recovery that was started, possibly by an earlier process.
     pub(super) fn end_recovery(&mut self) -> Result<(), StoreError> {
-        let RecoveryState { number, is_begun, .. } = self.recovery;
-        if !is_begun {
+        let RecoveryState { number, is_started, .. } = self.recovery;
+        if !is_started {
             return Ok(());
         }
         let is_done = self.snapshot_in_file && self.snapshot_conf_state == self.only_voter();
@@ -111,7 +111,7 @@ impl LogStore {
     /// Makes this node the only voter. `image` is the result of all its entries, which now count as committed.
     pub(crate) fn recover(&mut self, image: &MetadataImage) -> Result<(), StoreError> {
         let number = self.recovery().saturating_add(1);
-        self.write_recovery(RecoveryState { number, is_begun: true, is_elsewhere: false })?;
+        self.write_recovery(RecoveryState { number, is_started: true, is_elsewhere: false })?;
         let last = LogPosition { index: image.applied_index().get(), term: image.applied_term().get() };
         let data: Bytes = image.encode_snapshot().into();
         let mut hard_state = self.hard_state.clone();
@@ -122,6 +122,6 @@ impl LogStore {
 
     /// Records that another node has recovered the quorum. The next start drops the local metadata, if there is any.
     pub(crate) fn mark_superseded(&mut self, number: u64, is_new: bool) -> Result<(), StoreError> {
-        self.write_recovery(RecoveryState { number, is_begun: false, is_elsewhere: !is_new })
+        self.write_recovery(RecoveryState { number, is_started: false, is_elsewhere: !is_new })
     }
 }
