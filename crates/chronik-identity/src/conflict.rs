@@ -61,7 +61,7 @@ pub fn resolve_conflict(local: &LocalNode<'_>, other: &Peer, probe: &Probe, has_
     Resolution::Undecided
 }
 
-/// Whether `node` has left the cluster of `other` by bootstrapping its own. A forgotten node of a dismantled cluster looks the
+/// Whether `node` has left the cluster of `other` by bootstrapping its own. An unregistered node of a dismantled cluster looks the
 /// same, so a cluster whose members have all registered yields only to one that has a controller.
 fn is_second(node: &NodeStatus, other: &NodeStatus) -> bool {
     other.membership == Membership::Registered

@@ -3,7 +3,7 @@
 //! Every decision is a function of what the node has stored and what other nodes have reported. The server supplies sockets,
 //! files and time; the simulator supplies its own.
 //!
-//! | Question | Answered by |
+//! | Question | Decided by |
 //! |---|---|
 //! | May a node with an empty directory bootstrap a cluster? | [`Survey`] |
 //! | Can it rejoin the cluster that it has found? | [`check_rejoin`] |

@@ -1,8 +1,8 @@
-//! Connections that come while all places for clients are taken.
+//! Queues connections that arrive while the client connection limit is reached.
 //!
-//! In a cluster one of them may be another node's, which must not wait. So each is accepted and may say its first words:
-//! a node comes in at once, and a client waits here for a place. Where too many wait, whoever has waited longest is sent
-//! away, so that the next one is heard too.
+//! In a cluster, such a connection may come from another node, which must not wait. So every connection is accepted and
+//! its first bytes are inspected: a node is admitted at once, and a client waits for a permit. If the queue is full,
+//! its oldest entry is evicted, so that the new connection can be inspected too.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -20,16 +20,16 @@ use crate::permit::Seat;
 use crate::registry::{Place, Registry};
 use crate::service::Service;
 
-/// How many wait. Each holds a file descriptor and no memory for requests.
+/// The capacity of the admission queue. Each entry holds a file descriptor but no request memory.
 pub const LOBBY_MAX: usize = 64;
-/// The pause between two looks at words that are not complete, in milliseconds.
+/// The pause before peeking again at an incomplete request header, in milliseconds.
 const LOOK_MS: u64 = 10;
-/// How much of the first request is looked at: its length and its header, with the client's name.
+/// How much of the first request is inspected: its length and its header, including the client id.
 const FIRST_WORDS_BYTES: usize = 64;
-/// The length before each request.
+/// The size of a request's length prefix.
 const LENGTH_BYTES: usize = 4;
 
-/// Those who wait, the first of them first.
+/// A bounded queue of waiting connections, oldest first.
 #[derive(Debug)]
 pub(crate) struct Lobby {
     guests_max: usize,
@@ -39,12 +39,12 @@ pub(crate) struct Lobby {
 }
 
 impl Lobby {
-    /// One with room for so many.
+    /// Creates a queue with this capacity.
     pub(crate) fn new(guests_max: usize) -> Arc<Self> {
         Arc::new(Self { guests_max, guests: Mutex::default(), is_closed: AtomicBool::new(false) })
     }
 
-    /// Lets one more in, and sends away the first where there are too many.
+    /// Adds a connection, evicting the oldest one if the queue is full.
     pub(crate) fn enter(self: &Arc<Self>) -> Guest {
         let sent_away = Arc::new(Notify::new());
         let mut guests = self.guests.lock();
@@ -60,7 +60,7 @@ impl Lobby {
         Guest { lobby: Arc::clone(self), sent_away }
     }
 
-    /// Sends all guests away, and those that come later.
+    /// Evicts all queued connections, and any that are added later.
     pub(crate) fn close(&self) {
         self.is_closed.store(true, Ordering::Relaxed);
         for guest in std::mem::take(&mut *self.guests.lock()) {
@@ -69,14 +69,14 @@ impl Lobby {
     }
 }
 
-/// One who waits.
+/// A connection's entry in the queue. Dropping it removes the entry.
 pub(crate) struct Guest {
     lobby: Arc<Lobby>,
     sent_away: Arc<Notify>,
 }
 
 impl Guest {
-    /// Waits until he has to give way to others.
+    /// Completes when the connection is evicted.
     pub(crate) fn sent_away(&self) -> impl Future<Output = ()> + Send + use<> {
         let sent_away = Arc::clone(&self.sent_away);
         async move { sent_away.notified().await }
@@ -89,14 +89,14 @@ impl Drop for Guest {
     }
 }
 
-/// Somebody who has just connected.
+/// A newly accepted connection that has no permit yet.
 pub(crate) struct Newcomer {
     pub(crate) accepted: Accepted,
-    /// There is room for clients, but not for more from this address.
+    /// The node has a free client permit, but this address has reached `max.connections.per.ip`.
     pub(crate) is_over_share: bool,
 }
 
-/// Hears who has come, and runs the connection once there is a place for it.
+/// Determines whether the peer is a node or a client, and runs the connection once it has a permit.
 pub(crate) async fn receive(
     lobby: Arc<Lobby>,
     registry: Arc<Registry>,
@@ -125,7 +125,7 @@ pub(crate) async fn receive(
     connection::run(shared, place, seat, newcomer.accepted).await;
 }
 
-/// Has somebody prove that he is a node, for whom there is room then.
+/// Authenticates a peer that opened with the node handshake, and runs its connection with a node permit.
 async fn prove(
     guest: Guest,
     registry: Arc<Registry>,
@@ -149,22 +149,23 @@ async fn prove(
         return connection::run_admitted(shared, registry.admit_node(), seat, origin, admitted, None).await;
     }
     shared.refuse(|| {
-        tracing::warn!("Refused a connection from {ip}: it did not prove to be a node of the cluster");
+        tracing::warn!("Refused a connection from {ip}: it did not authenticate as a node of the cluster");
     });
 }
 
-/// Sends somebody away.
+/// Counts and logs a rejected connection.
 pub(crate) fn refuse(shared: &Shared, newcomer: &Newcomer) {
     let ip = newcomer.accepted.origin.peer.ip();
     shared.refuse(|| {
         if newcomer.is_over_share {
             tracing::warn!(
-                "Refused a connection from {ip}: it has as many as one address may have (max.connections.per.ip)"
+                "Refused a connection from {ip}: the address has reached its connection limit \
+                 (max.connections.per.ip)"
             );
         } else {
             tracing::warn!(
-                "Refused a connection from {ip}: all clients that there is room for are connected \
-                 (max.connections, or the limit on open files), and {LOBBY_MAX} more wait"
+                "Refused a connection from {ip}: the connection limit is reached (max.connections, or the \
+                 limit on open files), and {LOBBY_MAX} more clients are waiting"
             );
         }
     });
@@ -178,11 +179,11 @@ async fn enter(
 ) -> Option<(Seat, Place)> {
     let patience = Duration::from_millis(FIRST_WORDS_MS_MAX);
     let Accepted { stream, origin: Origin { peer, entrance, .. } } = &newcomer.accepted;
-    // What clients of TLS say first is no request.
+    // On a secured listener, the first bytes may be a TLS handshake instead of a request.
     let is_node = async { if entrance.is_open() { is_node(stream, service).await } else { Some(false) } };
     let is_node = tokio::time::timeout(patience, is_node).await;
     if is_node == Ok(None) {
-        // It has left again, as a load balancer's probe does.
+        // The peer has already disconnected, as a load balancer's probe does.
         return None;
     }
     if is_node == Ok(Some(true))
@@ -197,7 +198,7 @@ async fn enter(
     Some((seat, registry.admit(peer.ip())?))
 }
 
-/// Whether the first request on a connection is another node's; `None` where the connection ends without one. It stays to be read.
+/// Peeks at the first request and returns whether another node sent it, or `None` if the connection closes first.
 pub(super) async fn is_node(stream: &TcpStream, service: &dyn Service) -> Option<bool> {
     let mut words = [0; FIRST_WORDS_BYTES];
     let mut seen = 0;
@@ -207,7 +208,7 @@ pub(super) async fn is_node(stream: &TcpStream, service: &dyn Service) -> Option
         if is_node.is_some() {
             return is_node;
         }
-        // More may come: what is there is told again at once, and must be waited for by the clock.
+        // `peek` returns at once while any data is buffered, so waiting for more needs a timer.
         if len == seen {
             tokio::time::sleep(Duration::from_millis(LOOK_MS)).await;
         }

@@ -1,7 +1,8 @@
-//! A number of bytes that all connections share. `budgets.rs` lists what is counted.
+//! A memory budget that all connections share. `budgets.rs` lists the budgets.
 //!
-//! A frame takes its length out of the budget before it is allocated. If the budget is spent, its connection stops reading and waits
-//! in a queue: the client sees a full send buffer, never an error. Small frames skip the queue and may use a reserve on top.
+//! A frame's length is charged to the budget before the frame is allocated. If the budget is exhausted, the connection
+//! stops reading and waits in a queue: the client sees a full send buffer, never an error. Small frames skip the queue
+//! and may use an additional reserve.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -13,10 +14,11 @@ use tokio::sync::oneshot;
 /// Frames up to this length may use the reserve.
 pub const SMALL_FRAME_BYTES_MAX: u64 = 16 * 1024;
 
-/// The reserve is this part of the budget.
+/// The reserve is the capacity divided by this.
 const RESERVE_DIVISOR: u64 = 4;
 
-/// A frame costs at most one byte more than this part of the budget. So the largest frames get their turn, but only one at a time.
+/// A frame is charged at most the capacity divided by this, plus one byte. So the largest frames are admitted, but only
+/// one at a time.
 const LARGEST_DIVISOR: u64 = 2;
 
 /// The bytes in flight of all connections.
@@ -25,7 +27,8 @@ pub struct Budget {
     capacity_bytes: u64,
     used_bytes: AtomicU64,
     waiting_count: AtomicUsize,
-    /// Who waits, longest first. Each connection waits for one frame at a time, so connections bound its length.
+    /// The waiters, oldest first. Each connection waits for one frame at a time, so the connection count bounds the
+    /// length.
     queue: Mutex<VecDeque<Waiter>>,
 }
 
@@ -35,12 +38,12 @@ struct Waiter {
     sender: oneshot::Sender<Lease>,
 }
 
-/// What a request asks for and gets.
+/// The result of requesting memory.
 #[derive(Debug)]
 pub enum Admission {
-    /// It may go on.
+    /// The memory is available now.
     Granted(Lease),
-    /// It gets its lease later, in turn.
+    /// The lease arrives later, in FIFO order.
     Waiting(oneshot::Receiver<Lease>),
 }
 
@@ -60,7 +63,7 @@ impl Budget {
         self.used_bytes.load(Ordering::Relaxed)
     }
 
-    /// What it holds.
+    /// The capacity in bytes.
     pub fn capacity_bytes(&self) -> u64 {
         self.capacity_bytes
     }
@@ -75,7 +78,7 @@ impl Budget {
         self.waiting_count.load(Ordering::SeqCst)
     }
 
-    /// Asks for the memory of a frame.
+    /// Requests the memory for a frame.
     pub fn acquire(self: &Arc<Self>, frame_bytes: u64) -> Admission {
         let bytes = frame_bytes.min(self.capacity_bytes / LARGEST_DIVISOR + 1);
         let may_pass = frame_bytes <= SMALL_FRAME_BYTES_MAX || self.waiting_count() == 0;
@@ -88,12 +91,12 @@ impl Budget {
             queue.push_back(Waiter { bytes, sender });
             self.waiting_count.fetch_add(1, Ordering::SeqCst);
         }
-        // Memory that came back before the line was joined would otherwise wake nobody.
+        // Memory released just before this waiter was queued would otherwise never wake it.
         self.serve_queue();
         Admission::Waiting(receiver)
     }
 
-    /// Counts bytes that exist already; never waits.
+    /// Charges bytes that are already allocated. Never waits.
     pub fn count(self: &Arc<Self>, bytes: u64) -> Lease {
         if bytes > 0 {
             self.used_bytes.fetch_add(bytes, Ordering::SeqCst);
@@ -133,8 +136,8 @@ impl Budget {
             if let (Some(waiter), Some(lease)) = (waiter, lease)
                 && let Err(mut unwanted) = waiter.sender.send(lease)
             {
-                // Its connection closed this instant. Giving the bytes back by hand, since dropping the lease
-                // would come back here for the lock that is held.
+                // The connection has just closed. Release the bytes directly, because dropping the lease would take the
+                // queue lock again.
                 self.used_bytes.fetch_sub(unwanted.bytes, Ordering::SeqCst);
                 unwanted.bytes = 0;
             }
@@ -142,7 +145,7 @@ impl Budget {
     }
 }
 
-/// A share of the budget, given back when dropped.
+/// A share of the budget, released on drop.
 #[derive(Debug)]
 pub struct Lease {
     budget: Arc<Budget>,
@@ -151,14 +154,14 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// The same lease, which never grows beyond `bytes_max`.
+    /// Limits the lease to `bytes_max`.
     #[must_use]
     pub fn capped(mut self, bytes_max: u64) -> Self {
         self.bytes_max = bytes_max;
         self
     }
 
-    /// Makes the lease stand for `bytes` from now on; never waits.
+    /// Changes the lease's size. Never waits.
     pub fn resize(&mut self, bytes: u64) {
         let bytes = bytes.min(self.bytes_max);
         if self.bytes < bytes {
@@ -171,7 +174,7 @@ impl Lease {
         }
     }
 
-    /// What it stands for.
+    /// The lease's size.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
@@ -210,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn waits_in_line_when_spent_and_is_served_in_turn() {
+    fn waiters_are_served_in_order_when_the_budget_is_exhausted() {
         let budget = Budget::new(1000 * KIB);
         let first = granted(budget.acquire(400 * KIB));
         let second = granted(budget.acquire(400 * KIB));
@@ -237,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn small_frames_pass_the_line_and_use_the_reserve_but_not_more() {
+    fn small_frames_skip_the_queue_and_use_at_most_the_reserve() {
         let budget = Budget::new(100 * KIB);
         let _held = budget.count(100 * KIB);
         let _large = waiting(budget.acquire(50 * KIB));
@@ -248,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_gave_up_waiting_costs_nothing_and_holds_up_nobody() {
+    fn a_cancelled_waiter_uses_no_memory_and_blocks_no_others() {
         let budget = Budget::new(100 * KIB);
         let held = budget.count(100 * KIB);
         drop(waiting(budget.acquire(50 * KIB)));

@@ -1,10 +1,10 @@
-//! The clocks. The core never reads one: everything below the server is told what time it is.
+//! The process's clocks. The core crates never read a clock: the server passes them the time.
 
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use chronik_types::{MonotonicMs, Now, TimestampMs};
 
-/// Reads both clocks. The monotonic one counts from the moment when this was made.
+/// Reads the wall clock and a monotonic clock that starts when this value is created.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
     start: Instant,
@@ -17,13 +17,13 @@ impl Clock {
         Self { start: Instant::now() }
     }
 
-    /// What time it is.
+    /// Returns the current time.
     #[expect(clippy::disallowed_methods, reason = "the one place where the process reads a clock")]
     pub fn now(&self) -> Now {
         self.now_at(Instant::now())
     }
 
-    /// The same for a connection that has just read the standard clock.
+    /// Like [`Clock::now`], for a caller that has just read `Instant::now`.
     #[expect(clippy::disallowed_methods, reason = "the one place where the process reads a clock")]
     pub fn now_at(&self, instant: Instant) -> Now {
         let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -45,7 +45,7 @@ impl Clock {
         )
     }
 
-    /// The moment of the standard clock that `moment` stands for; for waiting until it comes.
+    /// Converts a monotonic time to an `Instant`, for timers.
     pub fn instant_of(&self, moment: MonotonicMs) -> Option<Instant> {
         self.start.checked_add(std::time::Duration::from_millis(moment.0))
     }

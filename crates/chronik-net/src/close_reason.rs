@@ -1,4 +1,4 @@
-//! Why a connection ends, in the words of the log.
+//! The reasons for closing a connection, as they are logged.
 
 use std::io;
 
@@ -6,7 +6,7 @@ use thiserror::Error;
 
 use crate::limits::{FIRST_FRAME_BYTES_MAX, UNPROVED_REQUESTS_MAX};
 
-/// Why a connection ended.
+/// The reason a connection was closed.
 #[derive(Debug, Error)]
 pub(crate) enum CloseReason {
     #[error("the client closed it")]
@@ -20,48 +20,50 @@ pub(crate) enum CloseReason {
     )]
     FrameTooLong { length: i64, max: usize },
     #[error(
-        "the client announced a request of {length} bytes, which is too short for one; it may speak another \
-         protocol than Kafka's"
+        "the client announced a request of {length} bytes, which is too short; it may not be using the Kafka \
+         protocol"
     )]
     FrameTooShort { length: i64 },
     #[error(
-        "its first request is of {length} bytes and no Produce; the limit for that is {FIRST_FRAME_BYTES_MAX}. \
-         The client may speak another protocol than Kafka's"
+        "its first request has {length} bytes and is not a Produce; the limit is {FIRST_FRAME_BYTES_MAX}. \
+         The client may not be using the Kafka protocol"
     )]
     FirstFrameTooLong { length: i64 },
     #[error(
-        "the client speaks {spoken}, and this listener otherwise; set security.protocol={wanted} in the client's configuration"
+        "the client connects {spoken}, which does not match this listener; set security.protocol={wanted} in \
+         the client's configuration"
     )]
     OtherProtocol { spoken: &'static str, wanted: &'static str },
-    #[error("the client and this node do not agree on TLS: {0}")]
+    #[error("the TLS handshake failed: {0}")]
     Handshake(#[source] io::Error),
-    #[error("no rule of ssl.principal.mapping.rules matches the client's certificate, of '{0}'")]
+    #[error("no rule of ssl.principal.mapping.rules matches the client's certificate subject '{0}'")]
     UnknownSubject(String),
-    #[error("the client did not prove within {0} ms who it is")]
+    #[error("the client did not authenticate within {0} ms")]
     Unproved(u64),
-    #[error("others came while the client had yet to prove who it is")]
+    #[error("the client had not authenticated yet and was evicted by newer connections")]
     Displaced,
     #[error(
-        "the client sent {UNPROVED_REQUESTS_MAX} requests without logging in; set its security.protocol and sasl.mechanism"
+        "the client sent {UNPROVED_REQUESTS_MAX} requests without authenticating; set its security.protocol \
+         and sasl.mechanism"
     )]
     UnprovedRequests,
-    #[error("nothing happened on it for {0} ms (connections.max.idle.ms)")]
+    #[error("it was idle for {0} ms (connections.max.idle.ms)")]
     Idle(u64),
-    #[error("a request did not arrive in full in time")]
+    #[error("timed out while receiving a request")]
     SlowSender,
-    #[error("the client did not read its answers for {0} ms")]
+    #[error("the client did not read its responses for {0} ms")]
     SlowReader(u64),
-    #[error("more connections come from its address than its quota allows (connection_creation_rate)")]
+    #[error("its address has exceeded its connection rate quota (connection_creation_rate)")]
     AddressQuota,
-    #[error("too many new connections wait for their turn (max.connection.creation.rate)")]
+    #[error("too many new connections are being throttled (max.connection.creation.rate)")]
     CreationRate,
     #[error("{0}")]
     Broker(String),
-    #[error("a request was dropped unanswered")]
+    #[error("a request was dropped without a response")]
     Unanswered,
     #[error("the handler of a request panicked: {0}")]
     HandlerPanicked(String),
-    #[error("a transaction of its producer was aborted for its timeout, or has another coordinator")]
+    #[error("its producer's transaction timed out and was aborted, or moved to another coordinator")]
     Ended,
     #[error("this node is shutting down")]
     ShuttingDown,

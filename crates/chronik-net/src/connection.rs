@@ -1,4 +1,4 @@
-//! One client's connection: a future that reads requests, has them run, and sends the answers.
+//! The task of one connection: reads requests, passes them to the broker and sends the responses.
 
 mod deadlines;
 mod receiving;
@@ -41,16 +41,16 @@ use crate::tls::Stream;
 use deadlines::Deadlines;
 use receiving::{LARGE_FRAME_BYTES, PartialFrame, Receiver};
 
-/// What clients ask before they log in: `SaslHandshake`, `ApiVersions` and `SaslAuthenticate`.
+/// The APIs that clients use before authentication: `SaslHandshake`, `ApiVersions` and `SaslAuthenticate`.
 const BEFORE_LOGIN: [i16; 3] = [17, 18, SASL_AUTHENTICATE];
 
-/// The API key of `SaslAuthenticate`, under which its messages count without a header too.
+/// The API key of `SaslAuthenticate`. Raw SASL tokens, which have no header, are counted under it too.
 const SASL_AUTHENTICATE: i16 = 36;
 
 /// The authentication timeout is extended to this time for as long as the broker owes the client a response.
 const NEXT_LOGIN_REQUEST: Duration = Duration::from_secs(1);
 
-/// What all connections share.
+/// The state that all connections share.
 pub(crate) struct Shared {
     pub(crate) service: Arc<dyn Service>,
     pub(crate) limits: Limits,
@@ -58,38 +58,38 @@ pub(crate) struct Shared {
     pub(crate) budgets: Arc<Budgets>,
     pub(crate) clock: Clock,
     pub(crate) stats: Arc<RequestStats>,
-    /// Who has yet to prove who he is.
+    /// Connections that have not authenticated yet.
     pub(crate) unproved: Arc<Lobby>,
-    /// Connections that wait for a rate of new connections.
+    /// Connections that are delayed by a connection creation rate.
     pub(crate) throttled: Arc<Lobby>,
-    /// Clients that asked for something without having logged in, although they could have.
+    /// The number of clients that sent requests without authenticating, while authentication was optional.
     pub(crate) unsecured_count: Arc<AtomicU64>,
-    /// Lets through some of the lines about clients that misbehave.
+    /// Rate-limits log lines about misbehaving clients.
     pub(crate) client_faults: LogGate,
 }
 
 impl Shared {
-    /// Counts somebody who was sent away, and has it told unless others were told just now.
-    pub(crate) fn refuse(&self, tell: impl FnOnce()) {
+    /// Counts a rejected connection and logs it, subject to the log rate limit.
+    pub(crate) fn refuse(&self, log: impl FnOnce()) {
         self.stats.refused();
-        self.client_faults.log(self.clock.monotonic(), tell);
+        self.client_faults.log(self.clock.monotonic(), log);
     }
 }
 
-/// Somebody who has been accepted.
+/// An accepted socket.
 pub(crate) struct Accepted {
     pub(crate) stream: TcpStream,
     pub(crate) origin: Origin,
 }
 
-/// The way that somebody has come.
+/// The addresses and the listener of a connection.
 pub(crate) struct Origin {
-    /// The address on this side.
+    /// The local address.
     pub(crate) local: SocketAddr,
     pub(crate) peer: SocketAddr,
     /// The listener's name.
     pub(crate) listener: Option<Arc<str>>,
-    /// What the listener asks.
+    /// The listener's security settings.
     pub(crate) entrance: Arc<Entrance>,
 }
 
@@ -124,8 +124,8 @@ pub(crate) async fn run(shared: Arc<Shared>, place: Place, seat: Seat, accepted:
     }
 }
 
-/// Runs the connection of somebody who has been let in by the listener. A client may have to log in yet, and gives way to others until
-/// it has.
+/// Runs a connection that has completed the listener's handshake. If the client still needs SASL authentication, it can
+/// be evicted until that succeeds.
 pub(crate) async fn run_admitted(
     shared: Arc<Shared>,
     mut place: Place,
@@ -163,7 +163,7 @@ async fn serve(mut task: Task) {
     task.shared.stats.opened(&task.connection);
     let reason = loop {
         match poll_fn(|cx| task.poll_turn(cx)).await {
-            // A task that wakes itself instead has tokio wake another thread, to take it over.
+            // If the task woke itself instead, tokio would wake another thread to steal it.
             Ok(()) => tokio::task::yield_now().await,
             Err(reason) => break reason,
         }
@@ -209,33 +209,33 @@ struct Task {
     place: Place,
     seat: Seat,
     peer: Peer,
-    /// Whether words alone make somebody a node.
+    /// Whether a peer counts as a node on the basis of its first request, without authentication.
     believes_nodes: bool,
-    /// Whether the client may come in without a log-in, and has not been told of for that.
+    /// Whether the check for a client that skips optional authentication is done, or does not apply.
     is_noted_without_login: bool,
-    /// Set until the client has logged in, where it has to.
+    /// Set until the client has completed required authentication.
     unproved: Option<Unproved>,
     connection: Arc<Connection>,
     outbox: Arc<Outbox>,
     stream: Stream,
     sender: Sender,
     receiver: Receiver,
-    /// Why the connection ends once everything before has been sent.
+    /// The reason to close the connection once all earlier responses are sent.
     closing: Option<CloseReason>,
     deadlines: Deadlines,
 }
 
-/// Somebody who has yet to log in.
+/// The limits on a connection that has not authenticated yet.
 struct Unproved {
-    /// When his time is over.
+    /// The authentication deadline.
     until: Instant,
     requests_left: usize,
-    /// He has to give way to others.
+    /// Completes when newer connections evict this one.
     sent_away: Pin<Box<dyn Future<Output = ()> + Send>>,
     _guest: Guest,
 }
 
-/// What one turn of a connection on its thread has used up.
+/// The work done in one scheduling turn, after which the task yields.
 #[derive(Default)]
 struct Turn {
     requests: usize,
@@ -282,12 +282,12 @@ impl Task {
         }
     }
 
-    /// Whether the client has yet to say who it is.
+    /// Whether the client still has to authenticate.
     fn is_unproved(&self) -> bool {
         !self.connection.is_authenticated(self.shared.clock.monotonic())
     }
 
-    /// Sees to whether somebody has logged in who has to, and has not taken too long.
+    /// Checks whether authentication has completed, and enforces eviction and the deadline until it has.
     fn poll_proof(&mut self, cx: &mut Context<'_>) -> Result<(), CloseReason> {
         let is_proved = !self.is_unproved();
         let Some(unproved) = self.unproved.as_mut().filter(|_| !is_proved) else {
@@ -305,7 +305,7 @@ impl Task {
         if is_late { Err(CloseReason::Unproved(self.shared.limits.proof_ms_max)) } else { Ok(()) }
     }
 
-    /// Does all that can be done now; `Ready` where its turn on the thread is over first.
+    /// Makes all possible progress. Returns `Ready` if the turn's budget runs out first.
     fn poll_turn(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), CloseReason>> {
         let mut turn = Turn::default();
         loop {
@@ -315,7 +315,7 @@ impl Task {
             }
             let sent = self.poll_send(cx)?;
             self.check_end()?;
-            // After the answers of this turn have been sent.
+            // Checked only after this turn's responses have been sent.
             if turn.is_over() {
                 return Poll::Ready(Ok(()));
             }
@@ -336,7 +336,7 @@ impl Task {
         }
     }
 
-    /// Moves the answers that are ready to the sender.
+    /// Moves completed responses to the sender.
     fn collect(&mut self) -> bool {
         let mut any = false;
         while self.can_take()
@@ -363,7 +363,7 @@ impl Task {
         any
     }
 
-    /// Whether the sender has room for another answer.
+    /// Whether the sender can accept another response.
     fn can_take(&self) -> bool {
         self.closing.is_none() && self.sender.queued_bytes() < self.shared.limits.unsent_bytes_max
     }
@@ -384,7 +384,7 @@ impl Task {
         }
     }
 
-    /// Whether the connection has come to its end.
+    /// Returns the close reason if the connection should close now.
     fn check_end(&mut self) -> Result<(), CloseReason> {
         let phase = self.place.phase();
         if phase == Phase::Aborting {
@@ -406,7 +406,7 @@ impl Task {
         Ok(())
     }
 
-    /// Whether this connection may have another request worked on.
+    /// Whether this connection may start another request.
     fn has_room(&self) -> bool {
         if self.muted_ms() != 0 {
             return false;
@@ -428,7 +428,7 @@ impl Task {
             && self.shared.budgets.uncommitted.is_spent()
     }
 
-    /// For how long nothing is read, since the client has spent more than its quotas, in milliseconds.
+    /// The remaining time for which the client is muted for exceeding its quotas, in milliseconds.
     fn muted_ms(&self) -> u64 {
         let until = self.connection.muted_until();
         if until == MonotonicMs(0) { 0 } else { until.since_ms(self.shared.clock.monotonic()) }
@@ -450,7 +450,7 @@ impl Task {
         self.run(frame, self.deadlines.active_at)
     }
 
-    /// Tells of a client that will be refused once everybody has to log in.
+    /// Counts and logs a client that will be rejected once authentication is required.
     fn note_without_login(&mut self, api_key: i16) {
         if BEFORE_LOGIN.contains(&api_key) {
             return;
@@ -460,7 +460,10 @@ impl Task {
             self.shared.unsecured_count.fetch_add(1, Ordering::Relaxed);
             self.shared.client_faults.log(self.shared.clock.monotonic(), || {
                 let peer = self.connection.peer;
-                tracing::info!("A client from {peer} has not logged in; it is refused once CHRONIK_SECURITY=transition is gone");
+                tracing::info!(
+                    "A client from {peer} has not authenticated; it will be rejected once \
+                 CHRONIK_SECURITY=transition is removed"
+                );
             });
         }
     }
@@ -533,19 +536,19 @@ impl Task {
             self.shared.service.spent(now, &self.connection, began_at.elapsed());
         }
         if self.unproved.is_some() && !self.is_unproved() {
-            // Requests that came in one read with the end of the log-in are a client's.
+            // Further requests from the same read as the last SASL message count as authenticated.
             self.unproved = None;
         }
         ran.map_err(|panic| CloseReason::HandlerPanicked(panic_text(panic.as_ref())))
     }
 }
 
-/// The API that a frame asks for. Every one is long enough for its key; one that were not would be counted with the unknown ones.
+/// The frame's API key. Every frame is long enough to have one; a shorter one would be counted as unknown.
 fn api_key_of(frame: &BytesMut) -> i16 {
     frame.first_chunk().map_or(-1, |key| i16::from_be_bytes(*key))
 }
 
-/// What the counters need to know of a request once it ends.
+/// The data needed to record a request's statistics when it completes.
 struct Counted {
     stats: Arc<RequestStats>,
     api_key: i16,

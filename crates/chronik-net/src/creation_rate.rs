@@ -1,12 +1,13 @@
-//! How fast clients may open connections (KIP-612). The rates apply before the TLS handshake, whose cost they bound.
+//! Limits the rate at which clients open connections (KIP-612). The limits apply before the TLS handshake, so they
+//! bound its cost.
 //!
-//! | rate | of | a connection over it |
+//! | Setting | Scope | A connection over the limit |
 //! |---|---|---|
-//! | `connection_creation_rate` | an address | is held for the time that it is early, and closed |
+//! | `connection_creation_rate` | an address | is delayed by the throttle time, then closed |
 //! | `max.connection.creation.rate` | a listener, and the node | waits for its turn |
 //!
-//! Kafka leaves waiting clients in the listen backlog. Here they wait as accepted connections, because the other nodes of the cluster
-//! use the same port and are exempt.
+//! Kafka leaves waiting clients in the listen backlog. Here they wait as accepted connections, because the other nodes
+//! of the cluster use the same port and are exempt.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -35,7 +36,7 @@ pub struct CreationRate {
 }
 
 impl CreationRate {
-    /// So many connections a second, and ten seconds' worth at once after a rest.
+    /// Allows `per_second` connections a second, with a burst of ten seconds' worth.
     pub fn new(per_second: u32) -> Self {
         Self { per_second: AtomicU32::new(per_second), meter: Mutex::default() }
     }
@@ -44,12 +45,13 @@ impl CreationRate {
         self.per_second.store(per_second, Ordering::Relaxed);
     }
 
-    /// The rate, if it limits. Kafka delays a connection by a second at most, so 0 means the same as 1.
+    /// The rate, or `None` if unlimited. Kafka delays a connection by a second at most, so 0 means the same as 1.
     fn limit(&self) -> Option<u32> {
         Some(self.per_second.load(Ordering::Relaxed).max(1)).filter(|rate| *rate < CREATION_RATE_UNLIMITED)
     }
 
-    /// Waits for a connection's turn. A client that has given up meanwhile spends nothing, or its retries would starve the queue.
+    /// Waits for a connection's turn. A client that disconnects while waiting is not charged, or its retries would
+    /// starve the queue.
     async fn wait(&self, shared: &Shared, stream: &TcpStream) -> Result<(), CloseReason> {
         let meter = self.meter.lock().await;
         while let Some(rate) = self.limit() {
@@ -66,7 +68,7 @@ impl CreationRate {
     }
 }
 
-/// Holds a new connection until all rates let it pass, or says why it is closed.
+/// Delays a new connection until all rate limits allow it, or returns the reason to close it.
 pub(super) async fn pass(shared: &Shared, accepted: &Accepted) -> Result<(), CloseReason> {
     let Accepted { stream, origin } = accepted;
     let rates = [origin.entrance.creation_rate.as_deref(), Some(shared.live.creation_rate())];
@@ -95,7 +97,8 @@ pub(super) async fn pass(shared: &Shared, accepted: &Accepted) -> Result<(), Clo
     }
 }
 
-/// Whether a connection begins as a node's does. In a secured cluster the proof follows, and a client fails it.
+/// Whether a connection's first bytes are those of a node. In a secured cluster, authentication follows, which a client
+/// fails.
 async fn is_node(shared: &Shared, Accepted { stream, origin }: &Accepted) -> bool {
     let heard = async {
         origin.entrance.is_node_there(stream).await == Some(true)

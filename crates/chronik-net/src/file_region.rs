@@ -1,7 +1,7 @@
-//! Reading regions of segment files for a socket, without making its thread wait for the disk.
+//! Reads regions of segment files without blocking a network thread on the disk.
 //!
-//! What the page cache holds is read at once. What it does not hold is an answer of its own, [`Reading::Cold`]:
-//! the sender then reads that chunk on a thread that may wait.
+//! Data in the page cache is read at once. Otherwise the read returns [`Reading::Cold`], and the sender reads that
+//! chunk on a blocking thread.
 
 use std::io;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ pub(crate) const CHUNK_BYTES_MAX: usize = 256 * 1024;
 /// The smallest piece, used if many connections hold one: a TLS record.
 pub(crate) const CHUNK_BYTES_MIN: usize = 16 * 1024;
 
-/// Buffers that are kept for the next reader; more than this are freed.
+/// The number of buffers kept for reuse.
 const POOL_COUNT_MAX: usize = 16;
 
 static POOL: Mutex<Vec<Vec<u8>>> = Mutex::new(Vec::new());
@@ -57,26 +57,27 @@ impl Drop for ChunkBuffer {
     }
 }
 
-/// What came of a read that must not wait.
+/// The result of a non-blocking read.
 #[derive(Debug)]
 pub enum Reading {
-    /// So many bytes.
+    /// The number of bytes read.
     Read(usize),
-    /// The disk would have to be waited for.
+    /// The read would block on the disk.
     Cold,
 }
 
-/// Reads what is in the page cache, or in memory.
+/// Reads from the page cache, or from a file in memory.
 #[cfg(target_os = "linux")]
 pub fn read_now(file: &dyn DiskFile, buffer: &mut [u8], position: u64) -> io::Result<Reading> {
     use rustix::io::{Errno, IoSliceMut, ReadWriteFlags, preadv2};
 
     if let Some(fd) = descriptor(file) {
         match preadv2(fd, &mut [IoSliceMut::new(buffer)], position, ReadWriteFlags::NOWAIT) {
-            // Linux 5.9 and 5.10 give no bytes for a cold page too, so only a read that waits can tell the end of a file.
+            // Linux 5.9 and 5.10 also return 0 bytes for an uncached page, so only a blocking read can detect the end
+            // of the file.
             Ok(0) | Err(Errno::AGAIN) => return Ok(Reading::Cold),
             Ok(read) => return Ok(Reading::Read(read)),
-            // The file system cannot tell; then a bounded wait it is.
+            // The file system does not support `NOWAIT`; fall back to a blocking read of one chunk.
             Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL | Errno::INTR) => {}
             Err(error) => return Err(error.into()),
         }
@@ -84,13 +85,13 @@ pub fn read_now(file: &dyn DiskFile, buffer: &mut [u8], position: u64) -> io::Re
     file.read_at(buffer, position).map(Reading::Read)
 }
 
-/// Reads what is in the page cache, or in memory.
+/// Reads from the page cache, or from a file in memory.
 #[cfg(not(target_os = "linux"))]
 pub fn read_now(file: &dyn DiskFile, buffer: &mut [u8], position: u64) -> io::Result<Reading> {
     file.read_at(buffer, position).map(Reading::Read)
 }
 
-/// Reads a chunk, waiting for the disk as long as that takes.
+/// Reads a chunk, blocking on the disk if necessary.
 pub(crate) fn read_waiting(
     file: &Arc<dyn DiskFile>,
     position: u64,
@@ -102,7 +103,7 @@ pub(crate) fn read_waiting(
     Ok((buffer, read))
 }
 
-/// Has the kernel send up to `len_bytes` of the file.
+/// Sends up to `len_bytes` of the file with `sendfile`.
 #[cfg(target_os = "linux")]
 pub(crate) fn sendfile(
     socket: BorrowedFd<'_>,

@@ -1,7 +1,7 @@
-//! Sockets: accepting clients, reading their requests, sending the answers in order.
+//! The Kafka listeners: accepts connections, reads requests and sends the responses in order.
 //!
-//! One task per connection does all of it on one thread: read what has arrived, have the broker run each request
-//! to completion, write the answers that are ready. Nothing is handed to another task on the way.
+//! One task per connection reads the available bytes, calls the broker ([`Service`]) for each request, and writes the
+//! responses that are ready. Requests are not handed to other tasks.
 
 mod admission_queue;
 mod budget;

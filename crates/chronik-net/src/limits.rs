@@ -1,16 +1,15 @@
-//! What a client may cost: every bound of the connection layer, by name.
+//! The limits of the connection layer, which bound the resources that a client can use.
 
-/// Requests of one connection that are being worked on or wait to be sent. Producers pipeline five by default
-/// and librdkafka as many as it likes; past this the socket is not read, which costs a pipelining client nothing
-/// but a full send buffer.
+/// The requests of one connection that may be in progress or unsent. Producers pipeline five by default, and librdkafka
+/// has no limit. Beyond this the socket is not read, so the client only sees a full send buffer.
 pub const REQUESTS_IN_FLIGHT_MAX: usize = 128;
 
-/// Answered but unsent bytes of one connection, past which its socket is not read. One answer may be larger.
+/// The unsent response bytes of one connection beyond which its socket is not read. A single response may be larger.
 pub const UNSENT_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
-/// The longest first frame of a connection, unless it is a Produce or a node's. Whatever speaks another protocol is cut off
-/// here instead of being given the memory that its first bytes happen to ask for. Produce is let through because
-/// clients with a pinned API version open a connection and produce on it without asking anything before.
+/// The maximum size of a connection's first frame, unless it is a Produce or comes from a node. This keeps a peer that
+/// uses another protocol from allocating whatever length its first bytes happen to encode. Produce is exempt because
+/// clients with a pinned API version send it as their first request.
 pub const FIRST_FRAME_BYTES_MAX: usize = 512 * 1024;
 
 /// The shortest request: API key, version and correlation id.
@@ -22,47 +21,46 @@ pub const SLOW_SENDER_MS_MAX: u64 = 60_000;
 /// The slowest rate at which a frame may arrive.
 pub const SLOW_SENDER_BYTES_PER_S: u64 = 16 * 1024;
 
-/// How long a client may leave its answers unread. Java consumers that no group watches read nothing between two
-/// polls, so this is generous as long as nobody waits for the memory.
+/// How long a client may leave its responses unread. Java consumers without a group read nothing between polls, so the
+/// limit is generous while the memory is not contended.
 pub const SLOW_READER_MS_MAX: u64 = 120_000;
 
 /// The same while unsent responses exceed their budget.
 pub const SLOW_READER_CONTENDED_MS_MAX: u64 = 10_000;
 
-/// Requests that one connection is given before others have their turn on the thread.
+/// The requests that one connection may run before it yields the thread.
 pub const REQUESTS_PER_TURN_MAX: usize = 64;
 
-/// Bytes that one connection is given before others have their turn on the thread.
+/// The bytes that one connection may read before it yields the thread.
 pub const BYTES_PER_TURN_MAX: usize = 4 * 1024 * 1024;
 
-/// Connections that each other node may have beside the clients': one for each lane of replication, and some that are about to be
-/// replaced.
+/// The connections reserved for each other node: one per replication channel, plus some that are being replaced.
 pub const NODE_CONNECTIONS_PER_PEER: usize = 8;
 
-/// Connections of clients that have yet to prove who they are. One more has the first of them give way, so that silent ones keep nobody
-/// out.
+/// The maximum number of unauthenticated connections. A new one evicts the oldest, so that silent connections cannot
+/// lock clients out.
 pub const UNPROVED_MAX: usize = 4_096;
 
-/// The longest request of whoever has yet to prove who he is.
+/// The maximum request size before authentication.
 pub const UNPROVED_FRAME_BYTES_MAX: usize = 64 * 1024;
 
-/// Requests of a client before it has logged in. SCRAM takes three, behind one or two `ApiVersions`. An answer is longer than its request,
-/// so without this bound a client that reads none would fill the memory that all connections share.
+/// The maximum number of requests before authentication. SCRAM takes three, after one or two `ApiVersions`. A response
+/// is longer than its request, so without this bound a client that never reads could fill the shared memory.
 pub const UNPROVED_REQUESTS_MAX: usize = 16;
 
-/// Connections that wait for a rate of new connections. One more has the first of them closed.
+/// The maximum number of connections delayed by a creation rate. A new one evicts the oldest.
 pub const THROTTLED_MAX: usize = 4_096;
 
 /// The default of `max.connection.creation.rate`, at which connections are not counted.
 pub const CREATION_RATE_UNLIMITED: u32 = 2_147_483_647;
 
-/// How long a client may take to prove who it is, in milliseconds.
+/// How long a client may take to authenticate, in milliseconds.
 pub const PROOF_MS_MAX: u64 = 10_000;
 
-/// How file regions leave the process.
+/// How file regions are sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FileSend {
-    /// Read into memory, then written together with what surrounds them.
+    /// Read into memory, then written together with the adjacent parts.
     Copy,
     /// Handed to the kernel by `sendfile`.
     Sendfile,
@@ -71,11 +69,11 @@ pub enum FileSend {
 /// The limits of the connection layer; the defaults are those of the named options.
 #[derive(Clone, Debug)]
 pub struct Limits {
-    /// `max.connections`: more wait unaccepted until one closes (KIP-402).
+    /// `max.connections`: further connections are not accepted until one closes (KIP-402).
     pub connections_max: usize,
-    /// How many the limit on open files leaves room for.
+    /// The number of connections that the limit on open files allows.
     pub connections_possible_max: usize,
-    /// How many connections of other nodes there may be, which no client takes; 0 for a node without others.
+    /// The connections reserved for other nodes; 0 for a single node.
     pub node_connections_max: usize,
     /// `max.connections.per.ip`: more are closed at once.
     pub connections_per_ip_max: u32,
@@ -107,8 +105,8 @@ pub struct Limits {
     pub unproved_max: usize,
     /// [`PROOF_MS_MAX`].
     pub proof_ms_max: u64,
-    /// Which way file regions are sent. On loopback, and wherever the client shares the machine's cores, a copy
-    /// is measured to be faster than `sendfile`.
+    /// How file regions are sent. On loopback, and whenever the client shares the machine's cores, copying was measured
+    /// to be faster than `sendfile`.
     pub file_send: FileSend,
 }
 

@@ -1,4 +1,4 @@
-//! Listening, accepting, and ending in good order.
+//! Binds sockets, accepts connections and shuts down gracefully.
 
 use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
@@ -29,14 +29,14 @@ const ACCEPT_PAUSE_MS_MIN: u64 = 10;
 /// The longest pause after a failed accept.
 const ACCEPT_PAUSE_MS_MAX: u64 = 1_000;
 
-/// After this long without a word, the kernel asks whether the client's host is still there.
+/// The idle time after which the kernel sends TCP keepalive probes.
 const KEEPALIVE_IDLE_S: u64 = 60;
-/// How often it asks again, and how many times before it gives the connection up.
+/// The interval between keepalive probes.
 const KEEPALIVE_INTERVAL_S: u64 = 10;
-/// See [`KEEPALIVE_INTERVAL_S`].
+/// The number of failed probes after which the kernel drops the connection.
 const KEEPALIVE_COUNT: u32 = 6;
 
-/// What sets the port for Kafka clients.
+/// The variable that sets the Kafka port.
 const KAFKA_PORT: &str = "CHRONIK_KAFKA_PORT";
 
 /// How sockets are set up.
@@ -48,7 +48,7 @@ pub struct SocketOptions {
     pub send_buffer_bytes: Option<u32>,
     /// `socket.receive.buffer.bytes`; `None` leaves it to the operating system, which adapts it.
     pub receive_buffer_bytes: Option<u32>,
-    /// What sets the port, for whoever has to choose another.
+    /// The variable that sets the port, for error messages.
     pub port_variable: &'static str,
 }
 
@@ -58,18 +58,18 @@ impl Default for SocketOptions {
     }
 }
 
-/// Why a port cannot be listened on.
+/// The reason a port cannot be bound.
 #[derive(Debug, Error)]
 pub enum BindError {
-    /// Somebody else has it.
+    /// Another process uses the port.
     #[error(
         "cannot listen on {address}: another process uses that port. Stop it, or choose another port with \
          {variable}"
     )]
     InUse {
-        /// What sets the port.
+        /// The variable that sets the port.
         variable: &'static str,
-        /// The address that was asked for.
+        /// The requested address.
         address: SocketAddr,
     },
     /// A port below 1024.
@@ -78,9 +78,9 @@ pub enum BindError {
          {variable}"
     )]
     NotAllowed {
-        /// What sets the port.
+        /// The variable that sets the port.
         variable: &'static str,
-        /// The address that was asked for.
+        /// The requested address.
         address: SocketAddr,
     },
     /// An address of another machine.
@@ -89,21 +89,21 @@ pub enum BindError {
          leave it out to listen on all"
     )]
     NotLocal {
-        /// The address that was asked for.
+        /// The requested address.
         address: SocketAddr,
     },
-    /// A name that leads nowhere.
-    #[error("cannot listen on '{host}' (CHRONIK_BIND): the name leads to no address")]
+    /// The host name does not resolve.
+    #[error("cannot listen on '{host}' (CHRONIK_BIND): the name does not resolve to an address")]
     UnknownHost {
-        /// The name that was asked for.
+        /// The requested name.
         host: String,
     },
-    /// Anything else.
+    /// Any other error.
     #[error("cannot listen on {address}: {source}")]
     Other {
-        /// The address that was asked for.
+        /// The requested address.
         address: SocketAddr,
-        /// What the operating system says.
+        /// The operating system's error.
         #[source]
         source: io::Error,
     },
@@ -124,9 +124,9 @@ impl BindError {
     }
 }
 
-/// Opens a listening socket on every address that `host` stands for. Port 0 lets the system choose one port for
-/// all of them. `::` stands for all addresses of both families, also where there is no IPv6.
-/// An error names the Kafka port's variable, unless `options` has another.
+/// Opens a listening socket on every address that `host` resolves to. With port 0, the system chooses one port for all
+/// of them. `::` means all addresses of both families, and falls back to IPv4 on a machine without IPv6. Errors name
+/// `options.port_variable`.
 pub async fn bind(host: &str, port: u16, options: SocketOptions) -> Result<Vec<TcpListener>, BindError> {
     let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
     let addresses: Vec<SocketAddr> = match host.parse::<IpAddr>() {
@@ -161,7 +161,7 @@ pub async fn bind(host: &str, port: u16, options: SocketOptions) -> Result<Vec<T
                 port = listener.local_addr().map_or(port, |address| address.port());
                 listeners.push(listener);
             }
-            // A name such as localhost may stand for an IPv6 address on a machine without IPv6.
+            // A name such as localhost may resolve to an IPv6 address on a machine without IPv6.
             Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable && !listeners.is_empty() => {
                 tracing::debug!("Not listening on {address}: {error}");
             }
@@ -193,12 +193,12 @@ fn listen(address: SocketAddr, options: SocketOptions) -> io::Result<TcpListener
     socket.listen(options.backlog)
 }
 
-/// A socket that listens, and whose clients it is for.
+/// A listening socket and the listener that it belongs to.
 #[derive(Debug)]
 pub struct Socket {
-    /// The listener's name; `None` for the one that every node has.
+    /// The listener's name; `None` for the main listener.
     pub name: Option<Arc<str>>,
-    /// What is asked of them.
+    /// The listener's security settings.
     pub entrance: Arc<Entrance>,
     /// The socket.
     pub socket: TcpListener,
@@ -210,7 +210,7 @@ impl From<TcpListener> for Socket {
     }
 }
 
-/// How the sockets are doing at any moment.
+/// A handle for reading the listener's current metrics.
 #[derive(Clone, Debug)]
 pub struct Gauges {
     registry: Arc<Registry>,
@@ -224,7 +224,7 @@ impl Gauges {
         self.registry.connection_count()
     }
 
-    /// How many clients have asked for something without a log-in, where one is asked for and not yet needed.
+    /// How many clients have sent requests without authenticating, on listeners where authentication is still optional.
     pub fn unsecured_count(&self) -> u64 {
         self.unsecured_count.load(Ordering::Relaxed)
     }
@@ -234,7 +234,7 @@ impl Gauges {
         self.budgets.requests.used_bytes()
     }
 
-    /// What those bytes may come to.
+    /// The budget for those bytes.
     pub fn bytes_in_flight_max(&self) -> u64 {
         self.budgets.requests.capacity_bytes()
     }
@@ -268,13 +268,13 @@ pub struct Listener {
     budgets: Arc<Budgets>,
     unsecured_count: Arc<AtomicU64>,
     live: Arc<LiveLimits>,
-    /// All places where connections wait before they are served.
+    /// All queues in which connections wait before they are served.
     lobbies: [Arc<Lobby>; 3],
     accepting: Vec<JoinHandle<()>>,
 }
 
 impl Listener {
-    /// Begins to accept. Called within a tokio runtime, which then runs the connections.
+    /// Starts accepting. Must be called within a tokio runtime, which then runs the connections.
     pub fn start(
         sockets: impl IntoIterator<Item = impl Into<Socket>>,
         limits: Limits,
@@ -314,17 +314,17 @@ impl Listener {
         Self { addresses, registry, budgets, unsecured_count, live, lobbies, accepting }
     }
 
-    /// The limits that can be changed from now on.
+    /// The limits that can be changed at run time.
     pub fn live_limits(&self) -> &Arc<LiveLimits> {
         &self.live
     }
 
-    /// Where it listens.
+    /// The bound addresses.
     pub fn addresses(&self) -> &[SocketAddr] {
         &self.addresses
     }
 
-    /// What shows how the sockets are doing, also once the listener is shut down.
+    /// Returns a metrics handle, which stays valid after shutdown.
     pub fn gauges(&self) -> Gauges {
         Gauges {
             registry: Arc::clone(&self.registry),
@@ -338,7 +338,7 @@ impl Listener {
         self.registry.connection_count()
     }
 
-    /// Bytes of requests and unsent answers of all connections.
+    /// Bytes of requests and unsent responses of all connections.
     pub fn bytes_in_flight(&self) -> u64 {
         let gauges = self.gauges();
         gauges.bytes_in_flight() + gauges.response_bytes()
@@ -349,8 +349,8 @@ impl Listener {
         self.budgets.waiting_count()
     }
 
-    /// Stops accepting and reading, lets the requests that have been read finish for up to `drain`, and ends all
-    /// connections. Returns how many had to be cut off.
+    /// Stops accepting and reading, waits up to `drain` for requests in flight, and closes all connections. Returns the
+    /// number of connections that had to be aborted.
     pub async fn shut_down(mut self, drain: Duration) -> usize {
         for task in self.accepting.drain(..) {
             task.abort();
@@ -367,7 +367,7 @@ impl Listener {
         cut_off
     }
 
-    /// Tells all connections that the node ends. Those that are not served yet are closed.
+    /// Notifies all connections of the shutdown phase, and closes those that are still queued.
     fn enter(&self, phase: Phase) {
         self.registry.enter(phase);
         for lobby in &self.lobbies {
@@ -395,8 +395,8 @@ async fn accept(
     let Socket { name, entrance, socket } = socket;
     let mut pause_ms = ACCEPT_PAUSE_MS_MIN;
     loop {
-        // Held before accepting: clients over the limit wait in the backlog, as in Kafka (KIP-402). Where a node may be among
-        // them, they wait in the lobby.
+        // The permit is taken before accepting, so clients over the limit wait in the backlog, as in Kafka (KIP-402).
+        // In a cluster a node may be among them, so they wait in the admission queue instead.
         let seat = if limits.has_peers() {
             None
         } else {
@@ -405,7 +405,7 @@ async fn accept(
         };
         let (stream, peer) = match socket.accept().await {
             Ok(accepted) => accepted,
-            // The client was gone before it was accepted: its own affair.
+            // The client disconnected before it was accepted.
             Err(error)
                 if matches!(
                     error.kind(),
@@ -418,8 +418,8 @@ async fn accept(
             }
             Err(error) => {
                 drop(seat);
-                // Out of descriptors or memory. What is connected goes on, and may end and make room.
-                tracing::error!("Accepting a connection failed, next try in {pause_ms} ms: {error}");
+                // Out of descriptors or memory. Existing connections continue, and free resources as they close.
+                tracing::error!("Accepting a connection failed, retrying in {pause_ms} ms: {error}");
                 tokio::time::sleep(Duration::from_millis(pause_ms)).await;
                 pause_ms = (pause_ms * 2).min(ACCEPT_PAUSE_MS_MAX);
                 continue;
@@ -456,7 +456,7 @@ async fn accept(
     }
 }
 
-/// The IPv4 address that a client of a socket for both families really has.
+/// Converts an IPv4-mapped IPv6 address, as a dual-stack socket reports it, to IPv4.
 pub fn canonical(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(address.ip().to_canonical(), address.port())
 }

@@ -1,7 +1,8 @@
-//! What a listener asks of whoever comes by it, before the first request.
+//! A listener's security settings, and the handshake that precedes the first request.
 //!
-//! The first byte tells who speaks: 0x16 begins TLS, and no length of a request begins with it. What does not fit the listener gets
-//! no answer: a Java client without TLS would take an alert for the length of an answer, of 352 MB, and run out of memory.
+//! The first byte identifies the protocol: 0x16 starts TLS, and no valid request length starts with it. A peer that
+//! uses the wrong protocol gets no response, because a plaintext Java client would read a TLS alert as a response
+//! length of 352 MB and run out of memory.
 
 use std::io;
 use std::sync::Arc;
@@ -20,46 +21,46 @@ use crate::tls::{
     Certificate, LiveTls, NodeKeys, NodeProof, PrincipalRules, Stream, TlsStream, console_handshake,
 };
 
-/// How long a node may take to say its first word, in milliseconds.
+/// How long a node may take to send its first bytes, in milliseconds.
 pub(super) const FIRST_WORDS_MS_MAX: u64 = 1_000;
 
 /// The first byte of TLS.
 const TLS_HANDSHAKE: u8 = 0x16;
-/// The first two of them, as whoever expects a length takes them.
+/// The first two bytes of TLS, read as the high half of a request length.
 pub(super) const TLS_BEGINNING: i64 = 0x1603;
 
-/// What a listener asks of clients.
+/// The security settings of a listener.
 #[derive(Clone, Debug, Default)]
 pub struct Entrance {
-    /// How it speaks TLS, if it does.
+    /// The TLS configuration, if TLS is enabled.
     pub tls: Option<Arc<LiveTls>>,
-    /// Clients may come without TLS all the same: for the time in which they learn it.
+    /// Whether plaintext clients are accepted too, while clients migrate to TLS.
     pub is_tls_optional: bool,
-    /// Which users clients are by their certificates; `None` where certificates do not say who they are.
+    /// Maps certificate subjects to principals; `None` if certificates do not authenticate clients.
     pub rules: Option<PrincipalRules>,
-    /// How clients log in; nobody has to where there is no way.
+    /// The SASL mechanisms. Without any, SASL is not required.
     pub mechanisms: Mechanisms,
-    /// Clients may leave it, for the time in which they learn to.
+    /// Whether clients may skip SASL, while they migrate to it.
     pub is_login_optional: bool,
-    /// This node, and how others prove to it that they are nodes.
+    /// This node's id, and how other nodes authenticate to it.
     pub nodes: Option<(NodeId, NodeProof)>,
-    /// How fast clients may connect to this listener, beside the rate of the node.
+    /// This listener's connection creation rate, which applies in addition to the node's.
     pub creation_rate: Option<Arc<CreationRate>>,
-    /// How consoles prove that they may ask for their visitors.
+    /// The keys with which a console authenticates, to act on behalf of its users.
     pub console_keys: Option<NodeKeys>,
 }
 
-/// How clients log in, by what protects the connection.
+/// The SASL mechanisms that a listener offers, by transport.
 #[derive(Clone, Debug, Default)]
 pub struct Mechanisms {
     /// Over TLS.
     pub encrypted: Arc<[Mechanism]>,
-    /// Without.
+    /// Without TLS.
     pub plain: Arc<[Mechanism]>,
 }
 
 impl Entrance {
-    /// Whether clients come in as they are.
+    /// Whether the listener has no TLS, no SASL and no node authentication.
     pub(super) fn is_open(&self) -> bool {
         self.tls.is_none() && self.mechanisms.plain.is_empty() && self.node_keys().is_none()
     }
@@ -68,12 +69,12 @@ impl Entrance {
         self.nodes.as_ref().and_then(|(own_id, proof)| Some((*own_id, proof.keys()?)))
     }
 
-    /// Whether whoever asks as a node is one, although he has proved nothing.
+    /// Whether a peer that sends node requests is trusted without authentication.
     pub(super) fn believes_nodes(&self) -> bool {
         self.nodes.as_ref().is_none_or(|(_, proof)| !proof.is_wanted_of_all())
     }
 
-    /// What a client should set that comes as it should not.
+    /// The `security.protocol` that clients of this listener need.
     fn wanted(&self) -> &'static str {
         match (self.tls.is_some(), self.mechanisms.encrypted.is_empty() || self.is_login_optional) {
             (true, true) => "SSL",
@@ -83,7 +84,7 @@ impl Entrance {
         }
     }
 
-    /// Whether the first byte that comes is a node's that is going to prove it; `None` where none comes soon.
+    /// Peeks whether the first byte starts the node handshake. Returns `None` if no byte arrives in time.
     pub(super) async fn is_node_there(&self, stream: &TcpStream) -> Option<bool> {
         if self.node_keys().is_none() {
             return Some(false);
@@ -93,7 +94,7 @@ impl Entrance {
         heard.ok()?.ok().filter(|len| *len != 0).map(|_| first == [NODE_BEGINNING])
     }
 
-    /// Lets a client in, or says why not.
+    /// Runs the handshake with a timeout. Returns the stream and the peer's access, or the reason to close.
     pub(super) async fn admit(
         &self,
         stream: TcpStream,
@@ -139,7 +140,7 @@ impl Entrance {
             (Some(_), false) if !self.is_tls_optional => {
                 Err(CloseReason::OtherProtocol { spoken: "without TLS", wanted: self.wanted() })
             }
-            (None, true) => Err(CloseReason::OtherProtocol { spoken: "TLS", wanted: self.wanted() }),
+            (None, true) => Err(CloseReason::OtherProtocol { spoken: "with TLS", wanted: self.wanted() }),
             (_, false) => {
                 let mechanisms = Arc::clone(&self.mechanisms.plain);
                 Ok((
@@ -150,7 +151,7 @@ impl Entrance {
         }
     }
 
-    /// Who a client's certificate proves to be there, if it has shown one.
+    /// The principal of the client's certificate, if it presented one.
     fn certified(&self, stream: &TlsStream) -> Result<Option<Principal>, CloseReason> {
         let Some(rules) = &self.rules else { return Ok(None) };
         let Some(shown) = stream.peer_certificates().and_then(<[_]>::first) else { return Ok(None) };
@@ -163,7 +164,7 @@ impl Entrance {
 }
 
 impl CloseReason {
-    /// Why a client was not let in that speaks TLS.
+    /// Classifies a failed TLS handshake.
     fn of_handshake(error: io::Error) -> Self {
         if error.kind() == io::ErrorKind::InvalidData { Self::Handshake(error) } else { Self::Receive(error) }
     }

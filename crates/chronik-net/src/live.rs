@@ -1,4 +1,4 @@
-//! The limits of connections that can be changed while the process runs.
+//! The connection limits that can be changed at run time.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -9,12 +9,12 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::{CreationRate, Limits};
 
-/// `max.connections`, `max.connections.per.ip` and `max.connection.creation.rate`. Connections that are there stay when a limit falls
-/// below them; there are new ones when enough of them have ended.
+/// `max.connections`, `max.connections.per.ip` and `max.connection.creation.rate`. Lowering a limit closes no
+/// connection; new ones are admitted once enough have closed.
 #[derive(Debug)]
 pub struct LiveLimits {
     permits: Arc<Semaphore>,
-    /// Of the other nodes of the cluster.
+    /// The permits reserved for other nodes.
     node_permits: Arc<Semaphore>,
     has_peers: bool,
     connections: Mutex<Connections>,
@@ -25,7 +25,7 @@ pub struct LiveLimits {
 #[derive(Debug)]
 struct Connections {
     max: usize,
-    /// Permits that are in use and must not come back.
+    /// Permits in use that are discarded on release, because the limit was lowered.
     surplus_count: usize,
 }
 
@@ -42,11 +42,11 @@ impl LiveLimits {
         })
     }
 
-    /// Does what the broker configs say, and where they say nothing what was set at start.
+    /// Applies the dynamic broker configs, falling back to the values at startup.
     pub fn follow(&self, at_start: &Limits, values: &BrokerValues) {
         let set = |name: &str| values.get(name).and_then(|value| value.parse::<u32>().ok());
         let max = set("max.connections").and_then(|max| usize::try_from(max).ok());
-        // What was found at start is never exceeded: open files set a limit too.
+        // The limit on open files, as found at startup, is never exceeded.
         let max = max.map_or(at_start.connections_max, |max| max.min(at_start.connections_possible_max));
         self.set_connections_max(max);
         let per_ip_max = set("max.connections.per.ip").unwrap_or(at_start.connections_per_ip_max);
@@ -83,17 +83,17 @@ impl LiveLimits {
         self.connections_per_ip_max.load(Ordering::Relaxed)
     }
 
-    /// Waits for leave to have one more client.
+    /// Waits for a client permit.
     pub(super) async fn acquire(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.permits).acquire_owned().await.ok()
     }
 
-    /// Leave to have one more client, if there is any now.
+    /// Takes a client permit if one is free.
     pub(super) fn try_acquire(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.permits).try_acquire_owned().ok()
     }
 
-    /// Leave to have one more connection of another node, if there is any now.
+    /// Takes a node permit if one is free.
     pub(super) fn try_acquire_for_node(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.node_permits).try_acquire_owned().ok()
     }
@@ -103,7 +103,7 @@ impl LiveLimits {
         self.has_peers
     }
 
-    /// Gives back what [`acquire`](Self::acquire) gave.
+    /// Releases a permit from [`acquire`](Self::acquire).
     pub(super) fn release(&self, permit: OwnedSemaphorePermit) {
         let mut connections = self.connections.lock();
         if connections.surplus_count == 0 {

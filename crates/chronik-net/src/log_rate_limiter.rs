@@ -1,12 +1,12 @@
-//! Keeps clients that misbehave from filling the log.
+//! Keeps misbehaving clients from flooding the log.
 
 use chronik_types::MonotonicMs;
 use parking_lot::Mutex;
 
-/// Lines a second that get through. Enough to see what is wrong, and of whom.
+/// The lines logged per second: enough to identify the problem and the client.
 const LINES_PER_SECOND_MAX: u32 = 10;
 
-/// Lets a bounded number of lines through a second, and then says how many it has held back.
+/// Logs a bounded number of lines per second, and then reports how many were suppressed.
 #[derive(Debug, Default)]
 pub(crate) struct LogGate {
     second: Mutex<Second>,
@@ -38,7 +38,7 @@ impl LogGate {
             (may_pass, held_back)
         };
         if held_back > 0 {
-            tracing::warn!("Left out {held_back} lines about clients that misbehave");
+            tracing::warn!("Suppressed {held_back} log lines about misbehaving clients");
         }
         if may_pass {
             line();

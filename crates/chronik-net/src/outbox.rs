@@ -1,8 +1,8 @@
-//! The answers of one connection, put back into the order of its requests.
+//! Puts the responses of one connection back into request order.
 //!
-//! Each request opens a slot; its [`Ticket`] fills the slot from whatever thread, at whatever time. The
-//! connection's task takes what is ready at the front. A ticket that is dropped unanswered closes the connection,
-//! because the client could tell no later answer apart from the missing one.
+//! Each request opens a slot, and its [`Ticket`] fills the slot later, from any thread. The connection's task takes
+//! completed slots from the front. Dropping a ticket without a response closes the connection, because the client would
+//! mistake the next response for the missing one.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -15,15 +15,15 @@ use parking_lot::Mutex;
 use crate::budget::Lease;
 use crate::sender::memory_bytes;
 
-/// Where the answers of one connection meet.
+/// The response slots of one connection.
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
     state: Mutex<State>,
-    /// Bytes of answers that are filled in and not yet taken, file regions included.
+    /// Bytes of responses that are complete but not yet taken, including file regions.
     answered_bytes: AtomicU64,
-    /// The number of slots, for a look without the lock.
+    /// The number of slots, readable without the lock.
     open_count: AtomicUsize,
-    /// The connection is to end when nothing is under way on it.
+    /// The connection should close once no request is in flight.
     is_ending: AtomicBool,
 }
 
@@ -32,9 +32,9 @@ struct State {
     /// The number of the request whose slot is at the front.
     first: u64,
     slots: VecDeque<Slot>,
-    /// Set only while the task sleeps, so that an answer given on the task's own thread wakes nobody.
+    /// Set only while the task sleeps, so that a response completed on the task's own thread causes no wakeup.
     waker: Option<Waker>,
-    /// Somebody wanted to wake the task while it was awake.
+    /// A wakeup was requested while the task was running.
     poked: bool,
     closed: bool,
 }
@@ -47,23 +47,23 @@ enum Slot {
     Dropped,
 }
 
-/// What the front of the outbox holds for the task.
+/// A completed slot, taken from the front of the outbox.
 #[derive(Debug)]
 pub(crate) enum Taken {
-    /// An answer to send, and its share of the memory budget.
+    /// A response to send, and its share of the memory budget.
     Response(Response, Lease),
-    /// The last answer to send, and why the connection is closed then.
+    /// The final response, and the reason to close the connection after it.
     Last(Response, Lease, String),
-    /// A request that has no answer.
+    /// A request that needs no response.
     Nothing,
     /// The broker wants the connection closed.
     Close(String),
-    /// The request was dropped without an answer.
+    /// The request was dropped without a response.
     Dropped,
 }
 
 impl Outbox {
-    /// Opens the next slot. `lease` will stand for the response.
+    /// Opens the next slot. `lease` is resized to the response later.
     pub(crate) fn open(self: &Arc<Self>, lease: Lease) -> Ticket {
         let mut state = self.state.lock();
         let sequence = state.first.wrapping_add(state.slots.len() as u64);
@@ -84,7 +84,7 @@ impl Outbox {
         }
     }
 
-    /// Takes the answer at the front, if it is there.
+    /// Takes the front slot if it is complete.
     pub(crate) fn take_front(&self) -> Option<Taken> {
         let mut state = self.state.lock();
         state.waker = None;
@@ -110,18 +110,18 @@ impl Outbox {
         }
     }
 
-    /// Requests that are being worked on or whose answer has not been taken.
+    /// The number of requests that are in progress or whose response has not been taken.
     pub(crate) fn open_count(&self) -> usize {
         self.open_count.load(Ordering::Relaxed)
     }
 
-    /// Bytes of answers that have not been taken.
+    /// Bytes of responses that have not been taken.
     pub(crate) fn answered_bytes(&self) -> u64 {
         self.answered_bytes.load(Ordering::Relaxed)
     }
 
-    /// Goes to sleep: remembers whom to wake. False if there is something to do already; an answer at the front
-    /// is that only for a task that `can_take` it.
+    /// Registers the task's waker. Returns false if there is already work to do; a response at the front counts only if
+    /// the task `can_take` it.
     pub(crate) fn sleep(&self, waker: &Waker, can_take: bool) -> bool {
         let mut state = self.state.lock();
         let is_ready = !matches!(state.slots.front(), None | Some(Slot::Pending(_)));
@@ -133,18 +133,18 @@ impl Outbox {
         true
     }
 
-    /// Has the connection end as soon as nothing is under way on it.
+    /// Closes the connection as soon as no request is in flight.
     pub(crate) fn end(&self) {
         self.is_ending.store(true, Ordering::Release);
         self.poke();
     }
 
-    /// Whether the connection is to end when nothing is under way on it.
+    /// Whether the connection should close once no request is in flight.
     pub(crate) fn is_ending(&self) -> bool {
         self.is_ending.load(Ordering::Acquire)
     }
 
-    /// Wakes the task to look around.
+    /// Wakes the task so that it checks its state.
     pub(crate) fn poke(&self) {
         let waker = {
             let mut state = self.state.lock();
@@ -156,7 +156,7 @@ impl Outbox {
         }
     }
 
-    /// Forgets all answers, those to come included.
+    /// Discards all responses, including future ones.
     pub(crate) fn close(&self) {
         let slots = {
             let mut state = self.state.lock();
@@ -196,7 +196,7 @@ impl Outbox {
     }
 }
 
-/// The right, and the duty, to answer one request.
+/// A handle that must be used to respond to one request.
 #[derive(Debug)]
 pub(crate) struct Ticket {
     outbox: Arc<Outbox>,
@@ -205,7 +205,7 @@ pub(crate) struct Ticket {
 }
 
 impl Ticket {
-    /// Answers the request.
+    /// Completes the request.
     pub(crate) fn answer(mut self, reply: Reply) {
         if let Some(mut lease) = self.lease.take() {
             lease.resize(match &reply {
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_come_out_in_request_order_whatever_the_order_they_were_given_in() {
+    fn responses_are_taken_in_request_order() {
         let budget = Budget::new(1000);
         let outbox = Arc::new(Outbox::default());
         let [a, b, c, d] = std::array::from_fn(|_| outbox.open(lease(&budget, 10)));
@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn the_lease_follows_the_request_then_the_answer() {
+    fn the_lease_covers_the_request_then_the_response() {
         let budget = Budget::new(1000);
         let outbox = Arc::new(Outbox::default());
         let ticket = outbox.open(lease(&budget, 0));
@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dropped_ticket_is_told() {
+    fn a_dropped_ticket_is_reported() {
         let budget = Budget::new(1000);
         let outbox = Arc::new(Outbox::default());
         drop(outbox.open(lease(&budget, 100)));
@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn after_the_end_answers_go_nowhere_and_hold_no_memory() {
+    fn responses_after_close_are_discarded_and_hold_no_memory() {
         let budget = Budget::new(1000);
         let outbox = Arc::new(Outbox::default());
         let ticket = outbox.open(lease(&budget, 0));

@@ -1,5 +1,5 @@
-//! What a connection takes up: one of the clients' places, or one of those that are kept for the other nodes of the
-//! cluster. However many clients there are, replication goes on.
+//! Connection permits. Clients and other nodes draw from separate pools, so that replication continues however many
+//! clients connect.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use crate::live::LiveLimits;
 
-/// The right to be connected; it is given back when it is dropped.
+/// The permit for one connection, released on drop.
 #[derive(Debug)]
 pub(crate) struct Seat {
     limits: Arc<LiveLimits>,
@@ -21,25 +21,25 @@ enum Permit {
 }
 
 impl Seat {
-    /// A client's, once one is free.
+    /// Waits for a client permit.
     pub(crate) async fn wait(limits: &Arc<LiveLimits>) -> Option<Self> {
         let permit = limits.acquire().await?;
         Some(Self { limits: Arc::clone(limits), permit: Some(Permit::Client(permit)) })
     }
 
-    /// A client's, if one is free.
+    /// Takes a client permit if one is free.
     pub(crate) fn of_client(limits: &Arc<LiveLimits>) -> Option<Self> {
         let permit = limits.try_acquire()?;
         Some(Self { limits: Arc::clone(limits), permit: Some(Permit::Client(permit)) })
     }
 
-    /// A node's, if one is free.
+    /// Takes a node permit if one is free.
     pub(crate) fn of_node(limits: &Arc<LiveLimits>) -> Option<Self> {
         let permit = limits.try_acquire_for_node()?;
         Some(Self { limits: Arc::clone(limits), permit: Some(Permit::Node(permit)) })
     }
 
-    /// The connection has turned out to be a node's: a client may have the place that it came in by.
+    /// Exchanges a client permit for a node permit, if one is free, after the peer has turned out to be a node.
     pub(crate) fn pass_to_node(&mut self) {
         if let Some(seat) = Self::of_node(&self.limits) {
             *self = seat;
@@ -63,7 +63,7 @@ mod tests {
     use crate::Limits;
 
     #[test]
-    fn a_node_that_came_as_a_client_leaves_its_place_to_one() {
+    fn a_connection_identified_as_a_node_releases_its_client_permit() {
         let limits =
             LiveLimits::new(&Limits { connections_max: 1, node_connections_max: 1, ..Limits::default() });
         let mut first = Seat::of_client(&limits).expect("free");
@@ -72,7 +72,7 @@ mod tests {
         let mut second = Seat::of_client(&limits).expect("free again");
         assert!(Seat::of_node(&limits).is_none());
         second.pass_to_node();
-        assert!(Seat::of_client(&limits).is_none(), "there is no more room for nodes, and it stays");
+        assert!(Seat::of_client(&limits).is_none(), "no node permit is free, so it keeps the client permit");
         drop((first, second));
         assert!(Seat::of_client(&limits).is_some() && Seat::of_node(&limits).is_some());
     }

@@ -1,4 +1,4 @@
-//! Which connections there are, and how they are all told to end.
+//! Tracks the open connections, and notifies them of shutdown.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -12,14 +12,14 @@ use tokio::sync::Notify;
 use crate::live::LiveLimits;
 use crate::outbox::Outbox;
 
-/// How far the end of the process has come.
+/// The shutdown phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Phase {
-    /// All goes on.
+    /// Normal operation.
     Open,
-    /// No further request is read; what has been read is finished.
+    /// No further requests are read; those in flight complete.
     Draining,
-    /// Connections end where they stand.
+    /// Connections close immediately.
     Aborting,
 }
 
@@ -49,7 +49,7 @@ impl Registry {
         })
     }
 
-    /// A place for a connection from `ip`, unless that address has its share already.
+    /// Registers a connection from `ip`, unless that address has reached its limit.
     pub(crate) fn admit(self: &Arc<Self>, ip: IpAddr) -> Option<Place> {
         let mut state = self.state.lock();
         let from_ip = state.per_ip.entry(ip).or_insert(0);
@@ -63,7 +63,7 @@ impl Registry {
         Some(self.add(&mut state, Some(ip)))
     }
 
-    /// A place for a connection of another node, which counts for no address.
+    /// Registers a connection from another node, which is exempt from the per-address limit.
     pub(crate) fn admit_node(self: &Arc<Self>) -> Place {
         self.add(&mut self.state.lock(), None)
     }
@@ -88,7 +88,7 @@ impl Registry {
         }
     }
 
-    /// Moves on to a later phase and tells all connections.
+    /// Advances to a later phase and wakes all connections.
     pub(crate) fn enter(&self, phase: Phase) {
         self.phase.fetch_max(phase as u8, Ordering::SeqCst);
         let all: Vec<_> = self.state.lock().connections.values().cloned().collect();
@@ -125,12 +125,12 @@ impl Connections for Registry {
     }
 }
 
-/// One connection's entry in the registry; dropping it takes it out.
+/// One connection's entry in the registry, removed on drop.
 #[derive(Debug)]
 pub(crate) struct Place {
     registry: Arc<Registry>,
     id: u64,
-    /// The address that it counts for.
+    /// The address whose limit it counts against.
     ip: Option<IpAddr>,
     outbox: Arc<Outbox>,
 }
@@ -148,7 +148,7 @@ impl Place {
         self.registry.phase()
     }
 
-    /// The connection is another node's, and counts for no address any more.
+    /// Stops counting the connection against its address, because the peer is a node.
     pub(crate) fn pass_to_node(&mut self) {
         if let Some(ip) = self.ip.take() {
             self.registry.state.lock().leave(ip);
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_gets_its_share_and_gets_it_again_when_one_ends() {
+    fn the_per_address_limit_is_enforced_and_freed_on_close() {
         let limits = limits();
         let registry = Registry::new(Arc::clone(&limits));
         let [here, there]: [IpAddr; 2] = [[127, 0, 0, 1].into(), [127, 0, 0, 2].into()];

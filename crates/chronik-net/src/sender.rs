@@ -1,4 +1,4 @@
-//! Sends the answers of one connection: many parts and many answers in one system call.
+//! Writes the responses of one connection, batching many parts and responses into one system call.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -19,10 +19,10 @@ use crate::file_region::{self, CHUNK_BYTES_MAX, CHUNK_BYTES_MIN, ChunkBuffer, Re
 use crate::limits::FileSend;
 use crate::tls::Stream;
 
-/// Parts that one system call takes. Linux allows 1,024; past some dozens the call's own cost no longer shows.
+/// The parts passed to one system call. Linux allows 1,024, but beyond a few dozen the call's overhead is negligible.
 const SLICES_MAX: usize = 64;
 
-/// Parts that have no more than this together are copied into one, such as the answers to five produce requests.
+/// Parts up to this total size are copied into one buffer, such as the responses to five produce requests.
 const JOINED_BYTES_MAX: usize = 1024;
 
 /// The memory of a part's entry in the queue.
@@ -34,22 +34,22 @@ const CHUNK_DIVISOR: u64 = 32;
 /// The capacity that an empty queue keeps.
 const IDLE_PARTS_MAX: usize = 64;
 
-/// What is on its way to one client.
+/// The unsent data of one connection.
 #[derive(Debug)]
 pub(crate) struct Sender {
     chunk_budget: Arc<Budget>,
-    /// Stands for `memory_bytes` while the queue is not empty.
+    /// Covers `memory_bytes` while the queue is not empty.
     lease: Option<Lease>,
     /// The sum over the parts in the queue.
     memory_bytes: u64,
     file_send: FileSend,
     queue: VecDeque<Part>,
     queued_bytes: u64,
-    /// The chunk at the front of the first file region, being read where waiting is allowed.
+    /// A blocking read of the next chunk of the first file region.
     cold_read: Option<JoinHandle<io::Result<(ChunkBuffer, usize)>>>,
 }
 
-/// Something to send.
+/// One part of a response.
 #[derive(Debug)]
 struct Part {
     data: Data,
@@ -90,7 +90,7 @@ impl std::fmt::Debug for Data {
 }
 
 impl Data {
-    /// What can be written from memory; empty for a file.
+    /// The bytes that can be written from memory; empty for a file region.
     fn bytes(&self) -> &[u8] {
         match self {
             Self::Bytes(bytes) => bytes,
@@ -123,7 +123,7 @@ impl Sender {
         self.queue.is_empty()
     }
 
-    /// Puts an answer at the end of the queue. Its memory is released part by part.
+    /// Queues a response. Its memory is released part by part.
     pub(crate) fn push(&mut self, response: Response, lease: Lease) {
         self.queue.reserve(response.parts.len());
         for part in response.parts {
@@ -159,8 +159,7 @@ impl Sender {
         clamp_chunk(unused_bytes / CHUNK_DIVISOR).max(CHUNK_BYTES_MIN)
     }
 
-    /// Sends what the socket takes. `Ready` tells how many bytes went out, `Pending` that none did and the task
-    /// is woken when some may.
+    /// Sends as much as the socket accepts. Returns the number of bytes sent, or `Pending` if none were.
     pub(crate) fn poll_send(&mut self, stream: &mut Stream, cx: &mut Context<'_>) -> Poll<io::Result<u64>> {
         let mut sent_bytes = 0;
         while !self.queue.is_empty() {
@@ -209,10 +208,11 @@ impl Sender {
         Poll::Ready(Ok(written as u64))
     }
 
-    /// Brings a chunk of the first file region into memory, if little of what stands before it is left to send.
-    /// `Pending` only when nothing can be sent before that chunk is there.
+    /// Loads a chunk of the first file region if few unsent bytes precede it. Returns `Pending` only if nothing can be
+    /// sent until the chunk is loaded.
     fn poll_load(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        // No further than one system call reaches: an answer of 100,000 small batches would be looked through 1,500 times.
+        // Search only as far as one system call reaches. Otherwise a response of 100,000 small batches would be scanned
+        // 1,500 times.
         let first_file =
             self.queue.iter().take(SLICES_MAX).position(|part| matches!(part.data, Data::File { .. }));
         let Some(index) = first_file else { return Poll::Ready(Ok(())) };
@@ -238,7 +238,7 @@ impl Sender {
         } else {
             let mut buffer = ChunkBuffer::new(wanted);
             let into = buffer.bytes_mut().get_mut(..wanted).unwrap_or_default();
-            // Without a descriptor, there is no read that is sure not to wait.
+            // Without a descriptor, a non-blocking read is impossible.
             let reading = match file.raw_fd() {
                 Some(_) => file_region::read_now(file.as_ref(), into, position)?,
                 None => Reading::Cold,
@@ -261,7 +261,7 @@ impl Sender {
         Poll::Ready(Ok(()))
     }
 
-    /// Puts a chunk before the file region that it is the beginning of, or in its place if it is all of it.
+    /// Inserts a chunk before the rest of its file region, or replaces the region if the chunk covers all of it.
     fn put_chunk(&mut self, index: usize, buffer: ChunkBuffer, read: usize) {
         let lease = self.chunk_budget.count(buffer.bytes().len() as u64);
         let data = Data::Chunk(Box::new(Chunk { buffer, start: 0, end: read, _lease: lease }));
@@ -313,7 +313,8 @@ impl Sender {
     }
 }
 
-/// Writes one slice where it can: `send` goes straight to the socket, and `writev` by way of the file system's checks.
+/// Writes a single slice if possible: `send` goes straight to the socket, while `writev` passes through the file
+/// system's checks.
 fn poll_write(stream: &mut Stream, cx: &mut Context<'_>, slices: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
     if let [only] = slices {
         return Pin::new(stream).poll_write(cx, only);

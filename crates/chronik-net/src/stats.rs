@@ -1,7 +1,7 @@
-//! Requests and connections, counted by the threads that serve them.
+//! Request and connection counters.
 //!
-//! Each thread counts in a shard of its own, so that threads do not wait for each other's cache lines; a scrape adds
-//! the shards up. Counting one request is a handful of relaxed additions.
+//! Each thread updates its own shard, so that threads do not contend for cache lines; a scrape sums the shards.
+//! Counting one request takes a few relaxed additions.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -11,13 +11,13 @@ use std::time::Duration;
 use chronik_broker::Connection;
 use parking_lot::Mutex;
 
-/// API keys below this are told apart; Kafka's go up to 93. Whatever is above is counted as one.
+/// API keys below this are counted separately; Kafka's go up to 93. All others share one counter.
 pub const API_KEYS_MAX: usize = 128;
 
 /// More threads than this share shards.
 const SHARDS_MAX: usize = 16;
 
-/// The upper bounds of the classes that latencies are sorted into, in microseconds; one more class holds the rest.
+/// The upper bounds of the latency histogram's buckets, in microseconds. One more bucket holds the rest.
 pub const LATENCY_BOUNDS_US: [u64; 15] = [
     100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000,
     2_500_000, 10_000_000,
@@ -26,9 +26,9 @@ pub const LATENCY_BOUNDS_US: [u64; 15] = [
 /// How a request ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// With an answer, or with none where none is due.
+    /// With a response, or without one if none is due.
     Answered,
-    /// The connection was closed over it.
+    /// The request caused its connection to be closed.
     Closed,
 }
 
@@ -42,21 +42,21 @@ struct ApiCounters {
     classes: [AtomicU64; LATENCY_BOUNDS_US.len() + 1],
 }
 
-/// What one API has been asked, from the start of the process on.
+/// The statistics of one API since the process started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ApiStats {
-    /// Requests that have ended.
+    /// Completed requests.
     pub requests: u64,
-    /// Those of them over which the connection was closed.
+    /// Requests that caused their connection to be closed.
     pub closed: u64,
     /// Bytes of all requests.
     pub request_bytes: u64,
-    /// Bytes of all answers.
+    /// Bytes of all responses.
     pub response_bytes: u64,
-    /// The sum of all latencies, from the whole request to the whole answer, in microseconds.
+    /// The sum of all latencies, from complete request to complete response, in microseconds.
     pub latency_us: u64,
-    /// How many requests took up to each bound of [`LATENCY_BOUNDS_US`] and more than the one before; the last is of
-    /// those that took longer than all bounds.
+    /// The non-cumulative request count per bucket of [`LATENCY_BOUNDS_US`]. The last entry counts requests above all
+    /// bounds.
     pub classes: [u64; LATENCY_BOUNDS_US.len() + 1],
 }
 
@@ -69,11 +69,11 @@ pub struct RequestStats {
     open: Mutex<Open>,
 }
 
-/// The connections that clients have, and some that have just ended.
+/// The open client connections, and some that have closed recently.
 #[derive(Debug, Default)]
 struct Open {
     connections: Vec<Weak<Connection>>,
-    /// When there are so many, those that have ended are forgotten.
+    /// The length at which closed connections are pruned.
     tidied_at_count: usize,
 }
 
@@ -81,7 +81,7 @@ thread_local! {
     static SHARD: Cell<usize> = const { Cell::new(usize::MAX) };
 }
 
-/// The number of this thread; they are given out in turn.
+/// This thread's number, assigned in sequence.
 fn thread_number() -> usize {
     static NEXT: AtomicUsize = AtomicUsize::new(0);
     let mut number = SHARD.get();
@@ -93,7 +93,7 @@ fn thread_number() -> usize {
 }
 
 impl RequestStats {
-    /// Counters for about so many threads.
+    /// Creates counters sharded for about `thread_count` threads.
     pub fn new(thread_count: usize) -> Self {
         let shard = || (0..=API_KEYS_MAX).map(|_| ApiCounters::default()).collect();
         Self {
@@ -104,7 +104,7 @@ impl RequestStats {
         }
     }
 
-    /// Notes a request that has ended.
+    /// Records a completed request.
     pub fn ended(
         &self,
         api_key: i16,
@@ -133,12 +133,12 @@ impl RequestStats {
         }
     }
 
-    /// Notes a client that was let in.
+    /// Counts an accepted connection.
     pub fn accepted(&self) {
         self.connections_accepted.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Notes a connection, for as long as it lasts.
+    /// Tracks a connection until it closes.
     pub fn opened(&self, connection: &Arc<Connection>) {
         let mut open = self.open.lock();
         if open.connections.len() >= open.tidied_at_count {
@@ -148,9 +148,9 @@ impl RequestStats {
         open.connections.push(Arc::downgrade(connection));
     }
 
-    /// The connections that clients have now.
+    /// The open client connections.
     pub fn open(&self) -> Vec<Arc<Connection>> {
-        // A request that is still under way keeps its connection alive.
+        // A request in flight keeps its closed connection alive.
         let open = self.open.lock();
         open.connections
             .iter()
@@ -159,17 +159,17 @@ impl RequestStats {
             .collect()
     }
 
-    /// Notes a client that was sent away.
+    /// Counts a rejected connection.
     pub fn refused(&self) {
         self.connections_refused.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Clients that were let in and that were sent away.
+    /// The numbers of accepted and of rejected connections.
     pub fn connections(&self) -> (u64, u64) {
         (self.connections_accepted.load(Ordering::Relaxed), self.connections_refused.load(Ordering::Relaxed))
     }
 
-    /// What an API has been asked; `None` for all keys that are not told apart.
+    /// The statistics of an API. `None` selects the shared counter for unknown keys.
     pub fn of(&self, api_key: Option<i16>) -> ApiStats {
         let at = api_key.and_then(|key| usize::try_from(key).ok()).unwrap_or(API_KEYS_MAX).min(API_KEYS_MAX);
         let mut sum = ApiStats::default();
@@ -193,7 +193,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_client_that_has_gone_is_not_listed_while_its_request_is_under_way() {
+    fn a_closed_connection_is_not_listed_while_its_request_is_in_flight() {
         let (stats, address) = (RequestStats::new(1), "127.0.0.1:9092".parse().expect("an address"));
         let connection = Arc::new(Connection::new(chronik_broker::ConnectionId(1), address, address));
         stats.opened(&connection);
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn threads_count_apart_and_are_added_up() {
+    fn counts_from_all_threads_are_summed() {
         let stats = RequestStats::new(3);
         std::thread::scope(|scope| {
             for _ in 0..5 {
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn a_latency_falls_into_the_class_whose_bound_it_does_not_exceed() {
+    fn a_latency_falls_into_the_first_bucket_that_covers_it() {
         let stats = RequestStats::new(1);
         for (us, class) in [(0, 0), (100, 0), (101, 1), (10_000_000, 14), (10_000_001, 15), (u64::MAX, 15)] {
             let before = stats.of(Some(3)).classes[class];
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_that_nobody_knows_are_counted_as_one() {
+    fn unknown_api_keys_share_one_counter() {
         let stats = RequestStats::new(1);
         for key in [i16::MIN, -1, i16::try_from(API_KEYS_MAX).unwrap(), i16::MAX] {
             stats.ended(key, Outcome::Closed, Duration::ZERO, 1, 0);

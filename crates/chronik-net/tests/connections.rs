@@ -26,7 +26,7 @@ fn rng(seed: u8) -> TestRng {
 }
 
 #[test]
-fn pipelined_requests_are_answered_in_order() {
+fn pipelined_requests_get_responses_in_order() {
     let server = Server::start(Limits::default());
     let mut client = server.connect();
     let requests: Vec<u8> = (0..1_000).flat_map(|n: i32| frame(ECHO, n, &n.to_be_bytes())).collect();
@@ -36,7 +36,7 @@ fn pipelined_requests_are_answered_in_order() {
     }
 }
 
-/// Some of these mutes end between the look at the socket and the choice of the next deadline.
+/// Some of these mutes end between polling the socket and choosing the next deadline.
 #[test]
 fn a_connection_is_read_again_whenever_its_mute_ends() {
     let server = Server::start(Limits::default());
@@ -45,7 +45,7 @@ fn a_connection_is_read_again_whenever_its_mute_ends() {
             let mut client = server.connect();
             threads.spawn(move || {
                 for n in 0..500 {
-                    // The timer of the last mute has gone off by then, and does not wake the connection.
+                    // By then the previous mute's timer has fired, so it cannot wake the connection.
                     pause(3);
                     client.send(MUTE, n, &1_i32.to_be_bytes());
                     assert_eq!(client.receive().0, n);
@@ -56,7 +56,7 @@ fn a_connection_is_read_again_whenever_its_mute_ends() {
 }
 
 #[test]
-fn a_mute_ends_although_an_answer_is_unsent() {
+fn a_mute_ends_while_a_response_is_unsent() {
     let hour_ms = 3_600_000;
     let server = Server::start(Limits {
         unsent_bytes_max: u64::MAX,
@@ -73,7 +73,7 @@ fn a_mute_ends_although_an_answer_is_unsent() {
 }
 
 #[test]
-fn answers_given_out_of_order_by_other_threads_leave_in_order() {
+fn responses_completed_out_of_order_are_sent_in_order() {
     let server = Server::start(Limits::default());
     let mut client = server.connect();
     for n in 0..60_i32 {
@@ -87,7 +87,7 @@ fn answers_given_out_of_order_by_other_threads_leave_in_order() {
 }
 
 #[test]
-fn a_parked_request_holds_back_the_answers_behind_it_and_no_other_connection() {
+fn a_parked_request_delays_later_responses_on_its_connection_only() {
     let server = Server::start(Limits::default());
     let mut client = server.connect();
     client.send(PARK, 1, b"parked");
@@ -102,7 +102,7 @@ fn a_parked_request_holds_back_the_answers_behind_it_and_no_other_connection() {
 }
 
 #[test]
-fn a_connection_that_is_to_end_has_everything_answered_first() {
+fn a_connection_closed_by_the_broker_first_sends_all_responses() {
     let server = Server::start(Limits::default());
     let mut client = server.connect();
     let mut other = server.connect();
@@ -115,14 +115,14 @@ fn a_connection_that_is_to_end_has_everything_answered_first() {
     server.toy.release();
     assert_eq!((client.receive().0, client.receive().0), (1, 2));
     assert_eq!(client.stream.read(&mut [0; 1]).unwrap_or(0), 0);
-    // One that is gone is no matter, and others go on.
+    // Closing a connection that is already gone has no effect on others.
     server.toy.all.get().unwrap().end(id);
     other.send(ECHO, 3, b"");
     assert_eq!(other.receive().0, 3);
 }
 
 #[test]
-fn who_has_to_see_what_earlier_requests_did_waits_for_their_answers() {
+fn an_ordered_request_waits_for_earlier_responses() {
     let server = Server::start(Limits::default());
     let mut client = server.connect();
     let burst = [(PARK, 1), (ECHO, 2), (LAST, 3), (ECHO, 4), (LAST, 5), (LAST, 6)];
@@ -130,7 +130,7 @@ fn who_has_to_see_what_earlier_requests_did_waits_for_their_answers() {
     client.stream.write_all(&burst).unwrap();
     eventually("two ran", || server.toy.handled() == 2);
     pause(50);
-    assert_eq!(server.toy.handled(), 2, "the third waits, and what is behind it");
+    assert_eq!(server.toy.handled(), 2, "the third request and all later ones wait");
     server.toy.release();
     for n in 1..=6 {
         assert_eq!(client.receive().0, n);
@@ -140,7 +140,7 @@ fn who_has_to_see_what_earlier_requests_did_waits_for_their_answers() {
 }
 
 #[test]
-fn a_connection_with_a_request_that_waits_ends_with_the_process() {
+fn a_connection_with_a_held_request_closes_on_shutdown() {
     let server = Server::start(Limits::default());
     let mut client = server.connect();
     client.send(PARK, 1, b"");
@@ -150,9 +150,9 @@ fn a_connection_with_a_request_that_waits_ends_with_the_process() {
     assert_eq!(client.stream.read(&mut [0; 1]).unwrap_or(0), 0);
 }
 
-/// Frames of all lengths, cut into pieces of all lengths.
+/// Frames of random lengths, split into writes of random lengths.
 #[test]
-fn frames_arrive_whole_however_they_are_cut() {
+fn frames_are_reassembled_however_they_are_split() {
     let server = Server::start(Limits::default());
     for seed in 0..12 {
         let mut rng = rng(seed);
@@ -193,7 +193,7 @@ fn frames_arrive_whole_however_they_are_cut() {
 }
 
 #[test]
-fn impossible_lengths_end_their_own_connection_only() {
+fn invalid_lengths_close_only_their_connection() {
     let server = Server::start(Limits { frame_bytes_max: 1000, ..Limits::default() });
     let mut bystander = server.connect();
     for length in [-1, i32::MIN, 0, 7, 1001, i32::MAX, i32::from_be_bytes(*b"GET ")] {
@@ -219,11 +219,11 @@ fn a_large_first_frame_must_be_a_produce() {
     producer.send(SWALLOW, 1, &large);
     assert_eq!(producer.receive().0, 1);
     producer.send(ECHO, 2, &large);
-    assert!(producer.receive().1 == large, "a proved client may send what it likes");
+    assert!(producer.receive().1 == large, "later requests have no such limit");
 }
 
 #[test]
-fn a_frame_cut_short_by_the_client_is_forgotten() {
+fn a_truncated_frame_is_discarded() {
     let server = Server::start(Limits::default());
     let whole = frame(ECHO, 1, &vec![7; 100_000]);
     for len in [1, 3, 4, 5, 11, 12, 5_000, 70_000, whole.len() - 1] {
@@ -237,7 +237,7 @@ fn a_frame_cut_short_by_the_client_is_forgotten() {
 }
 
 #[test]
-fn random_bytes_harm_nobody() {
+fn random_bytes_do_not_affect_other_connections() {
     let server = Server::start(Limits { slow_sender_ms_max: 50, ..Limits::default() });
     let mut rng = rng(42);
     for _ in 0..200 {
@@ -253,7 +253,7 @@ fn random_bytes_harm_nobody() {
 }
 
 #[test]
-fn a_panicking_handler_ends_its_own_connection_only() {
+fn a_panicking_handler_closes_only_its_connection() {
     let server = Server::start(Limits::default());
     let mut client = server.connect();
     client.send(PANIC, 1, b"");
@@ -264,7 +264,7 @@ fn a_panicking_handler_ends_its_own_connection_only() {
 }
 
 #[test]
-fn no_answer_a_dropped_responder_and_a_close_each_do_what_they_say() {
+fn an_empty_reply_is_skipped_and_a_close_or_dropped_responder_disconnects() {
     let server = Server::start(Limits::default());
     let mut client = server.connect();
     client.send(NOTHING, 1, b"");
@@ -329,7 +329,7 @@ fn frames_larger_than_all_the_memory_make_progress() {
 }
 
 #[test]
-fn a_connection_has_so_many_requests_in_flight_and_no_more() {
+fn requests_in_flight_are_limited_per_connection() {
     let server = Server::start(Limits { requests_in_flight_max: 4, ..Limits::default() });
     let mut client = server.connect();
     for n in 0..10 {
@@ -355,9 +355,9 @@ fn a_client_that_reads_nothing_is_not_read_either_and_loses_nothing() {
     for n in 0..100 {
         client.send(LARGE, n, &i32::try_from(MIB).unwrap().to_be_bytes());
     }
-    // What the two kernels' buffers take depends on the machine; a hundred answers they do not hold.
+    // Socket buffer sizes depend on the machine, but they never hold a hundred responses.
     let mut before = usize::MAX;
-    eventually("it came to a halt", || {
+    eventually("request processing has stalled", || {
         pause(50);
         let after = server.toy.handled();
         std::mem::replace(&mut before, after) == after
@@ -366,18 +366,18 @@ fn a_client_that_reads_nothing_is_not_read_either_and_loses_nothing() {
     assert!(server.listener().bytes_in_flight() < 5 * MIB as u64);
     let expected = pattern(0, MIB);
     for n in 0..100 {
-        assert!(client.receive() == (n, expected.clone()), "answer {n}");
+        assert!(client.receive() == (n, expected.clone()), "response {n}");
     }
 }
 
 #[test]
-fn a_client_that_goes_on_reading_nothing_is_cut_off() {
+fn a_client_that_keeps_reading_nothing_is_disconnected() {
     let server = Server::start(Limits { slow_reader_ms_max: 100, ..Limits::default() });
     let mut client = server.connect();
-    // Nobody reads it, and a pattern of that length takes seconds to make.
+    // The body is never read, and generating a pattern of this length takes seconds.
     server.toy.large.lock().insert(50_000_000, vec![0; 50_000_000].into());
     client.send(LARGE, 1, &50_000_000_i32.to_be_bytes());
-    eventually("it is cut off", || server.toy.closed.load(Ordering::SeqCst) == 1);
+    eventually("it is disconnected", || server.toy.closed.load(Ordering::SeqCst) == 1);
     eventually("all memory given back", || server.listener().bytes_in_flight() == 0);
     server.assert_alive();
 }
@@ -504,7 +504,7 @@ fn appended_requests_free_their_memory_and_limit_only_their_own_connection() {
 }
 
 #[test]
-fn a_frame_that_dribbles_is_cut_off() {
+fn a_client_that_sends_a_frame_too_slowly_is_disconnected() {
     let server = Server::start(Limits { slow_sender_ms_max: 100, ..Limits::default() });
     let whole = frame(ECHO, 1, &[0; 200]);
     for begun in [2, 20] {
@@ -550,7 +550,7 @@ fn connections_over_the_limit_wait_until_one_ends() {
     assert_eq!(third.receive(), (3, b"third".to_vec()));
 }
 
-/// A node that two clients and two connections of other nodes may have.
+/// A server with two client permits and two node permits.
 fn small_node(connections_per_ip_max: u32) -> Server {
     let limits = Limits { connections_max: 2, node_connections_max: 2, ..Limits::default() };
     Server::start(Limits { connections_per_ip_max, ..limits })
@@ -563,9 +563,9 @@ fn connect_as(server: &Server, api_key: i16) -> Client {
     client
 }
 
-/// However many wait, and though they say nothing: whoever has waited longest makes room for the next to be heard.
+/// Even if all queued clients are silent, the oldest is evicted so that the next connection is inspected.
 #[test]
-fn other_nodes_come_in_however_many_clients_there_are() {
+fn nodes_are_admitted_however_many_clients_wait() {
     let server = small_node(Limits::default().connections_per_ip_max);
     let clients = [connect_as(&server, ECHO), connect_as(&server, ECHO)];
     let mut waiting: Vec<Client> = (0..2 * LOBBY_MAX).map(|_| server.connect()).collect();
@@ -581,7 +581,7 @@ fn other_nodes_come_in_however_many_clients_there_are() {
 }
 
 #[test]
-fn other_nodes_take_no_place_of_clients() {
+fn nodes_use_no_client_permits() {
     let server = small_node(2);
     let _nodes = [connect_as(&server, NODE), connect_as(&server, NODE)];
     let _clients = [connect_as(&server, ECHO), connect_as(&server, ECHO)];
@@ -589,7 +589,7 @@ fn other_nodes_take_no_place_of_clients() {
 }
 
 #[test]
-fn other_nodes_come_in_from_an_address_whose_clients_have_their_share() {
+fn nodes_are_exempt_from_the_per_address_limit() {
     let server =
         Server::start(Limits { connections_per_ip_max: 1, node_connections_max: 1, ..Limits::default() });
     let _client = connect_as(&server, ECHO);
@@ -599,7 +599,7 @@ fn other_nodes_come_in_from_an_address_whose_clients_have_their_share() {
     other.assert_closed();
 }
 
-/// At one connection a second, the last of the clients would wait for longer than the test's patience.
+/// At one connection a second, the last client would wait longer than the test's timeout.
 #[test]
 fn clients_over_the_creation_rate_wait_and_nodes_do_not() {
     let limits = Limits { creation_rate_max: 1, node_connections_max: 2, ..Limits::default() };
@@ -619,10 +619,10 @@ fn clients_over_the_creation_rate_wait_and_nodes_do_not() {
 }
 
 #[test]
-fn clients_that_wait_for_a_listeners_rate_hold_up_neither_later_ones_nor_the_end() {
+fn throttled_clients_block_neither_later_clients_nor_shutdown() {
     let entrance = Entrance { creation_rate: Some(CreationRate::new(1).into()), ..Entrance::default() };
     let mut server = Server::start_with("127.0.0.1", Limits::default(), &entrance.into());
-    // These give up.
+    // These clients disconnect while throttled.
     for _ in 0..100 {
         server.connect().send(ECHO, 1, b"");
     }
@@ -645,12 +645,12 @@ fn an_address_over_its_limit_is_refused() {
     });
     server.connect().assert_closed();
     drop(second);
-    eventually("its place is free", || server.listener().connection_count() == 1);
+    eventually("its slot is free", || server.listener().connection_count() == 1);
     server.assert_alive();
 }
 
 #[test]
-fn a_closed_connection_is_told_of_once_and_its_parked_requests_hold_nothing_up() {
+fn a_close_is_reported_once_and_is_not_delayed_by_parked_requests() {
     let server = Server::start(Limits::default());
     for n in 1..=20 {
         let mut client = server.connect();
@@ -671,19 +671,19 @@ fn a_closed_connection_is_told_of_once_and_its_parked_requests_hold_nothing_up()
 }
 
 #[test]
-fn shutting_down_finishes_what_has_been_read_and_takes_nothing_more() {
+fn shutdown_completes_requests_in_flight_and_reads_no_more() {
     let mut server = Server::start(Limits::default());
     let mut parked = server.connect();
     parked.send(PARK, 1, b"finish me");
     let mut half = server.connect();
     half.stream.write_all(&frame(ECHO, 1, b"never finished")[..10]).unwrap();
     eventually("it is parked", || server.toy.handled() == 1);
-    // One that is not accepted yet ends with the socket, a moment before the others are told.
+    // A connection that is not accepted yet would close with the listening socket, just before the others are notified.
     eventually("both are connected", || server.listener().connection_count() == 2);
     let listener = server.listener.take().unwrap();
     let ended = server.runtime.spawn(listener.shut_down(Duration::from_secs(20)));
     half.assert_closed();
-    assert!(TcpStream::connect(server.address).is_err(), "nobody listens any more");
+    assert!(TcpStream::connect(server.address).is_err(), "the listening socket is closed");
     parked.send(ECHO, 2, b"too late");
     server.toy.release();
     assert_eq!(parked.receive(), (1, b"finish me".to_vec()));
@@ -693,10 +693,10 @@ fn shutting_down_finishes_what_has_been_read_and_takes_nothing_more() {
 }
 
 #[test]
-fn shutting_down_cuts_off_what_does_not_finish() {
+fn shutdown_aborts_requests_that_do_not_finish() {
     let mut server = Server::start(Limits::default());
     let mut parked = server.connect();
-    parked.send(PARK, 1, b"nobody releases me");
+    parked.send(PARK, 1, b"never released");
     eventually("it is parked", || server.toy.handled() == 1);
     let listener = server.listener.take().unwrap();
     assert_eq!(server.runtime.block_on(listener.shut_down(Duration::from_millis(50))), 1);
@@ -724,7 +724,7 @@ fn the_broker_learns_the_address_that_was_dialled() {
 }
 
 #[test]
-fn a_port_in_use_a_foreign_address_and_an_unknown_name_are_told_apart() {
+fn bind_errors_distinguish_a_used_port_a_foreign_address_and_an_unknown_name() {
     let server = Server::start(Limits::default());
     let port = server.address.port();
     let error =
@@ -746,9 +746,9 @@ fn localhost_listens_on_the_same_port_of_each_of_its_addresses() {
     server.assert_alive();
 }
 
-/// Many clients, each with requests of all kinds on their way, for the races that a single one cannot show.
+/// Many clients with mixed requests in flight expose races that a single client cannot.
 #[test]
-fn many_clients_at_once_each_get_their_own_answers() {
+fn concurrent_clients_each_get_their_own_responses() {
     let server = Server::start(Limits { bytes_in_flight_max: 512 * 1024, ..Limits::default() });
     let clients: Vec<_> = (0..8)
         .map(|seed| {
@@ -784,7 +784,7 @@ fn many_clients_at_once_each_get_their_own_answers() {
 }
 
 #[test]
-fn shutting_down_finishes_what_has_been_read_and_waits() {
+fn shutdown_completes_a_held_request() {
     let mut server = Server::start(Limits::default());
     let mut client = server.connect();
     client.send(PARK, 1, b"finish me");
@@ -801,9 +801,9 @@ fn shutting_down_finishes_what_has_been_read_and_waits() {
     assert_eq!(second.unwrap(), (2, b"me too".to_vec()));
 }
 
-/// Whatever mix of requests, nobody is forgotten, however little memory and room there is.
+/// No request is lost, for any mix of requests and even with tight limits.
 #[test]
-fn requests_that_wait_and_others_are_all_answered() {
+fn held_and_ordinary_requests_all_get_responses() {
     for seed in 0..40_u8 {
         let limits = Limits {
             bytes_in_flight_max: 1 << 17,
@@ -881,7 +881,7 @@ fn a_frame_that_has_waited_for_memory_begins_with_its_first_byte() {
         }
         pause(50);
         client.stream.write_all(&bytes[early..]).unwrap();
-        // What is missing at its front would be taken from the next.
+        // If bytes were lost at its start, the frame would take bytes from the next one.
         client.send(ECHO, 3, b"");
         let (correlation, body) = client.receive();
         assert!(

@@ -1,4 +1,4 @@
-//! Regions of files on their way to clients, by copy and by sendfile.
+//! Sends file regions to clients, by copying and with `sendfile`.
 #![expect(clippy::unwrap_used, clippy::expect_used, reason = "a test's helpers fail the test")]
 
 #[expect(unreachable_pub, dead_code, reason = "each test file uses a part of it")]
@@ -71,7 +71,7 @@ fn each_way(check: impl Fn(&Server, &Arc<TestFile>)) {
 }
 
 #[test]
-fn regions_arrive_as_they_are_between_the_parts_around_them() {
+fn regions_arrive_intact_between_other_parts() {
     each_way(|server, _| {
         let mut client = server.connect();
         let regions =
@@ -92,7 +92,7 @@ fn regions_arrive_as_they_are_between_the_parts_around_them() {
     });
 }
 
-/// One system call takes 64 parts, and the head of the answer is one of them.
+/// One system call takes 64 parts, including the response header.
 #[test]
 fn a_region_arrives_behind_any_number_of_small_parts() {
     each_way(|server, _| {
@@ -106,7 +106,7 @@ fn a_region_arrives_behind_any_number_of_small_parts() {
 }
 
 #[test]
-fn a_file_that_is_shorter_than_its_region_ends_the_connection_and_nothing_else() {
+fn a_file_shorter_than_its_region_closes_only_that_connection() {
     each_way(|server, file| {
         file.truncate(1000).unwrap();
         let mut client = server.connect();
@@ -127,7 +127,7 @@ fn slow_readers_of_large_regions_get_all_of_them() {
         let mut expected = pattern(0, FILE_BYTES);
         expected.extend(b"end");
         for n in 0..10 {
-            assert!(client.receive() == (n, expected.clone()), "answer {n}");
+            assert!(client.receive() == (n, expected.clone()), "response {n}");
         }
     });
 }

@@ -1,4 +1,5 @@
-//! TLS on a listener over loopback, with a toy service behind it, certificates of the `openssl` command and rustls' own client.
+//! Tests a TLS listener over loopback, with a toy service, certificates from the `openssl` command, and a rustls
+//! client.
 #![expect(clippy::unwrap_used, clippy::expect_used, reason = "a test's helpers fail the test")]
 
 #[expect(unreachable_pub, dead_code, reason = "each test file uses a part of it")]
@@ -22,7 +23,7 @@ use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned, Support
 use tempfile::TempDir;
 use toy::{Client, ECHO, LARGE, PATIENCE, REGION, Server, eventually, frame, pattern};
 
-/// A folder with an authority and the certificates that it has signed.
+/// A directory with a CA and the certificates that it has signed.
 struct Authority(TempDir);
 
 impl Authority {
@@ -46,7 +47,7 @@ impl Authority {
         assert!(run.status.success(), "openssl {arguments}: {}", String::from_utf8_lossy(&run.stderr));
     }
 
-    /// Writes `NAME.key` and `NAME.pem`, valid for so many days.
+    /// Writes `NAME.key` and `NAME.pem`, valid for `days`.
     fn sign(&self, name: &str, subject: &str, days: u32) {
         write(
             &self.path("extensions"),
@@ -76,7 +77,7 @@ impl Authority {
     }
 }
 
-#[expect(clippy::disallowed_methods, reason = "what another program would write")]
+#[expect(clippy::disallowed_methods, reason = "simulates another program's write")]
 fn write(path: &Path, contents: &str) {
     std::fs::write(path, contents).unwrap();
 }
@@ -152,7 +153,7 @@ fn echo(stream: &mut Encrypted, body: &[u8]) -> io::Result<()> {
 }
 
 #[test]
-fn requests_and_answers_of_all_sizes_travel_in_either_version() {
+fn requests_and_responses_of_all_sizes_work_in_both_tls_versions() {
     let authority = Authority::new();
     let (server, _) = server(&authority, Limits::default(), ClientAuth::None, "");
     for version in rustls::ALL_VERSIONS {
@@ -182,7 +183,7 @@ fn a_client_that_reads_late_gets_everything_in_order() {
     for (n, len) in (0..).zip(lens) {
         stream.write_all(&frame(LARGE, n, &i32::to_be_bytes(len))).unwrap();
     }
-    // There is no room for a second answer beside the first.
+    // The limit on unsent bytes keeps the second request from running.
     eventually("the first has run", || server.toy.handled() == 1);
     for (n, len) in (0..).zip(lens) {
         assert_eq!(receive(&mut stream).unwrap(), (n, pattern(0, usize::try_from(len).unwrap())));
@@ -190,7 +191,7 @@ fn a_client_that_reads_late_gets_everything_in_order() {
 }
 
 #[test]
-fn regions_of_files_are_encrypted_whichever_way_plain_ones_are_sent() {
+fn file_regions_are_encrypted_in_both_send_modes() {
     let authority = Authority::new();
     let path = authority.path("segment");
     let contents = pattern(0, 900_000);
@@ -209,7 +210,7 @@ fn regions_of_files_are_encrypted_whichever_way_plain_ones_are_sent() {
 }
 
 #[test]
-fn whoever_speaks_another_protocol_than_the_listener_gets_no_byte() {
+fn a_client_with_the_wrong_protocol_is_closed_without_a_response() {
     let authority = Authority::new();
     let (encrypted, _) = server(&authority, Limits::default(), ClientAuth::None, "");
     let mut plain_client = encrypted.connect();
@@ -219,7 +220,7 @@ fn whoever_speaks_another_protocol_than_the_listener_gets_no_byte() {
 
     let plain = Server::start(Limits::default());
     let mut first_words = Client::connect(plain.address);
-    // A handshake's record, as far as it goes.
+    // The start of a TLS handshake record.
     first_words.stream.write_all(&[0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3]).unwrap();
     first_words.assert_closed();
     assert!(connect(&authority, plain.address, &rustls::version::TLS13, None).is_err());
@@ -227,7 +228,7 @@ fn whoever_speaks_another_protocol_than_the_listener_gets_no_byte() {
 }
 
 #[test]
-fn a_certificate_says_who_a_client_is() {
+fn a_client_certificate_determines_the_principal() {
     let authority = Authority::new();
     let rules = "RULE:^CN=(.*?),OU=eng$/$1/L,DEFAULT";
     let (required, _) = server(&authority, Limits::default(), ClientAuth::Required, rules);
@@ -239,18 +240,18 @@ fn a_certificate_says_who_a_client_is() {
             echo(&mut stream, b"hello").unwrap();
             assert_eq!(required.toy.connections.lock().last().unwrap().principal().to_string(), user);
         }
-        // With TLS 1.3 a client learns of it when it reads.
+        // With TLS 1.3, the client sees the rejection only when it reads.
         let refused = |name| {
             connect(&authority, required.address, version, name)
                 .and_then(|mut stream| echo(&mut stream, b"x"))
                 .is_err()
         };
-        assert!(refused(None), "nobody shows a certificate");
+        assert!(refused(None), "no certificate");
         let other = Authority::new();
         other.sign("alice", "/OU=eng/CN=Alice", 20);
         copy(&other.path("alice.pem"), &authority.path("forged.pem"));
         copy(&other.path("alice.key"), &authority.path("forged.key"));
-        assert!(refused(Some("forged")), "another authority has signed it");
+        assert!(refused(Some("signed by another CA")), "another authority has signed it");
     }
     let (strict, _) =
         server(&authority, Limits::default(), ClientAuth::Requested, "RULE:CN=Alice,OU=eng/alice/");
@@ -263,7 +264,7 @@ fn a_certificate_says_who_a_client_is() {
 }
 
 #[test]
-fn a_renewed_certificate_is_shown_as_soon_as_its_key_fits() {
+fn a_renewed_certificate_is_served_once_its_key_matches() {
     let authority = Authority::new();
     let (server, tls) = server(&authority, Limits::default(), ClientAuth::None, "");
     let shown = || {
@@ -288,7 +289,7 @@ fn a_renewed_certificate_is_shown_as_soon_as_its_key_fits() {
 }
 
 #[test]
-fn files_of_other_forms_are_refused_with_what_converts_them() {
+fn unusable_files_are_rejected_with_a_remedy() {
     let authority = Authority::new();
     authority.sign("server", "/CN=server", 20);
     authority.openssl("pkcs12 -export -in server.pem -inkey server.key -passout pass:secret -out server.p12");
@@ -315,7 +316,7 @@ fn files_of_other_forms_are_refused_with_what_converts_them() {
 }
 
 #[test]
-fn silent_clients_keep_nobody_out() {
+fn silent_clients_do_not_lock_out_others() {
     let authority = Authority::new();
     let limits = Limits { unproved_max: 3, ..Limits::default() };
     let (server, _) = server(&authority, limits, ClientAuth::None, "");
@@ -332,7 +333,7 @@ fn silent_clients_keep_nobody_out() {
     hasty.connect().assert_closed();
 }
 
-/// A listener on which clients log in. The toy knows no log-in, so that nobody ever has.
+/// A listener that requires SASL. The toy service does not implement it, so clients stay unauthenticated.
 fn with_login(limits: Limits) -> Server {
     let mechanisms: Arc<[Mechanism]> = Arc::new([Mechanism::Plain]);
     let mechanisms = Mechanisms { encrypted: Arc::clone(&mechanisms), plain: mechanisms };
@@ -341,7 +342,7 @@ fn with_login(limits: Limits) -> Server {
 }
 
 #[test]
-fn who_has_not_logged_in_gets_memory_for_what_he_has_sent_only() {
+fn an_unauthenticated_client_gets_memory_only_for_bytes_sent() {
     let server = with_login(Limits::default());
     let mut liar = server.connect();
     liar.stream.write_all(&[0x7f, 0xff, 0xff, 0xff, 0, 18, 0, 0]).unwrap();
@@ -351,14 +352,14 @@ fn who_has_not_logged_in_gets_memory_for_what_he_has_sent_only() {
         client.stream.write_all(&60_000_i32.to_be_bytes()).unwrap();
         client.stream.write_all(&[0; 100]).unwrap();
     }
-    // Whoever comes after them is heard.
+    // Later clients are still served.
     server.assert_alive();
     // That response may count for a moment after the client has read it.
     eventually("no memory is held", || server.listener().bytes_in_flight() == 0);
     let mut longer = server.connect();
     longer.stream.write_all(&frame(ECHO, 1, &pattern(0, 70_000))).unwrap_or_default();
     longer.assert_closed();
-    // What is not too long is taken, however it comes.
+    // A request within the limit is accepted, however it is split.
     let mut slow = server.connect();
     let request = frame(ECHO, 7, &pattern(0, 50_000));
     for part in request.chunks(3_000) {
@@ -368,7 +369,7 @@ fn who_has_not_logged_in_gets_memory_for_what_he_has_sent_only() {
 }
 
 #[test]
-fn who_does_not_log_in_is_sent_away_in_time_or_for_the_next() {
+fn an_unauthenticated_client_times_out_or_is_evicted() {
     let hasty = with_login(Limits { proof_ms_max: 200, ..Limits::default() });
     let mut client = hasty.connect();
     client.send(ECHO, 1, b"hello");
@@ -390,7 +391,7 @@ fn who_does_not_log_in_is_sent_away_in_time_or_for_the_next() {
 }
 
 #[test]
-fn requests_before_a_log_in_are_bounded() {
+fn requests_before_authentication_are_bounded() {
     let server = with_login(Limits { proof_ms_max: 600_000, ..Limits::default() });
     let mut client = server.connect();
     for _ in 0..UNPROVED_REQUESTS_MAX {

@@ -1,7 +1,7 @@
 //! The broker process: everything between the operating system and `chronik-broker`.
 //!
-//! The only crate that knows tokio. It reads the configuration, listens, runs connections and threads, reads the
-//! clocks and ends in good order. What a request means is decided below it.
+//! It loads the configuration, starts the listeners (`chronik-net`) and background threads, connects to the other
+//! nodes, and shuts down gracefully. Request handling is in the crates below it, which do not use tokio.
 
 mod client_limits;
 pub mod config;

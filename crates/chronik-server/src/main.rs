@@ -1,4 +1,4 @@
-//! `chronik-server`: a Kafka-compatible broker, and the tool to look after it.
+//! `chronik-server`: a Kafka-compatible broker and its admin CLI.
 
 use std::process::ExitCode;
 

@@ -1,5 +1,5 @@
-//! The node of this process: [`chronik_broker::node::Node`] on the machine's disk and clock, with a thread for each duty and sockets
-//! for the ways to other nodes.
+//! Assembles this process's node: a [`chronik_broker::node::Node`] on the real disk and clock, with a thread for each
+//! background task and sockets to the other nodes.
 
 use std::error::Error;
 use std::net::IpAddr;
@@ -41,22 +41,22 @@ use crate::threads::{
     start_disk_watch, start_metadata, start_passwords, start_token_keys,
 };
 
-/// How often a node that waits for its cluster looks again, in milliseconds.
+/// How often a starting node polls for readiness, in milliseconds.
 const READY_CHECK_MS: u64 = 20;
-/// After this time of waiting a node says what it waits for, in milliseconds. A cluster whose nodes start together is
-/// ready before.
+/// How long a starting node waits before it logs what it is waiting for, in milliseconds. A cluster whose nodes start
+/// together is ready sooner.
 const WAITING_SAID_MS: u64 = 3_000;
-/// How long a new node waits for [`is_founded`], in milliseconds. It takes a few round trips; a cluster with nodes of an older
-/// build does not get there, and must not miss the node for long.
+/// How long a new node waits for [`is_founded`], in milliseconds. That takes a few round trips. A cluster with older
+/// nodes never reaches it, so the wait must be short.
 const FOUNDING_MS_MAX: u64 = 1_000;
-/// The longest answer of a leader that a follower takes, in bytes: a batch may be as large as a request, and comes whole
-/// however little was asked for.
+/// The maximum size of a response from a leader, in bytes. A batch can be as large as a request, and is returned whole
+/// regardless of the fetch size.
 const REPLICA_RESPONSE_BYTES_MAX: usize = 256 << 20;
 
 /// A proposal waits for at least this many election timeouts, so that it outlasts a change of the controller.
 const ELECTIONS_PER_PROPOSAL: u64 = 4;
 
-/// The broker, as the listener calls it.
+/// Adapts the broker to the listener's `Service` trait.
 struct BrokerService {
     broker: Arc<Broker>,
 }
@@ -103,7 +103,7 @@ impl Service for BrokerService {
     }
 }
 
-/// The process's clock, as the broker reads it.
+/// Adapts the process's clock to the broker's `Clock` trait.
 struct BrokerClock(Clock);
 
 impl chronik_broker::Clock for BrokerClock {
@@ -412,7 +412,7 @@ fn wake_callback(wakers: Arc<[Waker]>, links: Option<PeerLinks>) -> Wake {
     })
 }
 
-/// What keys are hashed with while logs are compacted.
+/// Generates the secret with which the cleaner hashes record keys.
 fn hash_secret() -> Result<[u64; 2], Box<dyn Error>> {
     let seed = system::random_seed()?;
     let (words, _) = seed.as_chunks::<8>();
@@ -420,7 +420,7 @@ fn hash_secret() -> Result<[u64; 2], Box<dyn Error>> {
     Ok([words.next().unwrap_or(0), words.next().unwrap_or(0)])
 }
 
-/// The cleaner's settings as the broker configs have them, and where those say nothing as they were at start.
+/// The cleaner's options from the dynamic broker configs, falling back to the values at startup.
 fn cleaner_options_in_force(at_start: &CleanerOptions, values: &BrokerValues) -> CleanerOptions {
     fn set<T: FromStr>(values: &BrokerValues, name: &str) -> Option<T> {
         values.get(name).and_then(|value| value.parse().ok())
@@ -438,7 +438,7 @@ fn cleaner_options_in_force(at_start: &CleanerOptions, values: &BrokerValues) ->
     }
 }
 
-/// Starts the threads that compact logs, if any are wanted.
+/// Starts the log cleaner's threads, if it is enabled.
 fn start_cleaners(
     config: &Config,
     cleaner: &Arc<Cleaner>,
@@ -452,7 +452,7 @@ fn start_cleaners(
     (0..config.log_cleaner_threads).map(start).collect()
 }
 
-/// What this node of the metadata quorum is told.
+/// Builds this node's Raft configuration.
 fn raft_config(
     config: &Config,
     timeouts: &RaftTimeouts,
@@ -460,7 +460,7 @@ fn raft_config(
 ) -> Result<RaftConfig, Box<dyn Error>> {
     let voters = match (links, &config.cluster_peers) {
         (None, _) => vec![config.node_id],
-        // A cluster is founded by those of a list. Whoever joins one is told who votes.
+        // The nodes of the peer list bootstrap the cluster. A joining node learns the voters from the cluster.
         (Some(links), Some(peers))
             if config.cluster_join.is_none() && peers.get(config.node_id).is_some() =>
         {
@@ -481,7 +481,7 @@ fn raft_config(
     })
 }
 
-/// Why the metadata log was not opened, with who uses the data directory where that is known.
+/// Converts a failure to open the metadata log, reporting a held lock as a data directory in use.
 fn in_words(error: OpenMetadataError) -> Box<dyn Error> {
     match error {
         OpenMetadataError::InUse { path } => system::DataDirError::Locked { path, holder: None }.into(),
@@ -491,7 +491,7 @@ fn in_words(error: OpenMetadataError) -> Box<dyn Error> {
     }
 }
 
-/// What the logs of a process that may have `open_files_max` files open are told.
+/// The log manager's options, with its share of the limit on open files.
 fn manager_options(config: &Config, open_files_max: Option<u64>) -> ManagerOptions {
     let options = ManagerOptions { boot_id: system::boot_id(), ..config.manager_options() };
     let shares = FileShares::of(open_files_max, config.peer_count());
@@ -502,7 +502,7 @@ fn manager_options(config: &Config, open_files_max: Option<u64>) -> ManagerOptio
     }
 }
 
-/// Recovers all logs with so many threads.
+/// Recovers all logs on `thread_count` threads.
 fn recover(recovery: &Recovery, thread_count: usize, clock: Clock, health: &Health) {
     health.recovering(recovery.partition_count());
     let recover = || {
@@ -519,19 +519,19 @@ fn recover(recovery: &Recovery, thread_count: usize, clock: Clock, health: &Heal
     health.enter(Step::Registering);
 }
 
-/// A node of a cluster ends when a log directory has gone offline: the others have its partitions in sync, and lead them as soon
-/// as it is gone. A node without others goes on, to be read from.
+/// Returns the callback for a failed log directory. A cluster node shuts down, so that in-sync replicas on other nodes
+/// take over its partitions. A single node keeps running, to serve reads.
 fn offline_listener(has_others: bool, on_failure: OnFailure) -> Box<dyn Fn() + Send + Sync> {
     Box::new(move || {
         if has_others {
-            tracing::error!("This node ends, for others to serve what is in the log directory that failed");
+            tracing::error!("Log directory failed; shutting down so that its partitions fail over");
             on_failure();
         }
     })
 }
 
-/// Waits until this broker is registered and in service, and its cluster has begun. It waits for a majority as long
-/// as it takes, but not for nodes that were given another configuration.
+/// Waits until this broker is registered and unfenced, and its cluster is bootstrapped. It waits for a majority without
+/// a timeout, but fails if the other nodes have a conflicting configuration.
 async fn become_ready(
     node: Arc<Node>,
     clock: Clock,
@@ -561,7 +561,7 @@ async fn become_ready(
     }
 }
 
-/// Waits until this node has been removed from its cluster, and says what to do.
+/// Waits until this node has been removed from its cluster, and returns the message for the operator.
 async fn removed(network: Option<Arc<PeerNetwork>>) -> String {
     match network {
         Some(network) => network.removal().await,
@@ -579,7 +579,8 @@ async fn enter_service(node: &Node, clock: Clock, network: Option<&PeerNetwork>)
         if !has_said_full && node.broker.controller.waits_for_disk_space() {
             has_said_full = true;
             tracing::warn!(
-                "This node joins its cluster once there is room on its disk to recover its logs: free space or add some"
+                "This node cannot join its cluster until it has disk space to recover its logs: free or add \
+                 disk space"
             );
         }
         if !has_said && WAITING_SAID_MS <= clock.monotonic().since_ms(started) {
@@ -619,12 +620,12 @@ async fn hide_former_addresses(node: &Node, network: &PeerNetwork) {
     }
 }
 
-/// Whether a new cluster takes users, ACLs and changes of its members. It has its first topic a few entries before that.
+/// Whether a new cluster accepts users, ACLs and membership changes. Its first topic appears a few log entries earlier.
 fn is_founded(image: &MetadataImage) -> bool {
     image.format_version() == FORMAT_VERSION_MAX && image.members().len() != 0
 }
 
-/// Hands over what this node leads. A single node has nobody to hand over to.
+/// Hands over this node's leaderships. Does nothing on a single node.
 async fn leave(node: Arc<Node>, clock: Clock, network: Option<Arc<PeerNetwork>>, hand_over_ms_max: u64) {
     let Some(network) = network else { return };
     let mut exit = node.begin_shutdown(clock.now()).with_hand_over_limit(hand_over_ms_max);

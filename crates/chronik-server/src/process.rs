@@ -1,4 +1,4 @@
-//! The life of the process: start, run, end.
+//! The process lifecycle: startup, serving and graceful shutdown.
 
 use std::error::Error;
 use std::ffi::OsString;
@@ -32,66 +32,66 @@ use crate::os::{allocator, foreign_data, system};
 use crate::threads::{OnFailure, OnPanic, Worker};
 use crate::{logging, peers, quorum};
 
-/// How long requests that have been read may take to finish once the process is to end. Kafka clients' fetches
-/// wait for half a second by default.
+/// How long requests in flight may take to complete at shutdown. Kafka clients' fetches wait for half a second by
+/// default.
 pub const DRAIN_MS_MAX: u64 = 3_000;
 
-/// What sets the ports of further listeners.
+/// The variable that sets the ports of the external listeners.
 const EXTERNAL_LISTENERS: &str = "CHRONIK_EXTERNAL_LISTENERS";
-/// What sets the port of the metadata log: all nodes must know of another.
+/// The variable that sets the Raft port. All nodes must be updated if it changes.
 const RAFT_PORT: &str = "CHRONIK_CLUSTER_PEERS on every node";
 
-/// What a process has beyond `shutdown.timeout.ms` for its last words, in milliseconds.
+/// The time beyond `shutdown.timeout.ms` for writing the last log lines, in milliseconds.
 const WATCHDOG_GRACE_MS: u64 = 500;
 
-/// The exit code when the process cannot start or go on.
+/// The exit code when the process cannot start or continue.
 const EXIT_FAILURE: u8 = 1;
 /// The exit code when the settings cannot be used.
 const EXIT_USAGE: u8 = 2;
 
-/// What a node is opened with.
+/// The inputs for opening a node.
 pub struct Context {
     /// The settings.
     pub config: Config,
     /// The port that clients connect to.
     pub kafka_port: u16,
-    /// What tells the time.
+    /// The process's clock.
     pub clock: Clock,
     /// How many files the process may have open.
     pub open_files_max: Option<u64>,
     /// For the threads that the node starts.
     pub on_panic: OnPanic,
-    /// Ends the process in good order, because the node cannot do its work any more.
+    /// Starts a graceful shutdown because the node can no longer work.
     pub on_failure: OnFailure,
-    /// What is told of the node; it hears of the node's parts as they come.
+    /// Health and metrics. The node registers its components here as they start.
     pub telemetry: Arc<Telemetry>,
     /// How to reach the other nodes; `None` for a single node.
     pub cluster: Option<ClusterContext>,
-    /// What changes the log levels, where the process has logging.
+    /// The handle for changing log levels, if logging is set up.
     pub loggers: Option<ProcessLoggers>,
 }
 
-/// What a node of a cluster is opened with beside the rest.
+/// The additional inputs for a cluster node.
 pub struct ClusterContext {
-    /// The Raft port, listening already.
+    /// The Raft port's sockets, already bound.
     pub sockets: Vec<TcpListener>,
-    /// What runs the connections over which this node copies records.
+    /// The runtime for replication connections.
     pub runtime: Handle,
-    /// What runs the connections of the Raft port.
+    /// The runtime for the Raft port.
     pub peer_runtime: Handle,
     /// The existing cluster that was found for an empty data directory.
     pub found_cluster_id: Option<String>,
 }
 
-/// Ends when a node may serve its first request, or when it is clear that it never will.
+/// Completes when the node may serve requests, or when it is clear that it never will.
 pub type Ready = Pin<Box<dyn Future<Output = Result<(), NotReady>>>>;
 
 /// Why a node will never serve.
 #[derive(Debug)]
 pub enum NotReady {
-    /// It cannot, as it is.
+    /// Startup failed.
     Failed(Box<dyn Error>),
-    /// It was removed from its cluster. The text says what to do.
+    /// The node was removed from its cluster. The text gives the remedy.
     Removed(String),
 }
 
@@ -110,38 +110,38 @@ impl<E: Error + 'static> From<E> for NotReady {
     }
 }
 
-/// Ends when a node has been removed from its cluster, with what to do.
+/// Completes when the node has been removed from its cluster, with the message for the operator.
 pub type Removed = Pin<Box<dyn Future<Output = String>>>;
 
-/// What a node that serves does before it stops serving.
+/// The controlled shutdown, which runs while the node still serves.
 pub type Leaving = Pin<Box<dyn Future<Output = ()>>>;
 
-/// The last thing that a node does.
+/// The last step of a shutdown.
 pub type ShutDown = Box<dyn FnOnce(Now) -> Result<(), Box<dyn Error + Send + Sync>> + Send>;
 
-/// What a node does with the limits that can be changed at run time.
+/// Receives the listener's dynamic limits.
 pub type Listening = Box<dyn FnOnce(Arc<LiveLimits>) + Send>;
 
-/// A node that runs.
+/// An open node.
 pub struct Node {
-    /// What answers requests, once the node is ready for them.
+    /// Handles requests once the node is ready.
     pub service: Arc<dyn Service>,
-    /// Waits for that. It is polled on a tokio runtime.
+    /// Completes when the node is ready. Polled on a tokio runtime.
     pub ready: Ready,
-    /// Waits until it may not serve any more. It is polled on a tokio runtime.
+    /// Completes when the node must stop serving. Polled on a tokio runtime.
     pub removed: Removed,
-    /// Hands over to other nodes what this one leads, while it still serves. It is polled on a tokio runtime, and only
-    /// where the node has served.
+    /// Hands over this node's leaderships. Polled on a tokio runtime, and only if the node has served.
     pub leaving: Leaving,
-    /// Its threads, which are stopped in this order once no request is left.
+    /// The node's threads, which are stopped in this order after the last request.
     pub workers: Vec<Worker>,
-    /// Told of the limits that can be changed at run time, once clients can connect.
+    /// Called with the dynamic limits once clients can connect.
     pub listening: Listening,
-    /// Syncs, writes the checkpoint, and closes what is open. Runs last.
+    /// Syncs and closes the logs, and writes the checkpoint. Runs last.
     pub shut_down: ShutDown,
 }
 
-/// Runs a node until it is told to end. `open` makes it of what lies in the data directory.
+/// Runs the command that the arguments select, by default a node until it is stopped. `open` builds the node from the
+/// data directory.
 pub fn run(
     arguments: impl IntoIterator<Item = OsString>,
     environment: impl IntoIterator<Item = (OsString, OsString)>,
@@ -173,11 +173,11 @@ pub fn run(
     code
 }
 
-/// Prints what a node says of itself.
+/// Runs `chronik-server health`, and prints the response body.
 fn check_health(url: &Url) -> ExitCode {
     match HealthCheck::run(url) {
         Ok(check) => {
-            // Whoever runs this looks at the exit code; nobody may be reading.
+            // Callers use the exit code, and may have closed standard output.
             drop(writeln!(io::stdout().lock(), "{}", check.body));
             if check.is_healthy { ExitCode::SUCCESS } else { ExitCode::from(EXIT_FAILURE) }
         }
@@ -188,7 +188,7 @@ fn check_health(url: &Url) -> ExitCode {
     }
 }
 
-/// Prints what a node that does not run has of the metadata.
+/// Runs `chronik-server quorum`.
 fn describe_quorum(config: &Config) -> ExitCode {
     let written =
         quorum::describe(config).and_then(|text| Ok(io::stdout().lock().write_all(text.as_bytes())?));
@@ -201,7 +201,7 @@ fn describe_quorum(config: &Config) -> ExitCode {
     }
 }
 
-/// One line on standard error, behind all that was logged, with all causes that the error's own text leaves out.
+/// Flushes the log, then prints the error on one line of standard error, with every cause that its text omits.
 fn print_error(error: &dyn Error) {
     let mut line = format!("chronik-server: {error}");
     let mut source = error.source();
@@ -215,8 +215,7 @@ fn print_error(error: &dyn Error) {
     }
     let line = line.replace('\n', " ") + "\n";
     logging::flush();
-    // Nobody may be reading, and the process has to end all the same.
-    // The channel closes with the thread.
+    // The write may block if the pipe is not read, so it runs on a thread. The channel closes when that thread ends.
     let (written, end) = std::sync::mpsc::channel::<()>();
     let write = move || {
         write_to(io::stderr(), line.as_bytes());
@@ -225,7 +224,7 @@ fn print_error(error: &dyn Error) {
     if std::thread::Builder::new().name("last-words".to_owned()).spawn(write).is_ok() {
         let patience = Duration::from_millis(logging::FLUSH_MS_MAX);
         if end.recv_timeout(patience) == Err(RecvTimeoutError::Timeout) {
-            tracing::debug!("Nobody reads standard error");
+            tracing::debug!("Timed out writing to standard error");
         }
     }
 }
@@ -348,8 +347,8 @@ fn log_configuration(config: &Config, memory_source: &str) {
     {
         tracing::warn!(
             name: PROGRESS,
-            "Clients log in without TLS: passwords do not travel, but records can be read and changed on the way. Set CHRONIK_TLS_CERT \
-             and CHRONIK_TLS_KEY"
+            "Clients authenticate without TLS: passwords are not transmitted, but records can be read and \
+             modified in transit. Set CHRONIK_TLS_CERT and CHRONIK_TLS_KEY"
         );
     }
 }
@@ -472,7 +471,7 @@ fn failure_handlers(stops: mpsc::UnboundedSender<Stop>) -> (OnFailure, OnPanic) 
     });
     let failed = Arc::clone(&on_failure);
     let on_panic: OnPanic = Arc::new(move |name, text| {
-        tracing::error!(name: PROGRESS, "Thread '{name}' panicked and this node cannot go on without it: {text}");
+        tracing::error!(name: PROGRESS, "Thread '{name}' panicked; shutting down because this node depends on it: {text}");
         failed();
     });
     (on_failure, on_panic)
@@ -597,8 +596,8 @@ fn fit_to_memory(config: &mut Config) -> &'static str {
     source
 }
 
-/// Ends the process if it has not ended by itself soon after `stop_ms_max`: threads that are blocked in a disk write keep
-/// requests from completing, and the network's timeouts from firing.
+/// Exits the process if it is still running shortly after `stop_ms_max`. Threads that are blocked in a disk write keep
+/// requests from completing and network timeouts from firing.
 fn start_shutdown_watchdog(
     ended: std::sync::mpsc::Receiver<()>,
     code: u8,
@@ -607,7 +606,7 @@ fn start_shutdown_watchdog(
     let patience = Duration::from_millis(stop_ms_max.saturating_add(WATCHDOG_GRACE_MS));
     std::thread::Builder::new().name("last-resort".to_owned()).spawn(move || {
         if ended.recv_timeout(patience) == Err(RecvTimeoutError::Timeout) {
-            tracing::warn!(name: PROGRESS, "The disk keeps this process from ending in good order; it ends without");
+            tracing::warn!(name: PROGRESS, "The disk is blocking a graceful shutdown; exiting now");
             logging::flush();
             std::process::exit(i32::from(code));
         }
@@ -615,8 +614,8 @@ fn start_shutdown_watchdog(
     Ok(())
 }
 
-/// Ends a node's threads and closes what is open. Where the disk takes longer for that than there is time, the process ends
-/// without: the next one takes this one for killed, and loses nothing by that.
+/// Stops the node's threads and closes its logs. If the disk is too slow for the time left, the process exits anyway:
+/// the next start treats that as a crash, and loses no data.
 fn close_node(
     time_left_ms: u64,
     stop_ms_max: u64,
@@ -634,33 +633,32 @@ fn close_node(
     })?;
     match ended.recv_timeout(Duration::from_millis(time_left_ms)) {
         Ok(outcome) => outcome,
-        Err(RecvTimeoutError::Disconnected) => Err("a panic has kept the logs from being closed".into()),
+        Err(RecvTimeoutError::Disconnected) => Err("a panic prevented the logs from being closed".into()),
         Err(RecvTimeoutError::Timeout) => {
             tracing::warn!(
                 name: PROGRESS,
-                "The logs could not be closed within {stop_ms_max} ms: the next start checks what was written last"
+                "The logs could not be closed within {stop_ms_max} ms: the next start will recover them"
             );
             Ok(())
         }
     }
 }
 
-/// Threads for what the nodes of a cluster say to each other. The network's threads write to the disk, and stand still
-/// for as long as the kernel makes them wait when it is full of data to be written; heartbeats must not stand still with
-/// them. There are two, because one may be busy with a request that a peer has passed on.
+/// The threads for the Raft port. Network threads write to the disk and stall while the kernel throttles dirty pages;
+/// heartbeats must not stall with them. There are two, because one may be busy with a forwarded request.
 const PEER_THREADS: usize = 2;
 
-/// Threads that read cold chunks of files. More than a disk takes at once would only wait for each other.
+/// The threads that read uncached file chunks. More than a disk can serve at once would only queue.
 const BLOCKING_THREADS_MAX: usize = 16;
 
-/// What a user is told when the node is ready.
+/// The message that is printed when the node is ready.
 struct Banner {
     node_id: i32,
     format: LogFormat,
     listening: String,
     /// An address that a client on this machine can use.
     address: String,
-    /// Where the console is.
+    /// The console's URL.
     console_url: Option<String>,
     data_dir: PathBuf,
 }
@@ -723,7 +721,7 @@ impl Banner {
                 "Ready for Kafka clients"
             ),
         }
-        // The words that Testcontainers and others wait for.
+        // Testcontainers and other tools wait for this exact line.
         tracing::info!(
             name: PROGRESS,
             "[BrokerLifecycleManager id={node_id}] The broker has been unfenced. Transitioning from RECOVERY to \

@@ -1,5 +1,5 @@
-//! `chronik-server quorum`: what a node that does not run has of the metadata, to find the one that is to go on when a majority of
-//! its cluster is lost.
+//! `chronik-server quorum`: summarizes a stopped node's metadata log, so that an operator can choose the node to
+//! recover from after the loss of a majority.
 
 use std::error::Error;
 use std::io;
@@ -13,14 +13,14 @@ use chronik_raft::inspect::summarize_log;
 use crate::config::Config;
 use crate::os::system::DataDirError;
 
-/// What an operator is told of the node that would run with these settings.
+/// Returns the report for the node with these settings.
 pub(crate) fn describe(config: &Config) -> Result<String, Box<dyn Error>> {
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);
     let dir = config.data_dir.join(METADATA_DIR);
     let shown = config.data_dir.display();
     if let Err(error) = disk.read_dir(&dir) {
         return Err(format!(
-            "{shown} has no metadata of a node: {error}; name a node's directory by --data-dir"
+            "{shown} has no node metadata: {error}; pass a node's directory with --data-dir"
         )
         .into());
     }
@@ -41,9 +41,9 @@ pub(crate) fn describe(config: &Config) -> Result<String, Box<dyn Error>> {
     Ok(format!(
         "Node {node} of cluster {cluster_id}, in {shown}\n\
          Last entry of its metadata: {}, of term {}\n\n\
-         If a majority of the cluster is lost for good, ask this of every node that is left. The one with the highest term goes on,\n\
-         and of several the one with the highest entry: start it with CHRONIK_QUORUM_RECOVER={recovery}, and the others after it as\n\
-         always. What only the lost nodes had decided is gone.\n",
+         If a majority of the cluster is permanently lost, run this command on every remaining node. Choose the node with the\n\
+         highest term and, on a tie, the highest entry. Start it with CHRONIK_QUORUM_RECOVER={recovery}, then start the others\n\
+         normally. Metadata changes that only the lost nodes had are lost.\n",
         log.last_index, log.last_term
     ))
 }

@@ -1,11 +1,11 @@
-//! Connections to other brokers, over which this one fetches what it follows.
+//! The client for replica fetches and other requests to the Kafka ports of other brokers.
 //!
-//! Each leader is reached over as many connections as there are lanes, each with a task of its own that lives as long
-//! as the process. A request goes out when the one before it has been answered, so that nothing queues up here. Any
-//! failure closes the connection, and the next request opens another: the broker paces them. A task that panics ends the
-//! process, as a thread does: its lane would fetch nothing any more, and nobody would be told.
+//! There is one connection per broker and channel, each with a task that lives as long as the process. A request is
+//! sent only after the previous response, so nothing queues here. Any failure closes the connection, and the next
+//! request reconnects; the broker paces the retries. A task that panics shuts the process down, as a thread does,
+//! because its channel would otherwise stop fetching silently.
 //!
-//! In a secured cluster both ends prove first that they are nodes of it (`tls::replica_handshake`).
+//! In a secured cluster, both ends first authenticate as nodes (`tls::replica_handshake`).
 
 use std::collections::BTreeMap;
 use std::io;
@@ -27,11 +27,11 @@ use tokio::time::timeout;
 
 use crate::threads::OnPanic;
 
-/// What a task is called where it is told that it has panicked.
+/// The task's name in panic reports.
 const TASK_NAME: &str = "replica-fetcher";
-/// How long a connection may take to open. A leader on the same network answers within milliseconds.
+/// The connect timeout. A leader on the same network accepts within milliseconds.
 const CONNECT_MAX: Duration = Duration::from_secs(1);
-/// How long both ends may take to prove that they are nodes.
+/// The timeout of the node handshake.
 const PROOF_MAX: Duration = Duration::from_secs(2);
 /// How long a node may be silent, beyond the fetch wait, after a request other than a replica fetch. Such a request is sent again, to
 /// another node if the partition has moved.
@@ -42,15 +42,15 @@ const SILENCE_EXTRA: Duration = Duration::from_secs(2);
 const UNACKNOWLEDGED_MS_MAX: u32 = 3_000;
 /// The pause before and between keepalive probes.
 const KEEPALIVE: Duration = Duration::from_secs(1);
-/// The bytes of the length before each frame.
+/// The size of a frame's length prefix.
 const LENGTH_BYTES: usize = 4;
 /// The most that a response's length alone allocates. A response of the default size gets its buffer in one step, without copies.
 const READ_BYTES: usize = 16 << 20;
-/// The room for the first answer: all of it, where producers send small batches.
+/// The initial buffer size. It holds a whole response if producers send small batches.
 const FIRST_READ_BYTES: usize = 64 << 10;
-/// The memory of a longer answer is given back, so that a replica that was far behind once does not hold it for ever.
+/// The buffer of a larger response is freed, so that a replica that was once far behind does not keep it.
 const REUSED_BYTES_MAX: usize = 1 << 20;
-/// Requests that wait for one connection. The broker has one under way; more are a mistake.
+/// The requests that may queue for one connection. The broker keeps one in flight; more indicate a bug.
 const WAITING_MAX: usize = 2;
 
 struct Call {
@@ -60,14 +60,14 @@ struct Call {
     done: PeerCallback,
 }
 
-/// What bounds an answer.
+/// The limits on a response.
 #[derive(Clone, Copy)]
 struct Bounds {
     response_bytes_max: usize,
     silence_max: Duration,
 }
 
-/// This node, as it proves itself to others.
+/// This node's credentials for connecting to other nodes.
 #[derive(Clone, Debug)]
 pub(crate) struct Prover {
     pub(crate) own_id: NodeId,
@@ -75,7 +75,7 @@ pub(crate) struct Prover {
 }
 
 impl Prover {
-    /// A connection to the Kafka port of another node.
+    /// Connects to another node's Kafka port.
     async fn connect(&self, to: NodeId, address: &(String, u16)) -> io::Result<Stream> {
         let dial = || async {
             let socket = limited(CONNECT_MAX, TcpStream::connect((address.0.as_str(), address.1))).await?;
@@ -92,7 +92,7 @@ impl Prover {
             }
             Err(NotOpened::NotSecured(error)) => {
                 let text = format!(
-                    "the node there does not prove that it belongs to the cluster ({error}); see CHRONIK_CLUSTER_SECRET"
+                    "the node did not authenticate as a member of the cluster ({error}); see CHRONIK_CLUSTER_SECRET"
                 );
                 Err(io::Error::other(text))
             }
@@ -122,7 +122,7 @@ pub(crate) struct Timeouts {
 }
 
 impl Timeouts {
-    /// How long a connection of this lane may be silent before it is closed.
+    /// How long a connection of this channel may be silent before it is closed.
     fn silence_max(self, lane: PeerChannel) -> Duration {
         let is_replica_fetch =
             matches!(lane, PeerChannel::Main | PeerChannel::CatchUp | PeerChannel::InitialSync);
@@ -142,7 +142,7 @@ pub(crate) struct ReplicaClient {
 }
 
 impl ReplicaClient {
-    /// No connections yet. An answer is at most `response_bytes_max` long; one that claims to be longer is refused.
+    /// Creates a client that connects on demand. Responses longer than `response_bytes_max` are rejected.
     pub(crate) fn new(
         runtime: Handle,
         response_bytes_max: usize,
@@ -178,7 +178,7 @@ impl PeerClient for ReplicaClient {
             self.connections.lock().entry((to, lane)).or_insert_with(|| self.connection(lane)).clone();
         if let Err(refused) = sender.try_send(Call { to, address, frame, done }) {
             let (mpsc::error::TrySendError::Full(call) | mpsc::error::TrySendError::Closed(call)) = refused;
-            // The broker is told on another thread, as it is of everything else.
+            // The callback runs on another thread, as it does for every other result.
             self.runtime.spawn(async move {
                 (call.done)(Err(PeerError("too many requests wait for its connection".to_owned())));
             });
@@ -186,17 +186,18 @@ impl PeerClient for ReplicaClient {
     }
 }
 
-/// A connection and the memory for what comes from it.
+/// A connection and its receive buffer.
 struct Connection {
     address: (String, u16),
     stream: Stream,
-    /// Empty between two answers. The memory of an answer is used again for the next one where nobody holds on to it.
+    /// Empty between responses. A response's memory is reused for the next if no reference to it remains.
     received: BytesMut,
-    /// The room that an answer finds there: enough for the longest so far, so that no beginning is copied to make more.
+    /// The capacity reserved before each response: enough for the longest so far, so that growing the buffer copies
+    /// nothing.
     room_bytes: usize,
 }
 
-/// Sends one request after the other.
+/// Sends requests one at a time.
 async fn serve(mut calls: mpsc::Receiver<Call>, prover: Prover, bounds: Bounds) {
     let mut connection: Option<Connection> = None;
     while let Some(Call { to, address, frame, done }) = calls.recv().await {
@@ -234,7 +235,7 @@ async fn exchange(
 ) -> io::Result<(Connection, Bytes)> {
     let Connection { stream, received, room_bytes, .. } = &mut connection;
     limited(silence_max, stream.write_all(frame)).await?;
-    // The length comes with what follows it: most answers take one system call.
+    // The length is read together with the body, so most responses take one system call.
     received.reserve(*room_bytes);
     while received.len() < LENGTH_BYTES {
         if limited(silence_max, stream.read_buf(received)).await? == 0 {
@@ -243,7 +244,7 @@ async fn exchange(
     }
     let len_bytes = usize::try_from(received.get_u32()).unwrap_or(usize::MAX);
     if len_bytes > response_bytes_max {
-        let text = format!("an answer of {len_bytes} bytes is longer than {response_bytes_max}");
+        let text = format!("a response of {len_bytes} bytes is longer than {response_bytes_max}");
         return Err(io::Error::new(io::ErrorKind::InvalidData, text));
     }
     while received.len() < len_bytes {
@@ -257,7 +258,7 @@ async fn exchange(
         }
     }
     if received.len() > len_bytes {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, "an answer to nothing follows the answer"));
+        return Err(io::Error::new(io::ErrorKind::InvalidData, "unexpected bytes follow the response"));
     }
     let answer = received.split().freeze();
     if len_bytes > REUSED_BYTES_MAX {
@@ -270,7 +271,7 @@ async fn exchange(
 
 async fn limited<T>(limit: Duration, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     timeout(limit, work).await.map_err(|_| {
-        io::Error::new(io::ErrorKind::TimedOut, format!("nothing happened for {} ms", limit.as_millis()))
+        io::Error::new(io::ErrorKind::TimedOut, format!("no progress for {} ms", limit.as_millis()))
     })?
 }
 
@@ -291,8 +292,7 @@ mod tests {
         frame.into()
     }
 
-    /// Answers each request on each connection with itself; closes the connection at "close", claims far too much at
-    /// "huge".
+    /// Echoes each request. Closes the connection on "close", and announces an oversized response on "huge".
     async fn echo(listener: TcpListener) {
         while let Ok((mut stream, _)) = listener.accept().await {
             tokio::spawn(async move {
@@ -322,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_are_answered_and_failures_are_told() {
+    fn responses_and_failures_reach_the_callback() {
         let runtime = runtime();
         let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).expect("a port");
         let port = listener.local_addr().expect("an address").port();
@@ -332,10 +332,10 @@ mod tests {
         let ask = |text: &str, port: u16| {
             let (sender, answer) = channel();
             let done = Box::new(move |outcome: Result<Bytes, PeerError>| {
-                sender.send(outcome.map_err(|error| error.0)).expect("somebody waits");
+                sender.send(outcome.map_err(|error| error.0)).expect("the test waits");
             });
             client.call(NODE, PeerChannel::Main, ("127.0.0.1".to_owned(), port), frame(text), done);
-            answer.recv_timeout(Duration::from_secs(30)).expect("an answer")
+            answer.recv_timeout(Duration::from_secs(30)).expect("a response")
         };
         assert_eq!(ask("one", port), Ok(Bytes::from_static(b"one")));
         assert_eq!(ask("two", port), Ok(Bytes::from_static(b"two")));
@@ -343,7 +343,7 @@ mod tests {
             [FIRST_READ_BYTES, 3, 3 * FIRST_READ_BYTES, 2 * FIRST_READ_BYTES, REUSED_BYTES_MAX + 1, 5]
         {
             let text: String = ('a'..='w').cycle().take(len_bytes).collect();
-            assert!(ask(&text, port) == Ok(text.into()), "an answer of {len_bytes} bytes");
+            assert!(ask(&text, port) == Ok(text.into()), "a response of {len_bytes} bytes");
         }
         assert!(ask("close", port).is_err());
         assert!(ask("huge", port).is_err_and(|error| error.contains("longer than")));
@@ -370,11 +370,11 @@ mod tests {
     }
 
     #[test]
-    fn a_panic_of_whoever_works_off_an_answer_is_told() {
+    fn a_panic_in_the_callback_is_reported() {
         let runtime = runtime();
         let (sender, told) = channel();
         let on_panic =
-            Arc::new(move |_: &str, text: &str| sender.send(text.to_owned()).expect("somebody waits"));
+            Arc::new(move |_: &str, text: &str| sender.send(text.to_owned()).expect("the test waits"));
         let client = ReplicaClient::new(runtime.handle().clone(), 1 << 20, TIMEOUTS, prover(), on_panic);
         let done = Box::new(|_| panic!("this cannot be"));
         client.call(NODE, PeerChannel::Main, ("127.0.0.1".to_owned(), 1), frame("one"), done);

@@ -1,4 +1,4 @@
-//! A whole node on a real directory, with its threads, asked without a socket: what the wiring must hold.
+//! Tests the wiring of a whole node, with its threads and a real directory, but without sockets.
 
 use std::ffi::OsString;
 use std::net::SocketAddr;
@@ -21,7 +21,7 @@ use chronik_server::metrics::Telemetry;
 use chronik_server::node;
 use chronik_server::process::{Context, Node};
 
-/// How long an answer may take before it counts as lost.
+/// The timeout for a response.
 const PATIENCE: Duration = Duration::from_mins(1);
 
 fn open(data_dir: &Path) -> Result<Node, String> {
@@ -50,7 +50,7 @@ fn close(node: Node) {
     for worker in node.workers {
         worker.stop();
     }
-    (node.shut_down)(Clock::start().now()).expect("nothing is in the way of a clean end");
+    (node.shut_down)(Clock::start().now()).expect("a clean shutdown");
 }
 
 fn call<Q: Message, A: Message>(service: &Arc<dyn Service>, request: &Q, version: i16) -> A {
@@ -60,7 +60,7 @@ fn call<Q: Message, A: Message>(service: &Arc<dyn Service>, request: &Q, version
     let (sender, answers) = mpsc::channel();
     let responder = Box::new(move |reply| sender.send(reply).expect("the test waits"));
     service.handle(Clock::start().now(), &connection, BytesMut::from(framed.slice(4..).as_ref()), responder);
-    let Reply::Response(response) = answers.recv_timeout(PATIENCE).expect("an answer") else {
+    let Reply::Response(response) = answers.recv_timeout(PATIENCE).expect("a response") else {
         panic!("no response")
     };
     let mut bytes = BytesMut::new();
@@ -90,7 +90,7 @@ fn create(service: &Arc<dyn Service>, name: &str, configs: &[(&str, &str)]) -> i
     call::<_, CreateTopicsResponse>(service, &request, 5).topics[0].error_code
 }
 
-/// Produces one batch; gives the error code and the offset.
+/// Produces one batch, and returns the error code and the offset.
 fn produce(service: &Arc<dyn Service>, topic: &str, records: Bytes) -> (i16, i64) {
     let partition = PartitionProduceData { index: 0, records: Some(records) };
     let topic =
@@ -119,11 +119,11 @@ fn a_second_node_on_the_same_directory_is_refused() {
 }
 
 #[test]
-fn syncs_asked_for_by_upkeep_do_not_put_acknowledgements_to_sleep() {
+fn background_syncs_do_not_block_acknowledgements() {
     let dir = tempfile::tempdir().expect("a directory");
     let node = open(dir.path()).expect("an empty directory");
     let service = Arc::clone(&node.service);
-    // Upkeep queues syncs of this topic's closed segments and of what is older than a moment.
+    // Log maintenance queues syncs for this topic's closed segments and for records older than `flush.ms`.
     assert_eq!(create(&service, "rolled", &[("segment.bytes", "1048576"), ("flush.ms", "1")]), 0);
     assert_eq!(create(&service, "synced", &[("flush.messages", "1")]), 0);
     for round in 0..12 {
@@ -135,7 +135,7 @@ fn syncs_asked_for_by_upkeep_do_not_put_acknowledgements_to_sleep() {
 }
 
 #[test]
-fn everything_is_there_after_a_restart() {
+fn topics_and_records_survive_a_restart() {
     let dir = tempfile::tempdir().expect("a directory");
     let node = open(dir.path()).expect("an empty directory");
     assert_eq!(create(&node.service, "kept", &[]), 0);

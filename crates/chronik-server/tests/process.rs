@@ -20,15 +20,15 @@ use toy::{Client, ECHO, PARK, RELEASE, Toy, eventually, frame};
 /// Set in a process that is to be a node.
 const AS_NODE: &str = "TOY_NODE";
 
-/// The node's file that says that it has shut down in good order.
+/// The file that the toy node writes on a graceful shutdown.
 const CHECKPOINT: &str = "checkpoint";
 
-/// Not a test of its own: what the others start.
+/// Not a test: the entry point of the child processes that the other tests start.
 #[test]
 fn toy_node() {
     let Ok(mode) = std::env::var(AS_NODE) else { return };
     let code = run(["chronik-server".into()], std::env::vars_os(), |context| open(&mode, &context));
-    // `ExitCode` does not tell its number, and this process must end with it.
+    // `ExitCode` does not expose its number, which this process must exit with.
     let code = if code == std::process::ExitCode::SUCCESS {
         0
     } else if code == std::process::ExitCode::from(2) {
@@ -46,7 +46,7 @@ fn open(mode: &str, context: &Context) -> Result<Node, Box<dyn Error>> {
         return Err(DataDirError::Locked { path: data_dir, holder: None }.into());
     }
     if mode == "few files" {
-        // Only now, so that the limit on connections does not come before the one on files.
+        // Lowered only now, so that the connection limit, derived earlier, is not reached first.
         setrlimit(Resource::Nofile, Rlimit { current: Some(40), maximum: Some(40) })?;
     }
     let fails = mode == "failing thread";
@@ -56,7 +56,7 @@ fn open(mode: &str, context: &Context) -> Result<Node, Box<dyn Error>> {
         context.clock,
         Waker::new(),
         move |now: Now| {
-            assert!(!fails || now.monotonic.0 < 300, "told to fail");
+            assert!(!fails || now.monotonic.0 < 300, "injected failure");
             Some(now.monotonic.plus_ms(50))
         },
         Arc::clone(&context.on_panic),
@@ -125,7 +125,7 @@ impl Process {
         kill_process(Pid::from_child(&self.child), signal).unwrap();
     }
 
-    /// Waits for the end; returns the status and standard error.
+    /// Waits for the process to exit. Returns its status and standard error.
     fn end(mut self) -> (ExitStatus, String) {
         let mut status = None;
         eventually("the process ended", || {
@@ -151,7 +151,7 @@ fn write(path: &Path, contents: &str) {
     std::fs::write(path, contents).unwrap();
 }
 
-/// Checks that the process ends by itself with this code and one line.
+/// Checks that the process exits with this code and one line of standard error.
 fn complains(mode: &str, data_dir: &Path, variables: &[(&str, &str)], code: i32, parts: &[&str]) {
     let (status, errors) = Process::start(mode, data_dir, variables).end();
     assert_eq!(status.code(), Some(code), "{errors}");
@@ -162,7 +162,7 @@ fn complains(mode: &str, data_dir: &Path, variables: &[(&str, &str)], code: i32,
 }
 
 #[test]
-fn says_where_it_is_and_ends_in_good_order_on_sigterm_and_sigint() {
+fn prints_its_address_and_shuts_down_gracefully_on_sigterm_and_sigint() {
     for signal in [Signal::TERM, Signal::INT] {
         let dir = tempfile::tempdir().unwrap();
         let mut process = Process::start("", dir.path(), &[("CHRONIK_NODE_ID", "7")]);
@@ -181,7 +181,7 @@ fn says_where_it_is_and_ends_in_good_order_on_sigterm_and_sigint() {
         process.signal(Signal::HUP);
         process.signal(signal);
         process.read_to("Shutting down");
-        // The parked request is cut off after a while; its connection ends and the process does.
+        // The parked request is aborted after the drain timeout, and then the process exits.
         client.assert_closed();
         let (status, errors) = process.end();
         assert_eq!((status.code(), errors.as_str()), (Some(0), ""));
@@ -190,7 +190,7 @@ fn says_where_it_is_and_ends_in_good_order_on_sigterm_and_sigint() {
 }
 
 #[test]
-fn a_second_signal_ends_it_at_once() {
+fn a_second_signal_exits_immediately() {
     let dir = tempfile::tempdir().unwrap();
     let mut process = Process::start("", dir.path(), &[]);
     let mut client = Client::connect(process.address());
@@ -208,9 +208,9 @@ fn a_second_signal_ends_it_at_once() {
     assert!(!dir.path().join(CHECKPOINT).exists());
 }
 
-/// Whoever has started it would kill it soon.
+/// Otherwise its supervisor would soon kill it.
 #[test]
-fn a_disk_that_takes_too_long_does_not_keep_the_process_from_ending() {
+fn a_stuck_disk_does_not_prevent_the_exit() {
     let dir = tempfile::tempdir().unwrap();
     let mut process = Process::start("stuck disk", dir.path(), &[]);
     process.read_to("RUNNING");
@@ -222,17 +222,17 @@ fn a_disk_that_takes_too_long_does_not_keep_the_process_from_ending() {
 }
 
 #[test]
-fn a_thread_that_panics_ends_the_process_in_good_order_and_with_an_error() {
+fn a_thread_panic_causes_a_graceful_shutdown_with_an_error_code() {
     let dir = tempfile::tempdir().unwrap();
     let mut process = Process::start("failing thread", dir.path(), &[]);
-    process.read_to("Thread 'timers' panicked and this node cannot go on");
+    process.read_to("Thread 'timers' panicked; shutting down");
     let (status, _) = process.end();
     assert_eq!(status.code(), Some(1));
     assert!(dir.path().join(CHECKPOINT).exists());
 }
 
 #[test]
-fn what_keeps_it_from_starting_is_one_line() {
+fn a_startup_error_is_one_line() {
     let dir = tempfile::tempdir().unwrap();
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = taken.local_addr().unwrap().port().to_string();
@@ -246,7 +246,7 @@ fn what_keeps_it_from_starting_is_one_line() {
     complains("locked", dir.path(), &[], 1, &["in use by another process", "CHRONIK_DATA_DIR"]);
     let kafkas = tempfile::tempdir().unwrap();
     write(&kafkas.path().join("meta.properties"), "version=1\n");
-    // Also where a Kafka that runs there has the port.
+    // This error wins even if a running Kafka also holds the port.
     let variables = [("CHRONIK_KAFKA_PORT", port.as_str())];
     complains("", kafkas.path(), &variables, 1, &["holds data of Apache Kafka", "CHRONIK_DATA_DIR"]);
     complains("", Path::new("/proc/nothing/here"), &[], 1, &["/proc/nothing/here", "CHRONIK_DATA_DIR"]);
@@ -286,12 +286,12 @@ fn json_logs_are_json_from_the_first_line_to_the_last() {
 
 /// A collector that hangs, or a terminal that was stopped with Ctrl-S: the pipe is full after some hundred lines.
 #[test]
-fn a_log_that_nobody_reads_holds_nothing_up() {
+fn an_unread_log_blocks_neither_clients_nor_shutdown() {
     let dir = tempfile::tempdir().unwrap();
     let mut process = Process::start("", dir.path(), &[("CHRONIK_LOG", "debug")]);
     let address = process.address();
     for n in 0..1_500 {
-        // Each connection is told when it ends.
+        // Each closed connection logs a line.
         let mut client = Client::connect(address);
         client.send(ECHO, n, b"");
         assert_eq!(client.receive().0, n);
@@ -308,7 +308,7 @@ fn a_log_whose_reader_has_gone_does_not_end_the_node() {
     let dir = tempfile::tempdir().unwrap();
     let mut process = Process::start("", dir.path(), &[("CHRONIK_LOG", "debug")]);
     let address = process.address();
-    // What is read from now on is another process's.
+    // Swapping in another process's output closes this one's pipe.
     let mut other = Process::start("", dir.path(), &[("CHRONIK_NODE_ID", "x")]);
     std::mem::swap(&mut process.stdout, &mut other.stdout);
     drop(other);
@@ -329,7 +329,7 @@ fn the_first_line_names_the_time_zone() {
     assert!(line.contains("] INFO Chronik ") && line.contains("times in this log are UTC"), "{line}");
 }
 
-/// More clients than the process may have open files: those who are in go on, and others follow when they leave.
+/// With more clients than file descriptors, connected clients continue, and the rest are accepted as others leave.
 #[test]
 fn running_out_of_open_files_does_not_end_the_listener() {
     let dir = tempfile::tempdir().unwrap();

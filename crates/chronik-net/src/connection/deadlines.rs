@@ -1,4 +1,4 @@
-//! Ends connections on which nothing moves: idle ones, and those that send or read too slowly.
+//! Closes stalled connections: idle ones, and those that send or read too slowly.
 
 use std::pin::Pin;
 use std::task::Context;
@@ -10,17 +10,17 @@ use super::Task;
 use crate::close_reason::CloseReason;
 use crate::limits::SLOW_SENDER_BYTES_PER_S;
 
-/// When a connection last received and sent, to tell that it has stalled.
+/// The times of a connection's last activity, for detecting stalls.
 pub(super) struct Deadlines {
     pub(super) sleep: Pin<Box<Sleep>>,
     pub(super) active_at: Instant,
     pub(super) sent_at: Instant,
-    /// Since when a frame has been arriving while its socket was being read.
+    /// When the current frame began to arrive. Reset while the socket is not being read.
     pub(super) frame_since: Option<Instant>,
 }
 
 impl Task {
-    /// Ends a stalled connection, or arms its timer. True if the task must look around once more before it sleeps.
+    /// Closes a stalled connection, or arms its timer. Returns true if the task must poll again before it sleeps.
     pub(super) fn poll_deadlines(
         &mut self,
         cx: &mut Context<'_>,
@@ -33,19 +33,19 @@ impl Task {
         if self.deadlines.sleep.as_mut().poll(cx).is_pending() {
             return Ok(false);
         }
-        // It was armed for something that has moved since, or for what `next_deadline` finds to be over.
+        // The timer fired. Either the deadline has moved since it was armed, or `next_deadline` reports the stall.
         let deadline = self.next_deadline(muted_ms)?.max(Instant::now() + Duration::from_millis(1));
         self.deadlines.sleep.as_mut().reset(deadline);
         Ok(true)
     }
 
-    /// When to look for a standstill next; an error if there is one now.
+    /// Returns when to check for a stall next, or an error if the connection has stalled.
     fn next_deadline(&mut self, muted_ms: u64) -> Result<Instant, CloseReason> {
         let now = Instant::now();
         let limits = &self.shared.limits;
         let idle = Duration::from_millis(limits.idle_ms_max);
         if let Some(unproved) = &self.unproved {
-            // `poll_proof` has found that it lies ahead.
+            // `poll_proof` has checked that this is in the future.
             return Ok(unproved.until);
         }
 
@@ -62,7 +62,7 @@ impl Task {
             return Ok(now + Duration::from_millis(contended_ms.min(allowed_ms).min(unmuted_in_ms)));
         }
         if muted_ms != 0 {
-            // A client that is not listened to is neither idle nor slow.
+            // A muted client is neither idle nor slow.
             self.deadlines.active_at = now;
             self.deadlines.frame_since = None;
             return Ok(now + Duration::from_millis(muted_ms));

@@ -1,10 +1,10 @@
-//! Cuts the bytes of a connection into frames.
+//! Splits a connection's byte stream into frames.
 //!
-//! Small frames are read many at a time into a buffer that the thread's connections share, and each is copied
-//! once into memory of exactly its length: an idle connection owns no buffer, and a small frame that is parked
-//! or kept by a log does not keep a large buffer alive. A frame that does not end in that buffer is read straight
-//! into memory of its length. After a large frame, only the length of the next is read into the shared buffer, so
-//! that a stream of large frames is never copied.
+//! Small frames are read in bulk into a per-thread buffer, and each is copied once into an allocation of its exact
+//! length. So an idle connection owns no buffer, and a small frame that is parked or retained by a log does not keep a
+//! large buffer alive. A frame that extends beyond the shared buffer is read directly into its own allocation. After a
+//! large frame, only the start of the next is read into the shared buffer, so that a stream of large frames is never
+//! copied.
 
 use std::cell::Cell;
 use std::pin::Pin;
@@ -29,13 +29,13 @@ const SHARED_BUFFER_BYTES: usize = 64 * 1024;
 /// A frame of this length or more is followed by a read of [`AFTER_LARGE_BYTES`] only.
 pub(super) const LARGE_FRAME_BYTES: usize = 16 * 1024;
 
-/// What is read into the shared buffer after a large frame.
+/// The size of the read into the shared buffer after a large frame.
 const AFTER_LARGE_BYTES: usize = 64;
 
-/// By how much a frame's memory grows that is not there as a whole.
+/// The growth step of a frame whose memory is not allocated up front.
 const GROWTH_BYTES: usize = 4 * 1024;
 
-/// The length before each frame.
+/// The size of a frame's length prefix.
 const LENGTH_BYTES: usize = 4;
 
 /// The API key of Produce.
@@ -51,13 +51,14 @@ pub(super) struct Receiver {
     /// Bytes that have arrived and are not yet part of a frame. Empty while a frame is being read.
     pub(super) stash: BytesMut,
     pub(super) frame: Option<PartialFrame>,
-    /// A whole frame that waits until all before it have been answered, or for response memory. Nothing is read meanwhile.
+    /// A complete frame that waits for all earlier responses, or for response memory. The socket is not read while this
+    /// is set.
     pub(super) held: Option<PartialFrame>,
     /// Ready when the response budget may admit the held frame.
     pub(super) response_wait: Option<oneshot::Receiver<Lease>>,
-    /// A frame of so many bytes waits for memory.
+    /// The length of a frame that waits for memory, and the receiver of its lease.
     pub(super) waiting: Option<(usize, oneshot::Receiver<Lease>)>,
-    /// A request of this connection has been answered, so it is a Kafka client.
+    /// A request on this connection has completed, so the peer is a Kafka client.
     pub(super) proved: bool,
     pub(super) after_large: bool,
 }
@@ -82,7 +83,7 @@ impl PartialFrame {
 }
 
 impl Task {
-    /// Takes one step in reading and running requests; true if it got anywhere.
+    /// Takes one step in reading and running requests. Returns true if it made progress.
     pub(super) fn poll_receive(
         &mut self,
         cx: &mut Context<'_>,
@@ -94,13 +95,13 @@ impl Task {
                 Poll::Pending => return Ok(false),
                 Poll::Ready(lease) => {
                     self.receiver.waiting = None;
-                    // The budget never drops whom it has not served.
+                    // The budget never drops a waiter without granting its lease.
                     let lease = lease.map_err(|_| CloseReason::ShuttingDown)?;
                     self.begin_frame(length, lease);
                 }
             }
         }
-        // What is stashed belongs to the frame that has begun, if one has: its memory came after its first bytes.
+        // If a frame has begun, the stash belongs to it: its lease arrived after its first bytes.
         let is_of_use = self.receiver.frame.is_some() || !self.only_length_missing();
         if !self.receiver.stash.is_empty() && is_of_use {
             let stash = self.receiver.stash.split();
@@ -117,7 +118,7 @@ impl Task {
         self.poll_socket(cx, turn)
     }
 
-    /// Whether what is stashed is too little to tell the next frame's length, so that more must be read first.
+    /// Whether the stash is too short to contain the next frame's length.
     fn only_length_missing(&self) -> bool {
         self.receiver.stash.len() < LENGTH_BYTES
     }
@@ -157,7 +158,7 @@ impl Task {
         let stashed = self.receiver.stash.len();
         let end = if self.receiver.after_large { stashed + AFTER_LARGE_BYTES } else { shared.len() };
         let Some(room) = shared.get_mut(..end).filter(|room| stashed < room.len()) else {
-            // More is stashed than the buffer holds, which waits for room or memory and not for the socket.
+            // The stash exceeds the buffer. It is waiting for a request slot or for memory, not for the socket.
             return Ok(false);
         };
         let mut buffer = ReadBuf::new(room);
@@ -184,7 +185,7 @@ impl Task {
         Ok(true)
     }
 
-    /// Cuts frames out of `input` and runs them, as far as it goes. Returns how many bytes it has dealt with.
+    /// Extracts and runs as many frames from `input` as possible. Returns the number of bytes consumed.
     fn consume(&mut self, input: &[u8], turn: &mut Turn) -> Result<usize, CloseReason> {
         let mut rest = input;
         while !rest.is_empty() && self.receiver.waiting.is_none() {
@@ -204,7 +205,8 @@ impl Task {
             let Some(length) = self.frame_length(rest)? else { break };
             rest.advance(LENGTH_BYTES);
             if self.unproved.is_some() {
-                // Bounded by their number, so that strangers cannot take what clients need.
+                // Unauthenticated connections are bounded by count instead, so that they cannot use up the clients'
+                // budget.
                 let lease = self.shared.budgets.requests.count(0);
                 self.begin_frame(length, lease);
                 continue;
@@ -217,13 +219,13 @@ impl Task {
         Ok(input.len() - rest.len())
     }
 
-    /// The length of the frame that `input` begins with, or `None` if more must be seen.
+    /// The length of the frame that `input` begins with, or `None` if more bytes are needed.
     fn frame_length(&mut self, mut input: &[u8]) -> Result<Option<usize>, CloseReason> {
         let Ok(length) = input.try_get_i32() else { return Ok(None) };
         let announced = i64::from(length);
         let max = self.shared.limits.frame_bytes_max;
         if !self.receiver.proved && announced >> 16 == TLS_BEGINNING {
-            return Err(CloseReason::OtherProtocol { spoken: "TLS", wanted: "PLAINTEXT" });
+            return Err(CloseReason::OtherProtocol { spoken: "with TLS", wanted: "PLAINTEXT" });
         }
         let min = if self.connection.expects_token() { 1 } else { FRAME_BYTES_MIN };
         let length = usize::try_from(length)
@@ -265,7 +267,7 @@ impl Task {
     }
 
     fn begin_frame(&mut self, length: usize, lease: Lease) {
-        // Who has proved nothing gets memory for what he has sent only.
+        // For an unauthenticated client, memory is allocated only as its bytes arrive.
         let capacity = if self.unproved.is_some() { 0 } else { length };
         self.shared.service.expect_frame(capacity);
         self.receiver.frame = Some(PartialFrame { bytes: BytesMut::with_capacity(capacity), length, lease });

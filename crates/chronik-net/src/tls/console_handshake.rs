@@ -1,4 +1,4 @@
-//! How a node takes a connection of a console that asks for a [`Visitor`].
+//! Accepts a console's connection on behalf of a console user ([`Visitor`]).
 
 use std::io;
 
@@ -12,14 +12,15 @@ use super::{NodeKeys, Stream};
 /// The first byte of such a connection.
 pub const BEGINNING: u8 = Visitor::BEGINNING;
 
-/// Has the console prove that it belongs to the cluster, and hears for whom it asks.
+/// Authenticates the console with the cluster's keys, and reads which user it acts for.
 pub async fn admit(mut socket: TcpStream, keys: &NodeKeys) -> io::Result<(Stream, Access)> {
     socket.read_u8().await?;
     let mut stream = keys.accept(socket).await?;
     let mut introduction = vec![0; usize::from(stream.read_u16().await?)];
     stream.read_exact(&mut introduction).await?;
-    let Visitor { principal, address } = Visitor::parse(&introduction)
-        .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "it names no visitor of a console"))?;
+    let Visitor { principal, address } = Visitor::parse(&introduction).ok_or_else(|| {
+        io::Error::new(io::ErrorKind::InvalidData, "the console handshake names no valid user")
+    })?;
     let access = Access {
         certificate_principal: Some(principal),
         console_user_address: Some(address),

@@ -1,4 +1,4 @@
-//! Certificates and keys in PEM files, and what a listener makes of them.
+//! Loads PEM certificates and keys into a listener's TLS configuration.
 
 use std::fmt;
 use std::io;
@@ -14,7 +14,7 @@ use thiserror::Error;
 
 use super::{Certificate, shared_provider};
 
-/// Where PEM text is.
+/// The source of PEM text.
 #[derive(Clone, Debug)]
 pub enum Pem {
     /// In a file, which is read again when it changes.
@@ -32,36 +32,36 @@ impl fmt::Display for Pem {
     }
 }
 
-/// Whether clients show certificates.
+/// Whether clients must present certificates (`ssl.client.auth`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ClientAuth {
-    /// They are not asked.
+    /// No certificate is requested.
     #[default]
     None,
-    /// They may.
+    /// A certificate is optional.
     Requested,
-    /// They have to.
+    /// A certificate is required.
     Required,
 }
 
-/// How a listener speaks TLS.
+/// The TLS settings of a listener.
 #[derive(Clone, Debug)]
 pub struct TlsSettings {
-    /// The certificate that clients are shown, and those that vouch for it.
+    /// The server certificate and its intermediates.
     pub chain: Pem,
     /// The certificate's key.
     pub key: Pem,
-    /// Whose certificates are taken from clients.
+    /// The CAs that are trusted for client certificates.
     pub client_ca: Option<Pem>,
-    /// Whether clients show certificates.
+    /// Whether clients must present certificates.
     pub client_auth: ClientAuth,
-    /// The versions of the protocol.
+    /// The enabled protocol versions.
     pub versions: Vec<&'static SupportedProtocolVersion>,
-    /// The ciphers; all where there are none.
+    /// The enabled cipher suites; empty means all.
     pub cipher_suites: Vec<SupportedCipherSuite>,
 }
 
-/// Why there can be no TLS. Each says what to do.
+/// The reason a TLS configuration cannot be loaded.
 #[derive(Debug, Error)]
 pub enum TlsError {
     /// A file that cannot be read.
@@ -69,72 +69,72 @@ pub enum TlsError {
     File {
         /// The file.
         path: PathBuf,
-        /// What the operating system says.
+        /// The operating system's error.
         #[source]
         source: io::Error,
     },
-    /// A store of Java's.
+    /// The file is a Java keystore.
     #[error("{place} is a {kind} store, and Chronik reads PEM files; convert it with: {command}")]
     Store {
         /// The file.
         place: String,
         /// Its format.
         kind: &'static str,
-        /// What converts it.
+        /// The command that converts it.
         command: String,
     },
-    /// A key with a password.
+    /// The key is encrypted.
     #[error(
-        "the key in {place} is encrypted; write it without a password with: openssl pkey -in {place} -out key.pem, and let \
-         nobody but Chronik's user read that file"
+        "the key in {place} is encrypted; write it without a password with: openssl pkey -in {place} -out \
+         key.pem, and make that file readable only by Chronik's user"
     )]
     Encrypted {
-        /// Where it is.
+        /// The file or setting.
         place: String,
     },
-    /// Something that should be there is not.
+    /// A certificate or key is missing.
     #[error("{place} has no {what} in PEM form{}", detail.as_ref().map(|detail| format!(" ({detail})")).unwrap_or_default())]
     Missing {
         /// The file.
         place: String,
-        /// What should be in it.
+        /// The expected content.
         what: &'static str,
-        /// What is wrong instead.
+        /// The parse error, if any.
         detail: Option<String>,
     },
-    /// The parts do not fit.
+    /// The certificate and key do not match, or are unsupported.
     #[error("the certificate in {chain} and the key in {key} cannot be used: {source}")]
     Unfit {
-        /// Where the certificate is.
+        /// The source of the certificate.
         chain: String,
-        /// Where the key is.
+        /// The source of the key.
         key: String,
-        /// What TLS says.
+        /// The error from rustls.
         #[source]
         source: rustls::Error,
     },
-    /// Certificates of clients cannot be checked.
-    #[error("clients' certificates cannot be checked with what is in {place}: {detail}")]
+    /// The client CAs are unusable.
+    #[error("cannot verify client certificates with the CAs in {place}: {detail}")]
     ClientCa {
-        /// Where the authorities are.
+        /// The source of the CA certificates.
         place: String,
-        /// What TLS says.
+        /// The error from rustls.
         detail: String,
     },
 }
 
-/// What a listener serves by until its files change.
+/// A listener's TLS configuration, valid until its files change.
 #[derive(Clone, Debug)]
 pub(crate) struct Loaded {
     pub(crate) config: Arc<ServerConfig>,
-    /// When the first certificate of the chain ends, in seconds since 1970.
+    /// The earliest expiry time in the chain, as Unix time.
     pub(crate) expires_at_s: i64,
-    /// The texts that it was made of.
+    /// The PEM texts that it was built from.
     texts: Vec<Vec<u8>>,
 }
 
 impl TlsSettings {
-    /// Reads the files; `None` where they are what `last` was made of.
+    /// Reads the files. Returns `None` if they are unchanged since `last`.
     pub(crate) fn load(&self, last: Option<&Loaded>) -> Result<Option<Loaded>, TlsError> {
         let places = [Some(&self.chain), Some(&self.key), self.client_ca.as_ref()];
         let texts: Vec<Vec<u8>> = places.into_iter().flatten().map(read).collect::<Result<_, _>>()?;
@@ -173,8 +173,8 @@ impl TlsSettings {
         };
         let mut config = builder.with_single_cert(chain, private_key(&self.key, key_text)?).map_err(unfit)?;
         config.ignore_client_order = true;
-        // Whoever connects proves anew who it is: a session of one listener opens no other, and a certificate that is taken back
-        // ends with its connections.
+        // Session resumption is off, so every connection authenticates again: a session from one listener is not valid
+        // on another, and a revoked certificate loses access when its connections close.
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
         Ok(Some(Loaded { config: Arc::new(config), expires_at_s: expires_at_s.unwrap_or(i64::MAX), texts }))
@@ -191,7 +191,7 @@ fn read(place: &Pem) -> Result<Vec<u8>, TlsError> {
     }
 }
 
-/// Java's stores are known by their first bytes.
+/// Rejects Java keystores, which are recognized by their first bytes.
 fn refuse_stores(path: &Path, text: Vec<u8>) -> Result<Vec<u8>, TlsError> {
     let place = path.display().to_string();
     match text.as_slice() {

@@ -1,4 +1,4 @@
-//! The certificate that a listener shows, which follows its files: whoever renews it need not restart anything.
+//! Reloads a listener's certificate when its files change, so that renewal needs no restart.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,28 +10,29 @@ use rustls::ServerConfig;
 use super::files::{Loaded, TlsError, TlsSettings};
 use crate::clock::Clock;
 
-/// How often the files are read, in milliseconds. Their content is compared, as Kubernetes changes what links lead to.
+/// How often the files are read, in milliseconds. Their content is compared, because Kubernetes updates them by
+/// swapping symlinks.
 const LOOK_MS: u64 = 10_000;
-/// How long before its end a certificate is spoken of, in seconds.
+/// How long before expiry the warnings start, in seconds.
 const WARNED_BEFORE_S: i64 = 14 * DAY_S;
-/// How often it is spoken of.
+/// The interval between expiry warnings.
 const DAY_S: i64 = 86_400;
 
-/// TLS of one listener.
+/// The current TLS configuration of one listener.
 #[derive(Debug)]
 pub struct LiveTls {
-    /// What the listener is called where it is spoken of.
+    /// The listener's name in logs and metrics.
     listener: String,
     settings: TlsSettings,
     loaded: RwLock<Loaded>,
-    /// The files have something else that cannot be used.
+    /// The files have changed, but their new content is unusable.
     is_refused: AtomicBool,
 }
 
 impl LiveTls {
     /// Reads the files.
     pub fn open(listener: String, settings: TlsSettings) -> Result<Arc<Self>, TlsError> {
-        // There is nothing that they could be equal to.
+        // Without a previous configuration, `load` never returns `None`.
         let loaded = settings.load(None)?.ok_or_else(|| TlsError::Missing {
             place: settings.chain.to_string(),
             what: "certificate",
@@ -45,7 +46,7 @@ impl LiveTls {
         }))
     }
 
-    /// What the next client is served by.
+    /// The configuration for the next connection.
     pub fn config(&self) -> Arc<ServerConfig> {
         Arc::clone(&self.loaded.read().config)
     }
@@ -55,18 +56,17 @@ impl LiveTls {
         &self.listener
     }
 
-    /// When the first certificate of the chain ends, in seconds since 1970.
+    /// The earliest expiry time in the chain, as Unix time.
     pub fn expires_at_s(&self) -> i64 {
         self.loaded.read().expires_at_s
     }
 
-    /// Whether the files have something that cannot be used.
+    /// Whether the last reload failed.
     pub fn is_refused(&self) -> bool {
         self.is_refused.load(Ordering::Relaxed)
     }
 
-    /// Takes what the files have; `false` where that is nothing new. What cannot be used is passed over, and the certificate before it
-    /// shown on.
+    /// Reloads the files and returns whether they changed. On error, the previous certificate stays in use.
     pub fn reload(&self) -> Result<bool, TlsError> {
         let last = self.loaded.read().clone();
         let loaded = self.settings.load(Some(&last));
@@ -76,7 +76,7 @@ impl LiveTls {
         Ok(true)
     }
 
-    /// Follows the files for as long as the runtime runs.
+    /// Polls the files for as long as the runtime runs.
     pub async fn follow(self: Arc<Self>, clock: Clock) {
         let mut last_error = None;
         let mut warned_at_s = None;
@@ -94,7 +94,7 @@ impl LiveTls {
                 Ok(is_new) => {
                     if is_new {
                         tracing::info!(
-                            "Listener {} shows the certificate that {} has now",
+                            "Listener {} reloaded its certificate from {}",
                             self.listener,
                             self.settings.chain
                         );
@@ -105,10 +105,7 @@ impl LiveTls {
                 Err(error) => {
                     let text = error.to_string();
                     if last_error.as_ref() != Some(&text) {
-                        tracing::warn!(
-                            "Listener {} goes on with the certificate that it has: {text}",
-                            self.listener
-                        );
+                        tracing::warn!("Listener {} keeps its current certificate: {text}", self.listener);
                         last_error = Some(text);
                     }
                 }

@@ -1,4 +1,4 @@
-//! TLS: for clients with certificates, and between the nodes of a cluster with keys made from its secret.
+//! TLS for clients, with certificates, and between nodes, with keys derived from the cluster secret.
 
 mod certificate;
 pub mod console_handshake;
@@ -23,7 +23,7 @@ pub use nodes::{NodeKeys, NodeProof, admin_password, metrics_token};
 pub use principal_rules::PrincipalRules;
 pub use stream::{Stream, TlsStream};
 
-/// The ciphers that there are, the one that costs least first.
+/// The supported cipher suites, cheapest first.
 const CIPHER_SUITES: [SupportedCipherSuite; 9] = [
     cipher_suite::TLS13_AES_128_GCM_SHA256,
     cipher_suite::TLS13_AES_256_GCM_SHA384,
@@ -36,16 +36,16 @@ const CIPHER_SUITES: [SupportedCipherSuite; 9] = [
     cipher_suite::TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256,
 ];
 
-/// All cryptography of TLS: the one place that names a library for it.
+/// Returns the crypto provider. This is the only place in the crate that chooses one.
 ///
-/// Ring takes 17 s to compile and adds neither C++ nor `CMake`, where aws-lc takes several times that. It lacks key exchange that quantum
-/// computers could not undo, for which rustls calls it deprecated.
-#[expect(deprecated, reason = "builds stay small")]
+/// `ring` compiles in 17 s without C++ or `CMake`; aws-lc takes several times as long. rustls deprecates `ring` because
+/// it lacks post-quantum key exchange.
+#[expect(deprecated, reason = "the workspace builds rustls with ring only")]
 pub(crate) fn provider() -> CryptoProvider {
     CryptoProvider { cipher_suites: CIPHER_SUITES.to_vec(), ..ring::default_provider() }
 }
 
-/// A cipher by the name that Java has for it.
+/// Looks up a cipher suite by its Java name.
 pub fn cipher(name: &str) -> Option<SupportedCipherSuite> {
     let by_java = |suite: &SupportedCipherSuite| {
         suite.suite().as_str().is_some_and(|ours| ours.replace("TLS13_", "TLS_") == name)
@@ -53,7 +53,7 @@ pub fn cipher(name: &str) -> Option<SupportedCipherSuite> {
     CIPHER_SUITES.into_iter().find(by_java)
 }
 
-/// A version of the protocol by the name that Java has for it.
+/// Looks up a protocol version by its Java name.
 pub fn version(name: &str) -> Option<&'static SupportedProtocolVersion> {
     match name {
         "TLSv1.2" => Some(&rustls::version::TLS12),
@@ -62,7 +62,7 @@ pub fn version(name: &str) -> Option<&'static SupportedProtocolVersion> {
     }
 }
 
-/// The settings of both ends need it behind an `Arc`.
+/// Returns the provider restricted to `cipher_suites`, or unrestricted if that is empty.
 fn shared_provider(cipher_suites: &[SupportedCipherSuite]) -> Arc<CryptoProvider> {
     let all = provider();
     if cipher_suites.is_empty() {

@@ -1,7 +1,8 @@
-//! How the nodes of a cluster prove to each other that they know its secret: by TLS 1.3 with keys that are made from it (RFC 7250).
+//! Mutual authentication of nodes: TLS 1.3 with raw public keys (RFC 7250) derived from the cluster secret.
 //!
-//! There is no certificate, no name, and nothing that ends one day and stops replication: whoever has the secret is a node. The secret
-//! itself never travels. Several may be known while one takes the place of another: the first is used, and all are accepted.
+//! There are no certificates, host names or expiry dates that could stop replication: any process with the secret is a
+//! node. The secret is never sent. During secret rotation several are configured: the first is used, and all are
+//! accepted.
 
 use std::io;
 use std::sync::Arc;
@@ -26,19 +27,19 @@ use tokio::net::TcpStream;
 
 use super::{Stream, TlsStream, shared_provider};
 
-/// What is made from the secret, each good for one thing: who knows one learns nothing of another.
+/// HKDF labels, one per purpose, so that one derived value reveals nothing about another.
 const NODE_KEY: &[u8] = b"node key";
 const ADMIN_PASSWORD: &[u8] = b"password of admin";
 const METRICS_TOKEN: &[u8] = b"token for metrics";
-/// What the secret is mixed with first.
+/// The HKDF salt.
 const SALT: &[u8] = b"chronik";
 
-/// What stands before the 32 bytes of an Ed25519 key in PKCS #8.
+/// The PKCS #8 prefix of a 32-byte Ed25519 key.
 const PKCS8: [u8; 16] = [0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 0x22, 4, 0x20];
-/// TLS wants a name, and nobody looks at it.
+/// rustls requires a server name, which is never checked.
 const NAME: &str = "chronik";
 
-/// What a secret makes for one purpose.
+/// Derives the key for one purpose.
 fn derive(secret: &Secret, purpose: &[u8]) -> [u8; 32] {
     let mut key = [0; 32];
     let mixed = Salt::new(HKDF_SHA256, SALT).extract(secret.expose().as_bytes());
@@ -49,22 +50,22 @@ fn derive(secret: &Secret, purpose: &[u8]) -> [u8; 32] {
     key
 }
 
-/// The same as letters and digits, of more than 128 bits.
+/// Derives an alphanumeric secret of more than 128 bits.
 fn text(secret: &Secret, purpose: &[u8]) -> Secret {
     Secret::from(digits(&derive(secret, purpose)).as_str())
 }
 
-/// The password of the user `admin` where nobody has set one.
+/// The default password of the user `admin`.
 pub fn admin_password(secret: &Secret) -> Secret {
     text(secret, ADMIN_PASSWORD)
 }
 
-/// What reads metrics where nobody has set a token.
+/// The default token for reading metrics.
 pub fn metrics_token(secret: &Secret) -> Secret {
     text(secret, METRICS_TOKEN)
 }
 
-/// Both ends of connections between nodes.
+/// The client and server TLS configurations for connections between nodes.
 #[derive(Clone, Debug)]
 pub struct NodeKeys {
     client: Arc<ClientConfig>,
@@ -72,7 +73,7 @@ pub struct NodeKeys {
 }
 
 impl NodeKeys {
-    /// Keys made from the first secret; nodes with one of the others are taken too.
+    /// Derives this node's key from the first secret. Peers with any of the secrets are accepted.
     pub fn new(secrets: &[Secret]) -> Result<Self, Error> {
         let provider = shared_provider(&[]);
         let keys = secrets.iter().map(|secret| {
@@ -81,7 +82,7 @@ impl NodeKeys {
                 .key_provider
                 .load_private_key(PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(pkcs8)))?;
             let public = key.public_key().ok_or(Error::General("a key without a public half".to_owned()))?;
-            // The type stands for a public key here.
+            // With raw public keys, `CertificateDer` holds the key.
             let public = CertificateDer::from(public.to_vec());
             Ok(Arc::new(CertifiedKey::new(vec![public], key)))
         });
@@ -102,45 +103,45 @@ impl NodeKeys {
             .with_protocol_versions(&[&TLS13])?
             .with_client_cert_verifier(known)
             .with_cert_resolver(Arc::new(AlwaysResolvesServerRawPublicKeys::new(Arc::clone(own))));
-        // Whatever can be read on a connection for messages is its end, so that nothing is said unasked.
+        // Send no session tickets: on a Raft message connection, the sender treats any incoming data as a close.
         server.session_storage = Arc::new(NoServerSessionStorage {});
         server.send_tls13_tickets = 0;
         Ok(Self { client: Arc::new(client), server: Arc::new(server) })
     }
 
-    /// The end that dials, for the console's client.
+    /// The client configuration, for the console.
     pub fn client_config(&self) -> Arc<ClientConfig> {
         Arc::clone(&self.client)
     }
 
-    /// Proves itself to a node that has been dialled, and has the node do the same.
+    /// Runs the mutual handshake as the connecting node.
     pub async fn connect(&self, socket: TcpStream) -> io::Result<Stream> {
         let name = ServerName::try_from(NAME).map_err(io::Error::other)?;
         let stream = TlsStream::connect(socket, Arc::clone(&self.client), name).await?;
         Ok(Stream::Tls(Box::new(stream)))
     }
 
-    /// The same for a node that has dialled.
+    /// Runs the mutual handshake as the accepting node.
     pub async fn accept(&self, socket: TcpStream) -> io::Result<Stream> {
         let stream = TlsStream::accept(socket, Arc::clone(&self.server)).await?;
         Ok(Stream::Tls(Box::new(stream)))
     }
 }
 
-/// How a node proves to others that it belongs to their cluster.
+/// How nodes authenticate each other.
 #[derive(Clone, Debug, Default)]
 pub enum NodeProof {
-    /// Not at all: whoever reaches the ports may be a node.
+    /// No authentication: any process that reaches the ports can act as a node.
     #[default]
     None,
-    /// To those that want it, and it speaks with the others too: for the time in which all get the secret.
+    /// Authentication is used with peers that support it, and others are accepted too, while the secret is rolled out.
     Offered(NodeKeys),
-    /// To all, and it speaks with nobody who does not do the same.
+    /// Authentication is required of all peers.
     Wanted(NodeKeys),
 }
 
 impl NodeProof {
-    /// What proves it.
+    /// The keys, if a secret is configured.
     pub fn keys(&self) -> Option<&NodeKeys> {
         match self {
             Self::None => None,
@@ -148,19 +149,19 @@ impl NodeProof {
         }
     }
 
-    /// Whether nobody is a node who has not proved it.
+    /// Whether every peer must authenticate.
     pub fn is_wanted_of_all(&self) -> bool {
         matches!(self, Self::Wanted(_))
     }
 }
 
-/// Whether a connection has failed since one end does not know the secret of the other.
+/// Whether a connection failed because the two sides have different secrets.
 pub fn is_of_another_secret(error: &io::Error) -> bool {
     let error = error.get_ref().and_then(|error| error.downcast_ref::<Error>());
     matches!(error, Some(Error::InvalidCertificate(_) | Error::AlertReceived(_)))
 }
 
-/// Takes whoever has one of the keys.
+/// A verifier that accepts any of the known keys.
 #[derive(Debug)]
 struct KnownKeys {
     keys: Vec<CertificateDer<'static>>,
@@ -280,7 +281,7 @@ mod tests {
         NodeKeys::new(&secrets.iter().map(|secret| Secret::from(*secret)).collect::<Vec<_>>()).expect("keys")
     }
 
-    /// Whether two nodes understand each other, the one that dials first.
+    /// Connects two nodes with these secrets. The error tells whether the secrets mismatched.
     fn meet(dialler: &[&str], other: &[&str]) -> Result<(), bool> {
         let (dialler, other) = (keys(dialler), keys(other));
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
@@ -301,10 +302,10 @@ mod tests {
     }
 
     #[test]
-    fn whoever_knows_the_secret_is_a_node_and_nobody_else() {
+    fn nodes_connect_only_if_each_accepts_the_others_secret() {
         assert_eq!(meet(&["a"], &["a"]), Ok(()));
         assert_eq!(meet(&["a"], &["b"]), Err(true));
-        // One takes the place of the other: all nodes know both before one uses the new one.
+        // Secret rotation: all nodes accept both secrets before any uses the new one.
         assert_eq!(meet(&["old", "new"], &["old"]), Ok(()));
         assert_eq!(meet(&["new", "old"], &["old", "new"]), Ok(()));
         assert_eq!(meet(&["new"], &["new", "old"]), Ok(()));
@@ -313,12 +314,12 @@ mod tests {
     }
 
     #[test]
-    fn what_is_made_from_a_secret_tells_nothing_of_it_and_stays_the_same() {
+    fn derived_values_are_distinct_and_stable() {
         let secret = Secret::from("a secret of the cluster, long enough");
         let (password, token) = (admin_password(&secret), metrics_token(&secret));
         assert_eq!((password.expose().len(), token.expose().len()), (26, 26));
         assert_ne!(password.expose(), token.expose());
-        // Other versions make the same, or a rolling upgrade would part the nodes and lock out clients.
+        // Every version must derive the same values, or a rolling upgrade would split the cluster and lock out clients.
         assert_eq!(password.expose(), "5fi33aa1cqdr39kcn46foc8y0y");
         assert!(!format!("{:?}", keys(&["a"])).contains("304"));
     }

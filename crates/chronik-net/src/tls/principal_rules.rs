@@ -1,11 +1,11 @@
-//! `ssl.principal.mapping.rules`: which user the subject of a certificate stands for.
+//! `ssl.principal.mapping.rules`: maps a certificate's subject to a principal.
 
 use std::str::FromStr;
 
 use chronik_security::Principal;
 use regex::Regex;
 
-/// Rules of which the first that matches counts.
+/// An ordered list of rules. The first match wins.
 #[derive(Clone, Debug)]
 pub struct PrincipalRules(Vec<Rule>);
 
@@ -31,7 +31,7 @@ impl Default for PrincipalRules {
 }
 
 impl PrincipalRules {
-    /// The user that a certificate's subject stands for; `None` where no rule matches.
+    /// Maps a subject to its principal. Returns `None` if no rule matches.
     pub(crate) fn principal(&self, subject: &str) -> Option<Principal> {
         self.0.iter().find_map(|rule| rule.apply(subject)).map(Principal::user)
     }
@@ -76,11 +76,12 @@ impl FromStr for PrincipalRules {
 
 fn form(found: &str) -> String {
     format!(
-        "'{found}' is neither DEFAULT nor of the form RULE:pattern/replacement/, with L or U behind it for small or capital letters"
+        "'{found}' is neither DEFAULT nor of the form RULE:pattern/replacement/, optionally followed by L \
+         (lowercase) or U (uppercase)"
     )
 }
 
-/// Reads `pattern/replacement/[LU]`, and gives what stands behind it.
+/// Parses `pattern/replacement/[LU]`, and returns the rule and the remaining text.
 fn parse_rule(text: &str) -> Result<(Rule, &str), String> {
     let (pattern, rest) = until_slash(text).ok_or_else(|| form(text))?;
     let (replacement, rest) = until_slash(rest).ok_or_else(|| form(text))?;
@@ -90,12 +91,12 @@ fn parse_rule(text: &str) -> Result<(Rule, &str), String> {
         (None, None) => (Case::Kept, rest),
     };
     let whole = Regex::new(&format!(r"\A(?:{pattern})\z"));
-    let whole = whole.map_err(|_| format!("'{pattern}' is no regular expression that Chronik knows"))?;
+    let whole = whole.map_err(|_| format!("'{pattern}' is not a supported regular expression"))?;
     let replacement = references(replacement, whole.captures_len() - 1);
     Ok((Rule::Pattern { pattern: whole, replacement, case }, rest))
 }
 
-/// What stands before the next slash without a backslash before it, and what stands behind.
+/// Splits the text at the first unescaped slash.
 fn until_slash(text: &str) -> Option<(&str, &str)> {
     let mut is_escaped = false;
     let end = text.find(|char| {
@@ -106,8 +107,8 @@ fn until_slash(text: &str) -> Option<(&str, &str)> {
     Some((text.get(..end)?, text.get(end + 1..)?))
 }
 
-/// A replacement in the notation of Rust's regular expressions: `$1a` is the first group and an `a`, and `$12` where there is one
-/// group only is that and a `2`. A backslash takes the meaning from what follows it.
+/// Converts a Java replacement string to the `regex` crate's syntax. In Java, `$1a` is group 1 followed by `a`, and
+/// with only one group `$12` is group 1 followed by `2`. A backslash escapes the next character.
 fn references(java: &str, group_count: usize) -> String {
     let mut text = String::new();
     let mut chars = java.chars().peekable();
@@ -169,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_rule_is_refused() {
+    fn malformed_rules_are_rejected() {
         for text in ["CN=x", "RULE:a/b", "DEFAULT x", "RULE:(/x/", "RULE:(?=a)/x/", "RULE:a/b/X"] {
             assert!(text.parse::<PrincipalRules>().is_err(), "{text}");
         }

@@ -1,13 +1,13 @@
-//! How the nodes of a secured cluster open connections to each other's Kafka port, over which they copy records.
+//! The handshake for replication connections to another node's Kafka port in a secured cluster.
 //!
-//! | from the node that connects | from the other |
+//! | Connecting node | Accepting node |
 //! |---|---|
-//! | the ten bytes that ask for TLS on the Raft port | the same |
-//! | TLS, in which both prove that they know the secret | |
-//! | its id i32, the id of the node that it means i32 | its id i32 |
+//! | the ten bytes that request TLS on the Raft port | the same |
+//! | TLS handshake, which proves that both have the secret | |
+//! | its id (i32), the id of the intended node (i32) | its id (i32) |
 //!
-//! Then come requests of Kafka's, as from a client. An older build, or a node without the secret, takes the first bytes for the length
-//! of a request, of 1.1 GB, and closes the connection.
+//! Ordinary Kafka requests follow. An older version, or a node without the secret, reads the first bytes as a request
+//! length of 1.1 GB and closes the connection.
 
 use std::io;
 
@@ -17,21 +17,21 @@ use tokio::net::TcpStream;
 
 use super::{NodeKeys, Stream};
 
-/// What the Raft port's connections begin with too.
+/// The preamble, which the Raft port uses too.
 const OPENING: [u8; 10] = *b"CHRONIKR\x00\x03";
 
 /// The first byte of such a connection.
 pub(crate) const NODE_BEGINNING: u8 = OPENING[0];
 
-/// Why a node cannot copy from another.
+/// The reason the handshake failed.
 pub enum NotOpened {
-    /// The other side does not know this way to begin: it has no secret.
+    /// The peer did not accept the preamble: it has no secret.
     NotSecured(io::Error),
-    /// Anything else.
+    /// Any other failure.
     Failed(io::Error),
 }
 
-/// Begins to speak with the node `to`.
+/// Runs the handshake with node `to`.
 pub async fn open(
     mut socket: TcpStream,
     keys: &NodeKeys,
@@ -45,7 +45,9 @@ pub async fn open(
     };
     agreed.await.map_err(NotOpened::NotSecured)?;
     if answer != OPENING {
-        return Err(NotOpened::Failed(invalid("it does not speak as a node of Chronik".to_owned())));
+        return Err(NotOpened::Failed(invalid(
+            "the peer did not send the Chronik node handshake".to_owned(),
+        )));
     }
     let meet = async {
         let mut stream = keys.connect(socket).await?;
@@ -54,18 +56,18 @@ pub async fn open(
         stream.flush().await?;
         match stream.read_i32().await? {
             there if there == to.get() => Ok(stream),
-            there => Err(invalid(format!("node {there} is there, and not node {to}"))),
+            there => Err(invalid(format!("reached node {there} instead of node {to}"))),
         }
     };
     meet.await.map_err(NotOpened::Failed)
 }
 
-/// Hears which node has connected.
+/// Runs the handshake as the accepting node, and returns the peer's id.
 pub async fn admit(mut socket: TcpStream, keys: &NodeKeys, own_id: NodeId) -> io::Result<(Stream, NodeId)> {
     let mut opening = [0; OPENING.len()];
     socket.read_exact(&mut opening).await?;
     if opening != OPENING {
-        return Err(invalid("it does not speak as a node of Chronik".to_owned()));
+        return Err(invalid("the peer did not send the Chronik node handshake".to_owned()));
     }
     socket.write_all(&OPENING).await?;
     let mut stream = keys.accept(socket).await?;
@@ -75,7 +77,7 @@ pub async fn admit(mut socket: TcpStream, keys: &NodeKeys, own_id: NodeId) -> io
     if to == own_id.get() {
         Ok((stream, NodeId(from)))
     } else {
-        Err(invalid(format!("node {from} looks for node {to} here")))
+        Err(invalid(format!("node {from} expected node {to} at this address")))
     }
 }
 

@@ -1,7 +1,6 @@
-//! What a connection reads from and writes to: a socket, plain or encrypted by TLS.
+//! A connection's byte stream: a plain socket or TLS.
 //!
-//! Bytes are decrypted in a buffer that the connections of a thread share, and encrypted into another, so that an idle
-//! connection owns no buffer.
+//! Decryption and encryption use per-thread buffers, so that an idle connection owns no buffer.
 
 use std::cell::Cell;
 use std::fmt;
@@ -22,11 +21,11 @@ use rustls::{ClientConfig, ServerConfig};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
-/// What is read from a socket and decrypted at a time: eight records of the largest size.
+/// The bytes read and decrypted at a time: eight maximum-size records.
 const INCOMING_BYTES: usize = 8 * RECORD_BYTES_MAX;
-/// The largest record, with all that encrypting adds to its 16 KiB.
+/// The maximum record size: 16 KiB plus the encryption overhead.
 const RECORD_BYTES_MAX: usize = (16 << 10) + 256;
-/// What is encrypted at a time and leaves in one system call: eight records.
+/// The bytes encrypted and written in one system call: eight records.
 const PLAIN_BYTES_MAX: usize = 8 * (16 << 10);
 
 thread_local! {
@@ -35,17 +34,17 @@ thread_local! {
     static GATHERED: Cell<Option<Vec<u8>>> = const { Cell::new(None) };
 }
 
-/// A connection of either kind.
+/// A plain or encrypted connection.
 #[derive(Debug)]
 pub enum Stream {
-    /// What is written travels as it is.
+    /// Plaintext.
     Plain(TcpStream),
-    /// What is written is encrypted. As with OpenSSL, whoever is told to wait offers the same bytes again.
+    /// TLS. As with OpenSSL, a write that returns `Pending` must be retried with the same bytes.
     Tls(Box<TlsStream>),
 }
 
 impl Stream {
-    /// The socket below.
+    /// The underlying socket.
     pub fn socket(&self) -> &TcpStream {
         match self {
             Self::Plain(socket) => socket,
@@ -109,23 +108,23 @@ impl AsyncWrite for Stream {
     }
 }
 
-/// A socket with TLS on it.
+/// A TLS connection.
 #[derive(Debug)]
 pub struct TlsStream {
     socket: TcpStream,
     session: Session,
-    /// Records that have come and are not decrypted: the beginning of one, or more than there was room for.
+    /// Received bytes that are not decrypted yet: a partial record, or records that did not fit the caller's buffer.
     undecrypted: BytesMut,
-    /// Whether there may be a whole record among them.
+    /// Whether `undecrypted` may contain a complete record.
     may_have_record: bool,
-    /// What has been decrypted and not yet read.
+    /// Decrypted bytes that have not been read yet.
     plain: Vec<u8>,
-    /// How much of that has been read.
+    /// The read position in `plain`.
     plain_read: usize,
     outgoing: Outgoing,
-    /// How many of the bytes that are offered for writing lie encrypted in `outgoing`.
+    /// How many bytes of the pending write are already encrypted in `outgoing`.
     accepted: usize,
-    /// The other side has said that nothing more comes.
+    /// The peer will send nothing more.
     has_ended: bool,
     has_said_goodbye: bool,
 }
@@ -136,7 +135,7 @@ enum Session {
     Client(UnbufferedClientConnection),
 }
 
-/// Bytes for the socket: records, in order.
+/// Encrypted records that wait to be written.
 #[derive(Debug, Default)]
 struct Outgoing {
     bytes: Vec<u8>,
@@ -148,10 +147,11 @@ impl Outgoing {
         self.bytes.is_empty()
     }
 
-    /// Has `write` fill room at the end, which is told how much it needs when there is too little.
+    /// Lets `write` append to the buffer. If the slice is too small, `write` returns the size that it needs and is
+    /// called again.
     fn append(&mut self, mut write: impl FnMut(&mut [u8]) -> Result<usize, Option<usize>>) -> io::Result<()> {
         if self.is_empty() {
-            // A connection may be dropped by a thread that ends, and has nothing to lend any more.
+            // The connection may be dropped by an exiting thread, whose thread-locals are gone.
             self.bytes = OUTGOING.try_with(Cell::take).ok().flatten().unwrap_or_default();
         }
         let start = self.bytes.len();
@@ -166,7 +166,7 @@ impl Outgoing {
                 Err(Some(required)) if room < required => room = required,
                 Err(_) => {
                     self.bytes.truncate(start);
-                    return Err(io::Error::other("the keys of the connection are used up"));
+                    return Err(io::Error::other("the connection's TLS keys are exhausted"));
                 }
             }
         }
@@ -189,29 +189,29 @@ impl Outgoing {
     }
 }
 
-/// Where a connection stands once all that has come is dealt with.
+/// The state of the session after one step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
-    /// There may be more to deal with.
+    /// There may be more to process.
     GoesOn,
-    /// More has to come. What was to be encrypted is.
+    /// More input is needed. Any pending output has been encrypted.
     Done,
-    /// More has to come before anything can be encrypted.
+    /// The handshake needs more input before anything can be encrypted.
     Greeting,
-    /// The other side sends nothing more.
+    /// The peer will send nothing more.
     Ended,
 }
 
-/// What is to be said as soon as it can be.
+/// The output to encrypt as soon as the session allows it.
 #[derive(Clone, Copy, Debug)]
 enum Words<'a> {
     None,
     Data(&'a [u8]),
-    /// Nothing follows.
+    /// The `close_notify` alert.
     Goodbye,
 }
 
-/// What the two ends have in common; rustls has a type for each.
+/// The common interface of rustls' client and server connections.
 trait Records {
     type Data;
     fn process<'c, 'i>(&'c mut self, incoming: &'i mut [u8]) -> UnbufferedStatus<'c, 'i, Self::Data>;
@@ -231,7 +231,7 @@ impl Records for UnbufferedClientConnection {
     }
 }
 
-/// Deals with the next record. Gives how many bytes of `incoming` are done with too.
+/// Processes the next record. Also returns how many bytes of `incoming` were consumed.
 fn step<R: Records>(
     records: &mut R,
     incoming: &mut [u8],
@@ -253,7 +253,7 @@ fn step<R: Records>(
             })
             .map(|()| Step::GoesOn),
         Ok(ConnectionState::TransmitTlsData(data)) => {
-            // It lies in `outgoing`, and leaves before everything that is encrypted later.
+            // The data is in `outgoing`, ahead of anything that is encrypted later.
             data.done();
             Ok(Step::GoesOn)
         }
@@ -332,13 +332,13 @@ impl Session {
 }
 
 impl TlsStream {
-    /// Lets a client in. Whoever is there has sent the first byte of a handshake, and gets an alert where it fails.
+    /// Runs the server handshake, after the client's first byte has arrived. On failure the client gets an alert.
     pub async fn accept(socket: TcpStream, config: Arc<ServerConfig>) -> io::Result<Self> {
         let session = UnbufferedServerConnection::new(config).map_err(io::Error::other)?;
         Self::open(socket, Session::Server(session)).await
     }
 
-    /// Begins to speak with a server. The name is for certificates.
+    /// Runs the client handshake. `name` is used to verify the certificate.
     pub async fn connect(
         socket: TcpStream,
         config: Arc<ClientConfig>,
@@ -353,7 +353,7 @@ impl TlsStream {
             socket,
             session,
             undecrypted: BytesMut::new(),
-            // A client speaks first.
+            // The client sends first.
             may_have_record: true,
             plain: Vec::new(),
             plain_read: 0,
@@ -366,7 +366,7 @@ impl TlsStream {
         Ok(stream)
     }
 
-    /// What the other side has proved to be: a certificate and those that vouch for it, or a public key.
+    /// The peer's certificate chain or raw public key.
     pub(crate) fn peer_certificates(&self) -> Option<&[CertificateDer<'static>]> {
         match &self.session {
             Session::Server(records) => records.peer_certificates(),
@@ -401,15 +401,15 @@ impl TlsStream {
         }
     }
 
-    /// Decrypts what has come. What `buffer` has no room for is kept in `plain`.
+    /// Decrypts received records. Bytes that do not fit `buffer` are kept in `plain`.
     fn poll_turn(&mut self, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        // Answers to what has come before go out meanwhile, and need not be waited for.
+        // Flush pending output if possible, without waiting for it.
         if !self.outgoing.is_empty()
             && let Poll::Ready(sent) = self.outgoing.poll_send(&mut self.socket, cx)
         {
             sent?;
             if 0 < self.accepted {
-                // Whoever has offered these bytes waits to hear that they are gone, and the socket wakes nobody for it any more.
+                // A writer is waiting for these bytes to be sent, and the socket will no longer wake it.
                 cx.waker().wake_by_ref();
             }
         }
@@ -431,12 +431,12 @@ impl TlsStream {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         if self.may_have_record {
-            // Records that are left over are decrypted where they lie: to read eight one at a time would copy 28 otherwise.
+            // Leftover records are decrypted in place. Otherwise, reading eight records one at a time would copy 28.
             let mut kept = std::mem::take(&mut self.undecrypted);
             let rest_bytes = self.decrypt(&mut kept, buffer)?.len();
             if rest_bytes != 0 {
                 kept.advance(kept.len() - rest_bytes);
-                // The beginning of a record may wait for long, and is not to hold the memory of eight.
+                // A partial record may wait for a long time, and must not pin a buffer of eight records.
                 self.undecrypted = if self.may_have_record { kept } else { BytesMut::from(kept.as_ref()) };
             }
             return Poll::Ready(Ok(()));
@@ -444,12 +444,13 @@ impl TlsStream {
         let mut incoming = ReadBuf::new(shared);
         incoming.put_slice(&self.undecrypted);
         if incoming.remaining() == 0 {
-            let text = "a handshake comes in more pieces than there is room for";
+            let text = "a fragmented handshake exceeds the receive buffer";
             return Poll::Ready(Err(io::Error::new(io::ErrorKind::InvalidData, text)));
         }
         ready!(Pin::new(&mut self.socket).poll_read(cx, &mut incoming))?;
         if incoming.filled().len() == self.undecrypted.len() {
-            // Requests carry their length, so a connection that ends without `close_notify` cannot pass for a whole request.
+            // Requests carry their length, so a close without `close_notify` cannot make a truncated request look
+            // complete.
             self.has_ended = true;
             return Poll::Ready(Ok(()));
         }
@@ -458,7 +459,7 @@ impl TlsStream {
         Poll::Ready(Ok(()))
     }
 
-    /// Decrypts records until `buffer` is full, and gives what is left of them.
+    /// Decrypts records until `buffer` is full, and returns the remaining input.
     fn decrypt<'r>(&mut self, mut rest: &'r mut [u8], buffer: &mut ReadBuf<'_>) -> io::Result<&'r [u8]> {
         let plain = &mut self.plain;
         let is_full = Cell::new(false);
@@ -474,8 +475,8 @@ impl TlsStream {
             let step = match outcome {
                 Ok(step) => step,
                 Err(error) => {
-                    // Only the alert is taken out: one step more would have rustls read records of a session that has failed.
-                    // The session still refers to what is left of them.
+                    // Extract only the alert: one more step would make rustls read records of a failed session. The
+                    // session still refers to the remaining input.
                     let mut alerting = Ok(Step::GoesOn);
                     while self.session.wants_write() && matches!(alerting, Ok(Step::GoesOn)) {
                         let done;
@@ -483,7 +484,7 @@ impl TlsStream {
                             self.session.step(rest, &mut self.outgoing, Words::None, &mut take);
                         rest = std::mem::take(&mut rest).get_mut(done..).unwrap_or_default();
                     }
-                    // And nothing more is to be asked of it.
+                    // The session must not be used again.
                     (self.has_ended, self.has_said_goodbye) = (true, true);
                     return Err(error);
                 }
@@ -513,7 +514,7 @@ impl TlsStream {
         Poll::Ready(Ok(std::mem::take(&mut self.accepted)))
     }
 
-    /// Encrypts as much as is sent at a time. Small pieces are put together in `gathered` first, to travel in one record.
+    /// Encrypts one write's worth of data. Small slices are first combined in `gathered`, so that they share a record.
     fn encrypt(&mut self, slices: &[IoSlice<'_>], gathered: &mut Vec<u8>) -> io::Result<usize> {
         let first =
             slices.iter().find(|slice| !slice.is_empty()).and_then(|slice| slice.get(..PLAIN_BYTES_MAX));
@@ -532,7 +533,7 @@ impl TlsStream {
         Ok(plain.len())
     }
 
-    /// Puts words behind what waits to be sent. What has come and is in the way is decrypted first.
+    /// Encrypts `words` and appends them to the output. Pending input that blocks this is decrypted first.
     fn say(&mut self, words: Words<'_>) -> io::Result<()> {
         let mut undecrypted = std::mem::take(&mut self.undecrypted);
         let mut done = 0;
@@ -561,18 +562,18 @@ impl TlsStream {
         if !self.has_said_goodbye && !self.session.is_handshaking() {
             self.has_said_goodbye = true;
             if let Err(error) = self.say(Words::Goodbye) {
-                tracing::trace!("A connection ends without a goodbye: {error}");
+                tracing::trace!("Closing a connection without close_notify: {error}");
             }
         }
     }
 }
 
 impl Drop for TlsStream {
-    /// Clients of OpenSSL take a connection that ends without a goodbye for broken.
+    /// Sends `close_notify`, because OpenSSL clients report a connection that closes without it as broken.
     fn drop(&mut self) {
         if self.outgoing.is_empty() {
             self.say_goodbye();
-            // It is gone where the socket is full.
+            // Best effort: the alert is lost if the socket is full.
             drop(self.socket.try_write(&self.outgoing.bytes));
         }
     }

@@ -1,4 +1,4 @@
-//! A toy service and a toy client that share a small protocol: the API key says what the service does.
+//! A toy service and client with a minimal protocol: the API key selects the service's action.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, Read as _, Write as _};
@@ -15,36 +15,37 @@ use chronik_types::Now;
 use parking_lot::Mutex;
 use tokio::runtime::Runtime;
 
-/// Takes the frame and answers with its length.
+/// Responds with the body's length.
 pub const SWALLOW: i16 = 0;
-/// Answers with the frame's body.
+/// Responds with the body.
 pub const ECHO: i16 = 1;
 /// Keeps the frame and the responder until a [`RELEASE`].
 pub const PARK: i16 = 2;
-/// Answers all parked requests, last first, then itself.
+/// Responds to all parked requests, last first, and then to this one.
 pub const RELEASE: i16 = 3;
 /// Panics.
 pub const PANIC: i16 = 4;
 /// Drops the responder.
 pub const DROP: i16 = 5;
-/// Answers with nothing.
+/// Completes without a response.
 pub const NOTHING: i16 = 6;
-/// Asks for the connection to be closed.
+/// Closes the connection.
 pub const CLOSE: i16 = 7;
-/// Answers with as many bytes as the body's i32 says.
+/// Responds with the number of bytes given by the body's i32.
 pub const LARGE: i16 = 8;
-/// Answers with a region of the file: the body is position i64, length i64, and bytes that go before the region, each as a part.
+/// Responds with a file region. The body is position (i64), length (i64), and bytes to send before the region, one part
+/// each.
 pub const REGION: i16 = 9;
-/// Echoes from another thread after as many milliseconds as the body's i32 says.
+/// Echoes from another thread, after the milliseconds given by the body's i32.
 pub const LATER: i16 = 10;
 
-/// Echoes when all before it on its connection have been answered.
+/// Echoes once all earlier requests on the connection have their responses.
 pub const LAST: i16 = 11;
 
 /// Echoes; a connection that begins with it is another node's.
 pub const NODE: i16 = 12;
 
-/// Echoes, and has the connection muted for as many milliseconds as the body's i32 says.
+/// Echoes, and mutes the connection for the milliseconds given by the body's i32.
 pub const MUTE: i16 = 13;
 
 /// Like [`PARK`], but reports that the frame is released, as a produce does that waits for replicas.
@@ -62,10 +63,10 @@ pub struct Toy {
     pub closed: AtomicUsize,
     pub parked: Mutex<VecDeque<(i32, BytesMut, Responder)>>,
     pub connections: Mutex<Vec<Arc<Connection>>>,
-    /// Ends connections.
+    /// The listener's handle for closing connections.
     pub all: OnceLock<Arc<dyn Connections>>,
     pub file: Mutex<Option<Arc<dyn DiskFile>>>,
-    /// The bodies of [`LARGE`] answers by their length, made once.
+    /// The cached bodies of [`LARGE`] responses, by length.
     pub large: Mutex<BTreeMap<usize, Bytes>>,
 }
 
@@ -113,7 +114,7 @@ impl Service for Toy {
             connection.mark_frame_released();
         }
         if api_key == PARK || api_key == APPEND {
-            // Counted only then: whoever sees that it has been handled may release it at once.
+            // Counted only after parking, because a test that sees the count may release the request at once.
             self.parked.lock().push_back((correlation, frame, responder));
             self.handled.fetch_add(1, Ordering::SeqCst);
             return;
@@ -130,7 +131,7 @@ impl Service for Toy {
                 self.release();
                 responder(answer(correlation, &frame));
             }
-            PANIC => panic!("asked to"),
+            PANIC => panic!("requested by the test"),
             DROP => drop(responder),
             NOTHING => responder(Reply::Nothing),
             CLOSE => responder(Reply::Close("the client asked for it".to_owned())),
@@ -180,7 +181,7 @@ impl Service for Toy {
     }
 }
 
-/// Bytes that tell their position.
+/// Bytes whose values depend on their position.
 pub fn pattern(position: usize, len: usize) -> Vec<u8> {
     (position..position + len)
         .map(|place| u8::try_from((place ^ place >> 8 ^ place >> 16) & 0xff).unwrap())
@@ -197,7 +198,7 @@ pub fn pause(ms: u64) {
 pub fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
     let end = Instant::now() + PATIENCE;
     while !holds() {
-        assert!(Instant::now() < end, "never came true: {what}");
+        assert!(Instant::now() < end, "timed out waiting until: {what}");
         pause(2);
     }
 }
@@ -219,7 +220,7 @@ impl Server {
         Self::start_with(host, limits, &Arc::default())
     }
 
-    /// One that asks something of its clients.
+    /// Starts a listener with these security settings.
     pub fn start_with(host: &str, limits: Limits, entrance: &Arc<Entrance>) -> Self {
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
@@ -282,7 +283,7 @@ impl Client {
         Ok((correlation.get_i32(), body))
     }
 
-    /// Checks that the server ends this connection, without another byte.
+    /// Checks that the server closes this connection without sending another byte.
     pub fn assert_closed(&mut self) {
         let mut byte = [0];
         match self.stream.read(&mut byte) {

@@ -1,7 +1,8 @@
-//! What strangers are told where there is a token: a verdict on the node's health, since images and orchestrators ask for that, and
-//! the page of the log-in.
+//! Bearer token checks, and the responses for callers without the token. Such callers get only a bare health status,
+//! which container images and orchestrators need, and the login page.
 //!
-//! Programs show the token as `Authorization: Bearer TOKEN`. Browsers ask for it themselves, as a password for any name.
+//! Programs send the token as `Authorization: Bearer TOKEN`. Browsers prompt for it as the Basic password, with any
+//! user name.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -14,11 +15,11 @@ use serde_json::json;
 use super::routes::{Answer, TEXT, respond, respond_json};
 use crate::metrics::Telemetry;
 
-/// Whether whoever asks is told everything: there is no token, or he shows it.
+/// Whether the caller has full access: no token is configured, or the request carries it.
 pub(super) fn is_trusted(telemetry: &Telemetry, headers: &HeaderMap) -> bool {
     let Some(token) = telemetry.token() else { return true };
     let Some(shown) = headers.get(AUTHORIZATION).and_then(shown_token) else { return false };
-    // Of digests it does not matter how long comparing takes.
+    // Comparing digests keeps the comparison's timing from leaking the token.
     let hash = |text: &str| digest(&SHA256, text.as_bytes());
     hash(&shown).as_ref() == hash(token.expose()).as_ref()
 }
@@ -41,16 +42,16 @@ fn by_scheme<'a>(header: &'a HeaderValue, wanted: &str) -> Option<&'a str> {
     scheme.eq_ignore_ascii_case(wanted).then(|| shown.trim())
 }
 
-/// The verdict of an answer on the node's health.
+/// Reduces a health response to its status.
 pub(super) fn verdict(answer: &Answer) -> Answer {
     let status = answer.status();
     respond_json(status, &json!({ "status": if status.is_success() { "ok" } else { "not ok" } }))
 }
 
-/// What strangers hear who want more.
+/// The 401 response for all other paths.
 pub(super) fn refusal() -> Answer {
     let text =
-        "This cluster is secured. Show the token of CHRONIK_METRICS_TOKEN: Authorization: Bearer TOKEN\n";
+        "This cluster is secured. Send the value of CHRONIK_METRICS_TOKEN as: Authorization: Bearer TOKEN\n";
     let mut refused = respond(StatusCode::UNAUTHORIZED, TEXT, text.to_owned());
     refused.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Basic realm=\"chronik\""));
     refused
@@ -61,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_is_shown_by_programs_and_browsers() {
+    fn the_token_is_read_from_bearer_and_basic_headers() {
         let shown = |text: &'static str| shown_token(&HeaderValue::from_static(text));
         assert_eq!(shown("Bearer abc").as_deref(), Some("abc"));
         assert_eq!(shown("bearer  abc ").as_deref(), Some("abc"));

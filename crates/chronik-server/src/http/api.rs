@@ -1,4 +1,4 @@
-//! Who asks below `/api/v1/`, and which console answers.
+//! Authenticates requests under `/api/v1/`, and routes them to the caller's console.
 
 use std::sync::Arc;
 
@@ -18,12 +18,12 @@ use super::routes::Answer as Response;
 use super::site::Site;
 use super::transport::Caller;
 
-/// Bytes of a change: a record may have as many.
+/// The maximum body size of a write request, which may contain a record.
 const CHANGE_BYTES_MAX: usize = 1024 * 1024;
-/// Bytes of a log-in.
+/// The maximum body size of a login request.
 const LOGIN_BYTES_MAX: usize = 8 * 1024;
 
-/// The answer, and whether it is a stream that stays open. `shared` is the console of callers without a session.
+/// Returns the response, and whether it is a long-lived stream. `shared` is the console for callers without a session.
 pub(super) async fn answer(
     site: &Site,
     shared: &Arc<Console>,
@@ -73,20 +73,20 @@ async fn route(
         if !console.takes_changes() {
             return Err(Answer::refusal(
                 405,
-                "Nothing can be changed here: CHRONIK_CONSOLE=write allows it.",
+                "This console is read-only. Set CHRONIK_CONSOLE=write to allow changes.",
             ));
         }
         if !may_change {
             let how = if site.logins.is_some() {
                 "log in"
             } else {
-                "open the console by the link that the node's start message shows"
+                "open the console with the link that the node prints at startup"
             };
             return Err(Answer::refusal(403, &format!("To change something, {how}.")));
         }
         let who = format!(
             "{} at {}",
-            principal.map_or_else(|| "A visitor".to_owned(), ToString::to_string),
+            principal.map_or_else(|| "An anonymous user".to_owned(), ToString::to_string),
             caller.address
         );
         let body = body(request, CHANGE_BYTES_MAX).await?;
@@ -105,7 +105,8 @@ async fn route(
     Ok((console::watch(console, want, is_allowed), true))
 }
 
-/// Lets in a caller without a cookie: by user and password, or without a session by the token or as a node.
+/// Authenticates a caller without a cookie: by user and password, which yields a session, or by the token or node keys,
+/// which do not.
 async fn admit_program(
     site: &Site,
     logins: &Arc<Logins>,
@@ -137,7 +138,7 @@ async fn log_in(
     let field = |name: &str| {
         form.get(name)
             .and_then(Value::as_str)
-            .ok_or_else(|| Answer::refusal(400, "A log-in has a user and a password."))
+            .ok_or_else(|| Answer::refusal(400, "A login requires a user and a password."))
     };
     let login = PlainLogin { user: field("user")?.to_owned(), password: field("password")?.into() };
     let session = logins.log_in(caller, login, true).await?;
@@ -148,13 +149,14 @@ async fn log_in(
     Ok(response)
 }
 
-/// What a page of the console has sent. Foreign pages could send a form, but no JSON.
+/// Reads the body of a request from the console's pages. Requiring JSON prevents CSRF: other sites can only submit
+/// forms.
 async fn body(request: Request<Incoming>, bytes_max: usize) -> Result<Bytes, Answer> {
     let is_json = request.headers().get(CONTENT_TYPE).is_some_and(|kind| kind == "application/json");
     if !is_json || request.headers().get(ORIGIN).is_none() {
         return Err(Answer::refusal(
             403,
-            "This is taken from the pages of the console: as JSON, with an Origin.",
+            "This request must come from the console's pages, as JSON and with an Origin header.",
         ));
     }
     let body = Limited::new(request.into_body(), bytes_max).collect().await;

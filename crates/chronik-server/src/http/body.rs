@@ -1,4 +1,4 @@
-//! What an answer consists of: bytes that are there, or events that are yet to come.
+//! Response bodies: a complete buffer, or a stream of server-sent events.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -8,10 +8,10 @@ use bytes::Bytes;
 use hyper::body::{Body, Frame, SizeHint};
 use tokio::sync::mpsc::Receiver;
 
-/// The body of an answer.
+/// The body of a response.
 #[derive(Debug)]
 pub(super) enum AnswerBody {
-    /// All of it.
+    /// The complete body.
     Whole(Option<Bytes>),
     /// Events, until the sender is dropped.
     Events(Receiver<Bytes>),

@@ -1,4 +1,4 @@
-//! `/cluster`: who belongs to the cluster, what moves, and what the cluster is about to do by itself.
+//! `/cluster`: the cluster's members, its reassignments and the state of automatic rebalancing.
 
 use std::collections::BTreeMap;
 
@@ -8,10 +8,10 @@ use serde_json::{Value, json};
 
 use crate::node_sources::NodeSources;
 
-/// The most moves that one answer lists; `moving_partitions` counts all.
+/// The maximum number of reassignments in a response; `moving_partitions` counts all.
 const MOVES_MAX: usize = 1_000;
 
-/// What this node knows of its cluster.
+/// Describes the cluster as this node sees it.
 pub(super) fn describe(node: &NodeSources) -> Value {
     let (image, quorum) = (node.metadata.image(), node.metadata.quorum());
     let mut shares: BTreeMap<NodeId, (usize, usize)> = BTreeMap::new();
@@ -70,12 +70,12 @@ fn describe_move(
         "to": moving.map(|moving| ids(&moving.target)),
         "copying_to": copying,
         "is_automatic": moving.is_some_and(|moving| moving.is_automatic),
-        // Told by the node that leads the partition.
+        // Only the partition's leader knows this.
         "bytes_left": left,
     })
 }
 
-/// What the controller is about; `null` on other nodes.
+/// The controller's rebalancing status; `null` on other nodes.
 fn describe_balance(node: &NodeSources, image: &MetadataImage) -> Value {
     if !node.metadata.quorum().is_leader {
         return Value::Null;

@@ -1,4 +1,4 @@
-//! The console's part of the port: from HTTP to [`Console`] and back.
+//! Adapts HTTP requests and responses to [`Console`].
 
 use std::sync::Arc;
 
@@ -16,15 +16,15 @@ use super::body::AnswerBody;
 use super::site::Site;
 use super::transport::Caller;
 
-/// Where a page hears of changes: `live?want=overview`.
+/// The path of the event stream, as in `live?want=overview`.
 const LIVE: &str = "live";
-/// Events that wait for a slow browser. It misses those that come meanwhile.
+/// The events queued for a slow browser. Further events are dropped.
 const EVENTS_MAX: usize = 2;
-/// Nothing but what this port serves; no page of others shows it in a frame.
+/// The content security policy: pages load only this port's resources, and cannot be framed.
 const POLICY: &str =
     "default-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; object-src 'none'";
 
-/// What a request says of who sends it.
+/// Extracts the headers that identify a request's origin.
 pub(super) fn origin(request: &hyper::Request<Incoming>, caller: Caller) -> Origin<'_> {
     let header = |name: HeaderName| request.headers().get(name).map(|value| value.to_str().unwrap_or("?"));
     Origin {
@@ -35,7 +35,7 @@ pub(super) fn origin(request: &hyper::Request<Incoming>, caller: Caller) -> Orig
     }
 }
 
-/// Who has come by the link with the key gets it as a cookie, and the page without it in the address.
+/// If the URL has the console key, sets it as a cookie and redirects to the URL without it.
 pub(super) fn enter(
     site: &Site,
     request: &hyper::Request<Incoming>,
@@ -53,7 +53,7 @@ pub(super) fn enter(
     Some(response)
 }
 
-/// Makes a change on a thread that may wait, and logs it.
+/// Applies a change on a blocking thread, and logs it.
 pub(super) async fn change(
     console: Arc<Console>,
     who: String,
@@ -63,11 +63,11 @@ pub(super) async fn change(
     let changing = move || {
         let answer = console.change(&path, &body);
         let outcome = String::from_utf8_lossy(&answer.body);
-        // Lines at INFO become events, which a visitor without rights must not displace.
+        // INFO lines become events, which an unauthorized user must not be able to push out of the event list.
         if answer.status == 200 {
-            tracing::info!("{who} has asked the console for {path}: {outcome}");
+            tracing::info!("{who} requested {path} in the console: {outcome}");
         } else {
-            tracing::debug!("The console has refused {path} to {who}: {outcome}");
+            tracing::debug!("The console rejected {path} for {who}: {outcome}");
         }
         answer
     };
@@ -75,12 +75,12 @@ pub(super) async fn change(
         Ok(answer) => respond(answer),
         Err(error) => {
             tracing::error!("The console could not make a change: {error}");
-            respond(Answer::refusal(500, "The console has failed at this; the node's log says why."))
+            respond(Answer::refusal(500, "Internal error in the console; see the node's log."))
         }
     }
 }
 
-/// Answers on a thread that may wait.
+/// Handles a read request on a blocking thread.
 pub(super) async fn answer(
     console: &Arc<Console>,
     request: &hyper::Request<Incoming>,
@@ -91,7 +91,7 @@ pub(super) async fn answer(
     match tokio::task::spawn_blocking(answering).await {
         Ok(answer) => respond(answer),
         Err(error) => {
-            tracing::error!("The console could not answer a request: {error}");
+            tracing::error!("The console could not handle a request: {error}");
             let mut failed = Response::new(AnswerBody::Whole(None));
             *failed.status_mut() = StatusCode::INTERNAL_SERVER_ERROR;
             failed
@@ -99,14 +99,14 @@ pub(super) async fn answer(
     }
 }
 
-/// What a page wants to hear of, where the request is for a stream of events.
+/// The subscription that the request names, if it is for the event stream.
 pub(super) fn wanted(request: &hyper::Request<Incoming>) -> Option<String> {
     let is_live = request.uri().path().strip_prefix(Console::API) == Some(LIVE);
     let want = request.uri().query().unwrap_or_default().strip_prefix("want=").unwrap_or("overview");
     is_live.then(|| Console::decode(want))
 }
 
-/// A stream of events, which ends when `is_allowed` says no.
+/// Opens an event stream, which ends when `is_allowed` returns false.
 pub(super) fn watch(
     console: Arc<Console>,
     want: String,
@@ -122,7 +122,7 @@ pub(super) fn watch(
     });
     let mut response = Response::new(AnswerBody::Events(events));
     put_headers(&mut response, "text/event-stream");
-    // Some proxies keep back what they do not know to be urgent.
+    // Keeps proxies such as nginx from buffering the stream.
     response
         .headers_mut()
         .insert(HeaderName::from_static("x-accel-buffering"), HeaderValue::from_static("no"));

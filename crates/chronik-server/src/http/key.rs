@@ -1,6 +1,6 @@
-//! Secrets that browsers hold: the key in the link that the start message shows, and the key of a session.
+//! The secrets that browsers hold: the key in the console link that is printed at startup, and session keys.
 //!
-//! Both are kept in a cookie that no script reads and that the browser sends with the console's own pages alone.
+//! Both are stored in an `HttpOnly`, `SameSite=Strict` cookie, which scripts cannot read and other sites cannot send.
 
 use std::fmt::Write as _;
 
@@ -12,7 +12,7 @@ use super::transport::Caller;
 
 /// Bytes of the secret.
 const KEY_BYTES: usize = 16;
-/// The name of the cookie begins so. The port follows, as browsers give the cookies of a machine to all of its ports.
+/// The prefix of the cookie name. The port is appended, because browsers share a host's cookies among all its ports.
 const COOKIE_NAME: &str = "chronik-console";
 
 /// A secret of 128 bits.
@@ -26,7 +26,7 @@ impl std::fmt::Debug for Key {
 }
 
 impl Key {
-    /// A new one; `None` where the system has no random bytes.
+    /// Generates a key. Returns `None` if the system's random source fails.
     pub(super) fn draw() -> Option<Self> {
         let mut bytes = [0; KEY_BYTES];
         getrandom::fill(&mut bytes).ok()?;
@@ -37,22 +37,22 @@ impl Key {
         Some(Self(text))
     }
 
-    /// What stands behind the address in the link.
+    /// The query string of the console link.
     pub fn query(&self) -> String {
         format!("?key={}", self.0)
     }
 
-    /// Whether a link has it.
+    /// Whether a query string has this key.
     pub(super) fn is_in_query(&self, query: &str) -> bool {
         query.strip_prefix("key=").is_some_and(|given| self.is(given))
     }
 
-    /// The key as a secret to make other keys from.
+    /// The key as a secret for deriving other keys.
     pub(super) fn secret(&self) -> Secret {
         self.0.as_str().into()
     }
 
-    /// The cookie that holds it. One that is set over TLS is sent over TLS only.
+    /// The `Set-Cookie` value for this key. A cookie set over TLS is sent only over TLS.
     pub(super) fn cookie(&self, caller: Caller) -> String {
         let secure = if caller.is_encrypted { "; Secure" } else { "" };
         format!("{}{}; HttpOnly; SameSite=Strict{secure}", cookie_name(caller), self.0)
@@ -66,14 +66,15 @@ impl Key {
         cookies.any(|cookie| cookie.trim().strip_prefix(&name).is_some_and(|given| self.is(given)))
     }
 
-    /// Compares in a time that does not tell how much was right.
+    /// Compares in constant time.
     fn is(&self, given: &str) -> bool {
         let differences = self.0.bytes().zip(given.bytes()).map(|(own, given)| own ^ given);
         given.len() == self.0.len() && differences.fold(0, |all, difference| all | difference) == 0
     }
 }
 
-/// With its `=`. A browser lets no plain page replace a cookie of TLS, so the two have different names.
+/// The cookie name, with its `=`. Browsers do not let a plain HTTP page replace a secure cookie, so the two have
+/// different names.
 fn cookie_name(caller: Caller) -> String {
     format!("{COOKIE_NAME}-{}{}=", caller.port, if caller.is_encrypted { "-tls" } else { "" })
 }
@@ -83,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_whole_key_opens() {
+    fn only_the_exact_key_is_accepted() {
         let (key, other) = (Key::draw().unwrap(), Key::draw().unwrap());
         assert_ne!(key, other);
         assert!(key.is_in_query(key.query().trim_start_matches('?')));

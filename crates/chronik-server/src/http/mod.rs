@@ -1,9 +1,9 @@
-//! The port for operators: is the node alive, is it ready, and how is it doing.
+//! The HTTP port: health checks, metrics and the console.
 //!
-//! It has a thread of its own, so that it answers however busy the network threads are, and so that writing down many
-//! series keeps no client waiting. One connection carries one request. Everything that a client may cost is bounded:
-//! connections, header bytes and the time of the whole exchange. A page of the console that stays open has a connection of
-//! another kind, over which it hears of changes.
+//! It runs on its own thread, so that it responds however busy the network threads are, and so that encoding many
+//! metric series delays no Kafka client. Each connection carries one request. The number of connections, the header
+//! size and the duration of a request are all bounded. An open console page uses a separately limited connection for
+//! its event stream.
 
 mod anonymous;
 mod api;
@@ -38,33 +38,33 @@ pub use key::Key;
 pub use site::{Site, serve_console};
 pub use transport::console_keys;
 
-/// Bytes of a request's line and headers.
+/// The maximum size of the request line and headers.
 pub const HEADER_BYTES_MAX: usize = 16 * 1024;
-/// Headers of a request.
+/// The maximum number of headers.
 pub const HEADERS_MAX: usize = 64;
-/// How long the headers of a request may take to arrive, and before them the first byte with its handshake.
+/// The timeout for a request's headers and, separately, for the first byte and the TLS handshake.
 pub const HEADER_MS_MAX: u64 = 5_000;
-/// How long a request may take, from its connection to the last byte of the answer.
+/// The timeout for a whole request, up to the last byte of the response.
 pub const EXCHANGE_MS_MAX: u64 = 30_000;
-/// Open pages of the console that hear of changes; more have to be loaded anew.
+/// The maximum number of event streams. Further console pages update only when reloaded.
 pub const STREAMS_MAX: usize = 32;
-/// How long one of them hears of changes before it has to ask again, so that none is left behind.
+/// The lifetime of an event stream, after which the page reconnects. This reclaims abandoned streams.
 pub const STREAM_MS_MAX: u64 = 600_000;
-/// Where the port is that nobody has set: the first of these that is free, on the loopback address.
+/// The ports that are tried in order, on the loopback address, if none is configured.
 pub const DEFAULT_PORTS: std::ops::RangeInclusive<u16> = 9644..=9653;
 /// The pause after a failed accept.
 const ACCEPT_PAUSE_MS: u64 = 100;
-/// What sets the port.
+/// The variable that sets the port.
 const HTTP_PORT: &str = "CHRONIK_HTTP_PORT";
 
-/// The port, listening and not yet answered on.
+/// The HTTP port, bound but not yet served.
 #[derive(Debug)]
 pub struct HttpPort {
     runtime: Runtime,
     sockets: Vec<TcpListener>,
 }
 
-/// Opens the port. 0 has the system choose one.
+/// Binds the port. With port 0, the system chooses one.
 pub fn open(host: &str, port: u16) -> Result<HttpPort, Box<dyn std::error::Error>> {
     let runtime = Builder::new_current_thread().enable_all().build()?;
     let options = SocketOptions { port_variable: HTTP_PORT, ..SocketOptions::default() };
@@ -74,7 +74,7 @@ pub fn open(host: &str, port: u16) -> Result<HttpPort, Box<dyn std::error::Error
     Ok(HttpPort { runtime, sockets })
 }
 
-/// Opens the port that nobody has set; `None` where all of them are taken, which keeps no node from starting.
+/// Binds the first free default port. Returns `None` if all are in use; the node then starts without HTTP.
 pub fn open_default() -> Option<HttpPort> {
     let opened = DEFAULT_PORTS.into_iter().find_map(|port| open("127.0.0.1", port).ok());
     if opened.is_none() {
@@ -87,12 +87,12 @@ pub fn open_default() -> Option<HttpPort> {
 }
 
 impl HttpPort {
-    /// Where it listens.
+    /// The bound addresses.
     pub fn addresses(&self) -> Vec<SocketAddr> {
         self.sockets.iter().filter_map(|socket| socket.local_addr().ok()).collect()
     }
 
-    /// Where a browser on this machine finds it.
+    /// The URL for a browser on this machine.
     pub fn url(&self) -> Option<String> {
         let address = self.addresses().into_iter().next()?;
         let is_here = address.ip().is_loopback() || address.ip().is_unspecified();
@@ -100,7 +100,7 @@ impl HttpPort {
         Some(format!("http://{host}"))
     }
 
-    /// Answers from now on, on a thread of its own, until the worker is stopped.
+    /// Serves requests on a new thread until the worker is stopped.
     pub fn serve(self, site: Site, on_panic: OnPanic) -> io::Result<Worker> {
         let Self { runtime, sockets } = self;
         let stop = Arc::new(Notify::new());
@@ -151,9 +151,9 @@ async fn accept(socket: TcpListener, site: Arc<Site>, permits: Arc<Semaphore>, s
     }
 }
 
-/// What a connection takes of the bounded number of connections.
+/// A connection's share of the connection limits.
 struct Permits {
-    /// That of a request. A stream gives it back.
+    /// The request permit. An event stream exchanges it for a stream permit.
     request: Mutex<Option<OwnedSemaphorePermit>>,
     streams: Arc<Semaphore>,
 }

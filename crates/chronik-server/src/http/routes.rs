@@ -1,4 +1,4 @@
-//! What the port answers to which path.
+//! Routes HTTP requests by path.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,10 +22,10 @@ use super::transport::Caller;
 use crate::health::{Readiness, Step};
 use crate::metrics::{OPENMETRICS, PLAIN, Telemetry};
 
-/// How long the metadata thread may take for a turn before the node counts as dead. A turn waits for a disk that syncs,
-/// and a slow one may take seconds.
+/// How long one iteration of the metadata thread may take before the node counts as dead. An iteration waits for fsync,
+/// which may take seconds on a slow disk.
 pub(super) const TURN_MS_MAX: u64 = 10_000;
-/// How often to look whether it has turned.
+/// How often to poll for that iteration.
 const TURN_CHECK_MS: u64 = 5;
 
 /// How often a request that may wait for the disk checks whether that has stalled.
@@ -38,17 +38,17 @@ const JSON: &str = "application/json";
 pub(super) const TEXT: &str = "text/plain; charset=utf-8";
 
 const LIST: &str = "/cluster\n/health/in-sync\n/health/live\n/health/ready\n/metrics\n";
-const NO_CONSOLE: &str = "There is no console here. Without a log-in it is off where others may reach this port; \
-                          CHRONIK_CONSOLE=read turns it on.\n";
+const NO_CONSOLE: &str = "The console is disabled. Without authentication, it is off by default if other hosts can reach this port; \
+ CHRONIK_CONSOLE=read turns it on.\n";
 
 pub(super) type Answer = Response<AnswerBody>;
 
-/// The answer, and whether it is a stream that stays open.
+/// Returns the response, and whether it is a long-lived stream.
 pub(super) async fn answer(site: &Site, request: Request<Incoming>, caller: Caller) -> (Answer, bool) {
     let path = request.uri().path();
     let is_of_console = path.starts_with(Console::API);
     let is_of_node = LIST.lines().any(|known| known == path);
-    // Where visitors log in, the console sees to its own paths.
+    // If the console has a login, it authenticates its own paths.
     if let Some(telemetry) = &site.telemetry
         && (is_of_node || site.logins.is_none())
         && !caller.is_node
@@ -56,7 +56,7 @@ pub(super) async fn answer(site: &Site, request: Request<Incoming>, caller: Call
     {
         return (for_stranger(telemetry, &request).await, false);
     }
-    // The files of the pages are no secret, nor is whether a node lives.
+    // Static files and health checks need no cross-origin protection.
     let is_guarded = is_of_console || site.is_guarded_whole && matches!(path, "/metrics" | "/cluster");
     if is_guarded && let Some(refusal) = site.guard.refusal(console::origin(&request, caller)) {
         return (respond_json(StatusCode::FORBIDDEN, &json!({ "error": refusal })), false);
@@ -69,8 +69,11 @@ pub(super) async fn answer(site: &Site, request: Request<Incoming>, caller: Call
     }
     let request = &request;
     if !matches!(*request.method(), Method::GET | Method::HEAD) {
-        let mut refused =
-            respond(StatusCode::METHOD_NOT_ALLOWED, TEXT, "This port answers GET and HEAD.\n".to_owned());
+        let mut refused = respond(
+            StatusCode::METHOD_NOT_ALLOWED,
+            TEXT,
+            "This path supports only GET and HEAD.\n".to_owned(),
+        );
         refused.headers_mut().insert(ALLOW, hyper::header::HeaderValue::from_static("GET, HEAD"));
         return (refused, false);
     }
@@ -88,7 +91,7 @@ pub(super) async fn answer(site: &Site, request: Request<Incoming>, caller: Call
         .iter()
         .any(|accepted| accepted.to_str().is_ok_and(|accepted| accepted.contains("text/html")));
     match &site.console {
-        // Programs are told what there is, as they always were.
+        // Callers other than browsers get the list of paths.
         _ if path == "/" && !accepts_pages => (respond(StatusCode::OK, TEXT, LIST.to_owned()), false),
         Some(console) => (console::answer(console, request).await, false),
         None if path == "/" => (respond(StatusCode::OK, TEXT, format!("{LIST}\n{NO_CONSOLE}")), false),
@@ -96,7 +99,7 @@ pub(super) async fn answer(site: &Site, request: Request<Incoming>, caller: Call
             respond(
                 StatusCode::NOT_FOUND,
                 TEXT,
-                "There is /cluster, /health/in-sync, /health/live, /health/ready and /metrics here.\n"
+                "Not found. The paths are /cluster, /health/in-sync, /health/live, /health/ready and /metrics.\n"
                     .to_owned(),
             ),
             false,
@@ -104,7 +107,7 @@ pub(super) async fn answer(site: &Site, request: Request<Incoming>, caller: Call
     }
 }
 
-/// What somebody is told who does not show the token that this node wants.
+/// Responds to a caller without the required token.
 async fn for_stranger(telemetry: &Arc<Telemetry>, request: &Request<Incoming>) -> Answer {
     match request.uri().path() {
         "/health/live" => anonymous::verdict(&live(telemetry).await),
@@ -114,13 +117,13 @@ async fn for_stranger(telemetry: &Arc<Telemetry>, request: &Request<Incoming>) -
     }
 }
 
-/// The answer to a page more than there may be open.
+/// The response when the limit on event streams is reached.
 pub(super) fn too_many_streams() -> Answer {
-    let reason = "Too many pages of the console are open; this one shows changes when it is loaded again.";
+    let reason = "Too many console pages are open; reload this one to see changes.";
     respond_json(StatusCode::SERVICE_UNAVAILABLE, &json!({ "error": reason }))
 }
 
-/// What the node itself tells; `None` for other paths.
+/// Serves the node's own routes. Returns `None` for other paths.
 async fn of_node(telemetry: &Arc<Telemetry>, request: &Request<Incoming>) -> Option<Answer> {
     Some(match request.uri().path() {
         "/health/live" => live(telemetry).await,
@@ -134,8 +137,8 @@ async fn of_node(telemetry: &Arc<Telemetry>, request: &Request<Incoming>) -> Opt
     })
 }
 
-/// Runs `work` on another thread, because it takes locks that are held during disk operations, and this thread must keep serving the
-/// health routes. `None` if the disk has stalled, before or meanwhile.
+/// Runs `work` on another thread, because it takes locks that are held during disk operations, and this thread must
+/// keep serving the health routes. Returns `None` if the disk has stalled, or stalls before `work` completes.
 async fn unless_stalled<T: Send + 'static>(
     telemetry: &Arc<Telemetry>,
     work: impl FnOnce(&Arc<Telemetry>) -> T + Send + 'static,
@@ -160,15 +163,15 @@ async fn unless_stalled<T: Send + 'static>(
     }
 }
 
-/// Whether the metadata thread turns. Before there is one the process has only just started, and lives. A node whose disk has stalled
-/// lives too: a restart would not help, and it recovers by itself.
+/// The liveness check: whether the metadata thread makes progress. A process that has not started that thread yet is
+/// live. So is a node whose disk has stalled: a restart would not help, and it recovers by itself.
 async fn live(telemetry: &Telemetry) -> Answer {
     let health = &telemetry.health;
     let asked_at = telemetry.clock().monotonic();
     if health.step() != Step::Stopping && health.ask_metadata() {
         while !health.has_turned_since(asked_at) && telemetry.disk_state() != DiskState::Stalled {
             if TURN_MS_MAX <= telemetry.clock().monotonic().since_ms(asked_at) {
-                let message = format!("the metadata thread has not turned for {TURN_MS_MAX} ms");
+                let message = format!("the metadata thread has made no progress for {TURN_MS_MAX} ms");
                 let body = json!({ "status": "dead", "reason": "metadata_thread", "message": message });
                 return respond_json(StatusCode::SERVICE_UNAVAILABLE, &body);
             }
@@ -209,7 +212,7 @@ async fn metrics(telemetry: &Arc<Telemetry>, headers: &HeaderMap) -> Answer {
     match complete.await.unwrap_or_else(|| telemetry.expose_process(as_openmetrics)) {
         Ok(text) => respond(StatusCode::OK, if as_openmetrics { OPENMETRICS } else { PLAIN }, text),
         Err(error) => {
-            tracing::error!("cannot write the metrics down: {error}");
+            tracing::error!("Cannot encode the metrics: {error}");
             respond(StatusCode::INTERNAL_SERVER_ERROR, TEXT, "The metrics could not be written.\n".to_owned())
         }
     }

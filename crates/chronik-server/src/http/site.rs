@@ -1,4 +1,4 @@
-//! What a port serves, and to whom.
+//! Configures what the HTTP port serves, and who has access.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
@@ -25,34 +25,35 @@ use crate::metrics::Telemetry;
 use crate::os::system;
 use crate::threads::OnPanic;
 
-/// Produce, by its number in the protocol.
+/// The API key of Produce.
 const PRODUCE: i16 = 0;
-/// The super user of every cluster with a secret. The console asks as this user where the HTTP ports of the nodes are.
+/// The super user of every cluster with a secret. The console uses it to look up the nodes' HTTP ports.
 const ADMIN: &str = "admin";
 
-/// What a port serves.
+/// The content and access rules of an HTTP port.
 #[derive(Debug, Default)]
 pub struct Site {
-    /// What is told of the process; `None` where it runs no node.
+    /// The process's health and metrics; `None` if it runs no node.
     pub telemetry: Option<Arc<Telemetry>>,
-    /// The console of callers that have not logged in, where there is a console.
+    /// The console for callers without a session, if the console is enabled.
     pub console: Option<Arc<Console>>,
-    /// What somebody must have who changes something; `None` where nobody can.
+    /// The key that authorizes changes without a login; `None` if there is no such access.
     pub key: Option<Key>,
-    /// Keeps foreign pages out of the console.
+    /// Rejects cross-origin requests to the console.
     pub guard: Guard,
-    /// Whether it keeps them out of the rest too. A port that somebody has set may be scraped by any name.
+    /// Whether the guard also covers `/metrics` and `/cluster`. An explicitly configured port may be scraped under any
+    /// host name.
     pub is_guarded_whole: bool,
-    /// The log-in, where the cluster has one.
+    /// The login state, if the cluster requires authentication.
     pub(super) logins: Option<Arc<Logins>>,
-    /// Whether `console` connects as the operator has said. Where visitors log in, the token opens it then.
+    /// Whether `console` uses `console.client.config`. If so, the metrics token grants access to it without a login.
     pub(super) has_client_config: bool,
     pub(super) transports: Transports,
 }
 
 impl Site {
-    /// What a node serves whose HTTP port is on the loopback address alone, or is not.
-    /// `kafka` are the sockets that clients connect to.
+    /// Builds a node's site. `is_loopback` is whether the HTTP port listens only on loopback. `kafka` are the sockets
+    /// of the Kafka listeners.
     pub fn of_node(
         config: &Config,
         is_loopback: bool,
@@ -60,7 +61,7 @@ impl Site {
         telemetry: &Arc<Telemetry>,
     ) -> Result<Self, String> {
         let with_login = kafka.iter().find(|socket| !socket.entrance.mechanisms.encrypted.is_empty());
-        // The nodes of a cluster reach each other by the first listener.
+        // In a cluster, the console uses the first listener, as the nodes do among themselves.
         let door =
             with_login.filter(|_| !config.has_others()).or(kafka.first()).ok_or("there is no listener")?;
         let keys = door.entrance.console_keys.clone();
@@ -100,7 +101,7 @@ impl Site {
             with_login.is_none() && tls.as_ref().is_some_and(|tls| tls.client_auth != ClientAuth::Required);
         let shared = match &config.console_client_config {
             Some(path) => read_security(path)?,
-            // The console need not know the authority of the certificate.
+            // With node keys, the console does not need the CA of the listener's certificate.
             None if door.entrance.tls.is_some() && takes_anonymous => local(Principal::anonymous()),
             None => Security::default(),
         };
@@ -108,14 +109,14 @@ impl Site {
         let root = with_login.and_then(|_| console(with_token(local(Principal::user(ADMIN)))));
         let logins =
             root.map(|root| Arc::new(Logins::new(telemetry, root, keys.clone(), config.console.is_some())));
-        // Browsers and scrapers are asked for no certificate.
+        // Browsers and scrapers need no client certificate.
         let tls = tls.map(|tls| TlsSettings { client_ca: None, client_auth: ClientAuth::None, ..tls });
         let tls = tls
             .map(|tls| LiveTls::open("HTTP".to_owned(), tls))
             .transpose()
             .map_err(|error| error.to_string())?;
         let named = config.http_hosts.iter().flat_map(|names| names.split(','));
-        // Other nodes, and tools, know it by these.
+        // Other nodes and tools use these host names.
         let known =
             config.advertise.iter().map(|own| &own.host).chain(config.place.iter().map(|own| &own.host));
         let named = named.map(|name| name.trim().to_owned()).chain(known.cloned());
@@ -132,32 +133,37 @@ impl Site {
     }
 }
 
-/// Whether a listener lets a client in by a password alone. Where none does, the console's log-in would be a way around them.
+/// Whether a listener accepts a password as the only credential. If none does, the console's login would bypass their
+/// authentication.
 fn is_password_enough(mechanisms: &[Mechanism], client_auth: Option<ClientAuth>) -> bool {
     client_auth != Some(ClientAuth::Required)
         && mechanisms.iter().any(|mechanism| *mechanism != Mechanism::OAuthBearer)
 }
 
-/// Serves the console alone, over any cluster, until the process ends: at a port of 127.0.0.1, or at the first that is free. `told`
-/// hears where.
-pub fn serve_console(bootstrap: Bootstrap, port: Option<u16>, told: &dyn Fn(&str)) -> Result<(), String> {
+/// Serves a standalone console for any cluster until the process ends, on 127.0.0.1 at `port` or the first free default
+/// port. Passes the URL to `on_listening`.
+pub fn serve_console(
+    bootstrap: Bootstrap,
+    port: Option<u16>,
+    on_listening: &dyn Fn(&str),
+) -> Result<(), String> {
     let opened = match port {
         Some(port) => super::open("127.0.0.1", port).map_err(|error| error.to_string())?,
         None => super::open_default().ok_or("the ports 9644 to 9653 are taken; --port names another")?,
     };
-    told(&opened.url().unwrap_or_default());
+    on_listening(&opened.url().unwrap_or_default());
     let surroundings = Arc::new(NoNode(Clock::start()));
     let console = Console::new(Entry { bootstrap, node: None }, Access::Read, surroundings);
     let site = Site { console: Some(Arc::new(console)), is_guarded_whole: true, ..Site::default() };
     let (failed, end) = std::sync::mpsc::channel();
-    // Nobody may be waiting any more.
+    // The receiver may be gone.
     let on_panic: OnPanic = Arc::new(move |_, text| drop(failed.send(text.to_owned())));
     let _worker =
-        opened.serve(site, on_panic).map_err(|error| format!("there is no thread for it: {error}"))?;
+        opened.serve(site, on_panic).map_err(|error| format!("cannot start the HTTP thread: {error}"))?;
     end.recv().map_or(Ok(()), Err)
 }
 
-/// A console that runs apart.
+/// The environment of a standalone console.
 pub(super) struct NoNode(pub(super) Clock);
 
 impl Surroundings for NoNode {
@@ -170,17 +176,18 @@ impl Surroundings for NoNode {
 fn read_security(path: &Path) -> Result<Security, String> {
     let wrong = |reason: String| format!("console.client.config names {}: {reason}", path.display());
     let bytes = system::read_file(path).map_err(|error| wrong(error.to_string()))?;
-    let text = String::from_utf8(bytes).map_err(|_| wrong("it is no text".to_owned()))?;
+    let text = String::from_utf8(bytes).map_err(|_| wrong("it is not UTF-8 text".to_owned()))?;
     let properties =
         parse_properties(&text).map_err(|(line, reason)| wrong(format!("line {line}: {reason}")))?;
     Security::of_properties(&properties).map_err(|error| wrong(error.to_string()))
 }
 
-/// Where a node reaches its own port for clients. One that listens everywhere may have IPv4 alone, or IPv6.
+/// The addresses at which a node reaches its own Kafka port. A wildcard listener may be reachable over only IPv4 or
+/// only IPv6.
 fn own_addresses(listening: &[SocketAddr]) -> Vec<Address> {
     let hosts = |address: &SocketAddr| match address.ip() {
         ip if ip.is_unspecified() => vec!["localhost".to_owned(), "127.0.0.1".to_owned(), "::1".to_owned()],
-        // A certificate rather has the name.
+        // The name comes first, because certificates more often contain it.
         ip if ip.is_loopback() => vec!["localhost".to_owned(), ip.to_string()],
         ip => vec![ip.to_string()],
     };
@@ -191,15 +198,15 @@ fn own_addresses(listening: &[SocketAddr]) -> Vec<Address> {
     listening.iter().flat_map(of_port).collect()
 }
 
-/// The node around its console.
+/// The environment of a node's built-in console.
 struct NodeSurroundings {
     node: i32,
     telemetry: Arc<Telemetry>,
-    /// How many produce requests each class of latencies had at the last looks.
+    /// The produce latency histogram at the most recent polls.
     produced: Mutex<Vec<[u64; LATENCY_BOUNDS_US.len() + 1]>>,
 }
 
-/// Over how many looks the latency of produce requests is told, so that it does not jump.
+/// The number of polls over which the produce latency is smoothed.
 const LOOKS: usize = 5;
 
 impl NodeSurroundings {
@@ -219,7 +226,7 @@ impl Surroundings for NodeSurroundings {
         }
         let readiness = self.telemetry.health.readiness(self.telemetry.node());
         let reason = readiness.body.get("message").and_then(|message| message.as_str());
-        Some(format!("This node does not serve clients: {}.", reason.unwrap_or("it starts")))
+        Some(format!("This node is not serving clients: {}.", reason.unwrap_or("it is starting")))
     }
 
     fn metadata_version(&self) -> Option<u64> {
@@ -259,14 +266,14 @@ impl Surroundings for NodeSurroundings {
     }
 }
 
-/// The latency below which 99 of 100 requests stayed, with the requests of a class spread evenly over it.
-#[expect(clippy::cast_precision_loss, reason = "a plot has some hundred pixels")]
+/// The 99th percentile latency, interpolated linearly within its bucket.
+#[expect(clippy::cast_precision_loss, reason = "a chart is only a few hundred pixels high")]
 fn percentile_99_ms(classes: &[u64]) -> Option<f64> {
     let all: u64 = classes.iter().sum();
     let wanted = all as f64 * 0.99;
     let (mut below, mut lower_us) = (0.0, 0.0);
     for (place, count) in classes.iter().enumerate() {
-        // Beyond the last bound nothing is known but that it took longer.
+        // The last bucket has no upper bound, so its lower bound is used.
         let upper_us = LATENCY_BOUNDS_US.get(place).map_or(lower_us, |bound| *bound as f64);
         let count = *count as f64;
         if count > 0.0 && wanted <= below + count {
@@ -282,7 +289,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_latency_lies_within_its_class() {
+    fn the_percentile_lies_within_its_bucket() {
         let mut classes = [0; LATENCY_BOUNDS_US.len() + 1];
         assert_eq!(percentile_99_ms(&classes), None);
         classes[3] = 100;

@@ -1,4 +1,4 @@
-//! The port over a real socket, for a process whose node is not there yet.
+//! Tests the HTTP port over a real socket, before the node has opened.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -27,7 +27,7 @@ fn server() -> Server {
 }
 
 impl Server {
-    /// What comes back for these bytes; nothing where the connection breaks.
+    /// Sends raw bytes and returns the response, or an empty string if the connection breaks.
     fn raw(&self, bytes: &[u8]) -> String {
         let mut stream = TcpStream::connect(self.address).expect("it listens");
         stream.set_read_timeout(Some(Duration::from_secs(30))).expect("a socket");
@@ -40,12 +40,12 @@ impl Server {
 
     fn check(&self, path: &str) -> HealthCheck {
         let url: Url = format!("http://{}{path}", self.address).parse().expect("a URL");
-        HealthCheck::run(&url).expect("an answer")
+        HealthCheck::run(&url).expect("a response")
     }
 }
 
 #[test]
-fn a_node_that_starts_is_live_and_not_ready_and_says_how_far_it_is() {
+fn a_starting_node_is_live_but_not_ready_and_reports_its_progress() {
     let server = server();
     assert!(server.check("/health/live").is_healthy);
     let reason = || {
@@ -65,11 +65,11 @@ fn a_node_that_starts_is_live_and_not_ready_and_says_how_far_it_is() {
     assert_eq!(reason(), ("recovering".to_owned(), Some(1)));
     server.telemetry.health.enter(Step::Stopping);
     server.telemetry.health.enter(Step::Serving);
-    assert_eq!(reason().0, "stopping", "steps are not taken back");
+    assert_eq!(reason().0, "stopping", "the step never goes backwards");
 }
 
 #[test]
-fn a_metadata_thread_that_turns_keeps_the_node_alive() {
+fn a_responsive_metadata_thread_passes_the_liveness_check() {
     let server = server();
     let (health, clock) = (Arc::clone(&server.telemetry.health), *server.telemetry.clock());
     health.set_metadata_waker(Box::new({
@@ -80,7 +80,7 @@ fn a_metadata_thread_that_turns_keeps_the_node_alive() {
 }
 
 #[test]
-fn a_metadata_thread_that_does_not_turn_is_told() {
+fn a_stuck_metadata_thread_fails_the_liveness_check() {
     let server = server();
     server.telemetry.health.set_metadata_waker(Box::new(|| ()));
     let check = server.check("/health/live");
@@ -88,14 +88,14 @@ fn a_metadata_thread_that_does_not_turn_is_told() {
 }
 
 #[test]
-fn the_process_is_told_before_there_is_a_node() {
+fn process_metrics_are_served_before_the_node_opens() {
     let body = server().check("/metrics").body;
     assert!(body.contains("\nchronik_serving 0\n"), "{body}");
     assert!(!body.contains("# EOF"), "only OpenMetrics ends so");
 }
 
 #[test]
-fn hostile_bytes_are_refused_and_do_no_harm() {
+fn malformed_requests_are_rejected_and_the_port_keeps_serving() {
     let server = server();
     let long = format!("GET / HTTP/1.1\r\nX: {}\r\n\r\n", "a".repeat(2 * HEADER_BYTES_MAX));
     let many = format!("GET / HTTP/1.1\r\n{}\r\n", "X: a\r\n".repeat(HEADERS_MAX + 1));
@@ -117,11 +117,11 @@ fn hostile_bytes_are_refused_and_do_no_harm() {
 }
 
 #[test]
-fn silent_connections_do_not_keep_others_out_for_ever() {
+fn silent_connections_block_others_only_until_they_time_out() {
     let server = server();
     let silent: Vec<TcpStream> =
         (0..HTTP_CONNECTIONS_MAX).map(|_| TcpStream::connect(server.address).expect("it listens")).collect();
-    // Served once the first of them have been cut off.
+    // This is served once the first of them has timed out.
     assert!(server.check("/").is_healthy);
     drop(silent);
 }

@@ -1,4 +1,4 @@
-//! What a connection to the port speaks. Its first byte tells: TLS, the console of another node, or plain HTTP.
+//! Detects a connection's protocol from its first byte: TLS, another node's console handshake, or plain HTTP.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -13,12 +13,12 @@ use crate::config::Config;
 /// The first byte of TLS.
 const TLS_HANDSHAKE: u8 = 0x16;
 
-/// What the port speaks beside plain HTTP.
+/// The transports that the port supports besides plain HTTP.
 #[derive(Debug, Default)]
 pub(super) struct Transports {
     /// The certificate for browsers and scrapers.
     pub(super) tls: Option<Arc<LiveTls>>,
-    /// How the consoles of the cluster prove what they are.
+    /// The keys with which the cluster's consoles authenticate.
     pub(super) console_keys: Option<NodeKeys>,
 }
 
@@ -26,15 +26,15 @@ pub(super) struct Transports {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Caller {
     pub(super) address: IpAddr,
-    /// The port that it has reached.
+    /// The local port.
     pub(super) port: u16,
     pub(super) is_encrypted: bool,
-    /// Whether it has proved to be a node of the cluster.
+    /// Whether it has authenticated as a node of the cluster.
     pub(super) is_node: bool,
 }
 
 impl Transports {
-    /// Waits for the first byte, and makes the handshake that it begins.
+    /// Waits for the first byte, and runs the handshake that it starts.
     pub(super) async fn accept(&self, socket: TcpStream, peer: SocketAddr) -> io::Result<(Stream, Caller)> {
         let port = socket.local_addr()?.port();
         socket.set_nodelay(true)?;
@@ -54,8 +54,8 @@ impl Transports {
     }
 }
 
-/// The keys by which a console proves to listeners that it may ask for its visitors: those of the nodes. A node without others and
-/// without a secret draws keys that end with the process.
+/// The keys with which a console authenticates to listeners, to act on behalf of its users. These are the node keys. A
+/// single node without a secret generates keys that last for the life of the process.
 pub fn console_keys(config: &Config, proof: &NodeProof) -> Option<NodeKeys> {
     let drawn = || NodeKeys::new(&[Key::draw().filter(|_| !config.has_others())?.secret()]).ok();
     proof.keys().cloned().or_else(drawn)

@@ -1,20 +1,23 @@
-//! Tunes how much free memory the allocator keeps: enough for the next large frames, and no more than `memory.bytes` allows.
+//! Tunes how much free memory the allocator keeps: enough for the next large frames, and no more than `memory.bytes`
+//! allows.
 //!
-//! glibc gives free memory back to the kernel above twice the largest block that was mapped and freed (`M_TRIM_THRESHOLD` in mallopt(3)).
-//! A producer with five frames on their way, and the batches that are copied out of them, pass that again and again: the kernel then
-//! maps and zeroes each page anew, which takes a quarter of the broker's time. A larger block that is freed untouched raises the
-//! threshold: after a frame of 1 MB a thread keeps up to 8 MB. Other allocators, and glibc with thresholds set by hand, ignore it.
+//! glibc returns free memory to the kernel above twice the largest block that was mapped and freed (`M_TRIM_THRESHOLD`
+//! in mallopt(3)). A producer with five frames in flight, plus the batches copied from them, exceeds that repeatedly.
+//! The kernel then maps and zeroes each page again, which takes a quarter of the broker's time. Freeing a larger,
+//! untouched block raises the threshold: after a frame of 1 MB, a thread keeps up to 8 MB. This has no effect on other
+//! allocators, or on glibc with explicit thresholds.
 
 use std::hint::black_box;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 const MIB: u64 = 1 << 20;
 
-/// Smaller frames fit below the threshold that glibc begins with.
+/// Smaller frames fit below glibc's initial threshold.
 const FRAME_BYTES_MIN: usize = 128 << 10;
-/// How many frames a block stands for. Twice as many are kept.
+/// The block's size, in frames. glibc then keeps twice as many.
 const FRAMES_IN_BLOCK: usize = 4;
-/// The threshold holds for every thread and never falls, so each may keep twice this, or twice a larger frame. Clients send 1 MB at most by default.
+/// The threshold applies to every thread and never falls, so each may keep twice this, or twice a larger frame. Clients
+/// send at most 1 MB by default.
 const BLOCK_BYTES_MAX: usize = 8 << 20;
 
 /// The largest block so far.
@@ -102,7 +105,8 @@ mod tests {
     /// Set for the process that measures.
     const ALONE: &str = "ALLOCATOR_TEST_IS_ALONE";
 
-    /// The test runs again in a process of its own: other tests, and variables of glibc, change the thresholds too.
+    /// The test reruns itself in a new process, because other tests and glibc's environment variables also change the
+    /// thresholds.
     #[test]
     fn the_memory_of_large_frames_serves_the_next_ones() {
         const FRAME_BYTES: usize = 1 << 20;

@@ -1,17 +1,17 @@
-//! Whether a data directory holds what another system has written: Kafka's `log.dirs`, which a `server.properties` names, or
-//! anything else.
+//! Detects a data directory that belongs to another system, such as Kafka's `log.dirs` from a reused
+//! `server.properties`.
 //!
-//! A start on such a directory is refused before anything is opened for writing, and no byte of it changes. What Chronik has made
-//! tells by itself: its first act in a directory is to make `raft` there, and the files of its logs have names of their own,
-//! so that a node whose metadata log was lost is known too.
+//! The node refuses to start on such a directory before it opens anything for writing, so the directory is unchanged.
+//! Chronik's own directories are recognizable: it creates `raft` first, and its log files have distinctive names, which
+//! identify a node that has lost its metadata log.
 //!
-//! | found | the start |
+//! | Found | Startup |
 //! |---|---|
-//! | `raft`, empty or with a file of the metadata log | goes on |
+//! | `raft`, empty or with a file of the metadata log | continues |
 //! | Kafka's `meta.properties` | is refused |
-//! | a journal or checkpoint of Chronik's logs, a registration | goes on |
-//! | a checkpoint of Kafka's, or a directory with something in it | is refused |
-//! | nothing, other files, what a file system keeps on a volume | goes on |
+//! | a Chronik journal, checkpoint or registration file | continues |
+//! | a Kafka checkpoint, or a non-empty directory | is refused |
+//! | nothing, other files, or a file system's own directories | continues |
 
 use std::io;
 use std::path::Path;
@@ -29,19 +29,19 @@ const KAFKAS_METADATA: &str = "__cluster_metadata-0";
 /// The file that Kafka and Chronik hold locked while they use a log directory.
 const LOCK: &str = ".lock";
 
-/// Refuses a data directory that another system has written to, or that a running process has locked. Nothing is written, and
-/// what is not there is not made.
+/// Rejects a data directory that another system has written to, or that a running process has locked. Writes and
+/// creates nothing.
 pub(crate) fn check(path: &Path) -> Result<(), DataDirError> {
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);
     let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     let holder = RealDisk.lock_holder(&path.join(LOCK));
-    // A directory that is not there is made, and one that cannot be read is refused, when it is prepared.
+    // `prepare_data_dir` later creates a missing directory, and rejects an inaccessible one.
     match find(&disk, &path) {
         Ok(Some(Foreign { system, evidence })) => {
             Err(DataDirError::Foreign { path, system, evidence, holder })
         }
         Ok(None) | Err(_) if holder.is_some() => Err(DataDirError::Locked { path, holder }),
-        // Whose it is cannot be told. The first directory that is not there, or is a file, is refused or made later.
+        // The owner cannot be determined. A missing directory, or a file in its place, is handled later.
         Err(source) if !matches!(source.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
             Err(DataDirError::Unreadable { path, source })
         }
@@ -49,7 +49,7 @@ pub(crate) fn check(path: &Path) -> Result<(), DataDirError> {
     }
 }
 
-/// What shows that a directory is another system's.
+/// The evidence that a directory belongs to another system.
 #[derive(Debug, PartialEq, Eq)]
 struct Foreign {
     system: &'static str,
@@ -63,7 +63,8 @@ fn find(disk: &Arc<dyn Disk>, path: &Path) -> io::Result<Option<Foreign>> {
     if has(METADATA_DIR) && is_metadata_dir(disk, &path.join(METADATA_DIR)) {
         return Ok(None);
     }
-    // Once `raft` is removed from a directory that both have used, Kafka starts there, and what is in it is Kafka's.
+    // If `raft` is removed from a directory that both systems have used, Kafka can start there, so the contents count
+    // as Kafka's.
     if has(KAFKA_META_PROPERTIES) {
         return kafkas(KAFKA_META_PROPERTIES);
     }
@@ -90,8 +91,8 @@ fn find(disk: &Arc<dyn Disk>, path: &Path) -> io::Result<Option<Foreign>> {
     Ok(other.map(|entry| Foreign { system: "another program", evidence: entry.name.clone() }))
 }
 
-/// Whether a directory called `raft` is Chronik's: other systems have one too. A process that is killed in its first moment
-/// leaves nothing in it.
+/// Whether a directory named `raft` is Chronik's; other systems use that name too. It is empty if the process was
+/// killed right after starting.
 fn is_metadata_dir(disk: &Arc<dyn Disk>, path: &Path) -> bool {
     let is_own = |name: &str| name == METADATA_LOCK || chronik_raft::is_store_file(name);
     disk.read_dir(path).is_ok_and(|entries| {
@@ -101,7 +102,8 @@ fn is_metadata_dir(disk: &Arc<dyn Disk>, path: &Path) -> bool {
     })
 }
 
-/// Whether file systems and those who mount them keep directories of this name on a volume: `lost+found`, `.snapshot`, `@eaDir`.
+/// Whether this is a directory that file systems or storage appliances create on a volume: `lost+found`, `.snapshot`,
+/// `@eaDir`.
 fn is_of_the_volume(name: &str) -> bool {
     name.starts_with(['.', '@', '#', '$']) || ["lost+found", "System Volume Information"].contains(&name)
 }
@@ -114,7 +116,7 @@ mod tests {
 
     use super::*;
 
-    /// What is said of a directory with these entries; a name that ends in a slash is a directory.
+    /// Classifies a directory with these entries. A name that ends in a slash is a directory.
     fn check(entries: &[&str]) -> Option<(&'static str, String)> {
         let disk: Arc<dyn Disk> = Arc::new(SimDisk::new());
         let data_dir = PathBuf::from("/data");
@@ -139,22 +141,22 @@ mod tests {
     }
 
     #[test]
-    fn what_kafka_has_written_is_kafkas() {
+    fn kafka_directories_are_detected() {
         const LOG: &str = "orders-0/00000000000000000000.log";
         let kraft =
             [".lock", "bootstrap.checkpoint", "meta.properties", "__cluster_metadata-0/quorum-state", LOG];
         is_refused(&kraft, "Apache Kafka", "meta.properties");
         is_refused(&["meta.properties"], "Apache Kafka", "meta.properties");
-        // Of the time of ZooKeeper, and before there was a `meta.properties`.
+        // Directories from ZooKeeper mode, and from before `meta.properties` existed.
         is_refused(&["cleaner-offset-checkpoint", "meta.properties", LOG], "Apache Kafka", "meta.properties");
         is_refused(&["replication-offset-checkpoint", LOG], "Apache Kafka", "replication-offset-checkpoint");
         is_refused(&["__cluster_metadata-0/quorum-state"], "Apache Kafka", "__cluster_metadata-0");
-        // Chronik was there, and Kafka has come back.
+        // Kafka has used the directory after Chronik.
         is_refused(&["chronik-journal-1", "meta.properties", LOG], "Apache Kafka", "meta.properties");
     }
 
     #[test]
-    fn what_others_have_written_is_theirs() {
+    fn directories_of_other_programs_are_detected() {
         for (entries, evidence) in [
             (&["orders-0/00000000000000000000.log"][..], "orders-0"),
             (&["config_cache.yaml", "pid.lock", "redpanda/controller/0_0/0-1-v1.log"], "redpanda"),
@@ -168,13 +170,13 @@ mod tests {
     }
 
     #[test]
-    fn what_chronik_has_made_is_its_own_in_every_state() {
+    fn chronik_directories_are_accepted_in_every_state() {
         for entries in [
             // A process that was killed in its first moments.
             &["raft/"][..],
             &["raft/.lock"],
             &["raft/.lock", "raft/wal-0000000001.tmp"],
-            // Kafka's files are left behind by a start of an earlier build on its directory.
+            // An older version was started on Kafka's directory and left Kafka's files in place.
             &["raft/wal-0000000001", "meta.properties", "orders-0.00ff-stray/00000000000000000000.log"],
             &["raft/snapshot-00000000000000000100-0000000002.bin", "orders-0/partition.metadata"],
             // The metadata log is lost.
@@ -187,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn a_volume_with_nothing_on_it_is_taken() {
+    fn an_empty_volume_is_accepted() {
         for entries in [
             &[][..],
             &[".gitkeep", ".lock"],

@@ -1,4 +1,5 @@
-//! How idle the cores are that this process may run on, by `/proc/stat`. Copies of partitions go by it.
+//! Measures, from `/proc/stat`, how idle the cores available to this process are. The throttle for initial replica
+//! syncs uses it.
 
 use chronik_broker::IdleGauge;
 use chronik_types::MonotonicMs;
@@ -6,12 +7,13 @@ use parking_lot::Mutex;
 
 /// How often `/proc/stat` is read at most, in milliseconds. The kernel counts in ticks of 10 ms.
 const READ_EVERY_MS: u64 = 100;
-/// An older reading says nothing of the present, in milliseconds.
+/// An older reading is discarded, in milliseconds.
 const READING_AGE_MS_MAX: u64 = 10_000;
-/// A reading has this part in the average, 1 of 4: one busy tenth of a second does not decide, and a busy second does.
+/// Each reading has a weight of 1/4 in the average: a busy tenth of a second does not dominate it, but a busy second
+/// does.
 const AVERAGED_COUNT: u64 = 4;
 
-/// What some cores have counted since the machine started.
+/// The CPU ticks of a set of cores since boot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Ticks {
     idle: u64,
@@ -46,14 +48,14 @@ impl Average {
     }
 }
 
-/// A gauge that reads only while it is asked. It knows nothing where the system has no `/proc/stat`, or counts nothing there.
+/// Returns a gauge that reads on demand. It yields `None` if `/proc/stat` is missing or all zeros.
 pub(crate) fn gauge() -> IdleGauge {
     let average = Mutex::new(Average::default());
     Box::new(move |now| average.lock().idle_percent(now, read_ticks))
 }
 
 #[cfg(target_os = "linux")]
-#[expect(clippy::disallowed_methods, reason = "the kernel tells this in a file")]
+#[expect(clippy::disallowed_methods, reason = "the kernel reports this in a file")]
 fn read_ticks() -> Ticks {
     use rustix::thread::{CpuSet, sched_getaffinity};
 
@@ -107,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn the_average_follows_a_busy_second_and_forgets_what_is_long_ago() {
+    fn the_average_follows_a_busy_second_and_discards_old_readings() {
         let mut average = Average::default();
         let mut at = |ms, idle, all| average.idle_percent(MonotonicMs(ms), || Ticks { idle, all });
         assert_eq!(at(0, 500, 500), None, "one reading has no difference");
@@ -121,7 +123,7 @@ mod tests {
 
     /// Some sandboxes write zeros there.
     #[test]
-    fn a_system_that_counts_nothing_is_not_taken_for_busy() {
+    fn a_system_that_counts_no_ticks_is_not_reported_as_busy() {
         let mut average = Average::default();
         assert_eq!([0, 100, 200].map(|ms| average.idle_percent(MonotonicMs(ms), Ticks::default)), [None; 3]);
     }

@@ -1,10 +1,11 @@
-//! Who may have how many of the files that the process may have open.
+//! Divides the process's limit on open files among its users.
 //!
-//! What the node cannot do without is set aside first: its own files, the other nodes, health checks and metrics. Clients
-//! and logs share the rest, each within its own bound, so that neither can take the other's or what is set aside.
+//! Essential descriptors are reserved first: the node's own files, connections to other nodes, health checks and
+//! metrics. Clients and logs share the rest, each with its own limit, so that neither can starve the other or use the
+//! reserve.
 //!
-//! Example: a node of three that may have 1,024 files open sets 292 aside. Of the other 732 clients may have 549, and logs
-//! keep 45 open to append to and 90 to read. Unsent responses may hold another 45 of deleted segments.
+//! Example: with a limit of 1,024, a node of a three-node cluster reserves 292. Of the other 732, clients may use 549,
+//! and logs keep 45 files open for appending and 90 for reading. Unsent responses may hold another 45 deleted segments.
 
 use chronik_net::{LOBBY_MAX, NODE_CONNECTIONS_PER_PEER};
 
@@ -16,20 +17,20 @@ pub(crate) const CONNECTIONS_PER_PEER_MAX: usize = 16;
 /// Additional Raft port connections that have not completed the handshake.
 pub(crate) const STRANGERS_MAX: usize = 32;
 
-/// Standard streams, listening sockets, what the runtimes need, the metadata log, locks, checkpoints and journals.
+/// Standard streams, listening sockets, the runtimes, the metadata log, locks, checkpoints and journals.
 const OWN: u64 = 64;
-/// Connections that this node opens to each other one: messages, a snapshot, requests that are passed on, and replication.
+/// Outgoing connections per peer: Raft messages, a snapshot, forwarded requests and replication.
 const OPENED_PER_PEER: u64 = 10;
-/// Clients have this many quarters of what is left.
+/// Clients get this many quarters of the remainder.
 const QUARTERS_FOR_CLIENTS: u64 = 3;
-/// Logs keep this part of what is left open to append to, and twice as much to read.
+/// Logs keep the remainder divided by this open for appending, and twice as many for reading.
 const PART_FOR_LOGS: u64 = 16;
 /// Fewer files than this make logs slow and save nothing.
 const LOG_FILES_MIN: usize = 16;
 /// More files than this only cost kernel memory.
 const READ_FILES_MAX: usize = 32_768;
 
-/// What each may have at most.
+/// The limits for clients and logs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct FileShares {
     /// Connections of clients.
@@ -39,11 +40,11 @@ pub(crate) struct FileShares {
 }
 
 impl FileShares {
-    /// Of `open_files_max` files, on a node with so many others. Where the system sets no limit there is none.
+    /// Divides `open_files_max` on a node with `peer_count` peers. Without a system limit, the shares are unlimited.
     pub(crate) fn of(open_files_max: Option<u64>, peer_count: usize) -> Self {
         let Some(max) = open_files_max else { return Self { clients: usize::MAX, logs: usize::MAX } };
         let set_aside = OWN + to_u64(HTTP_CONNECTIONS_MAX) + for_peers(peer_count);
-        // Where there is far too little, everybody gets some.
+        // With a very low limit, the reserve takes at most half.
         let rest = max - set_aside.min(max / 2);
         let to_usize = |count: u64| usize::try_from(count).unwrap_or(usize::MAX);
         Self {
@@ -75,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_the_cluster_needs_is_set_aside_first() {
+    fn descriptors_for_the_cluster_are_reserved_first() {
         let shares = |max, peer_count| {
             let FileShares { clients, logs } = FileShares::of(max, peer_count);
             (clients, logs)

@@ -1,7 +1,9 @@
-//! The disk as the threads of a tokio runtime use it: before a worker waits for the disk, it wakes another to serve its connections.
+//! A disk layer for tokio threads: before a worker blocks on the disk, it wakes another worker to serve the
+//! connections.
 //!
-//! A fetch of old records reads batch headers and index entries that the page cache lacks, and a follower syncs before the first record
-//! of a log. Either would hold up all connections of the runtime: while one worker runs a task, the idle workers poll no sockets.
+//! A fetch of old records reads batch headers and index entries that are not in the page cache, and a follower syncs
+//! before the first record of a log. Either would stall all connections of the runtime, because idle workers poll no
+//! sockets while one worker runs a task.
 
 use std::io;
 use std::path::Path;
@@ -11,7 +13,7 @@ use chronik_disk::{Disk, DiskFile, DiskLayer, FileLayer, OpenMode};
 use chronik_net::{Reading, read_now};
 use tokio::runtime::Handle;
 
-/// A disk whose syncs, renames and cold reads hold up only the worker that asks for them.
+/// A disk whose syncs, renames and uncached reads block only the calling worker.
 pub(crate) struct RuntimeDisk<D>(pub(crate) D);
 
 struct RuntimeFile(Arc<dyn DiskFile>);
@@ -84,7 +86,8 @@ mod tests {
 
     use super::*;
 
-    /// A disk that answers only after a task of the runtime has echoed on its socket, and fails where none does.
+    /// A disk that completes an operation only after a task of the runtime has echoed on its socket, and fails if none
+    /// does.
     #[derive(Clone)]
     struct SlowDisk(Arc<UnixDatagram>);
 
@@ -174,7 +177,7 @@ mod tests {
             rest().await;
             Disk::rename(&disk, dir.path(), dir.path()).unwrap();
             rest().await;
-            // The kernel answers a read past the end as it does one into a cold page: with fewer bytes.
+            // A read past the end looks like a read into an uncached page: it returns fewer bytes.
             if matches!(read_now(&*file, &mut [0; 9], 2), Ok(Reading::Read(4) | Reading::Cold)) {
                 assert_eq!(read(&*file, 9, 2), b"ader");
             }

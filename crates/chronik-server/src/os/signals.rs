@@ -1,4 +1,4 @@
-//! Signals. They are waited for on a thread of their own, so that a node that hangs can still be ended.
+//! Signal handling. It has its own thread, so that a hung node can still be stopped.
 
 use std::fmt;
 use std::io;
@@ -6,12 +6,12 @@ use std::io;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc::UnboundedSender;
 
-/// Why the process is to end.
+/// The reason for a shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stop {
-    /// Somebody asked for it.
+    /// A signal was received.
     Signal(&'static str),
-    /// A part of the process has failed that it cannot do without.
+    /// An essential component has failed.
     Failed,
     /// The cluster has removed this node.
     Removed,
@@ -20,20 +20,20 @@ pub enum Stop {
 impl fmt::Display for Stop {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Signal(name) => write!(f, "got {name}; a second one ends the process at once"),
+            Self::Signal(name) => write!(f, "got {name}; a second signal exits immediately"),
             Self::Failed => f.write_str("a part of this node has failed"),
             Self::Removed => f.write_str("the cluster has removed this node"),
         }
     }
 }
 
-/// What shells report for a process that this signal ended.
+/// The exit code that shells report for a process killed by this signal.
 fn exit_code(kind: SignalKind) -> i32 {
     128 + kind.as_raw_value()
 }
 
-/// Begins to listen to signals: the first SIGTERM or SIGINT is passed on, the second ends the process there and
-/// then. SIGHUP, which a closed terminal sends, is ignored, as SIGPIPE is by the Rust runtime.
+/// Starts handling signals. The first SIGTERM or SIGINT starts a graceful shutdown, and the second exits immediately.
+/// SIGHUP, which a closed terminal sends, is ignored, as SIGPIPE is by the Rust runtime.
 pub(crate) fn start(stops: UnboundedSender<Stop>) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
     let (mut terminate, mut interrupt, mut hang_up) = {

@@ -1,4 +1,4 @@
-//! What the process asks of the operating system, other than sockets and clocks.
+//! Operating system calls other than sockets and clocks: the data directory, resource limits and usage.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -8,8 +8,8 @@ use rustix::fs::Access;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use thiserror::Error;
 
-/// More open files than this are not asked for, however many the system would allow: some kernels keep a table
-/// of that size.
+/// The highest limit on open files that is requested, even if the system allows more: some kernels allocate a table of
+/// that size.
 const OPEN_FILES_MAX: u64 = 1024 * 1024;
 
 /// Version 1 of control groups writes "no limit" as a number near the largest.
@@ -18,22 +18,22 @@ const UNLIMITED_MIN: u64 = 1 << 62;
 /// Why the data directory cannot be used.
 #[derive(Debug, Error)]
 pub enum DataDirError {
-    /// There is something else in its place.
+    /// The path exists but is not a directory.
     #[error("the data directory {} is not a directory; choose another with CHRONIK_DATA_DIR", path.display())]
     NotADirectory {
         /// The directory.
         path: PathBuf,
     },
-    /// It is not there and cannot be made.
+    /// It does not exist and cannot be created.
     #[error("cannot create the data directory {}: {source}; choose another with CHRONIK_DATA_DIR", path.display())]
     Create {
         /// The directory.
         path: PathBuf,
-        /// What the operating system says.
+        /// The operating system's error.
         #[source]
         source: io::Error,
     },
-    /// It belongs to somebody else.
+    /// This user lacks write access.
     #[error(
         "cannot write to the data directory {}: {source}; make it writable for this user, or choose another \
          with CHRONIK_DATA_DIR",
@@ -42,11 +42,11 @@ pub enum DataDirError {
     NotWritable {
         /// The directory.
         path: PathBuf,
-        /// What the operating system says.
+        /// The operating system's error.
         #[source]
         source: io::Error,
     },
-    /// What is in it cannot be told.
+    /// Its contents cannot be read.
     #[error(
         "cannot read the data directory {}: {source}; make all of it readable for this user, or choose another \
          with CHRONIK_DATA_DIR",
@@ -55,7 +55,7 @@ pub enum DataDirError {
     Unreadable {
         /// The directory.
         path: PathBuf,
-        /// What the operating system says.
+        /// The operating system's error.
         #[source]
         source: io::Error,
     },
@@ -68,7 +68,7 @@ pub enum DataDirError {
     Locked {
         /// The directory.
         path: PathBuf,
-        /// Who holds it locked, as far as the system tells.
+        /// The lock's holder, if the system reports it.
         holder: Option<LockHolder>,
     },
     /// Another system has written to it.
@@ -85,7 +85,7 @@ pub enum DataDirError {
         system: &'static str,
         /// The file or directory that shows it.
         evidence: String,
-        /// Who holds it locked, if anybody does.
+        /// The lock's holder, if it is locked.
         holder: Option<LockHolder>,
     },
 }
@@ -97,8 +97,7 @@ fn name_of(holder: Option<LockHolder>) -> String {
     }
 }
 
-/// What the operating system calls this boot; empty where it does not say, which makes every start one after a power
-/// loss.
+/// The kernel's boot id. It is empty if unavailable, and every start is then treated like one after a power loss.
 #[expect(clippy::disallowed_methods, reason = "the kernel's own file, of which no simulated disk knows")]
 pub(crate) fn boot_id() -> String {
     std::fs::read_to_string("/proc/sys/kernel/random/boot_id")
@@ -106,14 +105,14 @@ pub(crate) fn boot_id() -> String {
         .unwrap_or_default()
 }
 
-/// A seed that no other process has, from the operating system.
+/// A random seed from the operating system.
 pub(crate) fn random_seed() -> io::Result<[u8; 32]> {
     let mut seed = [0; 32];
     getrandom::fill(&mut seed).map_err(io::Error::other)?;
     Ok(seed)
 }
 
-/// Makes sure that there is a directory that can be written to, and returns its absolute path.
+/// Creates the data directory if necessary, checks that it is writable, and returns its absolute path.
 pub(crate) fn prepare_data_dir(path: &Path) -> Result<PathBuf, DataDirError> {
     let path =
         std::path::absolute(path).map_err(|source| DataDirError::Create { path: path.to_owned(), source })?;
@@ -130,7 +129,7 @@ pub(crate) fn prepare_data_dir(path: &Path) -> Result<PathBuf, DataDirError> {
     }
 }
 
-/// Makes a directory and those above it, and their names durable: whatever is synced within hangs on them.
+/// Creates a directory and its parents, and syncs their entries: the durability of every file inside depends on them.
 #[expect(
     clippy::disallowed_methods,
     reason = "the data directory is made before there is a disk to go through"
@@ -144,7 +143,7 @@ fn make_dir(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Keeps everybody but this user, and the system's administrator, out of a directory.
+/// Restricts a directory to this user and root.
 pub(crate) fn keep_private(path: &Path) -> io::Result<()> {
     use std::os::unix::fs::PermissionsExt as _;
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o700))
@@ -193,7 +192,7 @@ pub(crate) fn read_size(path: &str, field: &str) -> Option<u64> {
     value.trim().strip_suffix(" kB")?.parse::<u64>().ok()?.checked_mul(1024)
 }
 
-/// Raises the limit on open files as far as it goes, and returns it; `None` where there is none.
+/// Raises the soft limit on open files as far as allowed, and returns it; `None` if unlimited.
 pub(crate) fn raise_open_files_limit() -> Option<u64> {
     let mut limit = getrlimit(Resource::Nofile);
     let wanted = limit.maximum.map_or(OPEN_FILES_MAX, |maximum| maximum.min(OPEN_FILES_MAX));
@@ -208,7 +207,7 @@ pub(crate) fn raise_open_files_limit() -> Option<u64> {
     limit.current
 }
 
-/// What this process uses of the machine; `None` where the system does not say.
+/// The process's resource usage. A field is `None` if the system does not report it.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Usage {
     /// Processor time, in milliseconds.
@@ -225,7 +224,7 @@ pub(crate) struct Usage {
     pub(crate) open_files_max: Option<u64>,
 }
 
-/// Asks the system what this process uses.
+/// Reads the process's resource usage.
 #[expect(clippy::disallowed_methods, reason = "the kernel's own files, of which no simulated disk knows")]
 pub(crate) fn usage() -> Usage {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
@@ -234,8 +233,8 @@ pub(crate) fn usage() -> Usage {
     Usage { open_file_count, open_files_max, ..parse_stat(&stat, rustix::param::page_size() as u64) }
 }
 
-/// Reads a line of `/proc/PID/stat`. The second field, the program's name, may hold anything, so fields are counted from
-/// behind it.
+/// Parses a line of `/proc/PID/stat`. The second field, the program's name, may contain anything, so fields are counted
+/// from its end.
 fn parse_stat(stat: &str, page_bytes: u64) -> Usage {
     let behind_name = stat.rsplit_once(") ").map_or("", |(_, rest)| rest);
     let fields: Vec<&str> = behind_name.split_ascii_whitespace().collect();
@@ -263,7 +262,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_the_process_uses_is_read_behind_its_name() {
+    fn usage_is_parsed_after_the_program_name() {
         let line = "7 (a) b (c) S 1 7 7 0 -1 4194560 100 0 0 0 250 50 0 0 20 0 9 0 1000 4096000 300 1";
         let usage = parse_stat(line, 4096);
         assert_eq!((usage.thread_count, usage.virtual_bytes), (Some(9), Some(4_096_000)));
@@ -290,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn data_directories() {
+    fn the_data_directory_is_created_or_rejected() {
         let dir = tempfile::tempdir().expect("a directory");
         let made = prepare_data_dir(&dir.path().join("a/b")).expect("made");
         assert!(made.is_absolute() && made.is_dir());
@@ -304,12 +303,12 @@ mod tests {
         );
         let error = prepare_data_dir(&file.path().join("below")).expect_err("below a file");
         assert!(matches!(error, DataDirError::Create { .. }), "{error}");
-        let error = prepare_data_dir(Path::new("/proc/nothing/here")).expect_err("nobody may make one there");
+        let error = prepare_data_dir(Path::new("/proc/nothing/here")).expect_err("/proc is not writable");
         assert!(matches!(error, DataDirError::Create { .. }), "{error}");
     }
 
     #[test]
-    fn the_limit_on_open_files_is_raised_to_what_is_allowed() {
+    fn the_limit_on_open_files_is_raised_to_the_hard_limit() {
         let raised = raise_open_files_limit();
         let limit = getrlimit(Resource::Nofile);
         assert_eq!(limit.current, raised);

@@ -14,14 +14,14 @@ use crate::config::{Peer, Peers};
 /// The file below the data directory. Older builds ignore it.
 const IDENTITY_FILE: &str = "raft/identity";
 
-/// Where this node is, and where it dials the members.
+/// This node's address, and the addresses at which it dials the members.
 #[derive(Debug)]
 pub(super) struct Addresses {
     data_dir: PathBuf,
     own: Peer,
     list: Vec<Peer>,
     file: Mutex<IdentityFile>,
-    /// What the disk has. It is locked during a write.
+    /// The file's content on disk. Locked during a write.
     written: Mutex<String>,
     change: OnceLock<AddressChange>,
     /// The members as they were stored at the start.

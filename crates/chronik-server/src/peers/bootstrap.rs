@@ -30,7 +30,7 @@ const DECIDE_MS: u64 = 5;
 const PROBE_PAUSE_MS: u64 = 200;
 /// The prefix of the metadata log's files.
 const WAL_PREFIX: &str = "wal-";
-/// An `ApiVersions` v0 request with correlation id 1, which a broker answers before authentication.
+/// An `ApiVersions` v0 request with correlation id 1, which a broker serves before authentication.
 const API_VERSIONS_REQUEST: [u8; 14] = [0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 1, 0xff, 0xff];
 /// How a TLS listener's alert begins.
 const TLS_ALERT: [u8; 2] = [0x15, 0x03];
@@ -144,7 +144,7 @@ async fn listen(sockets: &[TcpListener], survey: &Arc<Mutex<Survey>>, proof: &No
     }
 }
 
-/// Records who dials this node, and tells the caller to retry.
+/// Records the node that dialled this one, and refuses it with "retry later".
 async fn respond(
     socket: TcpStream,
     survey: Arc<Mutex<Survey>>,

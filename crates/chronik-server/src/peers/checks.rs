@@ -31,7 +31,7 @@ pub(super) async fn before_serving(shared: &Arc<Shared>) {
         shared.is_checked.send_replace(true);
         return await_metadata(shared).await;
     }
-    // A node that decides alone needs no peer to become ready, so it asks those in its list.
+    // A sole voter needs no peer to become ready, so it probes the nodes in its list.
     if shared.decide(|local| local.member_count() <= 1) {
         for peer in shared.peers.iter().flat_map(Peers::as_slice).filter(|peer| peer.id != shared.own_id) {
             other_cluster(shared, peer, false).await;

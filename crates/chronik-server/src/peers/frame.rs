@@ -1,7 +1,6 @@
-//! How bytes travel between nodes: frames with a length and a checksum.
+//! The framing of the Raft port: `length u32 | crc32c u32 | payload`, big-endian.
 //!
-//! `length u32 | crc32c u32 | payload`, big-endian. Nothing here trusts the length: it is bounded, and memory is
-//! taken as the bytes arrive.
+//! The length is untrusted: it is bounded, and memory is allocated only as bytes arrive.
 
 use std::io;
 
@@ -9,30 +8,30 @@ use bytes::{Bytes, BytesMut};
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
-/// What stands before a payload, in bytes.
+/// The size of the frame header.
 const HEADER_BYTES: usize = 8;
 
-/// Memory that is taken for a payload before any of it has arrived; what a peer really sends decides about more.
+/// The memory allocated before any payload has arrived. The buffer then grows with the bytes received.
 const FIRST_READ_BYTES_MAX: usize = 64 << 10;
 
-/// Why a frame cannot be read. The connection that it came from is of no use any more.
+/// The reason a frame cannot be read. The connection is unusable afterwards.
 #[derive(Debug, Error)]
 pub(crate) enum FrameError {
-    /// The connection has ended.
+    /// The connection was closed.
     #[error("the connection was closed")]
     Closed,
-    /// The network.
+    /// A network error.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// A length that no frame of this kind has.
-    #[error("a frame of {len_bytes} bytes was announced, and {max_bytes} is the most")]
+    /// The length exceeds the limit for this kind of frame.
+    #[error("a frame of {len_bytes} bytes exceeds the limit of {max_bytes}")]
     TooLarge {
         /// The length.
         len_bytes: usize,
         /// The bound.
         max_bytes: usize,
     },
-    /// The bytes are not those that were sent.
+    /// The checksum does not match.
     #[error("the checksum of a frame of {len_bytes} bytes does not match")]
     Corrupt {
         /// The length.
@@ -100,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_go_there_and_back() {
+    fn frames_round_trip() {
         let large = vec![7; 300_000];
         let bytes = written(&[b"", b"one", &large]);
         let mut rest = bytes.as_slice();
@@ -113,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_cut_changed_or_too_long_is_refused() {
+    fn truncated_corrupt_and_oversized_frames_are_rejected() {
         let bytes = written(&[b"payload"]);
         for len in 0..bytes.len() {
             let error = run(read_frame(&mut &bytes[..len], 100)).unwrap_err();
@@ -126,7 +125,7 @@ mod tests {
         }
         let error = run(read_frame(&mut bytes.as_slice(), 6)).unwrap_err();
         assert!(matches!(error, FrameError::TooLarge { len_bytes: 7, max_bytes: 6 }), "{error}");
-        // A length without bytes behind it takes no memory to speak of.
+        // A large length without a payload allocates almost nothing.
         let mut lie = bytes;
         lie[..4].copy_from_slice(&0x7fff_ffff_u32.to_be_bytes());
         let error = run(read_frame(&mut lie.as_slice(), usize::MAX)).unwrap_err();

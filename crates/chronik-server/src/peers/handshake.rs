@@ -1,19 +1,22 @@
-//! The first words between two nodes: who speaks, to whom, of which cluster, with which disk, and where it is.
+//! The Raft port's handshake, in which the connecting node states its id, its target, its cluster, its disk and its
+//! address.
 //!
-//! | from the node that connects | |
+//! | The connecting node sends | Notes |
 //! |---|---|
-//! | magic `CHRONIKR`, version u16 | so that anything else is seen at once |
-//! | frame: stream u8, from i32, to i32, cluster id, list of peers | texts carry their length in 4 bytes; an empty id is none |
-//! | from version 2 on: disk id u128, place | where the node is, as an entry of the list of peers |
+//! | magic `CHRONIKR`, version u16 | detects other protocols at once |
+//! | frame: stream u8, from i32, to i32, cluster id, peer list | strings have a 4-byte length; an empty id means none |
+//! | from version 2 on: disk id u128, address | the address is formatted as a peer list entry |
 //!
-//! The other side answers with magic and version too, and a frame: verdict u8; where it agrees, from version 2 on, its own disk
-//! id and cluster id; where it refuses, a text that says what to do. Whoever knows version 1 only answers a 2 with its number, and is asked again.
-//! Every later version begins with the same ten bytes.
+//! The accepting node responds with the magic, the version and a frame that starts with a verdict (u8). An acceptance
+//! continues, from version 2 on, with its own disk id and cluster id. A refusal continues with a text that gives the
+//! remedy. A node that knows only version 1 responds to version 2 with its own version, and the caller retries with
+//! that. Every later version starts with the same ten bytes.
 //!
-//! A node that accepts a probe sends one more frame, its [`chronik_identity::NodeStatus`]. Older builds neither send nor read it.
+//! A node that accepts a probe sends one more frame, its [`chronik_identity::NodeStatus`]. Older builds neither send
+//! nor read it.
 //!
-//! Version 3 is those ten bytes alone. Where the other side answers with the same, TLS follows, in which both prove that they know the
-//! cluster's secret, and in it the words of version 2.
+//! Version 3 consists of the ten bytes alone. If the peer responds with the same, a TLS handshake follows, which proves
+//! that both have the cluster secret. The version 2 handshake then runs inside TLS.
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 pub(crate) use chronik_identity::{About, Refusal, RefusalKind};
@@ -26,28 +29,28 @@ use crate::config::Peers;
 
 const MAGIC: [u8; 8] = *b"CHRONIKR";
 
-/// The version of what nodes say to each other, the handshake included.
+/// The version of the protocol between nodes, including the handshake.
 pub(crate) const VERSION: u16 = 2;
-/// What asks for TLS.
+/// The version that requests TLS.
 pub(crate) const VERSION_OF_TLS: u16 = 3;
-/// What builds of metadata formats 1 and 2 speak: they go by lists of peers alone.
+/// The version of builds with metadata formats 1 and 2, which identify members only by peer lists.
 pub(crate) const VERSION_OF_LISTS: u16 = 1;
 
-/// The longest first frame: a list of a thousand nodes fits.
+/// The maximum size of the first frame. A list of a thousand nodes fits.
 const HELLO_BYTES_MAX: usize = 64 << 10;
 
-/// What a connection is for.
+/// The purpose of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Stream {
     /// Messages of the metadata log, in order.
     Messages,
-    /// One snapshot of the metadata, beside the messages.
+    /// One metadata snapshot, sent separately from the messages.
     Snapshot,
-    /// One request of a Kafka client that another node is to answer.
+    /// One Kafka request, forwarded to another node.
     Request,
-    /// The wish to be taken into the cluster.
+    /// A request to join the cluster.
     Join,
-    /// The question whether a node is there, and with which disk.
+    /// A check of whether a node is there, and with which disk.
     Probe,
 }
 
@@ -55,7 +58,7 @@ impl Stream {
     const ALL: [Self; 5] = [Self::Messages, Self::Snapshot, Self::Request, Self::Join, Self::Probe];
 }
 
-/// What the node that connects says.
+/// The connecting node's handshake message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Hello {
     pub(crate) stream: Stream,
@@ -63,13 +66,13 @@ pub(crate) struct Hello {
     pub(crate) to: NodeId,
     /// The cluster that the node belongs to, once it belongs to one.
     pub(crate) cluster_id: Option<String>,
-    /// The list of peers in its one form; empty where the node was given none.
+    /// The peer list in normal form; empty if the node has none.
     pub(crate) peers: String,
-    /// What only nodes from version 2 on say.
+    /// The disk and address, from version 2 on.
     pub(crate) about: Option<About>,
 }
 
-/// What a node that agrees says of itself.
+/// The accepting node's handshake response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Greeting {
     /// The disk of its metadata log.
@@ -79,7 +82,7 @@ pub(crate) struct Greeting {
 }
 
 impl Hello {
-    /// The version in which it is said.
+    /// The protocol version of this message.
     fn version(&self) -> u16 {
         if self.about.is_some() { VERSION } else { VERSION_OF_LISTS }
     }
@@ -97,7 +100,7 @@ const REFUSAL_KINDS: [RefusalKind; 8] = [
     RefusalKind::Unfit,
 ];
 
-/// Why there is no conversation.
+/// The reason a handshake failed.
 #[derive(Debug, Error)]
 pub(crate) enum HandshakeError {
     /// There is no connection.
@@ -109,17 +112,17 @@ pub(crate) enum HandshakeError {
     /// The connection failed.
     #[error(transparent)]
     Frame(#[from] FrameError),
-    /// Whoever it is, it is no node of Chronik.
-    #[error("the other side does not speak as a node of Chronik")]
+    /// The peer is not a Chronik node.
+    #[error("the peer is not a Chronik node")]
     NotChronik,
     /// A node of another version.
-    #[error("the other node speaks version {found} of the protocol between nodes, and this one {VERSION}")]
+    #[error("the other node uses version {found} of the protocol between nodes, and this one uses {VERSION}")]
     Version {
         /// Its version.
         found: u16,
     },
-    /// The words make no sense.
-    #[error("the other node's first words cannot be read")]
+    /// The handshake cannot be decoded.
+    #[error("the other node's handshake is malformed")]
     Malformed,
 }
 
@@ -129,7 +132,7 @@ impl From<std::io::Error> for HandshakeError {
     }
 }
 
-/// Says hello, and gives the other side's verdict.
+/// Sends the hello, and returns the peer's verdict.
 pub(crate) async fn introduce<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     hello: &Hello,
@@ -143,7 +146,7 @@ pub(crate) async fn introduce<S: AsyncRead + AsyncWrite + Unpin>(
     decode_verdict(answer).ok_or(HandshakeError::Malformed)
 }
 
-/// Asks for TLS, and gives the version in which the other side answers: [`VERSION_OF_TLS`] where it follows.
+/// Requests TLS, and returns the peer's version: [`VERSION_OF_TLS`] if it agrees.
 pub(crate) async fn ask_for_tls<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
 ) -> Result<u16, HandshakeError> {
@@ -151,7 +154,7 @@ pub(crate) async fn ask_for_tls<S: AsyncRead + AsyncWrite + Unpin>(
     read_opening(stream).await
 }
 
-/// Says that TLS follows.
+/// Writes the preamble that announces TLS.
 pub(crate) async fn agree_on_tls<S: AsyncWrite + Unpin>(stream: &mut S) -> std::io::Result<()> {
     let mut opening = MAGIC.to_vec();
     opening.extend_from_slice(&VERSION_OF_TLS.to_be_bytes());
@@ -159,7 +162,7 @@ pub(crate) async fn agree_on_tls<S: AsyncWrite + Unpin>(stream: &mut S) -> std::
     stream.flush().await
 }
 
-/// Hears who has connected, and spoken in the version `found`.
+/// Reads the hello of a peer whose preamble had version `found`.
 pub(crate) async fn hear<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     found: u16,
@@ -170,13 +173,13 @@ pub(crate) async fn hear<S: AsyncRead + AsyncWrite + Unpin>(
     decode_hello(read_frame(stream, HELLO_BYTES_MAX).await?, found).ok_or(HandshakeError::Malformed)
 }
 
-/// Says which version this node speaks, so that the other side, which speaks another, can name both as well.
+/// Sends this node's version to a peer with another version, so that both can report the mismatch.
 pub(crate) async fn tell_version<S: AsyncWrite + Unpin>(stream: &mut S, found: u16) -> HandshakeError {
     let told = write_opening(stream, VERSION, &[]).await;
     told.map_or_else(HandshakeError::from, |()| HandshakeError::Version { found })
 }
 
-/// Tells who has connected what it is to expect.
+/// Sends the verdict on a hello.
 pub(crate) async fn answer<S: AsyncWrite + Unpin>(
     stream: &mut S,
     hello: &Hello,
@@ -199,7 +202,7 @@ async fn write_opening<W: AsyncWrite + Unpin>(
     writer.flush().await
 }
 
-/// Reads which version the other side speaks.
+/// Reads the preamble, and returns the peer's version.
 pub(crate) async fn read_opening<R: AsyncRead + Unpin>(reader: &mut R) -> Result<u16, HandshakeError> {
     let mut magic = [0; MAGIC.len()];
     if let Err(error) = reader.read_exact(&mut magic).await {
@@ -309,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn hellos_and_verdicts_go_there_and_back() {
+    fn hellos_and_verdicts_round_trip() {
         for stream in Stream::ALL {
             for cluster_id in [None, Some("c".to_owned())] {
                 for about in [None, hello().about] {
@@ -332,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn cut_and_changed_words_never_panic() {
+    fn truncated_and_corrupt_hellos_never_panic() {
         let bytes = encode_hello(&hello());
         for len in 0..bytes.len() {
             assert_eq!(decode_hello(Bytes::copy_from_slice(&bytes[..len]), VERSION), None, "{len}");
@@ -340,7 +343,7 @@ mod tests {
         for position in 0..bytes.len() {
             let mut changed = bytes.to_vec();
             changed[position] ^= 0xff;
-            // Some are other valid words; what matters is that each gives an answer.
+            // Some are other valid hellos; decoding only has to return.
             drop(decode_hello(changed.into(), VERSION));
         }
         let mut longer = bytes.to_vec();
@@ -350,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn strangers_and_other_versions_are_told_apart() {
+    fn other_protocols_and_other_versions_are_distinguished() {
         let run = |bytes: &'static [u8]| {
             let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
             runtime.block_on(async {

@@ -1,7 +1,7 @@
-//! The connections that peers open to this node.
+//! Accepts connections on the Raft port.
 //!
-//! Whoever connects has to say within a short time which node it is; what does not speak the protocol, or not by the
-//! same list of peers, is sent away. Only then are frames read.
+//! A caller must complete the handshake within a short time. It is rejected if it uses another protocol or fails
+//! validation, for example with a different peer list. Frames are read only after that.
 
 use std::io;
 use std::sync::Arc;
@@ -23,13 +23,13 @@ use super::validation::{record_address, validate};
 use super::{Shared, checks, join, requests};
 use crate::os::open_files::{CONNECTIONS_PER_PEER_MAX, STRANGERS_MAX};
 
-/// How long whoever connects may take to say who it is, in milliseconds.
+/// The handshake timeout, in milliseconds.
 pub(super) const HELLO_MS_MAX: u64 = 2_000;
-/// The largest message beside a snapshot: one entry of the greatest size, and its surroundings.
+/// The maximum size of a message other than a snapshot: one maximum-size entry plus overhead.
 const FRAME_BYTES_MAX: usize = 2 * PROPOSAL_BYTES_MAX;
 /// Messages smaller than this share a system call.
 const READ_BUFFER_BYTES: usize = 64 << 10;
-/// The pause after an accept that failed for want of descriptors or memory.
+/// The pause after an accept fails for lack of descriptors or memory.
 pub(super) const ACCEPT_PAUSE_MS: u64 = 100;
 
 /// One listening socket.
@@ -66,7 +66,7 @@ impl Socket {
     }
 }
 
-/// Who has connected, and whether he has proved that he knows the secret.
+/// Reads the caller's hello, over TLS if requested. Also returns whether the caller has authenticated with the secret.
 pub(super) async fn hear(
     proof: &NodeProof,
     mut socket: TcpStream,
@@ -92,8 +92,8 @@ async fn run(shared: Arc<Shared>, socket: TcpStream, permit: OwnedSemaphorePermi
         let (mut stream, hello, is_proved) = hear(&shared.proof, socket).await?;
         if !is_proved && shared.proof.is_wanted_of_all() {
             let text = format!(
-                "the cluster of node {} is secured, and node {} has not proved that it belongs to it; set CHRONIK_CLUSTER_SECRET there \
-                 to what it is on the other nodes",
+                "the cluster of node {} is secured, and node {} has not authenticated; set \
+                 CHRONIK_CLUSTER_SECRET there to the same value as on the other nodes",
                 shared.own_id, hello.from
             );
             let verdict = Err(Refusal { kind: RefusalKind::Unfit, text });
@@ -126,7 +126,7 @@ async fn run(shared: Arc<Shared>, socket: TcpStream, permit: OwnedSemaphorePermi
             return;
         }
         Err(_) => {
-            tracing::debug!("A connection from {from} to the Raft port did not say who it is");
+            tracing::debug!("A connection from {from} to the Raft port timed out in the handshake");
             return;
         }
     };
@@ -154,7 +154,7 @@ async fn run(shared: Arc<Shared>, socket: TcpStream, permit: OwnedSemaphorePermi
     }
     if hello.stream == Stream::Request {
         if let Err(error) = requests::answer(&shared, hello.from, stream).await {
-            tracing::debug!("A request that node {} passed on was not answered: {error}", hello.from);
+            tracing::debug!("A request forwarded by node {} got no response: {error}", hello.from);
         }
         return;
     }

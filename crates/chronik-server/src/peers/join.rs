@@ -1,11 +1,12 @@
-//! How a node is taken into a cluster that runs.
+//! Admits a node to a running cluster.
 //!
-//! 1. It asks any member, at an address of `cluster.join` or of its list of peers. Who does not lead names the leader.
-//! 2. The leader connects to where the node says that it is: one that it does not reach could never be sent anything.
-//! 3. It writes the node into the metadata, and names all members. The node is a learner of the metadata log soon after, is sent a
-//!    snapshot, registers and serves.
+//! 1. The node sends a join request to any member, at an address from `cluster.join` or its peer list. A member that is
+//!    not the leader redirects it to the leader.
+//! 2. The leader probes the node's advertised address, because an unreachable member could never receive anything.
+//! 3. The leader adds the node to the metadata and responds with all members. The node soon becomes a learner, receives
+//!    a snapshot, registers and serves.
 //!
-//! Each step may be done twice: a node that ends in between asks again, and is welcomed as the member that it is.
+//! Every step is idempotent: a node that restarts in between repeats its request and is accepted as an existing member.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,19 +27,19 @@ use super::outgoing::{ADMISSION_MS_MAX, NotConnected, ask_to_join};
 use super::probe::{probe, try_probe};
 use crate::config::{Contact, Peer, Peers};
 
-/// How long a leader tries to reach a node that wants to join, in milliseconds. A name server may learn its name only now, and
-/// a wrong address is to be refused within 5 s.
+/// How long the leader tries to reach a joining node, in milliseconds. The node's DNS name may be brand new, and a
+/// wrong address should be refused within 5 s.
 const REACH_MS_MAX: u64 = 4_000;
 /// The pause between two attempts, in milliseconds.
 const REACH_PAUSE_MS: u64 = 250;
-/// The pause before all are asked again, in milliseconds.
+/// The pause before all contacts are tried again, in milliseconds.
 const ASK_PAUSE_MS: u64 = 500;
-/// How many nodes one after the other may name another as the leader.
+/// The maximum number of consecutive redirects.
 const DETOURS_MAX: usize = 4;
-/// The longest welcome: a list of a thousand nodes fits.
+/// The maximum size of a join response. A list of a thousand nodes fits.
 const WELCOME_BYTES_MAX: usize = 256 << 10;
 
-/// What a cluster tells a node that it has taken in.
+/// The response to a successful join request.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Welcome {
     pub(super) cluster_id: String,
@@ -56,7 +57,7 @@ impl Welcome {
     }
 }
 
-/// Asks to be taken in whenever that is wanted, for as long as the runtime runs.
+/// Requests admission whenever `join_wanted` is notified, for as long as the runtime runs.
 pub(super) async fn run(shared: Arc<Shared>) {
     loop {
         shared.join_wanted.notified().await;
@@ -64,7 +65,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
         loop {
             match ask_all(&shared).await {
                 Ok(welcome) => {
-                    tracing::info!("This node was taken into cluster {}", welcome.cluster_id);
+                    tracing::info!("This node was admitted to cluster {}", welcome.cluster_id);
                     shared.taken_in(welcome);
                     break;
                 }
@@ -75,7 +76,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
                 Err(reason) => {
                     let text = reason.refusal.text;
                     if said.as_ref() != Some(&text) {
-                        tracing::info!("This node waits to be taken into a cluster: {text}");
+                        tracing::info!("This node is waiting to be admitted to a cluster: {text}");
                         said = Some(text);
                     }
                 }
@@ -85,14 +86,14 @@ pub(super) async fn run(shared: Arc<Shared>) {
     }
 }
 
-/// Why this node is not taken in.
+/// The reason this node was not admitted.
 struct NotTakenIn {
     refusal: Refusal,
-    /// Whether it makes no sense to ask again.
+    /// Whether retrying is pointless.
     is_final: bool,
 }
 
-/// Asks one node after the other until one has an answer.
+/// Tries each contact in turn, until one admits this node or refuses it permanently.
 async fn ask_all(shared: &Shared) -> Result<Welcome, NotTakenIn> {
     let text = "no node of a cluster is known".to_owned();
     let mut last = NotTakenIn { refusal: Refusal { kind: RefusalKind::NotYet, text }, is_final: false };
@@ -118,12 +119,12 @@ async fn ask(shared: &Shared, first: Contact) -> Result<Welcome, NotTakenIn> {
                 let welcome = read_frame(&mut stream, WELCOME_BYTES_MAX).await;
                 return match welcome.map(|bytes| Welcome::decode(&bytes)) {
                     Ok(Some(welcome)) => Ok(welcome),
-                    Ok(None) => waits(&contact, &"its answer cannot be read"),
+                    Ok(None) => waits(&contact, &"its response is malformed"),
                     Err(error) => waits(&contact, &error),
                 };
             }
             Err(NotConnected::Refused(refusal)) => refusal,
-            Err(NotConnected::PortClosed) => return waits(&contact, &"nobody listens there"),
+            Err(NotConnected::PortClosed) => return waits(&contact, &"connection refused"),
             Err(NotConnected::Other(error)) => return waits(&contact, &error),
         };
         match refusal.kind {
@@ -142,11 +143,11 @@ async fn ask(shared: &Shared, first: Contact) -> Result<Welcome, NotTakenIn> {
     waits(&contact, &"its cluster has no leader at the moment")
 }
 
-/// Answers a node that wants to be taken in.
+/// Handles a join request.
 pub(super) async fn answer(shared: &Arc<Shared>, hello: &Hello, mut stream: Stream) {
     let admitting = admit(shared, hello);
     let admitted = timeout(Duration::from_millis(ADMISSION_MS_MAX), admitting).await;
-    let admitted = admitted.unwrap_or_else(|_| not_yet("the cluster has not decided in time"));
+    let admitted = admitted.unwrap_or_else(|_| not_yet("the admission timed out"));
     let answering = async {
         let verdict = admitted.as_ref().map(|_| shared.greeting()).map_err(Refusal::clone);
         handshake::answer(&mut stream, hello, &verdict).await?;
@@ -157,7 +158,7 @@ pub(super) async fn answer(shared: &Arc<Shared>, hello: &Hello, mut stream: Stre
         Ok::<_, HandshakeError>(())
     };
     if let Err(error) = answering.await {
-        tracing::debug!("Node {} did not hear whether it is taken in: {error}", hello.from);
+        tracing::debug!("Cannot send the join response to node {}: {error}", hello.from);
     }
 }
 
@@ -169,10 +170,10 @@ fn refuse<T>(kind: RefusalKind, text: String) -> Result<T, Refusal> {
     Err(Refusal { kind, text })
 }
 
-/// Takes a node into this node's cluster, if it leads that.
+/// Admits a node to this node's cluster, if this node is the leader.
 async fn admit(shared: &Arc<Shared>, hello: &Hello) -> Result<Welcome, Refusal> {
     let (image, quorum) = (shared.raft.image(), shared.raft.quorum());
-    let Some(about) = &hello.about else { return not_yet("it speaks an older version") };
+    let Some(about) = &hello.about else { return not_yet("it uses an older protocol version") };
     let JoinPlan { cluster_id, member, existing } =
         plan_join(&image, &quorum, about, hello.cluster_id.as_deref())?;
     if existing != Some(&member) {
@@ -194,7 +195,7 @@ async fn admit(shared: &Arc<Shared>, hello: &Hello) -> Result<Welcome, Refusal> 
     Ok(Welcome { cluster_id: cluster_id.to_owned(), members })
 }
 
-/// Whether this node reaches the one that wants to join.
+/// Checks that the joining node is reachable at its advertised address.
 async fn reach(shared: &Shared, about: &About) -> Result<(), Refusal> {
     let Peer { id, host, raft_port, .. } = &about.place;
     let deadline = Instant::now() + Duration::from_millis(REACH_MS_MAX);
@@ -205,7 +206,7 @@ async fn reach(shared: &Shared, about: &About) -> Result<(), Refusal> {
             Ok(_) => "another node is there".to_owned(),
             Err(error) => error.to_string(),
         };
-        // No attempt begins that would end after the deadline, if it takes as long as the last.
+        // Skip an attempt that would end after the deadline if it took as long as the last one.
         if deadline <= Instant::now() + Duration::from_millis(REACH_PAUSE_MS) + began.elapsed() {
             let text = format!(
                 "node {} of the cluster does not reach node {id} at {host}:{raft_port} ({why}); set CHRONIK_ADVERTISE on node \
@@ -218,7 +219,7 @@ async fn reach(shared: &Shared, about: &About) -> Result<(), Refusal> {
     }
 }
 
-/// Writes the node into the metadata.
+/// Proposes the member record and waits for it to commit.
 async fn write_down(
     shared: &Shared,
     term: chronik_types::Term,
@@ -228,13 +229,13 @@ async fn write_down(
     let (sender, decided) = oneshot::channel();
     let command = AdmitNode::new(member).replacing(replaced);
     let told = Box::new(move |outcome| {
-        // The receiver is gone only when its time is over.
+        // The receiver is gone only after a timeout.
         drop(sender.send(outcome));
     });
     shared.raft.propose_as_leader(term, CommandBatch::new(vec![command.into()]), told);
     match decided.await {
         Ok(Ok(_)) => Ok(()),
-        // Another was faster under the same id.
+        // Another node with the same id was admitted first.
         Ok(Err(ProposeError::Refused { error: CommandError::OtherDisk { node, .. }, .. })) => {
             let place = shared.members().into_iter().find(|peer| peer.id == node);
             match place {
@@ -248,11 +249,11 @@ async fn write_down(
             refuse(RefusalKind::Unfit, cause)
         }
         Ok(Err(error)) => not_yet(&error.to_string()),
-        Err(_) => not_yet("its leader is about to end"),
+        Err(_) => not_yet("its leader is shutting down"),
     }
 }
 
-/// The nodes that are asked, each once.
+/// Removes duplicate contacts, keeping their order.
 pub(super) fn distinct(contacts: impl Iterator<Item = Contact>) -> Vec<Contact> {
     let mut seen = BTreeSet::new();
     contacts.filter(|contact| seen.insert(contact.clone())).collect()

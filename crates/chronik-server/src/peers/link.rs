@@ -1,7 +1,7 @@
-//! What waits to be sent to one peer.
+//! The outgoing queue and the candidate addresses of one peer.
 //!
-//! The Raft thread puts messages in and never waits; the connection's task takes them out. While there is no
-//! connection nothing is kept: what is new when the peer returns serves it better.
+//! The Raft thread enqueues messages without blocking, and the connection's task dequeues them. Nothing is queued while
+//! the peer is disconnected, because fresh messages are more useful once it returns.
 
 use std::os::fd::OwnedFd;
 
@@ -16,11 +16,11 @@ use tokio::sync::{Notify, watch};
 
 use crate::config::Peer;
 
-/// How long a connection counts as just lost, in milliseconds: what a cluster needs at most to agree on a broker that has ended,
-/// the controller perhaps.
+/// How long a connection counts as just lost, in milliseconds. This is the most that a cluster needs to agree that a
+/// broker, possibly the controller, has exited.
 const JUST_LOST_MS: u64 = 500;
 
-/// The way to one peer.
+/// The link to one peer.
 #[derive(Debug)]
 pub(crate) struct Link {
     /// The peer.
@@ -31,41 +31,43 @@ pub(crate) struct Link {
     pub(crate) message_queued: Notify,
     /// A snapshot waits.
     pub(crate) snapshot_queued: Notify,
-    /// The peer belongs to the cluster no longer.
+    /// Set when the peer is no longer a member.
     ended: watch::Sender<bool>,
 }
 
 #[derive(Debug, Default)]
 struct State {
     is_connected: bool,
-    /// The connection, to look at it.
+    /// A duplicate of the socket, for detecting a close.
     socket: Option<OwnedFd>,
-    /// When the last one ended.
+    /// When the last connection closed.
     lost_at: Option<MonotonicMs>,
     queue: PeerQueue,
     snapshot: Snapshot,
 }
 
-/// Where the peer is looked for. One that has moved says so when it connects, and what this node knows of it may be older.
+/// The candidate addresses of a peer. A peer that has moved reports its new address when it connects, and this node's
+/// metadata may be older.
 ///
-/// Example: the metadata has `localhost:9192` and the peer says that it is at `127.0.0.1:9292`. That is dialled next; if nobody
-/// answers there, the address of the metadata, that of this node's own list if it is another, and so on in turn.
+/// Example: the metadata has `localhost:9192`, and the peer reports `127.0.0.1:9292`. The reported address is dialled
+/// next. If that fails, the address from the metadata is tried, then the one from this node's peer list if it differs,
+/// and so on in rotation.
 #[derive(Debug)]
 struct Way {
-    /// Where the peer says that it is.
+    /// The address that the peer has reported.
     told: Option<Peer>,
-    /// Where the metadata has it, or the list of peers until there is some.
+    /// The address in the metadata, or in the peer list until there is metadata.
     listed: Peer,
-    /// Where this node's own list has it, or where it was before.
+    /// The address in this node's peer list, or the previous address.
     earlier: Option<Peer>,
-    /// How many addresses were tried in vain, one after the other.
+    /// The number of consecutive failed attempts.
     failed_count: usize,
-    /// Where it was found last.
+    /// The address of the last successful connection.
     reached: Option<Peer>,
 }
 
 impl Way {
-    /// All addresses, the one that is believed most first.
+    /// All distinct addresses, the preferred one first.
     fn places(&self) -> Vec<&Peer> {
         let mut places: Vec<&Peer> = Vec::new();
         for place in self.told.iter().chain([&self.listed]).chain(&self.earlier) {
@@ -91,7 +93,7 @@ enum Snapshot {
 }
 
 impl Link {
-    /// The way to a peer that this node has here in its metadata, and perhaps elsewhere in its list.
+    /// Creates a link from the peer's address in the metadata and, optionally, its address in the peer list.
     pub(crate) fn new(listed: Peer, earlier: Option<Peer>) -> Self {
         Self {
             id: listed.id,
@@ -103,12 +105,12 @@ impl Link {
         }
     }
 
-    /// The peer as this node knows of it, whatever it says itself.
+    /// The peer's address in the metadata, regardless of what the peer reports.
     pub(crate) fn peer(&self) -> Peer {
         self.way.lock().listed.clone()
     }
 
-    /// The metadata has the peer at this address from now on.
+    /// Updates the address from the metadata.
     pub(crate) fn is_listed_at(&self, peer: Peer) {
         let mut way = self.way.lock();
         if way.listed != peer {
@@ -118,26 +120,26 @@ impl Link {
         }
     }
 
-    /// The peer says that it is at this address.
+    /// Records the address that the peer reports.
     pub(crate) fn is_at(&self, told: &Peer) {
         let mut way = self.way.lock();
         way.told = (!is_same_place(told, &way.listed)).then(|| told.clone());
         way.failed_count = 0;
     }
 
-    /// The peer was found at this address.
+    /// Records the address of a successful connection.
     pub(crate) fn reached_at(&self, peer: &Peer) {
         self.way.lock().reached = Some(peer.clone());
     }
 
-    /// Where further connections go beside the one for messages: to where that one has found the peer. What the peer says of
-    /// itself may not lead there from here.
+    /// The address for additional connections: the one at which the message connection reached the peer. The peer's
+    /// reported address may be unreachable from here.
     pub(crate) fn place(&self) -> Peer {
         let reached = self.way.lock().reached.clone();
         reached.unwrap_or_else(|| self.target().0)
     }
 
-    /// The peer with the address to dial now, and whether that is the one that is believed most.
+    /// The address to dial next, and whether it is the preferred one.
     pub(crate) fn target(&self) -> (Peer, bool) {
         let way = self.way.lock();
         let places = way.places();
@@ -153,7 +155,7 @@ impl Link {
         Route { expected, connected: way.reached.clone().filter(|_| is_connected) }
     }
 
-    /// Where the peer says that it is, if this node knows it elsewhere.
+    /// The peer's reported address, if it differs from the metadata.
     #[cfg(test)]
     pub(crate) fn told(&self) -> Option<Peer> {
         self.way.lock().told.clone()
@@ -164,31 +166,31 @@ impl Link {
         1 < self.way.lock().places().len()
     }
 
-    /// The peer was not found: its next address is tried, where there are several.
+    /// Records a failed attempt, so that the next address is tried.
     pub(crate) fn not_found(&self) {
         let mut way = self.way.lock();
         way.failed_count = way.failed_count.wrapping_add(1);
     }
 
-    /// The peer belongs to the cluster no longer.
+    /// Closes the link, because the peer is no longer a member.
     pub(crate) fn end(&self) {
         self.ended.send_replace(true);
     }
 
-    /// Whether it does not.
+    /// Whether the link is closed.
     #[cfg(test)]
     pub(crate) fn has_ended(&self) -> bool {
         *self.ended.borrow()
     }
 
-    /// Waits until it does not.
+    /// Waits until the link is closed.
     pub(crate) async fn ended(&self) {
         let mut ended = self.ended.subscribe();
-        // The sender is this link's own.
+        // The link owns the sender, so this cannot fail.
         drop(ended.wait_for(|ended| *ended).await);
     }
 
-    /// Takes a message for the peer.
+    /// Queues a message for the peer.
     pub(crate) fn send(&self, message: PeerMessage) -> Result<(), Dropped> {
         let mut state = self.state.lock();
         if !state.is_connected {
@@ -209,7 +211,7 @@ impl Link {
         Ok(())
     }
 
-    /// From now on messages are taken.
+    /// Starts accepting messages.
     pub(crate) fn connected(&self, socket: Option<OwnedFd>) {
         let mut state = self.state.lock();
         state.socket = socket;
@@ -217,7 +219,7 @@ impl Link {
         state.is_connected = true;
     }
 
-    /// From now on messages are dropped, as are those that wait.
+    /// Drops the queued messages, and all further ones.
     pub(crate) fn disconnected(&self, now: MonotonicMs) {
         let mut state = self.state.lock();
         state.is_connected = false;
@@ -233,8 +235,8 @@ impl Link {
         self.state.lock().is_connected
     }
 
-    /// Whether the connection has ended a moment ago. The system knows that before the connection's task does, and a client that
-    /// has lost its own to the same process may ask at once.
+    /// Whether the connection closed a moment ago. The kernel knows before the connection's task does, and a client
+    /// that lost its own connection to the same process may send a request at once.
     pub(crate) fn was_just_lost(&self, now: MonotonicMs) -> bool {
         let state = self.state.lock();
         if state.is_connected {
@@ -243,12 +245,12 @@ impl Link {
         state.lost_at.is_some_and(|lost_at| now < lost_at.plus_ms(JUST_LOST_MS))
     }
 
-    /// The oldest message that waits.
+    /// Takes the oldest queued message.
     pub(crate) fn next_message(&self) -> Option<Bytes> {
         self.state.lock().queue.pop().map(|message| message.bytes)
     }
 
-    /// The snapshot that waits; no other is taken until [`Link::snapshot_ended`].
+    /// Takes the queued snapshot. No other is accepted until [`Link::snapshot_ended`].
     pub(crate) fn next_snapshot(&self) -> Option<Bytes> {
         let mut state = self.state.lock();
         match std::mem::take(&mut state.snapshot) {
@@ -263,13 +265,13 @@ impl Link {
         }
     }
 
-    /// The snapshot has arrived or been given up.
+    /// The snapshot was delivered or abandoned.
     pub(crate) fn snapshot_ended(&self) {
         self.state.lock().snapshot = Snapshot::None;
     }
 }
 
-/// Whether a peer has closed a connection, on which it says nothing otherwise.
+/// Whether the peer has closed the connection. It never sends anything on it otherwise.
 fn has_ended(socket: &OwnedFd) -> bool {
     !matches!(recv(socket, &mut [0], RecvFlags::PEEK | RecvFlags::DONTWAIT), Err(Errno::AGAIN | Errno::INTR))
 }
@@ -283,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_that_has_moved_is_looked_for_where_it_says_and_where_it_was_in_turn() {
+    fn the_reported_and_former_addresses_of_a_moved_peer_are_tried_in_turn() {
         let at =
             |host: &str, raft_port| Peer { id: NodeId(2), host: host.to_owned(), kafka_port: 1, raft_port };
         let link = Link::new(at("old", 2), None);
@@ -293,7 +295,11 @@ mod tests {
         link.is_at(&at("new", 2));
         assert_eq!(link.target(), (at("new", 2), true));
         link.not_found();
-        assert_eq!(link.target(), (at("old", 2), false), "nobody there says nothing of the peer");
+        assert_eq!(
+            link.target(),
+            (at("old", 2), false),
+            "a refusal at this address does not mean that the peer has exited"
+        );
         link.not_found();
         assert_eq!(link.target(), (at("new", 2), true));
         link.is_at(&at("old", 2));
@@ -306,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_kept_for_a_peer_that_is_away() {
+    fn nothing_is_queued_for_a_disconnected_peer() {
         let peer = Peer { id: NodeId(2), host: "localhost".to_owned(), kafka_port: 1, raft_port: 2 };
         let link = Link::new(peer, None);
         assert_eq!(link.send(message(1, false)), Err(Dropped));

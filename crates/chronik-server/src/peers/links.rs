@@ -1,4 +1,4 @@
-//! The ways to all other nodes: they come and go with the members of the cluster.
+//! The links to all other nodes, which follow the cluster's membership.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,7 +11,7 @@ use parking_lot::RwLock;
 use super::link::Link;
 use crate::config::Peer;
 
-/// The ways, by node.
+/// The links, by node id.
 #[derive(Debug, Default)]
 pub(crate) struct Links(RwLock<BTreeMap<NodeId, Arc<Link>>>);
 
@@ -24,17 +24,18 @@ impl Links {
         }
     }
 
-    /// The way to one node.
+    /// The link to one node.
     pub(crate) fn get(&self, node: NodeId) -> Option<Arc<Link>> {
         self.0.read().get(&node).cloned()
     }
 
-    /// All ways, by ascending node.
+    /// All links, by ascending node id.
     pub(crate) fn all(&self) -> Vec<Arc<Link>> {
         self.0.read().values().cloned().collect()
     }
 
-    /// Goes by these nodes from now on, and gives the ways that are new. Ways to others end, but for those that are `kept`.
+    /// Updates the links to match `peers`, and returns the new ones. Links to other nodes are closed, except for those
+    /// in `kept`.
     pub(crate) fn follow(
         &self,
         peers: impl Iterator<Item = Peer>,
@@ -78,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ways_come_and_go_with_the_members() {
+    fn links_follow_the_membership() {
         let at =
             |id: i32, host: &str| Peer { id: NodeId(id), host: host.to_owned(), kafka_port: 1, raft_port: 2 };
         let links = Links::default();
@@ -87,7 +88,11 @@ mod tests {
         let ids = |links: &[Arc<Link>]| links.iter().map(|link| link.id.get()).collect::<Vec<_>>();
         let (second, third) = (links.get(NodeId(2)).unwrap(), links.get(NodeId(3)).unwrap());
         let new = links.follow([at(2, "moved"), at(4, "d")].into_iter(), &BTreeSet::from([NodeId(3)]));
-        assert_eq!((ids(&new), ids(&links.all())), (vec![4], vec![2, 3, 4]), "3 has yet to be told");
+        assert_eq!(
+            (ids(&new), ids(&links.all())),
+            (vec![4], vec![2, 3, 4]),
+            "3 has not learned of its removal yet"
+        );
         assert_eq!(second.target().0.host, "moved");
         assert!(links.follow([at(2, "moved"), at(4, "d")].into_iter(), &BTreeSet::new()).is_empty());
         assert_eq!(ids(&links.all()), [2, 4]);

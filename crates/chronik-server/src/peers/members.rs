@@ -1,4 +1,4 @@
-//! Which cluster this node belongs to, and who else does: the metadata says it, and the ways to other nodes follow.
+//! Tracks this node's cluster and its members in the metadata, and keeps the links in step.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -16,17 +16,17 @@ use super::link::Link;
 use super::{Shared, outgoing};
 use crate::config::{Contact, Peer, Peers, REMEMBERED};
 
-/// How soon a node looks whether the quorum has changed without the metadata, in milliseconds.
+/// How often to poll for quorum changes that do not change the metadata, in milliseconds.
 const FOLLOW_MS_MAX: u64 = 1_000;
 
-/// Keeps ways to the members of the cluster, and remembers where they are, for as long as the runtime runs.
+/// Maintains links to the members and persists their addresses, for as long as the runtime runs.
 pub(super) async fn follow(shared: Arc<Shared>, changed: Arc<Notify>) {
     let mut last = None;
     loop {
         if shared.has_members() {
             let members = shared.members();
             let quorum = shared.raft.quorum();
-            // One that was forgotten has yet to be told so.
+            // An unregistered node keeps its link until it has learned of its removal.
             let kept = quorum.voters.iter().chain(&quorum.learners).copied().collect();
             shared.follow_members(&members, kept);
             let told = Peers::from(members).to_string();
@@ -38,19 +38,19 @@ pub(super) async fn follow(shared: Arc<Shared>, changed: Arc<Notify>) {
                 shared.give_up(Refusal::removed(shared.own_id));
             }
         }
-        // The time is up, or there is news: both are reasons to look.
+        // Check again after either a timeout or a change.
         drop(tokio::time::timeout(Duration::from_millis(FOLLOW_MS_MAX), changed.notified()).await);
     }
 }
 
-/// Notes where the cluster's nodes are, for the next start.
+/// Persists the members' addresses for the next start.
 async fn remember(path: PathBuf, members: String) {
     let writing = tokio::task::spawn_blocking(move || {
         let disk: &dyn chronik_disk::Disk = &chronik_disk::RealDisk;
         disk.replace_file(&path, members.as_bytes())
     });
     if let Ok(Err(error)) = writing.await {
-        tracing::debug!("Where the cluster's nodes are is not noted for the next start: {error}");
+        tracing::debug!("Cannot persist the members' addresses for the next start: {error}");
     }
 }
 
@@ -87,47 +87,47 @@ impl Shared {
         }
     }
 
-    /// Whether the metadata says who belongs to the cluster, as it does from format 3 on.
+    /// Whether the metadata has member records, as it does from format 3 on.
     pub(super) fn has_members(&self) -> bool {
         self.raft.image().members().len() != 0
     }
 
-    /// The members by the metadata, ascending.
+    /// The members in the metadata, by ascending id.
     pub(super) fn members(&self) -> Vec<Peer> {
         self.raft.image().members().map(|member| Peer::of(member)).collect()
     }
 
-    /// The list of peers in its one form; empty where there is none.
+    /// The peer list in normal form; empty if there is none.
     pub(super) fn list(&self) -> String {
         self.peers.as_ref().map(Peers::to_string).unwrap_or_default()
     }
 
-    /// Whom to ask to be taken into their cluster.
+    /// The addresses to send join requests to.
     pub(super) fn contacts(&self) -> Vec<Contact> {
         let links = self.links.all();
         let known = links.iter().map(|link| Contact::of(&link.place()));
         join::distinct(self.contacts.iter().cloned().chain(known))
     }
 
-    /// What this node says of itself to whom it speaks with.
+    /// This node's handshake response.
     pub(super) fn greeting(&self) -> Greeting {
         Greeting { disk_id: self.disk_id, cluster_id: self.cluster_id() }
     }
 
-    /// A node that speaks with this one belongs to this cluster, and so does this one.
+    /// Adopts the cluster id of a peer that has accepted this node, if this node has none yet.
     pub(super) fn belongs_to(&self, cluster_id: Option<String>) {
         if cluster_id.is_some() && self.raft.cluster_id().is_none() {
             *self.taken_in_by.lock() = cluster_id;
         }
     }
 
-    /// A cluster has taken this node in.
+    /// Records that a cluster has admitted this node.
     pub(super) fn taken_in(self: &Arc<Self>, welcome: Welcome) {
         *self.taken_in_by.lock() = Some(welcome.cluster_id);
         self.follow_members(welcome.members.as_slice(), BTreeSet::new());
     }
 
-    /// Connects to a peer from now on, for as long as it belongs to the cluster.
+    /// Starts the tasks that keep a peer connected for as long as it is a member.
     pub(super) fn open(self: &Arc<Self>, link: Arc<Link>) {
         let (shared, way) = (Arc::clone(self), Arc::clone(&link));
         tokio::spawn(async move {

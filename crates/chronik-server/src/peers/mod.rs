@@ -1,12 +1,12 @@
-//! How nodes of a cluster reach each other: the messages of the metadata log over TCP.
+//! The Raft port: the TCP transport of the metadata log.
 //!
-//! Each node listens on its Raft port and keeps one outgoing connection to every peer; what it receives comes in on
-//! the connections of the others. Snapshots go on connections of their own, so that heartbeats never wait behind
-//! them. The tasks run on threads of their own, which write no records and so never wait for a disk; the Raft thread
-//! puts messages into queues and is handed what arrives, and waits for neither.
+//! Each node listens on its Raft port and keeps one outgoing connection to every peer; it receives on the connections
+//! that the peers open. Snapshots use separate connections, so that heartbeats never wait behind them. The tasks run on
+//! dedicated threads, which write no records and so never wait for a disk. The Raft thread exchanges messages with them
+//! through queues, without blocking.
 //!
-//! A connection that closes is tried again at once. If that is refused, the process at the other end is gone: a
-//! follower of it need not wait for its election timeout, and a leader can fence it.
+//! A closed connection is retried at once. If that is refused, the peer's process has exited: its followers need not
+//! wait for the election timeout, and a leader can fence it.
 
 mod addresses;
 mod bootstrap;
@@ -49,12 +49,12 @@ use links::Links;
 pub use links::PeerTransport;
 pub(crate) use replica_guard::ReplicaGuard;
 
-/// After a peer has refused this node, how long others have to agree with it, in milliseconds. A node that a majority
-/// agrees with is right, and goes on.
+/// After a peer has refused this node, how long the others have to accept it, in milliseconds. A node that a majority
+/// accepts keeps running.
 const DISAGREEMENT_GRACE_MS: u64 = 1_000;
 
-/// How long the first of the followers waits with an election when the leader is gone, in milliseconds. The others hold
-/// their votes back until they too have found out that it is, which takes them as long as it took this one.
+/// How long the first follower delays its election after the leader has exited, in milliseconds. The others withhold
+/// their votes until they have noticed the exit too, which takes them about as long.
 const CAMPAIGN_DELAY_MS: u64 = 30;
 
 /// The queues to all peers. They exist before the Raft thread does, which sends into them.
@@ -94,42 +94,42 @@ impl PeerLinks {
         }
     }
 
-    /// What the Raft thread sends through.
+    /// The transport for the Raft thread.
     pub fn transport(&self) -> PeerTransport {
         PeerTransport(Arc::clone(&self.links))
     }
 
-    /// The metadata may have other members.
+    /// Signals that the membership may have changed.
     pub fn members_changed(&self) {
         self.members_changed.notify_one();
     }
 }
 
-/// Who this node is for the others.
+/// This node's identity towards its peers.
 #[derive(Clone, Debug)]
 pub struct Identity {
-    /// Where they reach it.
+    /// Its id and addresses.
     pub place: Peer,
     /// The disk of its metadata log.
     pub disk_id: DiskId,
-    /// Its own list of peers, if it was given one.
+    /// Its configured peer list, if any.
     pub peers: Option<Peers>,
-    /// Whom it asks to be taken into their cluster.
+    /// The addresses to send join requests to.
     pub contacts: Vec<Contact>,
-    /// For how many others there is room.
+    /// The number of peers that its connection limits allow for.
     pub peer_count: usize,
-    /// What tells its process from another with the same id.
+    /// Distinguishes its process from another with the same node id.
     pub process: Process,
-    /// How it proves that it belongs to the cluster.
+    /// How it authenticates to peers.
     pub proof: NodeProof,
 }
 
 /// Why this node cannot be part of its cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Disagreement {
-    /// Whether it has been removed, and does not help to start it again.
+    /// Whether it was removed, in which case a restart does not help.
     pub is_removed: bool,
-    /// What to write, or to do.
+    /// The cause and the remedy.
     pub text: String,
 }
 
@@ -140,12 +140,12 @@ pub struct PeerNetwork {
     disagreed: watch::Receiver<Option<Disagreement>>,
 }
 
-/// What the tasks share.
+/// The state that the tasks share.
 struct Shared {
     own_id: NodeId,
     place: Peer,
     disk_id: DiskId,
-    /// The list of peers, which those who found a cluster must have in common.
+    /// The peer list, which must be equal on all nodes that bootstrap a cluster.
     peers: Option<Peers>,
     contacts: Vec<Contact>,
     peer_count: usize,
@@ -153,31 +153,33 @@ struct Shared {
     process: Process,
     links: Arc<Links>,
     addresses: Arc<Addresses>,
-    /// False while a node that has moved looks for its original. It neither opens nor accepts connections meanwhile.
+    /// False while a moved node checks that it is not still running at its former address. Until then it neither opens
+    /// nor accepts connections.
     is_connecting: AtomicBool,
-    /// Whether the checks of the start have passed.
+    /// Whether the startup checks have passed.
     is_checked: watch::Sender<bool>,
-    /// Whether a conflict with another cluster ends the process.
+    /// Whether a conflict with another cluster is shutting the process down.
     is_stopping: AtomicBool,
-    /// Ends the process.
+    /// Shuts the process down.
     on_failure: OnFailure,
-    /// This node wants to be taken into a cluster.
+    /// Notified when this node should request admission.
     join_wanted: Notify,
-    /// The cluster that has taken it in, until its metadata says so.
+    /// The cluster that has admitted this node, until its own metadata has the id.
     taken_in_by: Mutex<Option<String>>,
     raft: RaftHandle,
-    /// The newest incoming connection of each peer and kind; notified when a newer one takes its place.
+    /// The newest incoming connection per peer and purpose; notified when a newer one replaces it.
     incoming: Mutex<BTreeMap<(NodeId, Stream), Arc<Notify>>>,
-    /// How many connections each peer's messages are being read from.
+    /// The number of open message connections from each peer.
     receiving: Mutex<BTreeMap<NodeId, isize>>,
-    /// Peers that have agreed to speak with this node.
+    /// The peers that have accepted this node.
     agreed: Mutex<BTreeSet<NodeId>>,
-    /// What peers have said when they refused, so that each is logged once.
+    /// The refusals logged so far, so that each is logged once.
     refusals: Mutex<BTreeSet<(NodeId, String)>>,
     disagreement: watch::Sender<Option<Disagreement>>,
-    /// This end of each connection that introduces itself now: one that comes in from there is this node's own.
+    /// The local addresses of outgoing connections that are in the handshake. An incoming connection from one of them
+    /// is from this node itself.
     introducing: Mutex<BTreeSet<SocketAddr>>,
-    /// What answers the requests that peers pass on, once there is a broker.
+    /// Handles forwarded requests, once the broker exists.
     service: OnceLock<Arc<dyn Service>>,
     clock: Clock,
 }
@@ -246,20 +248,20 @@ impl PeerNetwork {
         Self { shared, runtime: tokio::runtime::Handle::current(), disagreed }
     }
 
-    /// Sets what answers the requests that peers pass on. Only the first call counts.
+    /// Sets the handler for forwarded requests. Only the first call has an effect.
     pub fn serve(&self, service: Arc<dyn Service>) {
         if self.shared.service.set(service).is_err() {
-            tracing::debug!("requests of peers are answered already");
+            tracing::debug!("The handler for forwarded requests is already set");
         }
     }
 
-    /// Waits until it is clear that this node's configuration is not that of its peers, or that it was removed, and says what
-    /// to do. A node that serves already goes on where its configuration is at odds; one that is starting should stop.
+    /// Waits until this node's configuration is known to conflict with its peers', or the node was removed. After a
+    /// conflict, a serving node continues, but a starting node should stop.
     pub async fn disagreement(&self) -> Disagreement {
         self.disagreed_if(|_| true).await
     }
 
-    /// Waits until the checks of the start have passed. If one fails, [`PeerNetwork::disagreement`] returns instead.
+    /// Waits until the startup checks have passed. If one fails, [`PeerNetwork::disagreement`] returns instead.
     pub async fn checked(&self) {
         // The sender lives as long as `self`.
         drop(self.shared.is_checked.subscribe().wait_for(|is_checked| *is_checked).await);
@@ -270,7 +272,7 @@ impl PeerNetwork {
         self.shared.addresses.is_former_registration(broker)
     }
 
-    /// Waits until this node has been removed from its cluster, and says what to do.
+    /// Waits until this node has been removed from its cluster, and returns the message for the operator.
     pub async fn removal(&self) -> String {
         self.disagreed_if(|disagreement| disagreement.is_removed).await.text
     }
@@ -280,7 +282,7 @@ impl PeerNetwork {
         let told = disagreed.wait_for(|told| told.as_ref().is_some_and(&is_meant)).await;
         match told.map(|told| told.clone()) {
             Ok(Some(disagreement)) => disagreement,
-            // The network has ended, and has nothing to say any more.
+            // The network has shut down, so no disagreement can follow.
             Ok(None) | Err(_) => std::future::pending().await,
         }
     }
@@ -291,22 +293,22 @@ impl PeerNetwork {
         links.iter().filter(|link| link.is_connected()).map(|link| link.id).collect()
     }
 
-    /// The peers that are not connected now, and where they are looked for, ascending.
+    /// The disconnected peers with their addresses, by ascending id.
     pub fn missing(&self) -> Vec<String> {
         let links = self.shared.links.all();
         links.iter().filter(|link| !link.is_connected()).map(|link| link.peer().to_string()).collect()
     }
 }
 
-/// Ends of connections that are remembered while they introduce themselves: one for each peer and kind is usual.
+/// The maximum number of tracked outgoing handshakes. One per peer and purpose is usual.
 const INTRODUCING_MAX: usize = 256;
 
 impl Shared {
-    /// Notes this end of a connection that is about to introduce itself.
+    /// Records the local address of a connection that is about to send its hello.
     fn introduces(&self, own_end: SocketAddr) {
         let mut introducing = self.introducing.lock();
         if introducing.len() == INTRODUCING_MAX {
-            // Those that were given up half way are still in it.
+            // Entries of cancelled handshakes are never removed otherwise.
             introducing.clear();
         }
         introducing.insert(canonical(own_end));
@@ -317,22 +319,22 @@ impl Shared {
         self.introducing.lock().contains(&canonical(address))
     }
 
-    /// Nothing that this node could do by itself makes it part of the cluster.
+    /// Reports that this node cannot be part of the cluster without an operator's action.
     fn give_up(&self, refusal: Refusal) {
         let is_removed = refusal.kind == RefusalKind::Removed;
         if is_removed {
-            // Nobody speaks with it any more.
+            // No peer accepts its connections any more.
             self.links.all().iter().for_each(|link| link.end());
         }
         self.disagreement.send_replace(Some(Disagreement { is_removed, text: refusal.text }));
     }
 
-    /// A peer speaks with this node.
+    /// Records that a peer has accepted this node.
     fn agreed(&self, peer: NodeId) {
         self.agreed.lock().insert(peer);
     }
 
-    /// A peer does not speak with this node.
+    /// Handles a peer's refusal of this node.
     fn refused(self: &Arc<Self>, peer: NodeId, refusal: Refusal) {
         if refusal.kind == RefusalKind::Stranger {
             self.join_wanted.notify_one();
@@ -353,7 +355,7 @@ impl Shared {
         });
     }
 
-    /// Of how many nodes a majority is one: those who vote, or who are to found a cluster.
+    /// The size of the group whose majority counts: the voters, or the peer list before bootstrap.
     fn node_count(&self) -> usize {
         if self.cluster_id().is_some() {
             return self.raft.quorum().voters.len();
@@ -361,8 +363,8 @@ impl Shared {
         self.peers.as_ref().map_or(1, |peers| peers.as_slice().len())
     }
 
-    /// This node has reached itself at the address of another: whatever its peers say, it must not go on under this id,
-    /// unless the other may be elsewhere.
+    /// Handles this node having reached itself at another node's address. It must not continue under this id, even if
+    /// its peers accept it, unless the other node has further candidate addresses.
     fn reached_itself_as(&self, other: NodeId) {
         if self.links.get(other).is_some_and(|link| link.has_several_places()) {
             return;
@@ -378,18 +380,22 @@ impl Shared {
     /// Logs a refusal, given or received, the first time.
     fn note_refusal(&self, peer: NodeId, refusal: &Refusal) {
         if self.is_new(peer, &refusal.text) {
-            tracing::warn!("Nodes {} and {peer} do not speak: {}", self.own_id, refusal.text);
+            tracing::warn!(
+                "The handshake between nodes {} and {peer} was refused: {}",
+                self.own_id,
+                refusal.text
+            );
         }
     }
 
-    /// Whether nothing was logged yet in these words about a peer.
+    /// Whether this text has not been logged for this peer yet.
     fn is_new(&self, peer: NodeId, text: &str) -> bool {
         let mut refusals = self.refusals.lock();
-        // As many as there are nodes and settings to get wrong; more are the same over again.
+        // The limit covers every combination of node and misconfiguration; further entries would be repeats.
         refusals.len() < REFUSALS_REMEMBERED_MAX && refusals.insert((peer, text.to_owned()))
     }
 
-    /// Notes that a connection with a peer's messages is read from now on, or no longer.
+    /// Adjusts the count of open message connections from a peer.
     fn receiving_from(&self, peer: NodeId, change: isize) {
         let mut receiving = self.receiving.lock();
         let count = receiving.entry(peer).or_default();
@@ -400,20 +406,20 @@ impl Shared {
         self.raft.image().broker(peer).map(|broker| broker.epoch)
     }
 
-    /// A peer's process is gone: its port refuses connections.
+    /// Handles the exit of a peer's process, detected by its port refusing connections.
     fn gone(self: &Arc<Self>, peer: NodeId) {
-        // A follower is told as well: it may be the next leader, and knows then whom to fence.
+        // Followers are notified too: one may become the leader, and must then fence the peer.
         let registered = self.registered_epoch(peer);
         let shared = Arc::clone(self);
         tokio::spawn(async move {
-            // What it sent before it ended is heard first: it must not sound like a return.
+            // Deliver the peer's last messages first, or they would look like a restart.
             for _ in 0..LAST_WORDS_CHECKS_MAX {
                 if shared.receiving.lock().get(&peer).is_none_or(|count| *count <= 0) {
                     break;
                 }
                 tokio::time::sleep(Duration::from_millis(LAST_WORDS_CHECK_MS)).await;
             }
-            // One that has registered anew meanwhile is another process.
+            // If the peer has registered again by now, it is a new process.
             if shared.registered_epoch(peer) == registered {
                 shared.raft.peer_gone(peer);
             }
@@ -435,10 +441,10 @@ impl Shared {
     }
 }
 
-/// How often to look whether the last words of a peer that is gone have been read, in milliseconds. The system has closed
-/// its end already, so that this takes no longer than reading them.
+/// How often to check whether an exited peer's last messages have been read, in milliseconds. The kernel has already
+/// closed its end, so this takes only as long as reading them.
 const LAST_WORDS_CHECK_MS: u64 = 5;
-/// How many times to look at most: half a second.
+/// The maximum number of checks: half a second.
 const LAST_WORDS_CHECKS_MAX: u64 = 100;
 
 /// Distinct refusals that are remembered.

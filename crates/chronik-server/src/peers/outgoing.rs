@@ -1,14 +1,14 @@
-//! The connections that this node opens.
+//! The connections that this node opens to its peers.
 //!
-//! | state | what happens | next |
+//! | State | Event | Next state |
 //! |---|---|---|
-//! | away | connecting fails | away, after a pause that doubles |
-//! | away | connected, and the peer agrees | connected |
-//! | away | connected, and the peer refuses | away, after the longest pause |
-//! | connected | closed, or a write fails | away, and tried at once, or after a pause where that comes soon and again and again |
+//! | disconnected | connecting fails | disconnected, with exponential backoff |
+//! | disconnected | the peer accepts the handshake | connected |
+//! | disconnected | the peer refuses the handshake | disconnected, with the maximum backoff |
+//! | connected | closed, or a write fails | disconnected; retried at once, or with backoff if connections keep closing quickly |
 //!
-//! A connection that is refused by the system says that the peer's process is gone, where the address is the one that is believed
-//! most. Where there are several they are tried in turn.
+//! "Connection refused" at the preferred address means that the peer's process has exited. If a peer has several
+//! addresses, they are tried in turn.
 
 use std::io;
 use std::os::fd::AsFd as _;
@@ -38,34 +38,34 @@ const PAUSE_MS_MIN: u64 = 20;
 const PAUSE_MS_MAX: u64 = 500;
 /// How long connecting may take, handshake included, in milliseconds.
 const CONNECT_MS_MAX: u64 = 2_000;
-/// How long a peer's host may take to answer the first packet, in milliseconds. Where packets were lost another attempt
-/// is made at once then, and not when the system would: it waits twice as long each time.
+/// The TCP connect timeout, in milliseconds. After packet loss, a new attempt is faster than the kernel's SYN
+/// retransmission, whose delay doubles each time.
 const DIAL_MS_MAX: u64 = 1_000;
-/// The same for the first attempt after a connection was lost; it doubles up to [`DIAL_MS_MAX`]. Linux drops what comes to a
-/// port in the instant in which its process ends, and would send the next packet, which is refused, a second later.
+/// The connect timeout of the first attempt after a lost connection; it doubles up to [`DIAL_MS_MAX`]. Linux drops a
+/// SYN that arrives just as the process exits, and would retransmit it, and get the refusal, only a second later.
 const DIAL_MS_MIN: u64 = 100;
-/// How long a cluster may take to take a node in, in milliseconds: its leader looks first whether it reaches the node.
+/// The timeout of a join request, in milliseconds. It includes the leader's reachability check.
 pub(super) const ADMISSION_MS_MAX: u64 = 15_000;
-/// How long one snapshot may take to be taken by its peer, in milliseconds.
+/// The timeout for delivering one snapshot, in milliseconds.
 const SNAPSHOT_MS_MAX: u64 = 60_000;
-/// How long what was sent may stay without a sign of the peer's host, in milliseconds: about a session timeout. A connection
-/// that has waited out a cut would send again only after as long as that has lasted; a new one works at once.
+/// How long sent data may stay unacknowledged, in milliseconds: about a session timeout. After a network partition, an
+/// old connection's retransmission backoff is as long as the partition was; a new connection works at once.
 const SILENCE_MS_MAX: u32 = 2_000;
 /// Messages smaller than this share a system call.
 const WRITE_BUFFER_BYTES: usize = 64 << 10;
-/// What a peer answers when it has taken a snapshot.
+/// The byte that acknowledges a snapshot.
 pub(super) const SNAPSHOT_TAKEN: u8 = 1;
 
-/// A connection that has lasted for so long is opened again at once. One that is closed again and again is not, as where two
-/// processes have one node's id, and take each other's place.
+/// A connection that has lasted this long is reopened at once. Shorter ones back off, as when two processes with the
+/// same node id keep replacing each other's connection.
 const SETTLED_MS: u64 = 1_000;
 
-/// How long to wait for the next attempt, and for its first answer, in milliseconds.
+/// The backoff before the next attempt, and its connect timeout, in milliseconds.
 #[expect(clippy::struct_field_names, reason = "they all have their unit")]
 struct Pauses {
     after_failure_ms: u64,
-    /// After a connection that did not last. It has a count of its own: a peer that was away for long may end again as soon as it is
-    /// back, and its partitions wait until that is known.
+    /// The backoff after a short-lived connection. It is tracked separately: a peer that was offline for long may exit
+    /// again right after it returns, and its partitions wait until that is detected.
     after_brief_ms: u64,
     dial_ms: u64,
 }
@@ -75,19 +75,19 @@ impl Pauses {
         Self { after_failure_ms: PAUSE_MS_MIN, after_brief_ms: PAUSE_MS_MIN, dial_ms: DIAL_MS_MIN }
     }
 
-    /// There is no connection.
+    /// Connecting failed.
     fn failed(&mut self) -> u64 {
         self.dial_ms = self.dial_ms.saturating_mul(2).min(DIAL_MS_MAX);
         doubled(&mut self.after_failure_ms)
     }
 
-    /// The peer's process has ended: that is why a connection did not last.
+    /// The peer's process has exited, which explains a short-lived connection.
     fn gone(&mut self) -> u64 {
         self.after_brief_ms = PAUSE_MS_MIN;
         self.failed()
     }
 
-    /// The peer will not agree soon.
+    /// The peer refused the handshake, and is unlikely to accept soon.
     fn refused(&mut self) -> u64 {
         self.after_failure_ms = PAUSE_MS_MAX;
         self.failed()
@@ -104,18 +104,18 @@ impl Pauses {
     }
 }
 
-/// A pause, which is twice as long the next time.
+/// Returns the backoff, and doubles it for the next time.
 fn doubled(pause_ms: &mut u64) -> u64 {
     std::mem::replace(pause_ms, pause_ms.saturating_mul(2).min(PAUSE_MS_MAX))
 }
 
 /// Why there is no connection.
 pub(super) enum NotConnected {
-    /// Nobody listens there.
+    /// The TCP connection was refused.
     PortClosed,
-    /// The peer does not speak with this node.
+    /// The peer refused the handshake.
     Refused(Refusal),
-    /// Anything else; it may pass.
+    /// Any other, possibly transient, error.
     Other(HandshakeError),
 }
 
@@ -132,12 +132,13 @@ impl From<NotConnected> for io::Error {
 /// Keeps a connection to one peer, for as long as it belongs to the cluster.
 pub(super) async fn keep_connected(shared: Arc<Shared>, link: Arc<Link>) {
     let mut pauses = Pauses::new();
-    // What somebody of another cluster has said, since the address that is believed most was tried last.
+    // The refusal from a node of another cluster, since the preferred address was last tried.
     let mut of_another_cluster = None;
     loop {
         let (peer, is_sure) = link.target();
         if let Some(refusal) = of_another_cluster.take_if(|_| is_sure) {
-            // The peer is at none of its addresses: so it is there, and this node has the wrong directory.
+            // The peer was found at no other address. So that node is the peer, and this node has the wrong data
+            // directory.
             shared.refused(link.id, refusal);
         }
         let mut connected = connect(&shared, &peer, Stream::Messages, pauses.dial_ms).await;
@@ -175,7 +176,7 @@ pub(super) async fn keep_connected(shared: Arc<Shared>, link: Arc<Link>) {
                     RefusalKind::Peers | RefusalKind::Cluster | RefusalKind::Node | RefusalKind::Elsewhere
                 );
                 if is_of_lists && link.has_several_places() {
-                    // Somebody else may be where the peer was, or where it wrongly says that it is.
+                    // Another node may be at the peer's former address, or at one that it reports wrongly.
                     tracing::debug!("Node {} is not at {}: {}", link.id, address(&peer), refusal.text);
                     if refusal.kind == RefusalKind::Cluster {
                         of_another_cluster = Some(refusal);
@@ -186,7 +187,7 @@ pub(super) async fn keep_connected(shared: Arc<Shared>, link: Arc<Link>) {
                     if refusal.reports_different_lists() {
                         shared.note_refusal(link.id, &refusal);
                     }
-                    tracing::debug!("Node {} does not speak with this one yet: {}", link.id, refusal.text);
+                    tracing::debug!("Node {} does not accept this node yet: {}", link.id, refusal.text);
                     pauses.failed()
                 } else {
                     shared.refused(link.id, refusal);
@@ -236,7 +237,7 @@ fn address(peer: &Peer) -> String {
     format!("{}:{}", peer.host, peer.raft_port)
 }
 
-/// What this node says of itself to another.
+/// Builds this node's hello.
 pub(super) fn hello(shared: &Shared, to: NodeId, stream: Stream) -> Hello {
     Hello {
         stream,
@@ -268,12 +269,12 @@ async fn connect(
         shared.belongs_to(greeting.cluster_id);
         return Ok(socket);
     }
-    // It knows lists only, and may have closed the connection before it could be heard.
+    // The peer knows only version 1, and may have closed the connection before its response could be read.
     hello.about = None;
     Ok(meet(shared, &contact, &hello, dial_ms, CONNECT_MS_MAX).await?.0)
 }
 
-/// Connects and says hello; gives the connection and what whoever is there says of itself.
+/// Connects and runs the handshake. Returns the connection and the peer's greeting.
 async fn meet(
     shared: &Shared,
     contact: &Contact,
@@ -294,7 +295,7 @@ async fn meet(
         match introduced {
             Ok(Ok(greeting)) => Ok((socket, greeting)),
             Ok(Err(refusal)) => Err(NotConnected::Refused(refusal)),
-            // With TLS 1.3 the other side looks at this node's key after this one at its.
+            // In TLS 1.3 the server verifies the client's key last, so its rejection arrives only now.
             Err(HandshakeError::Frame(FrameError::Io(error))) if is_of_another_secret(&error) => {
                 Err(other_secret(contact))
             }
@@ -323,7 +324,7 @@ async fn dial(contact: &Contact, dial_ms: u64) -> Result<TcpStream, NotConnected
     Ok(socket)
 }
 
-/// Connects, and has both sides prove that they know the secret, if this one has one.
+/// Connects and, if this node has a secret, authenticates both sides.
 pub(super) async fn prove(
     proof: &NodeProof,
     contact: &Contact,
@@ -342,23 +343,23 @@ pub(super) async fn prove(
     }
     if proof.is_wanted_of_all() {
         let text = format!(
-            "the node at {contact} does not prove that it belongs to the cluster; set CHRONIK_CLUSTER_SECRET there to what it is on \
-             the others"
+            "the node at {contact} does not authenticate as a member of the cluster; set \
+             CHRONIK_CLUSTER_SECRET there to the same value as on the other nodes"
         );
         return Err(NotConnected::Refused(Refusal { kind: RefusalKind::Secret, text }));
     }
-    // It has ended the conversation, whose first words it does not know.
+    // The peer has closed the connection, because it does not know the TLS preamble.
     Ok(tls::Stream::Plain(dial(contact, dial_ms).await?))
 }
 
 fn other_secret(contact: &Contact) -> NotConnected {
     let text = format!(
-        "CHRONIK_CLUSTER_SECRET is another on the node at {contact} than here; set the same on every node"
+        "CHRONIK_CLUSTER_SECRET differs between this node and the node at {contact}; set the same on every node"
     );
     NotConnected::Refused(Refusal { kind: RefusalKind::Secret, text })
 }
 
-/// Asks a node to be taken into its cluster; gives the connection on which it welcomes this one.
+/// Sends a join request. Returns the connection from which to read the response.
 pub(super) async fn ask_to_join(shared: &Shared, contact: &Contact) -> Result<tls::Stream, NotConnected> {
     let hello = hello(shared, shared.own_id, Stream::Join);
     Ok(meet(shared, contact, &hello, DIAL_MS_MAX, ADMISSION_MS_MAX).await?.0)
@@ -370,7 +371,7 @@ pub(super) fn set_up(stream: &TcpStream) -> io::Result<()> {
     Ok(())
 }
 
-/// Sends what is queued until the connection ends, and says why it did.
+/// Sends queued messages until the connection closes, and returns the cause.
 async fn send_messages(link: &Link, stream: tls::Stream) -> io::Error {
     let (mut reader, writer) = tokio::io::split(stream);
     let mut writer = BufWriter::with_capacity(WRITE_BUFFER_BYTES, writer);
@@ -383,7 +384,7 @@ async fn send_messages(link: &Link, stream: tls::Stream) -> io::Error {
             link.message_queued.notified().await;
         }
     };
-    // A peer says nothing on this connection; what can be read is its end.
+    // The peer never sends on this connection, so a read only detects its close.
     let watch = async {
         let mut byte = [0];
         reader.read(&mut byte).await
@@ -396,7 +397,7 @@ async fn send_messages(link: &Link, stream: tls::Stream) -> io::Error {
     match ended {
         Err(error) => error,
         Ok(0) => io::Error::from(io::ErrorKind::ConnectionReset),
-        Ok(_) => io::Error::new(io::ErrorKind::InvalidData, "the peer spoke out of turn"),
+        Ok(_) => io::Error::new(io::ErrorKind::InvalidData, "the peer sent unexpected data"),
     }
 }
 
@@ -411,7 +412,10 @@ async fn send_snapshot(shared: &Shared, peer: &Peer, bytes: Bytes) -> io::Result
     stream.flush().await?;
     match stream.read_u8().await? {
         SNAPSHOT_TAKEN => Ok(()),
-        other => Err(io::Error::new(io::ErrorKind::InvalidData, format!("the peer answered with {other}"))),
+        other => Err(io::Error::new(
+            io::ErrorKind::InvalidData,
+            format!("the peer acknowledged the snapshot with unexpected byte {other}"),
+        )),
     }
 }
 
@@ -420,7 +424,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_peer_that_ends_as_soon_as_it_is_back_is_looked_for_at_once() {
+    fn a_peer_that_exits_right_after_returning_is_redialled_promptly() {
         let mut pauses = Pauses::new();
         for _ in 0..3 {
             let away: Vec<u64> = (0..7).map(|_| pauses.gone()).collect();
@@ -431,7 +435,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_that_closes_each_connection_soon_is_asked_less_and_less() {
+    fn short_lived_connections_back_off_exponentially() {
         let mut pauses = Pauses::new();
         let closed: Vec<u64> = (0..7).map(|_| pauses.closed(SETTLED_MS - 1)).collect();
         assert_eq!(closed, [20, 40, 80, 160, 320, 500, 500]);

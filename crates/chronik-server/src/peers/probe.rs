@@ -1,4 +1,4 @@
-//! Asks the node at an address for its disk, cluster and status. A probe changes nothing on that node.
+//! Queries the node at an address for its disk, cluster and status. A probe changes nothing on that node.
 
 use std::io;
 use std::time::Duration;

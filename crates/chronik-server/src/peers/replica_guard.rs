@@ -19,7 +19,7 @@ use super::addresses::Addresses;
 
 /// How long a request waits for the quorum before it fails and the broker retries, in milliseconds.
 const WAIT_MS_MAX: u64 = 1_000;
-/// How often it checks meanwhile, in milliseconds.
+/// The polling interval during that wait, in milliseconds.
 const CHECK_MS: u64 = 10;
 
 /// Wraps the client for other brokers.

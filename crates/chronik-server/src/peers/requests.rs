@@ -1,4 +1,4 @@
-//! Requests of clients that another node has to answer: one connection each, because they are rare.
+//! Forwards client requests to the controller. They are rare, so each uses its own connection.
 
 use std::io;
 use std::sync::Arc;
@@ -20,13 +20,13 @@ use super::handshake::Stream;
 use super::outgoing::connect_or_fail;
 use super::{PeerNetwork, Shared};
 
-/// How long an answer may take, in milliseconds. What is asked is known to the other node.
+/// The response timeout, in milliseconds. The controller responds from memory.
 const ANSWER_MS_MAX: u64 = 5_000;
-/// The largest request and the largest answer.
+/// The maximum size of a request or a response.
 const FRAME_BYTES_MAX: usize = 1 << 20;
-/// What nodes pass on, by its number in the protocol.
+/// The API key of the only request that is forwarded.
 const DESCRIBE_QUORUM: i16 = 55;
-/// The number of the connections that peers ask on; they are no clients of this node.
+/// The connection id of forwarded requests, which belong to no client of this node.
 const PEER_CONNECTION: ConnectionId = ConnectionId(u64::MAX);
 
 impl ControllerLink for PeerNetwork {
@@ -37,11 +37,11 @@ impl ControllerLink for PeerNetwork {
             let answer = match timeout(Duration::from_millis(ANSWER_MS_MAX), asking).await {
                 Ok(Ok(answer)) => Some(answer),
                 Ok(Err(error)) => {
-                    tracing::debug!("Node {to} did not answer: {error}");
+                    tracing::debug!("Node {to} did not respond: {error}");
                     None
                 }
                 Err(_) => {
-                    tracing::debug!("Node {to} did not answer in time");
+                    tracing::debug!("Node {to} did not respond in time");
                     None
                 }
             };
@@ -67,14 +67,15 @@ async fn ask(shared: &Shared, to: NodeId, frame: &Bytes) -> Result<Bytes, FrameE
     read_frame(&mut stream, FRAME_BYTES_MAX).await
 }
 
-/// Answers one request of a peer, if this node leads the metadata log. Nodes pass on one kind, and no client's rights go with it.
+/// Handles one forwarded request, if this node leads the metadata log. Only `DescribeQuorum` is accepted, because the
+/// client's principal is not forwarded.
 pub(super) async fn answer(shared: &Shared, from: NodeId, mut stream: tls::Stream) -> Result<(), FrameError> {
     let answering = async {
         let frame = read_frame(&mut stream, FRAME_BYTES_MAX).await?;
         if !frame.starts_with(&DESCRIBE_QUORUM.to_be_bytes()) {
             return Err(FrameError::Closed);
         }
-        // A node that leads no more must not ask the next one in turn.
+        // A former leader must not forward the request again.
         let Some(service) = shared.service.get().filter(|_| shared.raft.is_leader()) else {
             return Ok(());
         };
@@ -83,7 +84,7 @@ pub(super) async fn answer(shared: &Shared, from: NodeId, mut stream: tls::Strea
         let connection = Arc::new(connection.with_access(Access { node: Some(from), ..Access::default() }));
         let (sender, answered) = oneshot::channel();
         let responder = Box::new(move |reply| {
-            // The receiver is gone only when its time is over.
+            // The receiver is gone only after a timeout.
             drop(sender.send(reply));
         });
         service.handle(shared.clock.now(), &connection, BytesMut::from(frame.as_ref()), responder);
@@ -107,7 +108,7 @@ fn joined(Response { parts }: Response) -> io::Result<BytesMut> {
         match part {
             ResponsePart::Bytes(part) => bytes.extend_from_slice(&part),
             ResponsePart::File { .. } => {
-                return Err(io::Error::other("records are not read through another node"));
+                return Err(io::Error::other("a forwarded response cannot contain file regions"));
             }
         }
     }

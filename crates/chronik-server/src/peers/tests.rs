@@ -1,4 +1,4 @@
-//! The Raft port as others see it: real sockets, one node, and this test in the place of its peers.
+//! Tests one node's Raft port over real sockets, with the test acting as its peers.
 
 use std::path::Path;
 
@@ -30,7 +30,7 @@ struct Fixture {
 
 const PEERS: &str = "localhost:1:2,localhost:3:4,localhost:5:6";
 
-/// Node 1 of three, of which the others are away.
+/// Node 1 of three, with the others offline.
 async fn node() -> Fixture {
     node_of(PEERS).await
 }
@@ -45,7 +45,7 @@ fn driver(voters: Vec<NodeId>) -> RaftDriver {
     RaftDriver::open(raft, Arc::new(SimDisk::new()), Path::new("/raft"), Box::new(NoPeers)).unwrap()
 }
 
-/// Node 1 of a cluster that has its name already.
+/// Node 1 of a cluster that already has its id.
 async fn node_in_cluster(name: &str) -> Fixture {
     // The only voter decides alone.
     let mut driver = driver(vec![NodeId(1)]);
@@ -95,7 +95,7 @@ impl Fixture {
         TcpStream::connect(("127.0.0.1", self.port)).await.unwrap()
     }
 
-    /// Says hello as node 2 would, changed by `change`.
+    /// Sends node 2's hello, modified by `change`.
     async fn greet(&self, change: impl FnOnce(&mut Hello)) -> (TcpStream, Result<(), Refusal>) {
         let peers: Peers = PEERS.parse().unwrap();
         let mut hello = Hello {
@@ -129,7 +129,7 @@ async fn is_closed(stream: &mut TcpStream) {
 }
 
 #[test]
-fn those_that_contradict_are_told_what_to_write() {
+fn conflicting_settings_are_refused_with_a_remedy() {
     run(async {
         let node = node().await;
         node.is_refused(RefusalKind::Peers, "write the same list on every node", |hello| {
@@ -144,9 +144,9 @@ fn those_that_contradict_are_told_what_to_write() {
     });
 }
 
-/// Before a cluster has its name, two lists may mean two clusters.
+/// Before a cluster has its id, two different lists may mean two clusters.
 #[test]
-fn nodes_of_one_cluster_speak_though_some_are_at_other_addresses() {
+fn nodes_of_one_cluster_connect_despite_different_addresses_in_their_lists() {
     run(async {
         let node = node_in_cluster("c").await;
         let (of_cluster, moved) = (|| Some("c".to_owned()), "1@localhost:1:2,2@new:3:9,3@localhost:5:6");
@@ -165,10 +165,10 @@ fn nodes_of_one_cluster_speak_though_some_are_at_other_addresses() {
             node.greet(change).await.1
         };
         assert_eq!(greet(moved).await, Ok(()));
-        assert_eq!(told(2).as_deref(), Some("2@new:3:9"), "where it says that it is");
+        assert_eq!(told(2).as_deref(), Some("2@new:3:9"), "the reported address is recorded");
         let others_moved = "1@new:1:2,2@localhost:3:4,3@new:5:6";
         assert_eq!(greet(others_moved).await, Ok(()));
-        assert_eq!((told(2), told(3)), (None, None), "a node speaks for itself alone");
+        assert_eq!((told(2), told(3)), (None, None), "only a node's own entry is trusted");
     });
 }
 
@@ -203,9 +203,9 @@ async fn node_with_members() -> Fixture {
     node_with(PEERS, driver).await
 }
 
-/// Its metadata says who belongs to a cluster that has begun, and lists are compared with nobody's.
+/// After bootstrap, the metadata determines membership, and peer lists are no longer compared.
 #[test]
-fn members_are_known_by_their_disks() {
+fn members_are_identified_by_their_disk_ids() {
     run(async {
         let node = node_with_members().await;
         let about = |id: i32, disk_id| {
@@ -223,9 +223,9 @@ fn members_are_known_by_their_disks() {
         assert_eq!(greet(2, 2, Some("c"), longer).await, Ok(()));
         let told = node.network.shared.links.get(NodeId(2)).unwrap().told();
         assert_eq!(told.map(|peer| peer.to_string()).as_deref(), Some("2@localhost:5:6"));
-        assert_eq!(greet(2, 7, None, "").await, Ok(()), "another disk, and the one before is away");
+        assert_eq!(greet(2, 7, None, "").await, Ok(()), "a new disk, while the former one is offline");
         assert_eq!(greet(2, 2, Some("d"), longer).await, Err(RefusalKind::Cluster));
-        // A founder that was never there.
+        // A node of the initial list that has never connected.
         assert_eq!(greet(3, 3, None, longer).await, Err(RefusalKind::Peers));
         let list = node.network.shared.list();
         assert_eq!(greet(3, 3, None, &list).await, Ok(()));
@@ -268,7 +268,7 @@ fn a_loopback_address_counts_only_where_it_leads_to_the_same_machine() {
 }
 
 #[test]
-fn frames_that_lie_end_their_connection_and_nothing_else() {
+fn invalid_frames_close_only_their_connection() {
     run(async {
         let node = node().await;
         let (mut good, _) = node.greet(|_| ()).await;
@@ -294,11 +294,11 @@ fn frames_that_lie_end_their_connection_and_nothing_else() {
 }
 
 #[test]
-fn a_newer_connection_takes_the_place_of_an_older() {
+fn a_newer_connection_replaces_an_older_one() {
     run(async {
         let node = node().await;
         let (mut older, _) = node.greet(|_| ()).await;
-        // It is answered a moment before it has its place.
+        // The handshake response is sent just before the connection is registered.
         while node.network.shared.incoming.lock().is_empty() {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
@@ -319,7 +319,7 @@ fn snapshots_are_acknowledged() {
 }
 
 #[test]
-fn requests_are_answered_by_a_leader_only() {
+fn only_the_leader_handles_forwarded_requests() {
     run(async {
         let node = node().await;
         let (mut stream, _) = node.greet(|hello| hello.stream = Stream::Request).await;
@@ -329,7 +329,7 @@ fn requests_are_answered_by_a_leader_only() {
     });
 }
 
-/// Answers every request with its own bytes, and notes the number of its API.
+/// Echoes every request, and records its API key.
 #[derive(Default)]
 struct Echo(Mutex<Vec<u8>>);
 
@@ -343,7 +343,7 @@ impl Service for Echo {
 }
 
 #[test]
-fn of_all_requests_only_describe_quorum_is_taken_from_a_peer() {
+fn only_describe_quorum_is_accepted_from_a_peer() {
     run(async {
         let node = node_in_cluster("c").await;
         let echo = Arc::new(Echo::default());
@@ -361,7 +361,7 @@ fn of_all_requests_only_describe_quorum_is_taken_from_a_peer() {
 }
 
 #[test]
-fn strangers_wait_for_each_other_and_are_sent_away_in_time() {
+fn silent_connections_time_out_so_that_a_peer_can_connect() {
     run(async {
         let node = node().await;
         let mut silent = Vec::new();
@@ -395,35 +395,34 @@ fn a_node_that_a_majority_refuses_gives_up() {
     });
 }
 
-/// A system drops what comes to a port in the instant in which its process ends, and sends a first packet again only after a
-/// second.
+/// The kernel drops a SYN that arrives just as the process exits, and retransmits only after a second.
 #[test]
-fn a_peer_that_does_not_answer_the_first_packet_is_asked_again_before_the_system_does() {
+fn a_dropped_syn_is_retried_before_the_kernel_retransmits_it() {
     run(async {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
-        // One may wait, and what others send is dropped.
+        // With a backlog of 0, one connection can wait, and further SYNs are dropped.
         rustix::net::listen(&listener, 0).unwrap();
         let waiting = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
         let _node = node_of(&format!("localhost:1:2,127.0.0.1:3:{port},localhost:5:6")).await;
         let mut by_the_system = Box::pin(TcpStream::connect(("127.0.0.1", port)));
         let dropped = tokio::time::timeout(Duration::from_millis(50), &mut by_the_system).await;
-        assert!(dropped.is_err(), "nobody else gets through");
+        assert!(dropped.is_err(), "the backlog is full");
         listener.set_nonblocking(true).unwrap();
         let listener = TcpListener::from_std(listener).unwrap();
         let (first, _) = listener.accept().await.unwrap();
         drop((first, waiting));
-        // Whoever comes next is the node, which says who it is.
+        // The next connection is the node's, which sends its hello.
         let (mut next, _) = listener.accept().await.unwrap();
         let mut said = [0; 4];
         next.read_exact(&mut said).await.unwrap();
     });
 }
 
-/// Two processes with one node id (a copied configuration): a third node takes each one's connection in the place of the other's, and
-/// both connect again at once, for ever.
+/// With a copied configuration, two processes have one node id. A third node replaces each one's connection with the
+/// other's, and without backoff both would reconnect in a tight loop.
 #[test]
-fn a_connection_that_is_closed_again_and_again_is_not_opened_without_a_pause() {
+fn a_repeatedly_closed_connection_is_reopened_with_backoff() {
     run(async {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
@@ -450,7 +449,7 @@ fn keys(secret: &str) -> NodeKeys {
 }
 
 impl Fixture {
-    /// Proves to know this secret, and says hello as node 2 would.
+    /// Authenticates with this secret, and sends node 2's hello.
     async fn greet_secured(&self, secret: &str) -> std::io::Result<Result<Greeting, Refusal>> {
         let mut socket = self.connect().await;
         assert_eq!(handshake::ask_for_tls(&mut socket).await.unwrap(), handshake::VERSION_OF_TLS);
@@ -468,13 +467,13 @@ impl Fixture {
 }
 
 #[test]
-fn a_secured_node_speaks_with_those_that_prove_the_secret() {
+fn a_secured_node_accepts_only_peers_with_its_secret() {
     run(async {
         let voters = vec![NodeId(1), NodeId(2), NodeId(3)];
         let secured = node_that_proves(PEERS, driver(voters.clone()), NodeProof::Wanted(keys("ours"))).await;
         assert!(secured.greet_secured("ours").await.unwrap().is_ok());
         assert!(secured.greet_secured("another").await.is_err());
-        // A node without the secret is told which setting it lacks.
+        // The refusal names the missing setting.
         secured.is_refused(RefusalKind::Unfit, "set CHRONIK_CLUSTER_SECRET there", |_| ()).await;
 
         let learning = node_that_proves(PEERS, driver(voters), NodeProof::Offered(keys("ours"))).await;
@@ -484,7 +483,7 @@ fn a_secured_node_speaks_with_those_that_prove_the_secret() {
 }
 
 #[test]
-fn a_node_without_the_secret_answers_that_it_does_not_know_tls() {
+fn a_node_without_the_secret_declines_tls() {
     run(async {
         let open = node().await;
         let mut socket = open.connect().await;

@@ -76,7 +76,7 @@ pub(super) fn record_address(shared: &Arc<Shared>, hello: &Hello, from: IpAddr) 
     }
     let text = Refusal::different_lists(hello.from, &hello.peers, shared.own_id, &shared.list()).text;
     if shared.is_new(hello.from, &text) {
-        tracing::warn!("Nodes {} and {} speak, but {text}", shared.own_id, hello.from);
+        tracing::warn!("Nodes {} and {} are connected, but {text}", shared.own_id, hello.from);
     }
     let theirs = hello.peers.parse::<Peers>().ok();
     if let Some(told) =

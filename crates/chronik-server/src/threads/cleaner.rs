@@ -1,4 +1,4 @@
-//! The threads that compact logs, each a log at a time.
+//! The log cleaner's threads. Each compacts one log at a time.
 
 use std::io;
 
@@ -8,8 +8,8 @@ use chronik_types::{MonotonicMs, Now};
 
 use super::worker::{Duty, OnPanic, Waker, Worker};
 
-/// Starts a thread that drives `worker`. It works in small steps, so that it is stopped soon whatever it does; what was
-/// begun then is begun anew after the next start.
+/// Starts a thread that drives `worker`. It works in small steps, so that it stops promptly; an interrupted compaction
+/// starts over after a restart.
 pub fn start_cleaner(clock: Clock, worker: CleanerWorker, on_panic: OnPanic) -> io::Result<Worker> {
     Worker::start("cleaner", clock, Waker::new(), Cleaning(worker), on_panic)
 }

@@ -30,7 +30,7 @@ pub(crate) struct DiskWatch {
     pub(crate) disk: Arc<DiskHealth>,
     pub(crate) broker: Arc<Broker>,
     pub(crate) raft: RaftHandle,
-    /// Wakes the controller's duty.
+    /// Wakes the controller task.
     pub(crate) controller: Waker,
     /// The ports of all Kafka listeners.
     pub(crate) client_ports: Vec<u16>,

@@ -1,4 +1,4 @@
-//! The thread of the metadata log: it waits for proposals, messages and time, and drives the quorum's node.
+//! The metadata thread: drives the Raft node on proposals, messages and timers.
 
 use std::io;
 use std::sync::Arc;
@@ -13,24 +13,24 @@ use super::OnFailure;
 use super::worker::{OnPanic, Worker};
 use crate::health::Health;
 
-/// What the thread drives, and what it holds while it does.
+/// The state that the metadata thread owns.
 pub struct MetadataThread {
-    /// The node of the quorum.
+    /// The Raft node.
     pub driver: RaftDriver,
-    /// The way to it, which this thread waits on.
+    /// Its handle, on which this thread waits.
     pub handle: RaftHandle,
     /// The clock.
     pub clock: Clock,
-    /// Told of every turn of the thread, for whoever asks whether it still lives.
+    /// Notified of every iteration, for the liveness check.
     pub health: Arc<Health>,
-    /// The lock of the directory; it is given back when the thread ends.
+    /// The directory lock, released when the thread ends.
     pub lock: Box<dyn DiskLock>,
-    /// Ends the process after a forced recovery of another node, which is no defect of this node.
+    /// Shuts the process down after a forced quorum recovery on another node, which is not a fault of this node.
     pub on_superseded: OnFailure,
 }
 
-/// Starts the metadata thread. A metadata log that fails cannot be mended from within: the process is told as of a
-/// panic, and ends.
+/// Starts the metadata thread. A failure of the metadata log is unrecoverable: it is reported like a panic, and the
+/// process shuts down.
 pub fn start_metadata(thread: MetadataThread, on_panic: OnPanic) -> io::Result<Worker> {
     let stop = Arc::new(AtomicBool::new(false));
     let stopping = Arc::clone(&stop);
@@ -46,7 +46,7 @@ pub fn start_metadata(thread: MetadataThread, on_panic: OnPanic) -> io::Result<W
                 let now = clock.monotonic();
                 let next = match driver.poll(now) {
                     Ok(next) => next,
-                    // The driver has logged what to do.
+                    // The driver has already logged the remedy.
                     Err(error) if matches!(*error, RaftError::Superseded) => {
                         on_superseded();
                         break;

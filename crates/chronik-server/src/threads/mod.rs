@@ -1,4 +1,4 @@
-//! The threads beside those that serve connections: one for each duty of the node, those of the cleaner, and the metadata log's.
+//! The background threads: one per task of the node, the log cleaner's, and the metadata log's.
 
 mod cleaner;
 mod disk_health;

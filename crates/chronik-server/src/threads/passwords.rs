@@ -5,7 +5,7 @@ use std::sync::mpsc::channel;
 
 use super::{OnPanic, Worker};
 
-/// Starts the thread, and gives the way to it. The broker bounds the work that it queues.
+/// Starts the thread. Returns the function that submits work to it, and its handle. The broker bounds the queued work.
 pub(crate) fn start_passwords(on_panic: OnPanic) -> io::Result<(chronik_broker::Worker, Worker)> {
     let (sender, waiting) = channel::<Option<Box<dyn FnOnce() + Send>>>();
     let ending = sender.clone();
@@ -16,7 +16,7 @@ pub(crate) fn start_passwords(on_panic: OnPanic) -> io::Result<(chronik_broker::
         Ok(())
     };
     let stop = move || {
-        // It is gone already where nobody hears this.
+        // Sending fails only if the thread has already ended.
         drop(ending.send(None));
     };
     let worker = Worker::run("passwords", body, stop, on_panic)?;

@@ -1,5 +1,5 @@
-//! The keys by which tokens of OAUTHBEARER are checked: read when the node starts, each hour, and when a token names one that is not
-//! known. No client waits for that; a token with an unknown key is refused. Until the first keys have been read, clients are
+//! Loads the JWKS that verifies OAUTHBEARER tokens: at startup, every hour, and when a token names an unknown key.
+//! Clients never wait for a reload; a token with an unknown key is rejected. Until the first load succeeds, clients are
 //! disconnected without an error, so that they retry.
 
 use std::io;
@@ -15,18 +15,18 @@ use parking_lot::RwLock;
 
 use crate::config::TokenSettings;
 
-/// How often keys are read without a reason.
+/// The regular refresh interval.
 const READ_EVERY: Duration = Duration::from_hours(1);
-/// How soon they are read again for tokens that name an unknown one: whoever makes keys up asks no more often.
+/// The minimum time between refreshes, so that tokens with invented key ids cannot flood the endpoint.
 const READ_AGAIN_AFTER: Duration = Duration::from_mins(1);
 /// The pause after a failure; it doubles up to [`RETRY_MAX`].
 const RETRY_MIN: Duration = Duration::from_millis(100);
 /// The longest pause after a failure.
 const RETRY_MAX: Duration = Duration::from_secs(10);
-/// How long a server may take for its keys.
+/// The timeout for fetching the keys.
 const FETCH_MAX: Duration = Duration::from_secs(10);
 
-/// Starts the thread that reads keys, and gives what checks tokens with them. The thread ends with the process.
+/// Starts the thread that loads the keys, and returns the token verifier. The thread ends with the process.
 pub(crate) fn start_token_keys(settings: TokenSettings) -> io::Result<TokenCheck> {
     let keys = Arc::new(RwLock::new(None));
     let (wake, woken) = sync_channel(1);
@@ -48,13 +48,13 @@ pub(crate) fn start_token_keys(settings: TokenSettings) -> io::Result<TokenCheck
     }))
 }
 
-/// A wish that is there already is as good as another.
+/// Requests a refresh, unless one is already pending.
 fn ask_for_more(wake: &SyncSender<()>) {
     wake.try_send(()).unwrap_or_default();
 }
 
 fn keep_reading(settings: &TokenSettings, keys: &RwLock<Option<Arc<TokenKeys>>>, woken: &Receiver<()>) {
-    // Nothing ever comes here, so that to wait for it is a pause.
+    // Nothing is ever sent on this channel, so waiting on it is a sleep.
     let (_silent, nothing) = sync_channel::<()>(0);
     let pause = |time: Duration| {
         nothing.recv_timeout(time).unwrap_or_default();
@@ -63,15 +63,16 @@ fn keep_reading(settings: &TokenSettings, keys: &RwLock<Option<Arc<TokenKeys>>>,
     loop {
         match read_keys(settings) {
             Ok(read) => {
-                tracing::debug!("The keys for tokens are read from {}", settings.url);
+                tracing::debug!("Loaded the OAUTHBEARER signing keys from {}", settings.url);
                 *keys.write() = Some(Arc::new(read));
                 retry = RETRY_MIN;
             }
             Err(error) => {
                 if retry == RETRY_MIN {
                     tracing::warn!(
-                        "Tokens of OAUTHBEARER are checked with the keys that are known, if any: cannot read {} \
-                         (sasl.oauthbearer.jwks.endpoint.url): {error}",
+                        "Cannot read the OAUTHBEARER signing keys from {} \
+                         (sasl.oauthbearer.jwks.endpoint.url): {error}. Previously loaded keys, if any, stay \
+                         in use",
                         settings.url
                     );
                 }
@@ -87,7 +88,7 @@ fn keep_reading(settings: &TokenSettings, keys: &RwLock<Option<Arc<TokenKeys>>>,
     }
 }
 
-#[expect(clippy::disallowed_methods, reason = "the keys may lie in a file")]
+#[expect(clippy::disallowed_methods, reason = "the keys may be in a file")]
 fn read_keys(settings: &TokenSettings) -> Result<TokenKeys, String> {
     let text = match settings.url.strip_prefix("file:") {
         Some(path) => {
@@ -96,5 +97,5 @@ fn read_keys(settings: &TokenSettings) -> Result<TokenKeys, String> {
         None => https_get(&settings.url, settings.roots.as_deref(), Deadline::after(FETCH_MAX))
             .map_err(|error| error.to_string()),
     };
-    TokenKeys::parse(&text?).ok_or_else(|| "there is no key for signatures in it".to_owned())
+    TokenKeys::parse(&text?).ok_or_else(|| "it contains no signing key".to_owned())
 }

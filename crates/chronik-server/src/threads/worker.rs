@@ -1,7 +1,7 @@
-//! A thread that runs one duty when it is woken or when its time has come.
+//! A thread that runs one background task when it is woken or its deadline arrives.
 //!
-//! Everything that happens outside of requests has this one form: timers, upkeep of logs, group syncs and the
-//! metadata log differ only in what they do when they run, and in when they want to run next.
+//! All work outside of requests has this form. Timers, log maintenance, group syncs and the metadata log differ only in
+//! what they do and in when they run next.
 
 use std::fmt;
 use std::io;
@@ -13,9 +13,9 @@ use chronik_net::{Clock, panic_text};
 use chronik_types::{MonotonicMs, Now};
 use parking_lot::{Condvar, Mutex};
 
-/// What a thread does.
+/// The work of a background thread.
 pub trait Duty: Send + 'static {
-    /// Does what is due, and says when to run again unless woken before; `None` waits to be woken.
+    /// Does the work that is due, and returns when to run next unless woken earlier. `None` waits for a wakeup.
     fn run(&mut self, now: Now) -> Option<MonotonicMs>;
 
     /// Runs once, last, when the thread is stopped.
@@ -28,8 +28,8 @@ impl<F: FnMut(Now) -> Option<MonotonicMs> + Send + 'static> Duty for F {
     }
 }
 
-/// Told when a duty has panicked, by the name of its thread. The process cannot go on without any of its duties:
-/// without timers parked requests stay for ever, without the metadata log nothing is decided.
+/// Called with the thread's name and the message when a task panics. Every task is essential: without timers, parked
+/// requests never complete, and without the metadata log, nothing commits.
 pub type OnPanic = Arc<dyn Fn(&'static str, &str) + Send + Sync>;
 
 /// Starts a graceful shutdown because the node can no longer do its work.
@@ -54,12 +54,12 @@ struct State {
 }
 
 impl Waker {
-    /// A waker for a worker that is started later, so that a duty's own parts can hold it.
+    /// Creates a waker for a worker that starts later, so that the task's own components can hold it.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Has the duty run now, or once more if it is running.
+    /// Runs the task now, or once more if it is running.
     pub fn wake(&self) {
         let mut state = self.0.state.lock();
         if !state.woken {
@@ -69,7 +69,7 @@ impl Waker {
         }
     }
 
-    /// Has the duty run at `deadline`, unless it runs before anyway.
+    /// Runs the task at `deadline` at the latest.
     pub fn wake_at(&self, deadline: MonotonicMs) {
         let mut state = self.0.state.lock();
         if state.deadline.is_none_or(|current| deadline < current) {
@@ -94,7 +94,7 @@ impl Waker {
             let is_due = state.deadline.is_some_and(|deadline| deadline <= clock.monotonic());
             if state.woken || is_due {
                 state.woken = false;
-                // What the duty wants next, or who calls `wake_at` while it runs, sets it again.
+                // The task's return value, or a `wake_at` during its run, sets it again.
                 state.deadline = None;
                 return true;
             }
@@ -108,7 +108,7 @@ impl Waker {
     }
 }
 
-/// A running thread with its duty. Dropping it stops the thread and waits for it.
+/// A running background thread. Dropping it stops and joins the thread.
 pub struct Worker {
     waker: Waker,
     stop: Box<dyn Fn() + Send>,
@@ -122,7 +122,7 @@ impl fmt::Debug for Worker {
 }
 
 impl Worker {
-    /// Starts a thread, which runs its duty at once.
+    /// Starts a thread, which runs its task at once.
     pub fn start(
         name: &'static str,
         clock: Clock,
@@ -147,8 +147,8 @@ impl Worker {
         Ok(worker)
     }
 
-    /// Starts a thread that waits in a way of its own. `stop` makes `body` return; an error that it returns is told
-    /// as a panic would be.
+    /// Starts a thread with its own wait loop. `stop` makes `body` return. An error from `body` is reported like a
+    /// panic.
     pub fn run(
         name: &'static str,
         body: impl FnOnce() -> Result<(), String> + Send + 'static,
@@ -165,12 +165,12 @@ impl Worker {
         Ok(Self { waker: Waker::new(), stop: Box::new(stop), thread: Some(thread) })
     }
 
-    /// Wakes the thread.
+    /// The thread's waker.
     pub fn waker(&self) -> &Waker {
         &self.waker
     }
 
-    /// Has the duty finish, and waits for that.
+    /// Stops the task and joins the thread.
     pub fn stop(mut self) {
         self.end();
     }
@@ -204,14 +204,14 @@ mod tests {
     }
 
     #[test]
-    fn runs_at_once_when_woken_and_when_its_time_has_come() {
+    fn runs_at_start_on_wakeup_and_at_its_deadline() {
         let clock = Clock::start();
         let (sender, runs) = mpsc::channel();
         let mut count = 0;
         let duty = move |now: Now| {
             count += 1;
             sender.send((count, now.monotonic)).expect("the test listens");
-            // After the second run it asks for a third.
+            // The second run schedules a third.
             (count == 2).then(|| now.monotonic.plus_ms(5))
         };
         let worker = Worker::start("test", clock, Waker::new(), duty, no_panic()).expect("started");

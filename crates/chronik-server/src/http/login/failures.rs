@@ -1,21 +1,22 @@
-//! Slows the guessing of a password. Failures count by user and address, so that a stranger cannot lock a user out from elsewhere.
+//! Slows down password guessing. Failures are counted per user and address, so that an attacker at another address
+//! cannot lock a user out.
 
 use std::collections::BTreeMap;
 
 use chronik_client::Visitor;
 use chronik_types::MonotonicMs;
 
-/// The failure after which the pauses begin.
+/// The number of failures at which the backoff starts.
 const FREE_COUNT: u32 = 5;
 /// The first pause; each further failure doubles it.
 const PAUSE_MS_MIN: u64 = 1_000;
 const PAUSE_MS_MAX: u64 = 60_000;
-/// After how long failures are forgotten.
+/// How long failures are remembered.
 const KEPT_MS: u64 = 900_000;
-/// Pairs of user and address that are remembered. The pair with the fewest failures gives way.
+/// The maximum number of user and address pairs. The pair with the fewest failures is evicted.
 const PAIRS_MAX: usize = 1_024;
 
-/// How often a log-in has failed, and when last.
+/// The failure count and the time of the last failure, per user and address.
 #[derive(Debug, Default)]
 pub(super) struct Failures(BTreeMap<Visitor, (u32, MonotonicMs)>);
 
@@ -27,7 +28,7 @@ impl Failures {
         Some(pause_ms.min(PAUSE_MS_MAX).saturating_sub(now.since_ms(*last_at))).filter(|left| *left > 0)
     }
 
-    /// Notes how an attempt has ended.
+    /// Records the result of an attempt.
     pub(super) fn note(&mut self, claimed: Visitor, is_right: bool, now: MonotonicMs) {
         self.0.retain(|_, (_, last_at)| now.since_ms(*last_at) < KEPT_MS);
         let count = self.0.remove(&claimed).map_or(0, |(count, _)| count);
@@ -51,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pauses_double_and_other_names_do_not_end_them() {
+    fn the_backoff_doubles_and_survives_failures_of_other_users() {
         let pair = |name: &str| Visitor { principal: Principal::user(name), address: [127, 0, 0, 1].into() };
         let (mut failures, now) = (Failures::default(), MonotonicMs(0));
         let fail = |_| {

@@ -1,4 +1,4 @@
-//! The console's log-in, where the cluster has one (ADR 24).
+//! The console's login, for clusters that require authentication (ADR 24).
 
 mod failures;
 mod password;
@@ -22,19 +22,20 @@ use crate::metrics::Telemetry;
 use failures::Failures;
 use sessions::{Credentials, Sessions};
 
-/// Passwords that are checked at once. A wrong one takes `connection.failed.authentication.delay.ms`: by default 40 a second.
+/// The maximum number of concurrent password checks. A wrong password takes
+/// `connection.failed.authentication.delay.ms`, so the default allows 40 guesses a second.
 const CHECKS_MAX: usize = 4;
-/// Bytes of a user's name.
+/// The maximum length of a user name.
 const USER_BYTES_MAX: usize = 1_024;
 
-/// A visitor's log-in, with that visitor's console.
+/// A user's session, with that user's console.
 pub(super) type Session = sessions::Session<Arc<Console>>;
 
-/// Who has logged in, and who has failed to.
+/// The sessions and the failed logins.
 #[derive(Debug)]
 pub(super) struct Logins {
     telemetry: Arc<Telemetry>,
-    /// Asks with the rights of the node. No request is answered by it; the consoles of visitors are made from it.
+    /// The console with the node's own privileges. It serves no requests; the users' consoles are derived from it.
     root: Console,
     keys: Option<NodeKeys>,
     takes_clear_text: bool,
@@ -43,7 +44,8 @@ pub(super) struct Logins {
     sessions: Mutex<Sessions<Arc<Console>>>,
 }
 
-/// How a console connects for a visitor. A cluster without keys has no ACLs, and its first listener is open.
+/// The client security with which a console connects for a user. A cluster without node keys has no ACLs, and its first
+/// listener needs no authentication.
 pub(super) fn security_of(keys: Option<&NodeKeys>, visitor: Visitor) -> Security {
     keys.map(|keys| Security::of_visitor(keys.client_config(), visitor)).unwrap_or_default()
 }
@@ -66,7 +68,7 @@ impl Logins {
         }
     }
 
-    /// Why no password is taken over this connection, if so.
+    /// The reason passwords are not accepted over this connection, if any.
     pub(super) fn obstacle(&self, caller: Caller) -> Option<&'static str> {
         (!caller.is_encrypted && !caller.address.is_loopback() && !self.takes_clear_text).then_some(
             "A password would cross the network in clear text. Use https:// where the node has a certificate \
@@ -74,7 +76,8 @@ impl Logins {
         )
     }
 
-    /// Checks a password. With `is_new` a session begins; a program that sends its password with each request goes on with one.
+    /// Checks a password. With `is_new`, always starts a session. Otherwise reuses one, for programs that send the
+    /// password with every request.
     pub(super) async fn log_in(
         self: &Arc<Self>,
         caller: Caller,
@@ -85,12 +88,12 @@ impl Logins {
             return Err(Answer::refusal(403, obstacle));
         }
         if USER_BYTES_MAX < login.user.len() {
-            return Err(Answer::refusal(400, "The name of the user is too long."));
+            return Err(Answer::refusal(400, "The user name is too long."));
         }
-        let failed = || Answer::refusal(500, "The log-in could not be checked; try again.");
+        let failed = || Answer::refusal(500, "The login could not be checked; try again.");
         let permit = Arc::clone(&self.checks).acquire_owned().await.map_err(|_| failed())?;
         let logins = Arc::clone(self);
-        // In a task of its own, so that a caller that hangs up escapes neither the delay nor the count.
+        // A separate task, so that a caller cannot avoid the delay or the failure count by disconnecting.
         let checking = tokio::spawn(async move {
             let _permit = permit;
             logins.check(caller, login).await
@@ -111,15 +114,15 @@ impl Logins {
     }
 
     async fn check(&self, caller: Caller, login: PlainLogin) -> Result<(Visitor, Credentials), Answer> {
-        // A node that starts may have old passwords.
+        // A node that is starting may have stale credentials.
         let node = self.telemetry.node().filter(|_| self.telemetry.health.step() == Step::Serving);
         let node = node.ok_or_else(|| {
-            Answer::refusal(503, "This node does not serve clients now; try again, or at another node.")
+            Answer::refusal(503, "This node is not serving clients now; try again, or use another node.")
         })?;
         let clock = self.telemetry.clock();
         let claimed = Visitor { principal: Principal::user(login.user.as_str()), address: caller.address };
         if let Some(wait_ms) = self.failures.lock().wait_ms(&claimed, clock.monotonic()) {
-            let reason = format!("Too many log-ins have failed. Try again in {} s.", wait_ms.div_ceil(1_000));
+            let reason = format!("Too many failed logins. Try again in {} s.", wait_ms.div_ceil(1_000));
             return Err(Answer::refusal(429, &reason));
         }
         let credentials = self.credentials(&claimed);
@@ -136,14 +139,15 @@ impl Logins {
         }
     }
 
-    /// The session that a request's cookie names. It holds at the address of the log-in, since ACLs may name hosts.
+    /// The session that a request's cookie names. It is valid only from the login's address, because ACLs may name
+    /// hosts.
     pub(super) fn session(&self, headers: &HeaderMap, caller: Caller) -> Option<Arc<Session>> {
         self.find(|session| {
             session.visitor.address == caller.address && session.key.is_in_cookies(headers, caller)
         })
     }
 
-    /// Whether a session still holds.
+    /// Whether a session is still valid.
     pub(super) fn holds(&self, key: &Key) -> bool {
         self.find(|session| session.key == *key).is_some()
     }
@@ -153,7 +157,7 @@ impl Logins {
         self.sessions.lock().take(|session| session.key == *key);
     }
 
-    /// A session, unless its user has been deleted or has another password.
+    /// Finds a session. Ends it instead if its user was deleted or the password has changed.
     fn find(&self, is_it: impl Fn(&Session) -> bool) -> Option<Arc<Session>> {
         let session = self.sessions.lock().find(self.telemetry.clock().monotonic(), is_it)?;
         if session.credentials != self.credentials(&session.visitor) {
@@ -180,7 +184,7 @@ mod tests {
     use chronik_net::Clock;
 
     #[test]
-    fn passwords_are_taken_over_tls_or_loopback_unless_the_operator_allows_more() {
+    fn passwords_need_tls_or_loopback_unless_the_operator_allows_clear_text() {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         let status = |address: &str, is_encrypted, takes_clear_text| {
             let bootstrap =
@@ -195,7 +199,7 @@ mod tests {
             runtime.block_on(logins.log_in(caller, login, true)).unwrap_err().status
         };
         assert_eq!(status("192.0.2.7", false, false), 403);
-        // These are taken, and find no broker here.
+        // These pass the check, and then fail because there is no broker.
         let taken =
             [status("::1", false, false), status("192.0.2.7", true, false), status("192.0.2.7", false, true)];
         assert_eq!(taken, [503; 3]);

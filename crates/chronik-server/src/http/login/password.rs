@@ -1,5 +1,5 @@
-//! Has the broker check a visitor's password, as that of a client that logs in by PLAIN. So the same users count, and a failure is
-//! delayed, counted and written to the audit log like any other.
+//! Checks a console user's password by running SASL/PLAIN against the broker. So the same users are valid, and a
+//! failure is delayed, counted and audited like any other.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -12,15 +12,15 @@ use chronik_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use chronik_security::{Mechanism, PlainLogin, Principal};
 use tokio::sync::oneshot;
 
-/// What stands for the listener in the audit log.
+/// The listener name in the audit log.
 const LISTENER: &str = "the console";
-/// No client has this number.
+/// A connection id that no client has.
 const CONNECTION: ConnectionId = ConnectionId(u64::MAX - 1);
 
 /// The broker could not check the password, which may be right.
 pub(super) struct Unchecked;
 
-/// The principal that has logged in; `None` where the user or the password is wrong.
+/// Returns the authenticated principal, or `None` if the user or the password is wrong.
 pub(super) async fn check(
     broker: &Arc<Broker>,
     clock: &Clock,
@@ -43,7 +43,7 @@ pub(super) async fn check(
         let frame = frame.map_err(|_| Unchecked)?;
         let (sender, answer) = oneshot::channel();
         let request = BytesMut::from(frame.get(FRAME_LENGTH_BYTES..).ok_or(Unchecked)?);
-        // The connection tells the outcome.
+        // The result is read from the connection afterwards.
         broker.handle(clock.now(), &connection, request, Box::new(move |reply| drop(sender.send(reply))));
         is_checked &= matches!(answer.await, Ok(Reply::Response(_) | Reply::Last(..)));
     }

@@ -1,4 +1,4 @@
-//! The visitors who have logged in at this node. A session holds no password, and ends with the process.
+//! The console sessions of this node. A session stores no password, and ends with the process.
 
 use std::sync::Arc;
 
@@ -8,30 +8,30 @@ use chronik_types::MonotonicMs;
 
 use crate::http::key::Key;
 
-/// Sessions of one node. Each may have plots of 4 MB, and a picture while its page is open.
+/// The maximum number of sessions. Each may hold 4 MB of chart data, and a cluster snapshot while its page is open.
 const SESSIONS_MAX: usize = 64;
-/// Sessions of one user, who cannot displace those of the others therefore.
+/// The maximum number of sessions per user, so that one user cannot evict all others.
 const SESSIONS_PER_USER_MAX: usize = 8;
 /// How long a session lasts without a request or an open page: an hour.
 const IDLE_MS_MAX: u64 = 3_600_000;
-/// How long it lasts at all: twelve hours.
+/// The maximum age of a session: twelve hours.
 const AGE_MS_MAX: u64 = 43_200_000;
 
-/// What the metadata hold of a user's password, by mechanism. A user of the configuration has none.
+/// A user's SCRAM credentials in the metadata, by mechanism. A user from the static configuration has none.
 pub(super) type Credentials = [Option<Arc<ScramCredential>>; 2];
 
-/// A log-in, with what the visitor looks at.
+/// A login session and the user's view.
 #[derive(Debug)]
 pub(in crate::http) struct Session<View> {
     pub(in crate::http) key: Key,
     pub(in crate::http) visitor: Visitor,
     pub(in crate::http) view: View,
-    /// As they were before the password was checked.
+    /// The credentials as they were just before the password check.
     pub(super) credentials: Credentials,
     pub(super) began_at: MonotonicMs,
 }
 
-/// The sessions with the time of their last use, the longest unused first.
+/// The sessions with the time of their last use, least recently used first.
 #[derive(Debug)]
 pub(super) struct Sessions<View>(Vec<(Arc<Session<View>>, MonotonicMs)>);
 
@@ -40,7 +40,7 @@ impl<View> Sessions<View> {
         Self(Vec::new())
     }
 
-    /// Adds a session. At a bound the longest unused one ends.
+    /// Adds a session. At either limit, the least recently used one is evicted.
     pub(super) fn add(&mut self, session: &Arc<Session<View>>) {
         let is_own = |other: &Session<View>| other.visitor.principal == session.visitor.principal;
         let has_most = SESSIONS_PER_USER_MAX <= self.0.iter().filter(|(other, _)| is_own(other)).count();
@@ -50,7 +50,7 @@ impl<View> Sessions<View> {
         self.0.push((Arc::clone(session), session.began_at));
     }
 
-    /// Finds a session that has not expired, and notes its use.
+    /// Finds a session that has not expired, and records its use.
     pub(super) fn find(
         &mut self,
         now: MonotonicMs,
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn sessions_are_bounded_by_user_and_in_all() {
+    fn sessions_are_limited_per_user_and_in_total() {
         let mut sessions = Sessions::new();
         add(&mut sessions, "alice", 0);
         (1..100).for_each(|number| add(&mut sessions, "bob", number));
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn sessions_end_unused_and_by_age() {
+    fn sessions_expire_when_idle_or_too_old() {
         let mut sessions = Sessions::new();
         (0..2).for_each(|number| add(&mut sessions, "alice", number));
         let mut lives =

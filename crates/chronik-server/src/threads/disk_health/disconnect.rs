@@ -20,7 +20,7 @@ pub(super) fn disconnect_clients(ports: &[u16]) {
             continue;
         }
         if socket.peer_addr().is_ok() {
-            // The client may have closed it meanwhile.
+            // The client may already have closed it.
             drop(socket.shutdown(Shutdown::Both));
         } else {
             // Listeners do not block, and a closed connection has nothing to accept.
