@@ -142,7 +142,7 @@ def test_node_that_cannot_join_logs_the_reason(cluster: Cluster) -> None:
     early = add_node(cluster, 6)
     early.settings["CHRONIK_CLUSTER_JOIN"] = f"localhost:{free_ports(1)[0]}"
     early.spawn()
-    eventually("the node waits", lambda: "waits to be taken into a cluster" in early.log())
+    eventually("the node waits", lambda: "is waiting to be admitted to a cluster" in early.log())
     expect("members", sorted(members(cluster)), [1, 2, 3])
     expect("the waiting node is running", early.alive(), True)
 
@@ -183,7 +183,7 @@ def test_majority_is_counted_among_voters_not_the_peer_list(binary: Path) -> Non
         cluster.wait_until_ready()
         foreign.spawn()
         eventually(
-            "the foreign node rejects both", lambda: all("and 3 do not speak" in node.log() for node in (one, two))
+            "the foreign node rejects both", lambda: all("and 3 was refused" in node.log() for node in (one, two))
         )
         # Twice the time that a rejected node waits for a majority.
         time.sleep(2)

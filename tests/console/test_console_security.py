@@ -263,7 +263,7 @@ def test_changes_need_both_an_acl_and_write_mode(secured: Secured) -> None:
     ]:
         response_text = alice.text(path, body)
         expect(response_text, "AUTHORIZATION_FAILED" in response_text, True)
-    eventually("the log", lambda: f"User:alice at {LOCAL} has asked the console" in secured.cluster.nodes[1].log())
+    eventually("the log", lambda: f"User:alice at {LOCAL} requested " in secured.cluster.nodes[1].log())
 
 
 def test_acls_and_sessions_are_bound_to_the_browser_address(secured: Secured) -> None:

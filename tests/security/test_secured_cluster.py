@@ -121,10 +121,10 @@ def test_cluster_secured_by_one_secret_survives_a_controller_kill(binary: Path) 
         eventually("the producer makes progress", lambda: len(running.acknowledged) > count + 100)
         # A node with the wrong secret exits and names the setting.
         leader.settings["CHRONIK_CLUSTER_SECRET"] = SECRET[::-1]
-        assert_start_fails(leader, "CHRONIK_CLUSTER_SECRET is another")
+        assert_start_fails(leader, "CHRONIK_CLUSTER_SECRET differs")
         leader.settings["CHRONIK_CLUSTER_SECRET"] = ""
         # The node detects this itself. If it was killed before it persisted the commit, the others reject it.
-        assert_start_fails(leader, "CHRONIK_SECURITY=off|has not proved that it belongs")
+        assert_start_fails(leader, "CHRONIK_SECURITY=off|has not authenticated")
         leader.settings |= secret
         leader.spawn()
         await_ready(leader, 2)
