@@ -20,7 +20,7 @@ pub enum AddressChange {
     Cluster(Peer),
 }
 
-/// What a node keeps beside its metadata log from one start to the next.
+/// The state that a node persists beside its metadata log across restarts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct IdentityFile {
     /// The cluster that was found when the directory was empty. The directory never bootstraps another.

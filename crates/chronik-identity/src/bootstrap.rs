@@ -17,7 +17,7 @@ pub const LISTEN_MS: u64 = 2_000;
 /// because a majority must be able to start without it.
 const UNRESPONSIVE_MS_MAX: u64 = 10_000;
 
-/// What a node with an empty directory does.
+/// The next step for a node with an empty directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Bootstrap {
     /// No cluster was found: it votes with the nodes of its list.
@@ -30,7 +30,7 @@ pub enum Bootstrap {
     WaitForStandalone(Peer),
 }
 
-/// What a node with an empty directory has found out so far.
+/// The evidence of an existing cluster that a node with an empty directory has collected.
 #[derive(Clone, Debug)]
 pub struct Survey {
     own_id: NodeId,

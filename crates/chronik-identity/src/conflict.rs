@@ -9,7 +9,7 @@ use crate::{LocalNode, Membership, NodeStatus, Peer, Probe};
 /// The file below the data directory that keeps a second cluster stopped across restarts.
 pub const CONFLICT_FILE: &str = "raft/conflict";
 
-/// What a node does about a node of another cluster.
+/// A node's reaction to a node of another cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Resolution {
     /// This node's cluster is the second one. The node stops, and stays stopped at this address until an operator decides.

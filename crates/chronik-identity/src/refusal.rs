@@ -10,7 +10,7 @@ use crate::Peer;
 pub struct Refusal {
     /// How the refused node reacts.
     pub kind: RefusalKind,
-    /// What both nodes log.
+    /// The message that both nodes log.
     pub text: String,
 }
 

@@ -1,11 +1,11 @@
-//! What a node knows about itself, and what it reports to a probe.
+//! A node's local state, and the status that it reports to a probe.
 
 use chronik_metadata::{MetadataImage, QuorumState};
 use chronik_types::{BrokerEpoch, DiskId};
 
 use crate::peer::{Peer, field, find};
 
-/// What does not change while a node's process runs.
+/// The facts that are fixed for the life of a node's process.
 #[derive(Clone, Debug, Default)]
 pub struct Process {
     /// Drawn at random when the process starts.
@@ -74,7 +74,7 @@ impl<'a> LocalNode<'a> {
     }
 }
 
-/// What a cluster's metadata says about a node at the address where that node runs.
+/// The membership, in a cluster's metadata, of a node at the address where it runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Membership {
     /// It has no such member.
@@ -97,7 +97,7 @@ impl Membership {
     }
 }
 
-/// What a node reports to a probe.
+/// A node's response to a probe.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeStatus {
     /// The addresses that it is configured with.
@@ -114,7 +114,7 @@ pub struct NodeStatus {
     pub has_leader: bool,
     /// Whether the requester is the only voter of its cluster.
     pub is_requester_only_voter: bool,
-    /// What its metadata says about the requester.
+    /// The requester's membership in its metadata.
     pub membership: Membership,
     /// Whether its peer list has the requester.
     pub lists_requester: bool,

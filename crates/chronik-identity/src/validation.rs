@@ -20,7 +20,7 @@ use crate::{LocalNode, NodeStatus, Peer, Probe, Refusal, RefusalKind};
 /// How the refusal for different peer lists begins.
 const DIFFERENT_LISTS: &str = "CHRONIK_CLUSTER_PEERS is";
 
-/// What a caller reports about itself from handshake version 2 on.
+/// The disk and address that a caller reports from handshake version 2 on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct About {
     /// The disk of its metadata log.

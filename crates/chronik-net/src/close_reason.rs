@@ -4,7 +4,7 @@ use std::io;
 
 use thiserror::Error;
 
-use crate::limits::{FIRST_FRAME_BYTES_MAX, UNPROVED_REQUESTS_MAX};
+use crate::limits::{FIRST_FRAME_BYTES_MAX, UNAUTHENTICATED_REQUESTS_MAX};
 
 /// The reason a connection was closed.
 #[derive(Debug, Error)]
@@ -30,23 +30,23 @@ pub(crate) enum CloseReason {
     )]
     FirstFrameTooLong { length: i64 },
     #[error(
-        "the client connects {spoken}, which does not match this listener; set security.protocol={wanted} in \
+        "the client connects {actual}, which does not match this listener; set security.protocol={wanted} in \
          the client's configuration"
     )]
-    OtherProtocol { spoken: &'static str, wanted: &'static str },
+    OtherProtocol { actual: &'static str, wanted: &'static str },
     #[error("the TLS handshake failed: {0}")]
     Handshake(#[source] io::Error),
     #[error("no rule of ssl.principal.mapping.rules matches the client's certificate subject '{0}'")]
     UnknownSubject(String),
     #[error("the client did not authenticate within {0} ms")]
-    Unproved(u64),
+    Unauthenticated(u64),
     #[error("the client had not authenticated yet and was evicted by newer connections")]
-    Displaced,
+    Evicted,
     #[error(
-        "the client sent {UNPROVED_REQUESTS_MAX} requests without authenticating; set its security.protocol \
+        "the client sent {UNAUTHENTICATED_REQUESTS_MAX} requests without authenticating; set its security.protocol \
          and sasl.mechanism"
     )]
-    UnprovedRequests,
+    UnauthenticatedRequests,
     #[error("it was idle for {0} ms (connections.max.idle.ms)")]
     Idle(u64),
     #[error("timed out while receiving a request")]
@@ -60,7 +60,7 @@ pub(crate) enum CloseReason {
     #[error("{0}")]
     Broker(String),
     #[error("a request was dropped without a response")]
-    Unanswered,
+    NoResponse,
     #[error("the handler of a request panicked: {0}")]
     HandlerPanicked(String),
     #[error("its producer's transaction timed out and was aborted, or moved to another coordinator")]

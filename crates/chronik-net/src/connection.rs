@@ -19,20 +19,20 @@ use chronik_types::MonotonicMs;
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
-use crate::admission_queue::{Guest, Lobby};
+use crate::admission_queue::{AdmissionQueue, QueuedConnection};
 use crate::budget::Admission;
 use crate::budgets::{Budgets, Peer};
 use crate::clock::Clock;
 use crate::close_reason::CloseReason;
 use crate::creation_rate;
-use crate::limits::{BYTES_PER_TURN_MAX, Limits, REQUESTS_PER_TURN_MAX, UNPROVED_REQUESTS_MAX};
-use crate::listener_security::Entrance;
+use crate::limits::{BYTES_PER_TURN_MAX, Limits, REQUESTS_PER_TURN_MAX, UNAUTHENTICATED_REQUESTS_MAX};
+use crate::listener_security::ListenerSecurity;
 use crate::live::LiveLimits;
-use crate::log_rate_limiter::LogGate;
-use crate::outbox::{Outbox, Taken};
+use crate::log_rate_limiter::LogRateLimiter;
+use crate::outbox::{CompletedSlot, Outbox};
 use crate::panic::panic_text;
-use crate::permit::Seat;
-use crate::registry::{Phase, Place};
+use crate::permit::ConnectionPermit;
+use crate::registry::{Phase, Registration};
 use crate::sender::Sender;
 use crate::service::Service;
 use crate::stats::{Outcome, RequestStats};
@@ -42,13 +42,13 @@ use deadlines::Deadlines;
 use receiving::{LARGE_FRAME_BYTES, PartialFrame, Receiver};
 
 /// The APIs that clients use before authentication: `SaslHandshake`, `ApiVersions` and `SaslAuthenticate`.
-const BEFORE_LOGIN: [i16; 3] = [17, 18, SASL_AUTHENTICATE];
+const PRE_AUTHENTICATION_APIS: [i16; 3] = [17, 18, SASL_AUTHENTICATE];
 
 /// The API key of `SaslAuthenticate`. Raw SASL tokens, which have no header, are counted under it too.
 const SASL_AUTHENTICATE: i16 = 36;
 
 /// The authentication timeout is extended to this time for as long as the broker owes the client a response.
-const NEXT_LOGIN_REQUEST: Duration = Duration::from_secs(1);
+const NEXT_SASL_REQUEST: Duration = Duration::from_secs(1);
 
 /// The state that all connections share.
 pub(crate) struct Shared {
@@ -59,13 +59,13 @@ pub(crate) struct Shared {
     pub(crate) clock: Clock,
     pub(crate) stats: Arc<RequestStats>,
     /// Connections that have not authenticated yet.
-    pub(crate) unproved: Arc<Lobby>,
+    pub(crate) unauthenticated: Arc<AdmissionQueue>,
     /// Connections that are delayed by a connection creation rate.
-    pub(crate) throttled: Arc<Lobby>,
+    pub(crate) throttled: Arc<AdmissionQueue>,
     /// The number of clients that sent requests without authenticating, while authentication was optional.
     pub(crate) unsecured_count: Arc<AtomicU64>,
     /// Rate-limits log lines about misbehaving clients.
-    pub(crate) client_faults: LogGate,
+    pub(crate) client_faults: LogRateLimiter,
 }
 
 impl Shared {
@@ -90,7 +90,7 @@ pub(crate) struct Origin {
     /// The listener's name.
     pub(crate) listener: Option<Arc<str>>,
     /// The listener's security settings.
-    pub(crate) entrance: Arc<Entrance>,
+    pub(crate) security: Arc<ListenerSecurity>,
 }
 
 impl Origin {
@@ -100,27 +100,34 @@ impl Origin {
 }
 
 /// Runs a connection until it ends.
-pub(crate) async fn run(shared: Arc<Shared>, place: Place, seat: Seat, accepted: Accepted) {
+pub(crate) async fn run(
+    shared: Arc<Shared>,
+    registration: Registration,
+    permit: ConnectionPermit,
+    accepted: Accepted,
+) {
     let passed = creation_rate::pass(&shared, &accepted).await;
     let Accepted { stream, origin } = accepted;
     if let Err(reason) = passed {
-        return log_end(&shared, &place, &origin.connection(place.id()), &reason);
+        return log_end(&shared, &registration, &origin.connection(registration.id()), &reason);
     }
-    if origin.entrance.is_open() {
-        let connection = Arc::new(origin.connection(place.id()));
-        return serve(Task::new(shared, place, seat, Stream::Plain(stream), connection)).await;
+    if origin.security.is_open() {
+        let connection = Arc::new(origin.connection(registration.id()));
+        return serve(Task::new(shared, registration, permit, Stream::Plain(stream), connection)).await;
     }
-    let guest = shared.unproved.enter();
+    let queued = shared.unauthenticated.enter();
     let begun_at = Instant::now();
-    let admitting = origin.entrance.admit(stream, shared.limits.proof_ms_max);
+    let admitting = origin.security.admit(stream, shared.limits.authentication_ms_max);
     let admitted = tokio::select! {
         biased;
         admitted = admitting => admitted,
-        () = guest.sent_away() => Err(CloseReason::Displaced),
+        () = queued.evicted() => Err(CloseReason::Evicted),
     };
     match admitted {
-        Ok(admitted) => run_admitted(shared, place, seat, origin, admitted, Some((guest, begun_at))).await,
-        Err(reason) => log_end(&shared, &place, &origin.connection(place.id()), &reason),
+        Ok(admitted) => {
+            run_admitted(shared, registration, permit, origin, admitted, Some((queued, begun_at))).await;
+        }
+        Err(reason) => log_end(&shared, &registration, &origin.connection(registration.id()), &reason),
     }
 }
 
@@ -128,32 +135,32 @@ pub(crate) async fn run(shared: Arc<Shared>, place: Place, seat: Seat, accepted:
 /// be evicted until that succeeds.
 pub(crate) async fn run_admitted(
     shared: Arc<Shared>,
-    mut place: Place,
-    mut seat: Seat,
+    mut registration: Registration,
+    mut permit: ConnectionPermit,
     origin: Origin,
     (stream, access): (Stream, Access),
-    guest: Option<(Guest, Instant)>,
+    queued: Option<(QueuedConnection, Instant)>,
 ) {
     if access.node.is_some() {
-        seat.pass_to_node();
-        place.pass_to_node();
+        permit.convert_to_node();
+        registration.convert_to_node();
     }
-    let patience = Duration::from_millis(shared.limits.proof_ms_max);
-    let connection = Arc::new(origin.connection(place.id()).with_access(access));
-    let mut task = Task::new(shared, place, seat, stream, connection);
+    let time_limit = Duration::from_millis(shared.limits.authentication_ms_max);
+    let connection = Arc::new(origin.connection(registration.id()).with_access(access));
+    let mut task = Task::new(shared, registration, permit, stream, connection);
     if task.connection.access.node.is_some() {
         task.peer = Peer::Node;
     }
-    task.believes_nodes = origin.entrance.believes_nodes();
-    if task.is_unproved()
-        && let Some((guest, begun_at)) = guest
+    task.trusts_unauthenticated_nodes = origin.security.trusts_unauthenticated_nodes();
+    if task.is_unauthenticated()
+        && let Some((queued, begun_at)) = queued
     {
-        let sent_away = Box::pin(guest.sent_away());
-        task.unproved = Some(Unproved {
-            until: begun_at + patience,
-            requests_left: UNPROVED_REQUESTS_MAX,
-            sent_away,
-            _guest: guest,
+        let evicted = Box::pin(queued.evicted());
+        task.unauthenticated = Some(Unauthenticated {
+            until: begun_at + time_limit,
+            requests_left: UNAUTHENTICATED_REQUESTS_MAX,
+            evicted,
+            _queued: queued,
         });
     }
     serve(task).await;
@@ -168,14 +175,14 @@ async fn serve(mut task: Task) {
             Err(reason) => break reason,
         }
     };
-    log_end(&task.shared, &task.place, &task.connection, &reason);
+    log_end(&task.shared, &task.registration, &task.connection, &reason);
 }
 
-fn log_end(shared: &Shared, place: &Place, connection: &Connection, reason: &CloseReason) {
+fn log_end(shared: &Shared, registration: &Registration, connection: &Connection, reason: &CloseReason) {
     let (id, peer) = (connection.id, connection.peer);
     match reason {
-        CloseReason::Displaced | CloseReason::CreationRate if place.phase() != Phase::Open => {
-            log_end(shared, place, connection, &CloseReason::ShuttingDown);
+        CloseReason::Evicted | CloseReason::CreationRate if registration.phase() != Phase::Open => {
+            log_end(shared, registration, connection, &CloseReason::ShuttingDown);
         }
         CloseReason::ClientClosed
         | CloseReason::Receive(_)
@@ -189,15 +196,15 @@ fn log_end(shared: &Shared, place: &Place, connection: &Connection, reason: &Clo
         | CloseReason::OtherProtocol { .. }
         | CloseReason::Handshake(_)
         | CloseReason::UnknownSubject(_)
-        | CloseReason::Unproved(_)
-        | CloseReason::Displaced
+        | CloseReason::Unauthenticated(_)
+        | CloseReason::Evicted
         | CloseReason::SlowSender
         | CloseReason::SlowReader(_)
         | CloseReason::AddressQuota
         | CloseReason::CreationRate
-        | CloseReason::UnprovedRequests
+        | CloseReason::UnauthenticatedRequests
         | CloseReason::Broker(_)
-        | CloseReason::Unanswered => shared.client_faults.log(shared.clock.monotonic(), || {
+        | CloseReason::NoResponse => shared.client_faults.log(shared.clock.monotonic(), || {
             tracing::warn!("Closed connection {id} from {peer}: {reason}");
         }),
         CloseReason::HandlerPanicked(_) => tracing::error!("Closed connection {id} from {peer}: {reason}"),
@@ -206,15 +213,15 @@ fn log_end(shared: &Shared, place: &Place, connection: &Connection, reason: &Clo
 
 struct Task {
     shared: Arc<Shared>,
-    place: Place,
-    seat: Seat,
+    registration: Registration,
+    permit: ConnectionPermit,
     peer: Peer,
     /// Whether a peer counts as a node on the basis of its first request, without authentication.
-    believes_nodes: bool,
+    trusts_unauthenticated_nodes: bool,
     /// Whether the check for a client that skips optional authentication is done, or does not apply.
-    is_noted_without_login: bool,
+    is_anonymous_check_done: bool,
     /// Set until the client has completed required authentication.
-    unproved: Option<Unproved>,
+    unauthenticated: Option<Unauthenticated>,
     connection: Arc<Connection>,
     outbox: Arc<Outbox>,
     stream: Stream,
@@ -226,13 +233,13 @@ struct Task {
 }
 
 /// The limits on a connection that has not authenticated yet.
-struct Unproved {
+struct Unauthenticated {
     /// The authentication deadline.
     until: Instant,
     requests_left: usize,
     /// Completes when newer connections evict this one.
-    sent_away: Pin<Box<dyn Future<Output = ()> + Send>>,
-    _guest: Guest,
+    evicted: Pin<Box<dyn Future<Output = ()> + Send>>,
+    _queued: QueuedConnection,
 }
 
 /// The work done in one scheduling turn, after which the task yields.
@@ -251,8 +258,8 @@ impl Turn {
 impl Task {
     fn new(
         shared: Arc<Shared>,
-        place: Place,
-        seat: Seat,
+        registration: Registration,
+        permit: ConnectionPermit,
         stream: Stream,
         connection: Arc<Connection>,
     ) -> Self {
@@ -260,13 +267,13 @@ impl Task {
         let sender = Sender::new(Arc::clone(&shared.budgets.file_chunks), shared.limits.file_send);
         let idle = Duration::from_millis(shared.limits.idle_ms_max);
         Self {
-            outbox: Arc::clone(place.outbox()),
-            place,
-            seat,
+            outbox: Arc::clone(registration.outbox()),
+            registration,
+            permit,
             peer: Peer::Unknown,
-            believes_nodes: true,
-            is_noted_without_login: !connection.access.is_sasl_optional,
-            unproved: None,
+            trusts_unauthenticated_nodes: true,
+            is_anonymous_check_done: !connection.access.is_sasl_optional,
+            unauthenticated: None,
             connection,
             stream,
             sender,
@@ -283,26 +290,30 @@ impl Task {
     }
 
     /// Whether the client still has to authenticate.
-    fn is_unproved(&self) -> bool {
+    fn is_unauthenticated(&self) -> bool {
         !self.connection.is_authenticated(self.shared.clock.monotonic())
     }
 
     /// Checks whether authentication has completed, and enforces eviction and the deadline until it has.
-    fn poll_proof(&mut self, cx: &mut Context<'_>) -> Result<(), CloseReason> {
-        let is_proved = !self.is_unproved();
-        let Some(unproved) = self.unproved.as_mut().filter(|_| !is_proved) else {
-            self.unproved = None;
+    fn poll_authentication(&mut self, cx: &mut Context<'_>) -> Result<(), CloseReason> {
+        let is_authenticated = !self.is_unauthenticated();
+        let Some(unauthenticated) = self.unauthenticated.as_mut().filter(|_| !is_authenticated) else {
+            self.unauthenticated = None;
             return Ok(());
         };
-        if unproved.sent_away.as_mut().poll(cx).is_ready() {
-            return Err(CloseReason::Displaced);
+        if unauthenticated.evicted.as_mut().poll(cx).is_ready() {
+            return Err(CloseReason::Evicted);
         }
         if self.outbox.open_count() > 0 {
             // The client waits for the broker, for example for a password hash, and needs time to send its next request.
-            unproved.until = unproved.until.max(Instant::now() + NEXT_LOGIN_REQUEST);
+            unauthenticated.until = unauthenticated.until.max(Instant::now() + NEXT_SASL_REQUEST);
         }
-        let is_late = unproved.until <= Instant::now();
-        if is_late { Err(CloseReason::Unproved(self.shared.limits.proof_ms_max)) } else { Ok(()) }
+        let is_late = unauthenticated.until <= Instant::now();
+        if is_late {
+            Err(CloseReason::Unauthenticated(self.shared.limits.authentication_ms_max))
+        } else {
+            Ok(())
+        }
     }
 
     /// Makes all possible progress. Returns `Ready` if the turn's budget runs out first.
@@ -310,8 +321,8 @@ impl Task {
         let mut turn = Turn::default();
         loop {
             let collected = self.collect();
-            if self.unproved.is_some() {
-                self.poll_proof(cx)?;
+            if self.unauthenticated.is_some() {
+                self.poll_authentication(cx)?;
             }
             let sent = self.poll_send(cx)?;
             self.check_end()?;
@@ -324,7 +335,7 @@ impl Task {
             let muted_ms = self.muted_ms();
             let received = muted_ms == 0
                 && self.closing.is_none()
-                && self.place.phase() == Phase::Open
+                && self.registration.phase() == Phase::Open
                 && self.has_room()
                 && self.poll_receive(cx, &mut turn)?;
             if collected || sent || received {
@@ -344,20 +355,20 @@ impl Task {
         {
             any = true;
             match taken {
-                Taken::Response(response, lease) => {
-                    self.receiver.proved = true;
+                CompletedSlot::Response(response, lease) => {
+                    self.receiver.is_kafka_client = true;
                     if self.sender.is_empty() {
                         self.deadlines.sent_at = Instant::now();
                     }
                     self.sender.push(response, lease);
                 }
-                Taken::Last(response, lease, reason) => {
+                CompletedSlot::Last(response, lease, reason) => {
                     self.sender.push(response, lease);
                     self.closing = Some(CloseReason::Broker(reason));
                 }
-                Taken::Nothing => self.receiver.proved = true,
-                Taken::Close(reason) => self.closing = Some(CloseReason::Broker(reason)),
-                Taken::Dropped => self.closing = Some(CloseReason::Unanswered),
+                CompletedSlot::Nothing => self.receiver.is_kafka_client = true,
+                CompletedSlot::Close(reason) => self.closing = Some(CloseReason::Broker(reason)),
+                CompletedSlot::Dropped => self.closing = Some(CloseReason::NoResponse),
             }
         }
         any
@@ -386,7 +397,7 @@ impl Task {
 
     /// Returns the close reason if the connection should close now.
     fn check_end(&mut self) -> Result<(), CloseReason> {
-        let phase = self.place.phase();
+        let phase = self.registration.phase();
         if phase == Phase::Aborting {
             return Err(CloseReason::ShuttingDown);
         }
@@ -412,7 +423,7 @@ impl Task {
             return false;
         }
         let limits = &self.shared.limits;
-        let unsent_bytes = self.sender.queued_bytes().saturating_add(self.outbox.answered_bytes());
+        let unsent_bytes = self.sender.queued_bytes().saturating_add(self.outbox.completed_bytes());
         unsent_bytes < limits.unsent_bytes_max
             && self.outbox.open_count() < limits.requests_in_flight_max
             && self.receiver.held.is_none()
@@ -451,11 +462,11 @@ impl Task {
     }
 
     /// Counts and logs a client that will be rejected once authentication is required.
-    fn note_without_login(&mut self, api_key: i16) {
-        if BEFORE_LOGIN.contains(&api_key) {
+    fn check_anonymous_client(&mut self, api_key: i16) {
+        if PRE_AUTHENTICATION_APIS.contains(&api_key) {
             return;
         }
-        self.is_noted_without_login = true;
+        self.is_anonymous_check_done = true;
         if *self.connection.principal() == Principal::anonymous() {
             self.shared.unsecured_count.fetch_add(1, Ordering::Relaxed);
             self.shared.client_faults.log(self.shared.clock.monotonic(), || {
@@ -500,12 +511,12 @@ impl Task {
         PartialFrame { bytes, lease, length }: PartialFrame,
         began_at: Instant,
     ) -> Result<(), CloseReason> {
-        if let Some(unproved) = &mut self.unproved {
-            unproved.requests_left =
-                unproved.requests_left.checked_sub(1).ok_or(CloseReason::UnprovedRequests)?;
+        if let Some(unauthenticated) = &mut self.unauthenticated {
+            unauthenticated.requests_left =
+                unauthenticated.requests_left.checked_sub(1).ok_or(CloseReason::UnauthenticatedRequests)?;
         }
-        if !self.is_noted_without_login {
-            self.note_without_login(api_key_of(&bytes));
+        if !self.is_anonymous_check_done {
+            self.check_anonymous_client(api_key_of(&bytes));
         }
         let ticket = self.outbox.open(self.shared.budgets.response_lease(self.peer));
         let now = self.shared.clock.now_at(began_at.into_std());
@@ -513,15 +524,15 @@ impl Task {
         let ran = catch_unwind(AssertUnwindSafe(|| {
             let api_key =
                 if self.connection.expects_token() { SASL_AUTHENTICATE } else { api_key_of(&bytes) };
-            let counted = Counted {
+            let record = RequestRecord {
                 stats: Arc::clone(&self.shared.stats),
                 api_key,
                 request_bytes: bytes.len() as u64,
                 arrived_at: self.deadlines.active_at,
             };
             let responder = Box::new(move |reply| {
-                counted.end(&reply);
-                ticket.answer(reply);
+                record.end(&reply);
+                ticket.respond(reply);
             });
             self.shared.service.handle(now, &self.connection, bytes, responder);
         }));
@@ -535,9 +546,9 @@ impl Task {
         if has_quotas {
             self.shared.service.spent(now, &self.connection, began_at.elapsed());
         }
-        if self.unproved.is_some() && !self.is_unproved() {
+        if self.unauthenticated.is_some() && !self.is_unauthenticated() {
             // Further requests from the same read as the last SASL message count as authenticated.
-            self.unproved = None;
+            self.unauthenticated = None;
         }
         ran.map_err(|panic| CloseReason::HandlerPanicked(panic_text(panic.as_ref())))
     }
@@ -549,19 +560,19 @@ fn api_key_of(frame: &BytesMut) -> i16 {
 }
 
 /// The data needed to record a request's statistics when it completes.
-struct Counted {
+struct RequestRecord {
     stats: Arc<RequestStats>,
     api_key: i16,
     request_bytes: u64,
     arrived_at: Instant,
 }
 
-impl Counted {
+impl RequestRecord {
     fn end(self, reply: &Reply) {
         let (outcome, response_bytes) = match reply {
-            Reply::Response(response) => (Outcome::Answered, response.len_bytes()),
+            Reply::Response(response) => (Outcome::Completed, response.len_bytes()),
             Reply::Last(response, _) => (Outcome::Closed, response.len_bytes()),
-            Reply::Nothing => (Outcome::Answered, 0),
+            Reply::Nothing => (Outcome::Completed, 0),
             Reply::Close(_) => (Outcome::Closed, 0),
         };
         let latency = self.arrived_at.elapsed();

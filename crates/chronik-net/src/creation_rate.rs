@@ -22,7 +22,7 @@ use crate::admission_queue;
 use crate::close_reason::CloseReason;
 use crate::connection::{Accepted, Shared};
 use crate::limits::CREATION_RATE_UNLIMITED;
-use crate::listener_security::FIRST_WORDS_MS_MAX;
+use crate::listener_security::FIRST_BYTES_MS_MAX;
 
 /// The longest that a connection over its address's rate is held, in milliseconds: one quota window, as in Kafka.
 const HELD_MS_MAX: u64 = 1_000;
@@ -71,7 +71,7 @@ impl CreationRate {
 /// Delays a new connection until all rate limits allow it, or returns the reason to close it.
 pub(super) async fn pass(shared: &Shared, accepted: &Accepted) -> Result<(), CloseReason> {
     let Accepted { stream, origin } = accepted;
-    let rates = [origin.entrance.creation_rate.as_deref(), Some(shared.live.creation_rate())];
+    let rates = [origin.security.creation_rate.as_deref(), Some(shared.live.creation_rate())];
     if !shared.service.has_quotas() && rates.iter().flatten().all(|rate| rate.limit().is_none()) {
         return Ok(());
     }
@@ -89,21 +89,21 @@ pub(super) async fn pass(shared: &Shared, accepted: &Accepted) -> Result<(), Clo
         }
         Ok(())
     };
-    let guest = shared.throttled.enter();
+    let queued = shared.throttled.enter();
     tokio::select! {
         biased;
         outcome = passing => outcome,
-        () = guest.sent_away() => Err(CloseReason::CreationRate),
+        () = queued.evicted() => Err(CloseReason::CreationRate),
     }
 }
 
 /// Whether a connection's first bytes are those of a node. In a secured cluster, authentication follows, which a client
 /// fails.
 async fn is_node(shared: &Shared, Accepted { stream, origin }: &Accepted) -> bool {
-    let heard = async {
-        origin.entrance.is_node_there(stream).await == Some(true)
-            || origin.entrance.believes_nodes()
+    let result = async {
+        origin.security.peek_is_node(stream).await == Some(true)
+            || origin.security.trusts_unauthenticated_nodes()
                 && admission_queue::is_node(stream, &*shared.service).await == Some(true)
     };
-    timeout(Duration::from_millis(FIRST_WORDS_MS_MAX), heard).await.unwrap_or(false)
+    timeout(Duration::from_millis(FIRST_BYTES_MS_MAX), result).await.unwrap_or(false)
 }

@@ -25,14 +25,14 @@ mod service;
 mod stats;
 pub mod tls;
 
-pub use admission_queue::LOBBY_MAX;
+pub use admission_queue::ADMISSION_QUEUE_MAX;
 pub use budget::{Admission, Budget, Lease, SMALL_FRAME_BYTES_MAX};
 pub use clock::Clock;
 pub use creation_rate::CreationRate;
 pub use file_region::{Reading, read_now};
 pub use limits::*;
 pub use listener::{BindError, Gauges, Listener, Socket, SocketOptions, bind, canonical};
-pub use listener_security::{Entrance, Mechanisms};
+pub use listener_security::{ListenerSecurity, Mechanisms};
 pub use live::LiveLimits;
 pub use panic::panic_text;
 pub use service::Service;

@@ -39,14 +39,14 @@ pub const NODE_CONNECTIONS_PER_PEER: usize = 8;
 
 /// The maximum number of unauthenticated connections. A new one evicts the oldest, so that silent connections cannot
 /// lock clients out.
-pub const UNPROVED_MAX: usize = 4_096;
+pub const UNAUTHENTICATED_MAX: usize = 4_096;
 
 /// The maximum request size before authentication.
-pub const UNPROVED_FRAME_BYTES_MAX: usize = 64 * 1024;
+pub const UNAUTHENTICATED_FRAME_BYTES_MAX: usize = 64 * 1024;
 
 /// The maximum number of requests before authentication. SCRAM takes three, after one or two `ApiVersions`. A response
 /// is longer than its request, so without this bound a client that never reads could fill the shared memory.
-pub const UNPROVED_REQUESTS_MAX: usize = 16;
+pub const UNAUTHENTICATED_REQUESTS_MAX: usize = 16;
 
 /// The maximum number of connections delayed by a creation rate. A new one evicts the oldest.
 pub const THROTTLED_MAX: usize = 4_096;
@@ -55,7 +55,7 @@ pub const THROTTLED_MAX: usize = 4_096;
 pub const CREATION_RATE_UNLIMITED: u32 = 2_147_483_647;
 
 /// How long a client may take to authenticate, in milliseconds.
-pub const PROOF_MS_MAX: u64 = 10_000;
+pub const AUTHENTICATION_MS_MAX: u64 = 10_000;
 
 /// How file regions are sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,10 +101,10 @@ pub struct Limits {
     pub slow_reader_ms_max: u64,
     /// [`SLOW_READER_CONTENDED_MS_MAX`].
     pub slow_reader_contended_ms_max: u64,
-    /// [`UNPROVED_MAX`].
-    pub unproved_max: usize,
-    /// [`PROOF_MS_MAX`].
-    pub proof_ms_max: u64,
+    /// [`UNAUTHENTICATED_MAX`].
+    pub unauthenticated_max: usize,
+    /// [`AUTHENTICATION_MS_MAX`].
+    pub authentication_ms_max: u64,
     /// How file regions are sent. On loopback, and whenever the client shares the machine's cores, copying was measured
     /// to be faster than `sendfile`.
     pub file_send: FileSend,
@@ -129,8 +129,8 @@ impl Default for Limits {
             slow_sender_ms_max: SLOW_SENDER_MS_MAX,
             slow_reader_ms_max: SLOW_READER_MS_MAX,
             slow_reader_contended_ms_max: SLOW_READER_CONTENDED_MS_MAX,
-            unproved_max: UNPROVED_MAX,
-            proof_ms_max: PROOF_MS_MAX,
+            unauthenticated_max: UNAUTHENTICATED_MAX,
+            authentication_ms_max: AUTHENTICATION_MS_MAX,
             file_send: FileSend::Copy,
         }
     }

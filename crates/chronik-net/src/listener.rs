@@ -11,15 +11,15 @@ use thiserror::Error;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::task::JoinHandle;
 
-use crate::admission_queue::{self, LOBBY_MAX, Lobby, Newcomer};
+use crate::admission_queue::{self, ADMISSION_QUEUE_MAX, AdmissionQueue, PendingConnection};
 use crate::budgets::Budgets;
 use crate::clock::Clock;
 use crate::connection::{self, Accepted, Origin, Shared};
 use crate::limits::{Limits, THROTTLED_MAX};
-use crate::listener_security::Entrance;
+use crate::listener_security::ListenerSecurity;
 use crate::live::LiveLimits;
-use crate::log_rate_limiter::LogGate;
-use crate::permit::Seat;
+use crate::log_rate_limiter::LogRateLimiter;
+use crate::permit::ConnectionPermit;
 use crate::registry::{Phase, Registry};
 use crate::service::Service;
 use crate::stats::RequestStats;
@@ -199,14 +199,14 @@ pub struct Socket {
     /// The listener's name; `None` for the main listener.
     pub name: Option<Arc<str>>,
     /// The listener's security settings.
-    pub entrance: Arc<Entrance>,
+    pub security: Arc<ListenerSecurity>,
     /// The socket.
     pub socket: TcpListener,
 }
 
 impl From<TcpListener> for Socket {
     fn from(socket: TcpListener) -> Self {
-        Self { name: None, entrance: Arc::default(), socket }
+        Self { name: None, security: Arc::default(), socket }
     }
 }
 
@@ -269,7 +269,7 @@ pub struct Listener {
     unsecured_count: Arc<AtomicU64>,
     live: Arc<LiveLimits>,
     /// All queues in which connections wait before they are served.
-    lobbies: [Arc<Lobby>; 3],
+    queues: [Arc<AdmissionQueue>; 3],
     accepting: Vec<JoinHandle<()>>,
 }
 
@@ -286,7 +286,7 @@ impl Listener {
         let registry = Registry::new(Arc::clone(&live));
         service.connections(Arc::clone(&registry) as Arc<dyn Connections>);
         let budgets = Budgets::new(&limits);
-        let unproved = Lobby::new(limits.unproved_max);
+        let unauthenticated = AdmissionQueue::new(limits.unauthenticated_max);
         let unsecured_count = Arc::default();
         let shared = Arc::new(Shared {
             service,
@@ -294,24 +294,24 @@ impl Listener {
             budgets: Arc::clone(&budgets),
             clock,
             stats,
-            unproved,
-            throttled: Lobby::new(THROTTLED_MAX),
+            unauthenticated,
+            throttled: AdmissionQueue::new(THROTTLED_MAX),
             live: Arc::clone(&live),
             unsecured_count: Arc::clone(&unsecured_count),
-            client_faults: LogGate::default(),
+            client_faults: LogRateLimiter::default(),
         });
         let sockets: Vec<Socket> = sockets.into_iter().map(Into::into).collect();
         let addresses = sockets.iter().filter_map(|socket| socket.socket.local_addr().ok()).collect();
-        let lobby = Lobby::new(LOBBY_MAX);
+        let queue = AdmissionQueue::new(ADMISSION_QUEUE_MAX);
         let accepting = sockets
             .into_iter()
             .map(|socket| {
                 let (registry, shared) = (Arc::clone(&registry), Arc::clone(&shared));
-                tokio::spawn(accept(socket, registry, shared, Arc::clone(&live), Arc::clone(&lobby)))
+                tokio::spawn(accept(socket, registry, shared, Arc::clone(&live), Arc::clone(&queue)))
             })
             .collect();
-        let lobbies = [lobby, Arc::clone(&shared.throttled), Arc::clone(&shared.unproved)];
-        Self { addresses, registry, budgets, unsecured_count, live, lobbies, accepting }
+        let queues = [queue, Arc::clone(&shared.throttled), Arc::clone(&shared.unauthenticated)];
+        Self { addresses, registry, budgets, unsecured_count, live, queues, accepting }
     }
 
     /// The limits that can be changed at run time.
@@ -361,17 +361,17 @@ impl Listener {
         if tokio::time::timeout(drain, self.registry.emptied()).await.is_ok() {
             return 0;
         }
-        let cut_off = self.registry.connection_count();
+        let aborted = self.registry.connection_count();
         self.registry.enter(Phase::Aborting);
         self.registry.emptied().await;
-        cut_off
+        aborted
     }
 
     /// Notifies all connections of the shutdown phase, and closes those that are still queued.
     fn enter(&self, phase: Phase) {
         self.registry.enter(phase);
-        for lobby in &self.lobbies {
-            lobby.close();
+        for queue in &self.queues {
+            queue.close();
         }
     }
 }
@@ -390,18 +390,18 @@ async fn accept(
     registry: Arc<Registry>,
     shared: Arc<Shared>,
     limits: Arc<LiveLimits>,
-    lobby: Arc<Lobby>,
+    queue: Arc<AdmissionQueue>,
 ) {
-    let Socket { name, entrance, socket } = socket;
+    let Socket { name, security, socket } = socket;
     let mut pause_ms = ACCEPT_PAUSE_MS_MIN;
     loop {
         // The permit is taken before accepting, so clients over the limit wait in the backlog, as in Kafka (KIP-402).
         // In a cluster a node may be among them, so they wait in the admission queue instead.
-        let seat = if limits.has_peers() {
+        let permit = if limits.has_peers() {
             None
         } else {
-            let Some(seat) = Seat::wait(&limits).await else { return };
-            Some(seat)
+            let Some(permit) = ConnectionPermit::wait(&limits).await else { return };
+            Some(permit)
         };
         let (stream, peer) = match socket.accept().await {
             Ok(accepted) => accepted,
@@ -417,7 +417,7 @@ async fn accept(
                 continue;
             }
             Err(error) => {
-                drop(seat);
+                drop(permit);
                 // Out of descriptors or memory. Existing connections continue, and free resources as they close.
                 tracing::error!("Accepting a connection failed, retrying in {pause_ms} ms: {error}");
                 tokio::time::sleep(Duration::from_millis(pause_ms)).await;
@@ -431,25 +431,25 @@ async fn accept(
         if let Err(error) = set_up(&stream) {
             tracing::debug!("Setting up the connection from {peer} failed: {error}");
         }
-        let seat = seat.or_else(|| Seat::of_client(&limits));
-        let place = seat.as_ref().and_then(|_| registry.admit(peer.ip()));
+        let permit = permit.or_else(|| ConnectionPermit::of_client(&limits));
+        let registration = permit.as_ref().and_then(|_| registry.admit(peer.ip()));
         let shared = Arc::clone(&shared);
-        let origin = Origin { local, peer, listener: name.clone(), entrance: Arc::clone(&entrance) };
+        let origin = Origin { local, peer, listener: name.clone(), security: Arc::clone(&security) };
         let accepted = Accepted { stream, origin };
-        match (seat, place) {
-            (Some(seat), Some(place)) => {
+        match (permit, registration) {
+            (Some(permit), Some(registration)) => {
                 shared.stats.accepted();
-                tokio::spawn(connection::run(shared, place, seat, accepted));
+                tokio::spawn(connection::run(shared, registration, permit, accepted));
             }
-            (seat, _) => {
-                let is_over_share = seat.is_some();
-                let newcomer = Newcomer { accepted, is_over_share };
+            (permit, _) => {
+                let is_over_ip_limit = permit.is_some();
+                let pending = PendingConnection { accepted, is_over_ip_limit };
                 if limits.has_peers() {
-                    let (lobby, registry, limits) =
-                        (Arc::clone(&lobby), Arc::clone(&registry), Arc::clone(&limits));
-                    tokio::spawn(admission_queue::receive(lobby, registry, shared, limits, newcomer));
+                    let (queue, registry, limits) =
+                        (Arc::clone(&queue), Arc::clone(&registry), Arc::clone(&limits));
+                    tokio::spawn(admission_queue::receive(queue, registry, shared, limits, pending));
                 } else {
-                    admission_queue::refuse(&shared, &newcomer);
+                    admission_queue::refuse(&shared, &pending);
                 }
             }
         }

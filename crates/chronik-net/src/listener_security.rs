@@ -16,22 +16,22 @@ use tokio::time::timeout;
 
 use crate::close_reason::CloseReason;
 use crate::creation_rate::CreationRate;
-use crate::tls::replica_handshake::{self, NODE_BEGINNING};
+use crate::tls::replica_handshake::{self, NODE_FIRST_BYTE};
 use crate::tls::{
     Certificate, LiveTls, NodeKeys, NodeProof, PrincipalRules, Stream, TlsStream, console_handshake,
 };
 
 /// How long a node may take to send its first bytes, in milliseconds.
-pub(super) const FIRST_WORDS_MS_MAX: u64 = 1_000;
+pub(super) const FIRST_BYTES_MS_MAX: u64 = 1_000;
 
 /// The first byte of TLS.
 const TLS_HANDSHAKE: u8 = 0x16;
 /// The first two bytes of TLS, read as the high half of a request length.
-pub(super) const TLS_BEGINNING: i64 = 0x1603;
+pub(super) const TLS_PREFIX: i64 = 0x1603;
 
 /// The security settings of a listener.
 #[derive(Clone, Debug, Default)]
-pub struct Entrance {
+pub struct ListenerSecurity {
     /// The TLS configuration, if TLS is enabled.
     pub tls: Option<Arc<LiveTls>>,
     /// Whether plaintext clients are accepted too, while clients migrate to TLS.
@@ -59,7 +59,7 @@ pub struct Mechanisms {
     pub plain: Arc<[Mechanism]>,
 }
 
-impl Entrance {
+impl ListenerSecurity {
     /// Whether the listener has no TLS, no SASL and no node authentication.
     pub(super) fn is_open(&self) -> bool {
         self.tls.is_none() && self.mechanisms.plain.is_empty() && self.node_keys().is_none()
@@ -70,8 +70,8 @@ impl Entrance {
     }
 
     /// Whether a peer that sends node requests is trusted without authentication.
-    pub(super) fn believes_nodes(&self) -> bool {
-        self.nodes.as_ref().is_none_or(|(_, proof)| !proof.is_wanted_of_all())
+    pub(super) fn trusts_unauthenticated_nodes(&self) -> bool {
+        self.nodes.as_ref().is_none_or(|(_, proof)| !proof.is_required())
     }
 
     /// The `security.protocol` that clients of this listener need.
@@ -85,31 +85,31 @@ impl Entrance {
     }
 
     /// Peeks whether the first byte starts the node handshake. Returns `None` if no byte arrives in time.
-    pub(super) async fn is_node_there(&self, stream: &TcpStream) -> Option<bool> {
+    pub(super) async fn peek_is_node(&self, stream: &TcpStream) -> Option<bool> {
         if self.node_keys().is_none() {
             return Some(false);
         }
         let mut first = [0];
-        let heard = timeout(Duration::from_millis(FIRST_WORDS_MS_MAX), stream.peek(&mut first)).await;
-        heard.ok()?.ok().filter(|len| *len != 0).map(|_| first == [NODE_BEGINNING])
+        let result = timeout(Duration::from_millis(FIRST_BYTES_MS_MAX), stream.peek(&mut first)).await;
+        result.ok()?.ok().filter(|len| *len != 0).map(|_| first == [NODE_FIRST_BYTE])
     }
 
     /// Runs the handshake with a timeout. Returns the stream and the peer's access, or the reason to close.
     pub(super) async fn admit(
         &self,
         stream: TcpStream,
-        patience_ms: u64,
+        timeout_ms: u64,
     ) -> Result<(Stream, Access), CloseReason> {
-        let heard = timeout(Duration::from_millis(patience_ms), self.hear(stream)).await;
-        heard.unwrap_or(Err(CloseReason::Unproved(patience_ms)))
+        let result = timeout(Duration::from_millis(timeout_ms), self.handshake(stream)).await;
+        result.unwrap_or(Err(CloseReason::Unauthenticated(timeout_ms)))
     }
 
-    async fn hear(&self, stream: TcpStream) -> Result<(Stream, Access), CloseReason> {
+    async fn handshake(&self, stream: TcpStream) -> Result<(Stream, Access), CloseReason> {
         let mut first = [0];
         if stream.peek(&mut first).await.map_err(CloseReason::Receive)? == 0 {
             return Err(CloseReason::ClientClosed);
         }
-        if first == [NODE_BEGINNING]
+        if first == [NODE_FIRST_BYTE]
             && let Some((own_id, keys)) = self.node_keys()
         {
             let admitted = replica_handshake::admit(stream, keys, own_id).await;
@@ -138,9 +138,9 @@ impl Entrance {
                 Ok((Stream::Tls(Box::new(stream)), access))
             }
             (Some(_), false) if !self.is_tls_optional => {
-                Err(CloseReason::OtherProtocol { spoken: "without TLS", wanted: self.wanted() })
+                Err(CloseReason::OtherProtocol { actual: "without TLS", wanted: self.wanted() })
             }
-            (None, true) => Err(CloseReason::OtherProtocol { spoken: "with TLS", wanted: self.wanted() }),
+            (None, true) => Err(CloseReason::OtherProtocol { actual: "with TLS", wanted: self.wanted() }),
             (_, false) => {
                 let mechanisms = Arc::clone(&self.mechanisms.plain);
                 Ok((
@@ -154,8 +154,8 @@ impl Entrance {
     /// The principal of the client's certificate, if it presented one.
     fn certified(&self, stream: &TlsStream) -> Result<Option<Principal>, CloseReason> {
         let Some(rules) = &self.rules else { return Ok(None) };
-        let Some(shown) = stream.peer_certificates().and_then(<[_]>::first) else { return Ok(None) };
-        let subject = Certificate::read(shown).map(|certificate| certificate.subject).unwrap_or_default();
+        let Some(presented) = stream.peer_certificates().and_then(<[_]>::first) else { return Ok(None) };
+        let subject = Certificate::read(presented).map(|certificate| certificate.subject).unwrap_or_default();
         match rules.principal(&subject) {
             Some(principal) => Ok(Some(principal)),
             None => Err(CloseReason::UnknownSubject(subject)),

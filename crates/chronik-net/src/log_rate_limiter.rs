@@ -8,7 +8,7 @@ const LINES_PER_SECOND_MAX: u32 = 10;
 
 /// Logs a bounded number of lines per second, and then reports how many were suppressed.
 #[derive(Debug, Default)]
-pub(crate) struct LogGate {
+pub(crate) struct LogRateLimiter {
     second: Mutex<Second>,
 }
 
@@ -16,29 +16,29 @@ pub(crate) struct LogGate {
 struct Second {
     start: MonotonicMs,
     passed: u32,
-    held_back: u64,
+    suppressed: u64,
 }
 
-impl LogGate {
+impl LogRateLimiter {
     /// Runs `line`, which logs one line, or counts it.
     pub(crate) fn log(&self, now: MonotonicMs, line: impl FnOnce()) {
-        let (may_pass, held_back) = {
+        let (may_pass, suppressed) = {
             let mut second = self.second.lock();
-            let mut held_back = 0;
+            let mut suppressed = 0;
             if now.since_ms(second.start) >= 1_000 {
-                held_back = second.held_back;
-                *second = Second { start: now, passed: 0, held_back: 0 };
+                suppressed = second.suppressed;
+                *second = Second { start: now, passed: 0, suppressed: 0 };
             }
             let may_pass = second.passed < LINES_PER_SECOND_MAX;
             if may_pass {
                 second.passed += 1;
             } else {
-                second.held_back += 1;
+                second.suppressed += 1;
             }
-            (may_pass, held_back)
+            (may_pass, suppressed)
         };
-        if held_back > 0 {
-            tracing::warn!("Suppressed {held_back} log lines about misbehaving clients");
+        if suppressed > 0 {
+            tracing::warn!("Suppressed {suppressed} log lines about misbehaving clients");
         }
         if may_pass {
             line();
@@ -52,11 +52,11 @@ mod tests {
 
     #[test]
     fn some_lines_pass_each_second() {
-        let gate = LogGate::default();
+        let limiter = LogRateLimiter::default();
         let mut passed = [0_u32; 3];
         for (second, passed) in (0_u64..).zip(&mut passed) {
             for ms in 0..100 {
-                gate.log(MonotonicMs(second * 1_000 + ms), || *passed += 1);
+                limiter.log(MonotonicMs(second * 1_000 + ms), || *passed += 1);
             }
         }
         assert_eq!(passed, [LINES_PER_SECOND_MAX; 3]);

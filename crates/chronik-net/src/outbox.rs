@@ -20,7 +20,7 @@ use crate::sender::memory_bytes;
 pub(crate) struct Outbox {
     state: Mutex<State>,
     /// Bytes of responses that are complete but not yet taken, including file regions.
-    answered_bytes: AtomicU64,
+    completed_bytes: AtomicU64,
     /// The number of slots, readable without the lock.
     open_count: AtomicUsize,
     /// The connection should close once no request is in flight.
@@ -43,13 +43,13 @@ struct State {
 enum Slot {
     /// With the lease of the request, once its handler has returned.
     Pending(Option<Lease>),
-    Answered(Reply, Lease),
+    Completed(Reply, Lease),
     Dropped,
 }
 
 /// A completed slot, taken from the front of the outbox.
 #[derive(Debug)]
-pub(crate) enum Taken {
+pub(crate) enum CompletedSlot {
     /// A response to send, and its share of the memory budget.
     Response(Response, Lease),
     /// The final response, and the reason to close the connection after it.
@@ -85,7 +85,7 @@ impl Outbox {
     }
 
     /// Takes the front slot if it is complete.
-    pub(crate) fn take_front(&self) -> Option<Taken> {
+    pub(crate) fn take_front(&self) -> Option<CompletedSlot> {
         let mut state = self.state.lock();
         state.waker = None;
         if matches!(state.slots.front(), None | Some(Slot::Pending(_))) {
@@ -97,15 +97,15 @@ impl Outbox {
         drop(state);
         match slot {
             None | Some(Slot::Pending(_)) => None,
-            Some(Slot::Dropped) => Some(Taken::Dropped),
-            Some(Slot::Answered(Reply::Nothing, _)) => Some(Taken::Nothing),
-            Some(Slot::Answered(Reply::Close(reason), _)) => Some(Taken::Close(reason)),
-            Some(Slot::Answered(Reply::Response(response), lease)) => {
-                self.answered_bytes.fetch_sub(response.len_bytes(), Ordering::Relaxed);
-                Some(Taken::Response(response, lease))
+            Some(Slot::Dropped) => Some(CompletedSlot::Dropped),
+            Some(Slot::Completed(Reply::Nothing, _)) => Some(CompletedSlot::Nothing),
+            Some(Slot::Completed(Reply::Close(reason), _)) => Some(CompletedSlot::Close(reason)),
+            Some(Slot::Completed(Reply::Response(response), lease)) => {
+                self.completed_bytes.fetch_sub(response.len_bytes(), Ordering::Relaxed);
+                Some(CompletedSlot::Response(response, lease))
             }
-            Some(Slot::Answered(Reply::Last(response, reason), lease)) => {
-                Some(Taken::Last(response, lease, reason))
+            Some(Slot::Completed(Reply::Last(response, reason), lease)) => {
+                Some(CompletedSlot::Last(response, lease, reason))
             }
         }
     }
@@ -116,8 +116,8 @@ impl Outbox {
     }
 
     /// Bytes of responses that have not been taken.
-    pub(crate) fn answered_bytes(&self) -> u64 {
-        self.answered_bytes.load(Ordering::Relaxed)
+    pub(crate) fn completed_bytes(&self) -> u64 {
+        self.completed_bytes.load(Ordering::Relaxed)
     }
 
     /// Registers the task's waker. Returns false if there is already work to do; a response at the front counts only if
@@ -164,8 +164,8 @@ impl Outbox {
             state.waker = None;
             self.open_count.store(0, Ordering::Relaxed);
             // A request that is still parked keeps its memory, and so its lease.
-            let answered = state.slots.iter_mut().filter(|slot| !matches!(slot, Slot::Pending(_)));
-            answered.map(|slot| std::mem::replace(slot, Slot::Dropped)).collect::<Vec<_>>()
+            let completed = state.slots.iter_mut().filter(|slot| !matches!(slot, Slot::Pending(_)));
+            completed.map(|slot| std::mem::replace(slot, Slot::Dropped)).collect::<Vec<_>>()
         };
         // Outside the lock, since dropping a lease may wake others.
         drop(slots);
@@ -174,20 +174,20 @@ impl Outbox {
     fn fill(&self, sequence: u64, mut slot: Slot) {
         let mut state = self.state.lock();
         let is_closed = state.closed;
-        let place = sequence.wrapping_sub(state.first);
+        let index = sequence.wrapping_sub(state.first);
         let mut request = None;
-        if let Some(open) = usize::try_from(place).ok().and_then(|place| state.slots.get_mut(place)) {
+        if let Some(open) = usize::try_from(index).ok().and_then(|index| state.slots.get_mut(index)) {
             if let Slot::Pending(held) = open {
                 request = held.take();
             }
             if !is_closed {
-                if let Slot::Answered(Reply::Response(response), _) = &slot {
-                    self.answered_bytes.fetch_add(response.len_bytes(), Ordering::Relaxed);
+                if let Slot::Completed(Reply::Response(response), _) = &slot {
+                    self.completed_bytes.fetch_add(response.len_bytes(), Ordering::Relaxed);
                 }
                 std::mem::swap(open, &mut slot);
             }
         }
-        let waker = if place == 0 { state.waker.take() } else { None };
+        let waker = if index == 0 { state.waker.take() } else { None };
         drop(state);
         drop((request, slot));
         if let Some(waker) = waker {
@@ -206,7 +206,7 @@ pub(crate) struct Ticket {
 
 impl Ticket {
     /// Completes the request.
-    pub(crate) fn answer(mut self, reply: Reply) {
+    pub(crate) fn respond(mut self, reply: Reply) {
         if let Some(mut lease) = self.lease.take() {
             lease.resize(match &reply {
                 Reply::Response(response) | Reply::Last(response, _) => {
@@ -214,7 +214,7 @@ impl Ticket {
                 }
                 Reply::Nothing | Reply::Close(_) => 0,
             });
-            self.outbox.fill(self.sequence, Slot::Answered(reply, lease));
+            self.outbox.fill(self.sequence, Slot::Completed(reply, lease));
         }
     }
 }
@@ -252,14 +252,14 @@ mod tests {
     fn taken(outbox: &Outbox) -> String {
         match outbox.take_front() {
             None => "-".to_owned(),
-            Some(Taken::Response(response, _)) => match response.parts.first() {
+            Some(CompletedSlot::Response(response, _)) => match response.parts.first() {
                 Some(ResponsePart::Bytes(bytes)) => String::from_utf8_lossy(bytes).into_owned(),
                 Some(ResponsePart::File { .. }) | None => "?".to_owned(),
             },
-            Some(Taken::Last(..)) => "last".to_owned(),
-            Some(Taken::Nothing) => "nothing".to_owned(),
-            Some(Taken::Close(reason)) => format!("close {reason}"),
-            Some(Taken::Dropped) => "dropped".to_owned(),
+            Some(CompletedSlot::Last(..)) => "last".to_owned(),
+            Some(CompletedSlot::Nothing) => "nothing".to_owned(),
+            Some(CompletedSlot::Close(reason)) => format!("close {reason}"),
+            Some(CompletedSlot::Dropped) => "dropped".to_owned(),
         }
     }
 
@@ -276,15 +276,15 @@ mod tests {
         let budget = Budget::new(1000);
         let outbox = Arc::new(Outbox::default());
         let [a, b, c, d] = std::array::from_fn(|_| outbox.open(lease(&budget, 10)));
-        c.answer(Reply::Nothing);
-        b.answer(response("b"));
+        c.respond(Reply::Nothing);
+        b.respond(response("b"));
         assert_eq!(taken(&outbox), "-");
-        a.answer(response("a"));
+        a.respond(response("a"));
         assert_eq!((taken(&outbox), taken(&outbox)), ("a".to_owned(), "b".to_owned()));
         assert_eq!((taken(&outbox), taken(&outbox)), ("nothing".to_owned(), "-".to_owned()));
-        d.answer(Reply::Close("enough".to_owned()));
+        d.respond(Reply::Close("enough".to_owned()));
         assert_eq!(taken(&outbox), "close enough");
-        assert_eq!((budget.used_bytes(), outbox.answered_bytes()), (0, 0));
+        assert_eq!((budget.used_bytes(), outbox.completed_bytes()), (0, 0));
     }
 
     #[test]
@@ -294,10 +294,10 @@ mod tests {
         let ticket = outbox.open(lease(&budget, 0));
         outbox.hold_until_response(lease(&budget, 100));
         assert_eq!(budget.used_bytes(), 100);
-        ticket.answer(response("12345"));
-        assert_eq!((budget.used_bytes(), outbox.answered_bytes()), (5 + PART_BYTES, 5));
+        ticket.respond(response("12345"));
+        assert_eq!((budget.used_bytes(), outbox.completed_bytes()), (5 + PART_BYTES, 5));
         drop(outbox.take_front());
-        assert_eq!((budget.used_bytes(), outbox.answered_bytes()), (0, 0));
+        assert_eq!((budget.used_bytes(), outbox.completed_bytes()), (0, 0));
     }
 
     #[test]
@@ -319,14 +319,14 @@ mod tests {
         let [a, b, c] = std::array::from_fn(|_| outbox.open(lease(&budget, 10)));
 
         assert!(outbox.sleep(&waker, true));
-        b.answer(response("b"));
+        b.respond(response("b"));
         assert_eq!(woken(), 0, "b is not at the front");
-        a.answer(response("a"));
+        a.respond(response("a"));
         assert_eq!(woken(), 1);
         assert!(!outbox.sleep(&waker, true), "there is something to send");
         assert!(outbox.sleep(&waker, false), "and no room for it");
         assert_eq!((taken(&outbox), taken(&outbox)), ("a".to_owned(), "b".to_owned()));
-        c.answer(response("c"));
+        c.respond(response("c"));
         assert_eq!(woken(), 1, "the task is awake");
         assert_eq!(taken(&outbox), "c");
 
@@ -343,11 +343,11 @@ mod tests {
         let outbox = Arc::new(Outbox::default());
         let ticket = outbox.open(lease(&budget, 0));
         outbox.hold_until_response(lease(&budget, 100));
-        outbox.open(lease(&budget, 0)).answer(response("x"));
+        outbox.open(lease(&budget, 0)).respond(response("x"));
         outbox.hold_until_response(lease(&budget, 100));
         outbox.close();
         assert_eq!(budget.used_bytes(), 100, "the parked request still holds its frame");
-        ticket.answer(response("late"));
+        ticket.respond(response("late"));
         assert_eq!((budget.used_bytes(), taken(&outbox)), (0, "-".to_owned()));
     }
 }

@@ -9,49 +9,49 @@ use crate::live::LiveLimits;
 
 /// The permit for one connection, released on drop.
 #[derive(Debug)]
-pub(crate) struct Seat {
+pub(crate) struct ConnectionPermit {
     limits: Arc<LiveLimits>,
-    permit: Option<Permit>,
+    permit: Option<PermitKind>,
 }
 
 #[derive(Debug)]
-enum Permit {
+enum PermitKind {
     Client(OwnedSemaphorePermit),
     Node(OwnedSemaphorePermit),
 }
 
-impl Seat {
+impl ConnectionPermit {
     /// Waits for a client permit.
     pub(crate) async fn wait(limits: &Arc<LiveLimits>) -> Option<Self> {
         let permit = limits.acquire().await?;
-        Some(Self { limits: Arc::clone(limits), permit: Some(Permit::Client(permit)) })
+        Some(Self { limits: Arc::clone(limits), permit: Some(PermitKind::Client(permit)) })
     }
 
     /// Takes a client permit if one is free.
     pub(crate) fn of_client(limits: &Arc<LiveLimits>) -> Option<Self> {
         let permit = limits.try_acquire()?;
-        Some(Self { limits: Arc::clone(limits), permit: Some(Permit::Client(permit)) })
+        Some(Self { limits: Arc::clone(limits), permit: Some(PermitKind::Client(permit)) })
     }
 
     /// Takes a node permit if one is free.
     pub(crate) fn of_node(limits: &Arc<LiveLimits>) -> Option<Self> {
         let permit = limits.try_acquire_for_node()?;
-        Some(Self { limits: Arc::clone(limits), permit: Some(Permit::Node(permit)) })
+        Some(Self { limits: Arc::clone(limits), permit: Some(PermitKind::Node(permit)) })
     }
 
     /// Exchanges a client permit for a node permit, if one is free, after the peer has turned out to be a node.
-    pub(crate) fn pass_to_node(&mut self) {
-        if let Some(seat) = Self::of_node(&self.limits) {
-            *self = seat;
+    pub(crate) fn convert_to_node(&mut self) {
+        if let Some(permit) = Self::of_node(&self.limits) {
+            *self = permit;
         }
     }
 }
 
-impl Drop for Seat {
+impl Drop for ConnectionPermit {
     fn drop(&mut self) {
         match self.permit.take() {
-            Some(Permit::Client(permit)) => self.limits.release(permit),
-            Some(Permit::Node(permit)) => drop(permit),
+            Some(PermitKind::Client(permit)) => self.limits.release(permit),
+            Some(PermitKind::Node(permit)) => drop(permit),
             None => {}
         }
     }
@@ -66,14 +66,19 @@ mod tests {
     fn a_connection_identified_as_a_node_releases_its_client_permit() {
         let limits =
             LiveLimits::new(&Limits { connections_max: 1, node_connections_max: 1, ..Limits::default() });
-        let mut first = Seat::of_client(&limits).expect("free");
-        assert!(Seat::of_client(&limits).is_none());
-        first.pass_to_node();
-        let mut second = Seat::of_client(&limits).expect("free again");
-        assert!(Seat::of_node(&limits).is_none());
-        second.pass_to_node();
-        assert!(Seat::of_client(&limits).is_none(), "no node permit is free, so it keeps the client permit");
+        let mut first = ConnectionPermit::of_client(&limits).expect("free");
+        assert!(ConnectionPermit::of_client(&limits).is_none());
+        first.convert_to_node();
+        let mut second = ConnectionPermit::of_client(&limits).expect("free again");
+        assert!(ConnectionPermit::of_node(&limits).is_none());
+        second.convert_to_node();
+        assert!(
+            ConnectionPermit::of_client(&limits).is_none(),
+            "no node permit is free, so it keeps the client permit"
+        );
         drop((first, second));
-        assert!(Seat::of_client(&limits).is_some() && Seat::of_node(&limits).is_some());
+        assert!(
+            ConnectionPermit::of_client(&limits).is_some() && ConnectionPermit::of_node(&limits).is_some()
+        );
     }
 }

@@ -29,7 +29,7 @@ pub(crate) struct Registry {
     limits: Arc<LiveLimits>,
     phase: AtomicU8,
     state: Mutex<State>,
-    one_less: Notify,
+    connection_closed: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -45,12 +45,12 @@ impl Registry {
             limits,
             phase: AtomicU8::new(Phase::Open as u8),
             state: Mutex::default(),
-            one_less: Notify::new(),
+            connection_closed: Notify::new(),
         })
     }
 
     /// Registers a connection from `ip`, unless that address has reached its limit.
-    pub(crate) fn admit(self: &Arc<Self>, ip: IpAddr) -> Option<Place> {
+    pub(crate) fn admit(self: &Arc<Self>, ip: IpAddr) -> Option<Registration> {
         let mut state = self.state.lock();
         let from_ip = state.per_ip.entry(ip).or_insert(0);
         if *from_ip >= self.limits.connections_per_ip_max() {
@@ -64,16 +64,16 @@ impl Registry {
     }
 
     /// Registers a connection from another node, which is exempt from the per-address limit.
-    pub(crate) fn admit_node(self: &Arc<Self>) -> Place {
+    pub(crate) fn admit_node(self: &Arc<Self>) -> Registration {
         self.add(&mut self.state.lock(), None)
     }
 
-    fn add(self: &Arc<Self>, state: &mut State, ip: Option<IpAddr>) -> Place {
+    fn add(self: &Arc<Self>, state: &mut State, ip: Option<IpAddr>) -> Registration {
         state.last_id += 1;
         let id = state.last_id;
         let outbox = Arc::new(Outbox::default());
         state.connections.insert(id, Arc::clone(&outbox));
-        Place { registry: Arc::clone(self), id, ip, outbox }
+        Registration { registry: Arc::clone(self), id, ip, outbox }
     }
 
     pub(crate) fn connection_count(&self) -> usize {
@@ -100,11 +100,11 @@ impl Registry {
     /// Waits until no connection is left.
     pub(crate) async fn emptied(&self) {
         loop {
-            let one_less = self.one_less.notified();
+            let connection_closed = self.connection_closed.notified();
             if self.connection_count() == 0 {
                 return;
             }
-            one_less.await;
+            connection_closed.await;
         }
     }
 }
@@ -127,7 +127,7 @@ impl Connections for Registry {
 
 /// One connection's entry in the registry, removed on drop.
 #[derive(Debug)]
-pub(crate) struct Place {
+pub(crate) struct Registration {
     registry: Arc<Registry>,
     id: u64,
     /// The address whose limit it counts against.
@@ -135,7 +135,7 @@ pub(crate) struct Place {
     outbox: Arc<Outbox>,
 }
 
-impl Place {
+impl Registration {
     pub(crate) fn id(&self) -> ConnectionId {
         ConnectionId(self.id)
     }
@@ -149,7 +149,7 @@ impl Place {
     }
 
     /// Stops counting the connection against its address, because the peer is a node.
-    pub(crate) fn pass_to_node(&mut self) {
+    pub(crate) fn convert_to_node(&mut self) {
         if let Some(ip) = self.ip.take() {
             self.registry.state.lock().leave(ip);
         }
@@ -167,7 +167,7 @@ impl State {
     }
 }
 
-impl Drop for Place {
+impl Drop for Registration {
     fn drop(&mut self) {
         {
             let mut state = self.registry.state.lock();
@@ -176,7 +176,7 @@ impl Drop for Place {
                 state.leave(ip);
             }
         }
-        self.registry.one_less.notify_waiters();
+        self.registry.connection_closed.notify_waiters();
     }
 }
 
@@ -207,7 +207,7 @@ mod tests {
         assert!(registry.admit(here).is_some());
         let node = registry.admit_node();
         let mut third = registry.admit(here).expect("nodes do not count");
-        third.pass_to_node();
+        third.convert_to_node();
         assert_eq!(registry.state.lock().per_ip.get(&here), Some(&1));
         drop((third, node));
         drop(second);

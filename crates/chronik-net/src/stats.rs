@@ -27,7 +27,7 @@ pub const LATENCY_BOUNDS_US: [u64; 15] = [
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// With a response, or without one if none is due.
-    Answered,
+    Completed,
     /// The request caused its connection to be closed.
     Closed,
 }
@@ -74,7 +74,7 @@ pub struct RequestStats {
 struct Open {
     connections: Vec<Weak<Connection>>,
     /// The length at which closed connections are pruned.
-    tidied_at_count: usize,
+    prune_at_count: usize,
 }
 
 thread_local! {
@@ -141,9 +141,9 @@ impl RequestStats {
     /// Tracks a connection until it closes.
     pub fn opened(&self, connection: &Arc<Connection>) {
         let mut open = self.open.lock();
-        if open.connections.len() >= open.tidied_at_count {
+        if open.connections.len() >= open.prune_at_count {
             open.connections.retain(|connection| connection.strong_count() > 0);
-            open.tidied_at_count = open.connections.len() * 2 + 64;
+            open.prune_at_count = open.connections.len() * 2 + 64;
         }
         open.connections.push(Arc::downgrade(connection));
     }
@@ -209,7 +209,7 @@ mod tests {
             for _ in 0..5 {
                 scope.spawn(|| {
                     for _ in 0..100 {
-                        stats.ended(0, Outcome::Answered, Duration::from_micros(300), 10, 20);
+                        stats.ended(0, Outcome::Completed, Duration::from_micros(300), 10, 20);
                     }
                 });
             }
@@ -227,7 +227,7 @@ mod tests {
         let stats = RequestStats::new(1);
         for (us, class) in [(0, 0), (100, 0), (101, 1), (10_000_000, 14), (10_000_001, 15), (u64::MAX, 15)] {
             let before = stats.of(Some(3)).classes[class];
-            stats.ended(3, Outcome::Answered, Duration::from_micros(us), 0, 0);
+            stats.ended(3, Outcome::Completed, Duration::from_micros(us), 0, 0);
             assert_eq!(stats.of(Some(3)).classes[class], before + 1, "{us}");
         }
     }

@@ -10,7 +10,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use chronik_net::{
-    BindError, CreationRate, Entrance, FIRST_FRAME_BYTES_MAX, LOBBY_MAX, Limits, SocketOptions, bind,
+    ADMISSION_QUEUE_MAX, BindError, CreationRate, FIRST_FRAME_BYTES_MAX, Limits, ListenerSecurity,
+    SocketOptions, bind,
 };
 use proptest::prelude::{Rng as _, RngExt as _};
 use proptest::test_runner::{RngAlgorithm, TestRng};
@@ -568,7 +569,7 @@ fn connect_as(server: &Server, api_key: i16) -> Client {
 fn nodes_are_admitted_however_many_clients_wait() {
     let server = small_node(Limits::default().connections_per_ip_max);
     let clients = [connect_as(&server, ECHO), connect_as(&server, ECHO)];
-    let mut waiting: Vec<Client> = (0..2 * LOBBY_MAX).map(|_| server.connect()).collect();
+    let mut waiting: Vec<Client> = (0..2 * ADMISSION_QUEUE_MAX).map(|_| server.connect()).collect();
     let mut node = connect_as(&server, NODE);
     waiting[0].assert_closed();
     let mut last = waiting.pop().unwrap();
@@ -620,8 +621,9 @@ fn clients_over_the_creation_rate_wait_and_nodes_do_not() {
 
 #[test]
 fn throttled_clients_block_neither_later_clients_nor_shutdown() {
-    let entrance = Entrance { creation_rate: Some(CreationRate::new(1).into()), ..Entrance::default() };
-    let mut server = Server::start_with("127.0.0.1", Limits::default(), &entrance.into());
+    let security =
+        ListenerSecurity { creation_rate: Some(CreationRate::new(1).into()), ..ListenerSecurity::default() };
+    let mut server = Server::start_with("127.0.0.1", Limits::default(), &security.into());
     // These clients disconnect while throttled.
     for _ in 0..100 {
         server.connect().send(ECHO, 1, b"");
@@ -766,8 +768,8 @@ fn concurrent_clients_each_get_their_own_responses() {
                         client.send(if later { LATER } else { ECHO }, n, &body);
                         expected.push((n, if later { body.split_off(4) } else { body }));
                     }
-                    for answer in expected {
-                        assert!(client.receive() == answer, "client {seed}, round {round}");
+                    for response in expected {
+                        assert!(client.receive() == response, "client {seed}, round {round}");
                     }
                 }
             })
@@ -843,7 +845,7 @@ fn held_and_ordinary_requests_all_get_responses() {
                     let writing = std::thread::spawn(move || writer.write_all(&bytes).unwrap());
                     for n in expected {
                         assert_eq!(
-                            client.try_receive().map(|answer| answer.0).ok(),
+                            client.try_receive().map(|response| response.0).ok(),
                             Some(n),
                             "seed {seed}, client {number}"
                         );

@@ -14,23 +14,23 @@ use std::sync::Arc;
 use bytes::{Buf as _, BufMut as _};
 use chronik_disk::{Disk as _, OpenMode, RealDisk};
 use chronik_net::tls::{ClientAuth, LiveTls, Pem, PrincipalRules, TlsSettings};
-use chronik_net::{Entrance, FileSend, Limits, Mechanisms, UNPROVED_REQUESTS_MAX};
+use chronik_net::{FileSend, Limits, ListenerSecurity, Mechanisms, UNAUTHENTICATED_REQUESTS_MAX};
 use chronik_security::Mechanism;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned, SupportedProtocolVersion};
 use tempfile::TempDir;
-use toy::{Client, ECHO, LARGE, PATIENCE, REGION, Server, eventually, frame, pattern};
+use toy::{Client, ECHO, LARGE, REGION, Server, TIMEOUT, eventually, frame, pattern};
 
 /// A directory with a CA and the certificates that it has signed.
-struct Authority(TempDir);
+struct TestCa(TempDir);
 
-impl Authority {
+impl TestCa {
     fn new() -> Self {
-        let authority = Self(TempDir::new().unwrap());
-        authority.openssl("req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 30 -keyout ca.key -out ca.pem -subj /CN=authority");
-        authority
+        let ca = Self(TempDir::new().unwrap());
+        ca.openssl("req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 30 -keyout ca.key -out ca.pem -subj /CN=authority");
+        ca
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -87,17 +87,13 @@ fn copy(from: &Path, to: &Path) {
 }
 
 /// A listener with the certificate `server`.
-fn server(
-    authority: &Authority,
-    limits: Limits,
-    client_auth: ClientAuth,
-    rules: &str,
-) -> (Server, Arc<LiveTls>) {
-    authority.sign("server", "/CN=server", 20);
-    let tls = LiveTls::open("TEST".to_owned(), authority.settings("server", client_auth)).unwrap();
+fn server(ca: &TestCa, limits: Limits, client_auth: ClientAuth, rules: &str) -> (Server, Arc<LiveTls>) {
+    ca.sign("server", "/CN=server", 20);
+    let tls = LiveTls::open("TEST".to_owned(), ca.settings("server", client_auth)).unwrap();
     let rules: PrincipalRules = rules.parse().unwrap();
-    let entrance = Entrance { tls: Some(Arc::clone(&tls)), rules: Some(rules), ..Entrance::default() };
-    (Server::start_with("127.0.0.1", limits, &Arc::new(entrance)), tls)
+    let security =
+        ListenerSecurity { tls: Some(Arc::clone(&tls)), rules: Some(rules), ..ListenerSecurity::default() };
+    (Server::start_with("127.0.0.1", limits, &Arc::new(security)), tls)
 }
 
 type Encrypted = StreamOwned<ClientConnection, TcpStream>;
@@ -109,13 +105,13 @@ fn provider() -> Arc<CryptoProvider> {
 
 /// Connects with the certificate of this name, if there is one.
 fn connect(
-    authority: &Authority,
+    ca: &TestCa,
     address: SocketAddr,
     version: &'static SupportedProtocolVersion,
     name: Option<&str>,
 ) -> io::Result<Encrypted> {
     let mut roots = RootCertStore::empty();
-    roots.add(authority.certificate("ca")).unwrap();
+    roots.add(ca.certificate("ca")).unwrap();
     let builder = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[version])
         .unwrap()
@@ -123,12 +119,12 @@ fn connect(
     let config = match name {
         None => builder.with_no_client_auth(),
         Some(name) => {
-            let key = PrivateKeyDer::from_pem_file(authority.path(&format!("{name}.key"))).unwrap();
-            builder.with_client_auth_cert(vec![authority.certificate(name)], key).unwrap()
+            let key = PrivateKeyDer::from_pem_file(ca.path(&format!("{name}.key"))).unwrap();
+            builder.with_client_auth_cert(vec![ca.certificate(name)], key).unwrap()
         }
     };
     let socket = TcpStream::connect(address)?;
-    socket.set_read_timeout(Some(PATIENCE))?;
+    socket.set_read_timeout(Some(TIMEOUT))?;
     let session = ClientConnection::new(Arc::new(config), "localhost".try_into().unwrap()).unwrap();
     let mut stream = StreamOwned::new(session, socket);
     while stream.conn.is_handshaking() {
@@ -154,10 +150,10 @@ fn echo(stream: &mut Encrypted, body: &[u8]) -> io::Result<()> {
 
 #[test]
 fn requests_and_responses_of_all_sizes_work_in_both_tls_versions() {
-    let authority = Authority::new();
-    let (server, _) = server(&authority, Limits::default(), ClientAuth::None, "");
+    let ca = TestCa::new();
+    let (server, _) = server(&ca, Limits::default(), ClientAuth::None, "");
     for version in rustls::ALL_VERSIONS {
-        let mut stream = connect(&authority, server.address, version, None).unwrap();
+        let mut stream = connect(&ca, server.address, version, None).unwrap();
         for len in [0, 1, 63, 64, 65, 16_383, 16_384, 16_385, 65_536, 131_071, 400_000, 3_000_000] {
             echo(&mut stream, &pattern(len, len)).unwrap();
         }
@@ -176,9 +172,9 @@ fn requests_and_responses_of_all_sizes_work_in_both_tls_versions() {
 
 #[test]
 fn a_client_that_reads_late_gets_everything_in_order() {
-    let authority = Authority::new();
-    let (server, _) = server(&authority, Limits::default(), ClientAuth::None, "");
-    let mut stream = connect(&authority, server.address, &rustls::version::TLS13, None).unwrap();
+    let ca = TestCa::new();
+    let (server, _) = server(&ca, Limits::default(), ClientAuth::None, "");
+    let mut stream = connect(&ca, server.address, &rustls::version::TLS13, None).unwrap();
     let lens = [9_000_000, 10, 2_000_000, 0, 5_000_000];
     for (n, len) in (0..).zip(lens) {
         stream.write_all(&frame(LARGE, n, &i32::to_be_bytes(len))).unwrap();
@@ -192,71 +188,70 @@ fn a_client_that_reads_late_gets_everything_in_order() {
 
 #[test]
 fn file_regions_are_encrypted_in_both_send_modes() {
-    let authority = Authority::new();
-    let path = authority.path("segment");
+    let ca = TestCa::new();
+    let path = ca.path("segment");
     let contents = pattern(0, 900_000);
     RealDisk.open(&path, OpenMode::Create).unwrap().write_all_at(&contents, 0).unwrap();
     for file_send in [FileSend::Copy, FileSend::Sendfile] {
-        let (server, _) = server(&authority, Limits { file_send, ..Limits::default() }, ClientAuth::None, "");
+        let (server, _) = server(&ca, Limits { file_send, ..Limits::default() }, ClientAuth::None, "");
         *server.toy.file.lock() = Some(RealDisk.open(&path, OpenMode::Read).unwrap());
-        let mut stream = connect(&authority, server.address, &rustls::version::TLS13, None).unwrap();
+        let mut stream = connect(&ca, server.address, &rustls::version::TLS13, None).unwrap();
         let mut body = Vec::new();
         body.put_i64(10);
         body.put_i64(800_000);
         stream.write_all(&frame(REGION, 1, &body)).unwrap();
-        let (_, answer) = receive(&mut stream).unwrap();
-        assert!(answer == [&contents[10..800_010], b"end"].concat(), "{file_send:?}");
+        let (_, response) = receive(&mut stream).unwrap();
+        assert!(response == [&contents[10..800_010], b"end"].concat(), "{file_send:?}");
     }
 }
 
 #[test]
 fn a_client_with_the_wrong_protocol_is_closed_without_a_response() {
-    let authority = Authority::new();
-    let (encrypted, _) = server(&authority, Limits::default(), ClientAuth::None, "");
+    let ca = TestCa::new();
+    let (encrypted, _) = server(&ca, Limits::default(), ClientAuth::None, "");
     let mut plain_client = encrypted.connect();
     plain_client.send(ECHO, 1, b"hello");
     plain_client.assert_closed();
     assert_eq!(encrypted.toy.handled(), 0);
 
     let plain = Server::start(Limits::default());
-    let mut first_words = Client::connect(plain.address);
+    let mut tls_client = Client::connect(plain.address);
     // The start of a TLS handshake record.
-    first_words.stream.write_all(&[0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3]).unwrap();
-    first_words.assert_closed();
-    assert!(connect(&authority, plain.address, &rustls::version::TLS13, None).is_err());
+    tls_client.stream.write_all(&[0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3]).unwrap();
+    tls_client.assert_closed();
+    assert!(connect(&ca, plain.address, &rustls::version::TLS13, None).is_err());
     plain.assert_alive();
 }
 
 #[test]
 fn a_client_certificate_determines_the_principal() {
-    let authority = Authority::new();
+    let ca = TestCa::new();
     let rules = "RULE:^CN=(.*?),OU=eng$/$1/L,DEFAULT";
-    let (required, _) = server(&authority, Limits::default(), ClientAuth::Required, rules);
-    authority.sign("alice", "/OU=eng/CN=Alice", 20);
-    authority.sign("bob", "/OU=ops/CN=Bob", 20);
+    let (required, _) = server(&ca, Limits::default(), ClientAuth::Required, rules);
+    ca.sign("alice", "/OU=eng/CN=Alice", 20);
+    ca.sign("bob", "/OU=ops/CN=Bob", 20);
     for version in rustls::ALL_VERSIONS {
         for (name, user) in [("alice", "User:alice"), ("bob", "User:CN=Bob,OU=ops")] {
-            let mut stream = connect(&authority, required.address, version, Some(name)).unwrap();
+            let mut stream = connect(&ca, required.address, version, Some(name)).unwrap();
             echo(&mut stream, b"hello").unwrap();
             assert_eq!(required.toy.connections.lock().last().unwrap().principal().to_string(), user);
         }
         // With TLS 1.3, the client sees the rejection only when it reads.
         let refused = |name| {
-            connect(&authority, required.address, version, name)
+            connect(&ca, required.address, version, name)
                 .and_then(|mut stream| echo(&mut stream, b"x"))
                 .is_err()
         };
         assert!(refused(None), "no certificate");
-        let other = Authority::new();
+        let other = TestCa::new();
         other.sign("alice", "/OU=eng/CN=Alice", 20);
-        copy(&other.path("alice.pem"), &authority.path("forged.pem"));
-        copy(&other.path("alice.key"), &authority.path("forged.key"));
+        copy(&other.path("alice.pem"), &ca.path("forged.pem"));
+        copy(&other.path("alice.key"), &ca.path("forged.key"));
         assert!(refused(Some("signed by another CA")), "another authority has signed it");
     }
-    let (strict, _) =
-        server(&authority, Limits::default(), ClientAuth::Requested, "RULE:CN=Alice,OU=eng/alice/");
+    let (strict, _) = server(&ca, Limits::default(), ClientAuth::Requested, "RULE:CN=Alice,OU=eng/alice/");
     let ask = |name| {
-        connect(&authority, strict.address, &rustls::version::TLS13, name)
+        connect(&ca, strict.address, &rustls::version::TLS13, name)
             .and_then(|mut stream| echo(&mut stream, b"x"))
     };
     assert!(ask(None).is_ok() && ask(Some("alice")).is_ok());
@@ -265,40 +260,40 @@ fn a_client_certificate_determines_the_principal() {
 
 #[test]
 fn a_renewed_certificate_is_served_once_its_key_matches() {
-    let authority = Authority::new();
-    let (server, tls) = server(&authority, Limits::default(), ClientAuth::None, "");
-    let shown = || {
-        let stream = connect(&authority, server.address, &rustls::version::TLS13, None).unwrap();
+    let ca = TestCa::new();
+    let (server, tls) = server(&ca, Limits::default(), ClientAuth::None, "");
+    let presented = || {
+        let stream = connect(&ca, server.address, &rustls::version::TLS13, None).unwrap();
         stream.conn.peer_certificates().unwrap().first().unwrap().clone().into_owned()
     };
-    let (old, expiry) = (authority.certificate("server"), tls.expires_at_s());
-    let mut open = connect(&authority, server.address, &rustls::version::TLS13, None).unwrap();
-    assert!(shown() == old && !tls.reload().unwrap());
+    let (old, expiry) = (ca.certificate("server"), tls.expires_at_s());
+    let mut open = connect(&ca, server.address, &rustls::version::TLS13, None).unwrap();
+    assert!(presented() == old && !tls.reload().unwrap());
 
-    authority.sign("renewed", "/CN=renewed", 25);
-    copy(&authority.path("renewed.pem"), &authority.path("server.pem"));
+    ca.sign("renewed", "/CN=renewed", 25);
+    copy(&ca.path("renewed.pem"), &ca.path("server.pem"));
     let error = tls.reload().unwrap_err().to_string();
     assert!(error.contains("server.pem") && error.contains("server.key"), "{error}");
-    assert!(shown() == old && tls.is_refused());
+    assert!(presented() == old && tls.is_refused());
 
-    copy(&authority.path("renewed.key"), &authority.path("server.key"));
+    copy(&ca.path("renewed.key"), &ca.path("server.key"));
     assert!(tls.reload().unwrap() && !tls.is_refused());
-    assert!(shown() == authority.certificate("renewed"));
+    assert!(presented() == ca.certificate("renewed"));
     assert_eq!((tls.expires_at_s() - expiry) / 86_400, 5);
     echo(&mut open, b"still there").unwrap();
 }
 
 #[test]
 fn unusable_files_are_rejected_with_a_remedy() {
-    let authority = Authority::new();
-    authority.sign("server", "/CN=server", 20);
-    authority.openssl("pkcs12 -export -in server.pem -inkey server.key -passout pass:secret -out server.p12");
-    authority.openssl("pkey -in server.key -aes128 -passout pass:secret -out encrypted.key");
+    let ca = TestCa::new();
+    ca.sign("server", "/CN=server", 20);
+    ca.openssl("pkcs12 -export -in server.pem -inkey server.key -passout pass:secret -out server.p12");
+    ca.openssl("pkey -in server.key -aes128 -passout pass:secret -out encrypted.key");
     let refused = |chain: &str, key: &str| {
         let settings = TlsSettings {
-            chain: Pem::File(authority.path(chain)),
-            key: Pem::File(authority.path(key)),
-            ..authority.settings("server", ClientAuth::None)
+            chain: Pem::File(ca.path(chain)),
+            key: Pem::File(ca.path(key)),
+            ..ca.settings("server", ClientAuth::None)
         };
         LiveTls::open("TEST".to_owned(), settings).unwrap_err().to_string()
     };
@@ -317,33 +312,33 @@ fn unusable_files_are_rejected_with_a_remedy() {
 
 #[test]
 fn silent_clients_do_not_lock_out_others() {
-    let authority = Authority::new();
-    let limits = Limits { unproved_max: 3, ..Limits::default() };
-    let (server, _) = server(&authority, limits, ClientAuth::None, "");
+    let ca = TestCa::new();
+    let limits = Limits { unauthenticated_max: 3, ..Limits::default() };
+    let (server, _) = server(&ca, limits, ClientAuth::None, "");
     let mut silent: Vec<Client> = Vec::new();
     for _ in 0..10 {
         silent.push(server.connect());
-        let mut stream = connect(&authority, server.address, &rustls::version::TLS13, None).unwrap();
+        let mut stream = connect(&ca, server.address, &rustls::version::TLS13, None).unwrap();
         echo(&mut stream, b"hello").unwrap();
     }
     silent[0].assert_closed();
 
-    let limits = Limits { proof_ms_max: 50, ..Limits::default() };
-    let (hasty, _) = self::server(&authority, limits, ClientAuth::None, "");
-    hasty.connect().assert_closed();
+    let limits = Limits { authentication_ms_max: 50, ..Limits::default() };
+    let (short_timeout, _) = self::server(&ca, limits, ClientAuth::None, "");
+    short_timeout.connect().assert_closed();
 }
 
 /// A listener that requires SASL. The toy service does not implement it, so clients stay unauthenticated.
-fn with_login(limits: Limits) -> Server {
+fn with_sasl(limits: Limits) -> Server {
     let mechanisms: Arc<[Mechanism]> = Arc::new([Mechanism::Plain]);
     let mechanisms = Mechanisms { encrypted: Arc::clone(&mechanisms), plain: mechanisms };
-    let entrance = Entrance { mechanisms, ..Entrance::default() };
-    Server::start_with("127.0.0.1", limits, &Arc::new(entrance))
+    let security = ListenerSecurity { mechanisms, ..ListenerSecurity::default() };
+    Server::start_with("127.0.0.1", limits, &Arc::new(security))
 }
 
 #[test]
 fn an_unauthenticated_client_gets_memory_only_for_bytes_sent() {
-    let server = with_login(Limits::default());
+    let server = with_sasl(Limits::default());
     let mut liar = server.connect();
     liar.stream.write_all(&[0x7f, 0xff, 0xff, 0xff, 0, 18, 0, 0]).unwrap();
     liar.assert_closed();
@@ -370,13 +365,13 @@ fn an_unauthenticated_client_gets_memory_only_for_bytes_sent() {
 
 #[test]
 fn an_unauthenticated_client_times_out_or_is_evicted() {
-    let hasty = with_login(Limits { proof_ms_max: 200, ..Limits::default() });
-    let mut client = hasty.connect();
+    let short_timeout = with_sasl(Limits { authentication_ms_max: 200, ..Limits::default() });
+    let mut client = short_timeout.connect();
     client.send(ECHO, 1, b"hello");
     assert_eq!(client.receive().0, 1);
     client.assert_closed();
 
-    let small = with_login(Limits { unproved_max: 2, ..Limits::default() });
+    let small = with_sasl(Limits { unauthenticated_max: 2, ..Limits::default() });
     let mut clients: Vec<Client> = (0..3)
         .map(|n| {
             let mut client = small.connect();
@@ -392,9 +387,9 @@ fn an_unauthenticated_client_times_out_or_is_evicted() {
 
 #[test]
 fn requests_before_authentication_are_bounded() {
-    let server = with_login(Limits { proof_ms_max: 600_000, ..Limits::default() });
+    let server = with_sasl(Limits { authentication_ms_max: 600_000, ..Limits::default() });
     let mut client = server.connect();
-    for _ in 0..UNPROVED_REQUESTS_MAX {
+    for _ in 0..UNAUTHENTICATED_REQUESTS_MAX {
         client.send(ECHO, 1, b"");
         client.receive();
     }

@@ -35,7 +35,7 @@ use crate::os::open_files::FileShares;
 use crate::os::{allocator, idle_cores, system};
 use crate::peers::{Disagreement, Identity, PeerLinks, PeerNetwork, ReplicaGuard};
 use crate::process::{self, ClusterContext, Context, NotReady};
-use crate::replica_client::{Prover, ReplicaClient, Timeouts};
+use crate::replica_client::{NodeCredentials, ReplicaClient, Timeouts};
 use crate::threads::{
     DiskWatch, MetadataThread, OnFailure, OnPanic, Waker, Worker, monitor_disk, start_cleaner,
     start_disk_watch, start_metadata, start_passwords, start_token_keys,
@@ -45,10 +45,10 @@ use crate::threads::{
 const READY_CHECK_MS: u64 = 20;
 /// How long a starting node waits before it logs what it is waiting for, in milliseconds. A cluster whose nodes start
 /// together is ready sooner.
-const WAITING_SAID_MS: u64 = 3_000;
-/// How long a new node waits for [`is_founded`], in milliseconds. That takes a few round trips. A cluster with older
+const WAITING_LOGGED_MS: u64 = 3_000;
+/// How long a new node waits for [`is_bootstrapped`], in milliseconds. That takes a few round trips. A cluster with older
 /// nodes never reaches it, so the wait must be short.
-const FOUNDING_MS_MAX: u64 = 1_000;
+const BOOTSTRAP_MS_MAX: u64 = 1_000;
 /// The maximum size of a response from a leader, in bytes. A batch can be as large as a request, and is returned whole
 /// regardless of the fetch size.
 const REPLICA_RESPONSE_BYTES_MAX: usize = 256 << 20;
@@ -262,7 +262,7 @@ impl Environment {
             transport,
             clock.monotonic(),
         );
-        let OpenMetadata { driver, handle: raft, replayed_to, lock } = opened.map_err(in_words)?;
+        let OpenMetadata { driver, handle: raft, replayed_to, lock } = opened.map_err(open_error)?;
         if let Some(text) = config.is_open_by_accident().filter(|_| raft.image().is_secured()) {
             return Err(text.into());
         }
@@ -311,7 +311,7 @@ impl Environment {
             cluster.runtime.clone(),
             REPLICA_RESPONSE_BYTES_MAX,
             timeouts,
-            Prover { own_id: config.node_id, proof: config.node_proof()? },
+            NodeCredentials { own_id: config.node_id, proof: config.node_proof()? },
             Arc::clone(&self.on_panic),
         );
         Ok(Arc::new(ReplicaGuard::new(Arc::new(client), links, raft.clone(), cluster.runtime.clone())))
@@ -482,7 +482,7 @@ fn raft_config(
 }
 
 /// Converts a failure to open the metadata log, reporting a held lock as a data directory in use.
-fn in_words(error: OpenMetadataError) -> Box<dyn Error> {
+fn open_error(error: OpenMetadataError) -> Box<dyn Error> {
     match error {
         OpenMetadataError::InUse { path } => system::DataDirError::Locked { path, holder: None }.into(),
         other @ (OpenMetadataError::Directory { .. }
@@ -573,18 +573,18 @@ async fn enter_service(node: &Node, clock: Clock, network: Option<&PeerNetwork>)
     let started = clock.monotonic();
     let is_new = network.is_some() && node.image().cluster_id().is_none();
     let mut entry = Startup::default();
-    let mut has_said = false;
-    let mut has_said_full = false;
+    let mut has_logged = false;
+    let mut has_logged_full = false;
     while !node.advance_startup(&mut entry, clock.now())? {
-        if !has_said_full && node.broker.controller.waits_for_disk_space() {
-            has_said_full = true;
+        if !has_logged_full && node.broker.controller.waits_for_disk_space() {
+            has_logged_full = true;
             tracing::warn!(
                 "This node cannot join its cluster until it has disk space to recover its logs: free or add \
                  disk space"
             );
         }
-        if !has_said && WAITING_SAID_MS <= clock.monotonic().since_ms(started) {
-            has_said = true;
+        if !has_logged && WAITING_LOGGED_MS <= clock.monotonic().since_ms(started) {
+            has_logged = true;
             let missing = network.map(PeerNetwork::missing).unwrap_or_default();
             tracing::info!(
                 "Waiting for a majority of the cluster's nodes; not connected yet: {}",
@@ -593,8 +593,8 @@ async fn enter_service(node: &Node, clock: Clock, network: Option<&PeerNetwork>)
         }
         sleep(Duration::from_millis(READY_CHECK_MS)).await;
     }
-    let deadline = clock.monotonic().plus_ms(FOUNDING_MS_MAX);
-    while is_new && !is_founded(&node.image()) && clock.monotonic() < deadline {
+    let deadline = clock.monotonic().plus_ms(BOOTSTRAP_MS_MAX);
+    while is_new && !is_bootstrapped(&node.image()) && clock.monotonic() < deadline {
         sleep(Duration::from_millis(READY_CHECK_MS)).await;
     }
     if let Some(network) = network {
@@ -621,7 +621,7 @@ async fn hide_former_addresses(node: &Node, network: &PeerNetwork) {
 }
 
 /// Whether a new cluster accepts users, ACLs and membership changes. Its first topic appears a few log entries earlier.
-fn is_founded(image: &MetadataImage) -> bool {
+fn is_bootstrapped(image: &MetadataImage) -> bool {
     image.format_version() == FORMAT_VERSION_MAX && image.members().len() != 0
 }
 

@@ -13,7 +13,7 @@ use std::sync::mpsc::RecvTimeoutError;
 use std::time::Duration;
 
 use chronik_net::tls::{LiveTls, NodeProof, TlsError};
-use chronik_net::{Clock, Entrance, Limits, Listener, LiveLimits, Service, Socket, SocketOptions};
+use chronik_net::{Clock, Limits, Listener, ListenerSecurity, LiveLimits, Service, Socket, SocketOptions};
 use chronik_types::Now;
 use chronik_types::log_event::PROGRESS;
 use tokio::net::TcpListener;
@@ -222,8 +222,8 @@ fn print_error(error: &dyn Error) {
         drop(written);
     };
     if std::thread::Builder::new().name("last-words".to_owned()).spawn(write).is_ok() {
-        let patience = Duration::from_millis(logging::FLUSH_MS_MAX);
-        if end.recv_timeout(patience) == Err(RecvTimeoutError::Timeout) {
+        let time_limit = Duration::from_millis(logging::FLUSH_MS_MAX);
+        if end.recv_timeout(time_limit) == Err(RecvTimeoutError::Timeout) {
             tracing::debug!("Timed out writing to standard error");
         }
     }
@@ -417,10 +417,10 @@ fn bind_listeners(
     let mut certificates = Vec::new();
     let proof = config.node_proof()?;
     let console_keys = http::console_keys(config, &proof);
-    let mut entrances = listener_settings.into_iter().map(|settings| {
+    let mut listener_security = listener_settings.into_iter().map(|settings| {
         let tls = settings.tls.map(|tls| LiveTls::open(settings.shown, tls)).transpose()?;
         certificates.extend(tls.clone());
-        let entrance = Entrance {
+        let security = ListenerSecurity {
             tls,
             is_tls_optional: settings.is_lenient,
             rules: settings.rules,
@@ -430,20 +430,20 @@ fn bind_listeners(
             creation_rate: settings.creation_rate.map(|rate| Arc::new(chronik_net::CreationRate::new(rate))),
             console_keys: console_keys.clone(),
         };
-        Ok::<_, TlsError>(Arc::new(entrance))
+        Ok::<_, TlsError>(Arc::new(security))
     });
-    let mut next_entrance = || entrances.next().transpose().map(Option::unwrap_or_default);
-    let entrance = next_entrance()?;
-    let socket = |socket| Socket { name: None, entrance: Arc::clone(&entrance), socket };
+    let mut next_security = || listener_security.next().transpose().map(Option::unwrap_or_default);
+    let security = next_security()?;
+    let socket = |socket| Socket { name: None, security: Arc::clone(&security), socket };
     let mut sockets: Vec<Socket> = main_sockets.into_iter().map(socket).collect();
     for external in config.external_listeners.iter().flat_map(ExternalListeners::as_slice) {
         let options = SocketOptions { port_variable: EXTERNAL_LISTENERS, ..config.socket_options() };
         let name: Arc<str> = external.name.as_str().into();
         let host = external.bind.as_ref().unwrap_or(&config.bind.0);
         let bound = runtime.block_on(chronik_net::bind(host, external.port, options))?;
-        let entrance = next_entrance()?;
+        let security = next_security()?;
         let socket =
-            |socket| Socket { name: Some(Arc::clone(&name)), entrance: Arc::clone(&entrance), socket };
+            |socket| Socket { name: Some(Arc::clone(&name)), security: Arc::clone(&security), socket };
         sockets.extend(bound.into_iter().map(socket));
     }
     Ok(Listeners { sockets, certificates, proof })
@@ -603,9 +603,9 @@ fn start_shutdown_watchdog(
     code: u8,
     stop_ms_max: u64,
 ) -> io::Result<()> {
-    let patience = Duration::from_millis(stop_ms_max.saturating_add(WATCHDOG_GRACE_MS));
+    let time_limit = Duration::from_millis(stop_ms_max.saturating_add(WATCHDOG_GRACE_MS));
     std::thread::Builder::new().name("last-resort".to_owned()).spawn(move || {
-        if ended.recv_timeout(patience) == Err(RecvTimeoutError::Timeout) {
+        if ended.recv_timeout(time_limit) == Err(RecvTimeoutError::Timeout) {
             tracing::warn!(name: PROGRESS, "The disk is blocking a graceful shutdown; exiting now");
             logging::flush();
             std::process::exit(i32::from(code));

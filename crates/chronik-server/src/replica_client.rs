@@ -15,7 +15,7 @@ use std::time::Duration;
 use bytes::{Buf as _, Bytes, BytesMut};
 use chronik_broker::{PeerCallback, PeerChannel, PeerClient, PeerError};
 use chronik_net::panic_text;
-use chronik_net::tls::replica_handshake::{self, NotOpened};
+use chronik_net::tls::replica_handshake::{self, HandshakeFailure};
 use chronik_net::tls::{NodeProof, Stream};
 use chronik_types::NodeId;
 use parking_lot::Mutex;
@@ -32,7 +32,7 @@ const TASK_NAME: &str = "replica-fetcher";
 /// The connect timeout. A leader on the same network accepts within milliseconds.
 const CONNECT_MAX: Duration = Duration::from_secs(1);
 /// The timeout of the node handshake.
-const PROOF_MAX: Duration = Duration::from_secs(2);
+const HANDSHAKE_MAX: Duration = Duration::from_secs(2);
 /// How long a node may be silent, beyond the fetch wait, after a request other than a replica fetch. Such a request is sent again, to
 /// another node if the partition has moved.
 const SILENCE_EXTRA: Duration = Duration::from_secs(2);
@@ -69,34 +69,35 @@ struct Bounds {
 
 /// This node's credentials for connecting to other nodes.
 #[derive(Clone, Debug)]
-pub(crate) struct Prover {
+pub(crate) struct NodeCredentials {
     pub(crate) own_id: NodeId,
     pub(crate) proof: NodeProof,
 }
 
-impl Prover {
+impl NodeCredentials {
     /// Connects to another node's Kafka port.
     async fn connect(&self, to: NodeId, address: &(String, u16)) -> io::Result<Stream> {
         let dial = || async {
-            let socket = limited(CONNECT_MAX, TcpStream::connect((address.0.as_str(), address.1))).await?;
+            let socket =
+                with_timeout(CONNECT_MAX, TcpStream::connect((address.0.as_str(), address.1))).await?;
             set_up(&socket)?;
             Ok::<_, io::Error>(socket)
         };
         let socket = dial().await?;
         let Some(keys) = self.proof.keys() else { return Ok(Stream::Plain(socket)) };
         let opening = async { Ok(replica_handshake::open(socket, keys, self.own_id, to).await) };
-        match limited(PROOF_MAX, opening).await? {
+        match with_timeout(HANDSHAKE_MAX, opening).await? {
             Ok(stream) => Ok(stream),
-            Err(NotOpened::NotSecured(_)) if !self.proof.is_wanted_of_all() => {
+            Err(HandshakeFailure::NotSecured(_)) if !self.proof.is_required() => {
                 Ok(Stream::Plain(dial().await?))
             }
-            Err(NotOpened::NotSecured(error)) => {
+            Err(HandshakeFailure::NotSecured(error)) => {
                 let text = format!(
                     "the node did not authenticate as a member of the cluster ({error}); see CHRONIK_CLUSTER_SECRET"
                 );
                 Err(io::Error::other(text))
             }
-            Err(NotOpened::Failed(error)) => Err(error),
+            Err(HandshakeFailure::Failed(error)) => Err(error),
         }
     }
 }
@@ -123,9 +124,9 @@ pub(crate) struct Timeouts {
 
 impl Timeouts {
     /// How long a connection of this channel may be silent before it is closed.
-    fn silence_max(self, lane: PeerChannel) -> Duration {
+    fn silence_max(self, channel: PeerChannel) -> Duration {
         let is_replica_fetch =
-            matches!(lane, PeerChannel::Main | PeerChannel::CatchUp | PeerChannel::InitialSync);
+            matches!(channel, PeerChannel::Main | PeerChannel::CatchUp | PeerChannel::InitialSync);
         let extra = if is_replica_fetch { self.socket } else { self.socket.min(SILENCE_EXTRA) };
         self.fetch_wait.saturating_add(extra)
     }
@@ -136,7 +137,7 @@ pub(crate) struct ReplicaClient {
     runtime: Handle,
     response_bytes_max: usize,
     timeouts: Timeouts,
-    prover: Prover,
+    credentials: NodeCredentials,
     connections: Mutex<BTreeMap<(NodeId, PeerChannel), mpsc::Sender<Call>>>,
     on_panic: OnPanic,
 }
@@ -147,19 +148,19 @@ impl ReplicaClient {
         runtime: Handle,
         response_bytes_max: usize,
         timeouts: Timeouts,
-        prover: Prover,
+        credentials: NodeCredentials,
         on_panic: OnPanic,
     ) -> Self {
-        Self { runtime, response_bytes_max, timeouts, prover, connections: Mutex::default(), on_panic }
+        Self { runtime, response_bytes_max, timeouts, credentials, connections: Mutex::default(), on_panic }
     }
 
-    fn connection(&self, lane: PeerChannel) -> mpsc::Sender<Call> {
+    fn connection(&self, channel: PeerChannel) -> mpsc::Sender<Call> {
         let bounds = Bounds {
             response_bytes_max: self.response_bytes_max,
-            silence_max: self.timeouts.silence_max(lane),
+            silence_max: self.timeouts.silence_max(channel),
         };
         let (sender, calls) = mpsc::channel(WAITING_MAX);
-        let task = self.runtime.spawn(serve(calls, self.prover.clone(), bounds));
+        let task = self.runtime.spawn(serve(calls, self.credentials.clone(), bounds));
         let on_panic = Arc::clone(&self.on_panic);
         self.runtime.spawn(async move {
             if let Err(error) = task.await
@@ -173,9 +174,16 @@ impl ReplicaClient {
 }
 
 impl PeerClient for ReplicaClient {
-    fn call(&self, to: NodeId, lane: PeerChannel, address: (String, u16), frame: Bytes, done: PeerCallback) {
+    fn call(
+        &self,
+        to: NodeId,
+        channel: PeerChannel,
+        address: (String, u16),
+        frame: Bytes,
+        done: PeerCallback,
+    ) {
         let sender =
-            self.connections.lock().entry((to, lane)).or_insert_with(|| self.connection(lane)).clone();
+            self.connections.lock().entry((to, channel)).or_insert_with(|| self.connection(channel)).clone();
         if let Err(refused) = sender.try_send(Call { to, address, frame, done }) {
             let (mpsc::error::TrySendError::Full(call) | mpsc::error::TrySendError::Closed(call)) = refused;
             // The callback runs on another thread, as it does for every other result.
@@ -194,11 +202,11 @@ struct Connection {
     received: BytesMut,
     /// The capacity reserved before each response: enough for the longest so far, so that growing the buffer copies
     /// nothing.
-    room_bytes: usize,
+    reserve_bytes: usize,
 }
 
 /// Sends requests one at a time.
-async fn serve(mut calls: mpsc::Receiver<Call>, prover: Prover, bounds: Bounds) {
+async fn serve(mut calls: mpsc::Receiver<Call>, credentials: NodeCredentials, bounds: Bounds) {
     let mut connection: Option<Connection> = None;
     while let Some(Call { to, address, frame, done }) = calls.recv().await {
         let open = connection.take().filter(|open| open.address == address);
@@ -206,19 +214,19 @@ async fn serve(mut calls: mpsc::Receiver<Call>, prover: Prover, bounds: Bounds) 
             if let Some(open) = open {
                 return Ok::<_, io::Error>(open);
             }
-            let stream = prover.connect(to, &address).await?;
+            let stream = credentials.connect(to, &address).await?;
             Ok(Connection {
                 address: address.clone(),
                 stream,
                 received: BytesMut::new(),
-                room_bytes: FIRST_READ_BYTES,
+                reserve_bytes: FIRST_READ_BYTES,
             })
         };
-        let answered = async { exchange(connecting.await?, &frame, bounds).await };
-        match answered.await {
-            Ok((open, answer)) => {
+        let exchanging = async { exchange(connecting.await?, &frame, bounds).await };
+        match exchanging.await {
+            Ok((open, response)) => {
                 connection = Some(open);
-                done(Ok(answer));
+                done(Ok(response));
             }
             Err(error) => {
                 let (host, port) = &address;
@@ -233,12 +241,12 @@ async fn exchange(
     frame: &Bytes,
     Bounds { response_bytes_max, silence_max }: Bounds,
 ) -> io::Result<(Connection, Bytes)> {
-    let Connection { stream, received, room_bytes, .. } = &mut connection;
-    limited(silence_max, stream.write_all(frame)).await?;
+    let Connection { stream, received, reserve_bytes, .. } = &mut connection;
+    with_timeout(silence_max, stream.write_all(frame)).await?;
     // The length is read together with the body, so most responses take one system call.
-    received.reserve(*room_bytes);
+    received.reserve(*reserve_bytes);
     while received.len() < LENGTH_BYTES {
-        if limited(silence_max, stream.read_buf(received)).await? == 0 {
+        if with_timeout(silence_max, stream.read_buf(received)).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
     }
@@ -253,23 +261,23 @@ async fn exchange(
             received.reserve(missing.min(READ_BYTES));
         }
         let mut part = (&mut *stream).take(u64::try_from(missing).unwrap_or(u64::MAX));
-        if limited(silence_max, part.read_buf(received)).await? == 0 {
+        if with_timeout(silence_max, part.read_buf(received)).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
     }
     if received.len() > len_bytes {
         return Err(io::Error::new(io::ErrorKind::InvalidData, "unexpected bytes follow the response"));
     }
-    let answer = received.split().freeze();
+    let response = received.split().freeze();
     if len_bytes > REUSED_BYTES_MAX {
         *received = BytesMut::new();
     } else {
-        *room_bytes = (*room_bytes).max(LENGTH_BYTES + len_bytes);
+        *reserve_bytes = (*reserve_bytes).max(LENGTH_BYTES + len_bytes);
     }
-    Ok((connection, answer))
+    Ok((connection, response))
 }
 
-async fn limited<T>(limit: Duration, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+async fn with_timeout<T>(limit: Duration, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     timeout(limit, work).await.map_err(|_| {
         io::Error::new(io::ErrorKind::TimedOut, format!("no progress for {} ms", limit.as_millis()))
     })?
@@ -312,8 +320,8 @@ mod tests {
         }
     }
 
-    fn prover() -> Prover {
-        Prover { own_id: NodeId(1), proof: NodeProof::None }
+    fn credentials() -> NodeCredentials {
+        NodeCredentials { own_id: NodeId(1), proof: NodeProof::None }
     }
 
     fn runtime() -> tokio::runtime::Runtime {
@@ -327,28 +335,28 @@ mod tests {
         let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).expect("a port");
         let port = listener.local_addr().expect("an address").port();
         runtime.spawn(echo(listener));
-        let nobody = Arc::new(|name: &str, text: &str| panic!("{name}: {text}"));
-        let client = ReplicaClient::new(runtime.handle().clone(), 2 << 20, TIMEOUTS, prover(), nobody);
-        let ask = |text: &str, port: u16| {
-            let (sender, answer) = channel();
+        let on_panic = Arc::new(|name: &str, text: &str| panic!("{name}: {text}"));
+        let client = ReplicaClient::new(runtime.handle().clone(), 2 << 20, TIMEOUTS, credentials(), on_panic);
+        let request = |text: &str, port: u16| {
+            let (sender, response) = channel();
             let done = Box::new(move |outcome: Result<Bytes, PeerError>| {
                 sender.send(outcome.map_err(|error| error.0)).expect("the test waits");
             });
             client.call(NODE, PeerChannel::Main, ("127.0.0.1".to_owned(), port), frame(text), done);
-            answer.recv_timeout(Duration::from_secs(30)).expect("a response")
+            response.recv_timeout(Duration::from_secs(30)).expect("a response")
         };
-        assert_eq!(ask("one", port), Ok(Bytes::from_static(b"one")));
-        assert_eq!(ask("two", port), Ok(Bytes::from_static(b"two")));
+        assert_eq!(request("one", port), Ok(Bytes::from_static(b"one")));
+        assert_eq!(request("two", port), Ok(Bytes::from_static(b"two")));
         for len_bytes in
             [FIRST_READ_BYTES, 3, 3 * FIRST_READ_BYTES, 2 * FIRST_READ_BYTES, REUSED_BYTES_MAX + 1, 5]
         {
             let text: String = ('a'..='w').cycle().take(len_bytes).collect();
-            assert!(ask(&text, port) == Ok(text.into()), "a response of {len_bytes} bytes");
+            assert!(request(&text, port) == Ok(text.into()), "a response of {len_bytes} bytes");
         }
-        assert!(ask("close", port).is_err());
-        assert!(ask("huge", port).is_err_and(|error| error.contains("longer than")));
-        assert_eq!(ask("three", port), Ok(Bytes::from_static(b"three")), "another connection is opened");
-        assert!(ask("nobody", 1).is_err());
+        assert!(request("close", port).is_err());
+        assert!(request("huge", port).is_err_and(|error| error.contains("longer than")));
+        assert_eq!(request("three", port), Ok(Bytes::from_static(b"three")), "another connection is opened");
+        assert!(request("nobody", 1).is_err());
     }
 
     #[test]
@@ -360,7 +368,7 @@ mod tests {
         let address = ("127.0.0.1".to_owned(), silent.local_addr().expect("an address").port());
         let timeouts = Timeouts { socket: Duration::from_millis(70), ..TIMEOUTS };
         let on_panic = Arc::new(|name: &str, text: &str| panic!("{name}: {text}"));
-        let client = ReplicaClient::new(runtime.handle().clone(), 1 << 20, timeouts, prover(), on_panic);
+        let client = ReplicaClient::new(runtime.handle().clone(), 1 << 20, timeouts, credentials(), on_panic);
         let (sender, outcome) = channel();
         let done = Box::new(move |result| sender.send(result).expect("the test waits"));
         client.call(NODE, PeerChannel::Main, address, frame("one"), done);
@@ -372,12 +380,12 @@ mod tests {
     #[test]
     fn a_panic_in_the_callback_is_reported() {
         let runtime = runtime();
-        let (sender, told) = channel();
+        let (sender, panics) = channel();
         let on_panic =
             Arc::new(move |_: &str, text: &str| sender.send(text.to_owned()).expect("the test waits"));
-        let client = ReplicaClient::new(runtime.handle().clone(), 1 << 20, TIMEOUTS, prover(), on_panic);
+        let client = ReplicaClient::new(runtime.handle().clone(), 1 << 20, TIMEOUTS, credentials(), on_panic);
         let done = Box::new(|_| panic!("this cannot be"));
         client.call(NODE, PeerChannel::Main, ("127.0.0.1".to_owned(), 1), frame("one"), done);
-        assert_eq!(told.recv_timeout(Duration::from_secs(30)).as_deref(), Ok("this cannot be"));
+        assert_eq!(panics.recv_timeout(Duration::from_secs(30)).as_deref(), Ok("this cannot be"));
     }
 }

@@ -22,7 +22,7 @@ use chronik_server::node;
 use chronik_server::process::{Context, Node};
 
 /// The timeout for a response.
-const PATIENCE: Duration = Duration::from_mins(1);
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 fn open(data_dir: &Path) -> Result<Node, String> {
     let environment = vec![(OsString::from("CHRONIK_DATA_DIR"), data_dir.as_os_str().to_owned())];
@@ -57,10 +57,10 @@ fn call<Q: Message, A: Message>(service: &Arc<dyn Service>, request: &Q, version
     let address = SocketAddr::from(([127, 0, 0, 1], 9092));
     let connection = Arc::new(Connection::new(ConnectionId(1), address, address));
     let framed = frame::encode_request(7, Some("test"), request, version).expect("the request is right");
-    let (sender, answers) = mpsc::channel();
+    let (sender, responses) = mpsc::channel();
     let responder = Box::new(move |reply| sender.send(reply).expect("the test waits"));
     service.handle(Clock::start().now(), &connection, BytesMut::from(framed.slice(4..).as_ref()), responder);
-    let Reply::Response(response) = answers.recv_timeout(PATIENCE).expect("a response") else {
+    let Reply::Response(response) = responses.recv_timeout(TIMEOUT).expect("a response") else {
         panic!("no response")
     };
     let mut bytes = BytesMut::new();
@@ -97,8 +97,8 @@ fn produce(service: &Arc<dyn Service>, topic: &str, records: Bytes) -> (i16, i64
         TopicProduceData { name: topic.to_owned(), partition_data: vec![partition], ..Default::default() };
     let request =
         ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data: vec![topic], ..Default::default() };
-    let answer: ProduceResponse = call(service, &request, 9);
-    let partition = &answer.responses[0].partition_responses[0];
+    let response: ProduceResponse = call(service, &request, 9);
+    let partition = &response.responses[0].partition_responses[0];
     (partition.error_code, partition.base_offset)
 }
 

@@ -152,7 +152,7 @@ fn write(path: &Path, contents: &str) {
 }
 
 /// Checks that the process exits with this code and one line of standard error.
-fn complains(mode: &str, data_dir: &Path, variables: &[(&str, &str)], code: i32, parts: &[&str]) {
+fn assert_fails(mode: &str, data_dir: &Path, variables: &[(&str, &str)], code: i32, parts: &[&str]) {
     let (status, errors) = Process::start(mode, data_dir, variables).end();
     assert_eq!(status.code(), Some(code), "{errors}");
     assert_eq!(errors.matches('\n').count(), 1, "{errors}");
@@ -236,35 +236,35 @@ fn a_startup_error_is_one_line() {
     let dir = tempfile::tempdir().unwrap();
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = taken.local_addr().unwrap().port().to_string();
-    complains(
+    assert_fails(
         "",
         dir.path(),
         &[("CHRONIK_KAFKA_PORT", &port)],
         1,
         &["another process uses that port", &port],
     );
-    complains("locked", dir.path(), &[], 1, &["in use by another process", "CHRONIK_DATA_DIR"]);
+    assert_fails("locked", dir.path(), &[], 1, &["in use by another process", "CHRONIK_DATA_DIR"]);
     let kafkas = tempfile::tempdir().unwrap();
     write(&kafkas.path().join("meta.properties"), "version=1\n");
     // This error wins even if a running Kafka also holds the port.
     let variables = [("CHRONIK_KAFKA_PORT", port.as_str())];
-    complains("", kafkas.path(), &variables, 1, &["holds data of Apache Kafka", "CHRONIK_DATA_DIR"]);
-    complains("", Path::new("/proc/nothing/here"), &[], 1, &["/proc/nothing/here", "CHRONIK_DATA_DIR"]);
-    complains(
+    assert_fails("", kafkas.path(), &variables, 1, &["holds data of Apache Kafka", "CHRONIK_DATA_DIR"]);
+    assert_fails("", Path::new("/proc/nothing/here"), &[], 1, &["/proc/nothing/here", "CHRONIK_DATA_DIR"]);
+    assert_fails(
         "",
         dir.path(),
         &[("CHRONIK_NUM_PARTITION", "1")],
         2,
         &["did you mean CHRONIK_NUM_PARTITIONS?"],
     );
-    complains(
+    assert_fails(
         "",
         dir.path(),
         &[("CHRONIK_CLUSTER_ENABLED", "true")],
         2,
         &["CHRONIK_CLUSTER_PEERS is not set"],
     );
-    complains("", dir.path(), &[("CHRONIK_BIND", "192.0.2.1")], 1, &["192.0.2.1", "CHRONIK_BIND"]);
+    assert_fails("", dir.path(), &[("CHRONIK_BIND", "192.0.2.1")], 1, &["192.0.2.1", "CHRONIK_BIND"]);
 }
 
 #[test]

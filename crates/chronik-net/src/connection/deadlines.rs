@@ -44,9 +44,9 @@ impl Task {
         let now = Instant::now();
         let limits = &self.shared.limits;
         let idle = Duration::from_millis(limits.idle_ms_max);
-        if let Some(unproved) = &self.unproved {
-            // `poll_proof` has checked that this is in the future.
-            return Ok(unproved.until);
+        if let Some(unauthenticated) = &self.unauthenticated {
+            // `poll_authentication` has checked that this is in the future.
+            return Ok(unauthenticated.until);
         }
 
         if !self.sender.is_empty() {

@@ -20,8 +20,8 @@ use super::{Task, Turn};
 use crate::budget::{Admission, Lease};
 use crate::budgets::Peer;
 use crate::close_reason::CloseReason;
-use crate::limits::{FIRST_FRAME_BYTES_MAX, FRAME_BYTES_MIN, UNPROVED_FRAME_BYTES_MAX};
-use crate::listener_security::TLS_BEGINNING;
+use crate::limits::{FIRST_FRAME_BYTES_MAX, FRAME_BYTES_MIN, UNAUTHENTICATED_FRAME_BYTES_MAX};
+use crate::listener_security::TLS_PREFIX;
 
 /// The buffer that the connections of a thread read small frames into.
 const SHARED_BUFFER_BYTES: usize = 64 * 1024;
@@ -59,7 +59,7 @@ pub(super) struct Receiver {
     /// The length of a frame that waits for memory, and the receiver of its lease.
     pub(super) waiting: Option<(usize, oneshot::Receiver<Lease>)>,
     /// A request on this connection has completed, so the peer is a Kafka client.
-    pub(super) proved: bool,
+    pub(super) is_kafka_client: bool,
     pub(super) after_large: bool,
 }
 
@@ -204,7 +204,7 @@ impl Task {
             }
             let Some(length) = self.frame_length(rest)? else { break };
             rest.advance(LENGTH_BYTES);
-            if self.unproved.is_some() {
+            if self.unauthenticated.is_some() {
                 // Unauthenticated connections are bounded by count instead, so that they cannot use up the clients'
                 // budget.
                 let lease = self.shared.budgets.requests.count(0);
@@ -224,22 +224,22 @@ impl Task {
         let Ok(length) = input.try_get_i32() else { return Ok(None) };
         let announced = i64::from(length);
         let max = self.shared.limits.frame_bytes_max;
-        if !self.receiver.proved && announced >> 16 == TLS_BEGINNING {
-            return Err(CloseReason::OtherProtocol { spoken: "with TLS", wanted: "PLAINTEXT" });
+        if !self.receiver.is_kafka_client && announced >> 16 == TLS_PREFIX {
+            return Err(CloseReason::OtherProtocol { actual: "with TLS", wanted: "PLAINTEXT" });
         }
         let min = if self.connection.expects_token() { 1 } else { FRAME_BYTES_MIN };
         let length = usize::try_from(length)
             .ok()
             .filter(|length| min <= *length)
             .ok_or(CloseReason::FrameTooShort { length: announced })?;
-        let max = if self.unproved.is_some() { max.min(UNPROVED_FRAME_BYTES_MAX) } else { max };
+        let max = if self.unauthenticated.is_some() { max.min(UNAUTHENTICATED_FRAME_BYTES_MAX) } else { max };
         if length > max {
             return Err(CloseReason::FrameTooLong { length: announced, max });
         }
         if self.peer == Peer::Unknown && !self.identify_peer(input, length) {
             return Ok(None);
         }
-        if !self.receiver.proved && self.peer != Peer::Node && length > FIRST_FRAME_BYTES_MAX {
+        if !self.receiver.is_kafka_client && self.peer != Peer::Node && length > FIRST_FRAME_BYTES_MAX {
             let Ok(api_key) = input.try_get_i16() else { return Ok(None) };
             if api_key != PRODUCE {
                 return Err(CloseReason::FirstFrameTooLong { length: announced });
@@ -252,15 +252,18 @@ impl Task {
     /// false if more of the frame is needed.
     fn identify_peer(&mut self, input: &[u8], length: usize) -> bool {
         let beginning = input.get(..length).unwrap_or(input);
-        let is_node =
-            if self.believes_nodes { self.shared.service.is_from_node(beginning) } else { Some(false) };
+        let is_node = if self.trusts_unauthenticated_nodes {
+            self.shared.service.is_from_node(beginning)
+        } else {
+            Some(false)
+        };
         match is_node {
             None if beginning.len() < length => return false,
             None | Some(false) => self.peer = Peer::Client,
             Some(true) => {
                 self.peer = Peer::Node;
-                self.seat.pass_to_node();
-                self.place.pass_to_node();
+                self.permit.convert_to_node();
+                self.registration.convert_to_node();
             }
         }
         true
@@ -268,7 +271,7 @@ impl Task {
 
     fn begin_frame(&mut self, length: usize, lease: Lease) {
         // For an unauthenticated client, memory is allocated only as its bytes arrive.
-        let capacity = if self.unproved.is_some() { 0 } else { length };
+        let capacity = if self.unauthenticated.is_some() { 0 } else { length };
         self.shared.service.expect_frame(capacity);
         self.receiver.frame = Some(PartialFrame { bytes: BytesMut::with_capacity(capacity), length, lease });
         self.deadlines.frame_since = None;

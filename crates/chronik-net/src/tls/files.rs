@@ -74,10 +74,10 @@ pub enum TlsError {
         source: io::Error,
     },
     /// The file is a Java keystore.
-    #[error("{place} is a {kind} store, and Chronik reads PEM files; convert it with: {command}")]
+    #[error("{origin} is a {kind} store, and Chronik reads PEM files; convert it with: {command}")]
     Store {
         /// The file.
-        place: String,
+        origin: String,
         /// Its format.
         kind: &'static str,
         /// The command that converts it.
@@ -85,18 +85,18 @@ pub enum TlsError {
     },
     /// The key is encrypted.
     #[error(
-        "the key in {place} is encrypted; write it without a password with: openssl pkey -in {place} -out \
+        "the key in {origin} is encrypted; write it without a password with: openssl pkey -in {origin} -out \
          key.pem, and make that file readable only by Chronik's user"
     )]
     Encrypted {
         /// The file or setting.
-        place: String,
+        origin: String,
     },
     /// A certificate or key is missing.
-    #[error("{place} has no {what} in PEM form{}", detail.as_ref().map(|detail| format!(" ({detail})")).unwrap_or_default())]
+    #[error("{origin} has no {what} in PEM form{}", detail.as_ref().map(|detail| format!(" ({detail})")).unwrap_or_default())]
     Missing {
         /// The file.
-        place: String,
+        origin: String,
         /// The expected content.
         what: &'static str,
         /// The parse error, if any.
@@ -104,7 +104,7 @@ pub enum TlsError {
     },
     /// The certificate and key do not match, or are unsupported.
     #[error("the certificate in {chain} and the key in {key} cannot be used: {source}")]
-    Unfit {
+    UnusableKeyPair {
         /// The source of the certificate.
         chain: String,
         /// The source of the key.
@@ -114,10 +114,10 @@ pub enum TlsError {
         source: rustls::Error,
     },
     /// The client CAs are unusable.
-    #[error("cannot verify client certificates with the CAs in {place}: {detail}")]
+    #[error("cannot verify client certificates with the CAs in {origin}: {detail}")]
     ClientCa {
         /// The source of the CA certificates.
-        place: String,
+        origin: String,
         /// The error from rustls.
         detail: String,
     },
@@ -136,8 +136,8 @@ pub(crate) struct Loaded {
 impl TlsSettings {
     /// Reads the files. Returns `None` if they are unchanged since `last`.
     pub(crate) fn load(&self, last: Option<&Loaded>) -> Result<Option<Loaded>, TlsError> {
-        let places = [Some(&self.chain), Some(&self.key), self.client_ca.as_ref()];
-        let texts: Vec<Vec<u8>> = places.into_iter().flatten().map(read).collect::<Result<_, _>>()?;
+        let origins = [Some(&self.chain), Some(&self.key), self.client_ca.as_ref()];
+        let texts: Vec<Vec<u8>> = origins.into_iter().flatten().map(read).collect::<Result<_, _>>()?;
         if last.is_some_and(|last| last.texts == texts) {
             return Ok(None);
         }
@@ -145,21 +145,24 @@ impl TlsSettings {
         let chain = certificates(&self.chain, chain_text)?;
         let expires_at_s =
             chain.iter().filter_map(|one| Certificate::read(one)).map(|one| one.not_after_s).min();
-        let unfit =
-            |source| TlsError::Unfit { chain: self.chain.to_string(), key: self.key.to_string(), source };
+        let unusable = |source| TlsError::UnusableKeyPair {
+            chain: self.chain.to_string(),
+            key: self.key.to_string(),
+            source,
+        };
         let provider = shared_provider(&self.cipher_suites);
         let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
             .with_protocol_versions(&self.versions)
-            .map_err(unfit)?;
+            .map_err(unusable)?;
         let builder = match (self.client_auth, &self.client_ca, ca_text.first()) {
             (ClientAuth::None, ..) | (_, None, _) | (_, _, None) => builder.with_no_client_auth(),
-            (client_auth, Some(place), Some(text)) => {
+            (client_auth, Some(origin), Some(text)) => {
                 let refuse = |detail: &dyn fmt::Display| TlsError::ClientCa {
-                    place: place.to_string(),
+                    origin: origin.to_string(),
                     detail: detail.to_string(),
                 };
                 let mut roots = RootCertStore::empty();
-                for certificate in certificates(place, text)? {
+                for certificate in certificates(origin, text)? {
                     roots.add(certificate).map_err(|error| refuse(&error))?;
                 }
                 let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
@@ -171,7 +174,8 @@ impl TlsSettings {
                 builder.with_client_cert_verifier(verifier.build().map_err(|error| refuse(&error))?)
             }
         };
-        let mut config = builder.with_single_cert(chain, private_key(&self.key, key_text)?).map_err(unfit)?;
+        let mut config =
+            builder.with_single_cert(chain, private_key(&self.key, key_text)?).map_err(unusable)?;
         config.ignore_client_order = true;
         // Session resumption is off, so every connection authenticates again: a session from one listener is not valid
         // on another, and a revoked certificate loses access when its connections close.
@@ -182,8 +186,8 @@ impl TlsSettings {
 }
 
 #[expect(clippy::disallowed_methods, reason = "certificates are not stored in the data directory")]
-fn read(place: &Pem) -> Result<Vec<u8>, TlsError> {
-    match place {
+fn read(origin: &Pem) -> Result<Vec<u8>, TlsError> {
+    match origin {
         Pem::File(path) => std::fs::read(path)
             .map_err(|source| TlsError::File { path: path.clone(), source })
             .and_then(|text| refuse_stores(path, text)),
@@ -193,39 +197,39 @@ fn read(place: &Pem) -> Result<Vec<u8>, TlsError> {
 
 /// Rejects Java keystores, which are recognized by their first bytes.
 fn refuse_stores(path: &Path, text: Vec<u8>) -> Result<Vec<u8>, TlsError> {
-    let place = path.display().to_string();
+    let origin = path.display().to_string();
     match text.as_slice() {
         [0xfe, 0xed, 0xfe, 0xed, ..] => Err(TlsError::Store {
             kind: "JKS",
             command: format!(
-                "keytool -importkeystore -srckeystore {place} -destkeystore store.p12 -deststoretype PKCS12 && openssl pkcs12 \
+                "keytool -importkeystore -srckeystore {origin} -destkeystore store.p12 -deststoretype PKCS12 && openssl pkcs12 \
                  -in store.p12 -nodes -out store.pem"
             ),
-            place,
+            origin,
         }),
         [0x30, 0x80..=0x84, ..] => Err(TlsError::Store {
             kind: "PKCS12",
-            command: format!("openssl pkcs12 -in {place} -nodes -out store.pem"),
-            place,
+            command: format!("openssl pkcs12 -in {origin} -nodes -out store.pem"),
+            origin,
         }),
         _ => Ok(text),
     }
 }
 
-fn certificates(place: &Pem, text: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let missing = |detail| TlsError::Missing { place: place.to_string(), what: "certificate", detail };
+fn certificates(origin: &Pem, text: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    let missing = |detail| TlsError::Missing { origin: origin.to_string(), what: "certificate", detail };
     let read: Result<Vec<_>, pem::Error> = CertificateDer::pem_slice_iter(text).collect();
     let read = read.map_err(|error| missing(Some(error.to_string())))?;
     if read.is_empty() { Err(missing(None)) } else { Ok(read) }
 }
 
-fn private_key(place: &Pem, text: &[u8]) -> Result<PrivateKeyDer<'static>, TlsError> {
+fn private_key(origin: &Pem, text: &[u8]) -> Result<PrivateKeyDer<'static>, TlsError> {
     PrivateKeyDer::from_pem_slice(text).map_err(|error| {
-        let has = |words: &[u8]| text.windows(words.len()).any(|window| window == words);
+        let has = |marker: &[u8]| text.windows(marker.len()).any(|window| window == marker);
         if has(b"BEGIN ENCRYPTED PRIVATE KEY") || has(b"Proc-Type: 4,ENCRYPTED") {
-            return TlsError::Encrypted { place: place.to_string() };
+            return TlsError::Encrypted { origin: origin.to_string() };
         }
         let detail = (!matches!(error, pem::Error::NoItemsFound)).then(|| error.to_string());
-        TlsError::Missing { place: place.to_string(), what: "private key", detail }
+        TlsError::Missing { origin: origin.to_string(), what: "private key", detail }
     })
 }

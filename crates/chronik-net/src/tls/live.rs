@@ -12,7 +12,7 @@ use crate::clock::Clock;
 
 /// How often the files are read, in milliseconds. Their content is compared, because Kubernetes updates them by
 /// swapping symlinks.
-const LOOK_MS: u64 = 10_000;
+const POLL_MS: u64 = 10_000;
 /// How long before expiry the warnings start, in seconds.
 const WARNED_BEFORE_S: i64 = 14 * DAY_S;
 /// The interval between expiry warnings.
@@ -34,7 +34,7 @@ impl LiveTls {
     pub fn open(listener: String, settings: TlsSettings) -> Result<Arc<Self>, TlsError> {
         // Without a previous configuration, `load` never returns `None`.
         let loaded = settings.load(None)?.ok_or_else(|| TlsError::Missing {
-            place: settings.chain.to_string(),
+            origin: settings.chain.to_string(),
             what: "certificate",
             detail: None,
         })?;
@@ -87,7 +87,7 @@ impl LiveTls {
                 warned_at_s = Some(now_s);
                 self.warn(left_s);
             }
-            tokio::time::sleep(Duration::from_millis(LOOK_MS)).await;
+            tokio::time::sleep(Duration::from_millis(POLL_MS)).await;
             let tls = Arc::clone(&self);
             let Ok(outcome) = tokio::task::spawn_blocking(move || tls.reload()).await else { return };
             match outcome {

@@ -18,7 +18,7 @@ use rustls::{SupportedCipherSuite, SupportedProtocolVersion};
 pub(crate) use certificate::Certificate;
 pub use files::{ClientAuth, Pem, TlsError, TlsSettings};
 pub use live::LiveTls;
-pub use nodes::is_of_another_secret;
+pub use nodes::is_secret_mismatch;
 pub use nodes::{NodeKeys, NodeProof, admin_password, metrics_token};
 pub use principal_rules::PrincipalRules;
 pub use stream::{Stream, TlsStream};

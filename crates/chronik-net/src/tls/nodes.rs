@@ -150,13 +150,13 @@ impl NodeProof {
     }
 
     /// Whether every peer must authenticate.
-    pub fn is_wanted_of_all(&self) -> bool {
+    pub fn is_required(&self) -> bool {
         matches!(self, Self::Wanted(_))
     }
 }
 
 /// Whether a connection failed because the two sides have different secrets.
-pub fn is_of_another_secret(error: &io::Error) -> bool {
+pub fn is_secret_mismatch(error: &io::Error) -> bool {
     let error = error.get_ref().and_then(|error| error.downcast_ref::<Error>());
     matches!(error, Some(Error::InvalidCertificate(_) | Error::AlertReceived(_)))
 }
@@ -169,8 +169,8 @@ struct KnownKeys {
 }
 
 impl KnownKeys {
-    fn check_key(&self, shown: &CertificateDer<'_>) -> Result<(), Error> {
-        let is_known = self.keys.iter().any(|key| key == shown);
+    fn check_key(&self, presented: &CertificateDer<'_>) -> Result<(), Error> {
+        let is_known = self.keys.iter().any(|key| key == presented);
         if is_known { Ok(()) } else { Err(CertificateError::ApplicationVerificationFailure.into()) }
     }
 
@@ -186,7 +186,7 @@ impl KnownKeys {
 }
 
 /// Nodes speak TLS 1.3 only.
-fn older() -> Result<HandshakeSignatureValid, Error> {
+fn tls12_unsupported() -> Result<HandshakeSignatureValid, Error> {
     Err(Error::General("nodes do not speak TLS 1.2".to_owned()))
 }
 
@@ -208,7 +208,7 @@ impl ServerCertVerifier for KnownKeys {
         _: &CertificateDer<'_>,
         _: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        older()
+        tls12_unsupported()
     }
 
     fn verify_tls13_signature(
@@ -249,7 +249,7 @@ impl ClientCertVerifier for KnownKeys {
         _: &CertificateDer<'_>,
         _: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        older()
+        tls12_unsupported()
     }
 
     fn verify_tls13_signature(
@@ -282,35 +282,39 @@ mod tests {
     }
 
     /// Connects two nodes with these secrets. The error tells whether the secrets mismatched.
-    fn meet(dialler: &[&str], other: &[&str]) -> Result<(), bool> {
+    fn connect_nodes(dialler: &[&str], other: &[&str]) -> Result<(), bool> {
         let (dialler, other) = (keys(dialler), keys(other));
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
         runtime
             .block_on(async {
                 let listener = TcpListener::bind("127.0.0.1:0").await?;
                 let socket = TcpStream::connect(listener.local_addr()?).await?;
-                let answering = tokio::spawn(async move {
+                let accepting = tokio::spawn(async move {
                     let mut stream = other.accept(listener.accept().await?.0).await?;
                     stream.write_u32(7).await?;
                     stream.flush().await
                 });
                 let mut stream = dialler.connect(socket).await?;
                 assert_eq!(stream.read_u32().await?, 7);
-                answering.await.expect("no panic")
+                accepting.await.expect("no panic")
             })
-            .map_err(|error: io::Error| is_of_another_secret(&error))
+            .map_err(|error: io::Error| is_secret_mismatch(&error))
     }
 
     #[test]
     fn nodes_connect_only_if_each_accepts_the_others_secret() {
-        assert_eq!(meet(&["a"], &["a"]), Ok(()));
-        assert_eq!(meet(&["a"], &["b"]), Err(true));
+        assert_eq!(connect_nodes(&["a"], &["a"]), Ok(()));
+        assert_eq!(connect_nodes(&["a"], &["b"]), Err(true));
         // Secret rotation: all nodes accept both secrets before any uses the new one.
-        assert_eq!(meet(&["old", "new"], &["old"]), Ok(()));
-        assert_eq!(meet(&["new", "old"], &["old", "new"]), Ok(()));
-        assert_eq!(meet(&["new"], &["new", "old"]), Ok(()));
-        assert_eq!(meet(&["new", "old"], &["old"]), Err(true), "one of them does not know the new one");
-        assert_eq!(meet(&["old"], &["new", "old"]), Err(true));
+        assert_eq!(connect_nodes(&["old", "new"], &["old"]), Ok(()));
+        assert_eq!(connect_nodes(&["new", "old"], &["old", "new"]), Ok(()));
+        assert_eq!(connect_nodes(&["new"], &["new", "old"]), Ok(()));
+        assert_eq!(
+            connect_nodes(&["new", "old"], &["old"]),
+            Err(true),
+            "one of them does not know the new one"
+        );
+        assert_eq!(connect_nodes(&["old"], &["new", "old"]), Err(true));
     }
 
     #[test]

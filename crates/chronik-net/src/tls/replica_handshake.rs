@@ -18,13 +18,13 @@ use tokio::net::TcpStream;
 use super::{NodeKeys, Stream};
 
 /// The preamble, which the Raft port uses too.
-const OPENING: [u8; 10] = *b"CHRONIKR\x00\x03";
+const PREAMBLE: [u8; 10] = *b"CHRONIKR\x00\x03";
 
 /// The first byte of such a connection.
-pub(crate) const NODE_BEGINNING: u8 = OPENING[0];
+pub(crate) const NODE_FIRST_BYTE: u8 = PREAMBLE[0];
 
 /// The reason the handshake failed.
-pub enum NotOpened {
+pub enum HandshakeFailure {
     /// The peer did not accept the preamble: it has no secret.
     NotSecured(io::Error),
     /// Any other failure.
@@ -37,19 +37,19 @@ pub async fn open(
     keys: &NodeKeys,
     from: NodeId,
     to: NodeId,
-) -> Result<Stream, NotOpened> {
-    let mut answer = [0; OPENING.len()];
+) -> Result<Stream, HandshakeFailure> {
+    let mut response = [0; PREAMBLE.len()];
     let agreed = async {
-        socket.write_all(&OPENING).await?;
-        socket.read_exact(&mut answer).await
+        socket.write_all(&PREAMBLE).await?;
+        socket.read_exact(&mut response).await
     };
-    agreed.await.map_err(NotOpened::NotSecured)?;
-    if answer != OPENING {
-        return Err(NotOpened::Failed(invalid(
+    agreed.await.map_err(HandshakeFailure::NotSecured)?;
+    if response != PREAMBLE {
+        return Err(HandshakeFailure::Failed(invalid(
             "the peer did not send the Chronik node handshake".to_owned(),
         )));
     }
-    let meet = async {
+    let handshake = async {
         let mut stream = keys.connect(socket).await?;
         let ids = [from.get().to_be_bytes(), to.get().to_be_bytes()].concat();
         stream.write_all(&ids).await?;
@@ -59,17 +59,17 @@ pub async fn open(
             there => Err(invalid(format!("reached node {there} instead of node {to}"))),
         }
     };
-    meet.await.map_err(NotOpened::Failed)
+    handshake.await.map_err(HandshakeFailure::Failed)
 }
 
 /// Runs the handshake as the accepting node, and returns the peer's id.
 pub async fn admit(mut socket: TcpStream, keys: &NodeKeys, own_id: NodeId) -> io::Result<(Stream, NodeId)> {
-    let mut opening = [0; OPENING.len()];
-    socket.read_exact(&mut opening).await?;
-    if opening != OPENING {
+    let mut preamble = [0; PREAMBLE.len()];
+    socket.read_exact(&mut preamble).await?;
+    if preamble != PREAMBLE {
         return Err(invalid("the peer did not send the Chronik node handshake".to_owned()));
     }
-    socket.write_all(&OPENING).await?;
+    socket.write_all(&PREAMBLE).await?;
     let mut stream = keys.accept(socket).await?;
     let (from, to) = (stream.read_i32().await?, stream.read_i32().await?);
     stream.write_i32(own_id.get()).await?;

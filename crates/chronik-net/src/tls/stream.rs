@@ -100,7 +100,7 @@ impl AsyncWrite for Stream {
         match self.get_mut() {
             Self::Plain(socket) => Pin::new(socket).poll_shutdown(cx),
             Self::Tls(stream) => {
-                stream.say_goodbye();
+                stream.send_close_notify();
                 ready!(stream.outgoing.poll_send(&mut stream.socket, cx))?;
                 Pin::new(&mut stream.socket).poll_shutdown(cx)
             }
@@ -126,7 +126,7 @@ pub struct TlsStream {
     accepted: usize,
     /// The peer will send nothing more.
     has_ended: bool,
-    has_said_goodbye: bool,
+    has_sent_close_notify: bool,
 }
 
 /// Either end of a connection.
@@ -193,22 +193,22 @@ impl Outgoing {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
     /// There may be more to process.
-    GoesOn,
+    Continue,
     /// More input is needed. Any pending output has been encrypted.
     Done,
     /// The handshake needs more input before anything can be encrypted.
-    Greeting,
+    Handshaking,
     /// The peer will send nothing more.
     Ended,
 }
 
 /// The output to encrypt as soon as the session allows it.
 #[derive(Clone, Copy, Debug)]
-enum Words<'a> {
+enum Output<'a> {
     None,
     Data(&'a [u8]),
     /// The `close_notify` alert.
-    Goodbye,
+    CloseNotify,
 }
 
 /// The common interface of rustls' client and server connections.
@@ -236,7 +236,7 @@ fn step<R: Records>(
     records: &mut R,
     incoming: &mut [u8],
     outgoing: &mut Outgoing,
-    words: Words<'_>,
+    output: Output<'_>,
     take: &mut dyn FnMut(&[u8]),
 ) -> (usize, io::Result<Step>) {
     let UnbufferedStatus { mut discard, state } = records.process(incoming);
@@ -251,14 +251,14 @@ fn step<R: Records>(
                     EncodeError::AlreadyEncoded => None,
                 })
             })
-            .map(|()| Step::GoesOn),
+            .map(|()| Step::Continue),
         Ok(ConnectionState::TransmitTlsData(data)) => {
             // The data is in `outgoing`, ahead of anything that is encrypted later.
             data.done();
-            Ok(Step::GoesOn)
+            Ok(Step::Continue)
         }
         Ok(ConnectionState::ReadTraffic(mut traffic)) => {
-            let mut outcome = Ok(Step::GoesOn);
+            let mut outcome = Ok(Step::Continue);
             while let Some(record) = traffic.next_record() {
                 match record {
                     Ok(record) => {
@@ -279,14 +279,14 @@ fn step<R: Records>(
                     EncryptError::EncryptExhausted => None,
                 })
             };
-            let said = match words {
-                Words::None => Ok(()),
-                Words::Data(plain) => outgoing.append(|room| encrypted(traffic.encrypt(plain, room))),
-                Words::Goodbye => outgoing.append(|room| encrypted(traffic.queue_close_notify(room))),
+            let queued = match output {
+                Output::None => Ok(()),
+                Output::Data(plain) => outgoing.append(|room| encrypted(traffic.encrypt(plain, room))),
+                Output::CloseNotify => outgoing.append(|room| encrypted(traffic.queue_close_notify(room))),
             };
-            said.map(|()| Step::Done)
+            queued.map(|()| Step::Done)
         }
-        Ok(ConnectionState::BlockedHandshake) => Ok(Step::Greeting),
+        Ok(ConnectionState::BlockedHandshake) => Ok(Step::Handshaking),
         Ok(ConnectionState::PeerClosed | ConnectionState::Closed) => Ok(Step::Ended),
         Ok(_) => Err(io::Error::new(io::ErrorKind::InvalidData, "data came before the handshake")),
     };
@@ -307,12 +307,12 @@ impl Session {
         &mut self,
         incoming: &mut [u8],
         outgoing: &mut Outgoing,
-        words: Words<'_>,
+        output: Output<'_>,
         take: &mut dyn FnMut(&[u8]),
     ) -> (usize, io::Result<Step>) {
         match self {
-            Self::Server(records) => step(records, incoming, outgoing, words, take),
-            Self::Client(records) => step(records, incoming, outgoing, words, take),
+            Self::Server(records) => step(records, incoming, outgoing, output, take),
+            Self::Client(records) => step(records, incoming, outgoing, output, take),
         }
     }
 
@@ -360,7 +360,7 @@ impl TlsStream {
             outgoing: Outgoing::default(),
             accepted: 0,
             has_ended: false,
-            has_said_goodbye: false,
+            has_sent_close_notify: false,
         };
         poll_fn(|cx| stream.poll_open(cx)).await?;
         Ok(stream)
@@ -470,29 +470,29 @@ impl TlsStream {
             is_full.set(buffer.remaining() == 0);
         };
         loop {
-            let (done, outcome) = self.session.step(rest, &mut self.outgoing, Words::None, &mut take);
+            let (done, outcome) = self.session.step(rest, &mut self.outgoing, Output::None, &mut take);
             rest = std::mem::take(&mut rest).get_mut(done..).unwrap_or_default();
             let step = match outcome {
                 Ok(step) => step,
                 Err(error) => {
                     // Extract only the alert: one more step would make rustls read records of a failed session. The
                     // session still refers to the remaining input.
-                    let mut alerting = Ok(Step::GoesOn);
-                    while self.session.wants_write() && matches!(alerting, Ok(Step::GoesOn)) {
+                    let mut alerting = Ok(Step::Continue);
+                    while self.session.wants_write() && matches!(alerting, Ok(Step::Continue)) {
                         let done;
                         (done, alerting) =
-                            self.session.step(rest, &mut self.outgoing, Words::None, &mut take);
+                            self.session.step(rest, &mut self.outgoing, Output::None, &mut take);
                         rest = std::mem::take(&mut rest).get_mut(done..).unwrap_or_default();
                     }
                     // The session must not be used again.
-                    (self.has_ended, self.has_said_goodbye) = (true, true);
+                    (self.has_ended, self.has_sent_close_notify) = (true, true);
                     return Err(error);
                 }
             };
             self.may_have_record = match step {
-                Step::GoesOn if is_full.get() => true,
-                Step::GoesOn => continue,
-                Step::Done | Step::Greeting => false,
+                Step::Continue if is_full.get() => true,
+                Step::Continue => continue,
+                Step::Done | Step::Handshaking => false,
                 Step::Ended => {
                     self.has_ended = true;
                     false
@@ -528,40 +528,40 @@ impl TlsStream {
             gathered.as_slice()
         };
         if !plain.is_empty() {
-            self.say(Words::Data(plain))?;
+            self.queue_output(Output::Data(plain))?;
         }
         Ok(plain.len())
     }
 
-    /// Encrypts `words` and appends them to the output. Pending input that blocks this is decrypted first.
-    fn say(&mut self, words: Words<'_>) -> io::Result<()> {
+    /// Encrypts `output` and appends them to the output. Pending input that blocks this is decrypted first.
+    fn queue_output(&mut self, output: Output<'_>) -> io::Result<()> {
         let mut undecrypted = std::mem::take(&mut self.undecrypted);
         let mut done = 0;
         let outcome = loop {
             let rest = undecrypted.get_mut(done..).unwrap_or_default();
             let mut take = |bytes: &[u8]| self.plain.extend_from_slice(bytes);
-            let (step_done, outcome) = self.session.step(rest, &mut self.outgoing, words, &mut take);
+            let (step_done, outcome) = self.session.step(rest, &mut self.outgoing, output, &mut take);
             done += step_done;
             match outcome {
-                Ok(Step::GoesOn) => {}
+                Ok(Step::Continue) => {}
                 Ok(Step::Done) => break Ok(()),
                 Ok(Step::Ended) if !self.has_ended => self.has_ended = true,
-                Ok(Step::Greeting | Step::Ended) => break Err(io::ErrorKind::BrokenPipe.into()),
+                Ok(Step::Handshaking | Step::Ended) => break Err(io::ErrorKind::BrokenPipe.into()),
                 Err(error) => break Err(error),
             }
         };
         undecrypted.advance(done.min(undecrypted.len()));
         self.undecrypted = undecrypted;
         if outcome.is_err() {
-            (self.has_ended, self.has_said_goodbye) = (true, true);
+            (self.has_ended, self.has_sent_close_notify) = (true, true);
         }
         outcome
     }
 
-    fn say_goodbye(&mut self) {
-        if !self.has_said_goodbye && !self.session.is_handshaking() {
-            self.has_said_goodbye = true;
-            if let Err(error) = self.say(Words::Goodbye) {
+    fn send_close_notify(&mut self) {
+        if !self.has_sent_close_notify && !self.session.is_handshaking() {
+            self.has_sent_close_notify = true;
+            if let Err(error) = self.queue_output(Output::CloseNotify) {
                 tracing::trace!("Closing a connection without close_notify: {error}");
             }
         }
@@ -572,7 +572,7 @@ impl Drop for TlsStream {
     /// Sends `close_notify`, because OpenSSL clients report a connection that closes without it as broken.
     fn drop(&mut self) {
         if self.outgoing.is_empty() {
-            self.say_goodbye();
+            self.send_close_notify();
             // Best effort: the alert is lost if the socket is full.
             drop(self.socket.try_write(&self.outgoing.bytes));
         }

@@ -10,7 +10,9 @@ use std::time::{Duration, Instant};
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use chronik_broker::{Connection, Connections, Reply, Responder, Response, ResponsePart};
 use chronik_disk::DiskFile;
-use chronik_net::{Clock, Entrance, Limits, Listener, RequestStats, Service, Socket, SocketOptions, bind};
+use chronik_net::{
+    Clock, Limits, Listener, ListenerSecurity, RequestStats, Service, Socket, SocketOptions, bind,
+};
 use chronik_types::Now;
 use parking_lot::Mutex;
 use tokio::runtime::Runtime;
@@ -55,7 +57,7 @@ pub const APPEND: i16 = 14;
 pub const DESCRIBE: i16 = 15;
 
 /// How long a test waits for something that must happen.
-pub const PATIENCE: Duration = Duration::from_secs(20);
+pub const TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Default)]
 pub struct Toy {
@@ -74,7 +76,7 @@ impl Toy {
     pub fn release(&self) {
         let parked = std::mem::take(&mut *self.parked.lock());
         for (correlation, frame, responder) in parked.into_iter().rev() {
-            responder(answer(correlation, &frame));
+            responder(response(correlation, &frame));
         }
     }
 
@@ -83,7 +85,7 @@ impl Toy {
     }
 }
 
-fn answer(correlation: i32, body: &[u8]) -> Reply {
+fn response(correlation: i32, body: &[u8]) -> Reply {
     let mut bytes = BytesMut::new();
     bytes.put_i32(i32::try_from(body.len() + 4).unwrap());
     bytes.put_i32(correlation);
@@ -121,15 +123,15 @@ impl Service for Toy {
         }
         self.handled.fetch_add(1, Ordering::SeqCst);
         match api_key {
-            SWALLOW => responder(answer(correlation, &u32::try_from(frame.len()).unwrap().to_be_bytes())),
-            ECHO | LAST | NODE => responder(answer(correlation, &frame)),
+            SWALLOW => responder(response(correlation, &u32::try_from(frame.len()).unwrap().to_be_bytes())),
+            ECHO | LAST | NODE => responder(response(correlation, &frame)),
             MUTE => {
                 connection.mute(now.monotonic.plus_ms(frame.as_ref().get_u32().into()));
-                responder(answer(correlation, &frame));
+                responder(response(correlation, &frame));
             }
             RELEASE => {
                 self.release();
-                responder(answer(correlation, &frame));
+                responder(response(correlation, &frame));
             }
             PANIC => panic!("requested by the test"),
             DROP => drop(responder),
@@ -164,7 +166,7 @@ impl Service for Toy {
                 let delay_ms = u64::try_from(frame.get_i32()).unwrap();
                 std::thread::spawn(move || {
                     pause(delay_ms);
-                    responder(answer(correlation, &frame));
+                    responder(response(correlation, &frame));
                 });
             }
             other => panic!("unknown command {other}"),
@@ -196,7 +198,7 @@ pub fn pause(ms: u64) {
 /// Waits until `holds`.
 #[expect(clippy::disallowed_methods, reason = "tests of real sockets wait for real")]
 pub fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     while !holds() {
         assert!(Instant::now() < end, "timed out waiting until: {what}");
         pause(2);
@@ -221,7 +223,7 @@ impl Server {
     }
 
     /// Starts a listener with these security settings.
-    pub fn start_with(host: &str, limits: Limits, entrance: &Arc<Entrance>) -> Self {
+    pub fn start_with(host: &str, limits: Limits, security: &Arc<ListenerSecurity>) -> Self {
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
         let toy = Arc::new(Toy::default());
@@ -229,7 +231,7 @@ impl Server {
         let listener = runtime.block_on(async {
             let sockets = bind(host, 0, SocketOptions::default()).await.unwrap();
             let sockets =
-                sockets.into_iter().map(|socket| Socket { entrance: Arc::clone(entrance), ..socket.into() });
+                sockets.into_iter().map(|socket| Socket { security: Arc::clone(security), ..socket.into() });
             Listener::start(sockets, limits, service, Arc::new(RequestStats::new(2)), Clock::start())
         });
         let address = listener.addresses().first().copied().unwrap();
@@ -260,8 +262,8 @@ pub struct Client {
 impl Client {
     pub fn connect(address: SocketAddr) -> Self {
         let stream = TcpStream::connect(address).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
-        stream.set_write_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+        stream.set_write_timeout(Some(TIMEOUT)).unwrap();
         stream.set_nodelay(true).unwrap();
         Self { stream }
     }

@@ -12,25 +12,25 @@ use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue, WWW_AUTHENTICATE};
 use ring::digest::{SHA256, digest};
 use serde_json::json;
 
-use super::routes::{Answer, TEXT, respond, respond_json};
+use super::routes::{HttpResponse, TEXT, respond, respond_json};
 use crate::metrics::Telemetry;
 
 /// Whether the caller has full access: no token is configured, or the request carries it.
 pub(super) fn is_trusted(telemetry: &Telemetry, headers: &HeaderMap) -> bool {
     let Some(token) = telemetry.token() else { return true };
-    let Some(shown) = headers.get(AUTHORIZATION).and_then(shown_token) else { return false };
+    let Some(presented) = headers.get(AUTHORIZATION).and_then(parse_token) else { return false };
     // Comparing digests keeps the comparison's timing from leaking the token.
     let hash = |text: &str| digest(&SHA256, text.as_bytes());
-    hash(&shown).as_ref() == hash(token.expose()).as_ref()
+    hash(&presented).as_ref() == hash(token.expose()).as_ref()
 }
 
-fn shown_token(header: &HeaderValue) -> Option<String> {
-    let password = || shown_login(header).map(|login| login.password.expose().to_owned());
+fn parse_token(header: &HeaderValue) -> Option<String> {
+    let password = || parse_basic_login(header).map(|login| login.password.expose().to_owned());
     by_scheme(header, "bearer").map(str::to_owned).or_else(password)
 }
 
 /// User and password of `Authorization: Basic`.
-pub(super) fn shown_login(header: &HeaderValue) -> Option<PlainLogin> {
+pub(super) fn parse_basic_login(header: &HeaderValue) -> Option<PlainLogin> {
     let decoded = String::from_utf8(STANDARD.decode(by_scheme(header, "basic")?).ok()?).ok()?;
     decoded
         .split_once(':')
@@ -38,18 +38,18 @@ pub(super) fn shown_login(header: &HeaderValue) -> Option<PlainLogin> {
 }
 
 fn by_scheme<'a>(header: &'a HeaderValue, wanted: &str) -> Option<&'a str> {
-    let (scheme, shown) = header.to_str().ok()?.trim().split_once(' ')?;
-    scheme.eq_ignore_ascii_case(wanted).then(|| shown.trim())
+    let (scheme, presented) = header.to_str().ok()?.trim().split_once(' ')?;
+    scheme.eq_ignore_ascii_case(wanted).then(|| presented.trim())
 }
 
 /// Reduces a health response to its status.
-pub(super) fn verdict(answer: &Answer) -> Answer {
-    let status = answer.status();
+pub(super) fn status_only(response: &HttpResponse) -> HttpResponse {
+    let status = response.status();
     respond_json(status, &json!({ "status": if status.is_success() { "ok" } else { "not ok" } }))
 }
 
 /// The 401 response for all other paths.
-pub(super) fn refusal() -> Answer {
+pub(super) fn refusal() -> HttpResponse {
     let text =
         "This cluster is secured. Send the value of CHRONIK_METRICS_TOKEN as: Authorization: Bearer TOKEN\n";
     let mut refused = respond(StatusCode::UNAUTHORIZED, TEXT, text.to_owned());
@@ -63,12 +63,12 @@ mod tests {
 
     #[test]
     fn the_token_is_read_from_bearer_and_basic_headers() {
-        let shown = |text: &'static str| shown_token(&HeaderValue::from_static(text));
-        assert_eq!(shown("Bearer abc").as_deref(), Some("abc"));
-        assert_eq!(shown("bearer  abc ").as_deref(), Some("abc"));
-        assert_eq!(shown("Basic eDphYmM=").as_deref(), Some("abc"));
+        let presented = |text: &'static str| parse_token(&HeaderValue::from_static(text));
+        assert_eq!(presented("Bearer abc").as_deref(), Some("abc"));
+        assert_eq!(presented("bearer  abc ").as_deref(), Some("abc"));
+        assert_eq!(presented("Basic eDphYmM=").as_deref(), Some("abc"));
         for wrong in ["", "abc", "Basic abc", "Basic YWJj", "Digest eDphYmM="] {
-            assert_eq!(shown(wrong), None, "{wrong}");
+            assert_eq!(presented(wrong), None, "{wrong}");
         }
     }
 }

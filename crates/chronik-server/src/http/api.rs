@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use super::anonymous;
 use super::console::{self, respond};
 use super::login::{Logins, Session};
-use super::routes::Answer as Response;
+use super::routes::HttpResponse as Response;
 use super::site::Site;
 use super::transport::Caller;
 
@@ -24,7 +24,7 @@ const CHANGE_BYTES_MAX: usize = 1024 * 1024;
 const LOGIN_BYTES_MAX: usize = 8 * 1024;
 
 /// Returns the response, and whether it is a long-lived stream. `shared` is the console for callers without a session.
-pub(super) async fn answer(
+pub(super) async fn handle(
     site: &Site,
     shared: &Arc<Console>,
     request: Request<Incoming>,
@@ -62,7 +62,7 @@ async fn route(
             );
         }
         if session.is_none() {
-            session = admit_program(site, logins, &request, caller).await?;
+            session = authenticate_program(site, logins, &request, caller).await?;
         }
     }
     let console = Arc::clone(session.as_ref().map_or(shared, |session| &session.view));
@@ -98,16 +98,16 @@ async fn route(
         );
     }
     let Some(want) = console::wanted(&request) else {
-        return Ok((console::answer(&console, &request).await, false));
+        return Ok((console::handle(&console, &request).await, false));
     };
     let login = site.logins.clone().zip(session.map(|session| session.key.clone()));
-    let is_allowed = move || login.as_ref().is_none_or(|(logins, key)| logins.holds(key));
+    let is_allowed = move || login.as_ref().is_none_or(|(logins, key)| logins.is_valid(key));
     Ok((console::watch(console, want, is_allowed), true))
 }
 
 /// Authenticates a caller without a cookie: by user and password, which yields a session, or by the token or node keys,
 /// which do not.
-async fn admit_program(
+async fn authenticate_program(
     site: &Site,
     logins: &Arc<Logins>,
     request: &Request<Incoming>,
@@ -124,7 +124,8 @@ async fn admit_program(
         };
         return if site.has_client_config || Console::is_report(asked) { Ok(None) } else { Err(refusal()) };
     }
-    let login = request.headers().get(AUTHORIZATION).and_then(anonymous::shown_login).ok_or_else(refusal)?;
+    let login =
+        request.headers().get(AUTHORIZATION).and_then(anonymous::parse_basic_login).ok_or_else(refusal)?;
     logins.log_in(caller, login, false).await.map(Some)
 }
 

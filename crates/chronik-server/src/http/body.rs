@@ -10,20 +10,20 @@ use tokio::sync::mpsc::Receiver;
 
 /// The body of a response.
 #[derive(Debug)]
-pub(super) enum AnswerBody {
+pub(super) enum ResponseBody {
     /// The complete body.
     Whole(Option<Bytes>),
     /// Events, until the sender is dropped.
     Events(Receiver<Bytes>),
 }
 
-impl From<Bytes> for AnswerBody {
+impl From<Bytes> for ResponseBody {
     fn from(bytes: Bytes) -> Self {
         Self::Whole(Some(bytes).filter(|bytes| !bytes.is_empty()))
     }
 }
 
-impl Body for AnswerBody {
+impl Body for ResponseBody {
     type Data = Bytes;
     type Error = Infallible;
 

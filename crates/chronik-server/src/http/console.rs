@@ -12,7 +12,7 @@ use hyper::header::{
 use hyper::{Response, StatusCode};
 use tokio::sync::mpsc;
 
-use super::body::AnswerBody;
+use super::body::ResponseBody;
 use super::site::Site;
 use super::transport::Caller;
 
@@ -40,12 +40,12 @@ pub(super) fn enter(
     site: &Site,
     request: &hyper::Request<Incoming>,
     caller: Caller,
-) -> Option<Response<AnswerBody>> {
+) -> Option<Response<ResponseBody>> {
     let key = site.key.as_ref().filter(|_| request.uri().path() == "/")?;
     if !key.is_in_query(request.uri().query()?) {
         return None;
     }
-    let mut response = Response::new(AnswerBody::Whole(None));
+    let mut response = Response::new(ResponseBody::Whole(None));
     *response.status_mut() = StatusCode::SEE_OTHER;
     put_headers(&mut response, "text/plain");
     response.headers_mut().insert(LOCATION, HeaderValue::from_static("./"));
@@ -59,7 +59,7 @@ pub(super) async fn change(
     who: String,
     path: String,
     body: Bytes,
-) -> Response<AnswerBody> {
+) -> Response<ResponseBody> {
     let changing = move || {
         let answer = console.change(&path, &body);
         let outcome = String::from_utf8_lossy(&answer.body);
@@ -81,10 +81,10 @@ pub(super) async fn change(
 }
 
 /// Handles a read request on a blocking thread.
-pub(super) async fn answer(
+pub(super) async fn handle(
     console: &Arc<Console>,
     request: &hyper::Request<Incoming>,
-) -> Response<AnswerBody> {
+) -> Response<ResponseBody> {
     let (console, path) = (Arc::clone(console), request.uri().path().to_owned());
     let query = request.uri().query().unwrap_or_default().to_owned();
     let answering = move || console.answer(Request { path: &path, query: &query });
@@ -92,7 +92,7 @@ pub(super) async fn answer(
         Ok(answer) => respond(answer),
         Err(error) => {
             tracing::error!("The console could not handle a request: {error}");
-            let mut failed = Response::new(AnswerBody::Whole(None));
+            let mut failed = Response::new(ResponseBody::Whole(None));
             *failed.status_mut() = StatusCode::INTERNAL_SERVER_ERROR;
             failed
         }
@@ -111,7 +111,7 @@ pub(super) fn watch(
     console: Arc<Console>,
     want: String,
     is_allowed: impl Fn() -> bool + Send + 'static,
-) -> Response<AnswerBody> {
+) -> Response<ResponseBody> {
     let (sender, events) = mpsc::channel(EVENTS_MAX);
     // The first event may take a moment.
     tokio::task::spawn_blocking(move || {
@@ -120,7 +120,7 @@ pub(super) fn watch(
         };
         console.watch(&want, Box::new(sink));
     });
-    let mut response = Response::new(AnswerBody::Events(events));
+    let mut response = Response::new(ResponseBody::Events(events));
     put_headers(&mut response, "text/event-stream");
     // Keeps proxies such as nginx from buffering the stream.
     response
@@ -129,8 +129,8 @@ pub(super) fn watch(
     response
 }
 
-pub(super) fn respond(answer: Answer) -> Response<AnswerBody> {
-    let mut response = Response::new(AnswerBody::from(answer.body));
+pub(super) fn respond(answer: Answer) -> Response<ResponseBody> {
+    let mut response = Response::new(ResponseBody::from(answer.body));
     *response.status_mut() = StatusCode::from_u16(answer.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     put_headers(&mut response, answer.content_type);
     if let Some(name) = answer.file_name
@@ -141,7 +141,7 @@ pub(super) fn respond(answer: Answer) -> Response<AnswerBody> {
     response
 }
 
-fn put_headers(response: &mut Response<AnswerBody>, content_type: &'static str) {
+fn put_headers(response: &mut Response<ResponseBody>, content_type: &'static str) {
     let headers = response.headers_mut();
     for (name, value) in [
         (CONTENT_TYPE, content_type),

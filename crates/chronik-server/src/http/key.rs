@@ -27,7 +27,7 @@ impl std::fmt::Debug for Key {
 
 impl Key {
     /// Generates a key. Returns `None` if the system's random source fails.
-    pub(super) fn draw() -> Option<Self> {
+    pub(super) fn generate() -> Option<Self> {
         let mut bytes = [0; KEY_BYTES];
         getrandom::fill(&mut bytes).ok()?;
         let mut text = String::new();
@@ -85,7 +85,7 @@ mod tests {
 
     #[test]
     fn only_the_exact_key_is_accepted() {
-        let (key, other) = (Key::draw().unwrap(), Key::draw().unwrap());
+        let (key, other) = (Key::generate().unwrap(), Key::generate().unwrap());
         assert_ne!(key, other);
         assert!(key.is_in_query(key.query().trim_start_matches('?')));
         for wrong in ["", "key=", "key", &other.query()[1..], &key.query()[1..20]] {

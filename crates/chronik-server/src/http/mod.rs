@@ -170,14 +170,14 @@ async fn exchange(stream: TcpStream, peer: SocketAddr, site: Arc<Site>, permits:
     let service = service_fn(move |request| {
         let (site, permits) = (Arc::clone(&site), Arc::clone(&held));
         async move {
-            let (answer, is_stream) = routes::answer(&site, request, caller).await;
+            let (response, is_stream) = routes::handle(&site, request, caller).await;
             if is_stream {
                 let Ok(permit) = Arc::clone(&permits.streams).try_acquire_owned() else {
                     return Ok::<_, Infallible>(routes::too_many_streams());
                 };
                 *permits.request.lock() = Some(permit);
             }
-            Ok(answer)
+            Ok(response)
         }
     });
     let connection = http1::Builder::new()

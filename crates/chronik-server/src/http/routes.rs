@@ -15,7 +15,7 @@ use tokio::sync::Semaphore;
 
 use super::anonymous;
 use super::api;
-use super::body::AnswerBody;
+use super::body::ResponseBody;
 use super::console;
 use super::site::Site;
 use super::transport::Caller;
@@ -24,9 +24,9 @@ use crate::metrics::{OPENMETRICS, PLAIN, Telemetry};
 
 /// How long one iteration of the metadata thread may take before the node counts as dead. An iteration waits for fsync,
 /// which may take seconds on a slow disk.
-pub(super) const TURN_MS_MAX: u64 = 10_000;
+pub(super) const ITERATION_MS_MAX: u64 = 10_000;
 /// How often to poll for that iteration.
-const TURN_CHECK_MS: u64 = 5;
+const ITERATION_CHECK_MS: u64 = 5;
 
 /// How often a request that may wait for the disk checks whether that has stalled.
 const STALL_CHECK_MS: u64 = 100;
@@ -41,10 +41,10 @@ const LIST: &str = "/cluster\n/health/in-sync\n/health/live\n/health/ready\n/met
 const NO_CONSOLE: &str = "The console is disabled. Without authentication, it is off by default if other hosts can reach this port; \
  CHRONIK_CONSOLE=read turns it on.\n";
 
-pub(super) type Answer = Response<AnswerBody>;
+pub(super) type HttpResponse = Response<ResponseBody>;
 
 /// Returns the response, and whether it is a long-lived stream.
-pub(super) async fn answer(site: &Site, request: Request<Incoming>, caller: Caller) -> (Answer, bool) {
+pub(super) async fn handle(site: &Site, request: Request<Incoming>, caller: Caller) -> (HttpResponse, bool) {
     let path = request.uri().path();
     let is_of_console = path.starts_with(Console::API);
     let is_of_node = LIST.lines().any(|known| known == path);
@@ -54,7 +54,7 @@ pub(super) async fn answer(site: &Site, request: Request<Incoming>, caller: Call
         && !caller.is_node
         && !anonymous::is_trusted(telemetry, request.headers())
     {
-        return (for_stranger(telemetry, &request).await, false);
+        return (respond_anonymous(telemetry, &request).await, false);
     }
     // Static files and health checks need no cross-origin protection.
     let is_guarded = is_of_console || site.is_guarded_whole && matches!(path, "/metrics" | "/cluster");
@@ -63,7 +63,7 @@ pub(super) async fn answer(site: &Site, request: Request<Incoming>, caller: Call
     }
     if is_of_console && matches!(*request.method(), Method::GET | Method::HEAD | Method::POST) {
         return match &site.console {
-            Some(shared) => api::answer(site, shared, request, caller).await,
+            Some(shared) => api::handle(site, shared, request, caller).await,
             None => (respond_json(StatusCode::FORBIDDEN, &json!({ "error": NO_CONSOLE.trim() })), false),
         };
     }
@@ -77,13 +77,13 @@ pub(super) async fn answer(site: &Site, request: Request<Incoming>, caller: Call
         refused.headers_mut().insert(ALLOW, hyper::header::HeaderValue::from_static("GET, HEAD"));
         return (refused, false);
     }
-    if let Some(answer) = console::enter(site, request, caller) {
-        return (answer, false);
+    if let Some(response) = console::enter(site, request, caller) {
+        return (response, false);
     }
     if let Some(telemetry) = &site.telemetry
-        && let Some(answer) = of_node(telemetry, request).await
+        && let Some(response) = of_node(telemetry, request).await
     {
-        return (answer, false);
+        return (response, false);
     }
     let accepts_pages = request
         .headers()
@@ -93,7 +93,7 @@ pub(super) async fn answer(site: &Site, request: Request<Incoming>, caller: Call
     match &site.console {
         // Callers other than browsers get the list of paths.
         _ if path == "/" && !accepts_pages => (respond(StatusCode::OK, TEXT, LIST.to_owned()), false),
-        Some(console) => (console::answer(console, request).await, false),
+        Some(console) => (console::handle(console, request).await, false),
         None if path == "/" => (respond(StatusCode::OK, TEXT, format!("{LIST}\n{NO_CONSOLE}")), false),
         None => (
             respond(
@@ -108,23 +108,23 @@ pub(super) async fn answer(site: &Site, request: Request<Incoming>, caller: Call
 }
 
 /// Responds to a caller without the required token.
-async fn for_stranger(telemetry: &Arc<Telemetry>, request: &Request<Incoming>) -> Answer {
+async fn respond_anonymous(telemetry: &Arc<Telemetry>, request: &Request<Incoming>) -> HttpResponse {
     match request.uri().path() {
-        "/health/live" => anonymous::verdict(&live(telemetry).await),
-        "/health/ready" => anonymous::verdict(&ready(telemetry)),
-        "/health/in-sync" => anonymous::verdict(&in_sync(telemetry).await),
+        "/health/live" => anonymous::status_only(&live(telemetry).await),
+        "/health/ready" => anonymous::status_only(&ready(telemetry)),
+        "/health/in-sync" => anonymous::status_only(&in_sync(telemetry).await),
         _ => anonymous::refusal(),
     }
 }
 
 /// The response when the limit on event streams is reached.
-pub(super) fn too_many_streams() -> Answer {
+pub(super) fn too_many_streams() -> HttpResponse {
     let reason = "Too many console pages are open; reload this one to see changes.";
     respond_json(StatusCode::SERVICE_UNAVAILABLE, &json!({ "error": reason }))
 }
 
 /// Serves the node's own routes. Returns `None` for other paths.
-async fn of_node(telemetry: &Arc<Telemetry>, request: &Request<Incoming>) -> Option<Answer> {
+async fn of_node(telemetry: &Arc<Telemetry>, request: &Request<Incoming>) -> Option<HttpResponse> {
     Some(match request.uri().path() {
         "/health/live" => live(telemetry).await,
         "/health/ready" => ready(telemetry),
@@ -165,43 +165,43 @@ async fn unless_stalled<T: Send + 'static>(
 
 /// The liveness check: whether the metadata thread makes progress. A process that has not started that thread yet is
 /// live. So is a node whose disk has stalled: a restart would not help, and it recovers by itself.
-async fn live(telemetry: &Telemetry) -> Answer {
+async fn live(telemetry: &Telemetry) -> HttpResponse {
     let health = &telemetry.health;
-    let asked_at = telemetry.clock().monotonic();
+    let requested_at = telemetry.clock().monotonic();
     if health.step() != Step::Stopping && health.ask_metadata() {
-        while !health.has_turned_since(asked_at) && telemetry.disk_state() != DiskState::Stalled {
-            if TURN_MS_MAX <= telemetry.clock().monotonic().since_ms(asked_at) {
-                let message = format!("the metadata thread has made no progress for {TURN_MS_MAX} ms");
+        while !health.has_turned_since(requested_at) && telemetry.disk_state() != DiskState::Stalled {
+            if ITERATION_MS_MAX <= telemetry.clock().monotonic().since_ms(requested_at) {
+                let message = format!("the metadata thread has made no progress for {ITERATION_MS_MAX} ms");
                 let body = json!({ "status": "dead", "reason": "metadata_thread", "message": message });
                 return respond_json(StatusCode::SERVICE_UNAVAILABLE, &body);
             }
-            tokio::time::sleep(Duration::from_millis(TURN_CHECK_MS)).await;
+            tokio::time::sleep(Duration::from_millis(ITERATION_CHECK_MS)).await;
         }
     }
     respond_json(StatusCode::OK, &json!({ "status": "live" }))
 }
 
-fn cluster(telemetry: &Telemetry) -> Answer {
+fn cluster(telemetry: &Telemetry) -> HttpResponse {
     match telemetry.node() {
         Some(node) => respond_json(StatusCode::OK, &super::cluster::describe(node)),
         None => respond_json(StatusCode::SERVICE_UNAVAILABLE, &json!({ "reason": "starting" })),
     }
 }
 
-fn ready(telemetry: &Telemetry) -> Answer {
+fn ready(telemetry: &Telemetry) -> HttpResponse {
     respond_readiness(&telemetry.health.readiness(telemetry.node()))
 }
 
-async fn in_sync(telemetry: &Telemetry) -> Answer {
+async fn in_sync(telemetry: &Telemetry) -> HttpResponse {
     respond_readiness(&telemetry.health.in_sync(telemetry.node()).await)
 }
 
-fn respond_readiness(readiness: &Readiness) -> Answer {
+fn respond_readiness(readiness: &Readiness) -> HttpResponse {
     let status = if readiness.is_ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     respond_json(status, &readiness.body)
 }
 
-async fn metrics(telemetry: &Arc<Telemetry>, headers: &HeaderMap) -> Answer {
+async fn metrics(telemetry: &Arc<Telemetry>, headers: &HeaderMap) -> HttpResponse {
     let as_openmetrics = headers.get_all(ACCEPT).iter().any(|accepted| {
         accepted.to_str().is_ok_and(|accepted| accepted.contains("application/openmetrics-text"))
     });
@@ -218,12 +218,12 @@ async fn metrics(telemetry: &Arc<Telemetry>, headers: &HeaderMap) -> Answer {
     }
 }
 
-pub(super) fn respond_json(status: StatusCode, body: &Value) -> Answer {
+pub(super) fn respond_json(status: StatusCode, body: &Value) -> HttpResponse {
     respond(status, JSON, format!("{body}\n"))
 }
 
-pub(super) fn respond(status: StatusCode, content_type: &'static str, body: String) -> Answer {
-    let mut response = Response::new(AnswerBody::from(Bytes::from(body)));
+pub(super) fn respond(status: StatusCode, content_type: &'static str, body: String) -> HttpResponse {
+    let mut response = Response::new(ResponseBody::from(Bytes::from(body)));
     *response.status_mut() = status;
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, hyper::header::HeaderValue::from_static(content_type));

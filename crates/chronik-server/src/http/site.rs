@@ -60,23 +60,23 @@ impl Site {
         kafka: &[Socket],
         telemetry: &Arc<Telemetry>,
     ) -> Result<Self, String> {
-        let with_login = kafka.iter().find(|socket| !socket.entrance.mechanisms.encrypted.is_empty());
+        let with_login = kafka.iter().find(|socket| !socket.security.mechanisms.encrypted.is_empty());
         // In a cluster, the console uses the first listener, as the nodes do among themselves.
-        let door =
+        let console_listener =
             with_login.filter(|_| !config.has_others()).or(kafka.first()).ok_or("there is no listener")?;
-        let keys = door.entrance.console_keys.clone();
-        let listening = kafka.iter().filter(|socket| socket.name == door.name);
+        let keys = console_listener.security.console_keys.clone();
+        let listening = kafka.iter().filter(|socket| socket.name == console_listener.name);
         let addresses = own_addresses(
             &listening.filter_map(|socket| socket.socket.local_addr().ok()).collect::<Vec<_>>(),
         );
         let listeners = config.listener_settings().map_err(|error| error.to_string())?;
-        let takes_passwords = listeners.iter().any(|listener| {
+        let accepts_passwords = listeners.iter().any(|listener| {
             is_password_enough(
                 &listener.mechanisms.encrypted,
                 listener.tls.as_ref().map(|tls| tls.client_auth),
             )
         });
-        let is_on_by_default = if with_login.is_some() { takes_passwords } else { is_loopback };
+        let is_on_by_default = if with_login.is_some() { accepts_passwords } else { is_loopback };
         let access = match config.console {
             Some(ConsoleAccess::Off) => None,
             Some(ConsoleAccess::Metadata) => Some(Access::Metadata),
@@ -90,19 +90,21 @@ impl Site {
                 origin: "this node".to_owned(),
                 security: Arc::new(security),
             };
-            let surroundings = Arc::new(NodeSurroundings::new(config.node_id.0, telemetry));
+            let surroundings = Arc::new(NodeEnvironment::new(config.node_id.0, telemetry));
             Some(Console::new(Entry { bootstrap, node: Some(config.node_id.0) }, access?, surroundings))
         };
         let local = |principal| {
             security_of(keys.as_ref(), Visitor { principal, address: Ipv4Addr::LOCALHOST.into() })
         };
         let tls = listeners.into_iter().find_map(|listener| listener.tls);
-        let takes_anonymous =
+        let accepts_anonymous =
             with_login.is_none() && tls.as_ref().is_some_and(|tls| tls.client_auth != ClientAuth::Required);
         let shared = match &config.console_client_config {
             Some(path) => read_security(path)?,
             // With node keys, the console does not need the CA of the listener's certificate.
-            None if door.entrance.tls.is_some() && takes_anonymous => local(Principal::anonymous()),
+            None if console_listener.security.tls.is_some() && accepts_anonymous => {
+                local(Principal::anonymous())
+            }
             None => Security::default(),
         };
         let with_token = |security: Security| security.with_http_token(telemetry.token().map(Secret::expose));
@@ -123,7 +125,7 @@ impl Site {
         Ok(Self {
             telemetry: Some(Arc::clone(telemetry)),
             console: console(with_token(shared)).map(Arc::new),
-            key: (access == Some(Access::Write) && logins.is_none()).then(Key::draw).flatten(),
+            key: (access == Some(Access::Write) && logins.is_none()).then(Key::generate).flatten(),
             guard: Guard::new(named),
             is_guarded_whole: config.http_port.is_none(),
             logins,
@@ -152,7 +154,7 @@ pub fn serve_console(
         None => super::open_default().ok_or("the ports 9644 to 9653 are taken; --port names another")?,
     };
     on_listening(&opened.url().unwrap_or_default());
-    let surroundings = Arc::new(NoNode(Clock::start()));
+    let surroundings = Arc::new(StandaloneEnvironment(Clock::start()));
     let console = Console::new(Entry { bootstrap, node: None }, Access::Read, surroundings);
     let site = Site { console: Some(Arc::new(console)), is_guarded_whole: true, ..Site::default() };
     let (failed, end) = std::sync::mpsc::channel();
@@ -164,9 +166,9 @@ pub fn serve_console(
 }
 
 /// The environment of a standalone console.
-pub(super) struct NoNode(pub(super) Clock);
+pub(super) struct StandaloneEnvironment(pub(super) Clock);
 
-impl Surroundings for NoNode {
+impl Surroundings for StandaloneEnvironment {
     fn now(&self) -> TimestampMs {
         self.0.now().wall
     }
@@ -199,7 +201,7 @@ fn own_addresses(listening: &[SocketAddr]) -> Vec<Address> {
 }
 
 /// The environment of a node's built-in console.
-struct NodeSurroundings {
+struct NodeEnvironment {
     node: i32,
     telemetry: Arc<Telemetry>,
     /// The produce latency histogram at the most recent polls.
@@ -207,15 +209,15 @@ struct NodeSurroundings {
 }
 
 /// The number of polls over which the produce latency is smoothed.
-const LOOKS: usize = 5;
+const POLLS: usize = 5;
 
-impl NodeSurroundings {
+impl NodeEnvironment {
     fn new(node: i32, telemetry: &Arc<Telemetry>) -> Self {
         Self { node, telemetry: Arc::clone(telemetry), produced: Mutex::default() }
     }
 }
 
-impl Surroundings for NodeSurroundings {
+impl Surroundings for NodeEnvironment {
     fn now(&self) -> TimestampMs {
         self.telemetry.clock().now().wall
     }
@@ -254,11 +256,11 @@ impl Surroundings for NodeSurroundings {
 
     fn produce_p99_ms(&self) -> Option<f64> {
         let ApiStats { classes, .. } = self.telemetry.requests.of(Some(PRODUCE));
-        let mut looks = self.produced.lock();
-        let before = looks.first().copied().unwrap_or(classes);
-        looks.push(classes);
-        if looks.len() > LOOKS {
-            looks.remove(0);
+        let mut polls = self.produced.lock();
+        let before = polls.first().copied().unwrap_or(classes);
+        polls.push(classes);
+        if polls.len() > POLLS {
+            polls.remove(0);
         }
         let mut since = classes;
         since.iter_mut().zip(before).for_each(|(now, before)| *now = now.saturating_sub(before));

@@ -31,11 +31,11 @@ impl Server {
     fn raw(&self, bytes: &[u8]) -> String {
         let mut stream = TcpStream::connect(self.address).expect("it listens");
         stream.set_read_timeout(Some(Duration::from_secs(30))).expect("a socket");
-        let mut answer = Vec::new();
-        if stream.write_all(bytes).is_err() || stream.read_to_end(&mut answer).is_err() {
+        let mut response = Vec::new();
+        if stream.write_all(bytes).is_err() || stream.read_to_end(&mut response).is_err() {
             return String::new();
         }
-        String::from_utf8_lossy(&answer).into_owned()
+        String::from_utf8_lossy(&response).into_owned()
     }
 
     fn check(&self, path: &str) -> HealthCheck {

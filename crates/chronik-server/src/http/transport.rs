@@ -57,6 +57,6 @@ impl Transports {
 /// The keys with which a console authenticates to listeners, to act on behalf of its users. These are the node keys. A
 /// single node without a secret generates keys that last for the life of the process.
 pub fn console_keys(config: &Config, proof: &NodeProof) -> Option<NodeKeys> {
-    let drawn = || NodeKeys::new(&[Key::draw().filter(|_| !config.has_others())?.secret()]).ok();
-    proof.keys().cloned().or_else(drawn)
+    let generated = || NodeKeys::new(&[Key::generate().filter(|_| !config.has_others())?.secret()]).ok();
+    proof.keys().cloned().or_else(generated)
 }

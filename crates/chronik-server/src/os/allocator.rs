@@ -113,8 +113,8 @@ mod tests {
         if std::env::var_os(ALONE).is_none() {
             let mut alone = std::process::Command::new(std::env::current_exe().unwrap());
             alone.env_clear().env(ALONE, "1").arg("the_memory_of_large_frames_serves_the_next_ones");
-            let told = String::from_utf8(alone.output().unwrap().stdout).unwrap();
-            assert!(told.contains("ok. 1 passed"), "{told}");
+            let output = String::from_utf8(alone.output().unwrap().stdout).unwrap();
+            assert!(output.contains("ok. 1 passed"), "{output}");
             return;
         }
         let before = page_faults_of_this_thread();

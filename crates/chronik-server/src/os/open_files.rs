@@ -7,7 +7,7 @@
 //! Example: with a limit of 1,024, a node of a three-node cluster reserves 292. Of the other 732, clients may use 549,
 //! and logs keep 45 files open for appending and 90 for reading. Unsent responses may hold another 45 deleted segments.
 
-use chronik_net::{LOBBY_MAX, NODE_CONNECTIONS_PER_PEER};
+use chronik_net::{ADMISSION_QUEUE_MAX, NODE_CONNECTIONS_PER_PEER};
 
 /// HTTP connections served at once. Further connections wait to be accepted.
 pub(crate) const HTTP_CONNECTIONS_MAX: usize = 64;
@@ -15,7 +15,7 @@ pub(crate) const HTTP_CONNECTIONS_MAX: usize = 64;
 /// be replaced.
 pub(crate) const CONNECTIONS_PER_PEER_MAX: usize = 16;
 /// Additional Raft port connections that have not completed the handshake.
-pub(crate) const STRANGERS_MAX: usize = 32;
+pub(crate) const HANDSHAKES_MAX: usize = 32;
 
 /// Standard streams, listening sockets, the runtimes, the metadata log, locks, checkpoints and journals.
 const OWN: u64 = 64;
@@ -64,7 +64,7 @@ fn for_peers(peer_count: usize) -> u64 {
         return 0;
     }
     let each = to_u64(CONNECTIONS_PER_PEER_MAX + NODE_CONNECTIONS_PER_PEER) + OPENED_PER_PEER;
-    to_u64(peer_count) * each + to_u64(STRANGERS_MAX + LOBBY_MAX)
+    to_u64(peer_count) * each + to_u64(HANDSHAKES_MAX + ADMISSION_QUEUE_MAX)
 }
 
 fn to_u64(count: usize) -> u64 {

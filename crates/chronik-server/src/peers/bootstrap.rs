@@ -18,11 +18,11 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::addresses::Addresses;
 use super::handshake::{self, About, Greeting, HandshakeError, Hello, Refusal, RefusalKind, Stream};
-use super::incoming::{ACCEPT_PAUSE_MS, HELLO_MS_MAX, hear};
+use super::incoming::{ACCEPT_PAUSE_MS, HELLO_MS_MAX, read_hello};
 use super::outgoing::NotConnected;
 use super::probe::{PROBE_MS_MAX, classify, request};
 use crate::config::{Config, Peer};
-use crate::os::open_files::STRANGERS_MAX;
+use crate::os::open_files::HANDSHAKES_MAX;
 
 /// How often the survey is evaluated, in milliseconds.
 const DECIDE_MS: u64 = 5;
@@ -121,7 +121,7 @@ async fn is_broker(peer: &Peer) -> bool {
 
 /// Accepts connections on the Raft port until it is dropped.
 async fn listen(sockets: &[TcpListener], survey: &Arc<Mutex<Survey>>, proof: &NodeProof, own: &Peer) {
-    let permits = Arc::new(Semaphore::new(STRANGERS_MAX));
+    let permits = Arc::new(Semaphore::new(HANDSHAKES_MAX));
     while let Ok(permit) = Arc::clone(&permits).acquire_owned().await {
         let accepting = std::future::poll_fn(|context| {
             sockets
@@ -151,8 +151,8 @@ async fn respond(
     proof: NodeProof,
     own: Peer,
 ) -> Result<(), HandshakeError> {
-    let (mut stream, hello, is_proved) = hear(&proof, socket).await?;
-    let is_trusted = is_proved || !proof.is_wanted_of_all();
+    let (mut stream, hello, is_authenticated) = read_hello(&proof, socket).await?;
+    let is_trusted = is_authenticated || !proof.is_required();
     if is_trusted && hello.stream == Stream::Messages {
         survey.lock().record_call(hello.to, hello.cluster_id.as_deref());
     }
@@ -165,5 +165,5 @@ async fn respond(
     } else {
         Err(Refusal::new(RefusalKind::NotYet, format!("node {} is looking for an existing cluster", own.id)))
     };
-    handshake::answer(&mut stream, &hello, &verdict).await
+    handshake::send_verdict(&mut stream, &hello, &verdict).await
 }

@@ -133,77 +133,77 @@ impl From<std::io::Error> for HandshakeError {
 }
 
 /// Sends the hello, and returns the peer's verdict.
-pub(crate) async fn introduce<S: AsyncRead + AsyncWrite + Unpin>(
+pub(crate) async fn send_hello<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     hello: &Hello,
 ) -> Result<Result<Greeting, Refusal>, HandshakeError> {
-    write_opening(stream, hello.version(), &encode_hello(hello)).await?;
-    let found = read_opening(stream).await?;
+    write_preamble(stream, hello.version(), &encode_hello(hello)).await?;
+    let found = read_preamble(stream).await?;
     if found != hello.version() {
         return Err(HandshakeError::Version { found });
     }
-    let answer = read_frame(stream, HELLO_BYTES_MAX).await?;
-    decode_verdict(answer).ok_or(HandshakeError::Malformed)
+    let response = read_frame(stream, HELLO_BYTES_MAX).await?;
+    decode_verdict(response).ok_or(HandshakeError::Malformed)
 }
 
 /// Requests TLS, and returns the peer's version: [`VERSION_OF_TLS`] if it agrees.
-pub(crate) async fn ask_for_tls<S: AsyncRead + AsyncWrite + Unpin>(
+pub(crate) async fn request_tls<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
 ) -> Result<u16, HandshakeError> {
-    agree_on_tls(stream).await?;
-    read_opening(stream).await
+    write_tls_preamble(stream).await?;
+    read_preamble(stream).await
 }
 
 /// Writes the preamble that announces TLS.
-pub(crate) async fn agree_on_tls<S: AsyncWrite + Unpin>(stream: &mut S) -> std::io::Result<()> {
-    let mut opening = MAGIC.to_vec();
-    opening.extend_from_slice(&VERSION_OF_TLS.to_be_bytes());
-    stream.write_all(&opening).await?;
+pub(crate) async fn write_tls_preamble<S: AsyncWrite + Unpin>(stream: &mut S) -> std::io::Result<()> {
+    let mut preamble = MAGIC.to_vec();
+    preamble.extend_from_slice(&VERSION_OF_TLS.to_be_bytes());
+    stream.write_all(&preamble).await?;
     stream.flush().await
 }
 
 /// Reads the hello of a peer whose preamble had version `found`.
-pub(crate) async fn hear<S: AsyncRead + AsyncWrite + Unpin>(
+pub(crate) async fn read_hello<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     found: u16,
 ) -> Result<Hello, HandshakeError> {
     if ![VERSION, VERSION_OF_LISTS].contains(&found) {
-        return Err(tell_version(stream, found).await);
+        return Err(send_version(stream, found).await);
     }
     decode_hello(read_frame(stream, HELLO_BYTES_MAX).await?, found).ok_or(HandshakeError::Malformed)
 }
 
 /// Sends this node's version to a peer with another version, so that both can report the mismatch.
-pub(crate) async fn tell_version<S: AsyncWrite + Unpin>(stream: &mut S, found: u16) -> HandshakeError {
-    let told = write_opening(stream, VERSION, &[]).await;
-    told.map_or_else(HandshakeError::from, |()| HandshakeError::Version { found })
+pub(crate) async fn send_version<S: AsyncWrite + Unpin>(stream: &mut S, found: u16) -> HandshakeError {
+    let encoded = write_preamble(stream, VERSION, &[]).await;
+    encoded.map_or_else(HandshakeError::from, |()| HandshakeError::Version { found })
 }
 
 /// Sends the verdict on a hello.
-pub(crate) async fn answer<S: AsyncWrite + Unpin>(
+pub(crate) async fn send_verdict<S: AsyncWrite + Unpin>(
     stream: &mut S,
     hello: &Hello,
     verdict: &Result<Greeting, Refusal>,
 ) -> Result<(), HandshakeError> {
-    let told = encode_verdict(verdict, hello.version());
-    Ok(write_opening(stream, hello.version(), &told).await?)
+    let encoded = encode_verdict(verdict, hello.version());
+    Ok(write_preamble(stream, hello.version(), &encoded).await?)
 }
 
-async fn write_opening<W: AsyncWrite + Unpin>(
+async fn write_preamble<W: AsyncWrite + Unpin>(
     writer: &mut W,
     version: u16,
     payload: &[u8],
 ) -> std::io::Result<()> {
-    let mut opening = Vec::with_capacity(MAGIC.len() + payload.len() + 16);
-    opening.extend_from_slice(&MAGIC);
-    opening.extend_from_slice(&version.to_be_bytes());
-    write_frame(&mut opening, payload).await?;
-    writer.write_all(&opening).await?;
+    let mut preamble = Vec::with_capacity(MAGIC.len() + payload.len() + 16);
+    preamble.extend_from_slice(&MAGIC);
+    preamble.extend_from_slice(&version.to_be_bytes());
+    write_frame(&mut preamble, payload).await?;
+    writer.write_all(&preamble).await?;
     writer.flush().await
 }
 
 /// Reads the preamble, and returns the peer's version.
-pub(crate) async fn read_opening<R: AsyncRead + Unpin>(reader: &mut R) -> Result<u16, HandshakeError> {
+pub(crate) async fn read_preamble<R: AsyncRead + Unpin>(reader: &mut R) -> Result<u16, HandshakeError> {
     let mut magic = [0; MAGIC.len()];
     if let Err(error) = reader.read_exact(&mut magic).await {
         return Err(closed(error).into());
@@ -323,14 +323,14 @@ mod tests {
         }
         for kind in REFUSAL_KINDS {
             let refusal = Refusal { kind, text: "do this".to_owned() };
-            let told = encode_verdict(&Err(refusal.clone()), VERSION);
-            assert_eq!(decode_verdict(told.freeze()), Some(Err(refusal)));
+            let encoded = encode_verdict(&Err(refusal.clone()), VERSION);
+            assert_eq!(decode_verdict(encoded.freeze()), Some(Err(refusal)));
         }
         for cluster_id in [None, Some("c".to_owned())] {
             let greeting = Greeting { disk_id: DiskId(3), cluster_id };
-            let told = |version| decode_verdict(encode_verdict(&Ok(greeting.clone()), version).freeze());
-            assert_eq!(told(VERSION), Some(Ok(greeting.clone())));
-            assert_eq!(told(VERSION_OF_LISTS), Some(Ok(Greeting::default())));
+            let encoded = |version| decode_verdict(encode_verdict(&Ok(greeting.clone()), version).freeze());
+            assert_eq!(encoded(VERSION), Some(Ok(greeting.clone())));
+            assert_eq!(encoded(VERSION_OF_LISTS), Some(Ok(Greeting::default())));
         }
     }
 
@@ -360,11 +360,11 @@ mod tests {
                 let (mut near, mut far) = tokio::io::duplex(1 << 10);
                 far.write_all(bytes).await.unwrap();
                 far.shutdown().await.unwrap();
-                let found = match read_opening(&mut near).await {
+                let found = match read_preamble(&mut near).await {
                     Ok(found) => found,
                     Err(error) => return error,
                 };
-                hear(&mut near, found).await.unwrap_err()
+                read_hello(&mut near, found).await.unwrap_err()
             })
         };
         assert!(matches!(run(b"GET / HTTP/1.1\r\n"), HandshakeError::NotChronik));

@@ -18,10 +18,10 @@ use super::frame::{FrameError, read_frame, write_frame};
 use super::handshake::{
     self, Greeting, HandshakeError, Hello, Refusal, RefusalKind, Stream, VERSION_OF_LISTS, VERSION_OF_TLS,
 };
-use super::outgoing::{SNAPSHOT_TAKEN, set_up};
+use super::outgoing::{SNAPSHOT_ACK, set_up};
 use super::validation::{record_address, validate};
 use super::{Shared, checks, join, requests};
-use crate::os::open_files::{CONNECTIONS_PER_PEER_MAX, STRANGERS_MAX};
+use crate::os::open_files::{CONNECTIONS_PER_PEER_MAX, HANDSHAKES_MAX};
 
 /// The handshake timeout, in milliseconds.
 pub(super) const HELLO_MS_MAX: u64 = 2_000;
@@ -41,7 +41,7 @@ pub(super) struct Socket {
 
 /// The listening sockets, which share one bound on their connections.
 pub(super) fn sockets(listeners: Vec<TcpListener>, shared: &Arc<Shared>) -> Vec<Socket> {
-    let connections_max = shared.peer_count * CONNECTIONS_PER_PEER_MAX + STRANGERS_MAX;
+    let connections_max = shared.peer_count * CONNECTIONS_PER_PEER_MAX + HANDSHAKES_MAX;
     let permits = Arc::new(Semaphore::new(connections_max));
     let socket = |listener| Socket { listener, shared: Arc::clone(shared), permits: Arc::clone(&permits) };
     listeners.into_iter().map(socket).collect()
@@ -67,19 +67,19 @@ impl Socket {
 }
 
 /// Reads the caller's hello, over TLS if requested. Also returns whether the caller has authenticated with the secret.
-pub(super) async fn hear(
+pub(super) async fn read_hello(
     proof: &NodeProof,
     mut socket: TcpStream,
 ) -> Result<(tls::Stream, Hello, bool), HandshakeError> {
-    let found = handshake::read_opening(&mut socket).await?;
+    let found = handshake::read_preamble(&mut socket).await?;
     let Some(keys) = proof.keys().filter(|_| found == VERSION_OF_TLS) else {
-        let hello = handshake::hear(&mut socket, found).await?;
+        let hello = handshake::read_hello(&mut socket, found).await?;
         return Ok((tls::Stream::Plain(socket), hello, false));
     };
-    handshake::agree_on_tls(&mut socket).await?;
+    handshake::write_tls_preamble(&mut socket).await?;
     let mut stream = keys.accept(socket).await?;
-    let found = handshake::read_opening(&mut stream).await?;
-    let hello = handshake::hear(&mut stream, found).await?;
+    let found = handshake::read_preamble(&mut stream).await?;
+    let hello = handshake::read_hello(&mut stream, found).await?;
     Ok((stream, hello, true))
 }
 
@@ -88,21 +88,21 @@ async fn run(shared: Arc<Shared>, socket: TcpStream, permit: OwnedSemaphorePermi
     if let Err(error) = set_up(&socket) {
         tracing::debug!("Setting up the connection from {from} failed: {error}");
     }
-    let meeting = async {
-        let (mut stream, hello, is_proved) = hear(&shared.proof, socket).await?;
-        if !is_proved && shared.proof.is_wanted_of_all() {
+    let validating = async {
+        let (mut stream, hello, is_authenticated) = read_hello(&shared.proof, socket).await?;
+        if !is_authenticated && shared.proof.is_required() {
             let text = format!(
                 "the cluster of node {} is secured, and node {} has not authenticated; set \
                  CHRONIK_CLUSTER_SECRET there to the same value as on the other nodes",
                 shared.own_id, hello.from
             );
             let verdict = Err(Refusal { kind: RefusalKind::Unfit, text });
-            handshake::answer(&mut stream, &hello, &verdict).await?;
+            handshake::send_verdict(&mut stream, &hello, &verdict).await?;
             return Ok((stream, hello, verdict));
         }
         if hello.about.is_none() && shared.has_members() {
             // Its build does not know the format of this cluster's metadata.
-            return Err(handshake::tell_version(&mut stream, VERSION_OF_LISTS).await);
+            return Err(handshake::send_version(&mut stream, VERSION_OF_LISTS).await);
         }
         if hello.stream == Stream::Join {
             return Ok((stream, hello, Ok(Greeting::default())));
@@ -116,11 +116,11 @@ async fn run(shared: Arc<Shared>, socket: TcpStream, permit: OwnedSemaphorePermi
             record_address(&shared, &hello, address.ip());
         }
         let verdict = verdict.map(|()| shared.greeting());
-        handshake::answer(&mut stream, &hello, &verdict).await?;
+        handshake::send_verdict(&mut stream, &hello, &verdict).await?;
         Ok::<_, HandshakeError>((stream, hello, verdict))
     };
-    let (mut stream, hello, verdict) = match timeout(Duration::from_millis(HELLO_MS_MAX), meeting).await {
-        Ok(Ok(met)) => met,
+    let (mut stream, hello, verdict) = match timeout(Duration::from_millis(HELLO_MS_MAX), validating).await {
+        Ok(Ok(validated)) => validated,
         Ok(Err(error)) => {
             tracing::debug!("A connection from {from} to the Raft port ended: {error}");
             return;
@@ -131,14 +131,14 @@ async fn run(shared: Arc<Shared>, socket: TcpStream, permit: OwnedSemaphorePermi
         }
     };
     if let Err(refusal) = verdict {
-        shared.note_refusal(hello.from, &refusal);
+        shared.log_refusal_once(hello.from, &refusal);
         if let Some(about) = hello.about.filter(|_| refusal.kind == RefusalKind::Cluster) {
             checks::other_cluster(&shared, &about.place, hello.to == shared.own_id).await;
         }
         return;
     }
     if hello.stream == Stream::Join {
-        join::answer(&shared, &hello, stream).await;
+        join::handle_request(&shared, &hello, stream).await;
         return;
     }
     if hello.stream == Stream::Probe {
@@ -153,7 +153,7 @@ async fn run(shared: Arc<Shared>, socket: TcpStream, permit: OwnedSemaphorePermi
         return;
     }
     if hello.stream == Stream::Request {
-        if let Err(error) = requests::answer(&shared, hello.from, stream).await {
+        if let Err(error) = requests::handle_forwarded(&shared, hello.from, stream).await {
             tracing::debug!("A request forwarded by node {} got no response: {error}", hello.from);
         }
         return;
@@ -212,7 +212,7 @@ async fn receive_snapshot(shared: &Shared, hello: &Hello, mut stream: tls::Strea
     match read_frame(&mut stream, MESSAGE_BYTES_MAX).await {
         Ok(bytes) => {
             shared.raft.receive(hello.from, bytes);
-            match stream.write_u8(SNAPSHOT_TAKEN).await {
+            match stream.write_u8(SNAPSHOT_ACK).await {
                 Ok(()) => FrameError::Closed,
                 Err(error) => error.into(),
             }

@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::Shared;
 use super::frame::{read_frame, write_frame};
 use super::handshake::{self, About, HandshakeError, Hello, Refusal, RefusalKind};
-use super::outgoing::{ADMISSION_MS_MAX, NotConnected, ask_to_join};
+use super::outgoing::{ADMISSION_MS_MAX, NotConnected, request_join};
 use super::probe::{probe, try_probe};
 use crate::config::{Contact, Peer, Peers};
 
@@ -33,20 +33,20 @@ const REACH_MS_MAX: u64 = 4_000;
 /// The pause between two attempts, in milliseconds.
 const REACH_PAUSE_MS: u64 = 250;
 /// The pause before all contacts are tried again, in milliseconds.
-const ASK_PAUSE_MS: u64 = 500;
+const RETRY_PAUSE_MS: u64 = 500;
 /// The maximum number of consecutive redirects.
-const DETOURS_MAX: usize = 4;
+const REDIRECTS_MAX: usize = 4;
 /// The maximum size of a join response. A list of a thousand nodes fits.
-const WELCOME_BYTES_MAX: usize = 256 << 10;
+const JOIN_RESPONSE_BYTES_MAX: usize = 256 << 10;
 
 /// The response to a successful join request.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Welcome {
+pub(super) struct JoinResponse {
     pub(super) cluster_id: String,
     pub(super) members: Peers,
 }
 
-impl Welcome {
+impl JoinResponse {
     fn encode(&self) -> String {
         format!("{}\n{}", self.cluster_id, self.members)
     }
@@ -61,12 +61,12 @@ impl Welcome {
 pub(super) async fn run(shared: Arc<Shared>) {
     loop {
         shared.join_wanted.notified().await;
-        let mut said = None;
+        let mut logged = None;
         loop {
-            match ask_all(&shared).await {
-                Ok(welcome) => {
-                    tracing::info!("This node was admitted to cluster {}", welcome.cluster_id);
-                    shared.taken_in(welcome);
+            match join_any(&shared).await {
+                Ok(response) => {
+                    tracing::info!("This node was admitted to cluster {}", response.cluster_id);
+                    shared.on_admitted(response);
                     break;
                 }
                 Err(reason) if reason.is_final => {
@@ -75,31 +75,31 @@ pub(super) async fn run(shared: Arc<Shared>) {
                 }
                 Err(reason) => {
                     let text = reason.refusal.text;
-                    if said.as_ref() != Some(&text) {
+                    if logged.as_ref() != Some(&text) {
                         tracing::info!("This node is waiting to be admitted to a cluster: {text}");
-                        said = Some(text);
+                        logged = Some(text);
                     }
                 }
             }
-            sleep(Duration::from_millis(ASK_PAUSE_MS)).await;
+            sleep(Duration::from_millis(RETRY_PAUSE_MS)).await;
         }
     }
 }
 
 /// The reason this node was not admitted.
-struct NotTakenIn {
+struct JoinFailure {
     refusal: Refusal,
     /// Whether retrying is pointless.
     is_final: bool,
 }
 
 /// Tries each contact in turn, until one admits this node or refuses it permanently.
-async fn ask_all(shared: &Shared) -> Result<Welcome, NotTakenIn> {
+async fn join_any(shared: &Shared) -> Result<JoinResponse, JoinFailure> {
     let text = "no node of a cluster is known".to_owned();
-    let mut last = NotTakenIn { refusal: Refusal { kind: RefusalKind::NotYet, text }, is_final: false };
+    let mut last = JoinFailure { refusal: Refusal { kind: RefusalKind::NotYet, text }, is_final: false };
     for contact in shared.contacts() {
-        match ask(shared, contact).await {
-            Ok(welcome) => return Ok(welcome),
+        match join_via(shared, contact).await {
+            Ok(response) => return Ok(response),
             Err(reason) if reason.is_final => return Err(reason),
             Err(reason) => last = reason,
         }
@@ -107,57 +107,57 @@ async fn ask_all(shared: &Shared) -> Result<Welcome, NotTakenIn> {
     Err(last)
 }
 
-async fn ask(shared: &Shared, first: Contact) -> Result<Welcome, NotTakenIn> {
+async fn join_via(shared: &Shared, first: Contact) -> Result<JoinResponse, JoinFailure> {
     let mut contact = first;
-    let waits = |contact: &Contact, why: &dyn std::fmt::Display| {
+    let retry_later = |contact: &Contact, why: &dyn std::fmt::Display| {
         let text = format!("{contact}: {why}");
-        Err(NotTakenIn { refusal: Refusal { kind: RefusalKind::NotYet, text }, is_final: false })
+        Err(JoinFailure { refusal: Refusal { kind: RefusalKind::NotYet, text }, is_final: false })
     };
-    for _ in 0..DETOURS_MAX {
-        let refusal = match ask_to_join(shared, &contact).await {
+    for _ in 0..REDIRECTS_MAX {
+        let refusal = match request_join(shared, &contact).await {
             Ok(mut stream) => {
-                let welcome = read_frame(&mut stream, WELCOME_BYTES_MAX).await;
-                return match welcome.map(|bytes| Welcome::decode(&bytes)) {
-                    Ok(Some(welcome)) => Ok(welcome),
-                    Ok(None) => waits(&contact, &"its response is malformed"),
-                    Err(error) => waits(&contact, &error),
+                let response = read_frame(&mut stream, JOIN_RESPONSE_BYTES_MAX).await;
+                return match response.map(|bytes| JoinResponse::decode(&bytes)) {
+                    Ok(Some(response)) => Ok(response),
+                    Ok(None) => retry_later(&contact, &"its response is malformed"),
+                    Err(error) => retry_later(&contact, &error),
                 };
             }
             Err(NotConnected::Refused(refusal)) => refusal,
-            Err(NotConnected::PortClosed) => return waits(&contact, &"connection refused"),
-            Err(NotConnected::Other(error)) => return waits(&contact, &error),
+            Err(NotConnected::PortClosed) => return retry_later(&contact, &"connection refused"),
+            Err(NotConnected::Other(error)) => return retry_later(&contact, &error),
         };
         match refusal.kind {
             RefusalKind::Elsewhere => match refusal.text.parse() {
                 Ok(leader) => contact = leader,
-                Err(error) => return waits(&contact, &error),
+                Err(error) => return retry_later(&contact, &error),
             },
             RefusalKind::NotYet | RefusalKind::Stranger | RefusalKind::Peers | RefusalKind::Secret => {
-                return waits(&contact, &refusal.text);
+                return retry_later(&contact, &refusal.text);
             }
             RefusalKind::Cluster | RefusalKind::Node | RefusalKind::Removed | RefusalKind::Unfit => {
-                return Err(NotTakenIn { refusal, is_final: true });
+                return Err(JoinFailure { refusal, is_final: true });
             }
         }
     }
-    waits(&contact, &"its cluster has no leader at the moment")
+    retry_later(&contact, &"its cluster has no leader at the moment")
 }
 
 /// Handles a join request.
-pub(super) async fn answer(shared: &Arc<Shared>, hello: &Hello, mut stream: Stream) {
+pub(super) async fn handle_request(shared: &Arc<Shared>, hello: &Hello, mut stream: Stream) {
     let admitting = admit(shared, hello);
     let admitted = timeout(Duration::from_millis(ADMISSION_MS_MAX), admitting).await;
     let admitted = admitted.unwrap_or_else(|_| not_yet("the admission timed out"));
-    let answering = async {
+    let responding = async {
         let verdict = admitted.as_ref().map(|_| shared.greeting()).map_err(Refusal::clone);
-        handshake::answer(&mut stream, hello, &verdict).await?;
-        if let Ok(welcome) = &admitted {
-            write_frame(&mut stream, welcome.encode().as_bytes()).await?;
+        handshake::send_verdict(&mut stream, hello, &verdict).await?;
+        if let Ok(response) = &admitted {
+            write_frame(&mut stream, response.encode().as_bytes()).await?;
             stream.flush().await?;
         }
         Ok::<_, HandshakeError>(())
     };
-    if let Err(error) = answering.await {
+    if let Err(error) = responding.await {
         tracing::debug!("Cannot send the join response to node {}: {error}", hello.from);
     }
 }
@@ -171,7 +171,7 @@ fn refuse<T>(kind: RefusalKind, text: String) -> Result<T, Refusal> {
 }
 
 /// Admits a node to this node's cluster, if this node is the leader.
-async fn admit(shared: &Arc<Shared>, hello: &Hello) -> Result<Welcome, Refusal> {
+async fn admit(shared: &Arc<Shared>, hello: &Hello) -> Result<JoinResponse, Refusal> {
     let (image, quorum) = (shared.raft.image(), shared.raft.quorum());
     let Some(about) = &hello.about else { return not_yet("it uses an older protocol version") };
     let JoinPlan { cluster_id, member, existing } =
@@ -188,11 +188,11 @@ async fn admit(shared: &Arc<Shared>, hello: &Hello) -> Result<Welcome, Refusal> 
         check_admission(&image, about, probed.as_ref().map(|(probe, address)| (address, probe)))?;
         reach(shared, about).await?;
         let replaced = existing.map_or(DiskId::UNKNOWN, |known| known.disk_id);
-        write_down(shared, quorum.term, &member, replaced).await?;
+        propose_member(shared, quorum.term, &member, replaced).await?;
         tracing::info!("Node {} at {}:{} joins the cluster", member.id, member.host, member.raft_port);
     }
     let members = Peers::from(shared.members());
-    Ok(Welcome { cluster_id: cluster_id.to_owned(), members })
+    Ok(JoinResponse { cluster_id: cluster_id.to_owned(), members })
 }
 
 /// Checks that the joining node is reachable at its advertised address.
@@ -220,7 +220,7 @@ async fn reach(shared: &Shared, about: &About) -> Result<(), Refusal> {
 }
 
 /// Proposes the member record and waits for it to commit.
-async fn write_down(
+async fn propose_member(
     shared: &Shared,
     term: chronik_types::Term,
     member: &MemberImage,
@@ -228,11 +228,11 @@ async fn write_down(
 ) -> Result<(), Refusal> {
     let (sender, decided) = oneshot::channel();
     let command = AdmitNode::new(member).replacing(replaced);
-    let told = Box::new(move |outcome| {
+    let on_commit = Box::new(move |outcome| {
         // The receiver is gone only after a timeout.
         drop(sender.send(outcome));
     });
-    shared.raft.propose_as_leader(term, CommandBatch::new(vec![command.into()]), told);
+    shared.raft.propose_as_leader(term, CommandBatch::new(vec![command.into()]), on_commit);
     match decided.await {
         Ok(Ok(_)) => Ok(()),
         // Another node with the same id was admitted first.

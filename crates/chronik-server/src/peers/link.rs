@@ -26,7 +26,7 @@ pub(crate) struct Link {
     /// The peer.
     pub(crate) id: NodeId,
     state: Mutex<State>,
-    way: Mutex<Way>,
+    addresses: Mutex<PeerAddresses>,
     /// A message waits.
     pub(crate) message_queued: Notify,
     /// A snapshot waits.
@@ -53,9 +53,9 @@ struct State {
 /// next. If that fails, the address from the metadata is tried, then the one from this node's peer list if it differs,
 /// and so on in rotation.
 #[derive(Debug)]
-struct Way {
+struct PeerAddresses {
     /// The address that the peer has reported.
-    told: Option<Peer>,
+    reported: Option<Peer>,
     /// The address in the metadata, or in the peer list until there is metadata.
     listed: Peer,
     /// The address in this node's peer list, or the previous address.
@@ -66,20 +66,20 @@ struct Way {
     reached: Option<Peer>,
 }
 
-impl Way {
+impl PeerAddresses {
     /// All distinct addresses, the preferred one first.
-    fn places(&self) -> Vec<&Peer> {
-        let mut places: Vec<&Peer> = Vec::new();
-        for place in self.told.iter().chain([&self.listed]).chain(&self.earlier) {
-            if places.iter().all(|known| !is_same_place(known, place)) {
-                places.push(place);
+    fn candidates(&self) -> Vec<&Peer> {
+        let mut candidates: Vec<&Peer> = Vec::new();
+        for place in self.reported.iter().chain([&self.listed]).chain(&self.earlier) {
+            if candidates.iter().all(|known| !is_same_address(known, place)) {
+                candidates.push(place);
             }
         }
-        places
+        candidates
     }
 }
 
-fn is_same_place(one: &Peer, other: &Peer) -> bool {
+fn is_same_address(one: &Peer, other: &Peer) -> bool {
     (&one.host, one.raft_port) == (&other.host, other.raft_port)
 }
 
@@ -89,7 +89,7 @@ enum Snapshot {
     #[default]
     None,
     Waiting(Bytes),
-    UnderWay,
+    InFlight,
 }
 
 impl Link {
@@ -98,7 +98,13 @@ impl Link {
         Self {
             id: listed.id,
             state: Mutex::default(),
-            way: Mutex::new(Way { told: None, listed, earlier, failed_count: 0, reached: None }),
+            addresses: Mutex::new(PeerAddresses {
+                reported: None,
+                listed,
+                earlier,
+                failed_count: 0,
+                reached: None,
+            }),
             message_queued: Notify::new(),
             snapshot_queued: Notify::new(),
             ended: watch::Sender::new(false),
@@ -107,69 +113,69 @@ impl Link {
 
     /// The peer's address in the metadata, regardless of what the peer reports.
     pub(crate) fn peer(&self) -> Peer {
-        self.way.lock().listed.clone()
+        self.addresses.lock().listed.clone()
     }
 
     /// Updates the address from the metadata.
-    pub(crate) fn is_listed_at(&self, peer: Peer) {
-        let mut way = self.way.lock();
-        if way.listed != peer {
-            let earlier = std::mem::replace(&mut way.listed, peer);
-            way.earlier.get_or_insert(earlier);
-            way.failed_count = 0;
+    pub(crate) fn set_metadata_address(&self, peer: Peer) {
+        let mut addresses = self.addresses.lock();
+        if addresses.listed != peer {
+            let earlier = std::mem::replace(&mut addresses.listed, peer);
+            addresses.earlier.get_or_insert(earlier);
+            addresses.failed_count = 0;
         }
     }
 
     /// Records the address that the peer reports.
-    pub(crate) fn is_at(&self, told: &Peer) {
-        let mut way = self.way.lock();
-        way.told = (!is_same_place(told, &way.listed)).then(|| told.clone());
-        way.failed_count = 0;
+    pub(crate) fn set_reported_address(&self, reported: &Peer) {
+        let mut addresses = self.addresses.lock();
+        addresses.reported = (!is_same_address(reported, &addresses.listed)).then(|| reported.clone());
+        addresses.failed_count = 0;
     }
 
     /// Records the address of a successful connection.
-    pub(crate) fn reached_at(&self, peer: &Peer) {
-        self.way.lock().reached = Some(peer.clone());
+    pub(crate) fn set_reached_address(&self, peer: &Peer) {
+        self.addresses.lock().reached = Some(peer.clone());
     }
 
     /// The address for additional connections: the one at which the message connection reached the peer. The peer's
     /// reported address may be unreachable from here.
     pub(crate) fn place(&self) -> Peer {
-        let reached = self.way.lock().reached.clone();
+        let reached = self.addresses.lock().reached.clone();
         reached.unwrap_or_else(|| self.target().0)
     }
 
     /// The address to dial next, and whether it is the preferred one.
     pub(crate) fn target(&self) -> (Peer, bool) {
-        let way = self.way.lock();
-        let places = way.places();
-        let turn = way.failed_count.checked_rem(places.len()).unwrap_or(0);
-        (places.get(turn).map_or_else(|| way.listed.clone(), |place| (*place).clone()), turn == 0)
+        let addresses = self.addresses.lock();
+        let candidates = addresses.candidates();
+        let turn = addresses.failed_count.checked_rem(candidates.len()).unwrap_or(0);
+        (candidates.get(turn).map_or_else(|| addresses.listed.clone(), |place| (*place).clone()), turn == 0)
     }
 
     /// Where the peer is expected, and where it is connected.
     pub(crate) fn route(&self) -> Route {
         let is_connected = self.is_connected();
-        let way = self.way.lock();
-        let expected = way.told.as_ref().unwrap_or(&way.listed).clone();
-        Route { expected, connected: way.reached.clone().filter(|_| is_connected) }
+        let addresses = self.addresses.lock();
+        let expected = addresses.reported.as_ref().unwrap_or(&addresses.listed).clone();
+        Route { expected, connected: addresses.reached.clone().filter(|_| is_connected) }
     }
 
     /// The peer's reported address, if it differs from the metadata.
     #[cfg(test)]
-    pub(crate) fn told(&self) -> Option<Peer> {
-        self.way.lock().told.clone()
+    pub(crate) fn reported(&self) -> Option<Peer> {
+        self.addresses.lock().reported.clone()
     }
 
     /// Whether the peer may be at one of several addresses.
-    pub(crate) fn has_several_places(&self) -> bool {
-        1 < self.way.lock().places().len()
+    pub(crate) fn has_several_addresses(&self) -> bool {
+        1 < self.addresses.lock().candidates().len()
     }
 
     /// Records a failed attempt, so that the next address is tried.
     pub(crate) fn not_found(&self) {
-        let mut way = self.way.lock();
-        way.failed_count = way.failed_count.wrapping_add(1);
+        let mut addresses = self.addresses.lock();
+        addresses.failed_count = addresses.failed_count.wrapping_add(1);
     }
 
     /// Closes the link, because the peer is no longer a member.
@@ -255,10 +261,10 @@ impl Link {
         let mut state = self.state.lock();
         match std::mem::take(&mut state.snapshot) {
             Snapshot::Waiting(bytes) => {
-                state.snapshot = Snapshot::UnderWay;
+                state.snapshot = Snapshot::InFlight;
                 Some(bytes)
             }
-            other @ (Snapshot::None | Snapshot::UnderWay) => {
+            other @ (Snapshot::None | Snapshot::InFlight) => {
                 state.snapshot = other;
                 None
             }
@@ -292,7 +298,7 @@ mod tests {
         assert_eq!(link.target(), (at("old", 2), true));
         link.not_found();
         assert_eq!(link.target(), (at("old", 2), true));
-        link.is_at(&at("new", 2));
+        link.set_reported_address(&at("new", 2));
         assert_eq!(link.target(), (at("new", 2), true));
         link.not_found();
         assert_eq!(
@@ -302,10 +308,10 @@ mod tests {
         );
         link.not_found();
         assert_eq!(link.target(), (at("new", 2), true));
-        link.is_at(&at("old", 2));
-        assert!(link.told().is_none() && link.target() == (at("old", 2), true));
-        assert!(!link.has_several_places());
-        link.is_listed_at(at("newer", 2));
+        link.set_reported_address(&at("old", 2));
+        assert!(link.reported().is_none() && link.target() == (at("old", 2), true));
+        assert!(!link.has_several_addresses());
+        link.set_metadata_address(at("newer", 2));
         assert_eq!(link.target(), (at("newer", 2), true));
         link.not_found();
         assert_eq!(link.target(), (at("old", 2), false), "the list may know better than the metadata");

@@ -46,7 +46,7 @@ impl Links {
         for peer in peers {
             named.insert(peer.id);
             if let Some(link) = links.get(&peer.id) {
-                link.is_listed_at(peer);
+                link.set_metadata_address(peer);
             } else {
                 let link = Arc::new(Link::new(peer, None));
                 links.insert(link.id, Arc::clone(&link));

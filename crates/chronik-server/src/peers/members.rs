@@ -11,7 +11,7 @@ use chronik_types::{MonotonicMs, NodeId};
 use tokio::sync::Notify;
 
 use super::handshake::{Greeting, Refusal};
-use super::join::{self, Welcome};
+use super::join::{self, JoinResponse};
 use super::link::Link;
 use super::{Shared, outgoing};
 use crate::config::{Contact, Peer, Peers, REMEMBERED};
@@ -29,10 +29,10 @@ pub(super) async fn follow(shared: Arc<Shared>, changed: Arc<Notify>) {
             // An unregistered node keeps its link until it has learned of its removal.
             let kept = quorum.voters.iter().chain(&quorum.learners).copied().collect();
             shared.follow_members(&members, kept);
-            let told = Peers::from(members).to_string();
-            if last.as_ref() != Some(&told) {
-                remember(shared.addresses.path(REMEMBERED), told.clone()).await;
-                last = Some(told);
+            let text = Peers::from(members).to_string();
+            if last.as_ref() != Some(&text) {
+                remember(shared.addresses.path(REMEMBERED), text.clone()).await;
+                last = Some(text);
             }
             if shared.raft.image().is_removed(shared.disk_id) {
                 shared.give_up(Refusal::removed(shared.own_id));
@@ -58,12 +58,12 @@ impl Shared {
     /// The cluster that this node belongs to.
     pub(super) fn cluster_id(&self) -> Option<String> {
         let known = self.raft.cluster_id().map(|id| id.to_string());
-        known.or_else(|| self.taken_in_by.lock().clone())
+        known.or_else(|| self.admitted_to.lock().clone())
     }
 
     /// Calls a decision of `chronik_identity` with this node's current state.
     pub(super) fn decide<T>(&self, decision: impl FnOnce(&LocalNode<'_>) -> T) -> T {
-        let (stored, admitted_to) = (self.raft.cluster_id(), self.taken_in_by.lock().clone());
+        let (stored, admitted_to) = (self.raft.cluster_id(), self.admitted_to.lock().clone());
         decision(&LocalNode {
             place: &self.place,
             process: &self.process,
@@ -117,26 +117,26 @@ impl Shared {
     /// Adopts the cluster id of a peer that has accepted this node, if this node has none yet.
     pub(super) fn belongs_to(&self, cluster_id: Option<String>) {
         if cluster_id.is_some() && self.raft.cluster_id().is_none() {
-            *self.taken_in_by.lock() = cluster_id;
+            *self.admitted_to.lock() = cluster_id;
         }
     }
 
     /// Records that a cluster has admitted this node.
-    pub(super) fn taken_in(self: &Arc<Self>, welcome: Welcome) {
-        *self.taken_in_by.lock() = Some(welcome.cluster_id);
-        self.follow_members(welcome.members.as_slice(), BTreeSet::new());
+    pub(super) fn on_admitted(self: &Arc<Self>, response: JoinResponse) {
+        *self.admitted_to.lock() = Some(response.cluster_id);
+        self.follow_members(response.members.as_slice(), BTreeSet::new());
     }
 
     /// Starts the tasks that keep a peer connected for as long as it is a member.
     pub(super) fn open(self: &Arc<Self>, link: Arc<Link>) {
-        let (shared, way) = (Arc::clone(self), Arc::clone(&link));
+        let (shared, peer) = (Arc::clone(self), Arc::clone(&link));
         tokio::spawn(async move {
             tokio::select! {
                 biased;
-                () = outgoing::keep_connected(shared, Arc::clone(&way)) => {}
-                () = way.ended() => {}
+                () = outgoing::keep_connected(shared, Arc::clone(&peer)) => {}
+                () = peer.ended() => {}
             }
-            way.disconnected(MonotonicMs(0));
+            peer.disconnected(MonotonicMs(0));
         });
         let shared = Arc::clone(self);
         tokio::spawn(async move {

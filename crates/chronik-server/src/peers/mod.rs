@@ -165,7 +165,7 @@ struct Shared {
     /// Notified when this node should request admission.
     join_wanted: Notify,
     /// The cluster that has admitted this node, until its own metadata has the id.
-    taken_in_by: Mutex<Option<String>>,
+    admitted_to: Mutex<Option<String>>,
     raft: RaftHandle,
     /// The newest incoming connection per peer and purpose; notified when a newer one replaces it.
     incoming: Mutex<BTreeMap<(NodeId, Stream), Arc<Notify>>>,
@@ -178,7 +178,7 @@ struct Shared {
     disagreement: watch::Sender<Option<Disagreement>>,
     /// The local addresses of outgoing connections that are in the handshake. An incoming connection from one of them
     /// is from this node itself.
-    introducing: Mutex<BTreeSet<SocketAddr>>,
+    handshaking: Mutex<BTreeSet<SocketAddr>>,
     /// Handles forwarded requests, once the broker exists.
     service: OnceLock<Arc<dyn Service>>,
     clock: Clock,
@@ -213,14 +213,14 @@ impl PeerNetwork {
             is_stopping: AtomicBool::new(false),
             on_failure,
             join_wanted: Notify::new(),
-            taken_in_by: Mutex::new(links.addresses.admitted_to().filter(|_| is_new)),
+            admitted_to: Mutex::new(links.addresses.admitted_to().filter(|_| is_new)),
             raft,
             incoming: Mutex::default(),
             receiving: Mutex::default(),
             agreed: Mutex::default(),
             refusals: Mutex::default(),
             disagreement,
-            introducing: Mutex::default(),
+            handshaking: Mutex::default(),
             service: OnceLock::new(),
             clock,
         });
@@ -279,8 +279,8 @@ impl PeerNetwork {
 
     async fn disagreed_if(&self, is_meant: impl Fn(&Disagreement) -> bool) -> Disagreement {
         let mut disagreed = self.disagreed.clone();
-        let told = disagreed.wait_for(|told| told.as_ref().is_some_and(&is_meant)).await;
-        match told.map(|told| told.clone()) {
+        let current = disagreed.wait_for(|current| current.as_ref().is_some_and(&is_meant)).await;
+        match current.map(|current| current.clone()) {
             Ok(Some(disagreement)) => disagreement,
             // The network has shut down, so no disagreement can follow.
             Ok(None) | Err(_) => std::future::pending().await,
@@ -301,22 +301,22 @@ impl PeerNetwork {
 }
 
 /// The maximum number of tracked outgoing handshakes. One per peer and purpose is usual.
-const INTRODUCING_MAX: usize = 256;
+const HANDSHAKING_MAX: usize = 256;
 
 impl Shared {
     /// Records the local address of a connection that is about to send its hello.
-    fn introduces(&self, own_end: SocketAddr) {
-        let mut introducing = self.introducing.lock();
-        if introducing.len() == INTRODUCING_MAX {
+    fn track_handshake(&self, own_end: SocketAddr) {
+        let mut handshaking = self.handshaking.lock();
+        if handshaking.len() == HANDSHAKING_MAX {
             // Entries of cancelled handshakes are never removed otherwise.
-            introducing.clear();
+            handshaking.clear();
         }
-        introducing.insert(canonical(own_end));
+        handshaking.insert(canonical(own_end));
     }
 
     /// Whether a connection from this address is this node's own.
     fn is_own_end(&self, address: SocketAddr) -> bool {
-        self.introducing.lock().contains(&canonical(address))
+        self.handshaking.lock().contains(&canonical(address))
     }
 
     /// Reports that this node cannot be part of the cluster without an operator's action.
@@ -340,7 +340,7 @@ impl Shared {
             self.join_wanted.notify_one();
             return;
         }
-        self.note_refusal(peer, &refusal);
+        self.log_refusal_once(peer, &refusal);
         if matches!(refusal.kind, RefusalKind::Removed | RefusalKind::Unfit) {
             self.give_up(refusal);
             return;
@@ -366,7 +366,7 @@ impl Shared {
     /// Handles this node having reached itself at another node's address. It must not continue under this id, even if
     /// its peers accept it, unless the other node has further candidate addresses.
     fn reached_itself_as(&self, other: NodeId) {
-        if self.links.get(other).is_some_and(|link| link.has_several_places()) {
+        if self.links.get(other).is_some_and(|link| link.has_several_addresses()) {
             return;
         }
         let own_id = self.own_id;
@@ -378,7 +378,7 @@ impl Shared {
     }
 
     /// Logs a refusal, given or received, the first time.
-    fn note_refusal(&self, peer: NodeId, refusal: &Refusal) {
+    fn log_refusal_once(&self, peer: NodeId, refusal: &Refusal) {
         if self.is_new(peer, &refusal.text) {
             tracing::warn!(
                 "The handshake between nodes {} and {peer} was refused: {}",
@@ -413,11 +413,11 @@ impl Shared {
         let shared = Arc::clone(self);
         tokio::spawn(async move {
             // Deliver the peer's last messages first, or they would look like a restart.
-            for _ in 0..LAST_WORDS_CHECKS_MAX {
+            for _ in 0..DRAIN_CHECKS_MAX {
                 if shared.receiving.lock().get(&peer).is_none_or(|count| *count <= 0) {
                     break;
                 }
-                tokio::time::sleep(Duration::from_millis(LAST_WORDS_CHECK_MS)).await;
+                tokio::time::sleep(Duration::from_millis(DRAIN_CHECK_MS)).await;
             }
             // If the peer has registered again by now, it is a new process.
             if shared.registered_epoch(peer) == registered {
@@ -443,9 +443,9 @@ impl Shared {
 
 /// How often to check whether an exited peer's last messages have been read, in milliseconds. The kernel has already
 /// closed its end, so this takes only as long as reading them.
-const LAST_WORDS_CHECK_MS: u64 = 5;
+const DRAIN_CHECK_MS: u64 = 5;
 /// The maximum number of checks: half a second.
-const LAST_WORDS_CHECKS_MAX: u64 = 100;
+const DRAIN_CHECKS_MAX: u64 = 100;
 
 /// Distinct refusals that are remembered.
 const REFUSALS_REMEMBERED_MAX: usize = 256;

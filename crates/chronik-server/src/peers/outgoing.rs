@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_net::canonical;
-use chronik_net::tls::{self, NodeProof, is_of_another_secret};
+use chronik_net::tls::{self, NodeProof, is_secret_mismatch};
 use chronik_types::NodeId;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufWriter};
 use tokio::net::TcpStream;
@@ -54,7 +54,7 @@ const SILENCE_MS_MAX: u32 = 2_000;
 /// Messages smaller than this share a system call.
 const WRITE_BUFFER_BYTES: usize = 64 << 10;
 /// The byte that acknowledges a snapshot.
-pub(super) const SNAPSHOT_TAKEN: u8 = 1;
+pub(super) const SNAPSHOT_ACK: u8 = 1;
 
 /// A connection that has lasted this long is reopened at once. Shorter ones back off, as when two processes with the
 /// same node id keep replacing each other's connection.
@@ -62,7 +62,7 @@ const SETTLED_MS: u64 = 1_000;
 
 /// The backoff before the next attempt, and its connect timeout, in milliseconds.
 #[expect(clippy::struct_field_names, reason = "they all have their unit")]
-struct Pauses {
+struct Backoff {
     after_failure_ms: u64,
     /// The backoff after a short-lived connection. It is tracked separately: a peer that was offline for long may exit
     /// again right after it returns, and its partitions wait until that is detected.
@@ -70,7 +70,7 @@ struct Pauses {
     dial_ms: u64,
 }
 
-impl Pauses {
+impl Backoff {
     fn new() -> Self {
         Self { after_failure_ms: PAUSE_MS_MIN, after_brief_ms: PAUSE_MS_MIN, dial_ms: DIAL_MS_MIN }
     }
@@ -131,22 +131,22 @@ impl From<NotConnected> for io::Error {
 
 /// Keeps a connection to one peer, for as long as it belongs to the cluster.
 pub(super) async fn keep_connected(shared: Arc<Shared>, link: Arc<Link>) {
-    let mut pauses = Pauses::new();
+    let mut backoff = Backoff::new();
     // The refusal from a node of another cluster, since the preferred address was last tried.
     let mut of_another_cluster = None;
     loop {
-        let (peer, is_sure) = link.target();
-        if let Some(refusal) = of_another_cluster.take_if(|_| is_sure) {
+        let (peer, is_preferred) = link.target();
+        if let Some(refusal) = of_another_cluster.take_if(|_| is_preferred) {
             // The peer was found at no other address. So that node is the peer, and this node has the wrong data
             // directory.
             shared.refused(link.id, refusal);
         }
-        let mut connected = connect(&shared, &peer, Stream::Messages, pauses.dial_ms).await;
+        let mut connected = connect(&shared, &peer, Stream::Messages, backoff.dial_ms).await;
         if let Err(NotConnected::Refused(refusal)) = &mut connected
             && refusal.kind == RefusalKind::Cluster
             && !checks::other_cluster(&shared, &peer, false).await
         {
-            shared.note_refusal(link.id, refusal);
+            shared.log_refusal_once(link.id, refusal);
             refusal.kind = RefusalKind::NotYet;
         }
         let pause_ms = match connected {
@@ -154,50 +154,50 @@ pub(super) async fn keep_connected(shared: Arc<Shared>, link: Arc<Link>) {
                 let connected_at = shared.clock.monotonic();
                 of_another_cluster = None;
                 shared.agreed(link.id);
-                link.reached_at(&peer);
+                link.set_reached_address(&peer);
                 link.connected(stream.socket().as_fd().try_clone_to_owned().ok());
                 tracing::info!("Connected to node {} at {}", link.id, address(&peer));
                 let error = send_messages(&link, stream).await;
                 link.disconnected(shared.clock.monotonic());
                 shared.raft.peer_unreachable(link.id);
                 tracing::info!("Lost the connection to node {}: {error}", link.id);
-                pauses.closed(shared.clock.monotonic().since_ms(connected_at))
+                backoff.closed(shared.clock.monotonic().since_ms(connected_at))
             }
             Err(NotConnected::PortClosed) => {
-                if is_sure {
+                if is_preferred {
                     shared.gone(link.id);
                 }
                 link.not_found();
-                pauses.gone()
+                backoff.gone()
             }
             Err(NotConnected::Refused(refusal)) => {
                 let is_of_lists = matches!(
                     refusal.kind,
                     RefusalKind::Peers | RefusalKind::Cluster | RefusalKind::Node | RefusalKind::Elsewhere
                 );
-                if is_of_lists && link.has_several_places() {
+                if is_of_lists && link.has_several_addresses() {
                     // Another node may be at the peer's former address, or at one that it reports wrongly.
                     tracing::debug!("Node {} is not at {}: {}", link.id, address(&peer), refusal.text);
                     if refusal.kind == RefusalKind::Cluster {
                         of_another_cluster = Some(refusal);
                     }
                     link.not_found();
-                    pauses.failed()
+                    backoff.failed()
                 } else if refusal.kind == RefusalKind::NotYet {
                     if refusal.reports_different_lists() {
-                        shared.note_refusal(link.id, &refusal);
+                        shared.log_refusal_once(link.id, &refusal);
                     }
                     tracing::debug!("Node {} does not accept this node yet: {}", link.id, refusal.text);
-                    pauses.failed()
+                    backoff.failed()
                 } else {
                     shared.refused(link.id, refusal);
-                    pauses.refused()
+                    backoff.refused()
                 }
             }
             Err(NotConnected::Other(error)) => {
                 tracing::debug!("Cannot connect to node {} at {}: {error}", link.id, address(&peer));
                 link.not_found();
-                pauses.failed()
+                backoff.failed()
             }
         };
         if 0 < pause_ms {
@@ -257,7 +257,7 @@ async fn connect(
 ) -> Result<tls::Stream, NotConnected> {
     let mut hello = hello(shared, peer.id, stream);
     let contact = Contact::of(peer);
-    let first = meet(shared, &contact, &hello, dial_ms, CONNECT_MS_MAX).await;
+    let first = connect_and_handshake(shared, &contact, &hello, dial_ms, CONNECT_MS_MAX).await;
     let is_older = matches!(
         &first,
         Err(NotConnected::Other(
@@ -271,38 +271,38 @@ async fn connect(
     }
     // The peer knows only version 1, and may have closed the connection before its response could be read.
     hello.about = None;
-    Ok(meet(shared, &contact, &hello, dial_ms, CONNECT_MS_MAX).await?.0)
+    Ok(connect_and_handshake(shared, &contact, &hello, dial_ms, CONNECT_MS_MAX).await?.0)
 }
 
 /// Connects and runs the handshake. Returns the connection and the peer's greeting.
-async fn meet(
+async fn connect_and_handshake(
     shared: &Shared,
     contact: &Contact,
     hello: &Hello,
     dial_ms: u64,
-    patience_ms: u64,
+    timeout_ms: u64,
 ) -> Result<(tls::Stream, Greeting), NotConnected> {
     let connecting = async {
-        let mut socket = prove(&shared.proof, contact, dial_ms).await?;
+        let mut socket = connect_authenticated(&shared.proof, contact, dial_ms).await?;
         let own_end = socket.socket().local_addr().ok();
         if let Some(own_end) = own_end {
-            shared.introduces(own_end);
+            shared.track_handshake(own_end);
         }
-        let introduced = handshake::introduce(&mut socket, hello).await;
+        let verdict = handshake::send_hello(&mut socket, hello).await;
         if let Some(own_end) = own_end {
-            shared.introducing.lock().remove(&canonical(own_end));
+            shared.handshaking.lock().remove(&canonical(own_end));
         }
-        match introduced {
+        match verdict {
             Ok(Ok(greeting)) => Ok((socket, greeting)),
             Ok(Err(refusal)) => Err(NotConnected::Refused(refusal)),
             // In TLS 1.3 the server verifies the client's key last, so its rejection arrives only now.
-            Err(HandshakeError::Frame(FrameError::Io(error))) if is_of_another_secret(&error) => {
+            Err(HandshakeError::Frame(FrameError::Io(error))) if is_secret_mismatch(&error) => {
                 Err(other_secret(contact))
             }
             Err(error) => Err(NotConnected::Other(error)),
         }
     };
-    timeout(Duration::from_millis(patience_ms), connecting).await.unwrap_or_else(|_| {
+    timeout(Duration::from_millis(timeout_ms), connecting).await.unwrap_or_else(|_| {
         let error = io::Error::from(io::ErrorKind::TimedOut);
         Err(NotConnected::Other(HandshakeError::NotReached(error)))
     })
@@ -325,23 +325,19 @@ async fn dial(contact: &Contact, dial_ms: u64) -> Result<TcpStream, NotConnected
 }
 
 /// Connects and, if this node has a secret, authenticates both sides.
-pub(super) async fn prove(
+pub(super) async fn connect_authenticated(
     proof: &NodeProof,
     contact: &Contact,
     dial_ms: u64,
 ) -> Result<tls::Stream, NotConnected> {
     let mut socket = dial(contact, dial_ms).await?;
     let Some(keys) = proof.keys() else { return Ok(tls::Stream::Plain(socket)) };
-    if handshake::ask_for_tls(&mut socket).await.map_err(NotConnected::Other)? == VERSION_OF_TLS {
+    if handshake::request_tls(&mut socket).await.map_err(NotConnected::Other)? == VERSION_OF_TLS {
         return keys.connect(socket).await.map_err(|error| {
-            if is_of_another_secret(&error) {
-                other_secret(contact)
-            } else {
-                NotConnected::Other(error.into())
-            }
+            if is_secret_mismatch(&error) { other_secret(contact) } else { NotConnected::Other(error.into()) }
         });
     }
-    if proof.is_wanted_of_all() {
+    if proof.is_required() {
         let text = format!(
             "the node at {contact} does not authenticate as a member of the cluster; set \
              CHRONIK_CLUSTER_SECRET there to the same value as on the other nodes"
@@ -360,9 +356,9 @@ fn other_secret(contact: &Contact) -> NotConnected {
 }
 
 /// Sends a join request. Returns the connection from which to read the response.
-pub(super) async fn ask_to_join(shared: &Shared, contact: &Contact) -> Result<tls::Stream, NotConnected> {
+pub(super) async fn request_join(shared: &Shared, contact: &Contact) -> Result<tls::Stream, NotConnected> {
     let hello = hello(shared, shared.own_id, Stream::Join);
-    Ok(meet(shared, contact, &hello, DIAL_MS_MAX, ADMISSION_MS_MAX).await?.0)
+    Ok(connect_and_handshake(shared, contact, &hello, DIAL_MS_MAX, ADMISSION_MS_MAX).await?.0)
 }
 
 pub(super) fn set_up(stream: &TcpStream) -> io::Result<()> {
@@ -411,7 +407,7 @@ async fn send_snapshot(shared: &Shared, peer: &Peer, bytes: Bytes) -> io::Result
     write_frame(&mut stream, &bytes).await?;
     stream.flush().await?;
     match stream.read_u8().await? {
-        SNAPSHOT_TAKEN => Ok(()),
+        SNAPSHOT_ACK => Ok(()),
         other => Err(io::Error::new(
             io::ErrorKind::InvalidData,
             format!("the peer acknowledged the snapshot with unexpected byte {other}"),
@@ -425,20 +421,20 @@ mod tests {
 
     #[test]
     fn a_peer_that_exits_right_after_returning_is_redialled_promptly() {
-        let mut pauses = Pauses::new();
+        let mut backoff = Backoff::new();
         for _ in 0..3 {
-            let away: Vec<u64> = (0..7).map(|_| pauses.gone()).collect();
-            assert_eq!((away, pauses.dial_ms), (vec![20, 40, 80, 160, 320, 500, 500], DIAL_MS_MAX));
-            assert_eq!((pauses.closed(300), pauses.dial_ms), (PAUSE_MS_MIN, DIAL_MS_MIN));
+            let offline: Vec<u64> = (0..7).map(|_| backoff.gone()).collect();
+            assert_eq!((offline, backoff.dial_ms), (vec![20, 40, 80, 160, 320, 500, 500], DIAL_MS_MAX));
+            assert_eq!((backoff.closed(300), backoff.dial_ms), (PAUSE_MS_MIN, DIAL_MS_MIN));
         }
-        assert_eq!(pauses.refused(), PAUSE_MS_MAX);
+        assert_eq!(backoff.refused(), PAUSE_MS_MAX);
     }
 
     #[test]
     fn short_lived_connections_back_off_exponentially() {
-        let mut pauses = Pauses::new();
-        let closed: Vec<u64> = (0..7).map(|_| pauses.closed(SETTLED_MS - 1)).collect();
+        let mut backoff = Backoff::new();
+        let closed: Vec<u64> = (0..7).map(|_| backoff.closed(SETTLED_MS - 1)).collect();
         assert_eq!(closed, [20, 40, 80, 160, 320, 500, 500]);
-        assert_eq!((pauses.closed(SETTLED_MS), pauses.closed(0)), (0, PAUSE_MS_MIN));
+        assert_eq!((backoff.closed(SETTLED_MS), backoff.closed(0)), (0, PAUSE_MS_MIN));
     }
 }

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use super::Shared;
 use super::frame::read_frame;
 use super::handshake::{self, Greeting, HandshakeError, Hello, Stream};
-use super::outgoing::{NotConnected, hello, prove};
+use super::outgoing::{NotConnected, connect_authenticated, hello};
 use crate::config::{Contact, Peer};
 
 /// How long a probe may take, in milliseconds. Another node's handshake may wait for two of them.
@@ -40,8 +40,8 @@ pub(super) async fn request(
     place: &Peer,
 ) -> Result<Response, NotConnected> {
     let requesting = async {
-        let mut stream = prove(proof, &Contact::of(place), DIAL_MS_MAX).await?;
-        let verdict = handshake::introduce(&mut stream, hello).await.map_err(NotConnected::Other)?;
+        let mut stream = connect_authenticated(proof, &Contact::of(place), DIAL_MS_MAX).await?;
+        let verdict = handshake::send_hello(&mut stream, hello).await.map_err(NotConnected::Other)?;
         let greeting = verdict.map_err(NotConnected::Refused)?;
         let status = read_frame(&mut stream, STATUS_BYTES_MAX).await.ok();
         Ok((greeting, status.and_then(|bytes| NodeStatus::decode(&bytes))))

@@ -21,7 +21,7 @@ use super::outgoing::connect_or_fail;
 use super::{PeerNetwork, Shared};
 
 /// The response timeout, in milliseconds. The controller responds from memory.
-const ANSWER_MS_MAX: u64 = 5_000;
+const RESPONSE_MS_MAX: u64 = 5_000;
 /// The maximum size of a request or a response.
 const FRAME_BYTES_MAX: usize = 1 << 20;
 /// The API key of the only request that is forwarded.
@@ -33,9 +33,9 @@ impl ControllerLink for PeerNetwork {
     fn forward(&self, to: NodeId, frame: Bytes, done: ForwardCallback) {
         let shared = Arc::clone(&self.shared);
         self.runtime.spawn(async move {
-            let asking = ask(&shared, to, &frame);
-            let answer = match timeout(Duration::from_millis(ANSWER_MS_MAX), asking).await {
-                Ok(Ok(answer)) => Some(answer),
+            let forwarding = forward_to(&shared, to, &frame);
+            let response = match timeout(Duration::from_millis(RESPONSE_MS_MAX), forwarding).await {
+                Ok(Ok(response)) => Some(response),
                 Ok(Err(error)) => {
                     tracing::debug!("Node {to} did not respond: {error}");
                     None
@@ -45,7 +45,7 @@ impl ControllerLink for PeerNetwork {
                     None
                 }
             };
-            done(answer);
+            done(response);
         });
     }
 
@@ -59,7 +59,7 @@ impl ControllerLink for PeerNetwork {
     }
 }
 
-async fn ask(shared: &Shared, to: NodeId, frame: &Bytes) -> Result<Bytes, FrameError> {
+async fn forward_to(shared: &Shared, to: NodeId, frame: &Bytes) -> Result<Bytes, FrameError> {
     let link = shared.links.get(to).ok_or(FrameError::Closed)?;
     let mut stream = connect_or_fail(shared, &link.place(), Stream::Request).await?;
     write_frame(&mut stream, frame).await?;
@@ -69,8 +69,12 @@ async fn ask(shared: &Shared, to: NodeId, frame: &Bytes) -> Result<Bytes, FrameE
 
 /// Handles one forwarded request, if this node leads the metadata log. Only `DescribeQuorum` is accepted, because the
 /// client's principal is not forwarded.
-pub(super) async fn answer(shared: &Shared, from: NodeId, mut stream: tls::Stream) -> Result<(), FrameError> {
-    let answering = async {
+pub(super) async fn handle_forwarded(
+    shared: &Shared,
+    from: NodeId,
+    mut stream: tls::Stream,
+) -> Result<(), FrameError> {
+    let responding = async {
         let frame = read_frame(&mut stream, FRAME_BYTES_MAX).await?;
         if !frame.starts_with(&DESCRIBE_QUORUM.to_be_bytes()) {
             return Err(FrameError::Closed);
@@ -82,13 +86,13 @@ pub(super) async fn answer(shared: &Shared, from: NodeId, mut stream: tls::Strea
         let socket = stream.socket();
         let connection = Connection::new(PEER_CONNECTION, socket.local_addr()?, socket.peer_addr()?);
         let connection = Arc::new(connection.with_access(Access { node: Some(from), ..Access::default() }));
-        let (sender, answered) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let responder = Box::new(move |reply| {
             // The receiver is gone only after a timeout.
             drop(sender.send(reply));
         });
         service.handle(shared.clock.now(), &connection, BytesMut::from(frame.as_ref()), responder);
-        let bytes = match answered.await {
+        let bytes = match receiver.await {
             Ok(Reply::Response(response) | Reply::Last(response, _)) => joined(response)?,
             Ok(Reply::Nothing | Reply::Close(_)) | Err(_) => return Ok(()),
         };
@@ -96,7 +100,7 @@ pub(super) async fn answer(shared: &Shared, from: NodeId, mut stream: tls::Strea
         stream.flush().await?;
         Ok(())
     };
-    match timeout(Duration::from_millis(ANSWER_MS_MAX), answering).await {
+    match timeout(Duration::from_millis(RESPONSE_MS_MAX), responding).await {
         Ok(outcome) => outcome,
         Err(_) => Err(io::Error::from(io::ErrorKind::TimedOut).into()),
     }

@@ -11,7 +11,7 @@ use chronik_net::tls::NodeKeys;
 use chronik_net::{SocketOptions, bind};
 use chronik_raft::{NoPeers, RaftConfig, RaftDriver};
 use chronik_types::{MonotonicMs, Now};
-use handshake::{About, Greeting, Hello, RefusalKind, introduce};
+use handshake::{About, Greeting, Hello, RefusalKind, send_hello};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
@@ -19,7 +19,7 @@ use super::frame::{FrameError, read_frame, write_frame};
 use super::*;
 
 /// How long a test waits for something that must happen.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 struct Fixture {
     network: PeerNetwork,
@@ -58,10 +58,10 @@ async fn node_in_cluster(name: &str) -> Fixture {
 }
 
 async fn node_with(peers: &str, driver: RaftDriver) -> Fixture {
-    node_that_proves(peers, driver, NodeProof::None).await
+    node_with_authentication(peers, driver, NodeProof::None).await
 }
 
-async fn node_that_proves(peers: &str, driver: RaftDriver, proof: NodeProof) -> Fixture {
+async fn node_with_authentication(peers: &str, driver: RaftDriver, proof: NodeProof) -> Fixture {
     let peers: Peers = peers.parse().unwrap();
     let sockets = bind("127.0.0.1", 0, SocketOptions::default()).await.unwrap();
     let port = sockets[0].local_addr().unwrap().port();
@@ -85,7 +85,7 @@ async fn node_that_proves(peers: &str, driver: RaftDriver, proof: NodeProof) -> 
 fn run(test: impl Future<Output = ()>) {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     runtime.block_on(async {
-        tokio::time::timeout(PATIENCE, test).await.expect("in time");
+        tokio::time::timeout(TIMEOUT, test).await.expect("in time");
     });
     runtime.shutdown_background();
 }
@@ -108,7 +108,7 @@ impl Fixture {
         };
         change(&mut hello);
         let mut stream = self.connect().await;
-        let verdict = introduce(&mut stream, &hello).await.unwrap();
+        let verdict = send_hello(&mut stream, &hello).await.unwrap();
         (stream, verdict.map(drop))
     }
 
@@ -150,25 +150,25 @@ fn nodes_of_one_cluster_connect_despite_different_addresses_in_their_lists() {
     run(async {
         let node = node_in_cluster("c").await;
         let (of_cluster, moved) = (|| Some("c".to_owned()), "1@localhost:1:2,2@new:3:9,3@localhost:5:6");
-        let told =
-            |id| node.network.shared.links.get(NodeId(id)).unwrap().told().map(|peer| peer.to_string());
+        let reported =
+            |id| node.network.shared.links.get(NodeId(id)).unwrap().reported().map(|peer| peer.to_string());
         node.is_refused(RefusalKind::Peers, "same list", |hello| hello.peers = moved.to_owned()).await;
         node.is_refused(RefusalKind::Peers, "same list", |hello| {
             hello.cluster_id = of_cluster();
             hello.peers = format!("{moved},4@localhost:7:8");
         })
         .await;
-        assert_eq!(told(2), None);
+        assert_eq!(reported(2), None);
         let greet = async |peers: &str| {
             let change =
                 |hello: &mut Hello| (hello.cluster_id, hello.peers) = (of_cluster(), peers.to_owned());
             node.greet(change).await.1
         };
         assert_eq!(greet(moved).await, Ok(()));
-        assert_eq!(told(2).as_deref(), Some("2@new:3:9"), "the reported address is recorded");
+        assert_eq!(reported(2).as_deref(), Some("2@new:3:9"), "the reported address is recorded");
         let others_moved = "1@new:1:2,2@localhost:3:4,3@new:5:6";
         assert_eq!(greet(others_moved).await, Ok(()));
-        assert_eq!((told(2), told(3)), (None, None), "only a node's own entry is trusted");
+        assert_eq!((reported(2), reported(3)), (None, None), "only a node's own entry is trusted");
     });
 }
 
@@ -221,8 +221,8 @@ fn members_are_identified_by_their_disk_ids() {
         };
         let longer = "1@localhost:1:2,2@localhost:3:4,3@localhost:5:6,4@localhost:7:8";
         assert_eq!(greet(2, 2, Some("c"), longer).await, Ok(()));
-        let told = node.network.shared.links.get(NodeId(2)).unwrap().told();
-        assert_eq!(told.map(|peer| peer.to_string()).as_deref(), Some("2@localhost:5:6"));
+        let reported = node.network.shared.links.get(NodeId(2)).unwrap().reported();
+        assert_eq!(reported.map(|peer| peer.to_string()).as_deref(), Some("2@localhost:5:6"));
         assert_eq!(greet(2, 7, None, "").await, Ok(()), "a new disk, while the former one is offline");
         assert_eq!(greet(2, 2, Some("d"), longer).await, Err(RefusalKind::Cluster));
         // A node of the initial list that has never connected.
@@ -242,7 +242,7 @@ fn members_are_identified_by_their_disk_ids() {
             peers: list,
             about: None,
         };
-        let error = introduce(&mut stream, &old).await.unwrap_err();
+        let error = send_hello(&mut stream, &old).await.unwrap_err();
         assert!(matches!(error, handshake::HandshakeError::Version { found: handshake::VERSION }), "{error}");
     });
 }
@@ -314,7 +314,7 @@ fn snapshots_are_acknowledged() {
         let node = node().await;
         let (mut stream, _) = node.greet(|hello| hello.stream = Stream::Snapshot).await;
         write_frame(&mut stream, &vec![7; 3 << 20]).await.unwrap();
-        assert_eq!(stream.read_u8().await.unwrap(), outgoing::SNAPSHOT_TAKEN);
+        assert_eq!(stream.read_u8().await.unwrap(), outgoing::SNAPSHOT_ACK);
     });
 }
 
@@ -324,8 +324,8 @@ fn only_the_leader_handles_forwarded_requests() {
         let node = node().await;
         let (mut stream, _) = node.greet(|hello| hello.stream = Stream::Request).await;
         write_frame(&mut stream, &[0, 55, 0, 0, 0, 0, 0, 1, 0xff, 0xff]).await.unwrap();
-        let answer = read_frame(&mut stream, 100).await;
-        assert!(matches!(answer, Err(FrameError::Closed | FrameError::Io(_))), "{answer:?}");
+        let response = read_frame(&mut stream, 100).await;
+        assert!(matches!(response, Err(FrameError::Closed | FrameError::Io(_))), "{response:?}");
     });
 }
 
@@ -348,14 +348,14 @@ fn only_describe_quorum_is_accepted_from_a_peer() {
         let node = node_in_cluster("c").await;
         let echo = Arc::new(Echo::default());
         node.network.serve(Arc::clone(&echo) as Arc<dyn Service>);
-        let mut answered = Vec::new();
+        let mut responded = Vec::new();
         for api_key in [0, 1, 3, 18, 20, 30, 51, 54, 55, 56] {
             let (mut stream, verdict) = node.greet(|hello| hello.stream = Stream::Request).await;
             assert_eq!(verdict, Ok(()));
             write_frame(&mut stream, &[0, api_key, 0, 0, 0, 0, 0, 1, 0xff, 0xff]).await.unwrap();
-            answered.extend(read_frame(&mut stream, 100).await.map(|_| api_key));
+            responded.extend(read_frame(&mut stream, 100).await.map(|_| api_key));
         }
-        assert_eq!(answered, [55]);
+        assert_eq!(responded, [55]);
         assert_eq!(*echo.0.lock(), [55], "the others are not run either");
     });
 }
@@ -414,8 +414,8 @@ fn a_dropped_syn_is_retried_before_the_kernel_retransmits_it() {
         drop((first, waiting));
         // The next connection is the node's, which sends its hello.
         let (mut next, _) = listener.accept().await.unwrap();
-        let mut said = [0; 4];
-        next.read_exact(&mut said).await.unwrap();
+        let mut logged = [0; 4];
+        next.read_exact(&mut logged).await.unwrap();
     });
 }
 
@@ -431,10 +431,10 @@ fn a_repeatedly_closed_connection_is_reopened_with_backoff() {
         let counting = async {
             loop {
                 let (mut stream, _) = listener.accept().await.unwrap();
-                if let Ok(found) = handshake::read_opening(&mut stream).await
-                    && let Ok(hello) = handshake::hear(&mut stream, found).await
+                if let Ok(found) = handshake::read_preamble(&mut stream).await
+                    && let Ok(hello) = handshake::read_hello(&mut stream, found).await
                 {
-                    handshake::answer(&mut stream, &hello, &Ok(Greeting::default())).await.unwrap();
+                    handshake::send_verdict(&mut stream, &hello, &Ok(Greeting::default())).await.unwrap();
                     count += 1;
                 }
             }
@@ -452,7 +452,7 @@ impl Fixture {
     /// Authenticates with this secret, and sends node 2's hello.
     async fn greet_secured(&self, secret: &str) -> std::io::Result<Result<Greeting, Refusal>> {
         let mut socket = self.connect().await;
-        assert_eq!(handshake::ask_for_tls(&mut socket).await.unwrap(), handshake::VERSION_OF_TLS);
+        assert_eq!(handshake::request_tls(&mut socket).await.unwrap(), handshake::VERSION_OF_TLS);
         let mut stream = keys(secret).connect(socket).await?;
         let hello = Hello {
             stream: Stream::Messages,
@@ -462,7 +462,7 @@ impl Fixture {
             peers: PEERS.parse::<Peers>().unwrap().to_string(),
             about: None,
         };
-        introduce(&mut stream, &hello).await.map_err(std::io::Error::other)
+        send_hello(&mut stream, &hello).await.map_err(std::io::Error::other)
     }
 }
 
@@ -470,13 +470,15 @@ impl Fixture {
 fn a_secured_node_accepts_only_peers_with_its_secret() {
     run(async {
         let voters = vec![NodeId(1), NodeId(2), NodeId(3)];
-        let secured = node_that_proves(PEERS, driver(voters.clone()), NodeProof::Wanted(keys("ours"))).await;
+        let secured =
+            node_with_authentication(PEERS, driver(voters.clone()), NodeProof::Wanted(keys("ours"))).await;
         assert!(secured.greet_secured("ours").await.unwrap().is_ok());
         assert!(secured.greet_secured("another").await.is_err());
         // The refusal names the missing setting.
         secured.is_refused(RefusalKind::Unfit, "set CHRONIK_CLUSTER_SECRET there", |_| ()).await;
 
-        let learning = node_that_proves(PEERS, driver(voters), NodeProof::Offered(keys("ours"))).await;
+        let learning =
+            node_with_authentication(PEERS, driver(voters), NodeProof::Offered(keys("ours"))).await;
         assert!(learning.greet_secured("ours").await.unwrap().is_ok());
         assert!(learning.greet(|_| ()).await.1.is_ok());
     });
@@ -487,6 +489,6 @@ fn a_node_without_the_secret_declines_tls() {
     run(async {
         let open = node().await;
         let mut socket = open.connect().await;
-        assert_eq!(handshake::ask_for_tls(&mut socket).await.unwrap(), handshake::VERSION);
+        assert_eq!(handshake::request_tls(&mut socket).await.unwrap(), handshake::VERSION);
     });
 }

@@ -65,13 +65,13 @@ pub(super) fn record_address(shared: &Arc<Shared>, hello: &Hello, from: IpAddr) 
             shared.open(link);
         }
         if let Some(link) = shared.links.get(hello.from) {
-            link.is_at(&about.place);
+            link.set_reported_address(&about.place);
         }
         return;
     }
     let Some(link) = shared.links.get(hello.from) else { return };
     if hello.peers == shared.list() {
-        link.is_at(&link.peer());
+        link.set_reported_address(&link.peer());
         return;
     }
     let text = Refusal::different_lists(hello.from, &hello.peers, shared.own_id, &shared.list()).text;
@@ -79,9 +79,9 @@ pub(super) fn record_address(shared: &Arc<Shared>, hello: &Hello, from: IpAddr) 
         tracing::warn!("Nodes {} and {} are connected, but {text}", shared.own_id, hello.from);
     }
     let theirs = hello.peers.parse::<Peers>().ok();
-    if let Some(told) =
-        theirs.as_ref().and_then(|theirs| theirs.get(hello.from)).filter(|told| is_usable(told, from))
+    if let Some(reported) =
+        theirs.as_ref().and_then(|theirs| theirs.get(hello.from)).filter(|reported| is_usable(reported, from))
     {
-        link.is_at(told);
+        link.set_reported_address(reported);
     }
 }

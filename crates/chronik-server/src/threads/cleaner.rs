@@ -6,7 +6,7 @@ use chronik_log::CleanerWorker;
 use chronik_net::Clock;
 use chronik_types::{MonotonicMs, Now};
 
-use super::worker::{Duty, OnPanic, Waker, Worker};
+use super::worker::{BackgroundTask, OnPanic, Waker, Worker};
 
 /// Starts a thread that drives `worker`. It works in small steps, so that it stops promptly; an interrupted compaction
 /// starts over after a restart.
@@ -16,7 +16,7 @@ pub fn start_cleaner(clock: Clock, worker: CleanerWorker, on_panic: OnPanic) -> 
 
 struct Cleaning(CleanerWorker);
 
-impl Duty for Cleaning {
+impl BackgroundTask for Cleaning {
     fn run(&mut self, now: Now) -> Option<MonotonicMs> {
         Some(self.0.step(now))
     }

@@ -11,7 +11,7 @@ use chronik_net::Clock;
 use chronik_raft::RaftHandle;
 use chronik_types::{MonotonicMs, Now};
 
-use super::worker::{Duty, OnPanic, Waker, Worker};
+use super::worker::{BackgroundTask, OnPanic, Waker, Worker};
 use crate::config::Config;
 use crate::os::runtime_disk::RuntimeDisk;
 use disconnect::disconnect_clients;
@@ -68,7 +68,7 @@ pub(crate) fn start_disk_watch(
         None
     };
     let never = MonotonicMs(0);
-    let duty = Watchdog {
+    let task = Watchdog {
         watch,
         prober: prober.clone(),
         state: DiskState::Healthy,
@@ -76,12 +76,12 @@ pub(crate) fn start_disk_watch(
         next_transfer_at: never,
     };
     Ok([
-        Worker::start("disk-watchdog", clock, watchdog, duty, Arc::clone(on_panic))?,
+        Worker::start("disk-watchdog", clock, watchdog, task, Arc::clone(on_panic))?,
         Worker::start("disk-probe", clock, prober, run_probe, Arc::clone(on_panic))?,
     ])
 }
 
-impl Duty for Watchdog {
+impl BackgroundTask for Watchdog {
     fn run(&mut self, now: Now) -> Option<MonotonicMs> {
         let now = now.monotonic;
         let DiskWatch { disk, broker, raft, controller, client_ports } = &self.watch;

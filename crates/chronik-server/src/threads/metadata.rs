@@ -34,8 +34,8 @@ pub struct MetadataThread {
 pub fn start_metadata(thread: MetadataThread, on_panic: OnPanic) -> io::Result<Worker> {
     let stop = Arc::new(AtomicBool::new(false));
     let stopping = Arc::clone(&stop);
-    let asked = thread.handle.clone();
-    thread.health.set_metadata_waker(Box::new(move || asked.wake()));
+    let liveness = thread.handle.clone();
+    thread.health.set_metadata_waker(Box::new(move || liveness.wake()));
     let waiting = thread.handle.clone();
     let waker = waiting.clone();
     Worker::run(

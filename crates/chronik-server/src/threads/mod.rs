@@ -12,4 +12,4 @@ pub(crate) use disk_health::{DiskWatch, monitor_disk, start_disk_watch};
 pub use metadata::{MetadataThread, start_metadata};
 pub(crate) use passwords::start_passwords;
 pub(crate) use token_keys::start_token_keys;
-pub use worker::{Duty, OnFailure, OnPanic, Waker, Worker};
+pub use worker::{BackgroundTask, OnFailure, OnPanic, Waker, Worker};

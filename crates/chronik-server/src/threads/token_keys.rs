@@ -41,7 +41,7 @@ pub(crate) fn start_token_keys(settings: TokenSettings) -> io::Result<TokenCheck
         ))?;
         known.check(token, &rules, now).map_err(|error| {
             if error == TokenError::UnknownKey {
-                ask_for_more(&wake);
+                request_refresh(&wake);
             }
             error.into()
         })
@@ -49,7 +49,7 @@ pub(crate) fn start_token_keys(settings: TokenSettings) -> io::Result<TokenCheck
 }
 
 /// Requests a refresh, unless one is already pending.
-fn ask_for_more(wake: &SyncSender<()>) {
+fn request_refresh(wake: &SyncSender<()>) {
     wake.try_send(()).unwrap_or_default();
 }
 

@@ -14,7 +14,7 @@ use chronik_types::{MonotonicMs, Now};
 use parking_lot::{Condvar, Mutex};
 
 /// The work of a background thread.
-pub trait Duty: Send + 'static {
+pub trait BackgroundTask: Send + 'static {
     /// Does the work that is due, and returns when to run next unless woken earlier. `None` waits for a wakeup.
     fn run(&mut self, now: Now) -> Option<MonotonicMs>;
 
@@ -22,7 +22,7 @@ pub trait Duty: Send + 'static {
     fn finish(&mut self, _now: Now) {}
 }
 
-impl<F: FnMut(Now) -> Option<MonotonicMs> + Send + 'static> Duty for F {
+impl<F: FnMut(Now) -> Option<MonotonicMs> + Send + 'static> BackgroundTask for F {
     fn run(&mut self, now: Now) -> Option<MonotonicMs> {
         self(now)
     }
@@ -127,7 +127,7 @@ impl Worker {
         name: &'static str,
         clock: Clock,
         waker: Waker,
-        mut duty: impl Duty,
+        mut task: impl BackgroundTask,
         on_panic: OnPanic,
     ) -> io::Result<Self> {
         waker.wake();
@@ -135,11 +135,11 @@ impl Worker {
         let stopping = waker.clone();
         let body = move || {
             while own.wait(&clock) {
-                if let Some(deadline) = duty.run(clock.now()) {
+                if let Some(deadline) = task.run(clock.now()) {
                     own.wake_at(deadline);
                 }
             }
-            duty.finish(clock.now());
+            task.finish(clock.now());
             Ok(())
         };
         let mut worker = Self::run(name, body, move || stopping.stop(), on_panic)?;
@@ -197,7 +197,7 @@ mod tests {
 
     use super::*;
 
-    const PATIENCE: Duration = Duration::from_secs(20);
+    const TIMEOUT: Duration = Duration::from_secs(20);
 
     fn no_panic() -> OnPanic {
         Arc::new(|name, text| panic!("{name}: {text}"))
@@ -208,22 +208,22 @@ mod tests {
         let clock = Clock::start();
         let (sender, runs) = mpsc::channel();
         let mut count = 0;
-        let duty = move |now: Now| {
+        let task = move |now: Now| {
             count += 1;
             sender.send((count, now.monotonic)).expect("the test listens");
             // The second run schedules a third.
             (count == 2).then(|| now.monotonic.plus_ms(5))
         };
-        let worker = Worker::start("test", clock, Waker::new(), duty, no_panic()).expect("started");
-        assert_eq!(runs.recv_timeout(PATIENCE).expect("at once").0, 1);
+        let worker = Worker::start("test", clock, Waker::new(), task, no_panic()).expect("started");
+        assert_eq!(runs.recv_timeout(TIMEOUT).expect("at once").0, 1);
         assert!(runs.recv_timeout(Duration::from_millis(30)).is_err(), "nothing is due");
         worker.waker().wake();
-        let (_, second) = runs.recv_timeout(PATIENCE).expect("woken");
-        let (_, third) = runs.recv_timeout(PATIENCE).expect("in time");
+        let (_, second) = runs.recv_timeout(TIMEOUT).expect("woken");
+        let (_, third) = runs.recv_timeout(TIMEOUT).expect("in time");
         assert!(second.plus_ms(5) <= third, "{second:?} {third:?}");
         worker.waker().wake_at(clock.monotonic().plus_ms(60_000));
         worker.waker().wake_at(clock.monotonic().plus_ms(1));
-        assert_eq!(runs.recv_timeout(PATIENCE).expect("the earlier of two").0, 4);
+        assert_eq!(runs.recv_timeout(TIMEOUT).expect("the earlier of two").0, 4);
     }
 
     #[test]
@@ -231,24 +231,24 @@ mod tests {
         let (sender, runs) = mpsc::channel();
         let queue = Arc::new(Mutex::new(0_u64));
         let counter = Arc::clone(&queue);
-        let duty = move |_now: Now| {
+        let task = move |_now: Now| {
             let taken = std::mem::take(&mut *counter.lock());
             if taken > 0 {
                 sender.send(taken).expect("the test listens");
             }
             None
         };
-        let worker = Worker::start("test", Clock::start(), Waker::new(), duty, no_panic()).expect("started");
+        let worker = Worker::start("test", Clock::start(), Waker::new(), task, no_panic()).expect("started");
         let mut seen = 0;
         for _ in 0..5_000 {
             *queue.lock() += 1;
             worker.waker().wake();
             if seen % 7 == 0 {
-                seen += runs.recv_timeout(PATIENCE).expect("woken");
+                seen += runs.recv_timeout(TIMEOUT).expect("woken");
             }
         }
         while seen < 5_000 {
-            seen += runs.recv_timeout(PATIENCE).expect("all of them");
+            seen += runs.recv_timeout(TIMEOUT).expect("all of them");
         }
         assert_eq!(seen, 5_000);
     }
@@ -256,7 +256,7 @@ mod tests {
     #[test]
     fn finishes_when_stopped() {
         struct Finish(mpsc::Sender<&'static str>);
-        impl Duty for Finish {
+        impl BackgroundTask for Finish {
             fn run(&mut self, _now: Now) -> Option<MonotonicMs> {
                 None
             }
@@ -264,22 +264,22 @@ mod tests {
                 self.0.send("finished").expect("the test listens");
             }
         }
-        let (sender, said) = mpsc::channel();
+        let (sender, reports) = mpsc::channel();
         let worker =
             Worker::start("test", Clock::start(), Waker::new(), Finish(sender), no_panic()).expect("started");
         worker.stop();
-        assert_eq!(said.try_recv(), Ok("finished"));
+        assert_eq!(reports.try_recv(), Ok("finished"));
     }
 
     #[test]
     fn a_panic_is_reported_with_the_name_of_the_thread() {
-        let (sender, said) = mpsc::channel();
+        let (sender, reports) = mpsc::channel();
         let sender = Mutex::new(sender);
         let on_panic: OnPanic = Arc::new(move |name, text| {
             sender.lock().send(format!("{name}: {text}")).expect("the test listens");
         });
-        let duty = |_now: Now| -> Option<MonotonicMs> { panic!("cannot go on") };
-        let _worker = Worker::start("doomed", Clock::start(), Waker::new(), duty, on_panic).expect("started");
-        assert_eq!(said.recv_timeout(PATIENCE).as_deref(), Ok("doomed: cannot go on"));
+        let task = |_now: Now| -> Option<MonotonicMs> { panic!("cannot go on") };
+        let _worker = Worker::start("doomed", Clock::start(), Waker::new(), task, on_panic).expect("started");
+        assert_eq!(reports.recv_timeout(TIMEOUT).as_deref(), Ok("doomed: cannot go on"));
     }
 }

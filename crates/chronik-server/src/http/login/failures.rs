@@ -29,10 +29,10 @@ impl Failures {
     }
 
     /// Records the result of an attempt.
-    pub(super) fn note(&mut self, claimed: Visitor, is_right: bool, now: MonotonicMs) {
+    pub(super) fn record(&mut self, claimed: Visitor, is_correct: bool, now: MonotonicMs) {
         self.0.retain(|_, (_, last_at)| now.since_ms(*last_at) < KEPT_MS);
         let count = self.0.remove(&claimed).map_or(0, |(count, _)| count);
-        if is_right {
+        if is_correct {
             return;
         }
         if PAIRS_MAX <= self.0.len()
@@ -56,19 +56,19 @@ mod tests {
         let pair = |name: &str| Visitor { principal: Principal::user(name), address: [127, 0, 0, 1].into() };
         let (mut failures, now) = (Failures::default(), MonotonicMs(0));
         let fail = |_| {
-            failures.note(pair("alice"), false, now);
+            failures.record(pair("alice"), false, now);
             failures.wait_ms(&pair("alice"), now).unwrap_or(0) / 1_000
         };
         assert_eq!((0..12).map(fail).collect::<Vec<_>>(), [0, 0, 0, 0, 1, 2, 4, 8, 16, 32, 60, 60]);
         for number in 0..PAIRS_MAX + 10 {
-            failures.note(pair(&number.to_string()), false, now);
+            failures.record(pair(&number.to_string()), false, now);
         }
         assert_eq!(
             (failures.0.len(), failures.wait_ms(&pair("alice"), now)),
             (PAIRS_MAX, Some(PAUSE_MS_MAX))
         );
         assert_eq!(failures.wait_ms(&pair("alice"), MonotonicMs(PAUSE_MS_MAX)), None);
-        failures.note(pair("alice"), true, now);
+        failures.record(pair("alice"), true, now);
         assert_eq!(failures.wait_ms(&pair("alice"), now), None);
     }
 }

@@ -38,7 +38,7 @@ pub(super) struct Logins {
     /// The console with the node's own privileges. It serves no requests; the users' consoles are derived from it.
     root: Console,
     keys: Option<NodeKeys>,
-    takes_clear_text: bool,
+    allows_clear_text: bool,
     checks: Arc<Semaphore>,
     failures: Mutex<Failures>,
     sessions: Mutex<Sessions<Arc<Console>>>,
@@ -55,13 +55,13 @@ impl Logins {
         telemetry: &Arc<Telemetry>,
         root: Console,
         keys: Option<NodeKeys>,
-        takes_clear_text: bool,
+        allows_clear_text: bool,
     ) -> Self {
         Self {
             telemetry: Arc::clone(telemetry),
             root,
             keys,
-            takes_clear_text,
+            allows_clear_text,
             checks: Arc::new(Semaphore::new(CHECKS_MAX)),
             failures: Mutex::default(),
             sessions: Mutex::new(Sessions::new()),
@@ -70,7 +70,7 @@ impl Logins {
 
     /// The reason passwords are not accepted over this connection, if any.
     pub(super) fn obstacle(&self, caller: Caller) -> Option<&'static str> {
-        (!caller.is_encrypted && !caller.address.is_loopback() && !self.takes_clear_text).then_some(
+        (!caller.is_encrypted && !caller.address.is_loopback() && !self.allows_clear_text).then_some(
             "A password would cross the network in clear text. Use https:// where the node has a certificate \
              (CHRONIK_TLS_CERT), or a tunnel by ssh. In a network that you trust, set CHRONIK_CONSOLE=read on the node.",
         )
@@ -107,7 +107,7 @@ impl Logins {
                 Arc::new(self.root.for_visitor(visitor.principal.to_string(), security))
             }
         };
-        let (key, began_at) = (Key::draw().ok_or_else(failed)?, self.telemetry.clock().monotonic());
+        let (key, began_at) = (Key::generate().ok_or_else(failed)?, self.telemetry.clock().monotonic());
         let session = Arc::new(Session { key, visitor, view, credentials, began_at });
         self.sessions.lock().add(&session);
         Ok(session)
@@ -126,13 +126,13 @@ impl Logins {
             return Err(Answer::refusal(429, &reason));
         }
         let credentials = self.credentials(&claimed);
-        let proved = password::check(&node.broker, clock, &login, caller.address).await;
-        let proved = proved.map_err(|password::Unchecked| {
+        let authenticated = password::check(&node.broker, clock, &login, caller.address).await;
+        let authenticated = authenticated.map_err(|password::Unchecked| {
             Answer::refusal(503, "This node is too busy to check the password; try again.")
         })?;
-        let is_right = proved.as_ref() == Some(&claimed.principal);
-        self.failures.lock().note(claimed.clone(), is_right, clock.monotonic());
-        if is_right {
+        let is_correct = authenticated.as_ref() == Some(&claimed.principal);
+        self.failures.lock().record(claimed.clone(), is_correct, clock.monotonic());
+        if is_correct {
             Ok((claimed, credentials))
         } else {
             Err(Answer::refusal(401, "The user or the password is wrong."))
@@ -148,7 +148,7 @@ impl Logins {
     }
 
     /// Whether a session is still valid.
-    pub(super) fn holds(&self, key: &Key) -> bool {
+    pub(super) fn is_valid(&self, key: &Key) -> bool {
         self.find(|session| session.key == *key).is_some()
     }
 
@@ -158,8 +158,8 @@ impl Logins {
     }
 
     /// Finds a session. Ends it instead if its user was deleted or the password has changed.
-    fn find(&self, is_it: impl Fn(&Session) -> bool) -> Option<Arc<Session>> {
-        let session = self.sessions.lock().find(self.telemetry.clock().monotonic(), is_it)?;
+    fn find(&self, matches: impl Fn(&Session) -> bool) -> Option<Arc<Session>> {
+        let session = self.sessions.lock().find(self.telemetry.clock().monotonic(), matches)?;
         if session.credentials != self.credentials(&session.visitor) {
             self.log_out(&session.key);
             return None;
@@ -180,19 +180,22 @@ mod tests {
     use chronik_console::{Access, Entry};
 
     use super::*;
-    use crate::http::site::NoNode;
+    use crate::http::site::StandaloneEnvironment;
     use chronik_net::Clock;
 
     #[test]
     fn passwords_need_tls_or_loopback_unless_the_operator_allows_clear_text() {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-        let status = |address: &str, is_encrypted, takes_clear_text| {
+        let status = |address: &str, is_encrypted, allows_clear_text| {
             let bootstrap =
                 Bootstrap { addresses: Vec::new(), origin: String::new(), security: Arc::default() };
-            let root =
-                Console::new(Entry { bootstrap, node: None }, Access::Read, Arc::new(NoNode(Clock::start())));
+            let root = Console::new(
+                Entry { bootstrap, node: None },
+                Access::Read,
+                Arc::new(StandaloneEnvironment(Clock::start())),
+            );
             let logins =
-                Arc::new(Logins::new(&Telemetry::new(Clock::start(), 1), root, None, takes_clear_text));
+                Arc::new(Logins::new(&Telemetry::new(Clock::start(), 1), root, None, allows_clear_text));
             let caller =
                 Caller { address: address.parse().unwrap(), port: 9644, is_encrypted, is_node: false };
             let login = PlainLogin { user: "alice".to_owned(), password: "hers".into() };

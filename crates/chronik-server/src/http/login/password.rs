@@ -41,11 +41,11 @@ pub(super) async fn check(
     let mut is_checked = true;
     for frame in frames {
         let frame = frame.map_err(|_| Unchecked)?;
-        let (sender, answer) = oneshot::channel();
+        let (sender, response) = oneshot::channel();
         let request = BytesMut::from(frame.get(FRAME_LENGTH_BYTES..).ok_or(Unchecked)?);
         // The result is read from the connection afterwards.
         broker.handle(clock.now(), &connection, request, Box::new(move |reply| drop(sender.send(reply))));
-        is_checked &= matches!(answer.await, Ok(Reply::Response(_) | Reply::Last(..)));
+        is_checked &= matches!(response.await, Ok(Reply::Response(_) | Reply::Last(..)));
     }
     let principal =
         connection.is_authenticated(clock.monotonic()).then(|| Principal::clone(&connection.principal()));

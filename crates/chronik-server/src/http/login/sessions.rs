@@ -54,19 +54,19 @@ impl<View> Sessions<View> {
     pub(super) fn find(
         &mut self,
         now: MonotonicMs,
-        is_it: impl Fn(&Session<View>) -> bool,
+        matches: impl Fn(&Session<View>) -> bool,
     ) -> Option<Arc<Session<View>>> {
         self.0.retain(|(session, used_at)| {
             now.since_ms(*used_at) < IDLE_MS_MAX && now.since_ms(session.began_at) < AGE_MS_MAX
         });
-        let session = self.take(is_it)?;
+        let session = self.take(matches)?;
         self.0.push((Arc::clone(&session), now));
         Some(session)
     }
 
     /// Ends a session.
-    pub(super) fn take(&mut self, is_it: impl Fn(&Session<View>) -> bool) -> Option<Arc<Session<View>>> {
-        let place = self.0.iter().position(|(session, _)| is_it(session))?;
+    pub(super) fn take(&mut self, matches: impl Fn(&Session<View>) -> bool) -> Option<Arc<Session<View>>> {
+        let place = self.0.iter().position(|(session, _)| matches(session))?;
         Some(self.0.remove(place).0)
     }
 }
@@ -79,7 +79,7 @@ mod tests {
 
     fn add(sessions: &mut Sessions<usize>, name: &str, view: usize) {
         let visitor = Visitor { principal: Principal::user(name), address: [127, 0, 0, 1].into() };
-        let key = Key::draw().unwrap();
+        let key = Key::generate().unwrap();
         sessions.add(&Arc::new(Session {
             key,
             visitor,

@@ -37,7 +37,7 @@ fn duplicate_socket(link: &Path) -> Option<OwnedFd> {
     if !std::fs::read_link(link).ok()?.to_str()?.starts_with("socket:") {
         return None;
     }
-    // SAFETY: the number is not -1, and it is used only to duplicate the descriptor. If its owner has closed it meanwhile, that fails
+    // SAFETY: the number is not -1, and it is used only to duplicate the descriptor. If its owner has already closed it, that fails
     // or duplicates another descriptor; the caller identifies the duplicate by its own address before acting on it.
     unsafe { BorrowedFd::borrow_raw(number) }.try_clone_to_owned().ok()
 }
