@@ -817,7 +817,7 @@ fn one_secret_secures_nodes_and_clients() {
         format!("required Enforced admin {scram}+PLAIN {scram}")
     );
     let transition = config(&[], &[secret, ("CHRONIK_SECURITY", "transition")], None);
-    let audit_only = chronik_broker::config::Authorization::Rehearsed;
+    let audit_only = chronik_broker::config::Authorization::AuditOnly;
     assert_eq!(security_summary(&transition), format!("optional {audit_only:?} admin {scram}+PLAIN {scram}"));
     assert!(transition.listener_settings().unwrap()[0].is_lenient);
     let off = config(&[], &[secret, ("CHRONIK_SECURITY", "off")], None);
