@@ -1,4 +1,5 @@
-//! The cluster heals and balances itself: what calls for it, what it waits for, and what it leaves alone.
+//! Automatic re-replication and rebalancing: the events that trigger them, the conditions that delay them, and the
+//! assignments that they leave unchanged.
 
 mod racks;
 
@@ -34,10 +35,10 @@ use crate::config::{BrokerConfig, ClusterNode};
 use crate::{PeerCallback, PeerChannel, PeerClient, PeerError};
 
 const MINUTE_MS: u64 = 60_000;
-/// How often the controller looks here, as it does when something has changed.
+/// The interval at which these tests run the controller. It matches the controller's own interval after a change.
 const LOOK_MS: u64 = 500;
 
-/// Broker 1 of a cluster in which topics are to have three replicas.
+/// Broker 1 as the only member of a cluster whose default replication factor is 3.
 fn alone() -> Fixture {
     let node = ClusterNode { id: NodeId(1), host: "h".to_owned(), kafka_port: 2, raft_port: 1 };
     let config =
@@ -48,7 +49,7 @@ fn alone() -> Fixture {
     fixture
 }
 
-/// The same with brokers up to this one, none of which has joined later than the first topic.
+/// A cluster of brokers 1 to `count`, which all joined before any user topic was created.
 fn brokers(count: i32) -> Fixture {
     let fixture = alone();
     for id in 2..=count {
@@ -75,7 +76,7 @@ fn run(fixture: &Fixture) {
     fixture.broker.controller.run(fixture.broker.cluster.clock.now());
 }
 
-/// Makes a topic of the usual number of replicas.
+/// Creates a topic with the default replication factor.
 fn create(fixture: &Fixture, name: &str, num_partitions: i32) {
     let topic = CreatableTopic {
         name: name.to_owned(),
@@ -88,7 +89,8 @@ fn create(fixture: &Fixture, name: &str, num_partitions: i32) {
     assert_eq!(response.topics[0].error_code, 0, "{response:?}");
 }
 
-/// Time passes, and whoever is in service copies what it is given, if anybody does.
+/// Advances time while running the controller. Active replicas join the ISR and finished reassignments complete. If
+/// `syncs_finish` is false, replicas in their initial sync never catch up.
 fn live(fixture: &Fixture, ms: u64, copies: bool) {
     for _ in 0..ms / LOOK_MS {
         fixture.pass(LOOK_MS);
@@ -112,14 +114,14 @@ fn live(fixture: &Fixture, ms: u64, copies: bool) {
     }
 }
 
-/// The replicas of a topic's partitions.
+/// The replica list of each partition of a topic.
 fn lists(fixture: &Fixture, topic: &str) -> Vec<Vec<i32>> {
     let image = fixture.image();
     let partitions = image.topic(topic).unwrap().partitions();
     partitions.map(|(_, state)| state.replicas.iter().map(|node| node.get()).collect()).collect()
 }
 
-/// How many replicas and leads nodes have.
+/// The number of replicas and of preferred leaderships on each of `nodes`.
 fn shares(fixture: &Fixture, nodes: &[i32]) -> Vec<(usize, usize)> {
     let lists: Vec<Vec<i32>> =
         fixture.image().topics().flat_map(|topic| lists(fixture, &topic.name)).collect();
@@ -146,7 +148,7 @@ fn unfence(fixture: &Fixture, id: i32) {
     fixture.metadata.hear(LivenessChange::Returned { node: NodeId(id) });
 }
 
-/// What an operator asks for; `None` cancels.
+/// Reassigns partition 0 as an operator would. `None` cancels the reassignment.
 fn reassign(fixture: &Fixture, topic: &str, replicas: Option<&[i32]>) {
     let partitions =
         vec![ReassignablePartition { partition_index: 0, replicas: replicas.map(<[i32]>::to_vec) }];
@@ -157,12 +159,12 @@ fn reassign(fixture: &Fixture, topic: &str, replicas: Option<&[i32]>) {
 }
 
 #[test]
-fn topics_that_were_made_too_early_get_their_replicas_when_nodes_join() {
+fn under_replicated_topics_gain_replicas_as_nodes_join() {
     let fixture = alone();
     create(&fixture, "early", 3);
     assert_eq!(lists(&fixture, "early"), [[1], [1], [1]]);
     live(&fixture, MINUTE_MS, true);
-    assert_eq!(lists(&fixture, "early"), [[1], [1], [1]], "there is nobody else");
+    assert_eq!(lists(&fixture, "early"), [[1], [1], [1]], "no other broker exists");
     join(&fixture, 2);
     live(&fixture, 5_000, true);
     assert_eq!(lists(&fixture, "early"), [[1, 2], [1, 2], [1, 2]]);
@@ -174,15 +176,15 @@ fn topics_that_were_made_too_early_get_their_replicas_when_nodes_join() {
     assert_eq!(
         shares(&fixture, &[1, 2, 3]).iter().map(|share| share.1).max(),
         Some(2),
-        "leads are shared too"
+        "leaderships are balanced too"
     );
     let image = fixture.image();
     live(&fixture, 10 * MINUTE_MS, true);
-    assert_eq!(fixture.image(), image, "from then on nothing moves");
+    assert_eq!(fixture.image(), image, "a balanced cluster stays unchanged");
 }
 
 #[test]
-fn a_number_of_replicas_that_an_operator_has_chosen_stays() {
+fn a_replication_factor_set_by_manual_reassignment_is_kept() {
     let fixture = brokers(3);
     create(&fixture, "chosen", 1);
     reassign(&fixture, "chosen", Some(&[2, 1]));
@@ -194,12 +196,12 @@ fn a_number_of_replicas_that_an_operator_has_chosen_stays() {
     assert_eq!(response.results[0].error_code, 0, "{response:?}");
     live(&fixture, 5 * MINUTE_MS, true);
     let counts: Vec<usize> = lists(&fixture, "chosen").iter().map(Vec::len).collect();
-    assert_eq!(counts, [2, 2, 2], "partitions that are added later have as many");
+    assert_eq!(counts, [2, 2, 2], "new partitions get the same replication factor");
 }
 
-/// Every other partition has node 3 alone in sync, and there is nobody to copy from while that is away.
+/// Every other partition has only node 3 in its ISR, so it has no source replica while node 3 is offline.
 #[test]
-fn partitions_without_a_leader_hold_up_no_others() {
+fn leaderless_partitions_do_not_block_re_replication_of_others() {
     let fixture = brokers(4);
     create(&fixture, "half", 80);
     let topic = fixture.image().topic("half").cloned().unwrap();
@@ -218,14 +220,14 @@ fn partitions_without_a_leader_hold_up_no_others() {
         if is_lost(place, before) {
             assert_eq!(list, before, "partition {place} waits for node 3");
         } else {
-            assert!(!list.contains(&3), "partition {place} has got another replica: {list:?}");
+            assert!(!list.contains(&3), "partition {place} has a replacement replica: {list:?}");
         }
     }
     assert_eq!(fixture.image().moving_count(), 0);
 }
 
 #[test]
-fn nothing_changes_where_nobody_can_take_the_place_of_a_node_that_is_gone() {
+fn assignments_are_unchanged_if_no_node_can_replace_an_offline_one() {
     let fixture = brokers(3);
     create(&fixture, "in-turn", 6);
     let before = lists(&fixture, "in-turn");
@@ -238,13 +240,13 @@ fn nothing_changes_where_nobody_can_take_the_place_of_a_node_that_is_gone() {
 }
 
 #[test]
-fn others_take_the_place_of_a_node_that_stays_away() {
+fn replicas_of_a_node_that_stays_offline_are_moved_to_other_nodes() {
     let fixture = brokers(4);
     create(&fixture, "kept", 4);
     let before = lists(&fixture, "kept");
     fence(&fixture, 3);
     live(&fixture, 14 * MINUTE_MS, true);
-    assert_eq!(lists(&fixture, "kept"), before, "it may only restart");
+    assert_eq!(lists(&fixture, "kept"), before, "node 3 may only be restarting");
     live(&fixture, 3 * MINUTE_MS, true);
     assert_eq!(shares(&fixture, &[3]), [(0, 0)]);
     assert!(lists(&fixture, "kept").iter().all(|list| list.len() == 3));
@@ -253,37 +255,37 @@ fn others_take_the_place_of_a_node_that_stays_away() {
     assert_eq!(shares(&fixture, &[3]), [(0, 0)]);
     live(&fixture, 2 * MINUTE_MS, true);
     let counts: BTreeSet<usize> = shares(&fixture, &[1, 2, 3, 4]).iter().map(|share| share.0).collect();
-    assert!(counts.len() <= 2 && !counts.contains(&0), "it has its share again: {counts:?}");
+    assert!(counts.len() <= 2 && !counts.contains(&0), "node 3 has its share again: {counts:?}");
 }
 
 #[test]
-fn a_node_that_is_back_before_the_copy_is_whole_keeps_its_replicas() {
+fn a_node_that_returns_before_re_replication_finishes_keeps_its_replicas() {
     let fixture = brokers(4);
     create(&fixture, "kept", 4);
     let before = lists(&fixture, "kept");
     fence(&fixture, 3);
     live(&fixture, 16 * MINUTE_MS, false);
-    assert_eq!(fixture.image().moving_count(), 4, "three of these, and the first topic");
+    assert_eq!(fixture.image().moving_count(), 4, "three partitions of `kept`, and `__meta`");
     unfence(&fixture, 3);
     live(&fixture, 10_000, false);
     assert_eq!((lists(&fixture, "kept"), fixture.image().moving_count()), (before, 0));
 }
 
-/// Until something else happens.
+/// The cancellation holds until the next event.
 #[test]
-fn what_an_operator_cancels_is_left_alone() {
+fn a_move_cancelled_by_an_operator_is_not_restarted() {
     let fixture = brokers(4);
     create(&fixture, "kept", 1);
     let before = lists(&fixture, "kept");
     fence(&fixture, 3);
     live(&fixture, 16 * MINUTE_MS, false);
-    assert_eq!(fixture.image().moving_count(), 2, "this and the first topic");
+    assert_eq!(fixture.image().moving_count(), 2, "`kept` and `__meta`");
     reassign(&fixture, "kept", None);
     live(&fixture, 30 * MINUTE_MS, false);
     assert_eq!((lists(&fixture, "kept"), fixture.image().moving_count()), (before, 1));
 }
 
-/// Five brokers. After the event the replicas of node 3 are being moved, and an operator has cancelled the move of the topic `kept`.
+/// Five brokers. `event` starts moving replicas off node 3, and an operator then cancels the move of the topic `kept`.
 fn with_cancelled_move(event: impl Fn(&Fixture)) -> Fixture {
     let fixture = brokers(5);
     create_led(&fixture, "kept", [1, 0, 0]);
@@ -304,7 +306,7 @@ fn third_leaves(fixture: &Fixture) {
 }
 
 #[test]
-fn a_cancelled_move_stays_cancelled_when_the_other_moves_end() {
+fn a_cancelled_move_stays_cancelled_when_the_other_moves_finish() {
     for event in [third_is_gone, third_leaves] {
         let fixture = with_cancelled_move(event);
         live(&fixture, 30 * MINUTE_MS, true);
@@ -314,7 +316,7 @@ fn a_cancelled_move_stays_cancelled_when_the_other_moves_end() {
 }
 
 #[test]
-fn a_cancelled_move_stays_cancelled_when_another_removal_ends() {
+fn a_cancelled_move_stays_cancelled_when_another_decommission_finishes() {
     let fixture = with_cancelled_move(|fixture| {
         set(fixture, NODES_LEAVING_CONFIG, "3,5");
         live(fixture, 5_000, false);
@@ -325,7 +327,7 @@ fn a_cancelled_move_stays_cancelled_when_another_removal_ends() {
 }
 
 #[test]
-fn a_cancelled_move_stays_cancelled_although_an_earlier_controller_began_it() {
+fn a_cancelled_move_stays_cancelled_if_an_earlier_controller_started_it() {
     let fixture = brokers(4);
     create_led(&fixture, "kept", [1, 0, 0]);
     third_leaves(&fixture);
@@ -337,7 +339,7 @@ fn a_cancelled_move_stays_cancelled_although_an_earlier_controller_began_it() {
 }
 
 #[test]
-fn a_cancelled_move_begins_again_with_the_next_event() {
+fn a_cancelled_move_restarts_at_the_next_event() {
     let joins: fn(&Fixture) = |fixture| join(fixture, 6);
     let is_asked_for = |fixture: &Fixture| set(fixture, NODES_JOINING_CONFIG, "1");
     let fifth_is_gone = |fixture: &Fixture| fence(fixture, 5);
@@ -352,14 +354,14 @@ fn a_cancelled_move_begins_again_with_the_next_event() {
 }
 
 #[test]
-fn a_node_that_joins_gets_its_share_when_all_are_there_and_nobody_else_moves_anything() {
+fn a_new_node_gets_its_share_once_it_is_stable_with_no_throttle_set_and_balancing_enabled() {
     let fixture = brokers(3);
     create(&fixture, "shared", 8);
     let before = fixture.image().topic("shared").cloned();
     let is_as_before = || fixture.image().topic("shared").cloned() == before;
     join(&fixture, 4);
     live(&fixture, MINUTE_MS - 5_000, true);
-    assert!(is_as_before(), "it may go again");
+    assert!(is_as_before(), "the new node may go offline again");
     fence(&fixture, 4);
     unfence(&fixture, 4);
     let throttled = "follower.replication.throttled.replicas";
@@ -369,7 +371,7 @@ fn a_node_that_joins_gets_its_share_when_all_are_there_and_nobody_else_moves_any
     };
     throttle("*");
     live(&fixture, 5 * MINUTE_MS, true);
-    assert!(is_as_before(), "an operator would never get rid of a throttle");
+    assert!(is_as_before(), "balancing would keep an operator from removing the throttle");
     throttle("");
     set(&fixture, "cluster.balance.enabled", "false");
     live(&fixture, 5 * MINUTE_MS, true);
@@ -377,11 +379,11 @@ fn a_node_that_joins_gets_its_share_when_all_are_there_and_nobody_else_moves_any
     set(&fixture, "cluster.balance.enabled", "true");
     live(&fixture, 5 * MINUTE_MS, true);
     let shares = shares(&fixture, &[1, 2, 3, 4]);
-    // 27 replicas and 9 leads.
+    // 27 replicas and 9 leaderships.
     assert!(shares.iter().all(|(held, led)| (6..=7).contains(held) && (2..=3).contains(led)), "{shares:?}");
 }
 
-/// Node 4 holds nothing, so that any plan would move replicas. Leads differ by 3, which is no event.
+/// Node 4 has no replicas, so any plan would move some. The leadership counts differ by 3, which triggers nothing.
 #[test]
 fn a_rolling_restart_moves_no_replica() {
     let fixture = brokers(4);
@@ -405,9 +407,10 @@ fn a_rolling_restart_moves_no_replica() {
     assert_ne!(placement(&fixture), before, "a plan changes this placement");
 }
 
-/// Else `--execute` would be refused, and `--verify` would never find that nothing is under way.
+/// Otherwise `kafka-reassign-partitions.sh --execute` would be rejected, and `--verify` would never find the cluster
+/// idle.
 #[test]
-fn a_node_that_joins_waits_for_its_share_until_the_move_of_an_operator_has_ended() {
+fn a_new_node_gets_its_share_only_after_a_manual_reassignment_finishes() {
     let fixture = brokers(3);
     let obstacle = || fixture.broker.controller.balance_status().obstacle;
     create(&fixture, "shared", 8);
@@ -426,21 +429,21 @@ fn a_node_that_joins_waits_for_its_share_until_the_move_of_an_operator_has_ended
 }
 
 #[test]
-fn a_node_that_is_to_leave_gives_everything_away() {
+fn a_decommissioned_node_hands_over_all_replicas() {
     let fixture = brokers(4);
     create(&fixture, "shared", 8);
     set(&fixture, NODES_LEAVING_CONFIG, "2");
     create(&fixture, "new", 4);
-    assert!(lists(&fixture, "new").iter().all(|list| !list.contains(&2)), "it gets nothing more");
+    assert!(lists(&fixture, "new").iter().all(|list| !list.contains(&2)), "node 2 gets no new replicas");
     live(&fixture, 3 * MINUTE_MS, true);
     let shares = shares(&fixture, &[1, 2, 3, 4]);
     assert_eq!(shares.iter().map(|share| share.0).collect::<Vec<_>>(), [13, 0, 13, 13]);
     assert!(shares.iter().all(|share| share.1 <= 5), "{shares:?}");
 }
 
-/// Node 4 is gone before its removal is asked for, so the removal changes no input of the plan that is under way.
+/// Node 4 is offline before its decommission is requested, so the decommission changes no input of the running plan.
 #[test]
-fn a_plan_under_way_does_not_wait_for_a_copy_to_a_dead_node_that_is_removed() {
+fn a_running_plan_does_not_wait_for_a_sync_to_an_offline_decommissioned_node() {
     let fixture = brokers(4);
     create(&fixture, "shared", 20);
     fence(&fixture, 4);
@@ -457,9 +460,9 @@ fn a_plan_under_way_does_not_wait_for_a_copy_to_a_dead_node_that_is_removed() {
     assert_eq!((fixture.image().moving_count(), shares(&fixture, &[4])), (0, vec![(0, 0)]));
 }
 
-/// The same where the dead node has had the partition before: a move to fewer replicas waits for all of them.
+/// As above, but the offline node already had a replica. A move to fewer replicas waits for all of its target replicas.
 #[test]
-fn a_plan_under_way_does_not_wait_for_a_move_that_keeps_a_dead_node_that_is_removed() {
+fn a_running_plan_does_not_wait_for_a_move_that_keeps_an_offline_decommissioned_node() {
     let fixture = brokers(4);
     create(&fixture, "shared", 20);
     create_led(&fixture, "other", [1, 0, 0]);
@@ -474,7 +477,7 @@ fn a_plan_under_way_does_not_wait_for_a_move_that_keeps_a_dead_node_that_is_remo
 }
 
 #[test]
-fn a_plan_is_under_way_until_its_copies_are_whole_although_another_node_is_gone() {
+fn a_plan_runs_until_its_syncs_finish_even_if_another_node_is_offline() {
     let fixture = brokers(5);
     create_led(&fixture, "kept", [1, 0, 0]);
     create_led(&fixture, "other", [1, 0, 0]);
@@ -487,13 +490,13 @@ fn a_plan_is_under_way_until_its_copies_are_whole_although_another_node_is_gone(
     assert_eq!(
         (status.cause, status.waiting_count),
         (Some(Cause::Gone(NodeId(3))), 0),
-        "no second plan waits"
+        "no second plan is queued"
     );
 }
 
-/// The copy to node 4 ends no move, as the dead node 5 is to get the partition too.
+/// The sync to node 4 does not complete the move, because the offline node 5 is a target replica too.
 #[test]
-fn a_dead_node_is_replaced_once_the_copy_that_was_under_way_is_whole() {
+fn an_offline_target_replica_is_replaced_once_the_running_sync_finishes() {
     let fixture = brokers(5);
     create_led(&fixture, "other", [1, 0, 0]);
     reassign(&fixture, "other", Some(&[5, 3, 4]));
@@ -506,7 +509,7 @@ fn a_dead_node_is_replaced_once_the_copy_that_was_under_way_is_whole() {
 }
 
 #[test]
-fn a_move_that_an_operator_has_just_replaced_is_not_taken_back() {
+fn a_move_that_an_operator_has_just_replaced_is_not_reverted() {
     let fixture = brokers(5);
     create_led(&fixture, "kept", [1, 0, 0]);
     fence(&fixture, 3);
@@ -520,14 +523,15 @@ fn a_move_that_an_operator_has_just_replaced_is_not_taken_back() {
         fixture.pass(LOOK_MS);
         run(&fixture);
     }
-    assert!(fixture.metadata.overtaking.lock().is_none(), "the controller has proposed the way back");
+    assert!(fixture.metadata.overtaking.lock().is_none(), "the controller proposed the revert");
     live(&fixture, 10_000, true);
     assert_eq!(lists(&fixture, "kept"), [[4, 5, 1]]);
 }
 
-/// Node 5 is due to get its share from all others, and the moves from node 2 would be taken back as soon as they began.
+/// Node 5 is due to get replicas from all other nodes, and the moves from node 2 would be reverted as soon as they
+/// started.
 #[test]
-fn no_replica_goes_to_and_fro_while_a_node_settles_whose_removal_is_taken_back() {
+fn no_replica_moves_back_and_forth_while_a_node_settles_after_a_cancelled_decommission() {
     let fixture = brokers(4);
     create(&fixture, "shared", 80);
     set(&fixture, NODES_LEAVING_CONFIG, "2");
@@ -549,9 +553,10 @@ fn no_replica_goes_to_and_fro_while_a_node_settles_whose_removal_is_taken_back()
     assert!(shares.iter().all(|(held, _)| (48..=49).contains(held)), "{shares:?}");
 }
 
-/// The removal is taken back with copies under way, and while it rests, as a removal that lacks room does.
+/// The decommission is cancelled once with syncs in progress, and once while it is paused, as it would be without disk
+/// space.
 #[test]
-fn a_node_whose_removal_is_taken_back_keeps_its_replicas_and_gets_its_share_again() {
+fn a_node_whose_decommission_is_cancelled_keeps_its_replicas_and_regains_its_share() {
     for is_resting in [false, true] {
         let fixture = brokers(4);
         create(&fixture, "shared", 80);
@@ -567,7 +572,7 @@ fn a_node_whose_removal_is_taken_back_keeps_its_replicas_and_gets_its_share_agai
         let held =
             || -> Vec<bool> { lists(&fixture, "shared").iter().map(|list| list.contains(&2)).collect() };
         let before = held();
-        assert!((1..45).contains(&shares(&fixture, &[2])[0].0), "the removal is midway");
+        assert!((1..45).contains(&shares(&fixture, &[2])[0].0), "the decommission is partly done");
         unset(&fixture, NODES_LEAVING_CONFIG);
         set(&fixture, "cluster.balance.enabled", "true");
         live(&fixture, LOOK_MS, false);
@@ -575,20 +580,20 @@ fn a_node_whose_removal_is_taken_back_keeps_its_replicas_and_gets_its_share_agai
         assert_eq!(held(), before, "node 2 keeps its replicas while it settles");
         live(&fixture, 3 * MINUTE_MS, true);
         let shares = shares(&fixture, &[1, 2, 3, 4]);
-        // 243 replicas and 81 leads.
+        // 243 replicas and 81 leaderships.
         let is_even = |(held, led): &(usize, usize)| (60..=61).contains(held) && (20..=21).contains(led);
         assert!(shares.iter().all(is_even), "{shares:?}");
     }
 }
 
-/// A cluster whose nodes have all lost power forgets nothing of that: whoever has joined gets its share, also where it had a part of it.
+/// The pending rebalance survives a power loss of all nodes, even if the new node already had part of its share.
 #[test]
-fn a_node_that_has_joined_gets_its_share_although_all_nodes_restart() {
+fn a_new_node_gets_its_share_after_all_nodes_restart() {
     for waits_ms in [MINUTE_MS / 2, MINUTE_MS + 5_000] {
         let fixture = brokers(3);
         create(&fixture, "shared", 40);
         join(&fixture, 4);
-        // Nothing is copied until then.
+        // No initial sync finishes before the restart.
         live(&fixture, waits_ms, false);
         let fixture = fixture.restart();
         live(&fixture, 5 * MINUTE_MS, true);
@@ -596,11 +601,12 @@ fn a_node_that_has_joined_gets_its_share_although_all_nodes_restart() {
         // 123 replicas.
         assert!(shares.iter().all(|(held, _)| (30..=31).contains(held)), "{shares:?}");
         let all = ConfigResource::BrokerDefault;
-        assert_eq!(fixture.image().config(&all, NODES_JOINING_CONFIG), None, "it has it");
+        assert_eq!(fixture.image().config(&all, NODES_JOINING_CONFIG), None, "the rebalance is complete");
     }
 }
 
-/// Brokers that say how full their disks are, in percent, and that each partition of the topic `sized` takes 4 % of one.
+/// Mock brokers that report their disk usage, given in percent. Each partition of the topic `sized` takes 4 % of a
+/// disk.
 struct Disks(Mutex<BTreeMap<NodeId, i64>>);
 
 impl PeerClient for Disks {
@@ -614,7 +620,7 @@ impl PeerClient for Disks {
     ) {
         if lane == PeerChannel::Disks {
             let Some(full_percent) = self.0.lock().get(&to).copied() else {
-                return done(Err(PeerError("no answer".to_owned())));
+                return done(Err(PeerError("no response".to_owned())));
             };
             let total_bytes = 1_000_000_000;
             let sized = |partition_index| DescribeLogDirsPartition {
@@ -635,7 +641,7 @@ impl PeerClient for Disks {
 }
 
 #[test]
-fn a_disk_that_is_nearly_full_gets_no_share_until_an_operator_asks_again() {
+fn a_node_with_a_nearly_full_disk_gets_no_replicas_until_an_operator_requests_a_rebalance() {
     let disks =
         Arc::new(Disks(Mutex::new([(2, 10), (3, 10), (4, 81)].map(|(id, full)| (NodeId(id), full)).into())));
     let fixture = brokers(3).killed(Arc::clone(&disks) as Arc<dyn PeerClient>);
@@ -645,11 +651,11 @@ fn a_disk_that_is_nearly_full_gets_no_share_until_an_operator_asks_again() {
     assert_eq!(shares(&fixture, &[4]), [(0, 0)]);
     disks.0.lock().insert(NodeId(4), 20);
     live(&fixture, 5 * MINUTE_MS, true);
-    assert_eq!(shares(&fixture, &[4]), [(0, 0)], "it acts on events only");
+    assert_eq!(shares(&fixture, &[4]), [(0, 0)], "only events trigger a rebalance");
     set(&fixture, NODES_JOINING_CONFIG, "4");
     live(&fixture, 5 * MINUTE_MS, true);
     assert!((6..=7).contains(&shares(&fixture, &[4])[0].0), "{:?}", lists(&fixture, "shared"));
-    // The safety of records counts for more, as long as there is room at all.
+    // Re-replication protects data, so it accepts fuller disks as long as they have any space.
     for (full_percent, is_replaced) in [(96, false), (90, true)] {
         let fixture = brokers(4).killed(Arc::clone(&disks) as Arc<dyn PeerClient>);
         disks.0.lock().insert(NodeId(4), full_percent);
@@ -662,28 +668,28 @@ fn a_disk_that_is_nearly_full_gets_no_share_until_an_operator_asks_again() {
     }
 }
 
-/// The broker that accepts a removal has no reports of disks.
+/// The broker that accepts a decommission request has no disk reports.
 #[test]
-fn a_node_that_is_to_leave_keeps_its_replicas_until_another_has_room() {
+fn a_decommissioned_node_keeps_its_replicas_until_another_node_has_disk_space() {
     let (fixture, disks) = with_fourth_disk(96);
     live(&fixture, MINUTE_MS, true);
     set(&fixture, NODES_LEAVING_CONFIG, "3");
     live(&fixture, 5 * MINUTE_MS, true);
     let kept = lists(&fixture, "sized").iter().filter(|list| list.contains(&3)).count();
     assert_eq!((kept, held_by_fourth(&fixture)), (2, 6), "only node 4 could take these two");
-    assert!(fixture.image().leaving().contains(&NodeId(3)), "the wish stays");
+    assert!(fixture.image().leaving().contains(&NodeId(3)), "the decommission stays pending");
     disks.0.lock().insert(NodeId(4), 20);
     live(&fixture, 5 * MINUTE_MS, true);
     assert!(fixture.image().member(NodeId(3)).is_none(), "{:?}", lists(&fixture, "sized"));
 }
 
-/// What `/cluster` tells as `waits_because`.
+/// The value that `/cluster` reports as `waits_because`.
 fn waits_because(fixture: &Fixture) -> String {
     fixture.broker.controller.balance_status().obstacle.unwrap_or_default()
 }
 
 #[test]
-fn a_removal_without_room_tells_why_it_waits() {
+fn a_decommission_without_disk_space_reports_why_it_waits() {
     let (fixture, disks) = with_fourth_disk(96);
     live(&fixture, MINUTE_MS, true);
     set(&fixture, NODES_LEAVING_CONFIG, "3");
@@ -698,7 +704,7 @@ fn a_removal_without_room_tells_why_it_waits() {
 }
 
 #[test]
-fn healing_without_enough_nodes_tells_why_it_waits() {
+fn re_replication_without_enough_nodes_reports_why_it_waits() {
     let fixture = brokers(3);
     create(&fixture, "kept", 6);
     third_is_gone(&fixture);
@@ -713,7 +719,7 @@ fn healing_without_enough_nodes_tells_why_it_waits() {
 }
 
 #[test]
-fn healing_without_a_leader_tells_why_it_waits() {
+fn re_replication_without_a_leader_reports_why_it_waits() {
     let fixture = brokers(4);
     create_led(&fixture, "kept", [0, 0, 1]);
     let topic = fixture.image().topic("kept").cloned().unwrap();
@@ -725,9 +731,9 @@ fn healing_without_a_leader_tells_why_it_waits() {
     assert!(told.starts_with("node 3 is gone, with 1 partition left: there is no leader"), "{told}");
 }
 
-/// Nodes 1 and 2 have everything, so that an unclean election would be the wrong advice.
+/// Nodes 1 and 2 have all records, so suggesting an unclean election would be wrong.
 #[test]
-fn a_move_to_a_dead_node_alone_is_told_to_be_an_operators() {
+fn a_manual_move_to_only_an_offline_node_is_reported_as_a_manual_reassignment() {
     let fixture = brokers(4);
     create_led(&fixture, "kept", [1, 0, 0]);
     fence(&fixture, 3);
@@ -738,7 +744,7 @@ fn a_move_to_a_dead_node_alone_is_told_to_be_an_operators() {
 }
 
 #[test]
-fn a_removal_tells_that_it_waits_for_an_operator() {
+fn a_decommission_reports_that_it_waits_for_an_operator() {
     let fixture = with_cancelled_move(third_leaves);
     let is_told = |reason: &str| {
         let told = waits_because(&fixture);
@@ -759,9 +765,9 @@ fn a_removal_tells_that_it_waits_for_an_operator() {
     assert_eq!(waits_because(&fixture), "");
 }
 
-/// Topics of a single node lack replicas for good, and internal topics shrink with their cluster.
+/// Topics on a single node are permanently under-replicated, and internal topics shrink with their cluster.
 #[test]
-fn a_small_cluster_tells_of_no_wait() {
+fn a_small_cluster_reports_no_stall() {
     let fixture = alone();
     create(&fixture, "early", 3);
     live(&fixture, MINUTE_MS, true);
@@ -780,7 +786,7 @@ fn a_small_cluster_tells_of_no_wait() {
     assert!(fixture.image().member(NodeId(3)).is_none());
 }
 
-/// Four brokers with the topic `sized`. The disk of broker 4 is this full, and the others have room.
+/// Four brokers with the topic `sized`. The disk of broker 4 is `full_percent` full, and the others have free space.
 fn with_fourth_disk(full_percent: i64) -> (Fixture, Arc<Disks>) {
     let fills = [(2, 30), (3, 30), (4, full_percent)].map(|(id, full)| (NodeId(id), full));
     let disks = Arc::new(Disks(Mutex::new(fills.into())));
@@ -794,21 +800,21 @@ fn held_by_fourth(fixture: &Fixture) -> usize {
 }
 
 #[test]
-fn a_disk_that_stays_full_is_relieved_once_although_reports_are_late() {
+fn a_disk_that_stays_full_is_relieved_once_even_if_reports_lag() {
     let (fixture, disks) = with_fourth_disk(85);
     live(&fixture, 9 * MINUTE_MS, true);
-    assert_eq!(held_by_fourth(&fixture), 6, "retention may make room");
+    assert_eq!(held_by_fourth(&fixture), 6, "retention may still free space");
     live(&fixture, 3 * MINUTE_MS, true);
     assert_eq!(held_by_fourth(&fixture), 3, "from 85 % to 73 %");
     live(&fixture, 5 * MINUTE_MS, true);
-    assert_eq!(held_by_fourth(&fixture), 3, "the broker still reports what it had");
+    assert_eq!(held_by_fourth(&fixture), 3, "the broker still reports its old usage");
     disks.0.lock().insert(NodeId(4), 73);
     live(&fixture, 20 * MINUTE_MS, true);
-    assert_eq!(held_by_fourth(&fixture), 3, "no replica comes back to even out counts");
+    assert_eq!(held_by_fourth(&fixture), 3, "no replica moves back to balance the counts");
 }
 
 #[test]
-fn a_disk_is_left_alone_up_to_80_percent_after_a_dip_and_without_reports() {
+fn no_replica_leaves_a_disk_at_80_percent_after_a_dip_or_without_reports() {
     let (fixture, disks) = with_fourth_disk(80);
     for (full_percent, minutes) in [(80, 12), (85, 8), (78, 2), (85, 6)] {
         disks.0.lock().insert(NodeId(4), full_percent);
@@ -817,11 +823,11 @@ fn a_disk_is_left_alone_up_to_80_percent_after_a_dip_and_without_reports() {
     }
     disks.0.lock().remove(&NodeId(4));
     live(&fixture, 12 * MINUTE_MS, true);
-    assert_eq!(held_by_fourth(&fixture), 6, "its last report is old");
+    assert_eq!(held_by_fourth(&fixture), 6, "the last report is stale");
 }
 
 #[test]
-fn a_full_disk_waits_while_a_node_is_away() {
+fn a_full_disk_is_not_relieved_while_a_node_is_offline() {
     let (fixture, disks) = with_fourth_disk(85);
     let obstacle = || fixture.broker.controller.balance_status().obstacle;
     fence(&fixture, 2);
@@ -829,10 +835,10 @@ fn a_full_disk_waits_while_a_node_is_away() {
     assert_eq!((held_by_fourth(&fixture), obstacle().as_deref()), (6, Some("node 2 is offline")));
     disks.0.lock().insert(NodeId(4), 60);
     live(&fixture, 2 * MINUTE_MS, true);
-    assert_eq!(obstacle(), None, "there is nothing to wait for any more");
+    assert_eq!(obstacle(), None, "no rebalance is pending any more");
 }
 
-/// Makes a topic of brokers 1 to 3, each of which leads so many of its partitions.
+/// Creates a topic on brokers 1 to 3. `counts` gives the number of partitions that each of them leads.
 fn create_led(fixture: &Fixture, name: &str, counts: [usize; 3]) {
     let lists = [[1, 2, 3], [2, 3, 1], [3, 1, 2]].into_iter().zip(counts);
     let lists = lists.flat_map(|(list, count)| vec![list.to_vec(); count]);
@@ -853,9 +859,9 @@ fn leads(fixture: &Fixture) -> Vec<usize> {
     shares(fixture, &[1, 2, 3]).iter().map(|share| share.1).collect()
 }
 
-/// Broker 1 leads the first topic too.
+/// Broker 1 also leads `__meta`.
 #[test]
-fn leads_that_differ_by_more_than_3_and_a_tenth_are_evened_out_after_five_minutes() {
+fn leaderships_that_differ_by_more_than_3_and_a_tenth_are_rebalanced_after_five_minutes() {
     for (counts, evened) in [([4, 2, 2], [5, 2, 2]), ([4, 3, 1], [3, 3, 3]), ([39, 36, 36], [40, 36, 36])] {
         let fixture = brokers(3);
         create_led(&fixture, "uneven", counts);
@@ -868,7 +874,7 @@ fn leads_that_differ_by_more_than_3_and_a_tenth_are_evened_out_after_five_minute
 }
 
 #[test]
-fn leaders_that_an_operator_has_chosen_stay_however_uneven() {
+fn leaders_chosen_by_an_operator_are_not_rebalanced() {
     let fixture = brokers(3);
     for name in ["a", "b", "c", "d", "e", "f"] {
         create_led(&fixture, name, [1, 0, 0]);
@@ -879,7 +885,7 @@ fn leaders_that_an_operator_has_chosen_stay_however_uneven() {
 }
 
 #[test]
-fn a_node_that_comes_and_goes_for_an_hour_causes_no_copy() {
+fn a_node_that_flaps_for_an_hour_causes_no_reassignment() {
     let fixture = brokers(4);
     create(&fixture, "kept", 4);
     let before = lists(&fixture, "kept");
@@ -891,7 +897,7 @@ fn a_node_that_comes_and_goes_for_an_hour_causes_no_copy() {
 }
 
 #[test]
-fn two_nodes_that_leave_at_once_are_both_forgotten() {
+fn two_nodes_decommissioned_together_are_both_unregistered() {
     let fixture = brokers(5);
     create(&fixture, "shared", 10);
     set(&fixture, NODES_LEAVING_CONFIG, "2,3");
@@ -903,7 +909,7 @@ fn two_nodes_that_leave_at_once_are_both_forgotten() {
 }
 
 #[test]
-fn another_node_takes_the_place_of_a_new_replica_that_stays_away() {
+fn a_target_replica_that_stays_offline_is_replaced() {
     let fixture = brokers(5);
     create_led(&fixture, "kept", [1, 0, 0]);
     set(&fixture, NODES_LEAVING_CONFIG, "3");

@@ -1,4 +1,4 @@
-//! What concerns several brokers: `DescribeCluster`, `DescribeQuorum`, hints of leaders.
+//! `DescribeCluster`, `DescribeQuorum`, leader hints, and the addresses advertised on each listener.
 
 use std::sync::Arc;
 
@@ -40,12 +40,12 @@ fn the_cluster_is_described_in_every_version() {
         assert_eq!((response.brokers[0].host.as_str(), response.brokers[0].port), ("127.0.0.1", 9092));
         assert_eq!((response.brokers[1].host.as_str(), response.brokers[1].port), ("host-2", 9092));
         let operations = if version == 1 { 8096 } else { i32::MIN };
-        assert_eq!(response.cluster_authorized_operations, operations, "what Kafka 4.3.1 answers");
+        assert_eq!(response.cluster_authorized_operations, operations, "the value that Kafka 4.3.1 returns");
     }
 }
 
 #[test]
-fn fenced_brokers_are_told_when_asked_for() {
+fn fenced_brokers_are_listed_on_request() {
     let fixture = Fixture::new();
     fixture.add_broker(3, true);
     let request = DescribeClusterRequest { include_fenced_brokers: true, ..Default::default() };
@@ -54,7 +54,7 @@ fn fenced_brokers_are_told_when_asked_for() {
 }
 
 #[test]
-fn only_brokers_are_found_here() {
+fn endpoint_types_other_than_broker_are_rejected() {
     let fixture = Fixture::new();
     for (endpoint_type, expected) in
         [(2, ErrorCode::MismatchedEndpointType), (9, ErrorCode::UnsupportedEndpointType)]
@@ -100,7 +100,7 @@ fn the_quorum_is_described_in_every_version() {
 }
 
 #[test]
-fn a_producer_at_the_wrong_broker_is_told_the_leader() {
+fn a_produce_to_the_wrong_broker_returns_the_current_leader() {
     let fixture = Fixture::new();
     fixture.add_broker(2, false);
     fixture.create_topic("spread", 2, &[]);
@@ -134,10 +134,10 @@ fn a_producer_at_the_wrong_broker_is_told_the_leader() {
 }
 
 #[test]
-fn who_comes_by_another_listener_is_told_its_addresses_and_of_brokers_that_have_it() {
+fn a_client_gets_the_addresses_of_its_listener_and_only_brokers_that_have_it() {
     let external =
         ExternalEndpoint { listener: "EXTERNAL".to_owned(), host: Some("outside".to_owned()), port: 1_234 };
-    let untold = ExternalEndpoint { listener: "UNTOLD".to_owned(), host: None, port: 5_678 };
+    let untold = ExternalEndpoint { listener: "UNADVERTISED".to_owned(), host: None, port: 5_678 };
     let external_endpoints = vec![external, untold];
     let mut fixture = Fixture::with_config(BrokerConfig { external_endpoints, ..BrokerConfig::default() });
     fixture.add_broker(2, false);
@@ -152,16 +152,20 @@ fn who_comes_by_another_listener_is_told_its_addresses_and_of_brokers_that_have_
     fixture.connection = Arc::new(outside.by_listener(Some("EXTERNAL".into())));
     assert_eq!(told(&fixture), [(NODE.get(), "outside".to_owned(), 1_234)], "broker 2 has no such listener");
     let dialled = Connection::new(by_default.id, "10.0.0.1:77".parse().unwrap(), by_default.peer);
-    fixture.connection = Arc::new(dialled.by_listener(Some("UNTOLD".into())));
-    assert_eq!(told(&fixture), [(NODE.get(), "10.0.0.1".to_owned(), 77)], "where the client has found it");
+    fixture.connection = Arc::new(dialled.by_listener(Some("UNADVERTISED".into())));
+    assert_eq!(
+        told(&fixture),
+        [(NODE.get(), "10.0.0.1".to_owned(), 77)],
+        "the address that the client connected to"
+    );
 }
 
-/// Error, leader and offline replicas of each partition.
+/// The error, leader and offline replicas of each partition.
 type Told = Vec<(i16, i32, Vec<i32>)>;
 
-/// As Kafka's `KRaftMetadataCache`, which names no leader that is not among the brokers of the same answer.
+/// Matches Kafka's `KRaftMetadataCache`, which reports a leader only if it is among the brokers of the same response.
 #[test]
-fn a_leader_without_the_clients_listener_is_told_as_none() {
+fn a_leader_without_the_clients_listener_is_reported_as_no_leader() {
     let external =
         ExternalEndpoint { listener: "EXTERNAL".to_owned(), host: Some("outside".to_owned()), port: 1_234 };
     let mut fixture =

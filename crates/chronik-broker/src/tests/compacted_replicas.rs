@@ -1,4 +1,5 @@
-//! Replicas of compacted logs, of which each may lack other records: what a leader tells a follower, and what a cut leaves.
+//! Replication of compacted logs, where each replica may lack different records: divergence checks, truncation, and the
+//! bound for removing tombstones.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, mpsc};
@@ -25,7 +26,7 @@ use crate::clock::Clock as _;
 use crate::partition::LeaderResponse;
 use crate::{PeerCallback, PeerChannel, PeerClient};
 
-/// A batch of one record with a key; without a value it deletes that.
+/// A batch of one keyed record. Without a value it is a tombstone.
 fn keyed(key: &str, value: Option<&str>) -> BytesMut {
     let mut builder = BatchBuilder::new(BatchOptions::default());
     builder.append(TimestampMs(1_000_000), Some(key.as_bytes()), value.map(str::as_bytes), &[]).unwrap();
@@ -41,7 +42,7 @@ fn compacted() -> Fixture {
     fixture
 }
 
-/// What somebody ends up with who reads the log from its beginning.
+/// The latest value of each key, as seen by a consumer that reads the log from its start.
 fn state(fixture: &Fixture) -> BTreeMap<String, String> {
     let mut state = BTreeMap::new();
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
@@ -57,7 +58,7 @@ fn state(fixture: &Fixture) -> BTreeMap<String, String> {
     state
 }
 
-/// Follows `leader` in `epoch` until nothing more comes.
+/// Replicates from `leader` in `epoch` until the follower has caught up.
 fn follow_to_the_end(follower: &Fixture, leader: &Fixture, epoch: i32) {
     let position = follower.partition("shared", 0).fetch_position();
     let mut position = (position.fetch_offset.get(), position.last_fetched_epoch.get());
@@ -80,20 +81,20 @@ fn follow_to_the_end(follower: &Fixture, leader: &Fixture, epoch: i32) {
         };
         position = take(follower, answer);
     }
-    panic!("it never gets to the end: {position:?}");
+    panic!("the follower never catches up: {position:?}");
 }
 
-/// Replication point 2. Node 1 leads in epoch 0, and ends with a record that nobody else has. Under the next leader the first
-/// record of epoch 1 is replaced by another and compacted away, before a third node copies what there is. That one leads when
-/// the first comes back.
+/// Node 1 leads in epoch 0, and stops with an unreplicated record. Under the next leader, the first record of epoch 1
+/// is superseded and compacted away before a third node replicates the log. That third node is the leader when node 1
+/// returns.
 #[test]
-fn kip_101_a_copy_of_a_compacted_log_takes_no_record_for_its_own_that_it_never_had() {
+fn kip_101_an_unreplicated_record_is_truncated_if_the_leader_has_a_compaction_gap_there() {
     let (leader, returning) = (compacted(), compacted());
     for fixture in [&leader, &returning] {
         write(fixture, keyed("k", Some("acknowledged"))).unwrap();
     }
-    write(&returning, keyed("k", Some("nobody else has this"))).unwrap();
-    // The copy: offset 1 was compacted away.
+    write(&returning, keyed("k", Some("unreplicated"))).unwrap();
+    // The third node's replica, in which offset 1 was compacted away.
     lead(&leader, 2);
     let records = stamped(keyed("other", Some("value")), 2, 1);
     assert_eq!(take(&leader, LeaderResponse { records, ..answer(1, 1, 3) }), (3, 1));
@@ -105,10 +106,10 @@ fn kip_101_a_copy_of_a_compacted_log_takes_no_record_for_its_own_that_it_never_h
     assert_eq!(state(&returning), state(&leader), "REPL-3");
 }
 
-/// Replication point 2. Records of epoch 0 up to offset 2 were there, and were compacted away before this replica copied the log.
-/// Who has read them has missed nothing.
+/// Epoch 0 had records up to offset 2, which were compacted away before this replica fetched the log. A consumer that
+/// read them has not diverged.
 #[test]
-fn kip_320_a_consumer_is_told_of_no_truncation_where_records_were_compacted_away() {
+fn kip_320_a_compaction_gap_is_not_reported_to_a_consumer_as_truncation() {
     let leader = compacted();
     write(&leader, keyed("k", Some("value"))).unwrap();
     lead(&leader, 2);
@@ -124,10 +125,10 @@ fn kip_320_a_consumer_is_told_of_no_truncation_where_records_were_compacted_away
     assert_eq!((told.diverging_epoch.epoch, told.diverging_epoch.end_offset), (0, 2));
 }
 
-/// An unclean election: the new leader's log is shorter than what this replica has cleaned. The older records, which were
-/// replaced by those that are cut off, are still there at the leader.
+/// After an unclean election, the new leader's log ends within the range that this replica has compacted. The leader
+/// still has the older records that the truncated ones had superseded.
 #[test]
-fn what_is_cut_below_where_it_was_cleaned_has_the_older_records_again() {
+fn a_follower_truncated_below_its_compacted_offset_refetches_the_older_records() {
     let (leader, follower) = (compacted(), compacted());
     let records: Vec<Bytes> = [("k", "older"), ("other", "value"), ("k", "newer"), ("last", "value")]
         .into_iter()
@@ -140,7 +141,7 @@ fn what_is_cut_below_where_it_was_cleaned_has_the_older_records_again() {
         let records = records[..count].concat().into();
         assert_eq!(take(fixture, LeaderResponse { records, ..answer(1, 0, end) }), (end, 1));
     }
-    // The last segment is closed before.
+    // The active segment rolls before compaction.
     follower.pass(1_000);
     follower.clean_logs();
     assert!(BatchHeader::parse(&contents(&follower.partition("shared", 0))).unwrap().base_offset > Offset(0));
@@ -151,9 +152,10 @@ fn what_is_cut_below_where_it_was_cleaned_has_the_older_records_again() {
     assert_eq!(state(&follower), state(&leader), "REPL-3");
 }
 
-/// What a cut that was interrupted leaves, or a loss of the first segments: a log that begins behind where the two part.
+/// An interrupted truncation, or the loss of the first segments, leaves a log that starts after the point of
+/// divergence.
 #[test]
-fn a_replica_that_has_nothing_in_common_with_its_leader_begins_where_that_does() {
+fn a_replica_with_no_records_in_common_with_its_leader_restarts_at_the_leaders_log_start() {
     let (leader, follower) = (compacted(), compacted());
     lead(&leader, 2);
     let records = [stamped(keyed("k", Some("value")), 0, 1), stamped(keyed("other", Some("value")), 1, 1)];
@@ -171,10 +173,10 @@ fn a_replica_that_has_nothing_in_common_with_its_leader_begins_where_that_does()
     assert_eq!(state(&follower), state(&leader), "REPL-3");
 }
 
-/// The leader has cleaned a key away, and its tombstone when the time for that had come. This replica has both still, and
-/// loses the part with the tombstone.
+/// The leader has compacted a key away, and later its expired tombstone. This replica still has both, and loses the
+/// part of the log with the tombstone.
 #[test]
-fn a_replica_that_is_cut_where_records_are_missing_brings_no_deleted_key_back() {
+fn a_replica_truncated_at_a_hole_does_not_resurrect_a_deleted_key() {
     let (leader, follower) = (compacted(), compacted());
     let records = [
         stamped(keyed("deleted", Some("value")), 0, 1),
@@ -198,7 +200,7 @@ fn a_replica_that_is_cut_where_records_are_missing_brings_no_deleted_key_back() 
     assert_eq!(state(&follower), state(&leader), "REPL-3");
 }
 
-/// Keeps the cleaner's requests until a test responds to them.
+/// Holds the cleaner's requests until a test responds to them.
 #[derive(Default)]
 struct CompactionPeers(Mutex<BTreeMap<NodeId, (ListOffsetsRequest, PeerCallback)>>);
 

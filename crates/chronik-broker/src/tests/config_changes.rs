@@ -1,4 +1,4 @@
-//! `AlterConfigs`, `IncrementalAlterConfigs` and `ListConfigResources`, and what they change.
+//! `AlterConfigs`, `IncrementalAlterConfigs` and `ListConfigResources`, and the effects of config changes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,7 +36,7 @@ const SUBTRACT: i8 = 3;
 
 type Op<'a> = (i8, &'a str, Option<&'a str>);
 
-/// A broker with a config that can be changed at run time and one that cannot.
+/// A broker with both dynamic and read-only configs, and the topic `a`.
 fn fixture() -> Fixture {
     let entry = |name: &str, dynamic| BrokerConfigEntry {
         name: name.to_owned(),
@@ -108,7 +108,7 @@ fn replace(
     code(response.responses[0].error_code)
 }
 
-/// Value, source and synonyms as `name=value source`, of one config.
+/// Describes one config: its value, its source, and its synonyms as `name=value source`.
 fn shown(fixture: &Fixture, kind: i8, name: &str, key: &str) -> Option<(Option<String>, i8, Vec<String>)> {
     let resource = DescribeConfigsResource {
         resource_type: kind,
@@ -135,7 +135,7 @@ fn value(fixture: &Fixture, kind: i8, name: &str, key: &str) -> Option<String> {
 }
 
 #[test]
-fn the_clusters_minimum_of_replicas_in_sync_can_be_changed_and_not_taken_away() {
+fn the_cluster_wide_min_insync_replicas_can_be_changed_but_not_deleted() {
     let fixture = Fixture::new();
     set(&fixture, BROKER, "", &[(SET, "min.insync.replicas", Some("2"))]);
     let (error, message) = change(&fixture, BROKER, "", &[(DELETE, "min.insync.replicas", None)]);
@@ -145,7 +145,7 @@ fn the_clusters_minimum_of_replicas_in_sync_can_be_changed_and_not_taken_away() 
 }
 
 #[test]
-fn a_topics_configs_are_set_and_unset_in_every_version() {
+fn topic_configs_are_set_and_deleted_in_every_version() {
     let fixture = fixture();
     for version in 0..=1 {
         let topic =
@@ -164,7 +164,11 @@ fn a_topics_configs_are_set_and_unset_in_every_version() {
         set(&fixture, TOPIC, "a", &[(SET, "retention.ms", Some("7"))]);
         let configs = [("segment.ms", Some("11")), ("cleanup.policy", Some("compact"))];
         assert_eq!(replace(&fixture, version, TOPIC, "a", &configs), ErrorCode::None);
-        assert_eq!(shown(&fixture, TOPIC, "a", "retention.ms").unwrap().1, 5, "what is not named goes");
+        assert_eq!(
+            shown(&fixture, TOPIC, "a", "retention.ms").unwrap().1,
+            5,
+            "`AlterConfigs` resets omitted configs"
+        );
         assert_eq!(value(&fixture, TOPIC, "a", "segment.ms").as_deref(), Some("11"));
         assert_eq!(replace(&fixture, version, TOPIC, "a", &[]), ErrorCode::None);
         assert_eq!(fixture.image().configs(&ConfigResource::Topic("a".into())), None);
@@ -172,13 +176,13 @@ fn a_topics_configs_are_set_and_unset_in_every_version() {
 }
 
 #[test]
-fn lists_are_added_to_and_taken_from() {
+fn list_configs_support_append_and_subtract() {
     let fixture = fixture();
     let policy = |op: i8, change: &str| {
         set(&fixture, TOPIC, "a", &[(op, "cleanup.policy", Some(change))]);
         value(&fixture, TOPIC, "a", "cleanup.policy").unwrap()
     };
-    assert_eq!(policy(APPEND, "compact"), "delete,compact", "the default is added to");
+    assert_eq!(policy(APPEND, "compact"), "delete,compact", "the value is appended to the default");
     assert_eq!(policy(APPEND, "compact"), "delete,compact");
     assert_eq!(policy(SUBTRACT, "delete"), "compact");
     assert_eq!(policy(SUBTRACT, "compact"), "");
@@ -188,7 +192,7 @@ fn lists_are_added_to_and_taken_from() {
 }
 
 #[test]
-fn what_cannot_be_is_refused_in_kafkas_words() {
+fn invalid_changes_are_rejected_with_kafkas_messages() {
     use ErrorCode::{
         InvalidConfig, InvalidRequest, InvalidTopicException, UnknownTopicOrPartition as Unknown,
     };
@@ -281,14 +285,14 @@ fn what_cannot_be_is_refused_in_kafkas_words() {
         assert!(message.contains(words), "{kind} {name} {ops:?}: {message}");
         assert_eq!(fixture.image().configs(&ConfigResource::Topic("a".into())).cloned(), before);
     }
-    assert_eq!(fixture.image().config_resources().count(), 0, "nothing of all that was stored");
+    assert_eq!(fixture.image().config_resources().count(), 0, "no rejected change was stored");
     assert_eq!(replace(&fixture, 2, BROKER_LOGGER, "1", &[]), InvalidRequest);
     assert_eq!(replace(&fixture, 2, TOPIC, "a", &[("retention.ms", None)]), InvalidRequest);
     assert_eq!(replace(&fixture, 2, BROKER, "1", &[("num.partitions", Some("1"))]), InvalidRequest);
 }
 
 #[test]
-fn a_list_cannot_grow_beyond_what_a_message_holds() {
+fn a_list_cannot_grow_beyond_the_maximum_value_size() {
     let fixture = fixture();
     let replicas =
         |first: i32| (first..first + 4_000).map(|broker| format!("0:{broker}")).collect::<Vec<_>>().join(",");
@@ -300,7 +304,7 @@ fn a_list_cannot_grow_beyond_what_a_message_holds() {
 }
 
 #[test]
-fn what_kafka_knows_and_nobody_here_uses_is_accepted_and_shown() {
+fn kafka_configs_without_effect_are_accepted_and_described() {
     let fixture = fixture();
     for (name, value) in [
         ("num.io.threads", "9"),
@@ -321,7 +325,7 @@ fn what_kafka_knows_and_nobody_here_uses_is_accepted_and_shown() {
 }
 
 #[test]
-fn a_config_that_nobody_knows_is_stored_and_its_value_shown_to_nobody() {
+fn an_unknown_broker_config_is_stored_and_its_value_hidden() {
     let fixture = fixture();
     for (resource, source) in [("1", 2), ("", 3)] {
         set(&fixture, BROKER, resource, &[(SET, "plugin.password", Some("hush"))]);
@@ -337,7 +341,7 @@ fn a_config_that_nobody_knows_is_stored_and_its_value_shown_to_nobody() {
 }
 
 #[test]
-fn a_stored_value_that_would_do_harm_is_passed_over() {
+fn an_invalid_stored_value_is_ignored() {
     let fixture = fixture();
     let store = |resource: ConfigResource, name: &str| {
         let command = chronik_metadata::SetConfig::new(&resource, name, Some("0".to_owned()));
@@ -358,7 +362,7 @@ fn a_stored_value_that_would_do_harm_is_passed_over() {
     );
     assert_eq!(fixture.partition("a", 0).log().config().retention_ms, Some(604_800_000));
     assert_eq!(fixture.broker.cluster.configs.values().get("max.connections.per.ip"), None);
-    // Other configs of the same brokers can be changed, and the value can be taken away.
+    // Other configs of the same broker can still be changed, and the invalid values can be deleted.
     set(&fixture, BROKER, "1", &[(SET, "max.connections", Some("9"))]);
     set(
         &fixture,
@@ -371,7 +375,7 @@ fn a_stored_value_that_would_do_harm_is_passed_over() {
 }
 
 #[test]
-fn thousands_of_topics_change_in_one_request_and_few_proposals() {
+fn one_request_changes_thousands_of_topics_in_few_proposals() {
     let fixture = Fixture::new();
     let names: Vec<String> = (0..2_500).map(|number| format!("topic-{number}")).collect();
     for names in names.chunks(500) {
@@ -400,7 +404,7 @@ fn thousands_of_topics_change_in_one_request_and_few_proposals() {
 }
 
 #[test]
-fn a_topic_that_goes_meanwhile_holds_up_no_other() {
+fn a_concurrently_deleted_topic_does_not_fail_changes_to_others() {
     let fixture = fixture();
     fixture.create_topic("b", 1, &[]);
     fixture.create_topic("c", 1, &[]);
@@ -420,7 +424,7 @@ fn a_topic_that_goes_meanwhile_holds_up_no_other() {
 }
 
 #[test]
-fn one_bad_config_spoils_its_resource_and_no_other() {
+fn an_invalid_config_fails_only_its_own_resource() {
     let fixture = fixture();
     fixture.create_topic("b", 1, &[]);
     let resources = vec![
@@ -436,7 +440,7 @@ fn one_bad_config_spoils_its_resource_and_no_other() {
 }
 
 #[test]
-fn a_resource_that_is_named_twice_is_refused_and_answered_once() {
+fn a_duplicate_resource_is_rejected_with_one_result() {
     let fixture = fixture();
     let mut resources: Vec<_> =
         (0..1_000).map(|_| resource(TOPIC, "a", &[(SET, "retention.ms", Some("5"))])).collect();
@@ -454,7 +458,7 @@ fn a_resource_that_is_named_twice_is_refused_and_answered_once() {
 }
 
 #[test]
-fn errors_do_not_repeat_all_that_the_request_said() {
+fn error_messages_truncate_long_input() {
     let fixture = fixture();
     let long = "x".repeat(30_000);
     let (found, message) = change(&fixture, TOPIC, "a", &[(SET, &long, Some("1"))]);
@@ -463,7 +467,7 @@ fn errors_do_not_repeat_all_that_the_request_said() {
 }
 
 #[test]
-fn validation_changes_nothing() {
+fn validate_only_changes_nothing() {
     let fixture = fixture();
     let bad = resource(BROKER, "1", &[(SET, "num.partitions", Some("5"))]);
     let good = resource(TOPIC, "a", &[(SET, "retention.ms", Some("5"))]);
@@ -475,7 +479,7 @@ fn validation_changes_nothing() {
 }
 
 #[test]
-fn a_topic_comes_before_its_broker_and_one_broker_before_all() {
+fn topic_configs_override_broker_configs_which_override_cluster_defaults() {
     let fixture = fixture();
     let described = || shown(&fixture, TOPIC, "a", "max.message.bytes").unwrap();
     let default = "message.max.bytes=1048588 5".to_owned();
@@ -502,7 +506,7 @@ fn a_topic_comes_before_its_broker_and_one_broker_before_all() {
 }
 
 #[test]
-fn changes_reach_logs_whether_or_not_anybody_uses_them() {
+fn config_changes_reach_logs_whether_or_not_their_partitions_are_open() {
     let fixture = fixture();
     fixture.create_topic("b", 1, &[("retention.ms", "77")]);
     for topic in ["a", "b"] {
@@ -520,7 +524,7 @@ fn changes_reach_logs_whether_or_not_anybody_uses_them() {
     set(&fixture, TOPIC, "a", &[(SET, "retention.ms", Some("60"))]);
     check(&fixture, [60, 77]);
 
-    // The logs are recovered, and nobody has asked for their partitions.
+    // After the restart the logs are recovered, but their partitions are not open yet.
     let fixture = fixture.restart();
     set(&fixture, TOPIC, "b", &[(DELETE, "retention.ms", None)]);
     set(&fixture, BROKER, "1", &[(SET, "log.retention.ms", Some("40"))]);
@@ -534,7 +538,7 @@ fn changes_reach_logs_whether_or_not_anybody_uses_them() {
 }
 
 #[test]
-fn what_was_set_outlives_the_process() {
+fn dynamic_configs_survive_a_restart() {
     let fixture = fixture();
     set(&fixture, TOPIC, "a", &[(SET, "retention.ms", Some("60"))]);
     set(&fixture, BROKER, "1", &[(SET, "log.retention.bytes", Some("9000000"))]);
@@ -552,7 +556,7 @@ fn what_was_set_outlives_the_process() {
 }
 
 #[test]
-fn the_process_hears_of_broker_configs() {
+fn the_values_listener_is_notified_of_broker_config_changes() {
     let fixture = fixture();
     let heard: Arc<Mutex<Vec<Option<String>>>> = Arc::default();
     let sink = Arc::clone(&heard);
@@ -565,7 +569,7 @@ fn the_process_hears_of_broker_configs() {
     assert_eq!(*heard.lock(), [None, Some("9".to_owned()), None]);
 }
 
-/// Loggers that remember.
+/// Mock loggers that store their levels.
 #[derive(Clone, Default)]
 struct FakeLoggers(Arc<Mutex<BTreeMap<String, LogLevel>>>);
 
@@ -591,7 +595,7 @@ impl Loggers for FakeLoggers {
 }
 
 #[test]
-fn loggers_are_configs_of_their_own() {
+fn logger_levels_are_changed_through_the_broker_logger_resource() {
     let fixture = fixture();
     assert_eq!(
         change(&fixture, BROKER_LOGGER, "1", &[(SET, "here", Some("INFO"))]).0,
@@ -618,7 +622,7 @@ fn loggers_are_configs_of_their_own() {
         ((APPEND, "here", Some("INFO")), ErrorCode::InvalidRequest, "APPEND operation is not allowed"),
     ] {
         let (found, message) = change(&fixture, BROKER_LOGGER, "1", &[(SET, "root", Some("OFF")), ops]);
-        // A key that stands twice is the first thing to be found.
+        // A duplicate key would be reported first.
         if ops.1 != "root" {
             assert_eq!(found, expected, "{ops:?}");
             assert!(message.contains(words), "{message}");
@@ -626,7 +630,11 @@ fn loggers_are_configs_of_their_own() {
         let (found, message) = change(&fixture, BROKER_LOGGER, "1", &[ops]);
         assert_eq!(found, expected, "{ops:?}");
         assert!(message.contains(words), "{message}");
-        assert_eq!(value(&fixture, BROKER_LOGGER, "1", "root").as_deref(), Some("WARN"), "all or nothing");
+        assert_eq!(
+            value(&fixture, BROKER_LOGGER, "1", "root").as_deref(),
+            Some("WARN"),
+            "a change is atomic"
+        );
     }
     let request = IncrementalAlterConfigsRequest {
         resources: vec![resource(BROKER_LOGGER, "1", &[(DELETE, "here", None)])],
@@ -643,7 +651,7 @@ fn loggers_are_configs_of_their_own() {
 }
 
 #[test]
-fn resources_are_listed_by_kind() {
+fn config_resources_are_listed_by_type() {
     let fixture = fixture();
     fixture.create_topic("b", 1, &[]);
     let list = |version: i16, kinds: &[i8]| {
@@ -655,7 +663,7 @@ fn resources_are_listed_by_kind() {
         (code(response.error_code), listed)
     };
     let entry = |kind: i8, name: &str| (kind, name.to_owned());
-    assert_eq!(list(0, &[]), (ErrorCode::None, Vec::new()), "no subscription to client metrics");
+    assert_eq!(list(0, &[]), (ErrorCode::None, Vec::new()), "there are no client metrics subscriptions");
     let all = vec![entry(TOPIC, "a"), entry(TOPIC, "b"), entry(BROKER, "1"), entry(BROKER_LOGGER, "1")];
     assert_eq!(list(1, &[]), (ErrorCode::None, all));
     assert_eq!(list(1, &[BROKER, BROKER]), (ErrorCode::None, vec![entry(BROKER, "1")]));
@@ -664,7 +672,7 @@ fn resources_are_listed_by_kind() {
 }
 
 #[test]
-fn a_change_that_is_not_applied_in_time_says_so() {
+fn a_change_that_is_not_applied_in_time_returns_request_timed_out() {
     let fixture = fixture();
     fixture.metadata.hold();
     let request = IncrementalAlterConfigsRequest {
@@ -680,7 +688,7 @@ fn a_change_that_is_not_applied_in_time_says_so() {
 }
 
 #[test]
-fn changes_at_the_same_time_do_not_undo_each_other() {
+fn concurrent_changes_do_not_overwrite_each_other() {
     let fixture = fixture();
     let ask = |name: &str, ops: &[Op<'_>]| {
         let resources = vec![resource(TOPIC, name, ops)];
@@ -697,7 +705,7 @@ fn changes_at_the_same_time_do_not_undo_each_other() {
     }
     assert_eq!(value(&fixture, TOPIC, "a", replicas).as_deref(), Some("0:1,0:2,0:3"));
 
-    // What is set, and not added to, is what the last one said.
+    // For concurrent SET operations, the last one wins.
     set(&fixture, TOPIC, "a", &[(SET, "max.compaction.lag.ms", Some("20"))]);
     fixture.metadata.hold();
     let lower = ask("a", &[(SET, "max.compaction.lag.ms", Some("5"))]);
@@ -738,7 +746,8 @@ fn a_change_that_keeps_losing_to_concurrent_changes_gets_a_retriable_error() {
     assert_eq!(errors, [ErrorCode::None, ErrorCode::RequestTimedOut]);
 }
 
-/// What a topic's configs are after any changes, in a few lines.
+/// A reference model of topic config changes. Applies `ops` to `configs` if they are valid, and returns whether they
+/// were.
 fn model(configs: &mut BTreeMap<String, String>, ops: &[(i8, usize, usize)]) -> bool {
     let mut next = configs.clone();
     let mut keys = Vec::new();
@@ -806,7 +815,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn any_changes_do_what_the_model_says(
+    fn random_changes_match_the_reference_model(
         requests in prop::collection::vec(
             prop::collection::vec((0_i8..4, 0..KEYS.len(), 0..VALUES.len()), 0..4),
             1..20,
@@ -831,7 +840,7 @@ proptest! {
 }
 
 #[test]
-fn other_brokers_configs_are_not_ours() {
+fn configs_of_another_broker_do_not_apply() {
     let fixture = fixture();
     let other = ConfigResource::Broker(NodeId(2));
     let command = chronik_metadata::SetConfig::new(&other, "log.retention.ms", Some("5".to_owned()));

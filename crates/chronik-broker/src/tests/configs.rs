@@ -27,7 +27,7 @@ fn entry(name: &str, value: Option<&str>, default: Option<&str>, is_static: bool
         is_sensitive: name.contains("password"),
         config_type: ConfigType::Int,
         dynamic: None,
-        documentation: format!("Says {name}."),
+        documentation: format!("Describes {name}."),
     }
 }
 
@@ -69,7 +69,7 @@ fn synonyms(config: &DescribeConfigsResourceResult) -> Vec<(&str, Option<&str>, 
 }
 
 #[test]
-fn a_topics_configs_say_where_they_come_from_in_every_version() {
+fn topic_configs_report_their_source_in_every_version() {
     let fixture = fixture();
     for version in 1..=4 {
         let result = one(&fixture, version, &ask(TOPIC, "a", None));
@@ -87,18 +87,18 @@ fn a_topics_configs_say_where_they_come_from_in_every_version() {
         let default = find(&result, "cleanup.policy");
         assert_eq!((default.value.as_deref(), default.config_source), (Some("delete"), 5));
         assert_eq!(synonyms(default), [("log.cleanup.policy", Some("delete"), 5)]);
-        // The broker's config has no default of its own, and the topic's has no broker config behind it.
+        // The first config's broker synonym has no default, and the second config has no broker synonym.
         assert_eq!(synonyms(find(&result, "segment.ms")), []);
         assert_eq!(synonyms(find(&result, "remote.storage.enable")), []);
         if version >= 3 {
             assert_eq!(own.config_type, ConfigType::Long as i8);
-            assert_eq!(own.documentation, None, "only where it is asked for");
+            assert_eq!(own.documentation, None, "documentation was not requested");
         }
     }
 }
 
 #[test]
-fn synonyms_and_documentation_come_when_asked_for() {
+fn synonyms_and_documentation_are_included_only_on_request() {
     let fixture = fixture();
     let mut request = ask(TOPIC, "a", None);
     (request.include_synonyms, request.include_documentation) = (false, true);
@@ -110,7 +110,7 @@ fn synonyms_and_documentation_come_when_asked_for() {
 }
 
 #[test]
-fn a_list_of_keys_leaves_out_the_others() {
+fn configuration_keys_filter_the_result() {
     let fixture = fixture();
     let names = |keys: Option<&[&str]>| -> Vec<String> {
         let result = one(&fixture, 4, &ask(TOPIC, "a", keys));
@@ -122,13 +122,14 @@ fn a_list_of_keys_leaves_out_the_others() {
 }
 
 #[test]
-fn this_brokers_configs_are_shown_without_secrets() {
+fn broker_configs_are_described_without_sensitive_values() {
     let fixture = fixture();
     let mut request = ask(BROKER, "1", None);
     request.include_documentation = true;
     let result = one(&fixture, 4, &request);
     assert_eq!(result.error_code, 0);
-    // Those that the process lists, those behind topic configs, and those that Kafka has beside them; each once.
+    // The result has the server's own configs, the synonyms of topic configs and Kafka's other broker configs, each
+    // once.
     let names: BTreeSet<&str> = result.configs.iter().map(|config| config.name.as_str()).collect();
     let behind = TOPIC_CONFIGS.iter().filter_map(|def| def.broker_synonym);
     assert!(behind.chain(["num.partitions", "num.io.threads"]).all(|name| names.contains(name)));
@@ -136,7 +137,7 @@ fn this_brokers_configs_are_shown_without_secrets() {
     let given = find(&result, "num.partitions");
     assert_eq!((given.value.as_deref(), given.config_source, given.read_only), (Some("7"), 4, true));
     assert_eq!(synonyms(given), [("num.partitions", Some("7"), 4), ("num.partitions", Some("3"), 5)]);
-    assert_eq!(given.documentation.as_deref(), Some("Says num.partitions."));
+    assert_eq!(given.documentation.as_deref(), Some("Describes num.partitions."));
     let unset = find(&result, "log.roll.ms");
     assert_eq!((unset.value.as_deref(), unset.config_source, unset.read_only), (None, 5, false));
     let secret = find(&result, "ssl.password");
@@ -147,7 +148,7 @@ fn this_brokers_configs_are_shown_without_secrets() {
 }
 
 #[test]
-fn resources_that_are_not_here_say_so() {
+fn missing_and_invalid_resources_get_an_error_and_no_configs() {
     let fixture = fixture();
     for (kind, name, expected) in [
         (TOPIC, "missing", ErrorCode::UnknownTopicOrPartition),
@@ -175,7 +176,7 @@ fn resources_that_are_not_here_say_so() {
 }
 
 #[test]
-fn a_kind_that_nobody_knows_spoils_the_request() {
+fn an_unknown_resource_type_fails_the_whole_request() {
     let fixture = fixture();
     let mut request = ask(TOPIC, "a", None);
     request.resources.extend(ask(7, "x", None).resources);

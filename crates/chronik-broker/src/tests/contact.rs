@@ -1,4 +1,4 @@
-//! A broker that the cluster may have replaced without its knowing.
+//! A broker whose quorum lease has expired. The cluster may have elected other leaders without its knowledge (ADR 13).
 
 use std::sync::{Arc, mpsc};
 
@@ -27,10 +27,10 @@ use crate::clock::Clock as _;
 use crate::partition::Confirmation;
 use crate::{ControllerLink, ForwardCallback};
 
-/// How long the broker has contact for at first.
+/// The time at which the initial lease ends.
 const CONTACT_MS: u64 = 500;
 
-/// A broker of three that leads `shared-0`, with one committed record. Its last word of the cluster is an old one.
+/// One of three brokers. It leads `shared-0`, which has one committed record, and its lease expires in a millisecond.
 fn leading() -> Fixture {
     let fixture = three_brokers();
     let pending = produce(&fixture, 9);
@@ -47,7 +47,7 @@ fn regain(fixture: &Fixture) {
     fixture.pass(1_000);
 }
 
-/// The error code, and the leader that is named in its stead.
+/// The error code and the leader hint of a produce response.
 fn produced(pending: &Pending, version: i16) -> (ErrorCode, i32) {
     let answer: ProduceResponse = response(pending, version);
     let partition = &answer.responses[0].partition_responses[0];
@@ -76,7 +76,7 @@ fn fetch(fixture: &Fixture, replica: i32, offset: i64, max_wait_ms: i32) -> Pend
     fixture.send(12, &request)
 }
 
-/// The error code, and whether there are records.
+/// The error code of a fetch response, and whether it has records.
 fn fetched_records(pending: &Pending) -> (ErrorCode, bool) {
     let answer: FetchResponse = response(pending, 12);
     let partition = &answer.responses[0].partitions[0];
@@ -84,7 +84,7 @@ fn fetched_records(pending: &Pending) -> (ErrorCode, bool) {
     (code(partition.error_code), has_records)
 }
 
-/// The followers have everything.
+/// Both followers fetch at the log end offset.
 fn followers_come(fixture: &Fixture, topic: &str, index: i32) {
     let partition = fixture.partition(topic, index);
     for node in [2, 3].map(NodeId) {
@@ -106,7 +106,7 @@ fn led_by(fixture: &Fixture, topic: &str) -> (i32, ErrorCode) {
     (partition.leader_id, code(partition.error_code))
 }
 
-/// The same by the API that Kafka's `Admin` asks.
+/// The leader according to `DescribeTopicPartitions`, which Kafka's `Admin` uses.
 fn described_leader(fixture: &Fixture, topic: &str) -> i32 {
     described(fixture, topic).leader_id
 }
@@ -121,7 +121,7 @@ fn described(fixture: &Fixture, topic: &str) -> DescribeTopicPartitionsResponseP
     answer.topics.remove(0).partitions.remove(0)
 }
 
-/// A way to nobody.
+/// A controller link that reaches no node.
 struct NoWay;
 
 impl ControllerLink for NoWay {
@@ -134,14 +134,14 @@ impl ControllerLink for NoWay {
     }
 }
 
-/// With two of three nodes gone there is nobody to take them out of ISRs, and tools are to show it all the same.
+/// With two of three nodes offline there is no quorum to shrink the ISRs, but admin tools must still show the outage.
 #[test]
-fn operators_are_told_what_a_broker_sees_that_has_no_contact() {
+fn a_broker_without_a_lease_describes_unreachable_replicas_as_offline() {
     let fixture = leading();
     fixture.broker.cluster.set_controller_link(Arc::new(NoWay));
     lead(&fixture, 2);
     let before = described(&fixture, "shared");
-    assert_eq!((before.leader_id, before.isr_nodes.len()), (2, 3), "while it has contact");
+    assert_eq!((before.leader_id, before.isr_nodes.len()), (2, 3), "the lease is still valid");
     fixture.pass(1);
     let alone = described(&fixture, "shared");
     assert_eq!((alone.leader_id, alone.isr_nodes, alone.offline_replicas), (-1, vec![1], vec![2, 3]));
@@ -150,12 +150,12 @@ fn operators_are_told_what_a_broker_sees_that_has_no_contact() {
 const ELSEWHERE: (ErrorCode, i32) = (ErrorCode::NotLeaderOrFollower, -1);
 
 #[test]
-fn producers_that_wait_are_sent_away_and_others_not_let_in() {
+fn lease_expiry_fails_pending_and_new_produce_requests() {
     let fixture = leading();
     let pending = produce(&fixture, 10);
-    assert!(pending.lock().is_none(), "it waits for the followers");
+    assert!(pending.lock().is_none(), "the request waits for the followers");
     fixture.pass(1);
-    assert_eq!(produced(&pending, 10), ELSEWHERE, "before its own time is up");
+    assert_eq!(produced(&pending, 10), ELSEWHERE, "the request fails before its timeout");
     for acks_version in [3, 10] {
         assert_eq!(produced(&produce(&fixture, acks_version), acks_version).0, ELSEWHERE.0);
     }
@@ -167,7 +167,7 @@ fn producers_that_wait_are_sent_away_and_others_not_let_in() {
 }
 
 #[test]
-fn whoever_begins_to_wait_in_the_last_moment_is_sent_away_too() {
+fn a_produce_that_starts_waiting_as_the_lease_expires_also_fails() {
     let fixture = leading();
     fixture.pass(1);
     *fixture.metadata.contact_until.lock() = fixture.clock.now().monotonic;
@@ -178,29 +178,29 @@ fn whoever_begins_to_wait_in_the_last_moment_is_sent_away_too() {
 }
 
 #[test]
-fn consumers_read_what_is_committed_and_look_elsewhere_for_more() {
+fn without_a_lease_consumers_get_committed_records_and_then_not_leader() {
     let fixture = leading();
     let waiting = fetch(&fixture, -1, 1, 10_000);
     let follower = fetch(&fixture, 2, 1, 10_000);
     assert!(waiting.lock().is_none() && follower.lock().is_none(), "both wait for records");
     fixture.pass(1);
     assert_eq!(fetched_records(&waiting), (ErrorCode::NotLeaderOrFollower, false));
-    assert!(follower.lock().is_none(), "the epochs decide about followers");
+    assert!(follower.lock().is_none(), "followers are checked by leader epoch instead");
     assert_eq!(fetched_records(&fetch(&fixture, -1, 0, 10_000)), (ErrorCode::None, true));
     assert_eq!(fetched_records(&fetch(&fixture, -1, 1, 10_000)).0, ErrorCode::NotLeaderOrFollower);
     let beyond = fetched_records(&fetch(&fixture, -1, 9, 0)).0;
-    assert_eq!(beyond, ErrorCode::NotLeaderOrFollower, "the leader may have that offset");
+    assert_eq!(beyond, ErrorCode::NotLeaderOrFollower, "a new leader may have that offset");
     let partition = ListOffsetsPartition { timestamp: -1, ..Default::default() };
     let topic = ListOffsetsTopic { name: "shared".to_owned(), partitions: vec![partition] };
     let request = ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..Default::default() };
     let answer: ListOffsetsResponse = fixture.call(7, &request);
     assert_eq!(code(answer.topics[0].partitions[0].error_code), ErrorCode::NotLeaderOrFollower);
     regain(&fixture);
-    assert!(fetch(&fixture, -1, 1, 10_000).lock().is_none(), "it waits here again");
+    assert!(fetch(&fixture, -1, 1, 10_000).lock().is_none(), "with a lease the fetch waits again");
 }
 
 #[test]
-fn clients_are_not_told_that_it_leads() {
+fn a_broker_without_a_lease_does_not_report_itself_as_leader() {
     let fixture = leading();
     assert_eq!(led_by(&fixture, "shared"), (1, ErrorCode::None));
     fixture.pass(1);
@@ -212,7 +212,7 @@ fn clients_are_not_told_that_it_leads() {
 }
 
 #[test]
-fn what_nobody_else_has_is_served_on() {
+fn a_partition_with_one_replica_is_served_without_a_lease() {
     let fixture = leading();
     fixture.create_topic("own", 1, &[]);
     let topic_id = fixture.image().topic("own").unwrap().id;
@@ -229,40 +229,48 @@ fn what_nobody_else_has_is_served_on() {
 }
 
 #[test]
-fn groups_are_sent_away_and_read_again_when_the_lead_has_stayed() {
+fn groups_unload_at_lease_expiry_and_reload_if_the_broker_is_still_leader() {
     let fixture = leading();
     assert_eq!(code(find(&fixture).error_code), ErrorCode::None);
     let home = PartitionIndex(chronik_coordinator::partition_for("g", 50).unwrap());
     lead_groups(&fixture, home, NODE.get());
     assert_eq!(find(&fixture).node_id, NODE.get());
     let joining = fixture.send(9, &join("", None));
-    assert!(joining.lock().is_none(), "what it writes waits for the followers");
+    assert!(joining.lock().is_none(), "the coordinator's write waits for the followers");
     fixture.pass(1);
     let refused: JoinGroupResponse = response(&joining, 9);
     assert_eq!(code(refused.error_code), ErrorCode::NotCoordinator);
     assert_eq!(code(find(&fixture).error_code), ErrorCode::CoordinatorNotAvailable);
     let listed: ListGroupsResponse = fixture.call(5, &ListGroupsRequest::default());
-    assert_eq!(code(listed.error_code), ErrorCode::CoordinatorNotAvailable, "there may be some elsewhere");
+    assert_eq!(
+        code(listed.error_code),
+        ErrorCode::CoordinatorNotAvailable,
+        "another broker may coordinate groups"
+    );
     regain(&fixture);
     assert_eq!(find(&fixture).node_id, NODE.get());
     let loading: JoinGroupResponse = fixture.call(9, &join("", None));
-    assert_eq!(code(loading.error_code), ErrorCode::CoordinatorLoadInProgress, "its log is read again");
+    assert_eq!(
+        code(loading.error_code),
+        ErrorCode::CoordinatorLoadInProgress,
+        "the coordinator reloads its log"
+    );
     followers_come(&fixture, OFFSETS_TOPIC, home.get());
     for _ in 0..20 {
         fixture.pass(100);
     }
-    // What was being written when the lead seemed lost is committed by now: the group is there.
+    // The write that was pending when the lease expired is now committed, so the group exists.
     let known: JoinGroupResponse = fixture.call(9, &join("", None));
-    assert_eq!(code(known.error_code), ErrorCode::MemberIdRequired, "and groups form");
+    assert_eq!(code(known.error_code), ErrorCode::MemberIdRequired, "the coordinator accepts members again");
 }
 
-/// Gives the groups of a partition another leader.
+/// Elects `node` as leader of a partition of `__consumer_offsets`.
 fn lead_groups(fixture: &Fixture, home: PartitionIndex, node: i32) {
     let topic = fixture.image().topic(OFFSETS_TOPIC).unwrap().id;
     apply(fixture, vec![SetPartitionLeader::new(topic, home, Some(NodeId(node))).into()]);
 }
 
-/// A broker that is in contact and coordinates `g`, and the group's partition, which others hold as well.
+/// A broker with a valid lease that coordinates the group `g`, and the group's replicated partition.
 fn coordinating_shared() -> (Fixture, PartitionIndex) {
     let fixture = leading();
     regain(&fixture);
@@ -278,43 +286,45 @@ fn commit(fixture: &Fixture, offset: i64) -> Pending {
     fixture.send(8, &commit_request("t", "g", None, offset, ""))
 }
 
-/// What the one who commits is told.
+/// The error code of an `OffsetCommit` response.
 fn told(pending: &Pending) -> ErrorCode {
     let answer: OffsetCommitResponse = response(pending, 8);
     code(answer.topics[0].partitions[0].error_code)
 }
 
-/// Replication point 14.
 #[test]
-fn a_commit_is_answered_when_the_followers_have_it() {
+fn an_offset_commit_is_acknowledged_once_it_is_replicated() {
     let (fixture, home) = coordinating_shared();
     let pending = commit(&fixture, 5);
-    assert!(pending.lock().is_none(), "the followers do not have it");
+    assert!(pending.lock().is_none(), "the commit is not replicated yet");
     followers_come(&fixture, OFFSETS_TOPIC, home.get());
     assert_eq!(told(&pending), ErrorCode::None);
     let pending = commit(&fixture, 6);
     assert!(pending.lock().is_none());
     lead_groups(&fixture, home, 2);
-    assert_eq!(told(&pending), ErrorCode::NotCoordinator, "the next one may have it or not");
+    assert_eq!(
+        told(&pending),
+        ErrorCode::NotCoordinator,
+        "the next coordinator may or may not have the commit"
+    );
 }
 
-/// Replication point 14.
 #[test]
-fn a_commit_that_nobody_can_tell_of_is_read_from_the_log_when_contact_comes_and_goes_between_two_looks() {
+fn an_undecided_offset_commit_is_reloaded_if_the_lease_returns_and_expires_between_two_checks() {
     let (fixture, home) = coordinating_shared();
     let pending = commit(&fixture, 5);
     followers_come(&fixture, OFFSETS_TOPIC, home.get());
     assert_eq!(told(&pending), ErrorCode::None);
     *fixture.metadata.contact_until.lock() = fixture.clock.now().monotonic;
     fixture.pass(1_000);
-    // It comes back for less than the time between two looks, in which the groups are read.
+    // The lease returns for less than the interval between two checks, and the groups are loaded in that time.
     *fixture.metadata.contact_until.lock() = fixture.clock.now().monotonic.plus_ms(100);
     assert_eq!(told(&commit(&fixture, 6)), ErrorCode::CoordinatorLoadInProgress);
     for _ in 0..20 {
         fixture.pass(1);
     }
     let pending = commit(&fixture, 6);
-    assert!(pending.lock().is_none(), "the followers do not have it");
+    assert!(pending.lock().is_none(), "the commit is not replicated yet");
     fixture.pass(300);
     assert_eq!(told(&pending), ErrorCode::NotCoordinator);
     regain(&fixture);
@@ -322,16 +332,16 @@ fn a_commit_that_nobody_can_tell_of_is_read_from_the_log_when_contact_comes_and_
     for _ in 0..20 {
         fixture.pass(100);
     }
-    assert_eq!(committed_or_error(&fixture, "g"), Ok(6), "it was in the log, and is committed by now");
+    assert_eq!(committed_or_error(&fixture, "g"), Ok(6), "the write was in the log, and is now committed");
 }
 
 #[test]
-fn a_commit_that_has_failed_is_not_taken_for_done_with_a_later_one() {
+fn a_failed_offset_commit_is_not_acknowledged_when_a_later_one_succeeds() {
     let (fixture, _) = coordinating_shared();
     let (first, second) = (commit(&fixture, 5), commit(&fixture, 6));
     let now = fixture.clock.now();
     let shard = fixture.broker.groups.shard_of(now, "g");
-    // Two threads write to the log, and the one whose write succeeds comes first with its word.
+    // Two threads write to the log, and the later, successful write reports its outcome first.
     shard.decide(
         now,
         1,
@@ -351,9 +361,9 @@ fn a_commit_that_has_failed_is_not_taken_for_done_with_a_later_one() {
     assert_eq!(committed_or_error(&fixture, "g"), Ok(6));
 }
 
-/// Replication point 9.
+/// The record is in the log, but the leader cannot know whether it will be committed.
 #[test]
-fn a_commit_in_the_log_of_which_nobody_can_tell_more_is_read_from_there() {
+fn an_offset_commit_with_an_unknown_outcome_reloads_the_coordinator() {
     let (fixture, home) = coordinating_shared();
     let pending = commit(&fixture, 6);
     let now = fixture.clock.now();
@@ -368,14 +378,13 @@ fn a_commit_in_the_log_of_which_nobody_can_tell_more_is_read_from_there() {
     assert_eq!(committed_or_error(&fixture, "g"), Ok(6));
 }
 
-/// Replication point 14.
 #[test]
-fn groups_are_not_read_while_a_commit_is_on_its_way_to_the_log() {
+fn groups_are_not_loaded_while_an_offset_commit_is_queued_for_the_log() {
     let (fixture, home) = coordinating_shared();
     let first = commit(&fixture, 5);
     followers_come(&fixture, OFFSETS_TOPIC, home.get());
     assert_eq!(told(&first), ErrorCode::None);
-    // Somebody else writes to the partition, and the disk takes its time.
+    // Another thread's write to the partition blocks on the disk.
     let partition = fixture.partition(OFFSETS_TOPIC, home.get());
     let (writing, has_begun) = mpsc::channel();
     let (release, is_released) = mpsc::channel::<()>();
@@ -391,7 +400,7 @@ fn groups_are_not_read_while_a_commit_is_on_its_way_to_the_log() {
     });
     has_begun.recv().unwrap();
     let pending = commit(&fixture, 6);
-    assert!(pending.lock().is_none(), "it is queued");
+    assert!(pending.lock().is_none(), "the commit is queued");
     *fixture.metadata.contact_until.lock() = fixture.clock.now().monotonic;
     fixture.pass(1_000);
     assert_eq!(told(&pending), ErrorCode::NotCoordinator);

@@ -1,4 +1,4 @@
-//! Coordinators are run by what `coordination` knows of them alone: here one that adds up numbers.
+//! The coordinator runtime, tested through the [`Coordinator`] trait alone with a coordinator that sums numbers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -18,15 +18,16 @@ use super::{Fixture, NODE, without_deadlock};
 use crate::clock::Clock as _;
 use crate::coordination::{NoActions, Shard, Shards};
 
-/// Adds up the numbers in its log. Those of a transaction count once it is committed. All state changes through `replay`.
+/// Sums the numbers in its log. Transactional numbers count once their transaction commits. All durable state changes
+/// through `replay`.
 #[derive(Default)]
 struct Adder {
     sum: i64,
     /// The sums of open transactions, by producer id.
     open: BTreeMap<i64, i64>,
-    /// Where the last record or marker was.
+    /// The offset of the last record or marker.
     last_offset: Option<Offset>,
-    /// Writes that are under way, and who waits for them.
+    /// The writes in flight, each with the request that waits for it.
     pending: BTreeMap<WriteId, (Batch, RequestId)>,
     next_write: u64,
 }
@@ -93,7 +94,7 @@ impl Coordinator for Adder {
         match batch {
             Batch::Records { producer, records } => {
                 for (offset, record) in (first_offset.get()..).map(Offset).zip(&records) {
-                    self.replay(offset, producer, record).expect("numbers are written");
+                    self.replay(offset, producer, record).expect("every key is a number");
                 }
             }
             Batch::Marker { producer, marker } => self.replay_marker(first_offset, producer, marker),
@@ -128,7 +129,7 @@ fn end(producer: Producer, control_type: ControlType) -> Batch {
     Batch::Marker { producer, marker: EndTxnMarker { control_type, coordinator_epoch: 0 } }
 }
 
-/// Has a batch written by a request of the broker itself, and gives the answer.
+/// Writes a batch with a broker-internal request, and returns the response.
 fn write(fixture: &Fixture, shard: &Arc<Shard<Adder>>, batch: Batch) -> Result<i64, ErrorCode> {
     let (sender, answer) = mpsc::channel();
     let id = RequestId(fixture.broker.cluster.next_parked_id());
@@ -138,7 +139,7 @@ fn write(fixture: &Fixture, shard: &Arc<Shard<Adder>>, batch: Batch) -> Result<i
 }
 
 #[test]
-fn a_coordinator_knows_after_a_load_what_the_one_before_knew() {
+fn a_loaded_coordinator_has_the_state_of_its_predecessor() {
     let fixture = Fixture::new();
     fixture.create_topic("sums", 1, &[]);
     let coordinators =
@@ -147,7 +148,7 @@ fn a_coordinator_knows_after_a_load_what_the_one_before_knew() {
     let shard = before.coordinating(&fixture.broker.partitions, fixture.clock.now(), "any");
     assert_eq!(write(&fixture, &shard, numbers(None, &[1, 2])), Ok(3));
     let [first, second] = [7, 8].map(|id| Producer { id: ProducerId(id), epoch: ProducerEpoch(0) });
-    assert_eq!(write(&fixture, &shard, numbers(Some(first), &[10, 20])), Ok(3), "its transaction is open");
+    assert_eq!(write(&fixture, &shard, numbers(Some(first), &[10, 20])), Ok(3), "the transaction is open");
     assert_eq!(write(&fixture, &shard, numbers(Some(second), &[100])), Ok(3));
     assert_eq!(write(&fixture, &shard, end(first, ControlType::Commit)), Ok(33));
     assert_eq!(write(&fixture, &shard, end(second, ControlType::Abort)), Ok(33));
@@ -163,9 +164,9 @@ fn a_coordinator_knows_after_a_load_what_the_one_before_knew() {
     assert_eq!(state(&loaded), state(&shard));
 }
 
-/// So does the leader of a partition whose question about a transaction is refused, and that has another.
+/// A partition leader does this if its verification request is rejected while it has another one queued.
 #[test]
-fn a_request_that_a_retired_shard_refuses_may_ask_for_the_next_shard() {
+fn a_request_rejected_by_a_retired_shard_can_look_up_the_next_shard() {
     without_deadlock(|| {
         let fixture = Fixture::new();
         fixture.create_topic("sums", 1, &[]);

@@ -1,4 +1,4 @@
-//! When groups go back to their preferred coordinators.
+//! When groups move back to their preferred coordinators.
 
 use chronik_controller::OFFSETS_TOPIC;
 use chronik_metadata::{
@@ -13,12 +13,12 @@ use crate::config::BrokerConfig;
 
 const OFFSETS: TopicId = TopicId(9);
 
-/// Broker 1, which is the controller too, and 3 are in service. All groups are in a partition that broker 2 is preferred for.
+/// Brokers 1 (the controller) and 3 are unfenced. All groups are in one partition, whose preferred leader is broker 2.
 fn led_by(leader: i32) -> Fixture {
-    // The others do not fetch here, and stay in sync all the same.
+    // The followers never fetch in these tests, but must stay in the ISR.
     let config = BrokerConfig { replica_lag_time_max_ms: 600_000, ..BrokerConfig::default() };
     let fixture = three_brokers_with(config);
-    // The controller has seen broker 2 in service.
+    // Let the controller see broker 2 unfenced first.
     oversee(&fixture, 100);
     let replicas = [2, 1, 3].map(NodeId);
     apply(
@@ -35,7 +35,7 @@ fn led_by(leader: i32) -> Fixture {
     fixture
 }
 
-/// Broker 2 is in service again.
+/// Unfences broker 2 and adds it to the ISR.
 fn return_preferred(fixture: &Fixture) {
     let isr = UpdateIsr::new(OFFSETS, INDEX, &[2, 1, 3].map(NodeId), None);
     apply(fixture, vec![UnfenceBroker::new(NodeId(2), None).into(), isr.into()]);
@@ -52,17 +52,17 @@ fn oversee(fixture: &Fixture, ms: u64) {
     }
 }
 
-/// A member asks for an id to come back with, as at the beginning of every rebalance that a new member causes.
+/// A new member requests its member id, which is the first step of the rebalance that it causes.
 fn begin_to_join(fixture: &Fixture) {
     fixture.send(9, &join("", None));
 }
 
 #[test]
-fn groups_at_rest_go_back_once_clients_can_have_found_their_coordinator() {
+fn stable_groups_move_back_once_clients_can_have_discovered_the_preferred_coordinator() {
     let fixture = led_by(1);
     return_preferred(&fixture);
     oversee(&fixture, 2_900);
-    assert_eq!(leader(&fixture), Some(1), "it has just come");
+    assert_eq!(leader(&fixture), Some(1), "broker 2 has only just returned");
     oversee(&fixture, 400);
     assert_eq!(leader(&fixture), Some(2));
 }
@@ -74,13 +74,13 @@ fn groups_stay_while_a_member_joins() {
     return_preferred(&fixture);
     oversee(&fixture, 8_000);
     assert_eq!(leader(&fixture), Some(1), "a member is about to join");
-    // It has not come within its session timeout, and is forgotten.
+    // The member does not rejoin within its session timeout, and is removed.
     oversee(&fixture, 3_000);
     assert_eq!(leader(&fixture), Some(2));
 }
 
 #[test]
-fn groups_that_are_never_at_rest_go_back_after_a_minute() {
+fn groups_that_are_never_stable_move_back_after_a_minute() {
     let fixture = led_by(1);
     return_preferred(&fixture);
     for _ in 0..12 {
@@ -93,9 +93,9 @@ fn groups_that_are_never_at_rest_go_back_after_a_minute() {
     assert_eq!(leader(&fixture), Some(2));
 }
 
-/// As in a rolling upgrade from a release whose brokers do not give groups back.
+/// This happens in a rolling upgrade from a release whose brokers do not move groups back.
 #[test]
-fn a_coordinator_that_does_not_give_groups_back_is_relieved_after_a_minute() {
+fn the_controller_moves_groups_back_after_a_minute_if_their_coordinator_does_not() {
     let fixture = led_by(3);
     return_preferred(&fixture);
     oversee(&fixture, 55_000);

@@ -1,4 +1,4 @@
-//! Partitions that this broker is given: how many at a time, how fast, and when they count.
+//! Initial syncs of replicas that a reassignment adds to this broker: their concurrency, throttling and durability.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,10 +28,10 @@ use crate::{PeerCallback, PeerChannel, PeerClient};
 const MOVED: TopicId = TopicId(8);
 const PARTITION_COUNT: i32 = 6;
 
-/// What the session of a lane has, by partition, and who waits for an answer.
+/// A channel's fetch session as fetch offsets by partition, and the callback of its request in flight.
 type Session = (BTreeMap<i32, i64>, Option<PeerCallback>);
 
-/// Leaders that answer when they are told to, and the `max_bytes` of the last request in each lane.
+/// Mock leaders that respond when a test says so. The second field has the `max_bytes` of each channel's last request.
 #[derive(Default)]
 struct Leaders(Mutex<BTreeMap<(NodeId, PeerChannel), Session>>, Mutex<BTreeMap<PeerChannel, i32>>);
 
@@ -50,20 +50,20 @@ impl PeerClient for Leaders {
         for topic in request.topics.iter().filter(|topic| topic.topic_id == MOVED) {
             session.extend(topic.partitions.iter().map(|found| (found.partition, found.fetch_offset)));
         }
-        assert!(waiting.replace(done).is_none(), "one request is under way in each lane");
+        assert!(waiting.replace(done).is_none(), "each channel has at most one request in flight");
     }
 }
 
 impl Leaders {
-    /// Which partitions a leader is asked for in a lane, and from where.
+    /// The partitions and offsets that are being fetched from `leader` on a channel.
     fn asked(&self, leader: i32, lane: PeerChannel) -> Vec<(i32, i64)> {
         let lanes = self.0.lock();
         let asked = lanes.get(&(NodeId(leader), lane)).filter(|(_, waiting)| waiting.is_some());
         asked.map_or_else(Vec::new, |(session, _)| session.iter().map(|(index, at)| (*index, *at)).collect())
     }
 
-    /// Leader 2 answers the request under way in the lane of moves with records of one partition, of which so many are committed. Of
-    /// the others there are nine, which find no room in the answer.
+    /// Leader 2 responds on the initial sync channel with records and a high watermark for one partition. The other
+    /// partitions have nine records each, which do not fit in the response.
     fn answer(&self, partition_index: i32, records: &Bytes, high_watermark: i64) {
         let records = Some(records.clone());
         self.answer_in(
@@ -72,12 +72,12 @@ impl Leaders {
         );
     }
 
-    /// Leader 2 answers the request under way in a lane, with `given` for one partition and no records for the others.
+    /// Leader 2 responds on a channel, with `given` for one partition and no records for the others.
     fn answer_in(&self, lane: PeerChannel, given: &PartitionData) {
         let (session, done) = {
             let mut lanes = self.0.lock();
-            let (session, waiting) = lanes.get_mut(&(NodeId(2), lane)).expect("it is asked");
-            (session.clone(), waiting.take().expect("a request is under way"))
+            let (session, waiting) = lanes.get_mut(&(NodeId(2), lane)).expect("the channel has a session");
+            (session.clone(), waiting.take().expect("a request is in flight"))
         };
         let partitions = session.into_keys().map(|partition_index| {
             let records = Some(Bytes::new());
@@ -91,7 +91,8 @@ impl Leaders {
     }
 }
 
-/// This broker is given the partitions of a topic that brokers 2 and 3 hold. Nothing is synced until it is told to.
+/// A reassignment adds this broker to all partitions of a topic on brokers 2 and 3. The disk syncs only when the test
+/// runs the sync task.
 fn given() -> (Fixture, Arc<Leaders>) {
     let leader = Arc::new(Leaders::default());
     let fixture = three_brokers().killed(Arc::clone(&leader) as Arc<dyn PeerClient>);
@@ -119,7 +120,7 @@ fn record() -> Bytes {
     batch(BatchOptions::default())
 }
 
-/// One record of this size, as the leader of the first epoch has stored it.
+/// A batch with one record of `size_bytes`, as stored by the leader of epoch 0.
 fn record_at(offset: i64, size_bytes: usize) -> Bytes {
     let options = BatchOptions {
         base_offset: Offset(offset),
@@ -131,7 +132,7 @@ fn record_at(offset: i64, size_bytes: usize) -> Bytes {
     builder.finish().unwrap().freeze()
 }
 
-/// From where partition 1 is asked for in the lane of moves, when no rate holds it up any more.
+/// The next fetch offset of partition 1 on the initial sync channel, after any throttle has expired.
 fn next_copied(fixture: &Fixture, leader: &Leaders) -> Option<i64> {
     fixture.pass(1_000);
     leader.answer(0, &Bytes::new(), 9);
@@ -141,16 +142,16 @@ fn next_copied(fixture: &Fixture, leader: &Leaders) -> Option<i64> {
         .find_map(|(index, offset)| (index == 1).then_some(offset))
 }
 
-/// Where the log of partition 1 ends after a loss of power.
+/// The log end offset of partition 1 after a power loss.
 fn end_after_power_loss(fixture: Fixture, seed: u64) -> Option<Offset> {
     let fixture = fixture.crash(Crash::PowerLoss { seed }).begin(None);
     let name = TopicPartition { topic: "moved".into(), partition: PartitionIndex(1) };
     fixture.broker.partitions.logs.get(&name).map(|log| log.log_end_offset())
 }
 
-/// The old replicas may be deleted as soon as the leader has been asked from the end.
+/// The old replicas may be deleted as soon as the new one has fetched at the log end offset.
 #[test]
-fn a_copy_that_is_asked_for_from_its_end_survives_a_loss_of_power() {
+fn a_new_replica_that_has_fetched_at_the_log_end_survives_a_power_loss() {
     for seed in 0..8 {
         let (fixture, leader) = given();
         for offset in 0..3 {
@@ -163,9 +164,9 @@ fn a_copy_that_is_asked_for_from_its_end_survives_a_loss_of_power() {
     }
 }
 
-/// The records are in the page cache, where the next process finds them.
+/// The next process finds the records in the page cache, but they are not durable yet.
 #[test]
-fn a_copy_is_synced_before_the_first_fetch_of_the_next_process() {
+fn a_new_replica_is_flushed_before_the_first_fetch_after_a_restart() {
     let (fixture, leader) = given();
     leader.answer(1, &record(), 1);
     let leader = Arc::new(Leaders::default());
@@ -176,9 +177,9 @@ fn a_copy_is_synced_before_the_first_fetch_of_the_next_process() {
     assert_eq!(end_after_power_loss(fixture, 0), Some(Offset(1)));
 }
 
-/// The replica is in sync by then, and the producer of that record waits for its next fetch.
+/// The replica is in the ISR by then, and the record's producer waits for the replica's next fetch.
 #[test]
-fn the_first_record_after_an_empty_copy_waits_for_no_sync() {
+fn the_first_record_after_an_empty_initial_sync_waits_for_no_flush() {
     let (fixture, leader) = given();
     let partition = fixture.partition("moved", 1);
     leader.answer(1, &Bytes::new(), 0);
@@ -187,9 +188,9 @@ fn the_first_record_after_an_empty_copy_waits_for_no_sync() {
     assert_eq!((partition.log().log_end_offset(), partition.is_syncing()), (Offset(1), false));
 }
 
-/// An answer that cuts the log need not have a high watermark.
+/// A response with a diverging epoch need not have a high watermark.
 #[test]
-fn a_copy_that_is_cut_on_its_way_is_still_synced_at_its_end() {
+fn a_replica_truncated_during_its_initial_sync_is_still_flushed_at_the_end() {
     let (fixture, leader) = given();
     for offset in 0..2 {
         assert_eq!(next_copied(&fixture, &leader), Some(offset));
@@ -199,7 +200,7 @@ fn a_copy_that_is_cut_on_its_way_is_still_synced_at_its_end() {
     let diverging_epoch = EpochEndOffset { epoch: 0, end_offset: 1 };
     let cut = PartitionData { partition_index: 1, high_watermark: -1, diverging_epoch, ..Default::default() };
     leader.answer_in(PeerChannel::InitialSync, &cut);
-    assert_eq!(next_copied(&fixture, &leader), None, "what is left may be all that is committed");
+    assert_eq!(next_copied(&fixture, &leader), None, "the remaining records may be all that is committed");
     fixture.run(Task::Sync);
     assert_eq!(next_copied(&fixture, &leader), Some(1));
     leader.answer(1, &record_at(1, 10), 2);
@@ -208,9 +209,9 @@ fn a_copy_that_is_cut_on_its_way_is_still_synced_at_its_end() {
     assert_eq!(next_copied(&fixture, &leader), Some(2));
 }
 
-/// Were each piece waited for, a disk that syncs in 30 ms would take no more than 140 MB/s of a partition.
+/// If the follower waited for each flush, a disk that flushes in 30 ms would limit a partition to 140 MB/s.
 #[test]
-fn a_copy_goes_on_while_a_piece_is_synced_until_32_mib_wait_behind_it() {
+fn an_initial_sync_continues_during_a_flush_until_32_mib_are_queued() {
     let (fixture, leader) = given();
     for offset in 0..9 {
         assert_eq!(next_copied(&fixture, &leader), Some(offset));
@@ -222,28 +223,32 @@ fn a_copy_goes_on_while_a_piece_is_synced_until_32_mib_wait_behind_it() {
 }
 
 #[test]
-fn partitions_are_copied_four_at_a_time_and_are_on_the_disk_before_they_count() {
+fn four_partitions_sync_at_a_time_and_are_flushed_before_they_count_as_caught_up() {
     let (fixture, leader) = given();
     assert_eq!(leader.asked(2, PeerChannel::InitialSync), [(0, 0), (1, 0), (2, 0), (3, 0)]);
     leader.answer(1, &record(), 1);
     fixture.pass(1_000);
     let unsynced = [(0, 0), (2, 0), (3, 0)];
-    assert_eq!(leader.asked(2, PeerChannel::InitialSync), unsynced, "who asks from offset 1 has the record");
+    assert_eq!(
+        leader.asked(2, PeerChannel::InitialSync),
+        unsynced,
+        "a fetch at offset 1 would acknowledge the unflushed record"
+    );
     fixture.run(Task::Sync);
     leader.answer(0, &Bytes::new(), 9);
     fixture.pass(5);
     assert_eq!(leader.asked(2, PeerChannel::InitialSync), [(0, 0), (1, 1), (2, 0), (3, 0)]);
     leader.answer(1, &Bytes::new(), 1);
-    assert_eq!(leader.asked(2, PeerChannel::CatchUp), [(1, 1)], "it has everything");
+    assert_eq!(leader.asked(2, PeerChannel::CatchUp), [(1, 1)], "partition 1 has caught up");
     assert_eq!(
         leader.asked(2, PeerChannel::InitialSync),
         [(0, 0), (2, 0), (3, 0), (4, 0)],
-        "and makes room for the next"
+        "partition 4 takes its slot"
     );
 }
 
 #[test]
-fn another_leader_is_asked_for_nothing_either_until_a_copy_is_on_the_disk() {
+fn a_new_leader_is_not_fetched_from_until_the_replica_is_flushed() {
     let (fixture, leader) = given();
     leader.answer(1, &record(), 1);
     let next = SetPartitionLeader::new(MOVED, PartitionIndex(1), Some(NodeId(3)));
@@ -256,14 +261,14 @@ fn another_leader_is_asked_for_nothing_either_until_a_copy_is_on_the_disk() {
 }
 
 #[test]
-fn copies_keep_to_a_rate_and_those_that_an_operator_slows_down_to_theirs() {
+fn initial_syncs_respect_the_move_rate_and_the_follower_throttle() {
     let (fixture, leader) = given();
     let len = i64::try_from(record().len()).unwrap();
     let broker = |name: &str, value: i64| {
         SetConfig::new(&ConfigResource::BrokerDefault, name, Some(value.to_string())).into()
     };
     let topic = ConfigResource::Topic("moved".into());
-    // One record takes a second, and one of partition 0 takes ten.
+    // One record takes a second, or ten seconds in partition 0.
     apply(
         &fixture,
         vec![
@@ -286,7 +291,7 @@ fn copies_keep_to_a_rate_and_those_that_an_operator_slows_down_to_theirs() {
     assert_eq!(leader.asked(2, PeerChannel::InitialSync), [(0, 1), (1, 1), (2, 0), (3, 0)]);
 }
 
-/// Partition 1 gets a megabyte at `offset`. Gives the milliseconds until the leader is asked again.
+/// Delivers a megabyte of partition 1 at `offset`, and returns the milliseconds until the partition is fetched again.
 fn pause_after_a_megabyte(fixture: &Fixture, leader: &Leaders, offset: i64, high_watermark: i64) -> u64 {
     leader.answer(1, &record_at(offset, 1_000_000), high_watermark);
     let mut pause_ms = 0;
@@ -298,7 +303,7 @@ fn pause_after_a_megabyte(fixture: &Fixture, leader: &Leaders, offset: i64, high
 }
 
 #[test]
-fn a_copy_gains_ground_more_slowly_on_busy_cores_and_still_keeps_up_with_writers() {
+fn a_busy_cpu_slows_an_initial_sync_but_lets_it_keep_up_with_producers() {
     let (fixture, leader) = given();
     let idle_percent = Arc::new(AtomicU64::new(0));
     let told = Arc::clone(&idle_percent);
@@ -311,13 +316,13 @@ fn a_copy_gains_ground_more_slowly_on_busy_cores_and_still_keeps_up_with_writers
     assert_eq!(
         pauses_ms.collect::<Vec<_>>(),
         [20, 40, 100, 20, 100, 20],
-        "the fourth only makes up for a new record"
+        "the fourth response only keeps up with a new record"
     );
 }
 
-/// Partition 0 is old and partition 1 is written as fast as it is copied.
+/// Partition 0 has a backlog, and partition 1 is written as fast as it is replicated.
 #[test]
-fn a_copy_that_gains_nothing_does_not_wait_for_the_gain_of_another() {
+fn a_sync_that_only_keeps_up_is_not_delayed_by_one_that_reduces_its_lag() {
     let (fixture, leader) = given();
     fixture.broker.fetchers.set_idle_gauge(Box::new(|_| Some(0)));
     assert_eq!(pause_after_a_megabyte(&fixture, &leader, 0, 9), 100);
@@ -331,12 +336,12 @@ fn a_copy_that_gains_nothing_does_not_wait_for_the_gain_of_another() {
     assert_eq!(
         leader.asked(2, PeerChannel::InitialSync),
         [(0, 1), (1, 3), (2, 0), (3, 0)],
-        "nor does it hold up the others"
+        "the other partitions are not delayed either"
     );
 }
 
 #[test]
-fn a_throttle_of_kafka_holds_on_busy_cores_too() {
+fn an_explicit_follower_throttle_sets_the_rate_even_on_a_busy_cpu() {
     let (fixture, leader) = given();
     fixture.broker.fetchers.set_idle_gauge(Box::new(|_| Some(0)));
     let topic = ConfigResource::Topic("moved".into());
@@ -347,10 +352,10 @@ fn a_throttle_of_kafka_holds_on_busy_cores_too() {
     ];
     apply(&fixture, commands);
     assert_eq!(next_copied(&fixture, &leader), Some(0));
-    assert_eq!(pause_after_a_megabyte(&fixture, &leader, 0, 9), 20, "all of it is gained ground");
+    assert_eq!(pause_after_a_megabyte(&fixture, &leader, 0, 9), 20, "the whole megabyte reduces the lag");
 }
 
-/// Broker 2 may send two records in a second of the replicas in this list. No other rate is set.
+/// Throttles broker 2 as leader to two records a second, for the replicas in `list`. No other rate is set.
 fn throttle_leader(fixture: &Fixture, leader: &Leaders, list: &str) {
     let (broker, topic) = (ConfigResource::Broker(NodeId(2)), ConfigResource::Topic("moved".into()));
     let rate =
@@ -358,13 +363,13 @@ fn throttle_leader(fixture: &Fixture, leader: &Leaders, list: &str) {
     let replicas = SetConfig::new(&topic, "leader.replication.throttled.replicas", Some(list.to_owned()));
     apply(fixture, vec![rate.into(), replicas.into()]);
     fixture.pass(1_000);
-    // Bytes count from when they were asked for, which is now.
+    // Bytes count from the time of their request, so start a new request now.
     leader.answer(0, &Bytes::new(), 9);
 }
 
 /// A leader's throttle list names leaders: partition 2 is not throttled, since only its followers are listed.
 #[test]
-fn the_throttle_of_a_leader_alone_slows_down_the_partitions_that_it_names() {
+fn a_leader_throttle_alone_slows_the_partitions_that_it_lists() {
     let (fixture, leader) = given();
     throttle_leader(&fixture, &leader, "0:2,1:2,2:1,2:3");
     leader.answer(0, &record(), 9);
@@ -381,9 +386,9 @@ fn the_throttle_of_a_leader_alone_slows_down_the_partitions_that_it_names() {
     assert_eq!(leader.asked(2, PeerChannel::InitialSync), [(0, 1), (1, 0), (2, 1), (3, 0)]);
 }
 
-/// Broker 4 is given two partitions of another topic, and counts once where they come from the same leader.
+/// Broker 4 is added to two partitions of another topic. If they have the same leader, it counts as one more follower.
 #[test]
-fn the_rate_of_a_leader_is_shared_among_those_that_copy_from_it() {
+fn a_leader_throttle_is_shared_among_the_brokers_that_sync_from_it() {
     for (other_leader, record_ms) in [(2, 1_000), (3, 500)] {
         let (fixture, leader) = given();
         fixture.add_broker(4, false);
@@ -408,7 +413,7 @@ fn the_rate_of_a_leader_is_shared_among_those_that_copy_from_it() {
         throttle_leader(&fixture, &leader, "*");
         leader.answer(0, &record(), 9);
         fixture.pass(record_ms - 1);
-        assert_eq!(leader.asked(2, PeerChannel::InitialSync), [], "broker 4 copies from {other_leader}");
+        assert_eq!(leader.asked(2, PeerChannel::InitialSync), [], "broker 4 syncs from {other_leader}");
         fixture.pass(1);
         assert_eq!(
             leader.asked(2, PeerChannel::InitialSync),
@@ -418,9 +423,9 @@ fn the_rate_of_a_leader_is_shared_among_those_that_copy_from_it() {
     }
 }
 
-/// The leader's high watermark waits for whoever has been at the end of its log, and producers with it.
+/// The leader's high watermark, and so its producers, wait for any replica that has reached the log end.
 #[test]
-fn who_has_had_everything_is_held_up_by_no_rate() {
+fn a_replica_that_has_caught_up_is_not_throttled() {
     let (fixture, leader) = given();
     let a_byte_per_second =
         SetConfig::new(&ConfigResource::BrokerDefault, "cluster.move.bytes.per.second", Some("1".to_owned()));
@@ -432,9 +437,9 @@ fn who_has_had_everything_is_held_up_by_no_rate() {
     assert_eq!(leader.asked(2, PeerChannel::InitialSync), [(1, 1)]);
 }
 
-/// A full disk would take all other partitions of a broker out of sync too.
+/// A full disk would also push all other partitions of the broker out of their ISRs.
 #[test]
-fn copies_stop_while_there_is_little_room() {
+fn initial_syncs_pause_while_disk_space_is_low() {
     let (fixture, leader) = given();
     fixture.disk.set_capacity_bytes(Some(fixture.disk.used_bytes() + 1));
     leader.answer(0, &Bytes::new(), 9);
@@ -444,7 +449,7 @@ fn copies_stop_while_there_is_little_room() {
     assert_eq!(
         leader.asked(2, PeerChannel::CatchUp),
         [(PARTITION_COUNT, 0)],
-        "a replica in sync is still fetched"
+        "an in-sync replica is still fetched"
     );
     fixture.disk.set_capacity_bytes(None);
     fixture.pass(5_000);
@@ -452,18 +457,14 @@ fn copies_stop_while_there_is_little_room() {
 }
 
 #[test]
-fn answers_hold_milliseconds_of_the_rate_until_producers_may_wait_for_the_copy() {
+fn fetches_are_sized_by_the_rate_until_a_new_replica_can_delay_producers() {
     let (fixture, leader) = given();
     let max_bytes = || leader.1.lock()[&PeerChannel::InitialSync];
     assert_eq!(max_bytes(), 250_000, "5 ms at 50 MB/s");
     for (took_ms, wanted) in [(20, 2_000_000), (1, 250_000), (20, 250_000)] {
         fixture.pass(took_ms);
         leader.answer(0, &Bytes::new(), 9);
-        assert_eq!(
-            max_bytes(),
-            wanted,
-            "a leader that is far away sends more, and one that is busy does not"
-        );
+        assert_eq!(max_bytes(), wanted, "fetches grow for a distant leader, but not for a busy one");
     }
     leader.answer(1, &record(), 1);
     fixture.run(Task::Sync);
@@ -483,16 +484,16 @@ fn add_partition_in_sync(fixture: &Fixture, topic: TopicId, index: i32) {
     apply(fixture, commands);
 }
 
-/// No copy is answered here, and more wait for their turn.
+/// No initial sync gets a response here, and more are queued.
 #[test]
-fn a_new_partition_is_fetched_at_once_while_copies_wait() {
+fn a_new_partition_is_fetched_immediately_while_initial_syncs_wait() {
     let (fixture, leader) = given();
     add_partition_in_sync(&fixture, MOVED, PARTITION_COUNT);
     assert_eq!(leader.asked(2, PeerChannel::CatchUp), [(PARTITION_COUNT, 0)]);
 }
 
 #[test]
-fn a_topic_that_is_made_again_during_its_move_leaves_no_log() {
+fn a_topic_recreated_during_its_reassignment_leaves_no_old_log() {
     let (fixture, leader) = given();
     let has_log = || fixture.broker.partitions.logs.logs().iter().any(|log| log.topic_id() == MOVED);
     leader.answer(0, &record(), 9);
@@ -502,7 +503,7 @@ fn a_topic_that_is_made_again_during_its_move_leaves_no_log() {
     for index in 0..2 {
         add_partition_in_sync(&fixture, TopicId(9), index);
     }
-    // This answer was on its way.
+    // This response was in flight during the deletion.
     leader.answer(1, &record(), 9);
     assert!(!has_log());
     for index in 0..2 {

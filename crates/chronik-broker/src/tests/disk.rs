@@ -1,4 +1,4 @@
-//! The disk in memory under a broker, on which something else can happen in the middle of a write, and which notes who syncs.
+//! The simulated disk of the broker under test. It can run a hook during a write, and records which threads sync.
 
 use std::io::{self, IoSlice};
 use std::ops::Deref;
@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 
 type Meanwhile = Arc<Mutex<Option<Box<dyn FnOnce() + Send>>>>;
 
-/// Which threads have synced what.
+/// The synced paths, each with the thread that synced it.
 #[derive(Clone, Default)]
 struct Syncs(Arc<Mutex<Vec<(ThreadId, PathBuf)>>>);
 
@@ -21,7 +21,7 @@ impl Syncs {
     }
 }
 
-/// A disk in memory.
+/// A [`SimDisk`] with a write hook and a record of syncs.
 #[derive(Clone, Default)]
 pub(super) struct TestDisk {
     below: SimDisk,
@@ -30,19 +30,19 @@ pub(super) struct TestDisk {
 }
 
 impl TestDisk {
-    /// Has `work` done in the middle of the next write, by the thread that writes.
+    /// Runs `work` during the next write, on the writing thread.
     pub(super) fn within_next_write(&self, work: impl FnOnce() + Send + 'static) {
         *self.interleaved.lock() = Some(Box::new(work));
     }
 
-    /// What this thread has synced since it asked last.
+    /// Returns the paths that the current thread has synced since its previous call.
     pub(super) fn take_own_syncs(&self) -> Vec<PathBuf> {
         let own = thread::current().id();
         let syncs = self.syncs.0.lock().extract_if(.., |(thread, _)| *thread == own).collect::<Vec<_>>();
         syncs.into_iter().map(|(_, path)| path).collect()
     }
 
-    /// Whether that write has not come yet.
+    /// Whether the write hook has yet to run.
     pub(super) fn awaits_write(&self) -> bool {
         self.interleaved.lock().is_some()
     }

@@ -1,4 +1,4 @@
-//! A broker whose disk is full or has stalled lets others take over, and returns.
+//! A broker whose disk is full or stalled fails its partitions over, and rejoins afterwards.
 
 use chronik_disk::DiskState;
 use chronik_metadata::{DeleteTopic, UnfenceBroker};
@@ -68,7 +68,7 @@ fn a_stalled_broker_fences_itself_and_sends_no_heartbeats_until_the_disk_returns
 }
 
 #[test]
-fn a_stalled_broker_fences_itself_again_if_its_proposal_is_never_answered() {
+fn a_stalled_broker_fences_itself_again_if_its_proposal_never_completes() {
     let fixture = three_brokers();
     fixture.metadata.hold();
     fixture.broker.controller.follow_disk(DiskState::Stalled);
@@ -78,7 +78,7 @@ fn a_stalled_broker_fences_itself_again_if_its_proposal_is_never_answered() {
 }
 
 #[test]
-fn a_single_node_stays_in_service_whatever_its_disk_does() {
+fn a_single_node_stays_unfenced_with_a_full_or_stalled_disk() {
     let fixture = Fixture::new();
     fixture.create_topic("shared", 1, &[]);
     for state in [DiskState::Full, DiskState::Stalled] {

@@ -1,4 +1,4 @@
-//! What the leader of the metadata log sees to: who is in service, and that what exists is assigned.
+//! The controller's background work: fencing brokers, assigning partitions and recording the cluster membership.
 
 use chronik_metadata::{
     BeginControlledShutdown, CommandBatch, CreateTopic, DeleteTopic, FenceBroker, LivenessChange,
@@ -10,7 +10,7 @@ use super::leadership::{INDEX, TOPIC, create_shared, three_brokers};
 use super::*;
 use crate::config::ClusterNode;
 
-/// Longer than a leader waits for nodes that are listed.
+/// Longer than the controller waits for configured nodes to register.
 const LONG_MS: u64 = 3_000;
 
 fn cluster() -> Fixture {
@@ -37,11 +37,11 @@ fn propose(fixture: &Fixture, batch: CommandBatch) {
 }
 
 #[test]
-fn what_has_no_partitions_is_assigned_once_all_listed_nodes_are_there() {
+fn unassigned_topics_are_assigned_once_all_configured_nodes_have_registered() {
     let fixture = cluster();
     propose(&fixture, CommandBatch::new(vec![CreateTopic::new("early", TopicId(9), 4, 9).into()]));
     let again = fixture.broker.controller.run(fixture.clock.now());
-    assert!(again.is_some(), "it looks again while nodes are missing");
+    assert!(again.is_some(), "the controller checks again while nodes are missing");
     assert!(!fixture.broker.cluster.is_initialized());
     assert_eq!(replicas(&fixture, "__meta"), Vec::<Vec<i32>>::new());
     fixture.add_broker(2, false);
@@ -53,11 +53,11 @@ fn what_has_no_partitions_is_assigned_once_all_listed_nodes_are_there() {
     let image = fixture.image();
     fixture.pass(10 * LONG_MS);
     fixture.broker.controller.run(fixture.clock.now());
-    assert_eq!(fixture.image(), image, "there is nothing left to do, and nothing is assigned twice");
+    assert_eq!(fixture.image(), image, "nothing is assigned twice");
 }
 
 #[test]
-fn nodes_that_do_not_come_are_not_waited_for_long() {
+fn the_initial_assignment_proceeds_without_missing_nodes_after_a_timeout() {
     let fixture = cluster();
     fixture.add_broker(3, false);
     fixture.broker.controller.run(fixture.clock.now());
@@ -66,11 +66,11 @@ fn nodes_that_do_not_come_are_not_waited_for_long() {
     assert!(!fixture.broker.cluster.is_initialized());
     fixture.pass(1);
     fixture.broker.controller.run(fixture.clock.now());
-    assert_eq!(replicas(&fixture, "__meta"), [[1, 3]], "node 2 has never been there");
+    assert_eq!(replicas(&fixture, "__meta"), [[1, 3]], "node 2 has never registered");
 }
 
 #[test]
-fn the_first_topic_comes_again_when_it_is_deleted() {
+fn the_meta_topic_is_recreated_if_it_is_deleted() {
     let fixture = cluster();
     for id in [2, 3] {
         fixture.add_broker(id, false);
@@ -84,7 +84,7 @@ fn the_first_topic_comes_again_when_it_is_deleted() {
 }
 
 #[test]
-fn brokers_are_fenced_and_unfenced_as_they_are_heard_of() {
+fn brokers_are_fenced_and_unfenced_on_liveness_changes() {
     let fixture = cluster();
     fixture.add_broker(2, false);
     fixture.add_broker(3, true);
@@ -95,24 +95,25 @@ fn brokers_are_fenced_and_unfenced_as_they_are_heard_of() {
     let before = fixture.image().applied_index();
     fixture.broker.controller.liveness_changed(Term(1), &heard);
     assert_eq!(live(), [1, 3]);
-    assert_eq!(fixture.image().applied_index().get(), before.get() + 1, "it is one proposal");
+    assert_eq!(fixture.image().applied_index().get(), before.get() + 1, "both changes share one proposal");
     fixture.broker.controller.liveness_changed(Term(1), &heard);
-    assert_eq!(fixture.image().applied_index().get(), before.get() + 1, "what is so already is not proposed");
+    assert_eq!(fixture.image().applied_index().get(), before.get() + 1, "repeated changes are not proposed");
     fixture.broker.controller.liveness_changed(Term(7), &[LivenessChange::Silent { node: node(3) }]);
-    assert_eq!(live(), [1, 3], "what was heard in another term counts no more");
+    assert_eq!(live(), [1, 3], "changes observed in another term are ignored");
 }
 
 #[test]
-fn a_single_node_has_no_such_duties() {
+fn a_single_node_has_no_controller_work_and_no_meta_topic() {
     let fixture = Fixture::new();
     assert!(fixture.broker.cluster.is_initialized());
     assert_eq!(fixture.broker.controller.run(fixture.clock.now()), None);
     assert!(fixture.image().topic("__meta").is_none());
 }
 
-/// Kafka gives such a broker no partitions. One with a single replica there has no leader from the moment in which it ends.
+/// Kafka assigns no partitions to such a broker. A partition with its only replica there would lose its leader when the
+/// broker stops.
 #[test]
-fn kip_841_a_broker_that_is_about_to_stop_is_given_no_partitions_that_others_can_have() {
+fn kip_841_a_stopping_broker_gets_no_partitions_that_other_brokers_can_take() {
     let fixture = cluster();
     for id in [2, 3] {
         fixture.add_broker(id, false);
@@ -125,9 +126,9 @@ fn kip_841_a_broker_that_is_about_to_stop_is_given_no_partitions_that_others_can
     assert!(!given.contains(&vec![2]), "{given:?}");
 }
 
-/// Both come in one turn of the metadata log, and the new topic was planned before broker 3 was fenced.
+/// The deletion and the creation are in one metadata entry, and the new topic was planned before broker 3 was fenced.
 #[test]
-fn a_topic_that_comes_when_another_goes_is_looked_at() {
+fn a_fenced_broker_leaves_the_isr_of_a_topic_created_together_with_a_deletion() {
     let fixture = three_brokers();
     let look = || {
         for _ in 0..5 {
@@ -148,21 +149,21 @@ fn a_topic_that_comes_when_another_goes_is_looked_at() {
     commands.extend(create_shared(TopicId(8)));
     propose(&fixture, CommandBatch::new(commands));
     look();
-    assert_eq!(isr(), [1, 2], "producers wait for a broker that is away");
+    assert_eq!(isr(), [1, 2], "producers would wait for a fenced broker");
 }
 
 #[test]
-fn a_cluster_of_the_new_format_writes_down_who_belongs_to_it() {
+fn the_membership_is_recorded_from_metadata_format_3() {
     let fixture = cluster();
     let run = || fixture.broker.controller.run(fixture.clock.now());
     run();
-    assert_eq!(fixture.image().members().len(), 0, "older nodes would not know what that is");
+    assert_eq!(fixture.image().members().len(), 0, "older nodes could not read member records");
     propose(&fixture, CommandBatch::new(vec![SetFormatVersion::new(3).into()]));
     run();
     let members = || -> Vec<_> {
         fixture.image().members().map(|member| (member.id, member.kafka_port, member.raft_port)).collect()
     };
-    assert_eq!(members(), [(NodeId(1), 2, 1)], "all who vote, at the addresses of the list");
+    assert_eq!(members(), [(NodeId(1), 2, 1)], "all voters, with their configured addresses");
     run();
     assert_eq!(members().len(), 1);
 }

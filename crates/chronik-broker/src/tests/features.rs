@@ -1,4 +1,4 @@
-//! The levels of features that are in force, and how operators change them (KIP-584).
+//! Finalized feature levels, and `UpdateFeatures` (KIP-584).
 
 use chronik_metadata::{CommandBatch, MetadataLog as _, SetFormatVersion};
 use chronik_protocol::messages::update_features_request::FeatureUpdateKey;
@@ -11,7 +11,7 @@ use super::{Fixture, code};
 
 const NAME: &str = "transaction.version";
 
-/// The epoch, and the level in force.
+/// The finalized features epoch, and the finalized level.
 fn told(fixture: &Fixture) -> (i64, Option<i16>) {
     let request =
         ApiVersionsRequest { client_software_name: "a".to_owned(), client_software_version: "1".to_owned() };
@@ -39,11 +39,11 @@ fn update(fixture: &Fixture, version: i16, level: i16, upgrade_type: i8) -> Erro
 }
 
 #[test]
-fn operators_choose_among_the_levels_that_all_brokers_support() {
+fn a_feature_can_be_set_only_to_a_level_that_all_brokers_support() {
     const INVALID: ErrorCode = ErrorCode::InvalidUpdateVersion;
     let fixture = Fixture::new();
     assert_eq!(told(&fixture), (0, None));
-    assert_eq!(update(&fixture, 2, 1, 1), INVALID, "builds of an older format may be there");
+    assert_eq!(update(&fixture, 2, 1, 1), INVALID, "nodes with an older metadata format may be running");
     let raise = CommandBatch::new(vec![SetFormatVersion::new(3).into()]);
     fixture.metadata.propose(raise, Box::new(|outcome| assert!(outcome.is_ok())));
     let (first, level) = told(&fixture);

@@ -1,4 +1,4 @@
-//! `Fetch`: what a request may name, and what it leaves behind.
+//! `Fetch`: duplicate and unknown partitions, fairness, session cleanup and response memory.
 
 use chronik_metadata::{AssignPartition, CreateTopic, SetPartitionLeader, UpdateIsr};
 use chronik_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
@@ -23,7 +23,7 @@ fn partition(index: i32, fetch_offset: i64) -> FetchPartition {
     }
 }
 
-/// A full fetch that asks for a session, by name.
+/// A full fetch that opens a session and identifies topics by name.
 fn request(max_wait_ms: i32, topics: &[(&str, &[(i32, i64)])]) -> FetchRequest {
     FetchRequest {
         replica_id: -1,
@@ -51,7 +51,7 @@ fn fixture() -> Fixture {
     fixture
 }
 
-/// Index, error and whether there are records, of each partition in the answer.
+/// For each partition in the response: its topic, index and error, and whether it has records.
 fn places(answer: &FetchResponse) -> Vec<(&str, i32, ErrorCode, bool)> {
     let topics = answer.responses.iter();
     topics
@@ -65,12 +65,12 @@ fn places(answer: &FetchResponse) -> Vec<(&str, i32, ErrorCode, bool)> {
 }
 
 #[test]
-fn a_partition_named_twice_is_answered_once() {
+fn a_duplicate_partition_appears_once_in_the_response() {
     let fixture = fixture();
     fixture.append("a", 0, &[1], BatchOptions::default());
     let asked: [(&str, &[(i32, i64)]); 3] = [("a", &[(0, 0)]), ("b", &[(1, 0)]), ("a", &[(0, 1), (1, 0)])];
     let answer: FetchResponse = fixture.call(11, &request(0, &asked));
-    // The first place counts, and the last offset.
+    // The first occurrence sets the position in the response, and the last one sets the offset.
     let none = ErrorCode::None;
     assert_eq!(places(&answer), [("a", 0, none, false), ("b", 1, none, false), ("a", 1, none, false)]);
     let again = [("a", &[(0, 1), (0, 5), (0, 0)][..])];
@@ -78,7 +78,7 @@ fn a_partition_named_twice_is_answered_once() {
     assert_eq!(places(&answer), [("a", 0, none, true)]);
 }
 
-/// Makes a topic that broker 2 has replicas of, which lack everything.
+/// Creates a topic with out-of-sync replicas on broker 2.
 fn share(fixture: &Fixture, name: &str, id: TopicId, partition_count: i32) {
     let mut commands = vec![CreateTopic::new(name, id, partition_count, 2).into()];
     for index in (0..partition_count).map(PartitionIndex) {
@@ -89,10 +89,10 @@ fn share(fixture: &Fixture, name: &str, id: TopicId, partition_count: i32) {
     apply(fixture, commands);
 }
 
-/// A full answer takes twenty partitions of which a follower lacks much, ten at a time. One that has just come under this
-/// leader is not the twenty-first: a producer may wait for it.
+/// A follower lags in twenty partitions, and a response holds ten of them. A partition that has just been added to the
+/// session must not queue behind all twenty, because a producer may be waiting for it.
 #[test]
-fn what_is_new_to_a_follower_is_in_the_next_answer() {
+fn a_partition_new_to_a_followers_session_is_in_the_next_response() {
     let fixture = Fixture::new();
     fixture.add_broker(2, false);
     share(&fixture, "lagging", TopicId(1), 20);
@@ -121,13 +121,13 @@ fn what_is_new_to_a_follower_is_in_the_next_answer() {
     assert_eq!(served(&first), (0..10).map(|index| ("lagging".to_owned(), index)).collect::<Vec<_>>());
     let next = served(&ask(first.session_id, 1, &[("new", &[(0, 0)])]));
     assert!(next.contains(&("new".to_owned(), 0)), "{next:?}");
-    assert_eq!(next.len(), 10, "the others go on meanwhile");
+    assert_eq!(next.len(), 10, "the lagging partitions still progress");
     let after = served(&ask(first.session_id, 2, &[]));
-    assert!(!after.contains(&("new".to_owned(), 0)), "it has had its turn: {after:?}");
+    assert!(!after.contains(&("new".to_owned(), 0)), "the new partition has priority only once: {after:?}");
 }
 
 #[test]
-fn a_client_that_goes_before_its_answer_leaves_no_session() {
+fn a_client_that_disconnects_before_its_first_response_leaves_no_session() {
     let fixture = fixture();
     let session_of = |pending: &Pending| -> i32 {
         let answer: FetchResponse = response(pending, 11);
@@ -149,7 +149,7 @@ fn a_client_that_goes_before_its_answer_leaves_no_session() {
 }
 
 #[test]
-fn only_what_does_not_exist_waits_with_the_others() {
+fn an_unknown_topic_lets_a_fetch_wait_but_not_leader_completes_it_immediately() {
     let fixture = fixture();
     fixture.add_broker(2, false);
     fixture.create_topic("spread", 2, &[]);

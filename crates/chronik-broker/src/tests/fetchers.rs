@@ -1,4 +1,4 @@
-//! What this broker asks of the leaders that it follows.
+//! The fetch requests that this broker sends as a follower.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -20,7 +20,7 @@ use super::{Fixture, LOG_DIR};
 use crate::node::Task;
 use crate::{PeerCallback, PeerChannel, PeerClient};
 
-/// The way to leaders that never answer.
+/// Mock leaders that record requests and never respond.
 #[derive(Default)]
 struct Silent(Mutex<Vec<(NodeId, Bytes, PeerCallback)>>);
 
@@ -37,7 +37,7 @@ impl PeerClient for Silent {
     }
 }
 
-/// The way to a leader that answers what it is told to.
+/// A mock leader that responds when a test says so.
 #[derive(Default)]
 struct Told(Mutex<BTreeMap<PeerChannel, (FetchRequest, PeerCallback)>>);
 
@@ -51,20 +51,21 @@ impl PeerClient for Told {
         done: PeerCallback,
     ) {
         let earlier = self.0.lock().insert(lane, (request_of(&frame), done));
-        assert!(earlier.is_none(), "one request is under way in each lane");
+        assert!(earlier.is_none(), "each channel has at most one request in flight");
     }
 }
 
 impl Told {
-    /// Whether the request under way in a lane names `shared-0`, if there is one under way.
+    /// Whether the request in flight on a channel lists `shared-0`. `None` if no request is in flight.
     fn names(&self, lane: PeerChannel) -> Option<bool> {
         let requests = self.0.lock();
         requests.get(&lane).map(|(request, _)| request.topics.iter().any(|topic| topic.topic_id == TOPIC))
     }
 
-    /// Answers the request under way in a lane without records: with this high watermark of `shared-0`, or in silence.
+    /// Responds on a channel without records. Reports `high_watermark` for `shared-0`, or omits the partition if it is
+    /// `None`.
     fn answer(&self, lane: PeerChannel, high_watermark: Option<i64>) {
-        let (_, done) = self.0.lock().remove(&lane).expect("a request is under way");
+        let (_, done) = self.0.lock().remove(&lane).expect("a request is in flight");
         let partition = |high_watermark| PartitionData { high_watermark, ..Default::default() };
         let topics = high_watermark.map(|high_watermark| FetchableTopicResponse {
             topic_id: TOPIC,
@@ -86,7 +87,7 @@ pub(super) fn request_of(frame: &Bytes) -> FetchRequest {
 }
 
 impl Silent {
-    /// What the leaders have been asked of [`TOPIC`].
+    /// The fetches of [`TOPIC`] so far, each with the leader that it was sent to.
     fn asked(&self) -> Vec<(NodeId, FetchPartition)> {
         let requests = self.0.lock();
         let of_topic = requests.iter().flat_map(|(to, frame, _)| {
@@ -97,8 +98,8 @@ impl Silent {
     }
 }
 
-/// Broker 2 leads `shared-0`, which is empty. What this broker holds of it cannot be recovered, for want of room or because
-/// its directory cannot be read.
+/// Broker 2 leads the empty partition `shared-0`. This broker cannot recover its replica, because the disk is full or
+/// because the directory is unreadable.
 fn follower_of_empty(is_full: bool) -> (Fixture, Arc<Silent>) {
     let fixture = three_brokers();
     fixture.partition("shared", 0);
@@ -127,10 +128,10 @@ fn pass_seconds(fixture: &Fixture, count: u64) {
     }
 }
 
-/// A leader takes who asks for what follows its last record for one who has all before it. Of an empty partition that is
-/// everybody who asks from the beginning.
+/// A leader assumes that a follower has all records below its fetch offset. For an empty partition, any fetch at offset
+/// 0 would admit the follower to the ISR.
 #[test]
-fn a_replica_that_cannot_open_its_log_asks_for_nothing_and_does_not_enter_the_isr() {
+fn a_replica_that_cannot_open_its_log_does_not_fetch_or_join_the_isr() {
     for is_full in [false, true] {
         let (fixture, peers) = follower_of_empty(is_full);
         for leader in [3, 2] {
@@ -143,11 +144,13 @@ fn a_replica_that_cannot_open_its_log_asks_for_nothing_and_does_not_enter_the_is
         fixture.disk.set_capacity_bytes(None);
         pass_seconds(&fixture, 60);
         if !is_full {
-            assert!(peers.asked().is_empty(), "what could not be read is left to the next process");
+            assert!(peers.asked().is_empty(), "an unreadable log is retried only after a restart");
             continue;
         }
         let asked = peers.asked();
-        let [(leader, partition)] = asked.as_slice() else { panic!("it asks its leader: {asked:?}") };
+        let [(leader, partition)] = asked.as_slice() else {
+            panic!("expected one fetch from the leader: {asked:?}")
+        };
         assert_eq!((leader.get(), partition.partition, partition.fetch_offset), (2, 0, 0));
         assert_eq!(partition.current_leader_epoch, fixture.partition("shared", 0).leader_epoch().get());
         assert!(fixture.broker.partitions.logs.failed().is_empty());
@@ -163,38 +166,50 @@ fn a_replica_that_cannot_open_its_log_asks_for_nothing_and_does_not_enter_the_is
     }
 }
 
-/// An answer without records says nothing while its replica lacks committed ones: it was full before its turn came.
+/// A response without records does not show that a lagging replica has caught up: other partitions may have filled it.
 #[test]
-fn a_partition_is_in_the_lane_of_newcomers_while_it_lacks_committed_records_and_no_longer() {
+fn a_partition_uses_the_catch_up_channel_only_while_it_lacks_committed_records() {
     let peers = Arc::new(Told::default());
     let fixture = three_brokers().killed(Arc::clone(&peers) as Arc<dyn PeerClient>);
     lead(&fixture, 2);
     let (main, newcomers) = (PeerChannel::Main, PeerChannel::CatchUp);
     assert_eq!((peers.names(newcomers), peers.names(main)), (Some(true), None));
     peers.answer(newcomers, Some(9));
-    assert_eq!((peers.names(newcomers), peers.names(main)), (Some(false), None), "it lacks nine");
-    peers.answer(newcomers, None);
-    assert_eq!((peers.names(newcomers), peers.names(main)), (Some(false), None), "and still does");
-    peers.answer(newcomers, Some(0));
-    assert_eq!(peers.names(main), Some(true), "it keeps up");
-    peers.answer(main, None);
-    assert_eq!(peers.names(main), Some(false), "and goes on to");
-    if peers.names(newcomers).is_some() {
-        peers.answer(newcomers, None);
-    }
-    peers.answer(main, Some(3));
-    assert_eq!((peers.names(newcomers), peers.names(main)), (Some(true), None), "it has fallen behind");
+    assert_eq!(
+        (peers.names(newcomers), peers.names(main)),
+        (Some(false), None),
+        "the replica lacks nine records"
+    );
     peers.answer(newcomers, None);
     assert_eq!(
         (peers.names(newcomers), peers.names(main)),
         (Some(false), None),
-        "and is there until it is told more"
+        "the replica still lacks them"
+    );
+    peers.answer(newcomers, Some(0));
+    assert_eq!(peers.names(main), Some(true), "the replica has caught up");
+    peers.answer(main, None);
+    assert_eq!(peers.names(main), Some(false), "the partition stays on the main channel");
+    if peers.names(newcomers).is_some() {
+        peers.answer(newcomers, None);
+    }
+    peers.answer(main, Some(3));
+    assert_eq!(
+        (peers.names(newcomers), peers.names(main)),
+        (Some(true), None),
+        "the replica has fallen behind"
+    );
+    peers.answer(newcomers, None);
+    assert_eq!(
+        (peers.names(newcomers), peers.names(main)),
+        (Some(false), None),
+        "the partition stays on the catch-up channel until the leader reports more"
     );
 }
 
-/// Nobody goes back to what is no business of this broker any more.
+/// The fetcher does not retry a partition that this broker no longer follows.
 #[test]
-fn a_partition_that_could_not_be_followed_is_forgotten_with_its_topic_and_when_it_is_led_here() {
+fn a_partition_that_failed_to_open_is_not_retried_once_it_is_deleted_or_led_here() {
     let (fixture, peers) = follower_of_empty(true);
     lead(&fixture, 1);
     fixture.disk.set_capacity_bytes(None);
@@ -207,7 +222,7 @@ fn a_partition_that_could_not_be_followed_is_forgotten_with_its_topic_and_when_i
     fixture.disk.set_capacity_bytes(None);
     pass_seconds(&fixture, 60);
     assert!(peers.asked().is_empty(), "{:?}", peers.asked());
-    // The next of its name is followed at once.
+    // A new topic with the same name is fetched immediately.
     apply(&fixture, create_shared(TOPIC));
     lead(&fixture, 2);
     assert_eq!(peers.asked().len(), 1, "{:?}", peers.asked());

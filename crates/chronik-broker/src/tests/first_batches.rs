@@ -1,4 +1,4 @@
-//! A producer's first batch is taken before its others (ADR 14).
+//! An idempotent producer's first batch must be appended before its later ones (ADR 14).
 
 use bytes::Bytes;
 use chronik_metadata::UpdateIsr;
@@ -14,7 +14,7 @@ use crate::partition::{Applied, LeaderResponse};
 
 const INDEX: PartitionIndex = PartitionIndex(0);
 
-/// What a producer hears of a batch with `acks=all` when the followers have come.
+/// Produces a batch with `acks=all`, lets the followers catch up, and returns the error code.
 fn sent(fixture: &Fixture, records: Bytes) -> ErrorCode {
     let pending = produce_batch(fixture, 9, records);
     for node in [2, 3] {
@@ -24,10 +24,10 @@ fn sent(fixture: &Fixture, records: Bytes) -> ErrorCode {
     code(answer.responses[0].partition_responses[0].error_code)
 }
 
-/// Replication point 11, ADR 14, KAFKA-15591: of two batches under way the first is refused, and the second comes when there is
-/// nothing to refuse it for any more.
+/// ADR 14, KAFKA-15591: two batches are in flight. The first is rejected, and the second arrives after the cause of the
+/// rejection has gone.
 #[test]
-fn a_producers_first_batch_is_taken_before_its_second() {
+fn a_producers_first_batch_is_appended_before_its_second() {
     let fixture = three_brokers();
     let sent = |sequence: i32| sent(&fixture, batch(numbered(sequence)));
     let in_sync = |nodes: &[i32]| {
@@ -43,12 +43,11 @@ fn a_producers_first_batch_is_taken_before_its_second() {
     in_sync(&[1]);
     assert_eq!(sent(2), ErrorCode::NotEnoughReplicas);
     in_sync(&[1, 2, 3]);
-    assert_eq!(sent(3), ErrorCode::OutOfOrderSequenceNumber, "the log knows what is missing");
+    assert_eq!(sent(3), ErrorCode::OutOfOrderSequenceNumber, "the log detects the gap itself");
 }
 
-/// ADR 14: it is not waited for where another leader has taken it.
 #[test]
-fn a_first_batch_that_went_to_another_leader_is_not_waited_for() {
+fn a_first_batch_appended_by_another_leader_is_not_awaited() {
     let fixture = three_brokers();
     let told = |pending: &Pending| {
         let answer: ProduceResponse = response(pending, 9);
@@ -78,16 +77,16 @@ fn a_first_batch_that_went_to_another_leader_is_not_waited_for() {
     assert_eq!(told(&pending), ErrorCode::None);
 }
 
-/// The log refuses it for what passes, and not this broker before it.
+/// Here the log itself rejects the batch with a transient error, rather than the broker before the append.
 #[test]
-fn a_first_batch_that_a_full_disk_has_refused_is_waited_for() {
+fn a_first_batch_rejected_by_a_full_disk_is_awaited() {
     let fixture = three_brokers();
     let of_size = |sequence: i32, len_bytes: usize| {
         let mut builder = BatchBuilder::new(numbered(sequence));
         builder.append(TimestampMs(1_000_000), None, Some(&vec![7_u8; len_bytes]), &[]).unwrap();
         builder.finish().unwrap().freeze()
     };
-    // Somebody else's record, so that there is a segment.
+    // Another producer's record creates the segment.
     drop(produce(&fixture, 9));
     fixture.disk.set_capacity_bytes(Some(fixture.disk.used_bytes() + 20_000));
     assert_eq!(sent(&fixture, of_size(0, 100_000)), ErrorCode::KafkaStorageError);
@@ -98,7 +97,7 @@ fn a_first_batch_that_a_full_disk_has_refused_is_waited_for() {
 }
 
 #[test]
-fn a_first_batch_that_was_damaged_on_its_way_is_waited_for() {
+fn a_first_batch_corrupted_in_transit_is_awaited() {
     let fixture = three_brokers();
     let mut damaged = batch(numbered(0)).to_vec();
     *damaged.last_mut().unwrap() ^= 1;
@@ -109,7 +108,7 @@ fn a_first_batch_that_was_damaged_on_its_way_is_waited_for() {
 }
 
 #[test]
-fn the_first_batch_of_a_new_epoch_is_waited_for_too() {
+fn the_first_batch_of_a_new_producer_epoch_is_awaited() {
     let fixture = three_brokers();
     let of_epoch = |epoch: i16, sequence: i32| {
         batch(BatchOptions { producer_epoch: ProducerEpoch(epoch), ..numbered(sequence) })

@@ -1,4 +1,5 @@
-//! This broker as a follower, fed with what a leader answers; and as the leader that answers.
+//! Both sides of replication: this broker as a follower that applies leader responses, and as the leader that sends
+//! them.
 
 use std::path::Path;
 use std::sync::{Arc, mpsc};
@@ -35,7 +36,7 @@ fn batch_with(options: BatchOptions, value: &str) -> BytesMut {
     builder.finish().unwrap()
 }
 
-/// The same of an idempotent producer.
+/// A batch of one record from an idempotent producer.
 fn idempotent(sequence: i32, value: &str) -> BytesMut {
     let options = BatchOptions {
         producer_id: ProducerId(5),
@@ -46,13 +47,13 @@ fn idempotent(sequence: i32, value: &str) -> BytesMut {
     batch_with(options, value)
 }
 
-/// What a leader's log has at this offset.
+/// The batch as a leader's log stores it, with its offset and leader epoch.
 pub(super) fn stamped(mut batch: BytesMut, offset: i64, epoch: i32) -> Bytes {
     patch_append(&mut batch, Offset(offset), LeaderEpoch(epoch));
     batch.freeze()
 }
 
-/// An answer without records to a fetch from `from` in `epoch`.
+/// A response without records to a fetch at offset `from` in `epoch`.
 pub(super) fn answer(epoch: i32, from: i64, high_watermark: i64) -> LeaderResponse {
     LeaderResponse {
         leader_epoch: LeaderEpoch(epoch),
@@ -70,29 +71,29 @@ fn diverging(epoch: i32, from: i64, (at_epoch, end): (i32, i64)) -> LeaderRespon
     LeaderResponse { diverging: Some(end), ..answer(epoch, from, 0) }
 }
 
-/// Takes in an answer; where it goes on, and the epoch of its last record.
+/// Applies a leader response to `shared-0`, and returns the next fetch offset and the last fetched epoch.
 pub(super) fn take(fixture: &Fixture, answer: LeaderResponse) -> (i64, i32) {
     let applied = fixture.partition("shared", 0).apply_response(fixture.clock.now(), answer);
     let (Applied::At(position) | Applied::Wait { position, .. }) = applied else {
-        panic!("it follows: {applied:?}")
+        panic!("the broker is not following: {applied:?}")
     };
     (position.fetch_offset.get(), position.last_fetched_epoch.get())
 }
 
-/// Takes in a first record from the leader of epoch 1.
+/// Replicates a first record from the leader of epoch 1.
 pub(super) fn follow_first(fixture: &Fixture, value: &str) {
     let records = stamped(batch(value), 0, 1);
     assert_eq!(take(fixture, LeaderResponse { records, ..answer(1, 0, 1) }), (1, 1));
 }
 
-/// What a client writes to `shared-0` with `acks=1`.
+/// Appends a client's batch to `shared-0` with `acks=1`.
 pub(super) fn write(fixture: &Fixture, batch: BytesMut) -> Result<Appended, AppendError> {
     let result = Arc::new(Mutex::new(None));
     let slot = Arc::clone(&result);
     let done = Box::new(move |_, appended| *slot.lock() = Some(appended));
     let partition = fixture.partition("shared", 0);
     partition.append_with(fixture.clock.now(), batch, AppendOrigin::Client, Confirmation::Appended, done);
-    result.lock().take().expect("written at once")
+    result.lock().take().expect("the append completes immediately")
 }
 
 /// All bytes of a partition's log.
@@ -116,38 +117,37 @@ pub(super) fn contents(partition: &Partition) -> Vec<u8> {
                 assert_eq!(region.file.read_at(&mut bytes, region.position).unwrap(), bytes.len());
                 found.extend(bytes);
             }
-            ReadData::Empty => panic!("there is more"),
+            ReadData::Empty => panic!("empty read below the log end offset"),
         }
         next = read.next_offset;
     }
     found
 }
 
-/// Replication point 1.
 #[test]
-fn kip_101_a_followers_high_watermark_is_its_leaders_within_its_log_and_is_kept() {
+fn kip_101_a_followers_high_watermark_is_the_leaders_capped_at_its_log_end_and_persists() {
     let fixture = three_brokers();
     lead(&fixture, 2);
     let records = [stamped(batch("a"), 0, 1), stamped(batch("b"), 1, 1)].concat().into();
     assert_eq!(take(&fixture, LeaderResponse { records, ..answer(1, 0, 5) }), (2, 1));
     let high_watermark = |fixture: &Fixture| fixture.partition("shared", 0).high_watermark();
-    assert_eq!(high_watermark(&fixture), Offset(2), "no further than its own log");
+    assert_eq!(high_watermark(&fixture), Offset(2), "capped at the log end offset");
     let records = stamped(batch("c"), 2, 1);
     assert_eq!(take(&fixture, LeaderResponse { records, ..answer(1, 2, 1) }), (3, 1));
-    assert_eq!(high_watermark(&fixture), Offset(2), "a leader that knows less takes nothing back");
-    // The next leader knows less too at first; what lies above is not cut for that.
+    assert_eq!(high_watermark(&fixture), Offset(2), "a lower leader value does not lower it");
+    // A new leader also starts with a lower high watermark. The follower does not truncate to it.
     lead(&fixture, 3);
     assert_eq!(take(&fixture, answer(2, 3, 0)), (3, 1));
     assert_eq!(high_watermark(&fixture), Offset(2));
     let fixture = fixture.restart();
-    assert_eq!(high_watermark(&fixture), Offset(2), "it outlives a restart");
+    assert_eq!(high_watermark(&fixture), Offset(2), "the high watermark survives a restart");
     assert_eq!(fixture.partition("shared", 0).log().log_end_offset(), Offset(3));
 }
 
-/// The answers that tell how far the log is committed bring records too, which a full disk does not take. What is not
-/// committed may not be deleted, and would keep the disk full.
+/// The responses that carry the high watermark also carry records, which a full disk rejects. Uncommitted records
+/// cannot be deleted, so without the new high watermark the disk would stay full.
 #[test]
-fn a_follower_without_room_learns_what_is_committed_and_what_is_gone() {
+fn a_follower_with_a_full_disk_still_updates_its_high_watermark_and_log_start() {
     let fixture = three_brokers();
     lead(&fixture, 2);
     let records = [stamped(batch("a"), 0, 1), stamped(batch("b"), 1, 1)].concat().into();
@@ -160,10 +160,10 @@ fn a_follower_without_room_learns_what_is_committed_and_what_is_gone() {
     assert_eq!((partition.log().log_start_offset(), partition.high_watermark()), (Offset(1), Offset(2)));
 }
 
-/// A leader takes all that lies below a follower's end for copied. A follower that lacks some of it goes back to there, once
-/// nobody counts on its copy any more; a leader goes on with what it has.
+/// A leader assumes that a follower has all records below its fetch offset. A follower with a hole truncates to the
+/// hole once it has left the ISR. A leader continues with the log that it has.
 #[test]
-fn a_follower_with_a_hole_in_its_log_goes_on_from_the_hole() {
+fn a_follower_with_a_hole_in_its_log_refetches_from_the_hole() {
     let fixture = three_brokers();
     lead(&fixture, 2);
     let records = [stamped(batch("a"), 0, 1), stamped(batch("b"), 1, 1), stamped(batch("c"), 2, 1)];
@@ -175,7 +175,7 @@ fn a_follower_with_a_hole_in_its_log_goes_on_from_the_hole() {
     assert_eq!(
         hole(&fixture),
         (3, Some(1), (1, 1)),
-        "it is in the ISR, and tells its leader no more than it has"
+        "in the ISR, the follower keeps its log and fetches at the hole"
     );
     update_isr(&fixture, &[2, 3]);
     assert_eq!(hole(&fixture), (1, None, (1, 1)));
@@ -188,13 +188,13 @@ fn a_follower_with_a_hole_in_its_log_goes_on_from_the_hole() {
     lead(&fixture, 1);
     assert_eq!(hole(&fixture), (3, None, (3, 1)));
     lead(&fixture, 3);
-    assert_eq!(hole(&fixture), (3, None, (3, 1)), "what it has led with is what the others have");
+    assert_eq!(hole(&fixture), (3, None, (3, 1)), "after the broker has led, its log is authoritative");
     assert!(!fixture.disk.exists(&Path::new(LOG_DIR).join("shared-0/hole")).unwrap());
 }
 
-/// One that begins later than it did goes back to where it began if the leader still has that.
+/// A follower that has lost its first segments refetches from its old log start, if the leader still has those records.
 #[test]
-fn a_follower_that_has_lost_the_beginning_of_its_log_fetches_it_where_the_leader_has_it() {
+fn a_follower_that_lost_the_start_of_its_log_refetches_it_if_the_leader_has_it() {
     let records = [stamped(batch("a"), 0, 1), stamped(batch("b"), 1, 1), stamped(batch("c"), 2, 1)];
     let late = || {
         let fixture = three_brokers();
@@ -210,14 +210,14 @@ fn a_follower_that_has_lost_the_beginning_of_its_log_fetches_it_where_the_leader
     };
     let fixture = late();
     assert_eq!(take(&fixture, LeaderResponse { log_start_offset: Offset(1), ..answer(1, 0, 3) }), (3, 1));
-    assert_eq!(hole(&fixture), (3, None, (3, 1)), "what came before is deleted");
+    assert_eq!(hole(&fixture), (3, None, (3, 1)), "the leader has deleted the lost records too");
 
     let fixture = late();
     let all = || LeaderResponse { records: records.concat().into(), ..answer(1, 0, 3) };
     assert_eq!(take(&fixture, all()), (0, -1));
-    assert_eq!(hole(&fixture), (3, Some(0), (0, -1)), "it is in the ISR");
+    assert_eq!(hole(&fixture), (3, Some(0), (0, -1)), "the follower is still in the ISR");
     update_isr(&fixture, &[2, 3]);
-    assert_eq!(hole(&fixture), (3, Some(0), (0, -1)), "it waits for what the leader says");
+    assert_eq!(hole(&fixture), (3, Some(0), (0, -1)), "the follower waits for the leader's log start");
     let not_known = LeaderResponse {
         error: ErrorCode::NotLeaderOrFollower,
         log_start_offset: Offset(-1),
@@ -231,9 +231,9 @@ fn a_follower_that_has_lost_the_beginning_of_its_log_fetches_it_where_the_leader
     assert_eq!(fixture.partition("shared", 0).log().log_start_offset(), Offset(0));
 }
 
-/// Where the leader begins says nothing of what is missing further on.
+/// The leader's log start offset says nothing about a later hole.
 #[test]
-fn a_follower_that_lacks_more_than_its_beginning_is_cut_where_that_is_missing() {
+fn a_follower_that_lost_its_log_start_and_later_records_truncates_at_the_later_hole() {
     let records: Vec<Bytes> = (0..4).map(|at| stamped(batch("a"), at, 1)).collect();
     let late = || {
         let fixture = three_brokers();
@@ -257,33 +257,33 @@ fn a_follower_that_lacks_more_than_its_beginning_is_cut_where_that_is_missing() 
         let records = records[2..].concat().into();
         assert_eq!(take(fixture, LeaderResponse { records, ..answer(1, 2, 4) }), (4, 1));
     };
-    // The leader answers before it has left the ISR,
+    // The leader responds before the follower has left the ISR.
     let fixture = late();
     assert_eq!(take(&fixture, out_of_range()), (2, 1));
-    assert_eq!(hole(&fixture), (4, Some(2), (2, 1)), "it is in the ISR");
+    assert_eq!(hole(&fixture), (4, Some(2), (2, 1)), "the follower is still in the ISR");
     update_isr(&fixture, &[2, 3]);
     go_on(&fixture);
-    // or after that.
+    // The leader responds after the follower has left the ISR.
     let fixture = late();
     update_isr(&fixture, &[2, 3]);
-    assert_eq!(hole(&fixture).1, Some(0), "it waits for what the leader says of its beginning");
+    assert_eq!(hole(&fixture).1, Some(0), "the follower waits for the leader's log start");
     assert_eq!(take(&fixture, out_of_range()), (2, 1));
     go_on(&fixture);
 }
 
-/// The node starts again, and its log lacks records from `offset` on.
+/// Restarts the node with a hole in its log at `offset`.
 pub(super) fn restart_with_hole(fixture: Fixture, offset: i64) -> Fixture {
     restart_with_holes(fixture, &format!("{offset}\n"))
 }
 
-/// The same, with what the file says.
+/// Restarts the node with these contents in the `hole` file of `shared-0`.
 fn restart_with_holes(fixture: Fixture, file: &str) -> Fixture {
     let remains = fixture.shut_down();
     remains.disk.replace_file(&Path::new(LOG_DIR).join("shared-0/hole"), file.as_bytes()).unwrap();
     remains.start()
 }
 
-/// Where the log ends, where it lacks records, and where it goes on, by offset and epoch.
+/// The log end offset, the offset of the first hole, and the fetch position as offset and epoch.
 fn hole(fixture: &Fixture) -> (i64, Option<i64>, (i64, i32)) {
     let partition = fixture.partition("shared", 0);
     let log = partition.log();
@@ -297,7 +297,7 @@ pub(super) fn update_isr(fixture: &Fixture, isr: &[i32]) {
     apply(fixture, vec![UpdateIsr::new(TOPIC, PartitionIndex(0), &isr, None).into()]);
 }
 
-/// A fetch of replica 2, from where it stands.
+/// A fetch from replica 2 at the given offset and last fetched epoch.
 pub(super) fn follower_request(epoch: i32, (fetch_offset, last_fetched_epoch): (i64, i32)) -> FetchRequest {
     let partition = FetchPartition {
         partition: 0,
@@ -319,20 +319,24 @@ pub(super) fn follower_request(epoch: i32, (fetch_offset, last_fetched_epoch): (
     }
 }
 
-/// The one partition of an answer.
+/// The only partition of a fetch response.
 pub(super) fn only(answer: FetchResponse) -> PartitionData {
-    answer.responses.into_iter().flat_map(|topic| topic.partitions).next().expect("it is told")
+    answer
+        .responses
+        .into_iter()
+        .flat_map(|topic| topic.partitions)
+        .next()
+        .expect("the response has a partition")
 }
 
-/// Replication point 2.
 #[test]
-fn kip_279_logs_that_parted_more_than_once_are_cut_epoch_by_epoch() {
+fn kip_279_logs_that_diverged_more_than_once_are_truncated_epoch_by_epoch() {
     let (leader, follower) = (three_brokers(), three_brokers());
     write(&leader, batch("common")).unwrap();
     // The same record under the same epoch, as if it had been replicated.
     write(&follower, batch("common")).unwrap();
     write(&follower, batch("lost in epoch 0")).unwrap();
-    // Each leads in epochs that the other has not seen.
+    // Each broker leads in epochs that the other has not seen.
     for node in [2, 1] {
         lead(&leader, node);
     }
@@ -359,7 +363,7 @@ fn kip_279_logs_that_parted_more_than_once_are_cut_epoch_by_epoch() {
             end_offset: Offset(told.diverging_epoch.end_offset),
         });
         if diverging.is_some() {
-            assert!(told.records.as_ref().is_none_or(Bytes::is_empty), "nothing to append is sent along");
+            assert!(told.records.as_ref().is_none_or(Bytes::is_empty), "a diverging response has no records");
         }
         let records = told.records.unwrap_or_default();
         position = take(
@@ -373,13 +377,13 @@ fn kip_279_logs_that_parted_more_than_once_are_cut_epoch_by_epoch() {
             break;
         }
     }
-    assert_eq!(cuts, [(2, 0), (1, 0)], "first to where its epoch 0 ends, then to where the leader's does");
+    assert_eq!(cuts, [(2, 0), (1, 0)], "first to the end of the follower's epoch 0, then to the leader's");
     assert_eq!(position, (4, 4));
     let [ours, theirs] = [&follower, &leader].map(|fixture| contents(&fixture.partition("shared", 0)));
     assert_eq!(ours, theirs, "REPL-3");
 }
 
-/// Replication point 2: a follower's fetch from where the logs part says nothing about how far it has come.
+/// A fetch offset beyond the point of divergence does not show how much the follower has replicated.
 #[test]
 fn kip_101_a_follower_that_diverges_acknowledges_nothing() {
     let fixture = three_brokers();
@@ -396,9 +400,8 @@ fn kip_101_a_follower_that_diverges_acknowledges_nothing() {
     assert_eq!((told.high_watermark, told.diverging_epoch.end_offset), (1, -1));
 }
 
-/// Replication point 2.
 #[test]
-fn kip_320_who_fetches_under_another_epoch_is_told_which_of_both_is_behind() {
+fn kip_320_a_fetch_with_an_older_epoch_is_fenced_and_a_newer_epoch_is_unknown() {
     let fixture = three_brokers();
     for node in [2, 1] {
         lead(&fixture, node);
@@ -413,9 +416,9 @@ fn kip_320_who_fetches_under_another_epoch_is_told_which_of_both_is_behind() {
     assert_eq!(asked(-1), ErrorCode::None);
 }
 
-/// Replication point 11: what is cut is forgotten of the producers too, and what is left is known still.
+/// Truncation rolls the producer state back to match the remaining log.
 #[test]
-fn kip_98_a_cut_follower_that_leads_knows_its_producers_as_its_log_has_them() {
+fn kip_98_a_truncated_follower_that_becomes_leader_has_the_producer_state_of_its_log() {
     let fixture = three_brokers();
     lead(&fixture, 2);
     let records = [stamped(idempotent(0, "a"), 0, 1), stamped(idempotent(1, "b"), 1, 1)].concat().into();
@@ -431,7 +434,6 @@ fn kip_98_a_cut_follower_that_leads_knows_its_producers_as_its_log_has_them() {
     assert!(!anew.is_duplicate && anew.first_offset == Offset(1), "{anew:?}");
 }
 
-/// Replication point 11.
 #[test]
 fn kip_98_a_duplicate_waits_for_its_original_to_be_committed() {
     let fixture = three_brokers();
@@ -445,7 +447,7 @@ fn kip_98_a_duplicate_waits_for_its_original_to_be_committed() {
         AppendOrigin::Client,
         Box::new(move |_, appended| *slot.lock() = Some(appended.unwrap())),
     );
-    assert!(outcome.lock().is_none(), "nobody else has it");
+    assert!(outcome.lock().is_none(), "the original is not replicated yet");
     fetched(&fixture, 2, 1, 0);
     fetched(&fixture, 3, 1, 0);
     let again = outcome.lock().take().expect("committed");
@@ -454,7 +456,7 @@ fn kip_98_a_duplicate_waits_for_its_original_to_be_committed() {
     assert_eq!(partition.log().log_end_offset(), Offset(1));
 }
 
-/// Replication point 9: whatever is decided in one epoch is not written in another.
+/// An append names the leader epoch in which it was decided, and is rejected in any other.
 #[test]
 fn a_batch_of_an_earlier_epoch_is_not_written_in_a_later_one() {
     let fixture = three_brokers();
@@ -469,13 +471,13 @@ fn a_batch_of_an_earlier_epoch_is_not_written_in_a_later_one() {
         partition.append_in(fixture.clock.now(), LeaderEpoch(epoch), pending, done);
         outcome.lock().take()
     };
-    assert!(append_in(0).is_none(), "it is written, and waits to be committed");
+    assert!(append_in(0).is_none(), "the batch is appended, and waits to be committed");
     assert_eq!(partition.log().log_end_offset(), Offset(1));
     for node in [2, 1] {
         lead(&fixture, node);
     }
     for epoch in [0, 1, 3] {
-        let refused = append_in(epoch).expect("at once");
+        let refused = append_in(epoch).expect("the append fails immediately");
         assert!(matches!(refused, Err(AppendError::LeaderEpochRegressed { .. })), "{refused:?}");
     }
     assert_eq!(partition.log().log_end_offset(), Offset(1));
@@ -483,9 +485,8 @@ fn a_batch_of_an_earlier_epoch_is_not_written_in_a_later_one() {
     assert_eq!(partition.log().log_end_offset(), Offset(2));
 }
 
-/// Replication points 16 and 17.
 #[test]
-fn kip_516_what_was_fetched_of_a_deleted_topic_is_not_written_to_the_next_of_its_name() {
+fn kip_516_a_late_response_for_a_deleted_topic_is_not_written_to_its_recreated_topic() {
     let fixture = three_brokers();
     lead(&fixture, 2);
     let records = stamped(batch("old"), 0, 1);
@@ -497,7 +498,7 @@ fn kip_516_what_was_fetched_of_a_deleted_topic_is_not_written_to_the_next_of_its
     for node in [2, 3] {
         lead_topic(&fixture, next_id, node);
     }
-    // It has been under way for a while, and its epoch is that of the new topic too.
+    // This response was in flight during the deletion, and its epoch is valid for the new topic too.
     let late = LeaderResponse { records: stamped(batch("late"), 1, 1), ..answer(1, 1, 2) };
     assert_eq!(old.apply_response(fixture.clock.now(), late), Applied::Over);
     let new = fixture.partition("shared", 0);
@@ -509,14 +510,13 @@ fn kip_516_what_was_fetched_of_a_deleted_topic_is_not_written_to_the_next_of_its
         directories.iter().filter(|name| name.starts_with("shared-0.") && name.ends_with("-delete"));
     assert_eq!(renamed.count(), 1, "{directories:?}");
     assert_eq!(old.log().log_end_offset(), Offset(1));
-    // Who still asks for the old one by its id hears that there is none.
+    // A fetch with the old topic id is rejected.
     let told = only(fixture.call(16, &follower_request(2, (0, -1))));
     assert_eq!(code(told.error_code), ErrorCode::UnknownTopicId);
 }
 
-/// Replication point 17.
 #[test]
-fn whoever_waits_for_a_topic_that_is_deleted_is_told() {
+fn deleting_a_topic_fails_its_pending_produce_and_fetch_requests() {
     let fixture = three_brokers();
     let produced = produce(&fixture, 9);
     let mut wanted = follower_request(0, (1, 0));
@@ -537,9 +537,8 @@ fn whoever_waits_for_a_topic_that_is_deleted_is_told() {
     );
 }
 
-/// Replication point 18.
 #[test]
-fn kip_227_a_session_tells_a_high_watermark_that_moves_without_data() {
+fn kip_227_a_session_reports_a_high_watermark_change_without_records() {
     let fixture = three_brokers();
     write(&fixture, batch("a")).unwrap();
     let mut wanted = follower_request(0, (0, -1));
@@ -548,7 +547,7 @@ fn kip_227_a_session_tells_a_high_watermark_that_moves_without_data() {
     let session_id = opened.session_id;
     assert_ne!(session_id, 0);
     assert_eq!(only(opened).high_watermark, 0);
-    // It has the record now, and so has replica 3.
+    // Replica 2 now has the record, and replica 3 fetches it next.
     let mut next = follower_request(0, (1, 0));
     (next.session_id, next.session_epoch, next.max_wait_ms) = (session_id, 1, 500);
     let waiting = fixture.send(16, &next);
@@ -560,19 +559,22 @@ fn kip_227_a_session_tells_a_high_watermark_that_moves_without_data() {
     let mut quiet = FetchRequest { topics: Vec::new(), ..follower_request(0, (1, 0)) };
     (quiet.session_id, quiet.session_epoch) = (session_id, 2);
     let told: FetchResponse = fixture.call(16, &quiet);
-    assert!(told.responses.is_empty(), "nothing is new: {told:?}");
+    assert!(told.responses.is_empty(), "nothing has changed: {told:?}");
     let again: FetchResponse = fixture.call(16, &quiet);
-    assert_eq!(code(again.error_code), ErrorCode::InvalidFetchSessionEpoch, "epochs are strict");
+    assert_eq!(
+        code(again.error_code),
+        ErrorCode::InvalidFetchSessionEpoch,
+        "a session epoch cannot be reused"
+    );
     let partition = fixture.partition("shared", 0);
     partition.log().delete_records(Offset(1)).unwrap();
     quiet.session_epoch = 3;
     let told: FetchResponse = fixture.call(16, &quiet);
-    assert_eq!(only(told).log_start_offset, 1, "a start that moves is told without data too");
+    assert_eq!(only(told).log_start_offset, 1, "a new log start offset is reported without records too");
 }
 
-/// Replication point 23.
 #[test]
-fn only_replicas_read_what_is_not_committed() {
+fn only_replicas_read_uncommitted_records() {
     let fixture = three_brokers();
     write(&fixture, batch("a")).unwrap();
     let ask = |node: i32, epoch: i32| {
@@ -588,7 +590,7 @@ fn only_replicas_read_what_is_not_committed() {
 }
 
 #[test]
-fn kip_74_a_follower_gets_a_batch_that_is_larger_than_it_asks_for() {
+fn kip_74_a_follower_gets_a_first_batch_larger_than_its_max_bytes() {
     let fixture = three_brokers();
     write(&fixture, batch(&"large".repeat(1_000))).unwrap();
     write(&fixture, batch("small")).unwrap();
@@ -600,14 +602,14 @@ fn kip_74_a_follower_gets_a_batch_that_is_larger_than_it_asks_for() {
     assert!((5_000..6_000).contains(&len), "{len} bytes");
 }
 
-/// Replication point 16: what is told under a name belongs to one topic id.
+/// The data served under a topic name belongs to exactly one topic id.
 #[test]
-fn kip_516_an_id_that_no_topic_has_is_refused_and_so_is_the_log_of_another() {
+fn kip_516_an_unknown_topic_id_and_a_log_with_another_topic_id_are_rejected() {
     let fixture = three_brokers();
     let mut wanted = follower_request(0, (0, -1));
     wanted.topics[0].topic_id = TopicId(99);
     assert_eq!(code(only(fixture.call(16, &wanted)).error_code), ErrorCode::UnknownTopicId);
-    // The directory keeps the id, and another topic's log is not opened under the same name.
+    // The directory stores its topic id, so another topic with the same name cannot open the log.
     let log = fixture.partition("shared", 0);
     let name = log.log().topic_partition().clone();
     let config = log.log().config();
@@ -615,12 +617,11 @@ fn kip_516_an_id_that_no_topic_has_is_refused_and_so_is_the_log_of_another() {
     assert!(matches!(refused, Err(LogError::InconsistentTopicId { .. })));
 }
 
-/// Replication point 16. Of a directory whose topic the metadata does not name nobody knows whether it may go: this node may have
-/// lost its metadata.
+/// A directory whose topic name is not in the metadata is kept, because this node may have lost its metadata.
 #[test]
-fn kip_516_directories_of_another_topic_are_set_aside_and_those_of_none_stay() {
+fn kip_516_a_directory_with_another_topic_id_becomes_stray_and_one_of_an_unknown_topic_stays() {
     let fixture = Fixture::new();
-    // Both brokers draw the same ids, one after the other.
+    // Both clusters generate the same sequence of topic ids, so use up the first two.
     for topic in ["first", "second"] {
         fixture.create_topic(topic, 1, &[]);
     }
@@ -628,13 +629,13 @@ fn kip_516_directories_of_another_topic_are_set_aside_and_those_of_none_stay() {
         fixture.create_topic(topic, 1, &[]);
         fixture.append(topic, 0, &[1_000_000], BatchOptions::default());
     }
-    // The node comes back into a cluster that knows one of the two, and that by another id.
+    // The node restarts in a cluster that has only one of the two topics, with a different id.
     let fixture = fixture.shut_down().in_new_cluster().begin(None).registered();
     fixture.create_topic("again", 1, &[]);
     let served = |topic: &str| {
         fixture.broker.partitions.partition_by_name(topic, 0).map(|found| found.high_watermark())
     };
-    assert_eq!(served("again"), Err(ErrorCode::InconsistentTopicId), "not before it is set aside");
+    assert_eq!(served("again"), Err(ErrorCode::InconsistentTopicId), "the old directory is still in place");
     fixture.broker.partitions.clean_up_stray_logs();
     assert_eq!(served("again"), Ok(Offset(0)), "the new topic is empty");
     assert_eq!(served("gone"), Err(ErrorCode::UnknownTopicOrPartition));
@@ -643,18 +644,18 @@ fn kip_516_directories_of_another_topic_are_set_aside_and_those_of_none_stay() {
         entries.into_iter().map(|entry| entry.name).collect::<Vec<String>>()
     };
     let strays = || names().into_iter().filter(|name| name.ends_with("-stray")).count();
-    assert_eq!(strays(), 1, "an operator may look at it: {:?}", names());
+    assert_eq!(strays(), 1, "the directory is kept for an operator: {:?}", names());
     assert!(names().contains(&"gone-0".to_owned()), "{:?}", names());
-    // A later topic of that name gets nothing of it, and it is kept then too.
+    // A later topic with that name starts empty, and the old directory is kept as stray too.
     fixture.create_topic("gone", 1, &[]);
     assert_eq!(served("gone"), Ok(Offset(0)));
     assert_eq!(strays(), 2, "{:?}", names());
 }
 
-/// A log that has lost its id belongs to nobody in particular. It is not deleted with the next topic of its name, which nobody has
-/// asked for.
+/// A log that has lost its topic id belongs to no topic. Deleting a later topic with the same name, whose partition was
+/// never opened, must not delete it.
 #[test]
-fn a_log_that_was_left_alone_does_not_go_with_a_topic_of_its_name() {
+fn an_unclaimed_log_is_not_deleted_with_a_topic_of_the_same_name() {
     let fixture = Fixture::new();
     fixture.create_topic("gone", 1, &[]);
     fixture.append("gone", 0, &[1_000_000], BatchOptions::default());
@@ -667,11 +668,10 @@ fn a_log_that_was_left_alone_does_not_go_with_a_topic_of_its_name() {
     assert!(entries.iter().any(|entry| entry.name == "gone-0"), "{entries:?}");
 }
 
-/// Replication point 16.
 #[test]
-fn kip_516_a_directory_that_no_topic_owns_is_set_aside_also_when_a_full_disk_has_hidden_it() {
+fn kip_516_a_directory_with_another_topic_id_becomes_stray_even_if_a_full_disk_delayed_its_recovery() {
     let fixture = Fixture::new();
-    // Ids are drawn, and the second of a test is not the first of the next broker's.
+    // Both clusters generate the same sequence of topic ids, so `again` must not be the first topic here.
     fixture.create_topic("gone", 1, &[]);
     fixture.create_topic("again", 1, &[]);
     fixture.append("again", 0, &[1_000_000], BatchOptions::default());
@@ -693,11 +693,12 @@ fn kip_516_a_directory_that_no_topic_owns_is_set_aside_also_when_a_full_disk_has
     assert_eq!(names.filter(|name| name.ends_with("-stray")).count(), 1);
 }
 
-/// Every write to `disk` takes its time from now on, `count` times: whoever waits for what the writer holds has it next.
+/// Delays the next `count` writes to `disk` and one more, so that a thread that waits for the writer's lock acquires it
+/// next.
 fn slow_writes(disk: &super::TestDisk, count: u32) {
     let again = disk.clone();
     disk.within_next_write(move || {
-        // Nobody says anything: it is a wait.
+        // Nothing is sent on this channel, so this is a sleep.
         let (_silent, nobody) = mpsc::channel::<()>();
         assert!(nobody.recv_timeout(Duration::from_millis(3)).is_err());
         if count > 0 {
@@ -706,14 +707,14 @@ fn slow_writes(disk: &super::TestDisk, count: u32) {
     });
 }
 
-/// A node comes back after topics were deleted, and one made anew. While it sets their directories aside, one after the other,
-/// somebody opens the new topic, as the fetchers do that are at work by then. Its log must not be taken for the old one.
+/// A node restarts after topics were deleted and one was recreated. While it renames the stray directories one by one,
+/// another thread opens the new topic, as the fetchers would. The new log must not be mistaken for the old one.
 #[test]
-fn kip_516_a_log_that_is_opened_while_strays_are_set_aside_is_none_of_them() {
+fn kip_516_a_log_opened_during_stray_cleanup_is_not_treated_as_stray() {
     for _ in 0..5 {
         let fixture = Fixture::new();
         let strays: Vec<String> = (0..20).map(|number| format!("gone-{number:02}")).collect();
-        // Both brokers draw the same ids, one after the other.
+        // Both clusters generate the same sequence of topic ids, so use up those that the second one will need.
         for number in 0..=strays.len() {
             fixture.create_topic(&format!("earlier-{number}"), 1, &[]);
         }
@@ -726,23 +727,27 @@ fn kip_516_a_log_that_is_opened_while_strays_are_set_aside_is_none_of_them() {
             fixture.create_topic(topic, 1, &[]);
         }
         let open = || fixture.broker.partitions.partition_by_name("made-again", 0);
-        assert_eq!(open().map(|_| ()), Err(ErrorCode::InconsistentTopicId), "not before it is set aside");
+        assert_eq!(
+            open().map(|_| ()),
+            Err(ErrorCode::InconsistentTopicId),
+            "the old directory is still in place"
+        );
         slow_writes(&fixture.disk, 60);
         std::thread::scope(|scope| {
             scope.spawn(|| while open().is_err() {});
             fixture.broker.partitions.clean_up_stray_logs();
         });
-        let partition = open().expect("it is open");
+        let partition = open().expect("the new partition is open");
         assert!(
             partition.log().check_usable().is_ok(),
-            "the new topic's log was closed, and nobody opens it again"
+            "the new topic's log was closed, and would never be reopened"
         );
     }
 }
 
-/// What the leader has taken its followers must take, whatever the topic's settings are by now.
+/// Followers must accept every batch that the leader accepted, even if the topic's configs have changed since.
 #[test]
-fn a_follower_copies_a_batch_that_is_larger_than_segments_are_by_now() {
+fn a_follower_replicates_a_batch_larger_than_the_current_segment_size() {
     let fixture = three_brokers();
     lead(&fixture, 2);
     let resource = ConfigResource::Topic("shared".into());
@@ -750,5 +755,5 @@ fn a_follower_copies_a_batch_that_is_larger_than_segments_are_by_now() {
     apply(&fixture, vec![smaller.into()]);
     let records = stamped(batch(&"x".repeat(2 << 20)), 0, 1);
     let went_on = take(&fixture, LeaderResponse { records, ..answer(1, 0, 1) });
-    assert_eq!(went_on, (1, 1), "it asks for the same batch for ever");
+    assert_eq!(went_on, (1, 1), "the follower would fetch the same batch forever");
 }

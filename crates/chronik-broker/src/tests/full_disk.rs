@@ -14,9 +14,9 @@ use super::leadership::{apply, lead, three_brokers};
 use crate::RegistrationFile;
 use crate::partition::LeaderResponse;
 
-/// The first of two batches finds room, and the file of the leader epochs, which the second one needs, does not.
+/// The first of two batches fits on the disk. The leader epoch checkpoint that the second one needs does not.
 #[test]
-fn what_a_follower_without_room_has_taken_is_on_its_disk_when_its_next_fetch_says_so() {
+fn a_follower_with_a_full_disk_flushes_a_partly_applied_response_before_its_next_fetch() {
     let fixture = three_brokers();
     let resource = ConfigResource::Topic("shared".into());
     apply(&fixture, vec![SetConfig::new(&resource, "flush.messages", Some("1".to_owned())).into()]);
@@ -30,15 +30,15 @@ fn what_a_follower_without_room_has_taken_is_on_its_disk_when_its_next_fetch_say
     let recovery_point = fixture.partition("shared", 0).log().recovery_point();
     assert!(
         Offset(fetch_offset) <= recovery_point,
-        "it tells the leader that it has all below {fetch_offset}, and a loss of power leaves what is below \
-         {recovery_point}"
+        "the follower acknowledges all records below {fetch_offset}, but only those below {recovery_point} \
+         are durable"
     );
 }
 
-/// Replicas whose disks fill up at different records have different ends. Who leads next learns what is committed, and may
-/// delete that, once another one follows.
+/// Replicas whose disks fill up at different offsets have different log ends. The next leader can advance its high
+/// watermark, and then delete records, only once another replica follows it.
 #[test]
-fn a_follower_without_room_is_cut_where_its_leader_has_another_history() {
+fn a_follower_with_a_full_disk_truncates_its_diverged_log() {
     let fixture = three_brokers();
     lead(&fixture, 2);
     follow_first(&fixture, "a");
@@ -50,7 +50,7 @@ fn a_follower_without_room_is_cut_where_its_leader_has_another_history() {
     assert_eq!(take(&fixture, LeaderResponse { diverging: Some(end), ..answer(2, 2, 1) }), (1, 1));
 }
 
-/// A disk with a quota, which is used up where the disk below is full.
+/// A disk that reports an exceeded quota whenever the underlying disk is full.
 struct Quota(SimDisk);
 
 struct QuotaFile(Arc<dyn DiskFile>);
@@ -80,20 +80,21 @@ impl FileLayer for QuotaFile {
     }
 }
 
-/// Partitions take a quota that is used up for a full disk, and go on.
+/// Partitions treat an exceeded quota as a full disk and keep running, so the registration file must do the same.
 #[test]
-fn a_process_that_begins_with_its_quota_used_up_is_known() {
+fn the_registration_file_records_a_new_incarnation_with_the_disk_quota_exceeded() {
     let disk = SimDisk::new();
     disk.create_dir_all(Path::new("/data")).unwrap();
     let record = RegistrationFile::new(Arc::new(Quota(disk.clone())), Path::new("/data"), "boot".to_owned());
     record.persist(BrokerEpoch(7), true).unwrap();
     disk.set_capacity_bytes(Some(disk.used_bytes()));
-    record.begin(record.previous().as_ref(), 1).expect("it is written over");
+    record.begin(record.previous().as_ref(), 1).expect("the file is overwritten in place");
 }
 
-/// Sound: once a process has begun, or has noted its registration, no loss of power makes a clean end of what was written over.
+/// Once a process has recorded its start or its registration, a power loss must not bring back the clean shutdown that
+/// it overwrote.
 #[test]
-fn a_record_that_was_written_over_tells_of_no_clean_end_that_is_over() {
+fn a_registration_file_overwritten_in_place_never_reports_a_stale_clean_shutdown() {
     for seed in 0..500_u64 {
         let disk = SimDisk::new();
         disk.create_dir_all(Path::new("/data")).unwrap();

@@ -1,5 +1,5 @@
-//! What groups meet that have to wait: topics that come and go, another number of partitions, a slow disk.
-#![expect(clippy::disallowed_methods, reason = "threads that meet need real time")]
+//! Group requests that race with other events: topic deletion and recreation, added partitions and a slow disk.
+#![expect(clippy::disallowed_methods, reason = "concurrent threads need real time")]
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -38,27 +38,27 @@ fn delete_topic(fixture: &Fixture, name: &str) {
     assert_eq!(answer.responses[0].error_code, 0);
 }
 
-/// A client with a thread of its own.
+/// A client that runs on its own thread.
 struct Client<'a> {
     fixture: &'a Fixture,
     connection: Arc<crate::connection::Connection>,
 }
 
 impl Client<'_> {
-    /// Waits for the answer, at most 20 seconds.
+    /// Sends a request and waits up to 20 seconds for the response.
     fn call<Q: Message, R: Message>(&self, version: i16, request: &Q) -> R {
         let pending = Pending::default();
         let slot = Arc::clone(&pending);
         let responder = Box::new(move |reply| {
             let earlier = slot.lock().replace(reply);
-            assert!(earlier.is_none(), "a request is answered once");
+            assert!(earlier.is_none(), "a request must get only one reply");
         });
         let frame = encode_request(77, Some("tests"), request, version).unwrap().slice(FRAME_LENGTH_BYTES..);
         let now = self.fixture.clock.now();
         self.fixture.broker.handle(now, &self.connection, BytesMut::from(frame.as_ref()), responder);
         let begun = Instant::now();
         while pending.lock().is_none() {
-            assert!(begun.elapsed() < Duration::from_secs(20), "{} is never answered", Q::NAME);
+            assert!(begun.elapsed() < Duration::from_secs(20), "{} gets no response", Q::NAME);
             thread::yield_now();
         }
         response(&pending, version)
@@ -80,18 +80,18 @@ fn committed_by(client: &Client<'_>, group: &str) -> Result<i64, ErrorCode> {
     }
 }
 
-/// A node that was behind is sent a snapshot. In what it did not see a topic was deleted and made anew, its group has committed
-/// since, and this node was elected.
+/// A lagging node receives a snapshot. In the entries that it missed, a topic was deleted and recreated, a group
+/// committed an offset for the new topic, and this node was elected as the group's coordinator.
 #[test]
-fn a_snapshot_that_tells_of_a_topic_made_anew_takes_none_of_its_offsets() {
+fn a_snapshot_with_a_recreated_topic_keeps_the_new_topics_offsets() {
     let fixture = coordinating();
     let seen = fixture.image();
-    // All this happens where another broker coordinates the group; its log is this one's too.
+    // These steps stand for the work of another coordinator, whose log this broker replicates.
     delete_topic(&fixture, "t");
     fixture.create_topic("t", 2, &[]);
     assert_eq!(commit(&fixture, "g", None, 7), ErrorCode::None);
     set_leader(&fixture, home("g"), None);
-    // The image that the snapshot holds, of which this broker hears at once.
+    // The snapshot's image, which this broker receives as a single delta.
     let topic_id = seen.topic(OFFSETS_TOPIC).unwrap().id;
     let before = fixture.image();
     let election = CommandBatch::new(vec![SetPartitionLeader::new(topic_id, home("g"), Some(NODE)).into()]);
@@ -107,9 +107,9 @@ fn a_snapshot_that_tells_of_a_topic_made_anew_takes_none_of_its_offsets() {
     assert_eq!(committed(&fixture, &["g"]), [7]);
 }
 
-/// Groups live where their ids' hashes point, modulo the number of partitions.
+/// A group's partition is the hash of its id, modulo the partition count.
 #[test]
-fn more_partitions_of_the_offsets_topic_lose_no_offsets() {
+fn adding_partitions_to_the_offsets_topic_loses_no_offsets() {
     let fixture = coordinating();
     let groups: Vec<String> = (0..20).map(|number| format!("group-{number}")).collect();
     let groups: Vec<&str> = groups.iter().map(String::as_str).collect();
@@ -129,13 +129,13 @@ fn more_partitions_of_the_offsets_topic_lose_no_offsets() {
     assert_eq!(committed(&fixture, &groups), vec![7; groups.len()]);
 }
 
-/// A heartbeat that came in time waits for its group while that waits for a slow disk.
+/// A heartbeat arrives in time, but waits for its group while the group waits for a slow disk.
 #[test]
-fn a_heartbeat_that_waited_for_the_coordinator_counts_from_when_it_is_heard() {
+fn a_delayed_heartbeat_renews_the_session_from_when_it_is_processed() {
     let fixture = coordinating();
     let joined = one_member(&fixture);
     fixture.pass(3_000);
-    // It is taken from its socket now, and gets the group's lock 7.5 seconds later.
+    // The request is read from its socket now, and acquires the group's lock 6.9 seconds later.
     let taken_at = fixture.clock.now();
     *fixture.clock.0.lock() += 6_900;
     let request = HeartbeatRequest {
@@ -151,14 +151,14 @@ fn a_heartbeat_that_waited_for_the_coordinator_counts_from_when_it_is_heard() {
     fixture.broker.handle(taken_at, &fixture.connection, BytesMut::from(frame.as_ref()), responder);
     let answer: chronik_protocol::messages::HeartbeatResponse = response(&pending, 4);
     assert_eq!(code(answer.error_code), ErrorCode::None);
-    // The next one comes three seconds after that answer; the session lasts ten.
+    // The next heartbeat comes three seconds after that response. The session timeout is ten seconds.
     fixture.pass(3_150);
     assert_eq!(heartbeat(&fixture, &joined), ErrorCode::None);
 }
 
-/// What is no UTF-8 in a client's name is told as U+FFFD, which is three times as long.
+/// Each invalid UTF-8 byte in a client id is replaced by U+FFFD, which takes three bytes.
 #[test]
-fn a_client_with_a_strange_name_keeps_no_group_from_its_assignment() {
+fn a_long_client_id_with_invalid_utf8_does_not_block_the_groups_assignment() {
     const STRANGE: usize = 11_000;
     let fixture = coordinating();
     let (leader, leaders) = super::groups::enter(&fixture);
@@ -182,9 +182,9 @@ fn a_client_with_a_strange_name_keeps_no_group_from_its_assignment() {
     assert_eq!(code(synced.error_code), ErrorCode::None);
 }
 
-/// Who commits for a topic in the moment of its deletion leaves nothing for the next topic of that name.
+/// An offset committed during a topic's deletion must not carry over to the next topic with that name.
 #[test]
-fn a_commit_that_meets_a_deletion_leaves_no_offset_behind() {
+fn a_commit_concurrent_with_a_topic_deletion_leaves_no_offset() {
     use chronik_protocol::messages::create_topics_request::CreatableTopic;
     use chronik_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
 
@@ -210,7 +210,7 @@ fn a_commit_that_meets_a_deletion_leaves_no_offset_behind() {
                     ..Default::default()
                 };
                 let _: DeleteTopicsResponse = client.call(5, &request);
-                // What had begun before may take its time.
+                // Commits that started before the deletion may still be in flight.
                 let begun = Instant::now();
                 while committed_by(&client, "g") != Ok(-1) {
                     assert!(

@@ -1,4 +1,4 @@
-//! Shards of groups come and go with the lead of their partitions, and are loaded in the background.
+//! Group shards are created and retired with the leadership of their partitions, and load in the background.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -23,12 +23,12 @@ use super::{Fixture, LOG_DIR, NODE, code, response};
 use crate::clock::Clock;
 use crate::config::{BrokerConfig, GroupConfig};
 
-/// The partition that the group `g` lives in.
+/// The partition of `__consumer_offsets` that stores the group `g`.
 fn home() -> PartitionIndex {
     PartitionIndex(chronik_coordinator::partition_for("g", 50).unwrap())
 }
 
-/// Gives the partition of `g` another leader, or none.
+/// Sets or clears the leader of that partition.
 fn set_leader(fixture: &Fixture, leader: Option<NodeId>) {
     let topic_id = fixture.image().topic(OFFSETS_TOPIC).unwrap().id;
     let command = SetPartitionLeader::new(topic_id, home(), leader);
@@ -36,16 +36,16 @@ fn set_leader(fixture: &Fixture, leader: Option<NodeId>) {
     fixture.metadata.propose(batch, Box::new(|outcome| assert!(outcome.is_ok(), "{outcome:?}")));
 }
 
-/// Lets the loader have its turns: one for every sixteen logs that it opens.
+/// Runs the loader until it has finished. It opens sixteen logs per step.
 fn load_all(fixture: &Fixture) {
     for _ in 0..10 {
         fixture.pass(1);
     }
 }
 
-/// Replication point 14.
+/// A coordinator serves its groups only after it has replayed its log.
 #[test]
-fn nobody_waits_for_a_load() {
+fn requests_during_a_load_get_coordinator_load_in_progress() {
     let fixture = coordinating();
     let joined = one_member(&fixture);
     assert_eq!(commit(&fixture, "g", Some(&joined), 7), ErrorCode::None);
@@ -56,8 +56,8 @@ fn nobody_waits_for_a_load() {
     let refused: JoinGroupResponse = fixture.call(9, &join("", None));
     assert_eq!(code(refused.error_code), busy);
     let listed: ListGroupsResponse = fixture.call(5, &ListGroupsRequest::default());
-    assert_eq!(code(listed.error_code), busy, "a list that lacks groups says so");
-    // A member cannot help it, and its session has not begun.
+    assert_eq!(code(listed.error_code), busy, "an incomplete list has an error");
+    // Heartbeats succeed during a load, and the member's session timer has not started yet.
     assert_eq!(heartbeat(&fixture, &joined), ErrorCode::None);
     load_all(&fixture);
     assert_eq!(committed(&fixture, &["g"]), [7]);
@@ -66,7 +66,7 @@ fn nobody_waits_for_a_load() {
 }
 
 #[test]
-fn a_large_log_is_loaded_in_turns() {
+fn a_large_log_is_loaded_in_several_steps() {
     let fixture = coordinating();
     let note = "n".repeat(4_000);
     for offset in 0..600 {
@@ -78,19 +78,18 @@ fn a_large_log_is_loaded_in_turns() {
     while committed_or_error(&fixture, "g").is_err() {
         fixture.pass(1);
         turns += 1;
-        assert!(turns < 1_000, "it is never loaded");
+        assert!(turns < 1_000, "the load does not finish");
     }
-    assert!(turns >= 2, "2.4 MB were read in {turns} turns");
+    assert!(turns >= 2, "2.4 MB were read in {turns} steps");
     assert_eq!(committed(&fixture, &["g"]), [599]);
 }
 
-/// Replication point 14.
 #[test]
-fn a_lost_lead_sends_everyone_away_and_a_later_one_finds_what_was_committed() {
+fn a_lost_leadership_returns_not_coordinator_and_a_later_one_reloads_committed_state() {
     let fixture = coordinating();
     let joined = one_member(&fixture);
     assert_eq!(commit(&fixture, "g", Some(&joined), 7), ErrorCode::None);
-    // A second member waits for the first to join again.
+    // A second member waits for the first to rejoin.
     let (_, waiting) = enter(&fixture);
     assert!(waiting.lock().is_none());
     set_leader(&fixture, None);
@@ -109,13 +108,13 @@ fn a_lost_lead_sends_everyone_away_and_a_later_one_finds_what_was_committed() {
     assert_eq!(committed(&fixture, &["g"]), [7]);
     assert_eq!(heartbeat(&fixture, &joined), ErrorCode::None, "the assignment was in the log");
     assert_eq!(commit(&fixture, "g", Some(&joined), 9), ErrorCode::None);
-    // Its session runs from the load on.
+    // The member's session timer starts at the load.
     fixture.pass(10_001);
     assert_eq!(heartbeat(&fixture, &joined), ErrorCode::UnknownMemberId);
 }
 
 #[test]
-fn a_lead_that_is_lost_while_loading_ends_the_load() {
+fn losing_leadership_during_a_load_cancels_the_load() {
     let fixture = coordinating();
     assert_eq!(commit(&fixture, "g", None, 7), ErrorCode::None);
     set_leader(&fixture, None);
@@ -123,7 +122,7 @@ fn a_lead_that_is_lost_while_loading_ends_the_load() {
     set_leader(&fixture, None);
     load_all(&fixture);
     assert_eq!(committed_or_error(&fixture, "g"), Err(ErrorCode::NotCoordinator));
-    // Two leads in a row: the load of the first must not answer for the second.
+    // Two leaderships in a row: the first one's load must not complete the second one's.
     set_leader(&fixture, Some(NODE));
     set_leader(&fixture, None);
     set_leader(&fixture, Some(NODE));
@@ -132,7 +131,7 @@ fn a_lead_that_is_lost_while_loading_ends_the_load() {
 }
 
 #[test]
-fn a_new_epoch_under_the_same_leader_is_a_new_shard() {
+fn a_new_epoch_with_the_same_leader_creates_a_new_shard() {
     let fixture = coordinating();
     let joined = one_member(&fixture);
     assert_eq!(commit(&fixture, "g", Some(&joined), 7), ErrorCode::None);
@@ -151,9 +150,9 @@ fn a_new_epoch_under_the_same_leader_is_a_new_shard() {
     assert_eq!(committed(&fixture, &["g"]), [7]);
 }
 
-/// Replication point 14: between two leads of this broker another may have led, whose records are still to come.
+/// Another broker may have led between two leaderships of this one, and its records may not have arrived yet.
 #[test]
-fn a_shard_is_not_loaded_before_its_partition_has_begun_its_epoch() {
+fn a_shard_is_not_loaded_before_its_partition_is_in_the_new_epoch() {
     let fixture = coordinating();
     let joined = one_member(&fixture);
     assert_eq!(commit(&fixture, "g", Some(&joined), 7), ErrorCode::None);
@@ -164,7 +163,7 @@ fn a_shard_is_not_loaded_before_its_partition_has_begun_its_epoch() {
         let index = LogIndex(ahead.applied_index().get() + 1);
         ahead = ahead.apply(index, ahead.applied_term(), &batch).unwrap().image;
     }
-    // Whoever asks for the partition has it take up what the image says, but for a disk that keeps it from that.
+    // Looking up a partition normally applies the newest image to it. Simulate a disk error that prevents this.
     fixture.partition(OFFSETS_TOPIC, home().get()).role_change_failed.store(true, Ordering::Release);
     *fixture.metadata.ahead.lock() = Some(Arc::new(ahead));
     let busy = Err(ErrorCode::CoordinatorLoadInProgress);
@@ -183,7 +182,7 @@ fn a_shard_is_not_loaded_before_its_partition_has_begun_its_epoch() {
 }
 
 #[test]
-fn another_broker_that_leads_is_found() {
+fn find_coordinator_follows_the_leader_of_the_groups_partition() {
     let fixture = Fixture::new();
     fixture.add_broker(2, false);
     fixture.create_topic("t", 2, &[]);
@@ -198,7 +197,7 @@ fn another_broker_that_leads_is_found() {
     for leader in [NodeId(2), NODE, NodeId(2)] {
         set_isr(&[NODE, NodeId(2)]);
         set_leader(&fixture, Some(leader));
-        // Broker 2 fetches nothing here: what waits for it would wait for ever.
+        // Broker 2 never fetches in this test, so a write that waits for it would never commit.
         set_isr(&[leader]);
         load_all(&fixture);
         let found = find(&fixture);
@@ -210,7 +209,7 @@ fn another_broker_that_leads_is_found() {
 }
 
 #[test]
-fn a_record_that_cannot_be_read_takes_no_other_with_it() {
+fn an_undecodable_record_is_skipped_without_losing_others() {
     let fixture = coordinating();
     assert_eq!(commit(&fixture, "g", None, 7), ErrorCode::None);
     let mut builder = BatchBuilder::new(BatchOptions::default());
@@ -233,9 +232,10 @@ fn a_record_that_cannot_be_read_takes_no_other_with_it() {
     assert_eq!(committed(&fixture, &["g"]), [7]);
 }
 
-/// Nobody has looked at the bytes since they were written, and what is read wrongly once is right the next time.
+/// The load is the first read of these bytes since they were written. The bit flips only once, so a retry reads them
+/// correctly.
 #[test]
-fn a_bit_that_flips_on_its_way_from_the_disk_changes_no_offset() {
+fn a_transient_bit_flip_during_a_load_changes_no_offset() {
     // The base offset, the length, the record count, the key and the value of the commit.
     for position_bytes in [5, 6, 9, 58, 62, 70, 90, 100] {
         for bit in [0, 3, 6] {
@@ -254,10 +254,10 @@ fn a_bit_that_flips_on_its_way_from_the_disk_changes_no_offset() {
     }
 }
 
-/// What has rotted on the disk is wrong each time that it is read, and may claim to reach beyond the log's end. Until somebody has
-/// repaired it the group has no coordinator: no commit may be passed over.
+/// Corruption on the disk is wrong on every read, and a corrupt batch may claim to extend beyond the log end. The group
+/// has no coordinator until the batch is repaired, because no commit may be skipped.
 #[test]
-fn a_commit_that_has_rotted_is_not_passed_over() {
+fn a_corrupt_commit_blocks_the_load_until_it_is_repaired() {
     // The base offset, the length and the offset of the last record.
     for position_bytes in [5, 9, 23, 26] {
         let fixture = coordinating();
@@ -285,7 +285,7 @@ fn a_commit_that_has_rotted_is_not_passed_over() {
 }
 
 #[test]
-fn a_topic_that_goes_during_a_load_takes_its_offsets() {
+fn a_topic_deleted_during_a_load_loses_its_offsets() {
     let fixture = coordinating();
     assert_eq!(commit(&fixture, "g", None, 7), ErrorCode::None);
     let fixture = fixture.restart();
@@ -301,7 +301,7 @@ fn a_topic_that_goes_during_a_load_takes_its_offsets() {
 }
 
 #[test]
-fn settings_change_while_groups_are_in_use() {
+fn group_config_changes_apply_to_existing_and_later_shards() {
     let fixture = coordinating();
     let joined = one_member(&fixture);
     let narrower = GroupConfig {
@@ -314,13 +314,13 @@ fn settings_change_while_groups_are_in_use() {
     assert_eq!(fixture.broker.groups.config(), narrower);
     let full: JoinGroupResponse = fixture.call(9, &join("", None));
     assert_eq!(code(full.error_code), ErrorCode::GroupMaxSizeReached);
-    assert_eq!(heartbeat(&fixture, &joined), ErrorCode::None, "who is in stays in");
+    assert_eq!(heartbeat(&fixture, &joined), ErrorCode::None, "existing members stay in the group");
     let mut short = join("", None);
     short.session_timeout_ms = 8_999;
     short.group_id = "another".to_owned();
     let refused: JoinGroupResponse = fixture.call(9, &short);
     assert_eq!(code(refused.error_code), ErrorCode::InvalidSessionTimeout);
-    // A shard that comes later has them too: the first member does not wait for others now.
+    // A shard that is created later uses the new config too.
     set_leader(&fixture, None);
     fixture.pass(DELAY_MS);
     set_leader(&fixture, Some(NODE));
@@ -330,7 +330,7 @@ fn settings_change_while_groups_are_in_use() {
 }
 
 #[test]
-fn a_static_member_that_was_replaced_is_fenced_after_a_load_too() {
+fn a_replaced_static_member_is_still_fenced_after_a_load() {
     let fixture = coordinating();
     let pending = fixture.send(9, &join("", Some("one")));
     fixture.pass(DELAY_MS);
@@ -356,8 +356,8 @@ fn a_static_member_that_was_replaced_is_fenced_after_a_load_too() {
 }
 
 #[test]
-fn what_later_commits_replace_goes_when_the_topic_is_compacted() {
-    // Segments as small as they may be, so that few commits fill several.
+fn compaction_removes_superseded_commits() {
+    // The minimum segment size, so that a few commits fill several segments.
     let config = BrokerConfig { offsets_topic_segment_bytes: 1 << 20, ..BrokerConfig::default() };
     let fixture = Fixture::with_config(config);
     fixture.create_topic("t", 2, &[]);
@@ -375,15 +375,15 @@ fn what_later_commits_replace_goes_when_the_topic_is_compacted() {
     assert!(log.size_bytes() < before / 2, "{} of {before} bytes are left", log.size_bytes());
     let fixture = fixture.restart();
     load_all(&fixture);
-    assert_eq!(committed(&fixture, &["g"]), [799], "and what counts is still there");
+    assert_eq!(committed(&fixture, &["g"]), [799], "the latest commit is kept");
 }
 
-/// Opening the log of a shard that a request asks for may take as long as whatever else opens logs.
+/// A request prioritizes its shard and opens the log, which can take as long as the loader's own step.
 #[test]
-fn a_shard_whose_turn_comes_while_somebody_hurries_it_is_loaded() {
+fn a_shard_is_loaded_if_the_loader_runs_while_a_request_prioritizes_it() {
     let fixture = coordinating();
     assert_eq!(commit(&fixture, "g", None, 7), ErrorCode::None);
-    // No other shard's turn comes after this one's.
+    // Load all other shards first, so that no later loader step picks this one up.
     load_all(&fixture);
     set_leader(&fixture, None);
     set_leader(&fixture, Some(NODE));

@@ -1,4 +1,4 @@
-//! Groups through the broker: from the request to the log and back, and again after a restart.
+//! Consumer groups end to end: from the request to the log and back, and after a restart.
 
 use bytes::Bytes;
 use chronik_controller::OFFSETS_TOPIC;
@@ -31,7 +31,7 @@ pub(super) fn find(fixture: &Fixture) -> FindCoordinatorResponse {
     fixture.call(3, &FindCoordinatorRequest { key: "g".to_owned(), ..Default::default() })
 }
 
-/// A broker with a topic to consume and the topic of the groups.
+/// A broker with the topic `t` and `__consumer_offsets`.
 pub(super) fn coordinating() -> Fixture {
     let fixture = Fixture::new();
     fixture.create_topic("t", 2, &[]);
@@ -56,7 +56,7 @@ pub(super) fn join(member_id: &str, instance: Option<&str>) -> JoinGroupRequest 
     }
 }
 
-/// Enters the group by the member-id handshake; the answer is still to come.
+/// Gets a member id and joins the group with it. The second response is still pending.
 pub(super) fn enter(fixture: &Fixture) -> (String, Pending) {
     let handshake: JoinGroupResponse = fixture.call(9, &join("", None));
     assert_eq!(code(handshake.error_code), ErrorCode::MemberIdRequired);
@@ -159,7 +159,7 @@ pub(super) fn committed(fixture: &Fixture, groups: &[&str]) -> Vec<i64> {
         .collect()
 }
 
-/// The committed offset of partition 1, or why there is none to tell.
+/// The committed offset of partition 1, or the group's error code.
 pub(super) fn committed_or_error(fixture: &Fixture, group: &str) -> Result<i64, ErrorCode> {
     let group = OffsetFetchRequestGroup { group_id: group.to_owned(), topics: None, ..Default::default() };
     let request = OffsetFetchRequest { groups: vec![group], ..Default::default() };
@@ -191,10 +191,10 @@ pub(super) fn one_member(fixture: &Fixture) -> JoinGroupResponse {
     joined
 }
 
-/// The same broker after an orderly end, its groups loaded.
+/// Restarts the broker gracefully and loads its groups.
 fn restarted(fixture: Fixture) -> Fixture {
     let fixture = fixture.restart();
-    // One turn of the loader for every sixteen logs that it opens.
+    // The loader opens sixteen logs per step.
     for _ in 0..10 {
         fixture.pass(1);
     }
@@ -202,7 +202,7 @@ fn restarted(fixture: Fixture) -> Fixture {
 }
 
 #[test]
-fn the_topic_of_the_groups_is_made_when_a_coordinator_is_looked_for() {
+fn find_coordinator_creates_the_offsets_topic() {
     let fixture = Fixture::new();
     let found = find(&fixture);
     assert_eq!((code(found.error_code), found.node_id, found.port), (ErrorCode::None, 1, 9092));
@@ -210,7 +210,11 @@ fn the_topic_of_the_groups_is_made_when_a_coordinator_is_looked_for() {
     let topic = image.topic(OFFSETS_TOPIC).unwrap();
     assert_eq!(topic.partitions().count(), 50);
     let config = fixture.partition(OFFSETS_TOPIC, 0).log().config();
-    assert_eq!(config.cleanup_policy, chronik_log::CleanupPolicy::COMPACT, "nothing of it grows old");
+    assert_eq!(
+        config.cleanup_policy,
+        chronik_log::CleanupPolicy::COMPACT,
+        "offsets are not deleted by retention"
+    );
     assert_eq!(config.segment_bytes, 104_857_600);
     let keys = vec!["a".to_owned(), "b".to_owned()];
     let batch: FindCoordinatorResponse =
@@ -223,7 +227,7 @@ fn the_topic_of_the_groups_is_made_when_a_coordinator_is_looked_for() {
 }
 
 #[test]
-fn without_the_topic_every_group_is_elsewhere() {
+fn without_the_offsets_topic_a_join_gets_not_coordinator() {
     let fixture = Fixture::new();
     let joined: JoinGroupResponse = fixture.call(9, &join("", None));
     assert_eq!(code(joined.error_code), ErrorCode::NotCoordinator);
@@ -231,7 +235,7 @@ fn without_the_topic_every_group_is_elsewhere() {
 }
 
 #[test]
-fn two_members_share_a_group() {
+fn two_members_join_sync_commit_and_leave() {
     let fixture = coordinating();
     let ((a, pending_a), (b, pending_b)) = (enter(&fixture), enter(&fixture));
     assert!(pending_a.lock().is_none(), "the group waits for more members");
@@ -241,7 +245,9 @@ fn two_members_share_a_group() {
     assert!(joined.iter().all(|joined| joined.error_code == 0 && joined.generation_id == 1), "{joined:?}");
     let (leaders, followers): (Vec<_>, Vec<_>) =
         joined.into_iter().partition(|joined| joined.leader == joined.member_id);
-    let ([leader], [follower]) = (&leaders[..], &followers[..]) else { panic!("one leads") };
+    let ([leader], [follower]) = (&leaders[..], &followers[..]) else {
+        panic!("expected exactly one leader")
+    };
     assert_eq!((leader.members.len(), follower.members.len()), (2, 0));
     let waiting = sync(&fixture, follower, &[]);
     assert!(waiting.lock().is_none(), "the leader has not assigned yet");
@@ -273,7 +279,7 @@ fn two_members_share_a_group() {
     let left: LeaveGroupResponse = fixture.call(5, &leave);
     assert_eq!((left.error_code, left.members[0].error_code), (0, 0));
     assert_eq!(heartbeat(&fixture, leader), ErrorCode::RebalanceInProgress);
-    // Nobody is heard of any more: the sessions end by the timer alone.
+    // Heartbeats stop, so the timer alone expires the sessions.
     fixture.pass(10_001);
     fixture.pass(10_001);
     assert_eq!(states(&fixture), [("g".to_owned(), "Empty".to_owned())]);
@@ -291,7 +297,7 @@ fn a_restart_replays_groups_and_offsets() {
     let expected = [("g", "Stable"), ("simple", "Empty")].map(|(a, b)| (a.to_owned(), b.to_owned()));
     assert_eq!(states(&fixture), expected);
     fixture.pass(10_001);
-    assert_eq!(heartbeat(&fixture, &joined), ErrorCode::UnknownMemberId, "its session ran out");
+    assert_eq!(heartbeat(&fixture, &joined), ErrorCode::UnknownMemberId, "the session has expired");
 }
 
 #[test]
@@ -321,7 +327,7 @@ fn groups_and_offsets_are_deleted() {
 }
 
 #[test]
-fn offsets_go_with_their_topic() {
+fn deleting_a_topic_deletes_its_offsets() {
     let fixture = coordinating();
     assert_eq!(commit(&fixture, "g", None, 9), ErrorCode::None);
     let request = chronik_protocol::messages::DeleteTopicsRequest {
@@ -334,7 +340,7 @@ fn offsets_go_with_their_topic() {
 }
 
 #[test]
-fn a_static_member_takes_its_place_again() {
+fn a_static_member_rejoins_without_a_rebalance_and_fences_its_old_id() {
     let fixture = coordinating();
     let pending = fixture.send(9, &join("", Some("one")));
     fixture.pass(DELAY_MS);
@@ -355,12 +361,12 @@ fn a_static_member_takes_its_place_again() {
 }
 
 #[test]
-fn what_waits_goes_with_its_client_and_with_the_broker() {
+fn a_pending_join_is_dropped_on_disconnect_and_fails_on_shutdown() {
     let fixture = coordinating();
     let (_, gone) = enter(&fixture);
     fixture.broker.connection_closed(&fixture.connection);
     fixture.pass(DELAY_MS);
-    assert!(gone.lock().is_none(), "nobody is there to be answered");
+    assert!(gone.lock().is_none(), "a closed connection gets no response");
     let fixture = Fixture { connection: connection(2), ..fixture };
     let (_, waiting) = enter(&fixture);
     assert!(waiting.lock().is_none());
@@ -370,7 +376,7 @@ fn what_waits_goes_with_its_client_and_with_the_broker() {
 }
 
 #[test]
-fn a_commit_is_in_the_log_in_one_batch_before_it_is_answered() {
+fn a_commit_is_in_the_log_before_it_is_acknowledged() {
     let fixture = coordinating();
     let index = chronik_coordinator::partition_for("g", 50).unwrap();
     let end = || fixture.partition(OFFSETS_TOPIC, index).high_watermark().get();

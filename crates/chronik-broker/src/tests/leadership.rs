@@ -1,4 +1,4 @@
-//! Partitions with replicas elsewhere: who waits for them, who is deposed, and who is elected.
+//! Leadership of replicated partitions: requests that wait for followers, leader changes and elections.
 
 use std::sync::Arc;
 
@@ -55,7 +55,7 @@ pub(super) fn three_brokers_with(config: BrokerConfig) -> Fixture {
     fixture
 }
 
-/// What makes the topic `shared`, of one partition that all three hold.
+/// The commands that create the topic `shared`, with one partition on all three brokers.
 pub(super) fn create_shared(topic_id: TopicId) -> Vec<Command> {
     let replicas = [1, 2, 3].map(NodeId);
     let mut create = CreateTopic::new("shared", topic_id, 1, 3);
@@ -76,7 +76,7 @@ pub(super) fn lead_topic(fixture: &Fixture, topic_id: TopicId, leader: i32) {
     apply(fixture, vec![SetPartitionLeader::new(topic_id, INDEX, Some(NodeId(leader))).into()]);
 }
 
-/// What the one idempotent producer of these tests sends.
+/// The batch options of the idempotent producer in these tests.
 pub(super) fn numbered(sequence: i32) -> BatchOptions {
     BatchOptions {
         producer_id: ProducerId(9),
@@ -113,7 +113,7 @@ pub(super) fn produce_batch(fixture: &Fixture, version: i16, records: Bytes) -> 
     fixture.send(version, &request)
 }
 
-/// A follower fetches from an offset of a log that starts at another.
+/// Follower `node` fetches `shared-0` at `fetch_offset`, and reports its log start offset.
 pub(super) fn fetched(fixture: &Fixture, node: i32, fetch_offset: i64, log_start_offset: i64) {
     let partition = fixture.partition("shared", 0);
     let broker_epoch: Option<BrokerEpoch> = fixture.image().broker(NodeId(node)).map(|broker| broker.epoch);
@@ -126,9 +126,9 @@ pub(super) fn fetched(fixture: &Fixture, node: i32, fetch_offset: i64, log_start
     partition.replica_fetched(fixture.broker.cluster.clock.now(), partition.leader_epoch(), fetch);
 }
 
-/// Records with `acks=1` are acknowledged before others have them. A planned stop loses none.
+/// Records with `acks=1` are acknowledged before they are replicated. A controlled shutdown loses none of them.
 #[test]
-fn who_takes_over_from_a_broker_that_stops_has_all_that_was_acknowledged() {
+fn a_controlled_shutdown_hands_over_only_after_acknowledged_records_are_replicated() {
     let fixture = three_brokers();
     let partition = fixture.partition("shared", 0);
     let write = || {
@@ -146,19 +146,19 @@ fn who_takes_over_from_a_broker_that_stops_has_all_that_was_acknowledged() {
     fixture.broker.controller.hand_over(Box::new(move |outcome| *slot.lock() = Some(outcome)));
     let late = write();
     fixture.pass(1);
-    assert!(handed_over.lock().is_none() && late.lock().is_none(), "nobody else has the first record");
+    assert!(handed_over.lock().is_none() && late.lock().is_none(), "the first record is not replicated yet");
     for node in [2, 3] {
         fetched(&fixture, node, 1, 0);
     }
     fixture.pass(1);
     assert!(matches!(*handed_over.lock(), Some(Ok(0))));
-    assert_eq!(*late.lock(), Some(false), "it belongs to the next leader");
+    assert_eq!(*late.lock(), Some(false), "the late record must go to the next leader");
     assert_eq!(partition.log().log_end_offset(), Offset(1));
 }
 
-/// A replica that is in sync and stands still keeps a broker from stopping for a moment only, and producers too.
+/// A stalled in-sync replica delays the shutdown, and producers, only briefly.
 #[test]
-fn a_broker_that_stops_waits_for_nobody_for_long() {
+fn a_controlled_shutdown_waits_only_briefly_for_a_stalled_follower() {
     let fixture = three_brokers();
     let written = produce(&fixture, 9);
     let handed_over = Arc::new(Mutex::new(None));
@@ -172,11 +172,11 @@ fn a_broker_that_stops_waits_for_nobody_for_long() {
 }
 
 #[test]
-fn kip_951_a_producer_that_waits_for_a_deposed_leader_is_told_the_next() {
+fn kip_951_a_produce_pending_at_a_deposed_leader_returns_the_new_leader() {
     for version in [9, 10, 12] {
         let fixture = three_brokers();
         let pending = produce(&fixture, version);
-        assert!(pending.lock().is_none(), "it waits for the followers");
+        assert!(pending.lock().is_none(), "the request waits for the followers");
         lead(&fixture, 2);
         let answer: ProduceResponse = response(&pending, version);
         let partition = &answer.responses[0].partition_responses[0];
@@ -192,7 +192,7 @@ fn kip_951_a_producer_that_waits_for_a_deposed_leader_is_told_the_next() {
 }
 
 #[test]
-fn kip_951_a_consumer_that_waits_at_a_deposed_leader_is_told_the_next() {
+fn kip_951_a_fetch_pending_at_a_deposed_leader_returns_the_new_leader() {
     for version in [12, 16] {
         let fixture = three_brokers();
         let partition = FetchPartition {
@@ -211,7 +211,7 @@ fn kip_951_a_consumer_that_waits_at_a_deposed_leader_is_told_the_next() {
             ..Default::default()
         };
         let pending = fixture.send(version, &request);
-        assert!(pending.lock().is_none(), "it waits for records");
+        assert!(pending.lock().is_none(), "the fetch waits for records");
         lead(&fixture, 3);
         let answer: FetchResponse = response(&pending, version);
         let partition = &answer.responses[0].partitions[0];
@@ -222,7 +222,7 @@ fn kip_951_a_consumer_that_waits_at_a_deposed_leader_is_told_the_next() {
     }
 }
 
-/// Somebody who is told that records are committed just before their producers are, and changes the partition then.
+/// A watcher that applies a metadata command after records are committed, but before their producers get a response.
 struct Meanwhile(Arc<super::HeldMetadata>, Command);
 
 impl Watcher for Meanwhile {
@@ -235,9 +235,9 @@ impl Watcher for Meanwhile {
     }
 }
 
-/// Replication point 8.
+/// `min.insync.replicas` is checked before the append, and again when the request completes.
 #[test]
-fn acks_all_is_told_when_too_few_are_in_sync_at_the_end() {
+fn acks_all_gets_not_enough_replicas_after_append_if_the_isr_shrinks_before_the_response() {
     let fixture = three_brokers();
     let pending = produce(&fixture, 9);
     let alone = UpdateIsr::new(TOPIC, INDEX, &[NodeId(1)], None).into();
@@ -247,7 +247,7 @@ fn acks_all_is_told_when_too_few_are_in_sync_at_the_end() {
         Arc::new(Meanwhile(Arc::clone(&fixture.metadata), alone)),
     );
     fetched(&fixture, 2, 1, 0);
-    assert!(pending.lock().is_none(), "the whole ISR is waited for, not the minimum");
+    assert!(pending.lock().is_none(), "the request waits for the whole ISR, not the minimum");
     fetched(&fixture, 3, 1, 0);
     let answer: ProduceResponse = response(&pending, 9);
     let partition = &answer.responses[0].partition_responses[0];
@@ -255,17 +255,17 @@ fn acks_all_is_told_when_too_few_are_in_sync_at_the_end() {
     assert_eq!(
         fixture.partition("shared", 0).high_watermark(),
         Offset(1),
-        "and it is committed all the same"
+        "the record is committed despite the error"
     );
     let log_end = |fixture: &Fixture| fixture.partition("shared", 0).log().log_end_offset();
     let refused: ProduceResponse = response(&produce(&fixture, 9), 9);
     assert_eq!(code(refused.responses[0].partition_responses[0].error_code), ErrorCode::NotEnoughReplicas);
-    assert_eq!(log_end(&fixture), Offset(1), "what is refused before it is written is not written");
+    assert_eq!(log_end(&fixture), Offset(1), "a batch rejected before the append is not written");
 }
 
-/// Replication point 3.
+/// A new leader reports no latest offset until its high watermark reaches the start of its epoch.
 #[test]
-fn kip_207_a_new_leader_does_not_say_what_it_does_not_know() {
+fn kip_207_a_new_leader_returns_offset_not_available_until_its_epoch_start_is_committed() {
     let fixture = three_brokers();
     let pending = produce(&fixture, 9);
     lead(&fixture, 2);
@@ -295,12 +295,11 @@ fn kip_207_a_new_leader_does_not_say_what_it_does_not_know() {
     lead(&fixture, 1);
     assert!(pending.lock().is_some());
     assert_eq!(offset_at(-1, 11), (ErrorCode::OffsetNotAvailable, -1));
-    assert_eq!(offset_at(0, 11), (ErrorCode::None, 0), "what is committed is known, and where it is");
+    assert_eq!(offset_at(0, 11), (ErrorCode::None, 0), "committed records can still be looked up");
 }
 
-/// Replication point 10.
 #[test]
-fn kip_704_a_leader_that_may_lack_records_says_that_it_goes_on_and_takes_others_in_then() {
+fn kip_704_an_uncleanly_elected_leader_completes_its_recovery_before_it_expands_the_isr() {
     let fixture = three_brokers();
     apply(
         &fixture,
@@ -321,15 +320,15 @@ fn kip_704_a_leader_that_may_lack_records_says_that_it_goes_on_and_takes_others_
     let state = || fixture.image().topic("shared").unwrap().partition(INDEX).unwrap().as_ref().clone();
     assert_eq!((state().leader, state().is_recovering), (Some(NodeId(1)), true));
     fetched(&fixture, 3, 0, 0);
-    assert_eq!(*state().isr, [NodeId(1)], "nobody enters before");
-    assert_eq!(fixture.metadata.release(), 1, "the leader has said so, and nothing else");
+    assert_eq!(*state().isr, [NodeId(1)], "the ISR does not expand during recovery");
+    assert_eq!(fixture.metadata.release(), 1, "the only proposal completes the recovery");
     assert!(!state().is_recovering);
     fetched(&fixture, 3, 0, 0);
     assert_eq!(*state().isr, [NodeId(1), NodeId(3)]);
 }
 
 #[test]
-fn a_follower_that_knows_a_newer_epoch_is_told_so_before_anything_else() {
+fn a_follower_with_a_newer_epoch_gets_unknown_leader_epoch_instead_of_not_leader() {
     let fixture = three_brokers();
     lead(&fixture, 2);
     let ask = |current_leader_epoch: i32| {
@@ -347,12 +346,12 @@ fn a_follower_that_knows_a_newer_epoch_is_told_so_before_anything_else() {
     };
     let known = fixture.partition("shared", 0).leader_epoch().get();
     assert_eq!(ask(known), ErrorCode::NotLeaderOrFollower);
-    // It is about to hear that it leads, and the follower comes again at once.
+    // This broker may be about to learn that it leads, and this error makes the follower retry immediately.
     assert_eq!(ask(known + 1), ErrorCode::UnknownLeaderEpoch);
 }
 
 #[test]
-fn kip_98_a_duplicate_is_answered_with_its_first_offset_after_the_lead_has_moved() {
+fn kip_98_a_duplicate_gets_its_original_offset_after_a_leader_change() {
     let fixture = three_brokers();
     lead(&fixture, 2);
     let partition = fixture.partition("shared", 0);
@@ -376,7 +375,7 @@ fn kip_98_a_duplicate_is_answered_with_its_first_offset_after_the_lead_has_moved
         assert!(matches!(applied, Applied::At(_)), "{applied:?}");
     }
     lead(&fixture, 1);
-    // What it was not told is committed it sends again; the last of it is not committed yet by the leader's knowledge.
+    // The producer resends its unacknowledged batches. The new leader does not know yet that the last one is committed.
     let sent = |sequence: i32| produce_batch(&fixture, 9, batch(numbered(sequence)));
     let told = |pending: &Pending| {
         let answer: ProduceResponse = response(pending, 9);
@@ -384,7 +383,7 @@ fn kip_98_a_duplicate_is_answered_with_its_first_offset_after_the_lead_has_moved
         (code(partition.error_code), partition.base_offset)
     };
     let duplicates: Vec<Pending> = (1..3).map(sent).collect();
-    assert!(duplicates[1].lock().is_none(), "a duplicate waits for its commit as well");
+    assert!(duplicates[1].lock().is_none(), "a duplicate also waits until it is committed");
     fetched(&fixture, 2, 3, 0);
     fetched(&fixture, 3, 3, 0);
     assert_eq!(
@@ -398,32 +397,32 @@ fn kip_98_a_duplicate_is_answered_with_its_first_offset_after_the_lead_has_moved
     assert_eq!(
         told(&sent(7)).0,
         ErrorCode::LeaderNotAvailable,
-        "the fifth may still come from the leader before (ADR 14)"
+        "the fifth batch may still be in flight to the previous leader (ADR 14)"
     );
     fixture.pass(60_000);
     assert_eq!(told(&sent(7)).0, ErrorCode::OutOfOrderSequenceNumber);
 }
 
 #[test]
-fn whoever_comes_between_the_news_and_its_being_taken_up_is_served() {
+fn a_produce_is_served_if_the_image_shows_leadership_before_the_apply_thread_runs() {
     let fixture = three_brokers();
     lead(&fixture, 2);
     let refused: ProduceResponse = response(&produce(&fixture, 9), 9);
     assert_eq!(code(refused.responses[0].partition_responses[0].error_code), ErrorCode::NotLeaderOrFollower);
-    // The image is new, and the thread that brings it has not come to the partition yet.
+    // Publish the next image without notifying the apply thread.
     fixture.metadata.subscribe(Box::new(|_, _| ()));
     lead(&fixture, 1);
     let pending = produce(&fixture, 9);
-    assert!(pending.lock().is_none(), "it waits for the followers");
+    assert!(pending.lock().is_none(), "the request waits for the followers");
     fetched(&fixture, 2, 1, 0);
     fetched(&fixture, 3, 1, 0);
     let answer: ProduceResponse = response(&pending, 9);
     assert_eq!(code(answer.responses[0].partition_responses[0].error_code), ErrorCode::None);
 }
 
-/// A client takes this answer for a success, so it has to wait like one (ADR 12).
+/// Clients treat `DUPLICATE_SEQUENCE_NUMBER` as success, so the response must wait for the commit (ADR 12).
 #[test]
-fn a_duplicate_that_is_no_longer_remembered_is_told_once_it_is_committed() {
+fn a_duplicate_older_than_the_cached_batches_is_acknowledged_once_it_is_committed() {
     let fixture = three_brokers();
     let produced = |sequence| produce_with(&fixture, 9, numbered(sequence));
     let sent: Vec<Pending> = (0..7).map(produced).collect();
@@ -435,28 +434,31 @@ fn a_duplicate_that_is_no_longer_remembered_is_told_once_it_is_committed() {
     for follower in [2, 3] {
         fetched(&fixture, follower, 1, 0);
     }
-    assert!(sent[0].lock().is_some() && again.lock().is_none(), "it may be anywhere before the third");
+    assert!(
+        sent[0].lock().is_some() && again.lock().is_none(),
+        "the original may be at any offset before the third batch"
+    );
     for follower in [2, 3] {
         fetched(&fixture, follower, 2, 0);
     }
     let answer: ProduceResponse = response(&again, 9);
     let partition = &answer.responses[0].partition_responses[0];
     assert_eq!((code(partition.error_code), partition.base_offset), (ErrorCode::DuplicateSequenceNumber, -1));
-    assert!(produced(1).lock().is_some(), "that is committed by now");
+    assert!(produced(1).lock().is_some(), "the original is already committed");
     let ahead: ProduceResponse = response(&produced(8), 9);
     let partition = &ahead.responses[0].partition_responses[0];
     assert_eq!(code(partition.error_code), ErrorCode::OutOfOrderSequenceNumber);
 }
 
 #[test]
-fn the_minimum_in_sync_is_looked_at_again_when_records_are_committed() {
+fn a_produce_times_out_if_the_isr_falls_below_the_minimum_before_its_commit() {
     let fixture = three_brokers();
     let pending = produce(&fixture, 9);
     fetched(&fixture, 2, 1, 0);
-    assert!(pending.lock().is_none(), "all in sync are waited for");
-    // With the minimum at two the high watermark stands still; with one it moves and the topic asks for two again.
+    assert!(pending.lock().is_none(), "the request waits for the whole ISR");
+    // The ISR shrinks below `min.insync.replicas`, which is 2.
     apply(&fixture, vec![UpdateIsr::new(TOPIC, INDEX, &[NodeId(1)], None).into()]);
-    assert!(pending.lock().is_none(), "replication point 1: it is frozen below the minimum");
+    assert!(pending.lock().is_none(), "the high watermark must not advance below the minimum ISR size");
     fixture.pass(1_000);
     let answer: ProduceResponse = response(&pending, 9);
     assert_eq!(code(answer.responses[0].partition_responses[0].error_code), ErrorCode::RequestTimedOut);
@@ -464,7 +466,7 @@ fn the_minimum_in_sync_is_looked_at_again_when_records_are_committed() {
     assert_eq!(code(refused.responses[0].partition_responses[0].error_code), ErrorCode::NotEnoughReplicas);
 }
 
-/// This broker follows `shared-0`, has asked from an offset and is answered with one record.
+/// This broker, as a follower of `shared-0`, applies a response with one record to a fetch at `fetched_from`.
 fn follow_one(fixture: &Fixture, asked_from: Offset) -> Applied {
     let partition = fixture.partition("shared", 0);
     let position = partition.fetch_position();
@@ -487,16 +489,16 @@ fn follow_one(fixture: &Fixture, asked_from: Offset) -> Applied {
 }
 
 #[test]
-fn a_follower_says_that_it_has_records_when_they_are_on_its_disk_where_flush_messages_asks_for_that() {
+fn with_flush_messages_a_follower_acknowledges_only_flushed_records() {
     let fixture = three_brokers();
     let resource = ConfigResource::Topic("shared".into());
     apply(&fixture, vec![SetConfig::new(&resource, "flush.messages", Some("1".to_owned())).into()]);
     lead(&fixture, 2);
     let applied = follow_one(&fixture, Offset::ZERO);
     let Applied::At(position) = applied else { panic!("{applied:?}") };
-    assert_eq!(position.fetch_offset, Offset(1), "its next fetch says so");
+    assert_eq!(position.fetch_offset, Offset(1), "the next fetch acknowledges the record");
     let partition = fixture.partition("shared", 0);
-    assert_eq!(partition.log().recovery_point(), Offset(1), "and a loss of power leaves it there");
+    assert_eq!(partition.log().recovery_point(), Offset(1), "the record is durable");
 
     fixture.disk.inject(FaultRule::once(Operation::Sync, ".log", Fault::Io));
     for _ in 0..2 {
@@ -507,16 +509,16 @@ fn a_follower_says_that_it_has_records_when_they_are_on_its_disk_where_flush_mes
 }
 
 #[test]
-fn kafka_6975_a_follower_that_begins_within_a_batch_takes_the_whole_batch() {
+fn kafka_6975_a_follower_that_starts_within_a_batch_appends_the_whole_batch() {
     begins_within_a_batch(0);
 }
 
 #[test]
-fn kafka_6975_a_follower_whose_records_the_leader_has_deleted_begins_anew_within_a_batch() {
+fn kafka_6975_a_follower_whose_records_the_leader_has_deleted_restarts_within_a_batch() {
     begins_within_a_batch(2);
 }
 
-/// A follower that holds so many records comes to a leader whose log begins with the second record of a batch.
+/// A follower with `record_count` records fetches from a leader whose log starts at the second record of a batch.
 fn begins_within_a_batch(record_count: usize) {
     let fixture = three_brokers();
     lead(&fixture, 2);
@@ -549,19 +551,19 @@ fn begins_within_a_batch(record_count: usize) {
     } else {
         partition.log().append_as_follower(now, batch(0, record_count), LeaderEpoch(1)).unwrap();
     }
-    assert_eq!(partition.fetch_position().fetch_offset, Offset(2), "the leader's log begins there");
+    assert_eq!(partition.fetch_position().fetch_offset, Offset(2), "the leader's log start offset");
     let applied = partition.apply_response(now, answer(ErrorCode::None, 2, batch(1, 3)));
     let Applied::At(position) = applied else { panic!("{applied:?}") };
     assert_eq!((position.log_start_offset, position.fetch_offset), (Offset(2), Offset(4)));
 }
 
 #[test]
-fn a_broker_does_not_go_on_in_an_epoch_of_its_earlier_process_before_it_is_registered() {
+fn a_broker_does_not_lead_in_an_epoch_of_another_incarnation_before_it_registers() {
     let fixture = three_brokers();
     let endpoints = fixture.image().broker(NODE).unwrap().endpoints.clone();
     apply(&fixture, vec![RegisterBroker::new(NODE, 99, endpoints).into()]);
     let partition = fixture.partition("shared", 0);
-    assert_eq!(partition.log().latest_epoch(), None, "its log may be another than when it was elected");
+    assert_eq!(partition.log().latest_epoch(), None, "the log may have changed since the election");
     let refused: ProduceResponse = response(&produce(&fixture, 9), 9);
     let error = refused.responses[0].partition_responses[0].error_code;
     assert_eq!(code(error), ErrorCode::NotLeaderOrFollower);
@@ -592,10 +594,10 @@ fn two_records() -> Fixture {
 }
 
 #[test]
-fn kip_107_deleted_records_are_gone_from_every_live_replica_when_that_is_answered() {
+fn kip_107_delete_records_completes_once_every_live_replica_has_deleted_them() {
     let fixture = two_records();
     let pending = delete(&fixture, 2);
-    assert!(pending.lock().is_none(), "the followers have them yet");
+    assert!(pending.lock().is_none(), "the followers still have the records");
     fetched(&fixture, 2, 2, 2);
     fetched(&fixture, 3, 2, 1);
     assert!(pending.lock().is_none());
@@ -609,7 +611,7 @@ fn kip_107_deleted_records_are_gone_from_every_live_replica_when_that_is_answere
 }
 
 #[test]
-fn kip_107_replicas_that_are_away_are_not_waited_for() {
+fn kip_107_delete_records_does_not_wait_for_fenced_replicas() {
     let fixture = two_records();
     let pending = delete(&fixture, 1);
     fetched(&fixture, 2, 2, 1);
@@ -618,7 +620,7 @@ fn kip_107_replicas_that_are_away_are_not_waited_for() {
 }
 
 #[test]
-fn kip_107_what_is_not_deleted_in_time_is_told_and_a_deposed_leader_says_so() {
+fn kip_107_delete_records_fails_on_timeout_and_on_a_leader_change() {
     let fixture = two_records();
     let late = delete(&fixture, 1);
     fixture.pass(1_000);
@@ -662,7 +664,7 @@ fn leader(fixture: &Fixture) -> Option<i32> {
 }
 
 #[test]
-fn kip_460_preferred_leaders_are_elected_when_asked_for() {
+fn kip_460_preferred_leaders_are_elected_on_request() {
     for version in 0..=2 {
         let fixture = three_brokers();
         let shared: &[(&str, &[i32])] = &[("shared", &[0, 9]), ("missing", &[0])];
@@ -678,7 +680,7 @@ fn kip_460_preferred_leaders_are_elected_when_asked_for() {
         assert_eq!(
             codes(&elect(&fixture, version, 0, None)),
             [],
-            "those that need nothing are not mentioned"
+            "partitions that need no election are omitted"
         );
         lead(&fixture, 2);
         assert_eq!(codes(&elect(&fixture, version, 0, None)), [("shared", 0, ErrorCode::None)]);
@@ -691,7 +693,7 @@ fn kip_460_preferred_leaders_are_elected_when_asked_for() {
 }
 
 #[test]
-fn preferred_leaders_come_back_by_themselves_once_clients_can_have_found_them() {
+fn preferred_leaders_return_automatically_once_clients_can_have_reconnected() {
     let fixture = three_brokers();
     let oversee = |ms: u64| {
         for _ in 0..ms / 100 {
@@ -700,17 +702,17 @@ fn preferred_leaders_come_back_by_themselves_once_clients_can_have_found_them() 
         }
     };
     oversee(20_000);
-    // It was away, and is in service again.
+    // Broker 1 is fenced briefly, and then unfenced.
     lead(&fixture, 2);
     apply(&fixture, vec![FenceBroker::new(NodeId(1), None).into()]);
     oversee(200);
     apply(&fixture, vec![UnfenceBroker::new(NodeId(1), None).into()]);
     apply(&fixture, vec![UpdateIsr::new(TOPIC, INDEX, &[1, 2, 3].map(NodeId), None).into()]);
     oversee(2_900);
-    assert_eq!(leader(&fixture), Some(2), "it has just come");
+    assert_eq!(leader(&fixture), Some(2), "broker 1 has only just returned");
     oversee(5_200);
     assert_eq!(leader(&fixture), Some(1));
-    // One that was away for longer is left alone for longer by those who tried to reach it.
+    // After a longer outage, clients back off for longer before they reconnect.
     lead(&fixture, 2);
     apply(&fixture, vec![FenceBroker::new(NodeId(1), None).into()]);
     oversee(2_000);
@@ -723,7 +725,7 @@ fn preferred_leaders_come_back_by_themselves_once_clients_can_have_found_them() 
 }
 
 #[test]
-fn leaders_stay_where_they_are_if_an_operator_wants_it() {
+fn leaders_stay_if_auto_leader_rebalance_is_disabled() {
     let fixture =
         three_brokers_with(BrokerConfig { auto_leader_rebalance_enable: false, ..Default::default() });
     lead(&fixture, 2);
@@ -732,12 +734,16 @@ fn leaders_stay_where_they_are_if_an_operator_wants_it() {
         fixture.broker.controller.run(fixture.broker.cluster.clock.now());
     }
     assert_eq!(leader(&fixture), Some(2));
-    assert_eq!(codes(&elect(&fixture, 2, 0, None)), [("shared", 0, ErrorCode::None)], "but when asked to");
+    assert_eq!(
+        codes(&elect(&fixture, 2, 0, None)),
+        [("shared", 0, ErrorCode::None)],
+        "a manual election still works"
+    );
     assert_eq!(leader(&fixture), Some(1));
 }
 
 #[test]
-fn a_broker_that_is_about_to_stop_is_not_elected() {
+fn a_broker_in_controlled_shutdown_is_not_elected() {
     let fixture = three_brokers();
     lead(&fixture, 2);
     let epoch = fixture.image().broker(NodeId(1)).unwrap().epoch;
@@ -747,7 +753,7 @@ fn a_broker_that_is_about_to_stop_is_not_elected() {
 }
 
 #[test]
-fn kip_460_an_unclean_election_is_for_partitions_without_a_leader() {
+fn kip_460_an_unclean_election_applies_only_to_leaderless_partitions() {
     let fixture = three_brokers();
     let shared: &[(&str, &[i32])] = &[("shared", &[0])];
     assert_eq!(codes(&elect(&fixture, 2, 1, Some(shared))), [("shared", 0, ErrorCode::ElectionNotNeeded)]);
@@ -774,15 +780,14 @@ fn kip_460_an_unclean_election_is_for_partitions_without_a_leader() {
     assert_eq!(codes(&answer), [("shared", 0, ErrorCode::InvalidRequest)]);
 }
 
-/// Replication point 10.
 #[test]
-fn kip_106_a_topic_that_comes_to_allow_it_is_led_by_whoever_is_in_service() {
+fn kip_106_enabling_unclean_elections_elects_an_unfenced_replica() {
     for is_of_topic in [true, false] {
         check_unclean_by_config(is_of_topic);
     }
 }
 
-/// Allows unclean elections, by the topic's own config or by that of all brokers.
+/// Enables unclean elections with the topic config or with the cluster default.
 fn check_unclean_by_config(is_of_topic: bool) {
     let fixture = three_brokers();
     apply(
@@ -799,7 +804,7 @@ fn check_unclean_by_config(is_of_topic: bool) {
         fixture.broker.controller.run(now);
     };
     oversee();
-    assert_eq!(leader(&fixture), None, "broker 2 alone has everything");
+    assert_eq!(leader(&fixture), None, "only broker 2 has all records");
     let name = "unclean.leader.election.enable";
     let allow = |resource: &ConfigResource, value: Option<&str>| {
         apply(&fixture, vec![SetConfig::new(resource, name, value.map(str::to_owned)).into()]);
@@ -811,13 +816,13 @@ fn check_unclean_by_config(is_of_topic: bool) {
     assert_eq!(
         allow(&ConfigResource::BrokerDefault, Some("true")),
         None,
-        "the topic's own value comes first"
+        "the topic config takes precedence"
     );
     let elected = if is_of_topic { allow(&topic, Some("true")) } else { allow(&topic, None) };
-    assert_eq!(elected, Some(1), "of the topic: {is_of_topic}");
+    assert_eq!(elected, Some(1), "set on the topic: {is_of_topic}");
 }
 
-/// Replication point 7: an election may be planned before its winner is fenced, and applied afterwards.
+/// An election may be planned before the new leader is fenced, and applied afterwards.
 #[test]
 fn kip_966_a_leader_that_was_fenced_before_it_was_elected_is_replaced() {
     let fixture = three_brokers();
@@ -832,12 +837,13 @@ fn kip_966_a_leader_that_was_fenced_before_it_was_elected_is_replaced() {
     assert_eq!(leader(&fixture), Some(1), "there is nothing to do");
     lead(&fixture, 3);
     oversee();
-    assert_eq!(leader(&fixture), Some(1), "broker 3 is not there to lead");
+    assert_eq!(leader(&fixture), Some(1), "broker 3 is fenced");
 }
 
-/// What became of the first proposal is not known; its repetition is not taken, for reasons that say nothing of the first.
+/// The outcome of an ISR expansion is unknown. Its retries fail for reasons that reveal nothing about the first
+/// attempt.
 #[test]
-fn kip_497_a_proposal_of_unknown_outcome_counts_until_the_outcome_is_known() {
+fn kip_497_an_isr_expansion_with_an_unknown_outcome_holds_back_the_high_watermark() {
     let high_watermark = |outcomes: Vec<ProposeError>| {
         let fixture = three_brokers();
         let two = || apply(&fixture, vec![UpdateIsr::new(TOPIC, INDEX, &[1, 2].map(NodeId), None).into()]);
@@ -846,7 +852,7 @@ fn kip_497_a_proposal_of_unknown_outcome_counts_until_the_outcome_is_known() {
         for node in [2, 3] {
             fetched(&fixture, node, 0, 0);
         }
-        // It has entered; back to two.
+        // Broker 3 has joined the ISR. Remove it again.
         two();
         fixture.metadata.hold();
         fetched(&fixture, 3, 0, 0);
@@ -867,7 +873,7 @@ fn kip_497_a_proposal_of_unknown_outcome_counts_until_the_outcome_is_known() {
         partition.high_watermark().get()
     };
     let unknown = || ProposeError::TimedOut { timeout_ms: 5_000 };
-    assert_eq!(high_watermark(vec![ProposeError::Busy]), 1, "it was never taken");
+    assert_eq!(high_watermark(vec![ProposeError::Busy]), 1, "the proposal was definitely rejected");
     assert_eq!(high_watermark(vec![unknown()]), 0);
     assert_eq!(high_watermark(vec![unknown(), ProposeError::Busy]), 0);
     assert_eq!(high_watermark(vec![unknown(), ProposeError::Busy, ProposeError::DiskFull]), 0);

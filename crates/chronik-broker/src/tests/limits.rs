@@ -103,7 +103,7 @@ fn other_requests_above_the_memory_limit_close_their_connection() {
 }
 
 #[test]
-fn a_low_memory_limit_does_not_refuse_the_requests_of_nodes() {
+fn a_low_memory_limit_does_not_reject_inter_broker_requests() {
     let fixture = Fixture::new();
     set(&fixture, LimitKind::RequestMemory, 1 << 20);
     let partitions = (0..10_000).map(|partition| FetchPartition { partition, ..Default::default() });
@@ -150,7 +150,7 @@ fn init(fixture: &Fixture, id: &str) -> ErrorCode {
 }
 
 #[test]
-fn new_transactional_ids_are_refused_at_the_limit_until_others_expire() {
+fn new_transactional_ids_are_rejected_at_the_limit_until_others_expire() {
     let fixture = Fixture::new();
     begin_as(&fixture, "a");
     begin_as(&fixture, "b");
@@ -187,7 +187,7 @@ fn produce_as(fixture: &Fixture, producer_id: i64, sequence: i32, index: i32) ->
 }
 
 #[test]
-fn new_producers_are_refused_at_the_limit_of_the_partition_or_the_node_until_others_expire() {
+fn new_producers_are_rejected_at_the_partition_or_node_limit_until_others_expire() {
     let fixture = Fixture::new();
     fixture.create_topic("t", 2, &[]);
     set(&fixture, LimitKind::PartitionProducers, 2);

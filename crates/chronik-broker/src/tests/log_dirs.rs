@@ -34,7 +34,7 @@ fn sizes(response: &DescribeLogDirsResponse) -> BTreeMap<(String, i32), i64> {
 }
 
 #[test]
-fn every_partition_is_found_in_every_version() {
+fn every_partition_is_described_in_every_version() {
     let fixture = Fixture::new();
     fixture.create_topic("a", 2, &[]);
     fixture.create_topic("b", 1, &[]);
@@ -63,13 +63,13 @@ fn every_partition_is_found_in_every_version() {
 }
 
 #[test]
-fn only_what_is_asked_for_is_told() {
+fn only_the_requested_partitions_are_described() {
     let fixture = Fixture::new();
     fixture.create_topic("a", 3, &[]);
     fixture.append("a", 1, &[1], BatchOptions::default());
     let found = |request| {
         let response: DescribeLogDirsResponse = fixture.call(5, &request);
-        assert_eq!(response.results.len(), 1, "the directory is told even when nothing is in it");
+        assert_eq!(response.results.len(), 1, "the directory is listed even without partitions");
         sizes(&response).into_keys().map(|(_, index)| index).collect::<Vec<_>>()
     };
     assert!(found(ask(Some(&[]))).is_empty());
@@ -78,7 +78,7 @@ fn only_what_is_asked_for_is_told() {
 }
 
 #[test]
-fn a_deleted_topic_is_in_no_directory() {
+fn a_deleted_topic_is_not_described() {
     let fixture = Fixture::new();
     fixture.create_topic("a", 1, &[]);
     fixture.append("a", 0, &[1], BatchOptions::default());

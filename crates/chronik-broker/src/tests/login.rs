@@ -1,4 +1,4 @@
-//! Clients log in, and nobody asks for anything before.
+//! SASL authentication, and the management of SCRAM credentials.
 
 use std::sync::Arc;
 
@@ -26,7 +26,7 @@ use crate::reply::{Reply, ResponsePart};
 const SHA_256: Mechanism = Mechanism::Scram(ScramMechanism::Sha256);
 const SHA_512: Mechanism = Mechanism::Scram(ScramMechanism::Sha512);
 
-/// A broker that knows `admin`, and to which clients have to log in.
+/// A broker that requires authentication, with the configured user `admin`.
 fn secured(reauth_ms_max: u64) -> Fixture {
     let users = vec![("admin".to_owned(), "pencil".into())];
     let security = SecurityConfig { users, reauth_ms_max, ..SecurityConfig::default() };
@@ -35,7 +35,7 @@ fn secured(reauth_ms_max: u64) -> Fixture {
     fixture
 }
 
-/// Another client comes.
+/// Replaces the fixture's connection with a new, unauthenticated one.
 fn connect(fixture: &mut Fixture) {
     let access = Access { mechanisms: Mechanism::ALL.into(), ..Access::default() };
     let id = connection(2).id;
@@ -56,7 +56,7 @@ fn authenticate(fixture: &Fixture, bytes: &[u8]) -> SaslAuthenticateResponse {
     last(&pending, 2)
 }
 
-/// An answer, whether or not the connection ends with it.
+/// Takes the response, whether or not the connection closes after it.
 fn last<R: Message>(pending: &Pending, version: i16) -> R {
     let mut reply = pending.lock();
     if let Some(Reply::Last(response, _)) = &mut *reply {
@@ -82,7 +82,7 @@ fn log_in(fixture: &Fixture, mechanism: ScramMechanism, user: &str, password: &s
     Ok(end.session_lifetime_ms)
 }
 
-/// Whether the client is served; what it asks for closes its connection if not.
+/// Whether a `Metadata` request is served. If not, it closes the connection.
 fn is_served(fixture: &Fixture) -> bool {
     let pending = fixture.send(12, &MetadataRequest::default());
     if matches!(&*pending.lock(), Some(Reply::Close(_))) {
@@ -93,7 +93,7 @@ fn is_served(fixture: &Fixture) -> bool {
 }
 
 #[test]
-fn nothing_is_answered_before_somebody_has_logged_in() {
+fn only_api_versions_and_sasl_requests_are_served_before_authentication() {
     let mut fixture = secured(0);
     assert!(!is_served(&fixture));
     let _: ApiVersionsResponse = fixture.call(0, &ApiVersionsRequest::default());
@@ -102,13 +102,17 @@ fn nothing_is_answered_before_somebody_has_logged_in() {
     assert_eq!(log_in(&fixture, ScramMechanism::Sha512, "admin", "pencil"), Ok(0));
     assert!(is_served(&fixture));
     assert_eq!(*fixture.connection.principal(), Principal::user("admin"));
-    assert_eq!(choose(&fixture, 1, "PLAIN"), ErrorCode::IllegalSaslState, "a session without an end");
+    assert_eq!(
+        choose(&fixture, 1, "PLAIN"),
+        ErrorCode::IllegalSaslState,
+        "a session that never expires cannot re-authenticate"
+    );
     let counts = fixture.broker.authentication_counts();
     assert_eq!((counts[&(SHA_512, true)], counts[&(SHA_512, false)]), (1, 1));
 }
 
 #[test]
-fn whoever_is_wrong_hears_the_same_words_for_every_reason() {
+fn a_wrong_password_and_an_unknown_user_get_the_same_message() {
     let mut fixture = secured(0);
     let mut heard = Vec::new();
     for (user, password) in [("admin", "pen"), ("nobody", "pencil")] {
@@ -120,7 +124,7 @@ fn whoever_is_wrong_hears_the_same_words_for_every_reason() {
 }
 
 #[test]
-fn plain_passwords_are_taken_from_old_clients_without_headers() {
+fn plain_tokens_without_request_headers_are_accepted_after_handshake_v0() {
     let mut fixture = secured(0);
     assert_eq!(choose(&fixture, 0, "PLAIN"), ErrorCode::None);
     assert!(fixture.connection.expects_token());
@@ -133,28 +137,32 @@ fn plain_passwords_are_taken_from_old_clients_without_headers() {
     connect(&mut fixture);
     assert_eq!(choose(&fixture, 0, "PLAIN"), ErrorCode::None);
     let pending = fixture.send_frame(&Bytes::from_static(b"\0a\0b"));
-    assert!(pending.lock().is_none(), "whoever guesses waits");
+    assert!(pending.lock().is_none(), "a failed authentication is delayed");
     fixture.pass(100);
     assert!(matches!(&*pending.lock(), Some(Reply::Close(_))));
 }
 
 #[test]
-fn wrong_mechanisms_and_wrong_times_have_kafkas_codes() {
+fn unsupported_mechanisms_and_illegal_states_get_kafkas_error_codes() {
     let mut fixture = secured(0);
     assert_eq!(code(authenticate(&fixture, b"x").error_code), ErrorCode::IllegalSaslState);
     assert_eq!(choose(&fixture, 1, "GSSAPI"), ErrorCode::UnsupportedSaslMechanism);
     fixture.connection = connection(3);
-    assert_eq!(choose(&fixture, 1, "PLAIN"), ErrorCode::IllegalSaslState, "nobody has to log in here");
+    assert_eq!(choose(&fixture, 1, "PLAIN"), ErrorCode::IllegalSaslState, "this listener does not use SASL");
 }
 
 #[test]
-fn a_session_ends_unless_its_user_logs_in_again() {
+fn a_session_expires_unless_its_user_reauthenticates() {
     let fixture = secured(10_000);
     assert_eq!(log_in(&fixture, ScramMechanism::Sha256, "admin", "pencil"), Ok(10_000));
     fixture.pass(9_000);
     assert!(is_served(&fixture));
     assert_eq!(log_in(&fixture, ScramMechanism::Sha256, "admin", "pencil"), Ok(10_000));
-    assert_eq!(choose(&fixture, 1, SHA_256.name()), ErrorCode::IllegalSaslState, "once a second");
+    assert_eq!(
+        choose(&fixture, 1, SHA_256.name()),
+        ErrorCode::IllegalSaslState,
+        "at most one re-authentication a second"
+    );
     fixture.pass(9_999);
     assert!(is_served(&fixture));
     fixture.pass(1);
@@ -165,11 +173,11 @@ fn a_session_ends_unless_its_user_logs_in_again() {
 }
 
 #[test]
-fn tokens_are_checked_by_whoever_knows_their_signatures() {
+fn bearer_tokens_are_validated_and_their_expiry_ends_the_session() {
     let mut fixture = secured(0);
     fixture.broker.set_token_check(Box::new(|token, now| match token {
         "good" => Ok((Principal::user("svc"), TimestampMs(now.get() + 5_000))),
-        _ => Err(Failure::new("it is another")),
+        _ => Err(Failure::new("invalid signature")),
     }));
     assert_eq!(choose(&fixture, 1, "OAUTHBEARER"), ErrorCode::None);
     let answer = authenticate(&fixture, b"n,,\x01auth=Bearer bad\x01\x01");
@@ -180,11 +188,14 @@ fn tokens_are_checked_by_whoever_knows_their_signatures() {
     let answer = authenticate(&fixture, b"n,,\x01auth=Bearer good\x01\x01");
     assert_eq!((answer.error_code, answer.session_lifetime_ms), (0, 5_000));
     fixture.pass(5_000);
-    assert!(!is_served(&fixture), "with its token, although connections.max.reauth.ms is 0");
+    assert!(
+        !is_served(&fixture),
+        "the session expires with its token, although connections.max.reauth.ms is 0"
+    );
 }
 
 #[test]
-fn users_get_passwords_and_lose_them() {
+fn scram_credentials_are_created_described_and_deleted() {
     let mut fixture = secured(0);
     let upsertion = |name: &str, iterations| {
         let salted = [7; 32];
@@ -228,7 +239,7 @@ fn users_get_passwords_and_lose_them() {
 }
 
 #[test]
-fn a_stored_user_logs_in_by_scram_and_by_plain() {
+fn a_stored_user_authenticates_with_scram_and_plain() {
     let mut fixture = secured(0);
     let credential =
         chronik_security::ScramCredential::of_password(ScramMechanism::Sha256, "tea", b"salt", 4096);
@@ -236,7 +247,7 @@ fn a_stored_user_logs_in_by_scram_and_by_plain() {
     let batch = CommandBatch::new(vec![SetFormatVersion::new(4).into(), set.into()]);
     fixture.broker.cluster.metadata.propose(batch, Box::new(|outcome| assert!(outcome.is_ok())));
     assert_eq!(log_in(&fixture, ScramMechanism::Sha256, "al", "tea"), Ok(0));
-    // The second time it is known again.
+    // The second attempt uses the cached result.
     for (password, is_right) in [("tea", true), ("tea", true), ("coffee", false)] {
         connect(&mut fixture);
         assert_eq!(choose(&fixture, 1, "PLAIN"), ErrorCode::None);
@@ -247,7 +258,7 @@ fn a_stored_user_logs_in_by_scram_and_by_plain() {
 }
 
 #[test]
-fn requests_behind_a_log_in_wait_for_it() {
+fn requests_pipelined_behind_an_authentication_wait_for_it() {
     let fixture = secured(0);
     let produce = 0_i16.to_be_bytes();
     assert!(crate::waits_for_earlier(&fixture.connection, &produce));
@@ -258,7 +269,7 @@ fn requests_behind_a_log_in_wait_for_it() {
 }
 
 #[test]
-fn a_token_may_come_with_the_name_of_its_own_user_only() {
+fn a_bearer_token_is_accepted_only_with_its_own_authorization_id() {
     let mut fixture = secured(0);
     let check = |_: &str, now: TimestampMs| Ok((Principal::user("svc"), TimestampMs(now.get() + 5_000)));
     fixture.broker.set_token_check(Box::new(check));
@@ -273,7 +284,7 @@ fn a_token_may_come_with_the_name_of_its_own_user_only() {
 }
 
 #[test]
-fn salts_tell_nothing_of_configured_users_and_their_passwords() {
+fn salts_reveal_nothing_about_configured_users_or_their_passwords() {
     let salt = |configured: &str, password: &str| {
         let users = vec![(configured.to_owned(), password.into())];
         let security = SecurityConfig { users, ..SecurityConfig::default() };

@@ -1,4 +1,4 @@
-//! What clients are told while a broker has ended, and the controller has not said so yet.
+//! The responses that clients get after a broker has stopped, but before the controller has fenced it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,7 +17,7 @@ use crate::clock::Clock as _;
 use crate::cluster::LostBrokers;
 use crate::{ControllerLink, ForwardCallback};
 
-/// A way to the others on which the connection to broker 2 may have ended.
+/// A controller link that can report a lost connection to broker 2.
 #[derive(Default)]
 struct Link(AtomicBool);
 
@@ -45,7 +45,7 @@ fn ask(fixture: &Fixture) -> Pending {
     fixture.send(9, &MetadataRequest { topics: Some(vec![topic]), ..Default::default() })
 }
 
-/// The leader, and the brokers that are named.
+/// The leader and the brokers in a `Metadata` response.
 fn told(pending: &Pending) -> (i32, Vec<i32>) {
     let answer: MetadataResponse = response(pending, 9);
     let brokers = answer.brokers.iter().map(|broker| broker.node_id).collect();
@@ -53,7 +53,7 @@ fn told(pending: &Pending) -> (i32, Vec<i32>) {
 }
 
 #[test]
-fn who_asks_for_a_leader_that_has_just_ended_is_told_the_next_one() {
+fn metadata_waits_for_the_successor_of_a_leader_that_has_just_stopped() {
     let (fixture, link) = led_elsewhere();
     assert_eq!(told(&ask(&fixture)), (2, vec![1, 2, 3]));
     link.0.store(true, Ordering::Relaxed);
@@ -63,20 +63,20 @@ fn who_asks_for_a_leader_that_has_just_ended_is_told_the_next_one() {
     apply(&fixture, vec![FenceBroker::new(NodeId(2), None).into()]);
     lead(&fixture, 3);
     fixture.pass(5);
-    assert_eq!(
-        told(&pending),
-        (3, vec![1, 2, 3]),
-        "who goes on with the next leader is still told of the last one"
-    );
+    assert_eq!(told(&pending), (3, vec![1, 2, 3]), "the stopped broker is still listed");
     fixture.pass(8_000);
-    assert_eq!(told(&ask(&fixture)), (3, vec![1, 2, 3]), "clients of Kafka count on nine seconds");
+    assert_eq!(
+        told(&ask(&fixture)),
+        (3, vec![1, 2, 3]),
+        "Kafka clients rely on a broker staying listed for nine seconds"
+    );
     fixture.pass(1_000);
     assert_eq!(told(&ask(&fixture)), (3, vec![1, 3]));
 }
 
-/// Another thread may answer between the two.
+/// Another thread may build a response after the image changes, but before the fencing is recorded.
 #[test]
-fn a_broker_is_named_before_its_end_is_noted() {
+fn a_fenced_broker_stays_listed_before_its_fencing_is_recorded() {
     let (fixture, _) = led_elsewhere();
     let lost_brokers = LostBrokers::default();
     let (image, now) = (fixture.image(), fixture.clock.now().monotonic);
@@ -90,9 +90,10 @@ fn a_broker_is_named_before_its_end_is_noted() {
     assert!(lost_brokers.is_listed(broker, now) && !lost_brokers.is_listed(broker, now.plus_ms(9_000)));
 }
 
-/// librdkafka asks as soon as its connection to the coordinator ends, and then waits for whoever is named, dead or alive.
+/// librdkafka sends `FindCoordinator` as soon as its coordinator disconnects, and then waits for the returned broker
+/// even if that broker is dead.
 #[test]
-fn who_asks_for_a_coordinator_that_has_just_ended_is_told_the_next_one() {
+fn find_coordinator_waits_for_the_successor_of_a_coordinator_that_has_just_stopped() {
     let (fixture, link) = led_elsewhere();
     let offsets = TopicId(8);
     let replicas = [1, 2, 3].map(NodeId);
@@ -117,7 +118,7 @@ fn who_asks_for_a_coordinator_that_has_just_ended_is_told_the_next_one() {
 }
 
 #[test]
-fn who_asks_is_answered_where_the_broker_is_back_or_nobody_decides() {
+fn a_waiting_metadata_request_completes_if_the_broker_returns_or_this_one_shuts_down() {
     let (fixture, link) = led_elsewhere();
     link.0.store(true, Ordering::Relaxed);
     let pending = ask(&fixture);
@@ -128,5 +129,5 @@ fn who_asks_is_answered_where_the_broker_is_back_or_nobody_decides() {
     link.0.store(true, Ordering::Relaxed);
     let pending = ask(&fixture);
     fixture.broker.stop_waiting(fixture.clock.now());
-    assert_eq!(told(&pending), (2, vec![1, 2, 3]), "this broker ends");
+    assert_eq!(told(&pending), (2, vec![1, 2, 3]), "this broker is shutting down");
 }

@@ -99,7 +99,7 @@ fn append(fixture: &Fixture, index: i32) -> Outcome {
 }
 
 #[test]
-fn the_raft_thread_makes_no_file_operation() {
+fn the_raft_thread_performs_no_file_operation() {
     let fixture = with_partitions(50, 2, &ALL);
     fixture.hold_applies();
     let without_io = |commands: Vec<Command>| {
@@ -118,7 +118,7 @@ fn the_raft_thread_makes_no_file_operation() {
     assert_eq!(led_count(&fixture), 49);
     assert_eq!(fixture.partition("many", 0).log().config().segment_bytes, 2_000_000);
 
-    // A snapshot brings the difference of two images.
+    // A snapshot is delivered as the delta between two images.
     let (before, image) = (fixture.disk.operation_count(), fixture.image());
     fixture.broker.metadata_changed(&image, &Delta::between(&MetadataImage::default(), &image));
     assert_eq!(fixture.disk.operation_count(), before);
@@ -181,7 +181,7 @@ fn a_deposed_leader_acknowledges_nothing_while_the_apply_thread_lags() {
 }
 
 #[test]
-fn a_response_follows_the_effect_of_its_proposal() {
+fn a_response_is_sent_only_after_its_proposal_is_applied() {
     let fixture = with_partitions(2, 1, &ALL);
     fixture.hold_applies();
     let request =
@@ -196,7 +196,7 @@ fn a_response_follows_the_effect_of_its_proposal() {
 }
 
 #[test]
-fn a_topic_created_again_while_the_apply_thread_lags_gets_a_new_log() {
+fn a_topic_recreated_while_the_apply_thread_lags_gets_a_new_log() {
     let fixture = with_partitions(1, 1, &[NODE]);
     append(&fixture, 0);
     fixture.hold_applies();
@@ -210,7 +210,7 @@ fn a_topic_created_again_while_the_apply_thread_lags_gets_a_new_log() {
 }
 
 #[test]
-fn merged_reassignments_delete_a_log_only_if_the_last_one_takes_it_away() {
+fn merged_reassignments_delete_a_log_only_if_the_last_one_removes_the_replica() {
     let others = &ALL[1..];
     let fixture = with_partitions(2, 2, others);
     fixture.broker.partitions.clean_up_stray_logs();
@@ -229,7 +229,7 @@ fn a_log_is_kept_if_a_newer_image_assigns_its_partition_again() {
     fixture.broker.partitions.clean_up_stray_logs();
     fixture.hold_applies();
     apply(&fixture, vec![assign(&fixture, 0, others)]);
-    // The next delta is not among those that the apply thread takes.
+    // Keep the next delta out of the apply thread's queue.
     fixture.metadata.subscribe(Box::new(|_, _| ()));
     apply(&fixture, vec![assign(&fixture, 0, &ALL)]);
     fixture.run(Task::Apply);
@@ -270,8 +270,8 @@ fn a_rejoin_of_3000_isrs_takes_few_entries() {
     assert!(entries < 150, "{entries}");
 }
 
-/// Broker 2 rejoins the even partitions of 100 and broker 3 the odd ones; `overtaking` is applied before their last batch.
-/// Returns the number of entries that the batch takes.
+/// Broker 2 rejoins the ISRs of the even partitions of 100, and broker 3 those of the odd ones. `competing` is applied
+/// before their last batch. Returns the number of entries that the batch takes.
 fn rejoin_behind(fixture: &Fixture, overtaking: Vec<Command>) -> u64 {
     for index in 0..100 {
         fetch(fixture, 2 + index % 2, index);

@@ -1,4 +1,4 @@
-//! Transactions in partitions with several replicas: markers on their way to other leaders, and leaders that change.
+//! Transaction markers in replicated partitions: sending them to other leaders, and leader changes.
 
 use std::sync::Arc;
 
@@ -26,7 +26,7 @@ use crate::{PeerCallback, PeerChannel, PeerClient};
 const NONE: ErrorCode = ErrorCode::None;
 const TOPIC_A: TopicId = TopicId(21);
 
-/// The requests with markers that other brokers have not answered yet.
+/// Mock leaders that hold `WriteTxnMarkers` requests until a test responds to them.
 #[derive(Default)]
 struct Sent(Mutex<Vec<(PeerChannel, PeerCallback)>>);
 
@@ -46,7 +46,7 @@ impl PeerClient for Sent {
 }
 
 impl Sent {
-    /// Answers the newest request, which has one marker.
+    /// Responds to the newest request, which has one marker.
     fn answer(&self, partition_index: i32, code: ErrorCode) {
         let (_, done) = self.0.lock().pop().expect("a marker was sent");
         let partitions = vec![WritableTxnMarkerPartitionResult { partition_index, error_code: code.code() }];
@@ -61,7 +61,7 @@ impl Sent {
     }
 }
 
-/// Creates a topic of two partitions that one broker holds alone.
+/// Creates a topic of two partitions whose only replica is on `node`.
 fn create_on(fixture: &Fixture, name: &str, topic_id: TopicId, node: NodeId) {
     let mut commands = vec![CreateTopic::new(name, topic_id, 2, 1).into()];
     for index in [0, 1].map(PartitionIndex) {
@@ -83,7 +83,7 @@ fn coordinator() -> (Fixture, Arc<Sent>) {
 }
 
 #[test]
-fn a_partition_without_a_leader_is_waited_for() {
+fn a_marker_waits_until_its_partition_has_a_leader() {
     let (fixture, sent) = coordinator();
     let elect =
         |leader| apply(&fixture, vec![SetPartitionLeader::new(TOPIC_A, PartitionIndex(0), leader).into()]);
@@ -100,7 +100,7 @@ fn a_partition_without_a_leader_is_waited_for() {
 }
 
 #[test]
-fn a_partition_that_takes_no_marker_delays_only_its_own_transactions() {
+fn a_partition_that_is_slow_to_commit_markers_delays_only_its_own_transactions() {
     let (fixture, sent) = coordinator();
     let commit = |id, partition| {
         let producer = begin_as(&fixture, id);
@@ -134,7 +134,7 @@ fn replicate(fixture: &Fixture, end_offset: i64) {
     }
 }
 
-/// Aborts that transaction. A coordinator names the leader epoch that it means, and Kafka's Admin none.
+/// Aborts that transaction. A coordinator sends the expected leader epoch, and Kafka's `Admin` sends none.
 fn abort(fixture: &Fixture, leader_epochs: Vec<i32>) -> Pending {
     let topics =
         vec![WritableTxnMarkerTopic { name: "shared".to_owned(), partition_indexes: vec![0], leader_epochs }];
@@ -149,7 +149,7 @@ fn outcome(pending: &Pending) -> ErrorCode {
 }
 
 #[test]
-fn a_coordinator_soon_hears_of_a_slow_marker_and_consumers_wait_for_its_commit() {
+fn a_slow_marker_times_out_quickly_and_the_last_stable_offset_waits_for_its_commit() {
     let fixture = leader();
     let partition = fixture.partition("shared", 0);
     let first = abort(&fixture, vec![partition.leader_epoch().get()]);
@@ -172,7 +172,7 @@ fn an_operators_abort_waits_for_slow_followers() {
 }
 
 #[test]
-fn an_open_transaction_outlasts_changes_of_its_partitions_leader() {
+fn an_open_transaction_survives_leader_changes() {
     let fixture = leader();
     let partition = fixture.partition("shared", 0);
     let elect_again = || [2, 1].map(|node| lead(&fixture, node));
@@ -186,7 +186,7 @@ fn an_open_transaction_outlasts_changes_of_its_partitions_leader() {
     assert_eq!(partition.last_stable_offset().get(), 2);
 }
 
-/// `kafka-transactions.sh find-hanging --broker-id` asks one broker about all of its replicas.
+/// `kafka-transactions.sh find-hanging --broker-id` queries one broker for all of its replicas.
 #[test]
 fn a_follower_describes_its_producers() {
     let fixture = leader();

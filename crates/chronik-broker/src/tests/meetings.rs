@@ -1,4 +1,4 @@
-//! Threads that come to a partition while another one writes to it.
+//! Threads that access a partition while another thread writes to it.
 
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
@@ -14,12 +14,12 @@ use super::leadership::{TOPIC, lead, three_brokers};
 use crate::clock::Clock as _;
 use crate::partition::{Confirmation, LeaderResponse};
 
-/// How long a thread is waited for that does not come if something is wrong.
+/// How long to wait for a thread before assuming that it is blocked.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 type Outcome = Arc<Mutex<Option<Result<Appended, AppendError>>>>;
 
-/// Does `work` on another thread, and whether it has come back.
+/// Runs `work` on another thread, and returns whether it finished in time.
 fn elsewhere(work: impl FnOnce() + Send + 'static) -> bool {
     let (sender, receiver) = mpsc::channel::<()>();
     std::thread::spawn(move || {
@@ -29,7 +29,7 @@ fn elsewhere(work: impl FnOnce() + Send + 'static) -> bool {
     receiver.recv_timeout(PATIENCE) == Err(mpsc::RecvTimeoutError::Disconnected)
 }
 
-/// Has a client's batch come in the middle of the next write.
+/// Appends a client's batch from another thread during the next disk write.
 fn send_within_next_write(fixture: &Fixture) -> Outcome {
     let outcome = Outcome::default();
     let slot = Arc::clone(&outcome);
@@ -40,14 +40,14 @@ fn send_within_next_write(fixture: &Fixture) -> Outcome {
             let late = batch("late");
             partition.append_with(now, late, AppendOrigin::Client, Confirmation::Appended, done);
         });
-        assert!(came, "it leaves its batch to the thread that writes");
+        assert!(came, "the second thread queues its batch for the writing thread");
     });
     outcome
 }
 
-/// Has the metadata say that the ISR has changed in the middle of the next write.
+/// Changes the ISR from another thread during the next disk write.
 fn change_isr_within_next_write(fixture: &Fixture, isr: &'static [i32]) -> Arc<Mutex<bool>> {
-    // It is opened before that, which writes too.
+    // Open the partition first, because opening also writes.
     assert_eq!(fixture.partition("shared", 0).log().log_end_offset(), Offset(0));
     let has_come = Arc::new(Mutex::new(false));
     let (slot, metadata) = (Arc::clone(&has_come), Arc::clone(&fixture.metadata));
@@ -62,7 +62,7 @@ fn change_isr_within_next_write(fixture: &Fixture, isr: &'static [i32]) -> Arc<M
     has_come
 }
 
-/// Takes in a record from the leader of this epoch.
+/// Replicates one record from the leader of `epoch`.
 fn take_record(fixture: &Fixture, epoch: i32, offset: i64) {
     let records = stamped(batch("copied"), offset, epoch);
     let went_on = take(fixture, LeaderResponse { records, ..answer(epoch, offset, offset) });
@@ -70,16 +70,20 @@ fn take_record(fixture: &Fixture, epoch: i32, offset: i64) {
 }
 
 #[test]
-fn a_producer_that_comes_while_a_follower_writes_is_sent_away() {
+fn a_produce_during_a_follower_write_gets_not_leader() {
     let fixture = three_brokers();
     lead(&fixture, 2);
     let outcome = send_within_next_write(&fixture);
     take_record(&fixture, 1, 0);
     assert!(!fixture.disk.awaits_write());
-    let refused = outcome.lock().take().expect("it is answered once the follower has written");
+    let refused = outcome.lock().take().expect("the append completes after the follower's write");
     assert_eq!(refused.unwrap_err().error_code(), ErrorCode::NotLeaderOrFollower);
     lead(&fixture, 1);
-    assert_eq!(fixture.partition("shared", 0).log().log_end_offset(), Offset(1), "nothing is written later");
+    assert_eq!(
+        fixture.partition("shared", 0).log().log_end_offset(),
+        Offset(1),
+        "the rejected batch is not written later"
+    );
 }
 
 #[test]
@@ -103,30 +107,33 @@ fn a_batch_that_is_queued_during_a_role_change_gets_a_response() {
 }
 
 #[test]
-fn a_producer_that_comes_while_another_writes_is_answered() {
+fn a_produce_during_another_producers_write_is_appended_by_that_thread() {
     let fixture = three_brokers();
     let outcome = send_within_next_write(&fixture);
     assert!(write(&fixture, batch("a")).is_ok());
     assert!(!fixture.disk.awaits_write());
-    assert_eq!(outcome.lock().take().expect("by the other").unwrap().first_offset, Offset(1));
+    assert_eq!(
+        outcome.lock().take().expect("the writing thread completes the append").unwrap().first_offset,
+        Offset(1)
+    );
 }
 
 #[test]
-fn metadata_do_not_wait_for_what_a_leader_writes() {
+fn an_isr_change_does_not_wait_for_a_leader_write() {
     let fixture = three_brokers();
     let has_come = change_isr_within_next_write(&fixture, &[1, 2]);
     assert!(write(&fixture, batch("a")).is_ok());
-    assert!(*has_come.lock(), "an ISR change waits for a disk that stands still");
+    assert!(*has_come.lock(), "the ISR change is blocked by a stalled disk");
     let partition = fixture.partition("shared", 0);
     assert_eq!(partition.log().log_end_offset(), Offset(1));
 }
 
 #[test]
-fn metadata_do_not_wait_for_what_a_follower_writes() {
+fn an_isr_change_does_not_wait_for_a_follower_write() {
     let fixture = three_brokers();
     lead(&fixture, 2);
     let has_come = change_isr_within_next_write(&fixture, &[2, 3]);
     take_record(&fixture, 1, 0);
-    assert!(*has_come.lock(), "an ISR change waits for a disk that stands still");
+    assert!(*has_come.lock(), "the ISR change is blocked by a stalled disk");
     take_record(&fixture, 1, 1);
 }

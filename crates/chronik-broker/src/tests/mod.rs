@@ -1,5 +1,5 @@
-//! Requests as bytes, through the one way in, against a whole node: metadata in memory, logs on a disk in memory,
-//! a clock that stands still until it is moved.
+//! End-to-end tests of the broker. They send encoded requests through [`Broker::handle`] to a complete node, which has
+//! an in-memory metadata log, a simulated disk and a manual clock. Start with [`Fixture`].
 
 mod balance;
 mod cluster;
@@ -89,12 +89,12 @@ use disk::TestDisk;
 
 /// The broker under test.
 const NODE: NodeId = NodeId(1);
-/// Where its logs are.
+/// The broker's log directory.
 const LOG_DIR: &str = "/data";
-/// The address that the client dialled.
+/// The address that the client connects to.
 const LOCAL: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 9092);
 
-/// A clock that is moved by hand.
+/// A clock that advances only when a test moves it.
 #[derive(Default)]
 struct ManualClock(Mutex<u64>);
 
@@ -105,23 +105,23 @@ impl Clock for ManualClock {
     }
 }
 
-/// A metadata log that keeps proposals back for as long as it is told to.
+/// An in-memory metadata log that can hold back proposals and barriers until a test releases them.
 struct HeldMetadata {
     inner: InMemoryMetadata,
     held: Mutex<Option<Vec<(CommandBatch, ProposalDone)>>>,
     held_barriers: Mutex<Option<Vec<BarrierDone>>>,
-    /// What gets into the log just before the controller's next change of replicas.
+    /// A batch that is committed just before the controller's next replica change.
     overtaking: Mutex<Option<CommandBatch>>,
-    /// An image that can be seen already, and of which the listener has not been told.
+    /// An image that is already readable, but that the listener has not been notified of.
     ahead: Mutex<Option<Arc<MetadataImage>>>,
     contact_until: Mutex<MonotonicMs>,
-    /// The quorum, where a test has one of its own; it changes as is proposed.
+    /// The quorum state, if the test sets one. Proposed quorum changes are applied to it.
     quorum: Mutex<Option<QuorumState>>,
-    /// What was proposed.
+    /// The quorum changes proposed so far.
     quorum_changes: Mutex<Vec<QuorumChange>>,
-    /// That of the node that was started last.
+    /// The liveness listener of the most recently started node.
     liveness_listener: Mutex<Option<LivenessListener>>,
-    /// The broker whose apply duty runs after each proposal and barrier; none while a test runs that duty itself.
+    /// The broker whose apply task runs after each proposal and barrier. Empty while a test runs that task itself.
     applying: Arc<Mutex<Weak<Broker>>>,
     /// The incarnation that sends heartbeats.
     incarnation: Mutex<Option<u128>>,
@@ -144,9 +144,9 @@ impl HeldMetadata {
         }
     }
 
-    /// The leader of the first term has heard this of a broker.
+    /// Reports a change in a broker's liveness, as observed by the Raft leader of term 1.
     fn hear(&self, change: LivenessChange) {
-        self.liveness_listener.lock().as_ref().expect("a node listens")(Term(1), &[change]);
+        self.liveness_listener.lock().as_ref().expect("a node has registered a listener")(Term(1), &[change]);
     }
 
     /// Calls `done`, and then does the work of the apply thread.
@@ -165,12 +165,12 @@ impl HeldMetadata {
         *self.held.lock() = Some(Vec::new());
     }
 
-    /// Has everybody wait who wants an image that is up to date.
+    /// Holds read barriers, so that requests that need an up-to-date image wait.
     fn hold_barriers(&self) {
         *self.held_barriers.lock() = Some(Vec::new());
     }
 
-    /// Gives the image to those who wait for it; says how many they were.
+    /// Completes the held barriers and returns their number.
     fn release_barriers(&self) -> usize {
         let held = self.held_barriers.lock().take().unwrap_or_default();
         let count = held.len();
@@ -180,12 +180,12 @@ impl HeldMetadata {
         count
     }
 
-    /// Loses what was kept back, and holds no more; gives how many proposals there were.
+    /// Fails the held proposals, stops holding, and returns their number.
     fn refuse(&self) -> usize {
         self.end_hold(|_, done| done(Err(ProposeError::Busy)))
     }
 
-    /// Applies what was kept back, and holds no more; gives how many proposals there were.
+    /// Applies the held proposals, stops holding, and returns their number.
     fn release(&self) -> usize {
         self.end_hold(|batch, done| self.inner.propose(batch, done))
     }
@@ -275,7 +275,7 @@ impl Quorum for HeldMetadata {
     }
 }
 
-/// What outlives a process.
+/// The state that outlives a node's process.
 struct Remains {
     config: BrokerConfig,
     metadata: Arc<HeldMetadata>,
@@ -284,22 +284,22 @@ struct Remains {
 }
 
 impl Remains {
-    /// The same disk in a cluster that knows nothing.
+    /// Moves the node and its disk to a new cluster with empty metadata.
     fn in_new_cluster(self) -> Self {
         Self { metadata: Arc::new(HeldMetadata::new()), ..self }
     }
 
-    /// The next process, as far into service as it comes.
+    /// Starts a new process and takes it as far through startup as possible.
     fn start(self) -> Fixture {
         self.begin(None).entered()
     }
 
-    /// The next process, which has not registered yet.
+    /// Starts a new process without registering it.
     fn begin(self, previous_life: Option<PreviousRegistration>) -> Fixture {
         self.begin_with(previous_life, Arc::new(crate::NoPeerClient))
     }
 
-    /// One that reaches others by `peers`.
+    /// Starts a new, unregistered process that sends inter-broker requests to `peers`.
     fn begin_with(self, previous_life: Option<PreviousRegistration>, peers: Arc<dyn PeerClient>) -> Fixture {
         let Self { config, metadata, clock, disk } = self;
         let recovery = Recovery::begin(
@@ -311,12 +311,12 @@ impl Remains {
             clock.now(),
         );
         let mut recovered = recovery.unwrap().finish(clock.now(), Box::new(|| ()));
-        // Another process has another incarnation.
+        // A different seed gives the new process a different incarnation.
         let seed = if previous_life.is_some() { [8; 32] } else { [7; 32] };
         recovered.previous_registration = previous_life;
         let are_syncs_held = Arc::new(AtomicBool::new(false));
         let (logs, is_held) = (Arc::downgrade(&recovered.logs), Arc::clone(&are_syncs_held));
-        // Duties run when a test says so. Only the first record of a log does not wait for that.
+        // Tests run background tasks explicitly. Only the sync before a log's first record runs automatically.
         let wake = move |duty, _| {
             if duty == Task::Sync
                 && !is_held.load(Ordering::Relaxed)
@@ -342,7 +342,7 @@ impl Remains {
     }
 }
 
-/// A node and a client of it.
+/// A running node and one client connection to it.
 pub(crate) struct Fixture {
     pub(crate) broker: Arc<Broker>,
     node: Node,
@@ -353,7 +353,7 @@ pub(crate) struct Fixture {
     disk: TestDisk,
 }
 
-/// The answer to a request that may still be under way.
+/// Receives the reply to a request. Empty while the request is in flight.
 type Pending = Arc<Mutex<Option<Reply>>>;
 
 impl Fixture {
@@ -366,24 +366,24 @@ impl Fixture {
         Remains { config, metadata, clock: Arc::default(), disk: TestDisk::default() }.start()
     }
 
-    /// The same node after an orderly end: another broker on the same disk and metadata.
+    /// Shuts down gracefully, and starts a new broker on the same disk and metadata.
     fn restart(self) -> Self {
         self.shut_down().start()
     }
 
-    /// The process is killed, and the next one reaches the others in this way.
+    /// Kills the process, and starts a new one that sends inter-broker requests to `peers`.
     fn killed(self, peers: Arc<dyn PeerClient>) -> Self {
         self.crash(Crash::Process).begin_with(None, peers).entered()
     }
 
-    /// The process ends in good order.
+    /// Shuts the process down gracefully.
     fn shut_down(self) -> Remains {
         self.broker.stop_waiting(self.clock.now());
         self.node.shut_down(self.clock.now()).unwrap();
         self.remains()
     }
 
-    /// The process ends without a word, alone or with its machine.
+    /// Crashes the process or its whole machine.
     fn crash(self, crash: Crash) -> Remains {
         let remains = self.remains();
         remains.disk.crash(crash);
@@ -395,11 +395,13 @@ impl Fixture {
         Remains { config: broker.cluster.config.clone(), metadata, clock, disk }
     }
 
-    /// Takes the node into service. A node of a cluster stays a step before that: the controller has not assigned `__meta`.
+    /// Takes the node through startup. A cluster node stops one step short of serving clients, because the controller
+    /// has not assigned `__meta` yet.
     fn entered(self) -> Self {
         let mut entry = Startup::default();
         self.node.advance_startup(&mut entry, self.clock.now()).unwrap();
-        // A single node is in service once it is registered; in a cluster the controller has to hear of it.
+        // A single node is unfenced as soon as it registers. In a cluster, the controller must first see that it is
+        // alive.
         self.metadata.hear(LivenessChange::Returned { node: NODE });
         let is_serving = self.node.advance_startup(&mut entry, self.clock.now()).unwrap();
         assert!(self.broker.cluster.is_unfenced());
@@ -407,7 +409,7 @@ impl Fixture {
         self
     }
 
-    /// Registers the broker, and leaves the node's other steps into service to the test.
+    /// Registers the broker, and leaves the remaining startup steps to the test.
     fn registered(self) -> Self {
         self.broker.controller.register(Box::new(|outcome| assert!(outcome.is_ok(), "{outcome:?}")));
         self
@@ -423,12 +425,12 @@ impl Fixture {
         *self.metadata.applying.lock() = Weak::new();
     }
 
-    /// Gives a duty of the node a turn.
+    /// Runs a background task once.
     fn run(&self, duty: Task) -> Option<MonotonicMs> {
         self.node.run(duty, self.clock.now())
     }
 
-    /// How many deadlines are armed.
+    /// The number of armed timers.
     fn timer_count(&self) -> usize {
         self.broker.cluster.timers.armed_count()
     }
@@ -454,7 +456,7 @@ impl Fixture {
         self.metadata.propose(CommandBatch::new(commands), Box::new(|outcome| assert!(outcome.is_ok())));
     }
 
-    /// Sends a request; the answer comes into the slot, at once or later.
+    /// Sends a request. The reply arrives in the returned slot, immediately or later.
     fn send<Q: Message>(&self, version: i16, request: &Q) -> Pending {
         let frame = encode_request(77, Some("tests"), request, version).unwrap();
         self.send_frame(&frame.slice(FRAME_LENGTH_BYTES..))
@@ -465,24 +467,24 @@ impl Fixture {
         let slot = Arc::clone(&pending);
         let responder = Box::new(move |reply| {
             let earlier = slot.lock().replace(reply);
-            assert!(earlier.is_none(), "a request is answered once");
+            assert!(earlier.is_none(), "a request must get only one reply");
         });
         self.broker.handle(self.clock.now(), &self.connection, BytesMut::from(frame.as_ref()), responder);
         pending
     }
 
-    /// Sends a request that is answered at once.
+    /// Sends a request that completes immediately, and returns its response.
     pub(crate) fn call<Q: Message, R: Message>(&self, version: i16, request: &Q) -> R {
         response(&self.send(version, request), version)
     }
 
-    /// Moves the clock and lets what is due happen.
+    /// Advances the clock and fires the timers that are due.
     fn pass(&self, ms: u64) {
         *self.clock.0.lock() += ms;
         self.run(Task::Timers);
     }
 
-    /// Cleans what is committed of compacted logs.
+    /// Compacts the committed part of all compacted logs.
     fn clean_logs(&self) {
         let mut worker =
             Cleaner::new(Arc::clone(&self.broker.partitions.logs), CleanerOptions::default()).worker();
@@ -490,11 +492,11 @@ impl Fixture {
         while step_count == 0 || worker.is_busy() {
             worker.step(self.clock.now());
             step_count += 1;
-            assert!(step_count < 100_000, "a clean comes to its end");
+            assert!(step_count < 100_000, "compaction does not finish");
         }
     }
 
-    /// Makes a topic by request.
+    /// Creates a topic with a `CreateTopics` request.
     fn create_topic(&self, name: &str, partition_count: i32, configs: &[(&str, &str)]) {
         let topic = CreatableTopic {
             name: name.to_owned(),
@@ -518,7 +520,7 @@ impl Fixture {
         self.broker.partitions.partition_by_name(topic, index).unwrap()
     }
 
-    /// Appends one batch with a record at each of these times; gives its first offset.
+    /// Appends one batch with a record for each timestamp, and returns its base offset.
     fn append(&self, topic: &str, index: i32, timestamps: &[i64], options: BatchOptions) -> i64 {
         let mut builder = BatchBuilder::new(options);
         for timestamp in timestamps {
@@ -526,7 +528,7 @@ impl Fixture {
         }
         let first = Arc::new(Mutex::new(None));
         let slot = Arc::clone(&first);
-        // Nobody has to be asked whether it may begin a transaction.
+        // The coordinator origin skips transaction verification.
         let origin = if options.is_transactional { AppendOrigin::Coordinator } else { AppendOrigin::Client };
         self.partition(topic, index).append(
             self.clock.now(),
@@ -534,7 +536,7 @@ impl Fixture {
             origin,
             Box::new(move |_, appended| *slot.lock() = Some(appended.unwrap().first_offset)),
         );
-        let first: Offset = first.lock().take().expect("appended at once");
+        let first: Offset = first.lock().take().expect("the append completes immediately");
         first.get()
     }
 }
@@ -544,24 +546,20 @@ fn connection(id: u64) -> Arc<Connection> {
     Arc::new(Connection::new(ConnectionId(id), LOCAL, peer))
 }
 
-/// Runs a test that would never end where it fails.
+/// Runs a test on another thread, so that a deadlock fails the test instead of hanging it.
 fn without_deadlock(test: impl FnOnce() + Send + 'static) {
     let (done, is_done) = mpsc::channel();
     std::thread::spawn(move || {
         test();
         done.send(())
     });
-    assert_eq!(
-        is_done.recv_timeout(Duration::from_mins(1)),
-        Ok(()),
-        "it has panicked, or waits for its own lock"
-    );
+    assert_eq!(is_done.recv_timeout(Duration::from_mins(1)), Ok(()), "the test panicked or deadlocked");
 }
 
-/// The answer that has come.
+/// Takes and decodes the response, which must have arrived.
 fn response<R: Message>(pending: &Pending, version: i16) -> R {
     let reply = pending.lock().take();
-    let Some(Reply::Response(answer)) = reply else { panic!("{} is not answered: {reply:?}", R::NAME) };
+    let Some(Reply::Response(answer)) = reply else { panic!("no {} was received: {reply:?}", R::NAME) };
     let mut frame = BytesMut::new();
     for part in &answer.parts {
         match part {
@@ -581,12 +579,12 @@ fn response<R: Message>(pending: &Pending, version: i16) -> R {
     message
 }
 
-/// An error code by its number, for assertions that read well.
+/// Converts a numeric error code, for readable assertions.
 fn code(number: i16) -> ErrorCode {
     ErrorCode::from_code(number).unwrap()
 }
 
-/// Errors by name, for answers whose order says nothing.
+/// Collects error codes by name, for responses whose order is unspecified.
 fn by_name<'a>(results: impl Iterator<Item = (&'a str, i16)>) -> BTreeMap<&'a str, ErrorCode> {
     results.map(|(name, number)| (name, code(number))).collect()
 }

@@ -1,4 +1,4 @@
-//! What is offered is answered, in every version, and nothing else is.
+//! The API table: every advertised version is served, and no other is.
 
 use chronik_protocol::api::ApiKey;
 use chronik_protocol::frame::{FRAME_LENGTH_BYTES, encode_request};
@@ -9,14 +9,14 @@ use crate::api::{API_SPECS, APIS};
 use crate::reply::Reply;
 use crate::{Operation, Quota, RequiredAcl, Resource};
 
-/// The first version of Produce that is more than an offer (KAFKA-18659).
+/// The oldest version of `Produce` that is served. Older ones are only advertised (KAFKA-18659).
 const PRODUCE_FROM: i16 = 3;
 
 #[test]
-fn every_offered_version_is_answered() {
+fn every_advertised_version_is_served() {
     let fixture = Fixture::new();
     for row in APIS {
-        // The first versions of Produce are no more than an offer (KAFKA-18659).
+        // The oldest versions of `Produce` are only advertised (KAFKA-18659).
         let from = if row.spec.api_key == ApiKey::Produce { PRODUCE_FROM } else { row.spec.min_version };
         for version in from..=row.spec.max_version {
             (row.send_sample)(&fixture, version);
@@ -25,7 +25,7 @@ fn every_offered_version_is_answered() {
 }
 
 #[test]
-fn what_is_not_offered_closes_the_connection() {
+fn an_unsupported_api_or_version_closes_the_connection() {
     let fixture = Fixture::new();
     for key in ApiKey::ALL {
         let Some(versions) = key.versions() else { continue };
@@ -46,7 +46,7 @@ fn what_is_not_offered_closes_the_connection() {
 }
 
 #[test]
-fn a_body_that_ends_early_closes_the_connection() {
+fn a_truncated_request_body_closes_the_connection() {
     let fixture = Fixture::new();
     let request = CreateTopicsRequest::default();
     let frame = encode_request(77, Some("tests"), &request, 7).unwrap();
@@ -56,19 +56,19 @@ fn a_body_that_ends_early_closes_the_connection() {
 }
 
 #[test]
-fn who_reads_what_was_written_waits_for_it() {
+fn requests_that_read_earlier_writes_wait_for_earlier_requests() {
     let fixture = Fixture::new();
     let waits = |api_key: ApiKey| crate::waits_for_earlier(&fixture.connection, &api_key.key().to_be_bytes());
     assert!(waits(ApiKey::OffsetFetch) && waits(ApiKey::ListOffsets) && waits(ApiKey::Metadata));
     assert!(!waits(ApiKey::Produce) && !waits(ApiKey::Fetch) && !waits(ApiKey::OffsetCommit));
     assert!(
         crate::waits_for_earlier(&fixture.connection, &[0]),
-        "and what is no request is refused in its turn"
+        "a malformed request is rejected in order too"
     );
 }
 
 #[test]
-fn each_api_says_what_kafka_asks_for_and_what_it_counts() {
+fn api_specs_declare_the_required_acl_and_the_quota() {
     let offer = |api_key: ApiKey| API_SPECS.into_iter().find(|offer| offer.api_key == api_key).unwrap();
     let write = RequiredAcl { operation: Operation::Write, resource: Resource::Topic };
     assert_eq!(
@@ -82,7 +82,7 @@ fn each_api_says_what_kafka_asks_for_and_what_it_counts() {
         .collect();
     let always =
         [ApiKey::SaslHandshake, ApiKey::ApiVersions, ApiKey::SaslAuthenticate, ApiKey::DescribeCluster];
-    assert_eq!(open, always, "nobody has to have a right for these");
+    assert_eq!(open, always, "only these APIs require no ACL");
     let mutations = API_SPECS.into_iter().filter(|offer| matches!(offer.quota, Quota::Mutation { .. }));
     let mutations: Vec<ApiKey> = mutations.map(|offer| offer.api_key).collect();
     assert_eq!(mutations, [ApiKey::CreateTopics, ApiKey::DeleteTopics, ApiKey::CreatePartitions]);

@@ -74,7 +74,7 @@ fn elect(fixture: &Fixture, topic: &str) {
 }
 
 #[test]
-fn places_in_the_log_are_found_in_every_version_that_knows_them() {
+fn special_timestamps_are_resolved_in_every_version_that_supports_them() {
     let fixture = fixture();
     for version in 1..=11 {
         let epoch = if version >= 4 { 1 } else { -1 };
@@ -97,7 +97,7 @@ fn places_in_the_log_are_found_in_every_version_that_knows_them() {
 }
 
 #[test]
-fn a_partition_without_a_log_answers_as_an_empty_one_and_stays_closed() {
+fn a_partition_without_a_log_responds_like_an_empty_one_and_stays_closed() {
     let fixture = Fixture::new();
     fixture.create_topic("a", 1, &[]);
     elect(&fixture, "a");
@@ -109,7 +109,7 @@ fn a_partition_without_a_log_answers_as_an_empty_one_and_stays_closed() {
 }
 
 #[test]
-fn records_are_found_by_time() {
+fn offsets_are_found_by_timestamp() {
     let fixture = fixture();
     assert_eq!(one(&fixture, 11, 0), (ErrorCode::None, 1_000_100, 0, 1));
     assert_eq!(one(&fixture, 11, 1_000_100), (ErrorCode::None, 1_000_100, 0, 1));
@@ -121,7 +121,7 @@ fn records_are_found_by_time() {
 }
 
 #[test]
-fn an_empty_partition_has_places_and_no_records() {
+fn an_empty_partition_has_start_and_end_offsets_but_no_timestamps() {
     let fixture = fixture();
     let places = [LATEST, EARLIEST, MAX_TIMESTAMP, 0];
     let found: Vec<_> = places.map(|place| find(&fixture, 11, &ask("a", &[(1, place)]))[0]).to_vec();
@@ -132,7 +132,7 @@ fn an_empty_partition_has_places_and_no_records() {
 }
 
 #[test]
-fn what_is_undecided_is_not_told_to_those_who_read_committed() {
+fn read_committed_returns_no_offset_beyond_the_last_stable_offset() {
     let fixture = fixture();
     let options = BatchOptions {
         producer_id: ProducerId(1),
@@ -150,25 +150,25 @@ fn what_is_undecided_is_not_told_to_those_who_read_committed() {
     assert_eq!((one(&fixture, 11, 1_000_400).2, committed(1_000_400)), (3, -1));
     assert_eq!((one(&fixture, 11, MAX_TIMESTAMP).2, committed(MAX_TIMESTAMP)), (3, -1));
     assert_eq!(committed(0), 0);
-    // A replica hears of everything, whatever it says of isolation.
+    // The isolation level does not apply to replicas.
     let request = ListOffsetsRequest { replica_id: 2, isolation_level: 1, ..ask("a", &[(0, LATEST)]) };
     assert_eq!(find(&fixture, 11, &request)[0].2, 4);
 }
 
 #[test]
-fn a_partition_named_twice_is_refused_once() {
+fn a_duplicate_partition_is_rejected_with_one_result() {
     let fixture = fixture();
     let mut request = ask("a", &[(0, LATEST), (1, LATEST), (0, EARLIEST)]);
     let found = find(&fixture, 11, &request);
     assert_eq!(found, [(ErrorCode::InvalidRequest, -1, -1, -1), (ErrorCode::None, -1, 0, 0)]);
-    // Naming the topic twice does not hide it.
+    // A duplicate is also detected across two entries for the same topic.
     request.topics.extend(ask("a", &[(1, LATEST)]).topics);
     let found = find(&fixture, 11, &request);
     assert_eq!(found, [(ErrorCode::InvalidRequest, -1, -1, -1); 2]);
 }
 
 #[test]
-fn a_partition_that_is_not_served_says_why() {
+fn a_partition_that_cannot_be_served_gets_the_specific_error() {
     let fixture = fixture();
     fixture.add_broker(2, false);
     fixture.create_topic("far", 2, &[]);
@@ -212,9 +212,9 @@ fn leader_epochs_end_where_the_next_one_begins() {
         let found = &answers[0].topics[0].partitions[0];
         (code(found.error_code), found.leader_epoch, found.end_offset)
     };
-    assert_eq!(ask("a", 0, -1, 2), (ErrorCode::None, 2, 4), "the epoch in force ends at the log's end");
+    assert_eq!(ask("a", 0, -1, 2), (ErrorCode::None, 2, 4), "the current epoch ends at the log end offset");
     assert_eq!(ask("a", 0, 2, 1), (ErrorCode::None, 1, 3));
-    assert_eq!(ask("a", 0, -1, 7), (ErrorCode::None, -1, -1), "an epoch to come");
+    assert_eq!(ask("a", 0, -1, 7), (ErrorCode::None, -1, -1), "a future epoch");
     assert_eq!(ask("a", 0, -1, -1), (ErrorCode::None, -1, -1));
     assert_eq!(ask("a", 0, 1, 1), (ErrorCode::FencedLeaderEpoch, -1, -1));
     assert_eq!(ask("a", 0, 3, 1), (ErrorCode::UnknownLeaderEpoch, -1, -1));
@@ -222,10 +222,10 @@ fn leader_epochs_end_where_the_next_one_begins() {
     assert_eq!(ask("missing", 0, -1, 0), (ErrorCode::UnknownTopicOrPartition, -1, -1));
 }
 
-/// A consumer that has read what a loss of power took must hear of it, or it passes over what is written there next. On Kafka a
-/// broker that starts leads in another epoch, a single one too.
+/// A consumer that read records which a power loss then destroyed must detect the truncation. Otherwise it skips the
+/// new records at those offsets. A restarted Kafka broker also leads in a new epoch, even if it is the only one.
 #[test]
-fn kip_320_a_single_node_that_has_lost_records_tells_who_has_read_them() {
+fn kip_320_a_single_node_that_lost_records_reports_the_truncation_to_consumers() {
     let fixture = Fixture::new();
     fixture.create_topic("a", 1, &[]);
     fixture.append("a", 0, &[1_000_000], BatchOptions::default());
@@ -240,7 +240,7 @@ fn kip_320_a_single_node_that_has_lost_records_tells_who_has_read_them() {
     for timestamp in [2_000_000, 2_000_001, 2_000_002] {
         fixture.append("a", 0, &[timestamp], BatchOptions::default());
     }
-    // It goes on from offset 3, and asks where the epoch ends in which it has read.
+    // The consumer resumes at offset 3, and requests the end offset of the epoch that it last read.
     let end = fixture.partition("a", 0).log().end_offset_for_epoch(read_in).unwrap().end_offset.get();
-    assert_eq!(end, lost_from, "it passes over what stands at {lost_from} to 2 now");
+    assert_eq!(end, lost_from, "the consumer would skip the new records at offsets {lost_from} to 2");
 }

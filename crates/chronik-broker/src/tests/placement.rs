@@ -1,4 +1,5 @@
-//! Where new partitions go, and who is in sync, while a node is away; which topics come into being, and who is told of them.
+//! Placement and initial ISRs of new partitions while a node is offline, automatic topic creation, and the visibility
+//! of `__meta`.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +22,7 @@ use super::{Fixture, code, response};
 use crate::clock::Clock as _;
 use crate::config::{BrokerConfig, ClusterNode};
 
-/// A cluster of three that have all registered; some of them are away.
+/// A cluster of three registered brokers, of which those in `offline` are fenced.
 fn cluster(away: &[i32]) -> Fixture {
     let fixture = listed(3);
     for id in [2, 3] {
@@ -30,7 +31,7 @@ fn cluster(away: &[i32]) -> Fixture {
     fixture
 }
 
-/// Node 1 of a cluster of so many, the only one that has registered.
+/// Node 1 of a cluster of `count` configured nodes. No other node has registered.
 fn listed(count: i32) -> Fixture {
     let node = |id| ClusterNode { id: NodeId(id), host: "h".to_owned(), kafka_port: 2, raft_port: 1 };
     let cluster_nodes = (1..=count).map(node).collect();
@@ -57,7 +58,7 @@ fn create(fixture: &Fixture, topics: Vec<CreatableTopic>) -> Vec<ErrorCode> {
 fn states(fixture: &Fixture, topic: &str) -> Vec<(Vec<i32>, i32, Vec<i32>)> {
     let image = fixture.image();
     let numbers = |nodes: &[NodeId]| nodes.iter().map(|node| node.get()).collect();
-    let partitions = image.topic(topic).expect("it is there").partitions();
+    let partitions = image.topic(topic).expect("the topic exists").partitions();
     let state = partitions.map(|(_, state)| {
         (numbers(&state.replicas), state.leader.map_or(-1, NodeId::get), numbers(&state.isr))
     });
@@ -65,13 +66,13 @@ fn states(fixture: &Fixture, topic: &str) -> Vec<(Vec<i32>, i32, Vec<i32>)> {
 }
 
 #[test]
-fn a_node_that_is_away_gets_its_replicas_and_is_left_out_of_the_isr() {
+fn an_offline_node_gets_replicas_but_is_left_out_of_the_isr() {
     let fixture = cluster(&[2]);
     assert_eq!(create(&fixture, vec![wanted("nine", 9, 3)]), [ErrorCode::None]);
     let round =
         [(vec![1, 2, 3], 1, vec![1, 3]), (vec![2, 3, 1], 3, vec![3, 1]), (vec![3, 1, 2], 3, vec![3, 1])];
     assert_eq!(states(&fixture, "nine"), [round.clone(), round.clone(), round.clone()].concat());
-    // What says nothing gets three replicas too, and so do the groups' offsets.
+    // Topics with the default replication factor get three replicas too, and so does `__consumer_offsets`.
     assert_eq!(create(&fixture, vec![wanted("default", -1, -1)]), [ErrorCode::None]);
     assert_eq!(states(&fixture, "default"), round);
     let request = FindCoordinatorRequest { key: "group".to_owned(), ..Default::default() };
@@ -90,13 +91,13 @@ fn a_node_that_is_away_gets_its_replicas_and_is_left_out_of_the_isr() {
 }
 
 #[test]
-fn replicas_are_as_many_as_nodes_have_registered_at_most() {
+fn the_replication_factor_is_limited_to_the_registered_brokers() {
     let fixture = cluster(&[2, 3]);
     assert_eq!(
         create(&fixture, vec![wanted("three", 1, 3), wanted("four", 1, 4)]),
         [ErrorCode::None, ErrorCode::InvalidReplicationFactor]
     );
-    // The list of nodes promises nothing.
+    // Configured nodes do not count until they register.
     let fixture = listed(3);
     fixture.add_broker(2, false);
     assert_eq!(
@@ -107,15 +108,15 @@ fn replicas_are_as_many_as_nodes_have_registered_at_most() {
 }
 
 #[test]
-fn partitions_that_need_not_be_on_a_node_that_is_away_are_elsewhere() {
+fn an_offline_node_gets_no_replicas_if_enough_others_are_online() {
     let fixture = cluster(&[2]);
     assert_eq!(create(&fixture, vec![wanted("single", 2, 1)]), [ErrorCode::None]);
     assert_eq!(states(&fixture, "single"), [(vec![1], 1, vec![1]), (vec![3], 3, vec![3])]);
 }
 
-/// As Kafka's `ReplicationControlManager`.
+/// Matches Kafka's `ReplicationControlManager`.
 #[test]
-fn a_manual_assignment_may_name_nodes_that_are_away_but_not_only_them() {
+fn a_manual_assignment_may_include_offline_nodes_but_needs_an_online_one() {
     let fixture = cluster(&[2]);
     assert_eq!(
         create(&fixture, vec![assigned("some", &[2, 3]), assigned("only", &[2])]),
@@ -124,7 +125,7 @@ fn a_manual_assignment_may_name_nodes_that_are_away_but_not_only_them() {
     assert_eq!(states(&fixture, "some"), [(vec![2, 3], 3, vec![3])]);
 }
 
-/// Preferred leaders of all partitions.
+/// The number of partitions for which each broker is the preferred leader.
 fn preferred(fixture: &Fixture) -> BTreeMap<i32, usize> {
     let image = fixture.image();
     let mut counts = BTreeMap::new();
@@ -135,7 +136,7 @@ fn preferred(fixture: &Fixture) -> BTreeMap<i32, usize> {
 }
 
 #[test]
-fn small_topics_spread_within_a_request_and_over_many() {
+fn small_topics_spread_evenly_within_and_across_requests() {
     let even = BTreeMap::from([(1, 20), (2, 20), (3, 20)]);
     let together = cluster(&[]);
     let topics = (0..60).map(|number| wanted(&format!("t{number}"), 1, 3)).collect();
@@ -176,25 +177,26 @@ fn delete(fixture: &Fixture, name: &str) {
 }
 
 #[test]
-fn records_do_not_bring_back_a_topic_that_was_deleted() {
+fn a_produce_does_not_recreate_a_recently_deleted_topic() {
     let fixture = three_brokers();
     let before = fixture.image();
     delete(&fixture, "shared");
     assert_eq!(produced(&fixture), ErrorCode::UnknownTopicOrPartition);
     assert!(fixture.image().topic("shared").is_none());
-    // Who asks for it gets it, and its records may come again.
+    // A `Metadata` request still creates the topic.
     assert_eq!(metadata(&fixture, Some(&["shared"]), true), [("shared".to_owned(), ErrorCode::None)]);
-    let again = fixture.image().topic("shared").expect("it is made").id;
-    assert_ne!(again, before.topic("shared").expect("it was there").id);
+    let again = fixture.image().topic("shared").expect("the topic is created").id;
+    assert_ne!(again, before.topic("shared").expect("the topic existed").id);
     delete(&fixture, "shared");
     fixture.pass(600_000);
     assert_eq!(produced(&fixture), ErrorCode::UnknownTopicOrPartition);
-    assert!(fixture.image().topic("shared").is_some(), "a name of long ago is a new one");
+    assert!(fixture.image().topic("shared").is_some(), "the deletion is forgotten after a while");
 }
 
-/// Another node has deleted the topic; this one looks at the records before it has heard of that, and plans after it has.
+/// Another node deletes the topic. This one receives the records before it learns of the deletion, and plans the
+/// automatic creation afterwards.
 #[test]
-fn records_that_come_while_their_topic_is_deleted_do_not_bring_it_back() {
+fn a_produce_concurrent_with_a_deletion_does_not_recreate_the_topic() {
     let fixture = Fixture::new();
     fixture.metadata.hold_barriers();
     assert_eq!(produced(&fixture), ErrorCode::UnknownTopicOrPartition);
@@ -208,7 +210,7 @@ fn records_that_come_while_their_topic_is_deleted_do_not_bring_it_back() {
 }
 
 #[test]
-fn the_first_topic_is_told_to_who_names_it() {
+fn the_meta_topic_is_listed_only_if_requested_by_name() {
     let fixture = cluster(&[]);
     fixture.broker.controller.run(fixture.clock.now());
     assert_eq!(create(&fixture, vec![wanted("orders", 3, 3)]), [ErrorCode::None]);

@@ -1,4 +1,4 @@
-//! `Produce`: what is refused, how, and what is stored.
+//! `Produce`: validation, error codes, and the stored batches.
 
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ use crate::reply::Reply;
 const CODECS: [Compression; 5] =
     [Compression::None, Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd];
 
-/// A batch of records at these times, each with a key or without.
+/// A batch of records with the given timestamps and optional keys.
 fn batch(options: BatchOptions, records: &[(i64, Option<&[u8]>)]) -> BytesMut {
     let mut builder = BatchBuilder::new(options);
     for (timestamp, key) in records {
@@ -72,7 +72,7 @@ fn configure(fixture: &Fixture, change: impl FnOnce(&mut LogConfig)) {
     partition.log().update_config(Arc::new(config));
 }
 
-/// What is in the log from `offset` on.
+/// The batches in the log from `offset` on.
 fn stored(fixture: &Fixture, offset: i64) -> Vec<Bytes> {
     let request = ReadRequest {
         start_offset: Offset(offset),
@@ -83,7 +83,7 @@ fn stored(fixture: &Fixture, offset: i64) -> Vec<Bytes> {
     match fixture.partition("a", 0).log().read(request).unwrap().data {
         ReadData::Memory(batches) => batches,
         ReadData::Empty => Vec::new(),
-        ReadData::File(_) => panic!("what was just written is in memory"),
+        ReadData::File(_) => panic!("recent batches are in memory"),
     }
 }
 
@@ -98,7 +98,7 @@ fn now(fixture: &Fixture) -> i64 {
 }
 
 #[test]
-fn a_compacted_topic_refuses_records_without_a_key() {
+fn a_compacted_topic_rejects_records_without_a_key() {
     let fixture = fixture();
     configure(&fixture, |config| config.cleanup_policy = CleanupPolicy { delete: false, compact: true });
     let now = now(&fixture);
@@ -128,7 +128,7 @@ fn a_compacted_topic_refuses_records_without_a_key() {
 }
 
 #[test]
-fn timestamps_out_of_range_are_named() {
+fn out_of_range_timestamps_are_reported_per_record() {
     let fixture = fixture();
     configure(&fixture, |config| {
         config.message_timestamp_before_max_ms = Some(1_000);
@@ -145,7 +145,7 @@ fn timestamps_out_of_range_are_named() {
         let indexes: Vec<i32> = answer.record_errors.iter().map(|error| error.batch_index).collect();
         assert_eq!(indexes, [1, 2], "{compression:?}");
     }
-    // Under the broker's time that of the producer does not matter.
+    // With `LogAppendTime`, the producer's timestamps are not validated.
     configure(&fixture, |config| config.message_timestamp_type = TimestampType::LogAppendTime);
     let answer = produce(&fixture, 8, &keyed(now + 10_000));
     assert_eq!((code(answer.error_code), answer.log_append_time_ms), (ErrorCode::None, now));
@@ -159,7 +159,7 @@ fn timestamps_out_of_range_are_named() {
 }
 
 #[test]
-fn a_largest_timestamp_that_lies_is_put_right() {
+fn a_wrong_max_timestamp_is_corrected() {
     let fixture = fixture();
     let now = now(&fixture);
     for compression in CODECS {
@@ -174,7 +174,7 @@ fn a_largest_timestamp_that_lies_is_put_right() {
 }
 
 #[test]
-fn the_topics_codec_is_stored_and_the_same_codec_verbatim() {
+fn batches_are_stored_in_the_topics_codec_and_verbatim_if_it_matches() {
     let fixture = fixture();
     let now = now(&fixture);
     for to in CODECS {
@@ -203,7 +203,7 @@ fn the_topics_codec_is_stored_and_the_same_codec_verbatim() {
             assert_eq!((first.offset.get(), first.key), (answer.base_offset, Some(&b"k"[..])));
             let second = records.next_record().unwrap().unwrap();
             assert_eq!((second.timestamp, second.key), (TimestampMs(now - 5), None));
-            // The producer's next try is known for what it is.
+            // A retry is detected as a duplicate.
             let again = produce(&fixture, 8, &sent);
             assert_eq!((again.error_code, again.base_offset), (0, answer.base_offset));
         }
@@ -211,7 +211,7 @@ fn the_topics_codec_is_stored_and_the_same_codec_verbatim() {
 }
 
 #[test]
-fn size_is_checked_before_and_behind_recompression() {
+fn size_is_checked_before_and_after_recompression() {
     let fixture = fixture();
     let now = now(&fixture);
     let zeros = |compression| {
@@ -231,7 +231,7 @@ fn size_is_checked_before_and_behind_recompression() {
 }
 
 #[test]
-fn settings_that_change_hold_for_the_next_batch() {
+fn config_changes_apply_to_the_next_batch() {
     let fixture = fixture();
     let now = now(&fixture);
     let alter = |name: &str, value: &str| {
@@ -262,7 +262,7 @@ fn settings_that_change_hold_for_the_next_batch() {
 }
 
 #[test]
-fn what_cannot_be_read_is_not_stored() {
+fn a_batch_that_cannot_be_decompressed_is_not_stored() {
     let fixture = fixture();
     let now = now(&fixture);
     for compression in &CODECS[1..] {
@@ -277,7 +277,7 @@ fn what_cannot_be_read_is_not_stored() {
     assert_eq!(fixture.partition("a", 0).log().log_end_offset(), Offset(0));
 }
 
-/// The checksum by its definition, to need no crate for it.
+/// A bitwise CRC-32C, which avoids a dependency.
 fn crc32c(bytes: &[u8]) -> u32 {
     let step = |crc: u32, byte: &u8| {
         (0..8).fold(crc ^ u32::from(*byte), |crc, _| (crc >> 1) ^ (0x82f6_3b78 & (crc & 1).wrapping_neg()))
@@ -286,7 +286,7 @@ fn crc32c(bytes: &[u8]) -> u32 {
 }
 
 #[test]
-fn a_partition_named_twice_is_written_once() {
+fn a_duplicate_partition_is_written_once() {
     let fixture = fixture();
     let now = now(&fixture);
     let (first, second, other) = (keyed(now - 2), keyed(now - 1), keyed(now));
@@ -301,11 +301,11 @@ fn a_partition_named_twice_is_written_once() {
     assert_eq!(answered, [(0, 0, 0), (1, 0, 0)]);
     assert_eq!(fixture.partition("a", 0).log().log_end_offset(), Offset(1));
     let kept = BatchHeader::parse(&stored(&fixture, 0)[0]).unwrap();
-    assert_eq!(kept.max_timestamp, TimestampMs(now - 1), "the last one counts");
+    assert_eq!(kept.max_timestamp, TimestampMs(now - 1), "the last batch is written");
 }
 
 #[test]
-fn a_partition_named_twice_under_one_topic_is_written_once() {
+fn a_duplicate_partition_within_one_topic_entry_is_written_once() {
     let fixture = fixture();
     let batch = keyed(now(&fixture));
     let mut wanted = request(-1, &[("a", 0, &batch)]);
@@ -316,7 +316,7 @@ fn a_partition_named_twice_under_one_topic_is_written_once() {
 }
 
 #[test]
-fn a_batch_holds_the_memory_of_its_request_only_where_it_is_half_of_that() {
+fn a_batch_shares_its_requests_buffer_only_if_it_is_at_least_half_of_it() {
     let fixture = fixture();
     let records = batch(BatchOptions::default(), &[(now(&fixture), Some(&[7; 5_000]))]);
     for (offset, (client_id_bytes, is_held)) in (0..).zip([(5, true), (30_000, false)]) {
@@ -330,7 +330,7 @@ fn a_batch_holds_the_memory_of_its_request_only_where_it_is_half_of_that() {
 }
 
 #[test]
-fn the_first_fault_is_the_one_that_kafka_names() {
+fn errors_have_the_same_precedence_as_in_kafka() {
     let fixture = fixture();
     fixture.create_topic("__consumer_offsets", 1, &[]);
     let now = now(&fixture);
@@ -375,7 +375,7 @@ fn transactional_records_need_a_transactional_id() {
     let answer: ProduceResponse = fixture.call(8, &named);
     let codes: Vec<_> =
         answer.responses[0].partition_responses.iter().map(|found| code(found.error_code)).collect();
-    // Nobody coordinates the id.
+    // The transactional id has no coordinator.
     assert_eq!(codes, [ErrorCode::None, ErrorCode::NotEnoughReplicas]);
 }
 
@@ -391,7 +391,7 @@ fn the_high_watermark_waits_for_every_sync_below_it() {
     assert_eq!(answered(&first).responses[0].partition_responses[0].base_offset, 0);
     let (second, third) = (send(), send());
     assert!(second.lock().is_none(), "the second record of two waits for its sync");
-    assert!(third.lock().is_none(), "what lies behind it is not committed before it");
+    assert!(third.lock().is_none(), "later records are not committed before that sync");
     assert_eq!((high_watermark(), fixture.partition("a", 0).log().log_end_offset().get()), (1, 3));
     fixture.run(Task::Sync);
     for (pending, base_offset) in [(second, 1), (third, 2)] {
@@ -403,7 +403,7 @@ fn the_high_watermark_waits_for_every_sync_below_it() {
 }
 
 #[test]
-fn a_failed_sync_fails_what_lies_behind_it_too() {
+fn a_failed_sync_also_fails_the_later_batches() {
     let fixture = fixture();
     configure(&fixture, |config| config.flush_messages = Some(2));
     let now = now(&fixture);
@@ -421,7 +421,7 @@ fn a_failed_sync_fails_what_lies_behind_it_too() {
 }
 
 #[test]
-fn acks_0_with_a_refused_batch_closes_the_connection() {
+fn acks_0_with_a_rejected_batch_closes_the_connection() {
     let fixture = fixture();
     configure(&fixture, |config| config.cleanup_policy = CleanupPolicy { delete: false, compact: true });
     let now = now(&fixture);

@@ -16,7 +16,7 @@ fn request() -> InitProducerIdRequest {
 }
 
 #[test]
-fn every_producer_gets_an_id_of_its_own() {
+fn every_producer_gets_a_unique_id() {
     let fixture = Fixture::new();
     let mut seen = BTreeSet::new();
     // More than a block of ids.
@@ -27,7 +27,7 @@ fn every_producer_gets_an_id_of_its_own() {
             assert!(answer.producer_id >= 0 && seen.insert(answer.producer_id));
         }
     }
-    // One that had an id gets another.
+    // A producer that already has an id gets a new one.
     let again = InitProducerIdRequest { producer_id: 7, producer_epoch: 3, ..request() };
     let answer: InitProducerIdResponse = fixture.call(5, &again);
     assert_eq!((answer.error_code, answer.producer_epoch), (0, 0));
@@ -35,7 +35,7 @@ fn every_producer_gets_an_id_of_its_own() {
 }
 
 #[test]
-fn half_an_identity_and_strange_timeouts_are_refused() {
+fn an_incomplete_producer_identity_and_invalid_timeouts_are_rejected() {
     let fixture = Fixture::new();
     let named = |name: &str| InitProducerIdRequest { transactional_id: Some(name.to_owned()), ..request() };
     let cases = [
@@ -47,7 +47,7 @@ fn half_an_identity_and_strange_timeouts_are_refused() {
             InitProducerIdRequest { transaction_timeout_ms: 0, ..named("t") },
             ErrorCode::InvalidTransactionTimeout,
         ),
-        // Nobody has looked for its coordinator yet.
+        // No `FindCoordinator` request has created the transaction log yet.
         (0, InitProducerIdRequest { transaction_timeout_ms: 1, ..named("t") }, ErrorCode::NotCoordinator),
     ];
     for (from, request, expected) in cases {
@@ -74,7 +74,7 @@ fn producers_wait_for_the_next_block() {
 }
 
 #[test]
-fn producers_are_told_to_try_again_where_there_is_no_block_in_words_that_java_knows() {
+fn a_failed_block_allocation_returns_an_error_that_the_java_client_retries() {
     let fixture = Fixture::new();
     fixture.metadata.hold();
     let asked = fixture.send(5, &request());
@@ -84,7 +84,7 @@ fn producers_are_told_to_try_again_where_there_is_no_block_in_words_that_java_kn
 }
 
 #[test]
-fn who_has_written_is_described() {
+fn describe_producers_lists_the_active_producers() {
     let fixture = Fixture::new();
     fixture.create_topic("a", 2, &[]);
     let options = BatchOptions {

@@ -1,4 +1,4 @@
-//! The quorum of the metadata log follows the members of the cluster.
+//! The voters and learners of the metadata quorum follow the cluster membership.
 
 use chronik_metadata::QuorumChange::{self, AddLearner, AddVoter, TransferLeadership};
 use chronik_metadata::{
@@ -13,15 +13,15 @@ use super::leadership::apply;
 use super::*;
 use crate::config::ClusterNode;
 
-/// A cluster whose quorum is what a test says, and changes as the controller proposes.
+/// A cluster with a mock quorum, to which the controller's proposed changes are applied.
 struct Quorum {
     fixture: Fixture,
-    /// Who is not heard of.
+    /// The nodes that have stopped fetching from the Raft leader.
     silent: Vec<i32>,
 }
 
 impl Quorum {
-    /// Nodes 1 to `count` belong to the cluster and are in service; of them these vote, and these follow.
+    /// Nodes 1 to `count` are unfenced members, and the quorum has the given voters and learners.
     fn new(count: i32, voters: &[i32], learners: &[i32]) -> Self {
         let node = |id| ClusterNode { id: NodeId(id), host: "h".to_owned(), kafka_port: 2, raft_port: 1 };
         let fixture = Fixture::with_config(BrokerConfig {
@@ -44,7 +44,8 @@ impl Quorum {
         Self { fixture, silent: Vec::new() }
     }
 
-    /// Lets time pass, in which all are heard of that are not silent, and gives what the controller has proposed.
+    /// Advances time while all nodes that are not silent keep fetching. Returns the changes that the controller
+    /// proposed.
     fn pass(&self, seconds: u64) -> Vec<QuorumChange> {
         for _ in 0..seconds {
             self.fixture.pass(1_000);
@@ -65,13 +66,14 @@ impl Quorum {
                 };
                 quorum.replicas = quorum.voters.iter().chain(&quorum.learners).map(seen).collect();
             }
-            let again = self.fixture.broker.controller.run(now).expect("it looks again");
-            assert!(now.monotonic < again, "it goes round in circles");
+            let again =
+                self.fixture.broker.controller.run(now).expect("the controller schedules its next run");
+            assert!(now.monotonic < again, "the controller would spin");
         }
         std::mem::take(&mut *self.fixture.metadata.quorum_changes.lock())
     }
 
-    /// This node alone is to leave the cluster.
+    /// Makes `node` the only node to be decommissioned.
     fn leave(&self, node: i32) {
         let all = ConfigResource::BrokerDefault;
         let command = SetConfig::new(&all, NODES_LEAVING_CONFIG, Some(node.to_string()));
@@ -79,7 +81,7 @@ impl Quorum {
         self.fixture.metadata.propose(batch, Box::new(|outcome| drop(outcome.unwrap())));
     }
 
-    /// No node holds anything any more, and later partitions are on nodes that stay.
+    /// Deletes all topics. No node has a replica afterwards, and later partitions are placed on the remaining nodes.
     fn delete_topics(&self) {
         let image = self.fixture.image();
         apply(&self.fixture, image.topics().map(|topic| DeleteTopic::new(topic.id).into()).collect());
@@ -87,25 +89,25 @@ impl Quorum {
 }
 
 #[test]
-fn a_learner_takes_the_place_of_a_voter_that_is_out_for_a_minute() {
+fn a_learner_replaces_a_voter_that_is_silent_for_a_minute() {
     let mut quorum = Quorum::new(4, &[1, 2, 3], &[4]);
     assert_eq!(quorum.pass(30), []);
     quorum.silent.push(3);
-    assert_eq!(quorum.pass(58), [], "it may be restarting");
+    assert_eq!(quorum.pass(58), [], "the voter may be restarting");
     assert_eq!(quorum.pass(4), [AddVoter(NodeId(4)), AddLearner(NodeId(3))]);
 }
 
 #[test]
-fn a_new_controller_takes_in_a_learner_at_once_and_changes_votes_later() {
+fn a_new_controller_adds_learners_immediately_and_changes_voters_later() {
     assert_eq!(Quorum::new(4, &[1, 2, 3], &[]).pass(1), [AddLearner(NodeId(4))]);
     let one_too_many = Quorum::new(4, &[1, 2, 3, 4], &[]);
     assert_eq!(one_too_many.pass(1), []);
     assert_eq!(one_too_many.pass(30), [AddLearner(NodeId(4))]);
 }
 
-/// Whoever has just been elected has heard of nobody yet.
+/// A newly elected Raft leader has no fetch times for any node.
 #[test]
-fn silence_counts_from_when_a_controller_has_begun_to_lead() {
+fn silence_is_measured_from_the_start_of_the_controllers_term() {
     let mut quorum = Quorum::new(4, &[1, 2, 3], &[4]);
     quorum.pass(100);
     quorum.silent.push(3);
@@ -119,21 +121,22 @@ fn silence_counts_from_when_a_controller_has_begun_to_lead() {
 }
 
 #[test]
-fn nodes_that_join_vote_after_ten_seconds_and_those_that_leave_vote_no_more() {
+fn new_nodes_become_voters_after_ten_seconds_and_decommissioned_nodes_are_demoted() {
     let quorum = Quorum::new(3, &[1], &[]);
     assert_eq!(quorum.pass(9), [AddLearner(NodeId(2)), AddLearner(NodeId(3))]);
     assert_eq!(quorum.pass(5), [AddVoter(NodeId(2)), AddVoter(NodeId(3))]);
     quorum.leave(1);
     quorum.delete_topics();
-    assert_eq!(quorum.pass(1), [TransferLeadership(NodeId(2))], "the next leader takes its vote away");
+    assert_eq!(quorum.pass(1), [TransferLeadership(NodeId(2))], "the next leader demotes node 1");
     quorum.leave(3);
     quorum.delete_topics();
     assert_eq!(quorum.pass(5).first(), Some(&AddLearner(NodeId(3))));
 }
 
-/// With voters 1 and 2 alone the loss of one would stop the cluster, while the partitions of node 3 move for hours.
+/// Moving the partitions of node 3 can take hours. With only voters 1 and 2, losing either would stop the cluster in
+/// that time.
 #[test]
-fn a_living_node_that_leaves_votes_until_it_holds_no_replica() {
+fn an_online_decommissioned_node_stays_a_voter_until_it_has_no_replicas() {
     let mut quorum = Quorum::new(3, &[1, 2, 3], &[]);
     let (topic, index, holders) = (TopicId(5), PartitionIndex(0), [2, 3].map(NodeId));
     let held = vec![
@@ -146,7 +149,7 @@ fn a_living_node_that_leaves_votes_until_it_holds_no_replica() {
     quorum.leave(3);
     assert_eq!(quorum.pass(100), []);
     quorum.silent.push(3);
-    assert_eq!(quorum.pass(58), [], "it may be restarting");
+    assert_eq!(quorum.pass(58), [], "the voter may be restarting");
     quorum.silent.clear();
     assert_eq!(quorum.pass(5), []);
     quorum.delete_topics();
@@ -154,7 +157,7 @@ fn a_living_node_that_leaves_votes_until_it_holds_no_replica() {
 }
 
 #[test]
-fn without_members_the_voters_stay_as_they_are() {
+fn without_recorded_members_the_voters_do_not_change() {
     let fixture = Fixture::with_config(BrokerConfig {
         cluster_nodes: vec![ClusterNode { id: NODE, host: "h".to_owned(), kafka_port: 2, raft_port: 1 }],
         ..BrokerConfig::default()
@@ -168,7 +171,7 @@ fn without_members_the_voters_stay_as_they_are() {
     assert_eq!(*fixture.metadata.quorum_changes.lock(), []);
 }
 
-/// KIP-853: voters and observers are told apart, with the disk and the address that the metadata has of each.
+/// KIP-853: voters and observers are listed separately, each with its disk id and address from the metadata.
 #[test]
 fn the_quorum_is_described_with_learners_disks_and_addresses() {
     let quorum = Quorum::new(4, &[1, 2, 3], &[4]);

@@ -1,4 +1,4 @@
-//! Quotas: how they are set, and what becomes of clients that have spent them.
+//! Client quotas: how they are managed, and how clients that exceed them are throttled.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -60,7 +60,7 @@ fn alter(
 }
 
 #[test]
-fn quotas_are_set_found_and_removed() {
+fn quotas_are_set_described_and_removed() {
     let fixture = fixture();
     let done = (ErrorCode::None, String::new());
     let al = ("user", Some("al"));
@@ -95,7 +95,7 @@ fn quotas_are_set_found_and_removed() {
         assert_eq!(alter(&fixture, entity, key, Some(value)), (ErrorCode::InvalidRequest, reason.to_owned()));
     }
     assert_eq!(alter(&fixture, &[al], "producer_byte_rate", None), done);
-    assert_eq!(alter(&fixture, &[al], "producer_byte_rate", None), done, "what is not there is gone");
+    assert_eq!(alter(&fixture, &[al], "producer_byte_rate", None), done, "removing a missing quota succeeds");
     assert_eq!(find(false, &[]), 2);
 }
 
@@ -104,22 +104,22 @@ fn throttled(response: &ProduceResponse) -> i32 {
     response.throttle_time_ms
 }
 
-/// Security point 24: the connection of a client that has spent its quota is not read, whatever the client makes of the answer.
+/// The broker stops reading from the connection, so the quota holds even if the client ignores `throttle_time_ms`.
 #[test]
-fn who_has_spent_a_quota_is_told_and_not_listened_to() {
+fn a_client_over_its_quota_gets_a_throttle_time_and_is_muted() {
     let mut fixture = fixture();
     set(&fixture, &user(None), "producer_byte_rate", 10.0);
     be(&mut fixture, "al");
     let first: ProduceResponse = fixture.call(9, &produce(1));
-    assert_eq!(throttled(&first), 0, "ten seconds of it may go at once");
+    assert_eq!(throttled(&first), 0, "a burst of ten seconds is allowed");
     let second: ProduceResponse = fixture.call(9, &produce(1));
     let wait_ms = throttled(&second);
     assert!(0 < wait_ms, "{wait_ms}");
     assert_eq!(fixture.connection.muted_until(), MonotonicMs(u64::try_from(wait_ms).unwrap()));
     let beat: HeartbeatResponse = fixture.call(4, &HeartbeatRequest::default());
-    assert_eq!(beat.throttle_time_ms, wait_ms, "other answers say so too");
+    assert_eq!(beat.throttle_time_ms, wait_ms, "other responses carry the throttle time too");
 
-    // Another connection of this user shares what is spent; another user has a quota of his own.
+    // Connections of the same user share a budget. Another user has a separate one.
     be(&mut fixture, "al");
     assert!(wait_ms < throttled(&fixture.call(9, &produce(1))));
     be(&mut fixture, "bo");
@@ -127,12 +127,12 @@ fn who_has_spent_a_quota_is_told_and_not_listened_to() {
     set(&fixture, &user(Some("al")), "producer_byte_rate", 1e9);
     be(&mut fixture, "al");
     fixture.pass(100_000);
-    assert_eq!(throttled(&fixture.call(9, &produce(1))), 0, "his own comes before the one of all");
+    assert_eq!(throttled(&fixture.call(9, &produce(1))), 0, "a user's own quota overrides the default");
 }
 
-/// Security point 28: replicas are no clients.
+/// Client quotas do not apply to replicas, which must stay in sync when clients exhaust them.
 #[test]
-fn a_consumer_in_debt_gets_nothing_and_a_replica_what_it_asks_for() {
+fn a_throttled_consumer_gets_an_empty_response_and_a_replica_is_not_throttled() {
     let mut fixture = fixture();
     for _ in 0..20 {
         fixture.append("orders", 0, &[1], BatchOptions::default());
@@ -143,7 +143,7 @@ fn a_consumer_in_debt_gets_nothing_and_a_replica_what_it_asks_for() {
     assert_eq!((fetched(&first), first.throttle_time_ms), ((ErrorCode::None, true), 0));
     let second: FetchResponse = fixture.call(12, &fetch(first.session_id, 1));
     assert!(second.responses.is_empty() && 0 < second.throttle_time_ms, "{second:?}");
-    assert_eq!(second.session_id, first.session_id, "the session goes on");
+    assert_eq!(second.session_id, first.session_id, "the session is kept");
     fixture.pass(u64::try_from(second.throttle_time_ms).unwrap());
     assert_eq!(fetched(&fixture.call(12, &fetch(first.session_id, 2))), (ErrorCode::None, true));
     come(&mut fixture, Access { node: Some(NodeId(2)), ..Access::default() });
@@ -154,7 +154,7 @@ fn a_consumer_in_debt_gets_nothing_and_a_replica_what_it_asks_for() {
 }
 
 #[test]
-fn who_makes_too_many_partitions_is_refused_if_he_knows_what_that_means() {
+fn the_mutation_quota_rejects_create_topics_only_in_versions_that_support_it() {
     let mut fixture = fixture();
     set(&fixture, &user(None), "controller_mutation_rate", 1.0);
     be(&mut fixture, "al");
@@ -175,7 +175,7 @@ fn who_makes_too_many_partitions_is_refused_if_he_knows_what_that_means() {
     assert_eq!(create(&fixture, 5, "c"), (ErrorCode::None, 29_000));
 }
 
-/// Has `orders` grow to so many partitions; the error, and how long to wait.
+/// Grows `orders` to `count` partitions, and returns the error code and the throttle time.
 fn grow(fixture: &Fixture, version: i16, count: i32, validate_only: bool) -> (ErrorCode, i32) {
     let topics = vec![CreatePartitionsTopic { name: "orders".to_owned(), count, assignments: None }];
     let request = CreatePartitionsRequest { topics, timeout_ms: 1_000, validate_only };
@@ -184,12 +184,12 @@ fn grow(fixture: &Fixture, version: i16, count: i32, validate_only: bool) -> (Er
 }
 
 #[test]
-fn partitions_that_are_added_are_mutations() {
+fn added_partitions_count_against_the_mutation_quota() {
     let mut fixture = fixture();
     set(&fixture, &user(None), "controller_mutation_rate", 1.0);
     be(&mut fixture, "al");
     let count = || fixture.image().topic("orders").unwrap().partitions().count();
-    assert_eq!(grow(&fixture, 3, 100, true), (ErrorCode::None, 0), "a trial costs nothing");
+    assert_eq!(grow(&fixture, 3, 100, true), (ErrorCode::None, 0), "validation is not charged");
     assert_eq!((grow(&fixture, 3, 21, false), count()), ((ErrorCode::None, 0), 21));
     assert_eq!((grow(&fixture, 3, 22, false), count()), ((ErrorCode::ThrottlingQuotaExceeded, 9_000), 21));
     assert_eq!((grow(&fixture, 2, 23, false), count()), ((ErrorCode::None, 11_000), 23));
@@ -198,7 +198,7 @@ fn partitions_that_are_added_are_mutations() {
 }
 
 #[test]
-fn partitions_that_are_deleted_are_mutations() {
+fn deleted_partitions_count_against_the_mutation_quota() {
     let mut fixture = fixture();
     for (name, partition_count) in [("a", 20), ("b", 2)] {
         fixture.create_topic(name, partition_count, &[]);
@@ -217,9 +217,10 @@ fn partitions_that_are_deleted_are_mutations() {
     assert_eq!(delete(4, "b"), (ErrorCode::None, 11_000, false));
 }
 
-/// Each quota that is set comes before all that were set earlier, and has a rate by which the wait tells it from them.
+/// Each quota takes precedence over all that were set before it. Each has a different rate, so the throttle time shows
+/// which one applies.
 #[test]
-fn of_eight_quotas_the_one_counts_that_kafka_would_take() {
+fn the_eight_quota_levels_have_the_same_precedence_as_in_kafka() {
     let mut fixture = fixture();
     be(&mut fixture, "al");
     let (al, any_user) = (("user", Some("al")), ("user", None));
@@ -239,7 +240,7 @@ fn of_eight_quotas_the_one_counts_that_kafka_would_take() {
         &[al, own_id],
     ];
     for (level, entity) in (1..).zip(last_to_first) {
-        // One partition takes that long.
+        // The time that one partition costs, in seconds.
         let cost_s = 11 + level;
         assert_eq!(alter(&fixture, entity, key, Some(1.0 / f64::from(cost_s))).0, ErrorCode::None);
         assert_eq!(grow(&fixture, 2, 1 + level, false), (ErrorCode::None, 1_000 * level), "{entity:?}");
@@ -248,7 +249,7 @@ fn of_eight_quotas_the_one_counts_that_kafka_would_take() {
 }
 
 #[test]
-fn threads_and_addresses_have_quotas_too() {
+fn request_time_and_connection_rate_quotas_are_enforced() {
     let mut fixture = fixture();
     assert!(!fixture.broker.has_quotas());
     set(&fixture, &user(None), "request_percentage", 50.0);
@@ -262,9 +263,9 @@ fn threads_and_addresses_have_quotas_too() {
     assert_eq!(next_wait_after(0.0), (0, now));
     assert_eq!(next_wait_after(5.0), (0, now), "half of a thread, for ten seconds");
     fixture.broker.spend_time(now, &fixture.connection, 0.25);
-    assert_eq!(fixture.connection.muted_until(), now, "a client waits only once it has been told");
+    assert_eq!(fixture.connection.muted_until(), now, "a client is muted only after it gets a throttle time");
     assert_eq!(next_wait_after(0.0), (500, MonotonicMs(500)));
-    assert_eq!(next_wait_after(60.0), (1_000, MonotonicMs(1_000)), "and never longer than that");
+    assert_eq!(next_wait_after(60.0), (1_000, MonotonicMs(1_000)), "the throttle time is capped at a second");
 
     let [here, there] = ["127.0.0.1", "10.0.0.1"].map(|address| address.parse::<IpAddr>().unwrap());
     let of_address = QuotaEntity { ip: Some(QuotaName::from(Some("127.0.0.1"))), ..QuotaEntity::default() };
@@ -275,7 +276,7 @@ fn threads_and_addresses_have_quotas_too() {
 }
 
 #[test]
-fn an_unknown_version_is_no_way_around_the_quota_of_threads() {
+fn an_unsupported_version_does_not_bypass_the_request_quota() {
     let mut fixture = fixture();
     set(&fixture, &user(None), "request_percentage", 1.0);
     be(&mut fixture, "al");
@@ -287,7 +288,7 @@ fn an_unknown_version_is_no_way_around_the_quota_of_threads() {
 }
 
 #[test]
-fn a_log_in_is_not_throttled() {
+fn requests_before_authentication_are_not_throttled() {
     let mut fixture = fixture();
     set(&fixture, &user(None), "request_percentage", 1.0);
     come(&mut fixture, Access { mechanisms: Mechanism::ALL.into(), ..Access::default() });
@@ -297,9 +298,9 @@ fn a_log_in_is_not_throttled() {
     assert_eq!(fixture.connection.muted_until(), MonotonicMs(0));
 }
 
-/// One partition more than a quota costs a client that sends nothing else nothing.
+/// A produce request without records still counts against the byte rate, but only for the user who has the quota.
 #[test]
-fn an_empty_request_costs_what_it_weighs() {
+fn an_empty_produce_request_is_charged_for_its_size() {
     let mut fixture = fixture();
     set(&fixture, &user(Some("al")), "producer_byte_rate", 1.0);
     be(&mut fixture, "bo");
@@ -307,7 +308,7 @@ fn an_empty_request_costs_what_it_weighs() {
     let empty = ProduceRequest { acks: 1, ..Default::default() };
     for _ in 0..100 {
         let answer: ProduceResponse = fixture.call(9, &empty);
-        assert_eq!(answer.throttle_time_ms, 0, "the quota is another's");
+        assert_eq!(answer.throttle_time_ms, 0, "the quota belongs to another user");
     }
     let bo = Arc::clone(&fixture.connection);
     be(&mut fixture, "al");

@@ -1,5 +1,5 @@
-//! Consumers that name their rack, and read from a replica there (KIP-392). This broker stands in rack `a`, brokers 2 and 3 in
-//! rack `b`; it leads `shared-0`, and later follows broker 2.
+//! Rack-aware fetching from the closest replica (KIP-392). This broker is in rack `a`, and brokers 2 and 3 are in rack
+//! `b`. It leads `shared-0` in some tests, and follows broker 2 in others.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -23,7 +23,7 @@ use crate::config::{BrokerConfig, ClusterNode};
 use crate::partition::LeaderResponse;
 use crate::{ControllerLink, ForwardCallback};
 
-/// What consumers ask with. Racks are told from version 11 on.
+/// The fetch version of consumers in these tests. Requests have a rack id from version 11.
 const VERSION: i16 = 12;
 
 fn fixture() -> Fixture {
@@ -48,7 +48,7 @@ fn fixture() -> Fixture {
     fixture
 }
 
-/// The same with some committed records.
+/// A leader with `count` committed records.
 fn leading(count: i64) -> Fixture {
     let fixture = fixture();
     for _ in 0..count {
@@ -61,7 +61,7 @@ fn leading(count: i64) -> Fixture {
     fixture
 }
 
-/// A follower that has three records, two of them committed as far as it knows.
+/// A follower with three records and a high watermark of 2.
 fn following() -> Fixture {
     let fixture = fixture();
     lead(&fixture, 2);
@@ -70,7 +70,7 @@ fn following() -> Fixture {
     fixture
 }
 
-/// What the leader of epoch 1 answers: records of these offsets, and what is committed.
+/// A response from the leader of epoch 1, with records at `offsets`.
 fn records(offsets: std::ops::Range<i64>, high_watermark: i64) -> LeaderResponse {
     let from = offsets.start;
     let records = offsets.map(|offset| stamped(batch("value"), offset, 1)).collect::<Vec<Bytes>>();
@@ -101,7 +101,7 @@ fn request(rack: &str, fetch_offset: i64, max_wait_ms: i32) -> FetchRequest {
     }
 }
 
-/// The error, the replica to go to, and how many bytes of records there are.
+/// The error code, the preferred read replica, and the size of the records.
 type Told = (ErrorCode, i32, usize);
 
 fn told(partition: &PartitionData) -> Told {
@@ -113,7 +113,7 @@ fn told_later(pending: &Pending) -> Told {
     told(&only(response(pending, VERSION)))
 }
 
-/// What a consumer hears at once that would wait.
+/// The immediate result of a consumer fetch that is allowed to wait.
 fn ask(fixture: &Fixture, rack: &str, offset: i64) -> Told {
     told_later(&fixture.send(VERSION, &request(rack, offset, 10_000)))
 }
@@ -126,14 +126,14 @@ const fn go_to(node: i32) -> Told {
     (ErrorCode::None, node, 0)
 }
 
-/// Sent back to the leader, which is broker 2.
+/// A redirect to the leader, broker 2.
 const SENT_BACK: Told = (ErrorCode::NotLeaderOrFollower, 2, 0);
 
 #[test]
-fn a_leader_sends_a_consumer_to_its_rack_and_reads_nothing_for_it() {
+fn a_leader_redirects_a_consumer_to_its_rack_and_returns_no_records() {
     let fixture = leading(2);
     assert_eq!(ask(&fixture, "b", 0), go_to(3));
-    assert_eq!(ask(&fixture, "b", 2), go_to(3), "at the end too, where it would wait");
+    assert_eq!(ask(&fixture, "b", 2), go_to(3), "also at the log end, where the fetch would wait");
     for rack in ["a", "c", ""] {
         assert_eq!(ask(&fixture, rack, 0), (ErrorCode::None, -1, size(2)), "rack {rack:?}");
     }
@@ -145,7 +145,7 @@ fn a_leader_sends_a_consumer_to_its_rack_and_reads_nothing_for_it() {
 }
 
 #[test]
-fn versions_that_know_no_racks_are_served_by_the_leader() {
+fn versions_without_a_rack_id_are_served_by_the_leader() {
     let fixture = leading(2);
     for (version, expected) in [(10, -1), (11, 3), (12, 3), (18, 3)] {
         let mut request = request(if version < 11 { "" } else { "b" }, 0, 0);
@@ -160,12 +160,12 @@ fn versions_that_know_no_racks_are_served_by_the_leader() {
 }
 
 #[test]
-fn of_several_replicas_the_one_in_sync_that_is_furthest_ahead_is_named() {
+fn the_in_sync_replica_that_is_furthest_ahead_is_preferred() {
     let fixture = leading(2);
     write(&fixture, batch("value")).unwrap();
     fetched(&fixture, 2, 3, 0);
     assert_eq!(ask(&fixture, "b", 2), go_to(2));
-    assert_eq!(ask(&fixture, "b", 3), go_to(2), "the other lacks the record before");
+    assert_eq!(ask(&fixture, "b", 3), go_to(2), "broker 3 lacks the preceding record");
     update_isr(&fixture, &[1, 3]);
     assert_eq!(ask(&fixture, "b", 2), go_to(3), "KAFKA-14372");
     update_isr(&fixture, &[1]);
@@ -173,12 +173,12 @@ fn of_several_replicas_the_one_in_sync_that_is_furthest_ahead_is_named() {
 }
 
 #[test]
-fn a_replica_that_lacks_the_offset_is_not_named_and_nobody_for_what_is_deleted() {
+fn no_replica_is_preferred_if_it_lacks_the_offset_or_the_offset_is_out_of_range() {
     let fixture = leading(3);
     for node in [2, 3] {
         fetched(&fixture, node, 3, 2);
     }
-    assert_eq!(ask(&fixture, "b", 1), (ErrorCode::None, -1, size(2)), "only the leader has it still");
+    assert_eq!(ask(&fixture, "b", 1), (ErrorCode::None, -1, size(2)), "only the leader still has the offset");
     assert_eq!(ask(&fixture, "b", 2), go_to(3));
     for node in [2, 3] {
         fetched(&fixture, node, 3, 0);
@@ -187,12 +187,12 @@ fn a_replica_that_lacks_the_offset_is_not_named_and_nobody_for_what_is_deleted()
     assert_eq!(
         ask(&fixture, "b", 0),
         (ErrorCode::OffsetOutOfRange, -1, 0),
-        "only the followers have it still"
+        "only the followers still have the offset"
     );
     assert_eq!(ask(&fixture, "b", 4), (ErrorCode::OffsetOutOfRange, -1, 0));
 }
 
-/// The way to broker 3 has just ended, if so.
+/// A controller link that can report a lost connection to broker 3.
 struct Link(AtomicBool);
 
 impl ControllerLink for Link {
@@ -206,11 +206,11 @@ impl ControllerLink for Link {
 }
 
 #[test]
-fn nobody_is_sent_to_a_broker_that_is_gone() {
+fn a_disconnected_or_fenced_broker_is_not_preferred() {
     let fixture = leading(2);
     let link = Arc::new(Link(AtomicBool::new(true)));
     fixture.broker.cluster.set_controller_link(Arc::clone(&link) as Arc<dyn ControllerLink>);
-    assert_eq!(ask(&fixture, "b", 0), go_to(2), "the controller has not heard of it yet");
+    assert_eq!(ask(&fixture, "b", 0), go_to(2), "broker 3 is disconnected but not fenced yet");
     link.0.store(false, Ordering::Relaxed);
     assert_eq!(ask(&fixture, "b", 0), go_to(3));
     apply(&fixture, vec![FenceBroker::new(NodeId(3), None).into()]);
@@ -218,17 +218,21 @@ fn nobody_is_sent_to_a_broker_that_is_gone() {
 }
 
 #[test]
-fn a_leader_that_may_have_been_replaced_sends_nobody_anywhere() {
+fn a_leader_without_a_quorum_lease_redirects_no_consumer() {
     let fixture = leading(2);
     *fixture.metadata.contact_until.lock() = MonotonicMs(500);
     fixture.pass(501);
-    assert_eq!(ask(&fixture, "b", 0), (ErrorCode::None, -1, size(2)), "it is committed, whoever leads");
+    assert_eq!(
+        ask(&fixture, "b", 0),
+        (ErrorCode::None, -1, size(2)),
+        "committed records are valid under any leader"
+    );
     assert_eq!(ask(&fixture, "b", 2), (ErrorCode::NotLeaderOrFollower, -1, 0));
 }
 
-/// KIP-227: what a session is silent about is as it was.
+/// KIP-227: a partition that an incremental response omits counts as unchanged.
 #[test]
-fn a_session_tells_of_the_replica_each_time() {
+fn a_session_repeats_the_preferred_replica_in_every_response() {
     let fixture = leading(2);
     let ask = |session_id, session_epoch, topics| -> FetchResponse {
         let request = FetchRequest { session_id, session_epoch, topics, ..request("b", 0, 0) };
@@ -242,7 +246,7 @@ fn a_session_tells_of_the_replica_each_time() {
 }
 
 #[test]
-fn a_follower_serves_its_rack_as_far_as_it_knows_that_records_are_committed() {
+fn a_follower_serves_its_rack_up_to_its_high_watermark() {
     let fixture = following();
     assert_eq!(ask(&fixture, "a", 0), (ErrorCode::None, -1, size(2)));
     for rack in ["b", "c"] {
@@ -252,11 +256,11 @@ fn a_follower_serves_its_rack_as_far_as_it_knows_that_records_are_committed() {
     let partition = only(fixture.call(VERSION, &FetchRequest { isolation_level: 1, ..request("a", 1, 0) }));
     assert_eq!(told(&partition), (ErrorCode::None, -1, size(1)));
     assert_eq!((partition.high_watermark, partition.last_stable_offset), (2, 2));
-    assert_eq!(partition.aborted_transactions, Some(Vec::new()), "as the leader says it");
+    assert_eq!(partition.aborted_transactions, Some(Vec::new()), "an empty list, as from the leader");
 }
 
 #[test]
-fn a_consumer_waits_at_a_follower_for_what_will_be_committed() {
+fn a_fetch_at_a_follower_waits_for_records_to_be_committed() {
     let fixture = following();
     let [one, many] = [1, size(3)].map(|min_bytes| {
         let min_bytes = i32::try_from(min_bytes).unwrap();
@@ -264,17 +268,17 @@ fn a_consumer_waits_at_a_follower_for_what_will_be_committed() {
     });
     take(&fixture, records(3..4, 2));
     take(&fixture, records(4..5, 2));
-    assert!(one.lock().is_none(), "there is more, and it may yet be lost");
+    assert!(one.lock().is_none(), "the new records are not committed yet");
     take(&fixture, answer(1, 5, 4));
     assert_eq!(told_later(&one), (ErrorCode::None, -1, size(2)));
-    assert!(many.lock().is_none(), "it wants more");
+    assert!(many.lock().is_none(), "`min_bytes` is not reached");
     take(&fixture, answer(1, 5, 5));
     assert_eq!(told_later(&many), (ErrorCode::None, -1, size(3)));
 }
 
-/// Redpanda #31580: whoever is answered at once comes again at once.
+/// Redpanda #31580: a consumer that gets an immediate error retries immediately, in a busy loop.
 #[test]
-fn what_a_follower_has_not_heard_of_is_waited_for_before_the_consumer_goes_back() {
+fn a_fetch_ahead_of_a_follower_waits_before_it_gets_offset_not_available() {
     let fixture = following();
     for offset in [3, 9] {
         let pending = fixture.send(VERSION, &request("a", offset, 500));
@@ -286,16 +290,16 @@ fn what_a_follower_has_not_heard_of_is_waited_for_before_the_consumer_goes_back(
     let pending = fixture.send(VERSION, &request("a", 3, 500));
     take(&fixture, records(3..4, 4));
     assert_eq!(told_later(&pending), (ErrorCode::None, -1, size(1)));
-    // Whoever does not wait hears so at once.
+    // A fetch without a wait time gets the error immediately.
     assert_eq!(
         told(&only(fixture.call(VERSION, &request("a", 9, 0)))),
         (ErrorCode::OffsetNotAvailable, 2, 0)
     );
 }
 
-/// Records of one partition must not send the consumer of another away that is a little ahead of the follower.
+/// Records in one partition must not redirect a consumer that is slightly ahead of the follower in another.
 #[test]
-fn other_partitions_do_not_cut_the_wait_short() {
+fn records_in_another_partition_do_not_fail_a_fetch_ahead_of_the_follower() {
     let fixture = following();
     let (id, own) = (TopicId(8), [NodeId(1)]);
     apply(
@@ -321,32 +325,32 @@ fn other_partitions_do_not_cut_the_wait_short() {
 }
 
 #[test]
-fn only_the_leader_says_that_an_offset_is_gone() {
+fn only_the_leader_returns_offset_out_of_range() {
     let fixture = following();
     fixture.partition("shared", 0).log().delete_records(Offset(1)).unwrap();
     assert_eq!(ask(&fixture, "a", 0), SENT_BACK);
 }
 
 #[test]
-fn a_follower_that_lacks_records_serves_none() {
+fn a_follower_with_a_hole_serves_no_records() {
     let fixture = restart_with_hole(following(), 1);
-    assert_eq!(ask(&fixture, "a", 0), SENT_BACK, "it is in the ISR still");
+    assert_eq!(ask(&fixture, "a", 0), SENT_BACK, "although the follower is still in the ISR");
 }
 
 #[test]
-fn whoever_waits_at_a_follower_that_leaves_the_isr_goes_back_to_the_leader() {
+fn a_follower_that_leaves_the_isr_redirects_consumers_to_the_leader() {
     let fixture = following();
     let waiting = fixture.send(VERSION, &request("a", 2, 10_000));
     update_isr(&fixture, &[2, 3]);
     assert_eq!(told_later(&waiting), SENT_BACK);
-    assert_eq!(ask(&fixture, "a", 0), SENT_BACK, "what is committed it might not hear of for long");
+    assert_eq!(ask(&fixture, "a", 0), SENT_BACK, "its high watermark may stay stale for a long time");
     update_isr(&fixture, &[1, 2, 3]);
     assert_eq!(ask(&fixture, "a", 0), (ErrorCode::None, -1, size(2)));
 }
 
 /// ADR 13.
 #[test]
-fn whoever_waits_at_a_follower_that_loses_contact_goes_back_to_the_leader() {
+fn a_follower_whose_quorum_lease_expires_redirects_consumers_to_the_leader() {
     let fixture = following();
     *fixture.metadata.contact_until.lock() = MonotonicMs(500);
     fixture.pass(500);
@@ -357,9 +361,9 @@ fn whoever_waits_at_a_follower_that_loses_contact_goes_back_to_the_leader() {
     assert_eq!(ask(&fixture, "a", 0), SENT_BACK);
 }
 
-/// KIP-320: the epochs say who has old news.
+/// KIP-320: the leader epoch shows whether the consumer or the broker has stale metadata.
 #[test]
-fn an_election_sends_consumers_of_a_follower_to_look_for_the_leader() {
+fn an_election_fences_fetches_at_a_follower_that_have_the_old_epoch() {
     let fixture = following();
     let under = |epoch: i32, max_wait_ms: i32| {
         let mut request = request("a", 2, max_wait_ms);
@@ -371,12 +375,12 @@ fn an_election_sends_consumers_of_a_follower_to_look_for_the_leader() {
     assert!(waiting.lock().is_none());
     lead(&fixture, 3);
     assert_eq!(told_later(&waiting).0, ErrorCode::FencedLeaderEpoch);
-    assert_eq!(told_later(&under(2, 0)), (ErrorCode::None, -1, 0), "it follows the next one");
+    assert_eq!(told_later(&under(2, 0)), (ErrorCode::None, -1, 0), "the broker follows the new leader");
 }
 
-/// After an unclean election the log is cut below what consumers have read.
+/// After an unclean election, the log is truncated below the offsets that consumers have read.
 #[test]
-fn what_a_follower_has_cut_away_is_not_read_and_waits_count_anew() {
+fn a_truncated_follower_serves_only_its_remaining_records_and_recounts_min_bytes() {
     let fixture = following();
     lead(&fixture, 3);
     let end = EpochEnd { leader_epoch: LeaderEpoch(1), end_offset: Offset(1) };
@@ -394,10 +398,10 @@ fn what_a_follower_has_cut_away_is_not_read_and_waits_count_anew() {
 fn send_reader_to_second(fixture: &Fixture) {
     fixture.pass(1);
     fetched(fixture, 2, 1, 0);
-    assert_eq!(ask(fixture, "b", 0), go_to(2), "it was at the end last");
+    assert_eq!(ask(fixture, "b", 0), go_to(2), "broker 2 was the last to reach the log end");
 }
 
-/// A fetch of broker 2 in its session.
+/// A fetch from broker 2 in its session.
 fn follower_fetch(fixture: &Fixture, session_id: i32, session_epoch: i32, offset: i64) -> Pending {
     let mut request = request("", offset, 10_000);
     request.topics[0].partitions[0].current_leader_epoch = 0;
@@ -406,9 +410,9 @@ fn follower_fetch(fixture: &Fixture, session_id: i32, session_epoch: i32, offset
     fixture.send(16, &FetchRequest { replica_state, session_id, session_epoch, ..request })
 }
 
-/// Otherwise they would hear of each record with the next one only, or half a second later.
+/// Otherwise its consumers would see each record only with the next one, or half a second later.
 #[test]
-fn a_follower_that_consumers_read_from_hears_at_once_what_is_committed() {
+fn a_follower_with_consumers_gets_high_watermark_changes_immediately() {
     for has_readers in [false, true] {
         let fixture = leading(1);
         if has_readers {
@@ -416,23 +420,26 @@ fn a_follower_that_consumers_read_from_hears_at_once_what_is_committed() {
         }
         let first: FetchResponse = response(&follower_fetch(&fixture, 0, 0, 0), 16);
         let waiting = follower_fetch(&fixture, first.session_id, 1, 1);
-        assert!(waiting.lock().is_none(), "it knows all");
+        assert!(waiting.lock().is_none(), "the follower is up to date");
         write(&fixture, batch("value")).unwrap();
         assert_eq!(only(response(&waiting, 16)).high_watermark, 1, "the record is not committed yet");
         fetched(&fixture, 3, 2, 0);
-        // The fetch that commits it.
+        // This fetch commits the record.
         let waiting = follower_fetch(&fixture, first.session_id, 2, 2);
         assert_eq!(fixture.partition("shared", 0).high_watermark(), Offset(2));
         assert_eq!(waiting.lock().is_some(), has_readers);
         if has_readers {
             assert_eq!(only(response(&waiting, 16)).high_watermark, 2);
-            assert!(follower_fetch(&fixture, first.session_id, 3, 2).lock().is_none(), "once");
+            assert!(
+                follower_fetch(&fixture, first.session_id, 3, 2).lock().is_none(),
+                "each change is sent once"
+            );
         }
     }
 }
 
 #[test]
-fn a_follower_that_waits_for_records_hears_what_another_has_committed() {
+fn a_parked_follower_fetch_completes_when_another_follower_advances_the_high_watermark() {
     let fixture = leading(1);
     send_reader_to_second(&fixture);
     let first: FetchResponse = response(&follower_fetch(&fixture, 0, 0, 0), 16);

@@ -1,5 +1,5 @@
-//! Partitions that move to other nodes: `AlterPartitionReassignments`, `ListPartitionReassignments`, `AlterReplicaLogDirs`, and what
-//! the broker does that leads them, gets them or gives them away.
+//! `AlterPartitionReassignments`, `ListPartitionReassignments` and `AlterReplicaLogDirs`, and this broker's part in a
+//! reassignment as leader, added replica or removed replica.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -36,7 +36,7 @@ use crate::config::BrokerConfig;
 use crate::partition::{Confirmation, LeaderResponse};
 use crate::partitions::Partitions;
 
-/// Brokers 1, 2 and 3 hold `shared-0`, which broker 1 leads; broker 4 has nothing.
+/// Broker 1 leads `shared-0`, which has replicas on brokers 1, 2 and 3. Broker 4 has no replicas.
 fn four_brokers() -> Fixture {
     let fixture = three_brokers();
     fixture.add_broker(4, false);
@@ -72,7 +72,7 @@ fn reassign(fixture: &Fixture, target: &[i32]) {
     assert_eq!(alter(fixture, &[("shared", 0, Some(target))]), [ErrorCode::None]);
 }
 
-/// Replicas, those to come and those to go, of all that moves.
+/// The replicas, adding replicas and removing replicas of each reassignment in progress.
 fn moving(fixture: &Fixture) -> Vec<(Vec<i32>, Vec<i32>, Vec<i32>)> {
     let answer: ListPartitionReassignmentsResponse =
         fixture.call(0, &ListPartitionReassignmentsRequest::default());
@@ -80,7 +80,7 @@ fn moving(fixture: &Fixture) -> Vec<(Vec<i32>, Vec<i32>, Vec<i32>)> {
     partitions.map(|found| (found.replicas, found.adding_replicas, found.removing_replicas)).collect()
 }
 
-/// Leader, its epoch and the replicas.
+/// The leader, leader epoch and replicas of `shared-0`.
 fn held(fixture: &Fixture) -> (Option<i32>, i32, Vec<i32>) {
     let image = fixture.image();
     let state = image.topic_by_id(TOPIC).unwrap().partition(INDEX).unwrap();
@@ -98,7 +98,7 @@ fn has_log(fixture: &Fixture) -> bool {
 }
 
 #[test]
-fn the_list_has_a_move_that_another_node_has_just_answered() {
+fn the_list_includes_a_reassignment_that_another_node_has_just_acknowledged() {
     let fixture = four_brokers();
     fixture.metadata.hold_barriers();
     let _altered = fixture.send(1, &request(&[("shared", 0, Some(&[4, 1, 2]))]));
@@ -108,7 +108,7 @@ fn the_list_has_a_move_that_another_node_has_just_answered() {
 }
 
 #[test]
-fn without_a_quorum_the_list_is_what_this_node_knows() {
+fn without_a_quorum_the_list_comes_from_the_local_image() {
     let fixture = four_brokers();
     reassign(&fixture, &[4, 1, 2]);
     fixture.metadata.hold_barriers();
@@ -118,7 +118,7 @@ fn without_a_quorum_the_list_is_what_this_node_knows() {
 }
 
 #[test]
-fn a_partition_moves_while_producers_notice_nothing() {
+fn a_reassignment_does_not_delay_or_fail_producers() {
     let fixture = four_brokers();
     let waiting = produce(&fixture, 9);
     reassign(&fixture, &[4, 1, 2]);
@@ -136,7 +136,10 @@ fn a_partition_moves_while_producers_notice_nothing() {
         fetched(&fixture, node, 1, 0);
     }
     let answer: ProduceResponse = response(&waiting, 9);
-    assert_eq!(answer.responses[0].partition_responses[0].error_code, 0, "broker 4 holds nobody up");
+    assert_eq!(
+        answer.responses[0].partition_responses[0].error_code, 0,
+        "the added replica does not delay the producer"
+    );
     fetched(&fixture, 4, 1, 0);
     run(&fixture);
     assert_eq!((held(&fixture), moving(&fixture)), ((Some(1), 0, vec![4, 1, 2]), vec![]));
@@ -145,9 +148,9 @@ fn a_partition_moves_while_producers_notice_nothing() {
     assert!(has_log(&fixture));
 }
 
-/// What was acknowledged with `acks=1` the next leader gets before it leads.
+/// The next leader must have all records acknowledged with `acks=1` before it takes over.
 #[test]
-fn a_leader_that_goes_leaves_everything_to_the_next_and_deletes_its_log() {
+fn a_removed_leader_hands_over_all_records_and_deletes_its_log() {
     let fixture = four_brokers();
     let partition = fixture.partition("shared", 0);
     let write = || {
@@ -164,23 +167,23 @@ fn a_leader_that_goes_leaves_everything_to_the_next_and_deletes_its_log() {
     run(&fixture);
     let late = write();
     fixture.pass(1);
-    assert_eq!((held(&fixture).0, *late.lock()), (Some(1), None), "nobody else has the first record");
+    assert_eq!((held(&fixture).0, *late.lock()), (Some(1), None), "the first record is not replicated yet");
     for node in [2, 3] {
         fetched(&fixture, node, 1, 0);
     }
     fixture.pass(1);
     assert_eq!((held(&fixture), moving(&fixture)), ((Some(2), 1, vec![2, 3]), vec![]));
-    assert_eq!(*late.lock(), Some(false), "it belongs to the next leader");
+    assert_eq!(*late.lock(), Some(false), "the late record must go to the next leader");
     assert!(!has_log(&fixture));
     assert_eq!(partition.check_leader(), Err(ErrorCode::NotLeaderOrFollower));
     let answer: ProduceResponse = response(&produce(&fixture, 9), 9);
     let told = answer.responses[0].partition_responses[0].error_code;
-    assert_eq!(code(told), ErrorCode::NotLeaderOrFollower, "the client asks who leads");
+    assert_eq!(code(told), ErrorCode::NotLeaderOrFollower, "the client must refresh its metadata");
 }
 
-/// A replica in sync that stands still must not keep producers waiting for long.
+/// A stalled in-sync replica must not delay producers for long.
 #[test]
-fn a_leader_whose_followers_stand_still_goes_on_and_tries_again() {
+fn a_removed_leader_with_stalled_followers_resumes_appends_and_retries_later() {
     let fixture = four_brokers();
     let written = produce(&fixture, 9);
     reassign(&fixture, &[2, 3]);
@@ -188,20 +191,24 @@ fn a_leader_whose_followers_stand_still_goes_on_and_tries_again() {
     let late = produce(&fixture, 9);
     fixture.pass(50);
     assert_eq!(held(&fixture).0, Some(1));
-    assert_eq!(fixture.partition("shared", 0).log().log_end_offset().get(), 2, "the second is written");
+    assert_eq!(
+        fixture.partition("shared", 0).log().log_end_offset().get(),
+        2,
+        "the second record is appended"
+    );
     for node in [2, 3] {
         fetched(&fixture, node, 2, 0);
     }
     assert!(written.lock().is_some() && late.lock().is_some());
     run(&fixture);
-    assert_eq!(held(&fixture).0, Some(1), "not at once");
+    assert_eq!(held(&fixture).0, Some(1), "the handover is not retried immediately");
     fixture.pass(1_000);
     run(&fixture);
     assert_eq!(held(&fixture), (Some(2), 1, vec![2, 3]));
 }
 
 #[test]
-fn a_leader_that_stops_while_it_waits_for_its_followers_ends_and_answers_its_producers() {
+fn a_leader_that_shuts_down_during_a_handover_completes_its_pending_produce_requests() {
     without_deadlock(|| {
         let fixture = four_brokers();
         let written = produce(&fixture, 9);
@@ -215,7 +222,7 @@ fn a_leader_that_stops_while_it_waits_for_its_followers_ends_and_answers_its_pro
 }
 
 #[test]
-fn each_partition_has_its_own_error_and_the_others_move() {
+fn each_partition_gets_its_own_error_and_valid_ones_are_reassigned() {
     let fixture = four_brokers();
     let wanted: [(&str, i32, Option<&[i32]>); 5] = [
         ("shared", 0, Some(&[4, 2, 3])),
@@ -253,22 +260,22 @@ fn give_away(fixture: &Fixture) {
     apply(fixture, commands);
 }
 
-/// While old entries are replayed one may say that the partition went, and the next that it came back.
+/// During replay, one entry may remove a replica and the next one add it back.
 #[test]
-fn a_log_is_deleted_only_by_news() {
+fn a_replica_removed_in_replayed_entries_is_deleted_only_once_the_metadata_is_current() {
     let fixture = three_brokers();
     lead(&fixture, 2);
     drop(fixture.partition("shared", 0));
     give_away(&fixture);
-    assert!(has_log(&fixture), "it may have come back since");
+    assert!(has_log(&fixture), "a later entry may add the replica back");
     fixture.broker.partitions.clean_up_stray_logs();
     assert!(!has_log(&fixture));
-    assert!(!has_stray(&fixture), "its room is free again");
+    assert!(!has_stray(&fixture), "the log is deleted, not kept as stray");
 }
 
-/// After a forced recovery the image may be from before the move that has brought the log.
+/// After a forced recovery, the image may predate the reassignment that created the log.
 #[test]
-fn a_log_that_the_metadata_has_never_given_this_broker_is_set_aside() {
+fn a_log_that_the_metadata_never_assigned_to_this_broker_becomes_stray() {
     let fixture = three_brokers();
     lead(&fixture, 2);
     drop(fixture.partition("shared", 0));
@@ -278,9 +285,10 @@ fn a_log_that_the_metadata_has_never_given_this_broker_is_set_aside() {
     assert!(!has_log(&fixture) && has_stray(&fixture));
 }
 
-/// A forced recovery applies the end of a move that was never committed, and the new replicas may be the nodes that are lost.
+/// A forced recovery may apply the uncommitted completion of a reassignment, and the new replicas may be on the lost
+/// nodes.
 #[test]
-fn a_log_that_goes_in_a_forced_recovery_is_set_aside() {
+fn a_log_removed_during_a_forced_recovery_becomes_stray() {
     let fixture = three_brokers_with(BrokerConfig { recovers_quorum: true, ..BrokerConfig::default() });
     lead(&fixture, 2);
     drop(fixture.partition("shared", 0));
@@ -294,7 +302,7 @@ fn has_stray(fixture: &Fixture) -> bool {
 }
 
 #[test]
-fn a_replica_is_in_the_directory_where_it_is() {
+fn alter_replica_log_dirs_accepts_only_the_current_directory() {
     let fixture = four_brokers();
     let ask = |path: &str, topic: &str| {
         let topic = AlterReplicaLogDirTopic { name: topic.to_owned(), partitions: vec![0] };
@@ -303,7 +311,7 @@ fn a_replica_is_in_the_directory_where_it_is() {
             fixture.call(2, &AlterReplicaLogDirsRequest { dirs: vec![dir] });
         code(answer.results[0].partitions[0].error_code)
     };
-    assert_eq!(ask(LOG_DIR, "shared"), ErrorCode::None, "it has no files yet");
+    assert_eq!(ask(LOG_DIR, "shared"), ErrorCode::None, "the replica has no files yet");
     drop(fixture.partition("shared", 0));
     assert_eq!(ask(LOG_DIR, "shared"), ErrorCode::None);
     assert_eq!(ask("/elsewhere", "shared"), ErrorCode::LogDirNotFound);
@@ -311,7 +319,7 @@ fn a_replica_is_in_the_directory_where_it_is() {
 }
 
 #[test]
-fn a_log_that_went_and_came_back_in_replayed_entries_is_kept_and_cut_where_it_differs() {
+fn a_replica_removed_and_added_back_in_replayed_entries_is_kept_and_truncated_where_it_diverges() {
     let fixture = three_brokers();
     lead(&fixture, 2);
     follow_first(&fixture, "kept");
@@ -326,7 +334,7 @@ fn a_log_that_went_and_came_back_in_replayed_entries_is_kept_and_cut_where_it_di
 }
 
 #[test]
-fn delete_records_is_answered_while_a_copy_lags() {
+fn delete_records_does_not_wait_for_a_lagging_added_replica() {
     let fixture = four_brokers();
     let _written = produce(&fixture, 9);
     reassign(&fixture, &[1, 2, 4]);
@@ -340,9 +348,9 @@ fn delete_records_is_answered_while_a_copy_lags() {
     assert_eq!(low_watermark(&deleted), (1, ErrorCode::None));
 }
 
-/// Broker 3 has deleted the log that the fetch speaks of.
+/// Broker 3 has deleted the log that the late fetch refers to.
 #[test]
-fn a_fetch_from_before_a_replica_was_dropped_does_not_count_when_it_is_back() {
+fn a_fetch_from_before_a_replica_was_removed_is_ignored_after_it_is_added_back() {
     let fixture = four_brokers();
     let partition = fixture.partition("shared", 0);
     let _written = produce(&fixture, 9);
@@ -367,7 +375,7 @@ fn a_fetch_from_before_a_replica_was_dropped_does_not_count_when_it_is_back() {
 
 /// `min.insync.replicas` is 2.
 #[test]
-fn no_produce_fails_on_the_way_from_one_replica_to_three() {
+fn no_produce_fails_while_a_partition_grows_from_one_replica_to_three() {
     let fixture = four_brokers();
     reassign(&fixture, &[1]);
     reassign(&fixture, &[1, 2, 4]);
@@ -383,9 +391,9 @@ fn no_produce_fails_on_the_way_from_one_replica_to_three() {
     assert_eq!((held(&fixture).2, moving(&fixture)), (vec![1, 2, 4], vec![]));
 }
 
-/// A new leader has a producer that it does not know wait for earlier batches (ADR 14).
+/// A new leader makes an unknown producer wait for its earlier batches (ADR 14).
 #[test]
-fn a_producer_that_was_idle_during_a_move_goes_on_at_once_at_the_new_replica() {
+fn a_producer_idle_during_a_reassignment_continues_immediately_at_the_new_leader() {
     let fixture = four_brokers();
     lead(&fixture, 2);
     give_away(&fixture);

@@ -1,4 +1,4 @@
-//! `DeleteRecords`.
+//! `DeleteRecords`, and the traffic counters.
 
 use chronik_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use chronik_protocol::messages::{
@@ -24,7 +24,7 @@ fn delete(fixture: &Fixture, version: i16, topic: &str, index: i32, offset: i64)
 }
 
 #[test]
-fn records_go_from_the_front_in_every_version() {
+fn delete_records_advances_the_log_start_in_every_version() {
     for version in 0..=2 {
         let fixture = Fixture::new();
         fixture.create_topic("a", 1, &[]);
@@ -32,19 +32,23 @@ fn records_go_from_the_front_in_every_version() {
         let start = || fixture.partition("a", 0).log().log_start_offset().get();
         assert_eq!(delete(&fixture, version, "a", 0, 2), (ErrorCode::None, 2));
         assert_eq!(start(), 2);
-        assert_eq!(delete(&fixture, version, "a", 0, 1), (ErrorCode::None, 2), "what is gone is gone");
+        assert_eq!(
+            delete(&fixture, version, "a", 0, 1),
+            (ErrorCode::None, 2),
+            "the log start never decreases"
+        );
         assert_eq!(delete(&fixture, version, "a", 0, 6), (ErrorCode::OffsetOutOfRange, -1));
         assert_eq!(delete(&fixture, version, "a", 0, -2), (ErrorCode::OffsetOutOfRange, -1));
         assert_eq!(start(), 2);
         assert_eq!(delete(&fixture, version, "a", 0, -1), (ErrorCode::None, 5), "up to the high watermark");
         assert_eq!(start(), 5);
         assert_eq!(delete(&fixture, version, "a", 0, 5), (ErrorCode::None, 5));
-        assert_eq!(fixture.append("a", 0, &[6], BatchOptions::default()), 5, "offsets go on");
+        assert_eq!(fixture.append("a", 0, &[6], BatchOptions::default()), 5, "offsets are not reused");
     }
 }
 
 #[test]
-fn what_cannot_be_deleted_says_why() {
+fn unknown_partitions_and_internal_topics_are_rejected() {
     let fixture = Fixture::new();
     fixture.create_topic("a", 1, &[]);
     fixture.create_topic("__consumer_offsets", 1, &[]);
@@ -56,7 +60,7 @@ fn what_cannot_be_deleted_says_why() {
 }
 
 #[test]
-fn only_topics_that_keep_the_last_record_of_each_key_refuse() {
+fn only_compact_only_topics_reject_delete_records() {
     let fixture = Fixture::new();
     for (name, policy, expected) in [
         ("compacted", "compact", (ErrorCode::PolicyViolation, -1)),
@@ -69,7 +73,7 @@ fn only_topics_that_keep_the_last_record_of_each_key_refuse() {
 }
 
 #[test]
-fn a_partition_that_is_elsewhere_is_not_deleted_from_here() {
+fn delete_records_for_a_partition_on_another_broker_gets_not_leader() {
     let fixture = Fixture::new();
     fixture.add_broker(2, false);
     fixture.create_topic("a", 2, &[]);
@@ -80,7 +84,7 @@ fn a_partition_that_is_elsewhere_is_not_deleted_from_here() {
 }
 
 #[test]
-fn traffic_is_counted_by_topic_and_outlives_it() {
+fn traffic_is_counted_per_topic_and_totals_survive_a_deletion() {
     let fixture = Fixture::new();
     fixture.create_topic("a", 2, &[]);
     fixture.create_topic("b", 1, &[]);
@@ -99,5 +103,5 @@ fn traffic_is_counted_by_topic_and_outlives_it() {
     let _: DeleteTopicsResponse = fixture.call(5, &request);
     let traffic = fixture.broker.partitions.traffic();
     assert!(!traffic.topics.contains_key("a"));
-    assert_eq!(traffic.total.messages_in, 5, "sums never go back");
+    assert_eq!(traffic.total.messages_in, 5, "totals never decrease");
 }

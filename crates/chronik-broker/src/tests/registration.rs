@@ -1,4 +1,4 @@
-//! What a broker tells its cluster when it enters it.
+//! Broker registration, and what it reports about possible data loss (KIP-966).
 
 use std::path::Path;
 
@@ -15,9 +15,10 @@ use super::{LOG_DIR, NODE, Remains};
 use crate::PreviousRegistration;
 use crate::node::Task;
 
-/// KIP-966, replication point 6. A full disk loses nothing, and may hide what is lost.
+/// A broker that has lost records must leave the ISR. A full disk loses no records, but it can delay the recovery that
+/// would detect a loss.
 #[test]
-fn kip_966_a_broker_tells_what_its_logs_hold_once_it_has_room_to_look_at_them() {
+fn kip_966_a_broker_with_a_full_disk_registers_only_after_it_has_recovered_its_logs() {
     for is_damaged in [false, true] {
         let fixture = three_brokers();
         lead(&fixture, 2);
@@ -48,18 +49,18 @@ fn kip_966_a_broker_tells_what_its_logs_hold_once_it_has_room_to_look_at_them() 
     }
 }
 
-/// An earlier life's message that was late puts it back; the proposal that corrects it may be lost, and the metadata need
-/// not change any more.
+/// A late registration from an earlier incarnation replaces the current one. The proposal that corrects this may be
+/// lost, and no further metadata change need follow.
 #[test]
-fn a_broker_registers_again_until_it_is_registered() {
+fn a_broker_retries_its_registration_until_it_succeeds() {
     let fixture = three_brokers();
     let endpoints = fixture.image().broker(NODE).unwrap().endpoints.clone();
     apply(&fixture, vec![RegisterBroker::new(NODE, 99, endpoints).into()]);
     let minded =
         || fixture.broker.controller.check_registration(fixture.broker.cluster.clock.now(), &fixture.image());
     fixture.metadata.hold();
-    assert!(minded().is_some(), "it looks again");
-    assert!(minded().is_some(), "and while a proposal is under way");
+    assert!(minded().is_some(), "the broker schedules another check");
+    assert!(minded().is_some(), "also while a proposal is in flight");
     assert_eq!(fixture.metadata.refuse(), 1);
     fixture.metadata.hold();
     assert!(minded().is_some());
@@ -68,10 +69,10 @@ fn a_broker_registers_again_until_it_is_registered() {
     assert_eq!(minded(), None);
 }
 
-/// Broker 1 was the last in sync of `shared`, and the others have nearly everything. It comes with an empty disk, and hears of
-/// the metadata, in which it has led a partition of groups, before it can register.
+/// Broker 1 was the last ISR member of `shared`, and the others have nearly all records. It restarts with an empty
+/// disk. Before it can register, it applies metadata in which it leads a partition of `__consumer_offsets`.
 #[test]
-fn kip_966_a_broker_with_an_empty_disk_says_so_though_it_has_led_groups() {
+fn kip_966_a_broker_with_an_empty_disk_reports_data_loss_even_if_it_led_groups() {
     let fixture = three_brokers();
     let (groups, replicas) = (TopicId(8), [1, 2, 3].map(NodeId));
     apply(
@@ -85,7 +86,7 @@ fn kip_966_a_broker_with_an_empty_disk_says_so_though_it_has_led_groups() {
         ],
     );
     let remains = Remains { disk: TestDisk::default(), ..fixture.remains() };
-    // Nothing is known of the last registration; it only makes this another process.
+    // The previous registration is unknown. This value only gives the process a new incarnation.
     let unknown = PreviousRegistration { epoch: BrokerEpoch(-1), incarnations: Vec::new() };
     let fixture = remains.begin(Some(unknown));
     let image = fixture.image();
@@ -94,5 +95,5 @@ fn kip_966_a_broker_with_an_empty_disk_says_so_though_it_has_led_groups() {
     fixture.run(Task::Timers);
     let image = fixture.registered().image();
     let state = image.topic_by_id(TOPIC).and_then(|topic| topic.partition(INDEX)).unwrap();
-    assert_eq!(*state.isr, [], "it would lead, and the others would throw away what they have");
+    assert_eq!(*state.isr, [], "broker 1 would lead, and the others would truncate their records");
 }

@@ -1,4 +1,4 @@
-//! What has rotted on this broker's disk is asked of another one, and written over.
+//! Repair of corrupt batches on this broker's disk from other replicas.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::node::Task;
 use crate::partition::LeaderResponse;
 use crate::{PeerCallback, PeerChannel, PeerClient};
 
-/// Two batches, of which a follower knows that they are committed.
+/// Two batches, which are below the follower's high watermark.
 fn records() -> [Bytes; 2] {
     [stamped(batch("first"), 0, 1), stamped(batch("second"), 1, 1)]
 }
@@ -35,7 +35,7 @@ fn follower() -> Fixture {
     fixture
 }
 
-/// Repairs that other brokers are asked for.
+/// Mock brokers that hold repair requests until a test responds to them.
 #[derive(Default)]
 struct Asked(Mutex<Vec<(NodeId, FetchRequest, PeerCallback)>>);
 
@@ -47,9 +47,9 @@ impl PeerClient for Asked {
     }
 }
 
-/// A replica that is asked as Kafka's replica verification asks, and as brokers ask for repairs.
+/// Repairs fetch with replica id -2, like Kafka's replica verification tool.
 #[test]
-fn what_is_committed_is_read_from_any_replica_by_who_says_so() {
+fn a_follower_serves_committed_records_to_the_debugging_replica_id() {
     let fixture = follower();
     for (replica_id, expected) in [(-1, ErrorCode::NotLeaderOrFollower), (-2, ErrorCode::None)] {
         for version in [12, 16] {
@@ -84,9 +84,9 @@ fn what_is_committed_is_read_from_any_replica_by_who_says_so() {
     }
 }
 
-/// The leader is asked first, and another replica where it cannot help.
+/// The broker tries the leader first, and then another replica.
 #[test]
-fn a_rotten_batch_is_written_over_with_another_replicas() {
+fn a_corrupt_batch_is_overwritten_from_another_replica() {
     let fixture = follower();
     fixture.pass(60_000);
     fixture.run(Task::Maintenance);
@@ -106,8 +106,8 @@ fn a_rotten_batch_is_written_over_with_another_replicas() {
     for (expected, records) in [(NodeId(2), None), (NodeId(3), Some(second))] {
         scrub(&fixture);
         let mut requests = std::mem::take(&mut *asked.0.lock());
-        let (to, request, done) = requests.pop().expect("somebody is asked");
-        assert!(requests.is_empty(), "one at a time");
+        let (to, request, done) = requests.pop().expect("a repair request was sent");
+        assert!(requests.is_empty(), "only one repair request is in flight");
         let wanted = &request.topics[0].partitions[0];
         assert_eq!((to, request.replica_state.replica_id, wanted.fetch_offset), (expected, -2, 1));
         assert_ne!(fixture.disk.read_file(&path).unwrap(), sound);
@@ -118,12 +118,12 @@ fn a_rotten_batch_is_written_over_with_another_replicas() {
     }
     assert_eq!(fixture.disk.read_file(&path).unwrap(), sound);
     scrub(&fixture);
-    assert!(asked.0.lock().is_empty(), "it is repaired");
+    assert!(asked.0.lock().is_empty(), "the batch is repaired");
 }
 
-/// Two places are damaged. One can be repaired by broker 3 only, the other one by nobody.
+/// Two partitions are corrupt, and every repair request fails. Each partition must still try both other replicas.
 #[test]
-fn every_replica_is_asked_about_every_damaged_place() {
+fn every_replica_is_tried_for_every_corrupt_batch() {
     let fixture = three_brokers();
     let other_topic = chronik_types::TopicId(8);
     let mut commands = super::leadership::create_shared(other_topic);
@@ -152,16 +152,16 @@ fn every_replica_is_asked_about_every_damaged_place() {
         let now = fixture.clock.now();
         let next = fixture.broker.fetchers.scrub(now);
         for (to, request, done) in std::mem::take(&mut *asked.0.lock()) {
-            // Nobody has anything that fits; it is enough to see who is asked.
+            // Fail every request. The test only checks where the requests go.
             who.entry(request.topics[0].topic_id).or_default().push(to.get());
-            done(Err(crate::PeerError("nothing fits".to_owned())));
+            done(Err(crate::PeerError("no matching batch".to_owned())));
         }
         fixture.pass(next.0.saturating_sub(now.monotonic.0).max(1));
     }
     for (topic, who) in who {
         assert!(
             who.contains(&2) && who.contains(&3),
-            "about {topic} only {:?} is asked, {} times",
+            "for {topic} only broker {:?} was tried, {} times",
             who[0],
             who.len()
         );

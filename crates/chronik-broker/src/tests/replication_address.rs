@@ -1,5 +1,4 @@
-//! The address that other nodes fetch records from: who uses it, who never hears of it, and what is said where it leads
-//! nowhere.
+//! The replication address: followers fetch from it, clients never see it, and an unreachable one is reported.
 
 use std::sync::Arc;
 
@@ -18,7 +17,7 @@ use crate::{PeerCallback, PeerChannel, PeerClient, PeerError};
 
 type Address = (String, u16);
 
-/// The way to leaders, with the address at which each was asked.
+/// Mock leaders that record the address of each request.
 #[derive(Default)]
 struct Dialled(Mutex<Vec<(Address, PeerCallback)>>);
 
@@ -29,7 +28,7 @@ impl PeerClient for Dialled {
 }
 
 impl Dialled {
-    /// Nobody answers at any of these addresses, which are given.
+    /// Fails all pending requests, and returns their addresses.
     fn refuse_all(&self) -> Vec<Address> {
         let calls = std::mem::take(&mut *self.0.lock());
         let refuse = |(address, done): (Address, PeerCallback)| {
@@ -44,7 +43,7 @@ fn endpoint(listener: &str, host: &str, port: u32) -> Endpoint {
     Endpoint { listener: listener.to_owned(), host: host.to_owned(), port, security_protocol: 0 }
 }
 
-/// Three brokers: 2 has registered an address for other nodes, and 3, an older build, has not.
+/// Three brokers. Broker 2 has registered a replication address, and broker 3, an older release, has not.
 fn mixed_cluster() -> (Fixture, Arc<Dialled>) {
     let peers = Arc::new(Dialled::default());
     let replication_address = Some(("inside-1".to_owned(), 9092));
@@ -57,7 +56,7 @@ fn mixed_cluster() -> (Fixture, Arc<Dialled>) {
 }
 
 #[test]
-fn records_are_fetched_from_the_address_for_nodes_or_where_there_is_none_from_that_for_clients() {
+fn followers_fetch_from_the_replication_address_or_else_the_client_address() {
     let (fixture, peers) = mixed_cluster();
     lead(&fixture, 2);
     assert_eq!(peers.refuse_all(), [("inside-2".to_owned(), 9092)]);
@@ -66,7 +65,7 @@ fn records_are_fetched_from_the_address_for_nodes_or_where_there_is_none_from_th
 }
 
 #[test]
-fn no_client_is_told_the_address_for_nodes() {
+fn the_replication_address_is_not_advertised_to_clients() {
     let (fixture, _) = mixed_cluster();
     let registered = fixture.image().broker(NODE).unwrap().endpoints.clone();
     assert_eq!(registered.last(), Some(&endpoint("@replication", "inside-1", 9092)));
@@ -80,7 +79,7 @@ fn no_client_is_told_the_address_for_nodes() {
 }
 
 #[test]
-fn a_leader_that_stays_out_of_reach_is_counted_until_another_leads() {
+fn a_leader_that_stays_unreachable_is_counted_until_the_leader_changes() {
     let (fixture, peers) = mixed_cluster();
     lead(&fixture, 2);
     let pass = |seconds: u32| {
@@ -90,7 +89,7 @@ fn a_leader_that_stays_out_of_reach_is_counted_until_another_leads() {
         }
     };
     pass(3);
-    assert_eq!(fixture.broker.fetchers.unreachable_leader_count(), 0, "it may be restarting");
+    assert_eq!(fixture.broker.fetchers.unreachable_leader_count(), 0, "the leader may be restarting");
     pass(5);
     assert_eq!(fixture.broker.fetchers.unreachable_leader_count(), 1);
     lead(&fixture, 1);

@@ -1,4 +1,4 @@
-//! What clients may do: each API refuses whoever has no right, and gives those what they ask for who have one.
+//! ACL authorization: each API denies clients without the required ACL, and serves those that have it.
 
 use std::sync::Arc;
 
@@ -72,7 +72,7 @@ use crate::connection::{Access, Connection, ConnectionId};
 
 const CLUSTER: Resource<'static> = Resource::CLUSTER;
 
-/// A broker whose ACLs decide, with the topic `orders`; `admin` may do everything.
+/// A broker with ACLs enabled, the topic `orders` and the super user `admin`.
 fn secured(authorization: Authorization) -> Fixture {
     let super_users = vec![Principal::user("admin")];
     let security = SecurityConfig { authorization, super_users, ..SecurityConfig::default() };
@@ -83,7 +83,7 @@ fn secured(authorization: Authorization) -> Fixture {
     fixture
 }
 
-/// This user comes.
+/// Replaces the fixture's connection with one that is authenticated as `user`.
 pub(super) fn be(fixture: &mut Fixture, user: &str) {
     let access = Access { certificate_principal: Some(Principal::user(user)), ..Access::default() };
     come(fixture, access);
@@ -147,7 +147,7 @@ pub(super) fn fetched(response: &FetchResponse) -> (ErrorCode, bool) {
     (code(partition.error_code), has_records)
 }
 
-/// Asks for each API that is offered, as somebody without a right; gives the codes that he hears.
+/// Calls every API that requires an ACL, and returns the error codes.
 fn ask_for_everything(fixture: &Fixture) -> Vec<(ApiKey, ErrorCode)> {
     let mut heard = Vec::new();
     macro_rules! ask {
@@ -298,9 +298,9 @@ fn ask_for_everything(fixture: &Fixture) -> Vec<(ApiKey, ErrorCode)> {
     heard
 }
 
-/// What is heard where a right on something else than the cluster is missing.
+/// The error codes of the APIs whose required ACL is on a resource other than the cluster.
 const NOT_OF_CLUSTER: [(ErrorCode, &[ApiKey]); 4] = [
-    // They show what there is for this client: nothing.
+    // These APIs filter their results, so the client gets an empty list.
     (ErrorCode::None, &[ApiKey::ListGroups, ApiKey::ListTransactions]),
     (
         ErrorCode::TopicAuthorizationFailed,
@@ -348,9 +348,9 @@ const NOT_OF_CLUSTER: [(ErrorCode, &[ApiKey]); 4] = [
     ),
 ];
 
-/// An API that is new in the table of all APIs fails here until it stands in this one.
+/// A newly added API fails this test until [`call_every_api`] covers it.
 #[test]
-fn every_api_refuses_whoever_has_no_right() {
+fn every_api_denies_a_client_without_acls() {
     let mut fixture = secured(Authorization::Enforced);
     be(&mut fixture, "eve");
     let heard = ask_for_everything(&fixture);
@@ -366,12 +366,12 @@ fn every_api_refuses_whoever_has_no_right() {
     assert!(denied["WRITE"] >= 4 && denied["ALTER"] >= 8, "{denied:?}");
 }
 
-/// What would let a stranger keep rights that he has only for a while.
+/// The APIs with which a client could make the temporary access of audit-only mode permanent.
 const KEPT: [ApiKey; 4] =
     [ApiKey::CreateAcls, ApiKey::DeleteAcls, ApiKey::AlterClientQuotas, ApiKey::AlterUserScramCredentials];
 
 #[test]
-fn while_rights_are_rehearsed_only_rights_are_kept() {
+fn audit_only_mode_still_denies_security_changes() {
     let mut fixture = secured(Authorization::AuditOnly);
     be(&mut fixture, "eve");
     for (api_key, error) in ask_for_everything(&fixture) {
@@ -389,9 +389,8 @@ fn while_rights_are_rehearsed_only_rights_are_kept() {
     assert!(counts.would_deny["READ"] >= 5, "{counts:?}");
 }
 
-/// Security point 6.
 #[test]
-fn quotas_are_changed_by_whom_alter_configs_lets() {
+fn altering_quotas_requires_alter_configs_on_the_cluster() {
     let mut fixture = secured(Authorization::Enforced);
     allow(&fixture, "alice", Operation::AlterConfigs, CLUSTER);
     allow(&fixture, "bob", Operation::Alter, CLUSTER);
@@ -402,13 +401,13 @@ fn quotas_are_changed_by_whom_alter_configs_lets() {
         let response: AlterClientQuotasResponse = fixture.call(1, &request);
         code(response.entries[0].error_code)
     };
-    assert_eq!(alter("alice"), ErrorCode::InvalidRequest, "it is only empty");
+    assert_eq!(alter("alice"), ErrorCode::InvalidRequest, "the request is authorized, but empty");
     assert_eq!(alter("bob"), ErrorCode::ClusterAuthorizationFailed);
 }
 
-/// A node that does not lead the metadata log has the one that does answer, and lends nobody its rights.
+/// A node forwards this request to the Raft leader. It must run with the client's permissions, not the node's.
 #[test]
-fn what_is_passed_on_carries_who_has_asked() {
+fn a_forwarded_request_is_authorized_as_the_original_client() {
     let mut fixture = secured(Authorization::Enforced);
     allow(&fixture, "alice", Operation::Describe, CLUSTER);
     let mut ask = |passed_on_for: &str| {
@@ -425,9 +424,10 @@ fn what_is_passed_on_carries_who_has_asked() {
     }
 }
 
-/// Security points 3 and 8: `admin` makes the first ACLs, and one that takes another's place leaves no gap.
+/// The super user can create the first ACLs. A client is never denied if a replacement ACL is added before the old one
+/// is deleted.
 #[test]
-fn acls_are_created_found_and_deleted() {
+fn acls_are_created_described_and_deleted() {
     let mut fixture = secured(Authorization::Enforced);
     let creation = |name: &str, pattern_type: PatternType, principal: &str| AclCreation {
         resource_type: ResourceType::Topic.code(),
@@ -477,7 +477,7 @@ fn acls_are_created_found_and_deleted() {
     let _: ProduceResponse = fixture.call(9, &produce(1));
     let is_served = |fixture: &Fixture| fetched(&fixture.call(12, &fetch(0, -1))).0 == ErrorCode::None;
     assert!(is_served(&fixture));
-    // The new one first, then the old one goes.
+    // Add the new ACL first, then delete the old one.
     let alice = Arc::clone(&fixture.connection);
     be(&mut fixture, "admin");
     assert_eq!(create(&fixture, vec![creation("ord", PatternType::Prefixed, "User:alice")]), [none()]);
@@ -520,11 +520,11 @@ fn acls_are_created_found_and_deleted() {
         results.map(|result| (code(result.error_code), result.matching_acls.len())).collect();
     assert_eq!(results, [(ErrorCode::None, 1), (ErrorCode::InvalidRequest, 0)]);
     fixture.connection = alice;
-    assert!(is_served(&fixture), "the other one is enough");
+    assert!(is_served(&fixture), "the prefixed ACL is sufficient");
 }
 
 #[test]
-fn acls_wait_for_the_last_node_to_know_them() {
+fn acls_cannot_be_created_until_all_nodes_support_them() {
     let mut fixture = Fixture::with_config(BrokerConfig {
         security: SecurityConfig {
             authorization: Authorization::Enforced,
@@ -548,9 +548,10 @@ fn acls_wait_for_the_last_node_to_know_them() {
     assert_eq!(code(response.results[0].error_code), ErrorCode::UnsupportedVersion);
 }
 
-/// Security points 5 and 7.
+/// Write access to one topic is enough for an idempotent producer. Finding a transaction coordinator requires describe
+/// access to the transactional id.
 #[test]
-fn a_producer_needs_one_topic_and_a_transactional_id_is_named_to_whom_it_belongs() {
+fn an_idempotent_producer_needs_only_topic_write_and_find_coordinator_checks_the_transactional_id() {
     let mut fixture = secured(Authorization::Enforced);
     allow(&fixture, "alice", Operation::Write, Resource::topic("orders"));
     be(&mut fixture, "alice");
@@ -571,14 +572,14 @@ fn a_producer_needs_one_topic_and_a_transactional_id_is_named_to_whom_it_belongs
         code(found.coordinators.first().map_or(found.error_code, |found| found.error_code))
     };
     assert_eq!([find(3), find(4)], [ErrorCode::TransactionalIdAuthorizationFailed; 2]);
-    assert!(fixture.image().topic("__transaction_state").is_none(), "nothing was made for it");
+    assert!(fixture.image().topic("__transaction_state").is_none(), "a denied request creates no topic");
     allow(&fixture, "alice", Operation::Describe, Resource::transactional_id("payer"));
     assert_eq!(find(4), ErrorCode::None);
 }
 
-/// Security point 9.
+/// Otherwise any client could advance the high watermark by sending a replica id (CVE-2018-1288).
 #[test]
-fn only_the_proven_node_fetches_as_a_replica() {
+fn a_replica_fetch_requires_cluster_action_or_the_nodes_own_identity() {
     let mut fixture = secured(Authorization::Enforced);
     fixture.append("orders", 0, &[1], BatchOptions::default());
     allow(&fixture, "alice", Operation::Read, Resource::topic("orders"));
@@ -597,7 +598,7 @@ fn only_the_proven_node_fetches_as_a_replica() {
     be(&mut fixture, "alice");
     assert_eq!(as_replica(&fixture, 1), ErrorCode::TopicAuthorizationFailed);
     assert_eq!(fetched(&fixture.call(12, &fetch(0, -1))), (ErrorCode::None, true));
-    // What follows is refused by the partition, which has no such follower.
+    // The next fetch is authorized, but the partition rejects it because it has no such follower.
     be(&mut fixture, "mirror");
     assert_eq!(as_replica(&fixture, 2), ErrorCode::NotLeaderOrFollower);
     assert_eq!(fetched(&fixture.call(12, &fetch(0, -1))).0, ErrorCode::TopicAuthorizationFailed);
@@ -605,14 +606,13 @@ fn only_the_proven_node_fetches_as_a_replica() {
     assert_eq!(as_replica(&fixture, 2), ErrorCode::NotLeaderOrFollower);
     assert_eq!(as_replica(&fixture, 3), ErrorCode::TopicAuthorizationFailed);
     let disks: DescribeLogDirsResponse = fixture.call(4, &DescribeLogDirsRequest { topics: None });
-    assert_eq!(disks.results[0].error_code, 0, "the controller asks how full disks are");
+    assert_eq!(disks.results[0].error_code, 0, "the controller needs this for disk usage");
     let reply = fixture.send(9, &produce(1)).lock().take();
     assert!(matches!(reply, Some(crate::Reply::Close(_))), "nodes do not produce: {reply:?}");
 }
 
-/// Security points 12 and 13.
 #[test]
-fn a_fetch_session_ends_with_the_right_and_is_nobody_elses() {
+fn a_fetch_session_is_denied_after_an_acl_is_revoked_and_is_private_to_its_principal() {
     let mut fixture = secured(Authorization::Enforced);
     fixture.append("orders", 0, &[1], BatchOptions::default());
     let right = acl("alice", Operation::Read, Resource::topic("orders"));
@@ -630,11 +630,15 @@ fn a_fetch_session_ends_with_the_right_and_is_nobody_elses() {
     change(&fixture, vec![RemoveAcl::new(&right).into()]);
     let denied = (ErrorCode::TopicAuthorizationFailed, false);
     assert_eq!(fetched(&fixture.call(12, &fetch(begun.session_id, 2))), denied);
-    assert_eq!(fetched(&fixture.call(12, &fetch(begun.session_id, 3))), denied, "and each time");
+    assert_eq!(
+        fetched(&fixture.call(12, &fetch(begun.session_id, 3))),
+        denied,
+        "every later fetch is denied too"
+    );
 }
 
 #[test]
-fn a_fetch_that_waits_gives_nothing_once_the_right_is_gone() {
+fn a_parked_fetch_is_denied_if_its_acl_is_revoked() {
     let mut fixture = secured(Authorization::Enforced);
     let right = acl("alice", Operation::Read, Resource::topic("orders"));
     change(&fixture, vec![AddAcl::new(&right).into()]);
@@ -646,9 +650,9 @@ fn a_fetch_that_waits_gives_nothing_once_the_right_is_gone() {
     assert_eq!(fetched(&response(&pending, 12)), (ErrorCode::TopicAuthorizationFailed, false));
 }
 
-/// Security point 23.
+/// Filtering a list is not a denial, and must not fill the audit log (KAFKA-14236).
 #[test]
-fn lists_leave_out_what_nobody_is_refused() {
+fn lists_omit_unauthorized_resources_without_counting_denials() {
     let mut fixture = secured(Authorization::Enforced);
     allow(&fixture, "alice", Operation::Describe, Resource::topic("orders"));
     fixture.create_topic("payments", 1, &[]);
@@ -677,7 +681,7 @@ fn lists_leave_out_what_nobody_is_refused() {
 }
 
 #[test]
-fn nobody_learns_by_a_refusal_what_there_is() {
+fn a_denial_does_not_reveal_whether_a_topic_exists() {
     let mut fixture = secured(Authorization::Enforced);
     be(&mut fixture, "eve");
     let named = |name: &str| -> (ErrorCode, Option<String>, TopicId) {
@@ -689,7 +693,7 @@ fn nobody_learns_by_a_refusal_what_there_is() {
     };
     let denied = |name: &str| (ErrorCode::TopicAuthorizationFailed, Some(name.to_owned()), TopicId::ZERO);
     assert_eq!([named("orders"), named("nothing")], [denied("orders"), denied("nothing")]);
-    assert!(fixture.image().topic("nothing").is_none(), "nor does it make one");
+    assert!(fixture.image().topic("nothing").is_none(), "a denied request creates no topic");
     let topic_id = fixture.image().topic("orders").unwrap().id;
     let topics = Some(vec![MetadataRequestTopic { topic_id, name: None }]);
     let by_id: MetadataResponse = fixture.call(12, &MetadataRequest { topics, ..Default::default() });
@@ -697,7 +701,8 @@ fn nobody_learns_by_a_refusal_what_there_is() {
     assert_eq!(found, (ErrorCode::TopicAuthorizationFailed, None));
 }
 
-/// What alice hears of the missing topic `new`, and whether it is there then, where she may write to it and create this.
+/// Alice may write to the missing topic `new`, and create `creatable`. Returns the error code of her request, and
+/// whether the topic exists afterwards.
 fn ask_for_new_topic(creatable: Resource<'_>, ask: impl Fn(&Fixture) -> i16) -> (ErrorCode, bool) {
     let mut fixture = secured(Authorization::Enforced);
     allow(&fixture, "alice", Operation::Write, Resource::topic("new"));
@@ -707,7 +712,7 @@ fn ask_for_new_topic(creatable: Resource<'_>, ask: impl Fn(&Fixture) -> i16) -> 
 }
 
 #[test]
-fn metadata_makes_a_topic_for_whoever_may_create_it() {
+fn metadata_auto_creates_a_topic_only_with_the_create_acl() {
     let ask = |fixture: &Fixture| {
         let topics = Some(vec![MetadataRequestTopic { name: Some("new".to_owned()), ..Default::default() }]);
         let request = MetadataRequest { topics, allow_auto_topic_creation: true, ..Default::default() };
@@ -721,9 +726,9 @@ fn metadata_makes_a_topic_for_whoever_may_create_it() {
     );
 }
 
-/// The records are refused in any case, and the producer sends them again.
+/// The records are rejected either way, and the producer retries them.
 #[test]
-fn produce_makes_a_topic_for_whoever_may_create_it() {
+fn produce_auto_creates_a_topic_only_with_the_create_acl() {
     let ask = |fixture: &Fixture| {
         let mut request = produce(1);
         request.topic_data[0].name = "new".to_owned();
@@ -735,9 +740,10 @@ fn produce_makes_a_topic_for_whoever_may_create_it() {
     assert_eq!(ask_for_new_topic(Resource::topic("other"), ask), (unknown, false));
 }
 
-/// A connection remembers what its client may write to: a topic that is new by its old name is another one, and so are ACLs that change.
+/// A connection caches the topics that its client may write to. A recreated topic is a different entry, and any ACL
+/// change clears the cache.
 #[test]
-fn what_a_connection_remembers_ends_with_the_acls() {
+fn an_acl_change_invalidates_a_connections_cached_authorizations() {
     let mut fixture = secured(Authorization::Enforced);
     let right = acl("alice", Operation::Write, Resource::topic("orders"));
     be(&mut fixture, "alice");

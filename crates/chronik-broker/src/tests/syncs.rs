@@ -1,5 +1,5 @@
-//! A sync lasts for seconds beside a program that writes a lot. No thread that serves clients waits for one: not before the first
-//! record of a partition, nor of a topic that has come after another of its name, nor of a group.
+//! Network threads never wait for a disk sync, which can take seconds if another program writes heavily. This includes
+//! the syncs before the first record of a partition, of a recreated topic and of a group.
 
 use std::path::PathBuf;
 use std::thread;
@@ -15,14 +15,14 @@ use super::produce::{keyed, request};
 use super::{Fixture, Pending, response};
 use crate::node::Task;
 
-/// A broker whose syncing thread does nothing until it is told to.
+/// A broker whose sync thread runs only when a test runs it.
 fn with_syncing_thread() -> Fixture {
     let fixture = Fixture::new();
     fixture.hold_syncs();
     fixture
 }
 
-/// Lets the syncing thread do what it was asked for.
+/// Runs the queued syncs on another thread.
 fn sync(fixture: &Fixture) {
     thread::scope(|scope| scope.spawn(|| fixture.run(Task::Sync)).join()).unwrap();
 }
@@ -46,7 +46,7 @@ fn trim(fixture: &Fixture, topic: &str) -> Pending {
 }
 
 #[test]
-fn no_thread_that_serves_clients_syncs() {
+fn network_threads_never_sync() {
     let fixture = with_syncing_thread();
     fixture.create_topic("a", 2, &[("segment.bytes", "1048576")]);
     fixture.create_topic("t", 2, &[]);
@@ -56,10 +56,10 @@ fn no_thread_that_serves_clients_syncs() {
 
     let first = produce(&fixture, "a", 0);
     let second = produce(&fixture, "a", 0);
-    assert!(first.lock().is_none(), "whose log it is is not on the disk yet");
+    assert!(first.lock().is_none(), "the log's topic id is not durable yet");
     sync(&fixture);
     assert_eq!([base_offset(&first), base_offset(&second)], [0, 1]);
-    // While another partition waits for its sync, this one goes on.
+    // This partition keeps working while another one waits for its sync.
     let other = produce(&fixture, "a", 1);
     assert_eq!(base_offset(&produce(&fixture, "a", 0)), 2);
     assert!(other.lock().is_none());
@@ -76,13 +76,13 @@ fn no_thread_that_serves_clients_syncs() {
     let trimmed: DeleteRecordsResponse = response(&trim(&fixture, "a"), 2);
     assert_eq!(trimmed.topics[0].partitions[0].low_watermark, 12_003);
     let committed = fixture.send(8, &commit_request("t", "g", None, 7, ""));
-    assert!(committed.lock().is_none(), "it is the first record of the group's partition");
+    assert!(committed.lock().is_none(), "the commit is the first record of the group's partition");
     assert_eq!(fixture.disk.take_own_syncs(), nothing);
     sync(&fixture);
     let committed: OffsetCommitResponse = response(&committed, 8);
     assert_eq!(committed.topics[0].partitions[0].error_code, 0);
 
-    // Another topic of the name comes after the first.
+    // The topic is deleted and recreated.
     let names = vec!["a".to_owned()];
     let deleted: DeleteTopicsResponse =
         fixture.call(5, &DeleteTopicsRequest { topic_names: names, timeout_ms: 1_000, ..Default::default() });
@@ -95,9 +95,9 @@ fn no_thread_that_serves_clients_syncs() {
     assert_eq!(base_offset(&next), 0);
 }
 
-/// What a process has left behind that was killed before its first checkpoint is synced before records are deleted from it.
+/// If a process was killed before its first checkpoint, its log is synced before records are deleted from it.
 #[test]
-fn deleting_the_records_of_a_killed_process_waits_for_no_sync_either() {
+fn delete_records_after_a_crash_does_not_sync_on_the_network_thread() {
     let fixture = Fixture::new();
     fixture.create_topic("a", 1, &[]);
     base_offset(&produce(&fixture, "a", 0));

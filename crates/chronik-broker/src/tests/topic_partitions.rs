@@ -25,7 +25,7 @@ fn ask(names: &[&str], limit: i32, cursor: Option<(&str, i32)>) -> DescribeTopic
     }
 }
 
-/// Each topic with its partitions, and where to go on.
+/// Each topic with its partitions, and the next cursor.
 type Told = (Vec<(String, Vec<i32>)>, Option<(String, i32)>);
 
 fn told(response: &DescribeTopicPartitionsResponse) -> Told {
@@ -44,7 +44,7 @@ fn expected(topics: &[(&str, &[i32])], next: Option<(&str, i32)>) -> Told {
 }
 
 #[test]
-fn pages_follow_one_another_until_all_is_told() {
+fn paging_returns_every_partition_once() {
     let fixture = fixture();
     let mut cursor = None;
     let mut seen = Vec::new();
@@ -68,14 +68,14 @@ fn pages_follow_one_another_until_all_is_told() {
 }
 
 #[test]
-fn a_page_ends_as_on_kafka() {
+fn page_boundaries_match_kafka() {
     let fixture = fixture();
     let page = |request| told(&fixture.call(0, &request));
     // In the middle of a topic, at the end of one, and after the last.
     assert_eq!(page(ask(&[], 2, None)), expected(&[("a", &[0, 1])], Some(("a", 2))));
     assert_eq!(page(ask(&[], 3, None)), expected(&[("a", &[0, 1, 2])], Some(("b", 0))));
     assert_eq!(page(ask(&["a", "b"], 4, None)), expected(&[("a", &[0, 1, 2]), ("b", &[0])], None));
-    // The broker's own limit, and a limit that makes no sense.
+    // The broker's own limit, and non-positive limits.
     assert_eq!(
         page(ask(&[], 2_000, None)),
         expected(&[("a", &[0, 1, 2]), ("b", &[0]), ("c", &[0])], Some(("c", 1)))
@@ -83,18 +83,18 @@ fn a_page_ends_as_on_kafka() {
     for limit in [0, -1, i32::MIN] {
         assert_eq!(page(ask(&[], limit, None)), expected(&[("a", &[0])], Some(("a", 1))));
     }
-    // Names come in order and once, from the cursor on.
+    // Names are sorted and deduplicated, starting at the cursor.
     let names = ["c", "a", "b", "a"];
     assert_eq!(page(ask(&names, 5, Some(("b", 0)))), expected(&[("b", &[0]), ("c", &[0, 1, 2, 3])], None));
-    // A cursor behind the last partition tells the topic without any.
+    // A cursor past the last partition returns the topic without partitions.
     assert_eq!(page(ask(&["b"], 5, Some(("b", 7)))), expected(&[("b", &[])], None));
     assert_eq!(page(ask(&["b"], 5, Some(("b", i32::MAX)))), expected(&[("b", &[])], None));
-    // With all topics the cursor's may have gone meanwhile.
+    // In a request for all topics, the cursor's topic may have been deleted.
     assert_eq!(page(ask(&[], 5, Some(("bb", 2)))), expected(&[("c", &[0, 1, 2, 3])], None));
 }
 
 #[test]
-fn a_partition_is_told_in_full_and_what_is_missing_is_named() {
+fn partitions_are_fully_described_and_missing_topics_get_errors() {
     let fixture = fixture();
     fixture.create_topic("__consumer_offsets", 1, &[]);
     let names = ["a", "missing", "no/slash", "__consumer_offsets"];
@@ -104,7 +104,7 @@ fn a_partition_is_told_in_full_and_what_is_missing_is_named() {
     let found = topic("a");
     assert_eq!(found.topic_id, fixture.image().topic("a").unwrap().id);
     assert_eq!((found.error_code, found.is_internal), (0, false));
-    assert_eq!(found.topic_authorized_operations, 3576, "what Kafka 4.3.1 answers");
+    assert_eq!(found.topic_authorized_operations, 3576, "the value that Kafka 4.3.1 returns");
     let partition = &found.partitions[1];
     assert_eq!((partition.leader_id, partition.leader_epoch), (1, 0));
     assert_eq!((&partition.replica_nodes[..], &partition.isr_nodes[..]), (&[1][..], &[1][..]));
@@ -117,9 +117,8 @@ fn a_partition_is_told_in_full_and_what_is_missing_is_named() {
     assert!(topic("__consumer_offsets").is_internal);
 }
 
-/// Replication point 7.
 #[test]
-fn kip_966_who_is_eligible_to_lead_is_told() {
+fn kip_966_eligible_leader_replicas_are_described() {
     let fixture = super::leadership::three_brokers();
     let [one, two] = [NodeId(1), NodeId(2)];
     let command = UpdateIsr::new(super::leadership::TOPIC, PartitionIndex(0), &[one], None).with_elr(&[two]);
@@ -132,7 +131,7 @@ fn kip_966_who_is_eligible_to_lead_is_told() {
 }
 
 #[test]
-fn a_cursor_that_makes_no_sense_is_refused() {
+fn an_invalid_cursor_is_rejected() {
     let fixture = fixture();
     for request in [ask(&["b", "c"], 5, Some(("a", 0))), ask(&["b", "c"], 5, Some(("b", -1)))] {
         let response: DescribeTopicPartitionsResponse = fixture.call(0, &request);

@@ -48,7 +48,7 @@ fn create(fixture: &Fixture, version: i16, topics: Vec<CreatableTopic>) -> Creat
 }
 
 #[test]
-fn a_created_topic_is_there_in_every_version() {
+fn a_topic_is_created_in_every_version() {
     let fixture = Fixture::new();
     for version in 2..=7 {
         let name = format!("topic-{version}");
@@ -96,7 +96,7 @@ fn defaults_come_from_the_broker_and_are_clamped_to_the_cluster() {
 }
 
 #[test]
-fn partitions_go_round_robin_and_no_farther_than_there_are_brokers() {
+fn partitions_are_assigned_round_robin_and_the_broker_count_limits_the_replicas() {
     let fixture = Fixture::new();
     fixture.add_broker(2, false);
     fixture.add_broker(3, false);
@@ -115,7 +115,7 @@ fn partitions_go_round_robin_and_no_farther_than_there_are_brokers() {
 }
 
 #[test]
-fn each_topic_that_cannot_be_made_says_why_and_the_others_are_made() {
+fn each_invalid_topic_gets_its_own_error_and_valid_ones_are_created() {
     let fixture = Fixture::new();
     fixture.create_topic("there", 1, &[]);
     fixture.create_topic("a.b", 1, &[]);
@@ -166,7 +166,7 @@ fn each_topic_that_cannot_be_made_says_why_and_the_others_are_made() {
 }
 
 #[test]
-fn a_name_that_a_request_has_twice_is_refused_once_and_not_made() {
+fn a_duplicate_topic_name_is_rejected_with_one_result_and_not_created() {
     let fixture = Fixture::new();
     let topics = ["a", "b", "a", "a"].map(|name| wanted(name, 1, 1)).to_vec();
     let response = create(&fixture, 6, topics);
@@ -178,7 +178,7 @@ fn a_name_that_a_request_has_twice_is_refused_once_and_not_made() {
 }
 
 #[test]
-fn validation_decides_everything_and_makes_nothing() {
+fn validate_only_returns_full_results_and_creates_nothing() {
     let fixture = Fixture::new();
     let request = CreateTopicsRequest {
         topics: vec![wanted("a", 2, 1), wanted("b", 2, 7)],
@@ -193,7 +193,7 @@ fn validation_decides_everything_and_makes_nothing() {
 }
 
 #[test]
-fn a_request_for_too_many_partitions_makes_none_of_its_topics() {
+fn a_request_for_too_many_partitions_creates_none_of_its_topics() {
     let fixture = Fixture::new();
     let response = create(&fixture, 7, vec![wanted("a", 20_000, 1), wanted("b", 20_000, 1)]);
     assert!(response.topics.iter().all(|result| code(result.error_code) == ErrorCode::PolicyViolation));
@@ -214,7 +214,7 @@ fn delete_named(fixture: &Fixture, version: i16, names: &[&str]) -> DeleteTopics
 }
 
 #[test]
-fn a_deleted_topic_is_gone_in_every_version() {
+fn a_topic_is_deleted_in_every_version() {
     let fixture = Fixture::new();
     for version in 1..=6 {
         fixture.create_topic("a", 2, &[]);
@@ -240,7 +240,7 @@ fn a_deleted_topic_is_gone_in_every_version() {
 }
 
 #[test]
-fn topics_are_deleted_by_id_and_each_is_meant_once() {
+fn topics_are_deleted_by_id_and_duplicates_are_rejected() {
     let fixture = Fixture::new();
     for name in ["a", "b", "c", "d", "e"] {
         fixture.create_topic(name, 1, &[]);
@@ -290,7 +290,7 @@ fn topics_are_deleted_by_id_and_each_is_meant_once() {
 }
 
 #[test]
-fn deletion_can_be_switched_off() {
+fn deletion_is_rejected_if_delete_topic_enable_is_false() {
     let fixture = Fixture::with_config(BrokerConfig { delete_topic_enable: false, ..Default::default() });
     fixture.create_topic("a", 1, &[]);
     for version in 1..=6 {
@@ -303,7 +303,7 @@ fn deletion_can_be_switched_off() {
 }
 
 #[test]
-fn a_topic_that_is_made_again_has_another_id_and_starts_empty() {
+fn a_recreated_topic_has_a_new_id_and_starts_empty() {
     let fixture = Fixture::new();
     fixture.create_topic("a", 1, &[]);
     let first = fixture.image().topic("a").unwrap().id;
@@ -327,7 +327,7 @@ fn grow(fixture: &Fixture, version: i16, topics: Vec<CreatePartitionsTopic>) -> 
 }
 
 #[test]
-fn a_topic_grows_in_every_version_and_keeps_what_it_has() {
+fn create_partitions_keeps_existing_records_in_every_version() {
     let fixture = Fixture::new();
     fixture.create_topic("a", 1, &[]);
     fixture.append("a", 0, &[1, 2], BatchOptions::default());
@@ -342,7 +342,7 @@ fn a_topic_grows_in_every_version_and_keeps_what_it_has() {
 }
 
 #[test]
-fn each_topic_that_cannot_grow_says_why() {
+fn each_invalid_create_partitions_topic_gets_its_own_error() {
     let fixture = Fixture::new();
     fixture.add_broker(2, false);
     for name in ["same", "less", "minus", "few", "none", "nobody", "twice", "wide", "fine", "double", "huge"]
@@ -385,7 +385,7 @@ fn each_topic_that_cannot_grow_says_why() {
 }
 
 #[test]
-fn the_topics_of_a_request_share_one_limit() {
+fn the_topics_of_a_request_share_one_partition_limit() {
     let fixture = Fixture::new();
     for name in ["a", "b"] {
         fixture.create_topic(name, 1, &[]);
@@ -398,7 +398,7 @@ fn the_topics_of_a_request_share_one_limit() {
 }
 
 #[test]
-fn validation_of_more_partitions_adds_none() {
+fn validate_only_adds_no_partitions() {
     let fixture = Fixture::new();
     fixture.create_topic("a", 1, &[]);
     let topics = vec![more("a", 3, None)];

@@ -1,4 +1,4 @@
-//! Transactions as clients live through them: with a broker that coordinates them itself.
+//! Transactions end to end, on a broker that is both the transaction coordinator and the partition leader.
 
 use std::sync::Arc;
 
@@ -36,10 +36,10 @@ const ID: &str = "t";
 const TIMEOUT_MS: i32 = 10_000;
 const NONE: ErrorCode = ErrorCode::None;
 
-/// What may write under the id.
+/// The producer id and epoch.
 type Producer = (i64, i16);
 
-/// A client that begins as clients do: it looks for its coordinator, and takes over its id.
+/// Initializes a transactional producer as clients do, with `FindCoordinator` and `InitProducerId`.
 pub(super) fn begin(fixture: &Fixture) -> Producer {
     begin_as(fixture, ID)
 }
@@ -101,7 +101,7 @@ pub(super) fn end_as(fixture: &Fixture, name: &str, producer: Producer, committe
     code(answer.error_code)
 }
 
-/// Sends one record, the producer's next one, to a partition.
+/// Produces one transactional record with the given sequence number.
 fn write(fixture: &Fixture, (id, epoch): Producer, partition: i32, sequence: i32) -> ErrorCode {
     outcomes(&produce(fixture, 11, &[(partition, batch(id, epoch, sequence))]), 11)[0].0
 }
@@ -130,24 +130,29 @@ fn fixture() -> Fixture {
 }
 
 #[test]
-fn a_transaction_ends_in_all_of_its_partitions() {
+fn a_transaction_commits_in_all_of_its_partitions() {
     let fixture = fixture();
     let producer = begin(&fixture);
-    assert_eq!(write(&fixture, producer, 0, 0), ErrorCode::TransactionAbortable, "it is not added");
+    assert_eq!(
+        write(&fixture, producer, 0, 0),
+        ErrorCode::TransactionAbortable,
+        "the partition is not added yet"
+    );
     assert_eq!(add(&fixture, producer, &[0, 1]), [NONE, NONE]);
     assert_eq!([0, 1].map(|partition| write(&fixture, producer, partition, 0)), [NONE, NONE]);
     assert_eq!((ends(&fixture, 0), ends(&fixture, 1), &*state(&fixture)), ((0, 1), (0, 1), "Ongoing"));
     assert_eq!(end(&fixture, producer, true), NONE);
     assert_eq!((ends(&fixture, 0), ends(&fixture, 1), &*state(&fixture)), ((2, 2), (2, 2), "CompleteCommit"));
-    assert_eq!(end(&fixture, producer, true), NONE, "its answer may have been lost");
-    // What comes late opens no transaction that nobody would end.
+    assert_eq!(end(&fixture, producer, true), NONE, "a retry succeeds");
+    // A late batch must not open a hanging transaction.
     assert_eq!(write(&fixture, producer, 0, 1), ErrorCode::TransactionAbortable);
     assert_eq!(ends(&fixture, 0), (2, 2));
 }
 
-/// The decision is committed while the partitions take up the image, and its marker is for one that is not open yet.
+/// The decision commits while the apply thread updates the partitions, and its marker goes to a partition that is not
+/// open yet.
 #[test]
-fn a_transaction_ends_whose_decision_is_committed_by_a_smaller_isr() {
+fn a_transaction_completes_if_an_isr_shrink_commits_its_decision() {
     without_deadlock(|| {
         let (fixture, topic, index, both) = (fixture(), TopicId(9), PartitionIndex(0), [1, 2].map(NodeId));
         fixture.add_broker(2, false);
@@ -173,7 +178,7 @@ fn a_transaction_ends_whose_decision_is_committed_by_a_smaller_isr() {
 }
 
 #[test]
-fn partitions_that_do_not_exist_are_not_added() {
+fn unknown_partitions_are_not_added() {
     let fixture = fixture();
     let producer = begin(&fixture);
     let unknown = ErrorCode::UnknownTopicOrPartition;
@@ -182,7 +187,7 @@ fn partitions_that_do_not_exist_are_not_added() {
 }
 
 #[test]
-fn no_transaction_reaches_the_log_of_its_coordinator() {
+fn the_transaction_log_cannot_be_added_to_a_transaction() {
     let fixture = fixture();
     let (producer_id, producer_epoch) = begin(&fixture);
     let topics = vec![AddPartitionsToTxnTopic { name: TRANSACTIONS_TOPIC.to_owned(), partitions: vec![0] }];
@@ -203,13 +208,13 @@ fn no_transaction_reaches_the_log_of_its_coordinator() {
 }
 
 #[test]
-fn a_producer_that_is_replaced_writes_no_more() {
+fn a_replaced_producer_is_fenced() {
     let fixture = fixture();
     let older = begin(&fixture);
     assert_eq!(add(&fixture, older, &[0]), [NONE]);
     assert_eq!(write(&fixture, older, 0, 0), NONE);
     let newer = begin(&fixture);
-    // Once for the abort of what was open, and once for the newer one.
+    // One epoch bump aborts the open transaction, and one is for the new producer.
     assert_eq!(newer, (older.0, older.1 + 2));
     assert_eq!(ends(&fixture, 0), (2, 2));
     assert_eq!(write(&fixture, older, 0, 1), ErrorCode::InvalidProducerEpoch);
@@ -217,7 +222,7 @@ fn a_producer_that_is_replaced_writes_no_more() {
 }
 
 #[test]
-fn a_transaction_whose_time_is_up_is_aborted() {
+fn a_transaction_is_aborted_at_its_timeout() {
     let fixture = fixture();
     let producer = begin(&fixture);
     add(&fixture, producer, &[0]);
@@ -229,9 +234,9 @@ fn a_transaction_whose_time_is_up_is_aborted() {
     assert_eq!(end(&fixture, producer, true), ErrorCode::ProducerFenced);
 }
 
-/// Point 13 of the design. The markers of an end that was decided are placed by the next coordinator, too.
+/// A coordinator change loses no open transaction. The next coordinator also writes the markers of a decided one.
 #[test]
-fn a_transaction_goes_on_with_the_next_process() {
+fn an_open_transaction_survives_a_restart() {
     let fixture = fixture();
     let producer = begin(&fixture);
     add(&fixture, producer, &[0, 1]);
@@ -244,9 +249,8 @@ fn a_transaction_goes_on_with_the_next_process() {
     assert_eq!((ends(&fixture, 0), ends(&fixture, 1)), ((3, 3), (2, 2)));
 }
 
-/// Point 14 of the design.
 #[test]
-fn a_deleted_topic_holds_up_no_commit() {
+fn a_deleted_topic_does_not_block_a_commit() {
     let fixture = fixture();
     fixture.create_topic("b", 1, &[]);
     let producer = begin(&fixture);
@@ -268,9 +272,9 @@ fn a_deleted_topic_holds_up_no_commit() {
     assert_eq!(state(&fixture), "CompleteCommit");
 }
 
-/// Point 1 of the design: the client has given up connection 1, and gone on over connection 2.
+/// The client has abandoned its old connection and continued on a newer one (KAFKA-17754).
 #[test]
-fn an_end_that_was_held_up_ends_no_later_transaction() {
+fn a_delayed_end_txn_does_not_end_a_later_transaction() {
     let fixture = fixture();
     let producer = begin(&fixture);
     add(&fixture, producer, &[0]);
@@ -280,7 +284,7 @@ fn an_end_that_was_held_up_ends_no_later_transaction() {
     assert_eq!(state(&held_up), "Ongoing");
 }
 
-/// Notes which connections are to end.
+/// Records the connections that the broker closes.
 #[derive(Default)]
 struct Ended(Mutex<Vec<ConnectionId>>);
 
@@ -292,9 +296,9 @@ impl Connections for Ended {
     fn resume(&self, _connection: ConnectionId) {}
 }
 
-/// Whatever the producer waits for, it looks around then.
+/// The disconnect makes the producer refresh its metadata, regardless of which response it is waiting for.
 #[test]
-fn the_connection_of_a_producer_ends_with_its_time_and_with_its_coordinator() {
+fn a_producer_is_disconnected_on_transaction_timeout_and_on_coordinator_loss() {
     let fixture = fixture();
     let ended = Arc::new(Ended::default());
     fixture.broker.cluster.set_connections(Arc::clone(&ended) as Arc<dyn Connections>);
@@ -332,7 +336,7 @@ fn commit_offset_of(fixture: &Fixture, group_id: &str, producer: Producer, offse
     code(answer.topics[0].partitions[0].error_code)
 }
 
-/// The committed offset, or why there is none to be told.
+/// The stable committed offset, or the partition's error code.
 fn committed(fixture: &Fixture) -> Result<i64, ErrorCode> {
     let request = OffsetFetchRequest {
         groups: vec![OffsetFetchRequestGroup {
@@ -352,7 +356,7 @@ fn committed(fixture: &Fixture) -> Result<i64, ErrorCode> {
     if found.error_code == 0 { Ok(found.committed_offset) } else { Err(code(found.error_code)) }
 }
 
-/// Points 21, 28 and 38 of the design.
+/// A transaction may consist of offsets alone. They are unstable until its marker, and a late commit is rejected.
 #[test]
 fn offsets_are_committed_with_their_transaction() {
     let fixture = fixture();
@@ -362,7 +366,11 @@ fn offsets_are_committed_with_their_transaction() {
     };
     let _: FindCoordinatorResponse = fixture.call(6, &find);
     let producer = begin(&fixture);
-    assert_eq!(commit_offset(&fixture, producer, 5), ErrorCode::InvalidTxnState, "the group is not added");
+    assert_eq!(
+        commit_offset(&fixture, producer, 5),
+        ErrorCode::InvalidTxnState,
+        "the group is not added yet"
+    );
     assert_eq!(commit_offset_of(&fixture, "", producer, 5), ErrorCode::InvalidGroupId);
     for (offset, commits, expected) in [(5, true, 5), (9, false, 5), (7, true, 7)] {
         let request = AddOffsetsToTxnRequest {
@@ -377,7 +385,11 @@ fn offsets_are_committed_with_their_transaction() {
         assert_eq!(committed(&fixture), Err(ErrorCode::UnstableOffsetCommit));
         assert_eq!(end(&fixture, producer, commits), NONE);
         assert_eq!(committed(&fixture), Ok(expected));
-        assert_eq!(commit_offset(&fixture, producer, 11), ErrorCode::InvalidTxnState, "it comes late");
+        assert_eq!(
+            commit_offset(&fixture, producer, 11),
+            ErrorCode::InvalidTxnState,
+            "the transaction has ended"
+        );
     }
     let fixture = fixture.restart();
     fixture.pass(1);
@@ -385,7 +397,7 @@ fn offsets_are_committed_with_their_transaction() {
 }
 
 #[test]
-fn ids_are_listed_by_what_is_asked_for() {
+fn list_transactions_applies_its_filters() {
     let fixture = fixture();
     let list = |request: ListTransactionsRequest| -> ListTransactionsResponse { fixture.call(2, &request) };
     assert_eq!(list(ListTransactionsRequest::default()).transaction_states, []);
@@ -409,7 +421,7 @@ fn ids_are_listed_by_what_is_asked_for() {
 }
 
 #[test]
-fn the_log_of_ids_is_made_as_kafka_makes_it() {
+fn the_transaction_log_is_created_with_kafkas_defaults() {
     let fixture = fixture();
     begin(&fixture);
     assert_eq!(fixture.image().topic(TRANSACTIONS_TOPIC).unwrap().partitions().count(), 50);
@@ -417,9 +429,9 @@ fn the_log_of_ids_is_made_as_kafka_makes_it() {
     assert_eq!(config.cleanup_policy, chronik_log::CleanupPolicy::COMPACT);
 }
 
-/// KIP-890: partitions are added by writing to them, and each end raises the epoch.
+/// KIP-890: producing adds a partition to the transaction, and each `EndTxn` bumps the epoch.
 #[test]
-fn producers_may_leave_it_to_partitions_to_join_their_transactions() {
+fn with_transaction_version_2_a_produce_adds_its_partitions() {
     let fixture = fixture();
     let producer = begin(&fixture);
     let mut epoch = producer.1;
@@ -440,7 +452,7 @@ fn producers_may_leave_it_to_partitions_to_join_their_transactions() {
 }
 
 #[test]
-fn an_old_epoch_is_refused_as_such_in_a_partition_that_was_never_added() {
+fn an_old_epoch_gets_invalid_producer_epoch_in_a_partition_that_was_never_added() {
     let fixture = fixture();
     let (id, epoch) = begin(&fixture);
     begin(&fixture);
@@ -451,7 +463,7 @@ fn an_old_epoch_is_refused_as_such_in_a_partition_that_was_never_added() {
 }
 
 #[test]
-fn a_change_of_the_level_leaves_an_open_transaction_as_it_began() {
+fn a_transaction_version_change_does_not_affect_open_transactions() {
     let fixture = fixture();
     apply(&fixture, vec![SetFormatVersion::new(3).into()]);
     let set_level =
@@ -464,7 +476,7 @@ fn a_change_of_the_level_leaves_an_open_transaction_as_it_began() {
     assert_eq!(write_adding(1), NONE);
     let ended: EndTxnResponse = fixture.call(5, &end_request((id, epoch), true));
     assert_eq!((code(ended.error_code), ended.producer_epoch), (NONE, epoch + 1));
-    // The producer of the first protocol keeps its epoch over the change back.
+    // A version 1 producer keeps its epoch when the level is raised again.
     let producer = (id, epoch + 1);
     for sequence in 0..2 {
         assert_eq!(add(&fixture, producer, &[0]), [NONE]);
@@ -485,7 +497,7 @@ fn a_restarted_coordinator_fences_without_waiting_for_a_timeout() {
     assert_eq!((begin(&fixture), ends(&fixture, 0)), ((older.0, older.1 + 2), (2, 2)));
 }
 
-/// With the broker's own coordinators as witnesses, and the default `transaction.max.timeout.ms` of 15 minutes.
+/// Uses the broker's real coordinators, and the default `transaction.max.timeout.ms` of 15 minutes.
 #[test]
 fn a_broker_aborts_a_transaction_that_its_coordinators_do_not_know() {
     let fixture = fixture();

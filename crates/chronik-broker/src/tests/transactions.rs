@@ -1,4 +1,4 @@
-//! Transactions in the partitions that a broker leads: who may begin one, how it ends, and what readers see of it.
+//! Transactions at the partition leader: verification, markers, `read_committed` fetches and hanging transactions.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::clock::Clock as _;
 use crate::transactions::admission::{Coordinators, VerificationCallback, VerificationRequest};
 use crate::transactions::hanging::{ActiveProducers, ActiveProducersCallback, HangingTransactions};
 
-/// Coordinators that answer when they are told to.
+/// Mock coordinators that hold verification requests until a test responds to them.
 #[derive(Default)]
 struct Asked(Mutex<Vec<(VerificationRequest, VerificationCallback)>>);
 
@@ -32,7 +32,7 @@ impl Coordinators for Asked {
 }
 
 impl Asked {
-    /// Answers the oldest question about each of its partitions.
+    /// Responds to the oldest request with `code` for each of its partitions, and returns the request.
     fn answer(&self, fixture: &Fixture, code: ErrorCode) -> VerificationRequest {
         let (question, told) = self.0.lock().remove(0);
         told(fixture.clock.now(), question.partitions.iter().map(|_| code).collect());
@@ -64,7 +64,7 @@ pub(super) fn batch(producer: i64, epoch: i16, sequence: i32) -> BytesMut {
     builder.finish().unwrap()
 }
 
-/// Batches of the transactional id `t` to partitions of `a`.
+/// Produces batches with the transactional id `t` to partitions of `a`.
 pub(super) fn produce(fixture: &Fixture, version: i16, parts: &[(i32, BytesMut)]) -> Pending {
     let parts: Vec<(&str, i32, &[u8])> =
         parts.iter().map(|(index, records)| ("a", *index, &records[..])).collect();
@@ -78,7 +78,7 @@ pub(super) fn produce(fixture: &Fixture, version: i16, parts: &[(i32, BytesMut)]
     fixture.send(version, &request)
 }
 
-/// The error and the offset of each partition in the answer.
+/// The error code and base offset of each partition in the response.
 pub(super) fn outcomes(pending: &Pending, version: i16) -> Vec<(ErrorCode, i64)> {
     let answer: ProduceResponse = response(pending, version);
     let partitions = answer.responses.iter().flat_map(|topic| &topic.partition_responses);
@@ -114,9 +114,9 @@ fn end(
 
 const NONE: ErrorCode = ErrorCode::None;
 
-/// The coordinator is asked once for all partitions of a request, and what its producer sends meanwhile waits behind.
+/// One verification covers all partitions of a request. The producer's later batches queue behind it.
 #[test]
-fn a_transaction_begins_once_its_coordinator_has_agreed() {
+fn a_transactions_first_batch_is_appended_after_verification() {
     let (fixture, asked) = fixture();
     let first = produce(&fixture, 11, &[(0, batch(7, 0, 0)), (1, batch(7, 0, 0))]);
     let second = produce(&fixture, 11, &[(0, batch(7, 0, 1))]);
@@ -126,22 +126,22 @@ fn a_transaction_begins_once_its_coordinator_has_agreed() {
     assert_eq!((&*question.transactional_id, partitions, question.adds), ("t", vec![0, 1], false));
     assert_eq!(outcomes(&first, 11), [(NONE, 0), (NONE, 0)]);
     assert_eq!(outcomes(&second, 11), [(NONE, 1)]);
-    // Within the transaction nobody is asked.
+    // Later batches of the transaction need no verification.
     assert_eq!(outcomes(&produce(&fixture, 11, &[(0, batch(7, 0, 2))]), 11), [(NONE, 2)]);
     assert_eq!(asked.count(), 0);
     assert_eq!(end(&fixture, 7, 0, true, &[0, 1, 5]), [NONE, NONE, ErrorCode::UnknownTopicOrPartition]);
     let next = produce(&fixture, 11, &[(0, batch(7, 0, 3))]);
-    assert_eq!(asked.count(), 1, "the next transaction is another matter");
+    assert_eq!(asked.count(), 1, "the next transaction is verified again");
     asked.answer(&fixture, ErrorCode::TransactionAbortable);
     assert_eq!(outcomes(&next, 11), [(ErrorCode::TransactionAbortable, -1)]);
-    // What comes twice is answered from memory, whatever has become of its transaction.
+    // A duplicate gets its cached result, regardless of its transaction's outcome.
     assert_eq!(outcomes(&produce(&fixture, 11, &[(0, batch(7, 0, 2))]), 11), [(NONE, 2)]);
     assert_eq!(asked.count(), 0);
 }
 
-/// Point 25 of the design: each version has its own words, also for requests that share a question.
+/// Each request gets the error code of its own version, even if several share one verification.
 #[test]
-fn whoever_is_refused_hears_it_in_the_words_of_his_version() {
+fn verification_errors_are_mapped_for_each_produce_version() {
     use ErrorCode::{
         ConcurrentTransactions, CoordinatorLoadInProgress, CoordinatorNotAvailable, InvalidProducerEpoch,
         InvalidProducerIdMapping, InvalidTxnState, NetworkException, NotCoordinator, NotEnoughReplicas,
@@ -178,9 +178,10 @@ fn a_broker_with_a_full_disk_returns_a_retriable_error_if_verification_fails() {
     assert_eq!(outcomes(&pending, 10)[0].0, ErrorCode::NotEnoughReplicas);
 }
 
-/// Point 27 of the design: a client that begins its next transaction at once is not sent away, which takes longer.
+/// The broker retries for a client that starts its next transaction immediately, because the client's own retry would
+/// take longer.
 #[test]
-fn a_coordinator_that_is_still_busy_is_asked_again() {
+fn verification_is_retried_on_concurrent_transactions() {
     let (fixture, asked) = fixture();
     let waiting = produce(&fixture, 12, &[(0, batch(7, 1, 0))]);
     for _ in 0..3 {
@@ -198,9 +199,10 @@ fn a_coordinator_that_is_still_busy_is_asked_again() {
     assert_eq!(outcomes(&waiting, 12), [(ErrorCode::ConcurrentTransactions, -1)]);
 }
 
-/// The same where the coordinator answers only when the transaction before has ended: its marker is what comes in between.
+/// As above, but the coordinator responds only after the previous transaction has ended, so that transaction's marker
+/// arrives during the verification.
 #[test]
-fn the_marker_before_does_not_turn_the_next_transaction_away() {
+fn the_previous_transactions_marker_does_not_fail_the_next_verification() {
     let (fixture, asked) = fixture();
     let first = produce(&fixture, 12, &[(0, batch(7, 1, 0))]);
     asked.answer(&fixture, NONE);
@@ -209,13 +211,13 @@ fn the_marker_before_does_not_turn_the_next_transaction_away() {
     let behind = produce(&fixture, 12, &[(0, batch(7, 2, 1))]);
     assert_eq!(end(&fixture, 7, 2, true, &[0]), [NONE]);
     assert_eq!(asked.answer(&fixture, NONE).partitions.len(), 2);
-    // The marker may have been the one of this transaction, so the coordinator has the last word.
+    // The marker could have ended this transaction, so the partition is verified again.
     let again = asked.answer(&fixture, NONE);
     let partitions: Vec<i32> = again.partitions.iter().map(|asked| asked.partition.get()).collect();
     assert_eq!((partitions, again.adds), (vec![0], true));
     assert_eq!(outcomes(&next, 12), [(NONE, 2), (NONE, 0)]);
     assert_eq!((outcomes(&behind, 12), asked.count()), (vec![(NONE, 3)], 0));
-    // Where markers keep coming the client is told.
+    // If markers keep arriving, the client gets a retriable error.
     assert_eq!(end(&fixture, 7, 3, true, &[0]), [NONE]);
     let late = produce(&fixture, 12, &[(0, batch(7, 3, 0))]);
     for _ in 0..2 {
@@ -226,14 +228,14 @@ fn the_marker_before_does_not_turn_the_next_transaction_away() {
 }
 
 #[test]
-fn a_request_holds_transactions_of_one_producer() {
+fn a_request_may_have_transactional_batches_of_only_one_producer() {
     let (fixture, asked) = fixture();
     let mixed = produce(&fixture, 11, &[(0, batch(7, 0, 0)), (1, batch(8, 0, 0))]);
     assert_eq!(outcomes(&mixed, 11), [(ErrorCode::InvalidProducerIdMapping, -1); 2]);
     let nameless = ProduceRequest { transactional_id: None, ..request(-1, &[("a", 0, &batch(7, 0, 0))]) };
     let refused = outcomes(&fixture.send(11, &nameless), 11);
     assert_eq!(refused, [(ErrorCode::TransactionalIdAuthorizationFailed, -1)]);
-    // Epochs follow each other where a transaction was ended by its timeout: what comes behind has a question of its own.
+    // After a transaction timeout, batches of two epochs can be queued. The later epoch gets its own verification.
     let old = produce(&fixture, 11, &[(0, batch(7, 0, 0))]);
     let new = produce(&fixture, 11, &[(0, batch(7, 1, 0))]);
     assert_eq!(asked.answer(&fixture, ErrorCode::ProducerFenced).producer.epoch, ProducerEpoch(0));
@@ -277,9 +279,10 @@ fn fetched(pending: &Pending) -> (i64, Option<Vec<(i64, i64)>>, bool) {
     (found.last_stable_offset, aborted, found.records.as_ref().is_some_and(|records| !records.is_empty()))
 }
 
-/// Points 30, 33, 34 and 36 of the design.
+/// A `read_committed` fetch returns nothing at or beyond the last stable offset, and waits if there is nothing below
+/// it. It lists exactly the aborted transactions that overlap the returned records.
 #[test]
-fn readers_of_decided_records_wait_for_the_marker() {
+fn read_committed_fetches_wait_for_the_marker() {
     let (fixture, _) = fixture();
     let plain = || fixture.append("a", 0, &[1_000_000], BatchOptions::default());
     let of = |producer| BatchOptions {
@@ -293,22 +296,27 @@ fn readers_of_decided_records_wait_for_the_marker() {
     fixture.append("a", 0, &[1_000_000], of(7));
     fixture.append("a", 0, &[1_000_000], of(8));
     assert_eq!(fetched(&fetch(&fixture, 1, 0)), (1, Some(vec![]), true));
-    assert_eq!(fetched(&fetch(&fixture, 0, 1)), (1, None, true), "others read all that is committed");
+    assert_eq!(
+        fetched(&fetch(&fixture, 0, 1)),
+        (1, None, true),
+        "`read_uncommitted` reads to the high watermark"
+    );
     let waiting = fetch(&fixture, 1, 1);
     plain();
     assert_eq!(end(&fixture, 8, 0, false, &[0]), [NONE]);
     plain();
-    assert!(waiting.lock().is_none(), "the first transaction is open still");
+    assert!(waiting.lock().is_none(), "the first transaction is still open");
     assert_eq!(end(&fixture, 7, 0, true, &[0]), [NONE]);
     assert_eq!(fetched(&waiting), (7, Some(vec![(8, 2)]), true));
-    // Whoever begins behind the marker is told nothing of the transaction: it would pass over what the producer commits next.
+    // A fetch after the marker must not list the aborted transaction. The consumer would skip the producer's next
+    // committed records.
     assert_eq!(fetched(&fetch(&fixture, 1, 5)), (7, Some(vec![]), true));
-    // At the end it waits like everybody else.
+    // At the log end, the fetch waits as usual.
     let waiting = fetch(&fixture, 1, 7);
     assert!(waiting.lock().is_none());
     plain();
     assert_eq!(fetched(&waiting), (8, Some(vec![]), true));
-    // Deleted records hold nobody back.
+    // With an open transaction's first record deleted, the last stable offset is the log start offset.
     fixture.append("a", 0, &[1_000_000], of(9));
     plain();
     fixture.partition("a", 0).log().delete_records(chronik_types::Offset(9)).unwrap();
@@ -317,9 +325,9 @@ fn readers_of_decided_records_wait_for_the_marker() {
     assert_eq!(fetched(&waiting), (9, Some(vec![]), false));
 }
 
-/// Point 42 of the design: what Kafka's Admin builds an abort from.
+/// Kafka's `Admin` builds its abort request from these fields (KIP-664).
 #[test]
-fn an_open_transaction_can_be_aborted_by_what_is_told_of_it() {
+fn an_open_transaction_can_be_aborted_with_the_values_from_describe_producers() {
     let (fixture, _) = fixture();
     let options = BatchOptions {
         producer_id: ProducerId(7),
@@ -341,7 +349,7 @@ fn an_open_transaction_can_be_aborted_by_what_is_told_of_it() {
     assert_eq!(fixture.partition("a", 0).last_stable_offset(), fixture.partition("a", 0).high_watermark());
 }
 
-/// The coordinators of a cluster that know these producers, or that cannot be asked.
+/// Mock coordinators that report these active producers. `None` means that they are unreachable.
 struct Knowing(Mutex<Option<BTreeSet<ProducerId>>>);
 
 impl ActiveProducers for Knowing {
@@ -354,9 +362,9 @@ impl ActiveProducers for Knowing {
     }
 }
 
-/// Point 43 of the design: an unclean election may lose a marker.
+/// An unclean election may lose a marker.
 #[test]
-fn what_no_coordinator_knows_is_aborted_in_the_end() {
+fn a_transaction_unknown_to_all_coordinators_is_eventually_aborted() {
     let (fixture, _) = fixture();
     let knowing = Arc::new(Knowing(Mutex::new(None)));
     let active_producers = Arc::clone(&knowing) as Arc<dyn ActiveProducers>;
@@ -380,11 +388,11 @@ fn what_no_coordinator_knows_is_aborted_in_the_end() {
     fixture.pass(600_000);
     assert_eq!(open(), [7, 8], "a coordinator may still be about to end them");
     fixture.pass(60_000);
-    assert_eq!(open(), [7, 8], "not all coordinators could be asked");
+    assert_eq!(open(), [7, 8], "some coordinators were unreachable");
     for known in [&[8][..], &[7, 8], &[8]] {
         *knowing.0.lock() = Some(known.iter().copied().map(ProducerId).collect());
         fixture.pass(60_000);
-        assert_eq!(open(), [7, 8], "a coordinator that has just returned may know of it at the next look");
+        assert_eq!(open(), [7, 8], "a coordinator that has just returned may report it at the next check");
     }
     fixture.pass(60_000);
     assert_eq!(open(), [8]);

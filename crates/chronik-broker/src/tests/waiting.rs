@@ -1,4 +1,4 @@
-//! Requests whose proposals take their time.
+//! Admin requests that wait for slow metadata proposals.
 
 use std::sync::Arc;
 
@@ -26,23 +26,23 @@ fn request(names: &[&str], timeout_ms: i32) -> CreateTopicsRequest {
 }
 
 #[test]
-fn the_answer_waits_until_all_proposals_are_applied() {
+fn the_response_waits_until_all_proposals_are_applied() {
     let fixture = Fixture::new();
     let idle_count = fixture.timer_count();
     fixture.metadata.hold();
     let pending = fixture.send(7, &request(&["a", "b"], 1_000));
     fixture.pass(999);
     assert!(pending.lock().is_none());
-    assert_eq!(fixture.metadata.release(), 2, "each topic is a proposal of its own");
+    assert_eq!(fixture.metadata.release(), 2, "each topic has its own proposal");
     let answered: CreateTopicsResponse = response(&pending, 7);
     assert!(answered.topics.iter().all(|result| result.error_code == 0 && result.topic_id != TopicId::ZERO));
     assert_eq!(fixture.timer_count(), idle_count);
     fixture.pass(10);
-    assert!(pending.lock().is_none(), "answered once");
+    assert!(pending.lock().is_none(), "the timeout sends no second response");
 }
 
 #[test]
-fn what_is_not_done_in_time_is_told_and_goes_on() {
+fn a_proposal_that_times_out_returns_request_timed_out_and_is_still_applied() {
     let fixture = Fixture::new();
     fixture.create_topic("old", 1, &[]);
     fixture.metadata.hold();
@@ -66,13 +66,13 @@ fn what_is_not_done_in_time_is_told_and_goes_on() {
     assert_eq!(code(error("old")), ErrorCode::RequestTimedOut);
     assert_eq!(code(error("missing")), ErrorCode::UnknownTopicOrPartition);
     fixture.metadata.release();
-    assert!(fixture.image().topic("a").is_some(), "the proposal went on");
+    assert!(fixture.image().topic("a").is_some(), "the proposal was still applied");
     assert!(fixture.image().topic("old").is_none());
 }
 
-/// As on Kafka, whose controller drops what it has not begun by then.
+/// Matches Kafka, whose controller drops operations that it has not started by the deadline.
 #[test]
-fn what_cannot_be_begun_in_time_is_not_done() {
+fn a_request_with_a_non_positive_timeout_changes_nothing() {
     let fixture = Fixture::new();
     fixture.create_topic("old", 1, &[]);
     let before = fixture.image();
@@ -96,9 +96,9 @@ fn what_cannot_be_begun_in_time_is_not_done() {
     assert!(answered.topics.is_empty());
 }
 
-/// The image that a request is planned on may come late, as where the cluster has no leader for a while.
+/// The image for planning a request may arrive late, for example while the quorum has no leader.
 #[test]
-fn what_could_not_be_planned_in_time_is_not_done() {
+fn a_request_that_times_out_before_planning_changes_nothing() {
     let fixture = Fixture::new();
     fixture.create_topic("old", 1, &[]);
     let before = fixture.image();
@@ -119,7 +119,7 @@ fn what_could_not_be_planned_in_time_is_not_done() {
 }
 
 #[test]
-fn one_of_two_that_make_the_same_topic_is_refused() {
+fn the_second_of_two_concurrent_creations_gets_topic_already_exists() {
     let fixture = Fixture::new();
     fixture.metadata.hold();
     let first = fixture.send(7, &request(&["a"], 1_000));
@@ -134,7 +134,7 @@ fn one_of_two_that_make_the_same_topic_is_refused() {
 }
 
 #[test]
-fn a_client_that_goes_takes_its_wait_along() {
+fn a_disconnect_cancels_the_clients_waiting_request() {
     let fixture = Fixture::new();
     let idle_count = fixture.timer_count();
     fixture.metadata.hold();
@@ -146,7 +146,7 @@ fn a_client_that_goes_takes_its_wait_along() {
     assert_eq!(Arc::strong_count(&pending), pending_count - 1, "the responder is dropped");
     fixture.metadata.release();
     assert!(pending.lock().is_none());
-    // A request that arrives after the end waits for nothing.
+    // A request that is handled after the disconnect arms no timer.
     fixture.metadata.hold();
     fixture.send(7, &request(&["b"], 1_000));
     assert_eq!(fixture.timer_count(), idle_count);

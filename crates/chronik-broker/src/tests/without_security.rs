@@ -1,4 +1,4 @@
-//! What is asked of ACLs, quotas and credentials, of which there are none.
+//! The ACL, quota and credential APIs on a broker without security settings.
 
 use chronik_protocol::messages::create_acls_request::AclCreation;
 use chronik_protocol::messages::delete_acls_request::DeleteAclsFilter;
@@ -14,7 +14,7 @@ use chronik_types::ErrorCode;
 use super::{Fixture, code};
 
 #[test]
-fn acls_are_disabled() {
+fn acl_requests_get_security_disabled() {
     let fixture = Fixture::new();
     for version in 1..=3 {
         let described: DescribeAclsResponse = fixture.call(version, &DescribeAclsRequest::default());
@@ -33,7 +33,7 @@ fn acls_are_disabled() {
 }
 
 #[test]
-fn nobody_has_a_quota() {
+fn describe_client_quotas_validates_its_filters_and_returns_no_entries() {
     let fixture = Fixture::new();
     let filter = |entity_type: &str, match_type: i8, name: Option<&str>| ComponentData {
         entity_type: entity_type.to_owned(),
@@ -65,7 +65,7 @@ fn nobody_has_a_quota() {
 }
 
 #[test]
-fn nobody_has_credentials() {
+fn describe_user_scram_credentials_returns_no_users() {
     let fixture = Fixture::new();
     let ask = |names: Option<&[&str]>| -> Vec<(String, ErrorCode)> {
         let user = |name: &&str| UserName { name: (*name).to_owned() };

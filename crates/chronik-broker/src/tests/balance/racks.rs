@@ -1,4 +1,4 @@
-//! Racks that are set on a running cluster.
+//! Rebalancing after racks are set on a running cluster.
 
 use chronik_metadata::{RegisterBroker, UnfenceBroker};
 
@@ -63,7 +63,7 @@ fn replicas_are_spread_when_the_last_node_gets_its_rack() {
 }
 
 #[test]
-fn a_rack_change_keeps_an_operators_placement_if_no_partition_can_spread() {
+fn a_rack_change_keeps_a_manual_assignment_if_no_partition_can_spread() {
     let fixture = four_nodes();
     reassign(&fixture, "pairs", Some(&[3, 4]));
     live(&fixture, 5_000, true);
