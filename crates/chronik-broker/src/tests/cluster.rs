@@ -125,8 +125,8 @@ fn a_produce_to_the_wrong_broker_returns_the_current_leader() {
         let response: ProduceResponse = fixture.call(version, &request);
         let partition = &response.responses[0].partition_responses[0];
         assert_eq!(code(partition.error_code), ErrorCode::NotLeaderOrFollower);
-        let told = (version >= 10).then_some(2);
-        assert_eq!(Some(partition.current_leader.leader_id).filter(|leader| *leader >= 0), told);
+        let returned = (version >= 10).then_some(2);
+        assert_eq!(Some(partition.current_leader.leader_id).filter(|leader| *leader >= 0), returned);
         let endpoints: Vec<(i32, &str)> =
             response.node_endpoints.iter().map(|node| (node.node_id, node.host.as_str())).collect();
         assert_eq!(endpoints, if version >= 10 { vec![(2, "host-2")] } else { Vec::new() });
@@ -137,31 +137,36 @@ fn a_produce_to_the_wrong_broker_returns_the_current_leader() {
 fn a_client_gets_the_addresses_of_its_listener_and_only_brokers_that_have_it() {
     let external =
         ExternalEndpoint { listener: "EXTERNAL".to_owned(), host: Some("outside".to_owned()), port: 1_234 };
-    let untold = ExternalEndpoint { listener: "UNADVERTISED".to_owned(), host: None, port: 5_678 };
-    let external_endpoints = vec![external, untold];
+    let unadvertised = ExternalEndpoint { listener: "UNADVERTISED".to_owned(), host: None, port: 5_678 };
+    let external_endpoints = vec![external, unadvertised];
     let mut fixture = Fixture::with_config(BrokerConfig { external_endpoints, ..BrokerConfig::default() });
     fixture.add_broker(2, false);
-    let told = |fixture: &Fixture| -> Vec<(i32, String, i32)> {
+    let returned = |fixture: &Fixture| -> Vec<(i32, String, i32)> {
         let response: DescribeClusterResponse = fixture.call(2, &DescribeClusterRequest::default());
         response.brokers.into_iter().map(|broker| (broker.broker_id, broker.host, broker.port)).collect()
     };
     let inside = [(1, "127.0.0.1".to_owned(), 9092), (2, "host-2".to_owned(), 9092)];
-    assert_eq!(told(&fixture), inside);
-    let by_default = connection(9);
-    let outside = Connection::new(by_default.id, by_default.local, by_default.peer);
+    assert_eq!(returned(&fixture), inside);
+    let default_connection = connection(9);
+    let outside = Connection::new(default_connection.id, default_connection.local, default_connection.peer);
     fixture.connection = Arc::new(outside.by_listener(Some("EXTERNAL".into())));
-    assert_eq!(told(&fixture), [(NODE.get(), "outside".to_owned(), 1_234)], "broker 2 has no such listener");
-    let dialled = Connection::new(by_default.id, "10.0.0.1:77".parse().unwrap(), by_default.peer);
+    assert_eq!(
+        returned(&fixture),
+        [(NODE.get(), "outside".to_owned(), 1_234)],
+        "broker 2 has no such listener"
+    );
+    let dialled =
+        Connection::new(default_connection.id, "10.0.0.1:77".parse().unwrap(), default_connection.peer);
     fixture.connection = Arc::new(dialled.by_listener(Some("UNADVERTISED".into())));
     assert_eq!(
-        told(&fixture),
+        returned(&fixture),
         [(NODE.get(), "10.0.0.1".to_owned(), 77)],
         "the address that the client connected to"
     );
 }
 
 /// The error, leader and offline replicas of each partition.
-type Told = Vec<(i16, i32, Vec<i32>)>;
+type PartitionStates = Vec<(i16, i32, Vec<i32>)>;
 
 /// Matches Kafka's `KRaftMetadataCache`, which reports a leader only if it is among the brokers of the same response.
 #[test]
@@ -172,7 +177,7 @@ fn a_leader_without_the_clients_listener_is_reported_as_no_leader() {
         Fixture::with_config(BrokerConfig { external_endpoints: vec![external], ..BrokerConfig::default() });
     fixture.add_broker(2, false);
     fixture.create_topic("spread", 2, &[]);
-    let told = |fixture: &Fixture, version: i16| -> Told {
+    let returned = |fixture: &Fixture, version: i16| -> PartitionStates {
         let topic = MetadataRequestTopic { name: Some("spread".to_owned()), ..Default::default() };
         let request = MetadataRequest { topics: Some(vec![topic]), ..Default::default() };
         let response: MetadataResponse = fixture.call(version, &request);
@@ -182,7 +187,7 @@ fn a_leader_without_the_clients_listener_is_reported_as_no_leader() {
         assert!(partitions.clone().all(|found| found.leader_id == -1 || brokers.contains(&found.leader_id)));
         partitions.map(|found| (found.error_code, found.leader_id, found.offline_replicas.clone())).collect()
     };
-    let described = |fixture: &Fixture| -> Told {
+    let described = |fixture: &Fixture| -> PartitionStates {
         let topics = vec![TopicRequest { name: "spread".to_owned() }];
         let request =
             DescribeTopicPartitionsRequest { topics, response_partition_limit: 9, ..Default::default() };
@@ -190,16 +195,16 @@ fn a_leader_without_the_clients_listener_is_reported_as_no_leader() {
         let partitions = response.topics[0].partitions.iter();
         partitions.map(|found| (found.error_code, found.leader_id, found.offline_replicas.clone())).collect()
     };
-    assert_eq!(told(&fixture, 12), [(0, 1, vec![]), (0, 2, vec![])]);
+    assert_eq!(returned(&fixture, 12), [(0, 1, vec![]), (0, 2, vec![])]);
     assert_eq!(described(&fixture), [(0, 1, vec![]), (0, 2, vec![])]);
-    let by_default = connection(9);
-    let outside = Connection::new(by_default.id, by_default.local, by_default.peer);
+    let default_connection = connection(9);
+    let outside = Connection::new(default_connection.id, default_connection.local, default_connection.peer);
     fixture.connection = Arc::new(outside.by_listener(Some("EXTERNAL".into())));
     let (none, missing) = (ErrorCode::LeaderNotAvailable.code(), ErrorCode::ListenerNotFound.code());
-    assert_eq!(told(&fixture, 12), [(0, 1, vec![]), (missing, -1, vec![2])]);
-    assert_eq!(told(&fixture, 6), [(0, 1, vec![]), (missing, -1, vec![2])]);
+    assert_eq!(returned(&fixture, 12), [(0, 1, vec![]), (missing, -1, vec![2])]);
+    assert_eq!(returned(&fixture, 6), [(0, 1, vec![]), (missing, -1, vec![2])]);
     assert_eq!(
-        told(&fixture, 5),
+        returned(&fixture, 5),
         [(0, 1, vec![]), (none, -1, vec![2])],
         "older clients do not know the error"
     );

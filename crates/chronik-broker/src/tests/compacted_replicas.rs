@@ -18,9 +18,10 @@ use chronik_types::{ErrorCode, LeaderEpoch, NodeId, Offset, ProducerEpoch, Produ
 use parking_lot::Mutex;
 
 use super::followers::{
-    answer, contents, follower_request, only, restart_with_hole, stamped, take, update_isr, write,
+    apply_response, as_stored, contents, empty_response, follower_request, only_partition, restart_with_hole,
+    update_isr, write,
 };
-use super::leadership::{apply, lead, three_brokers};
+use super::leadership::{apply, elect_leader, three_brokers};
 use super::{Fixture, code};
 use crate::clock::Clock as _;
 use crate::partition::LeaderResponse;
@@ -59,27 +60,27 @@ fn state(fixture: &Fixture) -> BTreeMap<String, String> {
 }
 
 /// Replicates from `leader` in `epoch` until the follower has caught up.
-fn follow_to_the_end(follower: &Fixture, leader: &Fixture, epoch: i32) {
+fn catch_up(follower: &Fixture, leader: &Fixture, epoch: i32) {
     let position = follower.partition("shared", 0).fetch_position();
     let mut position = (position.fetch_offset.get(), position.last_fetched_epoch.get());
     for _ in 0..20 {
-        let told = only(leader.call(16, &follower_request(epoch, position)));
-        let diverging = (told.diverging_epoch.end_offset >= 0).then_some(EpochEnd {
-            leader_epoch: LeaderEpoch(told.diverging_epoch.epoch),
-            end_offset: Offset(told.diverging_epoch.end_offset),
+        let fetched = only_partition(leader.call(16, &follower_request(epoch, position)));
+        let diverging = (fetched.diverging_epoch.end_offset >= 0).then_some(EpochEnd {
+            leader_epoch: LeaderEpoch(fetched.diverging_epoch.epoch),
+            end_offset: Offset(fetched.diverging_epoch.end_offset),
         });
-        let records = told.records.unwrap_or_default();
-        if diverging.is_none() && records.is_empty() && code(told.error_code) == ErrorCode::None {
+        let records = fetched.records.unwrap_or_default();
+        if diverging.is_none() && records.is_empty() && code(fetched.error_code) == ErrorCode::None {
             return;
         }
-        let answer = LeaderResponse {
+        let response = LeaderResponse {
             diverging,
             records,
-            error: code(told.error_code),
-            log_start_offset: Offset(told.log_start_offset),
-            ..answer(epoch, position.0, told.high_watermark)
+            error: code(fetched.error_code),
+            log_start_offset: Offset(fetched.log_start_offset),
+            ..empty_response(epoch, position.0, fetched.high_watermark)
         };
-        position = take(follower, answer);
+        position = apply_response(follower, response);
     }
     panic!("the follower never catches up: {position:?}");
 }
@@ -95,14 +96,14 @@ fn kip_101_an_unreplicated_record_is_truncated_if_the_leader_has_a_compaction_ga
     }
     write(&returning, keyed("k", Some("unreplicated"))).unwrap();
     // The third node's replica, in which offset 1 was compacted away.
-    lead(&leader, 2);
-    let records = stamped(keyed("other", Some("value")), 2, 1);
-    assert_eq!(take(&leader, LeaderResponse { records, ..answer(1, 1, 3) }), (3, 1));
-    lead(&leader, 1);
-    lead(&returning, 2);
+    elect_leader(&leader, 2);
+    let records = as_stored(keyed("other", Some("value")), 2, 1);
+    assert_eq!(apply_response(&leader, LeaderResponse { records, ..empty_response(1, 1, 3) }), (3, 1));
+    elect_leader(&leader, 1);
+    elect_leader(&returning, 2);
     update_isr(&returning, &[2, 3]);
-    lead(&returning, 3);
-    follow_to_the_end(&returning, &leader, 2);
+    elect_leader(&returning, 3);
+    catch_up(&returning, &leader, 2);
     assert_eq!(state(&returning), state(&leader), "REPL-3");
 }
 
@@ -112,17 +113,17 @@ fn kip_101_an_unreplicated_record_is_truncated_if_the_leader_has_a_compaction_ga
 fn kip_320_a_compaction_gap_is_not_reported_to_a_consumer_as_truncation() {
     let leader = compacted();
     write(&leader, keyed("k", Some("value"))).unwrap();
-    lead(&leader, 2);
-    let records = stamped(keyed("other", Some("value")), 2, 1);
-    assert_eq!(take(&leader, LeaderResponse { records, ..answer(1, 1, 3) }), (3, 1));
-    lead(&leader, 1);
+    elect_leader(&leader, 2);
+    let records = as_stored(keyed("other", Some("value")), 2, 1);
+    assert_eq!(apply_response(&leader, LeaderResponse { records, ..empty_response(1, 1, 3) }), (3, 1));
+    elect_leader(&leader, 1);
     let mut request = follower_request(2, (2, 0));
     request.replica_state = ReplicaState { replica_id: -1, replica_epoch: -1 };
-    let told = only(leader.call(16, &request));
-    assert_eq!((code(told.error_code), told.diverging_epoch.end_offset), (ErrorCode::None, -1));
+    let fetched = only_partition(leader.call(16, &request));
+    assert_eq!((code(fetched.error_code), fetched.diverging_epoch.end_offset), (ErrorCode::None, -1));
     request.topics[0].partitions[0].fetch_offset = 3;
-    let told = only(leader.call(16, &request));
-    assert_eq!((told.diverging_epoch.epoch, told.diverging_epoch.end_offset), (0, 2));
+    let fetched = only_partition(leader.call(16, &request));
+    assert_eq!((fetched.diverging_epoch.epoch, fetched.diverging_epoch.end_offset), (0, 2));
 }
 
 /// After an unclean election, the new leader's log ends within the range that this replica has compacted. The leader
@@ -133,22 +134,25 @@ fn a_follower_truncated_below_its_compacted_offset_refetches_the_older_records()
     let records: Vec<Bytes> = [("k", "older"), ("other", "value"), ("k", "newer"), ("last", "value")]
         .into_iter()
         .enumerate()
-        .map(|(at, (key, value))| stamped(keyed(key, Some(value)), i64::try_from(at).unwrap(), 1))
+        .map(|(at, (key, value))| as_stored(keyed(key, Some(value)), i64::try_from(at).unwrap(), 1))
         .collect();
     for (fixture, count) in [(&leader, 2_usize), (&follower, 4)] {
-        lead(fixture, 2);
+        elect_leader(fixture, 2);
         let end = i64::try_from(count).unwrap();
         let records = records[..count].concat().into();
-        assert_eq!(take(fixture, LeaderResponse { records, ..answer(1, 0, end) }), (end, 1));
+        assert_eq!(
+            apply_response(fixture, LeaderResponse { records, ..empty_response(1, 0, end) }),
+            (end, 1)
+        );
     }
     // The active segment rolls before compaction.
-    follower.pass(1_000);
+    follower.advance(1_000);
     follower.clean_logs();
     assert!(BatchHeader::parse(&contents(&follower.partition("shared", 0))).unwrap().base_offset > Offset(0));
-    lead(&leader, 1);
+    elect_leader(&leader, 1);
     write(&leader, keyed("new", Some("value"))).unwrap();
-    lead(&follower, 3);
-    follow_to_the_end(&follower, &leader, 2);
+    elect_leader(&follower, 3);
+    catch_up(&follower, &leader, 2);
     assert_eq!(state(&follower), state(&leader), "REPL-3");
 }
 
@@ -157,18 +161,25 @@ fn a_follower_truncated_below_its_compacted_offset_refetches_the_older_records()
 #[test]
 fn a_replica_with_no_records_in_common_with_its_leader_restarts_at_the_leaders_log_start() {
     let (leader, follower) = (compacted(), compacted());
-    lead(&leader, 2);
-    let records = [stamped(keyed("k", Some("value")), 0, 1), stamped(keyed("other", Some("value")), 1, 1)];
-    assert_eq!(take(&leader, LeaderResponse { records: records.concat().into(), ..answer(1, 0, 2) }), (2, 1));
-    lead(&leader, 1);
+    elect_leader(&leader, 2);
+    let records =
+        [as_stored(keyed("k", Some("value")), 0, 1), as_stored(keyed("other", Some("value")), 1, 1)];
+    assert_eq!(
+        apply_response(
+            &leader,
+            LeaderResponse { records: records.concat().into(), ..empty_response(1, 0, 2) }
+        ),
+        (2, 1)
+    );
+    elect_leader(&leader, 1);
     write(&leader, keyed("new", Some("value"))).unwrap();
-    lead(&follower, 2);
+    elect_leader(&follower, 2);
     let partition = follower.partition("shared", 0);
     partition.log().truncate_fully_and_start_at(follower.clock.now(), Offset(3)).unwrap();
-    let records = stamped(keyed("lost", Some("value")), 3, 1);
-    assert_eq!(take(&follower, LeaderResponse { records, ..answer(1, 3, 4) }), (4, 1));
-    lead(&follower, 3);
-    follow_to_the_end(&follower, &leader, 2);
+    let records = as_stored(keyed("lost", Some("value")), 3, 1);
+    assert_eq!(apply_response(&follower, LeaderResponse { records, ..empty_response(1, 3, 4) }), (4, 1));
+    elect_leader(&follower, 3);
+    catch_up(&follower, &leader, 2);
     assert_eq!(partition.log().log_start_offset(), Offset(0));
     assert_eq!(state(&follower), state(&leader), "REPL-3");
 }
@@ -179,24 +190,27 @@ fn a_replica_with_no_records_in_common_with_its_leader_restarts_at_the_leaders_l
 fn a_replica_truncated_at_a_hole_does_not_resurrect_a_deleted_key() {
     let (leader, follower) = (compacted(), compacted());
     let records = [
-        stamped(keyed("deleted", Some("value")), 0, 1),
-        stamped(keyed("deleted", None), 1, 1),
-        stamped(keyed("other", Some("value")), 2, 1),
+        as_stored(keyed("deleted", Some("value")), 0, 1),
+        as_stored(keyed("deleted", None), 1, 1),
+        as_stored(keyed("other", Some("value")), 2, 1),
     ];
-    lead(&leader, 2);
+    elect_leader(&leader, 2);
     let left = records[2].clone();
-    assert_eq!(take(&leader, LeaderResponse { records: left, ..answer(1, 0, 3) }), (3, 1));
-    lead(&leader, 1);
-    lead(&follower, 2);
+    assert_eq!(apply_response(&leader, LeaderResponse { records: left, ..empty_response(1, 0, 3) }), (3, 1));
+    elect_leader(&leader, 1);
+    elect_leader(&follower, 2);
     assert_eq!(
-        take(&follower, LeaderResponse { records: records.concat().into(), ..answer(1, 0, 3) }),
+        apply_response(
+            &follower,
+            LeaderResponse { records: records.concat().into(), ..empty_response(1, 0, 3) }
+        ),
         (3, 1)
     );
     assert_eq!(state(&follower), state(&leader));
     let follower = restart_with_hole(follower, 1);
-    lead(&follower, 3);
+    elect_leader(&follower, 3);
     update_isr(&follower, &[2, 3]);
-    follow_to_the_end(&follower, &leader, 2);
+    catch_up(&follower, &leader, 2);
     assert_eq!(state(&follower), state(&leader), "REPL-3");
 }
 
@@ -205,8 +219,15 @@ fn a_replica_truncated_at_a_hole_does_not_resurrect_a_deleted_key() {
 struct CompactionPeers(Mutex<BTreeMap<NodeId, (ListOffsetsRequest, PeerCallback)>>);
 
 impl PeerClient for CompactionPeers {
-    fn call(&self, to: NodeId, lane: PeerChannel, _address: (String, u16), frame: Bytes, done: PeerCallback) {
-        if lane == PeerChannel::Compaction {
+    fn call(
+        &self,
+        to: NodeId,
+        channel: PeerChannel,
+        _address: (String, u16),
+        frame: Bytes,
+        done: PeerCallback,
+    ) {
+        if channel == PeerChannel::Compaction {
             let frame = frame.slice(FRAME_LENGTH_BYTES..);
             let mut reader = Reader::new(&frame);
             let header = RequestHeader::decode(&mut reader).unwrap();
@@ -219,10 +240,13 @@ impl PeerClient for CompactionPeers {
 /// A follower that has compacted `count` records.
 fn compacted_up_to(count: i64) -> Fixture {
     let fixture = compacted();
-    lead(&fixture, 2);
-    let records: Vec<Bytes> = (0..count).map(|offset| stamped(keyed("k", Some("v")), offset, 1)).collect();
-    take(&fixture, LeaderResponse { records: records.concat().into(), ..answer(1, 0, count) });
-    fixture.pass(1_000);
+    elect_leader(&fixture, 2);
+    let records: Vec<Bytes> = (0..count).map(|offset| as_stored(keyed("k", Some("v")), offset, 1)).collect();
+    apply_response(
+        &fixture,
+        LeaderResponse { records: records.concat().into(), ..empty_response(1, 0, count) },
+    );
+    fixture.advance(1_000);
     fixture.clean_logs();
     fixture
 }
@@ -230,8 +254,9 @@ fn compacted_up_to(count: i64) -> Fixture {
 #[test]
 fn the_removal_bound_is_the_lowest_compacted_offset_and_zero_if_a_replica_is_unknown() {
     let peers = Arc::new(CompactionPeers::default());
-    let reached = Arc::clone(&peers) as Arc<dyn PeerClient>;
-    let own = compacted_up_to(9).crash(Crash::Process).begin_with(None, reached).entered();
+    let peer_client = Arc::clone(&peers) as Arc<dyn PeerClient>;
+    let own =
+        compacted_up_to(9).crash(Crash::Process).start_unregistered_with(None, peer_client).finish_startup();
     let (second, third) = (compacted_up_to(7), compacted_up_to(4));
     let query = || {
         let (sender, receiver) = mpsc::channel();
@@ -269,9 +294,9 @@ fn the_removal_bound_is_the_lowest_compacted_offset_and_zero_if_a_replica_is_unk
 
 /// An empty replica outside the ISR that has fetched one batch from broker 2, of 10 offsets.
 fn initial_sync_from_broker_2(fixture: Fixture, first: BytesMut) -> Fixture {
-    lead(&fixture, 2);
+    elect_leader(&fixture, 2);
     update_isr(&fixture, &[2, 3]);
-    let response = LeaderResponse { records: stamped(first, 0, 1), ..answer(1, 0, 10) };
+    let response = LeaderResponse { records: as_stored(first, 0, 1), ..empty_response(1, 0, 10) };
     fixture.partition("shared", 0).apply_from(fixture.clock.now(), NodeId(2), true, response);
     fixture
 }
@@ -280,8 +305,10 @@ fn initial_sync_from_broker_2(fixture: Fixture, first: BytesMut) -> Fixture {
 fn continue_from(fixture: &Fixture, leader: i32, is_added: bool) -> i64 {
     let partition = fixture.partition("shared", 0);
     let epoch = partition.leader_epoch().get();
-    let response =
-        LeaderResponse { records: stamped(keyed("other", Some("v")), 5, 1), ..answer(epoch, 1, 10) };
+    let response = LeaderResponse {
+        records: as_stored(keyed("other", Some("v")), 5, 1),
+        ..empty_response(epoch, 1, 10)
+    };
     partition.apply_from(fixture.clock.now(), NodeId(leader), is_added, response);
     partition.log().log_end_offset().get()
 }
@@ -299,15 +326,15 @@ fn an_initial_sync_starts_over_if_the_leader_changes_within_a_transaction() {
         builder.append(TimestampMs(1_000_000), Some(b"k"), Some(b"v"), &[]).unwrap();
         builder.finish().unwrap()
     };
-    for (what, fixture, first, leader, end) in [
+    for (case, fixture, first, leader, end) in [
         ("another leader", compacted(), transactional(), 3, 0),
         ("the same leader", compacted(), transactional(), 2, 6),
         ("no transaction", compacted(), keyed("k", Some("v")), 3, 6),
         ("no compaction", three_brokers(), transactional(), 3, 6),
     ] {
         let fixture = initial_sync_from_broker_2(fixture, first);
-        lead(&fixture, leader);
+        elect_leader(&fixture, leader);
         update_isr(&fixture, &[2, 3]);
-        assert_eq!(continue_from(&fixture, leader, true), end, "{what}");
+        assert_eq!(continue_from(&fixture, leader, true), end, "{case}");
     }
 }

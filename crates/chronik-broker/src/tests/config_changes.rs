@@ -77,9 +77,9 @@ fn change(fixture: &Fixture, kind: i8, name: &str, ops: &[Op<'_>]) -> (ErrorCode
     let request =
         IncrementalAlterConfigsRequest { resources: vec![resource(kind, name, ops)], validate_only: false };
     let mut response: IncrementalAlterConfigsResponse = fixture.call(1, &request);
-    let answer = response.responses.pop().unwrap();
-    assert_eq!((answer.resource_type, answer.resource_name.as_str()), (kind, name));
-    (code(answer.error_code), answer.error_message.unwrap_or_default())
+    let result = response.responses.pop().unwrap();
+    assert_eq!((result.resource_type, result.resource_name.as_str()), (kind, name));
+    (code(result.error_code), result.error_message.unwrap_or_default())
 }
 
 fn set(fixture: &Fixture, kind: i8, name: &str, ops: &[Op<'_>]) {
@@ -109,7 +109,7 @@ fn replace(
 }
 
 /// Describes one config: its value, its source, and its synonyms as `name=value source`.
-fn shown(fixture: &Fixture, kind: i8, name: &str, key: &str) -> Option<(Option<String>, i8, Vec<String>)> {
+fn describe(fixture: &Fixture, kind: i8, name: &str, key: &str) -> Option<(Option<String>, i8, Vec<String>)> {
     let resource = DescribeConfigsResource {
         resource_type: kind,
         resource_name: name.to_owned(),
@@ -131,7 +131,7 @@ fn shown(fixture: &Fixture, kind: i8, name: &str, key: &str) -> Option<(Option<S
 }
 
 fn value(fixture: &Fixture, kind: i8, name: &str, key: &str) -> Option<String> {
-    shown(fixture, kind, name, key).and_then(|(value, ..)| value)
+    describe(fixture, kind, name, key).and_then(|(value, ..)| value)
 }
 
 #[test]
@@ -153,10 +153,10 @@ fn topic_configs_are_set_and_deleted_in_every_version() {
         let request = IncrementalAlterConfigsRequest { resources: vec![topic], validate_only: false };
         let response: IncrementalAlterConfigsResponse = fixture.call(version, &request);
         assert_eq!((response.responses[0].error_code, &response.responses[0].error_message), (0, &None));
-        let retention = shown(&fixture, TOPIC, "a", "retention.ms").unwrap();
+        let retention = describe(&fixture, TOPIC, "a", "retention.ms").unwrap();
         assert_eq!((retention.0.as_deref(), retention.1), (Some("7"), 1));
         set(&fixture, TOPIC, "a", &[(DELETE, "retention.ms", None), (DELETE, "no.such", None)]);
-        assert_eq!(shown(&fixture, TOPIC, "a", "retention.ms").unwrap().1, 5);
+        assert_eq!(describe(&fixture, TOPIC, "a", "retention.ms").unwrap().1, 5);
         assert_eq!(value(&fixture, TOPIC, "a", "segment.ms").as_deref(), Some("9"));
         set(&fixture, TOPIC, "a", &[(DELETE, "segment.ms", None)]);
     }
@@ -165,7 +165,7 @@ fn topic_configs_are_set_and_deleted_in_every_version() {
         let configs = [("segment.ms", Some("11")), ("cleanup.policy", Some("compact"))];
         assert_eq!(replace(&fixture, version, TOPIC, "a", &configs), ErrorCode::None);
         assert_eq!(
-            shown(&fixture, TOPIC, "a", "retention.ms").unwrap().1,
+            describe(&fixture, TOPIC, "a", "retention.ms").unwrap().1,
             5,
             "`AlterConfigs` resets omitted configs"
         );
@@ -278,11 +278,11 @@ fn invalid_changes_are_rejected_with_kafkas_messages() {
         (GROUP, "g", &[(set, "bogus", Some("5"))], InvalidConfig, "Unknown group config name: bogus"),
         (7, "a", &[], InvalidRequest, "Unknown resource type 7"),
     ];
-    for (kind, name, ops, expected, words) in cases {
+    for (kind, name, ops, expected, fragment) in cases {
         let before = fixture.image().configs(&ConfigResource::Topic("a".into())).cloned();
         let (found, message) = change(&fixture, *kind, name, ops);
         assert_eq!(found, *expected, "{kind} {name} {ops:?}: {message}");
-        assert!(message.contains(words), "{kind} {name} {ops:?}: {message}");
+        assert!(message.contains(fragment), "{kind} {name} {ops:?}: {message}");
         assert_eq!(fixture.image().configs(&ConfigResource::Topic("a".into())).cloned(), before);
     }
     assert_eq!(fixture.image().config_resources().count(), 0, "no rejected change was stored");
@@ -315,11 +315,11 @@ fn kafka_configs_without_effect_are_accepted_and_described() {
     ] {
         for resource in ["1", ""] {
             set(&fixture, BROKER, resource, &[(SET, name, Some(value))]);
-            let described = shown(&fixture, BROKER, resource, name).unwrap();
+            let described = describe(&fixture, BROKER, resource, name).unwrap();
             assert_eq!(described.0.as_deref(), Some(value), "{name}");
             set(&fixture, BROKER, resource, &[(DELETE, name, None)]);
         }
-        assert_eq!(shown(&fixture, BROKER, "1", name).unwrap().1, 5, "{name}");
+        assert_eq!(describe(&fixture, BROKER, "1", name).unwrap().1, 5, "{name}");
     }
     assert_eq!(value(&fixture, BROKER, "1", "num.io.threads").as_deref(), Some("8"));
 }
@@ -329,7 +329,7 @@ fn an_unknown_broker_config_is_stored_and_its_value_hidden() {
     let fixture = fixture();
     for (resource, source) in [("1", 2), ("", 3)] {
         set(&fixture, BROKER, resource, &[(SET, "plugin.password", Some("hush"))]);
-        let (value, found, synonyms) = shown(&fixture, BROKER, resource, "plugin.password").unwrap();
+        let (value, found, synonyms) = describe(&fixture, BROKER, resource, "plugin.password").unwrap();
         assert_eq!((value, found), (None, source));
         assert!(synonyms.iter().all(|synonym| synonym.starts_with("plugin.password= ")), "{synonyms:?}");
     }
@@ -337,7 +337,7 @@ fn an_unknown_broker_config_is_stored_and_its_value_hidden() {
     assert_eq!(stored.get("plugin.password").map(String::as_str), Some("hush"));
     set(&fixture, BROKER, "", &[(DELETE, "plugin.password", None)]);
     set(&fixture, BROKER, "1", &[(DELETE, "plugin.password", None)]);
-    assert_eq!(shown(&fixture, BROKER, "1", "plugin.password"), None);
+    assert_eq!(describe(&fixture, BROKER, "1", "plugin.password"), None);
 }
 
 #[test]
@@ -357,7 +357,7 @@ fn an_invalid_stored_value_is_ignored() {
     store(ConfigResource::Broker(NodeId(1)), "max.connections.per.ip");
     let fixture = fixture.restart();
     assert_eq!(
-        shown(&fixture, TOPIC, "a", "retention.ms").unwrap(),
+        describe(&fixture, TOPIC, "a", "retention.ms").unwrap(),
         (Some("604800000".to_owned()), 5, vec![])
     );
     assert_eq!(fixture.partition("a", 0).log().config().retention_ms, Some(604_800_000));
@@ -395,9 +395,9 @@ fn one_request_changes_thousands_of_topics_in_few_proposals() {
     let pending = fixture.send(1, &request);
     let proposal_count = fixture.metadata.release();
     assert!((1..=10).contains(&proposal_count), "{proposal_count}");
-    let response: IncrementalAlterConfigsResponse = super::response(&pending, 1);
+    let response: IncrementalAlterConfigsResponse = super::take_response(&pending, 1);
     assert_eq!(response.responses.len(), names.len());
-    assert!(response.responses.iter().all(|answer| answer.error_code == 0));
+    assert!(response.responses.iter().all(|result| result.error_code == 0));
     for name in &names {
         assert_eq!(value(&fixture, TOPIC, name, "retention.ms").as_deref(), Some("77"));
     }
@@ -417,8 +417,8 @@ fn a_concurrently_deleted_topic_does_not_fail_changes_to_others() {
     let batch = chronik_metadata::CommandBatch::new(vec![gone.into()]);
     fixture.metadata.inner.propose(batch, Box::new(|done| assert!(done.is_ok())));
     assert_eq!(fixture.metadata.release(), 1);
-    let response: IncrementalAlterConfigsResponse = super::response(&pending, 1);
-    let codes: Vec<ErrorCode> = response.responses.iter().map(|answer| code(answer.error_code)).collect();
+    let response: IncrementalAlterConfigsResponse = super::take_response(&pending, 1);
+    let codes: Vec<ErrorCode> = response.responses.iter().map(|result| code(result.error_code)).collect();
     assert_eq!(codes, [ErrorCode::None, ErrorCode::UnknownTopicOrPartition, ErrorCode::None]);
     assert_eq!(value(&fixture, TOPIC, "c", "retention.ms").as_deref(), Some("5"));
 }
@@ -433,10 +433,10 @@ fn an_invalid_config_fails_only_its_own_resource() {
     ];
     let request = IncrementalAlterConfigsRequest { resources, validate_only: false };
     let response: IncrementalAlterConfigsResponse = fixture.call(1, &request);
-    let codes: Vec<ErrorCode> = response.responses.iter().map(|answer| code(answer.error_code)).collect();
+    let codes: Vec<ErrorCode> = response.responses.iter().map(|result| code(result.error_code)).collect();
     assert_eq!(codes, [ErrorCode::InvalidConfig, ErrorCode::None]);
-    assert_eq!(shown(&fixture, TOPIC, "a", "retention.ms").unwrap().1, 5);
-    assert_eq!(shown(&fixture, TOPIC, "b", "retention.ms").unwrap().1, 1);
+    assert_eq!(describe(&fixture, TOPIC, "a", "retention.ms").unwrap().1, 5);
+    assert_eq!(describe(&fixture, TOPIC, "b", "retention.ms").unwrap().1, 1);
 }
 
 #[test]
@@ -473,7 +473,7 @@ fn validate_only_changes_nothing() {
     let good = resource(TOPIC, "a", &[(SET, "retention.ms", Some("5"))]);
     let request = IncrementalAlterConfigsRequest { resources: vec![bad, good], validate_only: true };
     let response: IncrementalAlterConfigsResponse = fixture.call(1, &request);
-    let codes: Vec<ErrorCode> = response.responses.iter().map(|answer| code(answer.error_code)).collect();
+    let codes: Vec<ErrorCode> = response.responses.iter().map(|result| code(result.error_code)).collect();
     assert_eq!(codes, [ErrorCode::InvalidRequest, ErrorCode::None]);
     assert_eq!(fixture.image().config_resources().count(), 0);
 }
@@ -481,7 +481,7 @@ fn validate_only_changes_nothing() {
 #[test]
 fn topic_configs_override_broker_configs_which_override_cluster_defaults() {
     let fixture = fixture();
-    let described = || shown(&fixture, TOPIC, "a", "max.message.bytes").unwrap();
+    let described = || describe(&fixture, TOPIC, "a", "max.message.bytes").unwrap();
     let default = "message.max.bytes=1048588 5".to_owned();
     assert_eq!(described(), (Some("1048588".to_owned()), 5, vec![default.clone()]));
     set(&fixture, BROKER, "", &[(SET, "message.max.bytes", Some("2000000"))]);
@@ -494,11 +494,11 @@ fn topic_configs_override_broker_configs_which_override_cluster_defaults() {
     let own = "max.message.bytes=4 1".to_owned();
     assert_eq!(described(), (Some("4".to_owned()), 1, vec![own, one.clone(), all.clone(), default.clone()]));
 
-    let broker = shown(&fixture, BROKER, "1", "message.max.bytes").unwrap();
+    let broker = describe(&fixture, BROKER, "1", "message.max.bytes").unwrap();
     assert_eq!(broker, (Some("3000000".to_owned()), 2, vec![one, all.clone(), default]));
-    let everyone = shown(&fixture, BROKER, "", "message.max.bytes").unwrap();
-    assert_eq!(everyone, (Some("2000000".to_owned()), 3, vec![all]));
-    assert_eq!(shown(&fixture, BROKER, "", "log.retention.ms"), None);
+    let cluster_default = describe(&fixture, BROKER, "", "message.max.bytes").unwrap();
+    assert_eq!(cluster_default, (Some("2000000".to_owned()), 3, vec![all]));
+    assert_eq!(describe(&fixture, BROKER, "", "log.retention.ms"), None);
 
     set(&fixture, BROKER, "1", &[(DELETE, "message.max.bytes", None)]);
     set(&fixture, TOPIC, "a", &[(DELETE, "max.message.bytes", None)]);
@@ -546,7 +546,7 @@ fn dynamic_configs_survive_a_restart() {
     set(&fixture, BROKER, "", &[(SET, "log.segment.bytes", Some("2000000"))]);
     let fixture = fixture.restart();
     assert_eq!(value(&fixture, TOPIC, "a", "retention.ms").as_deref(), Some("60"));
-    assert_eq!(shown(&fixture, TOPIC, "a", "retention.bytes").unwrap().1, 2);
+    assert_eq!(describe(&fixture, TOPIC, "a", "retention.bytes").unwrap().1, 2);
     assert_eq!(value(&fixture, TOPIC, "a", "segment.bytes").as_deref(), Some("2000000"));
     assert_eq!(fixture.partition("a", 0).log().config().segment_bytes, 2_000_000);
     let image = fixture.image();
@@ -558,15 +558,15 @@ fn dynamic_configs_survive_a_restart() {
 #[test]
 fn the_values_listener_is_notified_of_broker_config_changes() {
     let fixture = fixture();
-    let heard: Arc<Mutex<Vec<Option<String>>>> = Arc::default();
-    let sink = Arc::clone(&heard);
+    let notified: Arc<Mutex<Vec<Option<String>>>> = Arc::default();
+    let sink = Arc::clone(&notified);
     fixture.broker.set_values_listener(Box::new(move |values| {
         sink.lock().push(values.get("max.connections").map(str::to_owned));
     }));
     set(&fixture, BROKER, "1", &[(SET, "max.connections", Some("9"))]);
     set(&fixture, TOPIC, "a", &[(SET, "retention.ms", Some("9"))]);
     set(&fixture, BROKER, "1", &[(DELETE, "max.connections", None)]);
-    assert_eq!(*heard.lock(), [None, Some("9".to_owned()), None]);
+    assert_eq!(*notified.lock(), [None, Some("9".to_owned()), None]);
 }
 
 /// Mock loggers that store their levels.
@@ -605,11 +605,11 @@ fn logger_levels_are_changed_through_the_broker_logger_resource() {
     fixture.broker.set_loggers(Box::new(loggers.clone()));
     set(&fixture, BROKER_LOGGER, "1", &[(SET, "here", Some("DEBUG")), (SET, "root", Some("WARN"))]);
     assert_eq!(
-        shown(&fixture, BROKER_LOGGER, "1", "here").unwrap(),
+        describe(&fixture, BROKER_LOGGER, "1", "here").unwrap(),
         (Some("DEBUG".to_owned()), 6, Vec::new())
     );
     assert_eq!(value(&fixture, BROKER_LOGGER, "1", "root").as_deref(), Some("WARN"));
-    for (ops, expected, words) in [
+    for (ops, expected, fragment) in [
         ((SET, "there", Some("DEBUG")), ErrorCode::InvalidConfig, "Logger there does not exist!"),
         ((DELETE, "there", None), ErrorCode::InvalidConfig, "Logger there does not exist!"),
         (
@@ -625,11 +625,11 @@ fn logger_levels_are_changed_through_the_broker_logger_resource() {
         // A duplicate key would be reported first.
         if ops.1 != "root" {
             assert_eq!(found, expected, "{ops:?}");
-            assert!(message.contains(words), "{message}");
+            assert!(message.contains(fragment), "{message}");
         }
         let (found, message) = change(&fixture, BROKER_LOGGER, "1", &[ops]);
         assert_eq!(found, expected, "{ops:?}");
-        assert!(message.contains(words), "{message}");
+        assert!(message.contains(fragment), "{message}");
         assert_eq!(
             value(&fixture, BROKER_LOGGER, "1", "root").as_deref(),
             Some("WARN"),
@@ -642,9 +642,9 @@ fn logger_levels_are_changed_through_the_broker_logger_resource() {
     };
     let response: IncrementalAlterConfigsResponse = fixture.call(1, &request);
     assert_eq!(response.responses[0].error_code, 0);
-    assert!(shown(&fixture, BROKER_LOGGER, "1", "here").is_some(), "validation changes nothing");
+    assert!(describe(&fixture, BROKER_LOGGER, "1", "here").is_some(), "validation changes nothing");
     set(&fixture, BROKER_LOGGER, "1", &[(DELETE, "here", None)]);
-    assert_eq!(shown(&fixture, BROKER_LOGGER, "1", "here"), None);
+    assert_eq!(describe(&fixture, BROKER_LOGGER, "1", "here"), None);
     assert_eq!(change(&fixture, BROKER_LOGGER, "2", &[]).0, ErrorCode::InvalidRequest);
     assert_eq!(change(&fixture, BROKER_LOGGER, "", &[]).0, ErrorCode::InvalidRequest);
     assert_eq!(fixture.image().config_resources().count(), 0, "levels are not stored");
@@ -681,8 +681,8 @@ fn a_change_that_is_not_applied_in_time_returns_request_timed_out() {
     };
     let pending = fixture.send(1, &request);
     assert!(pending.lock().is_none());
-    fixture.pass(30_000);
-    let response: IncrementalAlterConfigsResponse = super::response(&pending, 1);
+    fixture.advance(30_000);
+    let response: IncrementalAlterConfigsResponse = super::take_response(&pending, 1);
     assert_eq!(code(response.responses[0].error_code), ErrorCode::RequestTimedOut);
     assert_eq!(fixture.metadata.release(), 1);
 }
@@ -690,17 +690,17 @@ fn a_change_that_is_not_applied_in_time_returns_request_timed_out() {
 #[test]
 fn concurrent_changes_do_not_overwrite_each_other() {
     let fixture = fixture();
-    let ask = |name: &str, ops: &[Op<'_>]| {
+    let send_change = |name: &str, ops: &[Op<'_>]| {
         let resources = vec![resource(TOPIC, name, ops)];
         fixture.send(1, &IncrementalAlterConfigsRequest { resources, validate_only: false })
     };
     let replicas = "leader.replication.throttled.replicas";
     fixture.metadata.hold();
     // All of them are planned before the first is applied.
-    let changes = ["0:1", "0:2", "0:3"].map(|replica| ask("a", &[(APPEND, replicas, Some(replica))]));
+    let changes = ["0:1", "0:2", "0:3"].map(|replica| send_change("a", &[(APPEND, replicas, Some(replica))]));
     assert_eq!(fixture.metadata.release(), 3);
     for pending in &changes {
-        let response: IncrementalAlterConfigsResponse = super::response(pending, 1);
+        let response: IncrementalAlterConfigsResponse = super::take_response(pending, 1);
         assert_eq!((response.responses[0].error_code, &response.responses[0].error_message), (0, &None));
     }
     assert_eq!(value(&fixture, TOPIC, "a", replicas).as_deref(), Some("0:1,0:2,0:3"));
@@ -708,12 +708,14 @@ fn concurrent_changes_do_not_overwrite_each_other() {
     // For concurrent SET operations, the last one wins.
     set(&fixture, TOPIC, "a", &[(SET, "max.compaction.lag.ms", Some("20"))]);
     fixture.metadata.hold();
-    let lower = ask("a", &[(SET, "max.compaction.lag.ms", Some("5"))]);
-    let both =
-        ask("a", &[(SET, "max.compaction.lag.ms", Some("9")), (SET, "min.compaction.lag.ms", Some("8"))]);
+    let lower = send_change("a", &[(SET, "max.compaction.lag.ms", Some("5"))]);
+    let both = send_change(
+        "a",
+        &[(SET, "max.compaction.lag.ms", Some("9")), (SET, "min.compaction.lag.ms", Some("8"))],
+    );
     fixture.metadata.release();
     for pending in [lower, both] {
-        let response: IncrementalAlterConfigsResponse = super::response(&pending, 1);
+        let response: IncrementalAlterConfigsResponse = super::take_response(&pending, 1);
         assert_eq!(response.responses[0].error_code, 0);
     }
     assert_eq!(value(&fixture, TOPIC, "a", "max.compaction.lag.ms").as_deref(), Some("9"));
@@ -739,7 +741,7 @@ fn a_change_that_keeps_losing_to_concurrent_changes_gets_a_retriable_error() {
     };
     while 0 < fixture.metadata.end_hold(apply) {}
     let error = |pending| {
-        code(super::response::<IncrementalAlterConfigsResponse>(pending, 1).responses[0].error_code)
+        code(super::take_response::<IncrementalAlterConfigsResponse>(pending, 1).responses[0].error_code)
     };
     let mut errors: Vec<_> = changes.iter().map(error).collect();
     errors.dedup();
@@ -789,17 +791,17 @@ fn model(configs: &mut BTreeMap<String, String>, ops: &[(i8, usize, usize)]) -> 
             }
         }
     }
-    let is_possible = next.iter().all(|(key, value)| match key.as_str() {
+    let is_valid = next.iter().all(|(key, value)| match key.as_str() {
         "cleanup.policy" => {
             value.is_empty() || value.split(',').all(|item| ["compact", "delete"].contains(&item))
         }
         "no.such" => false,
         _ => value.parse::<i64>().is_ok_and(|number| 0 <= number),
     });
-    if is_possible {
+    if is_valid {
         *configs = next;
     }
-    is_possible
+    is_valid
 }
 
 const KEYS: [(&str, bool); 5] = [
@@ -825,11 +827,11 @@ proptest! {
         fixture.create_topic("a", 1, &[]);
         let mut expected = BTreeMap::new();
         for (count, ops) in requests.iter().enumerate() {
-            let asked: Vec<Op<'_>> =
+            let request_ops: Vec<Op<'_>> =
                 ops.iter().map(|(op, key, value)| (*op, KEYS[*key].0, Some(VALUES[*value]))).collect();
-            let is_possible = model(&mut expected, ops);
-            let (found, message) = change(&fixture, TOPIC, "a", &asked);
-            prop_assert_eq!(found == ErrorCode::None, is_possible, "{:?}: {}", asked, message);
+            let is_valid = model(&mut expected, ops);
+            let (found, message) = change(&fixture, TOPIC, "a", &request_ops);
+            prop_assert_eq!(found == ErrorCode::None, is_valid, "{:?}: {}", request_ops, message);
             let stored = fixture.image().configs(&ConfigResource::Topic("a".into())).cloned();
             prop_assert_eq!(&*stored.unwrap_or_default(), &expected);
             if count == 7 {
@@ -850,5 +852,5 @@ fn configs_of_another_broker_do_not_apply() {
         batch,
         Box::new(|outcome| assert!(outcome.is_ok())),
     );
-    assert_eq!(shown(&fixture, TOPIC, "a", "retention.ms").unwrap().1, 5);
+    assert_eq!(describe(&fixture, TOPIC, "a", "retention.ms").unwrap().1, 5);
 }

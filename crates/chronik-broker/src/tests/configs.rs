@@ -47,14 +47,14 @@ fn fixture() -> Fixture {
     fixture
 }
 
-fn ask(kind: i8, name: &str, keys: Option<&[&str]>) -> DescribeConfigsRequest {
+fn describe_request(kind: i8, name: &str, keys: Option<&[&str]>) -> DescribeConfigsRequest {
     let configuration_keys = keys.map(|keys| keys.iter().map(|key| (*key).to_owned()).collect());
     let resource =
         DescribeConfigsResource { resource_type: kind, resource_name: name.to_owned(), configuration_keys };
     DescribeConfigsRequest { resources: vec![resource], include_synonyms: true, include_documentation: false }
 }
 
-fn one(fixture: &Fixture, version: i16, request: &DescribeConfigsRequest) -> DescribeConfigsResult {
+fn describe_one(fixture: &Fixture, version: i16, request: &DescribeConfigsRequest) -> DescribeConfigsResult {
     let mut response: DescribeConfigsResponse = fixture.call(version, request);
     assert_eq!(response.results.len(), 1);
     response.results.remove(0)
@@ -72,7 +72,7 @@ fn synonyms(config: &DescribeConfigsResourceResult) -> Vec<(&str, Option<&str>, 
 fn topic_configs_report_their_source_in_every_version() {
     let fixture = fixture();
     for version in 1..=4 {
-        let result = one(&fixture, version, &ask(TOPIC, "a", None));
+        let result = describe_one(&fixture, version, &describe_request(TOPIC, "a", None));
         assert_eq!((result.error_code, result.resource_type, result.resource_name.as_str()), (0, TOPIC, "a"));
         assert_eq!(result.configs.len(), TOPIC_CONFIGS.len());
         let own = find(&result, "retention.ms");
@@ -100,9 +100,9 @@ fn topic_configs_report_their_source_in_every_version() {
 #[test]
 fn synonyms_and_documentation_are_included_only_on_request() {
     let fixture = fixture();
-    let mut request = ask(TOPIC, "a", None);
+    let mut request = describe_request(TOPIC, "a", None);
     (request.include_synonyms, request.include_documentation) = (false, true);
-    let result = one(&fixture, 4, &request);
+    let result = describe_one(&fixture, 4, &request);
     for config in &result.configs {
         assert!(config.synonyms.is_empty());
         assert!(config.documentation.as_deref().is_some_and(|text| !text.is_empty()), "{}", config.name);
@@ -113,7 +113,7 @@ fn synonyms_and_documentation_are_included_only_on_request() {
 fn configuration_keys_filter_the_result() {
     let fixture = fixture();
     let names = |keys: Option<&[&str]>| -> Vec<String> {
-        let result = one(&fixture, 4, &ask(TOPIC, "a", keys));
+        let result = describe_one(&fixture, 4, &describe_request(TOPIC, "a", keys));
         result.configs.into_iter().map(|config| config.name).collect()
     };
     assert_eq!(names(Some(&["segment.ms", "no.such", "flush.ms"])), ["flush.ms", "segment.ms"]);
@@ -124,15 +124,15 @@ fn configuration_keys_filter_the_result() {
 #[test]
 fn broker_configs_are_described_without_sensitive_values() {
     let fixture = fixture();
-    let mut request = ask(BROKER, "1", None);
+    let mut request = describe_request(BROKER, "1", None);
     request.include_documentation = true;
-    let result = one(&fixture, 4, &request);
+    let result = describe_one(&fixture, 4, &request);
     assert_eq!(result.error_code, 0);
     // The result has the server's own configs, the synonyms of topic configs and Kafka's other broker configs, each
     // once.
     let names: BTreeSet<&str> = result.configs.iter().map(|config| config.name.as_str()).collect();
-    let behind = TOPIC_CONFIGS.iter().filter_map(|def| def.broker_synonym);
-    assert!(behind.chain(["num.partitions", "num.io.threads"]).all(|name| names.contains(name)));
+    let topic_synonyms = TOPIC_CONFIGS.iter().filter_map(|def| def.broker_synonym);
+    assert!(topic_synonyms.chain(["num.partitions", "num.io.threads"]).all(|name| names.contains(name)));
     assert_eq!(result.configs.len(), names.len());
     let given = find(&result, "num.partitions");
     assert_eq!((given.value.as_deref(), given.config_source, given.read_only), (Some("7"), 4, true));
@@ -143,7 +143,7 @@ fn broker_configs_are_described_without_sensitive_values() {
     let secret = find(&result, "ssl.password");
     assert!(secret.is_sensitive && secret.value.is_none());
     assert!(secret.synonyms.iter().all(|synonym| synonym.value.is_none()));
-    let filtered = one(&fixture, 4, &ask(BROKER, "1", Some(&["num.partitions"])));
+    let filtered = describe_one(&fixture, 4, &describe_request(BROKER, "1", Some(&["num.partitions"])));
     assert_eq!(filtered.configs.len(), 1);
 }
 
@@ -166,11 +166,11 @@ fn missing_and_invalid_resources_get_an_error_and_no_configs() {
         (GROUP, "g", ErrorCode::None),
     ] {
         for version in 1..=4 {
-            let result = one(&fixture, version, &ask(kind, name, None));
+            let result = describe_one(&fixture, version, &describe_request(kind, name, None));
             assert_eq!(code(result.error_code), expected, "{kind} {name}");
             assert!(result.configs.is_empty());
-            let has_words = result.error_message.is_some_and(|message| !message.is_empty());
-            assert_eq!(has_words, expected != ErrorCode::None, "{kind} {name}");
+            let has_message = result.error_message.is_some_and(|message| !message.is_empty());
+            assert_eq!(has_message, expected != ErrorCode::None, "{kind} {name}");
         }
     }
 }
@@ -178,8 +178,8 @@ fn missing_and_invalid_resources_get_an_error_and_no_configs() {
 #[test]
 fn an_unknown_resource_type_fails_the_whole_request() {
     let fixture = fixture();
-    let mut request = ask(TOPIC, "a", None);
-    request.resources.extend(ask(7, "x", None).resources);
+    let mut request = describe_request(TOPIC, "a", None);
+    request.resources.extend(describe_request(7, "x", None).resources);
     let response: DescribeConfigsResponse = fixture.call(4, &request);
     assert_eq!(response.results.len(), 2);
     for result in &response.results {

@@ -20,37 +20,37 @@ use chronik_protocol::records::BatchOptions;
 use chronik_replication::FollowerFetch;
 use chronik_types::{ErrorCode, MonotonicMs, NodeId, Offset, PartitionIndex, TimestampMs};
 
-use super::groups::{commit_request, committed_or_error, find, join};
-use super::leadership::{TOPIC, apply, batch, fetched, lead, produce, three_brokers};
-use super::{Fixture, NODE, Pending, code, response};
+use super::groups::{commit_request, committed_or_error, find_coordinator, join};
+use super::leadership::{TOPIC, apply, batch, elect_leader, produce, replica_fetch, three_brokers};
+use super::{Fixture, NODE, Pending, code, take_response};
 use crate::clock::Clock as _;
 use crate::partition::Confirmation;
 use crate::{ControllerLink, ForwardCallback};
 
 /// The time at which the initial lease ends.
-const CONTACT_MS: u64 = 500;
+const LEASE_MS: u64 = 500;
 
 /// One of three brokers. It leads `shared-0`, which has one committed record, and its lease expires in a millisecond.
 fn leading() -> Fixture {
     let fixture = three_brokers();
     let pending = produce(&fixture, 9);
-    fetched(&fixture, 2, 1, 0);
-    fetched(&fixture, 3, 1, 0);
+    replica_fetch(&fixture, 2, 1, 0);
+    replica_fetch(&fixture, 3, 1, 0);
     assert_eq!(produced(&pending, 9).0, ErrorCode::None);
-    *fixture.metadata.contact_until.lock() = MonotonicMs(CONTACT_MS);
-    fixture.pass(CONTACT_MS);
+    *fixture.metadata.lease_until.lock() = MonotonicMs(LEASE_MS);
+    fixture.advance(LEASE_MS);
     fixture
 }
 
-fn regain(fixture: &Fixture) {
-    *fixture.metadata.contact_until.lock() = fixture.clock.now().monotonic.plus_ms(60_000);
-    fixture.pass(1_000);
+fn renew_lease(fixture: &Fixture) {
+    *fixture.metadata.lease_until.lock() = fixture.clock.now().monotonic.plus_ms(60_000);
+    fixture.advance(1_000);
 }
 
 /// The error code and the leader hint of a produce response.
 fn produced(pending: &Pending, version: i16) -> (ErrorCode, i32) {
-    let answer: ProduceResponse = response(pending, version);
-    let partition = &answer.responses[0].partition_responses[0];
+    let response: ProduceResponse = take_response(pending, version);
+    let partition = &response.responses[0].partition_responses[0];
     (code(partition.error_code), partition.current_leader.leader_id)
 }
 
@@ -78,14 +78,14 @@ fn fetch(fixture: &Fixture, replica: i32, offset: i64, max_wait_ms: i32) -> Pend
 
 /// The error code of a fetch response, and whether it has records.
 fn fetched_records(pending: &Pending) -> (ErrorCode, bool) {
-    let answer: FetchResponse = response(pending, 12);
-    let partition = &answer.responses[0].partitions[0];
+    let response: FetchResponse = take_response(pending, 12);
+    let partition = &response.responses[0].partitions[0];
     let has_records = partition.records.as_ref().is_some_and(|records| !records.is_empty());
     (code(partition.error_code), has_records)
 }
 
 /// Both followers fetch at the log end offset.
-fn followers_come(fixture: &Fixture, topic: &str, index: i32) {
+fn followers_catch_up(fixture: &Fixture, topic: &str, index: i32) {
     let partition = fixture.partition(topic, index);
     for node in [2, 3].map(NodeId) {
         let fetch = FollowerFetch {
@@ -98,11 +98,11 @@ fn followers_come(fixture: &Fixture, topic: &str, index: i32) {
     }
 }
 
-fn led_by(fixture: &Fixture, topic: &str) -> (i32, ErrorCode) {
+fn metadata_leader(fixture: &Fixture, topic: &str) -> (i32, ErrorCode) {
     let topic = MetadataRequestTopic { name: Some(topic.to_owned()), ..Default::default() };
-    let answer: MetadataResponse =
+    let response: MetadataResponse =
         fixture.call(9, &MetadataRequest { topics: Some(vec![topic]), ..Default::default() });
-    let partition = &answer.topics[0].partitions[0];
+    let partition = &response.topics[0].partitions[0];
     (partition.leader_id, code(partition.error_code))
 }
 
@@ -117,14 +117,14 @@ fn described(fixture: &Fixture, topic: &str) -> DescribeTopicPartitionsResponseP
         response_partition_limit: 10,
         ..Default::default()
     };
-    let mut answer: DescribeTopicPartitionsResponse = fixture.call(0, &request);
-    answer.topics.remove(0).partitions.remove(0)
+    let mut response: DescribeTopicPartitionsResponse = fixture.call(0, &request);
+    response.topics.remove(0).partitions.remove(0)
 }
 
 /// A controller link that reaches no node.
-struct NoWay;
+struct Disconnected;
 
-impl ControllerLink for NoWay {
+impl ControllerLink for Disconnected {
     fn forward(&self, _to: NodeId, _frame: Bytes, done: ForwardCallback) {
         done(None);
     }
@@ -138,43 +138,43 @@ impl ControllerLink for NoWay {
 #[test]
 fn a_broker_without_a_lease_describes_unreachable_replicas_as_offline() {
     let fixture = leading();
-    fixture.broker.cluster.set_controller_link(Arc::new(NoWay));
-    lead(&fixture, 2);
+    fixture.broker.cluster.set_controller_link(Arc::new(Disconnected));
+    elect_leader(&fixture, 2);
     let before = described(&fixture, "shared");
     assert_eq!((before.leader_id, before.isr_nodes.len()), (2, 3), "the lease is still valid");
-    fixture.pass(1);
+    fixture.advance(1);
     let alone = described(&fixture, "shared");
     assert_eq!((alone.leader_id, alone.isr_nodes, alone.offline_replicas), (-1, vec![1], vec![2, 3]));
 }
 
-const ELSEWHERE: (ErrorCode, i32) = (ErrorCode::NotLeaderOrFollower, -1);
+const NOT_LEADER: (ErrorCode, i32) = (ErrorCode::NotLeaderOrFollower, -1);
 
 #[test]
 fn lease_expiry_fails_pending_and_new_produce_requests() {
     let fixture = leading();
     let pending = produce(&fixture, 10);
     assert!(pending.lock().is_none(), "the request waits for the followers");
-    fixture.pass(1);
-    assert_eq!(produced(&pending, 10), ELSEWHERE, "the request fails before its timeout");
+    fixture.advance(1);
+    assert_eq!(produced(&pending, 10), NOT_LEADER, "the request fails before its timeout");
     for acks_version in [3, 10] {
-        assert_eq!(produced(&produce(&fixture, acks_version), acks_version).0, ELSEWHERE.0);
+        assert_eq!(produced(&produce(&fixture, acks_version), acks_version).0, NOT_LEADER.0);
     }
-    regain(&fixture);
+    renew_lease(&fixture);
     let pending = produce(&fixture, 10);
-    fetched(&fixture, 2, 3, 0);
-    fetched(&fixture, 3, 3, 0);
+    replica_fetch(&fixture, 2, 3, 0);
+    replica_fetch(&fixture, 3, 3, 0);
     assert_eq!(produced(&pending, 10).0, ErrorCode::None);
 }
 
 #[test]
 fn a_produce_that_starts_waiting_as_the_lease_expires_also_fails() {
     let fixture = leading();
-    fixture.pass(1);
-    *fixture.metadata.contact_until.lock() = fixture.clock.now().monotonic;
+    fixture.advance(1);
+    *fixture.metadata.lease_until.lock() = fixture.clock.now().monotonic;
     let pending = produce(&fixture, 10);
     assert!(pending.lock().is_none());
-    fixture.pass(250);
-    assert_eq!(produced(&pending, 10), ELSEWHERE);
+    fixture.advance(250);
+    assert_eq!(produced(&pending, 10), NOT_LEADER);
 }
 
 #[test]
@@ -183,7 +183,7 @@ fn without_a_lease_consumers_get_committed_records_and_then_not_leader() {
     let waiting = fetch(&fixture, -1, 1, 10_000);
     let follower = fetch(&fixture, 2, 1, 10_000);
     assert!(waiting.lock().is_none() && follower.lock().is_none(), "both wait for records");
-    fixture.pass(1);
+    fixture.advance(1);
     assert_eq!(fetched_records(&waiting), (ErrorCode::NotLeaderOrFollower, false));
     assert!(follower.lock().is_none(), "followers are checked by leader epoch instead");
     assert_eq!(fetched_records(&fetch(&fixture, -1, 0, 10_000)), (ErrorCode::None, true));
@@ -193,21 +193,21 @@ fn without_a_lease_consumers_get_committed_records_and_then_not_leader() {
     let partition = ListOffsetsPartition { timestamp: -1, ..Default::default() };
     let topic = ListOffsetsTopic { name: "shared".to_owned(), partitions: vec![partition] };
     let request = ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..Default::default() };
-    let answer: ListOffsetsResponse = fixture.call(7, &request);
-    assert_eq!(code(answer.topics[0].partitions[0].error_code), ErrorCode::NotLeaderOrFollower);
-    regain(&fixture);
+    let response: ListOffsetsResponse = fixture.call(7, &request);
+    assert_eq!(code(response.topics[0].partitions[0].error_code), ErrorCode::NotLeaderOrFollower);
+    renew_lease(&fixture);
     assert!(fetch(&fixture, -1, 1, 10_000).lock().is_none(), "with a lease the fetch waits again");
 }
 
 #[test]
 fn a_broker_without_a_lease_does_not_report_itself_as_leader() {
     let fixture = leading();
-    assert_eq!(led_by(&fixture, "shared"), (1, ErrorCode::None));
-    fixture.pass(1);
-    assert_eq!(led_by(&fixture, "shared"), (-1, ErrorCode::LeaderNotAvailable));
+    assert_eq!(metadata_leader(&fixture, "shared"), (1, ErrorCode::None));
+    fixture.advance(1);
+    assert_eq!(metadata_leader(&fixture, "shared"), (-1, ErrorCode::LeaderNotAvailable));
     assert_eq!(described_leader(&fixture, "shared"), -1, "kafka-topics.sh lists it as unavailable");
-    regain(&fixture);
-    assert_eq!(led_by(&fixture, "shared"), (1, ErrorCode::None));
+    renew_lease(&fixture);
+    assert_eq!(metadata_leader(&fixture, "shared"), (1, ErrorCode::None));
     assert_eq!(described_leader(&fixture, "shared"), 1);
 }
 
@@ -220,9 +220,9 @@ fn a_partition_with_one_replica_is_served_without_a_lease() {
         fixture.image().topic_by_id(topic_id).unwrap().partition(PartitionIndex(0)).unwrap().replicas.len(),
         1
     );
-    let leader = led_by(&fixture, "own");
-    fixture.pass(1);
-    assert_eq!(led_by(&fixture, "own"), leader);
+    let leader = metadata_leader(&fixture, "own");
+    fixture.advance(1);
+    assert_eq!(metadata_leader(&fixture, "own"), leader);
     if leader.0 == NODE.get() {
         assert_eq!(fixture.partition("own", 0).check_leader(), Ok(()));
     }
@@ -231,33 +231,33 @@ fn a_partition_with_one_replica_is_served_without_a_lease() {
 #[test]
 fn groups_unload_at_lease_expiry_and_reload_if_the_broker_is_still_leader() {
     let fixture = leading();
-    assert_eq!(code(find(&fixture).error_code), ErrorCode::None);
-    let home = PartitionIndex(chronik_coordinator::partition_for("g", 50).unwrap());
-    lead_groups(&fixture, home, NODE.get());
-    assert_eq!(find(&fixture).node_id, NODE.get());
+    assert_eq!(code(find_coordinator(&fixture).error_code), ErrorCode::None);
+    let group_partition = PartitionIndex(chronik_coordinator::partition_for("g", 50).unwrap());
+    elect_coordinator(&fixture, group_partition, NODE.get());
+    assert_eq!(find_coordinator(&fixture).node_id, NODE.get());
     let joining = fixture.send(9, &join("", None));
     assert!(joining.lock().is_none(), "the coordinator's write waits for the followers");
-    fixture.pass(1);
-    let refused: JoinGroupResponse = response(&joining, 9);
-    assert_eq!(code(refused.error_code), ErrorCode::NotCoordinator);
-    assert_eq!(code(find(&fixture).error_code), ErrorCode::CoordinatorNotAvailable);
+    fixture.advance(1);
+    let rejected: JoinGroupResponse = take_response(&joining, 9);
+    assert_eq!(code(rejected.error_code), ErrorCode::NotCoordinator);
+    assert_eq!(code(find_coordinator(&fixture).error_code), ErrorCode::CoordinatorNotAvailable);
     let listed: ListGroupsResponse = fixture.call(5, &ListGroupsRequest::default());
     assert_eq!(
         code(listed.error_code),
         ErrorCode::CoordinatorNotAvailable,
         "another broker may coordinate groups"
     );
-    regain(&fixture);
-    assert_eq!(find(&fixture).node_id, NODE.get());
+    renew_lease(&fixture);
+    assert_eq!(find_coordinator(&fixture).node_id, NODE.get());
     let loading: JoinGroupResponse = fixture.call(9, &join("", None));
     assert_eq!(
         code(loading.error_code),
         ErrorCode::CoordinatorLoadInProgress,
         "the coordinator reloads its log"
     );
-    followers_come(&fixture, OFFSETS_TOPIC, home.get());
+    followers_catch_up(&fixture, OFFSETS_TOPIC, group_partition.get());
     for _ in 0..20 {
-        fixture.pass(100);
+        fixture.advance(100);
     }
     // The write that was pending when the lease expired is now committed, so the group exists.
     let known: JoinGroupResponse = fixture.call(9, &join("", None));
@@ -265,21 +265,21 @@ fn groups_unload_at_lease_expiry_and_reload_if_the_broker_is_still_leader() {
 }
 
 /// Elects `node` as leader of a partition of `__consumer_offsets`.
-fn lead_groups(fixture: &Fixture, home: PartitionIndex, node: i32) {
+fn elect_coordinator(fixture: &Fixture, group_partition: PartitionIndex, node: i32) {
     let topic = fixture.image().topic(OFFSETS_TOPIC).unwrap().id;
-    apply(fixture, vec![SetPartitionLeader::new(topic, home, Some(NodeId(node))).into()]);
+    apply(fixture, vec![SetPartitionLeader::new(topic, group_partition, Some(NodeId(node))).into()]);
 }
 
 /// A broker with a valid lease that coordinates the group `g`, and the group's replicated partition.
 fn coordinating_shared() -> (Fixture, PartitionIndex) {
     let fixture = leading();
-    regain(&fixture);
+    renew_lease(&fixture);
     fixture.create_topic("t", 2, &[]);
-    assert_eq!(code(find(&fixture).error_code), ErrorCode::None);
-    let home = PartitionIndex(chronik_coordinator::partition_for("g", 50).unwrap());
-    lead_groups(&fixture, home, NODE.get());
-    followers_come(&fixture, OFFSETS_TOPIC, home.get());
-    (fixture, home)
+    assert_eq!(code(find_coordinator(&fixture).error_code), ErrorCode::None);
+    let group_partition = PartitionIndex(chronik_coordinator::partition_for("g", 50).unwrap());
+    elect_coordinator(&fixture, group_partition, NODE.get());
+    followers_catch_up(&fixture, OFFSETS_TOPIC, group_partition.get());
+    (fixture, group_partition)
 }
 
 fn commit(fixture: &Fixture, offset: i64) -> Pending {
@@ -287,23 +287,23 @@ fn commit(fixture: &Fixture, offset: i64) -> Pending {
 }
 
 /// The error code of an `OffsetCommit` response.
-fn told(pending: &Pending) -> ErrorCode {
-    let answer: OffsetCommitResponse = response(pending, 8);
-    code(answer.topics[0].partitions[0].error_code)
+fn commit_error(pending: &Pending) -> ErrorCode {
+    let response: OffsetCommitResponse = take_response(pending, 8);
+    code(response.topics[0].partitions[0].error_code)
 }
 
 #[test]
 fn an_offset_commit_is_acknowledged_once_it_is_replicated() {
-    let (fixture, home) = coordinating_shared();
+    let (fixture, group_partition) = coordinating_shared();
     let pending = commit(&fixture, 5);
     assert!(pending.lock().is_none(), "the commit is not replicated yet");
-    followers_come(&fixture, OFFSETS_TOPIC, home.get());
-    assert_eq!(told(&pending), ErrorCode::None);
+    followers_catch_up(&fixture, OFFSETS_TOPIC, group_partition.get());
+    assert_eq!(commit_error(&pending), ErrorCode::None);
     let pending = commit(&fixture, 6);
     assert!(pending.lock().is_none());
-    lead_groups(&fixture, home, 2);
+    elect_coordinator(&fixture, group_partition, 2);
     assert_eq!(
-        told(&pending),
+        commit_error(&pending),
         ErrorCode::NotCoordinator,
         "the next coordinator may or may not have the commit"
     );
@@ -311,26 +311,26 @@ fn an_offset_commit_is_acknowledged_once_it_is_replicated() {
 
 #[test]
 fn an_undecided_offset_commit_is_reloaded_if_the_lease_returns_and_expires_between_two_checks() {
-    let (fixture, home) = coordinating_shared();
+    let (fixture, group_partition) = coordinating_shared();
     let pending = commit(&fixture, 5);
-    followers_come(&fixture, OFFSETS_TOPIC, home.get());
-    assert_eq!(told(&pending), ErrorCode::None);
-    *fixture.metadata.contact_until.lock() = fixture.clock.now().monotonic;
-    fixture.pass(1_000);
+    followers_catch_up(&fixture, OFFSETS_TOPIC, group_partition.get());
+    assert_eq!(commit_error(&pending), ErrorCode::None);
+    *fixture.metadata.lease_until.lock() = fixture.clock.now().monotonic;
+    fixture.advance(1_000);
     // The lease returns for less than the interval between two checks, and the groups are loaded in that time.
-    *fixture.metadata.contact_until.lock() = fixture.clock.now().monotonic.plus_ms(100);
-    assert_eq!(told(&commit(&fixture, 6)), ErrorCode::CoordinatorLoadInProgress);
+    *fixture.metadata.lease_until.lock() = fixture.clock.now().monotonic.plus_ms(100);
+    assert_eq!(commit_error(&commit(&fixture, 6)), ErrorCode::CoordinatorLoadInProgress);
     for _ in 0..20 {
-        fixture.pass(1);
+        fixture.advance(1);
     }
     let pending = commit(&fixture, 6);
     assert!(pending.lock().is_none(), "the commit is not replicated yet");
-    fixture.pass(300);
-    assert_eq!(told(&pending), ErrorCode::NotCoordinator);
-    regain(&fixture);
-    followers_come(&fixture, OFFSETS_TOPIC, home.get());
+    fixture.advance(300);
+    assert_eq!(commit_error(&pending), ErrorCode::NotCoordinator);
+    renew_lease(&fixture);
+    followers_catch_up(&fixture, OFFSETS_TOPIC, group_partition.get());
     for _ in 0..20 {
-        fixture.pass(100);
+        fixture.advance(100);
     }
     assert_eq!(committed_or_error(&fixture, "g"), Ok(6), "the write was in the log, and is now committed");
 }
@@ -356,39 +356,39 @@ fn a_failed_offset_commit_is_not_acknowledged_when_a_later_one_succeeds() {
     );
     assert!(first.lock().is_none() && second.lock().is_none());
     shard.decide(now, 0, Err(AppendError::OffsetsExhausted));
-    assert_eq!(told(&first), ErrorCode::UnknownServerError);
-    assert_eq!(told(&second), ErrorCode::None);
+    assert_eq!(commit_error(&first), ErrorCode::UnknownServerError);
+    assert_eq!(commit_error(&second), ErrorCode::None);
     assert_eq!(committed_or_error(&fixture, "g"), Ok(6));
 }
 
 /// The record is in the log, but the leader cannot know whether it will be committed.
 #[test]
 fn an_offset_commit_with_an_unknown_outcome_reloads_the_coordinator() {
-    let (fixture, home) = coordinating_shared();
+    let (fixture, group_partition) = coordinating_shared();
     let pending = commit(&fixture, 6);
     let now = fixture.clock.now();
     let undecided = AppendError::CommitUnknown { last_offset: Offset(0) };
     fixture.broker.groups.shard_of(now, "g").decide(now, 0, Err(undecided));
-    assert_eq!(told(&pending), ErrorCode::NotCoordinator);
+    assert_eq!(commit_error(&pending), ErrorCode::NotCoordinator);
     assert_eq!(committed_or_error(&fixture, "g"), Err(ErrorCode::CoordinatorLoadInProgress));
-    followers_come(&fixture, OFFSETS_TOPIC, home.get());
+    followers_catch_up(&fixture, OFFSETS_TOPIC, group_partition.get());
     for _ in 0..20 {
-        fixture.pass(1);
+        fixture.advance(1);
     }
     assert_eq!(committed_or_error(&fixture, "g"), Ok(6));
 }
 
 #[test]
 fn groups_are_not_loaded_while_an_offset_commit_is_queued_for_the_log() {
-    let (fixture, home) = coordinating_shared();
+    let (fixture, group_partition) = coordinating_shared();
     let first = commit(&fixture, 5);
-    followers_come(&fixture, OFFSETS_TOPIC, home.get());
-    assert_eq!(told(&first), ErrorCode::None);
+    followers_catch_up(&fixture, OFFSETS_TOPIC, group_partition.get());
+    assert_eq!(commit_error(&first), ErrorCode::None);
     // Another thread's write to the partition blocks on the disk.
-    let partition = fixture.partition(OFFSETS_TOPIC, home.get());
+    let partition = fixture.partition(OFFSETS_TOPIC, group_partition.get());
     let (writing, has_begun) = mpsc::channel();
     let (release, is_released) = mpsc::channel::<()>();
-    fixture.disk.within_next_write(move || {
+    fixture.disk.during_next_write(move || {
         writing.send(()).unwrap();
         is_released.recv().unwrap_err();
     });
@@ -401,20 +401,20 @@ fn groups_are_not_loaded_while_an_offset_commit_is_queued_for_the_log() {
     has_begun.recv().unwrap();
     let pending = commit(&fixture, 6);
     assert!(pending.lock().is_none(), "the commit is queued");
-    *fixture.metadata.contact_until.lock() = fixture.clock.now().monotonic;
-    fixture.pass(1_000);
-    assert_eq!(told(&pending), ErrorCode::NotCoordinator);
-    regain(&fixture);
-    let look = || committed_or_error(&fixture, "g");
+    *fixture.metadata.lease_until.lock() = fixture.clock.now().monotonic;
+    fixture.advance(1_000);
+    assert_eq!(commit_error(&pending), ErrorCode::NotCoordinator);
+    renew_lease(&fixture);
+    let committed_offset = || committed_or_error(&fixture, "g");
     for _ in 0..20 {
-        assert_eq!(look(), Err(ErrorCode::CoordinatorLoadInProgress));
-        fixture.pass(100);
+        assert_eq!(committed_offset(), Err(ErrorCode::CoordinatorLoadInProgress));
+        fixture.advance(100);
     }
     drop(release);
     writer.join().unwrap();
-    followers_come(&fixture, OFFSETS_TOPIC, home.get());
+    followers_catch_up(&fixture, OFFSETS_TOPIC, group_partition.get());
     for _ in 0..20 {
-        fixture.pass(100);
+        fixture.advance(100);
     }
-    assert_eq!(look(), Ok(6));
+    assert_eq!(committed_offset(), Ok(6));
 }

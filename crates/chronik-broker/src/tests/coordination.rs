@@ -84,8 +84,8 @@ impl Coordinator for Adder {
     }
 
     fn unload(&mut self) -> Effects<Self::Response> {
-        let refuse = |(_, request_id)| Completion { request_id, response: Err(ErrorCode::NotCoordinator) };
-        let completions = std::mem::take(&mut self.pending).into_values().map(refuse).collect();
+        let reject = |(_, request_id)| Completion { request_id, response: Err(ErrorCode::NotCoordinator) };
+        let completions = std::mem::take(&mut self.pending).into_values().map(reject).collect();
         Effects { completions, ..Effects::default() }
     }
 
@@ -131,11 +131,11 @@ fn end(producer: Producer, control_type: ControlType) -> Batch {
 
 /// Writes a batch with a broker-internal request, and returns the response.
 fn write(fixture: &Fixture, shard: &Arc<Shard<Adder>>, batch: Batch) -> Result<i64, ErrorCode> {
-    let (sender, answer) = mpsc::channel();
+    let (sender, receiver) = mpsc::channel();
     let id = RequestId(fixture.broker.cluster.next_parked_id());
-    let tell = Box::new(move |response| sender.send(response).unwrap());
-    shard.submit(fixture.clock.now(), id, None, tell, |adder| adder.write(id, batch));
-    answer.try_recv().expect("a single replica commits at once")
+    let respond = Box::new(move |response| sender.send(response).unwrap());
+    shard.submit(fixture.clock.now(), id, None, respond, |adder| adder.write(id, batch));
+    receiver.try_recv().expect("a single replica commits at once")
 }
 
 #[test]
@@ -156,7 +156,7 @@ fn a_loaded_coordinator_has_the_state_of_its_predecessor() {
 
     let after = coordinators();
     let loaded = after.coordinating(&fixture.broker.partitions, fixture.clock.now(), "any");
-    fixture.pass(1);
+    fixture.advance(1);
     let state = |shard: &Arc<Shard<Adder>>| {
         shard.read(fixture.clock.now(), |adder| (adder.sum, adder.open.clone(), adder.last_offset))
     };
@@ -173,12 +173,12 @@ fn a_request_rejected_by_a_retired_shard_can_look_up_the_next_shard() {
         let (partitions, now) = (Arc::clone(&fixture.broker.partitions), fixture.clock.now());
         let shards = Arc::new(Shards::<Adder>::new(Arc::downgrade(&partitions), (), Arc::new(NoActions)));
         let find = move || shards.coordinating(&partitions, now, "any");
-        let (first, find_again, (sender, answer)) = (find(), find.clone(), mpsc::channel());
-        let ask_again =
+        let (first, find_again, (sender, receiver)) = (find(), find.clone(), mpsc::channel());
+        let look_up_again =
             Box::new(move |response| sender.send((response, find_again().leader_epoch())).unwrap());
         // The first record of a log waits for a sync.
         fixture.hold_syncs();
-        first.submit(now, RequestId(0), None, ask_again, |adder| {
+        first.submit(now, RequestId(0), None, look_up_again, |adder| {
             adder.write(RequestId(0), numbers(None, &[1]))
         });
         let topic = fixture.image().topic("sums").unwrap().id;
@@ -186,6 +186,6 @@ fn a_request_rejected_by_a_retired_shard_can_look_up_the_next_shard() {
         apply(&fixture, vec![led_by(None), led_by(Some(NODE))]);
         let next = find().leader_epoch();
         assert!(first.leader_epoch() < next);
-        assert_eq!(answer.try_recv(), Ok((Err(ErrorCode::NotCoordinator), next)));
+        assert_eq!(receiver.try_recv(), Ok((Err(ErrorCode::NotCoordinator), next)));
     });
 }

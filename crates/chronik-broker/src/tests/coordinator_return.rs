@@ -19,7 +19,7 @@ fn led_by(leader: i32) -> Fixture {
     let config = BrokerConfig { replica_lag_time_max_ms: 600_000, ..BrokerConfig::default() };
     let fixture = three_brokers_with(config);
     // Let the controller see broker 2 unfenced first.
-    oversee(&fixture, 100);
+    run_controller(&fixture, 100);
     let replicas = [2, 1, 3].map(NodeId);
     apply(
         &fixture,
@@ -31,7 +31,7 @@ fn led_by(leader: i32) -> Fixture {
             FenceBroker::new(NodeId(2), None).into(),
         ],
     );
-    oversee(&fixture, 500);
+    run_controller(&fixture, 500);
     fixture
 }
 
@@ -45,9 +45,9 @@ fn leader(fixture: &Fixture) -> Option<i32> {
     fixture.image().topic(OFFSETS_TOPIC).unwrap().partition(INDEX).unwrap().leader.map(NodeId::get)
 }
 
-fn oversee(fixture: &Fixture, ms: u64) {
+fn run_controller(fixture: &Fixture, ms: u64) {
     for _ in 0..ms / 100 {
-        fixture.pass(100);
+        fixture.advance(100);
         fixture.broker.controller.run(fixture.broker.cluster.clock.now());
     }
 }
@@ -61,9 +61,9 @@ fn begin_to_join(fixture: &Fixture) {
 fn stable_groups_move_back_once_clients_can_have_discovered_the_preferred_coordinator() {
     let fixture = led_by(1);
     return_preferred(&fixture);
-    oversee(&fixture, 2_900);
+    run_controller(&fixture, 2_900);
     assert_eq!(leader(&fixture), Some(1), "broker 2 has only just returned");
-    oversee(&fixture, 400);
+    run_controller(&fixture, 400);
     assert_eq!(leader(&fixture), Some(2));
 }
 
@@ -72,10 +72,10 @@ fn groups_stay_while_a_member_joins() {
     let fixture = led_by(1);
     begin_to_join(&fixture);
     return_preferred(&fixture);
-    oversee(&fixture, 8_000);
+    run_controller(&fixture, 8_000);
     assert_eq!(leader(&fixture), Some(1), "a member is about to join");
     // The member does not rejoin within its session timeout, and is removed.
-    oversee(&fixture, 3_000);
+    run_controller(&fixture, 3_000);
     assert_eq!(leader(&fixture), Some(2));
 }
 
@@ -85,11 +85,11 @@ fn groups_that_are_never_stable_move_back_after_a_minute() {
     return_preferred(&fixture);
     for _ in 0..12 {
         begin_to_join(&fixture);
-        oversee(&fixture, 5_000);
+        run_controller(&fixture, 5_000);
         assert_eq!(leader(&fixture), Some(1));
     }
     begin_to_join(&fixture);
-    oversee(&fixture, 9_000);
+    run_controller(&fixture, 9_000);
     assert_eq!(leader(&fixture), Some(2));
 }
 
@@ -98,8 +98,8 @@ fn groups_that_are_never_stable_move_back_after_a_minute() {
 fn the_controller_moves_groups_back_after_a_minute_if_their_coordinator_does_not() {
     let fixture = led_by(3);
     return_preferred(&fixture);
-    oversee(&fixture, 55_000);
+    run_controller(&fixture, 55_000);
     assert_eq!(leader(&fixture), Some(3));
-    oversee(&fixture, 14_000);
+    run_controller(&fixture, 14_000);
     assert_eq!(leader(&fixture), Some(2));
 }

@@ -20,7 +20,7 @@ use chronik_types::{
 use parking_lot::Mutex;
 
 use super::Fixture;
-use super::fetchers::request_of;
+use super::fetchers::decode_fetch;
 use super::leadership::{apply, batch, three_brokers};
 use crate::node::Task;
 use crate::{PeerCallback, PeerChannel, PeerClient};
@@ -33,14 +33,21 @@ type Session = (BTreeMap<i32, i64>, Option<PeerCallback>);
 
 /// Mock leaders that respond when a test says so. The second field has the `max_bytes` of each channel's last request.
 #[derive(Default)]
-struct Leaders(Mutex<BTreeMap<(NodeId, PeerChannel), Session>>, Mutex<BTreeMap<PeerChannel, i32>>);
+struct MockLeaders(Mutex<BTreeMap<(NodeId, PeerChannel), Session>>, Mutex<BTreeMap<PeerChannel, i32>>);
 
-impl PeerClient for Leaders {
-    fn call(&self, to: NodeId, lane: PeerChannel, _address: (String, u16), frame: Bytes, done: PeerCallback) {
-        let request = request_of(&frame);
-        self.1.lock().insert(lane, request.max_bytes);
-        let mut lanes = self.0.lock();
-        let (session, waiting) = lanes.entry((to, lane)).or_default();
+impl PeerClient for MockLeaders {
+    fn call(
+        &self,
+        to: NodeId,
+        channel: PeerChannel,
+        _address: (String, u16),
+        frame: Bytes,
+        done: PeerCallback,
+    ) {
+        let request = decode_fetch(&frame);
+        self.1.lock().insert(channel, request.max_bytes);
+        let mut channels = self.0.lock();
+        let (session, waiting) = channels.entry((to, channel)).or_default();
         if request.session_epoch == 0 {
             session.clear();
         }
@@ -54,29 +61,31 @@ impl PeerClient for Leaders {
     }
 }
 
-impl Leaders {
+impl MockLeaders {
     /// The partitions and offsets that are being fetched from `leader` on a channel.
-    fn asked(&self, leader: i32, lane: PeerChannel) -> Vec<(i32, i64)> {
-        let lanes = self.0.lock();
-        let asked = lanes.get(&(NodeId(leader), lane)).filter(|(_, waiting)| waiting.is_some());
-        asked.map_or_else(Vec::new, |(session, _)| session.iter().map(|(index, at)| (*index, *at)).collect())
+    fn fetching(&self, leader: i32, channel: PeerChannel) -> Vec<(i32, i64)> {
+        let channels = self.0.lock();
+        let in_flight = channels.get(&(NodeId(leader), channel)).filter(|(_, waiting)| waiting.is_some());
+        in_flight
+            .map_or_else(Vec::new, |(session, _)| session.iter().map(|(index, at)| (*index, *at)).collect())
     }
 
     /// Leader 2 responds on the initial sync channel with records and a high watermark for one partition. The other
     /// partitions have nine records each, which do not fit in the response.
-    fn answer(&self, partition_index: i32, records: &Bytes, high_watermark: i64) {
+    fn respond(&self, partition_index: i32, records: &Bytes, high_watermark: i64) {
         let records = Some(records.clone());
-        self.answer_in(
+        self.respond_on(
             PeerChannel::InitialSync,
             &PartitionData { partition_index, high_watermark, records, ..Default::default() },
         );
     }
 
     /// Leader 2 responds on a channel, with `given` for one partition and no records for the others.
-    fn answer_in(&self, lane: PeerChannel, given: &PartitionData) {
+    fn respond_on(&self, channel: PeerChannel, given: &PartitionData) {
         let (session, done) = {
-            let mut lanes = self.0.lock();
-            let (session, waiting) = lanes.get_mut(&(NodeId(2), lane)).expect("the channel has a session");
+            let mut channels = self.0.lock();
+            let (session, waiting) =
+                channels.get_mut(&(NodeId(2), channel)).expect("the channel has a session");
             (session.clone(), waiting.take().expect("a request is in flight"))
         };
         let partitions = session.into_keys().map(|partition_index| {
@@ -93,9 +102,9 @@ impl Leaders {
 
 /// A reassignment adds this broker to all partitions of a topic on brokers 2 and 3. The disk syncs only when the test
 /// runs the sync task.
-fn given() -> (Fixture, Arc<Leaders>) {
-    let leader = Arc::new(Leaders::default());
-    let fixture = three_brokers().killed(Arc::clone(&leader) as Arc<dyn PeerClient>);
+fn reassigned() -> (Fixture, Arc<MockLeaders>) {
+    let leader = Arc::new(MockLeaders::default());
+    let fixture = three_brokers().kill_and_restart(Arc::clone(&leader) as Arc<dyn PeerClient>);
     fixture.hold_syncs();
     let (others, all): (Arc<[NodeId]>, Arc<[NodeId]>) =
         ([2, 3].map(NodeId).into(), [2, 3, 1].map(NodeId).into());
@@ -133,18 +142,18 @@ fn record_at(offset: i64, size_bytes: usize) -> Bytes {
 }
 
 /// The next fetch offset of partition 1 on the initial sync channel, after any throttle has expired.
-fn next_copied(fixture: &Fixture, leader: &Leaders) -> Option<i64> {
-    fixture.pass(1_000);
-    leader.answer(0, &Bytes::new(), 9);
+fn next_fetch_offset(fixture: &Fixture, leader: &MockLeaders) -> Option<i64> {
+    fixture.advance(1_000);
+    leader.respond(0, &Bytes::new(), 9);
     leader
-        .asked(2, PeerChannel::InitialSync)
+        .fetching(2, PeerChannel::InitialSync)
         .into_iter()
         .find_map(|(index, offset)| (index == 1).then_some(offset))
 }
 
 /// The log end offset of partition 1 after a power loss.
 fn end_after_power_loss(fixture: Fixture, seed: u64) -> Option<Offset> {
-    let fixture = fixture.crash(Crash::PowerLoss { seed }).begin(None);
+    let fixture = fixture.crash(Crash::PowerLoss { seed }).start_unregistered(None);
     let name = TopicPartition { topic: "moved".into(), partition: PartitionIndex(1) };
     fixture.broker.partitions.logs.get(&name).map(|log| log.log_end_offset())
 }
@@ -153,13 +162,13 @@ fn end_after_power_loss(fixture: Fixture, seed: u64) -> Option<Offset> {
 #[test]
 fn a_new_replica_that_has_fetched_at_the_log_end_survives_a_power_loss() {
     for seed in 0..8 {
-        let (fixture, leader) = given();
+        let (fixture, leader) = reassigned();
         for offset in 0..3 {
-            assert_eq!(next_copied(&fixture, &leader), Some(offset));
-            leader.answer(1, &record_at(offset, 5_000), 3);
+            assert_eq!(next_fetch_offset(&fixture, &leader), Some(offset));
+            leader.respond(1, &record_at(offset, 5_000), 3);
         }
         fixture.run(Task::Sync);
-        assert_eq!(next_copied(&fixture, &leader), Some(3));
+        assert_eq!(next_fetch_offset(&fixture, &leader), Some(3));
         assert_eq!(end_after_power_loss(fixture, seed), Some(Offset(3)), "seed {seed}");
     }
 }
@@ -167,81 +176,89 @@ fn a_new_replica_that_has_fetched_at_the_log_end_survives_a_power_loss() {
 /// The next process finds the records in the page cache, but they are not durable yet.
 #[test]
 fn a_new_replica_is_flushed_before_the_first_fetch_after_a_restart() {
-    let (fixture, leader) = given();
-    leader.answer(1, &record(), 1);
-    let leader = Arc::new(Leaders::default());
-    let fixture = fixture.killed(Arc::clone(&leader) as Arc<dyn PeerClient>);
-    assert!(!leader.asked(2, PeerChannel::InitialSync).contains(&(1, 1)));
+    let (fixture, leader) = reassigned();
+    leader.respond(1, &record(), 1);
+    let leader = Arc::new(MockLeaders::default());
+    let fixture = fixture.kill_and_restart(Arc::clone(&leader) as Arc<dyn PeerClient>);
+    assert!(!leader.fetching(2, PeerChannel::InitialSync).contains(&(1, 1)));
     fixture.run(Task::Sync);
-    assert_eq!(next_copied(&fixture, &leader), Some(1));
+    assert_eq!(next_fetch_offset(&fixture, &leader), Some(1));
     assert_eq!(end_after_power_loss(fixture, 0), Some(Offset(1)));
 }
 
 /// The replica is in the ISR by then, and the record's producer waits for the replica's next fetch.
 #[test]
 fn the_first_record_after_an_empty_initial_sync_waits_for_no_flush() {
-    let (fixture, leader) = given();
+    let (fixture, leader) = reassigned();
     let partition = fixture.partition("moved", 1);
-    leader.answer(1, &Bytes::new(), 0);
+    leader.respond(1, &Bytes::new(), 0);
     let first = PartitionData { partition_index: 1, records: Some(record()), ..Default::default() };
-    leader.answer_in(PeerChannel::CatchUp, &first);
+    leader.respond_on(PeerChannel::CatchUp, &first);
     assert_eq!((partition.log().log_end_offset(), partition.is_syncing()), (Offset(1), false));
 }
 
 /// A response with a diverging epoch need not have a high watermark.
 #[test]
 fn a_replica_truncated_during_its_initial_sync_is_still_flushed_at_the_end() {
-    let (fixture, leader) = given();
+    let (fixture, leader) = reassigned();
     for offset in 0..2 {
-        assert_eq!(next_copied(&fixture, &leader), Some(offset));
-        leader.answer(1, &record_at(offset, 10), 3);
+        assert_eq!(next_fetch_offset(&fixture, &leader), Some(offset));
+        leader.respond(1, &record_at(offset, 10), 3);
     }
-    assert_eq!(next_copied(&fixture, &leader), Some(2));
+    assert_eq!(next_fetch_offset(&fixture, &leader), Some(2));
     let diverging_epoch = EpochEndOffset { epoch: 0, end_offset: 1 };
-    let cut = PartitionData { partition_index: 1, high_watermark: -1, diverging_epoch, ..Default::default() };
-    leader.answer_in(PeerChannel::InitialSync, &cut);
-    assert_eq!(next_copied(&fixture, &leader), None, "the remaining records may be all that is committed");
+    let diverging =
+        PartitionData { partition_index: 1, high_watermark: -1, diverging_epoch, ..Default::default() };
+    leader.respond_on(PeerChannel::InitialSync, &diverging);
+    assert_eq!(
+        next_fetch_offset(&fixture, &leader),
+        None,
+        "the remaining records may be all that is committed"
+    );
     fixture.run(Task::Sync);
-    assert_eq!(next_copied(&fixture, &leader), Some(1));
-    leader.answer(1, &record_at(1, 10), 2);
-    assert_eq!((next_copied(&fixture, &leader), leader.asked(2, PeerChannel::CatchUp)), (None, vec![]));
+    assert_eq!(next_fetch_offset(&fixture, &leader), Some(1));
+    leader.respond(1, &record_at(1, 10), 2);
+    assert_eq!(
+        (next_fetch_offset(&fixture, &leader), leader.fetching(2, PeerChannel::CatchUp)),
+        (None, vec![])
+    );
     fixture.run(Task::Sync);
-    assert_eq!(next_copied(&fixture, &leader), Some(2));
+    assert_eq!(next_fetch_offset(&fixture, &leader), Some(2));
 }
 
 /// If the follower waited for each flush, a disk that flushes in 30 ms would limit a partition to 140 MB/s.
 #[test]
 fn an_initial_sync_continues_during_a_flush_until_32_mib_are_queued() {
-    let (fixture, leader) = given();
+    let (fixture, leader) = reassigned();
     for offset in 0..9 {
-        assert_eq!(next_copied(&fixture, &leader), Some(offset));
-        leader.answer(1, &record_at(offset, 4 << 20), 99);
+        assert_eq!(next_fetch_offset(&fixture, &leader), Some(offset));
+        leader.respond(1, &record_at(offset, 4 << 20), 99);
     }
-    assert_eq!(next_copied(&fixture, &leader), None);
+    assert_eq!(next_fetch_offset(&fixture, &leader), None);
     fixture.run(Task::Sync);
-    assert_eq!(next_copied(&fixture, &leader), Some(9));
+    assert_eq!(next_fetch_offset(&fixture, &leader), Some(9));
 }
 
 #[test]
 fn four_partitions_sync_at_a_time_and_are_flushed_before_they_count_as_caught_up() {
-    let (fixture, leader) = given();
-    assert_eq!(leader.asked(2, PeerChannel::InitialSync), [(0, 0), (1, 0), (2, 0), (3, 0)]);
-    leader.answer(1, &record(), 1);
-    fixture.pass(1_000);
+    let (fixture, leader) = reassigned();
+    assert_eq!(leader.fetching(2, PeerChannel::InitialSync), [(0, 0), (1, 0), (2, 0), (3, 0)]);
+    leader.respond(1, &record(), 1);
+    fixture.advance(1_000);
     let unsynced = [(0, 0), (2, 0), (3, 0)];
     assert_eq!(
-        leader.asked(2, PeerChannel::InitialSync),
+        leader.fetching(2, PeerChannel::InitialSync),
         unsynced,
         "a fetch at offset 1 would acknowledge the unflushed record"
     );
     fixture.run(Task::Sync);
-    leader.answer(0, &Bytes::new(), 9);
-    fixture.pass(5);
-    assert_eq!(leader.asked(2, PeerChannel::InitialSync), [(0, 0), (1, 1), (2, 0), (3, 0)]);
-    leader.answer(1, &Bytes::new(), 1);
-    assert_eq!(leader.asked(2, PeerChannel::CatchUp), [(1, 1)], "partition 1 has caught up");
+    leader.respond(0, &Bytes::new(), 9);
+    fixture.advance(5);
+    assert_eq!(leader.fetching(2, PeerChannel::InitialSync), [(0, 0), (1, 1), (2, 0), (3, 0)]);
+    leader.respond(1, &Bytes::new(), 1);
+    assert_eq!(leader.fetching(2, PeerChannel::CatchUp), [(1, 1)], "partition 1 has caught up");
     assert_eq!(
-        leader.asked(2, PeerChannel::InitialSync),
+        leader.fetching(2, PeerChannel::InitialSync),
         [(0, 0), (2, 0), (3, 0), (4, 0)],
         "partition 4 takes its slot"
     );
@@ -249,20 +266,20 @@ fn four_partitions_sync_at_a_time_and_are_flushed_before_they_count_as_caught_up
 
 #[test]
 fn a_new_leader_is_not_fetched_from_until_the_replica_is_flushed() {
-    let (fixture, leader) = given();
-    leader.answer(1, &record(), 1);
+    let (fixture, leader) = reassigned();
+    leader.respond(1, &record(), 1);
     let next = SetPartitionLeader::new(MOVED, PartitionIndex(1), Some(NodeId(3)));
     apply(&fixture, vec![next.into()]);
-    fixture.pass(1_000);
-    assert_eq!(leader.asked(3, PeerChannel::InitialSync), []);
+    fixture.advance(1_000);
+    assert_eq!(leader.fetching(3, PeerChannel::InitialSync), []);
     fixture.run(Task::Sync);
-    fixture.pass(5);
-    assert_eq!(leader.asked(3, PeerChannel::InitialSync), [(1, 1)]);
+    fixture.advance(5);
+    assert_eq!(leader.fetching(3, PeerChannel::InitialSync), [(1, 1)]);
 }
 
 #[test]
 fn initial_syncs_respect_the_move_rate_and_the_follower_throttle() {
-    let (fixture, leader) = given();
+    let (fixture, leader) = reassigned();
     let len = i64::try_from(record().len()).unwrap();
     let broker = |name: &str, value: i64| {
         SetConfig::new(&ConfigResource::BrokerDefault, name, Some(value.to_string())).into()
@@ -277,26 +294,26 @@ fn initial_syncs_respect_the_move_rate_and_the_follower_throttle() {
             SetConfig::new(&topic, "follower.replication.throttled.replicas", Some("0:1".to_owned())).into(),
         ],
     );
-    fixture.pass(1_000);
-    leader.answer(0, &record(), 9);
-    assert_eq!(leader.asked(2, PeerChannel::InitialSync), [(1, 0), (2, 0), (3, 0)]);
-    leader.answer(1, &record(), 9);
-    assert_eq!(leader.asked(2, PeerChannel::InitialSync), []);
-    fixture.pass(999);
-    assert_eq!(leader.asked(2, PeerChannel::InitialSync), []);
-    fixture.pass(1);
-    assert_eq!(leader.asked(2, PeerChannel::InitialSync), [(1, 1), (2, 0), (3, 0)]);
-    fixture.pass(10_000);
-    leader.answer(1, &Bytes::new(), 9);
-    assert_eq!(leader.asked(2, PeerChannel::InitialSync), [(0, 1), (1, 1), (2, 0), (3, 0)]);
+    fixture.advance(1_000);
+    leader.respond(0, &record(), 9);
+    assert_eq!(leader.fetching(2, PeerChannel::InitialSync), [(1, 0), (2, 0), (3, 0)]);
+    leader.respond(1, &record(), 9);
+    assert_eq!(leader.fetching(2, PeerChannel::InitialSync), []);
+    fixture.advance(999);
+    assert_eq!(leader.fetching(2, PeerChannel::InitialSync), []);
+    fixture.advance(1);
+    assert_eq!(leader.fetching(2, PeerChannel::InitialSync), [(1, 1), (2, 0), (3, 0)]);
+    fixture.advance(10_000);
+    leader.respond(1, &Bytes::new(), 9);
+    assert_eq!(leader.fetching(2, PeerChannel::InitialSync), [(0, 1), (1, 1), (2, 0), (3, 0)]);
 }
 
 /// Delivers a megabyte of partition 1 at `offset`, and returns the milliseconds until the partition is fetched again.
-fn pause_after_a_megabyte(fixture: &Fixture, leader: &Leaders, offset: i64, high_watermark: i64) -> u64 {
-    leader.answer(1, &record_at(offset, 1_000_000), high_watermark);
+fn pause_after_a_megabyte(fixture: &Fixture, leader: &MockLeaders, offset: i64, high_watermark: i64) -> u64 {
+    leader.respond(1, &record_at(offset, 1_000_000), high_watermark);
     let mut pause_ms = 0;
-    while !leader.asked(2, PeerChannel::InitialSync).contains(&(1, offset + 1)) && pause_ms < 1_000 {
-        fixture.pass(1);
+    while !leader.fetching(2, PeerChannel::InitialSync).contains(&(1, offset + 1)) && pause_ms < 1_000 {
+        fixture.advance(1);
         pause_ms += 1;
     }
     pause_ms
@@ -304,10 +321,10 @@ fn pause_after_a_megabyte(fixture: &Fixture, leader: &Leaders, offset: i64, high
 
 #[test]
 fn a_busy_cpu_slows_an_initial_sync_but_lets_it_keep_up_with_producers() {
-    let (fixture, leader) = given();
+    let (fixture, leader) = reassigned();
     let idle_percent = Arc::new(AtomicU64::new(0));
-    let told = Arc::clone(&idle_percent);
-    fixture.broker.fetchers.set_idle_gauge(Box::new(move |_| Some(told.load(Ordering::Relaxed))));
+    let gauge = Arc::clone(&idle_percent);
+    fixture.broker.fetchers.set_idle_gauge(Box::new(move |_| Some(gauge.load(Ordering::Relaxed))));
     let steps = [(90, 50), (25, 50), (0, 50), (0, 51), (0, 51), (35, 51)];
     let pauses_ms = (0..).zip(steps).map(|(offset, (idle, high_watermark))| {
         idle_percent.store(idle, Ordering::Relaxed);
@@ -323,18 +340,18 @@ fn a_busy_cpu_slows_an_initial_sync_but_lets_it_keep_up_with_producers() {
 /// Partition 0 has a backlog, and partition 1 is written as fast as it is replicated.
 #[test]
 fn a_sync_that_only_keeps_up_is_not_delayed_by_one_that_reduces_its_lag() {
-    let (fixture, leader) = given();
+    let (fixture, leader) = reassigned();
     fixture.broker.fetchers.set_idle_gauge(Box::new(|_| Some(0)));
     assert_eq!(pause_after_a_megabyte(&fixture, &leader, 0, 9), 100);
     assert_eq!(pause_after_a_megabyte(&fixture, &leader, 1, 10), 20);
-    leader.answer(0, &record_at(0, 1_000_000), 9);
-    fixture.pass(20);
-    assert_eq!(leader.asked(2, PeerChannel::InitialSync), [(1, 2)]);
-    leader.answer(1, &record_at(2, 1_000_000), 11);
-    fixture.pass(80);
-    leader.answer(1, &Bytes::new(), 11);
+    leader.respond(0, &record_at(0, 1_000_000), 9);
+    fixture.advance(20);
+    assert_eq!(leader.fetching(2, PeerChannel::InitialSync), [(1, 2)]);
+    leader.respond(1, &record_at(2, 1_000_000), 11);
+    fixture.advance(80);
+    leader.respond(1, &Bytes::new(), 11);
     assert_eq!(
-        leader.asked(2, PeerChannel::InitialSync),
+        leader.fetching(2, PeerChannel::InitialSync),
         [(0, 1), (1, 3), (2, 0), (3, 0)],
         "the other partitions are not delayed either"
     );
@@ -342,7 +359,7 @@ fn a_sync_that_only_keeps_up_is_not_delayed_by_one_that_reduces_its_lag() {
 
 #[test]
 fn an_explicit_follower_throttle_sets_the_rate_even_on_a_busy_cpu() {
-    let (fixture, leader) = given();
+    let (fixture, leader) = reassigned();
     fixture.broker.fetchers.set_idle_gauge(Box::new(|_| Some(0)));
     let topic = ConfigResource::Topic("moved".into());
     let rate = Some("50000000".to_owned());
@@ -351,46 +368,46 @@ fn an_explicit_follower_throttle_sets_the_rate_even_on_a_busy_cpu() {
         SetConfig::new(&topic, "follower.replication.throttled.replicas", Some("*".to_owned())).into(),
     ];
     apply(&fixture, commands);
-    assert_eq!(next_copied(&fixture, &leader), Some(0));
+    assert_eq!(next_fetch_offset(&fixture, &leader), Some(0));
     assert_eq!(pause_after_a_megabyte(&fixture, &leader, 0, 9), 20, "the whole megabyte reduces the lag");
 }
 
 /// Throttles broker 2 as leader to two records a second, for the replicas in `list`. No other rate is set.
-fn throttle_leader(fixture: &Fixture, leader: &Leaders, list: &str) {
+fn throttle_leader(fixture: &Fixture, leader: &MockLeaders, list: &str) {
     let (broker, topic) = (ConfigResource::Broker(NodeId(2)), ConfigResource::Topic("moved".into()));
     let rate =
         SetConfig::new(&broker, "leader.replication.throttled.rate", Some((2 * record().len()).to_string()));
     let replicas = SetConfig::new(&topic, "leader.replication.throttled.replicas", Some(list.to_owned()));
     apply(fixture, vec![rate.into(), replicas.into()]);
-    fixture.pass(1_000);
+    fixture.advance(1_000);
     // Bytes count from the time of their request, so start a new request now.
-    leader.answer(0, &Bytes::new(), 9);
+    leader.respond(0, &Bytes::new(), 9);
 }
 
 /// A leader's throttle list names leaders: partition 2 is not throttled, since only its followers are listed.
 #[test]
 fn a_leader_throttle_alone_slows_the_partitions_that_it_lists() {
-    let (fixture, leader) = given();
+    let (fixture, leader) = reassigned();
     throttle_leader(&fixture, &leader, "0:2,1:2,2:1,2:3");
-    leader.answer(0, &record(), 9);
+    leader.respond(0, &record(), 9);
     assert_eq!(
-        leader.asked(2, PeerChannel::InitialSync),
+        leader.fetching(2, PeerChannel::InitialSync),
         [(2, 0), (3, 0)],
         "partitions 0 and 1 share the rate"
     );
-    fixture.pass(499);
-    leader.answer(2, &record(), 9);
-    assert_eq!(leader.asked(2, PeerChannel::InitialSync), [(2, 1), (3, 0)]);
-    fixture.pass(1);
-    leader.answer(3, &Bytes::new(), 9);
-    assert_eq!(leader.asked(2, PeerChannel::InitialSync), [(0, 1), (1, 0), (2, 1), (3, 0)]);
+    fixture.advance(499);
+    leader.respond(2, &record(), 9);
+    assert_eq!(leader.fetching(2, PeerChannel::InitialSync), [(2, 1), (3, 0)]);
+    fixture.advance(1);
+    leader.respond(3, &Bytes::new(), 9);
+    assert_eq!(leader.fetching(2, PeerChannel::InitialSync), [(0, 1), (1, 0), (2, 1), (3, 0)]);
 }
 
 /// Broker 4 is added to two partitions of another topic. If they have the same leader, it counts as one more follower.
 #[test]
 fn a_leader_throttle_is_shared_among_the_brokers_that_sync_from_it() {
     for (other_leader, record_ms) in [(2, 1_000), (3, 500)] {
-        let (fixture, leader) = given();
+        let (fixture, leader) = reassigned();
         fixture.add_broker(4, false);
         let other = TopicId(9);
         let (origin, target): (Arc<[NodeId]>, Arc<[NodeId]>) =
@@ -411,12 +428,12 @@ fn a_leader_throttle_is_shared_among_the_brokers_that_sync_from_it() {
             );
         }
         throttle_leader(&fixture, &leader, "*");
-        leader.answer(0, &record(), 9);
-        fixture.pass(record_ms - 1);
-        assert_eq!(leader.asked(2, PeerChannel::InitialSync), [], "broker 4 syncs from {other_leader}");
-        fixture.pass(1);
+        leader.respond(0, &record(), 9);
+        fixture.advance(record_ms - 1);
+        assert_eq!(leader.fetching(2, PeerChannel::InitialSync), [], "broker 4 syncs from {other_leader}");
+        fixture.advance(1);
         assert_eq!(
-            leader.asked(2, PeerChannel::InitialSync),
+            leader.fetching(2, PeerChannel::InitialSync),
             [(0, 1), (1, 0), (2, 0), (3, 0)],
             "from {other_leader}"
         );
@@ -426,50 +443,50 @@ fn a_leader_throttle_is_shared_among_the_brokers_that_sync_from_it() {
 /// The leader's high watermark, and so its producers, wait for any replica that has reached the log end.
 #[test]
 fn a_replica_that_has_caught_up_is_not_throttled() {
-    let (fixture, leader) = given();
+    let (fixture, leader) = reassigned();
     let a_byte_per_second =
         SetConfig::new(&ConfigResource::BrokerDefault, "cluster.move.bytes.per.second", Some("1".to_owned()));
     apply(&fixture, vec![a_byte_per_second.into()]);
-    fixture.pass(1_000);
-    leader.answer(1, &record(), 1);
+    fixture.advance(1_000);
+    leader.respond(1, &record(), 1);
     fixture.run(Task::Sync);
-    fixture.pass(5);
-    assert_eq!(leader.asked(2, PeerChannel::InitialSync), [(1, 1)]);
+    fixture.advance(5);
+    assert_eq!(leader.fetching(2, PeerChannel::InitialSync), [(1, 1)]);
 }
 
 /// A full disk would also push all other partitions of the broker out of their ISRs.
 #[test]
 fn initial_syncs_pause_while_disk_space_is_low() {
-    let (fixture, leader) = given();
+    let (fixture, leader) = reassigned();
     fixture.disk.set_capacity_bytes(Some(fixture.disk.used_bytes() + 1));
-    leader.answer(0, &Bytes::new(), 9);
-    fixture.pass(60_000);
-    assert_eq!(leader.asked(2, PeerChannel::InitialSync), []);
+    leader.respond(0, &Bytes::new(), 9);
+    fixture.advance(60_000);
+    assert_eq!(leader.fetching(2, PeerChannel::InitialSync), []);
     add_partition_in_sync(&fixture, MOVED, PARTITION_COUNT);
     assert_eq!(
-        leader.asked(2, PeerChannel::CatchUp),
+        leader.fetching(2, PeerChannel::CatchUp),
         [(PARTITION_COUNT, 0)],
         "an in-sync replica is still fetched"
     );
     fixture.disk.set_capacity_bytes(None);
-    fixture.pass(5_000);
-    assert_eq!(leader.asked(2, PeerChannel::InitialSync).len(), 4);
+    fixture.advance(5_000);
+    assert_eq!(leader.fetching(2, PeerChannel::InitialSync).len(), 4);
 }
 
 #[test]
 fn fetches_are_sized_by_the_rate_until_a_new_replica_can_delay_producers() {
-    let (fixture, leader) = given();
+    let (fixture, leader) = reassigned();
     let max_bytes = || leader.1.lock()[&PeerChannel::InitialSync];
     assert_eq!(max_bytes(), 250_000, "5 ms at 50 MB/s");
-    for (took_ms, wanted) in [(20, 2_000_000), (1, 250_000), (20, 250_000)] {
-        fixture.pass(took_ms);
-        leader.answer(0, &Bytes::new(), 9);
-        assert_eq!(max_bytes(), wanted, "fetches grow for a distant leader, but not for a busy one");
+    for (took_ms, expected) in [(20, 2_000_000), (1, 250_000), (20, 250_000)] {
+        fixture.advance(took_ms);
+        leader.respond(0, &Bytes::new(), 9);
+        assert_eq!(max_bytes(), expected, "fetches grow for a distant leader, but not for a busy one");
     }
-    leader.answer(1, &record(), 1);
+    leader.respond(1, &record(), 1);
     fixture.run(Task::Sync);
-    fixture.pass(5);
-    leader.answer(0, &Bytes::new(), 9);
+    fixture.advance(5);
+    leader.respond(0, &Bytes::new(), 9);
     assert_eq!(max_bytes(), fixture.broker.cluster.config.replica_fetch_response_max_bytes);
 }
 
@@ -487,16 +504,16 @@ fn add_partition_in_sync(fixture: &Fixture, topic: TopicId, index: i32) {
 /// No initial sync gets a response here, and more are queued.
 #[test]
 fn a_new_partition_is_fetched_immediately_while_initial_syncs_wait() {
-    let (fixture, leader) = given();
+    let (fixture, leader) = reassigned();
     add_partition_in_sync(&fixture, MOVED, PARTITION_COUNT);
-    assert_eq!(leader.asked(2, PeerChannel::CatchUp), [(PARTITION_COUNT, 0)]);
+    assert_eq!(leader.fetching(2, PeerChannel::CatchUp), [(PARTITION_COUNT, 0)]);
 }
 
 #[test]
 fn a_topic_recreated_during_its_reassignment_leaves_no_old_log() {
-    let (fixture, leader) = given();
+    let (fixture, leader) = reassigned();
     let has_log = || fixture.broker.partitions.logs.logs().iter().any(|log| log.topic_id() == MOVED);
-    leader.answer(0, &record(), 9);
+    leader.respond(0, &record(), 9);
     assert!(has_log());
     apply(&fixture, vec![DeleteTopic::new(MOVED).into()]);
     apply(&fixture, vec![CreateTopic::new("moved", TopicId(9), PARTITION_COUNT, 2).into()]);
@@ -504,11 +521,11 @@ fn a_topic_recreated_during_its_reassignment_leaves_no_old_log() {
         add_partition_in_sync(&fixture, TopicId(9), index);
     }
     // This response was in flight during the deletion.
-    leader.answer(1, &record(), 9);
+    leader.respond(1, &record(), 9);
     assert!(!has_log());
     for index in 0..2 {
         let partition = fixture.partition("moved", index);
         assert_eq!((partition.log().topic_id(), partition.log().log_end_offset()), (TopicId(9), Offset(0)));
     }
-    assert_eq!((leader.asked(2, PeerChannel::InitialSync), fixture.image().moving_count()), (vec![], 0));
+    assert_eq!((leader.fetching(2, PeerChannel::InitialSync), fixture.image().moving_count()), (vec![], 0));
 }

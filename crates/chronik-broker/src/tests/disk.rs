@@ -9,14 +9,14 @@ use std::thread::{self, ThreadId};
 use chronik_disk::{Disk, DiskFile, DiskLayer, FileLayer, FileSystem, OpenMode, SimDisk};
 use parking_lot::Mutex;
 
-type Meanwhile = Arc<Mutex<Option<Box<dyn FnOnce() + Send>>>>;
+type WriteHook = Arc<Mutex<Option<Box<dyn FnOnce() + Send>>>>;
 
 /// The synced paths, each with the thread that synced it.
 #[derive(Clone, Default)]
 struct Syncs(Arc<Mutex<Vec<(ThreadId, PathBuf)>>>);
 
 impl Syncs {
-    fn note(&self, path: &Path) {
+    fn record(&self, path: &Path) {
         self.0.lock().push((thread::current().id(), path.to_owned()));
     }
 }
@@ -24,15 +24,15 @@ impl Syncs {
 /// A [`SimDisk`] with a write hook and a record of syncs.
 #[derive(Clone, Default)]
 pub(super) struct TestDisk {
-    below: SimDisk,
-    interleaved: Meanwhile,
+    inner: SimDisk,
+    write_hook: WriteHook,
     syncs: Syncs,
 }
 
 impl TestDisk {
     /// Runs `work` during the next write, on the writing thread.
-    pub(super) fn within_next_write(&self, work: impl FnOnce() + Send + 'static) {
-        *self.interleaved.lock() = Some(Box::new(work));
+    pub(super) fn during_next_write(&self, work: impl FnOnce() + Send + 'static) {
+        *self.write_hook.lock() = Some(Box::new(work));
     }
 
     /// Returns the paths that the current thread has synced since its previous call.
@@ -43,8 +43,8 @@ impl TestDisk {
     }
 
     /// Whether the write hook has yet to run.
-    pub(super) fn awaits_write(&self) -> bool {
-        self.interleaved.lock().is_some()
+    pub(super) fn has_write_hook(&self) -> bool {
+        self.write_hook.lock().is_some()
     }
 }
 
@@ -52,55 +52,55 @@ impl Deref for TestDisk {
     type Target = SimDisk;
 
     fn deref(&self) -> &SimDisk {
-        &self.below
+        &self.inner
     }
 }
 
 impl DiskLayer for TestDisk {
     fn inner(&self) -> &dyn Disk {
-        &self.below
+        &self.inner
     }
 
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        let below = Disk::open(&self.below, path, mode)?;
-        let (interleaved, syncs) = (Arc::clone(&self.interleaved), self.syncs.clone());
-        Ok(Arc::new(TestFile { below, interleaved, syncs, path: path.to_owned() }))
+        let inner = Disk::open(&self.inner, path, mode)?;
+        let (write_hook, syncs) = (Arc::clone(&self.write_hook), self.syncs.clone());
+        Ok(Arc::new(TestFile { inner, write_hook, syncs, path: path.to_owned() }))
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        self.syncs.note(path);
-        self.below.sync_dir(path)
+        self.syncs.record(path);
+        self.inner.sync_dir(path)
     }
 
     fn file_system(&self, path: &Path) -> io::Result<Arc<dyn FileSystem>> {
-        let below = self.below.file_system(path)?;
-        Ok(Arc::new(TestFileSystem { below, syncs: self.syncs.clone(), path: path.to_owned() }))
+        let inner = self.inner.file_system(path)?;
+        Ok(Arc::new(TestFileSystem { inner, syncs: self.syncs.clone(), path: path.to_owned() }))
     }
 }
 
 struct TestFileSystem {
-    below: Arc<dyn FileSystem>,
+    inner: Arc<dyn FileSystem>,
     syncs: Syncs,
     path: PathBuf,
 }
 
 impl FileSystem for TestFileSystem {
     fn sync(&self) -> io::Result<()> {
-        self.syncs.note(&self.path);
-        self.below.sync()
+        self.syncs.record(&self.path);
+        self.inner.sync()
     }
 }
 
 struct TestFile {
-    below: Arc<dyn DiskFile>,
-    interleaved: Meanwhile,
+    inner: Arc<dyn DiskFile>,
+    write_hook: WriteHook,
     syncs: Syncs,
     path: PathBuf,
 }
 
 impl TestFile {
     fn begin_write(&self) {
-        let work = self.interleaved.lock().take();
+        let work = self.write_hook.lock().take();
         if let Some(work) = work {
             work();
         }
@@ -109,21 +109,21 @@ impl TestFile {
 
 impl FileLayer for TestFile {
     fn inner(&self) -> &dyn DiskFile {
-        &*self.below
+        &*self.inner
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.syncs.note(&self.path);
-        self.below.sync_data()
+        self.syncs.record(&self.path);
+        self.inner.sync_data()
     }
 
     fn write_all_at(&self, bytes: &[u8], offset_bytes: u64) -> io::Result<()> {
         self.begin_write();
-        self.below.write_all_at(bytes, offset_bytes)
+        self.inner.write_all_at(bytes, offset_bytes)
     }
 
     fn write_all_vectored_at(&self, slices: &mut [IoSlice<'_>], offset_bytes: u64) -> io::Result<()> {
         self.begin_write();
-        self.below.write_all_vectored_at(slices, offset_bytes)
+        self.inner.write_all_vectored_at(slices, offset_bytes)
     }
 }

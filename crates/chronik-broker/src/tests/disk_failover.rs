@@ -4,7 +4,7 @@ use chronik_disk::DiskState;
 use chronik_metadata::{DeleteTopic, UnfenceBroker};
 use chronik_types::{NodeId, TopicId};
 
-use super::leadership::{INDEX, TOPIC, apply, create_shared, fetched, produce, three_brokers};
+use super::leadership::{INDEX, TOPIC, apply, create_shared, produce, replica_fetch, three_brokers};
 use super::{Fixture, NODE, Task};
 
 /// The leader and the ISR of `shared-0`, after the broker has had time to act on the state of its disk.
@@ -12,7 +12,7 @@ fn settle(fixture: &Fixture, state: DiskState) -> (Option<i32>, Vec<i32>) {
     for _ in 0..4 {
         fixture.broker.controller.follow_disk(state);
         fixture.run(Task::Controller);
-        fixture.pass(100);
+        fixture.advance(100);
     }
     let image = fixture.image();
     let partition = image.topic("shared").unwrap().partition(INDEX).unwrap();
@@ -27,9 +27,9 @@ fn sends_heartbeats(fixture: &Fixture) -> bool {
 fn a_full_leader_hands_over_once_its_followers_have_all_records() {
     let fixture = three_brokers();
     let _written = produce(&fixture, 9);
-    fetched(&fixture, 3, 1, 0);
+    replica_fetch(&fixture, 3, 1, 0);
     assert_eq!(settle(&fixture, DiskState::Full), (Some(1), vec![1, 2, 3]));
-    fetched(&fixture, 2, 1, 0);
+    replica_fetch(&fixture, 2, 1, 0);
     assert_eq!(settle(&fixture, DiskState::Full), (Some(2), vec![2, 3]));
     assert!(fixture.broker.cluster.is_unfenced() && sends_heartbeats(&fixture));
 }
@@ -50,7 +50,7 @@ fn a_withdrawal_that_is_lost_is_proposed_again() {
     settle(&fixture, DiskState::Healthy);
     fixture.metadata.hold();
     assert_eq!(settle(&fixture, DiskState::Full), (Some(1), vec![1, 2, 3]));
-    assert_eq!(fixture.metadata.refuse(), 1);
+    assert_eq!(fixture.metadata.reject_held(), 1);
     assert_eq!(settle(&fixture, DiskState::Full), (Some(2), vec![2, 3]));
 }
 
@@ -73,7 +73,7 @@ fn a_stalled_broker_fences_itself_again_if_its_proposal_never_completes() {
     fixture.metadata.hold();
     fixture.broker.controller.follow_disk(DiskState::Stalled);
     assert_eq!(fixture.metadata.end_hold(|_, _| ()), 1);
-    fixture.pass(1_000);
+    fixture.advance(1_000);
     assert_eq!(settle(&fixture, DiskState::Stalled), (Some(2), vec![2, 3]));
 }
 

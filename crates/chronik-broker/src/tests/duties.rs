@@ -51,7 +51,7 @@ fn unassigned_topics_are_assigned_once_all_configured_nodes_have_registered() {
     assert_eq!(replicas(&fixture, "__meta"), [[1, 2, 3]]);
     assert_eq!(replicas(&fixture, "early"), [[2, 3, 1], [3, 1, 2], [1, 2, 3], [2, 3, 1]]);
     let image = fixture.image();
-    fixture.pass(10 * LONG_MS);
+    fixture.advance(10 * LONG_MS);
     fixture.broker.controller.run(fixture.clock.now());
     assert_eq!(fixture.image(), image, "nothing is assigned twice");
 }
@@ -61,10 +61,10 @@ fn the_initial_assignment_proceeds_without_missing_nodes_after_a_timeout() {
     let fixture = cluster();
     fixture.add_broker(3, false);
     fixture.broker.controller.run(fixture.clock.now());
-    fixture.pass(LONG_MS - 1);
+    fixture.advance(LONG_MS - 1);
     fixture.broker.controller.run(fixture.clock.now());
     assert!(!fixture.broker.cluster.is_initialized());
-    fixture.pass(1);
+    fixture.advance(1);
     fixture.broker.controller.run(fixture.clock.now());
     assert_eq!(replicas(&fixture, "__meta"), [[1, 3]], "node 2 has never registered");
 }
@@ -91,12 +91,12 @@ fn brokers_are_fenced_and_unfenced_on_liveness_changes() {
     let node = NodeId;
     let live = || fixture.image().live_brokers().map(|broker| broker.id.get()).collect::<Vec<_>>();
     assert_eq!(live(), [1, 2]);
-    let heard = [LivenessChange::Gone { node: node(2) }, LivenessChange::Returned { node: node(3) }];
+    let changes = [LivenessChange::Gone { node: node(2) }, LivenessChange::Returned { node: node(3) }];
     let before = fixture.image().applied_index();
-    fixture.broker.controller.liveness_changed(Term(1), &heard);
+    fixture.broker.controller.liveness_changed(Term(1), &changes);
     assert_eq!(live(), [1, 3]);
     assert_eq!(fixture.image().applied_index().get(), before.get() + 1, "both changes share one proposal");
-    fixture.broker.controller.liveness_changed(Term(1), &heard);
+    fixture.broker.controller.liveness_changed(Term(1), &changes);
     assert_eq!(fixture.image().applied_index().get(), before.get() + 1, "repeated changes are not proposed");
     fixture.broker.controller.liveness_changed(Term(7), &[LivenessChange::Silent { node: node(3) }]);
     assert_eq!(live(), [1, 3], "changes observed in another term are ignored");
@@ -130,9 +130,9 @@ fn kip_841_a_stopping_broker_gets_no_partitions_that_other_brokers_can_take() {
 #[test]
 fn a_fenced_broker_leaves_the_isr_of_a_topic_created_together_with_a_deletion() {
     let fixture = three_brokers();
-    let look = || {
+    let run_controller = || {
         for _ in 0..5 {
-            fixture.pass(200);
+            fixture.advance(200);
             fixture.broker.controller.run(fixture.clock.now());
         }
     };
@@ -141,14 +141,14 @@ fn a_fenced_broker_leaves_the_isr_of_a_topic_created_together_with_a_deletion() 
         let state = image.topic("shared").unwrap().partition(INDEX).unwrap();
         state.isr.iter().map(|node| node.get()).collect::<Vec<_>>()
     };
-    look();
+    run_controller();
     propose(&fixture, CommandBatch::new(vec![FenceBroker::new(NodeId(3), None).into()]));
-    look();
+    run_controller();
     assert_eq!(isr(), [1, 2]);
     let mut commands = vec![DeleteTopic::new(TOPIC).into()];
     commands.extend(create_shared(TopicId(8)));
     propose(&fixture, CommandBatch::new(commands));
-    look();
+    run_controller();
     assert_eq!(isr(), [1, 2], "producers would wait for a fenced broker");
 }
 

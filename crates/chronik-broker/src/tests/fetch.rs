@@ -7,7 +7,7 @@ use chronik_protocol::records::BatchOptions;
 use chronik_types::{ErrorCode, NodeId, PartitionIndex, TopicId};
 
 use super::leadership::apply;
-use super::{Fixture, NODE, Pending, code, response};
+use super::{Fixture, NODE, Pending, code, take_response};
 use crate::config::BrokerConfig;
 use crate::reply::{Reply, ResponsePart};
 
@@ -52,8 +52,8 @@ fn fixture() -> Fixture {
 }
 
 /// For each partition in the response: its topic, index and error, and whether it has records.
-fn places(answer: &FetchResponse) -> Vec<(&str, i32, ErrorCode, bool)> {
-    let topics = answer.responses.iter();
+fn results(response: &FetchResponse) -> Vec<(&str, i32, ErrorCode, bool)> {
+    let topics = response.responses.iter();
     topics
         .flat_map(|topic| {
             topic.partitions.iter().map(|found| {
@@ -68,18 +68,18 @@ fn places(answer: &FetchResponse) -> Vec<(&str, i32, ErrorCode, bool)> {
 fn a_duplicate_partition_appears_once_in_the_response() {
     let fixture = fixture();
     fixture.append("a", 0, &[1], BatchOptions::default());
-    let asked: [(&str, &[(i32, i64)]); 3] = [("a", &[(0, 0)]), ("b", &[(1, 0)]), ("a", &[(0, 1), (1, 0)])];
-    let answer: FetchResponse = fixture.call(11, &request(0, &asked));
+    let topics: [(&str, &[(i32, i64)]); 3] = [("a", &[(0, 0)]), ("b", &[(1, 0)]), ("a", &[(0, 1), (1, 0)])];
+    let response: FetchResponse = fixture.call(11, &request(0, &topics));
     // The first occurrence sets the position in the response, and the last one sets the offset.
     let none = ErrorCode::None;
-    assert_eq!(places(&answer), [("a", 0, none, false), ("b", 1, none, false), ("a", 1, none, false)]);
+    assert_eq!(results(&response), [("a", 0, none, false), ("b", 1, none, false), ("a", 1, none, false)]);
     let again = [("a", &[(0, 1), (0, 5), (0, 0)][..])];
-    let answer: FetchResponse = fixture.call(11, &request(0, &again));
-    assert_eq!(places(&answer), [("a", 0, none, true)]);
+    let response: FetchResponse = fixture.call(11, &request(0, &again));
+    assert_eq!(results(&response), [("a", 0, none, true)]);
 }
 
 /// Creates a topic with out-of-sync replicas on broker 2.
-fn share(fixture: &Fixture, name: &str, id: TopicId, partition_count: i32) {
+fn create_replicated(fixture: &Fixture, name: &str, id: TopicId, partition_count: i32) {
     let mut commands = vec![CreateTopic::new(name, id, partition_count, 2).into()];
     for index in (0..partition_count).map(PartitionIndex) {
         commands.push(AssignPartition::new(id, index, &[NODE, NodeId(2)]).into());
@@ -95,14 +95,14 @@ fn share(fixture: &Fixture, name: &str, id: TopicId, partition_count: i32) {
 fn a_partition_new_to_a_followers_session_is_in_the_next_response() {
     let fixture = Fixture::new();
     fixture.add_broker(2, false);
-    share(&fixture, "lagging", TopicId(1), 20);
-    share(&fixture, "new", TopicId(2), 1);
+    create_replicated(&fixture, "lagging", TopicId(1), 20);
+    create_replicated(&fixture, "new", TopicId(2), 1);
     for index in 0..20 {
         fixture.append("lagging", index, &[1], BatchOptions::default());
     }
     fixture.append("new", 0, &[1], BatchOptions::default());
     let batch_bytes = i32::try_from(fixture.partition("new", 0).log().size_bytes()).unwrap();
-    let ask = |session_id: i32, session_epoch: i32, topics: &[(&str, &[(i32, i64)])]| -> FetchResponse {
+    let fetch = |session_id: i32, session_epoch: i32, topics: &[(&str, &[(i32, i64)])]| -> FetchResponse {
         let request = FetchRequest {
             replica_id: 2,
             max_bytes: 10 * batch_bytes,
@@ -112,17 +112,17 @@ fn a_partition_new_to_a_followers_session_is_in_the_next_response() {
         };
         fixture.call(11, &request)
     };
-    let served = |answer: &FetchResponse| -> Vec<(String, i32)> {
-        let places = places(answer).into_iter().filter(|place| place.3);
-        places.map(|(topic, index, ..)| (topic.to_owned(), index)).collect()
+    let served = |response: &FetchResponse| -> Vec<(String, i32)> {
+        let results = results(response).into_iter().filter(|result| result.3);
+        results.map(|(topic, index, ..)| (topic.to_owned(), index)).collect()
     };
     let lagging: Vec<(i32, i64)> = (0..20).map(|index| (index, 0)).collect();
-    let first = ask(0, 0, &[("lagging", &lagging)]);
+    let first = fetch(0, 0, &[("lagging", &lagging)]);
     assert_eq!(served(&first), (0..10).map(|index| ("lagging".to_owned(), index)).collect::<Vec<_>>());
-    let next = served(&ask(first.session_id, 1, &[("new", &[(0, 0)])]));
+    let next = served(&fetch(first.session_id, 1, &[("new", &[(0, 0)])]));
     assert!(next.contains(&("new".to_owned(), 0)), "{next:?}");
     assert_eq!(next.len(), 10, "the lagging partitions still progress");
-    let after = served(&ask(first.session_id, 2, &[]));
+    let after = served(&fetch(first.session_id, 2, &[]));
     assert!(!after.contains(&("new".to_owned(), 0)), "the new partition has priority only once: {after:?}");
 }
 
@@ -130,22 +130,22 @@ fn a_partition_new_to_a_followers_session_is_in_the_next_response() {
 fn a_client_that_disconnects_before_its_first_response_leaves_no_session() {
     let fixture = fixture();
     let session_of = |pending: &Pending| -> i32 {
-        let answer: FetchResponse = response(pending, 11);
-        answer.session_id
+        let response: FetchResponse = take_response(pending, 11);
+        response.session_id
     };
     let pending = fixture.send(11, &request(1_000, &[("a", &[(0, 0)])]));
     assert!(pending.lock().is_none() && fixture.broker.fetch_sessions.is_empty());
     fixture.broker.connection_closed(&fixture.connection);
-    fixture.pass(1_000);
+    fixture.advance(1_000);
     assert!(fixture.broker.fetch_sessions.is_empty());
     let fixture = fixture.restart();
     let pending = fixture.send(11, &request(1_000, &[("a", &[(0, 0)])]));
-    fixture.pass(1_000);
+    fixture.advance(1_000);
     let session_id = session_of(&pending);
     assert!(session_id != 0 && !fixture.broker.fetch_sessions.is_empty());
     let next = FetchRequest { session_id, session_epoch: 1, topics: Vec::new(), ..request(0, &[]) };
-    let answer: FetchResponse = fixture.call(11, &next);
-    assert_eq!((answer.error_code, answer.session_id, places(&answer).len()), (0, session_id, 0));
+    let response: FetchResponse = fixture.call(11, &next);
+    assert_eq!((response.error_code, response.session_id, results(&response).len()), (0, session_id, 0));
 }
 
 #[test]
@@ -160,11 +160,11 @@ fn an_unknown_topic_lets_a_fetch_wait_but_not_leader_completes_it_immediately() 
     assert!(missing.lock().is_none());
     let at_once: FetchResponse =
         fixture.call(11, &request(1_000, &[("a", &[(0, 0)]), ("spread", &[(elsewhere.get(), 0)])]));
-    let codes: Vec<_> = places(&at_once).iter().map(|place| place.2).collect();
+    let codes: Vec<_> = results(&at_once).iter().map(|result| result.2).collect();
     assert_eq!(codes, [ErrorCode::None, ErrorCode::NotLeaderOrFollower]);
-    fixture.pass(1_000);
-    let missing: FetchResponse = response(&missing, 11);
-    let codes: Vec<_> = places(&missing).iter().map(|place| place.2).collect();
+    fixture.advance(1_000);
+    let missing: FetchResponse = take_response(&missing, 11);
+    let codes: Vec<_> = results(&missing).iter().map(|result| result.2).collect();
     assert_eq!(codes, [ErrorCode::None, ErrorCode::UnknownTopicOrPartition]);
 }
 
@@ -182,6 +182,6 @@ fn records_come_from_files_while_unsent_responses_hold_the_record_memory() {
     };
     let (first, second) = (fetch(), fetch());
     assert_eq!((is_from_file(&first), is_from_file(&second)), (false, true));
-    assert_eq!(response::<FetchResponse>(&first, 11), response::<FetchResponse>(&second, 11));
+    assert_eq!(take_response::<FetchResponse>(&first, 11), take_response::<FetchResponse>(&second, 11));
     assert!(!is_from_file(&fetch()), "the first response has released its memory");
 }

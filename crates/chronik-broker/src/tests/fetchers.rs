@@ -15,16 +15,16 @@ use chronik_protocol::wire::Reader;
 use chronik_types::{NodeId, PartitionIndex};
 use parking_lot::Mutex;
 
-use super::leadership::{TOPIC, apply, create_shared, fetched, lead, three_brokers};
+use super::leadership::{TOPIC, apply, create_shared, elect_leader, replica_fetch, three_brokers};
 use super::{Fixture, LOG_DIR};
 use crate::node::Task;
 use crate::{PeerCallback, PeerChannel, PeerClient};
 
 /// Mock leaders that record requests and never respond.
 #[derive(Default)]
-struct Silent(Mutex<Vec<(NodeId, Bytes, PeerCallback)>>);
+struct SilentLeaders(Mutex<Vec<(NodeId, Bytes, PeerCallback)>>);
 
-impl PeerClient for Silent {
+impl PeerClient for SilentLeaders {
     fn call(
         &self,
         to: NodeId,
@@ -39,59 +39,59 @@ impl PeerClient for Silent {
 
 /// A mock leader that responds when a test says so.
 #[derive(Default)]
-struct Told(Mutex<BTreeMap<PeerChannel, (FetchRequest, PeerCallback)>>);
+struct MockLeader(Mutex<BTreeMap<PeerChannel, (FetchRequest, PeerCallback)>>);
 
-impl PeerClient for Told {
+impl PeerClient for MockLeader {
     fn call(
         &self,
         _to: NodeId,
-        lane: PeerChannel,
+        channel: PeerChannel,
         _address: (String, u16),
         frame: Bytes,
         done: PeerCallback,
     ) {
-        let earlier = self.0.lock().insert(lane, (request_of(&frame), done));
+        let earlier = self.0.lock().insert(channel, (decode_fetch(&frame), done));
         assert!(earlier.is_none(), "each channel has at most one request in flight");
     }
 }
 
-impl Told {
+impl MockLeader {
     /// Whether the request in flight on a channel lists `shared-0`. `None` if no request is in flight.
-    fn names(&self, lane: PeerChannel) -> Option<bool> {
+    fn names(&self, channel: PeerChannel) -> Option<bool> {
         let requests = self.0.lock();
-        requests.get(&lane).map(|(request, _)| request.topics.iter().any(|topic| topic.topic_id == TOPIC))
+        requests.get(&channel).map(|(request, _)| request.topics.iter().any(|topic| topic.topic_id == TOPIC))
     }
 
     /// Responds on a channel without records. Reports `high_watermark` for `shared-0`, or omits the partition if it is
     /// `None`.
-    fn answer(&self, lane: PeerChannel, high_watermark: Option<i64>) {
-        let (_, done) = self.0.lock().remove(&lane).expect("a request is in flight");
+    fn respond(&self, channel: PeerChannel, high_watermark: Option<i64>) {
+        let (_, done) = self.0.lock().remove(&channel).expect("a request is in flight");
         let partition = |high_watermark| PartitionData { high_watermark, ..Default::default() };
         let topics = high_watermark.map(|high_watermark| FetchableTopicResponse {
             topic_id: TOPIC,
             partitions: vec![partition(high_watermark)],
             ..Default::default()
         });
-        let session_id = if lane == PeerChannel::Main { 1 } else { 2 };
+        let session_id = if channel == PeerChannel::Main { 1 } else { 2 };
         let body =
             FetchResponse { session_id, responses: topics.into_iter().collect(), ..Default::default() };
         done(Ok(encode_response(0, &body, 16).unwrap().slice(FRAME_LENGTH_BYTES..)));
     }
 }
 
-pub(super) fn request_of(frame: &Bytes) -> FetchRequest {
+pub(super) fn decode_fetch(frame: &Bytes) -> FetchRequest {
     let frame = frame.slice(FRAME_LENGTH_BYTES..);
     let mut reader = Reader::new(&frame);
     let header = RequestHeader::decode(&mut reader).unwrap();
     decode_request(&mut reader, &header).unwrap()
 }
 
-impl Silent {
+impl SilentLeaders {
     /// The fetches of [`TOPIC`] so far, each with the leader that it was sent to.
-    fn asked(&self) -> Vec<(NodeId, FetchPartition)> {
+    fn fetches(&self) -> Vec<(NodeId, FetchPartition)> {
         let requests = self.0.lock();
         let of_topic = requests.iter().flat_map(|(to, frame, _)| {
-            let topics = request_of(frame).topics.into_iter().filter(|topic| topic.topic_id == TOPIC);
+            let topics = decode_fetch(frame).topics.into_iter().filter(|topic| topic.topic_id == TOPIC);
             topics.flat_map(|topic| topic.partitions).map(|partition| (*to, partition))
         });
         of_topic.collect()
@@ -100,31 +100,31 @@ impl Silent {
 
 /// Broker 2 leads the empty partition `shared-0`. This broker cannot recover its replica, because the disk is full or
 /// because the directory is unreadable.
-fn follower_of_empty(is_full: bool) -> (Fixture, Arc<Silent>) {
+fn follower_of_empty(is_full: bool) -> (Fixture, Arc<SilentLeaders>) {
     let fixture = three_brokers();
     fixture.partition("shared", 0);
-    lead(&fixture, 2);
-    fixture.pass(60_000);
+    elect_leader(&fixture, 2);
+    fixture.advance(60_000);
     fixture.run(Task::Maintenance);
-    let remains = fixture.crash(Crash::Process);
-    let disk = &remains.disk;
+    let stopped = fixture.crash(Crash::Process);
+    let disk = &stopped.disk;
     if is_full {
         disk.remove_file(&Path::new(LOG_DIR).join("shared-0/partition.metadata")).unwrap();
         disk.set_capacity_bytes(Some(disk.used_bytes()));
     } else {
         disk.inject(FaultRule::always(Operation::ReadDir, "shared-0", Fault::Io));
     }
-    let peers = Arc::new(Silent::default());
-    let reached = Arc::clone(&peers) as Arc<dyn PeerClient>;
-    let fixture = remains.begin_with(None, reached);
+    let peers = Arc::new(SilentLeaders::default());
+    let peer_client = Arc::clone(&peers) as Arc<dyn PeerClient>;
+    let fixture = stopped.start_unregistered_with(None, peer_client);
     assert_eq!(fixture.broker.partitions.logs.failed().len(), 1);
-    (fixture.entered(), peers)
+    (fixture.finish_startup(), peers)
 }
 
-fn pass_seconds(fixture: &Fixture, count: u64) {
+fn advance_seconds(fixture: &Fixture, count: u64) {
     for _ in 0..count {
         fixture.run(Task::Maintenance);
-        fixture.pass(1_000);
+        fixture.advance(1_000);
     }
 }
 
@@ -135,21 +135,21 @@ fn a_replica_that_cannot_open_its_log_does_not_fetch_or_join_the_isr() {
     for is_full in [false, true] {
         let (fixture, peers) = follower_of_empty(is_full);
         for leader in [3, 2] {
-            pass_seconds(&fixture, 3);
-            lead(&fixture, leader);
+            advance_seconds(&fixture, 3);
+            elect_leader(&fixture, leader);
         }
-        pass_seconds(&fixture, 3);
-        assert!(peers.asked().is_empty(), "{is_full}: {:?}", peers.asked());
+        advance_seconds(&fixture, 3);
+        assert!(peers.fetches().is_empty(), "{is_full}: {:?}", peers.fetches());
         fixture.disk.clear_faults();
         fixture.disk.set_capacity_bytes(None);
-        pass_seconds(&fixture, 60);
+        advance_seconds(&fixture, 60);
         if !is_full {
-            assert!(peers.asked().is_empty(), "an unreadable log is retried only after a restart");
+            assert!(peers.fetches().is_empty(), "an unreadable log is retried only after a restart");
             continue;
         }
-        let asked = peers.asked();
-        let [(leader, partition)] = asked.as_slice() else {
-            panic!("expected one fetch from the leader: {asked:?}")
+        let fetches = peers.fetches();
+        let [(leader, partition)] = fetches.as_slice() else {
+            panic!("expected one fetch from the leader: {fetches:?}")
         };
         assert_eq!((leader.get(), partition.partition, partition.fetch_offset), (2, 0, 0));
         assert_eq!(partition.current_leader_epoch, fixture.partition("shared", 0).leader_epoch().get());
@@ -159,7 +159,7 @@ fn a_replica_that_cannot_open_its_log_does_not_fetch_or_join_the_isr() {
         let isr = [1, 3].map(NodeId);
         apply(&leader, vec![UpdateIsr::new(TOPIC, PartitionIndex(0), &isr, None).into()]);
         leader.partition("shared", 0);
-        fetched(&leader, 2, partition.fetch_offset, partition.log_start_offset);
+        replica_fetch(&leader, 2, partition.fetch_offset, partition.log_start_offset);
         let image = leader.image();
         let state = image.topic_by_id(TOPIC).and_then(|topic| topic.partition(PartitionIndex(0))).unwrap();
         assert!(state.isr.contains(&NodeId(2)), "{:?}", state.isr);
@@ -169,39 +169,39 @@ fn a_replica_that_cannot_open_its_log_does_not_fetch_or_join_the_isr() {
 /// A response without records does not show that a lagging replica has caught up: other partitions may have filled it.
 #[test]
 fn a_partition_uses_the_catch_up_channel_only_while_it_lacks_committed_records() {
-    let peers = Arc::new(Told::default());
-    let fixture = three_brokers().killed(Arc::clone(&peers) as Arc<dyn PeerClient>);
-    lead(&fixture, 2);
-    let (main, newcomers) = (PeerChannel::Main, PeerChannel::CatchUp);
-    assert_eq!((peers.names(newcomers), peers.names(main)), (Some(true), None));
-    peers.answer(newcomers, Some(9));
+    let peers = Arc::new(MockLeader::default());
+    let fixture = three_brokers().kill_and_restart(Arc::clone(&peers) as Arc<dyn PeerClient>);
+    elect_leader(&fixture, 2);
+    let (main, catch_up) = (PeerChannel::Main, PeerChannel::CatchUp);
+    assert_eq!((peers.names(catch_up), peers.names(main)), (Some(true), None));
+    peers.respond(catch_up, Some(9));
     assert_eq!(
-        (peers.names(newcomers), peers.names(main)),
+        (peers.names(catch_up), peers.names(main)),
         (Some(false), None),
         "the replica lacks nine records"
     );
-    peers.answer(newcomers, None);
+    peers.respond(catch_up, None);
     assert_eq!(
-        (peers.names(newcomers), peers.names(main)),
+        (peers.names(catch_up), peers.names(main)),
         (Some(false), None),
         "the replica still lacks them"
     );
-    peers.answer(newcomers, Some(0));
+    peers.respond(catch_up, Some(0));
     assert_eq!(peers.names(main), Some(true), "the replica has caught up");
-    peers.answer(main, None);
+    peers.respond(main, None);
     assert_eq!(peers.names(main), Some(false), "the partition stays on the main channel");
-    if peers.names(newcomers).is_some() {
-        peers.answer(newcomers, None);
+    if peers.names(catch_up).is_some() {
+        peers.respond(catch_up, None);
     }
-    peers.answer(main, Some(3));
+    peers.respond(main, Some(3));
     assert_eq!(
-        (peers.names(newcomers), peers.names(main)),
+        (peers.names(catch_up), peers.names(main)),
         (Some(true), None),
         "the replica has fallen behind"
     );
-    peers.answer(newcomers, None);
+    peers.respond(catch_up, None);
     assert_eq!(
-        (peers.names(newcomers), peers.names(main)),
+        (peers.names(catch_up), peers.names(main)),
         (Some(false), None),
         "the partition stays on the catch-up channel until the leader reports more"
     );
@@ -211,19 +211,19 @@ fn a_partition_uses_the_catch_up_channel_only_while_it_lacks_committed_records()
 #[test]
 fn a_partition_that_failed_to_open_is_not_retried_once_it_is_deleted_or_led_here() {
     let (fixture, peers) = follower_of_empty(true);
-    lead(&fixture, 1);
+    elect_leader(&fixture, 1);
     fixture.disk.set_capacity_bytes(None);
-    pass_seconds(&fixture, 60);
+    advance_seconds(&fixture, 60);
     assert!(fixture.partition("shared", 0).check_role().is_ok());
-    assert!(peers.asked().is_empty(), "{:?}", peers.asked());
+    assert!(peers.fetches().is_empty(), "{:?}", peers.fetches());
 
     let (fixture, peers) = follower_of_empty(true);
     apply(&fixture, vec![DeleteTopic::new(TOPIC).into()]);
     fixture.disk.set_capacity_bytes(None);
-    pass_seconds(&fixture, 60);
-    assert!(peers.asked().is_empty(), "{:?}", peers.asked());
+    advance_seconds(&fixture, 60);
+    assert!(peers.fetches().is_empty(), "{:?}", peers.fetches());
     // A new topic with the same name is fetched immediately.
     apply(&fixture, create_shared(TOPIC));
-    lead(&fixture, 2);
-    assert_eq!(peers.asked().len(), 1, "{:?}", peers.asked());
+    elect_leader(&fixture, 2);
+    assert_eq!(peers.fetches().len(), 1, "{:?}", peers.fetches());
 }

@@ -19,8 +19,10 @@ use chronik_types::{
 };
 use parking_lot::Mutex;
 
-use super::leadership::{TOPIC, apply, create_shared, fetched, lead, lead_topic, produce, three_brokers};
-use super::{Fixture, LOG_DIR, code, response};
+use super::leadership::{
+    TOPIC, apply, create_shared, elect_leader, elect_leader_of, produce, replica_fetch, three_brokers,
+};
+use super::{Fixture, LOG_DIR, code, take_response};
 use crate::clock::Clock as _;
 use crate::node::Task;
 use crate::partition::{Applied, Confirmation, LeaderResponse, Partition};
@@ -48,13 +50,13 @@ fn idempotent(sequence: i32, value: &str) -> BytesMut {
 }
 
 /// The batch as a leader's log stores it, with its offset and leader epoch.
-pub(super) fn stamped(mut batch: BytesMut, offset: i64, epoch: i32) -> Bytes {
+pub(super) fn as_stored(mut batch: BytesMut, offset: i64, epoch: i32) -> Bytes {
     patch_append(&mut batch, Offset(offset), LeaderEpoch(epoch));
     batch.freeze()
 }
 
 /// A response without records to a fetch at offset `from` in `epoch`.
-pub(super) fn answer(epoch: i32, from: i64, high_watermark: i64) -> LeaderResponse {
+pub(super) fn empty_response(epoch: i32, from: i64, high_watermark: i64) -> LeaderResponse {
     LeaderResponse {
         leader_epoch: LeaderEpoch(epoch),
         fetched_from: Offset(from),
@@ -68,12 +70,12 @@ pub(super) fn answer(epoch: i32, from: i64, high_watermark: i64) -> LeaderRespon
 
 fn diverging(epoch: i32, from: i64, (at_epoch, end): (i32, i64)) -> LeaderResponse {
     let end = EpochEnd { leader_epoch: LeaderEpoch(at_epoch), end_offset: Offset(end) };
-    LeaderResponse { diverging: Some(end), ..answer(epoch, from, 0) }
+    LeaderResponse { diverging: Some(end), ..empty_response(epoch, from, 0) }
 }
 
 /// Applies a leader response to `shared-0`, and returns the next fetch offset and the last fetched epoch.
-pub(super) fn take(fixture: &Fixture, answer: LeaderResponse) -> (i64, i32) {
-    let applied = fixture.partition("shared", 0).apply_response(fixture.clock.now(), answer);
+pub(super) fn apply_response(fixture: &Fixture, response: LeaderResponse) -> (i64, i32) {
+    let applied = fixture.partition("shared", 0).apply_response(fixture.clock.now(), response);
     let (Applied::At(position) | Applied::Wait { position, .. }) = applied else {
         panic!("the broker is not following: {applied:?}")
     };
@@ -81,9 +83,9 @@ pub(super) fn take(fixture: &Fixture, answer: LeaderResponse) -> (i64, i32) {
 }
 
 /// Replicates a first record from the leader of epoch 1.
-pub(super) fn follow_first(fixture: &Fixture, value: &str) {
-    let records = stamped(batch(value), 0, 1);
-    assert_eq!(take(fixture, LeaderResponse { records, ..answer(1, 0, 1) }), (1, 1));
+pub(super) fn replicate_first_record(fixture: &Fixture, value: &str) {
+    let records = as_stored(batch(value), 0, 1);
+    assert_eq!(apply_response(fixture, LeaderResponse { records, ..empty_response(1, 0, 1) }), (1, 1));
 }
 
 /// Appends a client's batch to `shared-0` with `acks=1`.
@@ -127,17 +129,17 @@ pub(super) fn contents(partition: &Partition) -> Vec<u8> {
 #[test]
 fn kip_101_a_followers_high_watermark_is_the_leaders_capped_at_its_log_end_and_persists() {
     let fixture = three_brokers();
-    lead(&fixture, 2);
-    let records = [stamped(batch("a"), 0, 1), stamped(batch("b"), 1, 1)].concat().into();
-    assert_eq!(take(&fixture, LeaderResponse { records, ..answer(1, 0, 5) }), (2, 1));
+    elect_leader(&fixture, 2);
+    let records = [as_stored(batch("a"), 0, 1), as_stored(batch("b"), 1, 1)].concat().into();
+    assert_eq!(apply_response(&fixture, LeaderResponse { records, ..empty_response(1, 0, 5) }), (2, 1));
     let high_watermark = |fixture: &Fixture| fixture.partition("shared", 0).high_watermark();
     assert_eq!(high_watermark(&fixture), Offset(2), "capped at the log end offset");
-    let records = stamped(batch("c"), 2, 1);
-    assert_eq!(take(&fixture, LeaderResponse { records, ..answer(1, 2, 1) }), (3, 1));
+    let records = as_stored(batch("c"), 2, 1);
+    assert_eq!(apply_response(&fixture, LeaderResponse { records, ..empty_response(1, 2, 1) }), (3, 1));
     assert_eq!(high_watermark(&fixture), Offset(2), "a lower leader value does not lower it");
     // A new leader also starts with a lower high watermark. The follower does not truncate to it.
-    lead(&fixture, 3);
-    assert_eq!(take(&fixture, answer(2, 3, 0)), (3, 1));
+    elect_leader(&fixture, 3);
+    assert_eq!(apply_response(&fixture, empty_response(2, 3, 0)), (3, 1));
     assert_eq!(high_watermark(&fixture), Offset(2));
     let fixture = fixture.restart();
     assert_eq!(high_watermark(&fixture), Offset(2), "the high watermark survives a restart");
@@ -149,13 +151,14 @@ fn kip_101_a_followers_high_watermark_is_the_leaders_capped_at_its_log_end_and_p
 #[test]
 fn a_follower_with_a_full_disk_still_updates_its_high_watermark_and_log_start() {
     let fixture = three_brokers();
-    lead(&fixture, 2);
-    let records = [stamped(batch("a"), 0, 1), stamped(batch("b"), 1, 1)].concat().into();
-    assert_eq!(take(&fixture, LeaderResponse { records, ..answer(1, 0, 0) }), (2, 1));
+    elect_leader(&fixture, 2);
+    let records = [as_stored(batch("a"), 0, 1), as_stored(batch("b"), 1, 1)].concat().into();
+    assert_eq!(apply_response(&fixture, LeaderResponse { records, ..empty_response(1, 0, 0) }), (2, 1));
     fixture.disk.set_capacity_bytes(Some(fixture.disk.used_bytes()));
-    let records = stamped(batch("c"), 2, 1);
-    let told = LeaderResponse { records, log_start_offset: Offset(1), ..answer(1, 2, 3) };
-    assert_eq!(take(&fixture, told), (2, 1));
+    let records = as_stored(batch("c"), 2, 1);
+    let fetched_partition =
+        LeaderResponse { records, log_start_offset: Offset(1), ..empty_response(1, 2, 3) };
+    assert_eq!(apply_response(&fixture, fetched_partition), (2, 1));
     let partition = fixture.partition("shared", 0);
     assert_eq!((partition.log().log_start_offset(), partition.high_watermark()), (Offset(1), Offset(2)));
 }
@@ -165,10 +168,13 @@ fn a_follower_with_a_full_disk_still_updates_its_high_watermark_and_log_start() 
 #[test]
 fn a_follower_with_a_hole_in_its_log_refetches_from_the_hole() {
     let fixture = three_brokers();
-    lead(&fixture, 2);
-    let records = [stamped(batch("a"), 0, 1), stamped(batch("b"), 1, 1), stamped(batch("c"), 2, 1)];
+    elect_leader(&fixture, 2);
+    let records = [as_stored(batch("a"), 0, 1), as_stored(batch("b"), 1, 1), as_stored(batch("c"), 2, 1)];
     assert_eq!(
-        take(&fixture, LeaderResponse { records: records.concat().into(), ..answer(1, 0, 3) }),
+        apply_response(
+            &fixture,
+            LeaderResponse { records: records.concat().into(), ..empty_response(1, 0, 3) }
+        ),
         (3, 1)
     );
     let fixture = restart_with_hole(fixture, 1);
@@ -181,13 +187,13 @@ fn a_follower_with_a_hole_in_its_log_refetches_from_the_hole() {
     assert_eq!(hole(&fixture), (1, None, (1, 1)));
     assert_eq!(fixture.partition("shared", 0).high_watermark(), Offset(1));
     let records = records[1..].concat().into();
-    assert_eq!(take(&fixture, LeaderResponse { records, ..answer(1, 1, 3) }), (3, 1));
+    assert_eq!(apply_response(&fixture, LeaderResponse { records, ..empty_response(1, 1, 3) }), (3, 1));
     update_isr(&fixture, &[1, 2, 3]);
 
     let fixture = restart_with_hole(fixture, 1);
-    lead(&fixture, 1);
+    elect_leader(&fixture, 1);
     assert_eq!(hole(&fixture), (3, None, (3, 1)));
-    lead(&fixture, 3);
+    elect_leader(&fixture, 3);
     assert_eq!(hole(&fixture), (3, None, (3, 1)), "after the broker has led, its log is authoritative");
     assert!(!fixture.disk.exists(&Path::new(LOG_DIR).join("shared-0/hole")).unwrap());
 }
@@ -195,54 +201,63 @@ fn a_follower_with_a_hole_in_its_log_refetches_from_the_hole() {
 /// A follower that has lost its first segments refetches from its old log start, if the leader still has those records.
 #[test]
 fn a_follower_that_lost_the_start_of_its_log_refetches_it_if_the_leader_has_it() {
-    let records = [stamped(batch("a"), 0, 1), stamped(batch("b"), 1, 1), stamped(batch("c"), 2, 1)];
+    let records = [as_stored(batch("a"), 0, 1), as_stored(batch("b"), 1, 1), as_stored(batch("c"), 2, 1)];
     let late = || {
         let fixture = three_brokers();
-        lead(&fixture, 2);
+        elect_leader(&fixture, 2);
         let partition = fixture.partition("shared", 0);
         partition.log().truncate_fully_and_start_at(fixture.clock.now(), Offset(1)).unwrap();
         drop(partition);
-        let behind = records[1..].concat().into();
-        assert_eq!(take(&fixture, LeaderResponse { records: behind, ..answer(1, 1, 3) }), (3, 1));
+        let tail = records[1..].concat().into();
+        assert_eq!(
+            apply_response(&fixture, LeaderResponse { records: tail, ..empty_response(1, 1, 3) }),
+            (3, 1)
+        );
         let fixture = restart_with_hole(fixture, 0);
         assert_eq!(hole(&fixture), (3, Some(0), (0, -1)));
         fixture
     };
     let fixture = late();
-    assert_eq!(take(&fixture, LeaderResponse { log_start_offset: Offset(1), ..answer(1, 0, 3) }), (3, 1));
+    assert_eq!(
+        apply_response(&fixture, LeaderResponse { log_start_offset: Offset(1), ..empty_response(1, 0, 3) }),
+        (3, 1)
+    );
     assert_eq!(hole(&fixture), (3, None, (3, 1)), "the leader has deleted the lost records too");
 
     let fixture = late();
-    let all = || LeaderResponse { records: records.concat().into(), ..answer(1, 0, 3) };
-    assert_eq!(take(&fixture, all()), (0, -1));
+    let all = || LeaderResponse { records: records.concat().into(), ..empty_response(1, 0, 3) };
+    assert_eq!(apply_response(&fixture, all()), (0, -1));
     assert_eq!(hole(&fixture), (3, Some(0), (0, -1)), "the follower is still in the ISR");
     update_isr(&fixture, &[2, 3]);
     assert_eq!(hole(&fixture), (3, Some(0), (0, -1)), "the follower waits for the leader's log start");
-    let not_known = LeaderResponse {
+    let not_leader = LeaderResponse {
         error: ErrorCode::NotLeaderOrFollower,
         log_start_offset: Offset(-1),
-        ..answer(1, 0, 0)
+        ..empty_response(1, 0, 0)
     };
-    assert_eq!(take(&fixture, not_known), (0, -1));
+    assert_eq!(apply_response(&fixture, not_leader), (0, -1));
     assert_eq!(hole(&fixture), (3, Some(0), (0, -1)));
-    assert_eq!(take(&fixture, all()), (0, -1));
+    assert_eq!(apply_response(&fixture, all()), (0, -1));
     assert_eq!(hole(&fixture), (0, None, (0, -1)));
-    assert_eq!(take(&fixture, all()), (3, 1));
+    assert_eq!(apply_response(&fixture, all()), (3, 1));
     assert_eq!(fixture.partition("shared", 0).log().log_start_offset(), Offset(0));
 }
 
 /// The leader's log start offset says nothing about a later hole.
 #[test]
 fn a_follower_that_lost_its_log_start_and_later_records_truncates_at_the_later_hole() {
-    let records: Vec<Bytes> = (0..4).map(|at| stamped(batch("a"), at, 1)).collect();
+    let records: Vec<Bytes> = (0..4).map(|at| as_stored(batch("a"), at, 1)).collect();
     let late = || {
         let fixture = three_brokers();
-        lead(&fixture, 2);
+        elect_leader(&fixture, 2);
         let partition = fixture.partition("shared", 0);
         partition.log().truncate_fully_and_start_at(fixture.clock.now(), Offset(1)).unwrap();
         drop(partition);
-        let behind = records[1..].concat().into();
-        assert_eq!(take(&fixture, LeaderResponse { records: behind, ..answer(1, 1, 4) }), (4, 1));
+        let tail = records[1..].concat().into();
+        assert_eq!(
+            apply_response(&fixture, LeaderResponse { records: tail, ..empty_response(1, 1, 4) }),
+            (4, 1)
+        );
         let fixture = restart_with_holes(fixture, "0\n2\n");
         assert_eq!(hole(&fixture), (4, Some(0), (0, -1)));
         fixture
@@ -250,25 +265,25 @@ fn a_follower_that_lost_its_log_start_and_later_records_truncates_at_the_later_h
     let out_of_range = || LeaderResponse {
         error: ErrorCode::OffsetOutOfRange,
         log_start_offset: Offset(1),
-        ..answer(1, 0, 4)
+        ..empty_response(1, 0, 4)
     };
-    let go_on = |fixture: &Fixture| {
+    let resume = |fixture: &Fixture| {
         assert_eq!(hole(fixture), (2, None, (2, 1)));
         let records = records[2..].concat().into();
-        assert_eq!(take(fixture, LeaderResponse { records, ..answer(1, 2, 4) }), (4, 1));
+        assert_eq!(apply_response(fixture, LeaderResponse { records, ..empty_response(1, 2, 4) }), (4, 1));
     };
     // The leader responds before the follower has left the ISR.
     let fixture = late();
-    assert_eq!(take(&fixture, out_of_range()), (2, 1));
+    assert_eq!(apply_response(&fixture, out_of_range()), (2, 1));
     assert_eq!(hole(&fixture), (4, Some(2), (2, 1)), "the follower is still in the ISR");
     update_isr(&fixture, &[2, 3]);
-    go_on(&fixture);
+    resume(&fixture);
     // The leader responds after the follower has left the ISR.
     let fixture = late();
     update_isr(&fixture, &[2, 3]);
     assert_eq!(hole(&fixture).1, Some(0), "the follower waits for the leader's log start");
-    assert_eq!(take(&fixture, out_of_range()), (2, 1));
-    go_on(&fixture);
+    assert_eq!(apply_response(&fixture, out_of_range()), (2, 1));
+    resume(&fixture);
 }
 
 /// Restarts the node with a hole in its log at `offset`.
@@ -278,9 +293,9 @@ pub(super) fn restart_with_hole(fixture: Fixture, offset: i64) -> Fixture {
 
 /// Restarts the node with these contents in the `hole` file of `shared-0`.
 fn restart_with_holes(fixture: Fixture, file: &str) -> Fixture {
-    let remains = fixture.shut_down();
-    remains.disk.replace_file(&Path::new(LOG_DIR).join("shared-0/hole"), file.as_bytes()).unwrap();
-    remains.start()
+    let stopped = fixture.shut_down();
+    stopped.disk.replace_file(&Path::new(LOG_DIR).join("shared-0/hole"), file.as_bytes()).unwrap();
+    stopped.start()
 }
 
 /// The log end offset, the offset of the first hole, and the fetch position as offset and epoch.
@@ -288,8 +303,8 @@ fn hole(fixture: &Fixture) -> (i64, Option<i64>, (i64, i32)) {
     let partition = fixture.partition("shared", 0);
     let log = partition.log();
     let position = partition.fetch_position();
-    let asked = (position.fetch_offset.get(), position.last_fetched_epoch.get());
-    (log.log_end_offset().get(), log.hole().map(Offset::get), asked)
+    let fetch_position = (position.fetch_offset.get(), position.last_fetched_epoch.get());
+    (log.log_end_offset().get(), log.hole().map(Offset::get), fetch_position)
 }
 
 pub(super) fn update_isr(fixture: &Fixture, isr: &[i32]) {
@@ -320,8 +335,8 @@ pub(super) fn follower_request(epoch: i32, (fetch_offset, last_fetched_epoch): (
 }
 
 /// The only partition of a fetch response.
-pub(super) fn only(answer: FetchResponse) -> PartitionData {
-    answer
+pub(super) fn only_partition(response: FetchResponse) -> PartitionData {
+    response
         .responses
         .into_iter()
         .flat_map(|topic| topic.partitions)
@@ -338,46 +353,58 @@ fn kip_279_logs_that_diverged_more_than_once_are_truncated_epoch_by_epoch() {
     write(&follower, batch("lost in epoch 0")).unwrap();
     // Each broker leads in epochs that the other has not seen.
     for node in [2, 1] {
-        lead(&leader, node);
+        elect_leader(&leader, node);
     }
     write(&leader, batch("of epoch 2")).unwrap();
     write(&leader, batch("of epoch 2 too")).unwrap();
     for node in [2, 3, 1] {
-        lead(&follower, node);
+        elect_leader(&follower, node);
     }
     write(&follower, batch("lost in epoch 3")).unwrap();
     write(&follower, batch("lost in epoch 3 too")).unwrap();
     for node in [2, 1] {
-        lead(&leader, node);
+        elect_leader(&leader, node);
     }
     write(&leader, batch("of epoch 4")).unwrap();
-    lead(&follower, 2);
+    elect_leader(&follower, 2);
     let mut position = (4, 3);
-    let mut cuts = Vec::new();
+    let mut truncations = Vec::new();
     for _ in 0..10 {
-        let told = only(leader.call(16, &follower_request(4, position)));
-        assert_eq!(code(told.error_code), ErrorCode::None);
-        let is_end = told.diverging_epoch.end_offset < 0 && told.records.as_ref().is_none_or(Bytes::is_empty);
-        let diverging = (told.diverging_epoch.end_offset >= 0).then_some(EpochEnd {
-            leader_epoch: LeaderEpoch(told.diverging_epoch.epoch),
-            end_offset: Offset(told.diverging_epoch.end_offset),
+        let fetched_partition = only_partition(leader.call(16, &follower_request(4, position)));
+        assert_eq!(code(fetched_partition.error_code), ErrorCode::None);
+        let is_end = fetched_partition.diverging_epoch.end_offset < 0
+            && fetched_partition.records.as_ref().is_none_or(Bytes::is_empty);
+        let diverging = (fetched_partition.diverging_epoch.end_offset >= 0).then_some(EpochEnd {
+            leader_epoch: LeaderEpoch(fetched_partition.diverging_epoch.epoch),
+            end_offset: Offset(fetched_partition.diverging_epoch.end_offset),
         });
         if diverging.is_some() {
-            assert!(told.records.as_ref().is_none_or(Bytes::is_empty), "a diverging response has no records");
+            assert!(
+                fetched_partition.records.as_ref().is_none_or(Bytes::is_empty),
+                "a diverging response has no records"
+            );
         }
-        let records = told.records.unwrap_or_default();
-        position = take(
+        let records = fetched_partition.records.unwrap_or_default();
+        position = apply_response(
             &follower,
-            LeaderResponse { diverging, records, ..answer(4, position.0, told.high_watermark) },
+            LeaderResponse {
+                diverging,
+                records,
+                ..empty_response(4, position.0, fetched_partition.high_watermark)
+            },
         );
         if diverging.is_some() {
-            cuts.push(position);
+            truncations.push(position);
         }
         if is_end {
             break;
         }
     }
-    assert_eq!(cuts, [(2, 0), (1, 0)], "first to the end of the follower's epoch 0, then to the leader's");
+    assert_eq!(
+        truncations,
+        [(2, 0), (1, 0)],
+        "first to the end of the follower's epoch 0, then to the leader's"
+    );
     assert_eq!(position, (4, 4));
     let [ours, theirs] = [&follower, &leader].map(|fixture| contents(&fixture.partition("shared", 0)));
     assert_eq!(ours, theirs, "REPL-3");
@@ -389,49 +416,52 @@ fn kip_101_a_follower_that_diverges_acknowledges_nothing() {
     let fixture = three_brokers();
     write(&fixture, batch("a")).unwrap();
     for node in [2, 1] {
-        lead(&fixture, node);
+        elect_leader(&fixture, node);
     }
     write(&fixture, batch("b")).unwrap();
-    fetched(&fixture, 3, 2, 0);
-    let told = only(fixture.call(16, &follower_request(2, (2, 1))));
-    assert_eq!((told.diverging_epoch.epoch, told.diverging_epoch.end_offset), (0, 1));
+    replica_fetch(&fixture, 3, 2, 0);
+    let fetched_partition = only_partition(fixture.call(16, &follower_request(2, (2, 1))));
+    assert_eq!(
+        (fetched_partition.diverging_epoch.epoch, fetched_partition.diverging_epoch.end_offset),
+        (0, 1)
+    );
     assert_eq!(fixture.partition("shared", 0).high_watermark(), Offset(0));
-    let told = only(fixture.call(16, &follower_request(2, (1, 0))));
-    assert_eq!((told.high_watermark, told.diverging_epoch.end_offset), (1, -1));
+    let fetched_partition = only_partition(fixture.call(16, &follower_request(2, (1, 0))));
+    assert_eq!((fetched_partition.high_watermark, fetched_partition.diverging_epoch.end_offset), (1, -1));
 }
 
 #[test]
 fn kip_320_a_fetch_with_an_older_epoch_is_fenced_and_a_newer_epoch_is_unknown() {
     let fixture = three_brokers();
     for node in [2, 1] {
-        lead(&fixture, node);
+        elect_leader(&fixture, node);
     }
-    let asked = |epoch: i32| {
-        let told = only(fixture.call(16, &follower_request(epoch, (0, -1))));
-        code(told.error_code)
+    let fetch_error = |epoch: i32| {
+        let fetched_partition = only_partition(fixture.call(16, &follower_request(epoch, (0, -1))));
+        code(fetched_partition.error_code)
     };
-    assert_eq!(asked(1), ErrorCode::FencedLeaderEpoch);
-    assert_eq!(asked(3), ErrorCode::UnknownLeaderEpoch);
-    assert_eq!(asked(2), ErrorCode::None);
-    assert_eq!(asked(-1), ErrorCode::None);
+    assert_eq!(fetch_error(1), ErrorCode::FencedLeaderEpoch);
+    assert_eq!(fetch_error(3), ErrorCode::UnknownLeaderEpoch);
+    assert_eq!(fetch_error(2), ErrorCode::None);
+    assert_eq!(fetch_error(-1), ErrorCode::None);
 }
 
 /// Truncation rolls the producer state back to match the remaining log.
 #[test]
 fn kip_98_a_truncated_follower_that_becomes_leader_has_the_producer_state_of_its_log() {
     let fixture = three_brokers();
-    lead(&fixture, 2);
-    let records = [stamped(idempotent(0, "a"), 0, 1), stamped(idempotent(1, "b"), 1, 1)].concat().into();
-    take(&fixture, LeaderResponse { records, ..answer(1, 0, 1) });
-    lead(&fixture, 3);
-    assert_eq!(take(&fixture, diverging(2, 2, (1, 1))), (1, 1));
-    lead(&fixture, 1);
+    elect_leader(&fixture, 2);
+    let records = [as_stored(idempotent(0, "a"), 0, 1), as_stored(idempotent(1, "b"), 1, 1)].concat().into();
+    apply_response(&fixture, LeaderResponse { records, ..empty_response(1, 0, 1) });
+    elect_leader(&fixture, 3);
+    assert_eq!(apply_response(&fixture, diverging(2, 2, (1, 1))), (1, 1));
+    elect_leader(&fixture, 1);
     let again = write(&fixture, idempotent(0, "a")).unwrap();
     assert!(again.is_duplicate && again.first_offset == Offset(0), "{again:?}");
     let early = write(&fixture, idempotent(2, "c"));
     assert!(matches!(early, Err(AppendError::SequenceAhead { last_sequence: 0, .. })), "{early:?}");
-    let anew = write(&fixture, idempotent(1, "b")).unwrap();
-    assert!(!anew.is_duplicate && anew.first_offset == Offset(1), "{anew:?}");
+    let resent = write(&fixture, idempotent(1, "b")).unwrap();
+    assert!(!resent.is_duplicate && resent.first_offset == Offset(1), "{resent:?}");
 }
 
 #[test]
@@ -448,8 +478,8 @@ fn kip_98_a_duplicate_waits_for_its_original_to_be_committed() {
         Box::new(move |_, appended| *slot.lock() = Some(appended.unwrap())),
     );
     assert!(outcome.lock().is_none(), "the original is not replicated yet");
-    fetched(&fixture, 2, 1, 0);
-    fetched(&fixture, 3, 1, 0);
+    replica_fetch(&fixture, 2, 1, 0);
+    replica_fetch(&fixture, 3, 1, 0);
     let again = outcome.lock().take().expect("committed");
     assert!(again.is_duplicate);
     assert_eq!(again.first_offset, original.first_offset);
@@ -474,7 +504,7 @@ fn a_batch_of_an_earlier_epoch_is_not_written_in_a_later_one() {
     assert!(append_in(0).is_none(), "the batch is appended, and waits to be committed");
     assert_eq!(partition.log().log_end_offset(), Offset(1));
     for node in [2, 1] {
-        lead(&fixture, node);
+        elect_leader(&fixture, node);
     }
     for epoch in [0, 1, 3] {
         let refused = append_in(epoch).expect("the append fails immediately");
@@ -488,18 +518,18 @@ fn a_batch_of_an_earlier_epoch_is_not_written_in_a_later_one() {
 #[test]
 fn kip_516_a_late_response_for_a_deleted_topic_is_not_written_to_its_recreated_topic() {
     let fixture = three_brokers();
-    lead(&fixture, 2);
-    let records = stamped(batch("old"), 0, 1);
-    take(&fixture, LeaderResponse { records, ..answer(1, 0, 1) });
+    elect_leader(&fixture, 2);
+    let records = as_stored(batch("old"), 0, 1);
+    apply_response(&fixture, LeaderResponse { records, ..empty_response(1, 0, 1) });
     let old = fixture.partition("shared", 0);
     let next_id = TopicId(8);
     apply(&fixture, vec![DeleteTopic::new(TOPIC).into()]);
     apply(&fixture, create_shared(next_id));
     for node in [2, 3] {
-        lead_topic(&fixture, next_id, node);
+        elect_leader_of(&fixture, next_id, node);
     }
     // This response was in flight during the deletion, and its epoch is valid for the new topic too.
-    let late = LeaderResponse { records: stamped(batch("late"), 1, 1), ..answer(1, 1, 2) };
+    let late = LeaderResponse { records: as_stored(batch("late"), 1, 1), ..empty_response(1, 1, 2) };
     assert_eq!(old.apply_response(fixture.clock.now(), late), Applied::Over);
     let new = fixture.partition("shared", 0);
     assert_eq!((new.topic_id, new.log().topic_id()), (next_id, next_id));
@@ -511,29 +541,32 @@ fn kip_516_a_late_response_for_a_deleted_topic_is_not_written_to_its_recreated_t
     assert_eq!(renamed.count(), 1, "{directories:?}");
     assert_eq!(old.log().log_end_offset(), Offset(1));
     // A fetch with the old topic id is rejected.
-    let told = only(fixture.call(16, &follower_request(2, (0, -1))));
-    assert_eq!(code(told.error_code), ErrorCode::UnknownTopicId);
+    let fetched_partition = only_partition(fixture.call(16, &follower_request(2, (0, -1))));
+    assert_eq!(code(fetched_partition.error_code), ErrorCode::UnknownTopicId);
 }
 
 #[test]
 fn deleting_a_topic_fails_its_pending_produce_and_fetch_requests() {
     let fixture = three_brokers();
     let produced = produce(&fixture, 9);
-    let mut wanted = follower_request(0, (1, 0));
-    wanted.max_wait_ms = 10_000;
-    let fetching = fixture.send(16, &wanted);
+    let mut fetch_request = follower_request(0, (1, 0));
+    fetch_request.max_wait_ms = 10_000;
+    let fetching = fixture.send(16, &fetch_request);
     assert!(produced.lock().is_none() && fetching.lock().is_none(), "both wait");
     apply(&fixture, vec![DeleteTopic::new(TOPIC).into()]);
-    let produced: ProduceResponse = response(&produced, 9);
+    let produced: ProduceResponse = take_response(&produced, 9);
     let error = code(produced.responses[0].partition_responses[0].error_code);
     assert!(
         matches!(error, ErrorCode::UnknownTopicOrPartition | ErrorCode::NotLeaderOrFollower),
         "{error:?}"
     );
-    let told = only(response(&fetching, 16));
+    let fetched_partition = only_partition(take_response(&fetching, 16));
     assert!(
-        matches!(code(told.error_code), ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId),
-        "{told:?}"
+        matches!(
+            code(fetched_partition.error_code),
+            ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId
+        ),
+        "{fetched_partition:?}"
     );
 }
 
@@ -541,25 +574,28 @@ fn deleting_a_topic_fails_its_pending_produce_and_fetch_requests() {
 fn kip_227_a_session_reports_a_high_watermark_change_without_records() {
     let fixture = three_brokers();
     write(&fixture, batch("a")).unwrap();
-    let mut wanted = follower_request(0, (0, -1));
-    wanted.session_epoch = 0;
-    let opened: FetchResponse = fixture.call(16, &wanted);
+    let mut fetch_request = follower_request(0, (0, -1));
+    fetch_request.session_epoch = 0;
+    let opened: FetchResponse = fixture.call(16, &fetch_request);
     let session_id = opened.session_id;
     assert_ne!(session_id, 0);
-    assert_eq!(only(opened).high_watermark, 0);
+    assert_eq!(only_partition(opened).high_watermark, 0);
     // Replica 2 now has the record, and replica 3 fetches it next.
     let mut next = follower_request(0, (1, 0));
     (next.session_id, next.session_epoch, next.max_wait_ms) = (session_id, 1, 500);
     let waiting = fixture.send(16, &next);
     assert!(waiting.lock().is_none(), "there is nothing to read");
-    fetched(&fixture, 3, 1, 0);
-    fixture.pass(500);
-    let told = only(response(&waiting, 16));
-    assert_eq!((told.high_watermark, told.records.map(|records| records.len())), (1, Some(0)));
+    replica_fetch(&fixture, 3, 1, 0);
+    fixture.advance(500);
+    let fetched_partition = only_partition(take_response(&waiting, 16));
+    assert_eq!(
+        (fetched_partition.high_watermark, fetched_partition.records.map(|records| records.len())),
+        (1, Some(0))
+    );
     let mut quiet = FetchRequest { topics: Vec::new(), ..follower_request(0, (1, 0)) };
     (quiet.session_id, quiet.session_epoch) = (session_id, 2);
-    let told: FetchResponse = fixture.call(16, &quiet);
-    assert!(told.responses.is_empty(), "nothing has changed: {told:?}");
+    let fetched_partition: FetchResponse = fixture.call(16, &quiet);
+    assert!(fetched_partition.responses.is_empty(), "nothing has changed: {fetched_partition:?}");
     let again: FetchResponse = fixture.call(16, &quiet);
     assert_eq!(
         code(again.error_code),
@@ -569,24 +605,28 @@ fn kip_227_a_session_reports_a_high_watermark_change_without_records() {
     let partition = fixture.partition("shared", 0);
     partition.log().delete_records(Offset(1)).unwrap();
     quiet.session_epoch = 3;
-    let told: FetchResponse = fixture.call(16, &quiet);
-    assert_eq!(only(told).log_start_offset, 1, "a new log start offset is reported without records too");
+    let fetched_partition: FetchResponse = fixture.call(16, &quiet);
+    assert_eq!(
+        only_partition(fetched_partition).log_start_offset,
+        1,
+        "a new log start offset is reported without records too"
+    );
 }
 
 #[test]
 fn only_replicas_read_uncommitted_records() {
     let fixture = three_brokers();
     write(&fixture, batch("a")).unwrap();
-    let ask = |node: i32, epoch: i32| {
+    let fetch_as = |node: i32, epoch: i32| {
         let mut request = follower_request(epoch, (0, -1));
         request.replica_state.replica_id = node;
-        let answer = only(fixture.call(17, &request));
-        (code(answer.error_code), answer.records.is_some_and(|records| !records.is_empty()))
+        let response = only_partition(fixture.call(17, &request));
+        (code(response.error_code), response.records.is_some_and(|records| !records.is_empty()))
     };
     let epoch = fixture.partition("shared", 0).leader_epoch().get();
-    assert_eq!(ask(2, epoch), (ErrorCode::None, true));
-    assert_eq!(ask(4, epoch), (ErrorCode::UnknownLeaderEpoch, false));
-    assert_eq!(ask(4, -1), (ErrorCode::NotLeaderOrFollower, false));
+    assert_eq!(fetch_as(2, epoch), (ErrorCode::None, true));
+    assert_eq!(fetch_as(4, epoch), (ErrorCode::UnknownLeaderEpoch, false));
+    assert_eq!(fetch_as(4, -1), (ErrorCode::NotLeaderOrFollower, false));
 }
 
 #[test]
@@ -594,11 +634,11 @@ fn kip_74_a_follower_gets_a_first_batch_larger_than_its_max_bytes() {
     let fixture = three_brokers();
     write(&fixture, batch(&"large".repeat(1_000))).unwrap();
     write(&fixture, batch("small")).unwrap();
-    let mut wanted = follower_request(0, (0, -1));
-    wanted.max_bytes = 100;
-    wanted.topics[0].partitions[0].partition_max_bytes = 1;
-    let told = only(fixture.call(16, &wanted));
-    let len = told.records.map_or(0, |records| records.len());
+    let mut fetch_request = follower_request(0, (0, -1));
+    fetch_request.max_bytes = 100;
+    fetch_request.topics[0].partitions[0].partition_max_bytes = 1;
+    let fetched_partition = only_partition(fixture.call(16, &fetch_request));
+    let len = fetched_partition.records.map_or(0, |records| records.len());
     assert!((5_000..6_000).contains(&len), "{len} bytes");
 }
 
@@ -606,9 +646,9 @@ fn kip_74_a_follower_gets_a_first_batch_larger_than_its_max_bytes() {
 #[test]
 fn kip_516_an_unknown_topic_id_and_a_log_with_another_topic_id_are_rejected() {
     let fixture = three_brokers();
-    let mut wanted = follower_request(0, (0, -1));
-    wanted.topics[0].topic_id = TopicId(99);
-    assert_eq!(code(only(fixture.call(16, &wanted)).error_code), ErrorCode::UnknownTopicId);
+    let mut fetch_request = follower_request(0, (0, -1));
+    fetch_request.topics[0].topic_id = TopicId(99);
+    assert_eq!(code(only_partition(fixture.call(16, &fetch_request)).error_code), ErrorCode::UnknownTopicId);
     // The directory stores its topic id, so another topic with the same name cannot open the log.
     let log = fixture.partition("shared", 0);
     let name = log.log().topic_partition().clone();
@@ -630,7 +670,7 @@ fn kip_516_a_directory_with_another_topic_id_becomes_stray_and_one_of_an_unknown
         fixture.append(topic, 0, &[1_000_000], BatchOptions::default());
     }
     // The node restarts in a cluster that has only one of the two topics, with a different id.
-    let fixture = fixture.shut_down().in_new_cluster().begin(None).registered();
+    let fixture = fixture.shut_down().in_new_cluster().start_unregistered(None).register();
     fixture.create_topic("again", 1, &[]);
     let served = |topic: &str| {
         fixture.broker.partitions.partition_by_name(topic, 0).map(|found| found.high_watermark())
@@ -659,9 +699,9 @@ fn an_unclaimed_log_is_not_deleted_with_a_topic_of_the_same_name() {
     let fixture = Fixture::new();
     fixture.create_topic("gone", 1, &[]);
     fixture.append("gone", 0, &[1_000_000], BatchOptions::default());
-    let remains = fixture.crash(Crash::Process);
-    remains.disk.remove_file(&Path::new(LOG_DIR).join("gone-0/partition.metadata")).unwrap();
-    let fixture = remains.in_new_cluster().start();
+    let stopped = fixture.crash(Crash::Process);
+    stopped.disk.remove_file(&Path::new(LOG_DIR).join("gone-0/partition.metadata")).unwrap();
+    let fixture = stopped.in_new_cluster().start();
     fixture.create_topic("gone", 1, &[]);
     apply(&fixture, vec![DeleteTopic::new(fixture.image().topic("gone").unwrap().id).into()]);
     let entries = fixture.disk.read_dir(Path::new(LOG_DIR)).unwrap();
@@ -676,12 +716,12 @@ fn kip_516_a_directory_with_another_topic_id_becomes_stray_even_if_a_full_disk_d
     fixture.create_topic("again", 1, &[]);
     fixture.append("again", 0, &[1_000_000], BatchOptions::default());
     let name = fixture.partition("again", 0).log().topic_partition().clone();
-    let remains = fixture.crash(Crash::Process);
-    let disk = &remains.disk;
+    let stopped = fixture.crash(Crash::Process);
+    let disk = &stopped.disk;
     disk.remove_file(&Path::new(LOG_DIR).join("again-0/leader-epoch-checkpoint")).unwrap();
     disk.disable_reservations();
     disk.set_capacity_bytes(Some(disk.used_bytes()));
-    let fixture = remains.in_new_cluster().start();
+    let fixture = stopped.in_new_cluster().start();
     assert!(fixture.broker.partitions.logs.get(&name).is_none());
     fixture.disk.set_capacity_bytes(None);
     fixture.run(Task::Maintenance);
@@ -697,10 +737,10 @@ fn kip_516_a_directory_with_another_topic_id_becomes_stray_even_if_a_full_disk_d
 /// next.
 fn slow_writes(disk: &super::TestDisk, count: u32) {
     let again = disk.clone();
-    disk.within_next_write(move || {
+    disk.during_next_write(move || {
         // Nothing is sent on this channel, so this is a sleep.
-        let (_silent, nobody) = mpsc::channel::<()>();
-        assert!(nobody.recv_timeout(Duration::from_millis(3)).is_err());
+        let (_sender, receiver) = mpsc::channel::<()>();
+        assert!(receiver.recv_timeout(Duration::from_millis(3)).is_err());
         if count > 0 {
             slow_writes(&again, count - 1);
         }
@@ -722,7 +762,7 @@ fn kip_516_a_log_opened_during_stray_cleanup_is_not_treated_as_stray() {
             fixture.create_topic(topic, 1, &[]);
             fixture.append(topic, 0, &[1_000_000], BatchOptions::default());
         }
-        let fixture = fixture.shut_down().in_new_cluster().begin(None).registered();
+        let fixture = fixture.shut_down().in_new_cluster().start_unregistered(None).register();
         for topic in strays.iter().map(String::as_str).chain(["made-again"]) {
             fixture.create_topic(topic, 1, &[]);
         }
@@ -749,11 +789,11 @@ fn kip_516_a_log_opened_during_stray_cleanup_is_not_treated_as_stray() {
 #[test]
 fn a_follower_replicates_a_batch_larger_than_the_current_segment_size() {
     let fixture = three_brokers();
-    lead(&fixture, 2);
+    elect_leader(&fixture, 2);
     let resource = ConfigResource::Topic("shared".into());
     let smaller = SetConfig::new(&resource, "segment.bytes".to_owned(), Some((1 << 20).to_string()));
     apply(&fixture, vec![smaller.into()]);
-    let records = stamped(batch(&"x".repeat(2 << 20)), 0, 1);
-    let went_on = take(&fixture, LeaderResponse { records, ..answer(1, 0, 1) });
-    assert_eq!(went_on, (1, 1), "the follower would fetch the same batch forever");
+    let records = as_stored(batch(&"x".repeat(2 << 20)), 0, 1);
+    let position = apply_response(&fixture, LeaderResponse { records, ..empty_response(1, 0, 1) });
+    assert_eq!(position, (1, 1), "the follower would fetch the same batch forever");
 }

@@ -9,8 +9,8 @@ use chronik_metadata::{ConfigResource, SetConfig};
 use chronik_replication::follower::EpochEnd;
 use chronik_types::{BrokerEpoch, LeaderEpoch, Offset};
 
-use super::followers::{answer, batch, follow_first, stamped, take};
-use super::leadership::{apply, lead, three_brokers};
+use super::followers::{apply_response, as_stored, batch, empty_response, replicate_first_record};
+use super::leadership::{apply, elect_leader, three_brokers};
 use crate::RegistrationFile;
 use crate::partition::LeaderResponse;
 
@@ -20,13 +20,13 @@ fn a_follower_with_a_full_disk_flushes_a_partly_applied_response_before_its_next
     let fixture = three_brokers();
     let resource = ConfigResource::Topic("shared".into());
     apply(&fixture, vec![SetConfig::new(&resource, "flush.messages", Some("1".to_owned())).into()]);
-    lead(&fixture, 2);
-    follow_first(&fixture, "a");
-    lead(&fixture, 3);
-    let first = stamped(batch("b"), 1, 1);
+    elect_leader(&fixture, 2);
+    replicate_first_record(&fixture, "a");
+    elect_leader(&fixture, 3);
+    let first = as_stored(batch("b"), 1, 1);
     fixture.disk.set_capacity_bytes(Some(fixture.disk.used_bytes() + first.len() as u64));
-    let records = [first, stamped(batch("c"), 2, 2)].concat().into();
-    let (fetch_offset, _) = take(&fixture, LeaderResponse { records, ..answer(2, 1, 1) });
+    let records = [first, as_stored(batch("c"), 2, 2)].concat().into();
+    let (fetch_offset, _) = apply_response(&fixture, LeaderResponse { records, ..empty_response(2, 1, 1) });
     let recovery_point = fixture.partition("shared", 0).log().recovery_point();
     assert!(
         Offset(fetch_offset) <= recovery_point,
@@ -40,14 +40,17 @@ fn a_follower_with_a_full_disk_flushes_a_partly_applied_response_before_its_next
 #[test]
 fn a_follower_with_a_full_disk_truncates_its_diverged_log() {
     let fixture = three_brokers();
-    lead(&fixture, 2);
-    follow_first(&fixture, "a");
-    let records = stamped(batch("b"), 1, 1);
-    assert_eq!(take(&fixture, LeaderResponse { records, ..answer(1, 1, 1) }), (2, 1));
+    elect_leader(&fixture, 2);
+    replicate_first_record(&fixture, "a");
+    let records = as_stored(batch("b"), 1, 1);
+    assert_eq!(apply_response(&fixture, LeaderResponse { records, ..empty_response(1, 1, 1) }), (2, 1));
     fixture.disk.set_capacity_bytes(Some(fixture.disk.used_bytes()));
-    lead(&fixture, 3);
+    elect_leader(&fixture, 3);
     let end = EpochEnd { leader_epoch: LeaderEpoch(1), end_offset: Offset(1) };
-    assert_eq!(take(&fixture, LeaderResponse { diverging: Some(end), ..answer(2, 2, 1) }), (1, 1));
+    assert_eq!(
+        apply_response(&fixture, LeaderResponse { diverging: Some(end), ..empty_response(2, 2, 1) }),
+        (1, 1)
+    );
 }
 
 /// A disk that reports an exceeded quota whenever the underlying disk is full.
@@ -110,8 +113,8 @@ fn a_registration_file_overwritten_in_place_never_reports_a_stale_clean_shutdown
         disk.set_capacity_bytes(Some(disk.used_bytes()));
         let record = on("b");
         record.begin(record.previous().as_ref(), u128::MAX).unwrap();
-        let is_noting = seed % 3 == 0;
-        if is_noting {
+        let is_registering = seed % 3 == 0;
+        if is_registering {
             disk.stop_after(seed / 3 % 8);
             drop(record.persist(BrokerEpoch(8), false));
         }

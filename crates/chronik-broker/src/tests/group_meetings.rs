@@ -18,10 +18,10 @@ use chronik_protocol::messages::{
 use chronik_types::{ErrorCode, LogIndex, NodeId, PartitionIndex};
 
 use super::groups::{commit, commit_request, committed, coordinating, heartbeat, one_member};
-use super::{Fixture, NODE, Pending, code, connection, response};
+use super::{Fixture, NODE, Pending, code, connection, take_response};
 use crate::clock::Clock as _;
 
-fn home(group: &str) -> PartitionIndex {
+fn group_partition(group: &str) -> PartitionIndex {
     PartitionIndex(chronik_coordinator::partition_for(group, 50).unwrap())
 }
 
@@ -34,8 +34,8 @@ fn set_leader(fixture: &Fixture, index: PartitionIndex, leader: Option<NodeId>) 
 fn delete_topic(fixture: &Fixture, name: &str) {
     let request =
         DeleteTopicsRequest { topic_names: vec![name.to_owned()], timeout_ms: 1_000, ..Default::default() };
-    let answer: DeleteTopicsResponse = fixture.call(5, &request);
-    assert_eq!(answer.responses[0].error_code, 0);
+    let response: DeleteTopicsResponse = fixture.call(5, &request);
+    assert_eq!(response.responses[0].error_code, 0);
 }
 
 /// A client that runs on its own thread.
@@ -61,7 +61,7 @@ impl Client<'_> {
             assert!(begun.elapsed() < Duration::from_secs(20), "{} gets no response", Q::NAME);
             thread::yield_now();
         }
-        response(&pending, version)
+        take_response(&pending, version)
     }
 }
 
@@ -71,8 +71,8 @@ fn committed_by(client: &Client<'_>, group: &str) -> Result<i64, ErrorCode> {
 
     let group = OffsetFetchRequestGroup { group_id: group.to_owned(), topics: None, ..Default::default() };
     let request = OffsetFetchRequest { groups: vec![group], ..Default::default() };
-    let answer: OffsetFetchResponse = client.call(8, &request);
-    let group = &answer.groups[0];
+    let response: OffsetFetchResponse = client.call(8, &request);
+    let group = &response.groups[0];
     if group.error_code == 0 {
         Ok(group.topics.first().map_or(-1, |topic| topic.partitions[0].committed_offset))
     } else {
@@ -90,19 +90,20 @@ fn a_snapshot_with_a_recreated_topic_keeps_the_new_topics_offsets() {
     delete_topic(&fixture, "t");
     fixture.create_topic("t", 2, &[]);
     assert_eq!(commit(&fixture, "g", None, 7), ErrorCode::None);
-    set_leader(&fixture, home("g"), None);
+    set_leader(&fixture, group_partition("g"), None);
     // The snapshot's image, which this broker receives as a single delta.
     let topic_id = seen.topic(OFFSETS_TOPIC).unwrap().id;
     let before = fixture.image();
-    let election = CommandBatch::new(vec![SetPartitionLeader::new(topic_id, home("g"), Some(NODE)).into()]);
+    let election =
+        CommandBatch::new(vec![SetPartitionLeader::new(topic_id, group_partition("g"), Some(NODE)).into()]);
     let index = LogIndex(before.applied_index().get() + 1);
     let image: Arc<MetadataImage> =
         Arc::new(before.apply(index, before.applied_term(), &election).unwrap().image);
-    *fixture.metadata.ahead.lock() = Some(Arc::clone(&image));
+    *fixture.metadata.unannounced_image.lock() = Some(Arc::clone(&image));
     fixture.broker.metadata_changed(&image, &Delta::between(&seen, &image));
     fixture.broker.apply_metadata();
     for _ in 0..20 {
-        fixture.pass(10);
+        fixture.advance(10);
     }
     assert_eq!(committed(&fixture, &["g"]), [7]);
 }
@@ -121,10 +122,10 @@ fn adding_partitions_to_the_offsets_topic_loses_no_offsets() {
         timeout_ms: 1_000,
         ..Default::default()
     };
-    let answer: CreatePartitionsResponse = fixture.call(3, &request);
-    println!("{answer:?}");
+    let response: CreatePartitionsResponse = fixture.call(3, &request);
+    println!("{response:?}");
     for _ in 0..20 {
-        fixture.pass(10);
+        fixture.advance(10);
     }
     assert_eq!(committed(&fixture, &groups), vec![7; groups.len()]);
 }
@@ -134,7 +135,7 @@ fn adding_partitions_to_the_offsets_topic_loses_no_offsets() {
 fn a_delayed_heartbeat_renews_the_session_from_when_it_is_processed() {
     let fixture = coordinating();
     let joined = one_member(&fixture);
-    fixture.pass(3_000);
+    fixture.advance(3_000);
     // The request is read from its socket now, and acquires the group's lock 6.9 seconds later.
     let taken_at = fixture.clock.now();
     *fixture.clock.0.lock() += 6_900;
@@ -149,36 +150,36 @@ fn a_delayed_heartbeat_renews_the_session_from_when_it_is_processed() {
     let slot = Arc::clone(&pending);
     let responder = Box::new(move |reply| drop(slot.lock().replace(reply)));
     fixture.broker.handle(taken_at, &fixture.connection, BytesMut::from(frame.as_ref()), responder);
-    let answer: chronik_protocol::messages::HeartbeatResponse = response(&pending, 4);
-    assert_eq!(code(answer.error_code), ErrorCode::None);
+    let response: chronik_protocol::messages::HeartbeatResponse = take_response(&pending, 4);
+    assert_eq!(code(response.error_code), ErrorCode::None);
     // The next heartbeat comes three seconds after that response. The session timeout is ten seconds.
-    fixture.pass(3_150);
+    fixture.advance(3_150);
     assert_eq!(heartbeat(&fixture, &joined), ErrorCode::None);
 }
 
 /// Each invalid UTF-8 byte in a client id is replaced by U+FFFD, which takes three bytes.
 #[test]
 fn a_long_client_id_with_invalid_utf8_does_not_block_the_groups_assignment() {
-    const STRANGE: usize = 11_000;
+    const CLIENT_ID_BYTES: usize = 11_000;
     let fixture = coordinating();
-    let (leader, leaders) = super::groups::enter(&fixture);
+    let (leader, leader_join) = super::groups::start_join(&fixture);
     let send = |request: &chronik_protocol::messages::JoinGroupRequest| {
-        let frame = encode_request(77, Some(&"~".repeat(STRANGE)), request, 9).unwrap();
+        let frame = encode_request(77, Some(&"~".repeat(CLIENT_ID_BYTES)), request, 9).unwrap();
         let mut frame = frame.slice(FRAME_LENGTH_BYTES..).to_vec();
         frame.iter_mut().filter(|byte| **byte == b'~').for_each(|byte| *byte = 0xff);
         fixture.send_frame(&frame.into())
     };
-    let handshake: JoinGroupResponse = response(&send(&super::groups::join("", None)), 9);
+    let handshake: JoinGroupResponse = take_response(&send(&super::groups::join("", None)), 9);
     assert_eq!(code(handshake.error_code), ErrorCode::MemberIdRequired);
-    let strangers = send(&super::groups::join(&handshake.member_id, None));
+    let second_join = send(&super::groups::join(&handshake.member_id, None));
     for _ in 0..3 {
-        fixture.pass(super::groups::DELAY_MS);
+        fixture.advance(super::groups::DELAY_MS);
     }
-    let joined: JoinGroupResponse = response(&leaders, 9);
+    let joined: JoinGroupResponse = take_response(&leader_join, 9);
     assert_eq!((code(joined.error_code), &joined.leader), (ErrorCode::None, &leader));
-    assert!(strangers.lock().is_some());
+    assert!(second_join.lock().is_some());
     let synced = super::groups::sync(&fixture, &joined, &[(&leader, "all")]);
-    let synced: chronik_protocol::messages::SyncGroupResponse = response(&synced, 5);
+    let synced: chronik_protocol::messages::SyncGroupResponse = take_response(&synced, 5);
     assert_eq!(code(synced.error_code), ErrorCode::None);
 }
 
@@ -190,13 +191,13 @@ fn a_commit_concurrent_with_a_topic_deletion_leaves_no_offset() {
 
     let fixture = coordinating();
     fixture.create_topic("x", 2, &[]);
-    let is_over = AtomicBool::new(false);
+    let is_done = AtomicBool::new(false);
     thread::scope(|scope| {
-        let (fixture, is_over) = (&fixture, &is_over);
+        let (fixture, is_done) = (&fixture, &is_done);
         for number in 0..4_u64 {
             scope.spawn(move || {
                 let client = Client { fixture, connection: connection(500 + number) };
-                while !is_over.load(Ordering::Acquire) {
+                while !is_done.load(Ordering::Acquire) {
                     let _: OffsetCommitResponse = client.call(8, &commit_request("x", "g", None, 7, ""));
                 }
             });
@@ -232,7 +233,7 @@ fn a_commit_concurrent_with_a_topic_deletion_leaves_no_offset() {
             }
         });
         let outcome = admin.join();
-        is_over.store(true, Ordering::Release);
+        is_done.store(true, Ordering::Release);
         outcome.unwrap();
     });
 }

@@ -16,22 +16,22 @@ use chronik_protocol::records::{BatchBuilder, BatchOptions};
 use chronik_types::{ErrorCode, LogIndex, NodeId, PartitionIndex};
 
 use super::groups::{
-    DELAY_MS, commit, committed, committed_or_error, coordinating, enter, find, heartbeat, join, one_member,
-    states,
+    DELAY_MS, commit, committed, committed_or_error, coordinating, find_coordinator, heartbeat, join,
+    one_member, start_join, states,
 };
-use super::{Fixture, LOG_DIR, NODE, code, response};
+use super::{Fixture, LOG_DIR, NODE, code, take_response};
 use crate::clock::Clock;
 use crate::config::{BrokerConfig, GroupConfig};
 
 /// The partition of `__consumer_offsets` that stores the group `g`.
-fn home() -> PartitionIndex {
+fn group_partition() -> PartitionIndex {
     PartitionIndex(chronik_coordinator::partition_for("g", 50).unwrap())
 }
 
 /// Sets or clears the leader of that partition.
 fn set_leader(fixture: &Fixture, leader: Option<NodeId>) {
     let topic_id = fixture.image().topic(OFFSETS_TOPIC).unwrap().id;
-    let command = SetPartitionLeader::new(topic_id, home(), leader);
+    let command = SetPartitionLeader::new(topic_id, group_partition(), leader);
     let batch = CommandBatch::new(vec![command.into()]);
     fixture.metadata.propose(batch, Box::new(|outcome| assert!(outcome.is_ok(), "{outcome:?}")));
 }
@@ -39,7 +39,7 @@ fn set_leader(fixture: &Fixture, leader: Option<NodeId>) {
 /// Runs the loader until it has finished. It opens sixteen logs per step.
 fn load_all(fixture: &Fixture) {
     for _ in 0..10 {
-        fixture.pass(1);
+        fixture.advance(1);
     }
 }
 
@@ -68,19 +68,19 @@ fn requests_during_a_load_get_coordinator_load_in_progress() {
 #[test]
 fn a_large_log_is_loaded_in_several_steps() {
     let fixture = coordinating();
-    let note = "n".repeat(4_000);
+    let metadata = "n".repeat(4_000);
     for offset in 0..600 {
-        let noted = super::groups::commit_noted(&fixture, "g", None, offset, &note);
-        assert_eq!(noted, ErrorCode::None);
+        let error = super::groups::commit_with_metadata(&fixture, "g", None, offset, &metadata);
+        assert_eq!(error, ErrorCode::None);
     }
     let fixture = fixture.restart();
-    let mut turns = 0;
+    let mut steps = 0;
     while committed_or_error(&fixture, "g").is_err() {
-        fixture.pass(1);
-        turns += 1;
-        assert!(turns < 1_000, "the load does not finish");
+        fixture.advance(1);
+        steps += 1;
+        assert!(steps < 1_000, "the load does not finish");
     }
-    assert!(turns >= 2, "2.4 MB were read in {turns} steps");
+    assert!(steps >= 2, "2.4 MB were read in {steps} steps");
     assert_eq!(committed(&fixture, &["g"]), [599]);
 }
 
@@ -90,26 +90,26 @@ fn a_lost_leadership_returns_not_coordinator_and_a_later_one_reloads_committed_s
     let joined = one_member(&fixture);
     assert_eq!(commit(&fixture, "g", Some(&joined), 7), ErrorCode::None);
     // A second member waits for the first to rejoin.
-    let (_, waiting) = enter(&fixture);
+    let (_, waiting) = start_join(&fixture);
     assert!(waiting.lock().is_none());
     set_leader(&fixture, None);
-    let sent_away: JoinGroupResponse = response(&waiting, 9);
-    assert_eq!(code(sent_away.error_code), ErrorCode::NotCoordinator);
+    let rejected: JoinGroupResponse = take_response(&waiting, 9);
+    assert_eq!(code(rejected.error_code), ErrorCode::NotCoordinator);
     assert_eq!(heartbeat(&fixture, &joined), ErrorCode::NotCoordinator);
     assert_eq!(commit(&fixture, "g", Some(&joined), 8), ErrorCode::NotCoordinator);
     assert_eq!(committed_or_error(&fixture, "g"), Err(ErrorCode::NotCoordinator));
-    assert_eq!(code(find(&fixture).error_code), ErrorCode::CoordinatorNotAvailable);
+    assert_eq!(code(find_coordinator(&fixture).error_code), ErrorCode::CoordinatorNotAvailable);
     assert!(states(&fixture).is_empty());
 
     set_leader(&fixture, Some(NODE));
-    assert_eq!(code(find(&fixture).error_code), ErrorCode::None);
+    assert_eq!(code(find_coordinator(&fixture).error_code), ErrorCode::None);
     assert_eq!(committed_or_error(&fixture, "g"), Err(ErrorCode::CoordinatorLoadInProgress));
     load_all(&fixture);
     assert_eq!(committed(&fixture, &["g"]), [7]);
     assert_eq!(heartbeat(&fixture, &joined), ErrorCode::None, "the assignment was in the log");
     assert_eq!(commit(&fixture, "g", Some(&joined), 9), ErrorCode::None);
     // The member's session timer starts at the load.
-    fixture.pass(10_001);
+    fixture.advance(10_001);
     assert_eq!(heartbeat(&fixture, &joined), ErrorCode::UnknownMemberId);
 }
 
@@ -135,17 +135,17 @@ fn a_new_epoch_with_the_same_leader_creates_a_new_shard() {
     let fixture = coordinating();
     let joined = one_member(&fixture);
     assert_eq!(commit(&fixture, "g", Some(&joined), 7), ErrorCode::None);
-    let (_, waiting) = enter(&fixture);
+    let (_, waiting) = start_join(&fixture);
     let topic_id = fixture.image().topic(OFFSETS_TOPIC).unwrap().id;
     let again = SetPartitionLeader {
         always_new_epoch: true,
-        ..SetPartitionLeader::new(topic_id, home(), Some(NODE))
+        ..SetPartitionLeader::new(topic_id, group_partition(), Some(NODE))
     };
     fixture
         .metadata
         .propose(CommandBatch::new(vec![again.into()]), Box::new(|outcome| assert!(outcome.is_ok())));
-    let sent_away: JoinGroupResponse = response(&waiting, 9);
-    assert_eq!(code(sent_away.error_code), ErrorCode::NotCoordinator);
+    let rejected: JoinGroupResponse = take_response(&waiting, 9);
+    assert_eq!(code(rejected.error_code), ErrorCode::NotCoordinator);
     load_all(&fixture);
     assert_eq!(committed(&fixture, &["g"]), [7]);
 }
@@ -159,24 +159,28 @@ fn a_shard_is_not_loaded_before_its_partition_is_in_the_new_epoch() {
     let topic_id = fixture.image().topic(OFFSETS_TOPIC).unwrap().id;
     let mut ahead = MetadataImage::clone(&fixture.image());
     for leader in [None, Some(NODE)] {
-        let batch = CommandBatch::new(vec![SetPartitionLeader::new(topic_id, home(), leader).into()]);
+        let batch =
+            CommandBatch::new(vec![SetPartitionLeader::new(topic_id, group_partition(), leader).into()]);
         let index = LogIndex(ahead.applied_index().get() + 1);
         ahead = ahead.apply(index, ahead.applied_term(), &batch).unwrap().image;
     }
     // Looking up a partition normally applies the newest image to it. Simulate a disk error that prevents this.
-    fixture.partition(OFFSETS_TOPIC, home().get()).role_change_failed.store(true, Ordering::Release);
-    *fixture.metadata.ahead.lock() = Some(Arc::new(ahead));
+    fixture
+        .partition(OFFSETS_TOPIC, group_partition().get())
+        .role_change_failed
+        .store(true, Ordering::Release);
+    *fixture.metadata.unannounced_image.lock() = Some(Arc::new(ahead));
     let busy = Err(ErrorCode::CoordinatorLoadInProgress);
     assert_eq!(committed_or_error(&fixture, "g"), busy);
     for _ in 0..5 {
-        fixture.pass(20);
+        fixture.advance(20);
         load_all(&fixture);
         assert_eq!(committed_or_error(&fixture, "g"), busy, "the partition is in an earlier epoch");
     }
-    *fixture.metadata.ahead.lock() = None;
+    *fixture.metadata.unannounced_image.lock() = None;
     set_leader(&fixture, None);
     set_leader(&fixture, Some(NODE));
-    fixture.pass(20);
+    fixture.advance(20);
     load_all(&fixture);
     assert_eq!(committed(&fixture, &["g"]), [7]);
 }
@@ -186,10 +190,10 @@ fn find_coordinator_follows_the_leader_of_the_groups_partition() {
     let fixture = Fixture::new();
     fixture.add_broker(2, false);
     fixture.create_topic("t", 2, &[]);
-    assert_eq!(code(find(&fixture).error_code), ErrorCode::None);
+    assert_eq!(code(find_coordinator(&fixture).error_code), ErrorCode::None);
     let topic_id = fixture.image().topic(OFFSETS_TOPIC).unwrap().id;
     let set_isr = |nodes: &[NodeId]| {
-        let in_sync = UpdateIsr::new(topic_id, home(), nodes, None);
+        let in_sync = UpdateIsr::new(topic_id, group_partition(), nodes, None);
         fixture
             .metadata
             .propose(CommandBatch::new(vec![in_sync.into()]), Box::new(|outcome| assert!(outcome.is_ok())));
@@ -200,7 +204,7 @@ fn find_coordinator_follows_the_leader_of_the_groups_partition() {
         // Broker 2 never fetches in this test, so a write that waits for it would never commit.
         set_isr(&[leader]);
         load_all(&fixture);
-        let found = find(&fixture);
+        let found = find_coordinator(&fixture);
         assert_eq!((code(found.error_code), found.node_id), (ErrorCode::None, leader.get()));
         let refused: JoinGroupResponse = fixture.call(9, &join("", None));
         let expected = if leader == NODE { ErrorCode::MemberIdRequired } else { ErrorCode::NotCoordinator };
@@ -219,7 +223,7 @@ fn an_undecodable_record_is_skipped_without_losing_others() {
     {
         builder.append(now.wall, Some(key), Some(value), &[]).unwrap();
     }
-    let partition = fixture.partition(OFFSETS_TOPIC, home().get());
+    let partition = fixture.partition(OFFSETS_TOPIC, group_partition().get());
     partition.append(
         now,
         builder.finish().unwrap(),
@@ -247,7 +251,7 @@ fn a_transient_bit_flip_during_a_load_changes_no_offset() {
             let flip = DiskFault::FlipBit { position_bytes, bit };
             fixture.disk.inject(FaultRule::once(Operation::Read, ".log", flip));
             load_all(&fixture);
-            fixture.pass(100);
+            fixture.advance(100);
             load_all(&fixture);
             assert_eq!(committed(&fixture, &["g"]), [19], "byte {position_bytes}, bit {bit}");
         }
@@ -264,21 +268,21 @@ fn a_corrupt_commit_blocks_the_load_until_it_is_repaired() {
         for offset in 0..3 {
             assert_eq!(commit(&fixture, "g", None, offset), ErrorCode::None);
         }
-        let path =
-            Path::new(LOG_DIR).join(format!("{OFFSETS_TOPIC}-{}/00000000000000000000.log", home().get()));
-        let fixture = fixture.shut_down().begin(None);
+        let path = Path::new(LOG_DIR)
+            .join(format!("{OFFSETS_TOPIC}-{}/00000000000000000000.log", group_partition().get()));
+        let fixture = fixture.shut_down().start_unregistered(None);
         fixture.disk.corrupt_reversibly(&path, position_bytes, 3).unwrap();
-        let fixture = fixture.entered();
+        let fixture = fixture.finish_startup();
         for _ in 0..5 {
             load_all(&fixture);
-            fixture.pass(100);
+            fixture.advance(100);
         }
-        let told = committed_or_error(&fixture, "g");
-        assert!(told.is_err(), "byte {position_bytes}: {told:?}");
+        let result = committed_or_error(&fixture, "g");
+        assert!(result.is_err(), "byte {position_bytes}: {result:?}");
         fixture.disk.revert_corruption();
         for _ in 0..100 {
             load_all(&fixture);
-            fixture.pass(100);
+            fixture.advance(100);
         }
         assert_eq!(committed(&fixture, &["g"]), [2], "byte {position_bytes}");
     }
@@ -322,7 +326,7 @@ fn group_config_changes_apply_to_existing_and_later_shards() {
     assert_eq!(code(refused.error_code), ErrorCode::InvalidSessionTimeout);
     // A shard that is created later uses the new config too.
     set_leader(&fixture, None);
-    fixture.pass(DELAY_MS);
+    fixture.advance(DELAY_MS);
     set_leader(&fixture, Some(NODE));
     load_all(&fixture);
     let full: JoinGroupResponse = fixture.call(9, &join("", None));
@@ -333,10 +337,10 @@ fn group_config_changes_apply_to_existing_and_later_shards() {
 fn a_replaced_static_member_is_still_fenced_after_a_load() {
     let fixture = coordinating();
     let pending = fixture.send(9, &join("", Some("one")));
-    fixture.pass(DELAY_MS);
-    let joined: JoinGroupResponse = response(&pending, 9);
+    fixture.advance(DELAY_MS);
+    let joined: JoinGroupResponse = take_response(&pending, 9);
     let synced = super::groups::sync(&fixture, &joined, &[(&joined.member_id.clone(), "all")]);
-    let synced: chronik_protocol::messages::SyncGroupResponse = response(&synced, 5);
+    let synced: chronik_protocol::messages::SyncGroupResponse = take_response(&synced, 5);
     assert_eq!(synced.assignment, Bytes::from_static(b"all"));
     let again: JoinGroupResponse = fixture.call(9, &join("", Some("one")));
     let fixture = fixture.restart();
@@ -348,8 +352,8 @@ fn a_replaced_static_member_is_still_fenced_after_a_load() {
             member_id: member.member_id.clone(),
             group_instance_id: Some("one".to_owned()),
         };
-        let answer: chronik_protocol::messages::HeartbeatResponse = fixture.call(4, &request);
-        code(answer.error_code)
+        let response: chronik_protocol::messages::HeartbeatResponse = fixture.call(4, &request);
+        code(response.error_code)
     };
     assert_eq!(beat(&joined), ErrorCode::FencedInstanceId);
     assert_eq!(beat(&again), ErrorCode::None);
@@ -361,14 +365,14 @@ fn compaction_removes_superseded_commits() {
     let config = BrokerConfig { offsets_topic_segment_bytes: 1 << 20, ..BrokerConfig::default() };
     let fixture = Fixture::with_config(config);
     fixture.create_topic("t", 2, &[]);
-    assert_eq!(code(find(&fixture).error_code), ErrorCode::None);
+    assert_eq!(code(find_coordinator(&fixture).error_code), ErrorCode::None);
     load_all(&fixture);
-    let note = "n".repeat(4_000);
+    let metadata = "n".repeat(4_000);
     for offset in 0..800 {
-        let noted = super::groups::commit_noted(&fixture, "g", None, offset, &note);
-        assert_eq!(noted, ErrorCode::None);
+        let error = super::groups::commit_with_metadata(&fixture, "g", None, offset, &metadata);
+        assert_eq!(error, ErrorCode::None);
     }
-    let log = Arc::clone(fixture.partition(OFFSETS_TOPIC, home().get()).log());
+    let log = Arc::clone(fixture.partition(OFFSETS_TOPIC, group_partition().get()).log());
     let before = log.size_bytes();
     assert!(3 << 20 < before, "{before} bytes");
     fixture.clean_logs();
@@ -387,7 +391,7 @@ fn a_shard_is_loaded_if_the_loader_runs_while_a_request_prioritizes_it() {
     load_all(&fixture);
     set_leader(&fixture, None);
     set_leader(&fixture, Some(NODE));
-    fixture.broker.groups.prioritize_around("g", || fixture.pass(1));
+    fixture.broker.groups.prioritize_around("g", || fixture.advance(1));
     load_all(&fixture);
     assert_eq!(committed(&fixture, &["g"]), [7]);
 }

@@ -21,13 +21,13 @@ use chronik_protocol::messages::{
 };
 use chronik_types::{ErrorCode, PartitionIndex};
 
-use super::{Fixture, Pending, code, connection, response};
+use super::{Fixture, Pending, code, connection, take_response};
 use crate::clock::Clock;
 
 /// Longer than `group.initial.rebalance.delay.ms`.
 pub(super) const DELAY_MS: u64 = 3_001;
 
-pub(super) fn find(fixture: &Fixture) -> FindCoordinatorResponse {
+pub(super) fn find_coordinator(fixture: &Fixture) -> FindCoordinatorResponse {
     fixture.call(3, &FindCoordinatorRequest { key: "g".to_owned(), ..Default::default() })
 }
 
@@ -35,7 +35,7 @@ pub(super) fn find(fixture: &Fixture) -> FindCoordinatorResponse {
 pub(super) fn coordinating() -> Fixture {
     let fixture = Fixture::new();
     fixture.create_topic("t", 2, &[]);
-    assert_eq!(code(find(&fixture).error_code), ErrorCode::None);
+    assert_eq!(code(find_coordinator(&fixture).error_code), ErrorCode::None);
     fixture
 }
 
@@ -57,7 +57,7 @@ pub(super) fn join(member_id: &str, instance: Option<&str>) -> JoinGroupRequest 
 }
 
 /// Gets a member id and joins the group with it. The second response is still pending.
-pub(super) fn enter(fixture: &Fixture) -> (String, Pending) {
+pub(super) fn start_join(fixture: &Fixture) -> (String, Pending) {
     let handshake: JoinGroupResponse = fixture.call(9, &join("", None));
     assert_eq!(code(handshake.error_code), ErrorCode::MemberIdRequired);
     let pending = fixture.send(9, &join(&handshake.member_id, None));
@@ -92,8 +92,8 @@ pub(super) fn heartbeat(fixture: &Fixture, joined: &JoinGroupResponse) -> ErrorC
         member_id: joined.member_id.clone(),
         ..Default::default()
     };
-    let answer: HeartbeatResponse = fixture.call(4, &request);
-    code(answer.error_code)
+    let response: HeartbeatResponse = fixture.call(4, &request);
+    code(response.error_code)
 }
 
 pub(super) fn commit(
@@ -102,18 +102,19 @@ pub(super) fn commit(
     member: Option<&JoinGroupResponse>,
     offset: i64,
 ) -> ErrorCode {
-    commit_noted(fixture, group, member, offset, "note")
+    commit_with_metadata(fixture, group, member, offset, "note")
 }
 
-pub(super) fn commit_noted(
+pub(super) fn commit_with_metadata(
     fixture: &Fixture,
     group: &str,
     member: Option<&JoinGroupResponse>,
     offset: i64,
-    note: &str,
+    metadata: &str,
 ) -> ErrorCode {
-    let answer: OffsetCommitResponse = fixture.call(8, &commit_request("t", group, member, offset, note));
-    code(answer.topics[0].partitions[0].error_code)
+    let response: OffsetCommitResponse =
+        fixture.call(8, &commit_request("t", group, member, offset, metadata));
+    code(response.topics[0].partitions[0].error_code)
 }
 
 /// A commit for partition 1 of a topic.
@@ -122,7 +123,7 @@ pub(super) fn commit_request(
     group: &str,
     member: Option<&JoinGroupResponse>,
     offset: i64,
-    note: &str,
+    metadata: &str,
 ) -> OffsetCommitRequest {
     OffsetCommitRequest {
         group_id: group.to_owned(),
@@ -133,7 +134,7 @@ pub(super) fn commit_request(
             partitions: vec![OffsetCommitRequestPartition {
                 partition_index: 1,
                 committed_offset: offset,
-                committed_metadata: Some(note.to_owned()),
+                committed_metadata: Some(metadata.to_owned()),
                 ..Default::default()
             }],
             ..Default::default()
@@ -150,9 +151,9 @@ pub(super) fn committed(fixture: &Fixture, groups: &[&str]) -> Vec<i64> {
         ..Default::default()
     };
     let request = OffsetFetchRequest { groups: groups.iter().map(group).collect(), ..Default::default() };
-    let answer: OffsetFetchResponse = fixture.call(8, &request);
-    assert!(answer.groups.iter().all(|group| group.error_code == 0), "{answer:?}");
-    answer
+    let response: OffsetFetchResponse = fixture.call(8, &request);
+    assert!(response.groups.iter().all(|group| group.error_code == 0), "{response:?}");
+    response
         .groups
         .iter()
         .map(|group| group.topics.first().map_or(-1, |topic| topic.partitions[0].committed_offset))
@@ -163,8 +164,8 @@ pub(super) fn committed(fixture: &Fixture, groups: &[&str]) -> Vec<i64> {
 pub(super) fn committed_or_error(fixture: &Fixture, group: &str) -> Result<i64, ErrorCode> {
     let group = OffsetFetchRequestGroup { group_id: group.to_owned(), topics: None, ..Default::default() };
     let request = OffsetFetchRequest { groups: vec![group], ..Default::default() };
-    let answer: OffsetFetchResponse = fixture.call(8, &request);
-    let group = &answer.groups[0];
+    let response: OffsetFetchResponse = fixture.call(8, &request);
+    let group = &response.groups[0];
     if group.error_code == 0 {
         Ok(group.topics.first().map_or(-1, |topic| topic.partitions[0].committed_offset))
     } else {
@@ -173,20 +174,20 @@ pub(super) fn committed_or_error(fixture: &Fixture, group: &str) -> Result<i64, 
 }
 
 pub(super) fn states(fixture: &Fixture) -> Vec<(String, String)> {
-    let answer: ListGroupsResponse = fixture.call(5, &ListGroupsRequest::default());
-    assert_eq!(code(answer.error_code), ErrorCode::None);
+    let response: ListGroupsResponse = fixture.call(5, &ListGroupsRequest::default());
+    assert_eq!(code(response.error_code), ErrorCode::None);
     let mut groups: Vec<_> =
-        answer.groups.into_iter().map(|group| (group.group_id, group.group_state)).collect();
+        response.groups.into_iter().map(|group| (group.group_id, group.group_state)).collect();
     groups.sort();
     groups
 }
 
 pub(super) fn one_member(fixture: &Fixture) -> JoinGroupResponse {
-    let (id, pending) = enter(fixture);
-    fixture.pass(DELAY_MS);
-    let joined: JoinGroupResponse = response(&pending, 9);
+    let (id, pending) = start_join(fixture);
+    fixture.advance(DELAY_MS);
+    let joined: JoinGroupResponse = take_response(&pending, 9);
     assert_eq!(code(joined.error_code), ErrorCode::None);
-    let synced: SyncGroupResponse = response(&sync(fixture, &joined, &[(&id, "all")]), 5);
+    let synced: SyncGroupResponse = take_response(&sync(fixture, &joined, &[(&id, "all")]), 5);
     assert_eq!(synced.assignment, "all");
     joined
 }
@@ -196,7 +197,7 @@ fn restarted(fixture: Fixture) -> Fixture {
     let fixture = fixture.restart();
     // The loader opens sixteen logs per step.
     for _ in 0..10 {
-        fixture.pass(1);
+        fixture.advance(1);
     }
     fixture
 }
@@ -204,7 +205,7 @@ fn restarted(fixture: Fixture) -> Fixture {
 #[test]
 fn find_coordinator_creates_the_offsets_topic() {
     let fixture = Fixture::new();
-    let found = find(&fixture);
+    let found = find_coordinator(&fixture);
     assert_eq!((code(found.error_code), found.node_id, found.port), (ErrorCode::None, 1, 9092));
     let image = fixture.image();
     let topic = image.topic(OFFSETS_TOPIC).unwrap();
@@ -237,11 +238,11 @@ fn without_the_offsets_topic_a_join_gets_not_coordinator() {
 #[test]
 fn two_members_join_sync_commit_and_leave() {
     let fixture = coordinating();
-    let ((a, pending_a), (b, pending_b)) = (enter(&fixture), enter(&fixture));
+    let ((a, pending_a), (b, pending_b)) = (start_join(&fixture), start_join(&fixture));
     assert!(pending_a.lock().is_none(), "the group waits for more members");
-    fixture.pass(DELAY_MS);
-    fixture.pass(DELAY_MS);
-    let joined: Vec<JoinGroupResponse> = vec![response(&pending_a, 9), response(&pending_b, 9)];
+    fixture.advance(DELAY_MS);
+    fixture.advance(DELAY_MS);
+    let joined: Vec<JoinGroupResponse> = vec![take_response(&pending_a, 9), take_response(&pending_b, 9)];
     assert!(joined.iter().all(|joined| joined.error_code == 0 && joined.generation_id == 1), "{joined:?}");
     let (leaders, followers): (Vec<_>, Vec<_>) =
         joined.into_iter().partition(|joined| joined.leader == joined.member_id);
@@ -252,8 +253,8 @@ fn two_members_join_sync_commit_and_leave() {
     let waiting = sync(&fixture, follower, &[]);
     assert!(waiting.lock().is_none(), "the leader has not assigned yet");
     let assigned = [(a.as_str(), "for a"), (b.as_str(), "for b")];
-    let led: SyncGroupResponse = response(&sync(&fixture, leader, &assigned), 5);
-    let given: SyncGroupResponse = response(&waiting, 5);
+    let led: SyncGroupResponse = take_response(&sync(&fixture, leader, &assigned), 5);
+    let given: SyncGroupResponse = take_response(&waiting, 5);
     let share = |member: &str| if member == a { "for a" } else { "for b" };
     assert_eq!(led.assignment, share(&leader.member_id));
     assert_eq!(given.assignment, share(&follower.member_id));
@@ -280,8 +281,8 @@ fn two_members_join_sync_commit_and_leave() {
     assert_eq!((left.error_code, left.members[0].error_code), (0, 0));
     assert_eq!(heartbeat(&fixture, leader), ErrorCode::RebalanceInProgress);
     // Heartbeats stop, so the timer alone expires the sessions.
-    fixture.pass(10_001);
-    fixture.pass(10_001);
+    fixture.advance(10_001);
+    fixture.advance(10_001);
     assert_eq!(states(&fixture), [("g".to_owned(), "Empty".to_owned())]);
 }
 
@@ -296,7 +297,7 @@ fn a_restart_replays_groups_and_offsets() {
     assert_eq!(heartbeat(&fixture, &joined), ErrorCode::None, "the member is known");
     let expected = [("g", "Stable"), ("simple", "Empty")].map(|(a, b)| (a.to_owned(), b.to_owned()));
     assert_eq!(states(&fixture), expected);
-    fixture.pass(10_001);
+    fixture.advance(10_001);
     assert_eq!(heartbeat(&fixture, &joined), ErrorCode::UnknownMemberId, "the session has expired");
 }
 
@@ -343,10 +344,10 @@ fn deleting_a_topic_deletes_its_offsets() {
 fn a_static_member_rejoins_without_a_rebalance_and_fences_its_old_id() {
     let fixture = coordinating();
     let pending = fixture.send(9, &join("", Some("one")));
-    fixture.pass(DELAY_MS);
-    let joined: JoinGroupResponse = response(&pending, 9);
+    fixture.advance(DELAY_MS);
+    let joined: JoinGroupResponse = take_response(&pending, 9);
     let id = joined.member_id.clone();
-    let _: SyncGroupResponse = response(&sync(&fixture, &joined, &[(&id, "all")]), 5);
+    let _: SyncGroupResponse = take_response(&sync(&fixture, &joined, &[(&id, "all")]), 5);
     let again: JoinGroupResponse = fixture.call(9, &join("", Some("one")));
     assert_eq!((code(again.error_code), again.generation_id), (ErrorCode::None, joined.generation_id));
     assert_ne!(again.member_id, id);
@@ -363,16 +364,16 @@ fn a_static_member_rejoins_without_a_rebalance_and_fences_its_old_id() {
 #[test]
 fn a_pending_join_is_dropped_on_disconnect_and_fails_on_shutdown() {
     let fixture = coordinating();
-    let (_, gone) = enter(&fixture);
+    let (_, gone) = start_join(&fixture);
     fixture.broker.connection_closed(&fixture.connection);
-    fixture.pass(DELAY_MS);
+    fixture.advance(DELAY_MS);
     assert!(gone.lock().is_none(), "a closed connection gets no response");
     let fixture = Fixture { connection: connection(2), ..fixture };
-    let (_, waiting) = enter(&fixture);
+    let (_, waiting) = start_join(&fixture);
     assert!(waiting.lock().is_none());
     fixture.broker.stop_waiting(fixture.clock.now());
-    let answer: JoinGroupResponse = response(&waiting, 9);
-    assert_eq!(code(answer.error_code), ErrorCode::NotCoordinator);
+    let response: JoinGroupResponse = take_response(&waiting, 9);
+    assert_eq!(code(response.error_code), ErrorCode::NotCoordinator);
 }
 
 #[test]

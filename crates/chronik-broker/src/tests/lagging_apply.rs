@@ -8,7 +8,7 @@ use chronik_metadata::{AssignPartition, CreateTopic, DeleteTopic, SetPartitionLe
 use chronik_types::{ErrorCode, NodeId, PartitionIndex, TopicId};
 
 use super::groups::{commit, committed, coordinating};
-use super::leadership::{apply, lead, produce, three_brokers};
+use super::leadership::{apply, elect_leader, produce, three_brokers};
 use super::{Fixture, NODE};
 use crate::node::Task;
 
@@ -58,7 +58,7 @@ fn a_coordinator_that_was_elected_before_a_deletion_applies_it() {
     recreate_topic(&fixture);
     fixture.run(Task::Apply);
     for _ in 0..20 {
-        fixture.pass(10);
+        fixture.advance(10);
     }
     assert_eq!(committed(&fixture, &["g"]), [-1]);
 }
@@ -72,14 +72,14 @@ fn a_follower_fetches_from_the_new_leader_only_after_its_postponed_role_change()
     fixture.hold_applies();
     let (has_begun, begun) = mpsc::channel();
     let (release, released) = mpsc::channel::<()>();
-    fixture.disk.within_next_write(move || {
+    fixture.disk.during_next_write(move || {
         has_begun.send(()).unwrap();
         released.recv().unwrap_err();
     });
     let during_write = thread::scope(|scope| {
         scope.spawn(|| drop(produce(&fixture, 9)));
         begun.recv().unwrap();
-        lead(&fixture, 2);
+        elect_leader(&fixture, 2);
         fixture.run(Task::Apply);
         let during_write = fetched_leader();
         drop(release);

@@ -27,7 +27,7 @@ use chronik_types::{
 };
 use parking_lot::Mutex;
 
-use super::{Fixture, NODE, Pending, code, response};
+use super::{Fixture, NODE, Pending, code, take_response};
 use crate::config::{BrokerConfig, ClusterNode};
 use crate::partition::{Applied, Confirmation, Isolation, LeaderResponse, Watcher};
 
@@ -68,16 +68,16 @@ pub(super) fn create_shared(topic_id: TopicId) -> Vec<Command> {
     ]
 }
 
-pub(super) fn lead(fixture: &Fixture, leader: i32) {
-    lead_topic(fixture, TOPIC, leader);
+pub(super) fn elect_leader(fixture: &Fixture, leader: i32) {
+    elect_leader_of(fixture, TOPIC, leader);
 }
 
-pub(super) fn lead_topic(fixture: &Fixture, topic_id: TopicId, leader: i32) {
+pub(super) fn elect_leader_of(fixture: &Fixture, topic_id: TopicId, leader: i32) {
     apply(fixture, vec![SetPartitionLeader::new(topic_id, INDEX, Some(NodeId(leader))).into()]);
 }
 
 /// The batch options of the idempotent producer in these tests.
-pub(super) fn numbered(sequence: i32) -> BatchOptions {
+pub(super) fn idempotent_options(sequence: i32) -> BatchOptions {
     BatchOptions {
         producer_id: ProducerId(9),
         producer_epoch: ProducerEpoch(0),
@@ -114,7 +114,7 @@ pub(super) fn produce_batch(fixture: &Fixture, version: i16, records: Bytes) -> 
 }
 
 /// Follower `node` fetches `shared-0` at `fetch_offset`, and reports its log start offset.
-pub(super) fn fetched(fixture: &Fixture, node: i32, fetch_offset: i64, log_start_offset: i64) {
+pub(super) fn replica_fetch(fixture: &Fixture, node: i32, fetch_offset: i64, log_start_offset: i64) {
     let partition = fixture.partition("shared", 0);
     let broker_epoch: Option<BrokerEpoch> = fixture.image().broker(NodeId(node)).map(|broker| broker.epoch);
     let fetch = FollowerFetch {
@@ -132,25 +132,25 @@ fn a_controlled_shutdown_hands_over_only_after_acknowledged_records_are_replicat
     let fixture = three_brokers();
     let partition = fixture.partition("shared", 0);
     let write = || {
-        let answer = Arc::new(Mutex::new(None));
-        let slot = Arc::clone(&answer);
+        let response = Arc::new(Mutex::new(None));
+        let slot = Arc::clone(&response);
         let done = Box::new(move |_, appended: Result<_, _>| *slot.lock() = Some(appended.is_ok()));
         let records = BytesMut::from(&batch(BatchOptions::default())[..]);
         let now = fixture.broker.cluster.clock.now();
         partition.append_with(now, records, AppendOrigin::Client, Confirmation::Appended, done);
-        answer
+        response
     };
     assert_eq!(*write().lock(), Some(true));
     let handed_over = Arc::new(Mutex::new(None));
     let slot = Arc::clone(&handed_over);
     fixture.broker.controller.hand_over(Box::new(move |outcome| *slot.lock() = Some(outcome)));
     let late = write();
-    fixture.pass(1);
+    fixture.advance(1);
     assert!(handed_over.lock().is_none() && late.lock().is_none(), "the first record is not replicated yet");
     for node in [2, 3] {
-        fetched(&fixture, node, 1, 0);
+        replica_fetch(&fixture, node, 1, 0);
     }
-    fixture.pass(1);
+    fixture.advance(1);
     assert!(matches!(*handed_over.lock(), Some(Ok(0))));
     assert_eq!(*late.lock(), Some(false), "the late record must go to the next leader");
     assert_eq!(partition.log().log_end_offset(), Offset(1));
@@ -164,9 +164,9 @@ fn a_controlled_shutdown_waits_only_briefly_for_a_stalled_follower() {
     let handed_over = Arc::new(Mutex::new(None));
     let slot = Arc::clone(&handed_over);
     fixture.broker.controller.hand_over(Box::new(move |outcome| *slot.lock() = Some(outcome)));
-    fixture.pass(49);
+    fixture.advance(49);
     assert!(handed_over.lock().is_none() && written.lock().is_none());
-    fixture.pass(1);
+    fixture.advance(1);
     assert!(matches!(*handed_over.lock(), Some(Ok(0))));
     assert!(written.lock().is_some());
 }
@@ -177,14 +177,14 @@ fn kip_951_a_produce_pending_at_a_deposed_leader_returns_the_new_leader() {
         let fixture = three_brokers();
         let pending = produce(&fixture, version);
         assert!(pending.lock().is_none(), "the request waits for the followers");
-        lead(&fixture, 2);
-        let answer: ProduceResponse = response(&pending, version);
-        let partition = &answer.responses[0].partition_responses[0];
+        elect_leader(&fixture, 2);
+        let response: ProduceResponse = take_response(&pending, version);
+        let partition = &response.responses[0].partition_responses[0];
         assert_eq!(code(partition.error_code), ErrorCode::NotLeaderOrFollower);
-        let hosts: Vec<&str> = answer.node_endpoints.iter().map(|node| node.host.as_str()).collect();
+        let hosts: Vec<&str> = response.node_endpoints.iter().map(|node| node.host.as_str()).collect();
         if version >= 10 {
-            let told = (partition.current_leader.leader_id, partition.current_leader.leader_epoch);
-            assert_eq!((told, hosts), ((2, 1), vec!["host-2"]));
+            let returned = (partition.current_leader.leader_id, partition.current_leader.leader_epoch);
+            assert_eq!((returned, hosts), ((2, 1), vec!["host-2"]));
         } else {
             assert_eq!(hosts, Vec::<&str>::new());
         }
@@ -212,20 +212,20 @@ fn kip_951_a_fetch_pending_at_a_deposed_leader_returns_the_new_leader() {
         };
         let pending = fixture.send(version, &request);
         assert!(pending.lock().is_none(), "the fetch waits for records");
-        lead(&fixture, 3);
-        let answer: FetchResponse = response(&pending, version);
-        let partition = &answer.responses[0].partitions[0];
+        elect_leader(&fixture, 3);
+        let response: FetchResponse = take_response(&pending, version);
+        let partition = &response.responses[0].partitions[0];
         assert_eq!(code(partition.error_code), ErrorCode::NotLeaderOrFollower);
         assert_eq!(partition.current_leader.leader_id, 3);
-        let hosts: Vec<&str> = answer.node_endpoints.iter().map(|node| node.host.as_str()).collect();
+        let hosts: Vec<&str> = response.node_endpoints.iter().map(|node| node.host.as_str()).collect();
         assert_eq!(hosts, if version >= 16 { vec!["host-3"] } else { Vec::new() });
     }
 }
 
 /// A watcher that applies a metadata command after records are committed, but before their producers get a response.
-struct Meanwhile(Arc<super::HeldMetadata>, Command);
+struct ApplyOnCommit(Arc<super::HeldMetadata>, Command);
 
-impl Watcher for Meanwhile {
+impl Watcher for ApplyOnCommit {
     fn arrived(&self, _bytes: u64) -> bool {
         true
     }
@@ -244,13 +244,13 @@ fn acks_all_gets_not_enough_replicas_after_append_if_the_isr_shrinks_before_the_
     fixture.partition("shared", 0).watch(
         u64::MAX,
         Isolation::ReadUncommitted,
-        Arc::new(Meanwhile(Arc::clone(&fixture.metadata), alone)),
+        Arc::new(ApplyOnCommit(Arc::clone(&fixture.metadata), alone)),
     );
-    fetched(&fixture, 2, 1, 0);
+    replica_fetch(&fixture, 2, 1, 0);
     assert!(pending.lock().is_none(), "the request waits for the whole ISR, not the minimum");
-    fetched(&fixture, 3, 1, 0);
-    let answer: ProduceResponse = response(&pending, 9);
-    let partition = &answer.responses[0].partition_responses[0];
+    replica_fetch(&fixture, 3, 1, 0);
+    let response: ProduceResponse = take_response(&pending, 9);
+    let partition = &response.responses[0].partition_responses[0];
     assert_eq!(code(partition.error_code), ErrorCode::NotEnoughReplicasAfterAppend);
     assert_eq!(
         fixture.partition("shared", 0).high_watermark(),
@@ -258,7 +258,7 @@ fn acks_all_gets_not_enough_replicas_after_append_if_the_isr_shrinks_before_the_
         "the record is committed despite the error"
     );
     let log_end = |fixture: &Fixture| fixture.partition("shared", 0).log().log_end_offset();
-    let refused: ProduceResponse = response(&produce(&fixture, 9), 9);
+    let refused: ProduceResponse = take_response(&produce(&fixture, 9), 9);
     assert_eq!(code(refused.responses[0].partition_responses[0].error_code), ErrorCode::NotEnoughReplicas);
     assert_eq!(log_end(&fixture), Offset(1), "a batch rejected before the append is not written");
 }
@@ -268,15 +268,15 @@ fn acks_all_gets_not_enough_replicas_after_append_if_the_isr_shrinks_before_the_
 fn kip_207_a_new_leader_returns_offset_not_available_until_its_epoch_start_is_committed() {
     let fixture = three_brokers();
     let pending = produce(&fixture, 9);
-    lead(&fixture, 2);
-    lead(&fixture, 1);
+    elect_leader(&fixture, 2);
+    elect_leader(&fixture, 1);
     assert!(pending.lock().is_some());
     let offset_at = |timestamp: i64, version: i16| {
         let partition = ListOffsetsPartition { timestamp, current_leader_epoch: -1, ..Default::default() };
         let topic = ListOffsetsTopic { name: "shared".to_owned(), partitions: vec![partition] };
         let request = ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..Default::default() };
-        let answer: ListOffsetsResponse = fixture.call(version, &request);
-        let partition = &answer.topics[0].partitions[0];
+        let response: ListOffsetsResponse = fixture.call(version, &request);
+        let partition = &response.topics[0].partitions[0];
         (code(partition.error_code), partition.offset)
     };
     for version in 1..=11 {
@@ -285,14 +285,14 @@ fn kip_207_a_new_leader_returns_offset_not_available_until_its_epoch_start_is_co
         assert_eq!(offset_at(-1, version), (expected, -1), "version {version}");
         assert_eq!(offset_at(0, version), (expected, -1), "the only record may not be committed");
     }
-    fetched(&fixture, 2, 1, 0);
-    fetched(&fixture, 3, 1, 0);
+    replica_fetch(&fixture, 2, 1, 0);
+    replica_fetch(&fixture, 3, 1, 0);
     for version in 1..=11 {
         assert_eq!(offset_at(-1, version), (ErrorCode::None, 1), "version {version}");
     }
     let pending = produce(&fixture, 9);
-    lead(&fixture, 2);
-    lead(&fixture, 1);
+    elect_leader(&fixture, 2);
+    elect_leader(&fixture, 1);
     assert!(pending.lock().is_some());
     assert_eq!(offset_at(-1, 11), (ErrorCode::OffsetNotAvailable, -1));
     assert_eq!(offset_at(0, 11), (ErrorCode::None, 0), "committed records can still be looked up");
@@ -319,19 +319,19 @@ fn kip_704_an_uncleanly_elected_leader_completes_its_recovery_before_it_expands_
     fixture.broker.controller.run(now);
     let state = || fixture.image().topic("shared").unwrap().partition(INDEX).unwrap().as_ref().clone();
     assert_eq!((state().leader, state().is_recovering), (Some(NodeId(1)), true));
-    fetched(&fixture, 3, 0, 0);
+    replica_fetch(&fixture, 3, 0, 0);
     assert_eq!(*state().isr, [NodeId(1)], "the ISR does not expand during recovery");
     assert_eq!(fixture.metadata.release(), 1, "the only proposal completes the recovery");
     assert!(!state().is_recovering);
-    fetched(&fixture, 3, 0, 0);
+    replica_fetch(&fixture, 3, 0, 0);
     assert_eq!(*state().isr, [NodeId(1), NodeId(3)]);
 }
 
 #[test]
 fn a_follower_with_a_newer_epoch_gets_unknown_leader_epoch_instead_of_not_leader() {
     let fixture = three_brokers();
-    lead(&fixture, 2);
-    let ask = |current_leader_epoch: i32| {
+    elect_leader(&fixture, 2);
+    let fetch_error = |current_leader_epoch: i32| {
         let partition = FetchPartition {
             current_leader_epoch,
             last_fetched_epoch: -1,
@@ -341,28 +341,28 @@ fn a_follower_with_a_newer_epoch_gets_unknown_leader_epoch_instead_of_not_leader
         let topic = FetchTopic { topic: "shared".to_owned(), topic_id: TOPIC, partitions: vec![partition] };
         let request =
             FetchRequest { replica_id: 3, session_epoch: -1, topics: vec![topic], ..Default::default() };
-        let answer: FetchResponse = fixture.call(12, &request);
-        code(answer.responses[0].partitions[0].error_code)
+        let response: FetchResponse = fixture.call(12, &request);
+        code(response.responses[0].partitions[0].error_code)
     };
     let known = fixture.partition("shared", 0).leader_epoch().get();
-    assert_eq!(ask(known), ErrorCode::NotLeaderOrFollower);
+    assert_eq!(fetch_error(known), ErrorCode::NotLeaderOrFollower);
     // This broker may be about to learn that it leads, and this error makes the follower retry immediately.
-    assert_eq!(ask(known + 1), ErrorCode::UnknownLeaderEpoch);
+    assert_eq!(fetch_error(known + 1), ErrorCode::UnknownLeaderEpoch);
 }
 
 #[test]
 fn kip_98_a_duplicate_gets_its_original_offset_after_a_leader_change() {
     let fixture = three_brokers();
-    lead(&fixture, 2);
+    elect_leader(&fixture, 2);
     let partition = fixture.partition("shared", 0);
     let leader_epoch = partition.leader_epoch();
     for sequence in 0..3 {
         let options = BatchOptions {
             base_offset: Offset(i64::from(sequence)),
             partition_leader_epoch: leader_epoch,
-            ..numbered(sequence)
+            ..idempotent_options(sequence)
         };
-        let answer = LeaderResponse {
+        let response = LeaderResponse {
             leader_epoch,
             fetched_from: Offset(i64::from(sequence)),
             error: ErrorCode::None,
@@ -371,60 +371,60 @@ fn kip_98_a_duplicate_gets_its_original_offset_after_a_leader_change() {
             diverging: None,
             records: batch(options),
         };
-        let applied = partition.apply_response(fixture.broker.cluster.clock.now(), answer);
+        let applied = partition.apply_response(fixture.broker.cluster.clock.now(), response);
         assert!(matches!(applied, Applied::At(_)), "{applied:?}");
     }
-    lead(&fixture, 1);
+    elect_leader(&fixture, 1);
     // The producer resends its unacknowledged batches. The new leader does not know yet that the last one is committed.
-    let sent = |sequence: i32| produce_batch(&fixture, 9, batch(numbered(sequence)));
-    let told = |pending: &Pending| {
-        let answer: ProduceResponse = response(pending, 9);
-        let partition = &answer.responses[0].partition_responses[0];
+    let sent = |sequence: i32| produce_batch(&fixture, 9, batch(idempotent_options(sequence)));
+    let returned = |pending: &Pending| {
+        let response: ProduceResponse = take_response(pending, 9);
+        let partition = &response.responses[0].partition_responses[0];
         (code(partition.error_code), partition.base_offset)
     };
     let duplicates: Vec<Pending> = (1..3).map(sent).collect();
     assert!(duplicates[1].lock().is_none(), "a duplicate also waits until it is committed");
-    fetched(&fixture, 2, 3, 0);
-    fetched(&fixture, 3, 3, 0);
+    replica_fetch(&fixture, 2, 3, 0);
+    replica_fetch(&fixture, 3, 3, 0);
     assert_eq!(
-        duplicates.iter().map(told).collect::<Vec<_>>(),
+        duplicates.iter().map(returned).collect::<Vec<_>>(),
         [1, 2].map(|offset| (ErrorCode::None, offset))
     );
     let next = sent(3);
-    fetched(&fixture, 2, 4, 0);
-    fetched(&fixture, 3, 4, 0);
-    assert_eq!(told(&next), (ErrorCode::None, 3));
+    replica_fetch(&fixture, 2, 4, 0);
+    replica_fetch(&fixture, 3, 4, 0);
+    assert_eq!(returned(&next), (ErrorCode::None, 3));
     assert_eq!(
-        told(&sent(7)).0,
+        returned(&sent(7)).0,
         ErrorCode::LeaderNotAvailable,
         "the fifth batch may still be in flight to the previous leader (ADR 14)"
     );
-    fixture.pass(60_000);
-    assert_eq!(told(&sent(7)).0, ErrorCode::OutOfOrderSequenceNumber);
+    fixture.advance(60_000);
+    assert_eq!(returned(&sent(7)).0, ErrorCode::OutOfOrderSequenceNumber);
 }
 
 #[test]
 fn a_produce_is_served_if_the_image_shows_leadership_before_the_apply_thread_runs() {
     let fixture = three_brokers();
-    lead(&fixture, 2);
-    let refused: ProduceResponse = response(&produce(&fixture, 9), 9);
+    elect_leader(&fixture, 2);
+    let refused: ProduceResponse = take_response(&produce(&fixture, 9), 9);
     assert_eq!(code(refused.responses[0].partition_responses[0].error_code), ErrorCode::NotLeaderOrFollower);
     // Publish the next image without notifying the apply thread.
     fixture.metadata.subscribe(Box::new(|_, _| ()));
-    lead(&fixture, 1);
+    elect_leader(&fixture, 1);
     let pending = produce(&fixture, 9);
     assert!(pending.lock().is_none(), "the request waits for the followers");
-    fetched(&fixture, 2, 1, 0);
-    fetched(&fixture, 3, 1, 0);
-    let answer: ProduceResponse = response(&pending, 9);
-    assert_eq!(code(answer.responses[0].partition_responses[0].error_code), ErrorCode::None);
+    replica_fetch(&fixture, 2, 1, 0);
+    replica_fetch(&fixture, 3, 1, 0);
+    let response: ProduceResponse = take_response(&pending, 9);
+    assert_eq!(code(response.responses[0].partition_responses[0].error_code), ErrorCode::None);
 }
 
 /// Clients treat `DUPLICATE_SEQUENCE_NUMBER` as success, so the response must wait for the commit (ADR 12).
 #[test]
 fn a_duplicate_older_than_the_cached_batches_is_acknowledged_once_it_is_committed() {
     let fixture = three_brokers();
-    let produced = |sequence| produce_with(&fixture, 9, numbered(sequence));
+    let produced = |sequence| produce_with(&fixture, 9, idempotent_options(sequence));
     let sent: Vec<Pending> = (0..7).map(produced).collect();
     let again = produced(0);
     assert!(
@@ -432,20 +432,20 @@ fn a_duplicate_older_than_the_cached_batches_is_acknowledged_once_it_is_committe
         "all wait for the followers"
     );
     for follower in [2, 3] {
-        fetched(&fixture, follower, 1, 0);
+        replica_fetch(&fixture, follower, 1, 0);
     }
     assert!(
         sent[0].lock().is_some() && again.lock().is_none(),
         "the original may be at any offset before the third batch"
     );
     for follower in [2, 3] {
-        fetched(&fixture, follower, 2, 0);
+        replica_fetch(&fixture, follower, 2, 0);
     }
-    let answer: ProduceResponse = response(&again, 9);
-    let partition = &answer.responses[0].partition_responses[0];
+    let response: ProduceResponse = take_response(&again, 9);
+    let partition = &response.responses[0].partition_responses[0];
     assert_eq!((code(partition.error_code), partition.base_offset), (ErrorCode::DuplicateSequenceNumber, -1));
     assert!(produced(1).lock().is_some(), "the original is already committed");
-    let ahead: ProduceResponse = response(&produced(8), 9);
+    let ahead: ProduceResponse = take_response(&produced(8), 9);
     let partition = &ahead.responses[0].partition_responses[0];
     assert_eq!(code(partition.error_code), ErrorCode::OutOfOrderSequenceNumber);
 }
@@ -454,38 +454,38 @@ fn a_duplicate_older_than_the_cached_batches_is_acknowledged_once_it_is_committe
 fn a_produce_times_out_if_the_isr_falls_below_the_minimum_before_its_commit() {
     let fixture = three_brokers();
     let pending = produce(&fixture, 9);
-    fetched(&fixture, 2, 1, 0);
+    replica_fetch(&fixture, 2, 1, 0);
     assert!(pending.lock().is_none(), "the request waits for the whole ISR");
     // The ISR shrinks below `min.insync.replicas`, which is 2.
     apply(&fixture, vec![UpdateIsr::new(TOPIC, INDEX, &[NodeId(1)], None).into()]);
     assert!(pending.lock().is_none(), "the high watermark must not advance below the minimum ISR size");
-    fixture.pass(1_000);
-    let answer: ProduceResponse = response(&pending, 9);
-    assert_eq!(code(answer.responses[0].partition_responses[0].error_code), ErrorCode::RequestTimedOut);
-    let refused: ProduceResponse = response(&produce(&fixture, 9), 9);
+    fixture.advance(1_000);
+    let response: ProduceResponse = take_response(&pending, 9);
+    assert_eq!(code(response.responses[0].partition_responses[0].error_code), ErrorCode::RequestTimedOut);
+    let refused: ProduceResponse = take_response(&produce(&fixture, 9), 9);
     assert_eq!(code(refused.responses[0].partition_responses[0].error_code), ErrorCode::NotEnoughReplicas);
 }
 
 /// This broker, as a follower of `shared-0`, applies a response with one record to a fetch at `fetched_from`.
-fn follow_one(fixture: &Fixture, asked_from: Offset) -> Applied {
+fn follow_one(fixture: &Fixture, fetched_from: Offset) -> Applied {
     let partition = fixture.partition("shared", 0);
     let position = partition.fetch_position();
     let mut builder = BatchBuilder::new(BatchOptions {
-        base_offset: asked_from,
+        base_offset: fetched_from,
         partition_leader_epoch: position.current_leader_epoch,
         ..BatchOptions::default()
     });
     builder.append(TimestampMs(1_000_000), None, Some(b"value"), &[]).unwrap();
-    let answer = LeaderResponse {
+    let response = LeaderResponse {
         leader_epoch: position.current_leader_epoch,
-        fetched_from: asked_from,
+        fetched_from: fetched_from,
         error: ErrorCode::None,
         high_watermark: Offset::ZERO,
         log_start_offset: Offset::ZERO,
         diverging: None,
         records: builder.finish().unwrap().freeze(),
     };
-    partition.apply_response(fixture.broker.cluster.clock.now(), answer)
+    partition.apply_response(fixture.broker.cluster.clock.now(), response)
 }
 
 #[test]
@@ -493,7 +493,7 @@ fn with_flush_messages_a_follower_acknowledges_only_flushed_records() {
     let fixture = three_brokers();
     let resource = ConfigResource::Topic("shared".into());
     apply(&fixture, vec![SetConfig::new(&resource, "flush.messages", Some("1".to_owned())).into()]);
-    lead(&fixture, 2);
+    elect_leader(&fixture, 2);
     let applied = follow_one(&fixture, Offset::ZERO);
     let Applied::At(position) = applied else { panic!("{applied:?}") };
     assert_eq!(position.fetch_offset, Offset(1), "the next fetch acknowledges the record");
@@ -510,21 +510,21 @@ fn with_flush_messages_a_follower_acknowledges_only_flushed_records() {
 
 #[test]
 fn kafka_6975_a_follower_that_starts_within_a_batch_appends_the_whole_batch() {
-    begins_within_a_batch(0);
+    check_start_within_batch(0);
 }
 
 #[test]
 fn kafka_6975_a_follower_whose_records_the_leader_has_deleted_restarts_within_a_batch() {
-    begins_within_a_batch(2);
+    check_start_within_batch(2);
 }
 
 /// A follower with `record_count` records fetches from a leader whose log starts at the second record of a batch.
-fn begins_within_a_batch(record_count: usize) {
+fn check_start_within_batch(record_count: usize) {
     let fixture = three_brokers();
-    lead(&fixture, 2);
+    elect_leader(&fixture, 2);
     let partition = fixture.partition("shared", 0);
     let leader_epoch = partition.fetch_position().current_leader_epoch;
-    let answer = |error, fetched_from, records| LeaderResponse {
+    let response = |error, fetched_from, records| LeaderResponse {
         leader_epoch,
         fetched_from: Offset(fetched_from),
         error,
@@ -547,12 +547,12 @@ fn begins_within_a_batch(record_count: usize) {
     };
     let now = fixture.broker.cluster.clock.now();
     if record_count == 0 {
-        partition.apply_response(now, answer(ErrorCode::OffsetOutOfRange, 0, Bytes::new()));
+        partition.apply_response(now, response(ErrorCode::OffsetOutOfRange, 0, Bytes::new()));
     } else {
         partition.log().append_as_follower(now, batch(0, record_count), LeaderEpoch(1)).unwrap();
     }
     assert_eq!(partition.fetch_position().fetch_offset, Offset(2), "the leader's log start offset");
-    let applied = partition.apply_response(now, answer(ErrorCode::None, 2, batch(1, 3)));
+    let applied = partition.apply_response(now, response(ErrorCode::None, 2, batch(1, 3)));
     let Applied::At(position) = applied else { panic!("{applied:?}") };
     assert_eq!((position.log_start_offset, position.fetch_offset), (Offset(2), Offset(4)));
 }
@@ -564,7 +564,7 @@ fn a_broker_does_not_lead_in_an_epoch_of_another_incarnation_before_it_registers
     apply(&fixture, vec![RegisterBroker::new(NODE, 99, endpoints).into()]);
     let partition = fixture.partition("shared", 0);
     assert_eq!(partition.log().latest_epoch(), None, "the log may have changed since the election");
-    let refused: ProduceResponse = response(&produce(&fixture, 9), 9);
+    let refused: ProduceResponse = take_response(&produce(&fixture, 9), 9);
     let error = refused.responses[0].partition_responses[0].error_code;
     assert_eq!(code(error), ErrorCode::NotLeaderOrFollower);
 }
@@ -576,8 +576,8 @@ pub(super) fn delete(fixture: &Fixture, before: i64) -> Pending {
 }
 
 pub(super) fn low_watermark(pending: &Pending) -> (i64, ErrorCode) {
-    let answer: DeleteRecordsResponse = response(pending, 2);
-    let partition = &answer.topics[0].partitions[0];
+    let response: DeleteRecordsResponse = take_response(pending, 2);
+    let partition = &response.topics[0].partitions[0];
     (partition.low_watermark, code(partition.error_code))
 }
 
@@ -586,8 +586,8 @@ fn two_records() -> Fixture {
     let fixture = three_brokers();
     for end in [1, 2] {
         let pending = produce(&fixture, 9);
-        fetched(&fixture, 2, end, 0);
-        fetched(&fixture, 3, end, 0);
+        replica_fetch(&fixture, 2, end, 0);
+        replica_fetch(&fixture, 3, end, 0);
         assert!(pending.lock().is_some());
     }
     fixture
@@ -598,10 +598,10 @@ fn kip_107_delete_records_completes_once_every_live_replica_has_deleted_them() {
     let fixture = two_records();
     let pending = delete(&fixture, 2);
     assert!(pending.lock().is_none(), "the followers still have the records");
-    fetched(&fixture, 2, 2, 2);
-    fetched(&fixture, 3, 2, 1);
+    replica_fetch(&fixture, 2, 2, 2);
+    replica_fetch(&fixture, 3, 2, 1);
     assert!(pending.lock().is_none());
-    fetched(&fixture, 3, 2, 2);
+    replica_fetch(&fixture, 3, 2, 2);
     assert_eq!(low_watermark(&pending), (2, ErrorCode::None));
     assert_eq!(
         low_watermark(&delete(&fixture, 1)),
@@ -614,7 +614,7 @@ fn kip_107_delete_records_completes_once_every_live_replica_has_deleted_them() {
 fn kip_107_delete_records_does_not_wait_for_fenced_replicas() {
     let fixture = two_records();
     let pending = delete(&fixture, 1);
-    fetched(&fixture, 2, 2, 1);
+    replica_fetch(&fixture, 2, 2, 1);
     apply(&fixture, vec![FenceBroker::new(NodeId(3), None).into()]);
     assert_eq!(low_watermark(&pending), (1, ErrorCode::None));
 }
@@ -623,10 +623,10 @@ fn kip_107_delete_records_does_not_wait_for_fenced_replicas() {
 fn kip_107_delete_records_fails_on_timeout_and_on_a_leader_change() {
     let fixture = two_records();
     let late = delete(&fixture, 1);
-    fixture.pass(1_000);
+    fixture.advance(1_000);
     assert_eq!(low_watermark(&late), (-1, ErrorCode::RequestTimedOut));
     let deposed = delete(&fixture, 2);
-    lead(&fixture, 2);
+    elect_leader(&fixture, 2);
     assert_eq!(low_watermark(&deposed), (-1, ErrorCode::NotLeaderOrFollower));
 }
 
@@ -649,8 +649,8 @@ fn elect(
     fixture.call(version, &request)
 }
 
-fn codes(answer: &ElectLeadersResponse) -> Vec<(&str, i32, ErrorCode)> {
-    let results = answer.replica_election_results.iter();
+fn codes(response: &ElectLeadersResponse) -> Vec<(&str, i32, ErrorCode)> {
+    let results = response.replica_election_results.iter();
     results
         .flat_map(|topic| {
             let partitions = topic.partition_result.iter();
@@ -669,58 +669,58 @@ fn kip_460_preferred_leaders_are_elected_on_request() {
         let fixture = three_brokers();
         let shared: &[(&str, &[i32])] = &[("shared", &[0, 9]), ("missing", &[0])];
         let unknown = ErrorCode::UnknownTopicOrPartition;
-        let answer = elect(&fixture, version, 0, Some(shared));
+        let response = elect(&fixture, version, 0, Some(shared));
         let expected =
             [("shared", 0, ErrorCode::ElectionNotNeeded), ("shared", 9, unknown), ("missing", 0, unknown)];
-        assert_eq!(codes(&answer), expected);
-        lead(&fixture, 3);
-        let answer = elect(&fixture, version, 0, Some(shared));
-        assert_eq!(codes(&answer)[0], ("shared", 0, ErrorCode::None));
-        assert_eq!((answer.error_code, leader(&fixture)), (0, Some(1)));
+        assert_eq!(codes(&response), expected);
+        elect_leader(&fixture, 3);
+        let response = elect(&fixture, version, 0, Some(shared));
+        assert_eq!(codes(&response)[0], ("shared", 0, ErrorCode::None));
+        assert_eq!((response.error_code, leader(&fixture)), (0, Some(1)));
         assert_eq!(
             codes(&elect(&fixture, version, 0, None)),
             [],
             "partitions that need no election are omitted"
         );
-        lead(&fixture, 2);
+        elect_leader(&fixture, 2);
         assert_eq!(codes(&elect(&fixture, version, 0, None)), [("shared", 0, ErrorCode::None)]);
         assert_eq!(leader(&fixture), Some(1));
-        lead(&fixture, 2);
+        elect_leader(&fixture, 2);
         apply(&fixture, vec![UpdateIsr::new(TOPIC, INDEX, &[NodeId(2), NodeId(3)], None).into()]);
-        let answer = elect(&fixture, version, 0, Some(&[("shared", &[0])]));
-        assert_eq!(codes(&answer), [("shared", 0, ErrorCode::PreferredLeaderNotAvailable)]);
+        let response = elect(&fixture, version, 0, Some(&[("shared", &[0])]));
+        assert_eq!(codes(&response), [("shared", 0, ErrorCode::PreferredLeaderNotAvailable)]);
     }
 }
 
 #[test]
 fn preferred_leaders_return_automatically_once_clients_can_have_reconnected() {
     let fixture = three_brokers();
-    let oversee = |ms: u64| {
+    let run_controller = |ms: u64| {
         for _ in 0..ms / 100 {
-            fixture.pass(100);
+            fixture.advance(100);
             fixture.broker.controller.run(fixture.broker.cluster.clock.now());
         }
     };
-    oversee(20_000);
+    run_controller(20_000);
     // Broker 1 is fenced briefly, and then unfenced.
-    lead(&fixture, 2);
+    elect_leader(&fixture, 2);
     apply(&fixture, vec![FenceBroker::new(NodeId(1), None).into()]);
-    oversee(200);
+    run_controller(200);
     apply(&fixture, vec![UnfenceBroker::new(NodeId(1), None).into()]);
     apply(&fixture, vec![UpdateIsr::new(TOPIC, INDEX, &[1, 2, 3].map(NodeId), None).into()]);
-    oversee(2_900);
+    run_controller(2_900);
     assert_eq!(leader(&fixture), Some(2), "broker 1 has only just returned");
-    oversee(5_200);
+    run_controller(5_200);
     assert_eq!(leader(&fixture), Some(1));
     // After a longer outage, clients back off for longer before they reconnect.
-    lead(&fixture, 2);
+    elect_leader(&fixture, 2);
     apply(&fixture, vec![FenceBroker::new(NodeId(1), None).into()]);
-    oversee(2_000);
+    run_controller(2_000);
     apply(&fixture, vec![UnfenceBroker::new(NodeId(1), None).into()]);
     apply(&fixture, vec![UpdateIsr::new(TOPIC, INDEX, &[1, 2, 3].map(NodeId), None).into()]);
-    oversee(7_900);
+    run_controller(7_900);
     assert_eq!(leader(&fixture), Some(2));
-    oversee(400);
+    run_controller(400);
     assert_eq!(leader(&fixture), Some(1));
 }
 
@@ -728,9 +728,9 @@ fn preferred_leaders_return_automatically_once_clients_can_have_reconnected() {
 fn leaders_stay_if_auto_leader_rebalance_is_disabled() {
     let fixture =
         three_brokers_with(BrokerConfig { auto_leader_rebalance_enable: false, ..Default::default() });
-    lead(&fixture, 2);
+    elect_leader(&fixture, 2);
     for _ in 0..200 {
-        fixture.pass(100);
+        fixture.advance(100);
         fixture.broker.controller.run(fixture.broker.cluster.clock.now());
     }
     assert_eq!(leader(&fixture), Some(2));
@@ -745,11 +745,11 @@ fn leaders_stay_if_auto_leader_rebalance_is_disabled() {
 #[test]
 fn a_broker_in_controlled_shutdown_is_not_elected() {
     let fixture = three_brokers();
-    lead(&fixture, 2);
+    elect_leader(&fixture, 2);
     let epoch = fixture.image().broker(NodeId(1)).unwrap().epoch;
     apply(&fixture, vec![BeginControlledShutdown::new(NodeId(1), epoch).into()]);
-    let answer = elect(&fixture, 2, 0, Some(&[("shared", &[0])]));
-    assert_eq!(codes(&answer), [("shared", 0, ErrorCode::PreferredLeaderNotAvailable)]);
+    let response = elect(&fixture, 2, 0, Some(&[("shared", &[0])]));
+    assert_eq!(codes(&response), [("shared", 0, ErrorCode::PreferredLeaderNotAvailable)]);
 }
 
 #[test]
@@ -773,11 +773,11 @@ fn kip_460_an_unclean_election_applies_only_to_leaderless_partitions() {
         &fixture,
         vec![SetPartitionLeader::new(TOPIC, INDEX, None).into(), FenceBroker::new(NodeId(3), None).into()],
     );
-    let answer = elect(&fixture, 2, 1, Some(shared));
-    assert_eq!(codes(&answer), [("shared", 0, ErrorCode::EligibleLeadersNotAvailable)]);
-    let answer = elect(&fixture, 2, 7, Some(shared));
-    assert_eq!(code(answer.error_code), ErrorCode::InvalidRequest);
-    assert_eq!(codes(&answer), [("shared", 0, ErrorCode::InvalidRequest)]);
+    let response = elect(&fixture, 2, 1, Some(shared));
+    assert_eq!(codes(&response), [("shared", 0, ErrorCode::EligibleLeadersNotAvailable)]);
+    let response = elect(&fixture, 2, 7, Some(shared));
+    assert_eq!(code(response.error_code), ErrorCode::InvalidRequest);
+    assert_eq!(codes(&response), [("shared", 0, ErrorCode::InvalidRequest)]);
 }
 
 #[test]
@@ -798,17 +798,17 @@ fn check_unclean_by_config(is_of_topic: bool) {
             FenceBroker::new(NodeId(2), None).into(),
         ],
     );
-    let oversee = || {
+    let run_controller = || {
         let now = fixture.broker.cluster.clock.now();
         fixture.broker.controller.run(now);
         fixture.broker.controller.run(now);
     };
-    oversee();
+    run_controller();
     assert_eq!(leader(&fixture), None, "only broker 2 has all records");
     let name = "unclean.leader.election.enable";
     let allow = |resource: &ConfigResource, value: Option<&str>| {
         apply(&fixture, vec![SetConfig::new(resource, name, value.map(str::to_owned)).into()]);
-        oversee();
+        run_controller();
         leader(&fixture)
     };
     let topic = ConfigResource::Topic("shared".into());
@@ -826,17 +826,17 @@ fn check_unclean_by_config(is_of_topic: bool) {
 #[test]
 fn kip_966_a_leader_that_was_fenced_before_it_was_elected_is_replaced() {
     let fixture = three_brokers();
-    let oversee = || {
+    let run_controller = || {
         let now = fixture.broker.cluster.clock.now();
         fixture.broker.controller.run(now);
         fixture.broker.controller.run(now);
     };
     let command = UpdateIsr::new(TOPIC, INDEX, &[NodeId(1)], None).with_elr(&[NodeId(3)]);
     apply(&fixture, vec![command.into(), FenceBroker::new(NodeId(3), None).into()]);
-    oversee();
+    run_controller();
     assert_eq!(leader(&fixture), Some(1), "there is nothing to do");
-    lead(&fixture, 3);
-    oversee();
+    elect_leader(&fixture, 3);
+    run_controller();
     assert_eq!(leader(&fixture), Some(1), "broker 3 is fenced");
 }
 
@@ -850,12 +850,12 @@ fn kip_497_an_isr_expansion_with_an_unknown_outcome_holds_back_the_high_watermar
         let partition = fixture.partition("shared", 0);
         two();
         for node in [2, 3] {
-            fetched(&fixture, node, 0, 0);
+            replica_fetch(&fixture, node, 0, 0);
         }
         // Broker 3 has joined the ISR. Remove it again.
         two();
         fixture.metadata.hold();
-        fetched(&fixture, 3, 0, 0);
+        replica_fetch(&fixture, 3, 0, 0);
         for outcome in outcomes {
             let (_, done) = fixture.metadata.held.lock().as_mut().unwrap().remove(0);
             done(Err(outcome));
@@ -868,8 +868,8 @@ fn kip_497_an_isr_expansion_with_an_unknown_outcome_holds_back_the_high_watermar
             AppendOrigin::Client,
             Box::new(|_, _| ()),
         );
-        fixture.pass(60_000);
-        fetched(&fixture, 2, 1, 0);
+        fixture.advance(60_000);
+        replica_fetch(&fixture, 2, 1, 0);
         partition.high_watermark().get()
     };
     let unknown = || ProposeError::TimedOut { timeout_ms: 5_000 };

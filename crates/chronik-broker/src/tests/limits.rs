@@ -23,12 +23,12 @@ use chronik_types::{ErrorCode, Limit, LimitKind, ProducerEpoch, ProducerId};
 
 use super::groups::coordinating;
 use super::transactional_ids::begin_as;
-use super::{Fixture, Pending, Task, code, produce, response};
+use super::{Fixture, Pending, Task, code, produce, take_response};
 use crate::peer::CLIENT_ID;
 use crate::reply::Reply;
 
 const OK: ErrorCode = ErrorCode::None;
-const REFUSED: ErrorCode = ErrorCode::PolicyViolation;
+const REJECTED: ErrorCode = ErrorCode::PolicyViolation;
 const DAY_MS: u64 = 86_400_000;
 
 fn set(fixture: &Fixture, kind: LimitKind, max: u64) -> Arc<Limit> {
@@ -52,7 +52,7 @@ fn an_offset_fetch_above_the_memory_limit_gets_an_error_for_each_group() {
     let response: OffsetFetchResponse = fixture.call(7, &old(7_000));
     assert_eq!((code(response.error_code), response.topics[0].partitions.len()), (OK, 7_000));
     let response: OffsetFetchResponse = fixture.call(7, &old(9_000));
-    assert_eq!((code(response.error_code), response.topics.len()), (REFUSED, 0));
+    assert_eq!((code(response.error_code), response.topics.len()), (REJECTED, 0));
     assert!(is_closed_as_too_large(&fixture.send(1, &old(9_000))), "version 1 has no error for a group");
 
     let topic = OffsetFetchRequestTopics {
@@ -69,7 +69,7 @@ fn an_offset_fetch_above_the_memory_limit_gets_an_error_for_each_group() {
     let response: OffsetFetchResponse = fixture.call(9, &request);
     let errors: Vec<_> =
         response.groups.iter().map(|group| (group.group_id.as_str(), code(group.error_code))).collect();
-    assert_eq!(errors, [("a", REFUSED), ("b", REFUSED)]);
+    assert_eq!(errors, [("a", REJECTED), ("b", REJECTED)]);
     assert_eq!(limit.refused_count(), 3);
 }
 
@@ -111,7 +111,7 @@ fn a_low_memory_limit_does_not_reject_inter_broker_requests() {
     let request = FetchRequest { topics: vec![topic], ..Default::default() };
     assert!(is_closed_as_too_large(&fixture.send(12, &request)));
     let frame = encode_request(77, Some(CLIENT_ID), &request, 12).unwrap();
-    let fetched: FetchResponse = response(&fixture.send_frame(&frame.slice(FRAME_LENGTH_BYTES..)), 12);
+    let fetched: FetchResponse = take_response(&fixture.send_frame(&frame.slice(FRAME_LENGTH_BYTES..)), 12);
     assert_eq!(fetched.responses[0].partitions.len(), 10_000);
 }
 
@@ -136,7 +136,7 @@ fn large_descriptions_are_not_repeated_and_configs_stop_at_the_memory_limit() {
     let response: DescribeConfigsResponse = fixture.call(4, &request);
     assert_eq!(
         response.results.iter().map(|result| code(result.error_code)).collect::<Vec<_>>(),
-        [OK, REFUSED]
+        [OK, REJECTED]
     );
 }
 
@@ -155,18 +155,18 @@ fn new_transactional_ids_are_rejected_at_the_limit_until_others_expire() {
     begin_as(&fixture, "a");
     begin_as(&fixture, "b");
     set(&fixture, LimitKind::TransactionalIds, 2);
-    assert_eq!((init(&fixture, "c"), init(&fixture, "a")), (REFUSED, OK));
+    assert_eq!((init(&fixture, "c"), init(&fixture, "a")), (REJECTED, OK));
     let limit = set(&fixture, LimitKind::TransactionalIds, 1);
     let fixture = fixture.restart();
     set(&fixture, LimitKind::TransactionalIds, 1);
     for _ in 0..100 {
-        fixture.pass(1);
+        fixture.advance(1);
         init(&fixture, "a");
         init(&fixture, "b");
     }
-    assert_eq!([init(&fixture, "a"), init(&fixture, "b"), init(&fixture, "c")], [OK, OK, REFUSED]);
+    assert_eq!([init(&fixture, "a"), init(&fixture, "b"), init(&fixture, "c")], [OK, OK, REJECTED]);
     let before = limit.used();
-    fixture.pass(8 * DAY_MS);
+    fixture.advance(8 * DAY_MS);
     assert_eq!(limit.used(), before - 2);
 }
 
@@ -194,13 +194,13 @@ fn new_producers_are_rejected_at_the_partition_or_node_limit_until_others_expire
     let states = set(&fixture, LimitKind::ProducerStates, 3);
     assert_eq!([1, 2].map(|id| produce_as(&fixture, id, 0, 0).0), [OK; 2]);
     let (error, message) = produce_as(&fixture, 3, 0, 0);
-    assert!(error == REFUSED && message.contains("max.producers.per.partition=2"), "{error} {message}");
+    assert!(error == REJECTED && message.contains("max.producers.per.partition=2"), "{error} {message}");
     assert_eq!(produce_as(&fixture, 3, 0, 1).0, OK);
     let (error, message) = produce_as(&fixture, 4, 0, 1);
-    assert!(error == REFUSED && message.contains("max.producer.states=3"), "{error} {message}");
+    assert!(error == REJECTED && message.contains("max.producer.states=3"), "{error} {message}");
     assert_eq!(produce_as(&fixture, 1, 1, 0).0, OK, "a known producer");
     assert_eq!(produce_as(&fixture, -1, -1, 0).0, OK, "a producer without an id");
-    fixture.pass(DAY_MS);
+    fixture.advance(DAY_MS);
     fixture.run(Task::Maintenance);
     assert_eq!((states.used(), produce_as(&fixture, 4, 0, 0).0), (0, OK));
 }
@@ -214,13 +214,13 @@ fn recovered_producers_above_the_limit_keep_working_until_their_topic_is_deleted
     let states = set(&fixture, LimitKind::ProducerStates, 1);
     assert_eq!(
         [(3, 0), (1, 1), (2, 1)].map(|(id, sequence)| produce_as(&fixture, id, sequence, 0).0),
-        [REFUSED, OK, OK]
+        [REJECTED, OK, OK]
     );
     assert_eq!(states.used(), 2);
     let request =
         DeleteTopicsRequest { topic_names: vec!["t".to_owned()], timeout_ms: 1_000, ..Default::default() };
     let _: DeleteTopicsResponse = fixture.call(5, &request);
-    fixture.pass(60_000);
+    fixture.advance(60_000);
     fixture.run(Task::Maintenance);
     assert_eq!(states.used(), 0);
 }

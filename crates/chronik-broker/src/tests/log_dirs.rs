@@ -8,7 +8,7 @@ use chronik_protocol::records::BatchOptions;
 
 use super::{Fixture, LOG_DIR};
 
-fn ask(topics: Option<&[(&str, &[i32])]>) -> DescribeLogDirsRequest {
+fn describe_request(topics: Option<&[(&str, &[i32])]>) -> DescribeLogDirsRequest {
     let topics = topics.map(|topics| {
         topics
             .iter()
@@ -42,7 +42,7 @@ fn every_partition_is_described_in_every_version() {
     let size_bytes = i64::try_from(fixture.partition("a", 1).log().size_bytes()).unwrap();
     assert!(size_bytes > 61);
     for version in 1..=5 {
-        let response: DescribeLogDirsResponse = fixture.call(version, &ask(None));
+        let response: DescribeLogDirsResponse = fixture.call(version, &describe_request(None));
         assert_eq!(response.results.len(), 1);
         let dir = &response.results[0];
         assert_eq!((response.error_code, dir.error_code, dir.log_dir.as_str()), (0, 0, LOG_DIR));
@@ -72,9 +72,9 @@ fn only_the_requested_partitions_are_described() {
         assert_eq!(response.results.len(), 1, "the directory is listed even without partitions");
         sizes(&response).into_keys().map(|(_, index)| index).collect::<Vec<_>>()
     };
-    assert!(found(ask(Some(&[]))).is_empty());
-    assert_eq!(found(ask(Some(&[("a", &[1, 2, 9]), ("missing", &[0])]))), [1, 2]);
-    assert_eq!(found(ask(Some(&[("a", &[1]), ("a", &[0])]))), [0, 1]);
+    assert!(found(describe_request(Some(&[]))).is_empty());
+    assert_eq!(found(describe_request(Some(&[("a", &[1, 2, 9]), ("missing", &[0])]))), [1, 2]);
+    assert_eq!(found(describe_request(Some(&[("a", &[1]), ("a", &[0])]))), [0, 1]);
 }
 
 #[test]
@@ -88,5 +88,5 @@ fn a_deleted_topic_is_not_described() {
         chronik_metadata::CommandBatch::new(vec![delete.into()]),
         Box::new(|outcome| assert!(outcome.is_ok())),
     );
-    assert!(sizes(&fixture.call(5, &ask(None))).is_empty());
+    assert!(sizes(&fixture.call(5, &describe_request(None))).is_empty());
 }

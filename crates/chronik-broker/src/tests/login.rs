@@ -42,37 +42,42 @@ fn connect(fixture: &mut Fixture) {
     fixture.connection = Arc::new(Connection::new(id, LOCAL, LOCAL).with_access(access));
 }
 
-fn choose(fixture: &Fixture, version: i16, mechanism: &str) -> ErrorCode {
+fn handshake(fixture: &Fixture, version: i16, mechanism: &str) -> ErrorCode {
     let request = SaslHandshakeRequest { mechanism: mechanism.to_owned() };
-    let response: SaslHandshakeResponse = last(&fixture.send(version, &request), version);
+    let response: SaslHandshakeResponse = take_last_response(&fixture.send(version, &request), version);
     code(response.error_code)
 }
 
 fn authenticate(fixture: &Fixture, bytes: &[u8]) -> SaslAuthenticateResponse {
     let pending = fixture.send(2, &SaslAuthenticateRequest { auth_bytes: Bytes::copy_from_slice(bytes) });
     if pending.lock().is_none() {
-        fixture.pass(100);
+        fixture.advance(100);
     }
-    last(&pending, 2)
+    take_last_response(&pending, 2)
 }
 
 /// Takes the response, whether or not the connection closes after it.
-fn last<R: Message>(pending: &Pending, version: i16) -> R {
+fn take_last_response<R: Message>(pending: &Pending, version: i16) -> R {
     let mut reply = pending.lock();
     if let Some(Reply::Last(response, _)) = &mut *reply {
         let response = std::mem::take(response);
         *reply = Some(Reply::Response(response));
     }
     drop(reply);
-    super::response(pending, version)
+    super::take_response(pending, version)
 }
 
-fn log_in(fixture: &Fixture, mechanism: ScramMechanism, user: &str, password: &str) -> Result<i64, String> {
-    assert_eq!(choose(fixture, 1, mechanism.name()), ErrorCode::None);
+fn authenticate_scram(
+    fixture: &Fixture,
+    mechanism: ScramMechanism,
+    user: &str,
+    password: &str,
+) -> Result<i64, String> {
+    assert_eq!(handshake(fixture, 1, mechanism.name()), ErrorCode::None);
     let (client, first) = ScramClient::begin(mechanism, user, password.into(), "nonce");
-    let answer = authenticate(fixture, &first);
-    assert_eq!(answer.error_code, 0, "{answer:?}");
-    let (proof, second) = client.prove(&answer.auth_bytes).unwrap();
+    let response = authenticate(fixture, &first);
+    assert_eq!(response.error_code, 0, "{response:?}");
+    let (proof, second) = client.prove(&response.auth_bytes).unwrap();
     let end = authenticate(fixture, &second);
     if end.error_code != 0 {
         assert_eq!(code(end.error_code), ErrorCode::SaslAuthenticationFailed);
@@ -88,7 +93,7 @@ fn is_served(fixture: &Fixture) -> bool {
     if matches!(&*pending.lock(), Some(Reply::Close(_))) {
         return false;
     }
-    let _: MetadataResponse = super::response(&pending, 12);
+    let _: MetadataResponse = super::take_response(&pending, 12);
     true
 }
 
@@ -97,13 +102,13 @@ fn only_api_versions_and_sasl_requests_are_served_before_authentication() {
     let mut fixture = secured(0);
     assert!(!is_served(&fixture));
     let _: ApiVersionsResponse = fixture.call(0, &ApiVersionsRequest::default());
-    assert!(log_in(&fixture, ScramMechanism::Sha512, "admin", "pen").is_err());
+    assert!(authenticate_scram(&fixture, ScramMechanism::Sha512, "admin", "pen").is_err());
     connect(&mut fixture);
-    assert_eq!(log_in(&fixture, ScramMechanism::Sha512, "admin", "pencil"), Ok(0));
+    assert_eq!(authenticate_scram(&fixture, ScramMechanism::Sha512, "admin", "pencil"), Ok(0));
     assert!(is_served(&fixture));
     assert_eq!(*fixture.connection.principal(), Principal::user("admin"));
     assert_eq!(
-        choose(&fixture, 1, "PLAIN"),
+        handshake(&fixture, 1, "PLAIN"),
         ErrorCode::IllegalSaslState,
         "a session that never expires cannot re-authenticate"
     );
@@ -114,19 +119,19 @@ fn only_api_versions_and_sasl_requests_are_served_before_authentication() {
 #[test]
 fn a_wrong_password_and_an_unknown_user_get_the_same_message() {
     let mut fixture = secured(0);
-    let mut heard = Vec::new();
+    let mut messages = Vec::new();
     for (user, password) in [("admin", "pen"), ("nobody", "pencil")] {
-        heard.push(log_in(&fixture, ScramMechanism::Sha256, user, password).unwrap_err());
+        messages.push(authenticate_scram(&fixture, ScramMechanism::Sha256, user, password).unwrap_err());
         connect(&mut fixture);
     }
     let expected = "Authentication failed during authentication due to invalid credentials with SASL mechanism SCRAM-SHA-256";
-    assert_eq!(heard, [expected, expected]);
+    assert_eq!(messages, [expected, expected]);
 }
 
 #[test]
 fn plain_tokens_without_request_headers_are_accepted_after_handshake_v0() {
     let mut fixture = secured(0);
-    assert_eq!(choose(&fixture, 0, "PLAIN"), ErrorCode::None);
+    assert_eq!(handshake(&fixture, 0, "PLAIN"), ErrorCode::None);
     assert!(fixture.connection.expects_token());
     let pending = fixture.send_frame(&Bytes::from_static(b"\0admin\0pencil"));
     let reply = pending.lock().take();
@@ -135,10 +140,10 @@ fn plain_tokens_without_request_headers_are_accepted_after_handshake_v0() {
     assert!(is_served(&fixture));
 
     connect(&mut fixture);
-    assert_eq!(choose(&fixture, 0, "PLAIN"), ErrorCode::None);
+    assert_eq!(handshake(&fixture, 0, "PLAIN"), ErrorCode::None);
     let pending = fixture.send_frame(&Bytes::from_static(b"\0a\0b"));
     assert!(pending.lock().is_none(), "a failed authentication is delayed");
-    fixture.pass(100);
+    fixture.advance(100);
     assert!(matches!(&*pending.lock(), Some(Reply::Close(_))));
 }
 
@@ -146,28 +151,32 @@ fn plain_tokens_without_request_headers_are_accepted_after_handshake_v0() {
 fn unsupported_mechanisms_and_illegal_states_get_kafkas_error_codes() {
     let mut fixture = secured(0);
     assert_eq!(code(authenticate(&fixture, b"x").error_code), ErrorCode::IllegalSaslState);
-    assert_eq!(choose(&fixture, 1, "GSSAPI"), ErrorCode::UnsupportedSaslMechanism);
+    assert_eq!(handshake(&fixture, 1, "GSSAPI"), ErrorCode::UnsupportedSaslMechanism);
     fixture.connection = connection(3);
-    assert_eq!(choose(&fixture, 1, "PLAIN"), ErrorCode::IllegalSaslState, "this listener does not use SASL");
+    assert_eq!(
+        handshake(&fixture, 1, "PLAIN"),
+        ErrorCode::IllegalSaslState,
+        "this listener does not use SASL"
+    );
 }
 
 #[test]
 fn a_session_expires_unless_its_user_reauthenticates() {
     let fixture = secured(10_000);
-    assert_eq!(log_in(&fixture, ScramMechanism::Sha256, "admin", "pencil"), Ok(10_000));
-    fixture.pass(9_000);
+    assert_eq!(authenticate_scram(&fixture, ScramMechanism::Sha256, "admin", "pencil"), Ok(10_000));
+    fixture.advance(9_000);
     assert!(is_served(&fixture));
-    assert_eq!(log_in(&fixture, ScramMechanism::Sha256, "admin", "pencil"), Ok(10_000));
+    assert_eq!(authenticate_scram(&fixture, ScramMechanism::Sha256, "admin", "pencil"), Ok(10_000));
     assert_eq!(
-        choose(&fixture, 1, SHA_256.name()),
+        handshake(&fixture, 1, SHA_256.name()),
         ErrorCode::IllegalSaslState,
         "at most one re-authentication a second"
     );
-    fixture.pass(9_999);
+    fixture.advance(9_999);
     assert!(is_served(&fixture));
-    fixture.pass(1);
+    fixture.advance(1);
     assert!(!is_served(&fixture));
-    assert_eq!(choose(&fixture, 1, "PLAIN"), ErrorCode::None);
+    assert_eq!(handshake(&fixture, 1, "PLAIN"), ErrorCode::None);
     let refused = authenticate(&fixture, b"\0admin\0pencil");
     assert!(refused.error_message.unwrap_or_default().contains("not supported for re-authentication"));
 }
@@ -179,15 +188,15 @@ fn bearer_tokens_are_validated_and_their_expiry_ends_the_session() {
         "good" => Ok((Principal::user("svc"), TimestampMs(now.get() + 5_000))),
         _ => Err(Failure::new("invalid signature")),
     }));
-    assert_eq!(choose(&fixture, 1, "OAUTHBEARER"), ErrorCode::None);
-    let answer = authenticate(&fixture, b"n,,\x01auth=Bearer bad\x01\x01");
-    assert_eq!((&answer.auth_bytes[..], answer.error_code), (&br#"{"status":"invalid_token"}"#[..], 0));
+    assert_eq!(handshake(&fixture, 1, "OAUTHBEARER"), ErrorCode::None);
+    let response = authenticate(&fixture, b"n,,\x01auth=Bearer bad\x01\x01");
+    assert_eq!((&response.auth_bytes[..], response.error_code), (&br#"{"status":"invalid_token"}"#[..], 0));
     assert_eq!(code(authenticate(&fixture, b"\x01").error_code), ErrorCode::SaslAuthenticationFailed);
     connect(&mut fixture);
-    assert_eq!(choose(&fixture, 1, "OAUTHBEARER"), ErrorCode::None);
-    let answer = authenticate(&fixture, b"n,,\x01auth=Bearer good\x01\x01");
-    assert_eq!((answer.error_code, answer.session_lifetime_ms), (0, 5_000));
-    fixture.pass(5_000);
+    assert_eq!(handshake(&fixture, 1, "OAUTHBEARER"), ErrorCode::None);
+    let response = authenticate(&fixture, b"n,,\x01auth=Bearer good\x01\x01");
+    assert_eq!((response.error_code, response.session_lifetime_ms), (0, 5_000));
+    fixture.advance(5_000);
     assert!(
         !is_served(&fixture),
         "the session expires with its token, although connections.max.reauth.ms is 0"
@@ -246,13 +255,13 @@ fn a_stored_user_authenticates_with_scram_and_plain() {
     let set = chronik_metadata::SetScramCredential::new("al", ScramMechanism::Sha256, &credential);
     let batch = CommandBatch::new(vec![SetFormatVersion::new(4).into(), set.into()]);
     fixture.broker.cluster.metadata.propose(batch, Box::new(|outcome| assert!(outcome.is_ok())));
-    assert_eq!(log_in(&fixture, ScramMechanism::Sha256, "al", "tea"), Ok(0));
+    assert_eq!(authenticate_scram(&fixture, ScramMechanism::Sha256, "al", "tea"), Ok(0));
     // The second attempt uses the cached result.
     for (password, is_right) in [("tea", true), ("tea", true), ("coffee", false)] {
         connect(&mut fixture);
-        assert_eq!(choose(&fixture, 1, "PLAIN"), ErrorCode::None);
-        let answer = authenticate(&fixture, format!("\0al\0{password}").as_bytes());
-        assert_eq!(answer.error_code == 0, is_right);
+        assert_eq!(handshake(&fixture, 1, "PLAIN"), ErrorCode::None);
+        let response = authenticate(&fixture, format!("\0al\0{password}").as_bytes());
+        assert_eq!(response.error_code == 0, is_right);
         assert_eq!(is_served(&fixture), is_right);
     }
 }
@@ -262,7 +271,7 @@ fn requests_pipelined_behind_an_authentication_wait_for_it() {
     let fixture = secured(0);
     let produce = 0_i16.to_be_bytes();
     assert!(crate::waits_for_earlier(&fixture.connection, &produce));
-    assert!(log_in(&fixture, ScramMechanism::Sha256, "admin", "pencil").is_ok());
+    assert!(authenticate_scram(&fixture, ScramMechanism::Sha256, "admin", "pencil").is_ok());
     assert!(!crate::waits_for_earlier(&fixture.connection, &produce));
     let frame = encode_request(1, None, &MetadataRequest::default(), 12).unwrap();
     assert!(frame.len() > FRAME_LENGTH_BYTES);
@@ -275,7 +284,7 @@ fn a_bearer_token_is_accepted_only_with_its_own_authorization_id() {
     fixture.broker.set_token_check(Box::new(check));
     for user in ["svc", "admin"] {
         connect(&mut fixture);
-        assert_eq!(choose(&fixture, 1, "OAUTHBEARER"), ErrorCode::None);
+        assert_eq!(handshake(&fixture, 1, "OAUTHBEARER"), ErrorCode::None);
         authenticate(&fixture, format!("n,a={user},\x01auth=Bearer good\x01\x01").as_bytes());
         assert_eq!(is_served(&fixture), user == "svc");
     }
@@ -290,9 +299,9 @@ fn salts_reveal_nothing_about_configured_users_or_their_passwords() {
         let security = SecurityConfig { users, ..SecurityConfig::default() };
         let mut fixture = Fixture::with_config(BrokerConfig { security, ..BrokerConfig::default() });
         connect(&mut fixture);
-        assert_eq!(choose(&fixture, 1, SHA_256.name()), ErrorCode::None);
-        let answer = authenticate(&fixture, b"n,,n=admin,r=x").auth_bytes;
-        String::from_utf8_lossy(&answer).split_once(",s=").unwrap().1.to_owned()
+        assert_eq!(handshake(&fixture, 1, SHA_256.name()), ErrorCode::None);
+        let response = authenticate(&fixture, b"n,,n=admin,r=x").auth_bytes;
+        String::from_utf8_lossy(&response).split_once(",s=").unwrap().1.to_owned()
     };
     assert_eq!(salt("admin", "pencil"), salt("admin", "pen"));
     assert_eq!(salt("admin", "pencil"), salt("other", "pencil"));
@@ -326,7 +335,7 @@ fn run_hashes(hashes: &Hashes) -> usize {
 
 fn send_plain(fixture: &mut Fixture, user: &str, password: &str) -> Pending {
     connect(fixture);
-    assert_eq!(choose(fixture, 1, "PLAIN"), ErrorCode::None);
+    assert_eq!(handshake(fixture, 1, "PLAIN"), ErrorCode::None);
     let auth_bytes = format!("\0{user}\0{password}").into_bytes().into();
     fixture.send(2, &SaslAuthenticateRequest { auth_bytes })
 }
@@ -337,8 +346,8 @@ fn concurrent_plain_authentications_share_a_hash_only_if_their_credentials_are_e
     let right: Vec<_> = (0..1_000).map(|_| send_plain(&mut fixture, "al", "tea")).collect();
     let wrong = [send_plain(&mut fixture, "al", "coffee"), send_plain(&mut fixture, "bo", "tea")];
     assert_eq!(run_hashes(&hashes), 3);
-    fixture.pass(100);
-    let error = |pending| code(last::<SaslAuthenticateResponse>(pending, 2).error_code);
+    fixture.advance(100);
+    let error = |pending| code(take_last_response::<SaslAuthenticateResponse>(pending, 2).error_code);
     assert!(right.iter().all(|pending| error(pending) == ErrorCode::None));
     assert!(wrong.iter().all(|pending| error(pending) == ErrorCode::SaslAuthenticationFailed));
 }
@@ -364,7 +373,7 @@ fn a_full_password_queue_disconnects_without_an_error_and_skips_clients_that_hav
 fn a_token_that_cannot_be_checked_yet_disconnects_without_an_error() {
     let fixture = secured(0);
     fixture.broker.set_token_check(Box::new(|_, _| Err(Failure::temporary("no keys"))));
-    assert_eq!(choose(&fixture, 1, "OAUTHBEARER"), ErrorCode::None);
+    assert_eq!(handshake(&fixture, 1, "OAUTHBEARER"), ErrorCode::None);
     let auth_bytes = Bytes::from_static(b"n,,\x01auth=Bearer good\x01\x01");
     let pending = fixture.send(2, &SaslAuthenticateRequest { auth_bytes });
     assert!(matches!(&*pending.lock(), Some(Reply::Close(_))));

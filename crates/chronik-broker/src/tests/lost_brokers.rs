@@ -11,8 +11,8 @@ use chronik_protocol::messages::{
 };
 use chronik_types::{NodeId, TopicId};
 
-use super::leadership::{INDEX, apply, lead, lead_topic, three_brokers};
-use super::{Fixture, Pending, response};
+use super::leadership::{INDEX, apply, elect_leader, elect_leader_of, three_brokers};
+use super::{Fixture, Pending, take_response};
 use crate::clock::Clock as _;
 use crate::cluster::LostBrokers;
 use crate::{ControllerLink, ForwardCallback};
@@ -34,44 +34,44 @@ impl ControllerLink for Link {
 /// Broker 2 leads `shared-0`.
 fn led_elsewhere() -> (Fixture, Arc<Link>) {
     let fixture = three_brokers();
-    lead(&fixture, 2);
+    elect_leader(&fixture, 2);
     let link = Arc::new(Link::default());
     fixture.broker.cluster.set_controller_link(Arc::clone(&link) as Arc<dyn ControllerLink>);
     (fixture, link)
 }
 
-fn ask(fixture: &Fixture) -> Pending {
+fn request(fixture: &Fixture) -> Pending {
     let topic = MetadataRequestTopic { name: Some("shared".to_owned()), ..Default::default() };
     fixture.send(9, &MetadataRequest { topics: Some(vec![topic]), ..Default::default() })
 }
 
 /// The leader and the brokers in a `Metadata` response.
-fn told(pending: &Pending) -> (i32, Vec<i32>) {
-    let answer: MetadataResponse = response(pending, 9);
-    let brokers = answer.brokers.iter().map(|broker| broker.node_id).collect();
-    (answer.topics[0].partitions[0].leader_id, brokers)
+fn leader_and_brokers(pending: &Pending) -> (i32, Vec<i32>) {
+    let response: MetadataResponse = take_response(pending, 9);
+    let brokers = response.brokers.iter().map(|broker| broker.node_id).collect();
+    (response.topics[0].partitions[0].leader_id, brokers)
 }
 
 #[test]
 fn metadata_waits_for_the_successor_of_a_leader_that_has_just_stopped() {
     let (fixture, link) = led_elsewhere();
-    assert_eq!(told(&ask(&fixture)), (2, vec![1, 2, 3]));
+    assert_eq!(leader_and_brokers(&request(&fixture)), (2, vec![1, 2, 3]));
     link.0.store(true, Ordering::Relaxed);
-    let pending = ask(&fixture);
-    fixture.pass(100);
+    let pending = request(&fixture);
+    fixture.advance(100);
     assert!(pending.lock().is_none(), "the controller has not decided yet");
     apply(&fixture, vec![FenceBroker::new(NodeId(2), None).into()]);
-    lead(&fixture, 3);
-    fixture.pass(5);
-    assert_eq!(told(&pending), (3, vec![1, 2, 3]), "the stopped broker is still listed");
-    fixture.pass(8_000);
+    elect_leader(&fixture, 3);
+    fixture.advance(5);
+    assert_eq!(leader_and_brokers(&pending), (3, vec![1, 2, 3]), "the stopped broker is still listed");
+    fixture.advance(8_000);
     assert_eq!(
-        told(&ask(&fixture)),
+        leader_and_brokers(&request(&fixture)),
         (3, vec![1, 2, 3]),
         "Kafka clients rely on a broker staying listed for nine seconds"
     );
-    fixture.pass(1_000);
-    assert_eq!(told(&ask(&fixture)), (3, vec![1, 3]));
+    fixture.advance(1_000);
+    assert_eq!(leader_and_brokers(&request(&fixture)), (3, vec![1, 3]));
 }
 
 /// Another thread may build a response after the image changes, but before the fencing is recorded.
@@ -104,16 +104,17 @@ fn find_coordinator_waits_for_the_successor_of_a_coordinator_that_has_just_stopp
         UpdateIsr::new(offsets, INDEX, &replicas, None).into(),
     ];
     apply(&fixture, create);
-    let ask = || fixture.send(2, &FindCoordinatorRequest { key: "group".to_owned(), ..Default::default() });
-    let coordinator = |pending: &Pending| response::<FindCoordinatorResponse>(pending, 2).node_id;
-    assert_eq!(coordinator(&ask()), 2);
+    let request =
+        || fixture.send(2, &FindCoordinatorRequest { key: "group".to_owned(), ..Default::default() });
+    let coordinator = |pending: &Pending| take_response::<FindCoordinatorResponse>(pending, 2).node_id;
+    assert_eq!(coordinator(&request()), 2);
     link.0.store(true, Ordering::Relaxed);
-    let pending = ask();
-    fixture.pass(100);
+    let pending = request();
+    fixture.advance(100);
     assert!(pending.lock().is_none(), "the controller has not decided yet");
     apply(&fixture, vec![FenceBroker::new(NodeId(2), None).into()]);
-    lead_topic(&fixture, offsets, 3);
-    fixture.pass(5);
+    elect_leader_of(&fixture, offsets, 3);
+    fixture.advance(5);
     assert_eq!(coordinator(&pending), 3);
 }
 
@@ -121,13 +122,13 @@ fn find_coordinator_waits_for_the_successor_of_a_coordinator_that_has_just_stopp
 fn a_waiting_metadata_request_completes_if_the_broker_returns_or_this_one_shuts_down() {
     let (fixture, link) = led_elsewhere();
     link.0.store(true, Ordering::Relaxed);
-    let pending = ask(&fixture);
-    fixture.pass(5);
+    let pending = request(&fixture);
+    fixture.advance(5);
     link.0.store(false, Ordering::Relaxed);
-    fixture.pass(5);
-    assert_eq!(told(&pending), (2, vec![1, 2, 3]));
+    fixture.advance(5);
+    assert_eq!(leader_and_brokers(&pending), (2, vec![1, 2, 3]));
     link.0.store(true, Ordering::Relaxed);
-    let pending = ask(&fixture);
+    let pending = request(&fixture);
     fixture.broker.stop_waiting(fixture.clock.now());
-    assert_eq!(told(&pending), (2, vec![1, 2, 3]), "this broker is shutting down");
+    assert_eq!(leader_and_brokers(&pending), (2, vec![1, 2, 3]), "this broker is shutting down");
 }

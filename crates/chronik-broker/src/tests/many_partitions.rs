@@ -17,8 +17,8 @@ use chronik_replication::FollowerFetch;
 use chronik_types::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId, TopicPartition};
 use parking_lot::Mutex;
 
-use super::leadership::{apply, batch, lead, produce, three_brokers};
-use super::{Fixture, LOG_DIR, NODE, response};
+use super::leadership::{apply, batch, elect_leader, produce, three_brokers};
+use super::{Fixture, LOG_DIR, NODE, take_response};
 use crate::node::Task;
 
 const MANY: TopicId = TopicId(500);
@@ -149,7 +149,7 @@ fn a_write_that_hangs_delays_neither_the_raft_thread_nor_other_partitions() {
     fixture.hold_applies();
     let (has_begun, begun) = mpsc::channel();
     let (release, released) = mpsc::channel::<()>();
-    fixture.disk.within_next_write(move || {
+    fixture.disk.during_next_write(move || {
         has_begun.send(()).unwrap();
         released.recv().unwrap_err();
     });
@@ -174,8 +174,8 @@ fn a_deposed_leader_acknowledges_nothing_while_the_apply_thread_lags() {
     let fixture = three_brokers();
     let partition = fixture.partition("shared", 0);
     fixture.hold_applies();
-    lead(&fixture, 2);
-    let refused: ProduceResponse = response(&produce(&fixture, 9), 9);
+    elect_leader(&fixture, 2);
+    let refused: ProduceResponse = take_response(&produce(&fixture, 9), 9);
     assert_eq!(refused.responses[0].partition_responses[0].error_code, ErrorCode::NotLeaderOrFollower.code());
     assert_eq!(partition.log().log_end_offset(), Offset::ZERO);
 }
@@ -259,12 +259,12 @@ fn a_rejoin_of_3000_isrs_takes_few_entries() {
     // A hundred partitions catch up each second.
     for index in 0..3_000 {
         fetch(&fixture, 3, index);
-        fixture.pass(10);
+        fixture.advance(10);
         if index == 0 {
             assert_eq!(in_sync_count(&fixture, 3), 1, "a single change does not wait");
         }
     }
-    fixture.pass(250);
+    fixture.advance(250);
     assert_eq!(in_sync_count(&fixture, 3), 3_000);
     let entries = entry_count(&fixture) - before;
     assert!(entries < 150, "{entries}");
@@ -272,16 +272,16 @@ fn a_rejoin_of_3000_isrs_takes_few_entries() {
 
 /// Broker 2 rejoins the ISRs of the even partitions of 100, and broker 3 those of the odd ones. `competing` is applied
 /// before their last batch. Returns the number of entries that the batch takes.
-fn rejoin_behind(fixture: &Fixture, overtaking: Vec<Command>) -> u64 {
+fn rejoin_behind(fixture: &Fixture, competing: Vec<Command>) -> u64 {
     for index in 0..100 {
         fetch(fixture, 2 + index % 2, index);
     }
     fixture.metadata.hold();
-    fixture.pass(250);
-    fixture.metadata.inner.propose(CommandBatch::new(overtaking), Box::new(|done| assert!(done.is_ok())));
+    fixture.advance(250);
+    fixture.metadata.inner.propose(CommandBatch::new(competing), Box::new(|done| assert!(done.is_ok())));
     let before = entry_count(fixture);
     assert_eq!(fixture.metadata.release(), 1);
-    fixture.pass(250);
+    fixture.advance(250);
     entry_count(fixture) - before
 }
 
@@ -312,7 +312,7 @@ fn preferred_leaders_return_in_steps() {
         counts.push(
             image.topic("many").unwrap().partitions().filter(|(_, state)| state.leader == Some(NODE)).count(),
         );
-        fixture.pass(250);
+        fixture.advance(250);
     }
     counts.dedup();
     assert_eq!(counts, [0, 500, 1_000, 1_200]);

@@ -18,9 +18,9 @@ use chronik_protocol::records::BatchOptions;
 use chronik_types::{ErrorCode, NodeId, PartitionIndex, TopicId};
 use parking_lot::Mutex;
 
-use super::leadership::{apply, fetched, lead, numbered, three_brokers};
+use super::leadership::{apply, elect_leader, idempotent_options, replica_fetch, three_brokers};
 use super::transactional_ids::{add, add_as, begin, begin_as, end, end_as, state, state_of};
-use super::{Fixture, Pending, code, response};
+use super::{Fixture, Pending, code, take_response};
 use crate::{PeerCallback, PeerChannel, PeerClient};
 
 const NONE: ErrorCode = ErrorCode::None;
@@ -28,26 +28,26 @@ const TOPIC_A: TopicId = TopicId(21);
 
 /// Mock leaders that hold `WriteTxnMarkers` requests until a test responds to them.
 #[derive(Default)]
-struct Sent(Mutex<Vec<(PeerChannel, PeerCallback)>>);
+struct MockLeaders(Mutex<Vec<(PeerChannel, PeerCallback)>>);
 
-impl PeerClient for Sent {
+impl PeerClient for MockLeaders {
     fn call(
         &self,
         _to: NodeId,
-        lane: PeerChannel,
+        channel: PeerChannel,
         _address: (String, u16),
         _frame: Bytes,
         done: PeerCallback,
     ) {
-        if matches!(lane, PeerChannel::Markers | PeerChannel::SlowMarkers) {
-            self.0.lock().push((lane, done));
+        if matches!(channel, PeerChannel::Markers | PeerChannel::SlowMarkers) {
+            self.0.lock().push((channel, done));
         }
     }
 }
 
-impl Sent {
+impl MockLeaders {
     /// Responds to the newest request, which has one marker.
-    fn answer(&self, partition_index: i32, code: ErrorCode) {
+    fn respond(&self, partition_index: i32, code: ErrorCode) {
         let (_, done) = self.0.lock().pop().expect("a marker was sent");
         let partitions = vec![WritableTxnMarkerPartitionResult { partition_index, error_code: code.code() }];
         let topics = vec![WritableTxnMarkerTopicResult { name: "a".to_owned(), partitions }];
@@ -56,8 +56,8 @@ impl Sent {
         done(Ok(frame.slice(FRAME_LENGTH_BYTES..)));
     }
 
-    fn lanes(&self) -> Vec<PeerChannel> {
-        self.0.lock().iter().map(|(lane, _)| *lane).collect()
+    fn channels(&self) -> Vec<PeerChannel> {
+        self.0.lock().iter().map(|(channel, _)| *channel).collect()
     }
 }
 
@@ -73,55 +73,55 @@ fn create_on(fixture: &Fixture, name: &str, topic_id: TopicId, node: NodeId) {
 }
 
 /// This broker coordinates all transactions, and broker 2 leads `a`.
-fn coordinator() -> (Fixture, Arc<Sent>) {
-    let sent = Arc::new(Sent::default());
-    let fixture = three_brokers().killed(Arc::clone(&sent) as Arc<dyn PeerClient>);
+fn coordinator() -> (Fixture, Arc<MockLeaders>) {
+    let leaders = Arc::new(MockLeaders::default());
+    let fixture = three_brokers().kill_and_restart(Arc::clone(&leaders) as Arc<dyn PeerClient>);
     create_on(&fixture, TRANSACTIONS_TOPIC, TopicId(20), NodeId(1));
     create_on(&fixture, "a", TOPIC_A, NodeId(2));
-    fixture.pass(1);
-    (fixture, sent)
+    fixture.advance(1);
+    (fixture, leaders)
 }
 
 #[test]
 fn a_marker_waits_until_its_partition_has_a_leader() {
-    let (fixture, sent) = coordinator();
+    let (fixture, leaders) = coordinator();
     let elect =
         |leader| apply(&fixture, vec![SetPartitionLeader::new(TOPIC_A, PartitionIndex(0), leader).into()]);
     let producer = begin(&fixture);
     assert_eq!(add(&fixture, producer, &[0]), [NONE]);
     elect(None);
     assert_eq!(end(&fixture, producer, true), NONE);
-    fixture.pass(60_000);
-    assert_eq!((&*state(&fixture), sent.lanes()), ("PrepareCommit", vec![]));
+    fixture.advance(60_000);
+    assert_eq!((&*state(&fixture), leaders.channels()), ("PrepareCommit", vec![]));
     elect(Some(NodeId(2)));
-    fixture.pass(1);
-    sent.answer(0, NONE);
+    fixture.advance(1);
+    leaders.respond(0, NONE);
     assert_eq!(state(&fixture), "CompleteCommit");
 }
 
 #[test]
 fn a_partition_that_is_slow_to_commit_markers_delays_only_its_own_transactions() {
-    let (fixture, sent) = coordinator();
+    let (fixture, leaders) = coordinator();
     let commit = |id, partition| {
         let producer = begin_as(&fixture, id);
         assert_eq!(add_as(&fixture, id, producer, &[partition]), [NONE]);
         assert_eq!(end_as(&fixture, id, producer, true), NONE);
     };
     commit("stuck", 1);
-    sent.answer(1, ErrorCode::RequestTimedOut);
-    fixture.pass(100);
+    leaders.respond(1, ErrorCode::RequestTimedOut);
+    fixture.advance(100);
     commit("free", 0);
-    assert_eq!(sent.lanes(), [PeerChannel::SlowMarkers, PeerChannel::Markers]);
-    sent.answer(0, NONE);
+    assert_eq!(leaders.channels(), [PeerChannel::SlowMarkers, PeerChannel::Markers]);
+    leaders.respond(0, NONE);
     assert_eq!(["stuck", "free"].map(|id| state_of(&fixture, id)), ["PrepareCommit", "CompleteCommit"]);
-    sent.answer(1, NONE);
+    leaders.respond(1, NONE);
     assert_eq!(state_of(&fixture, "stuck"), "CompleteCommit");
 }
 
 /// This broker leads `shared-0`, whose first record has opened a transaction and is committed.
 fn leader() -> Fixture {
     let fixture = three_brokers();
-    let records = super::leadership::batch(BatchOptions { is_transactional: true, ..numbered(0) });
+    let records = super::leadership::batch(BatchOptions { is_transactional: true, ..idempotent_options(0) });
     let (now, origin) = (fixture.broker.cluster.clock.now(), chronik_log::AppendOrigin::Coordinator);
     fixture.partition("shared", 0).append(now, records[..].into(), origin, Box::new(|_, _| ()));
     replicate(&fixture, 1);
@@ -130,7 +130,7 @@ fn leader() -> Fixture {
 
 fn replicate(fixture: &Fixture, end_offset: i64) {
     for node in [2, 3] {
-        fetched(fixture, node, end_offset, 0);
+        replica_fetch(fixture, node, end_offset, 0);
     }
 }
 
@@ -138,14 +138,17 @@ fn replicate(fixture: &Fixture, end_offset: i64) {
 fn abort(fixture: &Fixture, leader_epochs: Vec<i32>) -> Pending {
     let topics =
         vec![WritableTxnMarkerTopic { name: "shared".to_owned(), partition_indexes: vec![0], leader_epochs }];
-    let marker =
-        WritableTxnMarker { producer_id: numbered(0).producer_id.get(), topics, ..Default::default() };
+    let marker = WritableTxnMarker {
+        producer_id: idempotent_options(0).producer_id.get(),
+        topics,
+        ..Default::default()
+    };
     fixture.send(2, &WriteTxnMarkersRequest { markers: vec![marker] })
 }
 
 fn outcome(pending: &Pending) -> ErrorCode {
-    let answer: WriteTxnMarkersResponse = response(pending, 2);
-    code(answer.markers[0].topics[0].partitions[0].error_code)
+    let response: WriteTxnMarkersResponse = take_response(pending, 2);
+    code(response.markers[0].topics[0].partitions[0].error_code)
 }
 
 #[test]
@@ -153,7 +156,7 @@ fn a_slow_marker_times_out_quickly_and_the_last_stable_offset_waits_for_its_comm
     let fixture = leader();
     let partition = fixture.partition("shared", 0);
     let first = abort(&fixture, vec![partition.leader_epoch().get()]);
-    fixture.pass(200);
+    fixture.advance(200);
     assert_eq!((outcome(&first), partition.last_stable_offset().get()), (ErrorCode::RequestTimedOut, 0));
     let again = abort(&fixture, vec![partition.leader_epoch().get()]);
     assert!(again.lock().is_none());
@@ -166,7 +169,7 @@ fn a_slow_marker_times_out_quickly_and_the_last_stable_offset_waits_for_its_comm
 fn an_operators_abort_waits_for_slow_followers() {
     let fixture = leader();
     let pending = abort(&fixture, Vec::new());
-    fixture.pass(2_000);
+    fixture.advance(2_000);
     replicate(&fixture, 2);
     assert_eq!(outcome(&pending), NONE);
 }
@@ -175,7 +178,7 @@ fn an_operators_abort_waits_for_slow_followers() {
 fn an_open_transaction_survives_leader_changes() {
     let fixture = leader();
     let partition = fixture.partition("shared", 0);
-    let elect_again = || [2, 1].map(|node| lead(&fixture, node));
+    let elect_again = || [2, 1].map(|node| elect_leader(&fixture, node));
     elect_again();
     replicate(&fixture, 1);
     assert_eq!((partition.last_stable_offset().get(), partition.high_watermark().get()), (0, 1));
@@ -190,13 +193,13 @@ fn an_open_transaction_survives_leader_changes() {
 #[test]
 fn a_follower_describes_its_producers() {
     let fixture = leader();
-    lead(&fixture, 2);
+    elect_leader(&fixture, 2);
     create_on(&fixture, "a", TOPIC_A, NodeId(2));
     let topics =
         ["shared", "a"].map(|name| TopicRequest { name: name.to_owned(), partition_indexes: vec![0] });
-    let answer: DescribeProducersResponse =
+    let response: DescribeProducersResponse =
         fixture.call(0, &DescribeProducersRequest { topics: topics.to_vec() });
-    let [followed, elsewhere] = [0, 1].map(|at| &answer.topics[at].partitions[0]);
+    let [followed, elsewhere] = [0, 1].map(|at| &response.topics[at].partitions[0]);
     assert_eq!(
         (code(followed.error_code), code(elsewhere.error_code)),
         (NONE, ErrorCode::NotLeaderOrFollower)

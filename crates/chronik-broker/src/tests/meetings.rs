@@ -9,76 +9,77 @@ use chronik_types::{ErrorCode, NodeId, Offset, PartitionIndex};
 use parking_lot::Mutex;
 
 use super::Fixture;
-use super::followers::{answer, batch, stamped, take, write};
-use super::leadership::{TOPIC, lead, three_brokers};
+use super::followers::{apply_response, as_stored, batch, empty_response, write};
+use super::leadership::{TOPIC, elect_leader, three_brokers};
 use crate::clock::Clock as _;
 use crate::partition::{Confirmation, LeaderResponse};
 
 /// How long to wait for a thread before assuming that it is blocked.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 type Outcome = Arc<Mutex<Option<Result<Appended, AppendError>>>>;
 
 /// Runs `work` on another thread, and returns whether it finished in time.
-fn elsewhere(work: impl FnOnce() + Send + 'static) -> bool {
+fn on_other_thread(work: impl FnOnce() + Send + 'static) -> bool {
     let (sender, receiver) = mpsc::channel::<()>();
     std::thread::spawn(move || {
         work();
         drop(sender);
     });
-    receiver.recv_timeout(PATIENCE) == Err(mpsc::RecvTimeoutError::Disconnected)
+    receiver.recv_timeout(TIMEOUT) == Err(mpsc::RecvTimeoutError::Disconnected)
 }
 
 /// Appends a client's batch from another thread during the next disk write.
-fn send_within_next_write(fixture: &Fixture) -> Outcome {
+fn send_during_next_write(fixture: &Fixture) -> Outcome {
     let outcome = Outcome::default();
     let slot = Arc::clone(&outcome);
     let (partition, now) = (fixture.partition("shared", 0), fixture.clock.now());
-    fixture.disk.within_next_write(move || {
-        let came = elsewhere(move || {
+    fixture.disk.during_next_write(move || {
+        let finished = on_other_thread(move || {
             let done = Box::new(move |_, appended| *slot.lock() = Some(appended));
             let late = batch("late");
             partition.append_with(now, late, AppendOrigin::Client, Confirmation::Appended, done);
         });
-        assert!(came, "the second thread queues its batch for the writing thread");
+        assert!(finished, "the second thread queues its batch for the writing thread");
     });
     outcome
 }
 
 /// Changes the ISR from another thread during the next disk write.
-fn change_isr_within_next_write(fixture: &Fixture, isr: &'static [i32]) -> Arc<Mutex<bool>> {
+fn change_isr_during_next_write(fixture: &Fixture, isr: &'static [i32]) -> Arc<Mutex<bool>> {
     // Open the partition first, because opening also writes.
     assert_eq!(fixture.partition("shared", 0).log().log_end_offset(), Offset(0));
-    let has_come = Arc::new(Mutex::new(false));
-    let (slot, metadata) = (Arc::clone(&has_come), Arc::clone(&fixture.metadata));
-    fixture.disk.within_next_write(move || {
-        *slot.lock() = elsewhere(move || {
+    let has_finished = Arc::new(Mutex::new(false));
+    let (slot, metadata) = (Arc::clone(&has_finished), Arc::clone(&fixture.metadata));
+    fixture.disk.during_next_write(move || {
+        *slot.lock() = on_other_thread(move || {
             let isr: Vec<NodeId> = isr.iter().copied().map(NodeId).collect();
             let change = UpdateIsr::new(TOPIC, PartitionIndex(0), &isr, None);
             let batch = CommandBatch::new(vec![change.into()]);
             metadata.propose(batch, Box::new(|outcome| assert!(outcome.is_ok(), "{outcome:?}")));
         });
     });
-    has_come
+    has_finished
 }
 
 /// Replicates one record from the leader of `epoch`.
-fn take_record(fixture: &Fixture, epoch: i32, offset: i64) {
-    let records = stamped(batch("copied"), offset, epoch);
-    let went_on = take(fixture, LeaderResponse { records, ..answer(epoch, offset, offset) });
-    assert_eq!(went_on, (offset + 1, epoch));
+fn replicate_record(fixture: &Fixture, epoch: i32, offset: i64) {
+    let records = as_stored(batch("copied"), offset, epoch);
+    let position =
+        apply_response(fixture, LeaderResponse { records, ..empty_response(epoch, offset, offset) });
+    assert_eq!(position, (offset + 1, epoch));
 }
 
 #[test]
 fn a_produce_during_a_follower_write_gets_not_leader() {
     let fixture = three_brokers();
-    lead(&fixture, 2);
-    let outcome = send_within_next_write(&fixture);
-    take_record(&fixture, 1, 0);
-    assert!(!fixture.disk.awaits_write());
+    elect_leader(&fixture, 2);
+    let outcome = send_during_next_write(&fixture);
+    replicate_record(&fixture, 1, 0);
+    assert!(!fixture.disk.has_write_hook());
     let refused = outcome.lock().take().expect("the append completes after the follower's write");
     assert_eq!(refused.unwrap_err().error_code(), ErrorCode::NotLeaderOrFollower);
-    lead(&fixture, 1);
+    elect_leader(&fixture, 1);
     assert_eq!(
         fixture.partition("shared", 0).log().log_end_offset(),
         Offset(1),
@@ -101,7 +102,7 @@ fn a_batch_that_is_queued_during_a_role_change_gets_a_response() {
         done,
     );
     assert!(outcome.lock().is_none());
-    lead(&fixture, 2);
+    elect_leader(&fixture, 2);
     let refused = outcome.lock().take().expect("the role change drains the queue");
     assert_eq!(refused.unwrap_err().error_code(), ErrorCode::NotLeaderOrFollower);
 }
@@ -109,9 +110,9 @@ fn a_batch_that_is_queued_during_a_role_change_gets_a_response() {
 #[test]
 fn a_produce_during_another_producers_write_is_appended_by_that_thread() {
     let fixture = three_brokers();
-    let outcome = send_within_next_write(&fixture);
+    let outcome = send_during_next_write(&fixture);
     assert!(write(&fixture, batch("a")).is_ok());
-    assert!(!fixture.disk.awaits_write());
+    assert!(!fixture.disk.has_write_hook());
     assert_eq!(
         outcome.lock().take().expect("the writing thread completes the append").unwrap().first_offset,
         Offset(1)
@@ -121,9 +122,9 @@ fn a_produce_during_another_producers_write_is_appended_by_that_thread() {
 #[test]
 fn an_isr_change_does_not_wait_for_a_leader_write() {
     let fixture = three_brokers();
-    let has_come = change_isr_within_next_write(&fixture, &[1, 2]);
+    let has_finished = change_isr_during_next_write(&fixture, &[1, 2]);
     assert!(write(&fixture, batch("a")).is_ok());
-    assert!(*has_come.lock(), "the ISR change is blocked by a stalled disk");
+    assert!(*has_finished.lock(), "the ISR change is blocked by a stalled disk");
     let partition = fixture.partition("shared", 0);
     assert_eq!(partition.log().log_end_offset(), Offset(1));
 }
@@ -131,9 +132,9 @@ fn an_isr_change_does_not_wait_for_a_leader_write() {
 #[test]
 fn an_isr_change_does_not_wait_for_a_follower_write() {
     let fixture = three_brokers();
-    lead(&fixture, 2);
-    let has_come = change_isr_within_next_write(&fixture, &[2, 3]);
-    take_record(&fixture, 1, 0);
-    assert!(*has_come.lock(), "the ISR change is blocked by a stalled disk");
-    take_record(&fixture, 1, 1);
+    elect_leader(&fixture, 2);
+    let has_finished = change_isr_during_next_write(&fixture, &[2, 3]);
+    replicate_record(&fixture, 1, 0);
+    assert!(*has_finished.lock(), "the ISR change is blocked by a stalled disk");
+    replicate_record(&fixture, 1, 1);
 }

@@ -111,10 +111,10 @@ struct HeldMetadata {
     held: Mutex<Option<Vec<(CommandBatch, ProposalDone)>>>,
     held_barriers: Mutex<Option<Vec<BarrierDone>>>,
     /// A batch that is committed just before the controller's next replica change.
-    overtaking: Mutex<Option<CommandBatch>>,
+    competing: Mutex<Option<CommandBatch>>,
     /// An image that is already readable, but that the listener has not been notified of.
-    ahead: Mutex<Option<Arc<MetadataImage>>>,
-    contact_until: Mutex<MonotonicMs>,
+    unannounced_image: Mutex<Option<Arc<MetadataImage>>>,
+    lease_until: Mutex<MonotonicMs>,
     /// The quorum state, if the test sets one. Proposed quorum changes are applied to it.
     quorum: Mutex<Option<QuorumState>>,
     /// The quorum changes proposed so far.
@@ -133,9 +133,9 @@ impl HeldMetadata {
             inner: InMemoryMetadata::new(NODE),
             held: Mutex::new(None),
             held_barriers: Mutex::new(None),
-            overtaking: Mutex::new(None),
-            ahead: Mutex::new(None),
-            contact_until: Mutex::new(MonotonicMs(u64::MAX)),
+            competing: Mutex::new(None),
+            unannounced_image: Mutex::new(None),
+            lease_until: Mutex::new(MonotonicMs(u64::MAX)),
             quorum: Mutex::new(None),
             quorum_changes: Mutex::default(),
             liveness_listener: Mutex::default(),
@@ -145,7 +145,7 @@ impl HeldMetadata {
     }
 
     /// Reports a change in a broker's liveness, as observed by the Raft leader of term 1.
-    fn hear(&self, change: LivenessChange) {
+    fn report_liveness(&self, change: LivenessChange) {
         self.liveness_listener.lock().as_ref().expect("a node has registered a listener")(Term(1), &[change]);
     }
 
@@ -181,7 +181,7 @@ impl HeldMetadata {
     }
 
     /// Fails the held proposals, stops holding, and returns their number.
-    fn refuse(&self) -> usize {
+    fn reject_held(&self) -> usize {
         self.end_hold(|_, done| done(Err(ProposeError::Busy)))
     }
 
@@ -190,11 +190,11 @@ impl HeldMetadata {
         self.end_hold(|batch, done| self.inner.propose(batch, done))
     }
 
-    fn end_hold(&self, deal_with: impl Fn(CommandBatch, ProposalDone)) -> usize {
+    fn end_hold(&self, complete: impl Fn(CommandBatch, ProposalDone)) -> usize {
         let held = self.held.lock().take().unwrap_or_default();
         let count = held.len();
         for (batch, done) in held {
-            deal_with(batch, done);
+            complete(batch, done);
         }
         count
     }
@@ -212,7 +212,7 @@ impl MetadataLog for HeldMetadata {
 
     fn propose_as_leader(&self, term: Term, batch: CommandBatch, done: ProposalDone) {
         let is_move = |command: &Command| matches!(command.kind, Some(CommandKind::SetReplicas(_)));
-        let first = self.overtaking.lock().take_if(|_| batch.commands.iter().any(is_move));
+        let first = self.competing.lock().take_if(|_| batch.commands.iter().any(is_move));
         if let Some(first) = first {
             self.inner.propose(first, Box::new(|applied| assert!(applied.is_ok(), "{applied:?}")));
         }
@@ -233,11 +233,11 @@ impl MetadataLog for HeldMetadata {
     }
 
     fn contact_until(&self) -> MonotonicMs {
-        *self.contact_until.lock()
+        *self.lease_until.lock()
     }
 
     fn image(&self) -> Arc<MetadataImage> {
-        self.ahead.lock().clone().unwrap_or_else(|| self.inner.image())
+        self.unannounced_image.lock().clone().unwrap_or_else(|| self.inner.image())
     }
 
     fn quorum(&self) -> QuorumState {
@@ -276,14 +276,14 @@ impl Quorum for HeldMetadata {
 }
 
 /// The state that outlives a node's process.
-struct Remains {
+struct StoppedNode {
     config: BrokerConfig,
     metadata: Arc<HeldMetadata>,
     clock: Arc<ManualClock>,
     disk: TestDisk,
 }
 
-impl Remains {
+impl StoppedNode {
     /// Moves the node and its disk to a new cluster with empty metadata.
     fn in_new_cluster(self) -> Self {
         Self { metadata: Arc::new(HeldMetadata::new()), ..self }
@@ -291,16 +291,20 @@ impl Remains {
 
     /// Starts a new process and takes it as far through startup as possible.
     fn start(self) -> Fixture {
-        self.begin(None).entered()
+        self.start_unregistered(None).finish_startup()
     }
 
     /// Starts a new process without registering it.
-    fn begin(self, previous_life: Option<PreviousRegistration>) -> Fixture {
-        self.begin_with(previous_life, Arc::new(crate::NoPeerClient))
+    fn start_unregistered(self, previous_registration: Option<PreviousRegistration>) -> Fixture {
+        self.start_unregistered_with(previous_registration, Arc::new(crate::NoPeerClient))
     }
 
     /// Starts a new, unregistered process that sends inter-broker requests to `peers`.
-    fn begin_with(self, previous_life: Option<PreviousRegistration>, peers: Arc<dyn PeerClient>) -> Fixture {
+    fn start_unregistered_with(
+        self,
+        previous_registration: Option<PreviousRegistration>,
+        peers: Arc<dyn PeerClient>,
+    ) -> Fixture {
         let Self { config, metadata, clock, disk } = self;
         let recovery = Recovery::begin(
             Arc::new(disk.clone()),
@@ -312,13 +316,13 @@ impl Remains {
         );
         let mut recovered = recovery.unwrap().finish(clock.now(), Box::new(|| ()));
         // A different seed gives the new process a different incarnation.
-        let seed = if previous_life.is_some() { [8; 32] } else { [7; 32] };
-        recovered.previous_registration = previous_life;
+        let seed = if previous_registration.is_some() { [8; 32] } else { [7; 32] };
+        recovered.previous_registration = previous_registration;
         let are_syncs_held = Arc::new(AtomicBool::new(false));
         let (logs, is_held) = (Arc::downgrade(&recovered.logs), Arc::clone(&are_syncs_held));
         // Tests run background tasks explicitly. Only the sync before a log's first record runs automatically.
-        let wake = move |duty, _| {
-            if duty == Task::Sync
+        let wake = move |task, _| {
+            if task == Task::Sync
                 && !is_held.load(Ordering::Relaxed)
                 && let Some(logs) = logs.upgrade()
             {
@@ -363,7 +367,7 @@ impl Fixture {
 
     fn with_config(config: BrokerConfig) -> Self {
         let metadata = Arc::new(HeldMetadata::new());
-        Remains { config, metadata, clock: Arc::default(), disk: TestDisk::default() }.start()
+        StoppedNode { config, metadata, clock: Arc::default(), disk: TestDisk::default() }.start()
     }
 
     /// Shuts down gracefully, and starts a new broker on the same disk and metadata.
@@ -372,45 +376,45 @@ impl Fixture {
     }
 
     /// Kills the process, and starts a new one that sends inter-broker requests to `peers`.
-    fn killed(self, peers: Arc<dyn PeerClient>) -> Self {
-        self.crash(Crash::Process).begin_with(None, peers).entered()
+    fn kill_and_restart(self, peers: Arc<dyn PeerClient>) -> Self {
+        self.crash(Crash::Process).start_unregistered_with(None, peers).finish_startup()
     }
 
     /// Shuts the process down gracefully.
-    fn shut_down(self) -> Remains {
+    fn shut_down(self) -> StoppedNode {
         self.broker.stop_waiting(self.clock.now());
         self.node.shut_down(self.clock.now()).unwrap();
-        self.remains()
+        self.into_stopped()
     }
 
     /// Crashes the process or its whole machine.
-    fn crash(self, crash: Crash) -> Remains {
-        let remains = self.remains();
-        remains.disk.crash(crash);
-        remains
+    fn crash(self, crash: Crash) -> StoppedNode {
+        let stopped = self.into_stopped();
+        stopped.disk.crash(crash);
+        stopped
     }
 
-    fn remains(self) -> Remains {
+    fn into_stopped(self) -> StoppedNode {
         let Self { broker, metadata, clock, disk, .. } = self;
-        Remains { config: broker.cluster.config.clone(), metadata, clock, disk }
+        StoppedNode { config: broker.cluster.config.clone(), metadata, clock, disk }
     }
 
     /// Takes the node through startup. A cluster node stops one step short of serving clients, because the controller
     /// has not assigned `__meta` yet.
-    fn entered(self) -> Self {
-        let mut entry = Startup::default();
-        self.node.advance_startup(&mut entry, self.clock.now()).unwrap();
+    fn finish_startup(self) -> Self {
+        let mut startup = Startup::default();
+        self.node.advance_startup(&mut startup, self.clock.now()).unwrap();
         // A single node is unfenced as soon as it registers. In a cluster, the controller must first see that it is
         // alive.
-        self.metadata.hear(LivenessChange::Returned { node: NODE });
-        let is_serving = self.node.advance_startup(&mut entry, self.clock.now()).unwrap();
+        self.metadata.report_liveness(LivenessChange::Returned { node: NODE });
+        let is_serving = self.node.advance_startup(&mut startup, self.clock.now()).unwrap();
         assert!(self.broker.cluster.is_unfenced());
         assert_eq!(is_serving, self.broker.cluster.is_initialized());
         self
     }
 
     /// Registers the broker, and leaves the remaining startup steps to the test.
-    fn registered(self) -> Self {
+    fn register(self) -> Self {
         self.broker.controller.register(Box::new(|outcome| assert!(outcome.is_ok(), "{outcome:?}")));
         self
     }
@@ -426,8 +430,8 @@ impl Fixture {
     }
 
     /// Runs a background task once.
-    fn run(&self, duty: Task) -> Option<MonotonicMs> {
-        self.node.run(duty, self.clock.now())
+    fn run(&self, task: Task) -> Option<MonotonicMs> {
+        self.node.run(task, self.clock.now())
     }
 
     /// The number of armed timers.
@@ -475,11 +479,11 @@ impl Fixture {
 
     /// Sends a request that completes immediately, and returns its response.
     pub(crate) fn call<Q: Message, R: Message>(&self, version: i16, request: &Q) -> R {
-        response(&self.send(version, request), version)
+        take_response(&self.send(version, request), version)
     }
 
     /// Advances the clock and fires the timers that are due.
-    fn pass(&self, ms: u64) {
+    fn advance(&self, ms: u64) {
         *self.clock.0.lock() += ms;
         self.run(Task::Timers);
     }
@@ -557,11 +561,11 @@ fn without_deadlock(test: impl FnOnce() + Send + 'static) {
 }
 
 /// Takes and decodes the response, which must have arrived.
-fn response<R: Message>(pending: &Pending, version: i16) -> R {
+fn take_response<R: Message>(pending: &Pending, version: i16) -> R {
     let reply = pending.lock().take();
-    let Some(Reply::Response(answer)) = reply else { panic!("no {} was received: {reply:?}", R::NAME) };
+    let Some(Reply::Response(response)) = reply else { panic!("no {} was received: {reply:?}", R::NAME) };
     let mut frame = BytesMut::new();
-    for part in &answer.parts {
+    for part in &response.parts {
         match part {
             ResponsePart::Bytes(bytes) => frame.extend_from_slice(bytes),
             ResponsePart::File { file, position, len_bytes } => {

@@ -15,11 +15,11 @@ const PRODUCE_FROM: i16 = 3;
 #[test]
 fn every_advertised_version_is_served() {
     let fixture = Fixture::new();
-    for row in APIS {
+    for entry in APIS {
         // The oldest versions of `Produce` are only advertised (KAFKA-18659).
-        let from = if row.spec.api_key == ApiKey::Produce { PRODUCE_FROM } else { row.spec.min_version };
-        for version in from..=row.spec.max_version {
-            (row.send_sample)(&fixture, version);
+        let from = if entry.spec.api_key == ApiKey::Produce { PRODUCE_FROM } else { entry.spec.min_version };
+        for version in from..=entry.spec.max_version {
+            (entry.send_sample)(&fixture, version);
         }
     }
 }
@@ -30,10 +30,10 @@ fn an_unsupported_api_or_version_closes_the_connection() {
     for key in ApiKey::ALL {
         let Some(versions) = key.versions() else { continue };
         for version in versions.min_version..=versions.max_version {
-            let is_offered = API_SPECS.iter().any(|offer| {
-                offer.api_key == *key && (offer.min_version..=offer.max_version).contains(&version)
-            });
-            if is_offered {
+            let is_advertised = API_SPECS
+                .iter()
+                .any(|spec| spec.api_key == *key && (spec.min_version..=spec.max_version).contains(&version));
+            if is_advertised {
                 continue;
             }
             let mut frame = Vec::from(key.key().to_be_bytes());
@@ -69,21 +69,18 @@ fn requests_that_read_earlier_writes_wait_for_earlier_requests() {
 
 #[test]
 fn api_specs_declare_the_required_acl_and_the_quota() {
-    let offer = |api_key: ApiKey| API_SPECS.into_iter().find(|offer| offer.api_key == api_key).unwrap();
+    let spec = |api_key: ApiKey| API_SPECS.into_iter().find(|spec| spec.api_key == api_key).unwrap();
     let write = RequiredAcl { operation: Operation::Write, resource: Resource::Topic };
     assert_eq!(
-        (offer(ApiKey::Produce).required_acl, offer(ApiKey::Produce).quota),
+        (spec(ApiKey::Produce).required_acl, spec(ApiKey::Produce).quota),
         (Some(write), Quota::Produce)
     );
-    let open: Vec<ApiKey> = API_SPECS
-        .into_iter()
-        .filter(|offer| offer.required_acl.is_none())
-        .map(|offer| offer.api_key)
-        .collect();
+    let open: Vec<ApiKey> =
+        API_SPECS.into_iter().filter(|spec| spec.required_acl.is_none()).map(|spec| spec.api_key).collect();
     let always =
         [ApiKey::SaslHandshake, ApiKey::ApiVersions, ApiKey::SaslAuthenticate, ApiKey::DescribeCluster];
     assert_eq!(open, always, "only these APIs require no ACL");
-    let mutations = API_SPECS.into_iter().filter(|offer| matches!(offer.quota, Quota::Mutation { .. }));
-    let mutations: Vec<ApiKey> = mutations.map(|offer| offer.api_key).collect();
+    let mutations = API_SPECS.into_iter().filter(|spec| matches!(spec.quota, Quota::Mutation { .. }));
+    let mutations: Vec<ApiKey> = mutations.map(|spec| spec.api_key).collect();
     assert_eq!(mutations, [ApiKey::CreateTopics, ApiKey::DeleteTopics, ApiKey::CreatePartitions]);
 }

@@ -22,7 +22,7 @@ const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
-fn ask(topic: &str, partitions: &[(i32, i64)]) -> ListOffsetsRequest {
+fn list_request(topic: &str, partitions: &[(i32, i64)]) -> ListOffsetsRequest {
     let partitions = partitions
         .iter()
         .map(|(index, timestamp)| ListOffsetsPartition {
@@ -46,8 +46,8 @@ fn find(fixture: &Fixture, version: i16, request: &ListOffsetsRequest) -> Vec<Fo
         .collect()
 }
 
-fn one(fixture: &Fixture, version: i16, timestamp: i64) -> Found {
-    find(fixture, version, &ask("a", &[(0, timestamp)]))[0]
+fn find_one(fixture: &Fixture, version: i16, timestamp: i64) -> Found {
+    find(fixture, version, &list_request("a", &[(0, timestamp)]))[0]
 }
 
 /// A topic with three batches of one record each, after a leader epoch without any.
@@ -80,19 +80,19 @@ fn special_timestamps_are_resolved_in_every_version_that_supports_them() {
         let epoch = if version >= 4 { 1 } else { -1 };
         let unknown = (ErrorCode::UnsupportedVersion, -1, -1, -1);
         let known_from = |from, found| if version >= from { found } else { unknown };
-        assert_eq!(one(&fixture, version, LATEST), (ErrorCode::None, -1, 3, epoch));
-        let (error, timestamp, offset, _) = one(&fixture, version, EARLIEST);
+        assert_eq!(find_one(&fixture, version, LATEST), (ErrorCode::None, -1, 3, epoch));
+        let (error, timestamp, offset, _) = find_one(&fixture, version, EARLIEST);
         assert_eq!((error, timestamp, offset), (ErrorCode::None, -1, 0));
         assert_eq!(
-            one(&fixture, version, MAX_TIMESTAMP),
+            find_one(&fixture, version, MAX_TIMESTAMP),
             known_from(7, (ErrorCode::None, 1_000_300, 1, epoch))
         );
-        let (error, _, offset, _) = one(&fixture, version, EARLIEST_LOCAL);
+        let (error, _, offset, _) = find_one(&fixture, version, EARLIEST_LOCAL);
         assert_eq!((error, offset), if version >= 8 { (ErrorCode::None, 0) } else { (unknown.0, -1) });
         let nothing = (ErrorCode::None, -1, -1, -1);
-        assert_eq!(one(&fixture, version, LATEST_TIERED), known_from(9, nothing));
-        assert_eq!(one(&fixture, version, EARLIEST_PENDING_UPLOAD), known_from(11, nothing));
-        assert_eq!(one(&fixture, version, -7), unknown);
+        assert_eq!(find_one(&fixture, version, LATEST_TIERED), known_from(9, nothing));
+        assert_eq!(find_one(&fixture, version, EARLIEST_PENDING_UPLOAD), known_from(11, nothing));
+        assert_eq!(find_one(&fixture, version, -7), unknown);
     }
 }
 
@@ -101,30 +101,32 @@ fn a_partition_without_a_log_responds_like_an_empty_one_and_stays_closed() {
     let fixture = Fixture::new();
     fixture.create_topic("a", 1, &[]);
     elect(&fixture, "a");
-    let answers = || (EARLIEST_PENDING_UPLOAD..=1).map(|place| one(&fixture, 11, place)).collect::<Vec<_>>();
-    let closed = answers();
+    let responses =
+        || (EARLIEST_PENDING_UPLOAD..=1).map(|target| find_one(&fixture, 11, target)).collect::<Vec<_>>();
+    let closed = responses();
     assert!(fixture.broker.partitions.logs.get(&chronik_types::TopicPartition::new("a", 0)).is_none());
     fixture.partition("a", 0);
-    assert_eq!(closed, answers());
+    assert_eq!(closed, responses());
 }
 
 #[test]
 fn offsets_are_found_by_timestamp() {
     let fixture = fixture();
-    assert_eq!(one(&fixture, 11, 0), (ErrorCode::None, 1_000_100, 0, 1));
-    assert_eq!(one(&fixture, 11, 1_000_100), (ErrorCode::None, 1_000_100, 0, 1));
-    assert_eq!(one(&fixture, 11, 1_000_101), (ErrorCode::None, 1_000_300, 1, 1));
-    assert_eq!(one(&fixture, 11, 1_000_301), (ErrorCode::None, -1, -1, -1));
+    assert_eq!(find_one(&fixture, 11, 0), (ErrorCode::None, 1_000_100, 0, 1));
+    assert_eq!(find_one(&fixture, 11, 1_000_100), (ErrorCode::None, 1_000_100, 0, 1));
+    assert_eq!(find_one(&fixture, 11, 1_000_101), (ErrorCode::None, 1_000_300, 1, 1));
+    assert_eq!(find_one(&fixture, 11, 1_000_301), (ErrorCode::None, -1, -1, -1));
     fixture.partition("a", 0).log().delete_records(chronik_types::Offset(2)).unwrap();
-    assert_eq!(one(&fixture, 11, EARLIEST).2, 2);
-    assert_eq!(one(&fixture, 11, 0).2, 2);
+    assert_eq!(find_one(&fixture, 11, EARLIEST).2, 2);
+    assert_eq!(find_one(&fixture, 11, 0).2, 2);
 }
 
 #[test]
 fn an_empty_partition_has_start_and_end_offsets_but_no_timestamps() {
     let fixture = fixture();
-    let places = [LATEST, EARLIEST, MAX_TIMESTAMP, 0];
-    let found: Vec<_> = places.map(|place| find(&fixture, 11, &ask("a", &[(1, place)]))[0]).to_vec();
+    let timestamps = [LATEST, EARLIEST, MAX_TIMESTAMP, 0];
+    let found: Vec<_> =
+        timestamps.map(|target| find(&fixture, 11, &list_request("a", &[(1, target)]))[0]).to_vec();
     assert_eq!(found[0], (ErrorCode::None, -1, 0, 0));
     assert_eq!(found[1], (ErrorCode::None, -1, 0, 0));
     assert_eq!(found[2], (ErrorCode::None, -1, -1, -1));
@@ -142,27 +144,28 @@ fn read_committed_returns_no_offset_beyond_the_last_stable_offset() {
         ..Default::default()
     };
     fixture.append("a", 0, &[1_000_900], options);
-    let committed = |place| {
-        let request = ListOffsetsRequest { isolation_level: 1, ..ask("a", &[(0, place)]) };
+    let committed = |target| {
+        let request = ListOffsetsRequest { isolation_level: 1, ..list_request("a", &[(0, target)]) };
         find(&fixture, 11, &request)[0].2
     };
-    assert_eq!((one(&fixture, 11, LATEST).2, committed(LATEST)), (4, 3));
-    assert_eq!((one(&fixture, 11, 1_000_400).2, committed(1_000_400)), (3, -1));
-    assert_eq!((one(&fixture, 11, MAX_TIMESTAMP).2, committed(MAX_TIMESTAMP)), (3, -1));
+    assert_eq!((find_one(&fixture, 11, LATEST).2, committed(LATEST)), (4, 3));
+    assert_eq!((find_one(&fixture, 11, 1_000_400).2, committed(1_000_400)), (3, -1));
+    assert_eq!((find_one(&fixture, 11, MAX_TIMESTAMP).2, committed(MAX_TIMESTAMP)), (3, -1));
     assert_eq!(committed(0), 0);
     // The isolation level does not apply to replicas.
-    let request = ListOffsetsRequest { replica_id: 2, isolation_level: 1, ..ask("a", &[(0, LATEST)]) };
+    let request =
+        ListOffsetsRequest { replica_id: 2, isolation_level: 1, ..list_request("a", &[(0, LATEST)]) };
     assert_eq!(find(&fixture, 11, &request)[0].2, 4);
 }
 
 #[test]
 fn a_duplicate_partition_is_rejected_with_one_result() {
     let fixture = fixture();
-    let mut request = ask("a", &[(0, LATEST), (1, LATEST), (0, EARLIEST)]);
+    let mut request = list_request("a", &[(0, LATEST), (1, LATEST), (0, EARLIEST)]);
     let found = find(&fixture, 11, &request);
     assert_eq!(found, [(ErrorCode::InvalidRequest, -1, -1, -1), (ErrorCode::None, -1, 0, 0)]);
     // A duplicate is also detected across two entries for the same topic.
-    request.topics.extend(ask("a", &[(1, LATEST)]).topics);
+    request.topics.extend(list_request("a", &[(1, LATEST)]).topics);
     let found = find(&fixture, 11, &request);
     assert_eq!(found, [(ErrorCode::InvalidRequest, -1, -1, -1); 2]);
 }
@@ -177,7 +180,7 @@ fn a_partition_that_cannot_be_served_gets_the_specific_error() {
     let elsewhere =
         far.partitions().find(|(_, found)| !found.replicas.contains(&super::NODE)).unwrap().0.get();
     let error = |topic: &str, index, known_epoch| {
-        let mut request = ask(topic, &[(index, LATEST)]);
+        let mut request = list_request(topic, &[(index, LATEST)]);
         request.topics[0].partitions[0].current_leader_epoch = known_epoch;
         find(&fixture, 11, &request)[0].0
     };
@@ -195,12 +198,12 @@ fn leader_epochs_end_where_the_next_one_begins() {
     let fixture = fixture();
     elect(&fixture, "a");
     fixture.append("a", 0, &[1_000_400], BatchOptions::default());
-    let ask = |topic: &str, index, known_epoch, leader_epoch| {
+    let epoch_end = |topic: &str, index, known_epoch, leader_epoch| {
         let partition =
             OffsetForLeaderPartition { partition: index, current_leader_epoch: known_epoch, leader_epoch };
         let topics = vec![OffsetForLeaderTopic { topic: topic.to_owned(), partitions: vec![partition] }];
         let request = OffsetForLeaderEpochRequest { replica_id: -1, topics };
-        let answers = [2, 3, 4].map(|version| -> OffsetForLeaderEpochResponse {
+        let responses = [2, 3, 4].map(|version| -> OffsetForLeaderEpochResponse {
             let response: OffsetForLeaderEpochResponse = fixture.call(version, &request);
             assert_eq!(
                 (response.topics[0].topic.as_str(), response.topics[0].partitions[0].partition),
@@ -208,18 +211,22 @@ fn leader_epochs_end_where_the_next_one_begins() {
             );
             response
         });
-        assert!(answers.iter().all(|answer| answer.topics == answers[0].topics));
-        let found = &answers[0].topics[0].partitions[0];
+        assert!(responses.iter().all(|response| response.topics == responses[0].topics));
+        let found = &responses[0].topics[0].partitions[0];
         (code(found.error_code), found.leader_epoch, found.end_offset)
     };
-    assert_eq!(ask("a", 0, -1, 2), (ErrorCode::None, 2, 4), "the current epoch ends at the log end offset");
-    assert_eq!(ask("a", 0, 2, 1), (ErrorCode::None, 1, 3));
-    assert_eq!(ask("a", 0, -1, 7), (ErrorCode::None, -1, -1), "a future epoch");
-    assert_eq!(ask("a", 0, -1, -1), (ErrorCode::None, -1, -1));
-    assert_eq!(ask("a", 0, 1, 1), (ErrorCode::FencedLeaderEpoch, -1, -1));
-    assert_eq!(ask("a", 0, 3, 1), (ErrorCode::UnknownLeaderEpoch, -1, -1));
-    assert_eq!(ask("a", 5, -1, 0), (ErrorCode::UnknownTopicOrPartition, -1, -1));
-    assert_eq!(ask("missing", 0, -1, 0), (ErrorCode::UnknownTopicOrPartition, -1, -1));
+    assert_eq!(
+        epoch_end("a", 0, -1, 2),
+        (ErrorCode::None, 2, 4),
+        "the current epoch ends at the log end offset"
+    );
+    assert_eq!(epoch_end("a", 0, 2, 1), (ErrorCode::None, 1, 3));
+    assert_eq!(epoch_end("a", 0, -1, 7), (ErrorCode::None, -1, -1), "a future epoch");
+    assert_eq!(epoch_end("a", 0, -1, -1), (ErrorCode::None, -1, -1));
+    assert_eq!(epoch_end("a", 0, 1, 1), (ErrorCode::FencedLeaderEpoch, -1, -1));
+    assert_eq!(epoch_end("a", 0, 3, 1), (ErrorCode::UnknownLeaderEpoch, -1, -1));
+    assert_eq!(epoch_end("a", 5, -1, 0), (ErrorCode::UnknownTopicOrPartition, -1, -1));
+    assert_eq!(epoch_end("missing", 0, -1, 0), (ErrorCode::UnknownTopicOrPartition, -1, -1));
 }
 
 /// A consumer that read records which a power loss then destroyed must detect the truncation. Otherwise it skips the

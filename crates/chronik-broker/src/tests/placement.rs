@@ -18,33 +18,33 @@ use chronik_protocol::messages::{
 use chronik_types::{ErrorCode, NodeId, TopicId};
 
 use super::leadership::{produce, three_brokers};
-use super::{Fixture, code, response};
+use super::{Fixture, code, take_response};
 use crate::clock::Clock as _;
 use crate::config::{BrokerConfig, ClusterNode};
 
 /// A cluster of three registered brokers, of which those in `offline` are fenced.
-fn cluster(away: &[i32]) -> Fixture {
-    let fixture = listed(3);
+fn cluster(offline: &[i32]) -> Fixture {
+    let fixture = configured_cluster(3);
     for id in [2, 3] {
-        fixture.add_broker(id, away.contains(&id));
+        fixture.add_broker(id, offline.contains(&id));
     }
     fixture
 }
 
 /// Node 1 of a cluster of `count` configured nodes. No other node has registered.
-fn listed(count: i32) -> Fixture {
+fn configured_cluster(count: i32) -> Fixture {
     let node = |id| ClusterNode { id: NodeId(id), host: "h".to_owned(), kafka_port: 2, raft_port: 1 };
     let cluster_nodes = (1..=count).map(node).collect();
     Fixture::with_config(BrokerConfig { cluster_nodes, ..BrokerConfig::default() })
 }
 
-fn wanted(name: &str, num_partitions: i32, replication_factor: i16) -> CreatableTopic {
+fn new_topic(name: &str, num_partitions: i32, replication_factor: i16) -> CreatableTopic {
     CreatableTopic { name: name.to_owned(), num_partitions, replication_factor, ..Default::default() }
 }
 
 fn assigned(name: &str, nodes: &[i32]) -> CreatableTopic {
     let assignment = CreatableReplicaAssignment { partition_index: 0, broker_ids: nodes.to_vec() };
-    CreatableTopic { assignments: vec![assignment], ..wanted(name, -1, -1) }
+    CreatableTopic { assignments: vec![assignment], ..new_topic(name, -1, -1) }
 }
 
 /// The error codes in the order of the topics.
@@ -68,12 +68,12 @@ fn states(fixture: &Fixture, topic: &str) -> Vec<(Vec<i32>, i32, Vec<i32>)> {
 #[test]
 fn an_offline_node_gets_replicas_but_is_left_out_of_the_isr() {
     let fixture = cluster(&[2]);
-    assert_eq!(create(&fixture, vec![wanted("nine", 9, 3)]), [ErrorCode::None]);
+    assert_eq!(create(&fixture, vec![new_topic("nine", 9, 3)]), [ErrorCode::None]);
     let round =
         [(vec![1, 2, 3], 1, vec![1, 3]), (vec![2, 3, 1], 3, vec![3, 1]), (vec![3, 1, 2], 3, vec![3, 1])];
     assert_eq!(states(&fixture, "nine"), [round.clone(), round.clone(), round.clone()].concat());
     // Topics with the default replication factor get three replicas too, and so does `__consumer_offsets`.
-    assert_eq!(create(&fixture, vec![wanted("default", -1, -1)]), [ErrorCode::None]);
+    assert_eq!(create(&fixture, vec![new_topic("default", -1, -1)]), [ErrorCode::None]);
     assert_eq!(states(&fixture, "default"), round);
     let request = FindCoordinatorRequest { key: "group".to_owned(), ..Default::default() };
     let found: FindCoordinatorResponse = fixture.call(3, &request);
@@ -94,14 +94,14 @@ fn an_offline_node_gets_replicas_but_is_left_out_of_the_isr() {
 fn the_replication_factor_is_limited_to_the_registered_brokers() {
     let fixture = cluster(&[2, 3]);
     assert_eq!(
-        create(&fixture, vec![wanted("three", 1, 3), wanted("four", 1, 4)]),
+        create(&fixture, vec![new_topic("three", 1, 3), new_topic("four", 1, 4)]),
         [ErrorCode::None, ErrorCode::InvalidReplicationFactor]
     );
     // Configured nodes do not count until they register.
-    let fixture = listed(3);
+    let fixture = configured_cluster(3);
     fixture.add_broker(2, false);
     assert_eq!(
-        create(&fixture, vec![wanted("three", 1, 3), wanted("default", 2, -1)]),
+        create(&fixture, vec![new_topic("three", 1, 3), new_topic("default", 2, -1)]),
         [ErrorCode::InvalidReplicationFactor, ErrorCode::None]
     );
     assert_eq!(states(&fixture, "default"), [(vec![1, 2], 1, vec![1, 2]), (vec![2, 1], 2, vec![2, 1])]);
@@ -110,7 +110,7 @@ fn the_replication_factor_is_limited_to_the_registered_brokers() {
 #[test]
 fn an_offline_node_gets_no_replicas_if_enough_others_are_online() {
     let fixture = cluster(&[2]);
-    assert_eq!(create(&fixture, vec![wanted("single", 2, 1)]), [ErrorCode::None]);
+    assert_eq!(create(&fixture, vec![new_topic("single", 2, 1)]), [ErrorCode::None]);
     assert_eq!(states(&fixture, "single"), [(vec![1], 1, vec![1]), (vec![3], 3, vec![3])]);
 }
 
@@ -139,15 +139,15 @@ fn preferred(fixture: &Fixture) -> BTreeMap<i32, usize> {
 fn small_topics_spread_evenly_within_and_across_requests() {
     let even = BTreeMap::from([(1, 20), (2, 20), (3, 20)]);
     let together = cluster(&[]);
-    let topics = (0..60).map(|number| wanted(&format!("t{number}"), 1, 3)).collect();
+    let topics = (0..60).map(|number| new_topic(&format!("t{number}"), 1, 3)).collect();
     assert_eq!(create(&together, topics), [ErrorCode::None; 60]);
     assert_eq!(preferred(&together), even);
     let one_by_one = cluster(&[]);
     for number in 0..60 {
-        assert_eq!(create(&one_by_one, vec![wanted(&format!("t{number}"), 1, 3)]), [ErrorCode::None]);
+        assert_eq!(create(&one_by_one, vec![new_topic(&format!("t{number}"), 1, 3)]), [ErrorCode::None]);
     }
     assert_eq!(preferred(&one_by_one), even);
-    assert_eq!(create(&one_by_one, vec![wanted("table", 3, 1)]), [ErrorCode::None]);
+    assert_eq!(create(&one_by_one, vec![new_topic("table", 3, 1)]), [ErrorCode::None]);
     assert_eq!(states(&one_by_one, "table").iter().map(|state| state.1).collect::<Vec<_>>(), [1, 2, 3]);
 }
 
@@ -165,8 +165,8 @@ fn metadata(fixture: &Fixture, names: Option<&[&str]>, may_create: bool) -> Vec<
 
 /// Sends records to the topic `shared`.
 fn produced(fixture: &Fixture) -> ErrorCode {
-    let answer: ProduceResponse = response(&produce(fixture, 9), 9);
-    code(answer.responses[0].partition_responses[0].error_code)
+    let response: ProduceResponse = take_response(&produce(fixture, 9), 9);
+    code(response.responses[0].partition_responses[0].error_code)
 }
 
 fn delete(fixture: &Fixture, name: &str) {
@@ -188,7 +188,7 @@ fn a_produce_does_not_recreate_a_recently_deleted_topic() {
     let again = fixture.image().topic("shared").expect("the topic is created").id;
     assert_ne!(again, before.topic("shared").expect("the topic existed").id);
     delete(&fixture, "shared");
-    fixture.pass(600_000);
+    fixture.advance(600_000);
     assert_eq!(produced(&fixture), ErrorCode::UnknownTopicOrPartition);
     assert!(fixture.image().topic("shared").is_some(), "the deletion is forgotten after a while");
 }
@@ -213,7 +213,7 @@ fn a_produce_concurrent_with_a_deletion_does_not_recreate_the_topic() {
 fn the_meta_topic_is_listed_only_if_requested_by_name() {
     let fixture = cluster(&[]);
     fixture.broker.controller.run(fixture.clock.now());
-    assert_eq!(create(&fixture, vec![wanted("orders", 3, 3)]), [ErrorCode::None]);
+    assert_eq!(create(&fixture, vec![new_topic("orders", 3, 3)]), [ErrorCode::None]);
     let orders = || vec!["orders".to_owned()];
     let names =
         |topics: Vec<(String, ErrorCode)>| topics.into_iter().map(|(name, _)| name).collect::<Vec<_>>();

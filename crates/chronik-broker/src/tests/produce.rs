@@ -17,7 +17,7 @@ use chronik_protocol::records::{
 };
 use chronik_types::{ErrorCode, Offset, ProducerEpoch, ProducerId, TimestampMs};
 
-use super::{Fixture, code, response};
+use super::{Fixture, code, take_response};
 use crate::clock::Clock as _;
 use crate::node::Task;
 use crate::reply::Reply;
@@ -59,9 +59,9 @@ pub(super) fn request(acks: i16, parts: &[(&str, i32, &[u8])]) -> ProduceRequest
 
 /// Produces one batch to partition 0 of topic `a`.
 fn produce(fixture: &Fixture, version: i16, records: &[u8]) -> PartitionProduceResponse {
-    let answer: ProduceResponse = fixture.call(version, &request(-1, &[("a", 0, records)]));
-    let [topic] = &answer.responses[..] else { panic!("{answer:?}") };
-    let [partition] = &topic.partition_responses[..] else { panic!("{answer:?}") };
+    let response: ProduceResponse = fixture.call(version, &request(-1, &[("a", 0, records)]));
+    let [topic] = &response.responses[..] else { panic!("{response:?}") };
+    let [partition] = &topic.partition_responses[..] else { panic!("{response:?}") };
     partition.clone()
 }
 
@@ -106,22 +106,22 @@ fn a_compacted_topic_rejects_records_without_a_key() {
         let options = BatchOptions { compression, ..BatchOptions::default() };
         let end = fixture.partition("a", 0).high_watermark();
         let good = batch(options, &[(now, Some(b"k")), (now, Some(b""))]);
-        let answer = produce(&fixture, 8, &good);
-        assert_eq!((code(answer.error_code), answer.base_offset), (ErrorCode::None, end.get()));
+        let response = produce(&fixture, 8, &good);
+        assert_eq!((code(response.error_code), response.base_offset), (ErrorCode::None, end.get()));
         let bad = batch(options, &[(now, Some(b"k")), (now, None), (now, Some(b"k")), (now, None)]);
         for version in [3, 7, 8, 9, 12] {
             if compression == Compression::Zstd && version < 7 {
                 continue;
             }
-            let answer = produce(&fixture, version, &bad);
-            assert_eq!(code(answer.error_code), ErrorCode::InvalidRecord, "{compression:?}");
-            assert_eq!(answer.base_offset, -1);
-            let indexes: Vec<i32> = answer.record_errors.iter().map(|error| error.batch_index).collect();
+            let response = produce(&fixture, version, &bad);
+            assert_eq!(code(response.error_code), ErrorCode::InvalidRecord, "{compression:?}");
+            assert_eq!(response.base_offset, -1);
+            let indexes: Vec<i32> = response.record_errors.iter().map(|error| error.batch_index).collect();
             let expected: &[i32] = if version < 8 { &[] } else { &[1, 3] };
             assert_eq!(indexes, expected);
-            assert_eq!(answer.error_message.is_some(), version >= 8);
-            assert!(answer.record_errors.iter().all(|error| error.batch_index_error_message.is_some()));
-            assert_eq!(answer.log_start_offset, if version < 5 { -1 } else { 0 });
+            assert_eq!(response.error_message.is_some(), version >= 8);
+            assert!(response.record_errors.iter().all(|error| error.batch_index_error_message.is_some()));
+            assert_eq!(response.log_start_offset, if version < 5 { -1 } else { 0 });
         }
         assert_eq!(fixture.partition("a", 0).log().log_end_offset().get(), end.get() + 2);
     }
@@ -140,22 +140,22 @@ fn out_of_range_timestamps_are_reported_per_record() {
         let fine = batch(options, &[(now - 1_000, None), (now + 100, None), (-1, None)]);
         assert_eq!(code(produce(&fixture, 8, &fine).error_code), ErrorCode::None);
         let bad = batch(options, &[(now, None), (now - 1_001, None), (now + 101, None)]);
-        let answer = produce(&fixture, 8, &bad);
-        assert_eq!(code(answer.error_code), ErrorCode::InvalidTimestamp);
-        let indexes: Vec<i32> = answer.record_errors.iter().map(|error| error.batch_index).collect();
+        let response = produce(&fixture, 8, &bad);
+        assert_eq!(code(response.error_code), ErrorCode::InvalidTimestamp);
+        let indexes: Vec<i32> = response.record_errors.iter().map(|error| error.batch_index).collect();
         assert_eq!(indexes, [1, 2], "{compression:?}");
     }
     // With `LogAppendTime`, the producer's timestamps are not validated.
     configure(&fixture, |config| config.message_timestamp_type = TimestampType::LogAppendTime);
-    let answer = produce(&fixture, 8, &keyed(now + 10_000));
-    assert_eq!((code(answer.error_code), answer.log_append_time_ms), (ErrorCode::None, now));
-    let header = BatchHeader::parse(&stored(&fixture, answer.base_offset)[0]).unwrap();
+    let response = produce(&fixture, 8, &keyed(now + 10_000));
+    assert_eq!((code(response.error_code), response.log_append_time_ms), (ErrorCode::None, now));
+    let header = BatchHeader::parse(&stored(&fixture, response.base_offset)[0]).unwrap();
     assert_eq!(header.attributes.timestamp_type(), TimestampType::LogAppendTime);
     assert_eq!(header.max_timestamp, TimestampMs(now));
     let by_broker = BatchOptions { log_append_time: Some(TimestampMs(now)), ..BatchOptions::default() };
-    let answer = produce(&fixture, 8, &batch(by_broker, &[(now, None), (now, None)]));
-    assert_eq!(code(answer.error_code), ErrorCode::InvalidTimestamp);
-    assert_eq!(answer.record_errors.len(), 2);
+    let response = produce(&fixture, 8, &batch(by_broker, &[(now, None), (now, None)]));
+    assert_eq!(code(response.error_code), ErrorCode::InvalidTimestamp);
+    assert_eq!(response.record_errors.len(), 2);
 }
 
 #[test]
@@ -164,10 +164,10 @@ fn a_wrong_max_timestamp_is_corrected() {
     let now = now(&fixture);
     for compression in CODECS {
         let options = BatchOptions { compression, ..BatchOptions::default() };
-        let mut lie = batch(options, &[(now - 3, None), (now, None), (now - 7, None)]);
-        patch_max_timestamp(&mut lie, TimestampType::CreateTime, TimestampMs(77));
-        let answer = produce(&fixture, 8, &lie);
-        let kept = &stored(&fixture, answer.base_offset)[0];
+        let mut wrong = batch(options, &[(now - 3, None), (now, None), (now - 7, None)]);
+        patch_max_timestamp(&mut wrong, TimestampType::CreateTime, TimestampMs(77));
+        let response = produce(&fixture, 8, &wrong);
+        let kept = &stored(&fixture, response.base_offset)[0];
         let header = BatchHeader::parse(kept).unwrap();
         assert_eq!((header.max_timestamp, header.check_crc(kept)), (TimestampMs(now), Ok(())));
     }
@@ -188,9 +188,9 @@ fn batches_are_stored_in_the_topics_codec_and_verbatim_if_it_matches() {
                 ..BatchOptions::default()
             };
             let sent = batch(options, &[(now, Some(b"k")), (now - 5, None)]);
-            let answer = produce(&fixture, 8, &sent);
-            assert_eq!(code(answer.error_code), ErrorCode::None, "{from:?} to {to:?}");
-            let kept = &stored(&fixture, answer.base_offset)[0];
+            let response = produce(&fixture, 8, &sent);
+            assert_eq!(code(response.error_code), ErrorCode::None, "{from:?} to {to:?}");
+            let kept = &stored(&fixture, response.base_offset)[0];
             let header = BatchHeader::parse(kept).unwrap();
             assert_eq!(header.check_crc(kept), Ok(()));
             assert_eq!(header.attributes.compression(), Some(to));
@@ -200,12 +200,12 @@ fn batches_are_stored_in_the_topics_codec_and_verbatim_if_it_matches() {
             }
             let mut records = RecordIter::new(kept, 1 << 20).unwrap();
             let first = records.next_record().unwrap().unwrap();
-            assert_eq!((first.offset.get(), first.key), (answer.base_offset, Some(&b"k"[..])));
+            assert_eq!((first.offset.get(), first.key), (response.base_offset, Some(&b"k"[..])));
             let second = records.next_record().unwrap().unwrap();
             assert_eq!((second.timestamp, second.key), (TimestampMs(now - 5), None));
             // A retry is detected as a duplicate.
             let again = produce(&fixture, 8, &sent);
-            assert_eq!((again.error_code, again.base_offset), (0, answer.base_offset));
+            assert_eq!((again.error_code, again.base_offset), (0, response.base_offset));
         }
     }
 }
@@ -223,9 +223,9 @@ fn size_is_checked_before_and_after_recompression() {
     assert_eq!(code(produce(&fixture, 8, &zeros(Compression::None)).error_code), ErrorCode::MessageTooLarge);
     assert_eq!(code(produce(&fixture, 8, &zeros(Compression::Zstd)).error_code), ErrorCode::None);
     configure(&fixture, |config| config.compression_type = Some(Compression::None));
-    let answer = produce(&fixture, 8, &zeros(Compression::Zstd));
-    assert_eq!(code(answer.error_code), ErrorCode::MessageTooLarge);
-    assert_eq!(answer.log_start_offset, -1);
+    let response = produce(&fixture, 8, &zeros(Compression::Zstd));
+    assert_eq!(code(response.error_code), ErrorCode::MessageTooLarge);
+    assert_eq!(response.log_start_offset, -1);
     configure(&fixture, |config| config.max_message_bytes = 6_000);
     assert_eq!(code(produce(&fixture, 8, &zeros(Compression::Zstd)).error_code), ErrorCode::None);
 }
@@ -243,11 +243,11 @@ fn config_changes_apply_to_the_next_batch() {
         let resources =
             vec![AlterConfigsResource { resource_type: 2, resource_name: "a".to_owned(), configs }];
         let request = IncrementalAlterConfigsRequest { resources, ..Default::default() };
-        let answer: IncrementalAlterConfigsResponse = fixture.call(1, &request);
-        assert_eq!(answer.responses[0].error_code, 0, "{answer:?}");
+        let response: IncrementalAlterConfigsResponse = fixture.call(1, &request);
+        assert_eq!(response.responses[0].error_code, 0, "{response:?}");
     };
-    let codec = |answer: &PartitionProduceResponse| {
-        BatchHeader::parse(&stored(&fixture, answer.base_offset)[0]).unwrap().attributes.compression()
+    let codec = |response: &PartitionProduceResponse| {
+        BatchHeader::parse(&stored(&fixture, response.base_offset)[0]).unwrap().attributes.compression()
     };
     let sent = batch(BatchOptions::default(), &[(now, None), (now, None)]);
     assert_eq!(codec(&produce(&fixture, 8, &sent)), Some(Compression::None));
@@ -270,9 +270,9 @@ fn a_batch_that_cannot_be_decompressed_is_not_stored() {
         garbage[22] |= *compression as u8;
         let crc = crc32c(&garbage[21..]);
         garbage[17..21].copy_from_slice(&crc.to_be_bytes());
-        let answer = produce(&fixture, 8, &garbage);
-        assert_ne!(code(answer.error_code), ErrorCode::None, "{compression:?}");
-        assert!(answer.record_errors.is_empty(), "no single record is at fault");
+        let response = produce(&fixture, 8, &garbage);
+        assert_ne!(code(response.error_code), ErrorCode::None, "{compression:?}");
+        assert!(response.record_errors.is_empty(), "no single record is at fault");
     }
     assert_eq!(fixture.partition("a", 0).log().log_end_offset(), Offset(0));
 }
@@ -290,15 +290,15 @@ fn a_duplicate_partition_is_written_once() {
     let fixture = fixture();
     let now = now(&fixture);
     let (first, second, other) = (keyed(now - 2), keyed(now - 1), keyed(now));
-    let wanted = request(-1, &[("a", 0, &first), ("a", 1, &other), ("a", 0, &second)]);
-    let answer: ProduceResponse = fixture.call(8, &wanted);
-    let [topic] = &answer.responses[..] else { panic!("{answer:?}") };
-    let answered: Vec<_> = topic
+    let produce_request = request(-1, &[("a", 0, &first), ("a", 1, &other), ("a", 0, &second)]);
+    let response: ProduceResponse = fixture.call(8, &produce_request);
+    let [topic] = &response.responses[..] else { panic!("{response:?}") };
+    let result: Vec<_> = topic
         .partition_responses
         .iter()
         .map(|found| (found.index, found.error_code, found.base_offset))
         .collect();
-    assert_eq!(answered, [(0, 0, 0), (1, 0, 0)]);
+    assert_eq!(result, [(0, 0, 0), (1, 0, 0)]);
     assert_eq!(fixture.partition("a", 0).log().log_end_offset(), Offset(1));
     let kept = BatchHeader::parse(&stored(&fixture, 0)[0]).unwrap();
     assert_eq!(kept.max_timestamp, TimestampMs(now - 1), "the last batch is written");
@@ -308,10 +308,10 @@ fn a_duplicate_partition_is_written_once() {
 fn a_duplicate_partition_within_one_topic_entry_is_written_once() {
     let fixture = fixture();
     let batch = keyed(now(&fixture));
-    let mut wanted = request(-1, &[("a", 0, &batch)]);
-    wanted.topic_data[0].partition_data.extend_from_within(..);
-    let answer: ProduceResponse = fixture.call(8, &wanted);
-    assert_eq!(answer.responses[0].partition_responses.len(), 1);
+    let mut produce_request = request(-1, &[("a", 0, &batch)]);
+    produce_request.topic_data[0].partition_data.extend_from_within(..);
+    let response: ProduceResponse = fixture.call(8, &produce_request);
+    assert_eq!(response.responses[0].partition_responses.len(), 1);
     assert_eq!(fixture.partition("a", 0).log().log_end_offset(), Offset(1));
 }
 
@@ -347,8 +347,8 @@ fn errors_have_the_same_precedence_as_in_kafka() {
         (-1, "a", 0, &good, ErrorCode::None),
     ];
     for (acks, topic, index, records, expected) in cases {
-        let answer: ProduceResponse = fixture.call(8, &request(acks, &[(topic, index, records)]));
-        let found = &answer.responses[0].partition_responses[0];
+        let response: ProduceResponse = fixture.call(8, &request(acks, &[(topic, index, records)]));
+        let found = &response.responses[0].partition_responses[0];
         assert_eq!(code(found.error_code), expected, "{topic} {index} with acks {acks}");
     }
 }
@@ -367,14 +367,14 @@ fn transactional_records_need_a_transactional_id() {
     let transactional = batch(options, &[(now, None)]);
     let good = keyed(now);
     let mixed = request(-1, &[("a", 1, &good), ("a", 0, &transactional)]);
-    let answer: ProduceResponse = fixture.call(8, &mixed);
+    let response: ProduceResponse = fixture.call(8, &mixed);
     let codes: Vec<_> =
-        answer.responses[0].partition_responses.iter().map(|found| code(found.error_code)).collect();
+        response.responses[0].partition_responses.iter().map(|found| code(found.error_code)).collect();
     assert_eq!(codes, [ErrorCode::TransactionalIdAuthorizationFailed; 2]);
     let named = ProduceRequest { transactional_id: Some("t".to_owned()), ..mixed };
-    let answer: ProduceResponse = fixture.call(8, &named);
+    let response: ProduceResponse = fixture.call(8, &named);
     let codes: Vec<_> =
-        answer.responses[0].partition_responses.iter().map(|found| code(found.error_code)).collect();
+        response.responses[0].partition_responses.iter().map(|found| code(found.error_code)).collect();
     // The transactional id has no coordinator.
     assert_eq!(codes, [ErrorCode::None, ErrorCode::NotEnoughReplicas]);
 }
@@ -386,17 +386,17 @@ fn the_high_watermark_waits_for_every_sync_below_it() {
     let now = now(&fixture);
     let send = || fixture.send(8, &request(-1, &[("a", 0, &keyed(now))]));
     let high_watermark = || fixture.partition("a", 0).high_watermark().get();
-    let answered = |pending: &super::Pending| -> ProduceResponse { response(pending, 8) };
+    let result = |pending: &super::Pending| -> ProduceResponse { take_response(pending, 8) };
     let first = send();
-    assert_eq!(answered(&first).responses[0].partition_responses[0].base_offset, 0);
+    assert_eq!(result(&first).responses[0].partition_responses[0].base_offset, 0);
     let (second, third) = (send(), send());
     assert!(second.lock().is_none(), "the second record of two waits for its sync");
     assert!(third.lock().is_none(), "later records are not committed before that sync");
     assert_eq!((high_watermark(), fixture.partition("a", 0).log().log_end_offset().get()), (1, 3));
     fixture.run(Task::Sync);
     for (pending, base_offset) in [(second, 1), (third, 2)] {
-        let answer = answered(&pending);
-        let found = &answer.responses[0].partition_responses[0];
+        let response = result(&pending);
+        let found = &response.responses[0].partition_responses[0];
         assert_eq!((found.error_code, found.base_offset), (0, base_offset));
     }
     assert_eq!(high_watermark(), 3);
@@ -413,8 +413,8 @@ fn a_failed_sync_also_fails_the_later_batches() {
     fixture.disk.inject(FaultRule::always(Operation::Sync, ".log", Fault::Io));
     fixture.run(Task::Sync);
     for pending in &waiting {
-        let answer: ProduceResponse = response(pending, 8);
-        let found = &answer.responses[0].partition_responses[0];
+        let response: ProduceResponse = take_response(pending, 8);
+        let found = &response.responses[0].partition_responses[0];
         assert_eq!(code(found.error_code), ErrorCode::KafkaStorageError);
     }
     assert_eq!(fixture.partition("a", 0).high_watermark(), Offset(1));

@@ -9,7 +9,7 @@ use chronik_protocol::messages::{
 use chronik_protocol::records::BatchOptions;
 use chronik_types::{ErrorCode, ProducerEpoch, ProducerId};
 
-use super::{Fixture, code, response};
+use super::{Fixture, code, take_response};
 
 fn request() -> InitProducerIdRequest {
     InitProducerIdRequest { transactional_id: None, transaction_timeout_ms: i32::MAX, ..Default::default() }
@@ -22,16 +22,16 @@ fn every_producer_gets_a_unique_id() {
     // More than a block of ids.
     for _ in 0..500 {
         for version in 0..=5 {
-            let answer: InitProducerIdResponse = fixture.call(version, &request());
-            assert_eq!((answer.error_code, answer.producer_epoch), (0, 0));
-            assert!(answer.producer_id >= 0 && seen.insert(answer.producer_id));
+            let response: InitProducerIdResponse = fixture.call(version, &request());
+            assert_eq!((response.error_code, response.producer_epoch), (0, 0));
+            assert!(response.producer_id >= 0 && seen.insert(response.producer_id));
         }
     }
     // A producer that already has an id gets a new one.
     let again = InitProducerIdRequest { producer_id: 7, producer_epoch: 3, ..request() };
-    let answer: InitProducerIdResponse = fixture.call(5, &again);
-    assert_eq!((answer.error_code, answer.producer_epoch), (0, 0));
-    assert!(seen.insert(answer.producer_id));
+    let response: InitProducerIdResponse = fixture.call(5, &again);
+    assert_eq!((response.error_code, response.producer_epoch), (0, 0));
+    assert!(seen.insert(response.producer_id));
 }
 
 #[test]
@@ -52,9 +52,9 @@ fn an_incomplete_producer_identity_and_invalid_timeouts_are_rejected() {
     ];
     for (from, request, expected) in cases {
         for version in from..=5 {
-            let answer: InitProducerIdResponse = fixture.call(version, &request);
-            assert_eq!(code(answer.error_code), expected, "{request:?}");
-            assert_eq!((answer.producer_id, answer.producer_epoch), (-1, -1));
+            let response: InitProducerIdResponse = fixture.call(version, &request);
+            assert_eq!(code(response.error_code), expected, "{request:?}");
+            assert_eq!((response.producer_id, response.producer_epoch), (-1, -1));
         }
     }
 }
@@ -67,8 +67,8 @@ fn producers_wait_for_the_next_block() {
     let second = fixture.send(5, &request());
     assert!(first.lock().is_none() && second.lock().is_none());
     assert_eq!(fixture.metadata.release(), 1, "one block serves both");
-    let first: InitProducerIdResponse = response(&first, 5);
-    let second: InitProducerIdResponse = response(&second, 5);
+    let first: InitProducerIdResponse = take_response(&first, 5);
+    let second: InitProducerIdResponse = take_response(&second, 5);
     assert_eq!((first.error_code, second.error_code), (0, 0));
     assert_ne!(first.producer_id, second.producer_id);
 }
@@ -77,9 +77,9 @@ fn producers_wait_for_the_next_block() {
 fn a_failed_block_allocation_returns_an_error_that_the_java_client_retries() {
     let fixture = Fixture::new();
     fixture.metadata.hold();
-    let asked = fixture.send(5, &request());
-    assert_eq!(fixture.metadata.refuse(), 1);
-    let refused: InitProducerIdResponse = response(&asked, 5);
+    let pending = fixture.send(5, &request());
+    assert_eq!(fixture.metadata.reject_held(), 1);
+    let refused: InitProducerIdResponse = take_response(&pending, 5);
     assert_eq!(code(refused.error_code), ErrorCode::CoordinatorLoadInProgress);
 }
 

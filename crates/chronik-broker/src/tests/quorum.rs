@@ -46,17 +46,20 @@ impl Quorum {
 
     /// Advances time while all nodes that are not silent keep fetching. Returns the changes that the controller
     /// proposed.
-    fn pass(&self, seconds: u64) -> Vec<QuorumChange> {
+    fn advance(&self, seconds: u64) -> Vec<QuorumChange> {
         for _ in 0..seconds {
-            self.fixture.pass(1_000);
+            self.fixture.advance(1_000);
             let now = self.fixture.clock.now();
             if let Some(quorum) = &mut *self.fixture.metadata.quorum.lock() {
                 let before = std::mem::take(&mut quorum.replicas);
                 let seen = |node: &NodeId| {
                     let known = before.iter().find(|replica| replica.node == *node);
-                    let is_heard = !self.silent.contains(&node.get());
-                    let at =
-                        if is_heard { Some(now.monotonic) } else { known.and_then(|known| known.last_fetch) };
+                    let is_fetching = !self.silent.contains(&node.get());
+                    let at = if is_fetching {
+                        Some(now.monotonic)
+                    } else {
+                        known.and_then(|known| known.last_fetch)
+                    };
                     ReplicaState {
                         node: *node,
                         log_end_index: LogIndex(1),
@@ -74,7 +77,7 @@ impl Quorum {
     }
 
     /// Makes `node` the only node to be decommissioned.
-    fn leave(&self, node: i32) {
+    fn decommission(&self, node: i32) {
         let all = ConfigResource::BrokerDefault;
         let command = SetConfig::new(&all, NODES_LEAVING_CONFIG, Some(node.to_string()));
         let batch = CommandBatch::new(vec![command.into()]);
@@ -91,46 +94,46 @@ impl Quorum {
 #[test]
 fn a_learner_replaces_a_voter_that_is_silent_for_a_minute() {
     let mut quorum = Quorum::new(4, &[1, 2, 3], &[4]);
-    assert_eq!(quorum.pass(30), []);
+    assert_eq!(quorum.advance(30), []);
     quorum.silent.push(3);
-    assert_eq!(quorum.pass(58), [], "the voter may be restarting");
-    assert_eq!(quorum.pass(4), [AddVoter(NodeId(4)), AddLearner(NodeId(3))]);
+    assert_eq!(quorum.advance(58), [], "the voter may be restarting");
+    assert_eq!(quorum.advance(4), [AddVoter(NodeId(4)), AddLearner(NodeId(3))]);
 }
 
 #[test]
 fn a_new_controller_adds_learners_immediately_and_changes_voters_later() {
-    assert_eq!(Quorum::new(4, &[1, 2, 3], &[]).pass(1), [AddLearner(NodeId(4))]);
+    assert_eq!(Quorum::new(4, &[1, 2, 3], &[]).advance(1), [AddLearner(NodeId(4))]);
     let one_too_many = Quorum::new(4, &[1, 2, 3, 4], &[]);
-    assert_eq!(one_too_many.pass(1), []);
-    assert_eq!(one_too_many.pass(30), [AddLearner(NodeId(4))]);
+    assert_eq!(one_too_many.advance(1), []);
+    assert_eq!(one_too_many.advance(30), [AddLearner(NodeId(4))]);
 }
 
 /// A newly elected Raft leader has no fetch times for any node.
 #[test]
 fn silence_is_measured_from_the_start_of_the_controllers_term() {
     let mut quorum = Quorum::new(4, &[1, 2, 3], &[4]);
-    quorum.pass(100);
+    quorum.advance(100);
     quorum.silent.push(3);
-    quorum.pass(50);
+    quorum.advance(50);
     for replica in &mut quorum.fixture.metadata.quorum.lock().as_mut().unwrap().replicas {
         (replica.last_fetch, replica.last_caught_up) = (None, None);
     }
     quorum.fixture.metadata.quorum.lock().as_mut().unwrap().term = Term(2);
-    assert_eq!(quorum.pass(59), []);
-    assert_eq!(quorum.pass(5), [AddVoter(NodeId(4)), AddLearner(NodeId(3))]);
+    assert_eq!(quorum.advance(59), []);
+    assert_eq!(quorum.advance(5), [AddVoter(NodeId(4)), AddLearner(NodeId(3))]);
 }
 
 #[test]
 fn new_nodes_become_voters_after_ten_seconds_and_decommissioned_nodes_are_demoted() {
     let quorum = Quorum::new(3, &[1], &[]);
-    assert_eq!(quorum.pass(9), [AddLearner(NodeId(2)), AddLearner(NodeId(3))]);
-    assert_eq!(quorum.pass(5), [AddVoter(NodeId(2)), AddVoter(NodeId(3))]);
-    quorum.leave(1);
+    assert_eq!(quorum.advance(9), [AddLearner(NodeId(2)), AddLearner(NodeId(3))]);
+    assert_eq!(quorum.advance(5), [AddVoter(NodeId(2)), AddVoter(NodeId(3))]);
+    quorum.decommission(1);
     quorum.delete_topics();
-    assert_eq!(quorum.pass(1), [TransferLeadership(NodeId(2))], "the next leader demotes node 1");
-    quorum.leave(3);
+    assert_eq!(quorum.advance(1), [TransferLeadership(NodeId(2))], "the next leader demotes node 1");
+    quorum.decommission(3);
     quorum.delete_topics();
-    assert_eq!(quorum.pass(5).first(), Some(&AddLearner(NodeId(3))));
+    assert_eq!(quorum.advance(5).first(), Some(&AddLearner(NodeId(3))));
 }
 
 /// Moving the partitions of node 3 can take hours. With only voters 1 and 2, losing either would stop the cluster in
@@ -146,14 +149,14 @@ fn an_online_decommissioned_node_stays_a_voter_until_it_has_no_replicas() {
         UpdateIsr::new(topic, index, &holders, None).into(),
     ];
     apply(&quorum.fixture, held);
-    quorum.leave(3);
-    assert_eq!(quorum.pass(100), []);
+    quorum.decommission(3);
+    assert_eq!(quorum.advance(100), []);
     quorum.silent.push(3);
-    assert_eq!(quorum.pass(58), [], "the voter may be restarting");
+    assert_eq!(quorum.advance(58), [], "the voter may be restarting");
     quorum.silent.clear();
-    assert_eq!(quorum.pass(5), []);
+    assert_eq!(quorum.advance(5), []);
     quorum.delete_topics();
-    assert_eq!(quorum.pass(5).first(), Some(&AddLearner(NodeId(3))));
+    assert_eq!(quorum.advance(5).first(), Some(&AddLearner(NodeId(3))));
 }
 
 #[test]
@@ -165,7 +168,7 @@ fn without_recorded_members_the_voters_do_not_change() {
     let quorum = QuorumState { voters: [1, 2, 3, 4].map(NodeId).to_vec(), ..fixture.metadata.quorum() };
     *fixture.metadata.quorum.lock() = Some(quorum);
     for _ in 0..100 {
-        fixture.pass(1_000);
+        fixture.advance(1_000);
         fixture.broker.controller.run(fixture.clock.now());
     }
     assert_eq!(*fixture.metadata.quorum_changes.lock(), []);
@@ -184,7 +187,7 @@ fn the_quorum_is_described_with_learners_disks_and_addresses() {
     };
     let batch = CommandBatch::new(vec![AdmitNode::new(&disk).into()]);
     quorum.fixture.metadata.propose(batch, Box::new(|outcome| drop(outcome.unwrap())));
-    quorum.pass(1);
+    quorum.advance(1);
     let partition = describe_quorum_request::PartitionData { partition_index: 0 };
     let topic = describe_quorum_request::TopicData {
         topic_name: "__cluster_metadata".to_owned(),
@@ -192,16 +195,16 @@ fn the_quorum_is_described_with_learners_disks_and_addresses() {
     };
     let response: DescribeQuorumResponse =
         quorum.fixture.call(2, &DescribeQuorumRequest { topics: vec![topic] });
-    let told = &response.topics[0].partitions[0];
+    let described = &response.topics[0].partitions[0];
     let ids = |replicas: &[ReplicaData]| {
         replicas
             .iter()
             .map(|replica| (replica.replica_id, replica.replica_directory_id.0))
             .collect::<Vec<_>>()
     };
-    assert_eq!(ids(&told.current_voters), [(1, 0), (2, 0), (3, 0)]);
-    assert_eq!(ids(&told.observers), [(4, 44)]);
-    assert!(0 < told.observers[0].last_caught_up_timestamp && 0 < told.observers[0].log_end_offset);
+    assert_eq!(ids(&described.current_voters), [(1, 0), (2, 0), (3, 0)]);
+    assert_eq!(ids(&described.observers), [(4, 44)]);
+    assert!(0 < described.observers[0].last_caught_up_timestamp && 0 < described.observers[0].log_end_offset);
     let last = response.nodes.last().unwrap();
     assert_eq!((last.node_id, &*last.listeners[0].host, last.listeners[0].port), (4, "elsewhere", 7));
 }

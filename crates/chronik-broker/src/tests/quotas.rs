@@ -19,7 +19,7 @@ use chronik_security::{CONNECTION_RATE, Mechanism, Principal, QuotaEntity, Quota
 use chronik_types::{ErrorCode, MonotonicMs, NodeId};
 use parking_lot::Mutex;
 
-use super::rights::{be, come, fetch, fetched, produce};
+use super::rights::{connect_as, connect_with, fetch, fetched, produce};
 use super::{Fixture, code};
 use crate::connection::{Access, ConnectionId, Connections};
 
@@ -55,8 +55,8 @@ fn alter(
     let entry = EntryData { entity: entity.iter().map(part).collect(), ops: vec![op] };
     let request = AlterClientQuotasRequest { entries: vec![entry], validate_only: false };
     let mut response: AlterClientQuotasResponse = fixture.call(1, &request);
-    let answer = response.entries.remove(0);
-    (code(answer.error_code), answer.error_message.unwrap_or_default())
+    let entry = response.entries.remove(0);
+    (code(entry.error_code), entry.error_message.unwrap_or_default())
 }
 
 #[test]
@@ -109,7 +109,7 @@ fn throttled(response: &ProduceResponse) -> i32 {
 fn a_client_over_its_quota_gets_a_throttle_time_and_is_muted() {
     let mut fixture = fixture();
     set(&fixture, &user(None), "producer_byte_rate", 10.0);
-    be(&mut fixture, "al");
+    connect_as(&mut fixture, "al");
     let first: ProduceResponse = fixture.call(9, &produce(1));
     assert_eq!(throttled(&first), 0, "a burst of ten seconds is allowed");
     let second: ProduceResponse = fixture.call(9, &produce(1));
@@ -120,13 +120,13 @@ fn a_client_over_its_quota_gets_a_throttle_time_and_is_muted() {
     assert_eq!(beat.throttle_time_ms, wait_ms, "other responses carry the throttle time too");
 
     // Connections of the same user share a budget. Another user has a separate one.
-    be(&mut fixture, "al");
+    connect_as(&mut fixture, "al");
     assert!(wait_ms < throttled(&fixture.call(9, &produce(1))));
-    be(&mut fixture, "bo");
+    connect_as(&mut fixture, "bo");
     assert_eq!(throttled(&fixture.call(9, &produce(1))), 0);
     set(&fixture, &user(Some("al")), "producer_byte_rate", 1e9);
-    be(&mut fixture, "al");
-    fixture.pass(100_000);
+    connect_as(&mut fixture, "al");
+    fixture.advance(100_000);
     assert_eq!(throttled(&fixture.call(9, &produce(1))), 0, "a user's own quota overrides the default");
 }
 
@@ -138,15 +138,15 @@ fn a_throttled_consumer_gets_an_empty_response_and_a_replica_is_not_throttled() 
         fixture.append("orders", 0, &[1], BatchOptions::default());
     }
     set(&fixture, &user(None), "consumer_byte_rate", 10.0);
-    be(&mut fixture, "al");
+    connect_as(&mut fixture, "al");
     let first: FetchResponse = fixture.call(12, &fetch(0, 0));
     assert_eq!((fetched(&first), first.throttle_time_ms), ((ErrorCode::None, true), 0));
     let second: FetchResponse = fixture.call(12, &fetch(first.session_id, 1));
     assert!(second.responses.is_empty() && 0 < second.throttle_time_ms, "{second:?}");
     assert_eq!(second.session_id, first.session_id, "the session is kept");
-    fixture.pass(u64::try_from(second.throttle_time_ms).unwrap());
+    fixture.advance(u64::try_from(second.throttle_time_ms).unwrap());
     assert_eq!(fetched(&fixture.call(12, &fetch(first.session_id, 2))), (ErrorCode::None, true));
-    come(&mut fixture, Access { node: Some(NodeId(2)), ..Access::default() });
+    connect_with(&mut fixture, Access { node: Some(NodeId(2)), ..Access::default() });
     for _ in 0..5 {
         let served: FetchResponse = fixture.call(12, &fetch(0, -1));
         assert_eq!((fetched(&served), served.throttle_time_ms), ((ErrorCode::None, true), 0));
@@ -157,7 +157,7 @@ fn a_throttled_consumer_gets_an_empty_response_and_a_replica_is_not_throttled() 
 fn the_mutation_quota_rejects_create_topics_only_in_versions_that_support_it() {
     let mut fixture = fixture();
     set(&fixture, &user(None), "controller_mutation_rate", 1.0);
-    be(&mut fixture, "al");
+    connect_as(&mut fixture, "al");
     let create = |fixture: &Fixture, version: i16, name: &str| {
         let topic = CreatableTopic {
             name: name.to_owned(),
@@ -187,13 +187,13 @@ fn grow(fixture: &Fixture, version: i16, count: i32, validate_only: bool) -> (Er
 fn added_partitions_count_against_the_mutation_quota() {
     let mut fixture = fixture();
     set(&fixture, &user(None), "controller_mutation_rate", 1.0);
-    be(&mut fixture, "al");
+    connect_as(&mut fixture, "al");
     let count = || fixture.image().topic("orders").unwrap().partitions().count();
     assert_eq!(grow(&fixture, 3, 100, true), (ErrorCode::None, 0), "validation is not charged");
     assert_eq!((grow(&fixture, 3, 21, false), count()), ((ErrorCode::None, 0), 21));
     assert_eq!((grow(&fixture, 3, 22, false), count()), ((ErrorCode::ThrottlingQuotaExceeded, 9_000), 21));
     assert_eq!((grow(&fixture, 2, 23, false), count()), ((ErrorCode::None, 11_000), 23));
-    fixture.pass(11_000);
+    fixture.advance(11_000);
     assert_eq!((grow(&fixture, 3, 24, false), count()), ((ErrorCode::None, 0), 24));
 }
 
@@ -204,7 +204,7 @@ fn deleted_partitions_count_against_the_mutation_quota() {
         fixture.create_topic(name, partition_count, &[]);
     }
     set(&fixture, &user(None), "controller_mutation_rate", 1.0);
-    be(&mut fixture, "al");
+    connect_as(&mut fixture, "al");
     let delete = |version: i16, name: &str| {
         let topic_names = vec![name.to_owned()];
         let request = DeleteTopicsRequest { topic_names, timeout_ms: 1_000, ..Default::default() };
@@ -222,7 +222,7 @@ fn deleted_partitions_count_against_the_mutation_quota() {
 #[test]
 fn the_eight_quota_levels_have_the_same_precedence_as_in_kafka() {
     let mut fixture = fixture();
-    be(&mut fixture, "al");
+    connect_as(&mut fixture, "al");
     let (al, any_user) = (("user", Some("al")), ("user", None));
     let (own_id, any_id) = (("client-id", Some("tests")), ("client-id", None));
     let key = "controller_mutation_rate";
@@ -244,7 +244,7 @@ fn the_eight_quota_levels_have_the_same_precedence_as_in_kafka() {
         let cost_s = 11 + level;
         assert_eq!(alter(&fixture, entity, key, Some(1.0 / f64::from(cost_s))).0, ErrorCode::None);
         assert_eq!(grow(&fixture, 2, 1 + level, false), (ErrorCode::None, 1_000 * level), "{entity:?}");
-        fixture.pass(20_000);
+        fixture.advance(20_000);
     }
 }
 
@@ -253,12 +253,12 @@ fn request_time_and_connection_rate_quotas_are_enforced() {
     let mut fixture = fixture();
     assert!(!fixture.broker.has_quotas());
     set(&fixture, &user(None), "request_percentage", 50.0);
-    be(&mut fixture, "al");
+    connect_as(&mut fixture, "al");
     let now = MonotonicMs(0);
     let next_wait_after = |seconds| {
         fixture.broker.spend_time(now, &fixture.connection, seconds);
-        let answer: HeartbeatResponse = fixture.call(4, &HeartbeatRequest::default());
-        (answer.throttle_time_ms, fixture.connection.muted_until())
+        let response: HeartbeatResponse = fixture.call(4, &HeartbeatRequest::default());
+        (response.throttle_time_ms, fixture.connection.muted_until())
     };
     assert_eq!(next_wait_after(0.0), (0, now));
     assert_eq!(next_wait_after(5.0), (0, now), "half of a thread, for ten seconds");
@@ -279,7 +279,7 @@ fn request_time_and_connection_rate_quotas_are_enforced() {
 fn an_unsupported_version_does_not_bypass_the_request_quota() {
     let mut fixture = fixture();
     set(&fixture, &user(None), "request_percentage", 1.0);
-    be(&mut fixture, "al");
+    connect_as(&mut fixture, "al");
     let _: ApiVersionsResponse = fixture.call(0, &ApiVersionsRequest::default());
     fixture.broker.spend_time(MonotonicMs(0), &fixture.connection, 60.0);
     // ApiVersions v999, with a correlation id and without a client id.
@@ -291,7 +291,7 @@ fn an_unsupported_version_does_not_bypass_the_request_quota() {
 fn requests_before_authentication_are_not_throttled() {
     let mut fixture = fixture();
     set(&fixture, &user(None), "request_percentage", 1.0);
-    come(&mut fixture, Access { mechanisms: Mechanism::ALL.into(), ..Access::default() });
+    connect_with(&mut fixture, Access { mechanisms: Mechanism::ALL.into(), ..Access::default() });
     let _: ApiVersionsResponse = fixture.call(0, &ApiVersionsRequest::default());
     fixture.broker.spend_time(MonotonicMs(0), &fixture.connection, 60.0);
     let _: ApiVersionsResponse = fixture.call(0, &ApiVersionsRequest::default());
@@ -303,15 +303,15 @@ fn requests_before_authentication_are_not_throttled() {
 fn an_empty_produce_request_is_charged_for_its_size() {
     let mut fixture = fixture();
     set(&fixture, &user(Some("al")), "producer_byte_rate", 1.0);
-    be(&mut fixture, "bo");
+    connect_as(&mut fixture, "bo");
     assert_eq!(*fixture.connection.principal(), Principal::user("bo"));
     let empty = ProduceRequest { acks: 1, ..Default::default() };
     for _ in 0..100 {
-        let answer: ProduceResponse = fixture.call(9, &empty);
-        assert_eq!(answer.throttle_time_ms, 0, "the quota belongs to another user");
+        let response: ProduceResponse = fixture.call(9, &empty);
+        assert_eq!(response.throttle_time_ms, 0, "the quota belongs to another user");
     }
     let bo = Arc::clone(&fixture.connection);
-    be(&mut fixture, "al");
+    connect_as(&mut fixture, "al");
     let waits = (0..100).map(|_| fixture.call::<_, ProduceResponse>(9, &empty).throttle_time_ms);
     assert!(waits.max() > Some(0));
     assert_eq!(bo.muted_until(), MonotonicMs(0));
@@ -333,7 +333,7 @@ impl Connections for Resumed {
 fn throttled_producer() -> Fixture {
     let mut fixture = fixture();
     set(&fixture, &user(None), "producer_byte_rate", 1.0);
-    be(&mut fixture, "al");
+    connect_as(&mut fixture, "al");
     assert!(60_000 < throttled(&fixture.call(9, &produce(1))));
     fixture
 }
@@ -355,7 +355,7 @@ fn raising_removing_or_overriding_a_quota_unmutes_the_connection_and_clears_the_
         let resumed = Arc::new(Resumed::default());
         fixture.broker.cluster.set_connections(Arc::clone(&resumed) as Arc<dyn Connections>);
         let producer = Arc::clone(&fixture.connection);
-        be(&mut fixture, "admin");
+        connect_as(&mut fixture, "admin");
         assert_eq!(alter(&fixture, entity, "producer_byte_rate", rate).0, ErrorCode::None);
         fixture.connection = producer;
         assert_eq!(muted_ms(&fixture), 0, "{entity:?} {rate:?}");
@@ -382,7 +382,7 @@ fn lowering_a_quota_or_changing_another_keeps_the_throttle_and_doubling_halves_t
 fn a_quota_that_is_removed_and_set_again_starts_without_debt() {
     let mut fixture = throttled_producer();
     let first_ms = muted_ms(&fixture);
-    be(&mut fixture, "al");
+    connect_as(&mut fixture, "al");
     alter(&fixture, &[("user", None)], "producer_byte_rate", None);
     set(&fixture, &user(None), "producer_byte_rate", 1.0);
     let _: ProduceResponse = fixture.call(9, &produce(1));
@@ -393,7 +393,7 @@ fn a_quota_that_is_removed_and_set_again_starts_without_debt() {
 fn raising_the_fetch_mutation_request_or_connection_quota_releases_the_client() {
     let mut fixture = fixture();
     fixture.append("orders", 0, &[1], BatchOptions::default());
-    be(&mut fixture, "al");
+    connect_as(&mut fixture, "al");
     let now = fixture.broker.cluster.clock.now().monotonic;
     let check = |key: &str, exceed: &dyn Fn()| {
         set(&fixture, &user(None), key, 1.0);

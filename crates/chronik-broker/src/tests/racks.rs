@@ -16,9 +16,11 @@ use chronik_protocol::records::BatchOptions;
 use chronik_replication::follower::EpochEnd;
 use chronik_types::{ErrorCode, LeaderEpoch, MonotonicMs, NodeId, Offset, TopicId};
 
-use super::followers::{answer, batch, only, restart_with_hole, stamped, take, update_isr, write};
-use super::leadership::{INDEX, TOPIC, apply, create_shared, fetched, lead};
-use super::{Fixture, Pending, code, response};
+use super::followers::{
+    apply_response, as_stored, batch, empty_response, only_partition, restart_with_hole, update_isr, write,
+};
+use super::leadership::{INDEX, TOPIC, apply, create_shared, elect_leader, replica_fetch};
+use super::{Fixture, Pending, code, take_response};
 use crate::config::{BrokerConfig, ClusterNode};
 use crate::partition::LeaderResponse;
 use crate::{ControllerLink, ForwardCallback};
@@ -55,7 +57,7 @@ fn leading(count: i64) -> Fixture {
         write(&fixture, batch("value")).unwrap();
     }
     for node in [2, 3] {
-        fetched(&fixture, node, count, 0);
+        replica_fetch(&fixture, node, count, 0);
     }
     assert_eq!(fixture.partition("shared", 0).high_watermark(), Offset(count));
     fixture
@@ -64,17 +66,17 @@ fn leading(count: i64) -> Fixture {
 /// A follower with three records and a high watermark of 2.
 fn following() -> Fixture {
     let fixture = fixture();
-    lead(&fixture, 2);
-    take(&fixture, records(0..2, 2));
-    take(&fixture, records(2..3, 2));
+    elect_leader(&fixture, 2);
+    apply_response(&fixture, records(0..2, 2));
+    apply_response(&fixture, records(2..3, 2));
     fixture
 }
 
 /// A response from the leader of epoch 1, with records at `offsets`.
 fn records(offsets: std::ops::Range<i64>, high_watermark: i64) -> LeaderResponse {
     let from = offsets.start;
-    let records = offsets.map(|offset| stamped(batch("value"), offset, 1)).collect::<Vec<Bytes>>();
-    LeaderResponse { records: records.concat().into(), ..answer(1, from, high_watermark) }
+    let records = offsets.map(|offset| as_stored(batch("value"), offset, 1)).collect::<Vec<Bytes>>();
+    LeaderResponse { records: records.concat().into(), ..empty_response(1, from, high_watermark) }
 }
 
 fn request(rack: &str, fetch_offset: i64, max_wait_ms: i32) -> FetchRequest {
@@ -102,42 +104,46 @@ fn request(rack: &str, fetch_offset: i64, max_wait_ms: i32) -> FetchRequest {
 }
 
 /// The error code, the preferred read replica, and the size of the records.
-type Told = (ErrorCode, i32, usize);
+type FetchResult = (ErrorCode, i32, usize);
 
-fn told(partition: &PartitionData) -> Told {
+fn fetch_result(partition: &PartitionData) -> FetchResult {
     let len_bytes = partition.records.as_ref().map_or(0, Bytes::len);
     (code(partition.error_code), partition.preferred_read_replica, len_bytes)
 }
 
-fn told_later(pending: &Pending) -> Told {
-    told(&only(response(pending, VERSION)))
+fn take_result(pending: &Pending) -> FetchResult {
+    fetch_result(&only_partition(take_response(pending, VERSION)))
 }
 
 /// The immediate result of a consumer fetch that is allowed to wait.
-fn ask(fixture: &Fixture, rack: &str, offset: i64) -> Told {
-    told_later(&fixture.send(VERSION, &request(rack, offset, 10_000)))
+fn fetch_now(fixture: &Fixture, rack: &str, offset: i64) -> FetchResult {
+    take_result(&fixture.send(VERSION, &request(rack, offset, 10_000)))
 }
 
 fn size(count: usize) -> usize {
     count * batch("value").len()
 }
 
-const fn go_to(node: i32) -> Told {
+const fn redirect_to(node: i32) -> FetchResult {
     (ErrorCode::None, node, 0)
 }
 
 /// A redirect to the leader, broker 2.
-const SENT_BACK: Told = (ErrorCode::NotLeaderOrFollower, 2, 0);
+const REDIRECT_TO_LEADER: FetchResult = (ErrorCode::NotLeaderOrFollower, 2, 0);
 
 #[test]
 fn a_leader_redirects_a_consumer_to_its_rack_and_returns_no_records() {
     let fixture = leading(2);
-    assert_eq!(ask(&fixture, "b", 0), go_to(3));
-    assert_eq!(ask(&fixture, "b", 2), go_to(3), "also at the log end, where the fetch would wait");
+    assert_eq!(fetch_now(&fixture, "b", 0), redirect_to(3));
+    assert_eq!(
+        fetch_now(&fixture, "b", 2),
+        redirect_to(3),
+        "also at the log end, where the fetch would wait"
+    );
     for rack in ["a", "c", ""] {
-        assert_eq!(ask(&fixture, rack, 0), (ErrorCode::None, -1, size(2)), "rack {rack:?}");
+        assert_eq!(fetch_now(&fixture, rack, 0), (ErrorCode::None, -1, size(2)), "rack {rack:?}");
     }
-    let partition = only(fixture.call(VERSION, &request("b", 0, 0)));
+    let partition = only_partition(fixture.call(VERSION, &request("b", 0, 0)));
     assert_eq!(
         (partition.high_watermark, partition.last_stable_offset, partition.log_start_offset),
         (2, 2, 0)
@@ -153,7 +159,7 @@ fn versions_without_a_rack_id_are_served_by_the_leader() {
             request.topics[0] =
                 FetchTopic { topic: String::new(), topic_id: TOPIC, ..request.topics[0].clone() };
         }
-        let partition = only(fixture.call(version, &request));
+        let partition = only_partition(fixture.call(version, &request));
         assert_eq!(partition.preferred_read_replica, expected, "version {version}");
         assert_eq!(partition.records.is_some_and(|records| !records.is_empty()), expected < 0);
     }
@@ -163,33 +169,37 @@ fn versions_without_a_rack_id_are_served_by_the_leader() {
 fn the_in_sync_replica_that_is_furthest_ahead_is_preferred() {
     let fixture = leading(2);
     write(&fixture, batch("value")).unwrap();
-    fetched(&fixture, 2, 3, 0);
-    assert_eq!(ask(&fixture, "b", 2), go_to(2));
-    assert_eq!(ask(&fixture, "b", 3), go_to(2), "broker 3 lacks the preceding record");
+    replica_fetch(&fixture, 2, 3, 0);
+    assert_eq!(fetch_now(&fixture, "b", 2), redirect_to(2));
+    assert_eq!(fetch_now(&fixture, "b", 3), redirect_to(2), "broker 3 lacks the preceding record");
     update_isr(&fixture, &[1, 3]);
-    assert_eq!(ask(&fixture, "b", 2), go_to(3), "KAFKA-14372");
+    assert_eq!(fetch_now(&fixture, "b", 2), redirect_to(3), "KAFKA-14372");
     update_isr(&fixture, &[1]);
-    assert_eq!(ask(&fixture, "b", 0).1, -1);
+    assert_eq!(fetch_now(&fixture, "b", 0).1, -1);
 }
 
 #[test]
 fn no_replica_is_preferred_if_it_lacks_the_offset_or_the_offset_is_out_of_range() {
     let fixture = leading(3);
     for node in [2, 3] {
-        fetched(&fixture, node, 3, 2);
+        replica_fetch(&fixture, node, 3, 2);
     }
-    assert_eq!(ask(&fixture, "b", 1), (ErrorCode::None, -1, size(2)), "only the leader still has the offset");
-    assert_eq!(ask(&fixture, "b", 2), go_to(3));
+    assert_eq!(
+        fetch_now(&fixture, "b", 1),
+        (ErrorCode::None, -1, size(2)),
+        "only the leader still has the offset"
+    );
+    assert_eq!(fetch_now(&fixture, "b", 2), redirect_to(3));
     for node in [2, 3] {
-        fetched(&fixture, node, 3, 0);
+        replica_fetch(&fixture, node, 3, 0);
     }
     fixture.partition("shared", 0).log().delete_records(Offset(1)).unwrap();
     assert_eq!(
-        ask(&fixture, "b", 0),
+        fetch_now(&fixture, "b", 0),
         (ErrorCode::OffsetOutOfRange, -1, 0),
         "only the followers still have the offset"
     );
-    assert_eq!(ask(&fixture, "b", 4), (ErrorCode::OffsetOutOfRange, -1, 0));
+    assert_eq!(fetch_now(&fixture, "b", 4), (ErrorCode::OffsetOutOfRange, -1, 0));
 }
 
 /// A controller link that can report a lost connection to broker 3.
@@ -210,51 +220,55 @@ fn a_disconnected_or_fenced_broker_is_not_preferred() {
     let fixture = leading(2);
     let link = Arc::new(Link(AtomicBool::new(true)));
     fixture.broker.cluster.set_controller_link(Arc::clone(&link) as Arc<dyn ControllerLink>);
-    assert_eq!(ask(&fixture, "b", 0), go_to(2), "broker 3 is disconnected but not fenced yet");
+    assert_eq!(fetch_now(&fixture, "b", 0), redirect_to(2), "broker 3 is disconnected but not fenced yet");
     link.0.store(false, Ordering::Relaxed);
-    assert_eq!(ask(&fixture, "b", 0), go_to(3));
+    assert_eq!(fetch_now(&fixture, "b", 0), redirect_to(3));
     apply(&fixture, vec![FenceBroker::new(NodeId(3), None).into()]);
-    assert_eq!(ask(&fixture, "b", 0), go_to(2));
+    assert_eq!(fetch_now(&fixture, "b", 0), redirect_to(2));
 }
 
 #[test]
 fn a_leader_without_a_quorum_lease_redirects_no_consumer() {
     let fixture = leading(2);
-    *fixture.metadata.contact_until.lock() = MonotonicMs(500);
-    fixture.pass(501);
+    *fixture.metadata.lease_until.lock() = MonotonicMs(500);
+    fixture.advance(501);
     assert_eq!(
-        ask(&fixture, "b", 0),
+        fetch_now(&fixture, "b", 0),
         (ErrorCode::None, -1, size(2)),
         "committed records are valid under any leader"
     );
-    assert_eq!(ask(&fixture, "b", 2), (ErrorCode::NotLeaderOrFollower, -1, 0));
+    assert_eq!(fetch_now(&fixture, "b", 2), (ErrorCode::NotLeaderOrFollower, -1, 0));
 }
 
 /// KIP-227: a partition that an incremental response omits counts as unchanged.
 #[test]
 fn a_session_repeats_the_preferred_replica_in_every_response() {
     let fixture = leading(2);
-    let ask = |session_id, session_epoch, topics| -> FetchResponse {
+    let fetch_now = |session_id, session_epoch, topics| -> FetchResponse {
         let request = FetchRequest { session_id, session_epoch, topics, ..request("b", 0, 0) };
         fixture.call(VERSION, &request)
     };
-    let first = ask(0, 0, request("b", 0, 0).topics);
-    assert_eq!(told(&only(first.clone())), go_to(3));
+    let first = fetch_now(0, 0, request("b", 0, 0).topics);
+    assert_eq!(fetch_result(&only_partition(first.clone())), redirect_to(3));
     for epoch in 1..3 {
-        assert_eq!(told(&only(ask(first.session_id, epoch, Vec::new()))), go_to(3));
+        assert_eq!(
+            fetch_result(&only_partition(fetch_now(first.session_id, epoch, Vec::new()))),
+            redirect_to(3)
+        );
     }
 }
 
 #[test]
 fn a_follower_serves_its_rack_up_to_its_high_watermark() {
     let fixture = following();
-    assert_eq!(ask(&fixture, "a", 0), (ErrorCode::None, -1, size(2)));
+    assert_eq!(fetch_now(&fixture, "a", 0), (ErrorCode::None, -1, size(2)));
     for rack in ["b", "c"] {
-        assert_eq!(ask(&fixture, rack, 0), SENT_BACK, "rack {rack}");
+        assert_eq!(fetch_now(&fixture, rack, 0), REDIRECT_TO_LEADER, "rack {rack}");
     }
-    assert_eq!(ask(&fixture, "", 0), (ErrorCode::NotLeaderOrFollower, -1, 0));
-    let partition = only(fixture.call(VERSION, &FetchRequest { isolation_level: 1, ..request("a", 1, 0) }));
-    assert_eq!(told(&partition), (ErrorCode::None, -1, size(1)));
+    assert_eq!(fetch_now(&fixture, "", 0), (ErrorCode::NotLeaderOrFollower, -1, 0));
+    let partition =
+        only_partition(fixture.call(VERSION, &FetchRequest { isolation_level: 1, ..request("a", 1, 0) }));
+    assert_eq!(fetch_result(&partition), (ErrorCode::None, -1, size(1)));
     assert_eq!((partition.high_watermark, partition.last_stable_offset), (2, 2));
     assert_eq!(partition.aborted_transactions, Some(Vec::new()), "an empty list, as from the leader");
 }
@@ -266,14 +280,14 @@ fn a_fetch_at_a_follower_waits_for_records_to_be_committed() {
         let min_bytes = i32::try_from(min_bytes).unwrap();
         fixture.send(VERSION, &FetchRequest { min_bytes, ..request("a", 2, 10_000) })
     });
-    take(&fixture, records(3..4, 2));
-    take(&fixture, records(4..5, 2));
+    apply_response(&fixture, records(3..4, 2));
+    apply_response(&fixture, records(4..5, 2));
     assert!(one.lock().is_none(), "the new records are not committed yet");
-    take(&fixture, answer(1, 5, 4));
-    assert_eq!(told_later(&one), (ErrorCode::None, -1, size(2)));
+    apply_response(&fixture, empty_response(1, 5, 4));
+    assert_eq!(take_result(&one), (ErrorCode::None, -1, size(2)));
     assert!(many.lock().is_none(), "`min_bytes` is not reached");
-    take(&fixture, answer(1, 5, 5));
-    assert_eq!(told_later(&many), (ErrorCode::None, -1, size(3)));
+    apply_response(&fixture, empty_response(1, 5, 5));
+    assert_eq!(take_result(&many), (ErrorCode::None, -1, size(3)));
 }
 
 /// Redpanda #31580: a consumer that gets an immediate error retries immediately, in a busy loop.
@@ -282,17 +296,17 @@ fn a_fetch_ahead_of_a_follower_waits_before_it_gets_offset_not_available() {
     let fixture = following();
     for offset in [3, 9] {
         let pending = fixture.send(VERSION, &request("a", offset, 500));
-        fixture.pass(499);
+        fixture.advance(499);
         assert!(pending.lock().is_none());
-        fixture.pass(1);
-        assert_eq!(told_later(&pending), (ErrorCode::OffsetNotAvailable, 2, 0), "offset {offset}");
+        fixture.advance(1);
+        assert_eq!(take_result(&pending), (ErrorCode::OffsetNotAvailable, 2, 0), "offset {offset}");
     }
     let pending = fixture.send(VERSION, &request("a", 3, 500));
-    take(&fixture, records(3..4, 4));
-    assert_eq!(told_later(&pending), (ErrorCode::None, -1, size(1)));
+    apply_response(&fixture, records(3..4, 4));
+    assert_eq!(take_result(&pending), (ErrorCode::None, -1, size(1)));
     // A fetch without a wait time gets the error immediately.
     assert_eq!(
-        told(&only(fixture.call(VERSION, &request("a", 9, 0)))),
+        fetch_result(&only_partition(fixture.call(VERSION, &request("a", 9, 0)))),
         (ErrorCode::OffsetNotAvailable, 2, 0)
     );
 }
@@ -318,8 +332,8 @@ fn records_in_another_partition_do_not_fail_a_fetch_ahead_of_the_follower() {
         request
     });
     fixture.append("other", 0, &[1], BatchOptions::default());
-    let answer: FetchResponse = response(&other, VERSION);
-    let [shared, other] = [0, 1].map(|at| told(&answer.responses[at].partitions[0]));
+    let response: FetchResponse = take_response(&other, VERSION);
+    let [shared, other] = [0, 1].map(|at| fetch_result(&response.responses[at].partitions[0]));
     assert_eq!((shared, other.0), ((ErrorCode::None, -1, 0), ErrorCode::None));
     assert!(other.2 > 0);
 }
@@ -328,13 +342,13 @@ fn records_in_another_partition_do_not_fail_a_fetch_ahead_of_the_follower() {
 fn only_the_leader_returns_offset_out_of_range() {
     let fixture = following();
     fixture.partition("shared", 0).log().delete_records(Offset(1)).unwrap();
-    assert_eq!(ask(&fixture, "a", 0), SENT_BACK);
+    assert_eq!(fetch_now(&fixture, "a", 0), REDIRECT_TO_LEADER);
 }
 
 #[test]
 fn a_follower_with_a_hole_serves_no_records() {
     let fixture = restart_with_hole(following(), 1);
-    assert_eq!(ask(&fixture, "a", 0), SENT_BACK, "although the follower is still in the ISR");
+    assert_eq!(fetch_now(&fixture, "a", 0), REDIRECT_TO_LEADER, "although the follower is still in the ISR");
 }
 
 #[test]
@@ -342,23 +356,27 @@ fn a_follower_that_leaves_the_isr_redirects_consumers_to_the_leader() {
     let fixture = following();
     let waiting = fixture.send(VERSION, &request("a", 2, 10_000));
     update_isr(&fixture, &[2, 3]);
-    assert_eq!(told_later(&waiting), SENT_BACK);
-    assert_eq!(ask(&fixture, "a", 0), SENT_BACK, "its high watermark may stay stale for a long time");
+    assert_eq!(take_result(&waiting), REDIRECT_TO_LEADER);
+    assert_eq!(
+        fetch_now(&fixture, "a", 0),
+        REDIRECT_TO_LEADER,
+        "its high watermark may stay stale for a long time"
+    );
     update_isr(&fixture, &[1, 2, 3]);
-    assert_eq!(ask(&fixture, "a", 0), (ErrorCode::None, -1, size(2)));
+    assert_eq!(fetch_now(&fixture, "a", 0), (ErrorCode::None, -1, size(2)));
 }
 
 /// ADR 13.
 #[test]
 fn a_follower_whose_quorum_lease_expires_redirects_consumers_to_the_leader() {
     let fixture = following();
-    *fixture.metadata.contact_until.lock() = MonotonicMs(500);
-    fixture.pass(500);
+    *fixture.metadata.lease_until.lock() = MonotonicMs(500);
+    fixture.advance(500);
     let waiting = fixture.send(VERSION, &request("a", 2, 10_000));
     assert!(waiting.lock().is_none());
-    fixture.pass(1);
-    assert_eq!(told_later(&waiting), SENT_BACK);
-    assert_eq!(ask(&fixture, "a", 0), SENT_BACK);
+    fixture.advance(1);
+    assert_eq!(take_result(&waiting), REDIRECT_TO_LEADER);
+    assert_eq!(fetch_now(&fixture, "a", 0), REDIRECT_TO_LEADER);
 }
 
 /// KIP-320: the leader epoch shows whether the consumer or the broker has stale metadata.
@@ -370,35 +388,35 @@ fn an_election_fences_fetches_at_a_follower_that_have_the_old_epoch() {
         request.topics[0].partitions[0].current_leader_epoch = epoch;
         fixture.send(VERSION, &request)
     };
-    assert_eq!(told_later(&under(2, 0)).0, ErrorCode::UnknownLeaderEpoch);
+    assert_eq!(take_result(&under(2, 0)).0, ErrorCode::UnknownLeaderEpoch);
     let waiting = under(1, 10_000);
     assert!(waiting.lock().is_none());
-    lead(&fixture, 3);
-    assert_eq!(told_later(&waiting).0, ErrorCode::FencedLeaderEpoch);
-    assert_eq!(told_later(&under(2, 0)), (ErrorCode::None, -1, 0), "the broker follows the new leader");
+    elect_leader(&fixture, 3);
+    assert_eq!(take_result(&waiting).0, ErrorCode::FencedLeaderEpoch);
+    assert_eq!(take_result(&under(2, 0)), (ErrorCode::None, -1, 0), "the broker follows the new leader");
 }
 
 /// After an unclean election, the log is truncated below the offsets that consumers have read.
 #[test]
 fn a_truncated_follower_serves_only_its_remaining_records_and_recounts_min_bytes() {
     let fixture = following();
-    lead(&fixture, 3);
+    elect_leader(&fixture, 3);
     let end = EpochEnd { leader_epoch: LeaderEpoch(1), end_offset: Offset(1) };
-    take(&fixture, LeaderResponse { diverging: Some(end), ..answer(2, 3, 0) });
-    assert_eq!(ask(&fixture, "a", 0), (ErrorCode::None, -1, size(1)));
+    apply_response(&fixture, LeaderResponse { diverging: Some(end), ..empty_response(2, 3, 0) });
+    assert_eq!(fetch_now(&fixture, "a", 0), (ErrorCode::None, -1, size(1)));
     let min_bytes = i32::try_from(size(1)).unwrap();
     let waiting = fixture.send(VERSION, &FetchRequest { min_bytes, ..request("a", 1, 10_000) });
-    let next = stamped(batch("value"), 1, 2);
-    take(&fixture, LeaderResponse { records: next, ..answer(2, 1, 1) });
+    let next = as_stored(batch("value"), 1, 2);
+    apply_response(&fixture, LeaderResponse { records: next, ..empty_response(2, 1, 1) });
     assert!(waiting.lock().is_none());
-    take(&fixture, answer(2, 2, 2));
-    assert_eq!(told_later(&waiting), (ErrorCode::None, -1, size(1)));
+    apply_response(&fixture, empty_response(2, 2, 2));
+    assert_eq!(take_result(&waiting), (ErrorCode::None, -1, size(1)));
 }
 
-fn send_reader_to_second(fixture: &Fixture) {
-    fixture.pass(1);
-    fetched(fixture, 2, 1, 0);
-    assert_eq!(ask(fixture, "b", 0), go_to(2), "broker 2 was the last to reach the log end");
+fn redirect_consumer_to_broker_2(fixture: &Fixture) {
+    fixture.advance(1);
+    replica_fetch(fixture, 2, 1, 0);
+    assert_eq!(fetch_now(fixture, "b", 0), redirect_to(2), "broker 2 was the last to reach the log end");
 }
 
 /// A fetch from broker 2 in its session.
@@ -413,23 +431,27 @@ fn follower_fetch(fixture: &Fixture, session_id: i32, session_epoch: i32, offset
 /// Otherwise its consumers would see each record only with the next one, or half a second later.
 #[test]
 fn a_follower_with_consumers_gets_high_watermark_changes_immediately() {
-    for has_readers in [false, true] {
+    for has_consumers in [false, true] {
         let fixture = leading(1);
-        if has_readers {
-            send_reader_to_second(&fixture);
+        if has_consumers {
+            redirect_consumer_to_broker_2(&fixture);
         }
-        let first: FetchResponse = response(&follower_fetch(&fixture, 0, 0, 0), 16);
+        let first: FetchResponse = take_response(&follower_fetch(&fixture, 0, 0, 0), 16);
         let waiting = follower_fetch(&fixture, first.session_id, 1, 1);
         assert!(waiting.lock().is_none(), "the follower is up to date");
         write(&fixture, batch("value")).unwrap();
-        assert_eq!(only(response(&waiting, 16)).high_watermark, 1, "the record is not committed yet");
-        fetched(&fixture, 3, 2, 0);
+        assert_eq!(
+            only_partition(take_response(&waiting, 16)).high_watermark,
+            1,
+            "the record is not committed yet"
+        );
+        replica_fetch(&fixture, 3, 2, 0);
         // This fetch commits the record.
         let waiting = follower_fetch(&fixture, first.session_id, 2, 2);
         assert_eq!(fixture.partition("shared", 0).high_watermark(), Offset(2));
-        assert_eq!(waiting.lock().is_some(), has_readers);
-        if has_readers {
-            assert_eq!(only(response(&waiting, 16)).high_watermark, 2);
+        assert_eq!(waiting.lock().is_some(), has_consumers);
+        if has_consumers {
+            assert_eq!(only_partition(take_response(&waiting, 16)).high_watermark, 2);
             assert!(
                 follower_fetch(&fixture, first.session_id, 3, 2).lock().is_none(),
                 "each change is sent once"
@@ -441,11 +463,11 @@ fn a_follower_with_consumers_gets_high_watermark_changes_immediately() {
 #[test]
 fn a_parked_follower_fetch_completes_when_another_follower_advances_the_high_watermark() {
     let fixture = leading(1);
-    send_reader_to_second(&fixture);
-    let first: FetchResponse = response(&follower_fetch(&fixture, 0, 0, 0), 16);
+    redirect_consumer_to_broker_2(&fixture);
+    let first: FetchResponse = take_response(&follower_fetch(&fixture, 0, 0, 0), 16);
     write(&fixture, batch("value")).unwrap();
     let waiting = follower_fetch(&fixture, first.session_id, 1, 2);
     assert!(waiting.lock().is_none());
-    fetched(&fixture, 3, 2, 0);
-    assert_eq!(only(response(&waiting, 16)).high_watermark, 2);
+    replica_fetch(&fixture, 3, 2, 0);
+    assert_eq!(only_partition(take_response(&waiting, 16)).high_watermark, 2);
 }

@@ -26,12 +26,12 @@ use chronik_replication::follower::EpochEnd;
 use chronik_types::{ErrorCode, LeaderEpoch, NodeId, Offset, TopicPartition};
 use parking_lot::Mutex;
 
-use super::followers::{answer, follow_first, stamped, take, write};
+use super::followers::{apply_response, as_stored, empty_response, replicate_first_record, write};
 use super::leadership::{
-    INDEX, TOPIC, apply, batch, delete, fetched, lead, low_watermark, numbered, produce, three_brokers,
-    three_brokers_with,
+    INDEX, TOPIC, apply, batch, delete, elect_leader, idempotent_options, low_watermark, produce,
+    replica_fetch, three_brokers, three_brokers_with,
 };
-use super::{Fixture, LOG_DIR, code, response, without_deadlock};
+use super::{Fixture, LOG_DIR, code, take_response, without_deadlock};
 use crate::config::BrokerConfig;
 use crate::partition::{Confirmation, LeaderResponse};
 use crate::partitions::Partitions;
@@ -57,10 +57,10 @@ fn request(partitions: &[(&str, i32, Option<&[i32]>)]) -> AlterPartitionReassign
 
 /// The error of each partition.
 fn alter(fixture: &Fixture, partitions: &[(&str, i32, Option<&[i32]>)]) -> Vec<ErrorCode> {
-    let answer: AlterPartitionReassignmentsResponse = fixture.call(1, &request(partitions));
-    assert_eq!((answer.error_code, &answer.error_message), (0, &None));
-    let answers = answer.responses.iter().flat_map(|topic| &topic.partitions);
-    answers
+    let response: AlterPartitionReassignmentsResponse = fixture.call(1, &request(partitions));
+    assert_eq!((response.error_code, &response.error_message), (0, &None));
+    let results = response.responses.iter().flat_map(|topic| &topic.partitions);
+    results
         .map(|partition| {
             assert_eq!(partition.error_code == 0, partition.error_message.is_none(), "{partition:?}");
             code(partition.error_code)
@@ -73,22 +73,22 @@ fn reassign(fixture: &Fixture, target: &[i32]) {
 }
 
 /// The replicas, adding replicas and removing replicas of each reassignment in progress.
-fn moving(fixture: &Fixture) -> Vec<(Vec<i32>, Vec<i32>, Vec<i32>)> {
-    let answer: ListPartitionReassignmentsResponse =
+fn reassignments(fixture: &Fixture) -> Vec<(Vec<i32>, Vec<i32>, Vec<i32>)> {
+    let response: ListPartitionReassignmentsResponse =
         fixture.call(0, &ListPartitionReassignmentsRequest::default());
-    let partitions = answer.topics.into_iter().flat_map(|topic| topic.partitions);
+    let partitions = response.topics.into_iter().flat_map(|topic| topic.partitions);
     partitions.map(|found| (found.replicas, found.adding_replicas, found.removing_replicas)).collect()
 }
 
 /// The leader, leader epoch and replicas of `shared-0`.
-fn held(fixture: &Fixture) -> (Option<i32>, i32, Vec<i32>) {
+fn leader_and_replicas(fixture: &Fixture) -> (Option<i32>, i32, Vec<i32>) {
     let image = fixture.image();
     let state = image.topic_by_id(TOPIC).unwrap().partition(INDEX).unwrap();
     let replicas = state.replicas.iter().map(|node| node.get()).collect();
     (state.leader.map(NodeId::get), state.leader_epoch.get(), replicas)
 }
 
-fn run(fixture: &Fixture) {
+fn run_controller(fixture: &Fixture) {
     fixture.broker.controller.run(fixture.broker.cluster.clock.now());
 }
 
@@ -104,7 +104,7 @@ fn the_list_includes_a_reassignment_that_another_node_has_just_acknowledged() {
     let _altered = fixture.send(1, &request(&[("shared", 0, Some(&[4, 1, 2]))]));
     let listed = fixture.send(0, &ListPartitionReassignmentsRequest::default());
     assert_eq!(fixture.metadata.release_barriers(), 2);
-    assert_eq!(response::<ListPartitionReassignmentsResponse>(&listed, 0).topics.len(), 1);
+    assert_eq!(take_response::<ListPartitionReassignmentsResponse>(&listed, 0).topics.len(), 1);
 }
 
 #[test]
@@ -113,8 +113,8 @@ fn without_a_quorum_the_list_comes_from_the_local_image() {
     reassign(&fixture, &[4, 1, 2]);
     fixture.metadata.hold_barriers();
     let listed = fixture.send(0, &ListPartitionReassignmentsRequest::default());
-    fixture.pass(400);
-    assert_eq!(response::<ListPartitionReassignmentsResponse>(&listed, 0).topics.len(), 1);
+    fixture.advance(400);
+    assert_eq!(take_response::<ListPartitionReassignmentsResponse>(&listed, 0).topics.len(), 1);
 }
 
 #[test]
@@ -122,27 +122,30 @@ fn a_reassignment_does_not_delay_or_fail_producers() {
     let fixture = four_brokers();
     let waiting = produce(&fixture, 9);
     reassign(&fixture, &[4, 1, 2]);
-    assert_eq!(moving(&fixture), [(vec![4, 1, 2, 3], vec![4], vec![3])]);
+    assert_eq!(reassignments(&fixture), [(vec![4, 1, 2, 3], vec![4], vec![3])]);
     let named = ListPartitionReassignmentsTopics { name: "shared".to_owned(), partition_indexes: vec![0, 9] };
     let other = ListPartitionReassignmentsTopics { name: "other".to_owned(), partition_indexes: vec![0] };
     for (topics, count) in [(vec![named, other.clone()], 1), (vec![other], 0), (vec![], 0)] {
         let request = ListPartitionReassignmentsRequest { topics: Some(topics), ..Default::default() };
-        let answer: ListPartitionReassignmentsResponse = fixture.call(0, &request);
-        assert_eq!((answer.error_message, answer.topics.len()), (None, count));
+        let response: ListPartitionReassignmentsResponse = fixture.call(0, &request);
+        assert_eq!((response.error_message, response.topics.len()), (None, count));
     }
-    run(&fixture);
-    assert_eq!(moving(&fixture).len(), 1, "broker 4 has nothing yet");
+    run_controller(&fixture);
+    assert_eq!(reassignments(&fixture).len(), 1, "broker 4 has nothing yet");
     for node in [2, 3] {
-        fetched(&fixture, node, 1, 0);
+        replica_fetch(&fixture, node, 1, 0);
     }
-    let answer: ProduceResponse = response(&waiting, 9);
+    let response: ProduceResponse = take_response(&waiting, 9);
     assert_eq!(
-        answer.responses[0].partition_responses[0].error_code, 0,
+        response.responses[0].partition_responses[0].error_code, 0,
         "the added replica does not delay the producer"
     );
-    fetched(&fixture, 4, 1, 0);
-    run(&fixture);
-    assert_eq!((held(&fixture), moving(&fixture)), ((Some(1), 0, vec![4, 1, 2]), vec![]));
+    replica_fetch(&fixture, 4, 1, 0);
+    run_controller(&fixture);
+    assert_eq!(
+        (leader_and_replicas(&fixture), reassignments(&fixture)),
+        ((Some(1), 0, vec![4, 1, 2]), vec![])
+    );
     let partition = fixture.partition("shared", 0);
     assert!(partition.has_follower(NodeId(4)) && !partition.has_follower(NodeId(3)));
     assert!(has_log(&fixture));
@@ -154,31 +157,35 @@ fn a_removed_leader_hands_over_all_records_and_deletes_its_log() {
     let fixture = four_brokers();
     let partition = fixture.partition("shared", 0);
     let write = || {
-        let answer = Arc::new(Mutex::new(None));
-        let slot = Arc::clone(&answer);
+        let response = Arc::new(Mutex::new(None));
+        let slot = Arc::clone(&response);
         let done = Box::new(move |_, appended: Result<_, _>| *slot.lock() = Some(appended.is_ok()));
         let records = BytesMut::from(&batch(BatchOptions::default())[..]);
         let now = fixture.broker.cluster.clock.now();
         partition.append_with(now, records, AppendOrigin::Client, Confirmation::Appended, done);
-        answer
+        response
     };
     assert_eq!(*write().lock(), Some(true));
     reassign(&fixture, &[2, 3]);
-    run(&fixture);
+    run_controller(&fixture);
     let late = write();
-    fixture.pass(1);
-    assert_eq!((held(&fixture).0, *late.lock()), (Some(1), None), "the first record is not replicated yet");
+    fixture.advance(1);
+    assert_eq!(
+        (leader_and_replicas(&fixture).0, *late.lock()),
+        (Some(1), None),
+        "the first record is not replicated yet"
+    );
     for node in [2, 3] {
-        fetched(&fixture, node, 1, 0);
+        replica_fetch(&fixture, node, 1, 0);
     }
-    fixture.pass(1);
-    assert_eq!((held(&fixture), moving(&fixture)), ((Some(2), 1, vec![2, 3]), vec![]));
+    fixture.advance(1);
+    assert_eq!((leader_and_replicas(&fixture), reassignments(&fixture)), ((Some(2), 1, vec![2, 3]), vec![]));
     assert_eq!(*late.lock(), Some(false), "the late record must go to the next leader");
     assert!(!has_log(&fixture));
     assert_eq!(partition.check_leader(), Err(ErrorCode::NotLeaderOrFollower));
-    let answer: ProduceResponse = response(&produce(&fixture, 9), 9);
-    let told = answer.responses[0].partition_responses[0].error_code;
-    assert_eq!(code(told), ErrorCode::NotLeaderOrFollower, "the client must refresh its metadata");
+    let response: ProduceResponse = take_response(&produce(&fixture, 9), 9);
+    let error = response.responses[0].partition_responses[0].error_code;
+    assert_eq!(code(error), ErrorCode::NotLeaderOrFollower, "the client must refresh its metadata");
 }
 
 /// A stalled in-sync replica must not delay producers for long.
@@ -187,24 +194,24 @@ fn a_removed_leader_with_stalled_followers_resumes_appends_and_retries_later() {
     let fixture = four_brokers();
     let written = produce(&fixture, 9);
     reassign(&fixture, &[2, 3]);
-    run(&fixture);
+    run_controller(&fixture);
     let late = produce(&fixture, 9);
-    fixture.pass(50);
-    assert_eq!(held(&fixture).0, Some(1));
+    fixture.advance(50);
+    assert_eq!(leader_and_replicas(&fixture).0, Some(1));
     assert_eq!(
         fixture.partition("shared", 0).log().log_end_offset().get(),
         2,
         "the second record is appended"
     );
     for node in [2, 3] {
-        fetched(&fixture, node, 2, 0);
+        replica_fetch(&fixture, node, 2, 0);
     }
     assert!(written.lock().is_some() && late.lock().is_some());
-    run(&fixture);
-    assert_eq!(held(&fixture).0, Some(1), "the handover is not retried immediately");
-    fixture.pass(1_000);
-    run(&fixture);
-    assert_eq!(held(&fixture), (Some(2), 1, vec![2, 3]));
+    run_controller(&fixture);
+    assert_eq!(leader_and_replicas(&fixture).0, Some(1), "the handover is not retried immediately");
+    fixture.advance(1_000);
+    run_controller(&fixture);
+    assert_eq!(leader_and_replicas(&fixture), (Some(2), 1, vec![2, 3]));
 }
 
 #[test]
@@ -213,43 +220,46 @@ fn a_leader_that_shuts_down_during_a_handover_completes_its_pending_produce_requ
         let fixture = four_brokers();
         let written = produce(&fixture, 9);
         reassign(&fixture, &[2, 3]);
-        run(&fixture);
+        run_controller(&fixture);
         let late = produce(&fixture, 9);
         fixture.broker.stop_waiting(fixture.broker.cluster.clock.now());
         assert!(written.lock().is_some() && late.lock().is_some());
-        assert_eq!((held(&fixture).0, fixture.timer_count()), (Some(1), 0));
+        assert_eq!((leader_and_replicas(&fixture).0, fixture.timer_count()), (Some(1), 0));
     });
 }
 
 #[test]
 fn each_partition_gets_its_own_error_and_valid_ones_are_reassigned() {
     let fixture = four_brokers();
-    let wanted: [(&str, i32, Option<&[i32]>); 5] = [
+    let partitions: [(&str, i32, Option<&[i32]>); 5] = [
         ("shared", 0, Some(&[4, 2, 3])),
         ("shared", 0, Some(&[4])),
         ("shared", 1, Some(&[4])),
         ("other", 0, None),
         ("__meta", 0, None),
     ];
-    let [moved, twice, no_partition, no_topic, missing] = alter(&fixture, &wanted)[..] else { panic!() };
+    let [moved, twice, no_partition, no_topic, missing] = alter(&fixture, &partitions)[..] else { panic!() };
     assert_eq!((moved, twice), (ErrorCode::None, ErrorCode::InvalidRequest));
     assert_eq!([no_partition, no_topic, missing], [ErrorCode::UnknownTopicOrPartition; 3]);
-    assert_eq!(moving(&fixture).len(), 1);
+    assert_eq!(reassignments(&fixture).len(), 1);
     assert_eq!(alter(&fixture, &[("shared", 0, None)]), [ErrorCode::None]);
-    assert_eq!(held(&fixture), (Some(1), 0, vec![1, 2, 3]));
+    assert_eq!(leader_and_replicas(&fixture), (Some(1), 0, vec![1, 2, 3]));
     assert_eq!(alter(&fixture, &[("shared", 0, None)]), [ErrorCode::NoReassignmentInProgress]);
-    let answer: AlterPartitionReassignmentsResponse = fixture.call(0, &request(&[]));
-    assert_eq!((answer.error_code, answer.responses.len()), (0, 0));
+    let response: AlterPartitionReassignmentsResponse = fixture.call(0, &request(&[]));
+    assert_eq!((response.error_code, response.responses.len()), (0, 0));
     let strict = AlterPartitionReassignmentsRequest {
         allow_replication_factor_change: false,
         ..request(&[("shared", 0, Some(&[1]))])
     };
-    let answer: AlterPartitionReassignmentsResponse = fixture.call(1, &strict);
-    let told = code(answer.responses[0].partitions[0].error_code);
-    assert_eq!((told, answer.allow_replication_factor_change), (ErrorCode::InvalidReplicationFactor, false));
+    let response: AlterPartitionReassignmentsResponse = fixture.call(1, &strict);
+    let error = code(response.responses[0].partitions[0].error_code);
+    assert_eq!(
+        (error, response.allow_replication_factor_change),
+        (ErrorCode::InvalidReplicationFactor, false)
+    );
 }
 
-fn give_away(fixture: &Fixture) {
+fn remove_local_replica(fixture: &Fixture) {
     let others = [2, 3].map(NodeId);
     let epoch = fixture.image().topic_by_id(TOPIC).unwrap().partition(INDEX).unwrap().partition_epoch;
     let next = chronik_types::PartitionEpoch(epoch.get() + 1);
@@ -264,9 +274,9 @@ fn give_away(fixture: &Fixture) {
 #[test]
 fn a_replica_removed_in_replayed_entries_is_deleted_only_once_the_metadata_is_current() {
     let fixture = three_brokers();
-    lead(&fixture, 2);
+    elect_leader(&fixture, 2);
     drop(fixture.partition("shared", 0));
-    give_away(&fixture);
+    remove_local_replica(&fixture);
     assert!(has_log(&fixture), "a later entry may add the replica back");
     fixture.broker.partitions.clean_up_stray_logs();
     assert!(!has_log(&fixture));
@@ -277,9 +287,9 @@ fn a_replica_removed_in_replayed_entries_is_deleted_only_once_the_metadata_is_cu
 #[test]
 fn a_log_that_the_metadata_never_assigned_to_this_broker_becomes_stray() {
     let fixture = three_brokers();
-    lead(&fixture, 2);
+    elect_leader(&fixture, 2);
     drop(fixture.partition("shared", 0));
-    give_away(&fixture);
+    remove_local_replica(&fixture);
     let logs = Arc::clone(&fixture.broker.partitions.logs);
     Partitions::new(Arc::clone(&fixture.broker.cluster), logs).clean_up_stray_logs();
     assert!(!has_log(&fixture) && has_stray(&fixture));
@@ -290,9 +300,9 @@ fn a_log_that_the_metadata_never_assigned_to_this_broker_becomes_stray() {
 #[test]
 fn a_log_removed_during_a_forced_recovery_becomes_stray() {
     let fixture = three_brokers_with(BrokerConfig { recovers_quorum: true, ..BrokerConfig::default() });
-    lead(&fixture, 2);
+    elect_leader(&fixture, 2);
     drop(fixture.partition("shared", 0));
-    give_away(&fixture);
+    remove_local_replica(&fixture);
     fixture.broker.partitions.clean_up_stray_logs();
     assert!(!has_log(&fixture) && has_stray(&fixture));
 }
@@ -304,33 +314,39 @@ fn has_stray(fixture: &Fixture) -> bool {
 #[test]
 fn alter_replica_log_dirs_accepts_only_the_current_directory() {
     let fixture = four_brokers();
-    let ask = |path: &str, topic: &str| {
+    let move_to = |path: &str, topic: &str| {
         let topic = AlterReplicaLogDirTopic { name: topic.to_owned(), partitions: vec![0] };
         let dir = AlterReplicaLogDir { path: path.to_owned(), topics: vec![topic] };
-        let answer: AlterReplicaLogDirsResponse =
+        let response: AlterReplicaLogDirsResponse =
             fixture.call(2, &AlterReplicaLogDirsRequest { dirs: vec![dir] });
-        code(answer.results[0].partitions[0].error_code)
+        code(response.results[0].partitions[0].error_code)
     };
-    assert_eq!(ask(LOG_DIR, "shared"), ErrorCode::None, "the replica has no files yet");
+    assert_eq!(move_to(LOG_DIR, "shared"), ErrorCode::None, "the replica has no files yet");
     drop(fixture.partition("shared", 0));
-    assert_eq!(ask(LOG_DIR, "shared"), ErrorCode::None);
-    assert_eq!(ask("/elsewhere", "shared"), ErrorCode::LogDirNotFound);
-    assert_eq!(ask(LOG_DIR, "other"), ErrorCode::ReplicaNotAvailable);
+    assert_eq!(move_to(LOG_DIR, "shared"), ErrorCode::None);
+    assert_eq!(move_to("/elsewhere", "shared"), ErrorCode::LogDirNotFound);
+    assert_eq!(move_to(LOG_DIR, "other"), ErrorCode::ReplicaNotAvailable);
 }
 
 #[test]
 fn a_replica_removed_and_added_back_in_replayed_entries_is_kept_and_truncated_where_it_diverges() {
     let fixture = three_brokers();
-    lead(&fixture, 2);
-    follow_first(&fixture, "kept");
-    let records = stamped(batch(BatchOptions::default()).into(), 1, 1);
-    assert_eq!(take(&fixture, LeaderResponse { records, ..answer(1, 1, 1) }), (2, 1));
-    give_away(&fixture);
+    elect_leader(&fixture, 2);
+    replicate_first_record(&fixture, "kept");
+    let records = as_stored(batch(BatchOptions::default()).into(), 1, 1);
+    assert_eq!(apply_response(&fixture, LeaderResponse { records, ..empty_response(1, 1, 1) }), (2, 1));
+    remove_local_replica(&fixture);
     reassign(&fixture, &[2, 3, 1]);
     fixture.broker.partitions.clean_up_stray_logs();
     assert_eq!(fixture.partition("shared", 0).log().log_end_offset(), Offset(2));
     let diverging = Some(EpochEnd { leader_epoch: LeaderEpoch(1), end_offset: Offset(1) });
-    assert_eq!(take(&fixture, LeaderResponse { diverging, ..answer(held(&fixture).1, 2, 1) }), (1, 1));
+    assert_eq!(
+        apply_response(
+            &fixture,
+            LeaderResponse { diverging, ..empty_response(leader_and_replicas(&fixture).1, 2, 1) }
+        ),
+        (1, 1)
+    );
 }
 
 #[test]
@@ -339,11 +355,11 @@ fn delete_records_does_not_wait_for_a_lagging_added_replica() {
     let _written = produce(&fixture, 9);
     reassign(&fixture, &[1, 2, 4]);
     for (node, offset) in [(2, 1), (3, 1), (4, 0)] {
-        fetched(&fixture, node, offset, 0);
+        replica_fetch(&fixture, node, offset, 0);
     }
     let deleted = delete(&fixture, 1);
     for node in [2, 3] {
-        fetched(&fixture, node, 1, 1);
+        replica_fetch(&fixture, node, 1, 1);
     }
     assert_eq!(low_watermark(&deleted), (1, ErrorCode::None));
 }
@@ -354,11 +370,11 @@ fn a_fetch_from_before_a_replica_was_removed_is_ignored_after_it_is_added_back()
     let fixture = four_brokers();
     let partition = fixture.partition("shared", 0);
     let _written = produce(&fixture, 9);
-    fetched(&fixture, 2, 1, 0);
+    replica_fetch(&fixture, 2, 1, 0);
     let old_epoch = partition.leader_epoch();
     reassign(&fixture, &[1, 2]);
     reassign(&fixture, &[1, 2, 3]);
-    fetched(&fixture, 2, 1, 0);
+    replica_fetch(&fixture, 2, 1, 0);
     let late = FollowerFetch {
         node: NodeId(3),
         broker_epoch: fixture.image().broker(NodeId(3)).map(|broker| broker.epoch),
@@ -366,11 +382,11 @@ fn a_fetch_from_before_a_replica_was_removed_is_ignored_after_it_is_added_back()
         log_start_offset: Offset::ZERO,
     };
     partition.replica_fetched(fixture.broker.cluster.clock.now(), old_epoch, late);
-    run(&fixture);
-    assert_eq!(moving(&fixture), [(vec![1, 2, 3], vec![3], vec![])]);
-    fetched(&fixture, 3, 1, 0);
-    run(&fixture);
-    assert_eq!(moving(&fixture), []);
+    run_controller(&fixture);
+    assert_eq!(reassignments(&fixture), [(vec![1, 2, 3], vec![3], vec![])]);
+    replica_fetch(&fixture, 3, 1, 0);
+    run_controller(&fixture);
+    assert_eq!(reassignments(&fixture), []);
 }
 
 /// `min.insync.replicas` is 2.
@@ -382,28 +398,31 @@ fn no_produce_fails_while_a_partition_grows_from_one_replica_to_three() {
     for (end, followers) in [(1, &[][..]), (2, &[2]), (3, &[2]), (4, &[2, 4]), (5, &[2, 4])] {
         let written = produce(&fixture, 9);
         for node in followers {
-            fetched(&fixture, *node, end, 0);
+            replica_fetch(&fixture, *node, end, 0);
         }
-        run(&fixture);
-        let answer: ProduceResponse = response(&written, 9);
-        assert_eq!(answer.responses[0].partition_responses[0].error_code, 0, "with {followers:?}");
+        run_controller(&fixture);
+        let response: ProduceResponse = take_response(&written, 9);
+        assert_eq!(response.responses[0].partition_responses[0].error_code, 0, "with {followers:?}");
     }
-    assert_eq!((held(&fixture).2, moving(&fixture)), (vec![1, 2, 4], vec![]));
+    assert_eq!((leader_and_replicas(&fixture).2, reassignments(&fixture)), (vec![1, 2, 4], vec![]));
 }
 
 /// A new leader makes an unknown producer wait for its earlier batches (ADR 14).
 #[test]
 fn a_producer_idle_during_a_reassignment_continues_immediately_at_the_new_leader() {
     let fixture = four_brokers();
-    lead(&fixture, 2);
-    give_away(&fixture);
+    elect_leader(&fixture, 2);
+    remove_local_replica(&fixture);
     reassign(&fixture, &[1]);
-    let records = stamped(batch(numbered(7)).into(), 0, 1);
-    take(&fixture, LeaderResponse { records, ..answer(held(&fixture).1, 0, 1) });
+    let records = as_stored(batch(idempotent_options(7)).into(), 0, 1);
+    apply_response(
+        &fixture,
+        LeaderResponse { records, ..empty_response(leader_and_replicas(&fixture).1, 0, 1) },
+    );
     apply(&fixture, vec![UpdateIsr::new(TOPIC, INDEX, &[1, 2, 3].map(NodeId), None).into()]);
-    lead(&fixture, 1);
-    run(&fixture);
-    assert_eq!(held(&fixture).2, [1]);
-    assert!(write(&fixture, batch(numbered(7)).into()).unwrap().is_duplicate);
-    assert_eq!(write(&fixture, batch(numbered(8)).into()).unwrap().first_offset, Offset(1));
+    elect_leader(&fixture, 1);
+    run_controller(&fixture);
+    assert_eq!(leader_and_replicas(&fixture).2, [1]);
+    assert!(write(&fixture, batch(idempotent_options(7)).into()).unwrap().is_duplicate);
+    assert_eq!(write(&fixture, batch(idempotent_options(8)).into()).unwrap().first_offset, Offset(1));
 }

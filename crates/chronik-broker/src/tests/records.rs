@@ -16,9 +16,9 @@ fn delete(fixture: &Fixture, version: i16, topic: &str, index: i32, offset: i64)
         timeout_ms: 1_000,
     };
     let response: DeleteRecordsResponse = fixture.call(version, &request);
-    let [answered] = &response.topics[..] else { panic!("{response:?}") };
-    assert_eq!(answered.name, topic);
-    let [result] = &answered.partitions[..] else { panic!("{response:?}") };
+    let [topic_result] = &response.topics[..] else { panic!("{response:?}") };
+    assert_eq!(topic_result.name, topic);
+    let [result] = &topic_result.partitions[..] else { panic!("{response:?}") };
     assert_eq!(result.partition_index, index);
     (code(result.error_code), result.low_watermark)
 }

@@ -10,8 +10,8 @@ use chronik_metadata::{
 use chronik_types::{BrokerEpoch, NodeId, PartitionIndex, TopicId};
 
 use super::disk::TestDisk;
-use super::leadership::{INDEX, TOPIC, apply, lead, three_brokers};
-use super::{LOG_DIR, NODE, Remains};
+use super::leadership::{INDEX, TOPIC, apply, elect_leader, three_brokers};
+use super::{LOG_DIR, NODE, StoppedNode};
 use crate::PreviousRegistration;
 use crate::node::Task;
 
@@ -19,32 +19,32 @@ use crate::node::Task;
 /// would detect a loss.
 #[test]
 fn kip_966_a_broker_with_a_full_disk_registers_only_after_it_has_recovered_its_logs() {
-    for is_damaged in [false, true] {
+    for has_lost_records in [false, true] {
         let fixture = three_brokers();
-        lead(&fixture, 2);
-        super::followers::follow_first(&fixture, "a");
+        elect_leader(&fixture, 2);
+        super::followers::replicate_first_record(&fixture, "a");
         fixture.partition("shared", 0).log().sync().unwrap();
-        fixture.pass(60_000);
+        fixture.advance(60_000);
         fixture.run(Task::Maintenance);
         let epoch = fixture.broker.cluster.registered_epoch().unwrap();
-        let remains = fixture.crash(Crash::Process);
-        let disk = remains.disk.clone();
+        let stopped = fixture.crash(Crash::Process);
+        let disk = stopped.disk.clone();
         let dir = Path::new(LOG_DIR).join("shared-0");
         disk.remove_file(&dir.join("partition.metadata")).unwrap();
-        if is_damaged {
+        if has_lost_records {
             disk.remove_file(&dir.join("00000000000000000000.log")).unwrap();
         }
         disk.set_capacity_bytes(Some(disk.used_bytes()));
-        let previous_life = PreviousRegistration { epoch, incarnations: Vec::new() };
-        let fixture = remains.begin(Some(previous_life));
+        let previous_registration = PreviousRegistration { epoch, incarnations: Vec::new() };
+        let fixture = stopped.start_unregistered(Some(previous_registration));
         let broker = &fixture.broker;
         assert!(broker.controller.waits_for_disk_space() && !broker.controller.may_register());
         disk.set_capacity_bytes(None);
         fixture.run(Task::Maintenance);
         assert!(!broker.controller.waits_for_disk_space() && broker.controller.may_register());
-        let image = fixture.registered().image();
+        let image = fixture.register().image();
         let state = image.topic_by_id(TOPIC).and_then(|topic| topic.partition(PartitionIndex(0))).unwrap();
-        assert_eq!(state.isr.contains(&NODE), !is_damaged, "{:?}", state.isr);
+        assert_eq!(state.isr.contains(&NODE), !has_lost_records, "{:?}", state.isr);
         assert!(state.isr.contains(&NodeId(2)));
     }
 }
@@ -56,17 +56,17 @@ fn a_broker_retries_its_registration_until_it_succeeds() {
     let fixture = three_brokers();
     let endpoints = fixture.image().broker(NODE).unwrap().endpoints.clone();
     apply(&fixture, vec![RegisterBroker::new(NODE, 99, endpoints).into()]);
-    let minded =
+    let check_registration =
         || fixture.broker.controller.check_registration(fixture.broker.cluster.clock.now(), &fixture.image());
     fixture.metadata.hold();
-    assert!(minded().is_some(), "the broker schedules another check");
-    assert!(minded().is_some(), "also while a proposal is in flight");
-    assert_eq!(fixture.metadata.refuse(), 1);
+    assert!(check_registration().is_some(), "the broker schedules another check");
+    assert!(check_registration().is_some(), "also while a proposal is in flight");
+    assert_eq!(fixture.metadata.reject_held(), 1);
     fixture.metadata.hold();
-    assert!(minded().is_some());
+    assert!(check_registration().is_some());
     assert_eq!(fixture.metadata.release(), 1);
     assert!(fixture.broker.cluster.registered_epoch().is_some());
-    assert_eq!(minded(), None);
+    assert_eq!(check_registration(), None);
 }
 
 /// Broker 1 was the last ISR member of `shared`, and the others have nearly all records. It restarts with an empty
@@ -85,15 +85,15 @@ fn kip_966_a_broker_with_an_empty_disk_reports_data_loss_even_if_it_led_groups()
             UpdateIsr::new(TOPIC, INDEX, &[NODE], None).into(),
         ],
     );
-    let remains = Remains { disk: TestDisk::default(), ..fixture.remains() };
+    let stopped = StoppedNode { disk: TestDisk::default(), ..fixture.into_stopped() };
     // The previous registration is unknown. This value only gives the process a new incarnation.
     let unknown = PreviousRegistration { epoch: BrokerEpoch(-1), incarnations: Vec::new() };
-    let fixture = remains.begin(Some(unknown));
+    let fixture = stopped.start_unregistered(Some(unknown));
     let image = fixture.image();
     fixture.broker.metadata_changed(&image, &Delta::between(&MetadataImage::default(), &image));
     fixture.run(Task::Apply);
     fixture.run(Task::Timers);
-    let image = fixture.registered().image();
+    let image = fixture.register().image();
     let state = image.topic_by_id(TOPIC).and_then(|topic| topic.partition(INDEX)).unwrap();
     assert_eq!(*state.isr, [], "broker 1 would lead, and the others would truncate their records");
 }

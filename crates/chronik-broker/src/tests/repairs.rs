@@ -12,10 +12,10 @@ use chronik_protocol::messages::{FetchRequest, FetchResponse};
 use chronik_types::{ErrorCode, NodeId, Offset};
 use parking_lot::Mutex;
 
-use super::fetchers::request_of;
-use super::followers::{answer, batch, stamped, take};
-use super::leadership::{TOPIC, lead, three_brokers};
-use super::{Fixture, LOG_DIR, code, response};
+use super::fetchers::decode_fetch;
+use super::followers::{apply_response, as_stored, batch, empty_response};
+use super::leadership::{TOPIC, elect_leader, three_brokers};
+use super::{Fixture, LOG_DIR, code, take_response};
 use crate::clock::Clock as _;
 use crate::node::Task;
 use crate::partition::LeaderResponse;
@@ -23,26 +23,33 @@ use crate::{PeerCallback, PeerChannel, PeerClient};
 
 /// Two batches, which are below the follower's high watermark.
 fn records() -> [Bytes; 2] {
-    [stamped(batch("first"), 0, 1), stamped(batch("second"), 1, 1)]
+    [as_stored(batch("first"), 0, 1), as_stored(batch("second"), 1, 1)]
 }
 
 /// A follower of broker 2 that has [`records`].
 fn follower() -> Fixture {
     let fixture = three_brokers();
-    lead(&fixture, 2);
+    elect_leader(&fixture, 2);
     let records = records().concat().into();
-    assert_eq!(take(&fixture, LeaderResponse { records, ..answer(1, 0, 2) }), (2, 1));
+    assert_eq!(apply_response(&fixture, LeaderResponse { records, ..empty_response(1, 0, 2) }), (2, 1));
     fixture
 }
 
 /// Mock brokers that hold repair requests until a test responds to them.
 #[derive(Default)]
-struct Asked(Mutex<Vec<(NodeId, FetchRequest, PeerCallback)>>);
+struct RepairPeers(Mutex<Vec<(NodeId, FetchRequest, PeerCallback)>>);
 
-impl PeerClient for Asked {
-    fn call(&self, to: NodeId, lane: PeerChannel, _address: (String, u16), frame: Bytes, done: PeerCallback) {
-        if lane == PeerChannel::Repairs {
-            self.0.lock().push((to, request_of(&frame), done));
+impl PeerClient for RepairPeers {
+    fn call(
+        &self,
+        to: NodeId,
+        channel: PeerChannel,
+        _address: (String, u16),
+        frame: Bytes,
+        done: PeerCallback,
+    ) {
+        if channel == PeerChannel::Repairs {
+            self.0.lock().push((to, decode_fetch(&frame), done));
         }
     }
 }
@@ -74,8 +81,8 @@ fn a_follower_serves_committed_records_to_the_debugging_replica_id() {
                 }],
                 ..Default::default()
             };
-            let answer: FetchResponse = response(&fixture.send(version, &request), version);
-            let found = &answer.responses[0].partitions[0];
+            let response: FetchResponse = take_response(&fixture.send(version, &request), version);
+            let found = &response.responses[0].partitions[0];
             assert_eq!(code(found.error_code), expected, "version {version}");
             let len_bytes = found.records.as_ref().map_or(0, Bytes::len);
             let expected_bytes = if expected.is_none() { records().concat().len() } else { 0 };
@@ -88,37 +95,37 @@ fn a_follower_serves_committed_records_to_the_debugging_replica_id() {
 #[test]
 fn a_corrupt_batch_is_overwritten_from_another_replica() {
     let fixture = follower();
-    fixture.pass(60_000);
+    fixture.advance(60_000);
     fixture.run(Task::Maintenance);
-    let asked = Arc::new(Asked::default());
-    let fixture = fixture.killed(Arc::clone(&asked) as Arc<dyn PeerClient>);
+    let peers = Arc::new(RepairPeers::default());
+    let fixture = fixture.kill_and_restart(Arc::clone(&peers) as Arc<dyn PeerClient>);
     let path = Path::new(LOG_DIR).join("shared-0/00000000000000000000.log");
     let [first, second] = records();
-    let sound = [first, second.clone()].concat();
+    let intact = [first, second.clone()].concat();
     assert_eq!(fixture.partition("shared", 0).high_watermark(), Offset(2));
-    fixture.disk.corrupt_reversibly(&path, sound.len() as u64 - 3, 4).unwrap();
+    fixture.disk.corrupt_reversibly(&path, intact.len() as u64 - 3, 4).unwrap();
     let scrub = |fixture: &Fixture| {
         for _ in 0..200 {
             fixture.broker.fetchers.scrub(fixture.clock.now());
-            fixture.pass(10);
+            fixture.advance(10);
         }
     };
     for (expected, records) in [(NodeId(2), None), (NodeId(3), Some(second))] {
         scrub(&fixture);
-        let mut requests = std::mem::take(&mut *asked.0.lock());
+        let mut requests = std::mem::take(&mut *peers.0.lock());
         let (to, request, done) = requests.pop().expect("a repair request was sent");
         assert!(requests.is_empty(), "only one repair request is in flight");
-        let wanted = &request.topics[0].partitions[0];
-        assert_eq!((to, request.replica_state.replica_id, wanted.fetch_offset), (expected, -2, 1));
-        assert_ne!(fixture.disk.read_file(&path).unwrap(), sound);
+        let fetched = &request.topics[0].partitions[0];
+        assert_eq!((to, request.replica_state.replica_id, fetched.fetch_offset), (expected, -2, 1));
+        assert_ne!(fixture.disk.read_file(&path).unwrap(), intact);
         let data = PartitionData { records, ..Default::default() };
         let topic = FetchableTopicResponse { topic_id: TOPIC, partitions: vec![data], ..Default::default() };
         let body = FetchResponse { responses: vec![topic], ..Default::default() };
         done(Ok(encode_response(0, &body, 16).unwrap().slice(FRAME_LENGTH_BYTES..)));
     }
-    assert_eq!(fixture.disk.read_file(&path).unwrap(), sound);
+    assert_eq!(fixture.disk.read_file(&path).unwrap(), intact);
     scrub(&fixture);
-    assert!(asked.0.lock().is_empty(), "the batch is repaired");
+    assert!(peers.0.lock().is_empty(), "the batch is repaired");
 }
 
 /// Two partitions are corrupt, and every repair request fails. Each partition must still try both other replicas.
@@ -129,8 +136,8 @@ fn every_replica_is_tried_for_every_corrupt_batch() {
     let mut commands = super::leadership::create_shared(other_topic);
     commands[0] = chronik_metadata::CreateTopic::new("other", other_topic, 1, 3).into();
     super::leadership::apply(&fixture, commands);
-    lead(&fixture, 2);
-    super::leadership::lead_topic(&fixture, other_topic, 2);
+    elect_leader(&fixture, 2);
+    super::leadership::elect_leader_of(&fixture, other_topic, 2);
     let now = fixture.clock.now();
     for topic in ["other", "shared"] {
         let log = Arc::clone(fixture.partition(topic, 0).log());
@@ -138,32 +145,32 @@ fn every_replica_is_tried_for_every_corrupt_batch() {
         log.append_as_follower(now, records, chronik_types::LeaderEpoch(1)).unwrap();
         log.set_high_watermark(Offset(2));
     }
-    fixture.pass(60_000);
+    fixture.advance(60_000);
     fixture.run(Task::Maintenance);
-    let asked = Arc::new(Asked::default());
-    let fixture = fixture.killed(Arc::clone(&asked) as Arc<dyn PeerClient>);
+    let peers = Arc::new(RepairPeers::default());
+    let fixture = fixture.kill_and_restart(Arc::clone(&peers) as Arc<dyn PeerClient>);
     let [first, second] = records();
     for topic in ["other", "shared"] {
         let path = Path::new(LOG_DIR).join(format!("{topic}-0/00000000000000000000.log"));
         fixture.disk.corrupt_reversibly(&path, (first.len() + second.len()) as u64 - 3, 4).unwrap();
     }
-    let mut who = std::collections::BTreeMap::<_, Vec<i32>>::new();
+    let mut tried = std::collections::BTreeMap::<_, Vec<i32>>::new();
     for _ in 0..2_000 {
         let now = fixture.clock.now();
         let next = fixture.broker.fetchers.scrub(now);
-        for (to, request, done) in std::mem::take(&mut *asked.0.lock()) {
+        for (to, request, done) in std::mem::take(&mut *peers.0.lock()) {
             // Fail every request. The test only checks where the requests go.
-            who.entry(request.topics[0].topic_id).or_default().push(to.get());
+            tried.entry(request.topics[0].topic_id).or_default().push(to.get());
             done(Err(crate::PeerError("no matching batch".to_owned())));
         }
-        fixture.pass(next.0.saturating_sub(now.monotonic.0).max(1));
+        fixture.advance(next.0.saturating_sub(now.monotonic.0).max(1));
     }
-    for (topic, who) in who {
+    for (topic, tried) in tried {
         assert!(
-            who.contains(&2) && who.contains(&3),
+            tried.contains(&2) && tried.contains(&3),
             "for {topic} only broker {:?} was tried, {} times",
-            who[0],
-            who.len()
+            tried[0],
+            tried.len()
         );
     }
 }

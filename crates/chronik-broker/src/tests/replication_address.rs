@@ -10,7 +10,7 @@ use chronik_protocol::messages::{
 use chronik_types::NodeId;
 use parking_lot::Mutex;
 
-use super::leadership::{apply, lead, three_brokers_with};
+use super::leadership::{apply, elect_leader, three_brokers_with};
 use super::{Fixture, NODE};
 use crate::config::BrokerConfig;
 use crate::{PeerCallback, PeerChannel, PeerClient, PeerError};
@@ -19,23 +19,23 @@ type Address = (String, u16);
 
 /// Mock leaders that record the address of each request.
 #[derive(Default)]
-struct Dialled(Mutex<Vec<(Address, PeerCallback)>>);
+struct MockLeaders(Mutex<Vec<(Address, PeerCallback)>>);
 
-impl PeerClient for Dialled {
+impl PeerClient for MockLeaders {
     fn call(&self, _to: NodeId, _lane: PeerChannel, address: Address, _frame: Bytes, done: PeerCallback) {
         self.0.lock().push((address, done));
     }
 }
 
-impl Dialled {
+impl MockLeaders {
     /// Fails all pending requests, and returns their addresses.
-    fn refuse_all(&self) -> Vec<Address> {
+    fn fail_all(&self) -> Vec<Address> {
         let calls = std::mem::take(&mut *self.0.lock());
-        let refuse = |(address, done): (Address, PeerCallback)| {
+        let fail = |(address, done): (Address, PeerCallback)| {
             done(Err(PeerError("connection refused".to_owned())));
             address
         };
-        calls.into_iter().map(refuse).collect()
+        calls.into_iter().map(fail).collect()
     }
 }
 
@@ -44,11 +44,11 @@ fn endpoint(listener: &str, host: &str, port: u32) -> Endpoint {
 }
 
 /// Three brokers. Broker 2 has registered a replication address, and broker 3, an older release, has not.
-fn mixed_cluster() -> (Fixture, Arc<Dialled>) {
-    let peers = Arc::new(Dialled::default());
+fn mixed_cluster() -> (Fixture, Arc<MockLeaders>) {
+    let peers = Arc::new(MockLeaders::default());
     let replication_address = Some(("inside-1".to_owned(), 9092));
     let fixture = three_brokers_with(BrokerConfig { replication_address, ..BrokerConfig::default() })
-        .killed(Arc::clone(&peers) as Arc<dyn PeerClient>);
+        .kill_and_restart(Arc::clone(&peers) as Arc<dyn PeerClient>);
     let both = vec![endpoint("PLAINTEXT", "outside-2", 1), endpoint("@replication", "inside-2", 9092)];
     let node = NodeId(2);
     apply(&fixture, vec![RegisterBroker::new(node, 6, both).into(), UnfenceBroker::new(node, None).into()]);
@@ -58,10 +58,10 @@ fn mixed_cluster() -> (Fixture, Arc<Dialled>) {
 #[test]
 fn followers_fetch_from_the_replication_address_or_else_the_client_address() {
     let (fixture, peers) = mixed_cluster();
-    lead(&fixture, 2);
-    assert_eq!(peers.refuse_all(), [("inside-2".to_owned(), 9092)]);
-    lead(&fixture, 3);
-    assert!(peers.refuse_all().contains(&("host-3".to_owned(), 9092)));
+    elect_leader(&fixture, 2);
+    assert_eq!(peers.fail_all(), [("inside-2".to_owned(), 9092)]);
+    elect_leader(&fixture, 3);
+    assert!(peers.fail_all().contains(&("host-3".to_owned(), 9092)));
 }
 
 #[test]
@@ -69,30 +69,30 @@ fn the_replication_address_is_not_advertised_to_clients() {
     let (fixture, _) = mixed_cluster();
     let registered = fixture.image().broker(NODE).unwrap().endpoints.clone();
     assert_eq!(registered.last(), Some(&endpoint("@replication", "inside-1", 9092)));
-    let told = [(1, "127.0.0.1", 9092), (2, "outside-2", 1), (3, "host-3", 9092)];
+    let advertised = [(1, "127.0.0.1", 9092), (2, "outside-2", 1), (3, "host-3", 9092)];
     let response: DescribeClusterResponse = fixture.call(2, &DescribeClusterRequest::default());
     let brokers = response.brokers.iter().map(|one| (one.broker_id, one.host.as_str(), one.port));
-    assert_eq!(brokers.collect::<Vec<_>>(), told);
+    assert_eq!(brokers.collect::<Vec<_>>(), advertised);
     let response: MetadataResponse = fixture.call(12, &MetadataRequest::default());
     let brokers = response.brokers.iter().map(|one| (one.node_id, one.host.as_str(), one.port));
-    assert_eq!(brokers.collect::<Vec<_>>(), told);
+    assert_eq!(brokers.collect::<Vec<_>>(), advertised);
 }
 
 #[test]
 fn a_leader_that_stays_unreachable_is_counted_until_the_leader_changes() {
     let (fixture, peers) = mixed_cluster();
-    lead(&fixture, 2);
-    let pass = |seconds: u32| {
+    elect_leader(&fixture, 2);
+    let advance_seconds = |seconds: u32| {
         for _ in 0..seconds {
-            peers.refuse_all();
-            fixture.pass(1_000);
+            peers.fail_all();
+            fixture.advance(1_000);
         }
     };
-    pass(3);
+    advance_seconds(3);
     assert_eq!(fixture.broker.fetchers.unreachable_leader_count(), 0, "the leader may be restarting");
-    pass(5);
+    advance_seconds(5);
     assert_eq!(fixture.broker.fetchers.unreachable_leader_count(), 1);
-    lead(&fixture, 1);
-    pass(2);
+    elect_leader(&fixture, 1);
+    advance_seconds(2);
     assert_eq!(fixture.broker.fetchers.unreachable_leader_count(), 0);
 }

@@ -65,7 +65,7 @@ use chronik_security::{
 };
 use chronik_types::{ErrorCode, NodeId, TimestampMs, TopicId};
 
-use super::{Fixture, LOCAL, code, connection, response};
+use super::{Fixture, LOCAL, code, connection, take_response};
 use crate::api::API_SPECS;
 use crate::config::{Authorization, BrokerConfig, SecurityConfig};
 use crate::connection::{Access, Connection, ConnectionId};
@@ -77,19 +77,19 @@ fn secured(authorization: Authorization) -> Fixture {
     let super_users = vec![Principal::user("admin")];
     let security = SecurityConfig { authorization, super_users, ..SecurityConfig::default() };
     let mut fixture = Fixture::with_config(BrokerConfig { security, ..BrokerConfig::default() });
-    be(&mut fixture, "admin");
+    connect_as(&mut fixture, "admin");
     fixture.create_topic("orders", 1, &[]);
     change(&fixture, vec![SetFormatVersion::new(4).into()]);
     fixture
 }
 
 /// Replaces the fixture's connection with one that is authenticated as `user`.
-pub(super) fn be(fixture: &mut Fixture, user: &str) {
+pub(super) fn connect_as(fixture: &mut Fixture, user: &str) {
     let access = Access { certificate_principal: Some(Principal::user(user)), ..Access::default() };
-    come(fixture, access);
+    connect_with(fixture, access);
 }
 
-pub(super) fn come(fixture: &mut Fixture, access: Access) {
+pub(super) fn connect_with(fixture: &mut Fixture, access: Access) {
     let id = connection(2).id;
     fixture.connection = Arc::new(Connection::new(id, LOCAL, LOCAL).with_access(access));
 }
@@ -148,61 +148,61 @@ pub(super) fn fetched(response: &FetchResponse) -> (ErrorCode, bool) {
 }
 
 /// Calls every API that requires an ACL, and returns the error codes.
-fn ask_for_everything(fixture: &Fixture) -> Vec<(ApiKey, ErrorCode)> {
-    let mut heard = Vec::new();
-    macro_rules! ask {
-        ($api:ident, $version:literal, $request:expr, $response:ident: $answer:ty => $code:expr) => {
-            let $response: $answer = fixture.call($version, &$request);
-            heard.push((ApiKey::$api, code($code)));
+fn call_every_api(fixture: &Fixture) -> Vec<(ApiKey, ErrorCode)> {
+    let mut errors = Vec::new();
+    macro_rules! call {
+        ($api:ident, $version:literal, $request:expr, $response:ident: $response_type:ty => $code:expr) => {
+            let $response: $response_type = fixture.call($version, &$request);
+            errors.push((ApiKey::$api, code($code)));
         };
     }
     let group_id = || "readers".to_owned();
     let id = || "payer".to_owned();
-    ask!(Produce, 9, produce(1), r: ProduceResponse => r.responses[0].partition_responses[0].error_code);
-    ask!(Fetch, 12, fetch(0, -1), r: FetchResponse => r.responses[0].partitions[0].error_code);
+    call!(Produce, 9, produce(1), r: ProduceResponse => r.responses[0].partition_responses[0].error_code);
+    call!(Fetch, 12, fetch(0, -1), r: FetchResponse => r.responses[0].partitions[0].error_code);
     let partitions = vec![ListOffsetsPartition { timestamp: -1, ..Default::default() }];
     let topics = vec![ListOffsetsTopic { name: orders(), partitions }];
     let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
-    ask!(ListOffsets, 7, request, r: ListOffsetsResponse => r.topics[0].partitions[0].error_code);
+    call!(ListOffsets, 7, request, r: ListOffsetsResponse => r.topics[0].partitions[0].error_code);
     let topics = Some(vec![MetadataRequestTopic { name: Some(orders()), ..Default::default() }]);
     let request = MetadataRequest { topics, ..Default::default() };
-    ask!(Metadata, 12, request, r: MetadataResponse => r.topics[0].error_code);
+    call!(Metadata, 12, request, r: MetadataResponse => r.topics[0].error_code);
     let partitions = vec![OffsetCommitRequestPartition::default()];
     let topics = vec![OffsetCommitRequestTopic { name: orders(), partitions, ..Default::default() }];
     let request = OffsetCommitRequest { group_id: group_id(), topics, ..Default::default() };
-    ask!(OffsetCommit, 8, request, r: OffsetCommitResponse => r.topics[0].partitions[0].error_code);
+    call!(OffsetCommit, 8, request, r: OffsetCommitResponse => r.topics[0].partitions[0].error_code);
     let groups = vec![OffsetFetchRequestGroup { group_id: group_id(), topics: None, ..Default::default() }];
     let request = OffsetFetchRequest { groups, ..Default::default() };
-    ask!(OffsetFetch, 8, request, r: OffsetFetchResponse => r.groups[0].error_code);
+    call!(OffsetFetch, 8, request, r: OffsetFetchResponse => r.groups[0].error_code);
     let request = FindCoordinatorRequest { key: group_id(), ..Default::default() };
-    ask!(FindCoordinator, 3, request, r: FindCoordinatorResponse => r.error_code);
+    call!(FindCoordinator, 3, request, r: FindCoordinatorResponse => r.error_code);
     let request = JoinGroupRequest { group_id: group_id(), ..Default::default() };
-    ask!(JoinGroup, 6, request, r: JoinGroupResponse => r.error_code);
+    call!(JoinGroup, 6, request, r: JoinGroupResponse => r.error_code);
     let request = HeartbeatRequest { group_id: group_id(), ..Default::default() };
-    ask!(Heartbeat, 4, request, r: HeartbeatResponse => r.error_code);
+    call!(Heartbeat, 4, request, r: HeartbeatResponse => r.error_code);
     let request = LeaveGroupRequest { group_id: group_id(), ..Default::default() };
-    ask!(LeaveGroup, 4, request, r: LeaveGroupResponse => r.error_code);
+    call!(LeaveGroup, 4, request, r: LeaveGroupResponse => r.error_code);
     let request = SyncGroupRequest { group_id: group_id(), ..Default::default() };
-    ask!(SyncGroup, 4, request, r: SyncGroupResponse => r.error_code);
+    call!(SyncGroup, 4, request, r: SyncGroupResponse => r.error_code);
     let request = DescribeGroupsRequest { groups: vec![group_id()], ..Default::default() };
-    ask!(DescribeGroups, 6, request, r: DescribeGroupsResponse => r.groups[0].error_code);
-    ask!(ListGroups, 5, ListGroupsRequest::default(), r: ListGroupsResponse => r.error_code);
+    call!(DescribeGroups, 6, request, r: DescribeGroupsResponse => r.groups[0].error_code);
+    call!(ListGroups, 5, ListGroupsRequest::default(), r: ListGroupsResponse => r.error_code);
     let topics = vec![CreatableTopic { name: "mine".to_owned(), num_partitions: 1, ..Default::default() }];
     let request = CreateTopicsRequest { topics, ..Default::default() };
-    ask!(CreateTopics, 7, request, r: CreateTopicsResponse => r.topics[0].error_code);
+    call!(CreateTopics, 7, request, r: CreateTopicsResponse => r.topics[0].error_code);
     let topics = vec![DeleteTopicState { name: Some(orders()), ..Default::default() }];
     let request = DeleteTopicsRequest { topics, timeout_ms: 1_000, ..Default::default() };
-    ask!(DeleteTopics, 6, request, r: DeleteTopicsResponse => r.responses[0].error_code);
+    call!(DeleteTopics, 6, request, r: DeleteTopicsResponse => r.responses[0].error_code);
     let partitions = vec![DeleteRecordsPartition::default()];
     let topics = vec![DeleteRecordsTopic { name: orders(), partitions }];
     let request = DeleteRecordsRequest { topics, timeout_ms: 1_000 };
-    ask!(DeleteRecords, 2, request, r: DeleteRecordsResponse => r.topics[0].partitions[0].error_code);
-    ask!(InitProducerId, 4, InitProducerIdRequest { transactional_id: None, producer_id: -1, producer_epoch: -1,
+    call!(DeleteRecords, 2, request, r: DeleteRecordsResponse => r.topics[0].partitions[0].error_code);
+    call!(InitProducerId, 4, InitProducerIdRequest { transactional_id: None, producer_id: -1, producer_epoch: -1,
         ..Default::default() }, r: InitProducerIdResponse => r.error_code);
     let partitions = vec![OffsetForLeaderPartition::default()];
     let topics = vec![OffsetForLeaderTopic { topic: orders(), partitions }];
     let request = OffsetForLeaderEpochRequest { topics, ..Default::default() };
-    ask!(OffsetForLeaderEpoch, 4, request,
+    call!(OffsetForLeaderEpoch, 4, request,
         r: OffsetForLeaderEpochResponse => r.topics[0].partitions[0].error_code);
     let topics = vec![AddPartitionsToTxnTopic { name: orders(), partitions: vec![0] }];
     let request = AddPartitionsToTxnRequest {
@@ -210,35 +210,35 @@ fn ask_for_everything(fixture: &Fixture) -> Vec<(ApiKey, ErrorCode)> {
         v3_and_below_topics: topics,
         ..Default::default()
     };
-    ask!(AddPartitionsToTxn, 3, request, r: AddPartitionsToTxnResponse =>
+    call!(AddPartitionsToTxn, 3, request, r: AddPartitionsToTxnResponse =>
         r.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code);
     let request = AddOffsetsToTxnRequest { transactional_id: id(), ..Default::default() };
-    ask!(AddOffsetsToTxn, 3, request, r: AddOffsetsToTxnResponse => r.error_code);
+    call!(AddOffsetsToTxn, 3, request, r: AddOffsetsToTxnResponse => r.error_code);
     let request = EndTxnRequest { transactional_id: id(), ..Default::default() };
-    ask!(EndTxn, 3, request, r: EndTxnResponse => r.error_code);
+    call!(EndTxn, 3, request, r: EndTxnResponse => r.error_code);
     let topics =
         vec![WritableTxnMarkerTopic { name: orders(), partition_indexes: vec![0], ..Default::default() }];
     let markers = vec![WritableTxnMarker { topics, ..Default::default() }];
-    ask!(WriteTxnMarkers, 1, WriteTxnMarkersRequest { markers }, r: WriteTxnMarkersResponse =>
+    call!(WriteTxnMarkers, 1, WriteTxnMarkersRequest { markers }, r: WriteTxnMarkersResponse =>
         r.markers[0].topics[0].partitions[0].error_code);
     let partitions = vec![TxnOffsetCommitRequestPartition::default()];
     let topics = vec![TxnOffsetCommitRequestTopic { name: orders(), partitions }];
     let request = TxnOffsetCommitRequest { transactional_id: id(), topics, ..Default::default() };
-    ask!(TxnOffsetCommit, 3, request,
+    call!(TxnOffsetCommit, 3, request,
         r: TxnOffsetCommitResponse => r.topics[0].partitions[0].error_code);
     let request = DescribeAclsRequest { resource_type_filter: 1, ..Default::default() };
-    ask!(DescribeAcls, 3, request, r: DescribeAclsResponse => r.error_code);
+    call!(DescribeAcls, 3, request, r: DescribeAclsResponse => r.error_code);
     let request = CreateAclsRequest { creations: vec![AclCreation::default()] };
-    ask!(CreateAcls, 3, request, r: CreateAclsResponse => r.results[0].error_code);
+    call!(CreateAcls, 3, request, r: CreateAclsResponse => r.results[0].error_code);
     let request = DeleteAclsRequest { filters: vec![DeleteAclsFilter::default()] };
-    ask!(DeleteAcls, 3, request, r: DeleteAclsResponse => r.filter_results[0].error_code);
+    call!(DeleteAcls, 3, request, r: DeleteAclsResponse => r.filter_results[0].error_code);
     let resource =
         DescribeConfigsResource { resource_type: 2, resource_name: orders(), ..Default::default() };
     let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
-    ask!(DescribeConfigs, 4, request, r: DescribeConfigsResponse => r.results[0].error_code);
+    call!(DescribeConfigs, 4, request, r: DescribeConfigsResponse => r.results[0].error_code);
     let resource = AlterConfigsResource { resource_type: 2, resource_name: orders(), ..Default::default() };
     let request = AlterConfigsRequest { resources: vec![resource], ..Default::default() };
-    ask!(AlterConfigs, 2, request, r: AlterConfigsResponse => r.responses[0].error_code);
+    call!(AlterConfigs, 2, request, r: AlterConfigsResponse => r.responses[0].error_code);
     let dir = chronik_protocol::messages::alter_replica_log_dirs_request::AlterReplicaLogDir {
         topics: vec![chronik_protocol::messages::alter_replica_log_dirs_request::AlterReplicaLogDirTopic {
             name: orders(),
@@ -246,60 +246,60 @@ fn ask_for_everything(fixture: &Fixture) -> Vec<(ApiKey, ErrorCode)> {
         }],
         ..Default::default()
     };
-    ask!(AlterReplicaLogDirs, 2, AlterReplicaLogDirsRequest { dirs: vec![dir] },
+    call!(AlterReplicaLogDirs, 2, AlterReplicaLogDirsRequest { dirs: vec![dir] },
         r: AlterReplicaLogDirsResponse => r.results[0].partitions[0].error_code);
-    ask!(DescribeLogDirs, 4, DescribeLogDirsRequest::default(),
+    call!(DescribeLogDirs, 4, DescribeLogDirsRequest::default(),
         r: DescribeLogDirsResponse => r.error_code);
     let topics = vec![CreatePartitionsTopic { name: orders(), count: 2, ..Default::default() }];
     let request = CreatePartitionsRequest { topics, timeout_ms: 1_000, ..Default::default() };
-    ask!(CreatePartitions, 3, request, r: CreatePartitionsResponse => r.results[0].error_code);
-    ask!(DeleteGroups, 2, DeleteGroupsRequest { groups_names: vec![group_id()] },
+    call!(CreatePartitions, 3, request, r: CreatePartitionsResponse => r.results[0].error_code);
+    call!(DeleteGroups, 2, DeleteGroupsRequest { groups_names: vec![group_id()] },
         r: DeleteGroupsResponse => r.results[0].error_code);
-    ask!(ElectLeaders, 2, ElectLeadersRequest::default(), r: ElectLeadersResponse => r.error_code);
+    call!(ElectLeaders, 2, ElectLeadersRequest::default(), r: ElectLeadersResponse => r.error_code);
     let resource = ChangedResource { resource_type: 2, resource_name: orders(), ..Default::default() };
     let request = IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
-    ask!(IncrementalAlterConfigs, 1, request,
+    call!(IncrementalAlterConfigs, 1, request,
         r: IncrementalAlterConfigsResponse => r.responses[0].error_code);
-    ask!(AlterPartitionReassignments, 0, AlterPartitionReassignmentsRequest::default(),
+    call!(AlterPartitionReassignments, 0, AlterPartitionReassignmentsRequest::default(),
         r: AlterPartitionReassignmentsResponse => r.error_code);
-    ask!(ListPartitionReassignments, 0, ListPartitionReassignmentsRequest::default(),
+    call!(ListPartitionReassignments, 0, ListPartitionReassignmentsRequest::default(),
         r: ListPartitionReassignmentsResponse => r.error_code);
-    ask!(OffsetDelete, 0, OffsetDeleteRequest { group_id: group_id(), ..Default::default() },
+    call!(OffsetDelete, 0, OffsetDeleteRequest { group_id: group_id(), ..Default::default() },
         r: OffsetDeleteResponse => r.error_code);
-    ask!(DescribeClientQuotas, 1, DescribeClientQuotasRequest::default(),
+    call!(DescribeClientQuotas, 1, DescribeClientQuotasRequest::default(),
         r: DescribeClientQuotasResponse => r.error_code);
     let entity = chronik_protocol::messages::alter_client_quotas_request::EntryData::default();
     let request = AlterClientQuotasRequest { entries: vec![entity], ..Default::default() };
-    ask!(AlterClientQuotas, 1, request, r: AlterClientQuotasResponse => r.entries[0].error_code);
-    ask!(DescribeUserScramCredentials, 0, DescribeUserScramCredentialsRequest::default(),
+    call!(AlterClientQuotas, 1, request, r: AlterClientQuotasResponse => r.entries[0].error_code);
+    call!(DescribeUserScramCredentials, 0, DescribeUserScramCredentialsRequest::default(),
         r: DescribeUserScramCredentialsResponse => r.error_code);
     let deletions = vec![ScramCredentialDeletion { name: "al".to_owned(), mechanism: 1 }];
     let request = AlterUserScramCredentialsRequest { deletions, ..Default::default() };
-    ask!(AlterUserScramCredentials, 0, request,
+    call!(AlterUserScramCredentials, 0, request,
         r: AlterUserScramCredentialsResponse => r.results[0].error_code);
-    ask!(DescribeQuorum, 1, DescribeQuorumRequest::default(), r: DescribeQuorumResponse => r.error_code);
-    ask!(UpdateFeatures, 1, UpdateFeaturesRequest::default(), r: UpdateFeaturesResponse => r.error_code);
+    call!(DescribeQuorum, 1, DescribeQuorumRequest::default(), r: DescribeQuorumResponse => r.error_code);
+    call!(UpdateFeatures, 1, UpdateFeaturesRequest::default(), r: UpdateFeaturesResponse => r.error_code);
     let topics = vec![TopicRequest { name: orders(), partition_indexes: vec![0] }];
-    ask!(DescribeProducers, 0, DescribeProducersRequest { topics },
+    call!(DescribeProducers, 0, DescribeProducersRequest { topics },
         r: DescribeProducersResponse => r.topics[0].partitions[0].error_code);
-    ask!(UnregisterBroker, 0, UnregisterBrokerRequest::default(),
+    call!(UnregisterBroker, 0, UnregisterBrokerRequest::default(),
         r: UnregisterBrokerResponse => r.error_code);
-    ask!(DescribeTransactions, 0, DescribeTransactionsRequest { transactional_ids: vec![id()] },
+    call!(DescribeTransactions, 0, DescribeTransactionsRequest { transactional_ids: vec![id()] },
         r: DescribeTransactionsResponse => r.transaction_states[0].error_code);
-    ask!(ListTransactions, 1, ListTransactionsRequest::default(),
+    call!(ListTransactions, 1, ListTransactionsRequest::default(),
         r: ListTransactionsResponse => r.error_code);
-    ask!(ListConfigResources, 1, ListConfigResourcesRequest::default(),
+    call!(ListConfigResources, 1, ListConfigResourcesRequest::default(),
         r: ListConfigResourcesResponse => r.error_code);
     let topics =
         vec![chronik_protocol::messages::describe_topic_partitions_request::TopicRequest { name: orders() }];
     let request = DescribeTopicPartitionsRequest { topics, ..Default::default() };
-    ask!(DescribeTopicPartitions, 0, request,
+    call!(DescribeTopicPartitions, 0, request,
         r: DescribeTopicPartitionsResponse => r.topics[0].error_code);
-    heard
+    errors
 }
 
 /// The error codes of the APIs whose required ACL is on a resource other than the cluster.
-const NOT_OF_CLUSTER: [(ErrorCode, &[ApiKey]); 4] = [
+const NON_CLUSTER_ERRORS: [(ErrorCode, &[ApiKey]); 4] = [
     // These APIs filter their results, so the client gets an empty list.
     (ErrorCode::None, &[ApiKey::ListGroups, ApiKey::ListTransactions]),
     (
@@ -352,13 +352,13 @@ const NOT_OF_CLUSTER: [(ErrorCode, &[ApiKey]); 4] = [
 #[test]
 fn every_api_denies_a_client_without_acls() {
     let mut fixture = secured(Authorization::Enforced);
-    be(&mut fixture, "eve");
-    let heard = ask_for_everything(&fixture);
-    let needing: Vec<ApiKey> =
-        API_SPECS.iter().filter(|offer| offer.required_acl.is_some()).map(|offer| offer.api_key).collect();
-    assert_eq!(heard.iter().map(|(api_key, _)| *api_key).collect::<Vec<_>>(), needing);
-    for (api_key, error) in heard {
-        let found = NOT_OF_CLUSTER.iter().find(|(_, api_keys)| api_keys.contains(&api_key));
+    connect_as(&mut fixture, "eve");
+    let errors = call_every_api(&fixture);
+    let protected: Vec<ApiKey> =
+        API_SPECS.iter().filter(|spec| spec.required_acl.is_some()).map(|spec| spec.api_key).collect();
+    assert_eq!(errors.iter().map(|(api_key, _)| *api_key).collect::<Vec<_>>(), protected);
+    for (api_key, error) in errors {
+        let found = NON_CLUSTER_ERRORS.iter().find(|(_, api_keys)| api_keys.contains(&api_key));
         let wanted = found.map_or(ErrorCode::ClusterAuthorizationFailed, |(error, _)| *error);
         assert_eq!(error, wanted, "{api_key}");
     }
@@ -367,16 +367,16 @@ fn every_api_denies_a_client_without_acls() {
 }
 
 /// The APIs with which a client could make the temporary access of audit-only mode permanent.
-const KEPT: [ApiKey; 4] =
+const ALWAYS_ENFORCED: [ApiKey; 4] =
     [ApiKey::CreateAcls, ApiKey::DeleteAcls, ApiKey::AlterClientQuotas, ApiKey::AlterUserScramCredentials];
 
 #[test]
 fn audit_only_mode_still_denies_security_changes() {
     let mut fixture = secured(Authorization::AuditOnly);
-    be(&mut fixture, "eve");
-    for (api_key, error) in ask_for_everything(&fixture) {
-        let is_kept = KEPT.contains(&api_key);
-        assert_eq!(error == ErrorCode::ClusterAuthorizationFailed, is_kept, "{api_key}");
+    connect_as(&mut fixture, "eve");
+    for (api_key, error) in call_every_api(&fixture) {
+        let is_enforced = ALWAYS_ENFORCED.contains(&api_key);
+        assert_eq!(error == ErrorCode::ClusterAuthorizationFailed, is_enforced, "{api_key}");
         let others = [
             ErrorCode::TopicAuthorizationFailed,
             ErrorCode::GroupAuthorizationFailed,
@@ -395,7 +395,7 @@ fn altering_quotas_requires_alter_configs_on_the_cluster() {
     allow(&fixture, "alice", Operation::AlterConfigs, CLUSTER);
     allow(&fixture, "bob", Operation::Alter, CLUSTER);
     let mut alter = |user: &str| {
-        be(&mut fixture, user);
+        connect_as(&mut fixture, user);
         let entry = chronik_protocol::messages::alter_client_quotas_request::EntryData::default();
         let request = AlterClientQuotasRequest { entries: vec![entry], ..Default::default() };
         let response: AlterClientQuotasResponse = fixture.call(1, &request);
@@ -410,17 +410,17 @@ fn altering_quotas_requires_alter_configs_on_the_cluster() {
 fn a_forwarded_request_is_authorized_as_the_original_client() {
     let mut fixture = secured(Authorization::Enforced);
     allow(&fixture, "alice", Operation::Describe, CLUSTER);
-    let mut ask = |passed_on_for: &str| {
+    let mut call = |client_id: &str| {
         fixture.connection = Arc::new(Connection::new(ConnectionId::FORWARDED, LOCAL, LOCAL));
         let request = DescribeQuorumRequest::default();
-        let frame = encode_request(77, Some(passed_on_for), &request, 1).unwrap();
+        let frame = encode_request(77, Some(client_id), &request, 1).unwrap();
         let pending = fixture.send_frame(&frame.slice(FRAME_LENGTH_BYTES..));
-        let answer: DescribeQuorumResponse = response(&pending, 1);
-        code(answer.error_code)
+        let response: DescribeQuorumResponse = take_response(&pending, 1);
+        code(response.error_code)
     };
-    assert_eq!(ask("10.0.0.7 User:alice"), ErrorCode::None);
+    assert_eq!(call("10.0.0.7 User:alice"), ErrorCode::None);
     for other in ["10.0.0.7 User:eve", "User:alice", "alice", ""] {
-        assert_eq!(ask(other), ErrorCode::ClusterAuthorizationFailed, "{other}");
+        assert_eq!(call(other), ErrorCode::ClusterAuthorizationFailed, "{other}");
     }
 }
 
@@ -470,16 +470,16 @@ fn acls_are_created_described_and_deleted() {
             none(),
         ]
     );
-    let nobodys = create(&fixture, vec![creation("orders", PatternType::Literal, "alice")]);
-    assert_eq!(nobodys[0].0, ErrorCode::InvalidRequest);
+    let untyped = create(&fixture, vec![creation("orders", PatternType::Literal, "alice")]);
+    assert_eq!(untyped[0].0, ErrorCode::InvalidRequest);
 
-    be(&mut fixture, "alice");
+    connect_as(&mut fixture, "alice");
     let _: ProduceResponse = fixture.call(9, &produce(1));
     let is_served = |fixture: &Fixture| fetched(&fixture.call(12, &fetch(0, -1))).0 == ErrorCode::None;
     assert!(is_served(&fixture));
     // Add the new ACL first, then delete the old one.
     let alice = Arc::clone(&fixture.connection);
-    be(&mut fixture, "admin");
+    connect_as(&mut fixture, "admin");
     assert_eq!(create(&fixture, vec![creation("ord", PatternType::Prefixed, "User:alice")]), [none()]);
     let admin = std::mem::replace(&mut fixture.connection, alice);
     assert!(is_served(&fixture));
@@ -533,7 +533,7 @@ fn acls_cannot_be_created_until_all_nodes_support_them() {
         },
         ..BrokerConfig::default()
     });
-    be(&mut fixture, "admin");
+    connect_as(&mut fixture, "admin");
     assert!(fixture.image().format_version() < 4);
     let creation = AclCreation {
         resource_type: 2,
@@ -554,7 +554,7 @@ fn acls_cannot_be_created_until_all_nodes_support_them() {
 fn an_idempotent_producer_needs_only_topic_write_and_find_coordinator_checks_the_transactional_id() {
     let mut fixture = secured(Authorization::Enforced);
     allow(&fixture, "alice", Operation::Write, Resource::topic("orders"));
-    be(&mut fixture, "alice");
+    connect_as(&mut fixture, "alice");
     let request = InitProducerIdRequest { producer_id: -1, producer_epoch: -1, ..Default::default() };
     let request = InitProducerIdRequest { transactional_id: None, ..request };
     let given: InitProducerIdResponse = fixture.call(4, &request);
@@ -595,14 +595,14 @@ fn a_replica_fetch_requires_cluster_action_or_the_nodes_own_identity() {
         assert_eq!(codes[0], codes[1]);
         codes[0]
     };
-    be(&mut fixture, "alice");
+    connect_as(&mut fixture, "alice");
     assert_eq!(as_replica(&fixture, 1), ErrorCode::TopicAuthorizationFailed);
     assert_eq!(fetched(&fixture.call(12, &fetch(0, -1))), (ErrorCode::None, true));
     // The next fetch is authorized, but the partition rejects it because it has no such follower.
-    be(&mut fixture, "mirror");
+    connect_as(&mut fixture, "mirror");
     assert_eq!(as_replica(&fixture, 2), ErrorCode::NotLeaderOrFollower);
     assert_eq!(fetched(&fixture.call(12, &fetch(0, -1))).0, ErrorCode::TopicAuthorizationFailed);
-    come(&mut fixture, Access { node: Some(NodeId(2)), ..Access::default() });
+    connect_with(&mut fixture, Access { node: Some(NodeId(2)), ..Access::default() });
     assert_eq!(as_replica(&fixture, 2), ErrorCode::NotLeaderOrFollower);
     assert_eq!(as_replica(&fixture, 3), ErrorCode::TopicAuthorizationFailed);
     let disks: DescribeLogDirsResponse = fixture.call(4, &DescribeLogDirsRequest { topics: None });
@@ -615,19 +615,19 @@ fn a_replica_fetch_requires_cluster_action_or_the_nodes_own_identity() {
 fn a_fetch_session_is_denied_after_an_acl_is_revoked_and_is_private_to_its_principal() {
     let mut fixture = secured(Authorization::Enforced);
     fixture.append("orders", 0, &[1], BatchOptions::default());
-    let right = acl("alice", Operation::Read, Resource::topic("orders"));
-    change(&fixture, vec![AddAcl::new(&right).into()]);
+    let grant = acl("alice", Operation::Read, Resource::topic("orders"));
+    change(&fixture, vec![AddAcl::new(&grant).into()]);
     allow(&fixture, "bob", Operation::Read, Resource::topic("orders"));
-    be(&mut fixture, "alice");
+    connect_as(&mut fixture, "alice");
     let begun: FetchResponse = fixture.call(12, &fetch(0, 0));
     assert_eq!(fetched(&begun), (ErrorCode::None, true));
     let alice = Arc::clone(&fixture.connection);
-    be(&mut fixture, "bob");
+    connect_as(&mut fixture, "bob");
     let stolen: FetchResponse = fixture.call(12, &fetch(begun.session_id, 1));
     assert_eq!(code(stolen.error_code), ErrorCode::FetchSessionIdNotFound);
     fixture.connection = alice;
     assert_eq!(fetched(&fixture.call(12, &fetch(begun.session_id, 1))), (ErrorCode::None, true));
-    change(&fixture, vec![RemoveAcl::new(&right).into()]);
+    change(&fixture, vec![RemoveAcl::new(&grant).into()]);
     let denied = (ErrorCode::TopicAuthorizationFailed, false);
     assert_eq!(fetched(&fixture.call(12, &fetch(begun.session_id, 2))), denied);
     assert_eq!(
@@ -640,14 +640,14 @@ fn a_fetch_session_is_denied_after_an_acl_is_revoked_and_is_private_to_its_princ
 #[test]
 fn a_parked_fetch_is_denied_if_its_acl_is_revoked() {
     let mut fixture = secured(Authorization::Enforced);
-    let right = acl("alice", Operation::Read, Resource::topic("orders"));
-    change(&fixture, vec![AddAcl::new(&right).into()]);
-    be(&mut fixture, "alice");
+    let grant = acl("alice", Operation::Read, Resource::topic("orders"));
+    change(&fixture, vec![AddAcl::new(&grant).into()]);
+    connect_as(&mut fixture, "alice");
     let pending = fixture.send(12, &FetchRequest { max_wait_ms: 500, ..fetch(0, -1) });
     assert!(pending.lock().is_none());
-    change(&fixture, vec![RemoveAcl::new(&right).into()]);
+    change(&fixture, vec![RemoveAcl::new(&grant).into()]);
     fixture.append("orders", 0, &[1], BatchOptions::default());
-    assert_eq!(fetched(&response(&pending, 12)), (ErrorCode::TopicAuthorizationFailed, false));
+    assert_eq!(fetched(&take_response(&pending, 12)), (ErrorCode::TopicAuthorizationFailed, false));
 }
 
 /// Filtering a list is not a denial, and must not fill the audit log (KAFKA-14236).
@@ -656,7 +656,7 @@ fn lists_omit_unauthorized_resources_without_counting_denials() {
     let mut fixture = secured(Authorization::Enforced);
     allow(&fixture, "alice", Operation::Describe, Resource::topic("orders"));
     fixture.create_topic("payments", 1, &[]);
-    be(&mut fixture, "alice");
+    connect_as(&mut fixture, "alice");
     for _ in 0..1_000 {
         let listed: ListGroupsResponse = fixture.call(5, &ListGroupsRequest::default());
         assert_eq!(code(listed.error_code), ErrorCode::None);
@@ -683,7 +683,7 @@ fn lists_omit_unauthorized_resources_without_counting_denials() {
 #[test]
 fn a_denial_does_not_reveal_whether_a_topic_exists() {
     let mut fixture = secured(Authorization::Enforced);
-    be(&mut fixture, "eve");
+    connect_as(&mut fixture, "eve");
     let named = |name: &str| -> (ErrorCode, Option<String>, TopicId) {
         let topics = Some(vec![MetadataRequestTopic { name: Some(name.to_owned()), ..Default::default() }]);
         let mut response: MetadataResponse =
@@ -703,25 +703,25 @@ fn a_denial_does_not_reveal_whether_a_topic_exists() {
 
 /// Alice may write to the missing topic `new`, and create `creatable`. Returns the error code of her request, and
 /// whether the topic exists afterwards.
-fn ask_for_new_topic(creatable: Resource<'_>, ask: impl Fn(&Fixture) -> i16) -> (ErrorCode, bool) {
+fn request_new_topic(creatable: Resource<'_>, call: impl Fn(&Fixture) -> i16) -> (ErrorCode, bool) {
     let mut fixture = secured(Authorization::Enforced);
     allow(&fixture, "alice", Operation::Write, Resource::topic("new"));
     allow(&fixture, "alice", Operation::Create, creatable);
-    be(&mut fixture, "alice");
-    (code(ask(&fixture)), fixture.image().topic("new").is_some())
+    connect_as(&mut fixture, "alice");
+    (code(call(&fixture)), fixture.image().topic("new").is_some())
 }
 
 #[test]
 fn metadata_auto_creates_a_topic_only_with_the_create_acl() {
-    let ask = |fixture: &Fixture| {
+    let call = |fixture: &Fixture| {
         let topics = Some(vec![MetadataRequestTopic { name: Some("new".to_owned()), ..Default::default() }]);
         let request = MetadataRequest { topics, allow_auto_topic_creation: true, ..Default::default() };
         fixture.call::<_, MetadataResponse>(12, &request).topics[0].error_code
     };
-    assert_eq!(ask_for_new_topic(Resource::topic("new"), ask), (ErrorCode::None, true));
-    assert_eq!(ask_for_new_topic(CLUSTER, ask), (ErrorCode::None, true));
+    assert_eq!(request_new_topic(Resource::topic("new"), call), (ErrorCode::None, true));
+    assert_eq!(request_new_topic(CLUSTER, call), (ErrorCode::None, true));
     assert_eq!(
-        ask_for_new_topic(Resource::topic("other"), ask),
+        request_new_topic(Resource::topic("other"), call),
         (ErrorCode::TopicAuthorizationFailed, false)
     );
 }
@@ -729,15 +729,15 @@ fn metadata_auto_creates_a_topic_only_with_the_create_acl() {
 /// The records are rejected either way, and the producer retries them.
 #[test]
 fn produce_auto_creates_a_topic_only_with_the_create_acl() {
-    let ask = |fixture: &Fixture| {
+    let call = |fixture: &Fixture| {
         let mut request = produce(1);
         request.topic_data[0].name = "new".to_owned();
         fixture.call::<_, ProduceResponse>(9, &request).responses[0].partition_responses[0].error_code
     };
     let unknown = ErrorCode::UnknownTopicOrPartition;
-    assert_eq!(ask_for_new_topic(Resource::topic("new"), ask), (unknown, true));
-    assert_eq!(ask_for_new_topic(CLUSTER, ask), (unknown, true));
-    assert_eq!(ask_for_new_topic(Resource::topic("other"), ask), (unknown, false));
+    assert_eq!(request_new_topic(Resource::topic("new"), call), (unknown, true));
+    assert_eq!(request_new_topic(CLUSTER, call), (unknown, true));
+    assert_eq!(request_new_topic(Resource::topic("other"), call), (unknown, false));
 }
 
 /// A connection caches the topics that its client may write to. A recreated topic is a different entry, and any ACL
@@ -745,16 +745,16 @@ fn produce_auto_creates_a_topic_only_with_the_create_acl() {
 #[test]
 fn an_acl_change_invalidates_a_connections_cached_authorizations() {
     let mut fixture = secured(Authorization::Enforced);
-    let right = acl("alice", Operation::Write, Resource::topic("orders"));
-    be(&mut fixture, "alice");
+    let grant = acl("alice", Operation::Write, Resource::topic("orders"));
+    connect_as(&mut fixture, "alice");
     let write = |fixture: &Fixture| {
         let written: ProduceResponse = fixture.call(9, &produce(1));
         code(written.responses[0].partition_responses[0].error_code)
     };
     for _ in 0..3 {
         assert_eq!(write(&fixture), ErrorCode::TopicAuthorizationFailed);
-        change(&fixture, vec![AddAcl::new(&right).into()]);
+        change(&fixture, vec![AddAcl::new(&grant).into()]);
         assert_eq!([write(&fixture), write(&fixture)], [ErrorCode::None; 2]);
-        change(&fixture, vec![RemoveAcl::new(&right).into()]);
+        change(&fixture, vec![RemoveAcl::new(&grant).into()]);
     }
 }

@@ -10,13 +10,13 @@ use chronik_protocol::messages::{
     OffsetCommitResponse, ProduceResponse,
 };
 
-use super::groups::{commit_request, find};
+use super::groups::{commit_request, find_coordinator};
 use super::produce::{keyed, request};
-use super::{Fixture, Pending, response};
+use super::{Fixture, Pending, take_response};
 use crate::node::Task;
 
 /// A broker whose sync thread runs only when a test runs it.
-fn with_syncing_thread() -> Fixture {
+fn with_held_syncs() -> Fixture {
     let fixture = Fixture::new();
     fixture.hold_syncs();
     fixture
@@ -33,13 +33,13 @@ fn produce(fixture: &Fixture, topic: &str, index: i32) -> Pending {
 }
 
 fn base_offset(pending: &Pending) -> i64 {
-    let answer: ProduceResponse = response(pending, 8);
-    let found = &answer.responses[0].partition_responses[0];
+    let response: ProduceResponse = take_response(pending, 8);
+    let found = &response.responses[0].partition_responses[0];
     assert_eq!(found.error_code, 0);
     found.base_offset
 }
 
-fn trim(fixture: &Fixture, topic: &str) -> Pending {
+fn delete_records(fixture: &Fixture, topic: &str) -> Pending {
     let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: -1 }];
     let topics = vec![DeleteRecordsTopic { name: topic.to_owned(), partitions }];
     fixture.send(2, &DeleteRecordsRequest { topics, timeout_ms: 1_000 })
@@ -47,10 +47,10 @@ fn trim(fixture: &Fixture, topic: &str) -> Pending {
 
 #[test]
 fn network_threads_never_sync() {
-    let fixture = with_syncing_thread();
+    let fixture = with_held_syncs();
     fixture.create_topic("a", 2, &[("segment.bytes", "1048576")]);
     fixture.create_topic("t", 2, &[]);
-    find(&fixture);
+    find_coordinator(&fixture);
     let nothing = Vec::<PathBuf>::new();
     fixture.disk.take_own_syncs();
 
@@ -73,13 +73,13 @@ fn network_threads_never_sync() {
         base_offset(&produce(&fixture, "a", 0));
     }
     assert!(before < fixture.partition("a", 0).log().segment_count());
-    let trimmed: DeleteRecordsResponse = response(&trim(&fixture, "a"), 2);
-    assert_eq!(trimmed.topics[0].partitions[0].low_watermark, 12_003);
+    let truncated: DeleteRecordsResponse = take_response(&delete_records(&fixture, "a"), 2);
+    assert_eq!(truncated.topics[0].partitions[0].low_watermark, 12_003);
     let committed = fixture.send(8, &commit_request("t", "g", None, 7, ""));
     assert!(committed.lock().is_none(), "the commit is the first record of the group's partition");
     assert_eq!(fixture.disk.take_own_syncs(), nothing);
     sync(&fixture);
-    let committed: OffsetCommitResponse = response(&committed, 8);
+    let committed: OffsetCommitResponse = take_response(&committed, 8);
     assert_eq!(committed.topics[0].partitions[0].error_code, 0);
 
     // The topic is deleted and recreated.
@@ -101,14 +101,14 @@ fn delete_records_after_a_crash_does_not_sync_on_the_network_thread() {
     let fixture = Fixture::new();
     fixture.create_topic("a", 1, &[]);
     base_offset(&produce(&fixture, "a", 0));
-    let fixture = fixture.killed(std::sync::Arc::new(crate::NoPeerClient));
+    let fixture = fixture.kill_and_restart(std::sync::Arc::new(crate::NoPeerClient));
     fixture.hold_syncs();
     fixture.partition("a", 0);
     fixture.disk.take_own_syncs();
-    let trimmed = trim(&fixture, "a");
-    assert!(trimmed.lock().is_none());
+    let truncated = delete_records(&fixture, "a");
+    assert!(truncated.lock().is_none());
     assert_eq!(fixture.disk.take_own_syncs(), Vec::<PathBuf>::new());
     sync(&fixture);
-    let trimmed: DeleteRecordsResponse = response(&trimmed, 2);
-    assert_eq!(trimmed.topics[0].partitions[0].low_watermark, 1);
+    let truncated: DeleteRecordsResponse = take_response(&truncated, 2);
+    assert_eq!(truncated.topics[0].partitions[0].low_watermark, 1);
 }

@@ -17,7 +17,7 @@ fn fixture() -> Fixture {
     fixture
 }
 
-fn ask(names: &[&str], limit: i32, cursor: Option<(&str, i32)>) -> DescribeTopicPartitionsRequest {
+fn page_request(names: &[&str], limit: i32, cursor: Option<(&str, i32)>) -> DescribeTopicPartitionsRequest {
     DescribeTopicPartitionsRequest {
         topics: names.iter().map(|name| TopicRequest { name: (*name).to_owned() }).collect(),
         response_partition_limit: limit,
@@ -26,9 +26,9 @@ fn ask(names: &[&str], limit: i32, cursor: Option<(&str, i32)>) -> DescribeTopic
 }
 
 /// Each topic with its partitions, and the next cursor.
-type Told = (Vec<(String, Vec<i32>)>, Option<(String, i32)>);
+type Page = (Vec<(String, Vec<i32>)>, Option<(String, i32)>);
 
-fn told(response: &DescribeTopicPartitionsResponse) -> Told {
+fn to_page(response: &DescribeTopicPartitionsResponse) -> Page {
     let topics = response.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|partition| partition.partition_index).collect();
         (topic.name.clone().unwrap(), partitions)
@@ -38,7 +38,7 @@ fn told(response: &DescribeTopicPartitionsResponse) -> Told {
     (topics.collect(), next)
 }
 
-fn expected(topics: &[(&str, &[i32])], next: Option<(&str, i32)>) -> Told {
+fn expected(topics: &[(&str, &[i32])], next: Option<(&str, i32)>) -> Page {
     let topics = topics.iter().map(|(name, partitions)| ((*name).to_owned(), partitions.to_vec())).collect();
     (topics, next.map(|(name, index)| (name.to_owned(), index)))
 }
@@ -49,9 +49,9 @@ fn paging_returns_every_partition_once() {
     let mut cursor = None;
     let mut seen = Vec::new();
     for _ in 0..8 {
-        let asked = cursor.as_ref().map(|(name, index): &(String, i32)| (name.as_str(), *index));
-        let response = fixture.call(0, &ask(&[], 2, asked));
-        let (topics, next) = told(&response);
+        let start = cursor.as_ref().map(|(name, index): &(String, i32)| (name.as_str(), *index));
+        let response = fixture.call(0, &page_request(&[], 2, start));
+        let (topics, next) = to_page(&response);
         let page: Vec<_> = topics
             .iter()
             .flat_map(|(name, found)| found.iter().map(move |index| (name.clone(), *index)))
@@ -70,27 +70,30 @@ fn paging_returns_every_partition_once() {
 #[test]
 fn page_boundaries_match_kafka() {
     let fixture = fixture();
-    let page = |request| told(&fixture.call(0, &request));
+    let page = |request| to_page(&fixture.call(0, &request));
     // In the middle of a topic, at the end of one, and after the last.
-    assert_eq!(page(ask(&[], 2, None)), expected(&[("a", &[0, 1])], Some(("a", 2))));
-    assert_eq!(page(ask(&[], 3, None)), expected(&[("a", &[0, 1, 2])], Some(("b", 0))));
-    assert_eq!(page(ask(&["a", "b"], 4, None)), expected(&[("a", &[0, 1, 2]), ("b", &[0])], None));
+    assert_eq!(page(page_request(&[], 2, None)), expected(&[("a", &[0, 1])], Some(("a", 2))));
+    assert_eq!(page(page_request(&[], 3, None)), expected(&[("a", &[0, 1, 2])], Some(("b", 0))));
+    assert_eq!(page(page_request(&["a", "b"], 4, None)), expected(&[("a", &[0, 1, 2]), ("b", &[0])], None));
     // The broker's own limit, and non-positive limits.
     assert_eq!(
-        page(ask(&[], 2_000, None)),
+        page(page_request(&[], 2_000, None)),
         expected(&[("a", &[0, 1, 2]), ("b", &[0]), ("c", &[0])], Some(("c", 1)))
     );
     for limit in [0, -1, i32::MIN] {
-        assert_eq!(page(ask(&[], limit, None)), expected(&[("a", &[0])], Some(("a", 1))));
+        assert_eq!(page(page_request(&[], limit, None)), expected(&[("a", &[0])], Some(("a", 1))));
     }
     // Names are sorted and deduplicated, starting at the cursor.
     let names = ["c", "a", "b", "a"];
-    assert_eq!(page(ask(&names, 5, Some(("b", 0)))), expected(&[("b", &[0]), ("c", &[0, 1, 2, 3])], None));
+    assert_eq!(
+        page(page_request(&names, 5, Some(("b", 0)))),
+        expected(&[("b", &[0]), ("c", &[0, 1, 2, 3])], None)
+    );
     // A cursor past the last partition returns the topic without partitions.
-    assert_eq!(page(ask(&["b"], 5, Some(("b", 7)))), expected(&[("b", &[])], None));
-    assert_eq!(page(ask(&["b"], 5, Some(("b", i32::MAX)))), expected(&[("b", &[])], None));
+    assert_eq!(page(page_request(&["b"], 5, Some(("b", 7)))), expected(&[("b", &[])], None));
+    assert_eq!(page(page_request(&["b"], 5, Some(("b", i32::MAX)))), expected(&[("b", &[])], None));
     // In a request for all topics, the cursor's topic may have been deleted.
-    assert_eq!(page(ask(&[], 5, Some(("bb", 2)))), expected(&[("c", &[0, 1, 2, 3])], None));
+    assert_eq!(page(page_request(&[], 5, Some(("bb", 2)))), expected(&[("c", &[0, 1, 2, 3])], None));
 }
 
 #[test]
@@ -98,7 +101,7 @@ fn partitions_are_fully_described_and_missing_topics_get_errors() {
     let fixture = fixture();
     fixture.create_topic("__consumer_offsets", 1, &[]);
     let names = ["a", "missing", "no/slash", "__consumer_offsets"];
-    let response: DescribeTopicPartitionsResponse = fixture.call(0, &ask(&names, 5, None));
+    let response: DescribeTopicPartitionsResponse = fixture.call(0, &page_request(&names, 5, None));
     let topic =
         |name: &str| response.topics.iter().find(|topic| topic.name.as_deref() == Some(name)).unwrap();
     let found = topic("a");
@@ -123,7 +126,7 @@ fn kip_966_eligible_leader_replicas_are_described() {
     let [one, two] = [NodeId(1), NodeId(2)];
     let command = UpdateIsr::new(super::leadership::TOPIC, PartitionIndex(0), &[one], None).with_elr(&[two]);
     super::leadership::apply(&fixture, vec![command.into()]);
-    let response: DescribeTopicPartitionsResponse = fixture.call(0, &ask(&["shared"], 5, None));
+    let response: DescribeTopicPartitionsResponse = fixture.call(0, &page_request(&["shared"], 5, None));
     let partition = &response.topics[0].partitions[0];
     assert_eq!((&partition.replica_nodes[..], &partition.isr_nodes[..]), (&[1, 2, 3][..], &[1][..]));
     assert_eq!(partition.eligible_leader_replicas.as_deref(), Some(&[2][..]));
@@ -133,7 +136,9 @@ fn kip_966_eligible_leader_replicas_are_described() {
 #[test]
 fn an_invalid_cursor_is_rejected() {
     let fixture = fixture();
-    for request in [ask(&["b", "c"], 5, Some(("a", 0))), ask(&["b", "c"], 5, Some(("b", -1)))] {
+    for request in
+        [page_request(&["b", "c"], 5, Some(("a", 0))), page_request(&["b", "c"], 5, Some(("b", -1)))]
+    {
         let response: DescribeTopicPartitionsResponse = fixture.call(0, &request);
         let names: Vec<_> = response.topics.iter().map(|topic| topic.name.as_deref().unwrap()).collect();
         assert_eq!(names, ["b", "c"]);

@@ -18,7 +18,7 @@ use chronik_types::{ErrorCode, NodeId, PartitionIndex, TopicId};
 use super::{Fixture, by_name, code};
 use crate::config::{BrokerConfig, TOPIC_CONFIGS};
 
-fn wanted(name: &str, partition_count: i32, replication_factor: i16) -> CreatableTopic {
+fn new_topic(name: &str, partition_count: i32, replication_factor: i16) -> CreatableTopic {
     CreatableTopic {
         name: name.to_owned(),
         num_partitions: partition_count,
@@ -35,12 +35,12 @@ fn assigned(name: &str, lists: &[(i32, &[i32])]) -> CreatableTopic {
             broker_ids: nodes.to_vec(),
         })
         .collect();
-    CreatableTopic { assignments, ..wanted(name, -1, -1) }
+    CreatableTopic { assignments, ..new_topic(name, -1, -1) }
 }
 
 fn configured(name: &str, config: &str, value: Option<&str>) -> CreatableTopic {
     let config = CreatableTopicConfig { name: config.to_owned(), value: value.map(str::to_owned) };
-    CreatableTopic { configs: vec![config], ..wanted(name, 1, 1) }
+    CreatableTopic { configs: vec![config], ..new_topic(name, 1, 1) }
 }
 
 fn create(fixture: &Fixture, version: i16, topics: Vec<CreatableTopic>) -> CreateTopicsResponse {
@@ -61,9 +61,9 @@ fn a_topic_is_created_in_every_version() {
             (name.as_str(), 0, &None)
         );
         let image = fixture.image();
-        let made = image.topic(&name).unwrap();
-        assert_eq!(made.partition_count(), 4);
-        for (_, partition) in made.partitions() {
+        let created = image.topic(&name).unwrap();
+        assert_eq!(created.partition_count(), 4);
+        for (_, partition) in created.partitions() {
             assert_eq!(partition.leader, Some(NodeId(1)));
             assert_eq!(&*partition.isr, [NodeId(1)]);
         }
@@ -79,7 +79,7 @@ fn a_topic_is_created_in_every_version() {
             assert_eq!(source("retention.ms"), ("5000", 1));
             assert_eq!(source("segment.ms"), ("604800000", 5));
         }
-        assert_eq!(result.topic_id, if version == 7 { made.id } else { TopicId::ZERO });
+        assert_eq!(result.topic_id, if version == 7 { created.id } else { TopicId::ZERO });
     }
 }
 
@@ -88,7 +88,7 @@ fn defaults_come_from_the_broker_and_are_clamped_to_the_cluster() {
     let mut config = BrokerConfig { num_partitions: 5, default_replication_factor: 3, ..Default::default() };
     config.topic_values.insert("log.retention.ms".to_owned(), "9".to_owned());
     let fixture = Fixture::with_config(config);
-    let response = create(&fixture, 7, vec![wanted("a", -1, -1)]);
+    let response = create(&fixture, 7, vec![new_topic("a", -1, -1)]);
     assert_eq!((response.topics[0].num_partitions, response.topics[0].replication_factor), (5, 1));
     let configs = response.topics[0].configs.as_deref().unwrap();
     let retention = configs.iter().find(|config| config.name == "retention.ms").unwrap();
@@ -101,7 +101,7 @@ fn partitions_are_assigned_round_robin_and_the_broker_count_limits_the_replicas(
     fixture.add_broker(2, false);
     fixture.add_broker(3, false);
     fixture.add_broker(4, true);
-    let response = create(&fixture, 7, vec![wanted("nine", 9, 3), wanted("five", 1, 5)]);
+    let response = create(&fixture, 7, vec![new_topic("nine", 9, 3), new_topic("five", 1, 5)]);
     assert_eq!(code(response.topics[0].error_code), ErrorCode::None);
     assert_eq!(code(response.topics[1].error_code), ErrorCode::InvalidReplicationFactor);
     let image = fixture.image();
@@ -120,15 +120,15 @@ fn each_invalid_topic_gets_its_own_error_and_valid_ones_are_created() {
     fixture.create_topic("there", 1, &[]);
     fixture.create_topic("a.b", 1, &[]);
     let cases = [
-        (wanted("fine", 1, 1), ErrorCode::None, ""),
-        (wanted("there", 1, 1), ErrorCode::TopicAlreadyExists, "'there' already exists"),
-        (wanted("a_b", 1, 1), ErrorCode::InvalidTopicException, "collides with existing topic: a.b"),
-        (wanted("no/slash", 1, 1), ErrorCode::InvalidTopicException, "invalid"),
-        (wanted("", 1, 1), ErrorCode::InvalidTopicException, "invalid"),
-        (wanted("none", 0, 1), ErrorCode::InvalidPartitions, "non-positive"),
-        (wanted("minus", -2, 1), ErrorCode::InvalidPartitions, "non-positive"),
-        (wanted("factor", 1, 0), ErrorCode::InvalidReplicationFactor, "larger than 0"),
-        (wanted("far", 1, 2), ErrorCode::InvalidReplicationFactor, "2"),
+        (new_topic("fine", 1, 1), ErrorCode::None, ""),
+        (new_topic("there", 1, 1), ErrorCode::TopicAlreadyExists, "'there' already exists"),
+        (new_topic("a_b", 1, 1), ErrorCode::InvalidTopicException, "collides with existing topic: a.b"),
+        (new_topic("no/slash", 1, 1), ErrorCode::InvalidTopicException, "invalid"),
+        (new_topic("", 1, 1), ErrorCode::InvalidTopicException, "invalid"),
+        (new_topic("none", 0, 1), ErrorCode::InvalidPartitions, "non-positive"),
+        (new_topic("minus", -2, 1), ErrorCode::InvalidPartitions, "non-positive"),
+        (new_topic("factor", 1, 0), ErrorCode::InvalidReplicationFactor, "larger than 0"),
+        (new_topic("far", 1, 2), ErrorCode::InvalidReplicationFactor, "2"),
         (configured("unknown", "no.such", Some("1")), ErrorCode::InvalidConfig, "no.such"),
         (configured("bad", "retention.ms", Some("soon")), ErrorCode::InvalidConfig, "retention.ms"),
         (configured("null", "retention.ms", None), ErrorCode::InvalidConfig, "Null value"),
@@ -147,18 +147,18 @@ fn each_invalid_topic_gets_its_own_error_and_valid_ones_are_created() {
             ErrorCode::InvalidRequest,
             "replication factor",
         ),
-        (wanted("__cluster_metadata", 1, 1), ErrorCode::InvalidRequest, "prohibited"),
+        (new_topic("__cluster_metadata", 1, 1), ErrorCode::InvalidRequest, "prohibited"),
     ];
     let response = create(&fixture, 7, cases.iter().map(|(topic, ..)| topic.clone()).collect());
     assert_eq!(response.topics.len(), cases.len());
     let image = fixture.image();
-    for (result, (topic, expected, words)) in response.topics.iter().zip(&cases) {
+    for (result, (topic, expected, fragment)) in response.topics.iter().zip(&cases) {
         assert_eq!((&result.name, code(result.error_code)), (&topic.name, *expected), "{result:?}");
         if *expected == ErrorCode::None {
             assert!(image.topic(&topic.name).is_some(), "{}", topic.name);
         } else {
             let message = result.error_message.as_deref().unwrap();
-            assert!(!message.is_empty() && message.contains(words), "{}: {message}", topic.name);
+            assert!(!message.is_empty() && message.contains(fragment), "{}: {message}", topic.name);
             assert_eq!((result.num_partitions, result.replication_factor), (-1, -1));
             assert_eq!(image.topic(&topic.name).is_some(), topic.name == "there");
         }
@@ -168,7 +168,7 @@ fn each_invalid_topic_gets_its_own_error_and_valid_ones_are_created() {
 #[test]
 fn a_duplicate_topic_name_is_rejected_with_one_result_and_not_created() {
     let fixture = Fixture::new();
-    let topics = ["a", "b", "a", "a"].map(|name| wanted(name, 1, 1)).to_vec();
+    let topics = ["a", "b", "a", "a"].map(|name| new_topic(name, 1, 1)).to_vec();
     let response = create(&fixture, 6, topics);
     let results = by_name(response.topics.iter().map(|result| (result.name.as_str(), result.error_code)));
     assert_eq!(response.topics.len(), 2);
@@ -181,7 +181,7 @@ fn a_duplicate_topic_name_is_rejected_with_one_result_and_not_created() {
 fn validate_only_returns_full_results_and_creates_nothing() {
     let fixture = Fixture::new();
     let request = CreateTopicsRequest {
-        topics: vec![wanted("a", 2, 1), wanted("b", 2, 7)],
+        topics: vec![new_topic("a", 2, 1), new_topic("b", 2, 7)],
         validate_only: true,
         ..Default::default()
     };
@@ -195,9 +195,9 @@ fn validate_only_returns_full_results_and_creates_nothing() {
 #[test]
 fn a_request_for_too_many_partitions_creates_none_of_its_topics() {
     let fixture = Fixture::new();
-    let response = create(&fixture, 7, vec![wanted("a", 20_000, 1), wanted("b", 20_000, 1)]);
+    let response = create(&fixture, 7, vec![new_topic("a", 20_000, 1), new_topic("b", 20_000, 1)]);
     assert!(response.topics.iter().all(|result| code(result.error_code) == ErrorCode::PolicyViolation));
-    let response = create(&fixture, 7, vec![wanted("a", i32::MAX, 1), wanted("b", i32::MAX, 1)]);
+    let response = create(&fixture, 7, vec![new_topic("a", i32::MAX, 1), new_topic("b", i32::MAX, 1)]);
     assert_eq!(response.topics.len(), 2);
     assert_eq!(fixture.image().topic_count(), 0);
 }
@@ -248,22 +248,23 @@ fn topics_are_deleted_by_id_and_duplicates_are_rejected() {
     let image = fixture.image();
     let id = |name: &str| image.topic(name).unwrap().id;
     let (unknown, nobody) = (TopicId(99), TopicId(98));
-    let ask = |name: Option<&str>, topic_id| DeleteTopicState { name: name.map(str::to_owned), topic_id };
+    let to_delete =
+        |name: Option<&str>, topic_id| DeleteTopicState { name: name.map(str::to_owned), topic_id };
     let request = DeleteTopicsRequest {
         topics: vec![
-            ask(None, id("a")),
-            ask(None, unknown),
-            ask(None, TopicId::ZERO),
-            ask(Some("b"), id("b")),
-            ask(None, id("c")),
-            ask(Some("c"), TopicId::ZERO),
-            ask(None, id("d")),
-            ask(None, id("d")),
-            ask(Some("d"), TopicId::ZERO),
-            ask(None, nobody),
-            ask(None, nobody),
-            ask(None, nobody),
-            ask(Some("e"), TopicId::ZERO),
+            to_delete(None, id("a")),
+            to_delete(None, unknown),
+            to_delete(None, TopicId::ZERO),
+            to_delete(Some("b"), id("b")),
+            to_delete(None, id("c")),
+            to_delete(Some("c"), TopicId::ZERO),
+            to_delete(None, id("d")),
+            to_delete(None, id("d")),
+            to_delete(Some("d"), TopicId::ZERO),
+            to_delete(None, nobody),
+            to_delete(None, nobody),
+            to_delete(None, nobody),
+            to_delete(Some("e"), TopicId::ZERO),
         ],
         timeout_ms: 1_000,
         ..Default::default()
@@ -314,7 +315,7 @@ fn a_recreated_topic_has_a_new_id_and_starts_empty() {
     assert_eq!(fixture.partition("a", 0).high_watermark().get(), 0);
 }
 
-fn more(name: &str, count: i32, lists: Option<&[&[i32]]>) -> CreatePartitionsTopic {
+fn grown_topic(name: &str, count: i32, lists: Option<&[&[i32]]>) -> CreatePartitionsTopic {
     let assignments = lists.map(|lists| {
         lists.iter().map(|nodes| CreatePartitionsAssignment { broker_ids: nodes.to_vec() }).collect()
     });
@@ -333,7 +334,7 @@ fn create_partitions_keeps_existing_records_in_every_version() {
     fixture.append("a", 0, &[1, 2], BatchOptions::default());
     for version in 0..=3 {
         let count = 2 + i32::from(version);
-        let response = grow(&fixture, version, vec![more("a", count, None)]);
+        let response = grow(&fixture, version, vec![grown_topic("a", count, None)]);
         assert_eq!((response.results[0].name.as_str(), response.results[0].error_code), ("a", 0));
         assert_eq!(fixture.image().topic("a").unwrap().next_partition(), PartitionIndex(count));
         assert_eq!(fixture.partition("a", count - 1).check_leader(), Ok(()));
@@ -350,28 +351,28 @@ fn each_invalid_create_partitions_topic_gets_its_own_error() {
         fixture.create_topic(name, 2, &[]);
     }
     let cases = [
-        (more("missing", 3, None), ErrorCode::UnknownTopicOrPartition, ""),
-        (more("same", 2, None), ErrorCode::InvalidPartitions, "already has 2 partition(s)"),
-        (more("less", 1, None), ErrorCode::InvalidPartitions, "1 would not be an increase"),
-        (more("minus", -1, None), ErrorCode::InvalidPartitions, "-1 would not be an increase"),
-        (more("few", 4, Some(&[&[1]])), ErrorCode::InvalidReplicaAssignment, "only 1 assignment(s)"),
-        (more("none", 4, Some(&[])), ErrorCode::InvalidReplicaAssignment, "only 0 assignment(s)"),
-        (more("nobody", 3, Some(&[&[9]])), ErrorCode::InvalidReplicaAssignment, "9"),
-        (more("twice", 3, Some(&[&[1, 1]])), ErrorCode::InvalidReplicaAssignment, "1"),
-        (more("wide", 3, Some(&[&[1, 2]])), ErrorCode::InvalidReplicaAssignment, ""),
-        (more("fine", 4, Some(&[&[2], &[1]])), ErrorCode::None, ""),
-        (more("huge", i32::MAX, None), ErrorCode::PolicyViolation, "30000"),
+        (grown_topic("missing", 3, None), ErrorCode::UnknownTopicOrPartition, ""),
+        (grown_topic("same", 2, None), ErrorCode::InvalidPartitions, "already has 2 partition(s)"),
+        (grown_topic("less", 1, None), ErrorCode::InvalidPartitions, "1 would not be an increase"),
+        (grown_topic("minus", -1, None), ErrorCode::InvalidPartitions, "-1 would not be an increase"),
+        (grown_topic("few", 4, Some(&[&[1]])), ErrorCode::InvalidReplicaAssignment, "only 1 assignment(s)"),
+        (grown_topic("none", 4, Some(&[])), ErrorCode::InvalidReplicaAssignment, "only 0 assignment(s)"),
+        (grown_topic("nobody", 3, Some(&[&[9]])), ErrorCode::InvalidReplicaAssignment, "9"),
+        (grown_topic("twice", 3, Some(&[&[1, 1]])), ErrorCode::InvalidReplicaAssignment, "1"),
+        (grown_topic("wide", 3, Some(&[&[1, 2]])), ErrorCode::InvalidReplicaAssignment, ""),
+        (grown_topic("fine", 4, Some(&[&[2], &[1]])), ErrorCode::None, ""),
+        (grown_topic("huge", i32::MAX, None), ErrorCode::PolicyViolation, "30000"),
     ];
     let mut topics: Vec<_> = cases.iter().map(|(topic, ..)| topic.clone()).collect();
-    topics.extend([more("double", 3, None), more("double", 4, None)]);
+    topics.extend([grown_topic("double", 3, None), grown_topic("double", 4, None)]);
     let response = grow(&fixture, 3, topics);
     assert_eq!(response.results.len(), cases.len() + 1);
-    for (topic, expected, words) in &cases {
+    for (topic, expected, fragment) in &cases {
         let result = response.results.iter().find(|result| result.name == topic.name).unwrap();
         assert_eq!(code(result.error_code), *expected, "{result:?}");
         if *expected != ErrorCode::None {
             let message = result.error_message.as_deref().unwrap();
-            assert!(!message.is_empty() && message.contains(words), "{}: {message}", topic.name);
+            assert!(!message.is_empty() && message.contains(fragment), "{}: {message}", topic.name);
         }
     }
     let double = response.results.iter().find(|result| result.name == "double").unwrap();
@@ -390,7 +391,7 @@ fn the_topics_of_a_request_share_one_partition_limit() {
     for name in ["a", "b"] {
         fixture.create_topic(name, 1, &[]);
     }
-    let topics = vec![more("a", 20_000, None), more("b", 20_000, None)];
+    let topics = vec![grown_topic("a", 20_000, None), grown_topic("b", 20_000, None)];
     let request = CreatePartitionsRequest { topics, timeout_ms: 1_000, validate_only: true };
     let response: CreatePartitionsResponse = fixture.call(3, &request);
     let results = by_name(response.results.iter().map(|result| (result.name.as_str(), result.error_code)));
@@ -401,7 +402,7 @@ fn the_topics_of_a_request_share_one_partition_limit() {
 fn validate_only_adds_no_partitions() {
     let fixture = Fixture::new();
     fixture.create_topic("a", 1, &[]);
-    let topics = vec![more("a", 3, None)];
+    let topics = vec![grown_topic("a", 3, None)];
     let request = CreatePartitionsRequest { topics, timeout_ms: 1_000, validate_only: true };
     let response: CreatePartitionsResponse = fixture.call(3, &request);
     assert_eq!(code(response.results[0].error_code), ErrorCode::None);

@@ -25,9 +25,9 @@ use chronik_protocol::records::BatchOptions;
 use chronik_types::{ErrorCode, NodeId, PartitionIndex, ProducerId, TopicId};
 use parking_lot::Mutex;
 
-use super::leadership::{apply, numbered};
+use super::leadership::{apply, idempotent_options};
 use super::transactions::{batch, outcomes, produce};
-use super::{Fixture, code, connection, response, without_deadlock};
+use super::{Fixture, code, connection, take_response, without_deadlock};
 use crate::connection::{ConnectionId, Connections};
 use crate::reply::Reply;
 
@@ -81,9 +81,9 @@ pub(super) fn add_as(
         }],
         ..Default::default()
     };
-    let answer: AddPartitionsToTxnResponse = fixture.call(3, &request);
+    let response: AddPartitionsToTxnResponse = fixture.call(3, &request);
     let results =
-        answer.results_by_topic_v3_and_below.into_iter().flat_map(|topic| topic.results_by_partition);
+        response.results_by_topic_v3_and_below.into_iter().flat_map(|topic| topic.results_by_partition);
     results.map(|result| code(result.partition_error_code)).collect()
 }
 
@@ -97,8 +97,8 @@ pub(super) fn end(fixture: &Fixture, producer: Producer, committed: bool) -> Err
 
 pub(super) fn end_as(fixture: &Fixture, name: &str, producer: Producer, committed: bool) -> ErrorCode {
     let request = EndTxnRequest { transactional_id: name.to_owned(), ..end_request(producer, committed) };
-    let answer: EndTxnResponse = fixture.call(3, &request);
-    code(answer.error_code)
+    let response: EndTxnResponse = fixture.call(3, &request);
+    code(response.error_code)
 }
 
 /// Produces one transactional record with the given sequence number.
@@ -107,7 +107,7 @@ fn write(fixture: &Fixture, (id, epoch): Producer, partition: i32, sequence: i32
 }
 
 /// The last stable offset and the high watermark.
-fn ends(fixture: &Fixture, partition: i32) -> (i64, i64) {
+fn offsets(fixture: &Fixture, partition: i32) -> (i64, i64) {
     let partition = fixture.partition("a", partition);
     (partition.last_stable_offset().get(), partition.high_watermark().get())
 }
@@ -118,9 +118,9 @@ pub(super) fn state(fixture: &Fixture) -> String {
 
 pub(super) fn state_of(fixture: &Fixture, name: &str) -> String {
     let request = DescribeTransactionsRequest { transactional_ids: vec![name.to_owned()] };
-    let answer: DescribeTransactionsResponse = fixture.call(0, &request);
-    assert_eq!(code(answer.transaction_states[0].error_code), NONE);
-    answer.transaction_states[0].transaction_state.clone()
+    let response: DescribeTransactionsResponse = fixture.call(0, &request);
+    assert_eq!(code(response.transaction_states[0].error_code), NONE);
+    response.transaction_states[0].transaction_state.clone()
 }
 
 fn fixture() -> Fixture {
@@ -140,13 +140,16 @@ fn a_transaction_commits_in_all_of_its_partitions() {
     );
     assert_eq!(add(&fixture, producer, &[0, 1]), [NONE, NONE]);
     assert_eq!([0, 1].map(|partition| write(&fixture, producer, partition, 0)), [NONE, NONE]);
-    assert_eq!((ends(&fixture, 0), ends(&fixture, 1), &*state(&fixture)), ((0, 1), (0, 1), "Ongoing"));
+    assert_eq!((offsets(&fixture, 0), offsets(&fixture, 1), &*state(&fixture)), ((0, 1), (0, 1), "Ongoing"));
     assert_eq!(end(&fixture, producer, true), NONE);
-    assert_eq!((ends(&fixture, 0), ends(&fixture, 1), &*state(&fixture)), ((2, 2), (2, 2), "CompleteCommit"));
+    assert_eq!(
+        (offsets(&fixture, 0), offsets(&fixture, 1), &*state(&fixture)),
+        ((2, 2), (2, 2), "CompleteCommit")
+    );
     assert_eq!(end(&fixture, producer, true), NONE, "a retry succeeds");
     // A late batch must not open a hanging transaction.
     assert_eq!(write(&fixture, producer, 0, 1), ErrorCode::TransactionAbortable);
-    assert_eq!(ends(&fixture, 0), (2, 2));
+    assert_eq!(offsets(&fixture, 0), (2, 2));
 }
 
 /// The decision commits while the apply thread updates the partitions, and its marker goes to a partition that is not
@@ -163,7 +166,7 @@ fn a_transaction_completes_if_an_isr_shrink_commits_its_decision() {
             &fixture,
             vec![created, AssignPartition::new(topic, index, &both).into(), led, isr(&both[..1])],
         );
-        fixture.pass(1);
+        fixture.advance(1);
         let producer = begin(&fixture);
         assert_eq!(add(&fixture, producer, &[1]), [NONE]);
         apply(&fixture, vec![isr(&both)]);
@@ -171,7 +174,7 @@ fn a_transaction_completes_if_an_isr_shrink_commits_its_decision() {
         assert!(ended.lock().is_none(), "broker 2 lacks the decision");
         apply(&fixture, vec![isr(&both[..1])]);
         assert_eq!(
-            (code(response::<EndTxnResponse>(&ended, 3).error_code), ends(&fixture, 1)),
+            (code(take_response::<EndTxnResponse>(&ended, 3).error_code), offsets(&fixture, 1)),
             (NONE, (1, 1))
         );
     });
@@ -199,8 +202,8 @@ fn the_transaction_log_cannot_be_added_to_a_transaction() {
         topics,
     };
     let request = AddPartitionsToTxnRequest { transactions: vec![transaction], ..Default::default() };
-    let answer: AddPartitionsToTxnResponse = fixture.call(4, &request);
-    let result = &answer.results_by_transaction[0].topic_results[0].results_by_partition[0];
+    let response: AddPartitionsToTxnResponse = fixture.call(4, &request);
+    let result = &response.results_by_transaction[0].topic_results[0].results_by_partition[0];
     assert_eq!(
         (code(result.partition_error_code), &*state(&fixture)),
         (ErrorCode::TopicAuthorizationFailed, "Empty")
@@ -216,7 +219,7 @@ fn a_replaced_producer_is_fenced() {
     let newer = begin(&fixture);
     // One epoch bump aborts the open transaction, and one is for the new producer.
     assert_eq!(newer, (older.0, older.1 + 2));
-    assert_eq!(ends(&fixture, 0), (2, 2));
+    assert_eq!(offsets(&fixture, 0), (2, 2));
     assert_eq!(write(&fixture, older, 0, 1), ErrorCode::InvalidProducerEpoch);
     assert_eq!(end(&fixture, older, true), ErrorCode::ProducerFenced);
 }
@@ -227,10 +230,10 @@ fn a_transaction_is_aborted_at_its_timeout() {
     let producer = begin(&fixture);
     add(&fixture, producer, &[0]);
     assert_eq!(write(&fixture, producer, 0, 0), NONE);
-    fixture.pass(9_999);
+    fixture.advance(9_999);
     assert_eq!(state(&fixture), "Ongoing");
-    fixture.pass(1);
-    assert_eq!((&*state(&fixture), ends(&fixture, 0)), ("CompleteAbort", (2, 2)));
+    fixture.advance(1);
+    assert_eq!((&*state(&fixture), offsets(&fixture, 0)), ("CompleteAbort", (2, 2)));
     assert_eq!(end(&fixture, producer, true), ErrorCode::ProducerFenced);
 }
 
@@ -242,11 +245,11 @@ fn an_open_transaction_survives_a_restart() {
     add(&fixture, producer, &[0, 1]);
     assert_eq!(write(&fixture, producer, 0, 0), NONE);
     let fixture = fixture.restart();
-    fixture.pass(1);
+    fixture.advance(1);
     assert_eq!(write(&fixture, producer, 0, 1), NONE);
     assert_eq!(write(&fixture, producer, 1, 0), NONE);
     assert_eq!(end(&fixture, producer, true), NONE);
-    assert_eq!((ends(&fixture, 0), ends(&fixture, 1)), ((3, 3), (2, 2)));
+    assert_eq!((offsets(&fixture, 0), offsets(&fixture, 1)), ((3, 3), (2, 2)));
 }
 
 #[test]
@@ -278,10 +281,10 @@ fn a_delayed_end_txn_does_not_end_a_later_transaction() {
     let fixture = fixture();
     let producer = begin(&fixture);
     add(&fixture, producer, &[0]);
-    let held_up = Fixture { connection: connection(0), ..fixture };
-    let late = held_up.send(1, &end_request(producer, false));
+    let delayed = Fixture { connection: connection(0), ..fixture };
+    let late = delayed.send(1, &end_request(producer, false));
     assert!(matches!(&*late.lock(), Some(Reply::Close(reason)) if reason.contains("late")));
-    assert_eq!(state(&held_up), "Ongoing");
+    assert_eq!(state(&delayed), "Ongoing");
 }
 
 /// Records the connections that the broker closes.
@@ -304,7 +307,7 @@ fn a_producer_is_disconnected_on_transaction_timeout_and_on_coordinator_loss() {
     fixture.broker.cluster.set_connections(Arc::clone(&ended) as Arc<dyn Connections>);
     let producer = begin(&fixture);
     add(&fixture, producer, &[0]);
-    fixture.pass(u64::from(TIMEOUT_MS.unsigned_abs()));
+    fixture.advance(u64::from(TIMEOUT_MS.unsigned_abs()));
     assert_eq!((&*state(&fixture), &**ended.0.lock()), ("CompleteAbort", &[fixture.connection.id][..]));
     let producer = begin(&fixture);
     add(&fixture, producer, &[0]);
@@ -332,8 +335,8 @@ fn commit_offset_of(fixture: &Fixture, group_id: &str, producer: Producer, offse
         }],
         ..Default::default()
     };
-    let answer: TxnOffsetCommitResponse = fixture.call(3, &request);
-    code(answer.topics[0].partitions[0].error_code)
+    let response: TxnOffsetCommitResponse = fixture.call(3, &request);
+    code(response.topics[0].partitions[0].error_code)
 }
 
 /// The stable committed offset, or the partition's error code.
@@ -351,8 +354,8 @@ fn committed(fixture: &Fixture) -> Result<i64, ErrorCode> {
         require_stable: true,
         ..Default::default()
     };
-    let answer: OffsetFetchResponse = fixture.call(8, &request);
-    let found = &answer.groups[0].topics[0].partitions[0];
+    let response: OffsetFetchResponse = fixture.call(8, &request);
+    let found = &response.groups[0].topics[0].partitions[0];
     if found.error_code == 0 { Ok(found.committed_offset) } else { Err(code(found.error_code)) }
 }
 
@@ -392,7 +395,7 @@ fn offsets_are_committed_with_their_transaction() {
         );
     }
     let fixture = fixture.restart();
-    fixture.pass(1);
+    fixture.advance(1);
     assert_eq!(committed(&fixture), Ok(7));
 }
 
@@ -448,7 +451,7 @@ fn with_transaction_version_2_a_produce_adds_its_partitions() {
         assert_eq!(outcomes(&late, 12)[0].0, ErrorCode::InvalidProducerEpoch);
         epoch = ended.producer_epoch;
     }
-    assert_eq!((ends(&fixture, 0), ends(&fixture, 1)), ((6, 6), (6, 6)));
+    assert_eq!((offsets(&fixture, 0), offsets(&fixture, 1)), ((6, 6), (6, 6)));
 }
 
 #[test]
@@ -483,7 +486,7 @@ fn a_transaction_version_change_does_not_affect_open_transactions() {
         set_level(2);
         assert_eq!((write(&fixture, producer, 0, sequence), end(&fixture, producer, true)), (NONE, NONE));
     }
-    assert_eq!((ends(&fixture, 0), ends(&fixture, 1)), ((6, 6), (2, 2)));
+    assert_eq!((offsets(&fixture, 0), offsets(&fixture, 1)), ((6, 6), (2, 2)));
 }
 
 #[test]
@@ -493,8 +496,8 @@ fn a_restarted_coordinator_fences_without_waiting_for_a_timeout() {
     add(&fixture, older, &[0]);
     assert_eq!(write(&fixture, older, 0, 0), NONE);
     let fixture = fixture.restart();
-    fixture.pass(1);
-    assert_eq!((begin(&fixture), ends(&fixture, 0)), ((older.0, older.1 + 2), (2, 2)));
+    fixture.advance(1);
+    assert_eq!((begin(&fixture), offsets(&fixture, 0)), ((older.0, older.1 + 2), (2, 2)));
 }
 
 /// Uses the broker's real coordinators, and the default `transaction.max.timeout.ms` of 15 minutes.
@@ -502,10 +505,10 @@ fn a_restarted_coordinator_fences_without_waiting_for_a_timeout() {
 fn a_broker_aborts_a_transaction_that_its_coordinators_do_not_know() {
     let fixture = fixture();
     begin(&fixture);
-    fixture.append("a", 0, &[1_000_000], BatchOptions { is_transactional: true, ..numbered(0) });
+    fixture.append("a", 0, &[1_000_000], BatchOptions { is_transactional: true, ..idempotent_options(0) });
     let after_minutes = |count| {
-        (0..count).for_each(|_| fixture.pass(60_000));
-        ends(&fixture, 0)
+        (0..count).for_each(|_| fixture.advance(60_000));
+        offsets(&fixture, 0)
     };
     assert_eq!([after_minutes(16), after_minutes(3)], [(0, 1), (2, 2)]);
 }

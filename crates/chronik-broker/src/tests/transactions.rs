@@ -16,27 +16,27 @@ use chronik_types::{ErrorCode, Now, ProducerEpoch, ProducerId, TimestampMs};
 use parking_lot::Mutex;
 
 use super::produce::request;
-use super::{Fixture, Pending, code, response};
+use super::{Fixture, Pending, code, take_response};
 use crate::clock::Clock as _;
 use crate::transactions::admission::{Coordinators, VerificationCallback, VerificationRequest};
 use crate::transactions::hanging::{ActiveProducers, ActiveProducersCallback, HangingTransactions};
 
 /// Mock coordinators that hold verification requests until a test responds to them.
 #[derive(Default)]
-struct Asked(Mutex<Vec<(VerificationRequest, VerificationCallback)>>);
+struct MockCoordinators(Mutex<Vec<(VerificationRequest, VerificationCallback)>>);
 
-impl Coordinators for Asked {
-    fn verify(&self, _now: Now, question: VerificationRequest, told: VerificationCallback) {
-        self.0.lock().push((question, told));
+impl Coordinators for MockCoordinators {
+    fn verify(&self, _now: Now, request: VerificationRequest, done: VerificationCallback) {
+        self.0.lock().push((request, done));
     }
 }
 
-impl Asked {
+impl MockCoordinators {
     /// Responds to the oldest request with `code` for each of its partitions, and returns the request.
-    fn answer(&self, fixture: &Fixture, code: ErrorCode) -> VerificationRequest {
-        let (question, told) = self.0.lock().remove(0);
-        told(fixture.clock.now(), question.partitions.iter().map(|_| code).collect());
-        question
+    fn respond(&self, fixture: &Fixture, code: ErrorCode) -> VerificationRequest {
+        let (request, done) = self.0.lock().remove(0);
+        done(fixture.clock.now(), request.partitions.iter().map(|_| code).collect());
+        request
     }
 
     fn count(&self) -> usize {
@@ -44,12 +44,12 @@ impl Asked {
     }
 }
 
-fn fixture() -> (Fixture, Arc<Asked>) {
+fn fixture() -> (Fixture, Arc<MockCoordinators>) {
     let fixture = Fixture::new();
     fixture.create_topic("a", 2, &[]);
-    let asked = Arc::new(Asked::default());
-    fixture.broker.admissions.set_coordinators(Arc::clone(&asked) as Arc<dyn Coordinators>);
-    (fixture, asked)
+    let coordinators = Arc::new(MockCoordinators::default());
+    fixture.broker.admissions.set_coordinators(Arc::clone(&coordinators) as Arc<dyn Coordinators>);
+    (fixture, coordinators)
 }
 
 pub(super) fn batch(producer: i64, epoch: i16, sequence: i32) -> BytesMut {
@@ -80,8 +80,8 @@ pub(super) fn produce(fixture: &Fixture, version: i16, parts: &[(i32, BytesMut)]
 
 /// The error code and base offset of each partition in the response.
 pub(super) fn outcomes(pending: &Pending, version: i16) -> Vec<(ErrorCode, i64)> {
-    let answer: ProduceResponse = response(pending, version);
-    let partitions = answer.responses.iter().flat_map(|topic| &topic.partition_responses);
+    let response: ProduceResponse = take_response(pending, version);
+    let partitions = response.responses.iter().flat_map(|topic| &topic.partition_responses);
     partitions.map(|found| (code(found.error_code), found.base_offset)).collect()
 }
 
@@ -105,9 +105,9 @@ fn end(
         ..Default::default()
     };
     let request = WriteTxnMarkersRequest { markers: vec![marker] };
-    let answer: WriteTxnMarkersResponse = fixture.call(1, &request);
-    assert_eq!(answer.markers[0].producer_id, producer);
-    let found = &answer.markers[0].topics[0].partitions;
+    let response: WriteTxnMarkersResponse = fixture.call(1, &request);
+    assert_eq!(response.markers[0].producer_id, producer);
+    let found = &response.markers[0].topics[0].partitions;
     assert!(found.iter().map(|found| found.partition_index).eq(partitions.iter().copied()));
     found.iter().map(|found| code(found.error_code)).collect()
 }
@@ -117,26 +117,27 @@ const NONE: ErrorCode = ErrorCode::None;
 /// One verification covers all partitions of a request. The producer's later batches queue behind it.
 #[test]
 fn a_transactions_first_batch_is_appended_after_verification() {
-    let (fixture, asked) = fixture();
+    let (fixture, coordinators) = fixture();
     let first = produce(&fixture, 11, &[(0, batch(7, 0, 0)), (1, batch(7, 0, 0))]);
     let second = produce(&fixture, 11, &[(0, batch(7, 0, 1))]);
     assert!(first.lock().is_none() && second.lock().is_none());
-    let question = asked.answer(&fixture, NONE);
-    let partitions: Vec<i32> = question.partitions.iter().map(|asked| asked.partition.get()).collect();
-    assert_eq!((&*question.transactional_id, partitions, question.adds), ("t", vec![0, 1], false));
+    let request = coordinators.respond(&fixture, NONE);
+    let partitions: Vec<i32> =
+        request.partitions.iter().map(|coordinators| coordinators.partition.get()).collect();
+    assert_eq!((&*request.transactional_id, partitions, request.adds), ("t", vec![0, 1], false));
     assert_eq!(outcomes(&first, 11), [(NONE, 0), (NONE, 0)]);
     assert_eq!(outcomes(&second, 11), [(NONE, 1)]);
     // Later batches of the transaction need no verification.
     assert_eq!(outcomes(&produce(&fixture, 11, &[(0, batch(7, 0, 2))]), 11), [(NONE, 2)]);
-    assert_eq!(asked.count(), 0);
+    assert_eq!(coordinators.count(), 0);
     assert_eq!(end(&fixture, 7, 0, true, &[0, 1, 5]), [NONE, NONE, ErrorCode::UnknownTopicOrPartition]);
     let next = produce(&fixture, 11, &[(0, batch(7, 0, 3))]);
-    assert_eq!(asked.count(), 1, "the next transaction is verified again");
-    asked.answer(&fixture, ErrorCode::TransactionAbortable);
+    assert_eq!(coordinators.count(), 1, "the next transaction is verified again");
+    coordinators.respond(&fixture, ErrorCode::TransactionAbortable);
     assert_eq!(outcomes(&next, 11), [(ErrorCode::TransactionAbortable, -1)]);
     // A duplicate gets its cached result, regardless of its transaction's outcome.
     assert_eq!(outcomes(&produce(&fixture, 11, &[(0, batch(7, 0, 2))]), 11), [(NONE, 2)]);
-    assert_eq!(asked.count(), 0);
+    assert_eq!(coordinators.count(), 0);
 }
 
 /// Each request gets the error code of its own version, even if several share one verification.
@@ -148,7 +149,7 @@ fn verification_errors_are_mapped_for_each_produce_version() {
         ProducerFenced, TransactionAbortable,
     };
     let versions = [10, 11, 12];
-    for (told, expected) in [
+    for (outcome, expected) in [
         (ProducerFenced, [InvalidProducerEpoch; 3]),
         (InvalidProducerIdMapping, [InvalidProducerIdMapping; 3]),
         (TransactionAbortable, [InvalidTxnState, TransactionAbortable, TransactionAbortable]),
@@ -158,23 +159,23 @@ fn verification_errors_are_mapped_for_each_produce_version() {
         (NotCoordinator, [NotEnoughReplicas; 3]),
         (ConcurrentTransactions, [NotEnoughReplicas, NotEnoughReplicas, ConcurrentTransactions]),
     ] {
-        let (fixture, asked) = fixture();
+        let (fixture, coordinators) = fixture();
         let waiting = versions.map(|version| {
             let sequence = i32::from(version) - 10;
             (produce(&fixture, version, &[(0, batch(7, 0, sequence))]), version)
         });
-        asked.answer(&fixture, told);
-        let heard = waiting.map(|(pending, version)| outcomes(&pending, version)[0].0);
-        assert_eq!(heard, expected, "{told}");
+        coordinators.respond(&fixture, outcome);
+        let errors = waiting.map(|(pending, version)| outcomes(&pending, version)[0].0);
+        assert_eq!(errors, expected, "{outcome}");
     }
 }
 
 #[test]
 fn a_broker_with_a_full_disk_returns_a_retriable_error_if_verification_fails() {
-    let (fixture, asked) = fixture();
+    let (fixture, coordinators) = fixture();
     let pending = produce(&fixture, 10, &[(0, batch(7, 0, 0))]);
     fixture.broker.cluster.set_disk_state(chronik_disk::DiskState::Full);
-    asked.answer(&fixture, ErrorCode::TransactionAbortable);
+    coordinators.respond(&fixture, ErrorCode::TransactionAbortable);
     assert_eq!(outcomes(&pending, 10)[0].0, ErrorCode::NotEnoughReplicas);
 }
 
@@ -182,19 +183,19 @@ fn a_broker_with_a_full_disk_returns_a_retriable_error_if_verification_fails() {
 /// take longer.
 #[test]
 fn verification_is_retried_on_concurrent_transactions() {
-    let (fixture, asked) = fixture();
+    let (fixture, coordinators) = fixture();
     let waiting = produce(&fixture, 12, &[(0, batch(7, 1, 0))]);
     for _ in 0..3 {
-        assert!(asked.answer(&fixture, ErrorCode::ConcurrentTransactions).adds);
-        assert_eq!(asked.count(), 0);
-        fixture.pass(20);
+        assert!(coordinators.respond(&fixture, ErrorCode::ConcurrentTransactions).adds);
+        assert_eq!(coordinators.count(), 0);
+        fixture.advance(20);
     }
-    asked.answer(&fixture, NONE);
+    coordinators.respond(&fixture, NONE);
     assert_eq!(outcomes(&waiting, 12), [(NONE, 0)]);
     let waiting = produce(&fixture, 12, &[(1, batch(7, 1, 0))]);
     for _ in 0..6 {
-        asked.answer(&fixture, ErrorCode::ConcurrentTransactions);
-        fixture.pass(20);
+        coordinators.respond(&fixture, ErrorCode::ConcurrentTransactions);
+        fixture.advance(20);
     }
     assert_eq!(outcomes(&waiting, 12), [(ErrorCode::ConcurrentTransactions, -1)]);
 }
@@ -203,33 +204,34 @@ fn verification_is_retried_on_concurrent_transactions() {
 /// arrives during the verification.
 #[test]
 fn the_previous_transactions_marker_does_not_fail_the_next_verification() {
-    let (fixture, asked) = fixture();
+    let (fixture, coordinators) = fixture();
     let first = produce(&fixture, 12, &[(0, batch(7, 1, 0))]);
-    asked.answer(&fixture, NONE);
+    coordinators.respond(&fixture, NONE);
     assert_eq!(outcomes(&first, 12), [(NONE, 0)]);
     let next = produce(&fixture, 12, &[(0, batch(7, 2, 0)), (1, batch(7, 2, 0))]);
     let behind = produce(&fixture, 12, &[(0, batch(7, 2, 1))]);
     assert_eq!(end(&fixture, 7, 2, true, &[0]), [NONE]);
-    assert_eq!(asked.answer(&fixture, NONE).partitions.len(), 2);
+    assert_eq!(coordinators.respond(&fixture, NONE).partitions.len(), 2);
     // The marker could have ended this transaction, so the partition is verified again.
-    let again = asked.answer(&fixture, NONE);
-    let partitions: Vec<i32> = again.partitions.iter().map(|asked| asked.partition.get()).collect();
+    let again = coordinators.respond(&fixture, NONE);
+    let partitions: Vec<i32> =
+        again.partitions.iter().map(|coordinators| coordinators.partition.get()).collect();
     assert_eq!((partitions, again.adds), (vec![0], true));
     assert_eq!(outcomes(&next, 12), [(NONE, 2), (NONE, 0)]);
-    assert_eq!((outcomes(&behind, 12), asked.count()), (vec![(NONE, 3)], 0));
+    assert_eq!((outcomes(&behind, 12), coordinators.count()), (vec![(NONE, 3)], 0));
     // If markers keep arriving, the client gets a retriable error.
     assert_eq!(end(&fixture, 7, 3, true, &[0]), [NONE]);
     let late = produce(&fixture, 12, &[(0, batch(7, 3, 0))]);
     for _ in 0..2 {
         assert_eq!(end(&fixture, 7, 3, true, &[0]), [NONE]);
-        asked.answer(&fixture, NONE);
+        coordinators.respond(&fixture, NONE);
     }
-    assert_eq!((outcomes(&late, 12), asked.count()), (vec![(ErrorCode::NotEnoughReplicas, -1)], 0));
+    assert_eq!((outcomes(&late, 12), coordinators.count()), (vec![(ErrorCode::NotEnoughReplicas, -1)], 0));
 }
 
 #[test]
 fn a_request_may_have_transactional_batches_of_only_one_producer() {
-    let (fixture, asked) = fixture();
+    let (fixture, coordinators) = fixture();
     let mixed = produce(&fixture, 11, &[(0, batch(7, 0, 0)), (1, batch(8, 0, 0))]);
     assert_eq!(outcomes(&mixed, 11), [(ErrorCode::InvalidProducerIdMapping, -1); 2]);
     let nameless = ProduceRequest { transactional_id: None, ..request(-1, &[("a", 0, &batch(7, 0, 0))]) };
@@ -238,9 +240,9 @@ fn a_request_may_have_transactional_batches_of_only_one_producer() {
     // After a transaction timeout, batches of two epochs can be queued. The later epoch gets its own verification.
     let old = produce(&fixture, 11, &[(0, batch(7, 0, 0))]);
     let new = produce(&fixture, 11, &[(0, batch(7, 1, 0))]);
-    assert_eq!(asked.answer(&fixture, ErrorCode::ProducerFenced).producer.epoch, ProducerEpoch(0));
+    assert_eq!(coordinators.respond(&fixture, ErrorCode::ProducerFenced).producer.epoch, ProducerEpoch(0));
     assert_eq!(outcomes(&old, 11), [(ErrorCode::InvalidProducerEpoch, -1)]);
-    assert_eq!(asked.answer(&fixture, NONE).producer.epoch, ProducerEpoch(1));
+    assert_eq!(coordinators.respond(&fixture, NONE).producer.epoch, ProducerEpoch(1));
     assert_eq!(outcomes(&new, 11), [(NONE, 0)]);
 }
 
@@ -271,8 +273,8 @@ fn fetch(fixture: &Fixture, isolation_level: i8, offset: i64) -> Pending {
 
 /// The last stable offset, the aborted transactions as producer and first offset, and whether there are records.
 fn fetched(pending: &Pending) -> (i64, Option<Vec<(i64, i64)>>, bool) {
-    let answer: FetchResponse = response(pending, 11);
-    let found = &answer.responses[0].partitions[0];
+    let response: FetchResponse = take_response(pending, 11);
+    let found = &response.responses[0].partitions[0];
     assert_eq!(code(found.error_code), NONE);
     let aborted = found.aborted_transactions.as_ref();
     let aborted = aborted.map(|all| all.iter().map(|one| (one.producer_id, one.first_offset)).collect());
@@ -321,7 +323,7 @@ fn read_committed_fetches_wait_for_the_marker() {
     plain();
     fixture.partition("a", 0).log().delete_records(chronik_types::Offset(9)).unwrap();
     let waiting = fetch(&fixture, 1, 9);
-    fixture.pass(1_000);
+    fixture.advance(1_000);
     assert_eq!(fetched(&waiting), (9, Some(vec![]), false));
 }
 
@@ -339,8 +341,8 @@ fn an_open_transaction_can_be_aborted_with_the_values_from_describe_producers() 
     let first_offset = fixture.append("a", 0, &[1_000_000], options);
     let describe = || {
         let topics = vec![TopicRequest { name: "a".to_owned(), partition_indexes: vec![0] }];
-        let answer: DescribeProducersResponse = fixture.call(0, &DescribeProducersRequest { topics });
-        let found = &answer.topics[0].partitions[0].active_producers[0];
+        let response: DescribeProducersResponse = fixture.call(0, &DescribeProducersRequest { topics });
+        let found = &response.topics[0].partitions[0].active_producers[0];
         (found.producer_id, found.producer_epoch, found.coordinator_epoch, found.current_txn_start_offset)
     };
     assert_eq!(describe(), (7, 4, -1, first_offset));
@@ -350,15 +352,15 @@ fn an_open_transaction_can_be_aborted_with_the_values_from_describe_producers() 
 }
 
 /// Mock coordinators that report these active producers. `None` means that they are unreachable.
-struct Knowing(Mutex<Option<BTreeSet<ProducerId>>>);
+struct KnownProducers(Mutex<Option<BTreeSet<ProducerId>>>);
 
-impl ActiveProducers for Knowing {
+impl ActiveProducers for KnownProducers {
     fn timeout_ms_max(&self) -> u64 {
         600_000
     }
 
-    fn query(&self, now: Now, _producers: BTreeSet<ProducerId>, told: ActiveProducersCallback) {
-        told(now, self.0.lock().clone());
+    fn query(&self, now: Now, _producers: BTreeSet<ProducerId>, done: ActiveProducersCallback) {
+        done(now, self.0.lock().clone());
     }
 }
 
@@ -366,8 +368,8 @@ impl ActiveProducers for Knowing {
 #[test]
 fn a_transaction_unknown_to_all_coordinators_is_eventually_aborted() {
     let (fixture, _) = fixture();
-    let knowing = Arc::new(Knowing(Mutex::new(None)));
-    let active_producers = Arc::clone(&knowing) as Arc<dyn ActiveProducers>;
+    let known_producers = Arc::new(KnownProducers(Mutex::new(None)));
+    let active_producers = Arc::clone(&known_producers) as Arc<dyn ActiveProducers>;
     let receiver = &fixture.broker.marker_receiver;
     HangingTransactions::watch(fixture.clock.now(), &fixture.broker.partitions, receiver, active_producers);
     for producer_id in [7, 8] {
@@ -384,17 +386,17 @@ fn a_transaction_unknown_to_all_coordinators_is_eventually_aborted() {
     let open = || -> Vec<i64> {
         partition.log().open_transactions().iter().map(|open| open.producer_id.get()).collect()
     };
-    fixture.pass(60_000);
-    fixture.pass(600_000);
+    fixture.advance(60_000);
+    fixture.advance(600_000);
     assert_eq!(open(), [7, 8], "a coordinator may still be about to end them");
-    fixture.pass(60_000);
+    fixture.advance(60_000);
     assert_eq!(open(), [7, 8], "some coordinators were unreachable");
     for known in [&[8][..], &[7, 8], &[8]] {
-        *knowing.0.lock() = Some(known.iter().copied().map(ProducerId).collect());
-        fixture.pass(60_000);
+        *known_producers.0.lock() = Some(known.iter().copied().map(ProducerId).collect());
+        fixture.advance(60_000);
         assert_eq!(open(), [7, 8], "a coordinator that has just returned may report it at the next check");
     }
-    fixture.pass(60_000);
+    fixture.advance(60_000);
     assert_eq!(open(), [8]);
     assert_eq!(partition.last_stable_offset().get(), 1);
 }

@@ -10,7 +10,7 @@ use chronik_protocol::messages::{
 };
 use chronik_types::{ErrorCode, TopicId};
 
-use super::{Fixture, code, response};
+use super::{Fixture, code, take_response};
 
 fn request(names: &[&str], timeout_ms: i32) -> CreateTopicsRequest {
     let topics = names
@@ -31,13 +31,13 @@ fn the_response_waits_until_all_proposals_are_applied() {
     let idle_count = fixture.timer_count();
     fixture.metadata.hold();
     let pending = fixture.send(7, &request(&["a", "b"], 1_000));
-    fixture.pass(999);
+    fixture.advance(999);
     assert!(pending.lock().is_none());
     assert_eq!(fixture.metadata.release(), 2, "each topic has its own proposal");
-    let answered: CreateTopicsResponse = response(&pending, 7);
-    assert!(answered.topics.iter().all(|result| result.error_code == 0 && result.topic_id != TopicId::ZERO));
+    let response: CreateTopicsResponse = take_response(&pending, 7);
+    assert!(response.topics.iter().all(|result| result.error_code == 0 && result.topic_id != TopicId::ZERO));
     assert_eq!(fixture.timer_count(), idle_count);
-    fixture.pass(10);
+    fixture.advance(10);
     assert!(pending.lock().is_none(), "the timeout sends no second response");
 }
 
@@ -52,14 +52,14 @@ fn a_proposal_that_times_out_returns_request_timed_out_and_is_still_applied() {
     let topic_names = vec!["old".to_owned(), "missing".to_owned()];
     let deleted =
         fixture.send(5, &DeleteTopicsRequest { topic_names, timeout_ms: 1_000, ..Default::default() });
-    fixture.pass(1_000);
-    let created: CreateTopicsResponse = response(&created, 7);
+    fixture.advance(1_000);
+    let created: CreateTopicsResponse = take_response(&created, 7);
     assert_eq!(code(created.topics[0].error_code), ErrorCode::RequestTimedOut);
     assert_eq!((created.topics[0].topic_id, created.topics[0].num_partitions), (TopicId::ZERO, -1));
     assert_eq!(code(created.topics[1].error_code), ErrorCode::InvalidTopicException);
-    let grown: CreatePartitionsResponse = response(&grown, 3);
+    let grown: CreatePartitionsResponse = take_response(&grown, 3);
     assert_eq!(code(grown.results[0].error_code), ErrorCode::RequestTimedOut);
-    let deleted: DeleteTopicsResponse = response(&deleted, 5);
+    let deleted: DeleteTopicsResponse = take_response(&deleted, 5);
     let error = |name: &str| {
         deleted.responses.iter().find(|result| result.name.as_deref() == Some(name)).unwrap().error_code
     };
@@ -80,20 +80,20 @@ fn a_request_with_a_non_positive_timeout_changes_nothing() {
     let grown = vec![CreatePartitionsTopic { name: "old".to_owned(), count: 2, assignments: None }];
     let old = || vec!["old".to_owned()];
     for timeout_ms in [0, -1, i32::MIN] {
-        let answered: CreateTopicsResponse = fixture.call(7, &request(&["a", "no/slash"], timeout_ms));
-        assert_eq!(answered.topics.len(), 2);
-        late(answered.topics[0].error_code);
-        late(answered.topics[1].error_code);
+        let response: CreateTopicsResponse = fixture.call(7, &request(&["a", "no/slash"], timeout_ms));
+        assert_eq!(response.topics.len(), 2);
+        late(response.topics[0].error_code);
+        late(response.topics[1].error_code);
         let request = CreatePartitionsRequest { topics: grown.clone(), timeout_ms, validate_only: false };
-        let answered: CreatePartitionsResponse = fixture.call(3, &request);
-        late(answered.results[0].error_code);
+        let response: CreatePartitionsResponse = fixture.call(3, &request);
+        late(response.results[0].error_code);
         let request = DeleteTopicsRequest { topic_names: old(), timeout_ms, ..Default::default() };
-        let answered: DeleteTopicsResponse = fixture.call(5, &request);
-        late(answered.responses[0].error_code);
+        let response: DeleteTopicsResponse = fixture.call(5, &request);
+        late(response.responses[0].error_code);
     }
     assert_eq!(fixture.image(), before);
-    let answered: CreateTopicsResponse = fixture.call(7, &request(&[], 0));
-    assert!(answered.topics.is_empty());
+    let response: CreateTopicsResponse = fixture.call(7, &request(&[], 0));
+    assert!(response.topics.is_empty());
 }
 
 /// The image for planning a request may arrive late, for example while the quorum has no leader.
@@ -109,12 +109,12 @@ fn a_request_that_times_out_before_planning_changes_nothing() {
     let topic_names = vec!["old".to_owned()];
     let deleted =
         fixture.send(5, &DeleteTopicsRequest { topic_names, timeout_ms: 1_000, ..Default::default() });
-    fixture.pass(1_000);
+    fixture.advance(1_000);
     assert_eq!(fixture.metadata.release_barriers(), 3);
     let late = |number: i16| assert_eq!(code(number), ErrorCode::RequestTimedOut);
-    late(response::<CreateTopicsResponse>(&created, 7).topics[0].error_code);
-    late(response::<CreatePartitionsResponse>(&grown, 3).results[0].error_code);
-    late(response::<DeleteTopicsResponse>(&deleted, 5).responses[0].error_code);
+    late(take_response::<CreateTopicsResponse>(&created, 7).topics[0].error_code);
+    late(take_response::<CreatePartitionsResponse>(&grown, 3).results[0].error_code);
+    late(take_response::<DeleteTopicsResponse>(&deleted, 5).responses[0].error_code);
     assert_eq!(fixture.image(), before);
 }
 
@@ -125,9 +125,9 @@ fn the_second_of_two_concurrent_creations_gets_topic_already_exists() {
     let first = fixture.send(7, &request(&["a"], 1_000));
     let second = fixture.send(7, &request(&["a"], 1_000));
     fixture.metadata.release();
-    let first: CreateTopicsResponse = response(&first, 7);
+    let first: CreateTopicsResponse = take_response(&first, 7);
     assert_eq!(code(first.topics[0].error_code), ErrorCode::None);
-    let second: CreateTopicsResponse = response(&second, 7);
+    let second: CreateTopicsResponse = take_response(&second, 7);
     assert_eq!(code(second.topics[0].error_code), ErrorCode::TopicAlreadyExists);
     assert_eq!((second.topics[0].topic_id, second.topics[0].num_partitions), (TopicId::ZERO, -1));
     assert!(!second.topics[0].error_message.as_deref().unwrap().is_empty());

@@ -40,16 +40,16 @@ fn describe_client_quotas_validates_its_filters_and_returns_no_entries() {
         match_type,
         r#match: name.map(str::to_owned),
     };
-    let ask = |components: Vec<ComponentData>| {
+    let describe = |components: Vec<ComponentData>| {
         let request = DescribeClientQuotasRequest { components, strict: false };
         let response: DescribeClientQuotasResponse = fixture.call(1, &request);
         assert_eq!(response.entries.is_some(), response.error_code == 0);
         assert!(response.entries.unwrap_or_default().is_empty());
         code(response.error_code)
     };
-    assert_eq!(ask(vec![]), ErrorCode::None);
-    assert_eq!(ask(vec![filter("user", 0, Some("a")), filter("client-id", 2, None)]), ErrorCode::None);
-    assert_eq!(ask(vec![filter("ip", 1, None)]), ErrorCode::None);
+    assert_eq!(describe(vec![]), ErrorCode::None);
+    assert_eq!(describe(vec![filter("user", 0, Some("a")), filter("client-id", 2, None)]), ErrorCode::None);
+    assert_eq!(describe(vec![filter("ip", 1, None)]), ErrorCode::None);
     for components in [
         vec![filter("", 2, None)],
         vec![filter("user", 2, None), filter("user", 1, None)],
@@ -59,15 +59,15 @@ fn describe_client_quotas_validates_its_filters_and_returns_no_entries() {
         vec![filter("user", 3, None)],
         vec![filter("ip", 2, None), filter("user", 2, None)],
     ] {
-        assert_eq!(ask(components.clone()), ErrorCode::InvalidRequest, "{components:?}");
+        assert_eq!(describe(components.clone()), ErrorCode::InvalidRequest, "{components:?}");
     }
-    assert_eq!(ask(vec![filter("planet", 2, None)]), ErrorCode::UnsupportedVersion);
+    assert_eq!(describe(vec![filter("planet", 2, None)]), ErrorCode::UnsupportedVersion);
 }
 
 #[test]
 fn describe_user_scram_credentials_returns_no_users() {
     let fixture = Fixture::new();
-    let ask = |names: Option<&[&str]>| -> Vec<(String, ErrorCode)> {
+    let describe = |names: Option<&[&str]>| -> Vec<(String, ErrorCode)> {
         let user = |name: &&str| UserName { name: (*name).to_owned() };
         let users = names.map(|names| names.iter().map(user).collect());
         let response: DescribeUserScramCredentialsResponse =
@@ -75,8 +75,8 @@ fn describe_user_scram_credentials_returns_no_users() {
         assert_eq!(response.error_code, 0);
         response.results.into_iter().map(|result| (result.user, code(result.error_code))).collect()
     };
-    assert_eq!(ask(None), []);
-    assert_eq!(ask(Some(&[])), []);
+    assert_eq!(describe(None), []);
+    assert_eq!(describe(Some(&[])), []);
     let expected = [("a", ErrorCode::ResourceNotFound), ("b", ErrorCode::DuplicateResource)];
-    assert_eq!(ask(Some(&["b", "a", "b"])), expected.map(|(name, error)| (name.to_owned(), error)));
+    assert_eq!(describe(Some(&["b", "a", "b"])), expected.map(|(name, error)| (name.to_owned(), error)));
 }

@@ -31,13 +31,13 @@ fn four_nodes() -> Fixture {
     let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
     let response: CreateTopicsResponse = fixture.call(7, &request);
     assert_eq!(response.topics[0].error_code, 0, "{response:?}");
-    live(&fixture, 5_000, true);
+    run_for(&fixture, 5_000, true);
     assert_eq!(confined_count(&fixture), 4);
     fixture
 }
 
 fn confined_count(fixture: &Fixture) -> usize {
-    lists(fixture, "pairs")
+    replica_lists(fixture, "pairs")
         .iter()
         .filter(|list| list.iter().all(|id| rack_of(*id) == rack_of(list[0])))
         .count()
@@ -46,19 +46,19 @@ fn confined_count(fixture: &Fixture) -> usize {
 #[test]
 fn replicas_are_spread_when_the_last_node_gets_its_rack() {
     let fixture = four_nodes();
-    let before = lists(&fixture, "pairs");
+    let before = replica_lists(&fixture, "pairs");
     for id in 1..=3 {
         set_rack(&fixture, id, rack_of(id));
-        live(&fixture, 2 * MINUTE_MS, true);
+        run_for(&fixture, 2 * MINUTE_MS, true);
     }
-    assert_eq!(lists(&fixture, "pairs"), before, "node 4 has no rack yet");
+    assert_eq!(replica_lists(&fixture, "pairs"), before, "node 4 has no rack yet");
     set_rack(&fixture, 4, rack_of(4));
-    live(&fixture, 5_000, true);
+    run_for(&fixture, 5_000, true);
     let listed =
         || fixture.image().config(&ConfigResource::BrokerDefault, NODES_JOINING_CONFIG).map(str::to_owned);
     assert_eq!(listed().as_deref(), Some("4"), "the next controller would continue");
-    live(&fixture, 2 * MINUTE_MS, true);
-    assert_eq!(confined_count(&fixture), 0, "{:?}", lists(&fixture, "pairs"));
+    run_for(&fixture, 2 * MINUTE_MS, true);
+    assert_eq!(confined_count(&fixture), 0, "{:?}", replica_lists(&fixture, "pairs"));
     assert_eq!(listed(), None);
 }
 
@@ -66,11 +66,11 @@ fn replicas_are_spread_when_the_last_node_gets_its_rack() {
 fn a_rack_change_keeps_a_manual_assignment_if_no_partition_can_spread() {
     let fixture = four_nodes();
     reassign(&fixture, "pairs", Some(&[3, 4]));
-    live(&fixture, 5_000, true);
-    let before = lists(&fixture, "pairs");
+    run_for(&fixture, 5_000, true);
+    let before = replica_lists(&fixture, "pairs");
     for id in 1..=4 {
         set_rack(&fixture, id, &format!("rack-{id}"));
     }
-    live(&fixture, 2 * MINUTE_MS, true);
-    assert_eq!(lists(&fixture, "pairs"), before);
+    run_for(&fixture, 2 * MINUTE_MS, true);
+    assert_eq!(replica_lists(&fixture, "pairs"), before);
 }
