@@ -1,6 +1,6 @@
 //! A broker whose quorum lease has expired. The cluster may have elected other leaders without its knowledge (ADR 13).
 
-use std::sync::{Arc, mpsc};
+use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use chronik_controller::OFFSETS_TOPIC;
@@ -386,19 +386,14 @@ fn groups_are_not_loaded_while_an_offset_commit_is_queued_for_the_log() {
     assert_eq!(commit_error(&first), ErrorCode::None);
     // Another thread's write to the partition blocks on the disk.
     let partition = fixture.partition(OFFSETS_TOPIC, group_partition.get());
-    let (writing, has_begun) = mpsc::channel();
-    let (release, is_released) = mpsc::channel::<()>();
-    fixture.disk.during_next_write(move || {
-        writing.send(()).unwrap();
-        is_released.recv().unwrap_err();
-    });
+    let blocked_write = fixture.disk.block_next_write();
     let now = fixture.clock.now();
     let writer = std::thread::spawn(move || {
         let batch = BytesMut::from(&*batch(BatchOptions::default()));
         let done = Box::new(|_, appended: Result<Appended, AppendError>| assert!(appended.is_ok()));
         partition.append_with(now, batch, AppendOrigin::Coordinator, Confirmation::Appended, done);
     });
-    has_begun.recv().unwrap();
+    blocked_write.wait_until_started();
     let pending = commit(&fixture, 6);
     assert!(pending.lock().is_none(), "the commit is queued");
     *fixture.metadata.lease_until.lock() = fixture.clock.now().monotonic;
@@ -410,7 +405,7 @@ fn groups_are_not_loaded_while_an_offset_commit_is_queued_for_the_log() {
         assert_eq!(committed_offset(), Err(ErrorCode::CoordinatorLoadInProgress));
         fixture.advance(100);
     }
-    drop(release);
+    blocked_write.release();
     writer.join().unwrap();
     followers_catch_up(&fixture, OFFSETS_TOPIC, group_partition.get());
     for _ in 0..20 {

@@ -3,7 +3,7 @@
 use std::io::{self, IoSlice};
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
 use std::thread::{self, ThreadId};
 
 use chronik_disk::{Disk, DiskFile, DiskLayer, FileLayer, FileSystem, OpenMode, SimDisk};
@@ -35,6 +35,17 @@ impl TestDisk {
         *self.write_hook.lock() = Some(Box::new(work));
     }
 
+    /// Blocks the next write until the returned handle is released or dropped.
+    pub(super) fn block_next_write(&self) -> BlockedWrite {
+        let (notify_started, started) = mpsc::channel();
+        let (release, released) = mpsc::channel();
+        self.during_next_write(move || {
+            notify_started.send(()).unwrap();
+            released.recv().unwrap_err();
+        });
+        BlockedWrite { started, release }
+    }
+
     /// Returns the paths that the current thread has synced since its previous call.
     pub(super) fn take_own_syncs(&self) -> Vec<PathBuf> {
         let own = thread::current().id();
@@ -45,6 +56,24 @@ impl TestDisk {
     /// Whether the write hook has yet to run.
     pub(super) fn has_write_hook(&self) -> bool {
         self.write_hook.lock().is_some()
+    }
+}
+
+/// Controls the write that [`TestDisk::block_next_write`] blocks.
+pub(super) struct BlockedWrite {
+    started: mpsc::Receiver<()>,
+    release: mpsc::Sender<()>,
+}
+
+impl BlockedWrite {
+    /// Waits until another thread is blocked in the write.
+    pub(super) fn wait_until_started(&self) {
+        self.started.recv().unwrap();
+    }
+
+    /// Lets the write proceed.
+    pub(super) fn release(self) {
+        drop(self.release);
     }
 }
 

@@ -1,6 +1,5 @@
 //! Coordinators and fetchers while the image is ahead of the apply thread.
 
-use std::sync::mpsc;
 use std::thread;
 
 use chronik_controller::OFFSETS_TOPIC;
@@ -70,19 +69,14 @@ fn a_follower_fetches_from_the_new_leader_only_after_its_postponed_role_change()
     let fetched_leader = || fixture.broker.fetchers.fetched_leader((partition.topic_id, partition.index));
     let _first = produce(&fixture, 9);
     fixture.hold_applies();
-    let (has_begun, begun) = mpsc::channel();
-    let (release, released) = mpsc::channel::<()>();
-    fixture.disk.during_next_write(move || {
-        has_begun.send(()).unwrap();
-        released.recv().unwrap_err();
-    });
+    let blocked_write = fixture.disk.block_next_write();
     let during_write = thread::scope(|scope| {
         scope.spawn(|| drop(produce(&fixture, 9)));
-        begun.recv().unwrap();
+        blocked_write.wait_until_started();
         elect_leader(&fixture, 2);
         fixture.run(Task::Apply);
         let during_write = fetched_leader();
-        drop(release);
+        blocked_write.release();
         during_write
     });
     assert_eq!(during_write, None, "the log end offset is not final yet");

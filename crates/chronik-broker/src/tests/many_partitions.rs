@@ -2,7 +2,7 @@
 //!
 //! With [`Fixture::hold_applies`], a proposal does only what the Raft thread does.
 
-use std::sync::{Arc, mpsc};
+use std::sync::Arc;
 use std::thread;
 
 use bytes::BytesMut;
@@ -147,20 +147,15 @@ fn a_write_that_hangs_delays_neither_the_raft_thread_nor_other_partitions() {
     let fixture = with_partitions(3, 1, &ALL);
     let waiting = append(&fixture, 0);
     fixture.hold_applies();
-    let (has_begun, begun) = mpsc::channel();
-    let (release, released) = mpsc::channel::<()>();
-    fixture.disk.during_next_write(move || {
-        has_begun.send(()).unwrap();
-        released.recv().unwrap_err();
-    });
+    let blocked_write = fixture.disk.block_next_write();
     let hanging = thread::scope(|scope| {
         let writer = scope.spawn(|| append(&fixture, 0));
-        begun.recv().unwrap();
+        blocked_write.wait_until_started();
         apply(&fixture, elect(3, 2));
         assert!(fixture.run(Task::Apply).is_some(), "the role change of partition 0 is postponed");
         assert_eq!(led_count(&fixture), 0);
         assert!(matches!(*waiting.lock(), Some(Err(AppendError::CommitUnknown { .. }))));
-        drop(release);
+        blocked_write.release();
         writer.join().unwrap()
     });
     assert!(matches!(*hanging.lock(), Some(Err(AppendError::CommitUnknown { .. }))));
