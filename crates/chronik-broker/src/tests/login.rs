@@ -120,7 +120,7 @@ fn only_api_versions_and_sasl_requests_are_served_before_authentication() {
 fn a_wrong_password_and_an_unknown_user_get_the_same_message() {
     let mut fixture = secured(0);
     let mut messages = Vec::new();
-    for (user, password) in [("admin", "pen"), ("nobody", "pencil")] {
+    for (user, password) in [("admin", "pen"), ("unknown", "pencil")] {
         messages.push(authenticate_scram(&fixture, ScramMechanism::Sha256, user, password).unwrap_err());
         connect(&mut fixture);
     }

@@ -419,12 +419,12 @@ impl Fixture {
         self
     }
 
-    /// From now on nothing is synced until the test runs [`Duty::Sync`], not even before the first record of a log.
+    /// From now on nothing is synced until the test runs [`Task::Sync`], not even before the first record of a log.
     fn hold_syncs(&self) {
         self.are_syncs_held.store(true, Ordering::Relaxed);
     }
 
-    /// From now on metadata changes reach the partitions only when the test runs [`Duty::Apply`].
+    /// From now on metadata changes reach the partitions only when the test runs [`Task::Apply`].
     fn hold_applies(&self) {
         *self.metadata.applying.lock() = Weak::new();
     }

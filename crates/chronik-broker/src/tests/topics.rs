@@ -132,7 +132,7 @@ fn each_invalid_topic_gets_its_own_error_and_valid_ones_are_created() {
         (configured("unknown", "no.such", Some("1")), ErrorCode::InvalidConfig, "no.such"),
         (configured("bad", "retention.ms", Some("soon")), ErrorCode::InvalidConfig, "retention.ms"),
         (configured("null", "retention.ms", None), ErrorCode::InvalidConfig, "Null value"),
-        (assigned("nobody", &[(0, &[9])]), ErrorCode::InvalidReplicaAssignment, "9"),
+        (assigned("no-broker", &[(0, &[9])]), ErrorCode::InvalidReplicaAssignment, "9"),
         (assigned("twice", &[(0, &[1, 1])]), ErrorCode::InvalidReplicaAssignment, "1"),
         (assigned("gap", &[(1, &[1])]), ErrorCode::InvalidReplicaAssignment, ""),
         (assigned("empty", &[(0, &[])]), ErrorCode::InvalidReplicaAssignment, ""),
@@ -247,7 +247,7 @@ fn topics_are_deleted_by_id_and_duplicates_are_rejected() {
     }
     let image = fixture.image();
     let id = |name: &str| image.topic(name).unwrap().id;
-    let (unknown, nobody) = (TopicId(99), TopicId(98));
+    let (unknown, repeated) = (TopicId(99), TopicId(98));
     let to_delete =
         |name: Option<&str>, topic_id| DeleteTopicState { name: name.map(str::to_owned), topic_id };
     let request = DeleteTopicsRequest {
@@ -261,9 +261,9 @@ fn topics_are_deleted_by_id_and_duplicates_are_rejected() {
             to_delete(None, id("d")),
             to_delete(None, id("d")),
             to_delete(Some("d"), TopicId::ZERO),
-            to_delete(None, nobody),
-            to_delete(None, nobody),
-            to_delete(None, nobody),
+            to_delete(None, repeated),
+            to_delete(None, repeated),
+            to_delete(None, repeated),
             to_delete(Some("e"), TopicId::ZERO),
         ],
         timeout_ms: 1_000,
@@ -283,7 +283,7 @@ fn topics_are_deleted_by_id_and_duplicates_are_rejected() {
     has(Some("c"), id("c"), ErrorCode::InvalidRequest);
     has(None, id("d"), ErrorCode::InvalidRequest);
     has(Some("d"), id("d"), ErrorCode::InvalidRequest);
-    has(None, nobody, ErrorCode::InvalidRequest);
+    has(None, repeated, ErrorCode::InvalidRequest);
     has(Some("e"), id("e"), ErrorCode::None);
     assert_eq!(response.responses.len(), 9);
     let left: Vec<String> = fixture.image().topics().map(|topic| topic.name.to_string()).collect();
@@ -346,7 +346,7 @@ fn create_partitions_keeps_existing_records_in_every_version() {
 fn each_invalid_create_partitions_topic_gets_its_own_error() {
     let fixture = Fixture::new();
     fixture.add_broker(2, false);
-    for name in ["same", "less", "minus", "few", "none", "nobody", "twice", "wide", "fine", "double", "huge"]
+    for name in ["same", "less", "minus", "few", "none", "no-broker", "twice", "wide", "fine", "double", "huge"]
     {
         fixture.create_topic(name, 2, &[]);
     }
@@ -357,7 +357,7 @@ fn each_invalid_create_partitions_topic_gets_its_own_error() {
         (grown_topic("minus", -1, None), ErrorCode::InvalidPartitions, "-1 would not be an increase"),
         (grown_topic("few", 4, Some(&[&[1]])), ErrorCode::InvalidReplicaAssignment, "only 1 assignment(s)"),
         (grown_topic("none", 4, Some(&[])), ErrorCode::InvalidReplicaAssignment, "only 0 assignment(s)"),
-        (grown_topic("nobody", 3, Some(&[&[9]])), ErrorCode::InvalidReplicaAssignment, "9"),
+        (grown_topic("no-broker", 3, Some(&[&[9]])), ErrorCode::InvalidReplicaAssignment, "9"),
         (grown_topic("twice", 3, Some(&[&[1, 1]])), ErrorCode::InvalidReplicaAssignment, "1"),
         (grown_topic("wide", 3, Some(&[&[1, 2]])), ErrorCode::InvalidReplicaAssignment, ""),
         (grown_topic("fine", 4, Some(&[&[2], &[1]])), ErrorCode::None, ""),
