@@ -22,7 +22,7 @@ use chronik_protocol::records::{BatchBuilder, BatchOptions};
 use chronik_types::{ErrorCode, Limit, LimitKind, ProducerEpoch, ProducerId};
 
 use super::groups::coordinating;
-use super::transactional_ids::begin_as;
+use super::transaction_coordinator::begin_as;
 use super::{Fixture, Pending, Task, code, produce, take_response};
 use crate::peer::CLIENT_ID;
 use crate::reply::Reply;

@@ -19,7 +19,7 @@ use chronik_types::{ErrorCode, NodeId, PartitionIndex, TopicId};
 use parking_lot::Mutex;
 
 use super::leadership::{apply, elect_leader, idempotent_options, replica_fetch, three_brokers};
-use super::transactional_ids::{add, add_as, begin, begin_as, end, end_as, state, state_of};
+use super::transaction_coordinator::{add, add_as, begin, begin_as, end, end_as, state, state_of};
 use super::{Fixture, Pending, code, take_response};
 use crate::{PeerCallback, PeerChannel, PeerClient};
 

@@ -19,7 +19,7 @@ use chronik_security::{CONNECTION_RATE, Mechanism, Principal, QuotaEntity, Quota
 use chronik_types::{ErrorCode, MonotonicMs, NodeId};
 use parking_lot::Mutex;
 
-use super::rights::{connect_as, connect_with, fetch, fetched, produce};
+use super::authorization::{connect_as, connect_with, fetch, fetched, produce};
 use super::{Fixture, code};
 use crate::connection::{Access, ConnectionId, Connections};
 

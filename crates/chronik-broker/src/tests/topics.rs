@@ -346,7 +346,8 @@ fn create_partitions_keeps_existing_records_in_every_version() {
 fn each_invalid_create_partitions_topic_gets_its_own_error() {
     let fixture = Fixture::new();
     fixture.add_broker(2, false);
-    for name in ["same", "less", "minus", "few", "none", "no-broker", "twice", "wide", "fine", "double", "huge"]
+    for name in
+        ["same", "less", "minus", "few", "none", "no-broker", "twice", "wide", "fine", "double", "huge"]
     {
         fixture.create_topic(name, 2, &[]);
     }
