@@ -478,7 +478,7 @@ fn follow_one(fixture: &Fixture, fetched_from: Offset) -> Applied {
     builder.append(TimestampMs(1_000_000), None, Some(b"value"), &[]).unwrap();
     let response = LeaderResponse {
         leader_epoch: position.current_leader_epoch,
-        fetched_from: fetched_from,
+        fetched_from,
         error: ErrorCode::None,
         high_watermark: Offset::ZERO,
         log_start_offset: Offset::ZERO,
