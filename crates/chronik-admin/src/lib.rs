@@ -55,3 +55,18 @@ pub use text::{counted, shell_quote, with_separators};
 pub use time::{iso_time, parse_duration, parse_timestamp, short_time};
 pub use topics::{PartitionDetail, TopicDetail, TopicSummary, describe_topics, summarize_topics};
 pub use update::{SnapshotUpdate, UpdateScope};
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::{NodeState, QuorumRole, Source};
+
+    #[test]
+    fn json_values_that_differ_from_their_variant_names_are_stable() {
+        assert_eq!(json!([NodeState::Unreachable, NodeState::Offline]), json!(["silent", "away"]));
+        let roles = [QuorumRole::Leader, QuorumRole::Voter, QuorumRole::Learner];
+        assert_eq!(json!(roles), json!(["leads", "votes", "learns"]));
+        assert_eq!(json!(Source::Static), json!("start"));
+    }
+}

@@ -119,3 +119,14 @@ pub(crate) fn read(
 fn unreadable(path: &Path) -> impl Fn(io::Error) -> CliError {
     move |source| CliError::File { path: path.display().to_string(), source }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn json_field_names_are_stable() {
+        let json = serde_json::to_string(&Segment::default()).unwrap();
+        assert_eq!(json, r#"{"file":"","record_count":0,"sound_bytes":0,"damage":null}"#);
+    }
+}
