@@ -247,7 +247,7 @@ fn a_client_certificate_determines_the_principal() {
         other.sign("alice", "/OU=eng/CN=Alice", 20);
         copy(&other.path("alice.pem"), &ca.path("forged.pem"));
         copy(&other.path("alice.key"), &ca.path("forged.key"));
-        assert!(refused(Some("signed by another CA")), "another authority has signed it");
+        assert!(refused(Some("forged")), "signed by another CA");
     }
     let (strict, _) = server(&ca, Limits::default(), ClientAuth::Requested, "RULE:CN=Alice,OU=eng/alice/");
     let ask = |name| {
