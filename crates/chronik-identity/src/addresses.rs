@@ -1,8 +1,8 @@
 //! Where a node dials the members of its cluster after addresses have changed.
 //!
-//! A directory that starts with new addresses for itself and for all listed members has either moved with its whole cluster or is
-//! a restored copy. The node cannot tell which, and need not: in both cases it never contacts the former addresses again, where
-//! the original cluster may still run.
+//! A directory that starts with new addresses for itself and for all listed members has either moved with its whole
+//! cluster or is a restored copy. The node cannot tell which, and need not: in both cases it never contacts the former
+//! addresses again, where the original cluster may still run.
 
 use chronik_metadata::BrokerImage;
 use chronik_types::NodeId;
@@ -50,8 +50,9 @@ impl IdentityFile {
         list.iter().filter(|_| self.found_cluster_id.is_none()).map(|peer| peer.id).collect()
     }
 
-    /// The cluster that a node with an empty metadata log presents as its own. A node that is alone in its list was dialled as a
-    /// member, and has no list in common with the others. Any other node is admitted by the members that it dials.
+    /// The cluster that a node with an empty metadata log presents as its own. A node that is alone in its list was
+    /// dialled as a member, and has no list in common with the others. Any other node is admitted by the members that
+    /// it dials.
     pub fn admitted_to(&self, list: &[Peer]) -> Option<String> {
         self.found_cluster_id.clone().filter(|_| list.len() == 1)
     }
@@ -98,8 +99,8 @@ impl IdentityFile {
         })
     }
 
-    /// Whether a broker's registration is from before the whole cluster moved. A broker that has registered at its new address
-    /// may still advertise the former one to clients.
+    /// Whether a broker's registration is from before the whole cluster moved. A broker that has registered at its new
+    /// address may still advertise the former one to clients.
     pub fn is_former_registration(&self, broker: &BrokerImage) -> bool {
         let endpoints = || {
             broker.endpoints.iter().filter_map(|it| Some((it.host.as_str(), u16::try_from(it.port).ok()?)))
@@ -112,8 +113,8 @@ impl IdentityFile {
             && endpoints().any(|(host, port)| self.is_former_endpoint(broker.id, host, port))
     }
 
-    /// Records that a member has connected from `place`, and returns whether the file has changed. A node at a former address
-    /// that knows this node's new address belongs to this cluster, not to the original.
+    /// Records that a member has connected from `place`, and returns whether the file has changed. A node at a former
+    /// address that knows this node's new address belongs to this cluster, not to the original.
     pub fn confirm(&mut self, place: &Peer) -> bool {
         let was_former = self.is_former(place);
         self.former.retain(|former| !was_former || former.id != place.id);

@@ -19,8 +19,8 @@ pub struct JoinPlan<'a> {
     pub existing: Option<&'a MemberImage>,
 }
 
-/// Decides whether the local node may process a join request. `node_cluster_id` is the cluster that the joining node's data
-/// directory belongs to. A node that is not the controller refuses with the controller's address.
+/// Decides whether the local node may process a join request. `node_cluster_id` is the cluster that the joining node's
+/// data directory belongs to. A node that is not the controller refuses with the controller's address.
 pub fn plan_join<'a>(
     image: &'a MetadataImage,
     quorum: &QuorumState,
@@ -74,8 +74,8 @@ fn redirect_address(MemberImage { host, raft_port, .. }: &MemberImage) -> String
     }
 }
 
-/// Checks a node's id and ports against the members. `member` is the address and the probe of the member with the node's id, if
-/// there is one.
+/// Checks a node's id and ports against the members. `member` is the address and the probe of the member with the
+/// node's id, if there is one.
 pub fn check_admission(
     image: &MetadataImage,
     node: &About,

@@ -1,7 +1,7 @@
 //! Whether a node with an empty directory may bootstrap a cluster.
 //!
-//! An empty directory is either a first start or a lost disk, and the peer list is the same in both cases. So the node looks for
-//! an existing cluster first: it probes the other nodes of its list, and listens for members that dial it.
+//! An empty directory is either a first start or a lost disk, and the peer list is the same in both cases. So the node
+//! looks for an existing cluster first: it probes the other nodes of its list, and listens for members that dial it.
 
 use std::collections::BTreeMap;
 
@@ -13,8 +13,8 @@ use crate::{Peer, Probe, Refusal, RefusalKind};
 /// drops packets, such as a container that is being replaced, up to 1.5 s apart.
 pub const LISTEN_MS: u64 = 2_000;
 
-/// How long a node waits for a listed node that accepts connections and does not respond, in milliseconds. The wait is bounded
-/// because a majority must be able to start without it.
+/// How long a node waits for a listed node that accepts connections and does not respond, in milliseconds. The wait is
+/// bounded because a majority must be able to start without it.
 const UNRESPONSIVE_MS_MAX: u64 = 10_000;
 
 /// The next step for a node with an empty directory.
@@ -87,8 +87,8 @@ impl Survey {
     }
 }
 
-/// Refuses the start of an empty node that was the only voter of its cluster. No controller can be elected to send it the
-/// metadata. `members` are the probes of the members that it knows.
+/// Refuses the start of an empty node that was the only voter of its cluster. No controller can be elected to send it
+/// the metadata. `members` are the probes of the members that it knows.
 pub fn check_rejoin(own_id: NodeId, members: &[Probe]) -> Result<(), Refusal> {
     let mut statuses = members.iter().filter_map(|probe| match probe {
         Probe::Found { cluster_id: Some(cluster_id), status, .. } => Some((cluster_id, status.as_ref()?)),

@@ -1,8 +1,8 @@
 //! Which of two clusters stops when their nodes meet.
 //!
-//! A node whose disk was emptied while the other members were offline bootstraps a second cluster. The first cluster has the node
-//! as a member that has registered, and the second has never seen the nodes of the first. Both sides evaluate the same two
-//! statuses, so at most one of them stops.
+//! A node whose disk was emptied while the other members were offline bootstraps a second cluster. The first cluster
+//! has the node as a member that has registered, and the second has never seen the nodes of the first. Both sides
+//! evaluate the same two statuses, so at most one of them stops.
 
 use crate::{LocalNode, Membership, NodeStatus, Peer, Probe};
 
@@ -12,7 +12,8 @@ pub const CONFLICT_FILE: &str = "raft/conflict";
 /// A node's reaction to a node of another cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Resolution {
-    /// This node's cluster is the second one. The node stops, and stays stopped at this address until an operator decides.
+    /// This node's cluster is the second one. The node stops, and stays stopped at this address until an operator
+    /// decides.
     StopPermanently(String),
     /// The nodes that this single node lists have bootstrapped a cluster without it. It stops.
     Stop(String),
@@ -61,8 +62,8 @@ pub fn resolve_conflict(local: &LocalNode<'_>, other: &Peer, probe: &Probe, has_
     Resolution::Undecided
 }
 
-/// Whether `node` has left the cluster of `other` by bootstrapping its own. An unregistered node of a dismantled cluster looks the
-/// same, so a cluster whose members have all registered yields only to one that has a controller.
+/// Whether `node` has left the cluster of `other` by bootstrapping its own. An unregistered node of a dismantled
+/// cluster looks the same, so a cluster whose members have all registered yields only to one that has a controller.
 fn is_second(node: &NodeStatus, other: &NodeStatus) -> bool {
     other.membership == Membership::Registered
         && node.membership != Membership::Registered

@@ -1,7 +1,7 @@
 //! Decides which cluster a node belongs to, and which process is a member of it (ADR 32).
 //!
-//! Every decision is a function of what the node has stored and what other nodes have reported. The server supplies sockets,
-//! files and time; the simulator supplies its own.
+//! Every decision is a function of what the node has stored and what other nodes have reported. The server supplies
+//! sockets, files and time; the simulator supplies its own.
 //!
 //! | Question | Decided by |
 //! |---|---|

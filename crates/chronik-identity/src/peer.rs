@@ -70,8 +70,8 @@ pub fn format_peers(peers: &[Peer]) -> String {
     peers.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
 }
 
-/// Reads what [`format_peers`] writes. Unlike a configured list, it may have two nodes at one address: the metadata does while a
-/// node moves to the address of one that is offline.
+/// Reads what [`format_peers`] writes. Unlike a configured list, it may have two nodes at one address: the metadata
+/// does while a node moves to the address of one that is offline.
 pub fn parse_peers(text: &str) -> Option<Vec<Peer>> {
     text.split(',').map(Peer::parse).collect()
 }

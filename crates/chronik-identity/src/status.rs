@@ -12,7 +12,8 @@ pub struct Process {
     pub id: u128,
     /// The last broker registration that the data directory had recorded at the start.
     pub registration: Option<BrokerEpoch>,
-    /// The incarnations that have started on this directory since then. One of them may have registered without recording it.
+    /// The incarnations that have started on this directory since then. One of them may have registered without
+    /// recording it.
     pub incarnations: Vec<u128>,
 }
 

@@ -1,6 +1,7 @@
 //! Whether a node accepts a connection from another.
 //!
-//! Nodes that bootstrap a cluster compare their peer lists (ADR 7). Afterwards the metadata says who is a member (ADR 21).
+//! Nodes that bootstrap a cluster compare their peer lists (ADR 7). Afterwards the metadata says who is a member (ADR
+//! 21).
 //!
 //! | Caller | This node | Accepted if |
 //! |---|---|---|
@@ -130,7 +131,8 @@ impl Refusal {
         Self::new(RefusalKind::Peers, text)
     }
 
-    /// Whether the text reports different peer lists. The handshake has no refusal kind for a difference that is not fatal.
+    /// Whether the text reports different peer lists. The handshake has no refusal kind for a difference that is not
+    /// fatal.
     pub fn reports_different_lists(&self) -> bool {
         self.text.starts_with(DIFFERENT_LISTS)
     }

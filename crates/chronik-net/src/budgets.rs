@@ -7,8 +7,8 @@ use chronik_protocol::api::ApiKey;
 use crate::budget::{Admission, Budget, Lease, SMALL_FRAME_BYTES_MAX};
 use crate::limits::Limits;
 
-/// A frame up to this length never waits if it is its connection's only request. Heartbeats, offset commits and metadata requests fit.
-/// The number of connections bounds this memory.
+/// A frame up to this length never waits if it is its connection's only request. Heartbeats, offset commits and
+/// metadata requests fit. The number of connections bounds this memory.
 const ALWAYS_ADMITTED_BYTES_MAX: u64 = 1024;
 
 /// One connection is charged at most this fraction of the response budget, so that a single client cannot spend it.
@@ -17,7 +17,8 @@ const CONNECTION_DIVISOR: u64 = 4;
 /// Small requests run until unsent responses take this multiple of their budget.
 const SMALL_REQUEST_FACTOR: u64 = 2;
 
-/// Requests that run even if unread responses have filled their budget. Their responses are small, and clients fail if they are late.
+/// Requests that run even if unread responses have filled their budget. Their responses are small, and clients fail if
+/// they are late.
 const SMALL_RESPONSE_APIS: [ApiKey; 10] = [
     ApiKey::Produce,
     ApiKey::Heartbeat,
@@ -46,10 +47,11 @@ pub(crate) enum Peer {
 pub(crate) struct Budgets {
     /// Requests of clients, from their first byte until their records are appended or they get their response.
     pub(crate) requests: Arc<Budget>,
-    /// Requests of other nodes while they arrive. Client requests may be waiting for them, so they cannot share a queue.
+    /// Requests of other nodes while they arrive. Client requests may be waiting for them, so they cannot share a
+    /// queue.
     pub(crate) node_requests: Arc<Budget>,
-    /// Requests that wait for replication and no longer hold their frame. If it is spent, each connection has one request in flight,
-    /// as in Kafka, which bounds how far followers fall behind.
+    /// Requests that wait for replication and no longer hold their frame. If it is spent, each connection has one
+    /// request in flight, as in Kafka, which bounds how far followers fall behind.
     pub(crate) uncommitted: Arc<Budget>,
     /// Unsent responses to clients. Records alone never fill it, because the broker then responds with file regions.
     pub(crate) responses: Arc<Budget>,
@@ -79,7 +81,8 @@ impl Budgets {
 
     /// Whether a request may have to wait until clients have read their responses.
     ///
-    /// Fetches that name many partitions wait first, since their responses fill the budget. That keeps it below the limit for small requests.
+    /// Fetches that name many partitions wait first, since their responses fill the budget. That keeps it below the
+    /// limit for small requests.
     pub(crate) fn may_delay(&self, peer: Peer, api_key: i16, frame_bytes: u64) -> bool {
         let factor = if frame_bytes <= SMALL_FRAME_BYTES_MAX { SMALL_REQUEST_FACTOR } else { 1 };
         self.responses.capacity_bytes().saturating_mul(factor) < self.responses.used_bytes()

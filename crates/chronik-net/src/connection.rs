@@ -305,7 +305,8 @@ impl Task {
             return Err(CloseReason::Evicted);
         }
         if self.outbox.open_count() > 0 {
-            // The client waits for the broker, for example for a password hash, and needs time to send its next request.
+            // The client waits for the broker, for example for a password hash, and needs time to send its next
+            // request.
             unauthenticated.until = unauthenticated.until.max(Instant::now() + NEXT_SASL_REQUEST);
         }
         let is_late = unauthenticated.until <= Instant::now();
@@ -331,7 +332,8 @@ impl Task {
                 return Poll::Ready(Ok(()));
             }
             self.run_held(cx)?;
-            // Read once for the socket and the timer: a mute that ended between the two would leave neither to wake the task.
+            // Read once for the socket and the timer: a mute that ended between the two would leave neither to wake the
+            // task.
             let muted_ms = self.muted_ms();
             let received = muted_ms == 0
                 && self.closing.is_none()
@@ -430,8 +432,8 @@ impl Task {
             && !self.waits_for_replication()
     }
 
-    /// Whether the next request must wait for this connection's earlier ones, because too much is uncommitted. A frame that has
-    /// begun is read to its end, since it holds request memory.
+    /// Whether the next request must wait for this connection's earlier ones, because too much is uncommitted. A frame
+    /// that has begun is read to its end, since it holds request memory.
     fn waits_for_replication(&self) -> bool {
         self.outbox.open_count() > 0
             && self.receiver.frame.is_none()
@@ -536,7 +538,8 @@ impl Task {
             });
             self.shared.service.handle(now, &self.connection, bytes, responder);
         }));
-        // A node's request may wait for another node's, as a transaction marker does for a fetch, so it keeps no request memory either.
+        // A node's request may wait for another node's, as a transaction marker does for a fetch, so it keeps no
+        // request memory either.
         if self.connection.take_frame_released() || self.peer == Peer::Node {
             drop(lease);
             self.outbox.hold_until_response(self.shared.budgets.uncommitted.count(length as u64));

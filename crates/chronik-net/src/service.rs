@@ -35,7 +35,8 @@ pub trait Service: Send + Sync + 'static {
         None
     }
 
-    /// Called before the buffer for a request of `frame_bytes` is allocated, so that the process can tune its allocator.
+    /// Called before the buffer for a request of `frame_bytes` is allocated, so that the process can tune its
+    /// allocator.
     fn expect_frame(&self, _frame_bytes: usize) {}
 
     /// Whether any quota is set. Without one, neither new connections nor the time of requests are counted.

@@ -46,8 +46,8 @@ const READY_CHECK_MS: u64 = 20;
 /// How long a starting node waits before it logs what it is waiting for, in milliseconds. A cluster whose nodes start
 /// together is ready sooner.
 const WAITING_LOGGED_MS: u64 = 3_000;
-/// How long a new node waits for [`is_bootstrapped`], in milliseconds. That takes a few round trips. A cluster with older
-/// nodes never reaches it, so the wait must be short.
+/// How long a new node waits for [`is_bootstrapped`], in milliseconds. That takes a few round trips. A cluster with
+/// older nodes never reaches it, so the wait must be short.
 const BOOTSTRAP_MS_MAX: u64 = 1_000;
 /// The maximum size of a response from a leader, in bytes. A batch can be as large as a request, and is returned whole
 /// regardless of the fetch size.
@@ -186,7 +186,8 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
     let metadata = raft.clone();
     let is_secured = move || metadata.image().is_secured();
 
-    // The Raft port starts only now: messages from peers change the metadata, so every listener must be registered first.
+    // The Raft port starts only now: messages from peers change the metadata, so every listener must be registered
+    // first.
     let network = match links.zip(cluster) {
         Some((links, cluster)) => env.start_peer_network(&config, cluster, &links, process, raft)?,
         None => None,
@@ -369,8 +370,8 @@ impl Environment {
         Ok(workers)
     }
 
-    /// Starts the log cleaner's threads and adds them to `workers`. Returns the callback that subscribes the cleaner and the
-    /// connection limits to dynamic broker configs.
+    /// Starts the log cleaner's threads and adds them to `workers`. Returns the callback that subscribes the cleaner
+    /// and the connection limits to dynamic broker configs.
     fn start_cleaning(
         &self,
         config: &Config,
@@ -604,8 +605,8 @@ async fn enter_service(node: &Node, clock: Clock, network: Option<&PeerNetwork>)
     Ok(())
 }
 
-/// Waits until no client would be sent to an address from before the whole cluster moved. The cluster that this one was copied
-/// from may run there. Each such broker either registers at its new address or is fenced.
+/// Waits until no client would be sent to an address from before the whole cluster moved. The cluster that this one was
+/// copied from may run there. Each such broker either registers at its new address or is fenced.
 async fn hide_former_addresses(node: &Node, network: &PeerNetwork) {
     loop {
         let image = node.image();

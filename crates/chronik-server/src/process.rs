@@ -585,7 +585,8 @@ impl Lifecycle<'_> {
     }
 }
 
-/// Sizes the settings and the allocator for the available memory, before any thread starts. Returns the name of the limit that applies.
+/// Sizes the settings and the allocator for the available memory, before any thread starts. Returns the name of the
+/// limit that applies.
 fn fit_to_memory(config: &mut Config) -> &'static str {
     let limits = MemoryLimits::detect();
     let threads = config.num_network_threads.unwrap_or_else(system::core_count);

@@ -33,18 +33,19 @@ const TASK_NAME: &str = "replica-fetcher";
 const CONNECT_MAX: Duration = Duration::from_secs(1);
 /// The timeout of the node handshake.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(2);
-/// How long a node may be silent, beyond the fetch wait, after a request other than a replica fetch. Such a request is sent again, to
-/// another node if the partition has moved.
+/// How long a node may be silent, beyond the fetch wait, after a request other than a replica fetch. Such a request is
+/// sent again, to another node if the partition has moved.
 const SILENCE_EXTRA: Duration = Duration::from_secs(2);
-/// How long a host may leave sent bytes or keepalive probes unacknowledged. This detects a dead host or a network partition long before
-/// `replica.socket.timeout.ms`, which is for a leader that is only slow.
+/// How long a host may leave sent bytes or keepalive probes unacknowledged. This detects a dead host or a network
+/// partition long before `replica.socket.timeout.ms`, which is for a leader that is only slow.
 #[cfg(target_os = "linux")]
 const UNACKNOWLEDGED_MS_MAX: u32 = 3_000;
 /// The pause before and between keepalive probes.
 const KEEPALIVE: Duration = Duration::from_secs(1);
 /// The size of a frame's length prefix.
 const LENGTH_BYTES: usize = 4;
-/// The most that a response's length alone allocates. A response of the default size gets its buffer in one step, without copies.
+/// The most that a response's length alone allocates. A response of the default size gets its buffer in one step,
+/// without copies.
 const READ_BYTES: usize = 16 << 20;
 /// The initial buffer size. It holds a whole response if producers send small batches.
 const FIRST_READ_BYTES: usize = 64 << 10;

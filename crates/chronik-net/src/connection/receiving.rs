@@ -248,8 +248,8 @@ impl Task {
         Ok(Some(length))
     }
 
-    /// Decides from the beginning of the first frame whether a node or a client sends it, and so which budget pays for it. Returns
-    /// false if more of the frame is needed.
+    /// Decides from the beginning of the first frame whether a node or a client sends it, and so which budget pays for
+    /// it. Returns false if more of the frame is needed.
     fn identify_peer(&mut self, input: &[u8], length: usize) -> bool {
         let beginning = input.get(..length).unwrap_or(input);
         let is_node = if self.trusts_unauthenticated_nodes {

@@ -83,7 +83,8 @@ fn name(mut parts: &[u8]) -> Option<String> {
     Some(texts.join(","))
 }
 
-/// Writes `type=value`. `value` is the DER encoding, which is written in hexadecimal unless it is a string of a named type.
+/// Writes `type=value`. `value` is the DER encoding, which is written in hexadecimal unless it is a string of a named
+/// type.
 fn write_attribute(text: &mut String, id: &[u8], value: &[u8]) -> Option<()> {
     const STRING_TAGS: [Tag; 6] = [
         Tag::Utf8String,

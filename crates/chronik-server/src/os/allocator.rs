@@ -29,7 +29,8 @@ const UNCONSTRAINED_BYTES_MIN: u64 = 8_192 * MIB;
 const BYTES_PER_ARENA: u64 = 256 * MIB;
 /// The same for address space, of which each further arena reserves up to 128 MiB.
 const ADDRESS_SPACE_PER_ARENA: u64 = 2_048 * MIB;
-/// Blocks of this fraction of the memory are mapped on their own. Each arena keeps twice as much, so all keep a sixteenth at most.
+/// Blocks of this fraction of the memory are mapped on their own. Each arena keeps twice as much, so all keep a
+/// sixteenth at most.
 const BLOCK_DIVISOR: u64 = 32;
 
 /// Bounds the number of arenas and the free memory that each keeps. Called before threads are started.

@@ -69,8 +69,9 @@ fn read_ticks() -> Ticks {
     parse_ticks("", |_| true)
 }
 
-/// Adds up the lines `cpu0 user nice system idle iowait irq softirq steal guest guest_nice` of the allowed cores. A core that waits for
-/// the disk is free for other work; one that the host has taken is not. The ticks of guests are in `user` and `nice` already.
+/// Adds up the lines `cpu0 user nice system idle iowait irq softirq steal guest guest_nice` of the allowed cores. A
+/// core that waits for the disk is free for other work; one that the host has taken is not. The ticks of guests are in
+/// `user` and `nice` already.
 fn parse_ticks(stat: &str, is_allowed: impl Fn(usize) -> bool) -> Ticks {
     let mut ticks = Ticks::default();
     for line in stat.lines().map_while(|line| line.strip_prefix("cpu")) {

@@ -11,8 +11,8 @@ use chronik_net::{ADMISSION_QUEUE_MAX, NODE_CONNECTIONS_PER_PEER};
 
 /// HTTP connections served at once. Further connections wait to be accepted.
 pub(crate) const HTTP_CONNECTIONS_MAX: usize = 64;
-/// Incoming Raft port connections per peer: its messages, a snapshot, a few requests, and as many again that are about to
-/// be replaced.
+/// Incoming Raft port connections per peer: its messages, a snapshot, a few requests, and as many again that are about
+/// to be replaced.
 pub(crate) const CONNECTIONS_PER_PEER_MAX: usize = 16;
 /// Additional Raft port connections that have not completed the handshake.
 pub(crate) const HANDSHAKES_MAX: usize = 32;

@@ -18,11 +18,12 @@ pub(crate) struct RuntimeDisk<D>(pub(crate) D);
 
 struct RuntimeFile(Arc<dyn DiskFile>);
 
-/// Wakes an idle worker, and then waits. `block_in_place` would move the worker to a new thread instead, and each thread that has served
-/// clients keeps megabytes in its allocator: a node's memory doubled with it.
+/// Wakes an idle worker, and then waits. `block_in_place` would move the worker to a new thread instead, and each
+/// thread that has served clients keeps megabytes in its allocator: a node's memory doubled with it.
 fn waiting<T>(wait: impl FnOnce() -> T) -> T {
     if let Ok(runtime) = Handle::try_current() {
-        // A worker keeps its newest task to itself. The second pushes the first into the queue, and that wakes another worker.
+        // A worker keeps its newest task to itself. The second pushes the first into the queue, and that wakes another
+        // worker.
         for _ in 0..2 {
             drop(runtime.spawn(async {}));
         }
@@ -43,8 +44,8 @@ impl<D: Disk> DiskLayer for RuntimeDisk<D> {
         waiting(|| self.0.sync_dir(path))
     }
 
-    // Creating a log and the first append of a leader epoch each rename a file. After a failover one request may do so for
-    // thousands of partitions.
+    // Creating a log and the first append of a leader epoch each rename a file. After a failover one request may do so
+    // for thousands of partitions.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         waiting(|| self.0.rename(from, to))
     }

@@ -35,8 +35,8 @@ const API_VERSIONS_REQUEST: [u8; 14] = [0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 1, 0x
 /// How a TLS listener's alert begins.
 const TLS_ALERT: [u8; 2] = [0x15, 0x03];
 
-/// Returns the id of the cluster that this node must join instead of bootstrapping one. Returns at once unless the directory is
-/// empty and the settings allow a bootstrap.
+/// Returns the id of the cluster that this node must join instead of bootstrapping one. Returns at once unless the
+/// directory is empty and the settings allow a bootstrap.
 pub(crate) async fn find_cluster(
     config: &Config,
     sockets: &[TcpListener],
@@ -107,7 +107,8 @@ async fn keep_probing(survey: Arc<Mutex<Survey>>, proof: NodeProof, hello: Hello
     }
 }
 
-/// Whether a broker responds on the node's Kafka port. An open port is not enough: a container's port forwarding accepts too.
+/// Whether a broker responds on the node's Kafka port. An open port is not enough: a container's port forwarding
+/// accepts too.
 async fn is_broker(peer: &Peer) -> bool {
     let requesting = async {
         let mut socket = TcpStream::connect((peer.host.as_str(), peer.kafka_port)).await?;

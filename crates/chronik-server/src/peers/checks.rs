@@ -14,7 +14,8 @@ use crate::config::{Peer, Peers};
 /// How often an empty node that has no metadata yet checks whether it can get any, in milliseconds.
 const REJOIN_CHECK_MS: u64 = 3_000;
 
-/// Checks that a node that has moved does not still run at its former address. Returns whether it may connect to its peers.
+/// Checks that a node that has moved does not still run at its former address. Returns whether it may connect to its
+/// peers.
 pub(super) async fn before_connecting(shared: &Shared) -> bool {
     if let AddressChange::Node(former) = shared.addresses.change()
         && is_duplicate(shared, &former).await
@@ -44,7 +45,8 @@ pub(super) async fn before_serving(shared: &Arc<Shared>) {
     }
 }
 
-/// Explains why a node with an empty directory receives no metadata from its cluster, and ends the start if it never will.
+/// Explains why a node with an empty directory receives no metadata from its cluster, and ends the start if it never
+/// will.
 async fn await_metadata(shared: &Shared) {
     loop {
         tokio::time::sleep(Duration::from_millis(REJOIN_CHECK_MS)).await;
@@ -77,8 +79,8 @@ async fn is_duplicate(shared: &Shared, address: &Peer) -> bool {
     checked.map_err(|refusal| shared.give_up(refusal)).is_err()
 }
 
-/// Resolves a conflict with a node that may belong to another cluster. Returns whether it remains undecided: only then does that
-/// node's refusal count against this one.
+/// Resolves a conflict with a node that may belong to another cluster. Returns whether it remains undecided: only then
+/// does that node's refusal count against this one.
 pub(super) async fn other_cluster(shared: &Shared, other: &Peer, has_dialled: bool) -> bool {
     let found = probe(shared, other).await;
     match shared.decide(|local| resolve_conflict(local, other, &found, has_dialled)) {

@@ -66,8 +66,8 @@ pub struct PeerLinks {
 }
 
 impl PeerLinks {
-    /// Reads what the data directory has stored about this node's identity. `found_cluster_id` is the cluster that was found for
-    /// an empty directory. Fails if the directory belongs to a second cluster that was stopped.
+    /// Reads what the data directory has stored about this node's identity. `found_cluster_id` is the cluster that was
+    /// found for an empty directory. Fails if the directory belongs to a second cluster that was stopped.
     pub fn open(
         data_dir: &std::path::Path,
         own: &Peer,

@@ -1,7 +1,7 @@
 //! Keeps a copied directory from sending replica fetches and transaction markers to the original cluster.
 //!
-//! A broker acts on its stored metadata from its start, and that names the Kafka ports of the original. So its requests wait until
-//! a quorum has accepted this node, and never go to an address from before the whole cluster moved.
+//! A broker acts on its stored metadata from its start, and that names the Kafka ports of the original. So its requests
+//! wait until a quorum has accepted this node, and never go to an address from before the whole cluster moved.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Validates an incoming connection: runs the probes that `chronik_identity` asks for, and records the caller's address.
+//! Validates an incoming connection: runs the probes that `chronik_identity` asks for, and records the caller's
+//! address.
 
 use std::net::IpAddr;
 use std::sync::Arc;

@@ -18,11 +18,12 @@ use disconnect::disconnect_clients;
 
 /// The pause between two rounds of disconnecting clients from a node whose disk has stalled, in milliseconds.
 const STALLED_DISCONNECT_MS: u64 = 500;
-/// The same for a node whose disk is full and that has lost its quorum lease. Its metadata log cannot be written, so its metadata is
-/// stale, and clients that keep asking it never find the new leaders. It still serves reads in between: all nodes may be in that state.
+/// The same for a node whose disk is full and that has lost its quorum lease. Its metadata log cannot be written, so
+/// its metadata is stale, and clients that keep asking it never find the new leaders. It still serves reads in between:
+/// all nodes may be in that state.
 const FULL_DISCONNECT_MS: u64 = 3_000;
-/// The pause between two attempts to transfer the controller role, in milliseconds. An attempt blocks proposals for up to an
-/// election timeout.
+/// The pause between two attempts to transfer the controller role, in milliseconds. An attempt blocks proposals for up
+/// to an election timeout.
 const TRANSFER_INTERVAL_MS: u64 = 3_000;
 
 /// The parts of a node that the watchdog reads and notifies.
@@ -44,7 +45,8 @@ struct Watchdog {
     next_transfer_at: MonotonicMs,
 }
 
-/// The machine's disk, monitored. Only a node of a cluster probes it while it is idle: no other node could take over from a single one.
+/// The machine's disk, monitored. Only a node of a cluster probes it while it is idle: no other node could take over
+/// from a single one.
 pub(crate) fn monitor_disk(config: &Config) -> Arc<DiskHealth> {
     let options = DiskHealthOptions {
         dir: config.data_dir.clone(),

@@ -1,7 +1,8 @@
 //! Disconnects clients without the network threads, which a stalled disk blocks.
 //!
-//! A client with a request in flight would otherwise wait for its request timeout, 30 to 60 s, before it looks for the new leader. The
-//! blocked tasks own their sockets, so the sockets are found among the descriptors of the process. That needs Linux's `/proc`.
+//! A client with a request in flight would otherwise wait for its request timeout, 30 to 60 s, before it looks for the
+//! new leader. The blocked tasks own their sockets, so the sockets are found among the descriptors of the process. That
+//! needs Linux's `/proc`.
 
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::os::fd::{BorrowedFd, OwnedFd, RawFd};
@@ -30,15 +31,17 @@ pub(super) fn disconnect_clients(ports: &[u16]) {
     }
 }
 
-/// A duplicate of the descriptor behind this link, if it is a socket. Closing a duplicate of a file could block, or release its lock.
+/// A duplicate of the descriptor behind this link, if it is a socket. Closing a duplicate of a file could block, or
+/// release its lock.
 #[expect(unsafe_code, reason = "the descriptors belong to tasks that are blocked")]
 fn duplicate_socket(link: &Path) -> Option<OwnedFd> {
     let number: RawFd = link.file_name()?.to_str()?.parse().ok()?;
     if !std::fs::read_link(link).ok()?.to_str()?.starts_with("socket:") {
         return None;
     }
-    // SAFETY: the number is not -1, and it is used only to duplicate the descriptor. If its owner has already closed it, that fails
-    // or duplicates another descriptor; the caller identifies the duplicate by its own address before acting on it.
+    // SAFETY: the number is not -1, and it is used only to duplicate the descriptor. If its owner has already closed
+    // it, that fails or duplicates another descriptor; the caller identifies the duplicate by its own address before
+    // acting on it.
     unsafe { BorrowedFd::borrow_raw(number) }.try_clone_to_owned().ok()
 }
 
