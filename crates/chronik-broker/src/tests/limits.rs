@@ -1,4 +1,5 @@
-//! Limits on the memory of one request, on transactional ids and on producer ids. The coordinator's tests cover those on groups.
+//! Limits on the memory of one request, on transactional ids and on producer ids. The coordinator's tests cover
+//! the limits on groups.
 
 use std::sync::Arc;
 
