@@ -57,7 +57,7 @@ impl fmt::Display for Url {
 #[derive(Debug, Error)]
 pub enum CheckError {
     /// The connection failed or timed out.
-    #[error(transparent)]
+    #[error("{0}")]
     Unreachable(ClientError),
     /// The peer closed the connection without an HTTP response.
     #[error("http://{0} does not speak HTTP")]
