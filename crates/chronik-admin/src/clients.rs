@@ -10,7 +10,7 @@ use crate::http_port::fetch_from_all;
 
 /// A client's connection to one node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Connected {
+pub struct ClientConnection {
     /// The node id.
     pub node: i32,
     /// `client.id`.
@@ -53,7 +53,7 @@ pub struct Clients {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct NodeClients {
     /// The connections.
-    pub connections: Vec<Connected>,
+    pub connections: Vec<ClientConnection>,
 }
 
 /// Fetches the connected clients from all nodes.
@@ -67,9 +67,9 @@ pub fn clients(client: &Client, deadline: Deadline) -> Result<Clients, AdminErro
 }
 
 /// Groups connections by client id, library, host and user.
-pub fn summarize_clients(connections: impl Iterator<Item = Connected>) -> Vec<ClientSummary> {
+pub fn summarize_clients(connections: impl Iterator<Item = ClientConnection>) -> Vec<ClientSummary> {
     let mut grouped: BTreeMap<[String; 4], (usize, BTreeSet<i32>)> = BTreeMap::new();
-    for Connected { node, client_id, software, host, user } in connections {
+    for ClientConnection { node, client_id, software, host, user } in connections {
         let (count, nodes) = grouped.entry([client_id, software, host, user]).or_default();
         *count += 1;
         nodes.insert(node);
@@ -89,7 +89,7 @@ mod tests {
 
     #[test]
     fn matching_connections_are_grouped_into_one_client() {
-        let connection = |node, client_id: &str| Connected {
+        let connection = |node, client_id: &str| ClientConnection {
             node,
             client_id: client_id.to_owned(),
             software: "librdkafka 2.11.1".to_owned(),

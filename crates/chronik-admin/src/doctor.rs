@@ -16,7 +16,7 @@ use crate::error::AdminError;
 use crate::events::{Event, events};
 use crate::groups::{GroupList, fetch_groups};
 use crate::layout::Layout;
-use crate::offsets::{Offsets, Place, offsets_at};
+use crate::offsets::{OffsetSpec, Offsets, offsets_at};
 use crate::snapshot::Snapshot;
 
 /// The interval between the two samples. It is slightly longer than a consumer's default auto-commit interval.
@@ -90,7 +90,7 @@ impl SecondSample {
         // Topics may have been deleted since the first sample.
         let layout = Layout::fetch_all(client, deadline)?;
         let ids = || layout.ids();
-        let ends = offsets_at(client, &layout, ids(), Place::End, deadline)?;
+        let ends = offsets_at(client, &layout, ids(), OffsetSpec::End, deadline)?;
         // The largest timestamp matters only for partitions that were written to between the samples.
         let is_written = |id: &TopicPartition| {
             let end = |ends: &Offsets| ends.get(id).map(|found| found.offset);
@@ -98,7 +98,7 @@ impl SecondSample {
         };
         let written: Vec<TopicPartition> = ids().filter(is_written).collect();
         // Brokers before Kafka 3.0 do not support this query.
-        let newest = offsets_at(client, &layout, written, Place::Newest, deadline).unwrap_or_default();
+        let newest = offsets_at(client, &layout, written, OffsetSpec::Newest, deadline).unwrap_or_default();
         let (groups, disks) = (fetch_groups(client, deadline), disks(client, &layout, None, deadline));
         Ok(Self {
             ends,

@@ -74,7 +74,7 @@ impl Layout {
     }
 
     /// Fetches the metadata of the named topics. Fails if one does not exist.
-    pub fn of(
+    pub fn fetch(
         client: &Client,
         names: impl IntoIterator<Item = impl Into<String>>,
         deadline: Deadline,

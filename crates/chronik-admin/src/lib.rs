@@ -31,7 +31,7 @@ pub use changes::{
     NewTopic, add_partitions, commit_offsets, create_topics, delete_group, delete_topics, trim,
 };
 pub use checks::{Finding, Level, Subject, check, check_without};
-pub use clients::{ClientSummary, Clients, Connected, NodeClients, clients, summarize_clients};
+pub use clients::{ClientConnection, ClientSummary, Clients, NodeClients, clients, summarize_clients};
 pub use configs::{Config, Resource, Source, alter_configs, describe_configs};
 pub use disks::{NodeDisks, disks, replica_bytes};
 pub use doctor::{CHECKS, DoctorReport, doctor};
@@ -43,7 +43,7 @@ pub use groups::{
 };
 pub use layout::{Layout, Partition, Topic};
 pub use nodes::{MemberNode, QuorumRole, lost_rack, member_nodes, remove_node};
-pub use offsets::{OffsetAndTimestamp, Offsets, Place, missing_offset_error, offsets_at};
+pub use offsets::{OffsetAndTimestamp, OffsetSpec, Offsets, missing_offset_error, offsets_at};
 pub use overview::{NodeState, NodeSummary, Overview};
 pub use probe::{Operations, cluster_operations};
 pub use reassignments::{Reassignment, list_reassignments, plan_replication_factor, reassign, reassignments};

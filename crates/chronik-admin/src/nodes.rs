@@ -152,7 +152,7 @@ pub fn remove_node(
 /// nodes are known.
 pub fn lost_rack(client: &Client, node: i32, deadline: Deadline) -> Result<Option<String>, AdminError> {
     let leaving = leaving(client, deadline)?;
-    let layout = Layout::of(client, Vec::<String>::new(), deadline)?;
+    let layout = Layout::fetch(client, Vec::<String>::new(), deadline)?;
     let rack = layout.nodes.iter().find(|own| own.id == node).and_then(|own| own.rack.clone());
     let mut staying = layout.nodes.iter().filter(|other| other.id != node && !leaving.contains(&other.id));
     Ok(rack.filter(|rack| staying.all(|other| other.rack.as_ref() != Some(rack))))

@@ -17,7 +17,7 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 
 /// The offset to look up in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum OffsetSpec {
     /// The log start offset.
     Start,
     /// The high watermark.
@@ -30,7 +30,7 @@ pub enum Place {
     Newest,
 }
 
-impl Place {
+impl OffsetSpec {
     /// Returns the isolation level and timestamp for the `ListOffsets` request.
     const fn to_wire(self) -> (i8, i64) {
         match self {
@@ -61,7 +61,7 @@ pub fn offsets_at(
     client: &Client,
     layout: &Layout,
     partitions: impl IntoIterator<Item = TopicPartition>,
-    spec: Place,
+    spec: OffsetSpec,
     deadline: Deadline,
 ) -> Result<Offsets, AdminError> {
     let tries_max = (deadline.straggler_max().as_millis() / RETRY_BACKOFF.as_millis()).max(1);
@@ -148,7 +148,7 @@ pub fn missing_offset_error(
 fn requests(
     layout: &Layout,
     partitions: &[TopicPartition],
-    spec: Place,
+    spec: OffsetSpec,
 ) -> BTreeMap<i32, ListOffsetsRequest> {
     let (isolation_level, timestamp) = spec.to_wire();
     let mut requests: BTreeMap<i32, ListOffsetsRequest> = BTreeMap::new();

@@ -13,7 +13,7 @@ use crate::disks::{NodeDisks, disks};
 use crate::error::{AdminError, to_error};
 use crate::groups::{GroupList, fetch_groups};
 use crate::layout::Layout;
-use crate::offsets::{Offsets, Place, offsets_at};
+use crate::offsets::{OffsetSpec, Offsets, offsets_at};
 use crate::probe::{ClusterDescription, Operations, describe_cluster, probe};
 
 /// A voter counts as inactive if the leader has had no contact with it for this many milliseconds. Active voters
@@ -91,8 +91,8 @@ impl Snapshot {
         Ok(Self {
             fenced,
             settings: topic_settings(client, &readable, deadline),
-            starts: offsets_at(client, &layout, layout.ids(), Place::Start, deadline)?,
-            ends: offsets_at(client, &layout, layout.ids(), Place::End, deadline)?,
+            starts: offsets_at(client, &layout, layout.ids(), OffsetSpec::Start, deadline)?,
+            ends: offsets_at(client, &layout, layout.ids(), OffsetSpec::End, deadline)?,
             layout,
             is_leaderless: quorum.as_ref().is_some_and(|quorum| quorum.leader.is_none()),
             quorum_leader: quorum.as_ref().and_then(|quorum| quorum.leader),

@@ -11,7 +11,7 @@ use crate::configs::{Config, Resource, Source, describe_configs};
 use crate::disks::{disks, replica_bytes};
 use crate::error::AdminError;
 use crate::layout::{Layout, Partition, Topic};
-use crate::offsets::{Place, in_partition_order, offsets_at};
+use crate::offsets::{OffsetSpec, in_partition_order, offsets_at};
 use crate::snapshot::Snapshot;
 
 /// A topic's entry in the topic list.
@@ -123,12 +123,12 @@ pub fn describe_topics(
     names: &[String],
     deadline: Deadline,
 ) -> Result<Vec<TopicDetail>, AdminError> {
-    let layout = Layout::of(client, names, deadline)?;
+    let layout = Layout::fetch(client, names, deadline)?;
     let resources: Vec<Resource> = names.iter().cloned().map(Resource::Topic).collect();
     let configs = describe_configs(client, &resources, None, deadline)?;
     let disks = disks(client, &layout, Some(names), deadline);
-    let starts = offsets_at(client, &layout, layout.ids(), Place::Start, deadline)?;
-    let ends = offsets_at(client, &layout, layout.ids(), Place::End, deadline)?;
+    let starts = offsets_at(client, &layout, layout.ids(), OffsetSpec::Start, deadline)?;
+    let ends = offsets_at(client, &layout, layout.ids(), OffsetSpec::End, deadline)?;
     let detail = |(name, configs): (&String, Result<Vec<Config>, String>)| {
         let topic = layout.topics.get(name.as_str()).cloned().unwrap_or_default();
         let replica_count = topic.replica_count();

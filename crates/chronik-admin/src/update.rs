@@ -8,7 +8,7 @@ use chronik_types::TopicPartition;
 
 use crate::error::AdminError;
 use crate::groups::{GroupList, add_details, fetch_groups};
-use crate::offsets::{Offsets, Place, offsets_at};
+use crate::offsets::{OffsetSpec, Offsets, offsets_at};
 use crate::snapshot::Snapshot;
 
 /// The topics and groups to refresh.
@@ -33,7 +33,7 @@ impl SnapshotUpdate {
     /// Fetches the end offsets of all partitions, and all groups.
     pub fn fetch_all(client: &Client, snapshot: &Snapshot, deadline: Deadline) -> Result<Self, AdminError> {
         let groups = fetch_groups(client, deadline);
-        let ends = offsets_at(client, &snapshot.layout, snapshot.layout.ids(), Place::End, deadline)?;
+        let ends = offsets_at(client, &snapshot.layout, snapshot.layout.ids(), OffsetSpec::End, deadline)?;
         Ok(Self { starts: Offsets::new(), ends, groups, is_complete: true })
     }
 
@@ -59,7 +59,12 @@ impl SnapshotUpdate {
             offsets_at(client, &snapshot.layout, ids, spec, deadline)
         };
         let groups = GroupList { groups, missing: Vec::new() };
-        Ok(Self { starts: find(Place::Start)?, ends: find(Place::End)?, groups, is_complete: false })
+        Ok(Self {
+            starts: find(OffsetSpec::Start)?,
+            ends: find(OffsetSpec::End)?,
+            groups,
+            is_complete: false,
+        })
     }
 
     /// Applies the update to the snapshot.

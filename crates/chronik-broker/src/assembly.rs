@@ -68,7 +68,7 @@ impl Recovery {
     ) -> Result<Self, LogError> {
         let registration_file = RegistrationFile::new(Arc::clone(&disk), &data_dir, options.boot_id.clone());
         let (previous_life, disk_epoch) = (registration_file.previous(), registration_file.disk_epoch());
-        let values = config.topic_values.at(&image, config.node_id);
+        let values = config.topic_values.with_image(&image, config.node_id);
         let config_for = move |topic: &str| topic_log_config(&image, &values, topic);
         let logs = LogManager::open(disk, vec![data_dir], options, Arc::new(config_for), now)?;
         let file = registration_file.clone();

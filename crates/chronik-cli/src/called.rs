@@ -12,14 +12,14 @@ const SERVER: &str = "server";
 
 /// The mode in which the binary was invoked, with the arguments for that mode.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Called {
+pub enum Invocation {
     /// Run a node, or one of the node's own subcommands such as `health`.
     Node(Vec<OsString>),
     /// Run the CLI.
     Tool(Vec<OsString>),
 }
 
-impl Called {
+impl Invocation {
     /// Selects the mode. `chronik-server` runs a node if it has no arguments or starts with a flag, and runs the CLI if
     /// it starts with a subcommand.
     pub fn from_arguments(arguments: impl IntoIterator<Item = OsString>) -> Self {
@@ -48,10 +48,10 @@ mod tests {
     #[test]
     fn program_name_and_first_argument_select_the_mode() {
         let check = |line: &str, expected: &str| {
-            let called = Called::from_arguments(line.split(' ').map(OsString::from));
+            let called = Invocation::from_arguments(line.split(' ').map(OsString::from));
             let (role, arguments) = match called {
-                Called::Node(arguments) => ("node", arguments),
-                Called::Tool(arguments) => ("tool", arguments),
+                Invocation::Node(arguments) => ("node", arguments),
+                Invocation::Tool(arguments) => ("tool", arguments),
             };
             let rest: Vec<_> = arguments.iter().skip(1).filter_map(|argument| argument.to_str()).collect();
             assert_eq!([&[role], &rest[..]].concat().join(" "), expected, "{line}");

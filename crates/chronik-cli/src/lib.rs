@@ -24,7 +24,7 @@ use std::process::ExitCode;
 
 use chronik_client::Bootstrap;
 
-pub use called::Called;
+pub use called::Invocation;
 
 use arguments::{Arguments, Color};
 use error::{CliError, Exit};

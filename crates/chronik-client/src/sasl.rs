@@ -1,7 +1,7 @@
 //! SASL authentication of a new connection.
 
 use chronik_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
-use chronik_security::{Failure, Mechanism, ScramClient, digits};
+use chronik_security::{AuthenticationFailure, Mechanism, ScramClient, base36_string};
 
 use crate::connection::Connection;
 use crate::deadline::Deadline;
@@ -19,7 +19,7 @@ pub(crate) fn authenticate(
 ) -> Result<(), ClientError> {
     let address = connection.address().clone();
     let auth_error = |reason: String| ClientError::NotLetIn { address: address.clone(), reason };
-    let failed = |failure: Failure| auth_error(failure.to_string());
+    let failed = |failure: AuthenticationFailure| auth_error(failure.to_string());
     let mechanism = user.mechanism.name().to_owned();
     let offered = connection.ask(&SaslHandshakeRequest { mechanism }, deadline)?;
     if offered.error_code != 0 {
@@ -43,7 +43,7 @@ pub(crate) fn authenticate(
             let mut random = [0; NONCE_BYTES];
             getrandom::fill(&mut random).map_err(|error| auth_error(error.to_string()))?;
             let (client, first) =
-                ScramClient::begin(scram, &user.user, user.password.clone(), &digits(&random));
+                ScramClient::begin(scram, &user.user, user.password.clone(), &base36_string(&random));
             let (proof, second) = client.prove(&send(first)?).map_err(failed)?;
             proof.check(&send(second)?).map_err(failed)
         }

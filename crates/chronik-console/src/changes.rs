@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_admin::{
-    AdminError, Layout, NewRecord, Offsets, Place, Producer, Resource, active_members_error, add_partitions,
-    alter_configs, commit_offsets, counted, create_topics, delete_group, delete_topics, describe_group,
-    offsets_at, parse_timestamp, plan_replication_factor, reassign, reassignments, trim,
+    AdminError, Layout, NewRecord, OffsetSpec, Offsets, Producer, Resource, active_members_error,
+    add_partitions, alter_configs, commit_offsets, counted, create_topics, delete_group, delete_topics,
+    describe_group, offsets_at, parse_timestamp, plan_replication_factor, reassign, reassignments, trim,
 };
 use chronik_client::{Client, Deadline};
 use chronik_types::{TimestampMs, TopicPartition};
@@ -17,7 +17,7 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use crate::collector::Collector;
-use crate::response::Answer;
+use crate::response::ConsoleResponse;
 
 /// The timeout for a change.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -68,19 +68,19 @@ struct Reset {
 }
 
 /// Applies a change and responds with a description of the result.
-pub(crate) fn handle(collector: &Arc<Collector>, segments: &[&str], body: &[u8]) -> Answer {
+pub(crate) fn handle(collector: &Arc<Collector>, segments: &[&str], body: &[u8]) -> ConsoleResponse {
     let client = match collector.client() {
         Ok(client) => client,
-        Err(reason) => return Answer::refusal(503, &reason),
+        Err(reason) => return ConsoleResponse::error(503, &reason),
     };
     let change = Change { client, now: collector.host().now(), deadline: Deadline::after(CHANGE_TIMEOUT) };
     match change.apply(segments, body) {
-        Ok(Some(done)) => Answer::json(&json!({ "done": done })),
-        Ok(None) => Answer::refusal(404, "Unknown operation."),
+        Ok(Some(done)) => ConsoleResponse::json(&json!({ "done": done })),
+        Ok(None) => ConsoleResponse::error(404, "Unknown operation."),
         Err(error @ (AdminError::Client(_) | AdminError::Unavailable { .. })) => {
-            Answer::refusal(503, &format!("{error}."))
+            ConsoleResponse::error(503, &format!("{error}."))
         }
-        Err(error) => Answer::refusal(409, &format!("{error}.")),
+        Err(error) => ConsoleResponse::error(409, &format!("{error}.")),
     }
 }
 
@@ -178,7 +178,7 @@ impl Change {
         wanted: &str,
     ) -> Result<BTreeMap<TopicPartition, (i64, i64)>, AdminError> {
         let find = |position| offsets_at(&self.client, layout, layout.ids(), position, self.deadline);
-        let (starts, ends) = (find(Place::Start)?, find(Place::End)?);
+        let (starts, ends) = (find(OffsetSpec::Start)?, find(OffsetSpec::End)?);
         let found: Offsets = match wanted.trim() {
             "start" => starts.clone(),
             "end" => ends.clone(),
@@ -190,7 +190,7 @@ impl Change {
                          2026-12-21T21:30"
                     ))
                 })?;
-                find(Place::Time(time))?
+                find(OffsetSpec::Time(time))?
             }
         };
         let position = |id: TopicPartition| {
@@ -211,7 +211,7 @@ impl Change {
 
     fn trim(&self, topic: &str, wanted: &Trim) -> Result<String, AdminError> {
         confirm(topic, &Confirmed { name: wanted.name.clone() })?;
-        let layout = Layout::of(&self.client, [topic], self.deadline)?;
+        let layout = Layout::fetch(&self.client, [topic], self.deadline)?;
         let positions = self.positions(&layout, &wanted.before)?;
         let deleted: i64 = positions.values().map(|(start, position)| position - start).sum();
         let offsets = positions.into_iter().filter(|(_, (start, position))| start < position);
@@ -235,7 +235,7 @@ impl Change {
             return Err(AdminError::Invalid(format!("{group} has no committed offsets; specify a topic")));
         }
         topics.dedup();
-        let layout = Layout::of(&self.client, &topics, self.deadline)?;
+        let layout = Layout::fetch(&self.client, &topics, self.deadline)?;
         let positions = self.positions(&layout, &wanted.to)?;
         let offsets: BTreeMap<_, _> =
             positions.into_iter().map(|(id, (_, position))| (id, position)).collect();

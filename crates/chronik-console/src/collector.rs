@@ -10,7 +10,7 @@ use parking_lot::{Condvar, Mutex};
 use crate::history::History;
 use crate::schedule::{Ages, Interest, ROUND, Refresh};
 use crate::view::ClusterView;
-use crate::{Entry, Surroundings};
+use crate::{ClusterTarget, ConsoleHost};
 
 /// The polling interval after a failure. It is longer because nodes may log every attempt.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
@@ -35,8 +35,8 @@ pub(crate) struct Watcher {
 
 /// Maintains the cluster view of one console. Its thread runs only while there are open pages or recent requests.
 pub(crate) struct Collector {
-    entry: Entry,
-    host: Arc<dyn Surroundings>,
+    entry: ClusterTarget,
+    host: Arc<dyn ConsoleHost>,
     state: Mutex<State>,
     /// Signalled when a refresh has finished or failed.
     refreshed: Condvar,
@@ -75,7 +75,7 @@ struct State {
 }
 
 impl Collector {
-    pub(crate) fn new(entry: Entry, host: Arc<dyn Surroundings>) -> Arc<Self> {
+    pub(crate) fn new(entry: ClusterTarget, host: Arc<dyn ConsoleHost>) -> Arc<Self> {
         Arc::new(Self {
             entry,
             host,
@@ -85,7 +85,7 @@ impl Collector {
         })
     }
 
-    pub(crate) fn host(&self) -> &dyn Surroundings {
+    pub(crate) fn host(&self) -> &dyn ConsoleHost {
         &*self.host
     }
 
@@ -97,7 +97,7 @@ impl Collector {
     /// Creates a collector for the same cluster with other credentials.
     pub(crate) fn with_security(&self, security: Security) -> Arc<Self> {
         let bootstrap = Bootstrap { security: Arc::new(security), ..self.entry.bootstrap.clone() };
-        Self::new(Entry { bootstrap, node: self.entry.node }, Arc::clone(&self.host))
+        Self::new(ClusterTarget { bootstrap, node: self.entry.node }, Arc::clone(&self.host))
     }
 
     /// Triggers an immediate refresh after the console has changed the cluster.
@@ -142,7 +142,7 @@ impl Collector {
     }
 
     fn connect(&self, deadline: Deadline) -> Result<Client, String> {
-        if let Some(reason) = self.host.obstacle() {
+        if let Some(reason) = self.host.unavailable_reason() {
             return Err(reason);
         }
         let client = Client::connect_to(&self.entry.bootstrap, self.entry.node, deadline)

@@ -1,6 +1,6 @@
 //! The console's static files, which are embedded in the binary.
 
-use crate::response::Answer;
+use crate::response::ConsoleResponse;
 
 /// An embedded file and its content type.
 struct File {
@@ -33,14 +33,14 @@ files! {
 }
 
 /// Serves the file at a path. `/` is `index.html`.
-pub(crate) fn handle(path: &str) -> Answer {
+pub(crate) fn handle(path: &str) -> ConsoleResponse {
     let name = match path.trim_start_matches('/') {
         "" => "index.html",
         name => name,
     };
     match FILES.iter().find(|file| file.name == name) {
-        Some(file) => Answer::of(200, file.content_type, content(file)),
-        None => Answer::refusal(404, "Page not found."),
+        Some(file) => ConsoleResponse::of(200, file.content_type, content(file)),
+        None => ConsoleResponse::error(404, "Page not found."),
     }
 }
 

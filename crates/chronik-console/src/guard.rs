@@ -21,18 +21,18 @@ pub struct Origin<'a> {
 
 /// Checks the host and origin of requests.
 #[derive(Clone, Debug, Default)]
-pub struct Guard {
+pub struct OriginGuard {
     names: Vec<String>,
 }
 
-impl Guard {
+impl OriginGuard {
     /// Creates a guard that allows these host names in addition to IP addresses and `localhost`.
     pub fn new(names: impl IntoIterator<Item = String>) -> Self {
         Self { names: names.into_iter().map(|name| name.to_ascii_lowercase()).collect() }
     }
 
     /// Returns the reason to reject a request, or `None` if it is allowed.
-    pub fn refusal(&self, from: Origin<'_>) -> Option<String> {
+    pub fn rejection(&self, from: Origin<'_>) -> Option<String> {
         let host = from.host.unwrap_or_default();
         let name = without_port(host).to_ascii_lowercase();
         let is_known = from.is_encrypted
@@ -71,9 +71,10 @@ mod tests {
 
     #[test]
     fn cross_origin_and_unknown_host_requests_are_rejected() {
-        let guard = Guard::new(["Kafka.example".to_owned()]);
+        let guard = OriginGuard::new(["Kafka.example".to_owned()]);
         let check = |host: &str, origin: Option<&str>, fetch_site: Option<&str>, is_accepted: bool| {
-            let refusal = guard.refusal(Origin { host: Some(host), origin, fetch_site, is_encrypted: false });
+            let refusal =
+                guard.rejection(Origin { host: Some(host), origin, fetch_site, is_encrypted: false });
             assert_eq!(refusal.is_none(), is_accepted, "{host} {origin:?} {fetch_site:?}: {refusal:?}");
         };
         for host in

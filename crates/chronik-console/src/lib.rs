@@ -27,12 +27,12 @@ mod view;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use chronik_admin::{Connected, Event};
+use chronik_admin::{ClientConnection, Event};
 use chronik_client::{Bootstrap, Security};
 use chronik_types::TimestampMs;
 
-pub use guard::{Guard, Origin};
-pub use response::Answer;
+pub use guard::{Origin, OriginGuard};
+pub use response::ConsoleResponse;
 
 use collector::{Collector, Update, Watcher};
 use query::Query;
@@ -44,12 +44,12 @@ use schedule::Interest;
 const KEEP_ALIVE: &[u8] = b":\n\n";
 
 /// The services that the hosting process provides to the console.
-pub trait Surroundings: Send + Sync {
+pub trait ConsoleHost: Send + Sync {
     /// Returns the current time.
     fn now(&self) -> TimestampMs;
 
     /// Returns a message if the cluster cannot be queried yet.
-    fn obstacle(&self) -> Option<String> {
+    fn unavailable_reason(&self) -> Option<String> {
         None
     }
 
@@ -64,7 +64,7 @@ pub trait Surroundings: Send + Sync {
     }
 
     /// Returns the node's client connections. `None` for a standalone console.
-    fn clients(&self) -> Option<Vec<Connected>> {
+    fn clients(&self) -> Option<Vec<ClientConnection>> {
         None
     }
 
@@ -76,7 +76,7 @@ pub trait Surroundings: Send + Sync {
 
 /// How a console connects to its cluster.
 #[derive(Clone, Debug)]
-pub struct Entry {
+pub struct ClusterTarget {
     /// The bootstrap addresses and credentials.
     pub bootstrap: Bootstrap,
     /// The node that hosts the console. `None` for a standalone console.
@@ -127,7 +127,7 @@ impl Console {
     pub const API: &'static str = "/api/v1/";
 
     /// Creates a console. It sends no requests to the cluster until it is first used.
-    pub fn new(entry: Entry, access: Access, host: Arc<dyn Surroundings>) -> Self {
+    pub fn new(entry: ClusterTarget, access: Access, host: Arc<dyn ConsoleHost>) -> Self {
         Self { collector: Collector::new(entry, host), access, readers: Arc::default(), user: None }
     }
 
@@ -135,7 +135,7 @@ impl Console {
     /// brokers' ACLs decide what it can show and change. Events and clients are fetched through this console and
     /// filtered by the user's permissions.
     #[must_use]
-    pub fn for_visitor(&self, principal: String, security: Security) -> Self {
+    pub fn for_user(&self, principal: String, security: Security) -> Self {
         Self {
             collector: self.collector.with_security(security),
             access: self.access,
@@ -163,19 +163,21 @@ impl Console {
     }
 
     /// Handles a read request. It may block for a few seconds while it waits for nodes.
-    pub fn answer(&self, request: Request<'_>) -> Answer {
+    pub fn handle(&self, request: Request<'_>) -> ConsoleResponse {
         let Some(path) = request.path.strip_prefix(Self::API) else { return files::handle(request.path) };
         let query = Query::parse(request.query);
         let segments: Vec<String> = path.split('/').map(query::decode).collect();
         let segments: Vec<&str> = segments.iter().map(String::as_str).collect();
-        let unavailable = |reason: String| Answer::refusal(503, &reason);
+        let unavailable = |reason: String| ConsoleResponse::error(503, &reason);
         match segments.as_slice() {
             ["topics", topic, "records", rest @ ..] => match self.access {
                 Access::Read | Access::Write => match self.readers.acquire() {
                     Some(_reading) => records::handle(&self.collector, topic, rest, &query),
-                    None => Answer::refusal(503, "Too many concurrent record requests; try again shortly."),
+                    None => {
+                        ConsoleResponse::error(503, "Too many concurrent record requests; try again shortly.")
+                    }
                 },
-                Access::Metadata => Answer::refusal(
+                Access::Metadata => ConsoleResponse::error(
                     403,
                     "This console does not show records, because CHRONIK_CONSOLE is 'metadata'.",
                 ),
@@ -191,12 +193,12 @@ impl Console {
     }
 
     /// Returns whether write access is enabled.
-    pub fn takes_changes(&self) -> bool {
+    pub fn is_writable(&self) -> bool {
         self.access == Access::Write
     }
 
     /// Applies a change. The caller must have authorized the request.
-    pub fn change(&self, path: &str, body: &[u8]) -> Answer {
+    pub fn change(&self, path: &str, body: &[u8]) -> ConsoleResponse {
         let path = path.strip_prefix(Self::API).unwrap_or_default();
         let segments: Vec<String> = path.split('/').map(query::decode).collect();
         let segments: Vec<&str> = segments.iter().map(String::as_str).collect();
@@ -219,7 +221,7 @@ impl Console {
             let segments: Vec<&str> = segments.iter().map(String::as_str).collect();
             let response = match view {
                 Ok(view) => pages::handle(view, &segments, &query),
-                Err(reason) => Answer::refusal(503, reason),
+                Err(reason) => ConsoleResponse::error(503, reason),
             };
             sink(response.as_event())
         };

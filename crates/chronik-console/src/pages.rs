@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use crate::collector::Collector;
 use crate::query::Query;
-use crate::response::Answer;
+use crate::response::ConsoleResponse;
 use crate::view::ClusterView;
 
 /// The maximum number of rows in a list. Users find other rows by filtering on the name.
@@ -24,7 +24,7 @@ const LISTED_READERS_MAX: usize = 6;
 const CONFIGS_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
 
 /// Returns the data of a page.
-pub(crate) fn handle(view: &ClusterView, segments: &[&str], query: &Query) -> Answer {
+pub(crate) fn handle(view: &ClusterView, segments: &[&str], query: &Query) -> ConsoleResponse {
     let data = match segments {
         ["overview"] => Some(overview(view)),
         ["topics"] => Some(topics(view, query)),
@@ -43,11 +43,11 @@ pub(crate) fn handle(view: &ClusterView, segments: &[&str], query: &Query) -> An
                 data.insert("node".to_owned(), json!(view.node));
                 data.insert("trouble".to_owned(), json!(view.last_error));
             }
-            Answer::json(&data)
+            ConsoleResponse::json(&data)
         }
-        (None, ["topics", name]) => Answer::refusal(404, &format!("Topic {name} does not exist.")),
-        (None, ["groups", id]) => Answer::refusal(404, &format!("Group {id} does not exist.")),
-        (None, _) => Answer::refusal(404, "Page not found."),
+        (None, ["topics", name]) => ConsoleResponse::error(404, &format!("Topic {name} does not exist.")),
+        (None, ["groups", id]) => ConsoleResponse::error(404, &format!("Group {id} does not exist.")),
+        (None, _) => ConsoleResponse::error(404, "Page not found."),
     }
 }
 
@@ -145,19 +145,19 @@ fn topic(view: &ClusterView, name: &str) -> Option<Value> {
 }
 
 /// Fetches a topic's configs on demand, since the view does not include them.
-pub(crate) fn topic_configs(collector: &Arc<Collector>, name: &str) -> Answer {
+pub(crate) fn topic_configs(collector: &Arc<Collector>, name: &str) -> ConsoleResponse {
     let described = collector.client().and_then(|client| {
         let resources = [Resource::Topic(name.to_owned())];
         let described = describe_configs(&client, &resources, None, Deadline::after(CONFIGS_TIMEOUT));
         described.map_err(|error| format!("Cannot describe the configs of {name}: {error}."))
     });
     match described.map(|topics| topics.into_iter().next()) {
-        Ok(Some(Ok(configs))) => Answer::json(&json!({ "configs": configs })),
+        Ok(Some(Ok(configs))) => ConsoleResponse::json(&json!({ "configs": configs })),
         Ok(Some(Err(reason))) => {
-            Answer::refusal(404, &format!("Cannot describe the configs of {name}: {reason}."))
+            ConsoleResponse::error(404, &format!("Cannot describe the configs of {name}: {reason}."))
         }
-        Ok(None) => Answer::refusal(404, &format!("Topic {name} does not exist.")),
-        Err(reason) => Answer::refusal(503, &reason),
+        Ok(None) => ConsoleResponse::error(404, &format!("Topic {name} does not exist.")),
+        Err(reason) => ConsoleResponse::error(503, &reason),
     }
 }
 

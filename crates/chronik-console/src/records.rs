@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_admin::{AdminError, Layout, Place, Range, Reader, Record, offsets_at, parse_timestamp};
+use chronik_admin::{AdminError, Layout, OffsetSpec, Range, Reader, Record, offsets_at, parse_timestamp};
 use chronik_client::{Client, Deadline};
 use chronik_types::{TimestampMs, TopicPartition};
 use serde_json::json;
@@ -15,7 +15,7 @@ use crate::cursor::{self, Cursor};
 use crate::display::{DETAIL_BYTES_MAX, DisplayRecord};
 use crate::filter::Filter;
 use crate::query::Query;
-use crate::response::Answer;
+use crate::response::ConsoleResponse;
 use crate::schedule::Interest;
 
 /// The timeout for looking up a topic's start and end offsets.
@@ -29,36 +29,41 @@ const LIMIT: usize = 50;
 const LIMIT_MAX: usize = 500;
 
 /// Handles `records`, `records/PARTITION/OFFSET`, and the `value` and `key` downloads below the latter.
-pub(crate) fn handle(collector: &Arc<Collector>, topic: &str, rest: &[&str], query: &Query) -> Answer {
+pub(crate) fn handle(
+    collector: &Arc<Collector>,
+    topic: &str,
+    rest: &[&str],
+    query: &Query,
+) -> ConsoleResponse {
     let result = match rest {
         [] => page(collector, topic, query),
         [partition, offset, part @ ..] => single_record(collector, topic, partition, offset, part),
-        _ => return Answer::refusal(404, "Page not found."),
+        _ => return ConsoleResponse::error(404, "Page not found."),
     };
     result.unwrap_or_else(|refusal| refusal)
 }
 
 /// Builds the response to an invalid request.
-fn bad_request(reason: impl Into<String>) -> Answer {
-    Answer::refusal(400, &reason.into())
+fn bad_request(reason: impl Into<String>) -> ConsoleResponse {
+    ConsoleResponse::error(400, &reason.into())
 }
 
-fn unavailable(reason: &str) -> Answer {
-    Answer::refusal(503, reason)
+fn unavailable(reason: &str) -> ConsoleResponse {
+    ConsoleResponse::error(503, reason)
 }
 
-fn failed(error: &AdminError) -> Answer {
+fn failed(error: &AdminError) -> ConsoleResponse {
     let status = match error {
         AdminError::Client(_) | AdminError::Unavailable { .. } => 503,
         AdminError::Rejected { .. } => 502,
         AdminError::Invalid(_) => 404,
     };
-    Answer::refusal(status, &format!("{error}."))
+    ConsoleResponse::error(status, &format!("{error}."))
 }
 
 /// Returns a page of records. `from` is `newest`, `start`, an offset, a time or `group:NAME`. `cursor` continues from a
 /// previous page, and `after` requests the records written since one.
-fn page(collector: &Arc<Collector>, topic: &str, query: &Query) -> Result<Answer, Answer> {
+fn page(collector: &Arc<Collector>, topic: &str, query: &Query) -> Result<ConsoleResponse, ConsoleResponse> {
     let filter = Filter::parse(query.get("filter").unwrap_or_default()).map_err(bad_request)?;
     let partition: Option<i32> = query.number("partition").map_err(bad_request)?;
     let limit = query.number::<usize>("limit").map_err(bad_request)?.unwrap_or(LIMIT).clamp(1, LIMIT_MAX);
@@ -66,19 +71,19 @@ fn page(collector: &Arc<Collector>, topic: &str, query: &Query) -> Result<Answer
     let is_download = query.get("save").is_some();
     let client = collector.client().map_err(|reason| unavailable(&reason))?;
     let deadline = Deadline::after(OFFSETS_TIMEOUT).with_stragglers(STRAGGLER_MAX);
-    let layout = Layout::of(&client, [topic], deadline).map_err(|error| failed(&error))?;
+    let layout = Layout::fetch(&client, [topic], deadline).map_err(|error| failed(&error))?;
     let wanted = |id: &TopicPartition| partition.is_none_or(|wanted| id.partition.0 == wanted);
     let ids: Vec<TopicPartition> = layout.ids().filter(wanted).collect();
     if ids.is_empty() {
         return Err(bad_request(format!("{topic} has no partition {}.", partition.unwrap_or(0))));
     }
-    let find = |position: Place| -> Result<Cursor, Answer> {
+    let find = |position: OffsetSpec| -> Result<Cursor, ConsoleResponse> {
         let found = offsets_at(&client, &layout, ids.iter().cloned(), position, deadline);
         let found = found.map_err(|error| failed(&error))?;
         Ok(found.into_iter().map(|(id, found)| (id.partition.0, found.offset)).collect())
     };
-    let starts = find(Place::Start)?;
-    let ends = find(Place::StableEnd)?;
+    let starts = find(OffsetSpec::Start)?;
+    let ends = find(OffsetSpec::StableEnd)?;
 
     let after = query.get("after").map(cursor::read).transpose().map_err(bad_request)?;
     // A page that follows the topic shows the newest of the new records.
@@ -112,7 +117,7 @@ fn page(collector: &Arc<Collector>, topic: &str, query: &Query) -> Result<Answer
     if is_download {
         return Ok(download(topic, found.records, order));
     }
-    Ok(Answer::json(&json!({
+    Ok(ConsoleResponse::json(&json!({
         "records": found.records,
         // True if the scan has reached the end of the range.
         "is_end": found.is_end,
@@ -125,7 +130,7 @@ fn page(collector: &Arc<Collector>, topic: &str, query: &Query) -> Result<Answer
 }
 
 /// Builds a JSON Lines download, oldest record first, which `chronik produce --format json` can write back unchanged.
-fn download(topic: &str, mut records: Vec<DisplayRecord>, order: Order) -> Answer {
+fn download(topic: &str, mut records: Vec<DisplayRecord>, order: Order) -> ConsoleResponse {
     if order == Order::Backward {
         records.reverse();
     }
@@ -136,7 +141,7 @@ fn download(topic: &str, mut records: Vec<DisplayRecord>, order: Order) -> Answe
             lines.push(b'\n');
         }
     }
-    let mut file = Answer::of(200, "application/x-ndjson", lines);
+    let mut file = ConsoleResponse::of(200, "application/x-ndjson", lines);
     file.file_name = Some(format!("{topic}.jsonl"));
     file
 }
@@ -148,8 +153,8 @@ fn begin(
     from: &str,
     starts: &Cursor,
     ends: &Cursor,
-    find: impl Fn(Place) -> Result<Cursor, Answer>,
-) -> Result<Cursor, Answer> {
+    find: impl Fn(OffsetSpec) -> Result<Cursor, ConsoleResponse>,
+) -> Result<Cursor, ConsoleResponse> {
     if from == "start" {
         return Ok(starts.clone());
     }
@@ -175,7 +180,7 @@ fn begin(
     let time = time.ok_or_else(|| {
         bad_request(format!("Invalid start position '{from}'. Use start, an offset, or a time such as 21:30, 2026-12-21T21:30 or 2h."))
     })?;
-    let found = find(Place::Time(time))?;
+    let found = find(OffsetSpec::Time(time))?;
     // The leader returns -1 if no record has that timestamp or a later one.
     let or_end = |(partition, end): (&i32, &i64)| {
         (*partition, found.get(partition).copied().filter(|offset| *offset >= 0).unwrap_or(*end))
@@ -189,7 +194,7 @@ fn single_record(
     partition: &str,
     offset: &str,
     part: &[&str],
-) -> Result<Answer, Answer> {
+) -> Result<ConsoleResponse, ConsoleResponse> {
     let invalid_position = || bad_request(format!("Invalid partition and offset: {partition}/{offset}."));
     let position = partition.parse::<i32>().ok().zip(offset.parse::<i64>().ok());
     let (partition, offset) = position.ok_or_else(invalid_position)?;
@@ -199,27 +204,27 @@ fn single_record(
         let reason = format!(
             "No record at offset {offset} of {topic}-{partition}: it was deleted or has not been written yet."
         );
-        Answer::refusal(404, &reason)
+        ConsoleResponse::error(404, &reason)
     };
     let record = record.filter(|record| record.offset == offset).ok_or_else(not_found)?;
     let (name, bytes) = match part {
-        [] => return Ok(Answer::json(&DisplayRecord::of(&record, DETAIL_BYTES_MAX))),
+        [] => return Ok(ConsoleResponse::json(&DisplayRecord::of(&record, DETAIL_BYTES_MAX))),
         ["value"] => ("value", record.value),
         ["key"] => ("key", record.key),
-        _ => return Err(Answer::refusal(404, "Page not found.")),
+        _ => return Err(ConsoleResponse::error(404, "Page not found.")),
     };
-    let mut file = Answer::of(200, "application/octet-stream", bytes.unwrap_or_default());
+    let mut file = ConsoleResponse::of(200, "application/octet-stream", bytes.unwrap_or_default());
     // The topic exists, so its name contains only characters that are safe in a header.
     file.file_name = Some(format!("{topic}-{partition}-{offset}.{name}"));
     Ok(file)
 }
 
 fn read_one(client: &Client, topic: &str, partition: i32, offset: i64) -> Result<Option<Record>, AdminError> {
-    let layout = Layout::of(client, [topic], Deadline::after(OFFSETS_TIMEOUT))?;
+    let layout = Layout::fetch(client, [topic], Deadline::after(OFFSETS_TIMEOUT))?;
     let id = TopicPartition::new(topic, partition);
     let deadline = Deadline::after(OFFSETS_TIMEOUT);
-    let ends = offsets_at(client, &layout, [id.clone()], Place::StableEnd, deadline)?;
-    let starts = offsets_at(client, &layout, [id.clone()], Place::Start, deadline)?;
+    let ends = offsets_at(client, &layout, [id.clone()], OffsetSpec::StableEnd, deadline)?;
+    let starts = offsets_at(client, &layout, [id.clone()], OffsetSpec::Start, deadline)?;
     let offset_of = |found: &chronik_admin::Offsets| found.get(&id).map(|found| found.offset);
     let (Some(start), Some(end)) = (offset_of(&starts), offset_of(&ends)) else {
         return Err(chronik_admin::missing_offset_error(client, &layout, &id, deadline));

@@ -15,7 +15,7 @@ use chronik_client::{Client, Deadline};
 
 use crate::collector::Collector;
 use crate::query::{Query, encode};
-use crate::response::Answer;
+use crate::response::ConsoleResponse;
 use crate::schedule::Interest;
 
 /// The timeout for the other nodes.
@@ -37,7 +37,7 @@ pub(crate) struct Reports<'a> {
 
 impl Reports<'_> {
     /// Returns events. `own` selects only this node's events, oldest first. `about` selects those that mention a name.
-    pub(crate) fn events(&self, query: &Query) -> Result<Answer, String> {
+    pub(crate) fn events(&self, query: &Query) -> Result<ConsoleResponse, String> {
         let limited =
             self.restricted_user(|operations| operations.may_describe() && operations.may_describe_configs());
         let view = limited.map(|(_, collector)| collector.view(Interest::Nodes)).transpose()?;
@@ -73,17 +73,17 @@ impl Reports<'_> {
         if !is_own {
             all.events.reverse();
         }
-        Ok(Answer::json(&all))
+        Ok(ConsoleResponse::json(&all))
     }
 
     /// Returns clients. `own` selects only this node's connections.
-    pub(crate) fn clients(&self, query: &Query) -> Result<Answer, String> {
+    pub(crate) fn clients(&self, query: &Query) -> Result<ConsoleResponse, String> {
         let only = self.restricted_user(Operations::may_describe).map(|(principal, _)| principal);
         let is_shown = |principal: &str| only.is_none_or(|only| only == principal);
         let own = || self.node.host().clients().unwrap_or_default().into_iter();
         if query.get("own").is_some() {
             let connections = own().filter(|connection| is_shown(&connection.user)).collect();
-            return Ok(Answer::json(&NodeClients { connections }));
+            return Ok(ConsoleResponse::json(&NodeClients { connections }));
         }
         let fetched =
             self.query_nodes(clients).map_err(|reason| format!("Cannot list clients: {reason}."))?;
@@ -94,7 +94,7 @@ impl Reports<'_> {
         found
             .missing
             .extend(only.map(|_| "Viewing other users' clients requires DESCRIBE on the cluster".to_owned()));
-        Ok(Answer::json(&found))
+        Ok(ConsoleResponse::json(&found))
     }
 
     /// Returns the logged-in user, unless a broker confirms that the user has these permissions on the cluster.
@@ -112,7 +112,7 @@ impl Reports<'_> {
     ) -> Result<Option<T>, String> {
         let client = self.node.client()?;
         let deadline = Deadline::after(REPORT_TIMEOUT).with_stragglers(STRAGGLER_MAX);
-        let fetched = Layout::of(&client, [""; 0], deadline).and_then(|layout| {
+        let fetched = Layout::fetch(&client, [""; 0], deadline).and_then(|layout| {
             let has_others = layout.nodes.iter().any(|node| Some(node.id) != self.node.node());
             has_others.then(|| fetch(&client, deadline)).transpose()
         });

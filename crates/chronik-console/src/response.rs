@@ -6,7 +6,7 @@ use serde_json::json;
 
 /// An HTTP response, independent of any HTTP library.
 #[derive(Clone, Debug)]
-pub struct Answer {
+pub struct ConsoleResponse {
     /// The status code.
     pub status: u16,
     /// `Content-Type`.
@@ -17,17 +17,17 @@ pub struct Answer {
     pub body: Bytes,
 }
 
-impl Answer {
+impl ConsoleResponse {
     /// Builds a 200 response with a JSON body.
     pub fn json(value: &impl Serialize) -> Self {
         match serde_json::to_vec(value) {
             Ok(body) => Self::of(200, "application/json", body),
-            Err(error) => Self::refusal(500, &format!("Cannot serialize the response as JSON: {error}.")),
+            Err(error) => Self::error(500, &format!("Cannot serialize the response as JSON: {error}.")),
         }
     }
 
     /// Builds an error response. `reason` is a sentence for the user.
-    pub fn refusal(status: u16, reason: &str) -> Self {
+    pub fn error(status: u16, reason: &str) -> Self {
         Self::of(status, "application/json", json!({ "error": reason }).to_string())
     }
 

@@ -34,7 +34,7 @@ pub struct BrokerChanges {
     pub returned: BTreeMap<NodeId, MonotonicMs>,
     /// The brokers that are active in the image, but have sent no heartbeat since this controller was elected. They may
     /// be dead, so no ISR shrinks to only them.
-    pub unheard: BTreeSet<NodeId>,
+    pub awaiting_heartbeat: BTreeSet<NodeId>,
 }
 
 /// The brokers that can be elected, and those that can only keep their leaderships.
@@ -53,7 +53,7 @@ impl<'a> Candidates<'a> {
             let is_active = broker.is_active() && !changes.stopping.contains(&broker.id);
             if is_active { &mut active } else { &mut stopping }.insert(broker.id);
         }
-        Self { image, active, stopping, returned: &changes.returned, unheard: &changes.unheard }
+        Self { image, active, stopping, returned: &changes.returned, unheard: &changes.awaiting_heartbeat }
     }
 }
 
@@ -269,7 +269,8 @@ mod tests {
     fn restarted_brokers_stay_in_the_isr_until_another_member_sends_a_heartbeat() {
         let world = World::new();
         world.apply([2, 3].map(|id| FenceBroker::new(NodeId(id), None).into()).into());
-        let changes = BrokerChanges { unheard: BTreeSet::from([NodeId(1)]), ..BrokerChanges::default() };
+        let changes =
+            BrokerChanges { awaiting_heartbeat: BTreeSet::from([NodeId(1)]), ..BrokerChanges::default() };
         world.apply(elections(&world.image(), &changes, &|_| CLEAN));
         world.fence(1);
         world.unfence(2);

@@ -16,16 +16,18 @@ mod requested_elections;
 mod topics;
 mod withdrawal;
 
-pub use api_error::Refusal;
+pub use api_error::ApiError;
 pub use elections::{BrokerChanges, TopicRules, elections, preferred_elections};
 pub use fencing::fencing_commands;
 pub use placement::{Placer, Replicas};
 pub use quorum::{
-    LEARNER_ACTIVE_MS, LIVING_MS, MemberWish, NodeHealth, QuorumView, VOTER_OFFLINE_MS, next_change,
+    ALIVE_TIMEOUT_MS, LEARNER_ACTIVE_MS, MemberStatus, NodeHealth, QuorumView, VOTER_OFFLINE_MS, next_change,
     wanted_voter_count,
 };
-pub use reassignment::{EndOfMove, REASSIGNMENTS_PER_REQUEST_MAX, RequestedReassignments, end_of_move};
-pub use removal::{holds_replicas, next_removal, reasons_to_stay};
+pub use reassignment::{
+    REASSIGNMENTS_PER_REQUEST_MAX, ReassignmentCompletion, RequestedReassignments, complete_reassignment,
+};
+pub use removal::{holds_replicas, next_removal, removal_blockers};
 pub use requested_elections::{ElectionError, ElectionType, RequestedElections};
 pub use topics::{
     META_TOPIC, NewTopic, OFFSETS_TOPIC, PARTITIONS_PER_REQUEST_MAX, PlannedTopic, TRANSACTIONS_TOPIC,

@@ -12,7 +12,7 @@ use chronik_assignment::{clamp_replication_factor, validate_manual};
 use chronik_metadata::{AssignPartition, Command, MetadataImage, SetPartitionLeader, TopicImage, UpdateIsr};
 use chronik_types::{ErrorCode, NodeId, PartitionIndex, TopicId};
 
-use crate::api_error::Refusal;
+use crate::api_error::ApiError;
 use crate::topics::PARTITIONS_PER_REQUEST_MAX;
 
 /// Places the partitions of one request, or of one controller initialization, on the brokers of one image.
@@ -51,7 +51,7 @@ impl Placer {
     }
 
     /// Limits a default replication factor to the number of brokers.
-    pub fn reachable(&self, replication_factor: i32) -> usize {
+    pub fn clamp_factor(&self, replication_factor: i32) -> usize {
         let factor = clamp_replication_factor(replication_factor, self.brokers.len());
         usize::try_from(factor).unwrap_or(1)
     }
@@ -60,7 +60,7 @@ impl Placer {
     fn replicas_of(&self, topic: &TopicImage) -> usize {
         match topic.partitions().next() {
             Some((_, partition)) => partition.target().len(),
-            None => self.reachable(topic.requested_replication_factor),
+            None => self.clamp_factor(topic.requested_replication_factor),
         }
     }
 
@@ -69,7 +69,7 @@ impl Placer {
         &mut self,
         partition_count: i32,
         replication_factor: usize,
-    ) -> Result<Replicas, Refusal> {
+    ) -> Result<Replicas, ApiError> {
         check_count(partition_count)?;
         let start = Start::NewTopic(&self.preferred_counts);
         let replicas = assign(&self.brokers, partition_count, factor(replication_factor), start);
@@ -77,7 +77,11 @@ impl Placer {
     }
 
     /// Places additional partitions of an existing topic, with the same replication factor.
-    pub fn place_more(&mut self, topic: &TopicImage, additional_count: i32) -> Result<Replicas, Refusal> {
+    pub fn place_additional(
+        &mut self,
+        topic: &TopicImage,
+        additional_count: i32,
+    ) -> Result<Replicas, ApiError> {
         check_count(additional_count)?;
         let last = PartitionIndex(topic.next_partition().get().saturating_sub(1));
         let last = topic.partition(last).and_then(|last| last.replicas.first());
@@ -91,7 +95,7 @@ impl Placer {
         &mut self,
         topic: Option<&TopicImage>,
         lists: &[(i32, Vec<i32>)],
-    ) -> Result<Replicas, Refusal> {
+    ) -> Result<Replicas, ApiError> {
         check_count(i32::try_from(lists.len()).unwrap_or(i32::MAX))?;
         let first = topic.map_or(0, |topic| topic.next_partition().get());
         let known: BTreeSet<NodeId> = self.brokers.iter().map(|broker| broker.node).collect();
@@ -105,8 +109,8 @@ impl Placer {
         )
     }
 
-    fn planned(&mut self, replicas: Result<Replicas, PlacementError>) -> Result<Replicas, Refusal> {
-        let replicas = replicas.map_err(|error| Refusal::new(error.error_code(), error.to_string()))?;
+    fn planned(&mut self, replicas: Result<Replicas, PlacementError>) -> Result<Replicas, ApiError> {
+        let replicas = replicas.map_err(|error| ApiError::new(error.error_code(), error.to_string()))?;
         for preferred in replicas.iter().filter_map(|nodes| nodes.first()) {
             let count = self.preferred_counts.entry(*preferred).or_default();
             *count = count.saturating_add(1);
@@ -115,7 +119,7 @@ impl Placer {
     }
 
     /// The active replicas, which form a new partition's ISR. The first is its leader.
-    pub fn in_service(&self, replicas: &[NodeId]) -> Vec<NodeId> {
+    pub fn active_replicas(&self, replicas: &[NodeId]) -> Vec<NodeId> {
         replicas.iter().copied().filter(|node| self.active.contains(node)).collect()
     }
 
@@ -130,7 +134,7 @@ impl Placer {
     ) -> Vec<Command> {
         let mut commands = Vec::with_capacity(replicas.len().saturating_mul(3));
         for (index, nodes) in (first..).map(PartitionIndex).zip(replicas) {
-            let isr = self.in_service(nodes);
+            let isr = self.active_replicas(nodes);
             commands.push(AssignPartition::new(topic_id, index, nodes).with_wanted(wanted).into());
             commands.push(SetPartitionLeader::new(topic_id, index, isr.first().copied()).into());
             commands.push(UpdateIsr::new(topic_id, index, &isr, None).into());
@@ -143,11 +147,11 @@ fn factor(replication_factor: usize) -> i32 {
     i32::try_from(replication_factor).unwrap_or(i32::MAX)
 }
 
-fn check_count(count: i32) -> Result<(), Refusal> {
+fn check_count(count: i32) -> Result<(), ApiError> {
     if count <= PARTITIONS_PER_REQUEST_MAX {
         return Ok(());
     }
-    Err(Refusal::new(
+    Err(ApiError::new(
         ErrorCode::PolicyViolation,
         format!("Cannot add {count} partitions in one request: the maximum is {PARTITIONS_PER_REQUEST_MAX}"),
     ))

@@ -24,7 +24,7 @@ pub const LEARNER_ACTIVE_MS: u64 = 10_000;
 
 /// A node that has been silent for this many milliseconds does not count as alive. The leader receives a message from
 /// each node ten times a second.
-pub const LIVING_MS: u64 = 2_000;
+pub const ALIVE_TIMEOUT_MS: u64 = 2_000;
 
 /// How long a silent former member stays a learner, in milliseconds, so that it can learn of its removal.
 const FORMER_MEMBER_MS: u64 = 5_000;
@@ -42,13 +42,13 @@ pub struct QuorumView<'a> {
 
 /// A member's stage in its lifecycle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum MemberWish {
+pub enum MemberStatus {
     /// It is a regular member.
-    Stays,
+    Active,
     /// It was admitted but has never registered. It receives the metadata, but no voter waits for it as a replacement.
-    Joins,
+    Joining,
     /// It is being decommissioned. It may keep its vote while it is alive and has replicas.
-    Leaves {
+    Leaving {
         /// Whether some partition has a replica on it.
         has_replicas: bool,
     },
@@ -60,14 +60,14 @@ pub struct NodeHealth {
     /// The time since its last message, in milliseconds.
     pub silent_ms: u64,
     /// Whether its log is caught up with the leader's, or was very recently.
-    pub has_all: bool,
+    pub is_caught_up: bool,
     /// How long its broker has been active, in milliseconds.
-    pub served_ms: u64,
+    pub active_ms: u64,
 }
 
 impl Default for NodeHealth {
     fn default() -> Self {
-        Self { silent_ms: u64::MAX, has_all: false, served_ms: 0 }
+        Self { silent_ms: u64::MAX, is_caught_up: false, active_ms: 0 }
     }
 }
 
@@ -81,7 +81,7 @@ pub fn wanted_voter_count(member_count: usize, voters_max: usize) -> usize {
 
 /// The next change towards the target quorum for these members, if one is possible now.
 pub fn next_change(
-    members: &BTreeMap<NodeId, MemberWish>,
+    members: &BTreeMap<NodeId, MemberStatus>,
     voters_max: usize,
     quorum: QuorumView<'_>,
     health: &BTreeMap<NodeId, NodeHealth>,
@@ -96,7 +96,7 @@ pub fn next_change(
 }
 
 struct Planner<'a> {
-    members: &'a BTreeMap<NodeId, MemberWish>,
+    members: &'a BTreeMap<NodeId, MemberStatus>,
     quorum: QuorumView<'a>,
     health: &'a BTreeMap<NodeId, NodeHealth>,
 }
@@ -104,7 +104,7 @@ struct Planner<'a> {
 impl Planner<'_> {
     fn health(&self, node: NodeId) -> NodeHealth {
         if node == self.quorum.leader {
-            return NodeHealth { silent_ms: 0, has_all: true, served_ms: u64::MAX };
+            return NodeHealth { silent_ms: 0, is_caught_up: true, active_ms: u64::MAX };
         }
         self.health.get(&node).copied().unwrap_or_default()
     }
@@ -112,17 +112,17 @@ impl Planner<'_> {
     /// Whether the node counts towards the quorum's size.
     fn counts(&self, node: NodeId) -> bool {
         match self.members.get(&node) {
-            Some(MemberWish::Stays) => true,
-            Some(MemberWish::Leaves { has_replicas }) => {
+            Some(MemberStatus::Active) => true,
+            Some(MemberStatus::Leaving { has_replicas }) => {
                 *has_replicas && self.health(node).silent_ms < VOTER_OFFLINE_MS
             }
-            Some(MemberWish::Joins) | None => false,
+            Some(MemberStatus::Joining) | None => false,
         }
     }
 
     /// Orders nodes by preference as voters: lowest id first, leaving nodes last.
     fn rank(&self, node: NodeId) -> (bool, NodeId) {
-        (self.members.get(&node) != Some(&MemberWish::Stays), node)
+        (self.members.get(&node) != Some(&MemberStatus::Active), node)
     }
 
     /// Whether the node is suitable as a voter, regardless of the others.
@@ -132,7 +132,7 @@ impl Planner<'_> {
 
     /// Whether a majority of these voters is alive.
     fn has_live_majority(&self, voters: impl Iterator<Item = NodeId>) -> bool {
-        let is_alive = voters.map(|voter| self.health(voter).silent_ms < LIVING_MS);
+        let is_alive = voters.map(|voter| self.health(voter).silent_ms < ALIVE_TIMEOUT_MS);
         let (alive_count, count) =
             is_alive.fold((0, 0), |(alive, count), is_alive| (alive + usize::from(is_alive), count + 1));
         count / 2 < alive_count
@@ -143,9 +143,9 @@ impl Planner<'_> {
         let is_fit = |node: &NodeId| {
             let health = self.health(*node);
             self.counts(*node)
-                && health.has_all
-                && health.silent_ms < LIVING_MS
-                && LEARNER_ACTIVE_MS <= health.served_ms
+                && health.is_caught_up
+                && health.silent_ms < ALIVE_TIMEOUT_MS
+                && LEARNER_ACTIVE_MS <= health.active_ms
         };
         let learner =
             self.quorum.learners.iter().copied().filter(is_fit).min_by_key(|node| self.rank(*node))?;
@@ -177,7 +177,10 @@ impl Planner<'_> {
         // Transfer leadership first: a demoted leader would keep leading a quorum in which it has no vote.
         let can_lead = |node: &NodeId| {
             let health = self.health(*node);
-            *node != demoted && self.counts(*node) && health.has_all && health.silent_ms < LIVING_MS
+            *node != demoted
+                && self.counts(*node)
+                && health.is_caught_up
+                && health.silent_ms < ALIVE_TIMEOUT_MS
         };
         let successor = voters().filter(can_lead).min_by_key(|node| self.rank(*node));
         successor.map(QuorumChange::TransferLeadership)
@@ -188,7 +191,7 @@ impl Planner<'_> {
         let is_known =
             |node: &NodeId| self.quorum.voters.contains(node) || self.quorum.learners.contains(node);
         let is_wanted =
-            |node: &NodeId| self.counts(*node) || self.members.get(node) == Some(&MemberWish::Joins);
+            |node: &NodeId| self.counts(*node) || self.members.get(node) == Some(&MemberStatus::Joining);
         let mut new = self.members.keys().filter(|node| is_wanted(node) && !is_known(node));
         new.next().copied().map(QuorumChange::AddLearner)
     }
@@ -198,7 +201,7 @@ impl Planner<'_> {
     fn former_member(&self) -> Option<QuorumChange> {
         let is_done = |node: &NodeId| {
             let health = self.health(*node);
-            !self.members.contains_key(node) && (health.has_all || FORMER_MEMBER_MS <= health.silent_ms)
+            !self.members.contains_key(node) && (health.is_caught_up || FORMER_MEMBER_MS <= health.silent_ms)
         };
         self.quorum.learners.iter().copied().find(is_done).map(QuorumChange::RemoveLearner)
     }

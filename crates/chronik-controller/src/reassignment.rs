@@ -18,7 +18,7 @@ use chronik_metadata::{
 };
 use chronik_types::{ErrorCode, NodeId, PartitionEpoch, PartitionIndex, TopicId};
 
-use crate::Refusal;
+use crate::ApiError;
 
 /// The maximum number of partitions that one request may reassign. Each needs at most two commands.
 pub const REASSIGNMENTS_PER_REQUEST_MAX: usize = 40_000;
@@ -66,15 +66,15 @@ impl<'a> RequestedReassignments<'a> {
         topic: &str,
         index: PartitionIndex,
         target: Option<&[i32]>,
-    ) -> Result<(), Refusal> {
-        let unknown = |what: String| Refusal::new(ErrorCode::UnknownTopicOrPartition, what);
+    ) -> Result<(), ApiError> {
+        let unknown = |what: String| ApiError::new(ErrorCode::UnknownTopicOrPartition, what);
         let found = self.image.topic(topic);
         let found = found.ok_or_else(|| unknown(format!("Unable to find a topic named {topic}.")))?;
         let state = found.partition(index);
         let state = state.ok_or_else(|| unknown(format!("Unable to find partition {topic}:{index}.")))?;
         if !self.planned.insert((found.id, index)) {
             let message = format!("The request names partition {topic}:{index} more than once.");
-            return Err(Refusal::new(ErrorCode::InvalidRequest, message));
+            return Err(ApiError::new(ErrorCode::InvalidRequest, message));
         }
         let (moving, count) = if let Some(target) = target {
             (self.checked_move(state, target)?, Some(target.len()))
@@ -112,8 +112,9 @@ impl<'a> RequestedReassignments<'a> {
     ) {
         let started = PartitionImage { wanted, ..begin(state, moving) };
         // If no replica has to catch up and the leader stays, complete the reassignment immediately.
-        let end = end_of_move((topic_id, index), &started, (self.min_insync_of)(topic), &self.active);
-        if let Some(end) = end.filter(|end| !end.is_led_by_another) {
+        let end =
+            complete_reassignment((topic_id, index), &started, (self.min_insync_of)(topic), &self.active);
+        if let Some(end) = end.filter(|end| !end.changes_leader) {
             self.commands.extend(end.commands);
         } else if state.replicas != started.replicas || state.moving != started.moving {
             let moving = started.moving.as_deref();
@@ -123,9 +124,9 @@ impl<'a> RequestedReassignments<'a> {
     }
 
     /// Validates a target. Returns `None` if the partition already has it, or is already being reassigned to it.
-    fn checked_move(&self, state: &PartitionImage, target: &[i32]) -> Result<Option<Reassignment>, Refusal> {
+    fn checked_move(&self, state: &PartitionImage, target: &[i32]) -> Result<Option<Reassignment>, ApiError> {
         let invalid = |why: String| {
-            Err(Refusal::new(
+            Err(ApiError::new(
                 ErrorCode::InvalidReplicaAssignment,
                 format!("The manual partition assignment {why}"),
             ))
@@ -149,7 +150,7 @@ impl<'a> RequestedReassignments<'a> {
         let (before, after) = (state.target().len(), target.len());
         if !self.allow_factor_change && before != after {
             let message = format!("The replication factor is changed from {before} to {after}");
-            return Err(Refusal::new(ErrorCode::InvalidReplicationFactor, message));
+            return Err(ApiError::new(ErrorCode::InvalidReplicationFactor, message));
         }
         let moving = Reassignment {
             origin: Arc::clone(origin),
@@ -166,9 +167,9 @@ impl<'a> RequestedReassignments<'a> {
 fn cancelled(
     state: &PartitionImage,
     (topic, index): (&str, PartitionIndex),
-) -> Result<Reassignment, Refusal> {
+) -> Result<Reassignment, ApiError> {
     let Some(moving) = &state.moving else {
-        return Err(Refusal::new(
+        return Err(ApiError::new(
             ErrorCode::NoReassignmentInProgress,
             "No partition reassignment is in progress.",
         ));
@@ -178,7 +179,7 @@ fn cancelled(
             "Unable to revert partition assignment for {topic}:{index}: only added replicas are in sync. \
              Wait until one of the original replicas is in sync."
         );
-        return Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, message));
+        return Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, message));
     }
     let (origin, is_automatic) = (&moving.origin, moving.is_automatic);
     Ok(Reassignment { origin: Arc::clone(origin), target: Arc::clone(origin), is_automatic })
@@ -230,21 +231,21 @@ fn drops_needed_replica(state: &PartitionImage, min_insync: usize, active: &BTre
 
 /// The completion of a reassignment.
 #[derive(Clone, Debug, PartialEq)]
-pub struct EndOfMove {
+pub struct ReassignmentCompletion {
     /// The commands that leave only the target replicas.
     pub commands: Vec<Command>,
     /// Whether the leader changes. If so, the other replicas must first have all records that it has acknowledged.
-    pub is_led_by_another: bool,
+    pub changes_leader: bool,
 }
 
 /// Completes a partition's reassignment, if it is ready. If the leader is removed, its successor is one of the `active`
 /// brokers.
-pub fn end_of_move(
+pub fn complete_reassignment(
     (topic_id, index): (TopicId, PartitionIndex),
     state: &PartitionImage,
     min_insync: usize,
     active: &BTreeSet<NodeId>,
-) -> Option<EndOfMove> {
+) -> Option<ReassignmentCompletion> {
     let moving = state.moving.as_ref().filter(|_| can_complete(state, min_insync))?;
     if !state.is_new() && drops_needed_replica(state, min_insync, active) {
         return None;
@@ -273,7 +274,7 @@ pub fn end_of_move(
     let epoch = epoch_after(&commands);
     let command = SetReplicas::new(topic_id, index, epoch, &moving.target, None);
     commands.push(command.with_wanted(state.wanted).into());
-    Some(EndOfMove { commands, is_led_by_another })
+    Some(ReassignmentCompletion { commands, changes_leader: is_led_by_another })
 }
 
 #[cfg(test)]

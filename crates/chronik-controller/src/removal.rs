@@ -12,7 +12,7 @@ use chronik_metadata::{
 use chronik_types::{DiskId, ErrorCode, NodeId, PartitionIndex};
 
 use crate::RequestedReassignments;
-use crate::api_error::Refusal;
+use crate::api_error::ApiError;
 use crate::topics::is_internal_topic;
 
 /// The maximum number of topics listed in one blocker message.
@@ -21,17 +21,17 @@ const LISTED_TOPICS_MAX: usize = 5;
 const BALANCE_ENABLED: &str = "cluster.balance.enabled";
 
 /// Validates a new list of nodes to decommission. The error lists every blocker.
-pub(crate) fn check_leaving(image: &MetadataImage, value: &str) -> Result<(), Refusal> {
+pub(crate) fn check_leaving(image: &MetadataImage, value: &str) -> Result<(), ApiError> {
     let wanted: BTreeSet<NodeId> = ids(value).collect();
     if wanted.is_subset(&image.leaving()) {
         return Ok(());
     }
-    let reasons = reasons_to_stay(image, &wanted);
+    let reasons = removal_blockers(image, &wanted);
     if reasons.is_empty() {
         return Ok(());
     }
     let message = format!("{NODES_LEAVING_CONFIG} cannot be '{value}': {}", reasons.join("; "));
-    Err(Refusal::new(ErrorCode::InvalidConfig, message))
+    Err(ApiError::new(ErrorCode::InvalidConfig, message))
 }
 
 fn ids(value: &str) -> impl Iterator<Item = NodeId> {
@@ -51,7 +51,7 @@ fn staying(image: &MetadataImage, leaving: &BTreeSet<NodeId>) -> BTreeSet<NodeId
 }
 
 /// Lists every reason why these nodes cannot be removed together.
-pub fn reasons_to_stay(image: &MetadataImage, leaving: &BTreeSet<NodeId>) -> Vec<String> {
+pub fn removal_blockers(image: &MetadataImage, leaving: &BTreeSet<NodeId>) -> Vec<String> {
     if image.members().len() == 0 {
         if image.brokers().count() < 2 {
             return vec!["this is a single node, not a cluster".to_owned()];

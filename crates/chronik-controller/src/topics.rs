@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use chronik_metadata::{Command, CreateTopic, MetadataImage};
 use chronik_types::{ErrorCode, NodeId, TopicId, validate_topic_name};
 
-use crate::api_error::Refusal;
+use crate::api_error::ApiError;
 use crate::configs::{BrokerValues, TopicConfigDef, check_topic_constraints};
 use crate::placement::Placer;
 
@@ -87,18 +87,18 @@ pub fn plan_topic(
     wanted: &NewTopic,
     defaults: &TopicDefaults,
     new_id: impl FnOnce() -> TopicId,
-) -> Result<PlannedTopic, Refusal> {
+) -> Result<PlannedTopic, ApiError> {
     check_name(image, &wanted.name)?;
     let configs = check_configs(&wanted.configs)?;
     check_topic_constraints(&configs, &defaults.values)
-        .map_err(|message| Refusal::new(ErrorCode::InvalidConfig, message))?;
+        .map_err(|message| ApiError::new(ErrorCode::InvalidConfig, message))?;
     let mut wanted_count = usize::try_from(wanted.wanted_replicas).unwrap_or(0);
     let replicas = if wanted.assignments.is_empty() {
         let partition_count = match wanted.partition_count {
             -1 => defaults.partition_count,
             count if count > 0 => count,
             _ => {
-                return Err(Refusal::new(
+                return Err(ApiError::new(
                     ErrorCode::InvalidPartitions,
                     "Number of partitions was set to an invalid non-positive value.",
                 ));
@@ -108,10 +108,10 @@ pub fn plan_topic(
             // A default factor is clamped to the cluster's size until the cluster grows. An explicit one is not.
             -1 => {
                 wanted_count = usize::try_from(defaults.replication_factor).unwrap_or(0);
-                placer.reachable(defaults.replication_factor.into())
+                placer.clamp_factor(defaults.replication_factor.into())
             }
             factor => usize::try_from(factor).ok().filter(|factor| *factor > 0).ok_or_else(|| {
-                Refusal::new(
+                ApiError::new(
                     ErrorCode::InvalidReplicationFactor,
                     "Replication factor must be larger than 0, or -1 to use the default value.",
                 )
@@ -134,13 +134,13 @@ pub fn plan_topic(
     Ok(PlannedTopic { topic_id, replicas, configs, commands })
 }
 
-fn check_name(image: &MetadataImage, name: &str) -> Result<(), Refusal> {
+fn check_name(image: &MetadataImage, name: &str) -> Result<(), ApiError> {
     validate_topic_name(name).map_err(|error| {
-        Refusal::new(ErrorCode::InvalidTopicException, format!("Topic name is invalid: {error}"))
+        ApiError::new(ErrorCode::InvalidTopicException, format!("Topic name is invalid: {error}"))
     })?;
     if image.topic(name).is_some() {
         let message = format!("Topic '{name}' already exists.");
-        return Err(Refusal::new(ErrorCode::TopicAlreadyExists, message));
+        return Err(ApiError::new(ErrorCode::TopicAlreadyExists, message));
     }
     // Metric names replace dots with underscores, so topics that differ only in those would share metrics.
     if name.contains(['.', '_']) {
@@ -150,15 +150,15 @@ fn check_name(image: &MetadataImage, name: &str) -> Result<(), Refusal> {
             .find(|topic| topic.name.len() == name.len() && topic.name.replace('.', "_") == folded);
         if let Some(twin) = twin {
             let message = format!("Topic '{name}' collides with existing topic: {}", twin.name);
-            return Err(Refusal::new(ErrorCode::InvalidTopicException, message));
+            return Err(ApiError::new(ErrorCode::InvalidTopicException, message));
         }
     }
     Ok(())
 }
 
 /// Validates topic configs and returns them in canonical form.
-pub fn check_configs(configs: &[(String, Option<String>)]) -> Result<BTreeMap<String, String>, Refusal> {
-    let refuse = |message: String| Refusal::new(ErrorCode::InvalidConfig, message);
+pub fn check_configs(configs: &[(String, Option<String>)]) -> Result<BTreeMap<String, String>, ApiError> {
+    let refuse = |message: String| ApiError::new(ErrorCode::InvalidConfig, message);
     let mut checked = BTreeMap::new();
     for (name, value) in configs {
         let Some(def) = TopicConfigDef::find(name) else {
@@ -172,8 +172,8 @@ pub fn check_configs(configs: &[(String, Option<String>)]) -> Result<BTreeMap<St
     Ok(checked)
 }
 
-fn check_assignments(placer: &mut Placer, wanted: &NewTopic) -> Result<Vec<Vec<NodeId>>, Refusal> {
-    let invalid = |message: &str| Err(Refusal::new(ErrorCode::InvalidRequest, message));
+fn check_assignments(placer: &mut Placer, wanted: &NewTopic) -> Result<Vec<Vec<NodeId>>, ApiError> {
+    let invalid = |message: &str| Err(ApiError::new(ErrorCode::InvalidRequest, message));
     if wanted.replication_factor != -1 {
         return invalid(
             "A manual partition assignment was specified, but replication factor was not set to -1.",

@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chronik_controller::balance::{Disk, LeadershipCost, Node, NodeState, Partition, Plan, Reason, plan};
+use chronik_controller::balance::{
+    Disk, LeadershipCost, Node, NodeState, Partition, Plan, UnplacedReason, plan,
+};
 use chronik_types::{NodeId, PartitionIndex, TopicId};
 use proptest::prelude::*;
 
@@ -54,7 +56,7 @@ impl Cluster {
     }
 
     fn active_nodes(&self) -> BTreeSet<NodeId> {
-        self.with_state(&[NodeState::Takes])
+        self.with_state(&[NodeState::Active])
     }
 
     fn replica_counts(&self) -> Vec<usize> {
@@ -176,7 +178,7 @@ fn clusters(is_even: bool) -> impl Strategy<Value = Cluster> {
     (2..8_i32)
         .prop_flat_map(|count| {
             topics((1..=count).map(NodeId).collect(), 4).prop_map(move |partitions| {
-                let nodes = (1..=count).map(|id| node(id, NodeState::Takes)).collect();
+                let nodes = (1..=count).map(|id| node(id, NodeState::Active)).collect();
                 Cluster { nodes, partitions }
             })
         })
@@ -191,9 +193,9 @@ fn clusters(is_even: bool) -> impl Strategy<Value = Cluster> {
 /// Clusters with nodes in any state, optional racks and disks, and partitions with too many or too few replicas.
 fn any_clusters() -> impl Strategy<Value = Cluster> {
     let state = prop_oneof![
-        5 => Just(NodeState::Takes),
-        1 => Just(NodeState::Keeps),
-        1 => Just(NodeState::Leaves),
+        5 => Just(NodeState::Active),
+        1 => Just(NodeState::Frozen),
+        1 => Just(NodeState::Leaving),
         1 => Just(NodeState::Gone),
     ];
     let disk = prop::option::weighted(0.9, (0..=100_u64).prop_map(|free| (free + 100) * 10));
@@ -231,7 +233,7 @@ fn replicas_that_only_full_nodes_can_take_cost_further_copies() {
         "4 4 3 1",
         "3 4 1 3 4 3 1 4 3 4",
     ];
-    let nodes = (1..=5).map(|id| node(id, if id == 2 { NodeState::Gone } else { NodeState::Takes }));
+    let nodes = (1..=5).map(|id| node(id, if id == 2 { NodeState::Gone } else { NodeState::Active }));
     let partitions = (0..).zip(topics).flat_map(|(topic, lists)| {
         let replicas = |list: &str| list.bytes().map(|digit| NodeId(i32::from(digit - b'0'))).collect();
         (0..).zip(lists.split(' ')).map(move |(index, list)| partition(topic, index, replicas(list)))
@@ -246,7 +248,7 @@ proptest! {
     #[test]
     fn a_node_that_joins_gets_its_share_with_the_fewest_copies(mut cluster in clusters(true), more in 1..3_i32) {
         let count = i32::try_from(cluster.nodes.len()).unwrap();
-        cluster.nodes.extend((1..=more).map(|id| node(count + id, NodeState::Takes)));
+        cluster.nodes.extend((1..=more).map(|id| node(count + id, NodeState::Active)));
         let copies_min = cluster.copies_min();
         let plan = cluster.settle();
         prop_assert_eq!(copy_count(&plan), copies_min);
@@ -256,7 +258,7 @@ proptest! {
     #[test]
     fn a_removed_node_is_drained_with_the_fewest_copies(mut cluster in clusters(true), place in 0..8_usize, is_gone: bool) {
         let place = place % cluster.nodes.len();
-        cluster.nodes[place].state = if is_gone { NodeState::Gone } else { NodeState::Leaves };
+        cluster.nodes[place].state = if is_gone { NodeState::Gone } else { NodeState::Leaving };
         let nodes_left = cluster.nodes.len() - 1;
         let removed = cluster.nodes[place].id;
         // Another test covers partitions that have no other replica or need all nodes.
@@ -284,8 +286,8 @@ proptest! {
     fn each_partition_is_fully_replicated_or_reported_with_a_reason(mut cluster in any_clusters()) {
         let before = cluster.clone();
         let plan = cluster.settle();
-        let staying = cluster.with_state(&[NodeState::Takes, NodeState::Keeps]);
-        let leaving = cluster.with_state(&[NodeState::Leaves]);
+        let staying = cluster.with_state(&[NodeState::Active, NodeState::Frozen]);
+        let leaving = cluster.with_state(&[NodeState::Leaving]);
         let active_nodes = cluster.active_nodes();
         let unplaced: BTreeMap<_, _> =
             plan.unplaced.iter().map(|unplaced| ((unplaced.topic, unplaced.index), unplaced)).collect();
@@ -300,12 +302,12 @@ proptest! {
             };
             prop_assert_eq!(unplaced.missing, partition.wanted - staying_count);
             match unplaced.reason {
-                Reason::NothingLeft => {
+                UnplacedReason::AllReplicasLost => {
                     prop_assert!(before.replicas.iter().all(|node| !staying.contains(node) && !leaving.contains(node)));
                     prop_assert_eq!(&partition.replicas, &before.replicas);
                 }
-                Reason::TooFewNodes => prop_assert!(active_nodes.is_subset(&replicas)),
-                Reason::DisksFull => prop_assert!(!active_nodes.is_subset(&replicas)),
+                UnplacedReason::TooFewNodes => prop_assert!(active_nodes.is_subset(&replicas)),
+                UnplacedReason::DisksFull => prop_assert!(!active_nodes.is_subset(&replicas)),
             }
         }
     }
@@ -320,7 +322,7 @@ proptest! {
             node.rack = Some(rack.to_string());
         }
         if 1 < cluster.nodes.len() && let Some(node) = cluster.nodes.get_mut(gone) {
-            node.state = NodeState::Leaves;
+            node.state = NodeState::Leaving;
         }
         cluster.settle();
         let rack = |id: &NodeId| cluster.nodes.iter().find(|node| node.id == *id).and_then(|node| node.rack.clone());
@@ -339,7 +341,7 @@ proptest! {
         prop_assume!(0 < even && cluster.partitions.iter().all(|partition| partition.wanted <= even));
         for (number, node) in cluster.nodes.iter_mut().enumerate() {
             node.rack = Some((number % rack_count).to_string());
-            node.state = if number < even { NodeState::Takes } else { NodeState::Leaves };
+            node.state = if number < even { NodeState::Active } else { NodeState::Leaving };
         }
         cluster.settle();
         prop_assert!(spread(&cluster.replica_counts()) <= 1, "{:?}", cluster.replica_counts());

@@ -10,12 +10,12 @@ fn plan_of(nodes: &str, lists: &[&str]) -> Plan {
         .split(' ')
         .map(|node| {
             let id = node.trim_end_matches(|mark: char| !mark.is_ascii_digit());
-            let (mut state, mut rack) = (NodeState::Takes, None);
+            let (mut state, mut rack) = (NodeState::Active, None);
             match &node[id.len()..] {
                 "" => {}
-                "-" => state = NodeState::Leaves,
+                "-" => state = NodeState::Leaving,
                 "!" => state = NodeState::Gone,
-                "=" => state = NodeState::Keeps,
+                "=" => state = NodeState::Frozen,
                 name => rack = Some(name.to_owned()),
             }
             Node { id: NodeId(id.parse().expect("an id is a number")), rack, disk: None, state }

@@ -50,13 +50,13 @@ mod transactions;
 
 pub use group::{
     GroupConfig, GroupCoordinator, GroupLimits, GroupStats, RebalanceCounts, ReplayError, Response, Topics,
-    offset_fetch_groups, offset_fetch_response, refuse_offset_fetch,
+    offset_fetch_error, offset_fetch_groups, offset_fetch_response,
 };
 pub use partition::partition_for;
 pub use runtime::{
     Batch, Completion, Coordinator, Effects, Producer, Record, RequestContext, RequestId, Write, WriteId,
 };
 pub use transactions::{
-    Errand, Markers, Partitions, TransactionConfig, TransactionCoordinator, TransactionFilter,
+    ExternalAction, Markers, Partitions, TransactionConfig, TransactionCoordinator, TransactionFilter,
     TransactionReplayError, TransactionResponse, TransactionStateName,
 };

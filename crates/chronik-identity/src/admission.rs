@@ -49,7 +49,7 @@ pub fn plan_join<'a>(
     }
     if !quorum.is_leader {
         return match quorum.leader.and_then(|leader| image.member(leader)) {
-            Some(leader) => Err(Refusal::new(RefusalKind::Elsewhere, redirect_address(leader))),
+            Some(leader) => Err(Refusal::new(RefusalKind::Redirect, redirect_address(leader))),
             None => retry_later("its cluster has no leader at the moment"),
         };
     }
@@ -101,7 +101,7 @@ pub fn check_admission(
                 place.host,
                 other = other.id,
             );
-            return Err(Refusal::new(RefusalKind::Unfit, text));
+            return Err(Refusal::new(RefusalKind::Misconfigured, text));
         }
     }
     Ok(())

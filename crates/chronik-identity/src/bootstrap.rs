@@ -103,5 +103,5 @@ pub fn check_rejoin(own_id: NodeId, members: &[Probe]) -> Result<(), Refusal> {
          its former directory, or stop the other nodes, run 'chronik-server quorum' on each, recover as that describes, and then \
          start this node again"
     );
-    Err(Refusal::new(RefusalKind::Unfit, text))
+    Err(Refusal::new(RefusalKind::Misconfigured, text))
 }

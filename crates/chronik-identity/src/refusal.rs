@@ -26,13 +26,13 @@ pub enum RefusalKind {
     /// There is no decision yet: retry soon.
     NotYet,
     /// The node is not a member, and may request admission.
-    Stranger,
+    NotMember,
     /// Another node decides: the text is its address.
-    Elsewhere,
+    Redirect,
     /// The node's disk was removed from the cluster.
     Removed,
     /// The node cannot be a member with its present settings or directory.
-    Unfit,
+    Misconfigured,
     /// The other node has another secret. This is detected locally and never sent.
     Secret,
 }
@@ -61,7 +61,7 @@ impl Refusal {
             member.raft_address(),
             id = member.id,
         );
-        Self::new(RefusalKind::Unfit, text)
+        Self::new(RefusalKind::Misconfigured, text)
     }
 
     /// The node runs on a copy of the directory of a running member.
@@ -72,7 +72,7 @@ impl Refusal {
             member.id,
             member.raft_address(),
         );
-        Self::new(RefusalKind::Unfit, text)
+        Self::new(RefusalKind::Misconfigured, text)
     }
 
     /// The node runs on a copy of a directory that the member has used since.
@@ -83,7 +83,7 @@ impl Refusal {
             caller.raft_address(),
             member.raft_address(),
         );
-        Self::new(RefusalKind::Unfit, text)
+        Self::new(RefusalKind::Misconfigured, text)
     }
 }
 

@@ -275,7 +275,7 @@ fn a_new_address_is_accepted_unless_the_member_runs_or_has_run_since() {
     let current = original.found(Some(status.clone()));
     assert_eq!(check(&Probe::Absent, &current), Ok(()));
     assert_eq!(check(&current, &Probe::Absent), Ok(()), "both names lead to one process");
-    assert_eq!(check(&original.probed_by(&node), &current), Err((RefusalKind::Unfit, false)));
+    assert_eq!(check(&original.probed_by(&node), &current), Err((RefusalKind::Misconfigured, false)));
     assert_eq!(check(&Probe::Absent, &Probe::Absent), Err((RefusalKind::NotYet, false)));
     assert_eq!(check(&Probe::Unresponsive, &current), Err((RefusalKind::NotYet, false)));
     node.apply(FenceBroker::new(NodeId(3), None));
@@ -284,7 +284,7 @@ fn a_new_address_is_accepted_unless_the_member_runs_or_has_run_since() {
     let outdated = NodeStatus { registration: Some(BrokerEpoch(1)), ..status };
     assert_eq!(
         check(&Probe::Absent, &original.found(Some(outdated.clone()))),
-        Err((RefusalKind::Unfit, true))
+        Err((RefusalKind::Misconfigured, true))
     );
     let crashed = NodeStatus { incarnations: vec![INCARNATION], ..outdated };
     assert_eq!(
@@ -358,7 +358,7 @@ fn only_an_up_to_date_controller_plans_a_join() {
     node.quorum = QuorumState::default();
     assert_eq!(kind(&node), RefusalKind::NotYet, "no controller");
     node.quorum.leader = Some(NodeId(2));
-    assert_eq!(plan(&node, 4, None), Err(Refusal::new(RefusalKind::Elsewhere, "n2:2")));
+    assert_eq!(plan(&node, 4, None), Err(Refusal::new(RefusalKind::Redirect, "n2:2")));
 }
 
 #[test]

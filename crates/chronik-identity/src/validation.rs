@@ -192,7 +192,7 @@ fn validate_member(local: &LocalNode<'_>, caller: &Caller<'_>, about: &About) ->
         return Err(Refusal::removed(caller.id));
     }
     let Some(member) = local.image.member(caller.id) else {
-        return refuse(RefusalKind::Stranger, format!("node {} is not a member of the cluster", caller.id));
+        return refuse(RefusalKind::NotMember, format!("node {} is not a member of the cluster", caller.id));
     };
     // A node of the first list that starts late.
     if member.disk_id == DiskId::UNKNOWN && caller.cluster_id.is_none() {

@@ -56,7 +56,7 @@ impl CreationRate {
         let meter = self.meter.lock().await;
         while let Some(rate) = self.limit() {
             let now = shared.clock.monotonic();
-            let Err(early_ms) = meter.spend_if_free(now.0, 1.0, f64::from(rate), BURST_MS) else { break };
+            let Err(early_ms) = meter.try_spend(now.0, 1.0, f64::from(rate), BURST_MS) else { break };
             // A new socket is writable, so this returns at once.
             let ready = stream.ready(Interest::READABLE | Interest::WRITABLE).await;
             if ready.map_err(CloseReason::Receive)?.is_read_closed() {

@@ -18,7 +18,7 @@ use crate::close_reason::CloseReason;
 use crate::creation_rate::CreationRate;
 use crate::tls::replica_handshake::{self, NODE_FIRST_BYTE};
 use crate::tls::{
-    Certificate, LiveTls, NodeKeys, NodeProof, PrincipalRules, Stream, TlsStream, console_handshake,
+    Certificate, LiveTls, NodeAuthentication, NodeKeys, PrincipalRules, Stream, TlsStream, console_handshake,
 };
 
 /// How long a node may take to send its first bytes, in milliseconds.
@@ -41,9 +41,9 @@ pub struct ListenerSecurity {
     /// The SASL mechanisms. Without any, SASL is not required.
     pub mechanisms: Mechanisms,
     /// Whether clients may skip SASL, while they migrate to it.
-    pub is_login_optional: bool,
+    pub is_sasl_optional: bool,
     /// This node's id, and how other nodes authenticate to it.
-    pub nodes: Option<(NodeId, NodeProof)>,
+    pub nodes: Option<(NodeId, NodeAuthentication)>,
     /// This listener's connection creation rate, which applies in addition to the node's.
     pub creation_rate: Option<Arc<CreationRate>>,
     /// The keys with which a console authenticates, to act on behalf of its users.
@@ -76,7 +76,7 @@ impl ListenerSecurity {
 
     /// The `security.protocol` that clients of this listener need.
     fn wanted(&self) -> &'static str {
-        match (self.tls.is_some(), self.mechanisms.encrypted.is_empty() || self.is_login_optional) {
+        match (self.tls.is_some(), self.mechanisms.encrypted.is_empty() || self.is_sasl_optional) {
             (true, true) => "SSL",
             (true, false) => "SASL_SSL",
             (false, true) => "PLAINTEXT",
@@ -121,7 +121,7 @@ impl ListenerSecurity {
         {
             return console_handshake::admit(stream, keys).await.map_err(CloseReason::of_handshake);
         }
-        let is_login_optional = self.is_login_optional;
+        let is_login_optional = self.is_sasl_optional;
         match (&self.tls, first == [TLS_HANDSHAKE]) {
             (Some(tls), true) => {
                 let stream =

@@ -57,7 +57,7 @@ pub struct ApiStats {
     pub latency_us: u64,
     /// The non-cumulative request count per bucket of [`LATENCY_BOUNDS_US`]. The last entry counts requests above all
     /// bounds.
-    pub classes: [u64; LATENCY_BOUNDS_US.len() + 1],
+    pub buckets: [u64; LATENCY_BOUNDS_US.len() + 1],
 }
 
 /// The counters of all connections.
@@ -180,7 +180,7 @@ impl RequestStats {
             sum.request_bytes += read(&counters.request_bytes);
             sum.response_bytes += read(&counters.response_bytes);
             sum.latency_us = sum.latency_us.saturating_add(read(&counters.latency_us));
-            for (into, class) in sum.classes.iter_mut().zip(&counters.classes) {
+            for (into, class) in sum.buckets.iter_mut().zip(&counters.classes) {
                 *into += read(class);
             }
         }
@@ -218,7 +218,7 @@ mod tests {
         assert_eq!((produce.requests, produce.closed), (500, 0));
         assert_eq!((produce.request_bytes, produce.response_bytes), (5_000, 10_000));
         assert_eq!(produce.latency_us, 150_000);
-        assert_eq!(produce.classes[2], 500);
+        assert_eq!(produce.buckets[2], 500);
         assert_eq!(stats.of(Some(1)), ApiStats::default());
     }
 
@@ -226,9 +226,9 @@ mod tests {
     fn a_latency_falls_into_the_first_bucket_that_covers_it() {
         let stats = RequestStats::new(1);
         for (us, class) in [(0, 0), (100, 0), (101, 1), (10_000_000, 14), (10_000_001, 15), (u64::MAX, 15)] {
-            let before = stats.of(Some(3)).classes[class];
+            let before = stats.of(Some(3)).buckets[class];
             stats.ended(3, Outcome::Completed, Duration::from_micros(us), 0, 0);
-            assert_eq!(stats.of(Some(3)).classes[class], before + 1, "{us}");
+            assert_eq!(stats.of(Some(3)).buckets[class], before + 1, "{us}");
         }
     }
 

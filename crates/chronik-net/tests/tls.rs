@@ -274,10 +274,10 @@ fn a_renewed_certificate_is_served_once_its_key_matches() {
     copy(&ca.path("renewed.pem"), &ca.path("server.pem"));
     let error = tls.reload().unwrap_err().to_string();
     assert!(error.contains("server.pem") && error.contains("server.key"), "{error}");
-    assert!(presented() == old && tls.is_refused());
+    assert!(presented() == old && tls.has_reload_failed());
 
     copy(&ca.path("renewed.key"), &ca.path("server.key"));
-    assert!(tls.reload().unwrap() && !tls.is_refused());
+    assert!(tls.reload().unwrap() && !tls.has_reload_failed());
     assert!(presented() == ca.certificate("renewed"));
     assert_eq!((tls.expires_at_s() - expiry) / 86_400, 5);
     echo(&mut open, b"still there").unwrap();

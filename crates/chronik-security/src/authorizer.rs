@@ -52,14 +52,14 @@ impl<'a> Resource<'a> {
 
 /// The principal and host of a request, which ACLs are matched against.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Asker {
+pub struct Requester {
     principal: Principal,
     /// The principal in its `User:alice` form.
     text: String,
     host: IpAddr,
 }
 
-impl Asker {
+impl Requester {
     /// Creates a requester from a principal and its client address.
     pub fn new(principal: Principal, host: IpAddr) -> Self {
         Self { text: principal.to_string(), principal, host: host.to_canonical() }
@@ -125,7 +125,7 @@ impl Authorizer {
     pub fn allows(
         &self,
         acls: &Acls,
-        requester: &Asker,
+        requester: &Requester,
         operation: Operation,
         resource: Resource<'_>,
     ) -> bool {
@@ -153,7 +153,7 @@ impl Authorizer {
     pub fn allows_any(
         &self,
         acls: &Acls,
-        requester: &Asker,
+        requester: &Requester,
         operation: Operation,
         resource_type: ResourceType,
     ) -> bool {

@@ -22,15 +22,17 @@ mod tokens;
 pub use acl::{Acl, Entry, Operation, Pattern, PatternType, Permission, ResourceType};
 pub use acl_filter::{AclFilter, PatternFilter};
 pub use acls::Acls;
-pub use authorizer::{Asker, Authorizer, Resource};
+pub use authorizer::{Authorizer, Requester, Resource};
 pub use credential::{ScramCredential, ScramMechanism};
 pub use jaas::JaasEntry;
 pub use mechanism::{Mechanism, UnknownMechanism};
 pub use principal::Principal;
 pub use quota::{QuotaEntity, QuotaName};
-pub use quota_meter::{BURST_MS, CONNECTION_RATE, MUTATION_BURST_MS, QuotaKind, QuotaMeter, entities_of};
-pub use sasl::{Failure, PlainLogin};
-pub use scram::{ClientFirst, ITERATIONS_MAX, ITERATIONS_MIN, ScramServer, digits, keyed_hash};
+pub use quota_meter::{
+    BURST_MS, CONNECTION_RATE, MUTATION_BURST_MS, QuotaKind, QuotaMeter, matching_entities,
+};
+pub use sasl::{AuthenticationFailure, PlainLogin};
+pub use scram::{ClientFirst, ITERATIONS_MAX, ITERATIONS_MIN, ScramServer, base36_string, keyed_hash};
 pub use scram_client::{ScramClient, ScramProof};
 pub use secret::Secret;
 pub use tokens::{TokenError, TokenKeys, TokenRules};

@@ -72,7 +72,7 @@ impl QuotaMeter {
     }
 
     /// Charges `amount` only if that causes no throttling. Otherwise returns the time to wait, in milliseconds.
-    pub fn spend_if_free(&self, now_ms: u64, amount: f64, rate: f64, burst_ms: u64) -> Result<(), u64> {
+    pub fn try_spend(&self, now_ms: u64, amount: f64, rate: f64, burst_ms: u64) -> Result<(), u64> {
         let now = now_ms.saturating_mul(NS_PER_MS);
         let mut usage = self.at_rate(now, rate);
         let until_ns = usage.until_ns.max(now).saturating_add(cost_ns(amount, rate));
@@ -92,7 +92,7 @@ impl QuotaMeter {
     }
 
     /// Whether the meter has no outstanding usage, so that it can be dropped or replaced.
-    pub fn is_free(&self, now_ms: u64) -> bool {
+    pub fn is_idle(&self, now_ms: u64) -> bool {
         self.lock().until_ns <= now_ms.saturating_mul(NS_PER_MS)
     }
 
@@ -133,7 +133,7 @@ fn ahead_ms(until: u64, now: u64, burst_ms: u64) -> u64 {
 
 /// Returns the quota entities that match a client, in Kafka's order of precedence. The first one that has a quota
 /// applies.
-pub fn entities_of(user: &str, client_id: &str) -> [QuotaEntity; 8] {
+pub fn matching_entities(user: &str, client_id: &str) -> [QuotaEntity; 8] {
     let named = |name: &str| Some(crate::QuotaName::from(Some(name)));
     let default = || Some(crate::QuotaName::Default);
     let entity = |user, client_id| QuotaEntity { user, client_id, ip: None };
@@ -160,7 +160,7 @@ mod tests {
         assert_eq!((spend(5_000, 10_000.0), spend(5_000, 500.0)), (0, 500));
         assert_eq!((spend(5_500, 0.0), spend(5_500, 1.0), spend(15_501, 1.0)), (0, 1, 0));
         assert_eq!(
-            (meter.debt_ms(5_500, 1_000.0, BURST_MS), meter.is_free(15_500), meter.is_free(15_502)),
+            (meter.debt_ms(5_500, 1_000.0, BURST_MS), meter.is_idle(15_500), meter.is_idle(15_502)),
             (2, false, true)
         );
     }
@@ -178,7 +178,7 @@ mod tests {
     #[test]
     fn amount_over_the_quota_is_not_charged() {
         let meter = QuotaMeter::default();
-        let spend = |now, amount| meter.spend_if_free(now, amount, 10.0, BURST_MS);
+        let spend = |now, amount| meter.try_spend(now, amount, 10.0, BURST_MS);
         assert_eq!((spend(0, 60.0), spend(0, 60.0), spend(0, 40.0)), (Ok(()), Err(2_000), Ok(())));
         assert_eq!((spend(0, 1.0), spend(100, 1.0)), (Err(100), Ok(())));
     }

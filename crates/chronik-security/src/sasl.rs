@@ -4,12 +4,12 @@ use std::fmt;
 
 /// The reason for a failed authentication. It is only logged: clients get the same message for every reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Failure {
+pub struct AuthenticationFailure {
     reason: &'static str,
     is_temporary: bool,
 }
 
-impl Failure {
+impl AuthenticationFailure {
     /// Creates a permanent failure. `reason` must not reveal any client input.
     pub const fn new(reason: &'static str) -> Self {
         Self { reason, is_temporary: false }
@@ -27,7 +27,7 @@ impl Failure {
     }
 }
 
-impl fmt::Display for Failure {
+impl fmt::Display for AuthenticationFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.reason)
     }
@@ -44,18 +44,18 @@ pub struct PlainLogin {
 
 impl PlainLogin {
     /// Parses a PLAIN message.
-    pub fn parse(token: &[u8]) -> Result<Self, Failure> {
-        let text =
-            std::str::from_utf8(token).map_err(|_| Failure::new("the PLAIN message is not valid UTF-8"))?;
+    pub fn parse(token: &[u8]) -> Result<Self, AuthenticationFailure> {
+        let text = std::str::from_utf8(token)
+            .map_err(|_| AuthenticationFailure::new("the PLAIN message is not valid UTF-8"))?;
         let parts: Vec<&str> = text.split('\0').collect();
         let [authorization, user, password] = parts[..] else {
-            return Err(Failure::new("the PLAIN message does not have exactly three fields"));
+            return Err(AuthenticationFailure::new("the PLAIN message does not have exactly three fields"));
         };
         if user.is_empty() || password.is_empty() {
-            return Err(Failure::new("the user name or password is empty"));
+            return Err(AuthenticationFailure::new("the user name or password is empty"));
         }
         if !authorization.is_empty() && authorization != user {
-            return Err(Failure::new("the authorization id differs from the user name"));
+            return Err(AuthenticationFailure::new("the authorization id differs from the user name"));
         }
         Ok(Self { user: user.to_owned(), password: password.into() })
     }

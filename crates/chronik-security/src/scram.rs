@@ -13,7 +13,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use ring::{digest, hmac, pbkdf2};
 use subtle::ConstantTimeEq as _;
 
-use crate::sasl::Failure;
+use crate::sasl::AuthenticationFailure;
 use crate::{ScramCredential, ScramMechanism};
 
 /// The minimum iteration count of a credential.
@@ -82,14 +82,19 @@ impl ScramMechanism {
 
 impl ScramCredential {
     /// Derives a credential from a password. By design this takes a millisecond or more.
-    pub fn of_password(mechanism: ScramMechanism, password: &str, salt: &[u8], iterations: u32) -> Self {
+    pub fn from_password(mechanism: ScramMechanism, password: &str, salt: &[u8], iterations: u32) -> Self {
         let salted = mechanism.salt_password(password, salt, iterations);
-        Self::of_salted(mechanism, &salted, salt, iterations)
+        Self::from_salted_password(mechanism, &salted, salt, iterations)
     }
 
     /// Derives a credential from a salted password. The salted password is as sensitive as the password, so it is not
     /// stored.
-    pub fn of_salted(mechanism: ScramMechanism, salted: &[u8], salt: &[u8], iterations: u32) -> Self {
+    pub fn from_salted_password(
+        mechanism: ScramMechanism,
+        salted: &[u8],
+        salt: &[u8],
+        iterations: u32,
+    ) -> Self {
         let client_key = mechanism.sign(salted, b"Client Key");
         Self {
             salt: salt.into(),
@@ -101,10 +106,10 @@ impl ScramCredential {
 
     /// Creates a decoy credential for a user that does not exist. It is deterministic, because a changing salt would
     /// reveal that the user is unknown.
-    pub fn of_nobody(mechanism: ScramMechanism, key: &[u8], user: &str) -> Self {
+    pub fn for_unknown_user(mechanism: ScramMechanism, key: &[u8], user: &str) -> Self {
         let seed = mechanism.sign(key, user.as_bytes());
         Self {
-            salt: digits(seed.as_ref()).into_bytes().into(),
+            salt: base36_string(seed.as_ref()).into_bytes().into(),
             iterations: ITERATIONS_MIN,
             stored_key: seed.as_ref().into(),
             server_key: seed.as_ref().into(),
@@ -112,8 +117,8 @@ impl ScramCredential {
     }
 
     /// Whether `password` matches this credential.
-    pub fn is_of(&self, mechanism: ScramMechanism, password: &str) -> bool {
-        let other = Self::of_password(mechanism, password, &self.salt, self.iterations);
+    pub fn matches_password(&self, mechanism: ScramMechanism, password: &str) -> bool {
+        let other = Self::from_password(mechanism, password, &self.salt, self.iterations);
         bool::from(self.stored_key.ct_eq(&other.stored_key))
     }
 }
@@ -133,7 +138,7 @@ pub fn keyed_hash(key: &[u8], parts: &[&[u8]]) -> [u8; digest::SHA256_OUTPUT_LEN
 
 /// Converts random bytes to a base-36 string like Kafka's salts and nonces. A full-length result needs at least 26
 /// bytes.
-pub fn digits(random: &[u8]) -> String {
+pub fn base36_string(random: &[u8]) -> String {
     let digit = |byte: &u8| char::from(BASE36_ALPHABET[usize::from(*byte) % BASE36_ALPHABET.len()]);
     random.iter().take(RANDOM_STRING_LEN).map(digit).collect()
 }
@@ -152,33 +157,33 @@ pub struct ClientFirst {
 
 impl ClientFirst {
     /// Parses a client-first message.
-    pub fn parse(token: &[u8]) -> Result<Self, Failure> {
-        let malformed = || Failure::new("the SCRAM client-first message is malformed");
+    pub fn parse(token: &[u8]) -> Result<Self, AuthenticationFailure> {
+        let malformed = || AuthenticationFailure::new("the SCRAM client-first message is malformed");
         let text = std::str::from_utf8(token).map_err(|_| malformed())?;
         // The channel binding flag is `y` if the client supports binding, and `p` if it requires it. Kafka's clients
         // send `n`.
         let rest = text.strip_prefix("n,").ok_or_else(|| {
-            Failure::new("the client requested SCRAM channel binding, which is not supported")
+            AuthenticationFailure::new("the client requested SCRAM channel binding, which is not supported")
         })?;
         let (authorization, bare) = rest.split_once(',').ok_or_else(malformed)?;
         let header = format!("n,{authorization},");
         let mut fields = bare.split(',').peekable();
         if fields.peek().is_some_and(|field| field.starts_with("m=")) {
-            return Err(Failure::new("the client requires an unknown SCRAM extension"));
+            return Err(AuthenticationFailure::new("the client requires an unknown SCRAM extension"));
         }
         let user = fields.next().and_then(|field| field.strip_prefix("n=")).and_then(unescape_user_name);
         let user = user.filter(|user| !user.is_empty()).ok_or_else(malformed)?;
         let nonce = fields.next().and_then(|field| field.strip_prefix("r=")).filter(|nonce| is_nonce(nonce));
         let nonce = nonce.ok_or_else(malformed)?.to_owned();
         if fields.any(|field| field.eq_ignore_ascii_case("tokenauth=true")) {
-            return Err(Failure::new(
+            return Err(AuthenticationFailure::new(
                 "the client used a delegation token, but delegation tokens are not supported",
             ));
         }
         match authorization.strip_prefix("a=").map(unescape_user_name) {
             Some(Some(other)) if other == user => {}
             None if authorization.is_empty() => {}
-            _ => return Err(Failure::new("the authorization id differs from the user name")),
+            _ => return Err(AuthenticationFailure::new("the authorization id differs from the user name")),
         }
         Ok(Self { user, header, bare: bare.to_owned(), nonce })
     }
@@ -242,15 +247,15 @@ impl ScramServer {
     }
 
     /// Verifies the proof in the client-final message, and returns the server-final message.
-    pub fn finish(&self, token: &[u8]) -> Result<Vec<u8>, Failure> {
-        let malformed = || Failure::new("the SCRAM client-final message is malformed");
+    pub fn finish(&self, token: &[u8]) -> Result<Vec<u8>, AuthenticationFailure> {
+        let malformed = || AuthenticationFailure::new("the SCRAM client-final message is malformed");
         let text = std::str::from_utf8(token).map_err(|_| malformed())?;
         let (without_proof, proof) = text.rsplit_once(",p=").ok_or_else(malformed)?;
         let proof = BASE64.decode(proof).map_err(|_| malformed())?;
         let mut fields = without_proof.split(',');
         let binding = fields.next().and_then(|field| field.strip_prefix("c=")).ok_or_else(malformed)?;
         if BASE64.decode(binding).ok().as_deref() != Some(self.header.as_bytes()) {
-            return Err(Failure::new(
+            return Err(AuthenticationFailure::new(
                 "the SCRAM client-final message has a different GS2 header than the client-first message",
             ));
         }
@@ -259,7 +264,7 @@ impl ScramServer {
         let nonce = fields.next().and_then(|field| field.strip_prefix("r="));
         let before = nonce.and_then(|nonce| nonce.strip_suffix(&self.nonce));
         if !before.is_some_and(|before| before.is_empty() || before == self.client_nonce) {
-            return Err(Failure::new("the SCRAM client-final message has a wrong nonce"));
+            return Err(AuthenticationFailure::new("the SCRAM client-final message has a wrong nonce"));
         }
         let auth_message = format!("{},{without_proof}", self.messages);
         let signature = self.mechanism.sign(&self.credential.stored_key, auth_message.as_bytes());
@@ -269,7 +274,7 @@ impl ScramServer {
         let is_valid = proof.len() == self.mechanism.hash_bytes()
             && bool::from(stored_key.as_ref().ct_eq(&self.credential.stored_key));
         if !(is_valid && self.is_known) {
-            return Err(Failure::new("unknown user or wrong password"));
+            return Err(AuthenticationFailure::new("unknown user or wrong password"));
         }
         let signature = self.mechanism.sign(&self.credential.server_key, auth_message.as_bytes());
         Ok(format!("v={}", BASE64.encode(signature)).into())
@@ -288,7 +293,7 @@ mod tests {
 
     fn begin(first: &str, is_known: bool) -> (ScramServer, Vec<u8>) {
         let salt = BASE64.decode(SALT).unwrap();
-        let credential = ScramCredential::of_password(ScramMechanism::Sha256, "pencil", &salt, 4096);
+        let credential = ScramCredential::from_password(ScramMechanism::Sha256, "pencil", &salt, 4096);
         let first = ClientFirst::parse(first.as_bytes()).unwrap();
         ScramServer::begin(ScramMechanism::Sha256, &first, Arc::new(credential), is_known, SERVER_NONCE)
     }
@@ -376,7 +381,7 @@ mod tests {
 
     #[test]
     fn unknown_user_gets_a_stable_and_realistic_salt() {
-        let decoy = |user| ScramCredential::of_nobody(ScramMechanism::Sha256, b"key", user);
+        let decoy = |user| ScramCredential::for_unknown_user(ScramMechanism::Sha256, b"key", user);
         assert_eq!(decoy("bob"), decoy("bob"));
         assert_ne!(decoy("bob").salt, decoy("eve").salt);
         assert_eq!(decoy("bob").salt.len(), RANDOM_STRING_LEN);
@@ -386,8 +391,11 @@ mod tests {
     #[test]
     fn credential_matches_only_its_password() {
         for mechanism in ScramMechanism::ALL {
-            let credential = ScramCredential::of_password(mechanism, "pencil", b"salt", 4096);
-            assert!(credential.is_of(mechanism, "pencil") && !credential.is_of(mechanism, "Pencil"));
+            let credential = ScramCredential::from_password(mechanism, "pencil", b"salt", 4096);
+            assert!(
+                credential.matches_password(mechanism, "pencil")
+                    && !credential.matches_password(mechanism, "Pencil")
+            );
         }
     }
 }

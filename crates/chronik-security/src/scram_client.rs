@@ -4,7 +4,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use subtle::ConstantTimeEq as _;
 
-use crate::sasl::Failure;
+use crate::sasl::AuthenticationFailure;
 use crate::{ITERATIONS_MAX, ScramMechanism, Secret};
 
 /// A server may request up to this multiple of Chronik's maximum iteration count. A higher count is treated as a
@@ -36,20 +36,20 @@ impl ScramClient {
     }
 
     /// Processes the server-first message and returns the client-final message, which contains the proof.
-    pub fn prove(self, server_first: &[u8]) -> Result<(ScramProof, Vec<u8>), Failure> {
-        let malformed = || Failure::new("the SCRAM server-first message is malformed");
+    pub fn prove(self, server_first: &[u8]) -> Result<(ScramProof, Vec<u8>), AuthenticationFailure> {
+        let malformed = || AuthenticationFailure::new("the SCRAM server-first message is malformed");
         let server_first = std::str::from_utf8(server_first).map_err(|_| malformed())?;
         let mut fields = server_first.split(',');
         let mut field =
             |key: &str| fields.next().and_then(|field| field.strip_prefix(key)).ok_or_else(malformed);
         let (nonce, salt, iterations) = (field("r=")?, field("s=")?, field("i=")?);
         if !nonce.starts_with(&self.nonce) || nonce.len() == self.nonce.len() {
-            return Err(Failure::new("the server's nonce does not extend the client's nonce"));
+            return Err(AuthenticationFailure::new("the server's nonce does not extend the client's nonce"));
         }
         let salt = BASE64.decode(salt).map_err(|_| malformed())?;
         let iterations: u32 = iterations.parse().map_err(|_| malformed())?;
         if ITERATIONS_MAX.saturating_mul(ITERATIONS_FACTOR_MAX) < iterations {
-            return Err(Failure::new("the server's SCRAM iteration count is too high"));
+            return Err(AuthenticationFailure::new("the server's SCRAM iteration count is too high"));
         }
         let salted = self.mechanism.salt_password(self.password.expose(), &salt, iterations);
         let without_proof = format!("c=biws,r={nonce}");
@@ -62,13 +62,16 @@ impl ScramClient {
 
 impl ScramProof {
     /// Verifies the server's signature in the server-final message.
-    pub fn check(&self, last: &[u8]) -> Result<(), Failure> {
+    pub fn check(&self, last: &[u8]) -> Result<(), AuthenticationFailure> {
         let signature = last.strip_prefix(b"v=").and_then(|signature| BASE64.decode(signature).ok());
-        let signature = signature.ok_or(Failure::new("the SCRAM server-final message is malformed"))?;
+        let signature =
+            signature.ok_or(AuthenticationFailure::new("the SCRAM server-final message is malformed"))?;
         if bool::from(signature.ct_eq(&self.server_signature)) {
             Ok(())
         } else {
-            Err(Failure::new("the server's SCRAM signature is invalid; the server may be an impostor"))
+            Err(AuthenticationFailure::new(
+                "the server's SCRAM signature is invalid; the server may be an impostor",
+            ))
         }
     }
 }
@@ -83,7 +86,7 @@ mod tests {
     #[test]
     fn client_and_server_prove_the_password_to_each_other() {
         for mechanism in ScramMechanism::ALL {
-            let credential = Arc::new(ScramCredential::of_password(mechanism, "pencil", b"salt", 4096));
+            let credential = Arc::new(ScramCredential::from_password(mechanism, "pencil", b"salt", 4096));
             let authenticate = |password: &str| {
                 let (client, first) = ScramClient::begin(mechanism, "a=b,c", password.into(), "nonce");
                 let first = ClientFirst::parse(&first).unwrap();

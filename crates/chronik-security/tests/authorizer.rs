@@ -3,8 +3,8 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use chronik_security::{
-    Acl, AclFilter, Acls, Asker, Authorizer, Entry, Operation, Pattern, PatternFilter, PatternType,
-    Permission, Principal, Resource, ResourceType,
+    Acl, AclFilter, Acls, Authorizer, Entry, Operation, Pattern, PatternFilter, PatternType, Permission,
+    Principal, Requester, Resource, ResourceType,
 };
 use proptest::prelude::*;
 use proptest::sample::select;
@@ -117,7 +117,7 @@ proptest! {
             acls.remove(acl);
         }
         let left: Vec<Acl> = listed.iter().filter(|acl| !gone.contains(acl)).cloned().collect();
-        let requester = Asker::new(Principal::parse(principal).unwrap(), HOST);
+        let requester = Requester::new(Principal::parse(principal).unwrap(), HOST);
         let resource = Resource { resource_type, name: &name };
         prop_assert_eq!(
             authorizer.allows(&acls, &requester, operation, resource),
@@ -141,7 +141,7 @@ proptest! {
         for acl in &acls {
             all.insert(acl.clone());
         }
-        let requester = Asker::new(Principal::parse(principal).unwrap(), HOST);
+        let requester = Requester::new(Principal::parse(principal).unwrap(), HOST);
         let is_allowed = |name: &String| authorizer.allows(&all, &requester, Operation::Write, Resource::topic(name));
         prop_assert_eq!(
             authorizer.allows_any(&all, &requester, Operation::Write, ResourceType::Topic),
@@ -195,13 +195,13 @@ fn one_acl_denies_other_users_and_prefixed_star_is_literal() {
     acls.insert(allow("*", PatternType::Prefixed, "User:bob"));
     let authorizer = Authorizer::new([], true);
     let is_allowed = |user: &str, topic: &str| {
-        let requester = Asker::new(Principal::user(user), HOST);
+        let requester = Requester::new(Principal::user(user), HOST);
         authorizer.allows(&acls, &requester, Operation::Read, Resource::topic(topic))
     };
     assert!(is_allowed("alice", "orders") && !is_allowed("bob", "orders"));
     assert!(is_allowed("bob", "payments"), "no ACL matches the topic");
     let closed = Authorizer::new([], false);
-    let bob = Asker::new(Principal::user("bob"), HOST);
+    let bob = Requester::new(Principal::user("bob"), HOST);
     assert!(!closed.allows(&acls, &bob, Operation::Read, Resource::topic("payments")));
     assert!(closed.allows(&acls, &bob, Operation::Read, Resource::topic("*payments")));
 }

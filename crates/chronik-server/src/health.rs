@@ -25,7 +25,7 @@ pub const ENTRIES_BEHIND_MAX: u64 = 1_000;
 
 /// The lifecycle phase of the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Step {
+pub enum Phase {
     /// The metadata log is being read.
     OpeningMetadata,
     /// The partition logs are being recovered.
@@ -54,31 +54,31 @@ pub struct Health {
 
 impl fmt::Debug for Health {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Health").field("step", &self.step()).finish_non_exhaustive()
+        f.debug_struct("Health").field("step", &self.phase()).finish_non_exhaustive()
     }
 }
 
 impl Health {
     /// Advances to a later phase. The phase never moves backwards.
-    pub fn enter(&self, step: Step) {
+    pub fn enter(&self, step: Phase) {
         self.step.fetch_max(step as u8, Ordering::Relaxed);
     }
 
     /// The current phase.
-    pub fn step(&self) -> Step {
+    pub fn phase(&self) -> Phase {
         match self.step.load(Ordering::Relaxed) {
-            0 => Step::OpeningMetadata,
-            1 => Step::RecoveringLogs,
-            2 => Step::Registering,
-            3 => Step::Serving,
-            _ => Step::Stopping,
+            0 => Phase::OpeningMetadata,
+            1 => Phase::RecoveringLogs,
+            2 => Phase::Registering,
+            3 => Phase::Serving,
+            _ => Phase::Stopping,
         }
     }
 
     /// Sets the number of partitions to recover.
     pub fn recovering(&self, partition_count: usize) {
         self.to_recover_count.store(partition_count, Ordering::Relaxed);
-        self.enter(Step::RecoveringLogs);
+        self.enter(Phase::RecoveringLogs);
     }
 
     /// Counts one recovered partition.
@@ -91,7 +91,7 @@ impl Health {
         tracing::warn!("This node has stopped serving: {text}");
         // Only the first removal message is kept.
         drop(self.removal.set(text));
-        self.enter(Step::Stopping);
+        self.enter(Phase::Stopping);
         Stop::Removed
     }
 
@@ -101,7 +101,7 @@ impl Health {
     }
 
     /// Records an iteration of the metadata thread.
-    pub fn metadata_turned(&self, now: MonotonicMs) {
+    pub fn record_metadata_iteration(&self, now: MonotonicMs) {
         self.last_iteration_ms.fetch_max(now.0.saturating_add(1), Ordering::Relaxed);
     }
 
@@ -112,7 +112,7 @@ impl Health {
     }
 
     /// Wakes the metadata thread. Returns false if it has not started.
-    pub fn ask_metadata(&self) -> bool {
+    pub fn wake_metadata_thread(&self) -> bool {
         let wake = self.wake_metadata.get();
         if let Some(wake) = wake {
             wake();
@@ -121,7 +121,7 @@ impl Health {
     }
 
     /// Whether the metadata thread has run an iteration at `moment` or later.
-    pub fn has_turned_since(&self, moment: MonotonicMs) -> bool {
+    pub fn has_metadata_run_since(&self, moment: MonotonicMs) -> bool {
         moment.0 < self.last_iteration_ms.load(Ordering::Relaxed)
     }
 
@@ -129,23 +129,23 @@ impl Health {
     pub fn readiness(&self, node: Option<&NodeSources>) -> Readiness {
         let (recovered, to_recover) = self.recovery();
         let recovery = json!({ "partitions_recovered": recovered, "partitions": to_recover });
-        let refusal = match (self.step(), node) {
-            (Step::OpeningMetadata, _) => Some(("starting", "the metadata log is being read".to_owned())),
-            (Step::RecoveringLogs, _) => {
+        let refusal = match (self.phase(), node) {
+            (Phase::OpeningMetadata, _) => Some(("starting", "the metadata log is being read".to_owned())),
+            (Phase::RecoveringLogs, _) => {
                 Some(("recovering", format!("{recovered} of {to_recover} partitions have been recovered")))
             }
-            (Step::Stopping, _) => Some(match self.removal.get() {
+            (Phase::Stopping, _) => Some(match self.removal.get() {
                 Some(text) => ("removed", text.clone()),
                 None => ("stopping", "the process is shutting down".to_owned()),
             }),
-            (Step::Registering | Step::Serving, None) => {
+            (Phase::Registering | Phase::Serving, None) => {
                 Some(("starting", "the broker is starting".to_owned()))
             }
-            (Step::Registering, Some(node)) => Some(unready_reason(node).unwrap_or((
+            (Phase::Registering, Some(node)) => Some(unready_reason(node).unwrap_or((
                 "registering",
                 "the broker is registered and is waiting for the cluster to be initialized".to_owned(),
             ))),
-            (Step::Serving, Some(node)) => unready_reason(node),
+            (Phase::Serving, Some(node)) => unready_reason(node),
         };
         let mut body = json!({ "recovery": recovery });
         if let Some(fields) = body.as_object_mut() {

@@ -2,12 +2,12 @@
 
 use std::process::ExitCode;
 
-use chronik_cli::Called;
+use chronik_cli::Invocation;
 use chronik_server::{http, node, process};
 
 fn main() -> ExitCode {
-    match Called::from_arguments(std::env::args_os()) {
-        Called::Node(arguments) => process::run(arguments, std::env::vars_os(), node::open),
-        Called::Tool(arguments) => chronik_cli::run(arguments, std::env::vars_os(), http::serve_console),
+    match Invocation::from_arguments(std::env::args_os()) {
+        Invocation::Node(arguments) => process::run(arguments, std::env::vars_os(), node::open),
+        Invocation::Tool(arguments) => chronik_cli::run(arguments, std::env::vars_os(), http::serve_console),
     }
 }

@@ -28,7 +28,7 @@ use tokio::time::sleep;
 
 use crate::client_limits::ClientLimits;
 use crate::config::{Config, ExternalListeners};
-use crate::health::{Health, Step};
+use crate::health::{Health, Phase};
 use crate::metrics::Telemetry;
 use crate::node_sources::NodeSources;
 use crate::os::open_files::FileShares;
@@ -134,7 +134,7 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
     let Metadata { raft, replayed_to, links, worker: metadata_worker } =
         env.open_metadata(&config, &disk, cluster.as_ref())?;
     broker_config.disk_id = raft.disk_id();
-    config.take_from_run_time(&broker_config.topic_values.at(&raft.image(), config.node_id));
+    config.apply_dynamic_configs(&broker_config.topic_values.with_image(&raft.image(), config.node_id));
 
     let recovered = env.recover_logs(&config, &broker_config, &disk, &raft, cluster.is_some())?;
     let process = Process {
@@ -201,7 +201,7 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
         Arc::clone(&node),
         clock,
         network.clone(),
-        config.is_open_by_accident(),
+        config.missing_security_error(),
         is_secured,
     ));
     let removed = Box::pin(removed(network.clone()));
@@ -264,7 +264,7 @@ impl Environment {
             clock.monotonic(),
         );
         let OpenMetadata { driver, handle: raft, replayed_to, lock } = opened.map_err(open_error)?;
-        if let Some(text) = config.is_open_by_accident().filter(|_| raft.image().is_secured()) {
+        if let Some(text) = config.missing_security_error().filter(|_| raft.image().is_secured()) {
             return Err(text.into());
         }
         if let Some(links) = &links {
@@ -517,7 +517,7 @@ fn recover(recovery: &Recovery, thread_count: usize, clock: Clock, health: &Heal
         }
         recover();
     });
-    health.enter(Step::Registering);
+    health.enter(Phase::Registering);
 }
 
 /// Returns the callback for a failed log directory. A cluster node shuts down, so that in-sync replicas on other nodes

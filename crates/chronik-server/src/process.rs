@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::mpsc::RecvTimeoutError;
 use std::time::Duration;
 
-use chronik_net::tls::{LiveTls, NodeProof, TlsError};
+use chronik_net::tls::{LiveTls, NodeAuthentication, TlsError};
 use chronik_net::{Clock, Limits, Listener, ListenerSecurity, LiveLimits, Service, Socket, SocketOptions};
 use chronik_types::Now;
 use chronik_types::log_event::PROGRESS;
@@ -21,7 +21,7 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::mpsc;
 
 use crate::config::{self, Command, Config, ConsoleAccess, ExternalListeners, LogFormat, SecurityMode};
-use crate::health::Step;
+use crate::health::Phase;
 use crate::http::{self, HttpPort, Site};
 use crate::http_client::{HealthCheck, Url};
 use crate::logging::{ProcessLoggers, write_to};
@@ -311,7 +311,7 @@ fn start_and_wait(
     };
     if reason != Stop::Removed {
         start_shutdown_watchdog(finished, code, stop_ms_max)?;
-        telemetry.health.enter(Step::Stopping);
+        telemetry.health.enter(Phase::Stopping);
     }
     lifecycle.stop_serving(reason, listener, &*node.service, node.leaving);
     let time_left_ms = stop_ms_max.saturating_sub(clock.monotonic().since_ms(stop_requested_at));
@@ -403,7 +403,7 @@ struct Listeners {
     /// The certificates of the listeners that use TLS.
     certificates: Vec<Arc<LiveTls>>,
     /// How nodes authenticate each other.
-    proof: NodeProof,
+    proof: NodeAuthentication,
 }
 
 /// Loads each listener's security settings and binds the external listeners. `main_sockets` are those of the main
@@ -425,7 +425,7 @@ fn bind_listeners(
             is_tls_optional: settings.is_lenient,
             rules: settings.rules,
             mechanisms: settings.mechanisms,
-            is_login_optional: settings.is_lenient,
+            is_sasl_optional: settings.is_lenient,
             nodes: Some((config.node_id, proof.clone())),
             creation_rate: settings.creation_rate.map(|rate| Arc::new(chronik_net::CreationRate::new(rate))),
             console_keys: console_keys.clone(),
@@ -543,7 +543,7 @@ impl Lifecycle<'_> {
         };
         listening(Arc::clone(listener.live_limits()));
         self.telemetry.set_sockets(listener.gauges());
-        self.telemetry.health.enter(Step::Serving);
+        self.telemetry.health.enter(Phase::Serving);
         listener
     }
 

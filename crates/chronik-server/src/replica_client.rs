@@ -16,7 +16,7 @@ use bytes::{Buf as _, Bytes, BytesMut};
 use chronik_broker::{PeerCallback, PeerChannel, PeerClient, PeerError};
 use chronik_net::panic_text;
 use chronik_net::tls::replica_handshake::{self, HandshakeFailure};
-use chronik_net::tls::{NodeProof, Stream};
+use chronik_net::tls::{NodeAuthentication, Stream};
 use chronik_types::NodeId;
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -72,7 +72,7 @@ struct Bounds {
 #[derive(Clone, Debug)]
 pub(crate) struct NodeCredentials {
     pub(crate) own_id: NodeId,
-    pub(crate) proof: NodeProof,
+    pub(crate) proof: NodeAuthentication,
 }
 
 impl NodeCredentials {
@@ -322,7 +322,7 @@ mod tests {
     }
 
     fn credentials() -> NodeCredentials {
-        NodeCredentials { own_id: NodeId(1), proof: NodeProof::None }
+        NodeCredentials { own_id: NodeId(1), proof: NodeAuthentication::None }
     }
 
     fn runtime() -> tokio::runtime::Runtime {

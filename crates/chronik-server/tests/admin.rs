@@ -8,7 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_admin::{
-    EventKind, Layout, Place, Resource, create_topics, delete_topics, describe_configs, events, offsets_at,
+    EventKind, Layout, OffsetSpec, Resource, create_topics, delete_topics, describe_configs, events,
+    offsets_at,
 };
 use chronik_client::{Address, Bootstrap, Client, Deadline, http_get, parse_addresses};
 use chronik_protocol::frame;
@@ -54,9 +55,9 @@ fn topic_deleted_during_a_lookup_does_not_hide_other_offsets() {
     let (_node, client) = start();
     let names = ["gone", "kept"].map(str::to_owned);
     create_topics(&client, &names, Some(1), None, &[], false, deadline()).unwrap();
-    let layout = Layout::of(&client, &names, deadline()).unwrap();
+    let layout = Layout::fetch(&client, &names, deadline()).unwrap();
     delete_topics(&client, &names[..1], deadline()).unwrap();
-    let ends = offsets_at(&client, &layout, layout.ids(), Place::End, deadline()).unwrap();
+    let ends = offsets_at(&client, &layout, layout.ids(), OffsetSpec::End, deadline()).unwrap();
     assert_eq!(ends.keys().map(ToString::to_string).collect::<Vec<_>>(), ["kept-0"]);
 }
 

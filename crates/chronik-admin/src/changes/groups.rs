@@ -86,7 +86,7 @@ fn coordinator(client: &Client, group: &str, deadline: Deadline) -> Result<i32, 
             None => {
                 // Refresh the metadata if the client does not know that node's address.
                 if !client.nodes().iter().any(|node| node.id == response.node_id) {
-                    Layout::of(client, [""; 0], deadline)?;
+                    Layout::fetch(client, [""; 0], deadline)?;
                 }
                 return Ok(response.node_id);
             }

@@ -23,7 +23,7 @@ pub(crate) fn send_to_controller<Q: Ask>(
     request: &Q,
     deadline: Deadline,
 ) -> Result<Q::Answer, AdminError> {
-    let controller = Layout::of(client, [""; 0], deadline)?.controller;
+    let controller = Layout::fetch(client, [""; 0], deadline)?.controller;
     match controller.map(|id| client.node(id, request, deadline)) {
         Some(Err(error)) if !error.is_unsent() => Err(error.into()),
         Some(Ok(response)) => Ok(response),

@@ -11,7 +11,7 @@ use super::fetch::{add_details, lag_of, list_groups};
 use super::{Group, Member, no_group};
 use crate::error::AdminError;
 use crate::layout::Layout;
-use crate::offsets::{Offsets, Place, offsets_at};
+use crate::offsets::{OffsetSpec, Offsets, offsets_at};
 use crate::text::counted;
 
 /// A group's state from its coordinator, combined with offsets from the partition leaders.
@@ -72,8 +72,8 @@ pub fn describe_group(client: &Client, id: &str, deadline: Deadline) -> Result<G
     // A topic may have been deleted after the commit.
     let mut layout = Layout::fetch_all(client, deadline)?;
     layout.topics.retain(|name, _| topics.iter().any(|topic| **topic == **name));
-    let starts = offsets_at(client, &layout, layout.ids(), Place::Start, deadline)?;
-    let ends = offsets_at(client, &layout, layout.ids(), Place::End, deadline)?;
+    let starts = offsets_at(client, &layout, layout.ids(), OffsetSpec::Start, deadline)?;
+    let ends = offsets_at(client, &layout, layout.ids(), OffsetSpec::End, deadline)?;
     Ok(GroupDetail::assemble(group, &layout, &starts, &ends))
 }
 

@@ -69,7 +69,7 @@ pub struct Producer {
 impl Producer {
     /// Creates a producer for a topic. `seed` selects the first partition for records without a key.
     pub fn new(client: Client, topic: &str, seed: u64, deadline: Deadline) -> Result<Self, AdminError> {
-        let layout = Layout::of(&client, [topic], deadline)?;
+        let layout = Layout::fetch(&client, [topic], deadline)?;
         let request = InitProducerIdRequest {
             transactional_id: None,
             transaction_timeout_ms: 60_000,
@@ -224,7 +224,7 @@ impl Producer {
                     reason: "its partitions have no leader; run 'chronik status' for details".to_owned(),
                 }));
             }
-            self.layout = Layout::of(&self.client, [&*self.topic], deadline)?;
+            self.layout = Layout::fetch(&self.client, [&*self.topic], deadline)?;
         }
         Ok(retries)
     }

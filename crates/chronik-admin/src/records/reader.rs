@@ -14,7 +14,7 @@ use super::Record;
 use super::decode::records;
 use crate::error::{AdminError, reason, to_error};
 use crate::layout::Layout;
-use crate::offsets::{Place, offsets_at};
+use crate::offsets::{OffsetSpec, offsets_at};
 
 /// The fetch size shared by all partitions, so that memory use does not grow with the partition count.
 const FETCH_BYTES_MAX: usize = 32 * 1024 * 1024;
@@ -156,7 +156,7 @@ impl Reader {
             return Err(retriable_error);
         }
         let topics: BTreeSet<String> = self.waiting.keys().map(|id| id.topic.to_string()).collect();
-        self.layout = Layout::of(&self.client, topics, deadline)?;
+        self.layout = Layout::fetch(&self.client, topics, deadline)?;
         Ok(has_advanced)
     }
 
@@ -252,7 +252,7 @@ impl Reader {
 
     /// Skips to the log start offset after retention has deleted the next record.
     fn skip_to_start(&mut self, id: &TopicPartition, deadline: Deadline) -> Result<(), AdminError> {
-        let starts = offsets_at(&self.client, &self.layout, [id.clone()], Place::Start, deadline)?;
+        let starts = offsets_at(&self.client, &self.layout, [id.clone()], OffsetSpec::Start, deadline)?;
         let Some(start) = starts.get(id).map(|found| found.offset) else { return Ok(()) };
         if let Some(cursor) = self.waiting.get_mut(id) {
             if start <= cursor.next {

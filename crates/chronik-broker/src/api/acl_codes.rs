@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use chronik_controller::Refusal;
+use chronik_controller::ApiError;
 use chronik_metadata::MetadataImage;
 use chronik_security::{Acl, AclFilter, Operation, PatternFilter, PatternType, Permission, ResourceType};
 use chronik_types::ErrorCode;
@@ -29,8 +29,8 @@ pub(super) struct FilterCodes {
 
 impl FilterCodes {
     /// Decodes the filter. Fails if any code is unknown.
-    pub(super) fn filter(self) -> Result<AclFilter, Refusal> {
-        let unknown = |part: &str| Refusal::new(ErrorCode::InvalidRequest, format!("Unknown {part}."));
+    pub(super) fn filter(self) -> Result<AclFilter, ApiError> {
+        let unknown = |part: &str| ApiError::new(ErrorCode::InvalidRequest, format!("Unknown {part}."));
         let patterns = match self.pattern_type {
             ANY => PatternFilter::Any,
             MATCH => PatternFilter::Match,
@@ -54,18 +54,18 @@ impl FilterCodes {
 fn one<T>(
     code: i8,
     from_code: impl Fn(i8) -> Option<T>,
-    unknown: impl Fn() -> Refusal,
-) -> Result<Option<T>, Refusal> {
+    unknown: impl Fn() -> ApiError,
+) -> Result<Option<T>, ApiError> {
     if code == ANY { Ok(None) } else { from_code(code).map(Some).ok_or_else(unknown) }
 }
 
 /// Fails if the metadata format is too old to store ACLs, users and quotas.
-pub(super) fn check_format(image: &MetadataImage) -> Result<(), Refusal> {
+pub(super) fn check_format(image: &MetadataImage) -> Result<(), ApiError> {
     if SECURITY_FORMAT <= image.format_version() {
         return Ok(());
     }
     let message = "The cluster's metadata format does not support this yet. Upgrade all nodes and try again.";
-    Err(Refusal::new(ErrorCode::UnsupportedVersion, message))
+    Err(ApiError::new(ErrorCode::UnsupportedVersion, message))
 }
 
 /// Formats an ACL for the audit log: permission, operation, resource pattern, principal and host.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use chronik_controller::Refusal;
+use chronik_controller::ApiError;
 use chronik_metadata::{Command, MetadataImage, SetClientQuota};
 use chronik_protocol::messages::alter_client_quotas_request::{EntryData, OpData};
 use chronik_protocol::messages::alter_client_quotas_response::{EntityData, EntryData as EntryResult};
@@ -45,18 +45,18 @@ impl Api for AlterClientQuotas {
         error: ErrorCode,
         text: &str,
     ) -> Option<AlterClientQuotasResponse> {
-        Some(refuse_all(request.entries, &Refusal::new(error, text)))
+        Some(refuse_all(request.entries, &ApiError::new(error, text)))
     }
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: AlterClientQuotasRequest) {
         if ENTITIES_MAX < request.entries.len() {
             let message = format!("A request may contain at most {ENTITIES_MAX} entities.");
-            let refusal = Refusal::new(ErrorCode::PolicyViolation, message);
+            let refusal = ApiError::new(ErrorCode::PolicyViolation, message);
             context.reply(&refuse_all(request.entries, &refusal));
             return;
         }
         let mut seen = BTreeSet::new();
-        let wanted: Vec<Result<QuotaChange, Refusal>> = request
+        let wanted: Vec<Result<QuotaChange, ApiError>> = request
             .entries
             .iter()
             .map(|entry| {
@@ -86,14 +86,14 @@ impl Api for AlterClientQuotas {
 }
 
 /// The audit log lines, and the result for each entity.
-type Outcome = (Vec<String>, Vec<Result<(), Refusal>>);
+type Outcome = (Vec<String>, Vec<Result<(), ApiError>>);
 
 fn plan(
     image: &MetadataImage,
-    wanted: &[Result<QuotaChange, Refusal>],
+    wanted: &[Result<QuotaChange, ApiError>],
     validate_only: bool,
 ) -> Planned<Outcome> {
-    let mut results: Vec<Result<(), Refusal>> =
+    let mut results: Vec<Result<(), ApiError>> =
         wanted.iter().map(|wanted| wanted.as_ref().map(|_| ()).map_err(Clone::clone)).collect();
     if let Err(refusal) = check_format(image) {
         results.fill(Err(refusal));
@@ -120,11 +120,11 @@ fn plan(
     Planned { commands, outcome: (lines, results) }
 }
 
-fn invalid(message: String) -> Refusal {
-    Refusal::new(ErrorCode::InvalidRequest, message)
+fn invalid(message: String) -> ApiError {
+    ApiError::new(ErrorCode::InvalidRequest, message)
 }
 
-fn read(entry: &EntryData) -> Result<QuotaChange, Refusal> {
+fn read(entry: &EntryData) -> Result<QuotaChange, ApiError> {
     if entry.entity.is_empty() {
         return Err(invalid("Invalid empty client quota entity".to_owned()));
     }
@@ -166,7 +166,7 @@ fn read(entry: &EntryData) -> Result<QuotaChange, Refusal> {
 }
 
 /// Validates a quota's key and value. Byte and connection rates must be integers.
-fn check(is_of_address: bool, op: &OpData) -> Result<(), Refusal> {
+fn check(is_of_address: bool, op: &OpData) -> Result<(), ApiError> {
     let OpData { key, value, .. } = op;
     let kind = QuotaKind::ALL.into_iter().find(|kind| kind.key() == key);
     let max = match kind {
@@ -188,12 +188,12 @@ fn check(is_of_address: bool, op: &OpData) -> Result<(), Refusal> {
     }
 }
 
-fn refuse_all(entries: Vec<EntryData>, refusal: &Refusal) -> AlterClientQuotasResponse {
+fn refuse_all(entries: Vec<EntryData>, refusal: &ApiError) -> AlterClientQuotasResponse {
     let entries = entries.into_iter().map(|entry| to_result(entry, Some(refusal))).collect();
     AlterClientQuotasResponse { entries, ..Default::default() }
 }
 
-fn to_result(entry: EntryData, refusal: Option<&Refusal>) -> EntryResult {
+fn to_result(entry: EntryData, refusal: Option<&ApiError>) -> EntryResult {
     let part = |part: chronik_protocol::messages::alter_client_quotas_request::EntityData| EntityData {
         entity_type: part.entity_type,
         entity_name: part.entity_name,

@@ -8,7 +8,7 @@ use chronik_protocol::messages::{AlterConfigsRequest, AlterConfigsResponse};
 
 use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::broker::Broker;
-use crate::config::WantedConfigs;
+use crate::config::ConfigRequest;
 use crate::context::RequestContext;
 
 use super::config_changes::{self, ResourceChange};
@@ -31,7 +31,7 @@ impl Api for AlterConfigs {
             .map(|resource| ResourceChange {
                 kind: resource.resource_type,
                 name: resource.resource_name,
-                wanted: WantedConfigs::Replace(
+                wanted: ConfigRequest::Replace(
                     resource.configs.into_iter().map(|config| (config.name, config.value)).collect(),
                 ),
             })

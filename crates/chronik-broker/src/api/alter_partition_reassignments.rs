@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use chronik_controller::{REASSIGNMENTS_PER_REQUEST_MAX, Refusal, RequestedReassignments};
+use chronik_controller::{ApiError, REASSIGNMENTS_PER_REQUEST_MAX, RequestedReassignments};
 use chronik_metadata::{MetadataImage, ProposeError};
 use chronik_protocol::messages::alter_partition_reassignments_request::ReassignableTopic;
 use chronik_protocol::messages::alter_partition_reassignments_response::{
@@ -22,7 +22,7 @@ use crate::context::RequestContext;
 use super::outcomes::{Deadline, Outcomes};
 
 /// The per-topic results, or the error that failed the whole request.
-type Outcome = Result<Vec<ReassignableTopicResponse>, Refusal>;
+type Outcome = Result<Vec<ReassignableTopicResponse>, ApiError>;
 
 /// The handler of this API.
 pub(super) struct AlterPartitionReassignments;
@@ -76,19 +76,19 @@ impl Api for AlterPartitionReassignments {
                     plan(&cluster, image, &topics, allow_replication_factor_change)
                 };
                 let begun = move |outcome: Result<Outcome, ProposeError>| {
-                    pending.set(0, outcome.unwrap_or_else(|error| Err(Refusal::from(&error))));
+                    pending.set(0, outcome.unwrap_or_else(|error| Err(ApiError::from(&error))));
                 };
                 broker_then.cluster.propose_planned(None, &image, Box::new(plan), Box::new(begun));
             }
-            Err(error) => pending.set(0, Err(Refusal::from(&error))),
+            Err(error) => pending.set(0, Err(ApiError::from(&error))),
         });
         outcomes.wait(timeout_ms);
     }
 }
 
-fn timed_out() -> Refusal {
+fn timed_out() -> ApiError {
     let message = "The partition reassignments timed out, but may still be applied.";
-    Refusal::new(ErrorCode::RequestTimedOut, message)
+    ApiError::new(ErrorCode::RequestTimedOut, message)
 }
 
 fn plan(
@@ -102,7 +102,7 @@ fn plan(
         let message = format!(
             "The request has {count} partitions, more than the limit of {REASSIGNMENTS_PER_REQUEST_MAX}. Split it."
         );
-        let outcome = Err(Refusal::new(ErrorCode::PolicyViolation, message));
+        let outcome = Err(ApiError::new(ErrorCode::PolicyViolation, message));
         return Planned { commands: Vec::new(), outcome };
     }
     let min_insync_of = |topic: &str| cluster.min_insync_replicas(image, &topic.into());
@@ -113,7 +113,7 @@ fn plan(
             let outcome = requested.reassign(&topic.name, index, partition.replicas.as_deref());
             let (error_code, error_message) = match outcome {
                 Ok(()) => (ErrorCode::None, None),
-                Err(Refusal { code, message }) => (code, Some(message)),
+                Err(ApiError { code, message }) => (code, Some(message)),
             };
             ReassignablePartitionResponse {
                 partition_index: partition.partition_index,
@@ -130,7 +130,7 @@ fn plan(
 fn reply(context: RequestContext, allow_replication_factor_change: bool, outcome: Outcome) {
     let (error_code, error_message, responses) = match outcome {
         Ok(responses) => (ErrorCode::None, None, responses),
-        Err(Refusal { code, message }) => (code, Some(message), Vec::new()),
+        Err(ApiError { code, message }) => (code, Some(message), Vec::new()),
     };
     context.reply(&AlterPartitionReassignmentsResponse {
         allow_replication_factor_change,

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use chronik_controller::Refusal;
+use chronik_controller::ApiError;
 use chronik_metadata::{Command, MetadataImage, RemoveScramCredential, SetScramCredential};
 use chronik_protocol::messages::alter_user_scram_credentials_request::{
     ScramCredentialDeletion, ScramCredentialUpsertion,
@@ -29,7 +29,7 @@ const USERS_FORMAT: u32 = 4;
 pub(super) struct AlterUserScramCredentials;
 
 /// The result for each user in the request: an audit log line, or an error.
-type Results = BTreeMap<String, Result<String, Refusal>>;
+type Results = BTreeMap<String, Result<String, ApiError>>;
 
 impl Api for AlterUserScramCredentials {
     type Request = AlterUserScramCredentialsRequest;
@@ -62,7 +62,7 @@ impl Api for AlterUserScramCredentials {
             let results = outcome.unwrap_or_else(|refusal| {
                 users.into_iter().map(|user| (user, Err(refusal.clone()))).collect()
             });
-            let result = |(user, outcome): (String, Result<String, Refusal>)| {
+            let result = |(user, outcome): (String, Result<String, ApiError>)| {
                 let refusal = outcome.err();
                 AlterUserScramCredentialsResult {
                     user,
@@ -97,10 +97,10 @@ fn plan(
     let deletions = request.deletions.iter().map(|deletion| (&deletion.name, Change::Deletion(deletion)));
     let upsertions =
         request.upsertions.iter().map(|upsertion| (&upsertion.name, Change::Upsertion(upsertion)));
-    let mut planned: BTreeMap<&String, Result<(Command, String), Refusal>> = BTreeMap::new();
+    let mut planned: BTreeMap<&String, Result<(Command, String), ApiError>> = BTreeMap::new();
     for (user, change) in deletions.chain(upsertions) {
         let command = if planned.contains_key(user) {
-            Err(Refusal::new(
+            Err(ApiError::new(
                 ErrorCode::DuplicateResource,
                 "A user credential cannot be altered twice in the same request",
             ))
@@ -119,37 +119,37 @@ fn command(
     user: &str,
     change: &Change<'_>,
     is_configured: &dyn Fn(&str) -> bool,
-) -> Result<(Command, String), Refusal> {
+) -> Result<(Command, String), ApiError> {
     if image.format_version() < USERS_FORMAT {
-        return Err(Refusal::new(
+        return Err(ApiError::new(
             ErrorCode::UnsupportedVersion,
             "SCRAM credentials require metadata format 4. Upgrade all nodes and try again.",
         ));
     }
     if user.is_empty() {
-        return Err(Refusal::new(ErrorCode::UnacceptableCredential, "Username must not be empty"));
+        return Err(ApiError::new(ErrorCode::UnacceptableCredential, "Username must not be empty"));
     }
     if is_configured(user) {
         let message = format!(
             "User '{user}' is defined in the node configuration. Change it there (CHRONIK_ADMIN_PASSWORD)."
         );
-        return Err(Refusal::new(ErrorCode::UnacceptableCredential, message));
+        return Err(ApiError::new(ErrorCode::UnacceptableCredential, message));
     }
     let number = match change {
         Change::Deletion(deletion) => deletion.mechanism,
         Change::Upsertion(upsertion) => upsertion.mechanism,
     };
     let mechanism = ScramMechanism::from_code(number)
-        .ok_or_else(|| Refusal::new(ErrorCode::UnsupportedSaslMechanism, "Unknown SCRAM mechanism"))?;
+        .ok_or_else(|| ApiError::new(ErrorCode::UnsupportedSaslMechanism, "Unknown SCRAM mechanism"))?;
     let line = |verb: &str| format!("{verb} the {} password of user '{user}'", mechanism.name());
     match change {
-        Change::Deletion(_) if image.scram_credential(user, mechanism).is_none() => Err(Refusal::new(
+        Change::Deletion(_) if image.scram_credential(user, mechanism).is_none() => Err(ApiError::new(
             ErrorCode::ResourceNotFound,
             "Attempt to delete a user credential that does not exist",
         )),
         Change::Deletion(_) => Ok((RemoveScramCredential::new(user, mechanism).into(), line("Removed"))),
         Change::Upsertion(wanted) => {
-            let unacceptable = |why: &str| Refusal::new(ErrorCode::UnacceptableCredential, why);
+            let unacceptable = |why: &str| ApiError::new(ErrorCode::UnacceptableCredential, why);
             let iterations = u32::try_from(wanted.iterations).unwrap_or_default();
             if iterations < ITERATIONS_MIN {
                 return Err(unacceptable("Too few iterations"));
@@ -162,8 +162,12 @@ fn command(
                     "The salt is empty, or the salted password does not have the length of the mechanism's hash",
                 ));
             }
-            let credential =
-                ScramCredential::of_salted(mechanism, &wanted.salted_password, &wanted.salt, iterations);
+            let credential = ScramCredential::from_salted_password(
+                mechanism,
+                &wanted.salted_password,
+                &wanted.salt,
+                iterations,
+            );
             Ok((SetScramCredential::new(user, mechanism, &credential).into(), line("Set")))
         }
     }

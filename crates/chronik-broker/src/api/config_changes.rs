@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use chronik_controller::Refusal;
+use chronik_controller::ApiError;
 use chronik_metadata::MetadataImage;
 use chronik_types::ErrorCode;
 
 use crate::broker::Broker;
-use crate::config::{PlannedConfigs, WantedConfigs};
+use crate::config::{ConfigRequest, PlannedConfigs};
 use crate::context::RequestContext;
 
 use super::config_audit::ConfigAudit;
@@ -38,7 +38,7 @@ pub(super) struct ResourceResult {
 struct Planned {
     kind: i8,
     name: String,
-    result: Result<Option<usize>, Refusal>,
+    result: Result<Option<usize>, ApiError>,
 }
 
 /// Plans the changes on an image at least as new as any response that the client has seen, and proposes them. `finish`
@@ -66,7 +66,7 @@ fn run_on(
     resources: Vec<ResourceChange>,
     finish: impl FnOnce(RequestContext, Vec<ResourceResult>) + Send + 'static,
 ) {
-    let mut by_resource: BTreeMap<(i8, String), Option<WantedConfigs>> = BTreeMap::new();
+    let mut by_resource: BTreeMap<(i8, String), Option<ConfigRequest>> = BTreeMap::new();
     let mut order = Vec::new();
     for ResourceChange { kind, name, wanted } in resources {
         // A duplicate resource gets a single result, so that repetition cannot inflate the response.
@@ -91,9 +91,9 @@ fn run_on(
             let (kind, name) = key;
             let plan = match wanted {
                 None => {
-                    Err(Refusal::new(ErrorCode::InvalidRequest, "Each resource must appear at most once."))
+                    Err(ApiError::new(ErrorCode::InvalidRequest, "Each resource must appear at most once."))
                 }
-                Some(_) if is_too_large => Err(Refusal::new(
+                Some(_) if is_too_large => Err(ApiError::new(
                     ErrorCode::InvalidRequest,
                     format!("A request may alter at most {RESOURCES_PER_REQUEST_MAX} resources."),
                 )),
@@ -126,7 +126,7 @@ fn run_on(
         broker,
         context,
         proposals.len(),
-        Box::new(move |context, mut outcomes: Vec<Option<Result<(), Refusal>>>| {
+        Box::new(move |context, mut outcomes: Vec<Option<Result<(), ApiError>>>| {
             let results = planned.into_iter().map(|planned| to_result(planned, &mut outcomes)).collect();
             finish(context, results);
         }),
@@ -135,12 +135,12 @@ fn run_on(
     outcomes.wait(WAIT_MS_MAX);
 }
 
-fn to_result(planned: Planned, outcomes: &mut [Option<Result<(), Refusal>>]) -> ResourceResult {
+fn to_result(planned: Planned, outcomes: &mut [Option<Result<(), ApiError>>]) -> ResourceResult {
     let Planned { kind, name, result } = planned;
     let result = match result {
         Ok(None) => Ok(()),
         Ok(Some(position)) => outcomes.get_mut(position).and_then(Option::take).unwrap_or_else(|| {
-            Err(Refusal::new(ErrorCode::RequestTimedOut, "The change was not applied in time."))
+            Err(ApiError::new(ErrorCode::RequestTimedOut, "The change was not applied in time."))
         }),
         Err(error) => Err(error),
     };

@@ -3,12 +3,12 @@
 
 use std::sync::Arc;
 
-use chronik_controller::Refusal;
+use chronik_controller::ApiError;
 use chronik_metadata::{Command, CommandBatch, CommandError, ProposeError, SetConfig};
 use chronik_types::ErrorCode;
 
 use crate::broker::Broker;
-use crate::config::{PlannedConfigs, WantedConfigs};
+use crate::config::{ConfigRequest, PlannedConfigs};
 
 use super::config_audit::ConfigAudit;
 use super::outcomes::Outcomes;
@@ -24,7 +24,7 @@ const PLANS_MAX: u32 = 10;
 pub(super) struct ResourceChange {
     pub(super) kind: i8,
     pub(super) name: String,
-    pub(super) wanted: WantedConfigs,
+    pub(super) wanted: ConfigRequest,
 }
 
 /// A requested change and the commands that implement it.
@@ -34,7 +34,7 @@ pub(super) struct PlannedChange {
 }
 
 /// The outcomes of a request's changes, in request order.
-pub(super) type ChangeOutcomes = Outcomes<Result<(), Refusal>>;
+pub(super) type ChangeOutcomes = Outcomes<Result<(), ApiError>>;
 
 /// Proposes all changes, and stores each outcome at the change's position.
 pub(super) fn propose_all(
@@ -102,12 +102,12 @@ impl Proposal {
                 let has_changed = matches!(error, CommandError::ConfigChanged { .. });
                 let refusal = if has_changed {
                     // The change may be valid, so the error must be retriable.
-                    Refusal::new(
+                    ApiError::new(
                         ErrorCode::RequestTimedOut,
                         "Other requests kept changing these configs; try again.",
                     )
                 } else {
-                    Refusal::from(&ProposeError::Refused { command_position, error })
+                    ApiError::from(&ProposeError::Refused { command_position, error })
                 };
                 // A concurrent request that changed one resource may have changed them all, so replan all of them now.
                 for (at, mut member) in std::mem::take(&mut self.members).into_iter().enumerate() {
@@ -124,7 +124,7 @@ impl Proposal {
             }
             Some(error) => {
                 for member in self.members {
-                    self.outcomes.set(member.position, Err(Refusal::from(&error)));
+                    self.outcomes.set(member.position, Err(ApiError::from(&error)));
                 }
             }
         }

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use chronik_controller::Refusal;
+use chronik_controller::ApiError;
 use chronik_metadata::{AddAcl, Command, MetadataImage};
 use chronik_protocol::messages::create_acls_request::AclCreation;
 use chronik_protocol::messages::create_acls_response::AclCreationResult;
@@ -38,22 +38,22 @@ impl Api for CreateAcls {
         Some(RequiredAcl { operation: Operation::Alter, resource: Resource::Cluster });
 
     fn refused(request: CreateAclsRequest, error: ErrorCode, text: &str) -> Option<CreateAclsResponse> {
-        Some(refuse_all(request.creations.len(), &Refusal::new(error, text)))
+        Some(refuse_all(request.creations.len(), &ApiError::new(error, text)))
     }
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: CreateAclsRequest) {
         let count = request.creations.len();
         if broker.access_control.is_off() {
-            let refusal = Refusal::new(ErrorCode::SecurityDisabled, NO_AUTHORIZER);
+            let refusal = ApiError::new(ErrorCode::SecurityDisabled, NO_AUTHORIZER);
             context.reply(&refuse_all(count, &refusal));
             return;
         }
         if CREATIONS_MAX < count {
             let message = format!("A request may create at most {CREATIONS_MAX} ACLs.");
-            context.reply(&refuse_all(count, &Refusal::new(ErrorCode::PolicyViolation, message)));
+            context.reply(&refuse_all(count, &ApiError::new(ErrorCode::PolicyViolation, message)));
             return;
         }
-        let wanted: Vec<Result<Acl, Refusal>> = request.creations.iter().map(wanted).collect();
+        let wanted: Vec<Result<Acl, ApiError>> = request.creations.iter().map(wanted).collect();
         let plan = move |image: &MetadataImage| plan(image, &wanted);
         let audited = |(added, _): &Outcome| {
             added.iter().map(|acl| format!("Added the ACL {}", DisplayAcl(acl))).collect()
@@ -72,9 +72,9 @@ impl Api for CreateAcls {
 }
 
 /// The ACLs that are new, and the result for each ACL in the request.
-type Outcome = (BTreeSet<Acl>, Vec<Result<(), Refusal>>);
+type Outcome = (BTreeSet<Acl>, Vec<Result<(), ApiError>>);
 
-fn plan(image: &MetadataImage, wanted: &[Result<Acl, Refusal>]) -> Planned<Outcome> {
+fn plan(image: &MetadataImage, wanted: &[Result<Acl, ApiError>]) -> Planned<Outcome> {
     if let Err(refusal) = check_format(image) {
         let results = wanted.iter().map(|_| Err(refusal.clone())).collect();
         return Planned { commands: Vec::new(), outcome: (BTreeSet::new(), results) };
@@ -88,8 +88,8 @@ fn plan(image: &MetadataImage, wanted: &[Result<Acl, Refusal>]) -> Planned<Outco
 }
 
 /// Validates a creation and returns its ACL. The errors are Kafka's.
-fn wanted(creation: &AclCreation) -> Result<Acl, Refusal> {
-    let invalid = |message: String| Refusal::new(ErrorCode::InvalidRequest, message);
+fn wanted(creation: &AclCreation) -> Result<Acl, ApiError> {
+    let invalid = |message: String| ApiError::new(ErrorCode::InvalidRequest, message);
     let code = |part: &str, code: i8| {
         let name = if code == 1 { "ANY".to_owned() } else { code.to_string() };
         invalid(format!("Invalid {part} {name}"))
@@ -125,11 +125,11 @@ fn wanted(creation: &AclCreation) -> Result<Acl, Refusal> {
     Ok(Acl { pattern, entry })
 }
 
-fn refuse_all(count: usize, refusal: &Refusal) -> CreateAclsResponse {
+fn refuse_all(count: usize, refusal: &ApiError) -> CreateAclsResponse {
     CreateAclsResponse { results: vec![to_result(Some(refusal)); count], ..Default::default() }
 }
 
-fn to_result(refusal: Option<&Refusal>) -> AclCreationResult {
+fn to_result(refusal: Option<&ApiError>) -> AclCreationResult {
     AclCreationResult {
         error_code: refusal.map_or(0, |refusal| refusal.code.code()),
         error_message: refusal.map(|refusal| refusal.message.clone()),

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use chronik_controller::{OFFSETS_TOPIC, PARTITIONS_PER_REQUEST_MAX, Placer, Refusal};
+use chronik_controller::{ApiError, OFFSETS_TOPIC, PARTITIONS_PER_REQUEST_MAX, Placer};
 use chronik_metadata::{Command, MetadataImage, TopicImage};
 use chronik_protocol::messages::create_partitions_request::{
     CreatePartitionsAssignment, CreatePartitionsTopic,
@@ -27,7 +27,7 @@ use super::requester::Requester;
 /// The result for one topic: an error, or the position of its proposal if it has one.
 struct PendingResult {
     name: String,
-    planned: Result<Option<usize>, Refusal>,
+    planned: Result<Option<usize>, ApiError>,
 }
 
 /// The handler of this API.
@@ -53,7 +53,7 @@ impl Api for CreatePartitions {
             Ok(_) if deadline.is_over(&broker_then) => time_out(context, request),
             Ok(image) => create(&broker_then, context, &request, &image),
             Err(error) => {
-                let error = Refusal::from(&error);
+                let error = ApiError::from(&error);
                 let results = request
                     .topics
                     .into_iter()
@@ -99,7 +99,7 @@ fn create(
         .iter()
         .map(|name| PendingResult {
             name: (*name).to_owned(),
-            planned: Err(Refusal::new(ErrorCode::InvalidRequest, "Duplicate topic name.")),
+            planned: Err(ApiError::new(ErrorCode::InvalidRequest, "Duplicate topic name.")),
         })
         .collect();
     let permissions = broker.access_control.permissions(&context);
@@ -113,7 +113,7 @@ fn create(
             plan(image, &mut placer, topic, &mut remaining_count)
         } else {
             let (error, text) = refusal(ResourceType::Topic);
-            Err(Refusal::new(error, text))
+            Err(ApiError::new(error, text))
         };
         let planned = planned.and_then(|batch| {
             let current_count = image.topic(&topic.name).map_or(0, |topic| topic.next_partition().get());
@@ -134,7 +134,7 @@ fn create(
         broker,
         context,
         batches.len(),
-        Box::new(move |context, outcomes: Vec<Option<Result<(), Refusal>>>| {
+        Box::new(move |context, outcomes: Vec<Option<Result<(), ApiError>>>| {
             respond(context, pending, outcomes);
         }),
     );
@@ -146,7 +146,7 @@ fn create(
                 if outcome.is_ok() {
                     tracing::info!(target: "audit::topics", "{grown} for {requester}");
                 }
-                let outcome = outcome.map(|_| ()).map_err(|error| Refusal::from(&error));
+                let outcome = outcome.map(|_| ()).map_err(|error| ApiError::from(&error));
                 outcomes.set(position, outcome);
             }),
         );
@@ -160,28 +160,28 @@ fn plan(
     placer: &mut Placer,
     wanted: &CreatePartitionsTopic,
     remaining_count: &mut i32,
-) -> Result<Vec<Command>, Refusal> {
+) -> Result<Vec<Command>, ApiError> {
     let Some(topic) = image.topic(&wanted.name) else {
-        return Err(Refusal::new(
+        return Err(ApiError::new(
             ErrorCode::UnknownTopicOrPartition,
             "This server does not host this topic-partition.",
         ));
     };
     if wanted.name == OFFSETS_TOPIC {
-        return Err(Refusal::new(
+        return Err(ApiError::new(
             ErrorCode::InvalidPartitions,
             "The number of partitions for the offsets topic cannot be changed: groups would lose their offsets.",
         ));
     }
     let current_count = topic.next_partition().get();
     if wanted.count == current_count {
-        return Err(Refusal::new(
+        return Err(ApiError::new(
             ErrorCode::InvalidPartitions,
             format!("Topic already has {current_count} partition(s)."),
         ));
     }
     if wanted.count < current_count {
-        return Err(Refusal::new(
+        return Err(ApiError::new(
             ErrorCode::InvalidPartitions,
             format!(
                 "The topic {} currently has {current_count} partition(s); {} would not be an increase.",
@@ -196,7 +196,7 @@ fn plan(
         .map(|assignments| check_assignments(placer, topic, assignments, additional_count))
         .transpose()?;
     if *remaining_count < additional_count {
-        return Err(Refusal::new(
+        return Err(ApiError::new(
             ErrorCode::PolicyViolation,
             format!(
                 "Excessively large number of partitions per request: at most {PARTITIONS_PER_REQUEST_MAX} are possible."
@@ -205,7 +205,7 @@ fn plan(
     }
     let replicas = match assigned {
         Some(replicas) => replicas,
-        None => placer.place_more(topic, additional_count)?,
+        None => placer.place_additional(topic, additional_count)?,
     };
     *remaining_count = remaining_count.saturating_sub(additional_count);
     // New partitions inherit the first partition's current and desired replica counts.
@@ -218,9 +218,9 @@ fn check_assignments(
     topic: &TopicImage,
     assignments: &[CreatePartitionsAssignment],
     additional_count: i32,
-) -> Result<Vec<Vec<NodeId>>, Refusal> {
+) -> Result<Vec<Vec<NodeId>>, ApiError> {
     if i32::try_from(assignments.len()) != Ok(additional_count) {
-        return Err(Refusal::new(
+        return Err(ApiError::new(
             ErrorCode::InvalidReplicaAssignment,
             format!(
                 "Attempted to add {additional_count} additional partition(s), but only {} assignment(s) were \
@@ -238,7 +238,7 @@ fn check_assignments(
 fn respond(
     context: RequestContext,
     pending: Vec<PendingResult>,
-    mut outcomes: Vec<Option<Result<(), Refusal>>>,
+    mut outcomes: Vec<Option<Result<(), ApiError>>>,
 ) {
     let results = pending
         .into_iter()

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use chronik_controller::{NewTopic, PARTITIONS_PER_REQUEST_MAX, Placer, PlannedTopic, Refusal};
+use chronik_controller::{ApiError, NewTopic, PARTITIONS_PER_REQUEST_MAX, Placer, PlannedTopic};
 use chronik_metadata::MetadataImage;
 use chronik_protocol::messages::create_topics_request::CreatableTopic;
 use chronik_protocol::messages::create_topics_response::{CreatableTopicConfigs, CreatableTopicResult};
@@ -56,7 +56,7 @@ impl Api for CreateTopics {
             return;
         }
         if requested_partition_count(broker, &request.topics) > i64::from(PARTITIONS_PER_REQUEST_MAX) {
-            let error = Refusal::new(
+            let error = ApiError::new(
                 ErrorCode::PolicyViolation,
                 format!(
                     "Excessively large number of partitions per request: at most {PARTITIONS_PER_REQUEST_MAX} are possible."
@@ -71,7 +71,7 @@ impl Api for CreateTopics {
             Ok(_) if deadline.is_over(&broker_then) => time_out(context, &request),
             Ok(image) => create(&broker_then, context, &request, &image),
             Err(error) => {
-                let error = Refusal::from(&error);
+                let error = ApiError::from(&error);
                 let topics = request.topics.iter().map(|topic| failed(&topic.name, error.clone())).collect();
                 context.reply(&CreateTopicsResponse { topics, ..Default::default() });
             }
@@ -103,9 +103,9 @@ fn create(
         let resource = AclResource::topic(&topic.name);
         let planned = if topic.name == METADATA_LOG_TOPIC {
             let message = format!("Creation of internal topic {METADATA_LOG_TOPIC} is prohibited.");
-            Err(Refusal::new(ErrorCode::InvalidRequest, message))
+            Err(ApiError::new(ErrorCode::InvalidRequest, message))
         } else if !may_create_all && !permissions.authorize(Operation::Create, resource) {
-            Err(Refusal::new(ErrorCode::TopicAuthorizationFailed, "Authorization failed."))
+            Err(ApiError::new(ErrorCode::TopicAuthorizationFailed, "Authorization failed."))
         } else {
             broker.controller.plan_topic(image, &mut placer, &to_new_topic(topic))
         };
@@ -142,7 +142,7 @@ fn create(
         });
     }
     pending.extend(duplicates.into_iter().map(|name| {
-        let error = Refusal::new(ErrorCode::InvalidRequest, "Duplicate topic name.");
+        let error = ApiError::new(ErrorCode::InvalidRequest, "Duplicate topic name.");
         PendingResult { result: failed(name, error), proposal: None }
     }));
     drop(permissions);
@@ -151,7 +151,7 @@ fn create(
         broker,
         context,
         batches.len(),
-        Box::new(move |context, outcomes: Vec<Option<Result<(), Refusal>>>| {
+        Box::new(move |context, outcomes: Vec<Option<Result<(), ApiError>>>| {
             respond(context, pending, outcomes);
         }),
     );
@@ -163,7 +163,7 @@ fn create(
                 if outcome.is_ok() {
                     tracing::info!(target: "audit::topics", "{created} for {requester}");
                 }
-                let outcome = outcome.map(|_| ()).map_err(|error| Refusal::from(&error));
+                let outcome = outcome.map(|_| ()).map_err(|error| ApiError::from(&error));
                 outcomes.set(position, outcome);
             }),
         );
@@ -174,7 +174,7 @@ fn create(
 fn respond(
     context: RequestContext,
     pending: Vec<PendingResult>,
-    mut outcomes: Vec<Option<Result<(), Refusal>>>,
+    mut outcomes: Vec<Option<Result<(), ApiError>>>,
 ) {
     let topics = pending
         .into_iter()
@@ -232,7 +232,7 @@ fn timed_out(name: &str) -> CreatableTopicResult {
     }
 }
 
-fn failed(name: &str, error: Refusal) -> CreatableTopicResult {
+fn failed(name: &str, error: ApiError) -> CreatableTopicResult {
     CreatableTopicResult {
         name: name.to_owned(),
         error_code: error.code.code(),

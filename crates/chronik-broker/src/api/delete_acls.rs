@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use chronik_controller::Refusal;
+use chronik_controller::ApiError;
 use chronik_metadata::{Command, MetadataImage, RemoveAcl};
 use chronik_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use chronik_protocol::messages::delete_acls_response::{DeleteAclsFilterResult, DeleteAclsMatchingAcl};
@@ -36,22 +36,22 @@ impl Api for DeleteAcls {
         Some(RequiredAcl { operation: Operation::Alter, resource: Resource::Cluster });
 
     fn refused(request: DeleteAclsRequest, error: ErrorCode, text: &str) -> Option<DeleteAclsResponse> {
-        Some(refuse_all(request.filters.len(), &Refusal::new(error, text)))
+        Some(refuse_all(request.filters.len(), &ApiError::new(error, text)))
     }
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: DeleteAclsRequest) {
         let count = request.filters.len();
         if broker.access_control.is_off() {
-            let refusal = Refusal::new(ErrorCode::SecurityDisabled, NO_AUTHORIZER);
+            let refusal = ApiError::new(ErrorCode::SecurityDisabled, NO_AUTHORIZER);
             context.reply(&refuse_all(count, &refusal));
             return;
         }
         if FILTERS_MAX < count {
             let message = format!("A request may contain at most {FILTERS_MAX} filters.");
-            context.reply(&refuse_all(count, &Refusal::new(ErrorCode::InvalidRequest, message)));
+            context.reply(&refuse_all(count, &ApiError::new(ErrorCode::InvalidRequest, message)));
             return;
         }
-        let filters: Vec<Result<AclFilter, Refusal>> = request.filters.into_iter().map(filter).collect();
+        let filters: Vec<Result<AclFilter, ApiError>> = request.filters.into_iter().map(filter).collect();
         let plan = move |image: &MetadataImage| plan(image, &filters);
         let audited = |outcome: &Outcome| {
             let removed = outcome.iter().flat_map(|(removed, _)| removed);
@@ -71,9 +71,9 @@ impl Api for DeleteAcls {
 }
 
 /// The deleted ACLs, and the matches of each filter.
-type Outcome = Result<(BTreeSet<Acl>, Vec<Result<Vec<Acl>, Refusal>>), Refusal>;
+type Outcome = Result<(BTreeSet<Acl>, Vec<Result<Vec<Acl>, ApiError>>), ApiError>;
 
-fn plan(image: &MetadataImage, filters: &[Result<AclFilter, Refusal>]) -> Planned<Outcome> {
+fn plan(image: &MetadataImage, filters: &[Result<AclFilter, ApiError>]) -> Planned<Outcome> {
     let none = |refusal| Planned { commands: Vec::new(), outcome: Err(refusal) };
     if let Err(refusal) = check_format(image) {
         return none(refusal);
@@ -89,7 +89,7 @@ fn plan(image: &MetadataImage, filters: &[Result<AclFilter, Refusal>]) -> Planne
         if DELETIONS_MAX < matched_count {
             let message =
                 format!("Cannot remove more than {DELETIONS_MAX} acls in a single delete operation.");
-            return none(Refusal::new(ErrorCode::InvalidRequest, message));
+            return none(ApiError::new(ErrorCode::InvalidRequest, message));
         }
         results.push(found);
     }
@@ -97,7 +97,7 @@ fn plan(image: &MetadataImage, filters: &[Result<AclFilter, Refusal>]) -> Planne
     Planned { commands, outcome: Ok((removed, results)) }
 }
 
-fn filter(filter: DeleteAclsFilter) -> Result<AclFilter, Refusal> {
+fn filter(filter: DeleteAclsFilter) -> Result<AclFilter, ApiError> {
     let codes = FilterCodes {
         resource_type: filter.resource_type_filter,
         name: filter.resource_name_filter,
@@ -110,11 +110,11 @@ fn filter(filter: DeleteAclsFilter) -> Result<AclFilter, Refusal> {
     codes.filter()
 }
 
-fn refuse_all(count: usize, refusal: &Refusal) -> DeleteAclsResponse {
+fn refuse_all(count: usize, refusal: &ApiError) -> DeleteAclsResponse {
     DeleteAclsResponse { filter_results: vec![to_result(Err(refusal.clone())); count], ..Default::default() }
 }
 
-fn to_result(found: Result<Vec<Acl>, Refusal>) -> DeleteAclsFilterResult {
+fn to_result(found: Result<Vec<Acl>, ApiError>) -> DeleteAclsFilterResult {
     let matching = |Acl { pattern, entry }| DeleteAclsMatchingAcl {
         resource_type: pattern.resource_type.code(),
         resource_name: pattern.name.to_string(),

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use chronik_controller::Refusal;
+use chronik_controller::ApiError;
 use chronik_metadata::{CommandBatch, DeleteTopic, MetadataImage};
 use chronik_protocol::messages::delete_topics_response::DeletableTopicResult;
 use chronik_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse};
@@ -105,7 +105,7 @@ impl Api for DeleteTopics {
             Ok(_) if deadline.is_over(&broker_then) => time_out(context, requested),
             Ok(image) => delete(&broker_then, context, &image, requested, timeout_ms),
             Err(error) => {
-                let error = Refusal::from(&error);
+                let error = ApiError::from(&error);
                 let responses = requested
                     .into_iter()
                     .map(|topic| DeletableTopicResult {
@@ -166,7 +166,7 @@ fn delete(
         broker,
         context,
         targets.len(),
-        Box::new(move |context, outcomes: Vec<Option<Result<(), Refusal>>>| {
+        Box::new(move |context, outcomes: Vec<Option<Result<(), ApiError>>>| {
             let mut responses = responses;
             responses
                 .extend(targets.into_iter().zip(outcomes).map(|(target, outcome)| deleted(target, outcome)));
@@ -181,7 +181,7 @@ fn delete(
                 if outcome.is_ok() {
                     tracing::info!(target: "audit::topics", "Deleted topic '{name}' for {client}");
                 }
-                let outcome = outcome.map(|_| ()).map_err(|error| Refusal::from(&error));
+                let outcome = outcome.map(|_| ()).map_err(|error| ApiError::from(&error));
                 outcomes.set(position, outcome);
             }),
         );
@@ -294,7 +294,7 @@ fn refused(name: Option<String>, topic_id: TopicId, (code, message): Reason) -> 
     DeletableTopicResult { name, topic_id, error_code: code.code(), error_message: Some(message.to_owned()) }
 }
 
-fn deleted(target: Target, outcome: Option<Result<(), Refusal>>) -> DeletableTopicResult {
+fn deleted(target: Target, outcome: Option<Result<(), ApiError>>) -> DeletableTopicResult {
     let (code, error_message) = match outcome {
         Some(Ok(())) => (ErrorCode::None, None),
         Some(Err(error)) => (error.code, Some(error.message)),

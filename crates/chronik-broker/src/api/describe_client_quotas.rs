@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use chronik_controller::Refusal;
+use chronik_controller::ApiError;
 use chronik_protocol::messages::describe_client_quotas_request::ComponentData;
 use chronik_protocol::messages::describe_client_quotas_response::{EntityData, EntryData, ValueData};
 use chronik_protocol::messages::{DescribeClientQuotasRequest, DescribeClientQuotasResponse};
@@ -59,7 +59,7 @@ impl Api for DescribeClientQuotas {
     }
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: DescribeClientQuotasRequest) {
-        if let Err(Refusal { code, message }) = check(&request.components) {
+        if let Err(ApiError { code, message }) = check(&request.components) {
             context.reply(&DescribeClientQuotasResponse {
                 error_code: code.code(),
                 error_message: Some(message),
@@ -114,8 +114,8 @@ fn matches(entity: &QuotaEntity, request: &DescribeClientQuotasRequest) -> bool 
         && (!request.strict || parts_of(entity).count() == request.components.len())
 }
 
-fn check(components: &[ComponentData]) -> Result<(), Refusal> {
-    let invalid = |message: String| Err(Refusal::new(ErrorCode::InvalidRequest, message));
+fn check(components: &[ComponentData]) -> Result<(), ApiError> {
+    let invalid = |message: String| Err(ApiError::new(ErrorCode::InvalidRequest, message));
     let mut types = BTreeSet::new();
     for component in components {
         let entity_type: String = component.entity_type.chars().take(NAME_SHOWN_CHARS_MAX).collect();
@@ -126,7 +126,7 @@ fn check(components: &[ComponentData]) -> Result<(), Refusal> {
             return invalid(format!("Entity type {entity_type} cannot appear more than once in the filter."));
         }
         if !ENTITY_TYPES.contains(&component.entity_type.as_str()) {
-            return Err(Refusal::new(
+            return Err(ApiError::new(
                 ErrorCode::UnsupportedVersion,
                 format!("Unsupported entity type {entity_type}"),
             ));

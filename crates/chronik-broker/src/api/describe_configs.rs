@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use chronik_controller::Refusal;
+use chronik_controller::ApiError;
 use chronik_metadata::ConfigResource;
 use chronik_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use chronik_protocol::messages::describe_configs_response::{
@@ -21,7 +21,7 @@ use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::authorization::{Permissions, refusal};
 use crate::broker::Broker;
 use crate::config::{
-    BrokerConfigEntry, BrokerValues, ConfigSource, ConfigType, Described, Loggers, TOPIC_CONFIGS,
+    BrokerConfigEntry, BrokerValues, ConfigSource, ConfigType, DescribedConfig, Loggers, TOPIC_CONFIGS,
     TopicConfigDef, TopicOverrides, resource_type,
 };
 use crate::context::RequestContext;
@@ -60,7 +60,7 @@ impl Api for DescribeConfigs {
             request.resources.iter().find(|resource| !is_known(resource.resource_type)).map(|resource| {
                 let kind = resource.resource_type;
                 let name: String = resource.resource_name.chars().take(NAME_SHOWN_CHARS_MAX).collect();
-                Refusal::new(
+                ApiError::new(
                     ErrorCode::InvalidRequest,
                     format!("Unexpected resource type {kind} for resource {name}"),
                 )
@@ -80,7 +80,7 @@ impl Api for DescribeConfigs {
                     Some(refusal) => Err(refusal.clone()),
                     None if cost_max <= described_cost => {
                         let reached = *limit_reached.get_or_insert_with(|| context.count_too_large());
-                        Err(Refusal::new(
+                        Err(ApiError::new(
                             reached.error_code(),
                             format!("The request asks for too many configs: {reached}."),
                         ))
@@ -99,7 +99,7 @@ impl Api for DescribeConfigs {
                             described_cost.saturating_add(configs.len().saturating_mul(config_cost));
                         (ErrorCode::None, String::new(), configs)
                     }
-                    Err(Refusal { code, message }) => (code, message, Vec::new()),
+                    Err(ApiError { code, message }) => (code, message, Vec::new()),
                 };
                 DescribeConfigsResult {
                     error_code: code.code(),
@@ -121,7 +121,7 @@ pub(super) fn authorize_resource(
     operation: Operation,
     kind: i8,
     name: &str,
-) -> Result<(), Refusal> {
+) -> Result<(), ApiError> {
     let resource = match kind {
         resource_type::TOPIC => AclResource::topic(name),
         resource_type::GROUP => AclResource::group(name),
@@ -131,7 +131,7 @@ pub(super) fn authorize_resource(
         return Ok(());
     }
     let (error, text) = refusal(resource.resource_type);
-    Err(Refusal::new(error, text.to_owned()))
+    Err(ApiError::new(error, text.to_owned()))
 }
 
 fn is_known(kind: i8) -> bool {
@@ -142,9 +142,9 @@ fn describe(
     broker: &Broker,
     resource: &DescribeConfigsResource,
     detail: Detail,
-) -> Result<Vec<DescribeConfigsResourceResult>, Refusal> {
+) -> Result<Vec<DescribeConfigsResourceResult>, ApiError> {
     let name = resource.resource_name.as_str();
-    let invalid = |message: String| Err(Refusal::new(ErrorCode::InvalidRequest, message));
+    let invalid = |message: String| Err(ApiError::new(ErrorCode::InvalidRequest, message));
     let wanted = |key: &str| match resource.configuration_keys.as_deref() {
         None | Some([]) => true,
         Some(keys) => keys.iter().any(|wanted| wanted == key),
@@ -186,9 +186,9 @@ fn describe(
     }
 }
 
-fn broker_id(name: &str) -> Result<i32, Refusal> {
+fn broker_id(name: &str) -> Result<i32, ApiError> {
     name.parse().map_err(|_| {
-        Refusal::new(ErrorCode::InvalidRequest, format!("Broker id must be an integer, but it is: {name}"))
+        ApiError::new(ErrorCode::InvalidRequest, format!("Broker id must be an integer, but it is: {name}"))
     })
 }
 
@@ -197,9 +197,9 @@ fn describe_topic(
     name: &str,
     wanted: &dyn Fn(&str) -> bool,
     detail: Detail,
-) -> Result<Vec<DescribeConfigsResourceResult>, Refusal> {
+) -> Result<Vec<DescribeConfigsResourceResult>, ApiError> {
     if let Err(error) = validate_topic_name(name) {
-        return Err(Refusal::new(
+        return Err(ApiError::new(
             ErrorCode::InvalidTopicException,
             format!("Topic name is invalid: {error}"),
         ));
@@ -207,7 +207,7 @@ fn describe_topic(
     let image = broker.cluster.metadata.image();
     let Some(topic) = image.topic(name) else {
         let message = format!("Topic '{name}' does not exist.");
-        return Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, message));
+        return Err(ApiError::new(ErrorCode::UnknownTopicOrPartition, message));
     };
     let none = TopicOverrides::new();
     let overrides =
@@ -251,7 +251,7 @@ fn broker_config(
 }
 
 /// Describes an unknown config. Kafka assumes that it belongs to a plugin, and reports it as read-only and sensitive.
-fn unknown_config(name: &str, described: Described, detail: Detail) -> DescribeConfigsResourceResult {
+fn unknown_config(name: &str, described: DescribedConfig, detail: Detail) -> DescribeConfigsResourceResult {
     DescribeConfigsResourceResult {
         name: name.to_owned(),
         read_only: true,
@@ -310,7 +310,7 @@ fn describe_loggers(broker: &Broker, wanted: &dyn Fn(&str) -> bool) -> Vec<Descr
 }
 
 /// Builds the fields that all config types share.
-fn result(described: Described, detail: Detail) -> DescribeConfigsResourceResult {
+fn result(described: DescribedConfig, detail: Detail) -> DescribeConfigsResourceResult {
     let synonyms = described.synonyms.into_iter().map(|synonym| DescribeConfigsSynonym {
         name: synonym.name,
         value: synonym.value,

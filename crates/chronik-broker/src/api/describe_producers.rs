@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use chronik_controller::Refusal;
+use chronik_controller::ApiError;
 use chronik_log::ProducerSummary;
 use chronik_protocol::messages::describe_producers_response::{
     PartitionResponse, ProducerState, TopicResponse,
@@ -43,7 +43,7 @@ impl Api for DescribeProducers {
                     .iter()
                     .filter(|index| described.insert(**index))
                     .map(|index| match &topic_error {
-                        Some(Refusal { code, message }) => PartitionResponse {
+                        Some(ApiError { code, message }) => PartitionResponse {
                             partition_index: *index,
                             error_code: code.code(),
                             error_message: Some(message.clone()),
@@ -59,20 +59,20 @@ impl Api for DescribeProducers {
     }
 }
 
-fn topic_error(broker: &Broker, permissions: &Permissions<'_>, name: &str) -> Option<Refusal> {
+fn topic_error(broker: &Broker, permissions: &Permissions<'_>, name: &str) -> Option<ApiError> {
     if let Err(error) = validate_topic_name(name) {
-        return Some(Refusal::new(
+        return Some(ApiError::new(
             ErrorCode::InvalidTopicException,
             format!("Topic name is invalid: {error}"),
         ));
     }
     if !permissions.authorize(Operation::Read, AclResource::topic(name)) {
         let (error, text) = refusal(ResourceType::Topic);
-        return Some(Refusal::new(error, text.to_owned()));
+        return Some(ApiError::new(error, text.to_owned()));
     }
     match broker.cluster.metadata.image().topic(name) {
         Some(_) => None,
-        None => Some(Refusal::new(
+        None => Some(ApiError::new(
             ErrorCode::UnknownTopicOrPartition,
             "This server does not host this topic-partition.".to_owned(),
         )),

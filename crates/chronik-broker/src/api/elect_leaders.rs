@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use chronik_controller::{ElectionError, ElectionType, Refusal, RequestedElections, is_listed_topic};
+use chronik_controller::{ApiError, ElectionError, ElectionType, RequestedElections, is_listed_topic};
 use chronik_metadata::{Command, MetadataImage, ProposeError};
 use chronik_protocol::messages::elect_leaders_request::TopicPartitions;
 use chronik_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
@@ -23,7 +23,7 @@ use super::outcomes::{Deadline, Outcomes};
 /// The maximum number of elections per request (Kafka's `MAX_RECORDS_PER_USER_OP`).
 const ELECTIONS_PER_REQUEST_MAX: usize = 10_000;
 
-type Done = Box<dyn FnOnce(Result<Vec<ReplicaElectionResult>, Refusal>) + Send>;
+type Done = Box<dyn FnOnce(Result<Vec<ReplicaElectionResult>, ApiError>) + Send>;
 
 /// The handler of this API.
 pub(super) struct ElectLeaders;
@@ -37,20 +37,20 @@ impl Api for ElectLeaders {
         Some(RequiredAcl { operation: Operation::Alter, resource: Resource::Cluster });
 
     fn refused(request: ElectLeadersRequest, error: ErrorCode, text: &str) -> Option<ElectLeadersResponse> {
-        Some(refusal(request.topic_partitions, &Refusal::new(error, text)))
+        Some(refusal(request.topic_partitions, &ApiError::new(error, text)))
     }
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: ElectLeadersRequest) {
         let named = request.topic_partitions.clone();
         let Some(election) = ElectionType::from_kafka(request.election_type) else {
             let message = format!("Unknown election type {}", request.election_type);
-            refuse(context, named, &Refusal::new(ErrorCode::InvalidRequest, message));
+            refuse(context, named, &ApiError::new(ErrorCode::InvalidRequest, message));
             return;
         };
         let timeout_ms = request.timeout_ms;
         let deadline = Deadline::of(&context, timeout_ms);
         let too_late = || {
-            Refusal::new(ErrorCode::RequestTimedOut, "The request timed out before the elections started.")
+            ApiError::new(ErrorCode::RequestTimedOut, "The request timed out before the elections started.")
         };
         if deadline.is_over(broker) {
             refuse(context, named, &too_late());
@@ -61,7 +61,7 @@ impl Api for ElectLeaders {
             context,
             1,
             Box::new(
-                move |context, mut outcomes: Vec<Option<Result<Vec<ReplicaElectionResult>, Refusal>>>| {
+                move |context, mut outcomes: Vec<Option<Result<Vec<ReplicaElectionResult>, ApiError>>>| {
                     match outcomes.pop().flatten() {
                         Some(Ok(replica_election_results)) => {
                             context.reply(&ElectLeadersResponse {
@@ -72,7 +72,7 @@ impl Api for ElectLeaders {
                         Some(Err(error)) => refuse(context, named, &error),
                         None => {
                             let message = "The elections timed out, but may still be applied.";
-                            refuse(context, named, &Refusal::new(ErrorCode::RequestTimedOut, message));
+                            refuse(context, named, &ApiError::new(ErrorCode::RequestTimedOut, message));
                         }
                     }
                 },
@@ -85,7 +85,7 @@ impl Api for ElectLeaders {
         broker.cluster.with_fresh_image(move |image| match image {
             Ok(_) if deadline.is_over(&broker_then) => done(Err(too_late())),
             Ok(image) => elect(&broker_then, &image, election, wanted, done),
-            Err(error) => done(Err(Refusal::from(&error))),
+            Err(error) => done(Err(ApiError::from(&error))),
         });
         outcomes.wait(timeout_ms);
     }
@@ -102,13 +102,13 @@ fn elect(
         let (results, commands) = plan(image, election, wanted.as_deref());
         if ELECTIONS_PER_REQUEST_MAX < commands.len() {
             let message = format!("More than {ELECTIONS_PER_REQUEST_MAX} elections in one request.");
-            let outcome = Err(Refusal::new(ErrorCode::PolicyViolation, message));
+            let outcome = Err(ApiError::new(ErrorCode::PolicyViolation, message));
             return Planned { commands: Vec::new(), outcome };
         }
         Planned { commands, outcome: Ok(results) }
     };
-    let elected = |outcome: Result<Result<_, Refusal>, ProposeError>| {
-        done(outcome.unwrap_or_else(|error| Err(Refusal::from(&error))));
+    let elected = |outcome: Result<Result<_, ApiError>, ProposeError>| {
+        done(outcome.unwrap_or_else(|error| Err(ApiError::from(&error))));
     };
     broker.cluster.propose_planned(None, image, Box::new(plan), Box::new(elected));
 }
@@ -155,11 +155,11 @@ fn result(partition_id: i32, outcome: Result<(), ElectionError>) -> PartitionRes
 }
 
 /// Rejects the whole request. Version 0 has no top-level error, so each requested partition gets the error too.
-fn refuse(context: RequestContext, named: Option<Vec<TopicPartitions>>, error: &Refusal) {
+fn refuse(context: RequestContext, named: Option<Vec<TopicPartitions>>, error: &ApiError) {
     context.reply(&refusal(named, error));
 }
 
-fn refusal(named: Option<Vec<TopicPartitions>>, error: &Refusal) -> ElectLeadersResponse {
+fn refusal(named: Option<Vec<TopicPartitions>>, error: &ApiError) -> ElectLeadersResponse {
     let replica_election_results = named
         .unwrap_or_default()
         .into_iter()

@@ -8,7 +8,7 @@ use chronik_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlte
 
 use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::broker::Broker;
-use crate::config::{ConfigChange, WantedConfigs};
+use crate::config::{ConfigChange, ConfigRequest};
 use crate::context::RequestContext;
 
 use super::config_changes::{self, ResourceChange};
@@ -37,7 +37,7 @@ impl Api for IncrementalAlterConfigs {
                 ResourceChange {
                     kind: resource.resource_type,
                     name: resource.resource_name,
-                    wanted: WantedConfigs::Change(changes.collect()),
+                    wanted: ConfigRequest::Change(changes.collect()),
                 }
             })
             .collect();

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use chronik_coordinator::{offset_fetch_groups, offset_fetch_response, refuse_offset_fetch};
+use chronik_coordinator::{offset_fetch_error, offset_fetch_groups, offset_fetch_response};
 use chronik_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
 use chronik_security::Resource as AclResource;
 use chronik_types::ErrorCode;
@@ -31,7 +31,7 @@ impl Api for OffsetFetch {
     fn too_large(request: OffsetFetchRequest, version: i16, error: ErrorCode) -> Option<OffsetFetchResponse> {
         let groups = offset_fetch_groups(request, version);
         (GROUP_ERROR_FROM <= version && !groups.is_empty()).then(|| {
-            let refused = groups.iter().map(|group| refuse_offset_fetch(group, version, error));
+            let refused = groups.iter().map(|group| offset_fetch_error(group, version, error));
             offset_fetch_response(refused.collect(), version)
         })
     }
@@ -47,7 +47,7 @@ impl Api for OffsetFetch {
             .map(|group| {
                 let permissions = broker.access_control.permissions(&context);
                 if !permissions.authorize(Operation::Describe, AclResource::group(&group.group_id)) {
-                    return refuse_offset_fetch(group, version, ErrorCode::GroupAuthorizationFailed);
+                    return offset_fetch_error(group, version, ErrorCode::GroupAuthorizationFailed);
                 }
                 let topics = AllowedTopics {
                     topics: broker.groups.topics(),

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use chronik_controller::Refusal;
+use chronik_controller::ApiError;
 use chronik_metadata::{MetadataImage, ProposeError};
 use chronik_types::ErrorCode;
 
@@ -24,11 +24,11 @@ pub(super) fn run<T: Send + 'static>(
     context: RequestContext,
     mut plan: impl FnMut(&MetadataImage) -> Planned<T> + Send + 'static,
     audited: fn(&T) -> Vec<String>,
-    respond: impl FnOnce(RequestContext, Result<T, Refusal>) + Send + 'static,
+    respond: impl FnOnce(RequestContext, Result<T, ApiError>) + Send + 'static,
 ) {
-    let respond = move |context: RequestContext, mut outcomes: Vec<Option<Result<T, Refusal>>>| {
+    let respond = move |context: RequestContext, mut outcomes: Vec<Option<Result<T, ApiError>>>| {
         let timed_out =
-            || Err(Refusal::new(ErrorCode::RequestTimedOut, "The change was not applied in time."));
+            || Err(ApiError::new(ErrorCode::RequestTimedOut, "The change was not applied in time."));
         respond(context, outcomes.pop().flatten().unwrap_or_else(timed_out));
     };
     let requester = Requester::of(&context);
@@ -41,12 +41,12 @@ pub(super) fn run<T: Send + 'static>(
                 for line in outcome.iter().flat_map(audited) {
                     tracing::info!(target: "audit", "{line} for {requester}");
                 }
-                pending.set(0, outcome.map_err(|error| Refusal::from(&error)));
+                pending.set(0, outcome.map_err(|error| ApiError::from(&error)));
             };
             let plan = move |image: &MetadataImage, _is_last| plan(image);
             cluster.propose_planned(None, &image, Box::new(plan), Box::new(done));
         }
-        Err(error) => pending.set(0, Err(Refusal::from(&error))),
+        Err(error) => pending.set(0, Err(ApiError::from(&error))),
     });
     outcomes.wait(TIMEOUT_MS);
 }

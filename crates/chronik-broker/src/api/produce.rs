@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::{Bytes, BytesMut};
-use chronik_controller::{Refusal, is_internal_topic};
+use chronik_controller::{ApiError, is_internal_topic};
 use chronik_log::{AppendError, AppendOrigin, Appended, RejectedRecords, UNKNOWN_OFFSET};
 use chronik_metadata::MetadataImage;
 use chronik_protocol::messages;
@@ -169,7 +169,7 @@ fn validate(
                     partitions
                         .push(ProducePartitionResponse::error(wanted.index, ErrorCode::RequestTimedOut));
                 }
-                Err(Refusal { code, message }) => {
+                Err(ApiError { code, message }) => {
                     let now = context.now.monotonic;
                     if code.is_retriable() {
                         broker.partitions.first_batches.refused(now, &topic.topic, wanted.index, sequence);
@@ -361,8 +361,8 @@ fn refuse_all(
 }
 
 /// Returns an error that Kafka sends without a message.
-fn without_message(code: ErrorCode) -> Refusal {
-    Refusal::new(code, String::new())
+fn without_message(code: ErrorCode) -> ApiError {
+    ApiError::new(code, String::new())
 }
 
 /// Resolves the partition and runs the checks that the log cannot: acks, leadership, ISR size and request version. The
@@ -373,7 +373,7 @@ fn check(
     image: &MetadataImage,
     wanted: &PartitionRequest<'_>,
     records: Option<BytesMut>,
-) -> Result<(Arc<Partition>, BytesMut), Refusal> {
+) -> Result<(Arc<Partition>, BytesMut), ApiError> {
     let topic = match wanted.topic {
         TopicRef::Name(name) => {
             image.topic(name).ok_or_else(|| without_message(ErrorCode::UnknownTopicOrPartition))?
@@ -385,16 +385,16 @@ fn check(
     let state =
         topic.partition(wanted.index).ok_or_else(|| without_message(ErrorCode::UnknownTopicOrPartition))?;
     let Some(records) = records else {
-        return Err(Refusal::new(ErrorCode::InvalidRecord, "the request has no records for this partition"));
+        return Err(ApiError::new(ErrorCode::InvalidRecord, "the request has no records for this partition"));
     };
     parse_client_batch(&records, context.version())
-        .map_err(|error| Refusal::new(error.error_code(), error.to_string()))?;
+        .map_err(|error| ApiError::new(error.error_code(), error.to_string()))?;
     if !(-1..=1).contains(&wanted.acks) {
         return Err(without_message(ErrorCode::InvalidRequiredAcks));
     }
     let is_admin = context.header.client_id.as_deref() == Some(ADMIN_CLIENT_ID);
     if is_internal_topic(&topic.name) && !is_admin {
-        return Err(Refusal::new(
+        return Err(ApiError::new(
             ErrorCode::InvalidTopicException,
             format!("Cannot append to internal topic {}", topic.name),
         ));
@@ -426,7 +426,7 @@ fn in_order(
     wanted: &PartitionRequest<'_>,
     sequence: Option<Sequence>,
     partition: &Partition,
-) -> Result<(), Refusal> {
+) -> Result<(), ApiError> {
     let Some(sequence) = sequence.filter(|_| broker.partitions.first_batches.has_any()) else {
         return Ok(());
     };
@@ -445,7 +445,7 @@ fn in_order(
         "producer {producer} sent sequence {base} after its first batch was rejected; resend the first batch \
          before it"
     );
-    Err(Refusal::new(ErrorCode::LeaderNotAvailable, message))
+    Err(ApiError::new(ErrorCode::LeaderNotAvailable, message))
 }
 
 /// Copies a batch that is less than half of its request. A batch in the tail ring keeps the whole request buffer alive,
@@ -454,13 +454,13 @@ fn detach(records: BytesMut, frame_bytes: usize) -> BytesMut {
     if records.len() < frame_bytes / 2 { BytesMut::from(records.as_ref()) } else { records }
 }
 
-fn check_in_sync(min: usize, in_sync: usize, node: NodeId) -> Result<(), Refusal> {
+fn check_in_sync(min: usize, in_sync: usize, node: NodeId) -> Result<(), ApiError> {
     if in_sync >= min {
         return Ok(());
     }
     let message =
         format!("{in_sync} replicas are in sync on leader {node}, but min.insync.replicas requires {min}");
-    Err(Refusal::new(ErrorCode::NotEnoughReplicas, message))
+    Err(ApiError::new(ErrorCode::NotEnoughReplicas, message))
 }
 
 fn fill(

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use chronik_controller::{Refusal, reasons_to_stay};
+use chronik_controller::{ApiError, removal_blockers};
 use chronik_metadata::{
     Command, ConfigResource, MetadataImage, NODES_LEAVING_CONFIG, ProposeError, SetConfig,
 };
@@ -46,17 +46,17 @@ impl Api for UnregisterBroker {
         broker.cluster.with_fresh_image(move |image| match image {
             Ok(image) => {
                 let plan = move |image: &MetadataImage, _is_last| plan(image, node);
-                let planned = move |outcome: Result<Result<(), Refusal>, ProposeError>| {
-                    reply(context, outcome.unwrap_or_else(|error| Err(Refusal::from(&error))));
+                let planned = move |outcome: Result<Result<(), ApiError>, ProposeError>| {
+                    reply(context, outcome.unwrap_or_else(|error| Err(ApiError::from(&error))));
                 };
                 cluster.propose_planned(None, &image, Box::new(plan), Box::new(planned));
             }
-            Err(error) => reply(context, Err(Refusal::from(&error))),
+            Err(error) => reply(context, Err(ApiError::from(&error))),
         });
     }
 }
 
-fn plan(image: &MetadataImage, node: NodeId) -> Planned<Result<(), Refusal>> {
+fn plan(image: &MetadataImage, node: NodeId) -> Planned<Result<(), ApiError>> {
     match decommission_command(image, node) {
         Ok(command) => Planned { commands: command.into_iter().collect(), outcome: Ok(()) },
         Err(refusal) => Planned { commands: Vec::new(), outcome: Err(refusal) },
@@ -64,25 +64,25 @@ fn plan(image: &MetadataImage, node: NodeId) -> Planned<Result<(), Refusal>> {
 }
 
 /// Returns the command that adds a node to `cluster.nodes.leaving`, or `None` if it is already listed.
-fn decommission_command(image: &MetadataImage, node: NodeId) -> Result<Option<Command>, Refusal> {
+fn decommission_command(image: &MetadataImage, node: NodeId) -> Result<Option<Command>, ApiError> {
     let registered = image.broker(node);
     if registered.is_none() && image.member(node).is_none() {
         let message = format!("Broker ID {node} is not currently registered.");
-        return Err(Refusal::new(ErrorCode::BrokerIdNotRegistered, message));
+        return Err(ApiError::new(ErrorCode::BrokerIdNotRegistered, message));
     }
     if registered.is_some_and(|broker| broker.is_active()) {
         let message =
             format!("Broker {node} is active. Add it to {NODES_LEAVING_CONFIG} to decommission it.");
-        return Err(Refusal::new(ErrorCode::InvalidRequest, message));
+        return Err(ApiError::new(ErrorCode::InvalidRequest, message));
     }
     let mut leaving: BTreeSet<NodeId> = image.leaving();
     if !leaving.insert(node) {
         return Ok(None);
     }
-    let reasons = reasons_to_stay(image, &leaving);
+    let reasons = removal_blockers(image, &leaving);
     if !reasons.is_empty() {
         let message = format!("Broker {node} cannot be unregistered: {}.", reasons.join("; "));
-        return Err(Refusal::new(ErrorCode::InvalidRequest, message));
+        return Err(ApiError::new(ErrorCode::InvalidRequest, message));
     }
     let all = ConfigResource::BrokerDefault;
     let value = leaving.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
@@ -91,10 +91,10 @@ fn decommission_command(image: &MetadataImage, node: NodeId) -> Result<Option<Co
     Ok(Some(command.into()))
 }
 
-fn reply(context: RequestContext, outcome: Result<(), Refusal>) {
+fn reply(context: RequestContext, outcome: Result<(), ApiError>) {
     let (error_code, error_message) = match outcome {
         Ok(()) => (ErrorCode::None, None),
-        Err(Refusal { code, message }) => (code, Some(message)),
+        Err(ApiError { code, message }) => (code, Some(message)),
     };
     context.reply(&UnregisterBrokerResponse {
         error_code: error_code.code(),

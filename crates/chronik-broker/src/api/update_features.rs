@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use chronik_controller::Refusal;
+use chronik_controller::ApiError;
 use chronik_metadata::{Command, MetadataImage, ProposeError, SUPPORTED_FEATURES, SetFeatureLevel};
 use chronik_protocol::messages::update_features_request::FeatureUpdateKey;
 use chronik_protocol::messages::update_features_response::UpdatableFeatureResult;
@@ -47,8 +47,9 @@ impl Api for UpdateFeatures {
         let (version, timeout_ms) = (context.version(), request.timeout_ms);
         let names: Vec<String> =
             request.feature_updates.iter().map(|update| update.feature.clone()).collect();
-        let respond = move |context: RequestContext, mut outcomes: Vec<Option<Result<(), Refusal>>>| {
-            let timed_out = || Err(Refusal::new(ErrorCode::RequestTimedOut, "The feature update timed out."));
+        let respond = move |context: RequestContext, mut outcomes: Vec<Option<Result<(), ApiError>>>| {
+            let timed_out =
+                || Err(ApiError::new(ErrorCode::RequestTimedOut, "The feature update timed out."));
             let response = match outcomes.pop().flatten().unwrap_or_else(timed_out) {
                 Ok(()) if version < SINGLE_RESULT_FROM => {
                     let result = |feature| UpdatableFeatureResult { feature, ..Default::default() };
@@ -75,12 +76,12 @@ impl Api for UpdateFeatures {
                     Ok(commands) => Planned { commands, outcome: Ok(()) },
                     Err(refusal) => Planned { commands: Vec::new(), outcome: Err(refusal) },
                 };
-                let done = move |outcome: Result<Result<(), Refusal>, ProposeError>| {
-                    pending.set(0, outcome.unwrap_or_else(|error| Err(Refusal::from(&error))));
+                let done = move |outcome: Result<Result<(), ApiError>, ProposeError>| {
+                    pending.set(0, outcome.unwrap_or_else(|error| Err(ApiError::from(&error))));
                 };
                 cluster.propose_planned(None, &image, Box::new(plan), Box::new(done));
             }
-            Err(error) => pending.set(0, Err(Refusal::from(&error))),
+            Err(error) => pending.set(0, Err(ApiError::from(&error))),
         });
         outcomes.wait(timeout_ms);
     }
@@ -90,14 +91,14 @@ fn plan(
     image: &MetadataImage,
     version: i16,
     request: &UpdateFeaturesRequest,
-) -> Result<Vec<Command>, Refusal> {
+) -> Result<Vec<Command>, ApiError> {
     let mut commands = Vec::new();
     for update in &request.feature_updates {
         let command = plan_one(image, version, update).map_err(|reason| {
             let message = format!(
                 "The update failed for all features since the following feature had an error: {reason}"
             );
-            Refusal::new(ErrorCode::InvalidUpdateVersion, message)
+            ApiError::new(ErrorCode::InvalidUpdateVersion, message)
         })?;
         commands.push(command.into());
     }

@@ -1,10 +1,10 @@
 //! OAUTHBEARER (RFC 7628): `n,,^Aauth=Bearer TOKEN^A^A`, where `^A` is the byte 1 and further `key=value` pairs may follow.
 
-use chronik_security::Failure;
+use chronik_security::AuthenticationFailure;
 
 /// Parses the client's message, and returns the token and the optional authorization id.
-pub(super) fn token(message: &[u8]) -> Result<(&str, Option<&str>), Failure> {
-    let unreadable = Failure::new("malformed OAUTHBEARER message");
+pub(super) fn token(message: &[u8]) -> Result<(&str, Option<&str>), AuthenticationFailure> {
+    let unreadable = AuthenticationFailure::new("malformed OAUTHBEARER message");
     let text = std::str::from_utf8(message).map_err(|_| unreadable)?;
     let (header, pairs) = text.split_once('\u{1}').ok_or(unreadable)?;
     let authorization =

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use chronik_security::Failure;
+use chronik_security::AuthenticationFailure;
 
 use crate::connection::Connection;
 
@@ -14,7 +14,7 @@ pub(super) const WAITING_BYTES_MAX: usize = 8 << 20;
 pub(super) const WAITER_BYTES: usize = 512;
 
 /// Receives the result of a password check.
-pub(super) type Checked = Box<dyn FnOnce(Result<(), Failure>) + Send>;
+pub(super) type Checked = Box<dyn FnOnce(Result<(), AuthenticationFailure>) + Send>;
 
 /// A keyed hash of the user, the password and the stored credentials that it is compared with.
 pub(super) type CheckId = [u8; 32];

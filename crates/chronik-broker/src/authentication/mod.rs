@@ -11,7 +11,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use chronik_security::{
-    ClientFirst, Failure, Mechanism, PlainLogin, Principal, ScramMechanism, ScramServer, digits,
+    AuthenticationFailure, ClientFirst, Mechanism, PlainLogin, Principal, ScramMechanism, ScramServer,
+    base36_string,
 };
 use chronik_types::{MonotonicMs, Now, TimestampMs};
 use parking_lot::Mutex;
@@ -32,7 +33,7 @@ pub type Worker = Box<dyn Fn(Box<dyn FnOnce() + Send>) -> bool + Send + Sync>;
 
 /// Validates a token at the given time, and returns its principal and expiry time.
 pub type TokenCheck =
-    Box<dyn Fn(&str, TimestampMs) -> Result<(Principal, TimestampMs), Failure> + Send + Sync>;
+    Box<dyn Fn(&str, TimestampMs) -> Result<(Principal, TimestampMs), AuthenticationFailure> + Send + Sync>;
 
 /// The result of evaluating one SASL token.
 #[derive(Debug)]
@@ -159,7 +160,7 @@ impl Authenticator {
             .flat_map(|random| random.to_be_bytes())
             .collect();
         let (server, token) =
-            ScramServer::begin(scram, &first, found.credential, found.is_known, &digits(&nonce));
+            ScramServer::begin(scram, &first, found.credential, found.is_known, &base36_string(&nonce));
         attempt.connection.with_sasl_state(|sasl| sasl.step = Step::Proof { user: first.user, server });
         AuthOutcome::Challenge(token)
     }
@@ -172,7 +173,7 @@ impl Authenticator {
         attempt.connection.with_sasl_state(|sasl| sasl.step = Step::Wait(attempt.mechanism));
         let authenticator = Arc::clone(self);
         let (user, connection) = (login.user.clone(), Arc::clone(&attempt.connection));
-        let checked = move |outcome: Result<(), Failure>| {
+        let checked = move |outcome: Result<(), AuthenticationFailure>| {
             done(match outcome {
                 Ok(()) => authenticator.start_session(&attempt, Principal::user(user), None, Vec::new()),
                 Err(failure) => authenticator.reject(&attempt, Some(&user), failure),
@@ -183,10 +184,15 @@ impl Authenticator {
 
     fn evaluate_token(&self, attempt: &Attempt, message: &[u8]) -> AuthOutcome {
         let outcome = bearer::token(message).and_then(|(token, claimed)| {
-            let check = self.token_check.get().ok_or(Failure::new("no token validator is configured"))?;
+            let check = self
+                .token_check
+                .get()
+                .ok_or(AuthenticationFailure::new("no token validator is configured"))?;
             let (principal, ends_at) = check(token, attempt.now.wall)?;
             if claimed.is_some_and(|user| user != principal.name()) {
-                return Err(Failure::new("the authorization id does not match the token's principal"));
+                return Err(AuthenticationFailure::new(
+                    "the authorization id does not match the token's principal",
+                ));
             }
             Ok((principal, ends_at))
         });
@@ -216,7 +222,7 @@ impl Authenticator {
             self.record_failure(
                 attempt,
                 Some(principal.name()),
-                Failure::new("the connection is authenticated as a different user"),
+                AuthenticationFailure::new("the connection is authenticated as a different user"),
             );
             return AuthOutcome::Rejected(format!(
                 "Cannot change principals during re-authentication from {}.{}: {}.{}",
@@ -248,7 +254,7 @@ impl Authenticator {
     }
 
     /// Fails an attempt. The cause is only logged, because it would reveal which users exist.
-    fn reject(&self, attempt: &Attempt, user: Option<&str>, failure: Failure) -> AuthOutcome {
+    fn reject(&self, attempt: &Attempt, user: Option<&str>, failure: AuthenticationFailure) -> AuthOutcome {
         if failure.is_temporary() {
             let mechanism = attempt.mechanism;
             return AuthOutcome::Disconnect(format!(
@@ -259,7 +265,7 @@ impl Authenticator {
         attempt.failed()
     }
 
-    fn record_failure(&self, attempt: &Attempt, user: Option<&str>, failure: Failure) {
+    fn record_failure(&self, attempt: &Attempt, user: Option<&str>, failure: AuthenticationFailure) {
         self.count(attempt.mechanism, false);
         let claimed =
             user.map(|user| format!(" as '{}'", sanitize(user, LOGGED_CHARS_MAX))).unwrap_or_default();

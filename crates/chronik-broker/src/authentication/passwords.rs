@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock};
 
 use chronik_metadata::MetadataImage;
 use chronik_security::{
-    Failure, ITERATIONS_MIN, PlainLogin, ScramCredential, ScramMechanism, Secret, keyed_hash,
+    AuthenticationFailure, ITERATIONS_MIN, PlainLogin, ScramCredential, ScramMechanism, Secret, keyed_hash,
 };
 use parking_lot::Mutex;
 
@@ -21,7 +21,8 @@ use crate::connection::Connection;
 /// The maximum number of cached users. The cache is cleared when it is full.
 const CACHED_MAX: usize = 10_000;
 /// The failure for an unknown user or a wrong password.
-const INVALID_CREDENTIALS: Failure = Failure::new("unknown user or wrong password");
+const INVALID_CREDENTIALS: AuthenticationFailure =
+    AuthenticationFailure::new("unknown user or wrong password");
 
 /// The configured users, and the cache of verified passwords.
 pub(crate) struct Passwords {
@@ -76,7 +77,7 @@ impl Passwords {
         let found = match self.configured.get(user) {
             Some(Configured { password, credentials }) => credentials.get(&mechanism).map(|credential| {
                 credential.get_or_init(|| {
-                    Arc::new(ScramCredential::of_password(
+                    Arc::new(ScramCredential::from_password(
                         mechanism,
                         password.expose(),
                         &decoy.salt,
@@ -93,7 +94,7 @@ impl Passwords {
     /// all nodes. Any client can see salts, so a salt derived from a password would allow offline guessing.
     fn decoy(&self, image: &MetadataImage, user: &str, mechanism: ScramMechanism) -> Arc<ScramCredential> {
         let key = image.cluster_id().map_or(self.cache_key.as_slice(), str::as_bytes);
-        Arc::new(ScramCredential::of_nobody(mechanism, key, user))
+        Arc::new(ScramCredential::for_unknown_user(mechanism, key, user))
     }
 
     /// Verifies a plaintext password.
@@ -143,7 +144,9 @@ impl Passwords {
             Added::First => {}
             Added::Shared => return,
             Added::Refused(waiter) => {
-                return (waiter.checked)(Err(Failure::temporary("too many password checks are queued")));
+                return (waiter.checked)(Err(AuthenticationFailure::temporary(
+                    "too many password checks are queued",
+                )));
             }
         }
         let hash: Box<dyn FnOnce() + Send> = Box::new(move || {
@@ -151,8 +154,9 @@ impl Passwords {
             if abandoned.is_some() {
                 return;
             }
-            let matching =
-                candidates.iter().find(|(mechanism, stored)| stored.is_of(*mechanism, password.expose()));
+            let matching = candidates
+                .iter()
+                .find(|(mechanism, stored)| stored.matches_password(*mechanism, password.expose()));
             if let Some((_, credential)) = matching {
                 passwords.cache(user, tag(credential, &password));
             }
@@ -160,12 +164,12 @@ impl Passwords {
         });
         let Some(worker) = self.worker.get() else { return hash() };
         if !worker(hash) {
-            self.complete(&id, Err(Failure::temporary("the node is shutting down")));
+            self.complete(&id, Err(AuthenticationFailure::temporary("the node is shutting down")));
         }
     }
 
     /// Gives the result of a hash to all authentications that wait for it.
-    fn complete(&self, id: &CheckId, result: Result<(), Failure>) {
+    fn complete(&self, id: &CheckId, result: Result<(), AuthenticationFailure>) {
         let waiters = self.queue.lock().take(id);
         for waiter in waiters {
             (waiter.checked)(result);

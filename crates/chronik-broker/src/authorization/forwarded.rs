@@ -5,7 +5,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use chronik_security::{Asker, Principal};
+use chronik_security::{Principal, Requester};
 
 use crate::context::RequestContext;
 
@@ -16,10 +16,10 @@ pub(crate) fn client_id(context: &RequestContext) -> String {
 }
 
 /// Returns the original client of a forwarded request, or the anonymous principal if the client id cannot be parsed.
-pub(super) fn asker(context: &RequestContext) -> Asker {
+pub(super) fn asker(context: &RequestContext) -> Requester {
     let named = context.header.client_id.as_deref().and_then(|id| {
         let (host, principal) = id.split_once(' ')?;
-        Some(Asker::new(Principal::parse(principal)?, host.parse().ok()?))
+        Some(Requester::new(Principal::parse(principal)?, host.parse().ok()?))
     });
-    named.unwrap_or_else(|| Asker::new(Principal::anonymous(), IpAddr::V4(Ipv4Addr::UNSPECIFIED)))
+    named.unwrap_or_else(|| Requester::new(Principal::anonymous(), IpAddr::V4(Ipv4Addr::UNSPECIFIED)))
 }

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use chronik_metadata::MetadataImage;
 use chronik_protocol::api::ApiKey;
-use chronik_security::{Asker, Authorizer, Operation, Principal, Resource, ResourceType};
+use chronik_security::{Authorizer, Operation, Principal, Requester, Resource, ResourceType};
 use chronik_types::{ErrorCode, MonotonicMs, NodeId};
 
 use crate::audit::sanitize;
@@ -98,10 +98,10 @@ impl AccessControl {
         if self.is_off() || connection.access.node.is_some() {
             return Permissions(None);
         }
-        self.permissions_as(Asker::new((*connection.principal()).clone(), connection.peer.ip()), api_key)
+        self.permissions_as(Requester::new((*connection.principal()).clone(), connection.peer.ip()), api_key)
     }
 
-    fn permissions_as(&self, asker: Asker, api_key: ApiKey) -> Permissions<'_> {
+    fn permissions_as(&self, asker: Requester, api_key: ApiKey) -> Permissions<'_> {
         Permissions(Some(Checked {
             access_control: self,
             image: self.cluster.metadata.image(),
@@ -159,7 +159,7 @@ pub(crate) struct Permissions<'a>(Option<Checked<'a>>);
 struct Checked<'a> {
     access_control: &'a AccessControl,
     image: Arc<MetadataImage>,
-    asker: Asker,
+    asker: Requester,
     api_key: ApiKey,
 }
 

@@ -64,7 +64,7 @@ impl Controller {
         let broker_changes = BrokerChanges {
             fenced,
             returned: self.just_returned(),
-            unheard: self.unheard_brokers(image),
+            awaiting_heartbeat: self.unheard_brokers(image),
             ..BrokerChanges::default()
         };
         let moves = elections(image, &broker_changes, &|topic| self.cluster.topic_rules(image, topic));

@@ -205,7 +205,7 @@ impl Controller {
     /// Plans `__meta`: one partition with the default replication factor.
     fn plan_meta(&self, placer: &mut Placer) -> Option<CommandBatch> {
         let wanted_count = i32::from(self.cluster.config.default_replication_factor);
-        let factor = placer.reachable(wanted_count);
+        let factor = placer.clamp_factor(wanted_count);
         let topic_id = self.cluster.random.uuid();
         let replicas = placer.place_topic(1, factor).ok()?;
         // The remaining replicas are added once there are enough brokers.
@@ -222,7 +222,7 @@ fn unassigned(image: &MetadataImage) -> Vec<Arc<TopicImage>> {
 }
 
 fn plan_assignment(placer: &mut Placer, topic: &TopicImage) -> Option<CommandBatch> {
-    let factor = placer.reachable(topic.requested_replication_factor);
+    let factor = placer.clamp_factor(topic.requested_replication_factor);
     let count = topic.requested_partition_count.max(1);
     let replicas = placer.place_topic(count, factor).ok()?;
     log_proposed(placer, &topic.name, &replicas);
@@ -231,7 +231,7 @@ fn plan_assignment(placer: &mut Placer, topic: &TopicImage) -> Option<CommandBat
 
 fn log_proposed(placer: &Placer, topic: &str, replicas: &[Vec<NodeId>]) {
     for (index, nodes) in replicas.iter().enumerate() {
-        let isr = placer.in_service(nodes);
+        let isr = placer.active_replicas(nodes);
         let leader = isr.first().map_or(-1, |node| node.get());
         let (nodes, isr) = (list(nodes), list(&isr));
         tracing::info!(

@@ -3,7 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use chronik_controller::{LIVING_MS, MemberWish, NodeHealth, QuorumView, holds_replicas, next_change};
+use chronik_controller::{
+    ALIVE_TIMEOUT_MS, MemberStatus, NodeHealth, QuorumView, holds_replicas, next_change,
+};
 use chronik_metadata::{MetadataImage, QuorumChange, QuorumState};
 use chronik_types::{BrokerEpoch, MonotonicMs, NodeId, Now, Term};
 use parking_lot::Mutex;
@@ -54,8 +56,8 @@ impl Seen {
             let served_since = self.active.get(&replica.node).map_or(now, |(_, since)| *since);
             let health = NodeHealth {
                 silent_ms: now.since_ms(replica.last_fetch.unwrap_or(led_since)),
-                has_all: replica.last_caught_up.is_some_and(|at| now.since_ms(at) < LIVING_MS),
-                served_ms: now.since_ms(served_since),
+                is_caught_up: replica.last_caught_up.is_some_and(|at| now.since_ms(at) < ALIVE_TIMEOUT_MS),
+                active_ms: now.since_ms(served_since),
             };
             (replica.node, health)
         });
@@ -73,17 +75,17 @@ impl Controller {
         }
         let now = now.monotonic;
         let mut seen = self.quorum_maintenance.0.lock();
-        let settled_at = seen.update(now, quorum.term, &image).plus_ms(LIVING_MS);
+        let settled_at = seen.update(now, quorum.term, &image).plus_ms(ALIVE_TIMEOUT_MS);
         let health = seen.health(now, &quorum);
         drop(seen);
         let leaving = image.leaving();
         let wish = |node: NodeId| {
             if leaving.contains(&node) {
-                MemberWish::Leaves { has_replicas: holds_replicas(&image, node) }
+                MemberStatus::Leaving { has_replicas: holds_replicas(&image, node) }
             } else if image.broker(node).is_none() && !quorum.voters.contains(&node) {
-                MemberWish::Joins
+                MemberStatus::Joining
             } else {
-                MemberWish::Stays
+                MemberStatus::Active
             }
         };
         let members = image.members().map(|member| (member.id, wish(member.id))).collect();

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use chronik_controller::{EndOfMove, end_of_move};
+use chronik_controller::{ReassignmentCompletion, complete_reassignment};
 use chronik_metadata::{Command, MetadataImage, ProposeError};
 use chronik_types::{MonotonicMs, NodeId, Now, PartitionIndex, TopicId};
 use parking_lot::Mutex;
@@ -65,7 +65,7 @@ impl Controller {
         state.is_proposing = true;
         drop(state);
         let leaving: BTreeSet<Key> =
-            due.iter().filter(|(_, end)| end.is_led_by_another).map(|(key, _)| *key).collect();
+            due.iter().filter(|(_, end)| end.changes_leader).map(|(key, _)| *key).collect();
         let mut paused = self.partitions.open_partitions();
         paused.retain(|partition| leaving.contains(&(partition.topic_id, partition.index)));
         let controller = Arc::clone(self);
@@ -78,13 +78,13 @@ impl Controller {
     }
 
     /// Returns the reassignments that this broker leads and that are ready to complete.
-    fn completable_reassignments(&self, image: &MetadataImage) -> Vec<(Key, EndOfMove)> {
+    fn completable_reassignments(&self, image: &MetadataImage) -> Vec<(Key, ReassignmentCompletion)> {
         let own: NodeId = self.cluster.node_id();
         let led = image.moving().filter(|(_, _, state)| state.leader == Some(own));
         let active = image.active_brokers().map(|broker| broker.id).collect();
         let due = led.filter_map(|(topic, index, state)| {
             let min_insync = self.cluster.min_insync_replicas(image, &topic.name);
-            Some(((topic.id, index), end_of_move((topic.id, index), state, min_insync, &active)?))
+            Some(((topic.id, index), complete_reassignment((topic.id, index), state, min_insync, &active)?))
         });
         due.take(COMPLETIONS_PER_PROPOSAL_MAX).collect()
     }
@@ -102,7 +102,7 @@ impl Controller {
         let controller = Arc::clone(self);
         let plan = move |image: &MetadataImage, _is_last| {
             let due = controller.completable_reassignments(image);
-            let ends = due.into_iter().filter(|(key, end)| !end.is_led_by_another || leaving.contains(key));
+            let ends = due.into_iter().filter(|(key, end)| !end.changes_leader || leaving.contains(key));
             let commands: Vec<Command> = ends.flat_map(|(_, end)| end.commands).collect();
             Planned { commands, outcome: () }
         };

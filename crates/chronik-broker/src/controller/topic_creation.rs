@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use chronik_controller::{
-    NewTopic, OFFSETS_TOPIC, Placer, PlannedTopic, Refusal, TRANSACTIONS_TOPIC, TopicDefaults, plan_topic,
+    ApiError, NewTopic, OFFSETS_TOPIC, Placer, PlannedTopic, TRANSACTIONS_TOPIC, TopicDefaults, plan_topic,
 };
 use chronik_metadata::{CommandError, MetadataImage, ProposeError};
 use chronik_types::ErrorCode;
@@ -38,7 +38,7 @@ impl Controller {
         image: &MetadataImage,
         placer: &mut Placer,
         wanted: &NewTopic,
-    ) -> Result<PlannedTopic, Refusal> {
+    ) -> Result<PlannedTopic, ApiError> {
         let defaults = TopicDefaults {
             partition_count: self.cluster.config.num_partitions,
             replication_factor: self.cluster.config.default_replication_factor,
@@ -82,7 +82,7 @@ impl Controller {
         let configs = configs.into_iter().chain(own);
         NewTopic {
             partition_count,
-            replication_factor: i16::try_from(placer.reachable(replication_factor.into()))
+            replication_factor: i16::try_from(placer.clamp_factor(replication_factor.into()))
                 .unwrap_or(i16::MAX),
             wanted_replicas: replication_factor,
             configs: configs.map(|(name, value)| (name.to_owned(), Some(value))).collect(),

@@ -34,13 +34,13 @@ pub(crate) use shard::{ResponseCallback, Shard};
 /// Runs the actions of a coordinator other than writes to its log.
 pub(crate) trait ActionRunner<C: Coordinator>: Send + Sync {
     /// Starts an action of `shard`, and later reports the outcome to its coordinator. Called with no lock held.
-    fn run(&self, now: Now, shard: &Arc<Shard<C>>, action: C::Errand);
+    fn run(&self, now: Now, shard: &Arc<Shard<C>>, action: C::ExternalAction);
 }
 
 /// The runner for coordinators that have no external actions.
 pub(crate) struct NoActions;
 
-impl<C: Coordinator<Errand = Infallible>> ActionRunner<C> for NoActions {
+impl<C: Coordinator<ExternalAction = Infallible>> ActionRunner<C> for NoActions {
     fn run(&self, _now: Now, _shard: &Arc<Shard<C>>, action: Infallible) {
         match action {}
     }

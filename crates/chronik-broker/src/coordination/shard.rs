@@ -82,7 +82,7 @@ type PendingRequest<R> = Arc<Waiting<(ResponseCallback<R>, Option<R>)>>;
 /// Work to do after the shard's lock is released.
 struct DeferredWork<C: Coordinator> {
     responses: Vec<(PendingRequest<C::Response>, C::Response)>,
-    actions: Vec<C::Errand>,
+    actions: Vec<C::ExternalAction>,
 }
 
 impl<C: Coordinator> Default for DeferredWork<C> {
@@ -306,7 +306,7 @@ impl<C: Coordinator> Shard<C> {
 
     fn unload(&self, state: &mut State<C>, phase: Phase, deferred: &mut DeferredWork<C>) {
         let effects = state.coordinator.unload();
-        deferred.actions.extend(state.coordinator.take_errands());
+        deferred.actions.extend(state.coordinator.take_external_actions());
         let loader = self.loader.upgrade();
         let reachable = loader.as_ref().and_then(|loader| Some((loader, loader.partitions()?)));
         if phase == Phase::Loading
@@ -380,7 +380,7 @@ impl<C: Coordinator> Shard<C> {
                 }),
             );
         }
-        deferred.actions.extend(state.coordinator.take_errands());
+        deferred.actions.extend(state.coordinator.take_external_actions());
         self.rearm(state);
     }
 

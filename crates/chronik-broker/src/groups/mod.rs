@@ -140,7 +140,7 @@ impl Groups {
     pub(crate) fn are_stable(&self, now: Now, topic_id: TopicId, index: PartitionIndex) -> bool {
         let shard = self.shards.get(topic_id, index);
         shard
-            .and_then(|shard| shard.try_read(now, |coordinator| coordinator.is_at_rest(now)))
+            .and_then(|shard| shard.try_read(now, |coordinator| coordinator.is_quiescent(now)))
             .unwrap_or(false)
     }
 

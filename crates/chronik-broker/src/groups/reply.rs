@@ -19,7 +19,7 @@ pub(super) fn send(context: RequestContext, response: Response) {
             context.reply(&DeleteGroupsResponse { results, ..Default::default() });
         }
         // `Ended` is only for the marker receiver, never the result of a client request.
-        Response::Overtaken => context.close_because(
+        Response::Superseded => context.close_because(
             "late transactional offset commit: the producer has switched to a newer connection".to_owned(),
         ),
         Response::Ended(_) => {

@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use chronik_metadata::MetadataImage;
 use chronik_security::{
     BURST_MS, CONNECTION_RATE, MUTATION_BURST_MS, Principal, QuotaEntity, QuotaKind, QuotaMeter, QuotaName,
-    entities_of,
+    matching_entities,
 };
 use chronik_types::{Limit, LimitKind, LogIndex, MonotonicMs};
 use parking_lot::Mutex;
@@ -83,7 +83,7 @@ impl Quotas {
         }
         let now = self.cluster.clock.now().monotonic;
         // The debt of a removed quota must not return if the quota is set again.
-        self.meters.lock().retain(|key, meter| meter.is_free(now.0) || has_quota(image, key));
+        self.meters.lock().retain(|key, meter| meter.is_idle(now.0) || has_quota(image, key));
         for connection in self.muted.list(now) {
             self.shorten_mute(image, now, &connection);
         }
@@ -144,7 +144,7 @@ impl Quotas {
         let Some(SpentQuota { rate, meter }) = quotas.of(QuotaKind::Fetch) else { return true };
         let now = context.now.monotonic;
         let amount = number(usize::try_from(amount).unwrap_or(usize::MAX));
-        match meter.spend_if_free(now.0, amount, *rate, BURST_MS) {
+        match meter.try_spend(now.0, amount, *rate, BURST_MS) {
             Ok(()) => true,
             Err(throttle_ms) => {
                 self.mute(&context.connection, now, &quotas, throttle_ms);
@@ -182,7 +182,7 @@ impl Quotas {
         let entity_of_address = entity(named);
         let rate = rate(&entity_of_address).or_else(|| rate(&entity(QuotaName::Default)))?;
         let meter = self.meter(now, None, entity_of_address);
-        meter.spend_if_free(now.0, 1.0, rate, BURST_MS).err()
+        meter.try_spend(now.0, 1.0, rate, BURST_MS).err()
     }
 
     /// Whether a request comes from another node.
@@ -236,7 +236,7 @@ impl Quotas {
         principal: Arc<Principal>,
         client_id: &str,
     ) -> ClientQuotas {
-        let entities = entities_of(principal.name(), client_id);
+        let entities = matching_entities(principal.name(), client_id);
         let quota = |kind: QuotaKind| {
             let rate = |entity: &QuotaEntity| image.client_quotas(entity)?.get(kind.key()).copied();
             let (entity, rate) = entities.iter().find_map(|entity| Some((entity, rate(entity)?)))?;
@@ -261,7 +261,7 @@ impl Quotas {
         }
         if METERS_MAX <= meters.len() {
             // A meter without debt equals a new one, so it can be dropped unless a connection holds it.
-            meters.retain(|_, meter| !meter.is_free(now.0) || 1 < Arc::strong_count(meter));
+            meters.retain(|_, meter| !meter.is_idle(now.0) || 1 < Arc::strong_count(meter));
         }
         let entity = if meters.len() < METERS_MAX { entity } else { QuotaEntity::default() };
         Arc::clone(meters.entry((kind, entity)).or_default())

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use chronik_controller::Refusal;
+use chronik_controller::ApiError;
 use chronik_security::{MUTATION_BURST_MS, QuotaKind};
 use chronik_types::{ErrorCode, MonotonicMs};
 
@@ -42,14 +42,14 @@ impl Quotas {
 impl Mutations {
     /// Charges `partition_count` mutations. Fails only if the quota is already exhausted, so the last accepted change
     /// may exceed it by any amount.
-    pub(crate) fn take(&self, partition_count: usize) -> Result<(), Refusal> {
+    pub(crate) fn take(&self, partition_count: usize) -> Result<(), ApiError> {
         let quota = self.quotas.as_ref().and_then(|quotas| quotas.of(QuotaKind::Mutation));
         let Some(SpentQuota { rate, meter }) = quota else { return Ok(()) };
         let debt_ms = meter.debt_ms(self.now.0, *rate, MUTATION_BURST_MS);
         if self.rejects && debt_ms != 0 {
             self.muted.mute(&self.connection, self.now, debt_ms);
             let message = "The throttling quota has been exceeded.";
-            return Err(Refusal::new(ErrorCode::ThrottlingQuotaExceeded, message));
+            return Err(ApiError::new(ErrorCode::ThrottlingQuotaExceeded, message));
         }
         let throttle_ms = meter.spend(self.now.0, number(partition_count), *rate, MUTATION_BURST_MS);
         if !self.rejects {

@@ -58,7 +58,7 @@ impl ReplicaFetchers {
             let name = log.topic_partition();
             Some(((image.topic(&name.topic)?.id, name.partition), log.size_bytes()))
         });
-        Some(DiskReport { disk, held: sizes.collect() })
+        Some(DiskReport { disk, replica_bytes: sizes.collect() })
     }
 }
 
@@ -75,5 +75,5 @@ fn report(image: &MetadataImage, response: &DescribeLogDirsResponse) -> Option<D
             held.insert((topic.id, PartitionIndex(partition.partition_index)), bytes);
         }
     }
-    Some(DiskReport { disk, held })
+    Some(DiskReport { disk, replica_bytes: held })
 }

@@ -14,7 +14,7 @@ use chronik_protocol::messages::{
     MetadataRequest, MetadataResponse, SaslAuthenticateRequest, SaslAuthenticateResponse,
     SaslHandshakeRequest, SaslHandshakeResponse,
 };
-use chronik_security::{Failure, Mechanism, Principal, ScramClient, ScramMechanism};
+use chronik_security::{AuthenticationFailure, Mechanism, Principal, ScramClient, ScramMechanism};
 use chronik_types::{ErrorCode, TimestampMs};
 use parking_lot::Mutex;
 
@@ -186,7 +186,7 @@ fn bearer_tokens_are_validated_and_their_expiry_ends_the_session() {
     let mut fixture = secured(0);
     fixture.broker.set_token_check(Box::new(|token, now| match token {
         "good" => Ok((Principal::user("svc"), TimestampMs(now.get() + 5_000))),
-        _ => Err(Failure::new("invalid signature")),
+        _ => Err(AuthenticationFailure::new("invalid signature")),
     }));
     assert_eq!(handshake(&fixture, 1, "OAUTHBEARER"), ErrorCode::None);
     let response = authenticate(&fixture, b"n,,\x01auth=Bearer bad\x01\x01");
@@ -251,7 +251,7 @@ fn scram_credentials_are_created_described_and_deleted() {
 fn a_stored_user_authenticates_with_scram_and_plain() {
     let mut fixture = secured(0);
     let credential =
-        chronik_security::ScramCredential::of_password(ScramMechanism::Sha256, "tea", b"salt", 4096);
+        chronik_security::ScramCredential::from_password(ScramMechanism::Sha256, "tea", b"salt", 4096);
     let set = chronik_metadata::SetScramCredential::new("al", ScramMechanism::Sha256, &credential);
     let batch = CommandBatch::new(vec![SetFormatVersion::new(4).into(), set.into()]);
     fixture.broker.cluster.metadata.propose(batch, Box::new(|outcome| assert!(outcome.is_ok())));
@@ -314,7 +314,7 @@ type Hashes = Arc<Mutex<Vec<Box<dyn FnOnce() + Send>>>>;
 fn with_held_hashes() -> (Fixture, Hashes) {
     let fixture = secured(0);
     let credential =
-        chronik_security::ScramCredential::of_password(ScramMechanism::Sha256, "tea", b"salt", 4096);
+        chronik_security::ScramCredential::from_password(ScramMechanism::Sha256, "tea", b"salt", 4096);
     let set = chronik_metadata::SetScramCredential::new("al", ScramMechanism::Sha256, &credential);
     let batch = CommandBatch::new(vec![SetFormatVersion::new(4).into(), set.into()]);
     fixture.broker.cluster.metadata.propose(batch, Box::new(|outcome| assert!(outcome.is_ok())));
@@ -372,7 +372,7 @@ fn a_full_password_queue_disconnects_without_an_error_and_skips_clients_that_hav
 #[test]
 fn a_token_that_cannot_be_checked_yet_disconnects_without_an_error() {
     let fixture = secured(0);
-    fixture.broker.set_token_check(Box::new(|_, _| Err(Failure::temporary("no keys"))));
+    fixture.broker.set_token_check(Box::new(|_, _| Err(AuthenticationFailure::temporary("no keys"))));
     assert_eq!(handshake(&fixture, 1, "OAUTHBEARER"), ErrorCode::None);
     let auth_bytes = Bytes::from_static(b"n,,\x01auth=Bearer good\x01\x01");
     let pending = fixture.send(2, &SaslAuthenticateRequest { auth_bytes });

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_controller::balance::{Cause, NODES_JOINING_CONFIG};
-use chronik_controller::{META_TOPIC, RequestedReassignments, end_of_move};
+use chronik_controller::{META_TOPIC, RequestedReassignments, complete_reassignment};
 use chronik_metadata::{
     AdmitNode, Command, CommandBatch, ConfigResource, LivenessChange, MemberImage, NODES_LEAVING_CONFIG,
     SetConfig, SetFormatVersion, SetPartitionLeader, UpdateIsr,
@@ -109,7 +109,7 @@ fn run_for(fixture: &Fixture, ms: u64, syncs_finish: bool) {
         }
         let image = fixture.image();
         for (topic, index, state) in image.moving() {
-            let end = end_of_move((topic.id, index), state, 1, &active);
+            let end = complete_reassignment((topic.id, index), state, 1, &active);
             apply(fixture, end.map_or_else(Vec::new, |end| end.commands));
         }
     }

@@ -20,7 +20,7 @@ use proptest::prelude::*;
 
 use super::{Fixture, code};
 use crate::config::{
-    Allowed, BrokerConfig, BrokerConfigEntry, ConfigType, LogLevel, Loggers, TopicConfigDef,
+    AllowedValues, BrokerConfig, BrokerConfigEntry, ConfigType, LogLevel, Loggers, TopicConfigDef,
 };
 
 const TOPIC: i8 = 2;
@@ -51,7 +51,7 @@ fn fixture() -> Fixture {
     let entries = vec![
         entry("num.partitions", None),
         entry("fetch.max.bytes", None),
-        entry("max.connections", Some(Allowed::Int(0, i32::MAX))),
+        entry("max.connections", Some(AllowedValues::Int(0, i32::MAX))),
     ];
     let fixture = Fixture::with_config(BrokerConfig { entries, ..Default::default() });
     fixture.create_topic("a", 1, &[]);

@@ -48,7 +48,7 @@ impl Coordinator for Adder {
     type Config = ();
     type Response = Result<i64, ErrorCode>;
     type ReplayError = ParseIntError;
-    type Errand = Infallible;
+    type ExternalAction = Infallible;
 
     fn new((): (), _seed: u64) -> Self {
         Self::default()

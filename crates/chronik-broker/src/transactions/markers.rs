@@ -215,7 +215,7 @@ impl MarkerSender {
         self.postpone(now, postponed);
         for (end, partitions) in placed.into_values() {
             let number = end.markers.number;
-            end.shard.notify(now, |coordinator| coordinator.markers_placed(now, number, &partitions));
+            end.shard.notify(now, |coordinator| coordinator.markers_written(now, number, &partitions));
         }
     }
 

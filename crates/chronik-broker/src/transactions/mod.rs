@@ -20,7 +20,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use chronik_coordinator::{
-    Effects, Errand, RequestContext as CoordinatorContext, TransactionConfig, TransactionCoordinator,
+    Effects, ExternalAction, RequestContext as CoordinatorContext, TransactionConfig, TransactionCoordinator,
     TransactionFilter, TransactionResponse, TransactionStateName,
 };
 use chronik_metadata::Delta;
@@ -60,17 +60,17 @@ struct Runner {
 }
 
 impl ActionRunner<TransactionCoordinator> for Runner {
-    fn run(&self, now: Now, shard: &Arc<TransactionShard>, action: Errand) {
+    fn run(&self, now: Now, shard: &Arc<TransactionShard>, action: ExternalAction) {
         match action {
-            Errand::ProducerId { ticket } => {
+            ExternalAction::ProducerId { ticket } => {
                 let (shard, cluster) = (Arc::clone(shard), Arc::clone(&self.partitions.cluster));
                 self.producer_ids.allocate(Box::new(move |allocated| {
                     let now = cluster.clock.now();
                     shard.notify(now, |coordinator| coordinator.producer_id(now, ticket, allocated));
                 }));
             }
-            Errand::Markers(markers) => self.markers.write(now, shard, markers),
-            Errand::EndConnection(connection) => {
+            ExternalAction::Markers(markers) => self.markers.write(now, shard, markers),
+            ExternalAction::CloseConnection(connection) => {
                 self.partitions.cluster.end_connection(ConnectionId(connection));
             }
         }

@@ -15,7 +15,7 @@ pub(super) fn send(context: RequestContext, response: TransactionResponse) {
         }),
         TransactionResponse::AddOffsetsToTxn(response) => context.reply(&response),
         TransactionResponse::EndTxn(response) => context.reply(&response),
-        TransactionResponse::Overtaken => {
+        TransactionResponse::Superseded => {
             context.close_because(
                 "late transactional request: the producer has switched to a newer connection".to_owned(),
             );

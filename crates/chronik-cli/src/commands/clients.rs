@@ -42,7 +42,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
         }
         if let Some(topic) = &arguments.topic {
             let listed = session.execute(|client, deadline| {
-                Layout::of(client, [topic], deadline).map(|_| fetch_groups(client, deadline))
+                Layout::fetch(client, [topic], deadline).map(|_| fetch_groups(client, deadline))
             })?;
             let members = listed.groups.iter().flat_map(|group| &group.members);
             let readers: Vec<_> =

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use chronik_admin::{
-    Layout, Place, Range, Reader, Record, counted, last_records, missing_offset_error, offsets_at,
+    Layout, OffsetSpec, Range, Reader, Record, counted, last_records, missing_offset_error, offsets_at,
 };
 use chronik_client::{Client, Deadline};
 use chronik_types::TopicPartition;
@@ -134,8 +134,8 @@ fn ranges(
     deadline: Deadline,
 ) -> Result<Vec<(TopicPartition, Range)>, chronik_admin::AdminError> {
     let ids = selection.ids(layout)?;
-    let starts = offsets_at(client, layout, ids.clone(), Place::Start, deadline)?;
-    let ends = offsets_at(client, layout, ids.clone(), Place::StableEnd, deadline)?;
+    let starts = offsets_at(client, layout, ids.clone(), OffsetSpec::Start, deadline)?;
+    let ends = offsets_at(client, layout, ids.clone(), OffsetSpec::StableEnd, deadline)?;
     let from = match (&arguments.next, &arguments.from) {
         (Some(group), _) => Some(commits(client, group, deadline)?),
         (None, Some(position)) => Some(position.offsets(client, layout, &ids, deadline)?),

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use chronik_admin::{GroupSummary, Layout, Place, fetch_groups, offsets_at, with_separators};
+use chronik_admin::{GroupSummary, Layout, OffsetSpec, fetch_groups, offsets_at, with_separators};
 use clap::{Args, ValueEnum};
 use serde::Serialize;
 
@@ -42,8 +42,8 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
         let (mut groups, missing) = session.execute(|client, deadline| {
             let layout = Layout::fetch_all(client, deadline)?;
             let listed = fetch_groups(client, deadline);
-            let starts = offsets_at(client, &layout, layout.ids(), Place::Start, deadline)?;
-            let ends = offsets_at(client, &layout, layout.ids(), Place::End, deadline)?;
+            let starts = offsets_at(client, &layout, layout.ids(), OffsetSpec::Start, deadline)?;
+            let ends = offsets_at(client, &layout, layout.ids(), OffsetSpec::End, deadline)?;
             let groups = listed.groups.iter().map(|group| group.summary(&layout, &starts, &ends));
             Ok((groups.collect::<Vec<_>>(), listed.missing))
         })?;

@@ -4,8 +4,8 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use chronik_admin::{
-    AdminError, Place, active_members_error, commit_offsets, counted, describe_group, missing_offset_error,
-    offsets_at, with_separators,
+    AdminError, OffsetSpec, active_members_error, commit_offsets, counted, describe_group,
+    missing_offset_error, offsets_at, with_separators,
 };
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
@@ -68,8 +68,8 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     let (starts, ends, wanted) = session.execute(|client, deadline| {
         let layout = selection.layout(client, deadline)?;
         let ids = selection.ids(&layout)?;
-        let starts = offsets_at(client, &layout, ids.clone(), Place::Start, deadline)?;
-        let ends = offsets_at(client, &layout, ids.clone(), Place::End, deadline)?;
+        let starts = offsets_at(client, &layout, ids.clone(), OffsetSpec::Start, deadline)?;
+        let ends = offsets_at(client, &layout, ids.clone(), OffsetSpec::End, deadline)?;
         if let Some(id) = ids.iter().find(|id| !starts.contains_key(id) || !ends.contains_key(id)) {
             return Err(missing_offset_error(client, &layout, id, deadline));
         }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
-use chronik_admin::{AdminError, Layout, Place, describe_group, iso_time, offsets_at, parse_timestamp};
+use chronik_admin::{AdminError, Layout, OffsetSpec, describe_group, iso_time, offsets_at, parse_timestamp};
 use chronik_client::{Client, Deadline};
 use chronik_types::{TimestampMs, TopicPartition};
 
@@ -58,9 +58,9 @@ impl Position {
     ) -> Result<BTreeMap<TopicPartition, i64>, AdminError> {
         let spec = match self {
             Self::Offset(offset) => return Ok(ids.iter().map(|id| (id.clone(), offset)).collect()),
-            Self::Start => Place::Start,
-            Self::End => Place::End,
-            Self::Time(time) => Place::Time(time),
+            Self::Start => OffsetSpec::Start,
+            Self::End => OffsetSpec::End,
+            Self::Time(time) => OffsetSpec::Time(time),
         };
         let found = offsets_at(client, layout, ids.iter().cloned(), spec, deadline)?;
         // ListOffsets returns -1 if no record has that timestamp or a later one.
@@ -90,9 +90,9 @@ impl Selection<'_> {
                 let group = describe_group(client, group, deadline)?;
                 let topics: std::collections::BTreeSet<String> =
                     group.partitions.iter().map(|partition| partition.topic.to_string()).collect();
-                Layout::of(client, topics, deadline)
+                Layout::fetch(client, topics, deadline)
             }
-            Some(_) | None => Layout::of(client, self.topics, deadline),
+            Some(_) | None => Layout::fetch(client, self.topics, deadline),
         }
     }
 

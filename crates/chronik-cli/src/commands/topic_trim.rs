@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use chronik_admin::{Place, counted, missing_offset_error, offsets_at, trim, with_separators};
+use chronik_admin::{OffsetSpec, counted, missing_offset_error, offsets_at, trim, with_separators};
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 use serde::Serialize;
@@ -49,8 +49,8 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     let (layout, starts, ends, wanted) = session.execute(|client, deadline| {
         let layout = selection.layout(client, deadline)?;
         let ids = selection.ids(&layout)?;
-        let starts = offsets_at(client, &layout, ids.clone(), Place::Start, deadline)?;
-        let ends = offsets_at(client, &layout, ids.clone(), Place::End, deadline)?;
+        let starts = offsets_at(client, &layout, ids.clone(), OffsetSpec::Start, deadline)?;
+        let ends = offsets_at(client, &layout, ids.clone(), OffsetSpec::End, deadline)?;
         let wanted = arguments.before.offsets(client, &layout, &ids, deadline)?;
         let is_known = |id| starts.contains_key(id) && ends.contains_key(id) && wanted.contains_key(id);
         if let Some(id) = ids.iter().find(|id| !is_known(*id)) {

@@ -4,7 +4,7 @@ use std::fmt;
 
 use chronik_types::NodeId;
 
-use super::types::{Plan, Reason};
+use super::types::{Plan, UnplacedReason};
 
 /// Why a plan was made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -16,7 +16,7 @@ pub enum Cause {
     /// This node's rack changed, and partitions could now span more racks.
     RackChanged(NodeId),
     /// This node is being decommissioned.
-    Leaves(NodeId),
+    Leaving(NodeId),
     /// This node is permanently lost.
     Gone(NodeId),
     /// Some partitions have fewer replicas than their replication factor.
@@ -24,7 +24,7 @@ pub enum Cause {
     /// This node's disk stays nearly full while another has free space.
     FullDisk(NodeId),
     /// One node is the preferred leader of many more partitions than another.
-    UnevenLeads,
+    LeaderImbalance,
 }
 
 impl fmt::Display for Cause {
@@ -33,11 +33,11 @@ impl fmt::Display for Cause {
             Self::Joined(node) => write!(f, "node {node} joined"),
             Self::Returned(node) => write!(f, "node {node} is back"),
             Self::RackChanged(node) => write!(f, "the rack of node {node} changed"),
-            Self::Leaves(node) => write!(f, "node {node} is leaving"),
+            Self::Leaving(node) => write!(f, "node {node} is leaving"),
             Self::Gone(node) => write!(f, "node {node} is gone"),
             Self::TooFewReplicas => f.write_str("partitions have too few replicas"),
             Self::FullDisk(node) => write!(f, "the disk of node {node} is nearly full"),
-            Self::UnevenLeads => f.write_str("leadership is unbalanced"),
+            Self::LeaderImbalance => f.write_str("leadership is unbalanced"),
         }
     }
 }
@@ -54,7 +54,7 @@ pub struct Summary {
     /// The number of partitions whose preferred leader changes.
     pub leader_count: usize,
     /// The number of partitions that cannot be placed, and the reason for the first.
-    pub unplaced: Option<(usize, Reason)>,
+    pub unplaced: Option<(usize, UnplacedReason)>,
 }
 
 impl Summary {
@@ -141,7 +141,7 @@ mod tests {
         check(Summary { unknown_count: 7500, copy_bytes: 0, ..summary }, "7,500 replicas");
         check(Summary::default(), "no changes");
         check(Summary { leader_count: 1, ..Summary::default() }, "1 leader");
-        let unplaced = Some((1_234_567, Reason::TooFewNodes));
+        let unplaced = Some((1_234_567, UnplacedReason::TooFewNodes));
         check(
             Summary { unplaced, ..Summary::default() },
             "no changes; 1,234,567 partitions cannot be placed: there are too few nodes",

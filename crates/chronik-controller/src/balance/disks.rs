@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use chronik_metadata::MetadataImage;
 use chronik_types::{NodeId, PartitionIndex, TopicId};
 
-use super::input::Reports;
+use super::input::NodeReports;
 use super::types::Disk;
 
 /// A broker's report on its disk usage.
@@ -14,10 +14,10 @@ pub struct DiskReport {
     /// The disk's size and free space.
     pub disk: Disk,
     /// The sizes of its replicas.
-    pub held: BTreeMap<(TopicId, PartitionIndex), u64>,
+    pub replica_bytes: BTreeMap<(TopicId, PartitionIndex), u64>,
 }
 
-impl Reports {
+impl NodeReports {
     /// Adds the brokers' disk reports. A partition's size is that of its largest replica, and the bytes that a node has
     /// yet to copy are subtracted from its free space.
     ///
@@ -29,7 +29,7 @@ impl Reports {
         for topic in image.topics() {
             for (index, partition) in topic.partitions() {
                 let key = (topic.id, index);
-                let held = |node: &NodeId| disk_reports.get(node)?.held.get(&key).copied();
+                let held = |node: &NodeId| disk_reports.get(node)?.replica_bytes.get(&key).copied();
                 let Some(bytes) = partition.replicas.iter().filter_map(held).max() else { continue };
                 self.bytes.insert(key, bytes);
                 for node in partition.replicas.iter() {

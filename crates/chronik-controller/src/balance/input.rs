@@ -10,7 +10,7 @@ use crate::topics::is_internal_topic;
 
 /// Planner input that is not in the metadata.
 #[derive(Clone, Debug, Default)]
-pub struct Reports {
+pub struct NodeReports {
     /// State overrides, such as for leaving or lost nodes. Any other node receives replicas if its broker is active,
     /// and otherwise keeps the ones that it has.
     pub states: BTreeMap<NodeId, NodeState>,
@@ -22,23 +22,23 @@ pub struct Reports {
 
 /// A snapshot of the cluster for the planner.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Observed {
+pub struct BalanceInput {
     /// The registered nodes.
     pub nodes: Vec<Node>,
     /// The partitions of all topics.
     pub partitions: Vec<Partition>,
 }
 
-impl Observed {
+impl BalanceInput {
     /// Builds the input, treating reassignments in progress as complete.
     ///
     /// A partition's desired replica count is the one set by an operator, or else its topic's replication factor, and
     /// never less than its current count. For example, a topic created with replication factor 3 on a single node has
     /// `[1]`, `[1]`, and both partitions want three replicas. After an operator reassigns partition 0 to `[2]`, only
     /// partition 1 does.
-    pub fn new(image: &MetadataImage, reports: &Reports) -> Self {
+    pub fn new(image: &MetadataImage, reports: &NodeReports) -> Self {
         let nodes = image.brokers().map(|broker| {
-            let usual = if broker.is_active() { NodeState::Takes } else { NodeState::Keeps };
+            let usual = if broker.is_active() { NodeState::Active } else { NodeState::Frozen };
             Node {
                 id: broker.id,
                 rack: broker.rack.clone(),
@@ -151,8 +151,8 @@ mod tests {
     fn a_fourth_node_gets_a_quarter() {
         let bytes =
             (1..=3).flat_map(|id| (0..3).map(move |index| ((TopicId(id), PartitionIndex(index)), 2_000)));
-        let reports = Reports { bytes: bytes.collect(), ..Reports::default() };
-        let observed = Observed::new(&log().image(), &reports);
+        let reports = NodeReports { bytes: bytes.collect(), ..NodeReports::default() };
+        let observed = BalanceInput::new(&log().image(), &reports);
         let summary = Summary::new(&observed.plan());
         assert_eq!(format!("{}: {summary}", Cause::Joined(NodeId(4))), "node 4 joined: 6 replicas, 12 kB");
         let costs: Vec<LeadershipCost> =
@@ -170,7 +170,7 @@ mod tests {
             apply(&log, vec![one.into()]);
         }
         apply(&log, vec![SetFormatVersion::new(3).into()]);
-        let repaired = Observed::new(&log.image(), &Reports::default()).repair().moves;
+        let repaired = BalanceInput::new(&log.image(), &NodeReports::default()).repair().moves;
         let repaired: Vec<_> = repaired.iter().map(|change| (change.topic, change.target.len())).collect();
         assert_eq!(repaired, [(TopicId(3), 3)], "internal topics keep their configured factor");
     }
@@ -186,7 +186,7 @@ mod tests {
         }
         apply(&log, commands);
         let wanted = || {
-            let observed = Observed::new(&log.image(), &Reports::default());
+            let observed = BalanceInput::new(&log.image(), &NodeReports::default());
             let partitions = observed.partitions.iter().filter(|partition| partition.topic == topic);
             partitions.map(|partition| partition.wanted).collect::<Vec<_>>()
         };
@@ -213,13 +213,14 @@ mod tests {
         };
         let disk_reports = |free_by_node: &[u64]| {
             let disk = |free| Disk { free_bytes: gigabytes(free), size_bytes: gigabytes(1_000) };
-            let report = |(node, free)| (NodeId(node), DiskReport { disk: disk(free), held: held(node) });
+            let report =
+                |(node, free)| (NodeId(node), DiskReport { disk: disk(free), replica_bytes: held(node) });
             (1..).zip(free_by_node.iter().copied()).map(report).collect::<BTreeMap<_, _>>()
         };
         let given = |free_of_fourth: u64, free_of_others: u64| {
             let free = [free_of_others, free_of_others, free_of_others, free_of_fourth];
-            let reports = Reports::default().with_disks(&log.image(), &disk_reports(&free));
-            let plan = Observed::new(&log.image(), &reports).plan();
+            let reports = NodeReports::default().with_disks(&log.image(), &disk_reports(&free));
+            let plan = BalanceInput::new(&log.image(), &reports).plan();
             plan.moves.iter().flat_map(Move::added).filter(|node| *node == NodeId(4)).count()
         };
         assert_eq!(given(900, 900), 6, "its share");
@@ -241,10 +242,10 @@ mod tests {
             let disk = Disk { free_bytes: 100 - held_by_fourth.unwrap_or(0), size_bytes: 100 };
             let report = |bytes: Option<u64>| DiskReport {
                 disk,
-                held: bytes.map(|bytes| ((topic, index), bytes)).into_iter().collect(),
+                replica_bytes: bytes.map(|bytes| ((topic, index), bytes)).into_iter().collect(),
             };
             let disk_reports = [(NodeId(1), report(Some(10))), (NodeId(4), report(held_by_fourth))];
-            let reports = Reports::default().with_disks(&log.image(), &disk_reports.into());
+            let reports = NodeReports::default().with_disks(&log.image(), &disk_reports.into());
             assert_eq!(reports.bytes[&(topic, index)], 10);
             reports.disks[&NodeId(4)].free_bytes
         };
@@ -255,12 +256,12 @@ mod tests {
     fn an_offline_node_keeps_its_replicas_unless_it_is_lost() {
         let log = log();
         apply(&log, vec![FenceBroker::new(NodeId(4), None).into()]);
-        let state = |reports: &Reports| Observed::new(&log.image(), reports).nodes[3].state;
-        assert_eq!(state(&Reports::default()), NodeState::Keeps);
+        let state = |reports: &NodeReports| BalanceInput::new(&log.image(), reports).nodes[3].state;
+        assert_eq!(state(&NodeReports::default()), NodeState::Frozen);
         // Node 1 leads too many partitions of the topic that is not round-robin, and one moves to node 3.
-        let plan = Observed::new(&log.image(), &Reports::default()).plan();
+        let plan = BalanceInput::new(&log.image(), &NodeReports::default()).plan();
         assert_eq!(Summary::new(&plan).to_string(), "1 leader");
         let states = BTreeMap::from([(NodeId(4), NodeState::Gone)]);
-        assert_eq!(state(&Reports { states, ..Reports::default() }), NodeState::Gone);
+        assert_eq!(state(&NodeReports { states, ..NodeReports::default() }), NodeState::Gone);
     }
 }

@@ -17,7 +17,7 @@ pub fn joining(image: &MetadataImage) -> BTreeSet<NodeId> {
 }
 
 /// Returns the command that sets the list to `nodes`, or `None` if it is unchanged.
-pub fn list_joining(image: &MetadataImage, nodes: &BTreeSet<NodeId>) -> Option<SetConfig> {
+pub fn set_joining(image: &MetadataImage, nodes: &BTreeSet<NodeId>) -> Option<SetConfig> {
     if joining(image) == *nodes {
         return None;
     }

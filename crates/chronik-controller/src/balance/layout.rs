@@ -86,7 +86,7 @@ impl Layout {
             known.iter().map(|(id, node)| (*id, *node)).enumerate().map(entry).collect();
         let numbers: BTreeMap<NodeId, usize> = known.into_keys().zip(0..).collect();
         let active_nodes: Vec<usize> =
-            (0..entries.len()).filter(|node| entries[*node].state == NodeState::Takes).collect();
+            (0..entries.len()).filter(|node| entries[*node].state == NodeState::Active).collect();
         let are_disks_known = active_nodes.iter().all(|node| entries[*node].disk.is_some());
         let mut layout =
             Self { nodes: entries, parts: parts(partitions, &numbers), active_nodes, are_disks_known };
@@ -98,7 +98,7 @@ impl Layout {
     fn index_replicas(&mut self) {
         let mut held: Vec<Vec<usize>> = vec![Vec::new(); self.nodes.len()];
         for (number, part) in self.parts.iter_mut().enumerate() {
-            let stays = |node: &usize| self.nodes[*node].state <= NodeState::Keeps;
+            let stays = |node: &usize| self.nodes[*node].state <= NodeState::Frozen;
             part.leftovers = part.replicas.iter().copied().filter(|node| !stays(node)).collect();
             part.replicas.retain(stays);
             for node in &part.replicas {
@@ -279,7 +279,7 @@ impl Layout {
 
 /// Assigns an index to each rack. Returns no racks if any remaining node has none.
 fn racks<'a>(nodes: impl Iterator<Item = &'a Node>) -> BTreeMap<&'a str, usize> {
-    let staying = nodes.filter(|node| node.state <= NodeState::Keeps);
+    let staying = nodes.filter(|node| node.state <= NodeState::Frozen);
     let names: Option<BTreeSet<&str>> = staying.map(|node| node.rack.as_deref()).collect();
     names.unwrap_or_default().into_iter().zip(0..).collect()
 }

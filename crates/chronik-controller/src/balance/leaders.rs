@@ -52,7 +52,7 @@ impl LeaderBalancer {
     fn add_candidate(&mut self, layout: &Layout, number: usize) {
         let part = &layout.parts[number];
         let mut active_nodes =
-            part.replicas.iter().filter(|node| layout.nodes[**node].state == NodeState::Takes);
+            part.replicas.iter().filter(|node| layout.nodes[**node].state == NodeState::Active);
         let Some(leader) = active_nodes.next().filter(|node| part.replicas.first() == Some(node)) else {
             return;
         };

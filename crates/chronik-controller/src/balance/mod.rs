@@ -29,10 +29,10 @@ mod types;
 
 pub use describe::{Cause, Summary};
 pub use disks::DiskReport;
-pub use input::{Observed, Reports};
-pub use joining::{NODES_JOINING_CONFIG, joining, list_joining};
+pub use input::{BalanceInput, NodeReports};
+pub use joining::{NODES_JOINING_CONFIG, joining, set_joining};
 pub use relief::full_disks;
-pub use types::{Disk, LeadershipCost, Move, Node, NodeState, Partition, Plan, Reason, Unplaced};
+pub use types::{Disk, LeadershipCost, Move, Node, NodeState, Partition, Plan, Unplaced, UnplacedReason};
 
 use std::collections::BTreeSet;
 
@@ -43,7 +43,7 @@ use layout::Layout;
 /// Runs only the first step of [`plan`]: re-replication, which is urgent after a node is lost.
 pub fn repair(nodes: &[Node], partitions: &[Partition]) -> Plan {
     let staying: BTreeSet<NodeId> =
-        nodes.iter().filter(|node| node.state <= NodeState::Keeps).map(|node| node.id).collect();
+        nodes.iter().filter(|node| node.state <= NodeState::Frozen).map(|node| node.id).collect();
     let is_complete = |partition: &Partition| {
         partition.wanted <= partition.replicas.len()
             && partition.replicas.iter().all(|node| staying.contains(node))
@@ -58,7 +58,7 @@ pub fn repair(nodes: &[Node], partitions: &[Partition]) -> Plan {
 }
 
 /// Plans moving replicas off a node until its disk is less than 75 % full. Partitions of unknown size stay.
-pub fn relieve(nodes: &[Node], partitions: &[Partition], full: NodeId) -> Plan {
+pub fn relieve_disk(nodes: &[Node], partitions: &[Partition], full: NodeId) -> Plan {
     let mut layout = Layout::new(nodes, partitions);
     relief::relieve(&mut layout, full);
     layout.into_plan(partitions, Vec::new())
@@ -66,7 +66,11 @@ pub fn relieve(nodes: &[Node], partitions: &[Partition], full: NodeId) -> Plan {
 
 /// Runs only the last step of [`plan`], which copies no data. A partition for which `is_fixed` holds is counted, but
 /// keeps its leader.
-pub fn level_leads(nodes: &[Node], partitions: &[Partition], is_fixed: impl Fn(&Partition) -> bool) -> Plan {
+pub fn balance_leaders(
+    nodes: &[Node],
+    partitions: &[Partition],
+    is_fixed: impl Fn(&Partition) -> bool,
+) -> Plan {
     let mut partitions = partitions.to_vec();
     for partition in partitions.iter_mut().filter(|partition| is_fixed(partition)) {
         partition.replicas.truncate(1);

@@ -77,7 +77,7 @@ mod tests {
             id,
             rack: Some(rack.into()),
             disk: Some(disk),
-            state: NodeState::Takes,
+            state: NodeState::Active,
         };
         let nodes: Vec<Node> = disks(used).into_iter().zip(racks.chars()).map(node).collect();
         let partition = |(index, bytes): (_, &u64)| Partition {
@@ -89,7 +89,7 @@ mod tests {
             leadership_cost: LeadershipCost::Low,
         };
         let partitions: Vec<Partition> = (0..).zip(sizes).map(partition).collect();
-        let plan = balance::relieve(&nodes, &partitions, NodeId(1));
+        let plan = balance::relieve_disk(&nodes, &partitions, NodeId(1));
         plan.moves.iter().map(|change| (change.bytes.unwrap(), change.target[0].get())).collect()
     }
 

@@ -2,7 +2,7 @@
 
 use super::layout::Layout;
 use super::path::Hop;
-use super::types::{NodeState, Partition, Reason, Unplaced};
+use super::types::{NodeState, Partition, Unplaced, UnplacedReason};
 
 /// Adds missing replicas, and returns the partitions that cannot be placed. Those keep their leftovers: a replica on a
 /// leaving node is better than none, and a lost node may return.
@@ -28,10 +28,10 @@ pub(super) fn repair(layout: &mut Layout, partitions: &[Partition]) -> Vec<Unpla
     unplaced.into_iter().map(|(_, unplaced)| unplaced).collect()
 }
 
-fn add_missing(layout: &mut Layout, part: usize) -> Result<(), Reason> {
+fn add_missing(layout: &mut Layout, part: usize) -> Result<(), UnplacedReason> {
     let is_alive = |node: &usize| layout.nodes[*node].state != NodeState::Gone;
     if layout.parts[part].replicas.is_empty() && !layout.parts[part].leftovers.iter().any(is_alive) {
-        return Err(Reason::NothingLeft);
+        return Err(UnplacedReason::AllReplicasLost);
     }
     let mut outcome = Ok(());
     while layout.parts[part].replicas.len() < layout.parts[part].wanted {
@@ -52,17 +52,17 @@ fn add_missing(layout: &mut Layout, part: usize) -> Result<(), Reason> {
 }
 
 /// Picks the node for a new replica. It prefers free disk space, then an unused rack, then the fewest replicas.
-fn pick_node(layout: &Layout, part: usize) -> Result<usize, Reason> {
+fn pick_node(layout: &Layout, part: usize) -> Result<usize, UnplacedReason> {
     let part = &layout.parts[part];
     let mut others =
         layout.active_nodes.iter().copied().filter(|node| !part.replicas.contains(node)).peekable();
-    others.peek().ok_or(Reason::TooFewNodes)?;
+    others.peek().ok_or(UnplacedReason::TooFewNodes)?;
     let is_used = |rack| part.replicas.iter().any(|node| layout.nodes[*node].rack == rack);
     let able = others.filter(|node| layout.can_hold(*node, part.bytes));
     let best = able.min_by_key(|node| {
         (!layout.has_space(*node, part.bytes), is_used(layout.nodes[*node].rack), layout.load(*node))
     });
-    best.ok_or(Reason::DisksFull)
+    best.ok_or(UnplacedReason::DisksFull)
 }
 
 /// Moves replicas out of racks in which a partition has several, to racks in which it has none.
@@ -82,7 +82,7 @@ fn to_another_rack(layout: &Layout, number: usize) -> Option<Hop> {
         .replicas
         .iter()
         .copied()
-        .filter(|node| layout.nodes[*node].state == NodeState::Takes && 1 < in_rack(rack(node)));
+        .filter(|node| layout.nodes[*node].state == NodeState::Active && 1 < in_rack(rack(node)));
     let from = crowded.max_by_key(|node| layout.load(*node))?;
     let free = layout.active_nodes.iter().copied().filter(|node| in_rack(rack(node)) == 0);
     let hop = |to: usize| Hop { part: number, from, to };

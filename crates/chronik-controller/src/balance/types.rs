@@ -52,11 +52,11 @@ impl Disk {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum NodeState {
     /// The node can gain and lose replicas and leaderships.
-    Takes,
+    Active,
     /// The node keeps its replicas and receives none, for example while it is briefly offline.
-    Keeps,
+    Frozen,
     /// The node is being decommissioned. Its replicas must move, and it can still serve as their source.
-    Leaves,
+    Leaving,
     /// The node and its data are permanently lost.
     Gone,
 }
@@ -133,24 +133,24 @@ pub struct Unplaced {
     /// How many replicas it lacks on the remaining nodes.
     pub missing: usize,
     /// The cause.
-    pub reason: Reason,
+    pub reason: UnplacedReason,
 }
 
 /// Why a replica cannot be placed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Reason {
+pub enum UnplacedReason {
     /// All its replicas are lost, so a new replica would have no source and be empty.
-    NothingLeft,
+    AllReplicasLost,
     /// Every node that can receive replicas already has one.
     TooFewNodes,
     /// The nodes without a replica have too little disk space.
     DisksFull,
 }
 
-impl fmt::Display for Reason {
+impl fmt::Display for UnplacedReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::NothingLeft => "all its replicas are lost",
+            Self::AllReplicasLost => "all its replicas are lost",
             Self::TooFewNodes => "there are too few nodes",
             Self::DisksFull => "the disks of the other nodes are too full",
         })

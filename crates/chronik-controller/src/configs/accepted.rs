@@ -4,7 +4,7 @@
 //! Scripts and operators set them together with other configs, so they are validated, stored and described as in Kafka.
 //! Security and address configs are not accepted this way, because they must not appear to be in effect.
 
-use super::Allowed;
+use super::AllowedValues;
 
 /// A config that is accepted for compatibility.
 #[derive(Clone, Copy, Debug)]
@@ -14,29 +14,37 @@ pub(super) struct AcceptedConfig {
     /// Kafka's default; `None` if Kafka shows none.
     pub(super) default: Option<&'static str>,
     /// The values that Kafka accepts.
-    pub(super) allowed: Allowed,
+    pub(super) allowed: AllowedValues,
 }
 
-const fn accepted(name: &'static str, default: Option<&'static str>, allowed: Allowed) -> AcceptedConfig {
+const fn accepted(
+    name: &'static str,
+    default: Option<&'static str>,
+    allowed: AllowedValues,
+) -> AcceptedConfig {
     AcceptedConfig { name, default, allowed }
 }
 
-const COUNT: Allowed = Allowed::Int(1, i32::MAX);
-const BYTES_PER_SECOND: Allowed = Allowed::Long(1, i64::MAX);
+const COUNT: AllowedValues = AllowedValues::Int(1, i32::MAX);
+const BYTES_PER_SECOND: AllowedValues = AllowedValues::Long(1, i64::MAX);
 /// A replication throttle rate. As in Kafka, no default is shown.
-const THROTTLE: Allowed = Allowed::Long(0, i64::MAX);
-const INTERVAL: Allowed = Allowed::Int(0, i32::MAX);
+const THROTTLE: AllowedValues = AllowedValues::Long(0, i64::MAX);
+const INTERVAL: AllowedValues = AllowedValues::Int(0, i32::MAX);
 /// A list of Java classes, which must be empty in Chronik.
-const NO_CLASSES: Allowed = Allowed::ListOf(&[]);
+const NO_CLASSES: AllowedValues = AllowedValues::ListOf(&[]);
 
 /// The accepted configs, sorted by name.
 pub(super) const ACCEPTED_CONFIGS: &[AcceptedConfig] = &[
     accepted("background.threads", Some("10"), COUNT),
     accepted("config.providers", Some(""), NO_CLASSES),
-    accepted("follower.fetch.last.tiered.offset.enable", Some("false"), Allowed::Boolean),
+    accepted("follower.fetch.last.tiered.offset.enable", Some("false"), AllowedValues::Boolean),
     accepted("follower.replication.throttled.rate", None, THROTTLE),
     accepted("group.consumer.assignment.interval.ms", Some("1000"), INTERVAL),
-    accepted("group.coordinator.cached.buffer.max.bytes", Some("1048588"), Allowed::Int(524_288, i32::MAX)),
+    accepted(
+        "group.coordinator.cached.buffer.max.bytes",
+        Some("1048588"),
+        AllowedValues::Int(524_288, i32::MAX),
+    ),
     accepted("group.share.assignment.interval.ms", Some("1000"), INTERVAL),
     accepted("group.streams.assignment.interval.ms", Some("1000"), INTERVAL),
     accepted("leader.replication.throttled.rate", None, THROTTLE),
@@ -53,5 +61,5 @@ pub(super) const ACCEPTED_CONFIGS: &[AcceptedConfig] = &[
     accepted("remote.log.manager.follower.thread.pool.size", Some("2"), COUNT),
     accepted("remote.log.reader.threads", Some("10"), COUNT),
     accepted("replica.alter.log.dirs.io.max.bytes.per.second", None, THROTTLE),
-    accepted("transaction.partition.verification.enable", Some("true"), Allowed::Boolean),
+    accepted("transaction.partition.verification.enable", Some("true"), AllowedValues::Boolean),
 ];

@@ -9,7 +9,7 @@ use chronik_types::NodeId;
 use parking_lot::{Mutex, RwLock};
 
 use super::accepted::ACCEPTED_CONFIGS;
-use super::{Allowed, BrokerValues, ConfigSource, ConfigType, Loggers, TOPIC_CONFIGS, TopicConfigDef};
+use super::{AllowedValues, BrokerValues, ConfigSource, ConfigType, Loggers, TOPIC_CONFIGS, TopicConfigDef};
 use super::{TopicOverrides, effective, ignored};
 use crate::balance::NODES_JOINING_CONFIG;
 
@@ -30,7 +30,7 @@ pub struct BrokerConfigEntry {
     pub config_type: ConfigType,
     /// The values allowed at run time; `None` if the config is read only at startup. It can be omitted for the synonyms
     /// of topic configs, which are all dynamic.
-    pub dynamic: Option<Allowed>,
+    pub dynamic: Option<AllowedValues>,
     /// The description.
     pub documentation: String,
 }
@@ -48,7 +48,7 @@ pub struct Synonym {
 
 /// A config's effective value and its sources.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Described {
+pub struct DescribedConfig {
     /// The effective value; `None` for a secret.
     pub value: Option<String>,
     /// The source of that value.
@@ -104,7 +104,7 @@ impl BrokerConfigs {
             warnings: Mutex::default(),
         };
         configs.warn_about_ignored(image);
-        configs.put(given.at(image, node_id));
+        configs.put(given.with_image(image, node_id));
         configs
     }
 
@@ -135,7 +135,7 @@ impl BrokerConfigs {
             return false;
         }
         self.warn_about_ignored(image);
-        let values = self.values().at(image, self.node_id);
+        let values = self.values().with_image(image, self.node_id);
         let listener = self.listener.lock();
         self.put(values.clone());
         if let Some(listener) = &*listener {
@@ -210,20 +210,20 @@ impl BrokerConfigs {
     }
 
     /// Describes the sources of an unknown config. Its value is hidden, because it may be a password.
-    pub fn describe_unknown(&self, name: &str, values: &BrokerValues) -> Described {
+    pub fn describe_unknown(&self, name: &str, values: &BrokerValues) -> DescribedConfig {
         let synonyms = self.synonyms(name, values);
-        Described { value: None, source: source_of(&synonyms), synonyms }
+        DescribedConfig { value: None, source: source_of(&synonyms), synonyms }
     }
 
     /// A broker config's value and where it comes from.
-    pub fn describe(&self, entry: &BrokerConfigEntry, values: &BrokerValues) -> Described {
+    pub fn describe(&self, entry: &BrokerConfigEntry, values: &BrokerValues) -> DescribedConfig {
         let set = values
             .layers()
             .filter(|(source, _)| *source != ConfigSource::StaticBroker)
             .find_map(|(_, layer)| layer.get(&entry.name));
         let value = set.or(entry.value.as_ref()).filter(|_| !entry.is_sensitive);
         let synonyms = self.synonyms(&entry.name, values);
-        Described { value: value.cloned(), source: source_of(&synonyms), synonyms }
+        DescribedConfig { value: value.cloned(), source: source_of(&synonyms), synonyms }
     }
 
     /// A topic config's value and where it comes from.
@@ -232,7 +232,7 @@ impl BrokerConfigs {
         def: &TopicConfigDef,
         overrides: &TopicOverrides,
         values: &BrokerValues,
-    ) -> Described {
+    ) -> DescribedConfig {
         let (value, _) = effective(def, overrides, values);
         let mut synonyms = Vec::new();
         if let Some(own) = overrides.get(def.name) {
@@ -242,7 +242,7 @@ impl BrokerConfigs {
         if let Some(name) = def.broker_synonym {
             synonyms.extend(self.synonyms(name, values));
         }
-        Described { value: Some(value.to_owned()), source: source_of(&synonyms), synonyms }
+        DescribedConfig { value: Some(value.to_owned()), source: source_of(&synonyms), synonyms }
     }
 
     /// Lists a broker config's values by source, under its own name and its other units. As in Kafka, entries before
@@ -306,8 +306,8 @@ fn with_topic_defaults(mut entries: Vec<BrokerConfigEntry>, given: &BrokerValues
 }
 
 /// The allowed values of a topic config's broker synonym.
-fn allowed_for_brokers(def: &TopicConfigDef, broker_synonym: &str) -> Allowed {
-    if broker_synonym == "log.retention.ms" { Allowed::BrokerRetentionMs } else { def.allowed }
+fn allowed_for_brokers(def: &TopicConfigDef, broker_synonym: &str) -> AllowedValues {
+    if broker_synonym == "log.retention.ms" { AllowedValues::BrokerRetentionMs } else { def.allowed }
 }
 
 /// The cluster-wide configs that list nodes, with their descriptions.
@@ -346,7 +346,7 @@ fn with_compatibility_entries(mut entries: Vec<BrokerConfigEntry>) -> Vec<Broker
             is_static: false,
             is_sensitive: false,
             config_type: ConfigType::List,
-            dynamic: Some(Allowed::Nodes),
+            dynamic: Some(AllowedValues::Nodes),
             documentation: documentation.to_owned(),
         });
     }

@@ -52,7 +52,7 @@ fn is_local_within(local: i64, whole: i64) -> bool {
 
 impl BrokerRule {
     /// The rules that these values violate. A rule is skipped if `number` returns `None` for either config.
-    pub fn broken(number: impl Fn(&str) -> Option<i64>) -> impl Iterator<Item = &'static Self> {
+    pub fn violated(number: impl Fn(&str) -> Option<i64>) -> impl Iterator<Item = &'static Self> {
         BROKER_RULES.iter().filter(move |rule| {
             let [one, other] = rule.names;
             number(one).zip(number(other)).is_some_and(|(one, other)| !(rule.holds)(one, other))
@@ -91,8 +91,8 @@ mod tests {
                 Some(_) => Some(other),
                 None => None,
             };
-            assert_eq!(BrokerRule::broken(number).count(), usize::from(!holds), "{name} {one} {other}");
+            assert_eq!(BrokerRule::violated(number).count(), usize::from(!holds), "{name} {one} {other}");
         }
-        assert_eq!(BrokerRule::broken(|_| None).count(), 0);
+        assert_eq!(BrokerRule::violated(|_| None).count(), 0);
     }
 }

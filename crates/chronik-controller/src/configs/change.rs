@@ -11,7 +11,7 @@ use super::{
     BrokerConfigs, BrokerRule, LogLevel, MIN_INSYNC_REPLICAS, ROOT_LOGGER, TopicConfigDef,
     check_topic_constraints, is_kafka_broker_config, resource_type,
 };
-use crate::api_error::Refusal;
+use crate::api_error::ApiError;
 use crate::balance::NODES_JOINING_CONFIG;
 use crate::removal::check_leaving;
 
@@ -50,7 +50,7 @@ pub struct ConfigChange {
 
 /// The changes that one request makes to one resource.
 #[derive(Clone, Debug)]
-pub enum WantedConfigs {
+pub enum ConfigRequest {
     /// Replaces all configs (`AlterConfigs`).
     Replace(Vec<(String, Option<String>)>),
     /// Modifies the current configs (`IncrementalAlterConfigs`).
@@ -78,15 +78,15 @@ const CONFIGS_PER_RESOURCE_MAX: usize = 1_000;
 /// Changes that have passed the checks that all resources share.
 type Checked<'a> = Vec<(&'a str, Operation, &'a str)>;
 
-fn invalid_request(message: impl Into<String>) -> Refusal {
-    Refusal::new(ErrorCode::InvalidRequest, message)
+fn invalid_request(message: impl Into<String>) -> ApiError {
+    ApiError::new(ErrorCode::InvalidRequest, message)
 }
 
-fn invalid_config(message: impl Into<String>) -> Refusal {
-    Refusal::new(ErrorCode::InvalidConfig, message)
+fn invalid_config(message: impl Into<String>) -> ApiError {
+    ApiError::new(ErrorCode::InvalidConfig, message)
 }
 
-impl WantedConfigs {
+impl ConfigRequest {
     fn names(&self) -> Vec<&str> {
         match self {
             Self::Replace(configs) => configs.iter().map(|(name, _)| name.as_str()).collect(),
@@ -95,7 +95,7 @@ impl WantedConfigs {
     }
 
     /// Rejects duplicate names and missing values.
-    fn check(&self) -> Result<(), Refusal> {
+    fn check(&self) -> Result<(), ApiError> {
         let mut seen = BTreeSet::new();
         if !self.names().into_iter().all(|name| seen.insert(name)) {
             return Err(invalid_request("Error due to duplicate config keys"));
@@ -122,7 +122,7 @@ impl WantedConfigs {
         }
     }
 
-    fn changes(&self) -> Result<Option<Checked<'_>>, Refusal> {
+    fn changes(&self) -> Result<Option<Checked<'_>>, ApiError> {
         let Self::Change(changes) = self else { return Ok(None) };
         let checked = changes.iter().map(|change| {
             let operation = Operation::from_kafka(change.operation)
@@ -139,7 +139,7 @@ impl WantedConfigs {
         current: &ConfigMap,
         default_of: impl Fn(&str) -> Option<String>,
         not_a_list: impl Fn(Operation, &str) -> String,
-    ) -> Result<ConfigMap, Refusal> {
+    ) -> Result<ConfigMap, ApiError> {
         let next = self.changed(current, default_of, not_a_list)?;
         self.check_lengths(&next)?;
         Ok(next)
@@ -150,7 +150,7 @@ impl WantedConfigs {
         current: &ConfigMap,
         default_of: impl Fn(&str) -> Option<String>,
         not_a_list: impl Fn(Operation, &str) -> String,
-    ) -> Result<ConfigMap, Refusal> {
+    ) -> Result<ConfigMap, ApiError> {
         let Some(changes) = self.changes()? else {
             let Self::Replace(configs) = self else { return Ok(current.clone()) };
             let given = configs.iter().filter_map(|(name, value)| Some((name.clone(), value.clone()?)));
@@ -177,7 +177,7 @@ impl WantedConfigs {
     }
 
     /// Enforces the limits on the size and number of configs.
-    fn check_lengths(&self, next: &ConfigMap) -> Result<(), Refusal> {
+    fn check_lengths(&self, next: &ConfigMap) -> Result<(), ApiError> {
         for name in self.names() {
             let longest = next.get(name).map_or(0, String::len).max(name.len());
             if CONFIG_BYTES_MAX < longest {
@@ -240,13 +240,13 @@ impl BrokerConfigs {
         image: &MetadataImage,
         kind: i8,
         name: &str,
-        wanted: &WantedConfigs,
-    ) -> Result<PlannedConfigs, Refusal> {
+        wanted: &ConfigRequest,
+    ) -> Result<PlannedConfigs, ApiError> {
         wanted.check()?;
         match kind {
             resource_type::TOPIC => self.plan_topic_configs(image, name, wanted),
             resource_type::BROKER => self.plan_broker_configs(image, name, wanted),
-            resource_type::BROKER_LOGGER if matches!(wanted, WantedConfigs::Change(_)) => {
+            resource_type::BROKER_LOGGER if matches!(wanted, ConfigRequest::Change(_)) => {
                 self.plan_log_levels(name, wanted)
             }
             resource_type::CLIENT_METRICS if name.is_empty() => {
@@ -270,13 +270,13 @@ impl BrokerConfigs {
         &self,
         image: &MetadataImage,
         name: &str,
-        wanted: &WantedConfigs,
-    ) -> Result<PlannedConfigs, Refusal> {
+        wanted: &ConfigRequest,
+    ) -> Result<PlannedConfigs, ApiError> {
         if name.is_empty() {
             return Err(invalid_request("Default topic resources are not allowed."));
         }
         validate_topic_name(name).map_err(|error| {
-            Refusal::new(ErrorCode::InvalidTopicException, format!("Topic name is invalid: {error}"))
+            ApiError::new(ErrorCode::InvalidTopicException, format!("Topic name is invalid: {error}"))
         })?;
         let resource = ConfigResource::Topic(name.into());
         let none = ConfigMap::new();
@@ -302,7 +302,7 @@ impl BrokerConfigs {
         check_topic_constraints(&next, &self.values()).map_err(invalid_config)?;
         if image.topic(name).is_none() {
             let message = format!("The topic '{name}' does not exist.");
-            return Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, message));
+            return Err(ApiError::new(ErrorCode::UnknownTopicOrPartition, message));
         }
         Ok(PlannedConfigs::Changes(changes(&resource, current, &next)))
     }
@@ -311,8 +311,8 @@ impl BrokerConfigs {
         &self,
         image: &MetadataImage,
         name: &str,
-        wanted: &WantedConfigs,
-    ) -> Result<PlannedConfigs, Refusal> {
+        wanted: &ConfigRequest,
+    ) -> Result<PlannedConfigs, ApiError> {
         let resource = if name.is_empty() {
             ConfigResource::BrokerDefault
         } else {
@@ -327,7 +327,7 @@ impl BrokerConfigs {
                 let entry = self.entry(key)?;
                 entry
                     .dynamic
-                    .is_some_and(super::Allowed::is_list)
+                    .is_some_and(super::AllowedValues::is_list)
                     .then(|| entry.default.clone().unwrap_or_default())
             },
             |operation, key| {
@@ -372,7 +372,7 @@ impl BrokerConfigs {
             return Err(invalid_request(format!("Cannot update these configs dynamically: [{names}]")));
         }
         let values = self.values().with(&resource, next.clone());
-        let mut broken = BrokerRule::broken(|name| self.number(name, &values));
+        let mut broken = BrokerRule::violated(|name| self.number(name, &values));
         if let Some(rule) = broken.find(|rule| rule.names.iter().any(|name| requested.contains(name))) {
             return Err(invalid_request(rule.requirement));
         }
@@ -395,7 +395,7 @@ impl BrokerConfigs {
         Ok(PlannedConfigs::Changes(changes(&resource, current, &next)))
     }
 
-    fn plan_log_levels(&self, name: &str, wanted: &WantedConfigs) -> Result<PlannedConfigs, Refusal> {
+    fn plan_log_levels(&self, name: &str, wanted: &ConfigRequest) -> Result<PlannedConfigs, ApiError> {
         self.check_own_id(name)?;
         let mut levels = BTreeMap::new();
         for (logger, operation, value) in wanted.changes()?.unwrap_or_default() {
@@ -428,7 +428,7 @@ impl BrokerConfigs {
     }
 
     /// A broker alters only its own configs.
-    fn check_own_id(&self, name: &str) -> Result<(), Refusal> {
+    fn check_own_id(&self, name: &str) -> Result<(), ApiError> {
         let id: i32 = name
             .parse()
             .map_err(|_| invalid_request(format!("Node id must be an integer, but it is: {name}")))?;

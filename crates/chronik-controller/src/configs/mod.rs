@@ -10,13 +10,13 @@ mod loggers;
 mod topic;
 mod values;
 
-pub use broker::{BrokerConfigEntry, BrokerConfigs, Described, Synonym, ValuesListener};
+pub use broker::{BrokerConfigEntry, BrokerConfigs, DescribedConfig, Synonym, ValuesListener};
 pub use broker_rules::{BROKER_RULES, BrokerRule};
-pub use change::{ConfigChange, PlannedConfigs, WantedConfigs};
+pub use change::{ConfigChange, ConfigRequest, PlannedConfigs};
 pub use kafka_names::{is_kafka_broker_config, kafka_broker_configs};
 pub use loggers::{LogLevel, Loggers, ROOT_LOGGER};
 pub use topic::{
-    Allowed, ConfigSource, ConfigType, TOPIC_CONFIGS, TopicCleanup, TopicCompression, TopicConfigDef,
+    AllowedValues, ConfigSource, ConfigType, TOPIC_CONFIGS, TopicCleanup, TopicCompression, TopicConfigDef,
     TopicOverrides, TopicSettings, check_topic_constraints, effective,
 };
 pub use values::BrokerValues;

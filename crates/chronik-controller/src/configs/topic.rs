@@ -31,7 +31,7 @@ pub enum ConfigType {
 
 /// Which values a config may take.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Allowed {
+pub enum AllowedValues {
     /// `true` or `false`.
     Boolean,
     /// `false` only, because `true` requires tiered storage.
@@ -67,7 +67,7 @@ pub struct TopicConfigDef {
     /// The value if neither the topic nor the broker sets one.
     pub default: &'static str,
     /// The values that Chronik accepts.
-    pub allowed: Allowed,
+    pub allowed: AllowedValues,
     /// The description, in a sentence or two.
     pub documentation: &'static str,
 }
@@ -90,7 +90,7 @@ pub const TOPIC_CONFIGS: &[TopicConfigDef] = &[
         "cleanup.policy",
         Some("log.cleanup.policy"),
         "delete",
-        Allowed::ListOf(&["compact", "delete"]),
+        AllowedValues::ListOf(&["compact", "delete"]),
         "The retention policy: \"delete\" removes whole segments by age and size, and \"compact\" keeps the \
          latest record of each key. Both can be combined; an empty list keeps everything."
     ),
@@ -98,14 +98,14 @@ pub const TOPIC_CONFIGS: &[TopicConfigDef] = &[
         "compression.gzip.level",
         Some("compression.gzip.level"),
         "-1",
-        Allowed::GzipLevel,
+        AllowedValues::GzipLevel,
         "The gzip level that the broker uses when compression.type makes it recompress; -1 is gzip's own default."
     ),
     def!(
         "compression.lz4.level",
         Some("compression.lz4.level"),
         "9",
-        Allowed::Int(1, 17),
+        AllowedValues::Int(1, 17),
         "The lz4 level for when compression.type makes the broker recompress. Has no effect: Chronik has a \
          single lz4 level."
     ),
@@ -113,7 +113,7 @@ pub const TOPIC_CONFIGS: &[TopicConfigDef] = &[
         "compression.type",
         Some("compression.type"),
         "producer",
-        Allowed::OneOf(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"]),
+        AllowedValues::OneOf(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"]),
         "The codec in which batches are stored: \"producer\" keeps what the producer chose, \"uncompressed\" stores \
          without compression."
     ),
@@ -121,28 +121,28 @@ pub const TOPIC_CONFIGS: &[TopicConfigDef] = &[
         "compression.zstd.level",
         Some("compression.zstd.level"),
         "3",
-        Allowed::Int(-131_072, 22),
+        AllowedValues::Int(-131_072, 22),
         "The zstd level that the broker uses when compression.type makes it recompress."
     ),
     def!(
         "delete.retention.ms",
         Some("log.cleaner.delete.retention.ms"),
         "86400000",
-        Allowed::Long(0, i64::MAX),
+        AllowedValues::Long(0, i64::MAX),
         "How long a compacted topic keeps tombstones, in milliseconds."
     ),
     def!(
         "file.delete.delay.ms",
         Some("log.segment.delete.delay.ms"),
         "60000",
-        Allowed::Long(0, i64::MAX),
+        AllowedValues::Long(0, i64::MAX),
         "How long the renamed files of a deleted segment stay on disk, in milliseconds."
     ),
     def!(
         "flush.messages",
         Some("log.flush.interval.messages"),
         "9223372036854775807",
-        Allowed::Long(1, i64::MAX),
+        AllowedValues::Long(1, i64::MAX),
         "The number of records after which the log is synced to disk before they are acknowledged; 1 syncs \
          every batch."
     ),
@@ -150,28 +150,28 @@ pub const TOPIC_CONFIGS: &[TopicConfigDef] = &[
         "flush.ms",
         Some("log.flush.interval.ms"),
         "9223372036854775807",
-        Allowed::Long(0, i64::MAX),
+        AllowedValues::Long(0, i64::MAX),
         "The longest time that a record stays unsynced, in milliseconds."
     ),
     def!(
         "follower.replication.throttled.replicas",
         None,
         "",
-        Allowed::Replicas,
+        AllowedValues::Replicas,
         "Replicas whose fetching counts against follower.replication.throttled.rate, as partition:broker, or * for all."
     ),
     def!(
         "index.interval.bytes",
         Some("log.index.interval.bytes"),
         "4096",
-        Allowed::Int(0, i32::MAX),
+        AllowedValues::Int(0, i32::MAX),
         "The number of log bytes between two offset index entries."
     ),
     def!(
         "leader.replication.throttled.replicas",
         None,
         "",
-        Allowed::Replicas,
+        AllowedValues::Replicas,
         "Replicas for which the leader's responses count against leader.replication.throttled.rate, as \
          partition:broker, or * for all."
     ),
@@ -179,91 +179,91 @@ pub const TOPIC_CONFIGS: &[TopicConfigDef] = &[
         "local.retention.bytes",
         Some("log.local.retention.bytes"),
         "-2",
-        Allowed::Long(-2, i64::MAX),
+        AllowedValues::Long(-2, i64::MAX),
         "Bytes kept locally with tiered storage. Chronik has no tiered storage, so retention.bytes applies."
     ),
     def!(
         "local.retention.ms",
         Some("log.local.retention.ms"),
         "-2",
-        Allowed::Long(-2, i64::MAX),
+        AllowedValues::Long(-2, i64::MAX),
         "Time kept locally with tiered storage. Chronik has no tiered storage, so retention.ms applies."
     ),
     def!(
         "max.compaction.lag.ms",
         Some("log.cleaner.max.compaction.lag.ms"),
         "9223372036854775807",
-        Allowed::Long(1, i64::MAX),
+        AllowedValues::Long(1, i64::MAX),
         "The maximum time that a record of a compacted topic stays ineligible for compaction, in milliseconds."
     ),
     def!(
         "max.message.bytes",
         Some("message.max.bytes"),
         "1048588",
-        Allowed::Int(0, i32::MAX),
+        AllowedValues::Int(0, i32::MAX),
         "The maximum size of a record batch as stored, in bytes."
     ),
     def!(
         "message.timestamp.after.max.ms",
         Some("log.message.timestamp.after.max.ms"),
         "3600000",
-        Allowed::Long(0, i64::MAX),
+        AllowedValues::Long(0, i64::MAX),
         "How far a producer's timestamp may be ahead of the broker's clock, in milliseconds."
     ),
     def!(
         "message.timestamp.before.max.ms",
         Some("log.message.timestamp.before.max.ms"),
         "9223372036854775807",
-        Allowed::Long(0, i64::MAX),
+        AllowedValues::Long(0, i64::MAX),
         "How far a producer's timestamp may be behind the broker's clock, in milliseconds."
     ),
     def!(
         "message.timestamp.type",
         Some("log.message.timestamp.type"),
         "CreateTime",
-        Allowed::OneOf(&["CreateTime", "LogAppendTime"]),
+        AllowedValues::OneOf(&["CreateTime", "LogAppendTime"]),
         "Whether record timestamps come from the producer (CreateTime) or the broker (LogAppendTime)."
     ),
     def!(
         "min.cleanable.dirty.ratio",
         Some("log.cleaner.min.cleanable.ratio"),
         "0.5",
-        Allowed::Double(0.0, 1.0),
+        AllowedValues::Double(0.0, 1.0),
         "The share of a compacted log that must be uncompacted before it is compacted again."
     ),
     def!(
         "min.compaction.lag.ms",
         Some("log.cleaner.min.compaction.lag.ms"),
         "0",
-        Allowed::Long(0, i64::MAX),
+        AllowedValues::Long(0, i64::MAX),
         "The minimum time that a record of a compacted topic stays uncompacted, in milliseconds."
     ),
     def!(
         "min.insync.replicas",
         Some("min.insync.replicas"),
         "1",
-        Allowed::Int(1, i32::MAX),
+        AllowedValues::Int(1, i32::MAX),
         "How many replicas must be in sync for a produce with acks=all to be accepted."
     ),
     def!(
         "preallocate",
         Some("log.preallocate"),
         "false",
-        Allowed::Boolean,
+        AllowedValues::Boolean,
         "Whether segment files are created at full size. Has no effect: Chronik never does this."
     ),
     def!(
         "remote.log.copy.disable",
         None,
         "false",
-        Allowed::Boolean,
+        AllowedValues::Boolean,
         "Whether copying to tiered storage is disabled. Has no effect: Chronik has no tiered storage."
     ),
     def!(
         "remote.log.delete.on.disable",
         None,
         "false",
-        Allowed::Boolean,
+        AllowedValues::Boolean,
         "Whether remote data is deleted when tiered storage is disabled. Has no effect: Chronik has no \
          tiered storage."
     ),
@@ -271,56 +271,56 @@ pub const TOPIC_CONFIGS: &[TopicConfigDef] = &[
         "remote.storage.enable",
         None,
         "false",
-        Allowed::NoTieredStorage,
+        AllowedValues::NoTieredStorage,
         "Whether the topic uses tiered storage, which Chronik does not have."
     ),
     def!(
         "retention.bytes",
         Some("log.retention.bytes"),
         "-1",
-        Allowed::Long(i64::MIN, i64::MAX),
+        AllowedValues::Long(i64::MIN, i64::MAX),
         "The maximum size of a partition before its oldest segments are deleted, in bytes; negative means no limit."
     ),
     def!(
         "retention.ms",
         Some("log.retention.ms"),
         "604800000",
-        Allowed::Long(-1, i64::MAX),
+        AllowedValues::Long(-1, i64::MAX),
         "The maximum age of records before their segments are deleted, in milliseconds; -1 means no limit."
     ),
     def!(
         "segment.bytes",
         Some("log.segment.bytes"),
         "1073741824",
-        Allowed::Int(1_048_576, i32::MAX),
+        AllowedValues::Int(1_048_576, i32::MAX),
         "The size at which a new segment is rolled, in bytes."
     ),
     def!(
         "segment.index.bytes",
         Some("log.index.size.max.bytes"),
         "10485760",
-        Allowed::Int(4, i32::MAX),
+        AllowedValues::Int(4, i32::MAX),
         "The offset index size at which a new segment is rolled, in bytes."
     ),
     def!(
         "segment.jitter.ms",
         Some("log.roll.jitter.ms"),
         "0",
-        Allowed::Long(0, i64::MAX),
+        AllowedValues::Long(0, i64::MAX),
         "The maximum random jitter subtracted from segment.ms, in milliseconds."
     ),
     def!(
         "segment.ms",
         Some("log.roll.ms"),
         "604800000",
-        Allowed::Long(1, i64::MAX),
+        AllowedValues::Long(1, i64::MAX),
         "The age at which a new segment is rolled, in milliseconds."
     ),
     def!(
         "unclean.leader.election.enable",
         Some("unclean.leader.election.enable"),
         "false",
-        Allowed::Boolean,
+        AllowedValues::Boolean,
         "Whether a replica outside the ISR may be elected leader as a last resort, which can lose records."
     ),
 ];
@@ -342,7 +342,7 @@ impl TopicConfigDef {
     }
 }
 
-impl Allowed {
+impl AllowedValues {
     /// Whether the config supports APPEND and SUBTRACT.
     pub const fn is_list(self) -> bool {
         matches!(self, Self::ListOf(_) | Self::Replicas | Self::Nodes)

@@ -29,7 +29,7 @@ impl BrokerValues {
 
     /// Combines the static values with the image's dynamic ones, ignoring harmful values.
     #[must_use]
-    pub fn at(&self, image: &MetadataImage, node_id: NodeId) -> Self {
+    pub fn with_image(&self, image: &MetadataImage, node_id: NodeId) -> Self {
         let set_on = |resource| ignored::without_harmful(image, &resource);
         Self {
             dynamic: set_on(ConfigResource::Broker(node_id)),

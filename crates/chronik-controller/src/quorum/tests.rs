@@ -3,13 +3,13 @@ use proptest::prelude::*;
 use super::*;
 
 const VOTERS_MAX: usize = 5;
-const HEALTHY: NodeHealth = NodeHealth { silent_ms: 50, has_all: true, served_ms: 3_600_000 };
-const OFFLINE: NodeHealth = NodeHealth { silent_ms: VOTER_OFFLINE_MS, has_all: false, served_ms: 0 };
+const HEALTHY: NodeHealth = NodeHealth { silent_ms: 50, is_caught_up: true, active_ms: 3_600_000 };
+const OFFLINE: NodeHealth = NodeHealth { silent_ms: VOTER_OFFLINE_MS, is_caught_up: false, active_ms: 0 };
 
 /// A cluster whose changes take effect at once.
 #[derive(Clone, Debug)]
 struct Cluster {
-    members: BTreeMap<NodeId, MemberWish>,
+    members: BTreeMap<NodeId, MemberStatus>,
     health: BTreeMap<NodeId, NodeHealth>,
     leader: NodeId,
     voters: Vec<NodeId>,
@@ -21,7 +21,7 @@ impl Cluster {
         let nodes = |ids: &[i32]| ids.iter().copied().map(NodeId).collect::<Vec<NodeId>>();
         let all = [members, voters, learners].concat();
         Self {
-            members: nodes(members).into_iter().map(|node| (node, MemberWish::Stays)).collect(),
+            members: nodes(members).into_iter().map(|node| (node, MemberStatus::Active)).collect(),
             health: nodes(&all).into_iter().map(|node| (node, HEALTHY)).collect(),
             leader: NodeId(voters[0]),
             voters: nodes(voters),
@@ -36,7 +36,7 @@ impl Cluster {
 
     /// Marks a node as being decommissioned, with or without replicas.
     fn leaving(mut self, node: i32, has_replicas: bool) -> Self {
-        self.members.insert(NodeId(node), MemberWish::Leaves { has_replicas });
+        self.members.insert(NodeId(node), MemberStatus::Leaving { has_replicas });
         self
     }
 
@@ -97,15 +97,15 @@ fn the_voter_count_is_odd_above_two_and_capped() {
 fn a_new_node_is_a_learner_first_and_is_promoted_if_needed() {
     let mut cluster = Cluster::new(&[1, 2], &[1], &[]);
     assert_eq!(cluster.settle(), [add_learner(2), add_voter(2)]);
-    cluster.members.insert(NodeId(3), MemberWish::Stays);
-    let fresh = NodeHealth { served_ms: LEARNER_ACTIVE_MS - 1, ..HEALTHY };
+    cluster.members.insert(NodeId(3), MemberStatus::Active);
+    let fresh = NodeHealth { active_ms: LEARNER_ACTIVE_MS - 1, ..HEALTHY };
     let mut cluster = cluster.with(3, fresh);
     assert_eq!(cluster.settle(), [add_learner(3)], "it has not been active for long enough");
-    let mut cluster = cluster.with(3, NodeHealth { has_all: false, ..HEALTHY });
+    let mut cluster = cluster.with(3, NodeHealth { is_caught_up: false, ..HEALTHY });
     assert_eq!(cluster.settle(), []);
     cluster = cluster.with(3, HEALTHY);
     assert_eq!(cluster.settle(), [add_voter(3)]);
-    cluster.members.insert(NodeId(4), MemberWish::Stays);
+    cluster.members.insert(NodeId(4), MemberStatus::Active);
     cluster = cluster.with(4, HEALTHY);
     assert_eq!(cluster.settle(), [add_learner(4)], "a fourth voter would not tolerate more failures");
 }
@@ -125,7 +125,7 @@ fn an_offline_voter_is_demoted_after_its_replacement_is_promoted() {
 
 #[test]
 fn no_change_leaves_a_quorum_without_a_live_majority() {
-    let silent = NodeHealth { silent_ms: LIVING_MS, ..HEALTHY };
+    let silent = NodeHealth { silent_ms: ALIVE_TIMEOUT_MS, ..HEALTHY };
     // Two of five voters are offline and one has just gone silent. After demoting an offline one, only two of four
     // would be alive.
     let cluster = Cluster::new(&[1, 2, 3], &[1, 2, 3, 4, 5], &[]).with(4, OFFLINE).with(5, OFFLINE);
@@ -148,7 +148,7 @@ fn a_leader_transfers_leadership_before_it_is_demoted() {
 #[test]
 fn a_leaving_voter_waits_for_its_successor() {
     let cluster = Cluster::new(&[1, 2, 3, 4], &[1, 2, 3], &[4]).leaving(3, false);
-    let fresh = NodeHealth { served_ms: 0, ..HEALTHY };
+    let fresh = NodeHealth { active_ms: 0, ..HEALTHY };
     assert_eq!(cluster.clone().with(4, fresh).next(), None);
     assert_eq!(cluster.clone().settle(), [add_voter(4), add_learner(3)]);
     assert_eq!(cluster.with(4, OFFLINE).settle(), [add_learner(3)], "there is no successor to wait for");
@@ -156,7 +156,7 @@ fn a_leaving_voter_waits_for_its_successor() {
     assert_eq!(smaller.settle(), [add_learner(3)]);
     // Once its partitions have moved it is unregistered, and it receives that entry before its removal.
     smaller.members.remove(&NodeId(3));
-    let behind = NodeHealth { has_all: false, ..HEALTHY };
+    let behind = NodeHealth { is_caught_up: false, ..HEALTHY };
     assert_eq!(smaller.clone().with(3, behind).next(), None);
     let removed = QuorumChange::RemoveLearner(NodeId(3));
     assert_eq!(smaller.clone().with(3, OFFLINE).next(), Some(removed));
@@ -195,15 +195,15 @@ fn any_health() -> impl Strategy<Value = NodeHealth> {
     prop_oneof![
         4 => Just(HEALTHY),
         1 => Just(OFFLINE),
-        1 => Just(NodeHealth { silent_ms: LIVING_MS, ..HEALTHY }),
-        1 => Just(NodeHealth { has_all: false, ..HEALTHY }),
-        1 => Just(NodeHealth { served_ms: 0, ..HEALTHY }),
+        1 => Just(NodeHealth { silent_ms: ALIVE_TIMEOUT_MS, ..HEALTHY }),
+        1 => Just(NodeHealth { is_caught_up: false, ..HEALTHY }),
+        1 => Just(NodeHealth { active_ms: 0, ..HEALTHY }),
     ]
 }
 
-fn any_status() -> impl Strategy<Value = MemberWish> {
-    let leaves = any::<bool>().prop_map(|has_replicas| MemberWish::Leaves { has_replicas });
-    prop_oneof![Just(MemberWish::Stays), leaves]
+fn any_status() -> impl Strategy<Value = MemberStatus> {
+    let leaves = any::<bool>().prop_map(|has_replicas| MemberStatus::Leaving { has_replicas });
+    prop_oneof![Just(MemberStatus::Active), leaves]
 }
 
 proptest! {
@@ -225,7 +225,7 @@ proptest! {
             }
         }
         let is_alive = |cluster: &Cluster| {
-            let alive = cluster.voters.iter().filter(|voter| cluster.health[*voter].silent_ms < LIVING_MS);
+            let alive = cluster.voters.iter().filter(|voter| cluster.health[*voter].silent_ms < ALIVE_TIMEOUT_MS);
             cluster.voters.len() / 2 < alive.count()
         };
         let leader = cluster.voters.iter().copied().find(|voter| cluster.health[voter] == HEALTHY);
@@ -241,7 +241,7 @@ proptest! {
         cluster.health.values_mut().for_each(|health| *health = HEALTHY);
         cluster.settle();
         let counted: Vec<NodeId> = cluster.members.iter()
-            .filter(|(_, status)| **status != MemberWish::Leaves { has_replicas: false })
+            .filter(|(_, status)| **status != MemberStatus::Leaving { has_replicas: false })
             .map(|(node, _)| *node).collect();
         if !counted.is_empty() {
             prop_assert_eq!(cluster.voters.len(), wanted_voter_count(counted.len(), VOTERS_MAX));
@@ -253,9 +253,9 @@ proptest! {
 
 #[test]
 fn a_node_that_never_started_becomes_a_learner_and_no_voter_waits_for_it() {
-    let silent = NodeHealth { silent_ms: LIVING_MS, has_all: false, served_ms: 0 };
+    let silent = NodeHealth { silent_ms: ALIVE_TIMEOUT_MS, is_caught_up: false, active_ms: 0 };
     let mut cluster = Cluster::new(&[1, 2, 3], &[1, 2, 3], &[]).with(4, silent);
-    cluster.members.insert(NodeId(4), MemberWish::Joins);
+    cluster.members.insert(NodeId(4), MemberStatus::Joining);
     assert_eq!(cluster.next(), Some(QuorumChange::AddLearner(NodeId(4))));
     cluster.take(QuorumChange::AddLearner(NodeId(4)));
     assert_eq!(cluster.leaving(3, false).next(), Some(QuorumChange::AddLearner(NodeId(3))));

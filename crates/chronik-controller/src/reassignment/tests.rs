@@ -64,7 +64,7 @@ impl World {
         (ids(&state.replicas), isr, state.leader.map(NodeId::get))
     }
 
-    fn request(&self, target: Option<&[i32]>, allow_factor_change: bool) -> Result<(), Refusal> {
+    fn request(&self, target: Option<&[i32]>, allow_factor_change: bool) -> Result<(), ApiError> {
         let image = self.0.image();
         let min_insync = |_: &str| self.1;
         let mut requested = RequestedReassignments::new(&image, allow_factor_change, &min_insync);
@@ -81,10 +81,10 @@ impl World {
         self.request(target, true).unwrap_err().code
     }
 
-    fn completion(&self) -> Option<EndOfMove> {
+    fn completion(&self) -> Option<ReassignmentCompletion> {
         let image = self.0.image();
         let active = image.active_brokers().map(|broker| broker.id).collect();
-        end_of_move((TOPIC, FIRST), &self.state(), self.1, &active)
+        complete_reassignment((TOPIC, FIRST), &self.state(), self.1, &active)
     }
 
     /// Runs the leader's completion check, and returns whether the reassignment completed.
@@ -133,7 +133,7 @@ fn a_reassignment_without_new_replicas_completes_immediately() {
     // The leader is removed, so it must first ensure that the other replica has all records.
     world.reassign(&[2]);
     assert_eq!(world.summary(), (vec![2, 1], vec![1, 2], Some(1)));
-    assert!(world.completion().unwrap().is_led_by_another);
+    assert!(world.completion().unwrap().changes_leader);
     assert!(world.end());
     assert_eq!(world.summary(), (vec![2], vec![2], Some(2)));
 }
@@ -275,7 +275,7 @@ fn invalid_reassignments_are_rejected_with_specific_error_codes() {
     let image = world.0.image();
     let min_insync = |_: &str| 2;
     let mut requested = RequestedReassignments::new(&image, true, &min_insync);
-    let code = |outcome: Result<(), Refusal>| outcome.unwrap_err().code;
+    let code = |outcome: Result<(), ApiError>| outcome.unwrap_err().code;
     assert_eq!(code(requested.reassign("u", FIRST, None)), ErrorCode::UnknownTopicOrPartition);
     assert_eq!(code(requested.reassign("t", PartitionIndex(1), None)), ErrorCode::UnknownTopicOrPartition);
     requested.reassign("t", FIRST, None).unwrap();

@@ -68,7 +68,8 @@ fn a_rejected_removal_lists_all_blockers() {
     ] {
         assert!(refusal.message.contains(part), "{refusal:?} lacks {part}");
     }
-    let reasons = |nodes: &[i32]| reasons_to_stay(&log.image(), &nodes.iter().copied().map(NodeId).collect());
+    let reasons =
+        |nodes: &[i32]| removal_blockers(&log.image(), &nodes.iter().copied().map(NodeId).collect());
     assert!(reasons(&[1, 2]).iter().any(|reason| reason.contains("not a majority")));
     assert_eq!(reasons(&[1, 2, 3, 4]), ["no node would remain"]);
     assert!(check_leaving(&log.image(), "").is_ok());
@@ -97,7 +98,7 @@ fn a_node_that_never_started_neither_takes_replicas_nor_blocks_a_removal() {
     let meta = image.topic(META_TOPIC).and_then(|topic| topic.partition(PartitionIndex(0))).unwrap();
     assert_eq!(*meta.replicas, [1, 2].map(NodeId));
     topic(&log, "pair", &[1, 2], &[1, 2]);
-    let reasons = reasons_to_stay(&log.image(), &[2, 3].map(NodeId).into());
+    let reasons = removal_blockers(&log.image(), &[2, 3].map(NodeId).into());
     assert!(reasons.iter().any(|reason| reason.contains("1 nodes would remain")), "{reasons:?}");
 }
 
@@ -131,7 +132,7 @@ fn a_node_is_unregistered_once_it_has_no_replicas_and_no_vote() {
     );
     let t = log.image().topic("t").unwrap().clone();
     let state = t.partition(PartitionIndex(0)).unwrap();
-    let end = crate::end_of_move((t.id, PartitionIndex(0)), state, 1, &BTreeSet::new()).unwrap();
+    let end = crate::complete_reassignment((t.id, PartitionIndex(0)), state, 1, &BTreeSet::new()).unwrap();
     apply(&log, end.commands);
     assert_eq!(next(&[1, 2, 3]), [], "it votes");
     apply(&log, next(&[1, 2]));

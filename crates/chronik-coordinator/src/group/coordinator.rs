@@ -56,7 +56,7 @@ impl Coordinator for GroupCoordinator {
     type Config = GroupConfig;
     type Response = Response;
     type ReplayError = ReplayError;
-    type Errand = std::convert::Infallible;
+    type ExternalAction = std::convert::Infallible;
 
     /// `seed` seeds the generator of member ids.
     fn new(config: GroupConfig, seed: u64) -> Self {
@@ -226,7 +226,7 @@ impl Coordinator for GroupCoordinator {
 
 impl GroupCoordinator {
     /// Whether another coordinator can take over without disturbing any client: no group is rebalancing or about to.
-    pub fn is_at_rest(&self, now: Now) -> bool {
+    pub fn is_quiescent(&self, now: Now) -> bool {
         self.phase == Phase::Active && self.groups.values().all(|group| group.is_quiescent(now.monotonic))
     }
 

@@ -19,7 +19,7 @@ mod stats;
 mod timers;
 mod topics;
 
-pub use api::{offset_fetch_groups, offset_fetch_response, refuse_offset_fetch};
+pub use api::{offset_fetch_error, offset_fetch_groups, offset_fetch_response};
 pub use config::GroupConfig;
 pub use coordinator::GroupCoordinator;
 pub use limits::GroupLimits;

@@ -27,7 +27,7 @@ pub enum Response {
     /// To the marker that ends a transaction in this partition.
     Ended(ErrorCode),
     /// To a `TxnOffsetCommit` that its client has abandoned. The broker sends no response, and closes the connection.
-    Overtaken,
+    Superseded,
     /// To `OffsetDelete`.
     OffsetDelete(OffsetDeleteResponse),
     /// To this shard's part of a `DeleteGroups`.
@@ -65,7 +65,7 @@ impl IntoError for Response {
                     .for_each(|partition| partition.error_code = code);
             }
             Self::Ended(ended) => *ended = error,
-            Self::Overtaken => {}
+            Self::Superseded => {}
             Self::OffsetDelete(response) => {
                 *response = OffsetDeleteResponse { error_code: code, ..OffsetDeleteResponse::default() };
             }

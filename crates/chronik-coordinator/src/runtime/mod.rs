@@ -55,7 +55,7 @@ pub trait Coordinator: Send + Sized + 'static {
     type ReplayError: std::error::Error;
     /// Work outside the log, such as a request to another broker; [`Infallible`](std::convert::Infallible) if there is
     /// none.
-    type Errand: Send;
+    type ExternalAction: Send;
 
     /// Creates an empty coordinator, which rejects requests with `COORDINATOR_LOAD_IN_PROGRESS`. `seed` seeds its
     /// random choices, and differs for every coordinator.
@@ -102,7 +102,7 @@ pub trait Coordinator: Send + Sized + 'static {
 
     /// Takes the external actions requested since the last call. The broker reports each outcome through a method
     /// specific to the coordinator.
-    fn take_errands(&mut self) -> Vec<Self::Errand> {
+    fn take_external_actions(&mut self) -> Vec<Self::ExternalAction> {
         Vec::new()
     }
 }

@@ -22,17 +22,17 @@ pub(crate) type Effects = runtime::Effects<TransactionResponse>;
 
 /// An action outside the log that the broker performs for the coordinator.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Errand {
+pub enum ExternalAction {
     /// Allocate a new producer id, and pass it to [`TransactionCoordinator::producer_id`].
     ProducerId {
         /// Identifies this allocation.
         ticket: u64,
     },
-    /// Write markers, and report them to [`TransactionCoordinator::markers_placed`].
+    /// Write markers, and report them to [`TransactionCoordinator::markers_written`].
     Markers(Markers),
     /// Close a connection once all of its requests are answered. Its producer's transaction has timed out, or has moved
     /// to another coordinator. The producer may be waiting indefinitely, and a disconnect makes it check its state.
-    EndConnection(u64),
+    CloseConnection(u64),
 }
 
 /// The markers that end a transaction in its partitions.
@@ -162,7 +162,7 @@ pub struct TransactionCoordinator {
     pub(super) entries: BTreeMap<Arc<str>, Entry>,
     pub(super) timers: Timers<Timer>,
     writes: Writes<Vec<Change>, TransactionResponse>,
-    actions: Vec<Errand>,
+    actions: Vec<ExternalAction>,
     /// Producer id allocations in flight, by ticket: the transactional id and the cause.
     awaiting: BTreeMap<u64, (Arc<str>, Cause)>,
     /// The ids whose markers are in flight, by [`Markers::number`].
@@ -178,7 +178,7 @@ impl Coordinator for TransactionCoordinator {
     type Config = TransactionConfig;
     type Response = TransactionResponse;
     type ReplayError = TransactionReplayError;
-    type Errand = Errand;
+    type ExternalAction = ExternalAction;
 
     fn new(config: TransactionConfig, seed: u64) -> Self {
         Self {
@@ -258,7 +258,7 @@ impl Coordinator for TransactionCoordinator {
         for (id, entry) in std::mem::take(&mut self.entries) {
             // The next coordinator does not know the connection, and the producer may not contact it unprompted.
             if entry.status() == Some(Status::Ongoing) && entry.connection != 0 {
-                self.actions.push(Errand::EndConnection(entry.connection));
+                self.actions.push(ExternalAction::CloseConnection(entry.connection));
             }
             for request in entry.parked {
                 respond(&id, request, Err(ErrorCode::NotCoordinator), &mut fx);
@@ -320,7 +320,7 @@ impl Coordinator for TransactionCoordinator {
         fx
     }
 
-    fn take_errands(&mut self) -> Vec<Errand> {
+    fn take_external_actions(&mut self) -> Vec<ExternalAction> {
         std::mem::take(&mut self.actions)
     }
 }
@@ -358,7 +358,7 @@ impl TransactionCoordinator {
     ///
     /// Markers that an earlier coordinator requested do not count: partitions treat this coordinator's markers as new,
     /// so they must be written before the next transaction begins.
-    pub fn markers_placed(
+    pub fn markers_written(
         &mut self,
         now: Now,
         number: u64,
@@ -461,7 +461,7 @@ impl TransactionCoordinator {
         if let Cause::Request(request) = &cause
             && self.is_superseded(id, request)
         {
-            fx.complete(request.waiter, TransactionResponse::Overtaken);
+            fx.complete(request.waiter, TransactionResponse::Superseded);
             return;
         }
         let entry = self.entries.get(id);
@@ -509,7 +509,7 @@ impl TransactionCoordinator {
                 self.next_ticket = ticket.wrapping_add(1);
                 self.entry(id).pending = Some(Pending::ProducerId);
                 self.awaiting.insert(ticket, (Arc::clone(id), cause));
-                self.actions.push(Errand::ProducerId { ticket });
+                self.actions.push(ExternalAction::ProducerId { ticket });
             }
         }
     }
@@ -564,7 +564,8 @@ impl TransactionCoordinator {
         first_offset: Offset,
         fx: &mut Effects,
     ) {
-        self.actions.extend(timed_out.filter(|connection| *connection != 0).map(Errand::EndConnection));
+        self.actions
+            .extend(timed_out.filter(|connection| *connection != 0).map(ExternalAction::CloseConnection));
         let entry = self.entry(&id);
         entry.connection = taken_over.unwrap_or(entry.connection);
         let was_open = entry.status() == Some(Status::Ongoing);
@@ -597,7 +598,7 @@ impl TransactionCoordinator {
         entry.unmarked = transaction.partitions.clone();
         let number = u64::try_from(entry.recorded_at.get()).unwrap_or(0).saturating_add(1);
         self.endings.insert(number, Arc::clone(id));
-        self.actions.push(Errand::Markers(Markers {
+        self.actions.push(ExternalAction::Markers(Markers {
             number,
             transactional_id: Arc::clone(id),
             producer: transaction.producer,

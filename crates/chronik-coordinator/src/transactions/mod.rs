@@ -8,8 +8,8 @@
 //! # External actions
 //!
 //! A transaction ends with a marker in each of its partitions, and some transitions need a new producer id. Both
-//! involve other brokers, so the coordinator requests them as [`Errand`]s. The broker reports the outcome through
-//! [`markers_placed`](TransactionCoordinator::markers_placed) and [`producer_id`](TransactionCoordinator::producer_id).
+//! involve other brokers, so the coordinator requests them as [`ExternalAction`]s. The broker reports the outcome through
+//! [`markers_written`](TransactionCoordinator::markers_placed) and [`producer_id`](TransactionCoordinator::producer_id).
 //!
 //! # Concurrent requests wait briefly
 //!
@@ -28,7 +28,7 @@ mod transitions;
 
 pub use api::{TransactionFilter, TransactionStateName};
 pub use config::TransactionConfig;
-pub use coordinator::{Errand, Markers, TransactionCoordinator};
+pub use coordinator::{ExternalAction, Markers, TransactionCoordinator};
 pub use records::TransactionReplayError;
 pub use response::TransactionResponse;
 pub use transaction::Partitions;

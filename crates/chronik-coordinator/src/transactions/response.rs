@@ -23,7 +23,7 @@ pub enum TransactionResponse {
     EndTxn(EndTxnResponse),
     /// To a request that its client has abandoned; see [`crate::TransactionCoordinator`]. The broker sends no response,
     /// and closes the connection.
-    Overtaken,
+    Superseded,
 }
 
 /// The kind of response that a request needs.
@@ -129,7 +129,7 @@ impl IntoError for TransactionResponse {
                     ..Default::default()
                 };
             }
-            Self::Overtaken => {}
+            Self::Superseded => {}
         }
         self
     }

@@ -343,7 +343,7 @@ impl Harness {
     }
 
     pub(crate) fn is_at_rest(&self) -> bool {
-        self.coordinator.is_at_rest(self.now)
+        self.coordinator.is_quiescent(self.now)
     }
 
     pub(crate) fn state(&self, group: &str) -> String {

@@ -130,7 +130,7 @@ fn delayed_transactional_commit_does_not_rewind_the_group() {
         let topics = &crate::common::TestTopics;
         let effects = harness.coordinator.txn_offset_commit(harness.now, &context, &request, topics);
         harness.execute(effects);
-        harness.response(context.request_id) == Some(&Response::Overtaken)
+        harness.response(context.request_id) == Some(&Response::Superseded)
     };
     assert_eq!([send(3, 0), send(4, 0), send(3, 0), send(4, 0)], [false, false, true, false]);
     // The producer that takes over may have an older connection.

@@ -55,7 +55,7 @@ fn each_new_coordinator_resumes_writing_markers() {
     }
     assert_eq!(numbers.len(), 1, "the markers keep their number");
     let markers = harness.markers.pop().unwrap();
-    let effects = harness.coordinator.markers_placed(harness.now, markers.number, &markers.partitions);
+    let effects = harness.coordinator.markers_written(harness.now, markers.number, &markers.partitions);
     harness.execute(effects);
     assert_eq!(harness.state().0, COMPLETE_COMMIT);
 }

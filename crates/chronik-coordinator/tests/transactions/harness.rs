@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use chronik_coordinator::{
-    Coordinator as _, Effects, Errand, Markers, Record, RequestContext, RequestId, TransactionConfig,
+    Coordinator as _, Effects, ExternalAction, Markers, Record, RequestContext, RequestId, TransactionConfig,
     TransactionCoordinator, TransactionResponse, Write,
 };
 use chronik_protocol::messages::add_partitions_to_txn_request::{
@@ -137,16 +137,16 @@ impl Harness {
                 self.appended.push_back(write);
             }
         }
-        for action in self.coordinator.take_errands() {
+        for action in self.coordinator.take_external_actions() {
             match action {
-                Errand::ProducerId { ticket } => {
+                ExternalAction::ProducerId { ticket } => {
                     self.next_producer_id += 1;
                     let id = Ok(ProducerId(self.next_producer_id));
                     let effects = self.coordinator.producer_id(self.now, ticket, id);
                     self.execute(effects);
                 }
-                Errand::Markers(markers) => self.markers.push(markers),
-                Errand::EndConnection(connection) => self.ended_connections.push(connection),
+                ExternalAction::Markers(markers) => self.markers.push(markers),
+                ExternalAction::CloseConnection(connection) => self.ended_connections.push(connection),
             }
         }
         if self.auto_commit {
@@ -169,7 +169,7 @@ impl Harness {
     /// Reports all requested markers as written.
     pub(crate) fn write_all_markers(&mut self) {
         for markers in std::mem::take(&mut self.markers) {
-            let effects = self.coordinator.markers_placed(self.now, markers.number, &markers.partitions);
+            let effects = self.coordinator.markers_written(self.now, markers.number, &markers.partitions);
             self.execute(effects);
         }
     }
@@ -263,7 +263,7 @@ impl Harness {
             TransactionResponse::AddPartitionsToTxn(response) => {
                 (response.topic_results[0].results_by_partition[0].partition_error_code, (-1, -1))
             }
-            TransactionResponse::Overtaken => panic!("the request was dropped as abandoned"),
+            TransactionResponse::Superseded => panic!("the request was dropped as abandoned"),
         };
         let error = ErrorCode::from_code(error).expect("the coordinator knows Kafka's errors");
         if error.is_none() { Ok(producer) } else { Err(error) }

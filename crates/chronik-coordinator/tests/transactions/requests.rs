@@ -200,7 +200,7 @@ fn delayed_end_txn_does_not_end_the_next_transaction() {
     harness.add(3, producer, 1).unwrap();
     harness.connection = 3;
     for late in [harness.send_end(4, producer, true), harness.send_add(3, producer, 0)] {
-        assert_eq!(harness.responses.remove(&late), Some(TransactionResponse::Overtaken));
+        assert_eq!(harness.responses.remove(&late), Some(TransactionResponse::Superseded));
     }
     assert_eq!(harness.state().0, ONGOING);
 }

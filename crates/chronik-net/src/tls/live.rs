@@ -62,7 +62,7 @@ impl LiveTls {
     }
 
     /// Whether the last reload failed.
-    pub fn is_refused(&self) -> bool {
+    pub fn has_reload_failed(&self) -> bool {
         self.is_refused.load(Ordering::Relaxed)
     }
 

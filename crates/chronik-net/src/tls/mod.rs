@@ -19,7 +19,7 @@ pub(crate) use certificate::Certificate;
 pub use files::{ClientAuth, Pem, TlsError, TlsSettings};
 pub use live::LiveTls;
 pub use nodes::is_secret_mismatch;
-pub use nodes::{NodeKeys, NodeProof, admin_password, metrics_token};
+pub use nodes::{NodeAuthentication, NodeKeys, admin_password, metrics_token};
 pub use principal_rules::PrincipalRules;
 pub use stream::{Stream, TlsStream};
 

@@ -7,7 +7,7 @@
 use std::io;
 use std::sync::Arc;
 
-use chronik_security::{Secret, digits};
+use chronik_security::{Secret, base36_string};
 use ring::hkdf::{HKDF_SHA256, Salt};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{AlwaysResolvesClientRawPublicKeys, Resumption};
@@ -52,7 +52,7 @@ fn derive(secret: &Secret, purpose: &[u8]) -> [u8; 32] {
 
 /// Derives an alphanumeric secret of more than 128 bits.
 fn text(secret: &Secret, purpose: &[u8]) -> Secret {
-    Secret::from(digits(&derive(secret, purpose)).as_str())
+    Secret::from(base36_string(&derive(secret, purpose)).as_str())
 }
 
 /// The default password of the user `admin`.
@@ -130,28 +130,28 @@ impl NodeKeys {
 
 /// How nodes authenticate each other.
 #[derive(Clone, Debug, Default)]
-pub enum NodeProof {
+pub enum NodeAuthentication {
     /// No authentication: any process that reaches the ports can act as a node.
     #[default]
     None,
     /// Authentication is used with peers that support it, and others are accepted too, while the secret is rolled out.
-    Offered(NodeKeys),
+    Optional(NodeKeys),
     /// Authentication is required of all peers.
-    Wanted(NodeKeys),
+    Required(NodeKeys),
 }
 
-impl NodeProof {
+impl NodeAuthentication {
     /// The keys, if a secret is configured.
     pub fn keys(&self) -> Option<&NodeKeys> {
         match self {
             Self::None => None,
-            Self::Offered(keys) | Self::Wanted(keys) => Some(keys),
+            Self::Optional(keys) | Self::Required(keys) => Some(keys),
         }
     }
 
     /// Whether every peer must authenticate.
     pub fn is_required(&self) -> bool {
-        matches!(self, Self::Wanted(_))
+        matches!(self, Self::Required(_))
     }
 }
 

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use chronik_controller::{LIVING_MS, MemberWish, NodeHealth, QuorumView, next_change, wanted_voter_count};
+use chronik_controller::{
+    ALIVE_TIMEOUT_MS, MemberStatus, NodeHealth, QuorumView, next_change, wanted_voter_count,
+};
 use chronik_metadata::{MetadataLog, QuorumChange, QuorumState};
 use chronik_types::MonotonicMs;
 
@@ -78,14 +80,14 @@ impl World {
     }
 
     fn wanted_change(&self, quorum: &QuorumState) -> Option<QuorumChange> {
-        let members = self.nodes.iter().map(|node| (node.id, MemberWish::Stays)).collect();
+        let members = self.nodes.iter().map(|node| (node.id, MemberStatus::Active)).collect();
         let now = MonotonicMs(self.now_ms);
         let ago_ms = |at: Option<MonotonicMs>| at.map_or(u64::MAX, |at| now.since_ms(at));
         let health = |replica: &chronik_metadata::ReplicaState| NodeHealth {
             // No node is permanently offline here.
-            silent_ms: ago_ms(replica.last_fetch).min(LIVING_MS),
-            has_all: ago_ms(replica.last_caught_up) < LIVING_MS,
-            served_ms: u64::MAX,
+            silent_ms: ago_ms(replica.last_fetch).min(ALIVE_TIMEOUT_MS),
+            is_caught_up: ago_ms(replica.last_caught_up) < ALIVE_TIMEOUT_MS,
+            active_ms: u64::MAX,
         };
         let health: BTreeMap<_, _> =
             quorum.replicas.iter().map(|replica| (replica.node, health(replica))).collect();

@@ -11,7 +11,7 @@ use jsonwebtoken::{Algorithm, DecodingKey, Validation, decode, decode_header};
 use serde_json::{Map, Value};
 
 use crate::principal::Principal;
-use crate::sasl::Failure;
+use crate::sasl::AuthenticationFailure;
 
 /// The requirements for a token's claims.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,10 +39,10 @@ pub enum TokenError {
     /// The token's key id is not in the known key set. The issuer may have published newer keys.
     UnknownKey,
     /// Any other validation failure.
-    Invalid(Failure),
+    Invalid(AuthenticationFailure),
 }
 
-impl From<TokenError> for Failure {
+impl From<TokenError> for AuthenticationFailure {
     fn from(error: TokenError) -> Self {
         match error {
             TokenError::UnknownKey => Self::new("the token's key id (kid) is not in the issuer's key set"),
@@ -78,7 +78,7 @@ impl TokenKeys {
         rules: &TokenRules,
         now: TimestampMs,
     ) -> Result<(Principal, TimestampMs), TokenError> {
-        let invalid = |reason: &'static str| TokenError::Invalid(Failure::new(reason));
+        let invalid = |reason: &'static str| TokenError::Invalid(AuthenticationFailure::new(reason));
         let header = decode_header(token).map_err(|_| invalid("the token is not a valid JWT"))?;
         // A token without a key id is checked against every key.
         let is_named = |id: &Option<String>| header.kid.is_none() || *id == header.kid;

@@ -3,7 +3,7 @@
 use std::str::FromStr;
 
 use chronik_broker::config::{
-    Allowed, BalanceConfig, BrokerConfig, BrokerConfigEntry, BrokerValues, ClusterNode, ConfigType,
+    AllowedValues, BalanceConfig, BrokerConfig, BrokerConfigEntry, BrokerValues, ClusterNode, ConfigType,
     ExternalEndpoint, GroupConfig, TOPIC_CONFIGS, TransactionConfig, is_kafka_broker_config,
 };
 use chronik_log::{CleanerOptions, ManagerOptions, ScrubberOptions};
@@ -103,7 +103,7 @@ impl Config {
     }
 
     /// Applies the dynamic configs that take effect at startup.
-    pub fn take_from_run_time(&mut self, values: &BrokerValues) {
+    pub fn apply_dynamic_configs(&mut self, values: &BrokerValues) {
         fn take<T: FromStr>(values: &BrokerValues, name: &str, setting: &mut T) {
             if let Some(value) = values.get(name).and_then(|value| value.parse().ok()) {
                 *setting = value;
@@ -350,19 +350,19 @@ impl Config {
 }
 
 /// The valid values of a dynamic config.
-fn allowed(spec: &OptionSpec) -> Option<Allowed> {
+fn allowed(spec: &OptionSpec) -> Option<AllowedValues> {
     let (min, max) = spec.range;
     match spec.value_type {
-        ValueType::Boolean => Some(Allowed::Boolean),
+        ValueType::Boolean => Some(AllowedValues::Boolean),
         ValueType::Integer => Some(match (i32::try_from(min), i32::try_from(max)) {
-            (Ok(min), Ok(max)) => Allowed::Int(min, max),
-            _ => Allowed::Long(min, max),
+            (Ok(min), Ok(max)) => AllowedValues::Int(min, max),
+            _ => AllowedValues::Long(min, max),
         }),
-        ValueType::OneOf(words) => Some(Allowed::OneOf(words)),
-        ValueType::ListOf(words) => Some(Allowed::ListOf(words)),
+        ValueType::OneOf(words) => Some(AllowedValues::OneOf(words)),
+        ValueType::ListOf(words) => Some(AllowedValues::ListOf(words)),
         #[expect(clippy::cast_precision_loss, reason = "bounds are small numbers or no bounds")]
         ValueType::Number => {
-            Some(Allowed::Double(min as f64, if max == i64::MAX { f64::MAX } else { max as f64 }))
+            Some(AllowedValues::Double(min as f64, if max == i64::MAX { f64::MAX } else { max as f64 }))
         }
         ValueType::Text
         | ValueType::Secret

@@ -14,7 +14,7 @@ use super::options::{Config, option};
 use super::peers::{Peer, Peers};
 
 /// The file below the data directory that persists the cluster's members, in the format of `cluster.peers`.
-pub const REMEMBERED: &str = "raft/members";
+pub const MEMBERS_FILE: &str = "raft/members";
 
 /// The file that holds the host name on Linux.
 const HOST_NAME: &str = "/proc/sys/kernel/hostname";
@@ -24,7 +24,7 @@ const PEERS_PLANNED: usize = 4;
 
 impl Config {
     /// Whether this node is configured as part of a cluster.
-    pub fn has_others(&self) -> bool {
+    pub fn is_clustered(&self) -> bool {
         self.cluster_enabled || self.cluster_join.is_some()
     }
 
@@ -66,7 +66,7 @@ impl Config {
             }
             return Ok(());
         };
-        if !self.has_others() {
+        if !self.is_clustered() {
             return contradiction(format!(
                 "{} is '{peers}', but {} is not true; set it to true for a cluster, or remove the list for a \
                  single node",
@@ -98,7 +98,7 @@ impl Config {
         &mut self,
         mut read: impl FnMut(&Path) -> io::Result<Vec<u8>>,
     ) -> Result<(), ConfigError> {
-        if !self.has_others() {
+        if !self.is_clustered() {
             return Ok(());
         }
         if !self.values.is_set("data.dir") {
@@ -108,9 +108,9 @@ impl Config {
             name.push(format!("-{}", self.node_id));
             self.data_dir = PathBuf::from(name);
         }
-        let remembered = read(&self.data_dir.join(REMEMBERED)).ok();
+        let remembered = read(&self.data_dir.join(MEMBERS_FILE)).ok();
         let remembered = remembered.and_then(|text| String::from_utf8(text).ok());
-        self.remembered = remembered.and_then(|text| Peers::of_members(text.trim()));
+        self.remembered = remembered.and_then(|text| Peers::parse_members(text.trim()));
         let machine = || read(Path::new(HOST_NAME)).ok().and_then(|name| String::from_utf8(name).ok());
         let own = self.find_own_address(machine)?;
         // Already validated: an explicit port is the same, or the listed port has its own listener.

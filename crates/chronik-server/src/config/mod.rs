@@ -31,7 +31,7 @@ use chronik_broker::config::{BrokerRule, TOPIC_CONFIGS};
 use crate::http_client::Url;
 
 pub use advertise::{Advertise, AdvertiseError};
-pub use cluster::REMEMBERED;
+pub use cluster::MEMBERS_FILE;
 pub use contacts::{Contact, Contacts};
 pub use docs::markdown;
 pub use external::{ExternalError, ExternalListener, ExternalListeners};
@@ -237,7 +237,7 @@ impl Config {
             option(name).filter(|_| is_checked).and_then(|spec| values.text(spec)?.parse::<i64>().ok())
         };
         let is_set = |rule: &&BrokerRule| rule.names.iter().any(|name| values.is_set(name));
-        let Some(rule) = BrokerRule::broken(number).find(is_set) else { return Ok(()) };
+        let Some(rule) = BrokerRule::violated(number).find(is_set) else { return Ok(()) };
         let shown = |name: &str| {
             let text = option(name).and_then(|spec| values.text(spec)).unwrap_or_default();
             format!("{} is '{text}'", values.written(name))

@@ -33,7 +33,7 @@ impl From<Vec<Peer>> for Peers {
 
 impl Peers {
     /// Parses the member list that a node has persisted. Two members may share an address.
-    pub(crate) fn of_members(text: &str) -> Option<Self> {
+    pub(crate) fn parse_members(text: &str) -> Option<Self> {
         parse_peers(text).map(Self::from)
     }
 

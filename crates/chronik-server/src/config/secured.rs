@@ -13,7 +13,7 @@ use std::io;
 use std::path::Path;
 
 use chronik_broker::config::{Authorization, SecurityConfig};
-use chronik_net::tls::{NodeKeys, NodeProof, admin_password, metrics_token};
+use chronik_net::tls::{NodeAuthentication, NodeKeys, admin_password, metrics_token};
 use chronik_security::{JaasEntry, Principal, Secret};
 
 use super::load::{ConfigError, SettingSource};
@@ -101,13 +101,13 @@ impl Config {
     }
 
     /// How this node authenticates to other nodes.
-    pub fn node_proof(&self) -> Result<NodeProof, rustls::Error> {
+    pub fn node_proof(&self) -> Result<NodeAuthentication, rustls::Error> {
         let secrets = self.secrets();
         match self.security_mode() {
-            SecurityMode::Off => Ok(NodeProof::None),
-            _ if secrets.is_empty() => Ok(NodeProof::None),
-            SecurityMode::Enforced => Ok(NodeProof::Wanted(NodeKeys::new(&secrets)?)),
-            SecurityMode::Transition => Ok(NodeProof::Offered(NodeKeys::new(&secrets)?)),
+            SecurityMode::Off => Ok(NodeAuthentication::None),
+            _ if secrets.is_empty() => Ok(NodeAuthentication::None),
+            SecurityMode::Enforced => Ok(NodeAuthentication::Required(NodeKeys::new(&secrets)?)),
+            SecurityMode::Transition => Ok(NodeAuthentication::Optional(NodeKeys::new(&secrets)?)),
         }
     }
 
@@ -203,7 +203,7 @@ impl Config {
             ("authorizer.class.name", self.authorizer_class_name.is_some()),
         ];
         if let Some((name, _)) =
-            by.into_iter().find(|(_, is_set)| *is_set && self.has_others() && !has_secret)
+            by.into_iter().find(|(_, is_set)| *is_set && self.is_clustered() && !has_secret)
         {
             return refuse(format!(
                 "{} is set, but any host that reaches this cluster's ports could impersonate a node; also \
@@ -235,10 +235,10 @@ impl Config {
 
     /// The error to report if the data directory belongs to a secured node; `None` if security is configured or
     /// explicitly off.
-    pub fn is_open_by_accident(&self) -> Option<String> {
+    pub fn missing_security_error(&self) -> Option<String> {
         let is_meant = self.security_mode() != SecurityMode::Off || self.security.is_some();
         (!is_meant).then(|| {
-            let setting = if self.has_others() { "cluster.secret" } else { "admin.password" };
+            let setting = if self.is_clustered() { "cluster.secret" } else { "admin.password" };
             let name = option(setting).map(super::OptionSpec::env_name).unwrap_or_default();
             format!(
                 "the data directory belongs to a secured node, but neither CHRONIK_CLUSTER_SECRET nor \

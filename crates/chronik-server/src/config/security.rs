@@ -358,7 +358,7 @@ impl Config {
             }
         }
         let is_secured = |main: &ListenerSettings| main.tls.is_some() || !main.mechanisms.plain.is_empty();
-        if self.has_others() && self.cluster_secret.is_none() && listeners.first().is_some_and(is_secured) {
+        if self.is_clustered() && self.cluster_secret.is_none() && listeners.first().is_some_and(is_secured) {
             return Err(ConfigError::Unprotected(
                 "the nodes of this cluster connect to each other through the first listener, and cannot \
                  authenticate there; set CHRONIK_CLUSTER_SECRET to the same value on every node"

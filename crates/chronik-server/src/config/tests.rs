@@ -1,4 +1,4 @@
-use chronik_net::tls::NodeProof;
+use chronik_net::tls::NodeAuthentication;
 use chronik_security::Mechanism;
 
 use super::*;
@@ -790,9 +790,9 @@ const SECRET: &str = "a secret of the cluster that is long enough";
 fn security_summary(config: &Config) -> String {
     let security = config.broker(9092).security;
     let nodes = match config.node_proof().unwrap() {
-        NodeProof::None => "trusted",
-        NodeProof::Offered(_) => "optional",
-        NodeProof::Wanted(_) => "required",
+        NodeAuthentication::None => "trusted",
+        NodeAuthentication::Optional(_) => "optional",
+        NodeAuthentication::Required(_) => "required",
     };
     let users: Vec<&str> = security.users.iter().map(|(user, _)| user.as_str()).collect();
     let names =
@@ -830,7 +830,7 @@ fn one_secret_secures_nodes_and_clients() {
     assert_eq!(password.admin_user_password().unwrap().expose(), "hunter2");
     // An empty secret counts as unset, as in a compose file.
     let empty = config(&[], &[("CHRONIK_CLUSTER_SECRET", "")], None);
-    assert!(empty.is_open_by_accident().is_some() && off.is_open_by_accident().is_none());
+    assert!(empty.missing_security_error().is_some() && off.missing_security_error().is_none());
     let file = [("CHRONIK_CLUSTER_SECRET_FILE", "/run/secrets/chronik")];
     assert_eq!(
         config(&[], &file, Some(&format!("{SECRET}\n"))).admin_user_password().unwrap().expose(),

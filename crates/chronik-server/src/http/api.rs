@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use chronik_console::{Answer, Console};
+use chronik_console::{Console, ConsoleResponse};
 use chronik_security::PlainLogin;
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
@@ -38,11 +38,11 @@ async fn route(
     shared: &Arc<Console>,
     request: Request<Incoming>,
     caller: Caller,
-) -> Result<(Response, bool), Answer> {
+) -> Result<(Response, bool), ConsoleResponse> {
     let path = request.uri().path().to_owned();
     let (name, is_post) =
         (path.strip_prefix(Console::API).unwrap_or_default(), request.method() == Method::POST);
-    let json = |value: Value| Ok((respond(Answer::json(&value)), false));
+    let json = |value: Value| Ok((respond(ConsoleResponse::json(&value)), false));
     let mut session = None;
     if let Some(logins) = &site.logins {
         if is_post && name == "login" {
@@ -68,10 +68,10 @@ async fn route(
     let console = Arc::clone(session.as_ref().map_or(shared, |session| &session.view));
     let principal = session.as_ref().map(|session| &session.visitor.principal);
     let has_key = site.key.as_ref().is_some_and(|key| key.is_in_cookies(request.headers(), caller));
-    let may_change = console.takes_changes() && (has_key || session.is_some());
+    let may_change = console.is_writable() && (has_key || session.is_some());
     if is_post {
-        if !console.takes_changes() {
-            return Err(Answer::refusal(
+        if !console.is_writable() {
+            return Err(ConsoleResponse::error(
                 405,
                 "This console is read-only. Set CHRONIK_CONSOLE=write to allow changes.",
             ));
@@ -82,7 +82,7 @@ async fn route(
             } else {
                 "open the console with the link that the node prints at startup"
             };
-            return Err(Answer::refusal(403, &format!("To change something, {how}.")));
+            return Err(ConsoleResponse::error(403, &format!("To change something, {how}.")));
         }
         let who = format!(
             "{} at {}",
@@ -112,8 +112,8 @@ async fn authenticate_program(
     logins: &Arc<Logins>,
     request: &Request<Incoming>,
     caller: Caller,
-) -> Result<Option<Arc<Session>>, Answer> {
-    let refusal = || Answer::refusal(401, "Log in with a user and a password of this cluster.");
+) -> Result<Option<Arc<Session>>, ConsoleResponse> {
+    let refusal = || ConsoleResponse::error(401, "Log in with a user and a password of this cluster.");
     let with_token = site.telemetry.as_ref().filter(|telemetry| telemetry.token().is_some());
     if caller.is_node
         || with_token.is_some_and(|telemetry| anonymous::is_trusted(telemetry, request.headers()))
@@ -133,17 +133,17 @@ async fn log_in(
     logins: &Arc<Logins>,
     request: Request<Incoming>,
     caller: Caller,
-) -> Result<Response, Answer> {
+) -> Result<Response, ConsoleResponse> {
     // The parser's error could quote the password.
     let form: Value = serde_json::from_slice(&body(request, LOGIN_BYTES_MAX).await?).unwrap_or_default();
     let field = |name: &str| {
         form.get(name)
             .and_then(Value::as_str)
-            .ok_or_else(|| Answer::refusal(400, "A login requires a user and a password."))
+            .ok_or_else(|| ConsoleResponse::error(400, "A login requires a user and a password."))
     };
     let login = PlainLogin { user: field("user")?.to_owned(), password: field("password")?.into() };
     let session = logins.log_in(caller, login, true).await?;
-    let mut response = respond(Answer::json(&json!({ "done": "You are logged in." })));
+    let mut response = respond(ConsoleResponse::json(&json!({ "done": "You are logged in." })));
     response
         .headers_mut()
         .extend(HeaderValue::from_str(&session.key.cookie(caller)).ok().map(|cookie| (SET_COOKIE, cookie)));
@@ -152,16 +152,16 @@ async fn log_in(
 
 /// Reads the body of a request from the console's pages. Requiring JSON prevents CSRF: other sites can only submit
 /// forms.
-async fn body(request: Request<Incoming>, bytes_max: usize) -> Result<Bytes, Answer> {
+async fn body(request: Request<Incoming>, bytes_max: usize) -> Result<Bytes, ConsoleResponse> {
     let is_json = request.headers().get(CONTENT_TYPE).is_some_and(|kind| kind == "application/json");
     if !is_json || request.headers().get(ORIGIN).is_none() {
-        return Err(Answer::refusal(
+        return Err(ConsoleResponse::error(
             403,
             "This request must come from the console's pages, as JSON and with an Origin header.",
         ));
     }
     let body = Limited::new(request.into_body(), bytes_max).collect().await;
     Ok(body
-        .map_err(|_| Answer::refusal(413, &format!("The request has more than {bytes_max} bytes.")))?
+        .map_err(|_| ConsoleResponse::error(413, &format!("The request has more than {bytes_max} bytes.")))?
         .to_bytes())
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use chronik_console::{Answer, Console, Origin, Request};
+use chronik_console::{Console, ConsoleResponse, Origin, Request};
 use hyper::body::Incoming;
 use hyper::header::{
     CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HOST, HeaderName, HeaderValue,
@@ -75,7 +75,7 @@ pub(super) async fn change(
         Ok(answer) => respond(answer),
         Err(error) => {
             tracing::error!("The console could not make a change: {error}");
-            respond(Answer::refusal(500, "Internal error in the console; see the node's log."))
+            respond(ConsoleResponse::error(500, "Internal error in the console; see the node's log."))
         }
     }
 }
@@ -87,7 +87,7 @@ pub(super) async fn handle(
 ) -> Response<ResponseBody> {
     let (console, path) = (Arc::clone(console), request.uri().path().to_owned());
     let query = request.uri().query().unwrap_or_default().to_owned();
-    let answering = move || console.answer(Request { path: &path, query: &query });
+    let answering = move || console.handle(Request { path: &path, query: &query });
     match tokio::task::spawn_blocking(answering).await {
         Ok(answer) => respond(answer),
         Err(error) => {
@@ -129,7 +129,7 @@ pub(super) fn watch(
     response
 }
 
-pub(super) fn respond(answer: Answer) -> Response<ResponseBody> {
+pub(super) fn respond(answer: ConsoleResponse) -> Response<ResponseBody> {
     let mut response = Response::new(ResponseBody::from(answer.body));
     *response.status_mut() = StatusCode::from_u16(answer.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     put_headers(&mut response, answer.content_type);

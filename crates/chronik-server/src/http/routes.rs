@@ -19,7 +19,7 @@ use super::body::ResponseBody;
 use super::console;
 use super::site::Site;
 use super::transport::Caller;
-use crate::health::{Readiness, Step};
+use crate::health::{Phase, Readiness};
 use crate::metrics::{OPENMETRICS, PLAIN, Telemetry};
 
 /// How long one iteration of the metadata thread may take before the node counts as dead. An iteration waits for fsync,
@@ -58,7 +58,7 @@ pub(super) async fn handle(site: &Site, request: Request<Incoming>, caller: Call
     }
     // Static files and health checks need no cross-origin protection.
     let is_guarded = is_of_console || site.is_guarded_whole && matches!(path, "/metrics" | "/cluster");
-    if is_guarded && let Some(refusal) = site.guard.refusal(console::origin(&request, caller)) {
+    if is_guarded && let Some(refusal) = site.guard.rejection(console::origin(&request, caller)) {
         return (respond_json(StatusCode::FORBIDDEN, &json!({ "error": refusal })), false);
     }
     if is_of_console && matches!(*request.method(), Method::GET | Method::HEAD | Method::POST) {
@@ -168,8 +168,8 @@ async fn unless_stalled<T: Send + 'static>(
 async fn live(telemetry: &Telemetry) -> HttpResponse {
     let health = &telemetry.health;
     let requested_at = telemetry.clock().monotonic();
-    if health.step() != Step::Stopping && health.ask_metadata() {
-        while !health.has_turned_since(requested_at) && telemetry.disk_state() != DiskState::Stalled {
+    if health.phase() != Phase::Stopping && health.wake_metadata_thread() {
+        while !health.has_metadata_run_since(requested_at) && telemetry.disk_state() != DiskState::Stalled {
             if ITERATION_MS_MAX <= telemetry.clock().monotonic().since_ms(requested_at) {
                 let message = format!("the metadata thread has made no progress for {ITERATION_MS_MAX} ms");
                 let body = json!({ "status": "dead", "reason": "metadata_thread", "message": message });
@@ -206,7 +206,7 @@ async fn metrics(telemetry: &Arc<Telemetry>, headers: &HeaderMap) -> HttpRespons
         accepted.to_str().is_ok_and(|accepted| accepted.contains("application/openmetrics-text"))
     });
     let complete = unless_stalled(telemetry, move |telemetry| {
-        Handle::current().block_on(telemetry.ask_leaders());
+        Handle::current().block_on(telemetry.refresh_remote_bounds());
         telemetry.expose(as_openmetrics)
     });
     match complete.await.unwrap_or_else(|| telemetry.expose_process(as_openmetrics)) {

@@ -4,10 +4,10 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::sync::Arc;
 
-use chronik_admin::{Connected, Event};
+use chronik_admin::{ClientConnection, Event};
 use chronik_broker::{ClientInfo, Connection};
 use chronik_client::{Address, Bootstrap, Security, Visitor, parse_properties};
-use chronik_console::{Access, Console, Entry, Guard, Surroundings};
+use chronik_console::{Access, ClusterTarget, Console, ConsoleHost, OriginGuard};
 use chronik_metadata::MetadataLog as _;
 use chronik_net::tls::{ClientAuth, LiveTls, TlsSettings};
 use chronik_net::{ApiStats, Clock, LATENCY_BOUNDS_US, Socket};
@@ -19,7 +19,7 @@ use super::key::Key;
 use super::login::{Logins, security_of};
 use super::transport::Transports;
 use crate::config::{Config, ConsoleAccess};
-use crate::health::Step;
+use crate::health::Phase;
 use crate::logging;
 use crate::metrics::Telemetry;
 use crate::os::system;
@@ -40,7 +40,7 @@ pub struct Site {
     /// The key that authorizes changes without a login; `None` if there is no such access.
     pub key: Option<Key>,
     /// Rejects cross-origin requests to the console.
-    pub guard: Guard,
+    pub guard: OriginGuard,
     /// Whether the guard also covers `/metrics` and `/cluster`. An explicitly configured port may be scraped under any
     /// host name.
     pub is_guarded_whole: bool,
@@ -63,7 +63,7 @@ impl Site {
         let with_login = kafka.iter().find(|socket| !socket.security.mechanisms.encrypted.is_empty());
         // In a cluster, the console uses the first listener, as the nodes do among themselves.
         let console_listener =
-            with_login.filter(|_| !config.has_others()).or(kafka.first()).ok_or("there is no listener")?;
+            with_login.filter(|_| !config.is_clustered()).or(kafka.first()).ok_or("there is no listener")?;
         let keys = console_listener.security.console_keys.clone();
         let listening = kafka.iter().filter(|socket| socket.name == console_listener.name);
         let addresses = own_addresses(
@@ -91,7 +91,11 @@ impl Site {
                 security: Arc::new(security),
             };
             let surroundings = Arc::new(NodeEnvironment::new(config.node_id.0, telemetry));
-            Some(Console::new(Entry { bootstrap, node: Some(config.node_id.0) }, access?, surroundings))
+            Some(Console::new(
+                ClusterTarget { bootstrap, node: Some(config.node_id.0) },
+                access?,
+                surroundings,
+            ))
         };
         let local = |principal| {
             security_of(keys.as_ref(), Visitor { principal, address: Ipv4Addr::LOCALHOST.into() })
@@ -126,7 +130,7 @@ impl Site {
             telemetry: Some(Arc::clone(telemetry)),
             console: console(with_token(shared)).map(Arc::new),
             key: (access == Some(Access::Write) && logins.is_none()).then(Key::generate).flatten(),
-            guard: Guard::new(named),
+            guard: OriginGuard::new(named),
             is_guarded_whole: config.http_port.is_none(),
             logins,
             has_client_config: config.console_client_config.is_some(),
@@ -155,7 +159,7 @@ pub fn serve_console(
     };
     on_listening(&opened.url().unwrap_or_default());
     let surroundings = Arc::new(StandaloneEnvironment(Clock::start()));
-    let console = Console::new(Entry { bootstrap, node: None }, Access::Read, surroundings);
+    let console = Console::new(ClusterTarget { bootstrap, node: None }, Access::Read, surroundings);
     let site = Site { console: Some(Arc::new(console)), is_guarded_whole: true, ..Site::default() };
     let (failed, end) = std::sync::mpsc::channel();
     // The receiver may be gone.
@@ -168,7 +172,7 @@ pub fn serve_console(
 /// The environment of a standalone console.
 pub(super) struct StandaloneEnvironment(pub(super) Clock);
 
-impl Surroundings for StandaloneEnvironment {
+impl ConsoleHost for StandaloneEnvironment {
     fn now(&self) -> TimestampMs {
         self.0.now().wall
     }
@@ -217,13 +221,13 @@ impl NodeEnvironment {
     }
 }
 
-impl Surroundings for NodeEnvironment {
+impl ConsoleHost for NodeEnvironment {
     fn now(&self) -> TimestampMs {
         self.telemetry.clock().now().wall
     }
 
-    fn obstacle(&self) -> Option<String> {
-        if self.telemetry.health.step() == Step::Serving {
+    fn unavailable_reason(&self) -> Option<String> {
+        if self.telemetry.health.phase() == Phase::Serving {
             return None;
         }
         let readiness = self.telemetry.health.readiness(self.telemetry.node());
@@ -239,11 +243,11 @@ impl Surroundings for NodeEnvironment {
         Some(logging::recent_events().of_node(self.node))
     }
 
-    fn clients(&self) -> Option<Vec<Connected>> {
+    fn clients(&self) -> Option<Vec<ClientConnection>> {
         let connected = |connection: Arc<Connection>| {
             let ClientInfo { client_id, software, version } =
                 connection.client_info().cloned().unwrap_or_default();
-            Connected {
+            ClientConnection {
                 node: self.node,
                 client_id,
                 software: format!("{software} {version}").trim().to_owned(),
@@ -255,7 +259,7 @@ impl Surroundings for NodeEnvironment {
     }
 
     fn produce_p99_ms(&self) -> Option<f64> {
-        let ApiStats { classes, .. } = self.telemetry.requests.of(Some(PRODUCE));
+        let ApiStats { buckets: classes, .. } = self.telemetry.requests.of(Some(PRODUCE));
         let mut polls = self.produced.lock();
         let before = polls.first().copied().unwrap_or(classes);
         polls.push(classes);

@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use chronik_net::Clock;
 
 use super::*;
-use crate::health::Step;
+use crate::health::Phase;
 use crate::http_client::{HealthCheck, Url};
 use crate::metrics::Telemetry;
 
@@ -63,8 +63,8 @@ fn a_starting_node_is_live_but_not_ready_and_reports_its_progress() {
     server.telemetry.health.recovering(3);
     server.telemetry.health.recovered_one();
     assert_eq!(reason(), ("recovering".to_owned(), Some(1)));
-    server.telemetry.health.enter(Step::Stopping);
-    server.telemetry.health.enter(Step::Serving);
+    server.telemetry.health.enter(Phase::Stopping);
+    server.telemetry.health.enter(Phase::Serving);
     assert_eq!(reason().0, "stopping", "the step never goes backwards");
 }
 
@@ -74,7 +74,7 @@ fn a_responsive_metadata_thread_passes_the_liveness_check() {
     let (health, clock) = (Arc::clone(&server.telemetry.health), *server.telemetry.clock());
     health.set_metadata_waker(Box::new({
         let health = Arc::clone(&health);
-        move || health.metadata_turned(clock.monotonic())
+        move || health.record_metadata_iteration(clock.monotonic())
     }));
     assert!(server.check("/health/live").is_healthy);
 }

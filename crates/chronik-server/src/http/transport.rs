@@ -4,7 +4,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use chronik_net::tls::{LiveTls, NodeKeys, NodeProof, Stream, TlsStream, console_handshake};
+use chronik_net::tls::{LiveTls, NodeAuthentication, NodeKeys, Stream, TlsStream, console_handshake};
 use tokio::net::TcpStream;
 
 use super::key::Key;
@@ -56,7 +56,7 @@ impl Transports {
 
 /// The keys with which a console authenticates to listeners, to act on behalf of its users. These are the node keys. A
 /// single node without a secret generates keys that last for the life of the process.
-pub fn console_keys(config: &Config, proof: &NodeProof) -> Option<NodeKeys> {
-    let generated = || NodeKeys::new(&[Key::generate().filter(|_| !config.has_others())?.secret()]).ok();
+pub fn console_keys(config: &Config, proof: &NodeAuthentication) -> Option<NodeKeys> {
+    let generated = || NodeKeys::new(&[Key::generate().filter(|_| !config.is_clustered())?.secret()]).ok();
     proof.keys().cloned().or_else(generated)
 }

@@ -145,7 +145,7 @@ impl Telemetry {
     }
 
     /// Requests the bounds of remote partitions that this node's groups consume, and waits briefly for them.
-    pub async fn ask_leaders(&self) {
+    pub async fn refresh_remote_bounds(&self) {
         let Some(node) = self.node.get() else { return };
         let wanted = groups::remote_partitions(node, &self.limits);
         let requested_at = self.clock.monotonic();

@@ -6,7 +6,7 @@ use chronik_disk::DiskState;
 
 use super::Telemetry;
 use super::exposition::Exposition;
-use crate::health::Step;
+use crate::health::Phase;
 use crate::logging;
 use crate::os::system;
 
@@ -14,7 +14,7 @@ pub(super) fn collect(into: &mut Exposition<'_>, telemetry: &Telemetry) -> fmt::
     into.gauges("chronik_build_info", "1 for the running version.", |sample| {
         sample(&[("version", env!("CARGO_PKG_VERSION"))], 1_u64)
     })?;
-    let is_serving = telemetry.health.step() == Step::Serving;
+    let is_serving = telemetry.health.phase() == Phase::Serving;
     into.gauge("chronik_serving", "1 once clients are served.", u64::from(is_serving))?;
     for (name, help, state) in [
         ("chronik_disk_full", "1 while writes fail for lack of disk space.", DiskState::Full),

@@ -37,9 +37,9 @@ pub(super) fn collect(
         "chronik_tls_certificate_refused",
         "1 if the certificate on disk is unusable, so that the previous one is still served.",
         |sample| {
-            certificates
-                .iter()
-                .try_for_each(|tls| sample(&[("listener", tls.listener())], i64::from(tls.is_refused())))
+            certificates.iter().try_for_each(|tls| {
+                sample(&[("listener", tls.listener())], i64::from(tls.has_reload_failed()))
+            })
         },
     )
 }

@@ -114,7 +114,7 @@ fn collect_requests(into: &mut Exposition<'_>, stats: &RequestStats) -> fmt::Res
         |sample| {
             for (api, stats) in &apis {
                 let bounds = LATENCY_BOUNDS_US.iter().map(|us| seconds(*us)).chain([f64::INFINITY]);
-                let classes: Vec<(f64, u64)> = bounds.zip(stats.classes).collect();
+                let classes: Vec<(f64, u64)> = bounds.zip(stats.buckets).collect();
                 sample(&[("request", api)], seconds(stats.latency_us), &classes)?;
             }
             Ok(())

@@ -7,7 +7,7 @@ use std::time::Duration;
 use chronik_broker::node::METADATA_DIR;
 use chronik_disk::{Disk as _, RealDisk};
 use chronik_identity::{Bootstrap, Probe, Survey};
-use chronik_net::tls::NodeProof;
+use chronik_net::tls::NodeAuthentication;
 use chronik_types::DiskId;
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -40,7 +40,7 @@ const TLS_ALERT: [u8; 2] = [0x15, 0x03];
 pub(crate) async fn find_cluster(
     config: &Config,
     sockets: &[TcpListener],
-    proof: &NodeProof,
+    proof: &NodeAuthentication,
 ) -> Option<String> {
     let (own, list) = config.place.as_ref().zip(config.cluster_peers.as_ref())?;
     let files = RealDisk.read_dir(&config.data_dir.join(METADATA_DIR)).unwrap_or_default();
@@ -96,7 +96,7 @@ async fn decide(survey: &Mutex<Survey>) -> Option<String> {
     }
 }
 
-async fn keep_probing(survey: Arc<Mutex<Survey>>, proof: NodeProof, hello: Hello, peer: Peer) {
+async fn keep_probing(survey: Arc<Mutex<Survey>>, proof: NodeAuthentication, hello: Hello, peer: Peer) {
     loop {
         let probe = match request(&proof, &hello, &peer).await {
             Err(NotConnected::PortClosed) if is_broker(&peer).await => Probe::Standalone,
@@ -121,7 +121,12 @@ async fn is_broker(peer: &Peer) -> bool {
 }
 
 /// Accepts connections on the Raft port until it is dropped.
-async fn listen(sockets: &[TcpListener], survey: &Arc<Mutex<Survey>>, proof: &NodeProof, own: &Peer) {
+async fn listen(
+    sockets: &[TcpListener],
+    survey: &Arc<Mutex<Survey>>,
+    proof: &NodeAuthentication,
+    own: &Peer,
+) {
     let permits = Arc::new(Semaphore::new(HANDSHAKES_MAX));
     while let Ok(permit) = Arc::clone(&permits).acquire_owned().await {
         let accepting = std::future::poll_fn(|context| {
@@ -149,7 +154,7 @@ async fn listen(sockets: &[TcpListener], survey: &Arc<Mutex<Survey>>, proof: &No
 async fn respond(
     socket: TcpStream,
     survey: Arc<Mutex<Survey>>,
-    proof: NodeProof,
+    proof: NodeAuthentication,
     own: Peer,
 ) -> Result<(), HandshakeError> {
     let (mut stream, hello, is_authenticated) = read_hello(&proof, socket).await?;

@@ -94,10 +94,10 @@ const REFUSAL_KINDS: [RefusalKind; 8] = [
     RefusalKind::Cluster,
     RefusalKind::Node,
     RefusalKind::NotYet,
-    RefusalKind::Stranger,
-    RefusalKind::Elsewhere,
+    RefusalKind::NotMember,
+    RefusalKind::Redirect,
     RefusalKind::Removed,
-    RefusalKind::Unfit,
+    RefusalKind::Misconfigured,
 ];
 
 /// The reason a handshake failed.

@@ -7,7 +7,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_net::tls::{self, NodeProof};
+use chronik_net::tls::{self, NodeAuthentication};
 use chronik_raft::{MESSAGE_BYTES_MAX, PROPOSAL_BYTES_MAX};
 use tokio::io::{AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
@@ -68,7 +68,7 @@ impl Socket {
 
 /// Reads the caller's hello, over TLS if requested. Also returns whether the caller has authenticated with the secret.
 pub(super) async fn read_hello(
-    proof: &NodeProof,
+    proof: &NodeAuthentication,
     mut socket: TcpStream,
 ) -> Result<(tls::Stream, Hello, bool), HandshakeError> {
     let found = handshake::read_preamble(&mut socket).await?;
@@ -96,7 +96,7 @@ async fn run(shared: Arc<Shared>, socket: TcpStream, permit: OwnedSemaphorePermi
                  CHRONIK_CLUSTER_SECRET there to the same value as on the other nodes",
                 shared.own_id, hello.from
             );
-            let verdict = Err(Refusal { kind: RefusalKind::Unfit, text });
+            let verdict = Err(Refusal { kind: RefusalKind::Misconfigured, text });
             handshake::send_verdict(&mut stream, &hello, &verdict).await?;
             return Ok((stream, hello, verdict));
         }

@@ -53,7 +53,7 @@ impl JoinResponse {
 
     fn decode(bytes: &[u8]) -> Option<Self> {
         let (cluster_id, members) = std::str::from_utf8(bytes).ok()?.split_once('\n')?;
-        Some(Self { cluster_id: cluster_id.to_owned(), members: Peers::of_members(members)? })
+        Some(Self { cluster_id: cluster_id.to_owned(), members: Peers::parse_members(members)? })
     }
 }
 
@@ -128,14 +128,14 @@ async fn join_via(shared: &Shared, first: Contact) -> Result<JoinResponse, JoinF
             Err(NotConnected::Other(error)) => return retry_later(&contact, &error),
         };
         match refusal.kind {
-            RefusalKind::Elsewhere => match refusal.text.parse() {
+            RefusalKind::Redirect => match refusal.text.parse() {
                 Ok(leader) => contact = leader,
                 Err(error) => return retry_later(&contact, &error),
             },
-            RefusalKind::NotYet | RefusalKind::Stranger | RefusalKind::Peers | RefusalKind::Secret => {
+            RefusalKind::NotYet | RefusalKind::NotMember | RefusalKind::Peers | RefusalKind::Secret => {
                 return retry_later(&contact, &refusal.text);
             }
-            RefusalKind::Cluster | RefusalKind::Node | RefusalKind::Removed | RefusalKind::Unfit => {
+            RefusalKind::Cluster | RefusalKind::Node | RefusalKind::Removed | RefusalKind::Misconfigured => {
                 return Err(JoinFailure { refusal, is_final: true });
             }
         }
@@ -213,7 +213,7 @@ async fn reach(shared: &Shared, about: &About) -> Result<(), Refusal> {
                  {id}, or its entry in CHRONIK_CLUSTER_PEERS, to an address at which the others find it",
                 shared.own_id
             );
-            return refuse(RefusalKind::Unfit, text);
+            return refuse(RefusalKind::Misconfigured, text);
         }
         sleep(Duration::from_millis(REACH_PAUSE_MS)).await;
     }
@@ -246,7 +246,7 @@ async fn propose_member(
         Ok(Err(error @ ProposeError::Refused { .. })) => {
             let cause =
                 std::error::Error::source(&error).map_or_else(|| error.to_string(), ToString::to_string);
-            refuse(RefusalKind::Unfit, cause)
+            refuse(RefusalKind::Misconfigured, cause)
         }
         Ok(Err(error)) => not_yet(&error.to_string()),
         Err(_) => not_yet("its leader is shutting down"),

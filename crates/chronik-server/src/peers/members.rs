@@ -14,7 +14,7 @@ use super::handshake::{Greeting, Refusal};
 use super::join::{self, JoinResponse};
 use super::link::Link;
 use super::{Shared, outgoing};
-use crate::config::{Contact, Peer, Peers, REMEMBERED};
+use crate::config::{Contact, MEMBERS_FILE, Peer, Peers};
 
 /// How often to poll for quorum changes that do not change the metadata, in milliseconds.
 const FOLLOW_MS_MAX: u64 = 1_000;
@@ -31,7 +31,7 @@ pub(super) async fn follow(shared: Arc<Shared>, changed: Arc<Notify>) {
             shared.follow_members(&members, kept);
             let text = Peers::from(members).to_string();
             if last.as_ref() != Some(&text) {
-                remember(shared.addresses.path(REMEMBERED), text.clone()).await;
+                remember(shared.addresses.path(MEMBERS_FILE), text.clone()).await;
                 last = Some(text);
             }
             if shared.raft.image().is_removed(shared.disk_id) {

@@ -32,7 +32,7 @@ use std::time::Duration;
 
 use chronik_identity::{AddressChange, Process};
 use chronik_metadata::{MetadataImage, MetadataLog as _};
-use chronik_net::tls::NodeProof;
+use chronik_net::tls::NodeAuthentication;
 use chronik_net::{Clock, Service, canonical};
 use chronik_raft::RaftHandle;
 use chronik_types::{BrokerEpoch, DiskId, NodeId};
@@ -121,7 +121,7 @@ pub struct Identity {
     /// Distinguishes its process from another with the same node id.
     pub process: Process,
     /// How it authenticates to peers.
-    pub proof: NodeProof,
+    pub proof: NodeAuthentication,
 }
 
 /// Why this node cannot be part of its cluster.
@@ -149,7 +149,7 @@ struct Shared {
     peers: Option<Peers>,
     contacts: Vec<Contact>,
     peer_count: usize,
-    proof: NodeProof,
+    proof: NodeAuthentication,
     process: Process,
     links: Arc<Links>,
     addresses: Arc<Addresses>,
@@ -336,12 +336,12 @@ impl Shared {
 
     /// Handles a peer's refusal of this node.
     fn refused(self: &Arc<Self>, peer: NodeId, refusal: Refusal) {
-        if refusal.kind == RefusalKind::Stranger {
+        if refusal.kind == RefusalKind::NotMember {
             self.join_wanted.notify_one();
             return;
         }
         self.log_refusal_once(peer, &refusal);
-        if matches!(refusal.kind, RefusalKind::Removed | RefusalKind::Unfit) {
+        if matches!(refusal.kind, RefusalKind::Removed | RefusalKind::Misconfigured) {
             self.give_up(refusal);
             return;
         }

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_net::canonical;
-use chronik_net::tls::{self, NodeProof, is_secret_mismatch};
+use chronik_net::tls::{self, NodeAuthentication, is_secret_mismatch};
 use chronik_types::NodeId;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufWriter};
 use tokio::net::TcpStream;
@@ -173,7 +173,7 @@ pub(super) async fn keep_connected(shared: Arc<Shared>, link: Arc<Link>) {
             Err(NotConnected::Refused(refusal)) => {
                 let is_of_lists = matches!(
                     refusal.kind,
-                    RefusalKind::Peers | RefusalKind::Cluster | RefusalKind::Node | RefusalKind::Elsewhere
+                    RefusalKind::Peers | RefusalKind::Cluster | RefusalKind::Node | RefusalKind::Redirect
                 );
                 if is_of_lists && link.has_several_addresses() {
                     // Another node may be at the peer's former address, or at one that it reports wrongly.
@@ -326,7 +326,7 @@ async fn dial(contact: &Contact, dial_ms: u64) -> Result<TcpStream, NotConnected
 
 /// Connects and, if this node has a secret, authenticates both sides.
 pub(super) async fn connect_authenticated(
-    proof: &NodeProof,
+    proof: &NodeAuthentication,
     contact: &Contact,
     dial_ms: u64,
 ) -> Result<tls::Stream, NotConnected> {

@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use chronik_identity::{NodeStatus, Probe};
-use chronik_net::tls::NodeProof;
+use chronik_net::tls::NodeAuthentication;
 use tokio::time::timeout;
 
 use super::Shared;
@@ -35,7 +35,7 @@ pub(super) async fn try_probe(shared: &Shared, place: &Peer) -> io::Result<Respo
 
 /// Sends the `hello` of a probe.
 pub(super) async fn request(
-    proof: &NodeProof,
+    proof: &NodeAuthentication,
     hello: &Hello,
     place: &Peer,
 ) -> Result<Response, NotConnected> {

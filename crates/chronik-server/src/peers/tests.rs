@@ -58,10 +58,10 @@ async fn node_in_cluster(name: &str) -> Fixture {
 }
 
 async fn node_with(peers: &str, driver: RaftDriver) -> Fixture {
-    node_with_authentication(peers, driver, NodeProof::None).await
+    node_with_authentication(peers, driver, NodeAuthentication::None).await
 }
 
-async fn node_with_authentication(peers: &str, driver: RaftDriver, proof: NodeProof) -> Fixture {
+async fn node_with_authentication(peers: &str, driver: RaftDriver, proof: NodeAuthentication) -> Fixture {
     let peers: Peers = peers.parse().unwrap();
     let sockets = bind("127.0.0.1", 0, SocketOptions::default()).await.unwrap();
     let port = sockets[0].local_addr().unwrap().port();
@@ -229,7 +229,7 @@ fn members_are_identified_by_their_disk_ids() {
         assert_eq!(greet(3, 3, None, longer).await, Err(RefusalKind::Peers));
         let list = node.network.shared.list();
         assert_eq!(greet(3, 3, None, &list).await, Ok(()));
-        assert_eq!(greet(5, 5, None, longer).await, Err(RefusalKind::Stranger));
+        assert_eq!(greet(5, 5, None, longer).await, Err(RefusalKind::NotMember));
         assert_eq!(greet(5, 44, None, longer).await, Err(RefusalKind::Removed));
         assert_eq!(greet(1, 9, Some("c"), "").await, Err(RefusalKind::Node));
         // Builds that do not know members cannot read the metadata either.
@@ -470,15 +470,19 @@ impl Fixture {
 fn a_secured_node_accepts_only_peers_with_its_secret() {
     run(async {
         let voters = vec![NodeId(1), NodeId(2), NodeId(3)];
-        let secured =
-            node_with_authentication(PEERS, driver(voters.clone()), NodeProof::Wanted(keys("ours"))).await;
+        let secured = node_with_authentication(
+            PEERS,
+            driver(voters.clone()),
+            NodeAuthentication::Required(keys("ours")),
+        )
+        .await;
         assert!(secured.greet_secured("ours").await.unwrap().is_ok());
         assert!(secured.greet_secured("another").await.is_err());
         // The refusal names the missing setting.
-        secured.is_refused(RefusalKind::Unfit, "set CHRONIK_CLUSTER_SECRET there", |_| ()).await;
+        secured.is_refused(RefusalKind::Misconfigured, "set CHRONIK_CLUSTER_SECRET there", |_| ()).await;
 
         let learning =
-            node_with_authentication(PEERS, driver(voters), NodeProof::Offered(keys("ours"))).await;
+            node_with_authentication(PEERS, driver(voters), NodeAuthentication::Optional(keys("ours"))).await;
         assert!(learning.greet_secured("ours").await.unwrap().is_ok());
         assert!(learning.greet(|_| ()).await.1.is_ok());
     });

@@ -53,7 +53,7 @@ pub fn start_metadata(thread: MetadataThread, on_panic: OnPanic) -> io::Result<W
                     }
                     Err(error) => return Err(error.to_string()),
                 };
-                health.metadata_turned(now);
+                health.record_metadata_iteration(now);
                 let at_most =
                     next.map(|deadline| Duration::from_millis(deadline.since_ms(clock.monotonic())));
                 handle.wait(at_most);

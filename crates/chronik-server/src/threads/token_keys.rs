@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use chronik_broker::TokenCheck;
 use chronik_client::{Deadline, https_get};
-use chronik_security::{Failure, TokenError, TokenKeys};
+use chronik_security::{AuthenticationFailure, TokenError, TokenKeys};
 use parking_lot::RwLock;
 
 use crate::config::TokenSettings;
@@ -36,7 +36,7 @@ pub(crate) fn start_token_keys(settings: TokenSettings) -> io::Result<TokenCheck
         .spawn(move || keep_reading(&settings, &read, &woken))?;
     Ok(Box::new(move |token, now| {
         let known: Option<Arc<TokenKeys>> = keys.read().clone();
-        let known = known.ok_or(Failure::temporary(
+        let known = known.ok_or(AuthenticationFailure::temporary(
             "the signing keys have not been read yet; check sasl.oauthbearer.jwks.endpoint.url",
         ))?;
         known.check(token, &rules, now).map_err(|error| {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use chronik_controller::balance::{Observed, Reports};
+use chronik_controller::balance::{BalanceInput, NodeReports};
 use chronik_log::Log;
 use chronik_metadata::{MetadataImage, MetadataLog as _};
 use chronik_types::TopicPartition;
@@ -274,7 +274,7 @@ impl World {
 /// need not be empty: the balancer acts only on events, and tolerates any imbalance that operators and new topics have
 /// caused since.
 fn second_plan(image: &MetadataImage) -> Option<String> {
-    let mut observed = Observed::new(image, &Reports::default());
+    let mut observed = BalanceInput::new(image, &NodeReports::default());
     for change in observed.plan().moves {
         let mut partitions = observed.partitions.iter_mut();
         if let Some(moved) = partitions.find(|it| (it.topic, it.index) == (change.topic, change.index)) {

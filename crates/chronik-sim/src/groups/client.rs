@@ -96,7 +96,7 @@ impl Client {
             | Response::OffsetDelete(_)
             | Response::TxnOffsetCommit(_)
             | Response::Ended(_)
-            | Response::Overtaken
+            | Response::Superseded
             | Response::DeleteGroups(_) => unreachable!("a client waits only for JoinGroup and SyncGroup"),
         }
     }

@@ -121,7 +121,7 @@ fn check_encoding(response: &Response, api_version: i16) -> Result<(), String> {
         Response::LeaveGroup(response) => response.encode(&mut writer, api_version),
         Response::OffsetCommit(response) => response.encode(&mut writer, api_version),
         Response::TxnOffsetCommit(response) => response.encode(&mut writer, api_version),
-        Response::Ended(_) | Response::Overtaken => Ok(()),
+        Response::Ended(_) | Response::Superseded => Ok(()),
         Response::OffsetDelete(response) => response.encode(&mut writer, api_version),
         Response::DeleteGroups(results) => {
             DeleteGroupsResponse { results: results.clone(), ..Default::default() }

@@ -124,7 +124,8 @@ impl World {
             if refusal.kind == RefusalKind::Cluster {
                 self.resolve(to, &place, address.id == self.machines[to].place.id);
                 self.resolve(from, address, false);
-            } else if refusal.kind == RefusalKind::Unfit && self.machines[from].serves(self.now_ms).is_none()
+            } else if refusal.kind == RefusalKind::Misconfigured
+                && self.machines[from].serves(self.now_ms).is_none()
             {
                 self.refuse(from, &refusal.text);
             }

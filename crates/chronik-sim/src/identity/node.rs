@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use chronik_controller::{MemberWish, NodeHealth, QuorumView, next_change};
+use chronik_controller::{MemberStatus, NodeHealth, QuorumView, next_change};
 use chronik_disk::SimDisk;
 use chronik_identity::{
     AddressChange, Bootstrap, IdentityFile, LocalNode, Peer, Process, Survey, check_duplicate,
@@ -334,11 +334,11 @@ impl Running {
             );
             return;
         }
-        let members = image.members().map(|member| (member.id, MemberWish::Stays)).collect();
+        let members = image.members().map(|member| (member.id, MemberStatus::Active)).collect();
         let health = quorum.replicas.iter().map(|replica| {
             let has_all =
                 replica.last_caught_up.is_some_and(|at| MonotonicMs(now_ms).since_ms(at) < PROPOSE_MS * 2);
-            (replica.node, NodeHealth { silent_ms: 0, has_all, served_ms: u64::MAX })
+            (replica.node, NodeHealth { silent_ms: 0, is_caught_up: has_all, active_ms: u64::MAX })
         });
         let view = QuorumView { leader: place.id, voters: &quorum.voters, learners: &quorum.learners };
         if let Some(change) = next_change(&members, 3, view, &health.collect()) {

@@ -1,7 +1,7 @@
 //! The broker's work for the transaction coordinator: committing writes, allocating producer ids and delivering
 //! markers.
 
-use chronik_coordinator::{Coordinator as _, Errand, Markers};
+use chronik_coordinator::{Coordinator as _, ExternalAction, Markers};
 use chronik_types::{ErrorCode, ProducerId};
 
 use super::client::Producer;
@@ -12,7 +12,7 @@ use crate::harness::Simulation as _;
 /// An action that involves other brokers, and the incarnation of the coordinator that requested it.
 pub(super) struct PendingAction {
     pub(super) coordinator: u64,
-    pub(super) action: Errand,
+    pub(super) action: ExternalAction,
 }
 
 impl World {
@@ -37,7 +37,7 @@ impl World {
         let index = self.harness.rng.index(self.pending_actions.len());
         let PendingAction { coordinator, action } = self.pending_actions.remove(index);
         match action {
-            Errand::ProducerId { ticket } => {
+            ExternalAction::ProducerId { ticket } => {
                 let assigned = if self.harness.injects_fault(10) {
                     Err(ErrorCode::CoordinatorLoadInProgress)
                 } else {
@@ -51,9 +51,9 @@ impl World {
                     self.harness.coordinator.producer_id(self.harness.clock.now(), ticket, assigned);
                 self.apply_effects(effects)
             }
-            Errand::Markers(markers) => self.deliver_marker(coordinator, markers),
+            ExternalAction::Markers(markers) => self.deliver_marker(coordinator, markers),
             // Simulated clients do not need their connections closed.
-            Errand::EndConnection(_) => Ok(()),
+            ExternalAction::CloseConnection(_) => Ok(()),
         }
     }
 
@@ -65,7 +65,7 @@ impl World {
         let is_lost = self.harness.injects_fault(20);
         let duplicate = markers.clone();
         if is_lost || self.harness.rng.chance(20) {
-            let action = Errand::Markers(duplicate);
+            let action = ExternalAction::Markers(duplicate);
             self.pending_actions.push(PendingAction { coordinator, action });
         }
         if is_lost && self.harness.rng.chance(50) {
@@ -96,12 +96,13 @@ impl World {
         // Only the coordinator that requested the markers receives the acknowledgement.
         if coordinator == self.harness.incarnation {
             let effects =
-                self.harness.coordinator.markers_placed(self.harness.clock.now(), markers.number, &placed);
+                self.harness.coordinator.markers_written(self.harness.clock.now(), markers.number, &placed);
             self.apply_effects(effects)?;
         }
         markers.partitions.remove(topic, index);
         if !markers.partitions.is_empty() {
-            self.pending_actions.push(PendingAction { coordinator, action: Errand::Markers(markers) });
+            self.pending_actions
+                .push(PendingAction { coordinator, action: ExternalAction::Markers(markers) });
         }
         Ok(())
     }

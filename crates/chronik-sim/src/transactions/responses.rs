@@ -36,7 +36,7 @@ impl World {
             TransactionResponse::AddPartitionsToTxn(response) => {
                 result(response.topic_results[0].results_by_partition[0].partition_error_code, (-1, -1))
             }
-            TransactionResponse::Overtaken => {
+            TransactionResponse::Superseded => {
                 let client = &self.clients[sent.client];
                 if (client.incarnation, client.connection) == (sent.incarnation, sent.connection) {
                     return Err(format!(
@@ -180,7 +180,7 @@ fn check_encoding(response: &TransactionResponse, api_version: i16) -> Result<()
             }
             response.encode(&mut writer, api_version)
         }
-        TransactionResponse::Overtaken => Ok(()),
+        TransactionResponse::Superseded => Ok(()),
     };
     written.map_err(|error| format!("WIRE: {error} in version {api_version}: {response:?}"))
 }

@@ -189,7 +189,7 @@ impl Simulation for World {
     }
 
     fn after_effects(&mut self) {
-        for action in self.harness.coordinator.take_errands() {
+        for action in self.harness.coordinator.take_external_actions() {
             self.pending_actions.push(PendingAction { coordinator: self.harness.incarnation, action });
         }
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use chronik_controller::balance::{Disk, DiskReport, Reports};
+use chronik_controller::balance::{Disk, DiskReport, NodeReports};
 use chronik_metadata::MetadataImage;
 use chronik_types::{MonotonicMs, NodeId};
 use parking_lot::Mutex;
@@ -54,17 +54,17 @@ impl Disks {
     }
 
     /// Returns the disk reports for planning.
-    pub(super) fn reports(&self, image: &MetadataImage) -> Reports {
+    pub(super) fn reports(&self, image: &MetadataImage) -> NodeReports {
         let reports = {
             let mut state = self.0.lock();
             state.has_changes = false;
             Arc::clone(&state.reports)
         };
-        Reports::default().with_disks(image, &reports)
+        NodeReports::default().with_disks(image, &reports)
     }
 
     /// Returns the disk reports if any has arrived since they were last read.
-    pub(super) fn new_reports(&self, image: &MetadataImage) -> Option<Reports> {
+    pub(super) fn new_reports(&self, image: &MetadataImage) -> Option<NodeReports> {
         self.has_changes().then(|| self.reports(image))
     }
 

@@ -51,7 +51,7 @@ impl Drift {
         let full = full_disks(&disks.unwrap_or_default());
         let full = full.into_iter().map(|node| (Cause::FullDisk(node), FULL_DISK_MS));
         let uneven =
-            are_leaderships_uneven(image, nodes()).then_some((Cause::UnevenLeads, UNEVEN_LEADERSHIPS_MS));
+            are_leaderships_uneven(image, nodes()).then_some((Cause::LeaderImbalance, UNEVEN_LEADERSHIPS_MS));
         let due_at = |(cause, ms)| (cause, self.due_at.get(&cause).copied().unwrap_or(now.plus_ms(ms)));
         self.due_at = full.chain(uneven).map(due_at).collect();
         was_due

@@ -42,11 +42,11 @@ pub(super) struct Events {
 fn joining_node(cause: Cause) -> Option<NodeId> {
     match cause {
         Cause::Joined(node) | Cause::Returned(node) | Cause::RackChanged(node) => Some(node),
-        Cause::Leaves(_)
+        Cause::Leaving(_)
         | Cause::Gone(_)
         | Cause::TooFewReplicas
         | Cause::FullDisk(_)
-        | Cause::UnevenLeads => None,
+        | Cause::LeaderImbalance => None,
     }
 }
 
@@ -156,7 +156,7 @@ impl Events {
 
     /// Returns the states of the nodes that are being decommissioned or are lost.
     pub(super) fn states(&self, image: &MetadataImage) -> BTreeMap<NodeId, NodeState> {
-        let leaving = image.leaving().into_iter().map(|node| (node, NodeState::Leaves));
+        let leaving = image.leaving().into_iter().map(|node| (node, NodeState::Leaving));
         // Being lost takes precedence, because such a node cannot be replicated from.
         leaving.chain(self.gone.iter().map(|node| (*node, NodeState::Gone))).collect()
     }
@@ -170,7 +170,7 @@ impl Events {
     /// Schedules a rebalance now. If the decommissioned or lost node has returned, the rebalance waits until it has
     /// settled instead.
     pub(super) fn schedule_rebalance(&mut self, now: MonotonicMs, cause: Cause) {
-        if let Cause::Leaves(node) | Cause::Gone(node) = cause
+        if let Cause::Leaving(node) | Cause::Gone(node) = cause
             && self.uneven.contains_key(&Cause::Returned(node))
             && !self.leaving.contains(&node)
             && !self.gone.contains(&node)

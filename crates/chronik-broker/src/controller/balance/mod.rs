@@ -35,7 +35,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use chronik_controller::RequestedReassignments;
 use chronik_controller::balance::{
-    Cause, Move, NodeState, Observed, Partition, Reason, Reports, level_leads, list_joining, relieve,
+    BalanceInput, Cause, Move, NodeReports, NodeState, Partition, UnplacedReason, balance_leaders,
+    relieve_disk, set_joining,
 };
 use chronik_metadata::{
     CommandBatch, Delta, MetadataImage, PartitionChange, PartitionImage, ProposeError, SetConfig,
@@ -265,17 +266,18 @@ impl State {
         now: MonotonicMs,
         image: &MetadataImage,
         inputs: &PlanInputs,
-        reports: Reports,
+        reports: NodeReports,
     ) -> Option<Work> {
-        let reports = Reports { states: inputs.states.clone(), ..reports };
-        let observed = Observed::new(image, &reports);
+        let reports = NodeReports { states: inputs.states.clone(), ..reports };
+        let observed = BalanceInput::new(image, &reports);
         let is_free = |change: &Move| {
             let state = image.topic_by_id(change.topic).and_then(|topic| topic.partition(change.index));
             let is_excluded = self.excluded.contains(&(change.topic, change.index));
             state.is_some_and(|state| Stall::of(state, is_excluded).is_none())
         };
         let mut repair = observed.repair();
-        self.lacks_disk_space = repair.unplaced.iter().any(|unplaced| unplaced.reason == Reason::DisksFull);
+        self.lacks_disk_space =
+            repair.unplaced.iter().any(|unplaced| unplaced.reason == UnplacedReason::DisksFull);
         self.stalls.update(Stalls::of_repair(image, &inputs.states, &repair, &self.excluded));
         repair.moves.retain(is_free);
         let cause = repair.moves.iter().map(|change| cause_of(change, &inputs.states)).min();
@@ -320,8 +322,8 @@ impl State {
         &mut self,
         now: MonotonicMs,
         image: &MetadataImage,
-        Observed { nodes, partitions }: &Observed,
-        reports: Reports,
+        BalanceInput { nodes, partitions }: &BalanceInput,
+        reports: NodeReports,
     ) -> Option<Work> {
         let is_placed_by_operator = |partition: &Partition| {
             let state = image.topic_by_id(partition.topic).and_then(|topic| topic.partition(partition.index));
@@ -329,9 +331,9 @@ impl State {
         };
         for cause in self.drift.due(now) {
             let plan = if let Cause::FullDisk(node) = cause {
-                relieve(nodes, partitions, node)
+                relieve_disk(nodes, partitions, node)
             } else {
-                level_leads(nodes, partitions, is_placed_by_operator)
+                balance_leaders(nodes, partitions, is_placed_by_operator)
             };
             if plan.moves.is_empty() {
                 self.drift.forget(cause);
@@ -361,9 +363,9 @@ impl State {
 fn cause_of(change: &Move, states: &BTreeMap<NodeId, NodeState>) -> Cause {
     let replaced = change.origin.iter().filter(|node| !change.target.contains(node));
     let cause = replaced.filter_map(|node| match states.get(node)? {
-        NodeState::Leaves => Some(Cause::Leaves(*node)),
+        NodeState::Leaving => Some(Cause::Leaving(*node)),
         NodeState::Gone => Some(Cause::Gone(*node)),
-        NodeState::Takes | NodeState::Keeps => None,
+        NodeState::Active | NodeState::Frozen => None,
     });
     cause.min().unwrap_or(Cause::TooFewReplicas)
 }
@@ -426,7 +428,7 @@ impl Controller {
             return again;
         }
         state.exclude(self.balance.taken_over(&image));
-        if let Some(command) = list_joining(&image, &state.events.joining_nodes()) {
+        if let Some(command) = set_joining(&image, &state.events.joining_nodes()) {
             self.propose_joining_list(quorum.term, command);
             return again;
         }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use chronik_controller::balance::{Cause, NodeState, Plan, Reason};
+use chronik_controller::balance::{Cause, NodeState, Plan, UnplacedReason};
 use chronik_controller::is_internal_topic;
 use chronik_metadata::{MetadataImage, PartitionImage};
 use chronik_types::NodeId;
@@ -35,12 +35,12 @@ impl Stall {
     }
 }
 
-impl From<Reason> for Stall {
-    fn from(reason: Reason) -> Self {
+impl From<UnplacedReason> for Stall {
+    fn from(reason: UnplacedReason) -> Self {
         match reason {
-            Reason::NothingLeft => Self::NoLeader,
-            Reason::TooFewNodes => Self::TooFewNodes,
-            Reason::DisksFull => Self::DisksFull,
+            UnplacedReason::AllReplicasLost => Self::NoLeader,
+            UnplacedReason::TooFewNodes => Self::TooFewNodes,
+            UnplacedReason::DisksFull => Self::DisksFull,
         }
     }
 }
@@ -104,13 +104,13 @@ impl Stalls {
             };
             let lost = state.target().iter().filter(|node| states.contains_key(node));
             let causes = lost
-                .map(|node| if leaving.contains(node) { Cause::Leaves(*node) } else { Cause::Gone(*node) });
+                .map(|node| if leaving.contains(node) { Cause::Leaving(*node) } else { Cause::Gone(*node) });
             let cause = causes.min().unwrap_or(Cause::TooFewReplicas);
             let is_expected = match cause {
                 // A small cluster permanently has fewer replicas than the default.
                 Cause::TooFewReplicas => stall == Stall::TooFewNodes,
                 // The decommission itself shrinks internal topics to the remaining nodes.
-                Cause::Leaves(_) => {
+                Cause::Leaving(_) => {
                     stall == Stall::TooFewNodes
                         && is_internal_topic(&topic.name)
                         && staying_count < state.target().len()
@@ -120,7 +120,7 @@ impl Stalls {
                 | Cause::Gone(_)
                 | Cause::FullDisk(_)
                 | Cause::RackChanged(_)
-                | Cause::UnevenLeads => false,
+                | Cause::LeaderImbalance => false,
             };
             if !is_expected {
                 *stalls.0.entry((cause, stall)).or_default() += 1;
@@ -136,7 +136,7 @@ impl Stalls {
             let partitions = image.topics().flat_map(|topic| topic.partitions());
             let count = partitions.filter(|(_, state)| state.target().contains(&node)).count();
             if 0 < count {
-                stalls.0.insert((Cause::Leaves(node), Stall::Disabled), count);
+                stalls.0.insert((Cause::Leaving(node), Stall::Disabled), count);
             }
         }
         stalls
@@ -172,7 +172,7 @@ mod tests {
 
     #[test]
     fn stall_is_not_logged_again_when_its_count_changes() {
-        let cause = Cause::Leaves(NodeId(3));
+        let cause = Cause::Leaving(NodeId(3));
         let known = Stalls([((cause, Stall::DisksFull), 5)].into());
         let newer = Stalls([((cause, Stall::DisksFull), 4), ((cause, Stall::Cancelled), 1)].into());
         let line = format!("node 3 is leaving, with 1 partition left: {}", Stall::Cancelled);

@@ -13,4 +13,4 @@ mod offset_fetch;
 mod sync_group;
 mod txn_offset_commit;
 
-pub use offset_fetch::{offset_fetch_groups, offset_fetch_response, refuse_offset_fetch};
+pub use offset_fetch::{offset_fetch_error, offset_fetch_groups, offset_fetch_response};

@@ -79,7 +79,7 @@ impl GroupCoordinator {
         topics: &dyn Topics,
     ) -> OffsetFetchResponseGroup {
         if let Err(error) = self.check_serving() {
-            return refuse_offset_fetch(request, api_version, error);
+            return offset_fetch_error(request, api_version, error);
         }
         let by_id = api_version >= TOPIC_ID_VERSION;
         let topics = match &request.topics {
@@ -197,7 +197,7 @@ fn none(partition_index: i32, error: ErrorCode) -> OffsetFetchResponsePartitions
 }
 
 /// The error response for one group. Version 1 has no group-level error, so the error is set on each partition.
-pub fn refuse_offset_fetch(
+pub fn offset_fetch_error(
     request: &OffsetFetchRequestGroup,
     api_version: i16,
     error: ErrorCode,

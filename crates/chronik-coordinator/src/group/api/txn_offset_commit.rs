@@ -40,7 +40,7 @@ impl GroupCoordinator {
         let producer =
             Producer { id: ProducerId(request.producer_id), epoch: ProducerEpoch(request.producer_epoch) };
         if context.api_version < BUMPS_EPOCH_FROM && self.is_superseded(producer, context.connection) {
-            fx.complete(context.waiter(), Response::Overtaken);
+            fx.complete(context.waiter(), Response::Superseded);
             return fx;
         }
         let group = self.groups.get(request.group_id.as_str());

@@ -7,7 +7,7 @@ mod sessions;
 use std::sync::Arc;
 
 use chronik_client::{Security, Visitor};
-use chronik_console::{Answer, Console};
+use chronik_console::{Console, ConsoleResponse};
 use chronik_metadata::MetadataLog as _;
 use chronik_net::tls::NodeKeys;
 use chronik_security::{PlainLogin, Principal, ScramMechanism};
@@ -17,7 +17,7 @@ use tokio::sync::Semaphore;
 
 use super::key::Key;
 use super::transport::Caller;
-use crate::health::Step;
+use crate::health::Phase;
 use crate::metrics::Telemetry;
 use failures::Failures;
 use sessions::{Credentials, Sessions};
@@ -83,14 +83,14 @@ impl Logins {
         caller: Caller,
         login: PlainLogin,
         is_new: bool,
-    ) -> Result<Arc<Session>, Answer> {
+    ) -> Result<Arc<Session>, ConsoleResponse> {
         if let Some(obstacle) = self.obstacle(caller) {
-            return Err(Answer::refusal(403, obstacle));
+            return Err(ConsoleResponse::error(403, obstacle));
         }
         if USER_BYTES_MAX < login.user.len() {
-            return Err(Answer::refusal(400, "The user name is too long."));
+            return Err(ConsoleResponse::error(400, "The user name is too long."));
         }
-        let failed = || Answer::refusal(500, "The login could not be checked; try again.");
+        let failed = || ConsoleResponse::error(500, "The login could not be checked; try again.");
         let permit = Arc::clone(&self.checks).acquire_owned().await.map_err(|_| failed())?;
         let logins = Arc::clone(self);
         // A separate task, so that a caller cannot avoid the delay or the failure count by disconnecting.
@@ -104,7 +104,7 @@ impl Logins {
             Some(session) => Arc::clone(&session.view),
             None => {
                 let security = security_of(self.keys.as_ref(), visitor.clone());
-                Arc::new(self.root.for_visitor(visitor.principal.to_string(), security))
+                Arc::new(self.root.for_user(visitor.principal.to_string(), security))
             }
         };
         let (key, began_at) = (Key::generate().ok_or_else(failed)?, self.telemetry.clock().monotonic());
@@ -113,29 +113,36 @@ impl Logins {
         Ok(session)
     }
 
-    async fn check(&self, caller: Caller, login: PlainLogin) -> Result<(Visitor, Credentials), Answer> {
+    async fn check(
+        &self,
+        caller: Caller,
+        login: PlainLogin,
+    ) -> Result<(Visitor, Credentials), ConsoleResponse> {
         // A node that is starting may have stale credentials.
-        let node = self.telemetry.node().filter(|_| self.telemetry.health.step() == Step::Serving);
+        let node = self.telemetry.node().filter(|_| self.telemetry.health.phase() == Phase::Serving);
         let node = node.ok_or_else(|| {
-            Answer::refusal(503, "This node is not serving clients now; try again, or use another node.")
+            ConsoleResponse::error(
+                503,
+                "This node is not serving clients now; try again, or use another node.",
+            )
         })?;
         let clock = self.telemetry.clock();
         let claimed = Visitor { principal: Principal::user(login.user.as_str()), address: caller.address };
         if let Some(wait_ms) = self.failures.lock().wait_ms(&claimed, clock.monotonic()) {
             let reason = format!("Too many failed logins. Try again in {} s.", wait_ms.div_ceil(1_000));
-            return Err(Answer::refusal(429, &reason));
+            return Err(ConsoleResponse::error(429, &reason));
         }
         let credentials = self.credentials(&claimed);
         let authenticated = password::check(&node.broker, clock, &login, caller.address).await;
         let authenticated = authenticated.map_err(|password::Unchecked| {
-            Answer::refusal(503, "This node is too busy to check the password; try again.")
+            ConsoleResponse::error(503, "This node is too busy to check the password; try again.")
         })?;
         let is_correct = authenticated.as_ref() == Some(&claimed.principal);
         self.failures.lock().record(claimed.clone(), is_correct, clock.monotonic());
         if is_correct {
             Ok((claimed, credentials))
         } else {
-            Err(Answer::refusal(401, "The user or the password is wrong."))
+            Err(ConsoleResponse::error(401, "The user or the password is wrong."))
         }
     }
 
@@ -177,7 +184,7 @@ impl Logins {
 #[cfg(test)]
 mod tests {
     use chronik_client::Bootstrap;
-    use chronik_console::{Access, Entry};
+    use chronik_console::{Access, ClusterTarget};
 
     use super::*;
     use crate::http::site::StandaloneEnvironment;
@@ -190,7 +197,7 @@ mod tests {
             let bootstrap =
                 Bootstrap { addresses: Vec::new(), origin: String::new(), security: Arc::default() };
             let root = Console::new(
-                Entry { bootstrap, node: None },
+                ClusterTarget { bootstrap, node: None },
                 Access::Read,
                 Arc::new(StandaloneEnvironment(Clock::start())),
             );
