@@ -249,7 +249,7 @@ impl Environment {
         let found_cluster_id = cluster.and_then(|cluster| cluster.found_cluster_id.clone());
         let open_links =
             |own| PeerLinks::open(data_dir, own, config.cluster_peers.as_ref(), found_cluster_id);
-        let links = config.place.as_ref().map(open_links).transpose()?;
+        let links = config.own_address.as_ref().map(open_links).transpose()?;
         let transport: Box<dyn Transport> = match &links {
             Some(links) => Box::new(links.transport()),
             None => Box::new(NoPeers),
@@ -268,7 +268,7 @@ impl Environment {
             return Err(text.into());
         }
         if let Some(links) = &links {
-            links.add_known_nodes(config.remembered.as_ref(), &raft.image());
+            links.add_known_nodes(config.persisted_members.as_ref(), &raft.image());
         }
         // The metadata log contains the SCRAM credentials.
         system::keep_private(&data_dir.join(METADATA_DIR))?;
@@ -327,7 +327,7 @@ impl Environment {
         process: Process,
         raft: RaftHandle,
     ) -> Result<Option<Arc<PeerNetwork>>, Box<dyn Error>> {
-        let Some(place) = &config.place else { return Ok(None) };
+        let Some(place) = &config.own_address else { return Ok(None) };
         let _runtime = cluster.peer_runtime.enter();
         let identity = Identity {
             place: place.clone(),

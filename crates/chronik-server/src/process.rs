@@ -376,7 +376,7 @@ fn bind_raft_port(
     config: &Config,
     network_threads: usize,
 ) -> Result<Option<(ClusterContext, ClusterRuntimes)>, Box<dyn Error>> {
-    let Some(own) = &config.place else { return Ok(None) };
+    let Some(own) = &config.own_address else { return Ok(None) };
     let options = SocketOptions { port_variable: RAFT_PORT, ..SocketOptions::default() };
     let peer_runtime =
         Builder::new_multi_thread().worker_threads(PEER_THREADS).thread_name("peers").enable_all().build()?;

@@ -243,7 +243,7 @@ impl Config {
     /// The address from which other nodes replicate: this node's entry in the peer list. If only this node's own list
     /// names it `localhost`, the others would reach themselves there, so they get the advertised address.
     fn replication_address(&self) -> Option<(String, u16)> {
-        let own = self.place.as_ref()?;
+        let own = self.own_address.as_ref()?;
         let is_found =
             !is_loopback(&own.host) || self.known_nodes().iter().all(|peer| is_loopback(&peer.host));
         is_found.then(|| (own.host.clone(), own.kafka_port))

@@ -108,9 +108,9 @@ impl Config {
             name.push(format!("-{}", self.node_id));
             self.data_dir = PathBuf::from(name);
         }
-        let remembered = read(&self.data_dir.join(MEMBERS_FILE)).ok();
-        let remembered = remembered.and_then(|text| String::from_utf8(text).ok());
-        self.remembered = remembered.and_then(|text| Peers::parse_members(text.trim()));
+        let persisted_members = read(&self.data_dir.join(MEMBERS_FILE)).ok();
+        let persisted_members = persisted_members.and_then(|text| String::from_utf8(text).ok());
+        self.persisted_members = persisted_members.and_then(|text| Peers::parse_members(text.trim()));
         let machine = || read(Path::new(HOST_NAME)).ok().and_then(|name| String::from_utf8(name).ok());
         let own = self.find_own_address(machine)?;
         // Already validated: an explicit port is the same, or the listed port has its own listener.
@@ -121,14 +121,15 @@ impl Config {
         let advertise =
             self.advertise.get_or_insert_with(|| Advertise { host: own.host.clone(), port: None });
         advertise.port.get_or_insert(self.kafka_port);
-        self.place = Some(own);
+        self.own_address = Some(own);
         Ok(())
     }
 
     /// This node's entry in the peer list, unless its id is only implied and its address belongs to another member.
     fn listed_self(&self) -> Option<&Peer> {
         let listed = self.cluster_peers.as_ref()?.get(self.node_id)?;
-        let others = self.remembered.iter().flat_map(Peers::as_slice).filter(|peer| peer.id != self.node_id);
+        let others =
+            self.persisted_members.iter().flat_map(Peers::as_slice).filter(|peer| peer.id != self.node_id);
         let is_anothers = |other: &Peer| (&other.host, other.raft_port) == (&listed.host, listed.raft_port);
         let text = option("cluster.peers").and_then(|spec| self.values.text(spec)).unwrap_or_default();
         let is_named = || {
@@ -142,7 +143,7 @@ impl Config {
         if let Some(listed) = self.listed_self() {
             return self.check_ports(listed).map(|()| listed.clone());
         }
-        let known = self.remembered.as_ref().and_then(|peers| peers.get(self.node_id));
+        let known = self.persisted_members.as_ref().and_then(|peers| peers.get(self.node_id));
         let set = |name: &str, port: u16| self.values.is_set(name).then_some(port);
         let kafka_port = set("kafka.port", self.kafka_port);
         let raft_port = set("raft.port", self.raft_port);
@@ -226,14 +227,14 @@ impl Config {
     /// The number of other nodes to reserve resources for.
     pub fn peer_count(&self) -> usize {
         let count = |peers: &Option<Peers>| peers.as_ref().map_or(0, |peers| peers.as_slice().len());
-        let others = count(&self.cluster_peers).max(count(&self.remembered)).saturating_sub(1);
-        if self.place.is_some() { others.max(PEERS_PLANNED) } else { 0 }
+        let others = count(&self.cluster_peers).max(count(&self.persisted_members)).saturating_sub(1);
+        if self.own_address.is_some() { others.max(PEERS_PLANNED) } else { 0 }
     }
 
     /// The nodes known at startup, including this one.
     pub fn known_nodes(&self) -> Vec<Peer> {
-        let Some(own) = &self.place else { return Vec::new() };
-        let known = self.remembered.as_ref().or(self.cluster_peers.as_ref());
+        let Some(own) = &self.own_address else { return Vec::new() };
+        let known = self.persisted_members.as_ref().or(self.cluster_peers.as_ref());
         let others = known.into_iter().flat_map(Peers::as_slice).filter(|peer| peer.id != own.id);
         let mut nodes: Vec<Peer> = others.chain([own]).cloned().collect();
         nodes.sort_by_key(|peer| peer.id);

@@ -75,9 +75,9 @@ macro_rules! options {
             /// The source and the text of each value.
             pub values: Values,
             /// The address at which other nodes reach this one; `None` for a standalone node.
-            pub place: Option<Peer>,
+            pub own_address: Option<Peer>,
             /// The cluster's nodes as persisted in the data directory.
-            pub remembered: Option<Peers>,
+            pub persisted_members: Option<Peers>,
         }
 
         impl Config {
@@ -87,7 +87,7 @@ macro_rules! options {
                 let mut errors = Vec::new();
                 let parsed = ($($(values.parse_or_record($name, &mut errors),)+)+);
                 let ($($(Some($field),)+)+) = parsed else { return Err(errors.remove(0)) };
-                Ok(Self { $($($field,)+)+ values, place: None, remembered: None })
+                Ok(Self { $($($field,)+)+ values, own_address: None, persisted_members: None })
             }
         }
     };

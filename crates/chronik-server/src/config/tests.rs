@@ -477,7 +477,7 @@ fn joining_node_needs_an_id_and_derives_its_address() {
     let place = |variables: &[(&str, &str)]| {
         let join = [("CHRONIK_CLUSTER_JOIN", "node1:9093"), ("CHRONIK_NODE_ID", "4")];
         let config = load_with_members(&[&join, variables].concat(), "").unwrap();
-        config.place.map(|place| place.to_string()).unwrap()
+        config.own_address.map(|place| place.to_string()).unwrap()
     };
     assert_eq!(place(&[]), "4@machine:9092:9093");
     assert_eq!(place(&[("CHRONIK_ADVERTISE", "me:1"), ("CHRONIK_RAFT_PORT", "7")]), "4@me:9092:7");
@@ -510,7 +510,7 @@ fn shortened_peer_list_does_not_change_a_members_address() {
     let members = "1@n1:1:2,3@n3:1:2,4@n4:1:2";
     let place = |list: &str| {
         let variables = [("CHRONIK_CLUSTER_PEERS", list), ENABLED, ("CHRONIK_NODE_ID", "3")];
-        load_with_members(&variables, members).unwrap().place.unwrap().to_string()
+        load_with_members(&variables, members).unwrap().own_address.unwrap().to_string()
     };
     assert_eq!(place("n1:1:2,n3:1:2,n4:1:2"), "3@n3:1:2");
     assert_eq!(place("n1:1:2"), "3@n3:1:2", "the list omits the node");

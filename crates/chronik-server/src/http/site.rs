@@ -123,8 +123,11 @@ impl Site {
             .map_err(|error| error.to_string())?;
         let named = config.http_hosts.iter().flat_map(|names| names.split(','));
         // Other nodes and tools use these host names.
-        let known =
-            config.advertise.iter().map(|own| &own.host).chain(config.place.iter().map(|own| &own.host));
+        let known = config
+            .advertise
+            .iter()
+            .map(|own| &own.host)
+            .chain(config.own_address.iter().map(|own| &own.host));
         let named = named.map(|name| name.trim().to_owned()).chain(known.cloned());
         Ok(Self {
             telemetry: Some(Arc::clone(telemetry)),

@@ -42,7 +42,7 @@ pub(crate) async fn find_cluster(
     sockets: &[TcpListener],
     proof: &NodeAuthentication,
 ) -> Option<String> {
-    let (own, list) = config.place.as_ref().zip(config.cluster_peers.as_ref())?;
+    let (own, list) = config.own_address.as_ref().zip(config.cluster_peers.as_ref())?;
     let files = RealDisk.read_dir(&config.data_dir.join(METADATA_DIR)).unwrap_or_default();
     let has_log = files.iter().any(|file| file.name.starts_with(WAL_PREFIX));
     if has_log || config.cluster_join.is_some() || Addresses::has_found_cluster(&config.data_dir) {

@@ -51,7 +51,7 @@ pub(crate) fn monitor_disk(config: &Config) -> Arc<DiskHealth> {
     let options = DiskHealthOptions {
         dir: config.data_dir.clone(),
         stall_timeout_ms: config.disk_stall_timeout_ms,
-        probes_when_healthy: config.place.is_some(),
+        probes_when_healthy: config.own_address.is_some(),
     };
     Arc::new(DiskHealth::new(Arc::new(RuntimeDisk(RealDisk)), options))
 }
