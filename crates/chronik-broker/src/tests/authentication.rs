@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_metadata::{CommandBatch, SetFormatVersion};
-use chronik_protocol::frame::{FRAME_LENGTH_BYTES, encode_request};
 use chronik_protocol::messages::alter_user_scram_credentials_request::{
     ScramCredentialDeletion, ScramCredentialUpsertion,
 };
@@ -273,8 +272,6 @@ fn requests_pipelined_behind_an_authentication_wait_for_it() {
     assert!(crate::waits_for_earlier(&fixture.connection, &produce));
     assert!(authenticate_scram(&fixture, ScramMechanism::Sha256, "admin", "pencil").is_ok());
     assert!(!crate::waits_for_earlier(&fixture.connection, &produce));
-    let frame = encode_request(1, None, &MetadataRequest::default(), 12).unwrap();
-    assert!(frame.len() > FRAME_LENGTH_BYTES);
 }
 
 #[test]

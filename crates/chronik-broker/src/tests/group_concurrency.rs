@@ -123,7 +123,7 @@ fn adding_partitions_to_the_offsets_topic_loses_no_offsets() {
         ..Default::default()
     };
     let response: CreatePartitionsResponse = fixture.call(3, &request);
-    println!("{response:?}");
+    assert_eq!(response.results[0].error_code, ErrorCode::InvalidPartitions.code());
     for _ in 0..20 {
         fixture.advance(10);
     }
