@@ -91,12 +91,17 @@ struct Report {
 }
 
 impl Arguments {
+    /// Whether the first run of a seed needs a trace. Except in `cluster`, a history's hash is the hash of its trace.
+    fn needs_trace(&self, seed: u64) -> bool {
+        self.world != World::Cluster && (self.hashes || seed.is_multiple_of(RERUN_INTERVAL))
+    }
+
     /// Reruns a sample of the seeds, and describes the violation if the hash differs.
     fn check_determinism(&self, seed: u64, hash: u64) -> Option<String> {
         if !seed.is_multiple_of(RERUN_INTERVAL) {
             return None;
         }
-        let (again, _) = self.run(seed, false);
+        let (again, _) = self.run(seed, self.needs_trace(seed));
         (again.hash != hash)
             .then(|| format!("C12: the hash was {hash:016x}, but {:016x} in a second run", again.hash))
     }
@@ -156,7 +161,7 @@ fn main() -> std::io::Result<ExitCode> {
                     if arguments.seeds.end <= seed || is_over {
                         return;
                     }
-                    let (report, counts) = arguments.run(seed, false);
+                    let (report, counts) = arguments.run(seed, arguments.needs_trace(seed));
                     if arguments.hashes
                         && let Ok(mut hashes) = hashes.lock()
                     {
