@@ -14,6 +14,7 @@ const RENAMED: &[(&str, &str)] = &[
     ("chronik_broker::last_life", "chronik_broker::registration_file"),
     ("chronik_broker::login", "chronik_broker::authentication"),
     ("chronik_broker::partition::copy_sync", "chronik_broker::partition::initial_sync"),
+    ("chronik_broker::partition::replication", "chronik_broker::partition::isr_batcher"),
     ("chronik_broker::replication::copies", "chronik_broker::replication::initial_syncs"),
     ("chronik_broker::replication::lane", "chronik_broker::replication::channel"),
     ("chronik_broker::replication::peer", "chronik_broker::peer"),
@@ -105,6 +106,7 @@ mod tests {
             ("chronik_node=warn,chronik_broker::node=debug", "chronik_broker::node::startup", true),
             ("chronik_node=debug", "chronik_broker::api", false),
             ("chronik_broker::replication=debug", "chronik_broker::peer", true),
+            ("chronik_broker::partition::replication=debug", "chronik_broker::partition::isr_batcher", true),
             (
                 "chronik_coordinator::group::join_phase=debug",
                 "chronik_coordinator::group::classic::join_phase",
