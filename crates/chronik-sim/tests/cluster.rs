@@ -167,10 +167,10 @@ fn detects_transaction_bugs() {
     for (known, bug, words) in [
         (0, PlantedBug::HideAborts, "is visible"),
         (0, PlantedBug::ReadUncommitted, "is visible"),
-        (2, PlantedBug::InvertMarkers, "was read"),
+        (3, PlantedBug::InvertMarkers, "was read"),
         (0, PlantedBug::ListOldAborts, "was read"),
         (0, PlantedBug::StaleStableOffsets, "decreased"),
-        (10, PlantedBug::RepeatMarkers, "was read"),
+        (1, PlantedBug::RepeatMarkers, "was read"),
         (4, PlantedBug::TakeNewestEpoch, "its producer was fenced"),
         (25, PlantedBug::AcknowledgeLostCommits, "was committed, but another attempt or none was read"),
         (0, PlantedBug::CountAbortedOffsets, "was read"),
@@ -294,7 +294,7 @@ planted_bug_tests! {
     detects_stuck_producers at 2: AcknowledgeRejected breaks Convergence "is waiting for responses";
     detects_unassigned_partitions at 2: AssignNever breaks Convergence "have an owner";
     detects_preferred_leaders_not_restored at 1: StopControllers under Pause | CutNode breaks Convergence "is led by";
-    detects_logs_stuck_after_full_disk at 19: StopMaintenance under DiskFull | PowerLossAll breaks Convergence "incomplete ISR";
+    detects_logs_stuck_after_full_disk at 68: StopMaintenance under DiskFull | PowerLossAll breaks Convergence "incomplete ISR";
     detects_unrepaired_corruption at 0: StopScrubbers under Rot breaks Convergence "has not repaired its disk";
     detects_stale_follower_high_watermarks at 0: StaleFollowerWatermarks breaks Convergence "high watermarks and log end offsets";
     detects_unread_records at 0: HideLastRecords breaks Convergence "is read up to";
