@@ -2,19 +2,14 @@
 
 use std::process::Command;
 
-/// The hashes that `--hashes` prints for seeds 0 and 1.
-fn hashes(simulation: &str) -> Vec<String> {
-    let arguments = [simulation, "--seeds", "0..2", "--hashes"];
-    let output = Command::new(env!("CARGO_BIN_EXE_chronik-sim")).args(arguments).output().unwrap();
-    assert!(output.status.success(), "{output:?}");
-    let stdout = String::from_utf8(output.stdout).unwrap();
-    stdout.lines().take(2).map(|line| line.split_once(' ').unwrap().1.to_owned()).collect()
-}
-
 #[test]
 fn hashes_differ_between_seeds() {
     for simulation in ["groups", "transactions", "identity", "cluster"] {
-        let hashes = hashes(simulation);
+        let arguments = [simulation, "--seeds", "0..2", "--hashes"];
+        let output = Command::new(env!("CARGO_BIN_EXE_chronik-sim")).args(arguments).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        let stdout = String::from_utf8(output.stdout).unwrap();
+        let hashes: Vec<&str> = stdout.lines().take(2).map(|line| line.split_once(' ').unwrap().1).collect();
         assert_ne!(hashes[0], hashes[1], "{simulation}");
     }
 }

@@ -72,7 +72,7 @@ pub(super) enum Effect {
         incarnation: Incarnation,
         to: NodeId,
         host: String,
-        lane: PeerChannel,
+        channel: PeerChannel,
         frame: Bytes,
         done: PeerCallback,
     },
@@ -188,12 +188,12 @@ impl PeerClient for Links {
     fn call(
         &self,
         to: NodeId,
-        lane: PeerChannel,
+        channel: PeerChannel,
         (host, _port): (String, u16),
         frame: Bytes,
         done: PeerCallback,
     ) {
-        self.effects.push(Effect::Fetch { incarnation: self.incarnation, to, host, lane, frame, done });
+        self.effects.push(Effect::Fetch { incarnation: self.incarnation, to, host, channel, frame, done });
     }
 }
 

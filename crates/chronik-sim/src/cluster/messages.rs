@@ -238,17 +238,17 @@ impl World {
             Requester::Client { client, token } => {
                 self.with_client(client, |client, context| client.on_response(context, token, response));
             }
-            Requester::Follower { incarnation, to, lane, done } => {
+            Requester::Follower { incarnation, to, channel, done } => {
                 if self.process(Some(incarnation)).is_none() {
                     return;
                 }
                 if response.is_none() {
-                    self.network.follower_streams.remove(&(incarnation.node, to, lane));
+                    self.network.follower_streams.remove(&(incarnation.node, to, channel));
                 }
                 let frame =
                     response.map(|response| response.frame.slice(LENGTH_BYTES.min(response.frame.len())..));
                 let frame = match self.bug {
-                    Some(bug) => frame.map(|frame| bug.follower_response(lane, frame, &mut self.rng)),
+                    Some(bug) => frame.map(|frame| bug.follower_response(channel, frame, &mut self.rng)),
                     None => frame,
                 };
                 done(frame.ok_or_else(|| PeerError("the connection is closed".to_owned())));

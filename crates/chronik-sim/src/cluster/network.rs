@@ -35,7 +35,7 @@ pub(super) enum Port {
 /// The sender of a request, which receives the response.
 pub(super) enum Requester {
     Client { client: usize, token: u64 },
-    Follower { incarnation: Incarnation, to: usize, lane: PeerChannel, done: PeerCallback },
+    Follower { incarnation: Incarnation, to: usize, channel: PeerChannel, done: PeerCallback },
     Node { incarnation: Incarnation, done: ForwardCallback },
 }
 

@@ -46,11 +46,14 @@ impl World {
                 }
             }
             Fault::Deafen => {
-                let hears = self.rng.chance(50);
+                let blocks_outbound = self.rng.chance(50);
                 let others = (0..self.plan.node_count).filter(|other| *other != node).map(Endpoint::Node);
                 for other in others.chain((0..self.clients.len()).map(Endpoint::Client)) {
-                    let (from, to) =
-                        if hears { (Endpoint::Node(node), other) } else { (other, Endpoint::Node(node)) };
+                    let (from, to) = if blocks_outbound {
+                        (Endpoint::Node(node), other)
+                    } else {
+                        (other, Endpoint::Node(node))
+                    };
                     self.network.block(from, to, until_ms);
                 }
             }

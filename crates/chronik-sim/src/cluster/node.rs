@@ -409,8 +409,8 @@ mod tests {
 
     #[test]
     fn c12_fault_excuses_its_incarnation_and_full_disk_excuses_a_period() {
-        let struck = Excuse { incarnation: 3, until_ms: 0 };
-        assert!(struck.covers(3, 10) && !struck.covers(4, 10));
+        let hit = Excuse { incarnation: 3, until_ms: 0 };
+        assert!(hit.covers(3, 10) && !hit.covers(4, 10));
         let full = Excuse { incarnation: 0, until_ms: 1_000 };
         assert!(full.covers(3, 999) && !full.covers(3, 1_000));
         assert!(!Excuse::default().covers(1, 0), "no fault was injected");

@@ -322,9 +322,9 @@ impl PlantedBug {
     }
 
     /// Alters a response from one broker to another.
-    pub(super) fn follower_response(self, lane: PeerChannel, frame: Bytes, rng: &mut Rng) -> Bytes {
+    pub(super) fn follower_response(self, channel: PeerChannel, frame: Bytes, rng: &mut Rng) -> Bytes {
         assert!(self != Self::Panic || !rng.chance(2), "planted bug");
-        match (self, lane) {
+        match (self, channel) {
             (Self::LoseMarkers, PeerChannel::Markers) => return clear_marker_errors(&frame).unwrap_or(frame),
             (Self::IgnoreVerification, PeerChannel::Verification(_)) => {
                 return clear_verification_errors(&frame).unwrap_or(frame);

@@ -277,9 +277,9 @@ impl World {
             Effect::Raft { incarnation, to, message } => {
                 self.send_raft_message(incarnation.node, position(to), &message);
             }
-            Effect::Fetch { incarnation, to, host, lane, frame, done } => {
+            Effect::Fetch { incarnation, to, host, channel, frame, done } => {
                 let to = position(to);
-                let key = (incarnation.node, to, lane);
+                let key = (incarnation.node, to, channel);
                 let known = self.network.follower_streams.get(&key).copied();
                 let is_there = host == self.nodes[to].host;
                 let dial =
@@ -289,11 +289,12 @@ impl World {
                     self.network.follower_streams.insert(key, stream);
                 }
                 let timeout_ms = FOLLOWER_TIMEOUT_MS + u64::from(self.plan.replica_wait_ms.unsigned_abs());
-                if self.bug == Some(PlantedBug::RepeatMarkers) && lane == PeerChannel::Markers {
+                if self.bug == Some(PlantedBug::RepeatMarkers) && channel == PeerChannel::Markers {
                     let earlier =
                         strip_marker_numbers(&frame).and_then(|frame| self.earlier_markers.insert(to, frame));
                     if let Some(earlier) = earlier {
-                        let requester = Requester::Follower { incarnation, to, lane, done: Box::new(|_| ()) };
+                        let requester =
+                            Requester::Follower { incarnation, to, channel, done: Box::new(|_| ()) };
                         self.send_request(stream, requester, earlier, timeout_ms);
                     }
                 }
@@ -303,7 +304,7 @@ impl World {
                 };
                 self.send_request(
                     stream,
-                    Requester::Follower { incarnation, to, lane, done },
+                    Requester::Follower { incarnation, to, channel, done },
                     frame,
                     timeout_ms,
                 );
