@@ -4,13 +4,13 @@
 //! result: as text (a summary line, if any, followed by tables) or as JSON.
 
 mod arguments;
-mod called;
 mod clock;
 mod commands;
 mod completion;
 mod confirm;
 mod docs;
 mod error;
+mod invocation;
 mod output;
 mod profile;
 mod segments;
@@ -24,7 +24,7 @@ use std::process::ExitCode;
 
 use chronik_client::Bootstrap;
 
-pub use called::Invocation;
+pub use invocation::Invocation;
 
 use arguments::{Arguments, Color};
 use error::{CliError, Exit};

@@ -1,7 +1,7 @@
 //! The web console: static pages and a JSON API over a live view of a cluster.
 //!
-//! This crate has no listener and no HTTP library. The server passes in a [`Request`] and sends back the [`Answer`]. An
-//! open page subscribes with [`Console::watch`] and receives every update.
+//! This crate has no listener and no HTTP library. The server passes in a [`Request`] and sends back the
+//! [`ConsoleResponse`]. An open page subscribes with [`Console::watch`] and receives every update.
 //!
 //! One thread refreshes the view, and only while the console is in use. It uses the Kafka protocol, so any node can
 //! show the whole cluster, and the console also works with Apache Kafka.
