@@ -88,6 +88,12 @@ pub trait Disk: Send + Sync + 'static {
         }
     }
 
+    /// The former name of [`remove_file_if_exists`](Self::remove_file_if_exists).
+    #[deprecated(note = "renamed to `remove_file_if_exists`")]
+    fn remove_file_if_there(&self, path: &Path) -> io::Result<()> {
+        self.remove_file_if_exists(path)
+    }
+
     /// Reads a whole file.
     fn read_file(&self, path: &Path) -> io::Result<Vec<u8>> {
         let file = self.open(path, OpenMode::Read)?;
@@ -166,6 +172,11 @@ pub trait DiskFile: Send + Sync + 'static {
     /// Advises the kernel to drop a range from the page cache, so that it does not displace data that others read.
     /// Dirty pages stay. This is only a hint, and does nothing on unsupported platforms.
     fn evict_from_cache(&self, _offset_bytes: u64, _len_bytes: u64) {}
+    /// The former name of [`evict_from_cache`](Self::evict_from_cache). Chronik no longer calls it.
+    #[deprecated(note = "renamed to `evict_from_cache`")]
+    fn forget(&self, offset_bytes: u64, len_bytes: u64) {
+        self.evict_from_cache(offset_bytes, len_bytes);
+    }
     /// Advises the kernel to read a range into the page cache. Like [`evict_from_cache`](Self::evict_from_cache), this
     /// is only a hint and never blocks.
     fn read_ahead(&self, _offset_bytes: u64, _len_bytes: u64) {}

@@ -179,9 +179,15 @@ impl MetadataImage {
         self.sections.requests.status(id)
     }
 
+    /// The former name of [`request_status`](Self::request_status).
+    #[deprecated(note = "renamed to `request_status`")]
+    pub fn known_request(&self, id: RequestId) -> RequestStatus {
+        self.request_status(id)
+    }
+
     fn remember(&mut self, batch: &CommandBatch, index: LogIndex, outcome: &BatchOutcome) {
         if let Some(request_id) = batch.request_id {
-            self.sections.requests.remember(request_id, batch.completed_below, index, outcome);
+            self.sections.requests.remember(request_id, batch.answered_below, index, outcome);
         }
     }
 }

@@ -24,13 +24,13 @@ pub struct CommandBatch {
     pub commands: Vec<Command>,
     /// The sender has completed all its requests below this sequence number, so their outcomes can be discarded.
     #[prost(uint64, tag = "4")]
-    pub completed_below: u64,
+    pub answered_below: u64,
 }
 
 impl CommandBatch {
     /// Creates a batch in format 1, without a request id. Proposing it sets the image's format.
     pub fn new(commands: Vec<Command>) -> Self {
-        Self { format_version: 1, request_id: None, commands, completed_below: 0 }
+        Self { format_version: 1, request_id: None, commands, answered_below: 0 }
     }
 
     /// Sets the request id.

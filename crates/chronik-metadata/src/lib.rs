@@ -41,3 +41,7 @@ pub use records::*;
 pub use requests::REQUESTS_OUTSTANDING_MAX;
 pub use requests::RequestStatus;
 pub use snapshot::{SNAPSHOT_VERSION_MAX, SnapshotError};
+
+// Former names. They stay because the API of `chronik-raft` exposes these types.
+#[doc(hidden)]
+pub use {apply::ApplyResult as Application, requests::RequestStatus as Known};

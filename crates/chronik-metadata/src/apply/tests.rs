@@ -370,7 +370,7 @@ fn outcomes_are_kept_while_their_requests_may_be_retried() {
     let mut send = |incarnation, sequence, completed_below| {
         let id = RequestId { node_id: 1, incarnation, sequence };
         let mut batch = CommandBatch::new(Vec::new()).with_request_id(id);
-        batch.completed_below = completed_below;
+        batch.answered_below = completed_below;
         let index = LogIndex(image.applied_index().get() + 1);
         let step = image.apply(index, Term(1), &batch).unwrap();
         image = step.image;

@@ -152,7 +152,7 @@ impl RaftNode {
             proposal.stage = Stage::NoLeader;
             return;
         }
-        proposal.batch.completed_below = completed_below;
+        proposal.batch.answered_below = completed_below;
         let encoded = proposal.batch.encode_to_vec();
         let retry_at = now.plus_ms(RETRY_MS);
         if leadership.leader == raft_id(self.config.node_id) {
@@ -245,8 +245,8 @@ impl RaftNode {
         };
         let own = decoded.request_id.filter(|id| node_id(from).is_some_and(|node| node.get() == id.node_id));
         let Some(id) = own.filter(|id| {
-            id.sequence.saturating_sub(decoded.completed_below) < REQUESTS_OUTSTANDING_MAX
-                && decoded.completed_below <= id.sequence
+            id.sequence.saturating_sub(decoded.answered_below) < REQUESTS_OUTSTANDING_MAX
+                && decoded.answered_below <= id.sequence
         }) else {
             let from = node_id(from);
             tracing::warn!(?from, "dropped a forwarded proposal without a valid request id from its sender");
