@@ -67,7 +67,8 @@ impl Recovery {
         now: Now,
     ) -> Result<Self, LogError> {
         let registration_file = RegistrationFile::new(Arc::clone(&disk), &data_dir, options.boot_id.clone());
-        let (previous_life, disk_epoch) = (registration_file.previous(), registration_file.disk_epoch());
+        let (previous_registration, disk_epoch) =
+            (registration_file.previous(), registration_file.disk_epoch());
         let values = config.topic_values.with_image(&image, config.node_id);
         let config_for = move |topic: &str| topic_log_config(&image, &values, topic);
         let logs = LogManager::open(disk, vec![data_dir], options, Arc::new(config_for), now)?;
@@ -76,7 +77,7 @@ impl Recovery {
             tracing::warn!("Local log data was lost; other replicas take precedence");
             registration_file::report(file.invalidate());
         }));
-        Ok(Self { logs, registration_file, previous_registration: previous_life, disk_epoch })
+        Ok(Self { logs, registration_file, previous_registration, disk_epoch })
     }
 
     /// Returns the number of partitions to recover.
@@ -94,22 +95,22 @@ impl Recovery {
     /// From now on a log directory failure calls `on_offline` and invalidates the registration file. The directory's
     /// contents are then uncertain, so the next registration reports possible data loss (KIP-966).
     pub fn finish(self, now: Now, on_offline: Box<dyn Fn() + Send + Sync>) -> Recovered {
-        let Self { logs, registration_file, previous_registration: previous_life, disk_epoch } = self;
+        let Self { logs, registration_file, previous_registration, disk_epoch } = self;
         let logs = logs.finish(now);
         let file = registration_file.clone();
         logs.set_offline_listener(Box::new(move || {
             registration_file::report(file.invalidate_permanently());
             on_offline();
         }));
-        let previous_life = previous_life.filter(|_| !logs.has_lost_records());
-        Recovered { logs, registration_file, previous_registration: previous_life, disk_epoch }
+        let previous_registration = previous_registration.filter(|_| !logs.has_lost_records());
+        Recovered { logs, registration_file, previous_registration, disk_epoch }
     }
 }
 
 impl Recovered {
     /// Creates the broker and subscribes it to the metadata log.
     pub fn into_broker(self, config: BrokerConfig, deps: BrokerDeps) -> Arc<Broker> {
-        let Self { logs, registration_file, previous_registration: previous_life, disk_epoch } = self;
+        let Self { logs, registration_file, previous_registration, disk_epoch } = self;
         let BrokerDeps { metadata, replayed_to, image_changed, peers, clock, seed } = deps;
         let broker = Broker::new(BrokerParts {
             config,
@@ -118,13 +119,15 @@ impl Recovered {
             peers,
             clock,
             restart_state: RestartState {
-                previous_registration: previous_life.clone(),
+                previous_registration: previous_registration.clone(),
                 is_first_incarnation: registration_file.is_first(),
                 disk_epoch,
             },
             seed,
         });
-        if let Err(error) = registration_file.begin(previous_life.as_ref(), broker.cluster.incarnation) {
+        if let Err(error) =
+            registration_file.begin(previous_registration.as_ref(), broker.cluster.incarnation)
+        {
             tracing::warn!(
                 "Cannot persist this node's incarnation. If the node stops before its registration \
                  completes, it will have to catch up as if it had lost records: {error}"

@@ -109,15 +109,15 @@ impl Broker {
             cluster.config.transactions.clone(),
         );
         let coordinators = Arc::clone(&transactions) as Arc<dyn Coordinators>;
-        let followers = Arc::new(ReplicaFetchers::new(Arc::clone(&partitions), peers));
+        let fetchers = Arc::new(ReplicaFetchers::new(Arc::clone(&partitions), peers));
         Arc::new(Self {
             controller: Arc::new(Controller::new(
                 Arc::clone(&groups),
-                Arc::clone(&followers),
+                Arc::clone(&fetchers),
                 restart_state,
                 &partitions,
             )),
-            fetchers: followers,
+            fetchers,
             fetch_sessions: FetchSessions::new(
                 cluster.config.max_incremental_fetch_session_cache_slots,
                 cluster.config.fetch_session_bytes_max,

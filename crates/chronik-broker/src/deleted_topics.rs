@@ -12,17 +12,17 @@ use parking_lot::Mutex;
 
 /// How long a deleted topic is remembered, in milliseconds. The Java producer refreshes its metadata within five
 /// minutes, and expires a batch after two.
-const REMEMBERED_MS: u64 = 600_000;
+const RETENTION_MS: u64 = 600_000;
 
 /// The maximum number of remembered topics; the newest are kept. Their names take at most 3 MB.
-const REMEMBERED_MAX: usize = 10_000;
+const TOPICS_MAX: usize = 10_000;
 
 /// The topics that this process has recently seen being deleted. The list is not persisted.
 #[derive(Debug, Default)]
-pub(crate) struct DeletedTopics(Mutex<Remembered>);
+pub(crate) struct DeletedTopics(Mutex<Deletions>);
 
 #[derive(Debug, Default)]
-struct Remembered {
+struct Deletions {
     /// The last metadata entry whose deletions are recorded.
     recorded_to: LogIndex,
     deleted_at: BTreeMap<Arc<str>, MonotonicMs>,
@@ -30,7 +30,7 @@ struct Remembered {
     by_time: BTreeSet<(MonotonicMs, Arc<str>)>,
 }
 
-impl Remembered {
+impl Deletions {
     fn forget(&mut self, name: &Arc<str>) {
         if let Some(deleted_at) = self.deleted_at.remove(name) {
             self.by_time.remove(&(deleted_at, Arc::clone(name)));
@@ -56,7 +56,7 @@ impl DeletedTopics {
             remembered.forget(&topic.name);
         }
         while let Some((deleted_at, name)) = remembered.by_time.first().cloned()
-            && (REMEMBERED_MAX < remembered.by_time.len() || deleted_at.plus_ms(REMEMBERED_MS) <= now)
+            && (TOPICS_MAX < remembered.by_time.len() || deleted_at.plus_ms(RETENTION_MS) <= now)
         {
             remembered.forget(&name);
         }
@@ -68,7 +68,7 @@ impl DeletedTopics {
         let remembered = self.0.lock();
         let deleted_at = remembered.deleted_at.get(name);
         remembered.recorded_to < image.applied_index()
-            || deleted_at.is_some_and(|deleted_at| now < deleted_at.plus_ms(REMEMBERED_MS))
+            || deleted_at.is_some_and(|deleted_at| now < deleted_at.plus_ms(RETENTION_MS))
     }
 }
 
@@ -112,21 +112,21 @@ mod tests {
         fixture.apply(vec![create(1), create(2)], 0);
         assert!(!fixture.includes("t1", 0) && !fixture.includes("other", 0));
         fixture.apply(vec![delete(1), delete(2)], 5);
-        assert!(fixture.includes("t1", 5 + REMEMBERED_MS - 1) && !fixture.includes("t1", 5 + REMEMBERED_MS));
+        assert!(fixture.includes("t1", 5 + RETENTION_MS - 1) && !fixture.includes("t1", 5 + RETENTION_MS));
         let again = CreateTopic::new("t1", TopicId(3), 1, 1);
         fixture.apply(vec![again.into()], 6);
         assert!(!fixture.includes("t1", 6) && fixture.includes("t2", 6));
         let third = CreateTopic::new("t1", TopicId(4), 1, 1);
         fixture.apply(vec![delete(3), third.into()], 7);
         assert!(!fixture.includes("t1", 7), "it was recreated");
-        fixture.apply(Vec::new(), 5 + REMEMBERED_MS);
+        fixture.apply(Vec::new(), 5 + RETENTION_MS);
         assert!(fixture.topics.0.lock().deleted_at.is_empty());
     }
 
     #[test]
     fn only_the_newest_deletions_are_remembered() {
         let mut fixture = Fixture::default();
-        let count = REMEMBERED_MAX as u128 + 2;
+        let count = TOPICS_MAX as u128 + 2;
         fixture.apply((0..count).map(create).collect(), 0);
         fixture.apply(vec![delete(1)], 1);
         fixture.apply((2..count).map(delete).collect(), 2);
@@ -134,7 +134,7 @@ mod tests {
         fixture.apply(vec![delete(0)], 3);
         assert!(fixture.includes("t0", 3));
         let remembered = fixture.topics.0.lock();
-        assert_eq!((remembered.deleted_at.len(), remembered.by_time.len()), (REMEMBERED_MAX, REMEMBERED_MAX));
+        assert_eq!((remembered.deleted_at.len(), remembered.by_time.len()), (TOPICS_MAX, TOPICS_MAX));
     }
 
     #[test]

@@ -224,8 +224,8 @@ impl Change {
 
     fn reset(&self, group: &str, wanted: &Reset) -> Result<String, AdminError> {
         let detail = describe_group(&self.client, group, self.deadline)?;
-        if let Some(refusal) = active_members_error(&detail) {
-            return Err(refusal);
+        if let Some(rejection) = active_members_error(&detail) {
+            return Err(rejection);
         }
         let topics = detail.partitions.iter().map(|partition| partition.topic.to_string());
         // An explicitly named topic does not need an existing commit.

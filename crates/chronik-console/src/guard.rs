@@ -73,9 +73,9 @@ mod tests {
     fn cross_origin_and_unknown_host_requests_are_rejected() {
         let guard = OriginGuard::new(["Kafka.example".to_owned()]);
         let check = |host: &str, origin: Option<&str>, fetch_site: Option<&str>, is_accepted: bool| {
-            let refusal =
+            let rejection =
                 guard.rejection(Origin { host: Some(host), origin, fetch_site, is_encrypted: false });
-            assert_eq!(refusal.is_none(), is_accepted, "{host} {origin:?} {fetch_site:?}: {refusal:?}");
+            assert_eq!(rejection.is_none(), is_accepted, "{host} {origin:?} {fetch_site:?}: {rejection:?}");
         };
         for host in
             ["localhost:9644", "127.0.0.1:9644", "[::1]:9644", "::1", "kafka.example", "KAFKA.example:80", ""]

@@ -40,7 +40,7 @@ pub(crate) fn handle(
         [partition, offset, part @ ..] => single_record(collector, topic, partition, offset, part),
         _ => return ConsoleResponse::error(404, "Page not found."),
     };
-    result.unwrap_or_else(|refusal| refusal)
+    result.unwrap_or_else(|rejection| rejection)
 }
 
 /// Builds the response to an invalid request.

@@ -113,11 +113,11 @@ impl IdentityFile {
             && endpoints().any(|(host, port)| self.is_former_endpoint(broker.id, host, port))
     }
 
-    /// Records that a member has connected from `place`, and returns whether the file has changed. A node at a former
+    /// Records that a member has connected from `node_address`, and returns whether the file has changed. A node at a former
     /// address that knows this node's new address belongs to this cluster, not to the original.
-    pub fn confirm(&mut self, place: &Peer) -> bool {
-        let was_former = self.is_former(place);
-        self.former.retain(|former| !was_former || former.id != place.id);
+    pub fn confirm(&mut self, node_address: &Peer) -> bool {
+        let was_former = self.is_former(node_address);
+        self.former.retain(|former| !was_former || former.id != node_address.id);
         was_former
     }
 }

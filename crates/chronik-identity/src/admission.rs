@@ -5,7 +5,7 @@ use std::net::Ipv6Addr;
 use chronik_metadata::{MemberImage, MetadataImage, QuorumState};
 
 use crate::validation::runs_on_other_disk;
-use crate::{About, Peer, Probe, Refusal, RefusalKind};
+use crate::{CallerInfo, Peer, Probe, Rejection, RejectionKind};
 
 /// The controller's next step for a join request that it has not refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,11 +24,11 @@ pub struct JoinPlan<'a> {
 pub fn plan_join<'a>(
     image: &'a MetadataImage,
     quorum: &QuorumState,
-    node: &About,
+    node: &CallerInfo,
     node_cluster_id: Option<&str>,
-) -> Result<JoinPlan<'a>, Refusal> {
-    let retry_later = |text| Err(Refusal::new(RefusalKind::NotYet, text));
-    let Peer { id, ref host, kafka_port, raft_port } = node.place;
+) -> Result<JoinPlan<'a>, Rejection> {
+    let retry_later = |text| Err(Rejection::new(RejectionKind::NotYet, text));
+    let Peer { id, ref host, kafka_port, raft_port } = node.node_address;
     let Some(cluster_id) = image.cluster_id() else {
         return retry_later("its cluster is not bootstrapped yet");
     };
@@ -37,7 +37,7 @@ pub fn plan_join<'a>(
             "the data directory of node {id} belongs to another cluster than {cluster_id}; set CHRONIK_DATA_DIR to an empty \
              directory to have the node join"
         );
-        return Err(Refusal::new(RefusalKind::Cluster, text));
+        return Err(Rejection::new(RejectionKind::Cluster, text));
     }
     if image.members().len() == 0 {
         return retry_later(
@@ -45,11 +45,11 @@ pub fn plan_join<'a>(
         );
     }
     if image.is_removed(node.disk_id) {
-        return Err(Refusal::removed(id));
+        return Err(Rejection::removed(id));
     }
     if !quorum.is_leader {
         return match quorum.leader.and_then(|leader| image.member(leader)) {
-            Some(leader) => Err(Refusal::new(RefusalKind::Redirect, redirect_address(leader))),
+            Some(leader) => Err(Rejection::new(RejectionKind::Redirect, redirect_address(leader))),
             None => retry_later("its cluster has no leader at the moment"),
         };
     }
@@ -59,7 +59,7 @@ pub fn plan_join<'a>(
     let existing = image.member(id).map(|member| &**member);
     if existing.is_none() && node_cluster_id.is_some() {
         // The node was unregistered before it had reported its disk id.
-        return Err(Refusal::removed(id));
+        return Err(Rejection::removed(id));
     }
     let member = MemberImage { id, disk_id: node.disk_id, host: host.clone(), kafka_port, raft_port };
     Ok(JoinPlan { cluster_id, member, existing })
@@ -78,30 +78,33 @@ fn redirect_address(MemberImage { host, raft_port, .. }: &MemberImage) -> String
 /// node's id, if there is one.
 pub fn check_admission(
     image: &MetadataImage,
-    node: &About,
+    node: &CallerInfo,
     member: Option<(&Peer, &Probe)>,
-) -> Result<(), Refusal> {
-    let place = &node.place;
-    if let (Some(known), Some((address, probe))) = (image.member(place.id), member)
+) -> Result<(), Rejection> {
+    let node_address = &node.node_address;
+    if let (Some(known), Some((address, probe))) = (image.member(node_address.id), member)
         && known.disk_id != node.disk_id
         && runs_on_other_disk(known, node.disk_id, probe)
     {
-        return Err(Refusal::id_in_use(image, address));
+        return Err(Rejection::id_in_use(image, address));
     }
-    let neighbours =
-        image.members().filter(|other| other.id != place.id && is_same_host(&other.host, &place.host));
+    let neighbours = image
+        .members()
+        .filter(|other| other.id != node_address.id && is_same_host(&other.host, &node_address.host));
     for other in neighbours {
         let mut ports = [other.raft_port, other.kafka_port].into_iter();
-        if let Some(port) = ports.find(|port| [place.raft_port, place.kafka_port].contains(port)) {
+        if let Some(port) =
+            ports.find(|port| [node_address.raft_port, node_address.kafka_port].contains(port))
+        {
             let text = format!(
                 "node {} cannot join: {}:{port} is the address of node {other}, which is still a member; to replace that node, \
                  start this one with CHRONIK_NODE_ID={other} and an empty data directory; otherwise use other ports, or run \
                  'chronik node remove {other}' first",
-                place.id,
-                place.host,
+                node_address.id,
+                node_address.host,
                 other = other.id,
             );
-            return Err(Refusal::new(RefusalKind::Misconfigured, text));
+            return Err(Rejection::new(RejectionKind::Misconfigured, text));
         }
     }
     Ok(())

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use chronik_types::NodeId;
 
-use crate::{Peer, Probe, Refusal, RefusalKind};
+use crate::{Peer, Probe, Rejection, RejectionKind};
 
 /// How long a node that is alone in its list listens for members, in milliseconds. They redial a host that
 /// drops packets, such as a container that is being replaced, up to 1.5 s apart.
@@ -89,7 +89,7 @@ impl Survey {
 
 /// Refuses the start of an empty node that was the only voter of its cluster. No controller can be elected to send it
 /// the metadata. `members` are the probes of the members that it knows.
-pub fn check_rejoin(own_id: NodeId, members: &[Probe]) -> Result<(), Refusal> {
+pub fn check_rejoin(own_id: NodeId, members: &[Probe]) -> Result<(), Rejection> {
     let mut statuses = members.iter().filter_map(|probe| match probe {
         Probe::Found { cluster_id: Some(cluster_id), status, .. } => Some((cluster_id, status.as_ref()?)),
         Probe::Found { .. } | Probe::Absent | Probe::Unresponsive | Probe::Standalone => None,
@@ -103,5 +103,5 @@ pub fn check_rejoin(own_id: NodeId, members: &[Probe]) -> Result<(), Refusal> {
          its former directory, or stop the other nodes, run 'chronik-server quorum' on each, recover as that describes, and then \
          start this node again"
     );
-    Err(Refusal::new(RefusalKind::Misconfigured, text))
+    Err(Rejection::new(RejectionKind::Misconfigured, text))
 }

@@ -35,16 +35,18 @@ pub fn resolve_conflict(local: &LocalNode<'_>, other: &Peer, probe: &Probe, has_
     if ours == theirs {
         return Resolution::NoConflict;
     }
-    let own = local.status_for(status.as_ref().map_or(other, |status| &status.place));
-    let (is_second, is_left_out) = match status {
-        Some(status) if is_second(status, &own) || is_left_out(status, &own) => return Resolution::Continue,
-        Some(status) => (is_second(&own, status), is_left_out(&own, status)),
+    let own = local.status_for(status.as_ref().map_or(other, |status| &status.node_address));
+    let (has_split_from, is_left_out) = match status {
+        Some(status) if has_split_from(status, &own) || is_left_out(status, &own) => {
+            return Resolution::Continue;
+        }
+        Some(status) => (has_split_from(&own, status), is_left_out(&own, status)),
         // An older version reports no status, and dials only its members.
         None if has_dialled && own.member_count <= 1 => (!own.lists_requester, own.lists_requester),
         None => (false, false),
     };
-    let (own_id, other_id, address) = (local.place.id, other.id, other.raft_address());
-    if is_second {
+    let (own_id, other_id, address) = (local.node_address.id, other.id, other.raft_address());
+    if has_split_from {
         return Resolution::StopPermanently(format!(
             "node {own_id} must not serve: its data directory belongs to a second cluster, {ours}, but node {other_id} at \
              {address} has it as a member of cluster {theirs}; to rejoin {theirs}, set CHRONIK_DATA_DIR to an empty directory \
@@ -64,7 +66,7 @@ pub fn resolve_conflict(local: &LocalNode<'_>, other: &Peer, probe: &Probe, has_
 
 /// Whether `node` has left the cluster of `other` by bootstrapping its own. An unregistered node of a dismantled
 /// cluster looks the same, so a cluster whose members have all registered yields only to one that has a controller.
-fn is_second(node: &NodeStatus, other: &NodeStatus) -> bool {
+fn has_split_from(node: &NodeStatus, other: &NodeStatus) -> bool {
     other.membership == Membership::Registered
         && node.membership != Membership::Registered
         && (node.member_count <= 1 || node.membership == Membership::NeverRegistered || other.has_leader)

@@ -18,7 +18,7 @@ mod admission;
 mod bootstrap;
 mod conflict;
 mod peer;
-mod refusal;
+mod rejection;
 mod status;
 mod validation;
 
@@ -27,9 +27,9 @@ pub use admission::{JoinPlan, check_admission, plan_join};
 pub use bootstrap::{Bootstrap, LISTEN_MS, Survey, check_rejoin};
 pub use conflict::{CONFLICT_FILE, Resolution, resolve_conflict};
 pub use peer::{Peer, format_peers, parse_peers};
-pub use refusal::{Refusal, RefusalKind};
+pub use rejection::{Rejection, RejectionKind};
 pub use status::{LocalNode, Membership, NodeStatus, Probe, Process};
-pub use validation::{About, Caller, Route, Verdict, check_duplicate, validate, verify};
+pub use validation::{Caller, CallerInfo, Route, Verdict, check_duplicate, validate, verify};
 
 #[cfg(test)]
 mod tests;

@@ -21,13 +21,13 @@ pub struct Process {
 #[derive(Clone, Copy, Debug)]
 pub struct LocalNode<'a> {
     /// Its id and addresses.
-    pub place: &'a Peer,
+    pub node_address: &'a Peer,
     /// Its process.
     pub process: &'a Process,
     /// Its configured peer list; empty if it has none.
     pub list: &'a [Peer],
     /// The members' addresses as stored before this start. After a crash they can be newer than the replayed metadata.
-    pub remembered: &'a [Peer],
+    pub persisted_members: &'a [Peer],
     /// The cluster that its metadata log belongs to.
     pub stored_cluster_id: Option<&'a str>,
     /// The cluster that accepted it while its metadata log was empty.
@@ -51,18 +51,19 @@ impl<'a> LocalNode<'a> {
 
     /// The response to a probe from `requester`.
     pub fn status_for(&self, requester: &Peer) -> NodeStatus {
-        let is_remembered =
-            find(self.remembered, requester.id).is_some_and(|peer| peer.has_address_of(requester));
+        let is_persisted_address =
+            find(self.persisted_members, requester.id).is_some_and(|peer| peer.has_address_of(requester));
         let member = self.image.member(requester.id);
-        let member = member.filter(|member| is_remembered || Peer::of(member).has_address_of(requester));
+        let member =
+            member.filter(|member| is_persisted_address || Peer::of(member).has_address_of(requester));
         let membership = match (member, self.image.broker(requester.id)) {
             (None, _) => Membership::None,
             (Some(_), None) => Membership::NeverRegistered,
             (Some(_), Some(_)) => Membership::Registered,
         };
-        let applied = self.image.broker(self.place.id).map(|broker| broker.epoch);
+        let applied = self.image.broker(self.node_address.id).map(|broker| broker.epoch);
         NodeStatus {
-            place: self.place.clone(),
+            node_address: self.node_address.clone(),
             process_id: self.process.id,
             registration: self.process.registration.max(applied),
             incarnations: self.process.incarnations.clone(),
@@ -102,7 +103,7 @@ impl Membership {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeStatus {
     /// The addresses that it is configured with.
-    pub place: Peer,
+    pub node_address: Peer,
     /// See [`Process::id`].
     pub process_id: u128,
     /// The newest registration of its broker that it knows of.
@@ -127,7 +128,7 @@ impl NodeStatus {
         let incarnations: Vec<String> = self.incarnations.iter().map(ToString::to_string).collect();
         format!(
             "place={}\nprocess={}\nregistration={}\nincarnations={}\nmembers={}\nleader={}\nonly-voter={}\nmembership={}\nlisted={}\n",
-            self.place,
+            self.node_address,
             self.process_id,
             self.registration.map(|epoch| epoch.get().to_string()).unwrap_or_default(),
             incarnations.join(","),
@@ -144,7 +145,7 @@ impl NodeStatus {
         let text = std::str::from_utf8(bytes).ok()?;
         let membership = field(text, "membership")?;
         Some(Self {
-            place: Peer::parse(field(text, "place")?)?,
+            node_address: Peer::parse(field(text, "place")?)?,
             process_id: field(text, "process")?.parse().ok()?,
             registration: field(text, "registration")?.parse().ok().map(BrokerEpoch),
             incarnations: field(text, "incarnations")?

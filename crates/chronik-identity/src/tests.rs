@@ -26,8 +26,8 @@ fn disk(id: i32) -> DiskId {
 }
 
 /// A node with its metadata.
-struct Node {
-    place: Peer,
+struct TestNode {
+    node_address: Peer,
     process: Process,
     list: Vec<Peer>,
     cluster_id: Option<&'static str>,
@@ -36,11 +36,11 @@ struct Node {
     quorum: QuorumState,
 }
 
-impl Node {
+impl TestNode {
     /// Node `id` of a cluster with these members, of which those in `registered` have run.
     fn new(id: i32, cluster_id: &'static str, members: &[i32], registered: &[i32]) -> Self {
         let node = Self {
-            place: at(id, &format!("n{id}")),
+            node_address: at(id, &format!("n{id}")),
             process: Process::default(),
             list: three("n"),
             cluster_id: Some(cluster_id),
@@ -84,10 +84,10 @@ impl Node {
 
     fn decide<T>(&self, decision: impl FnOnce(&LocalNode<'_>) -> T) -> T {
         decision(&LocalNode {
-            place: &self.place,
+            node_address: &self.node_address,
             process: &self.process,
             list: &self.list,
-            remembered: &[],
+            persisted_members: &[],
             stored_cluster_id: self.cluster_id,
             admitted_to: self.admitted_to,
             image: &self.image(),
@@ -96,7 +96,7 @@ impl Node {
     }
 
     fn status_for(&self, requester: &Self) -> NodeStatus {
-        self.decide(|local| local.status_for(&requester.place))
+        self.decide(|local| local.status_for(&requester.node_address))
     }
 
     fn probed_by(&self, requester: &Self) -> Probe {
@@ -105,21 +105,21 @@ impl Node {
 
     fn found(&self, status: Option<NodeStatus>) -> Probe {
         Probe::Found {
-            disk_id: disk(self.place.id.get()),
+            disk_id: disk(self.node_address.id.get()),
             cluster_id: self.cluster_id.map(str::to_owned),
             status,
         }
     }
 
     fn resolve(&self, other: &Self) -> Resolution {
-        self.decide(|local| resolve_conflict(local, &other.place, &other.probed_by(self), false))
+        self.decide(|local| resolve_conflict(local, &other.node_address, &other.probed_by(self), false))
     }
 }
 
-fn caller<'a>(about: &'a About, cluster_id: Option<&'a str>, list: &'a str) -> Caller<'a> {
-    let id = about.place.id;
+fn caller<'a>(info: &'a CallerInfo, cluster_id: Option<&'a str>, list: &'a str) -> Caller<'a> {
+    let id = info.node_address.id;
     let route = Some(Route { expected: at(id.get(), &format!("n{id}")), connected: None });
-    Caller { id, to: NodeId(1), cluster_id, list, about: Some(about), is_address_usable: true, route }
+    Caller { id, to: NodeId(1), cluster_id, list, info: Some(info), is_address_usable: true, route }
 }
 
 fn empty_node() -> Probe {
@@ -148,7 +148,7 @@ fn a_list_is_bootstrapped_once_no_listed_node_has_a_cluster() {
     assert_eq!(survey.decide(0), Bootstrap::Proceed);
     survey.record_probe(NodeId(3), Probe::Unresponsive);
     assert_eq!((survey.decide(5_000), survey.decide(60_000)), (Bootstrap::Wait, Bootstrap::Proceed));
-    survey.record_probe(NodeId(3), Node::member(3).found(None));
+    survey.record_probe(NodeId(3), TestNode::member(3).found(None));
     survey.record_probe(NodeId(3), Probe::Absent);
     assert_eq!(survey.decide(0), Bootstrap::Join("c".to_owned()));
 }
@@ -180,9 +180,9 @@ fn a_directory_that_found_a_cluster_has_no_first_voters_after_a_restart() {
 
 #[test]
 fn an_empty_node_is_refused_if_every_member_reports_it_as_the_only_voter() {
-    let wiped = Node::member(1);
+    let wiped = TestNode::member(1);
     let probe = |voters: &[i32]| {
-        let mut member = Node::member(2);
+        let mut member = TestNode::member(2);
         member.quorum.voters = voters.iter().copied().map(NodeId).collect();
         member.probed_by(&wiped)
     };
@@ -203,7 +203,7 @@ fn a_moved_cluster_never_dials_former_addresses_even_after_a_restart() {
         file = IdentityFile::decode(&file.encode());
     }
     assert_eq!(
-        [at(2, "m2"), at(4, "n4"), at(4, "n4")].map(|place| file.confirm(&place)),
+        [at(2, "m2"), at(4, "n4"), at(4, "n4")].map(|node_address| file.confirm(&node_address)),
         [false, true, false]
     );
     assert_eq!(file.route(&at(4, "n4")), Some(at(4, "n4")));
@@ -216,7 +216,8 @@ fn a_moved_cluster_never_dials_former_addresses_even_after_a_restart() {
 fn a_moved_broker_may_advertise_its_former_address() {
     let mut file = IdentityFile::default();
     file.start(&at(1, "m1"), &three("m"), &three("n"));
-    let mut broker = chronik_metadata::BrokerImage::clone(Node::member(1).image().broker(NodeId(2)).unwrap());
+    let mut broker =
+        chronik_metadata::BrokerImage::clone(TestNode::member(1).image().broker(NodeId(2)).unwrap());
     assert!(file.is_former_registration(&broker));
     let endpoint = |host: &str| Endpoint {
         listener: String::new(),
@@ -251,10 +252,10 @@ fn a_node_that_moves_alone_keeps_the_addresses_of_its_metadata() {
 
 #[test]
 fn only_a_member_with_another_disk_or_address_is_probed() {
-    let node = Node::member(1);
+    let node = TestNode::member(1);
     let verdict = |disk_id, host| {
-        let about = About { disk_id, place: at(3, host) };
-        node.decide(|local| validate(local, &caller(&about, Some("c"), "")))
+        let info = CallerInfo { disk_id, node_address: at(3, host) };
+        node.decide(|local| validate(local, &caller(&info, Some("c"), "")))
     };
     let probes = |host| Ok(Verdict::Verify { member: at(3, "n3"), caller: at(3, host) });
     assert_eq!(verdict(disk(3), "n3"), Ok(Verdict::Accept));
@@ -264,27 +265,27 @@ fn only_a_member_with_another_disk_or_address_is_probed() {
 
 #[test]
 fn a_new_address_is_accepted_unless_the_member_runs_or_has_run_since() {
-    let (node, original) = (Node::member(1), Node::member(3));
-    let about = About { disk_id: disk(3), place: at(3, "m3") };
+    let (node, original) = (TestNode::member(1), TestNode::member(3));
+    let info = CallerInfo { disk_id: disk(3), node_address: at(3, "m3") };
     let check = |at_member: &Probe, at_caller: &Probe| {
         let verified =
-            node.decide(|local| verify(local, &caller(&about, Some("c"), ""), at_member, at_caller));
-        verified.map_err(|refusal| (refusal.kind, refusal.text.contains("outdated")))
+            node.decide(|local| verify(local, &caller(&info, Some("c"), ""), at_member, at_caller));
+        verified.map_err(|rejection| (rejection.kind, rejection.text.contains("outdated")))
     };
-    let status = NodeStatus { place: about.place.clone(), ..original.status_for(&node) };
+    let status = NodeStatus { node_address: info.node_address.clone(), ..original.status_for(&node) };
     let current = original.found(Some(status.clone()));
     assert_eq!(check(&Probe::Absent, &current), Ok(()));
     assert_eq!(check(&current, &Probe::Absent), Ok(()), "both names lead to one process");
-    assert_eq!(check(&original.probed_by(&node), &current), Err((RefusalKind::Misconfigured, false)));
-    assert_eq!(check(&Probe::Absent, &Probe::Absent), Err((RefusalKind::NotYet, false)));
-    assert_eq!(check(&Probe::Unresponsive, &current), Err((RefusalKind::NotYet, false)));
+    assert_eq!(check(&original.probed_by(&node), &current), Err((RejectionKind::Misconfigured, false)));
+    assert_eq!(check(&Probe::Absent, &Probe::Absent), Err((RejectionKind::NotYet, false)));
+    assert_eq!(check(&Probe::Unresponsive, &current), Err((RejectionKind::NotYet, false)));
     node.apply(FenceBroker::new(NodeId(3), None));
     assert_eq!(check(&Probe::Unresponsive, &current), Ok(()));
 
     let outdated = NodeStatus { registration: Some(BrokerEpoch(1)), ..status };
     assert_eq!(
         check(&Probe::Absent, &original.found(Some(outdated.clone()))),
-        Err((RefusalKind::Misconfigured, true))
+        Err((RejectionKind::Misconfigured, true))
     );
     let crashed = NodeStatus { incarnations: vec![INCARNATION], ..outdated };
     assert_eq!(
@@ -297,50 +298,51 @@ fn a_new_address_is_accepted_unless_the_member_runs_or_has_run_since() {
 
 #[test]
 fn a_node_without_metadata_admits_no_one_and_stops_no_member() {
-    let about = About { disk_id: disk(2), place: at(2, "n2") };
+    let info = CallerInfo { disk_id: disk(2), node_address: at(2, "n2") };
     let list = format_peers(&three("n"));
-    let kind = |node: &Node, cluster_id, list: &str| {
-        node.decide(|local| validate(local, &caller(&about, cluster_id, list)))
-            .map_err(|refusal| refusal.kind)
+    let kind = |node: &TestNode, cluster_id, list: &str| {
+        node.decide(|local| validate(local, &caller(&info, cluster_id, list)))
+            .map_err(|rejection| rejection.kind)
     };
-    let mut node = Node { cluster_id: None, ..Node::new(1, "", &[], &[]) };
+    let mut node = TestNode { cluster_id: None, ..TestNode::new(1, "", &[], &[]) };
     assert_eq!(
         (kind(&node, None, &list), kind(&node, None, "")),
-        (Ok(Verdict::Accept), Err(RefusalKind::Peers))
+        (Ok(Verdict::Accept), Err(RejectionKind::Peers))
     );
-    assert_eq!(kind(&node, Some("c"), ""), Err(RefusalKind::NotYet));
+    assert_eq!(kind(&node, Some("c"), ""), Err(RejectionKind::NotYet));
     let other_list = format_peers(&three("m"));
-    let refusal = node.decide(|local| validate(local, &caller(&about, Some("c"), &other_list))).unwrap_err();
-    assert_eq!((refusal.kind, refusal.reports_different_lists()), (RefusalKind::NotYet, true));
+    let rejection = node.decide(|local| validate(local, &caller(&info, Some("c"), &other_list))).unwrap_err();
+    assert_eq!((rejection.kind, rejection.reports_different_lists()), (RejectionKind::NotYet, true));
     node.admitted_to = Some("c");
     assert_eq!(
         (kind(&node, Some("c"), ""), kind(&node, None, &list)),
-        (Ok(Verdict::Accept), Err(RefusalKind::NotYet))
+        (Ok(Verdict::Accept), Err(RejectionKind::NotYet))
     );
-    let mut single = Node::new(1, "c", &[], &[1]);
+    let mut single = TestNode::new(1, "c", &[], &[1]);
     single.quorum.voters = vec![NodeId(1)];
-    assert_eq!(kind(&single, None, &list), Err(RefusalKind::NotYet));
+    assert_eq!(kind(&single, None, &list), Err(RejectionKind::NotYet));
 }
 
 #[test]
 fn a_start_is_refused_if_another_process_has_the_id_in_the_same_cluster() {
-    let node = Node::member(3);
-    let twin = Node { process: Process { id: 1, ..Process::default() }, ..Node::member(3) };
-    let check = |probe: Probe| node.decide(|local| check_duplicate(local, &node.place, &probe)).is_ok();
+    let node = TestNode::member(3);
+    let twin = TestNode { process: Process { id: 1, ..Process::default() }, ..TestNode::member(3) };
+    let check =
+        |probe: Probe| node.decide(|local| check_duplicate(local, &node.node_address, &probe)).is_ok();
     assert!(!check(twin.probed_by(&node)) && !check(twin.found(None)));
     assert!(check(node.probed_by(&node)) && check(Probe::Absent) && check(empty_node()));
-    assert!(check(Node { cluster_id: Some("d"), ..twin }.probed_by(&node)));
+    assert!(check(TestNode { cluster_id: Some("d"), ..twin }.probed_by(&node)));
 }
 
 /// Plans the join of node `id` with disk 9. Returns the id of the member that it would replace.
-fn plan(node: &Node, id: i32, cluster_id: Option<&str>) -> Result<Option<NodeId>, Refusal> {
-    let about = About { disk_id: disk(9), place: at(id, "new") };
-    plan_join(&node.image(), &node.quorum, &about, cluster_id)
+fn plan(node: &TestNode, id: i32, cluster_id: Option<&str>) -> Result<Option<NodeId>, Rejection> {
+    let info = CallerInfo { disk_id: disk(9), node_address: at(id, "new") };
+    plan_join(&node.image(), &node.quorum, &info, cluster_id)
         .map(|plan| plan.existing.map(|member| member.id))
 }
 
-fn controller() -> Node {
-    let mut node = Node::member(1);
+fn controller() -> TestNode {
+    let mut node = TestNode::member(1);
     node.apply(SetClusterId::new("c".to_owned()));
     node.quorum.is_leader = true;
     node.quorum.term = node.image().applied_term();
@@ -349,21 +351,21 @@ fn controller() -> Node {
 
 #[test]
 fn only_an_up_to_date_controller_plans_a_join() {
-    let kind = |node: &Node| plan(node, 4, None).unwrap_err().kind;
+    let kind = |node: &TestNode| plan(node, 4, None).unwrap_err().kind;
     let mut node = controller();
     assert_eq!(plan(&node, 4, None), Ok(None));
     assert_eq!(plan(&node, 3, None), Ok(Some(NodeId(3))));
     node.quorum.term = Term(node.quorum.term.0 + 1);
-    assert_eq!(kind(&node), RefusalKind::NotYet, "a controller that has not applied its own term");
+    assert_eq!(kind(&node), RejectionKind::NotYet, "a controller that has not applied its own term");
     node.quorum = QuorumState::default();
-    assert_eq!(kind(&node), RefusalKind::NotYet, "no controller");
+    assert_eq!(kind(&node), RejectionKind::NotYet, "no controller");
     node.quorum.leader = Some(NodeId(2));
-    assert_eq!(plan(&node, 4, None), Err(Refusal::new(RefusalKind::Redirect, "n2:2")));
+    assert_eq!(plan(&node, 4, None), Err(Rejection::new(RejectionKind::Redirect, "n2:2")));
 }
 
 #[test]
 fn join_waits_for_a_cluster_id_and_for_member_records() {
-    let node = Node { quorum: controller().quorum, ..Node::new(1, "c", &[], &[]) };
+    let node = TestNode { quorum: controller().quorum, ..TestNode::new(1, "c", &[], &[]) };
     assert!(plan(&node, 4, None).unwrap_err().text.contains("not bootstrapped"));
     node.apply(SetClusterId::new("c".to_owned()));
     assert!(plan(&node, 4, None).unwrap_err().text.contains("upgrade them first"));
@@ -372,62 +374,64 @@ fn join_waits_for_a_cluster_id_and_for_member_records() {
 #[test]
 fn join_is_refused_for_another_cluster_or_an_unregistered_member() {
     let node = controller();
-    assert_eq!(plan(&node, 4, Some("d")).unwrap_err().kind, RefusalKind::Cluster);
-    assert_eq!(plan(&node, 4, Some("c")), Err(Refusal::removed(NodeId(4))));
+    assert_eq!(plan(&node, 4, Some("d")).unwrap_err().kind, RejectionKind::Cluster);
+    assert_eq!(plan(&node, 4, Some("c")), Err(Rejection::removed(NodeId(4))));
 }
 
 #[test]
 fn admission_needs_a_free_id_and_free_ports() {
-    let node = Node::member(1);
-    let admit = |place: Peer, member: Option<(&Peer, &Probe)>| {
-        check_admission(&node.image(), &About { disk_id: disk(9), place }, member)
-            .map_err(|refusal| refusal.text)
+    let node = TestNode::member(1);
+    let admit = |node_address: Peer, member: Option<(&Peer, &Probe)>| {
+        check_admission(&node.image(), &CallerInfo { disk_id: disk(9), node_address }, member)
+            .map_err(|rejection| rejection.text)
     };
     assert_eq!(admit(at(4, "n4"), None), Ok(()));
     assert_eq!(admit(Peer { kafka_port: 3, raft_port: 4, ..at(4, "n3") }, None), Ok(()));
-    for place in [at(4, "N3"), Peer { raft_port: 4, ..at(4, "n3") }] {
-        assert!(admit(place, None).unwrap_err().contains("CHRONIK_NODE_ID=3"));
+    for node_address in [at(4, "N3"), Peer { raft_port: 4, ..at(4, "n3") }] {
+        assert!(admit(node_address, None).unwrap_err().contains("CHRONIK_NODE_ID=3"));
     }
-    let third = Node::member(3);
-    assert_eq!(admit(at(3, "n3"), Some((&third.place, &Probe::Absent))), Ok(()));
+    let third = TestNode::member(3);
+    assert_eq!(admit(at(3, "n3"), Some((&third.node_address, &Probe::Absent))), Ok(()));
     assert!(
-        admit(at(3, "m3"), Some((&third.place, &third.found(None)))).unwrap_err().contains("such as 4, 5, 6")
+        admit(at(3, "m3"), Some((&third.node_address, &third.found(None))))
+            .unwrap_err()
+            .contains("such as 4, 5, 6")
     );
 }
 
 #[test]
 fn of_two_clusters_only_the_second_stops() {
-    let first = Node::member(3);
+    let first = TestNode::member(3);
     // A wiped node that was alone in its list, and a wiped majority.
-    for second in [Node::new(1, "d", &[1], &[1]), Node::new(1, "d", &[1, 2, 3], &[1, 2])] {
+    for second in [TestNode::new(1, "d", &[1], &[1]), TestNode::new(1, "d", &[1, 2, 3], &[1, 2])] {
         assert!(matches!(second.resolve(&first), Resolution::StopPermanently(_)));
         assert_eq!(first.resolve(&second), Resolution::Continue);
     }
-    let (single, others) = (Node::new(1, "c", &[1], &[1]), Node::new(2, "d", &[1, 2, 3], &[2, 3]));
+    let (single, others) = (TestNode::new(1, "c", &[1], &[1]), TestNode::new(2, "d", &[1, 2, 3], &[2, 3]));
     assert!(matches!(single.resolve(&others), Resolution::Stop(_)));
     assert_eq!(others.resolve(&single), Resolution::Continue);
-    assert_eq!(first.resolve(&Node::member(1)), Resolution::NoConflict);
+    assert_eq!(first.resolve(&TestNode::member(1)), Resolution::NoConflict);
 }
 
 #[test]
 fn a_stray_node_does_not_stop_a_complete_cluster() {
-    let rebuilt = Node::new(1, "d", &[1, 2], &[1, 2]);
-    let mut stray = Node::member(3);
+    let rebuilt = TestNode::new(1, "d", &[1, 2], &[1, 2]);
+    let mut stray = TestNode::member(3);
     assert_eq!(
         (rebuilt.resolve(&stray), stray.resolve(&rebuilt)),
         (Resolution::Undecided, Resolution::Undecided)
     );
-    assert_eq!(Node::new(1, "d", &[1, 2, 3], &[1, 2, 3]).resolve(&stray), Resolution::Undecided);
+    assert_eq!(TestNode::new(1, "d", &[1, 2, 3], &[1, 2, 3]).resolve(&stray), Resolution::Undecided);
     stray.quorum.leader = Some(NodeId(3));
     assert!(matches!(rebuilt.resolve(&stray), Resolution::StopPermanently(_)), "both clusters serve");
 }
 
 #[test]
 fn a_single_node_stops_if_an_older_version_dials_it_as_a_member() {
-    let second = Node { list: vec![at(1, "n1")], ..Node::new(1, "d", &[1], &[1]) };
-    let old = Node::member(2);
+    let second = TestNode { list: vec![at(1, "n1")], ..TestNode::new(1, "d", &[1], &[1]) };
+    let old = TestNode::member(2);
     let resolve = |has_dialled| {
-        second.decide(|local| resolve_conflict(local, &old.place, &old.found(None), has_dialled))
+        second.decide(|local| resolve_conflict(local, &old.node_address, &old.found(None), has_dialled))
     };
     assert!(matches!(resolve(true), Resolution::StopPermanently(_)));
     assert_eq!(resolve(false), Resolution::Undecided);
@@ -435,9 +439,9 @@ fn a_single_node_stops_if_an_older_version_dials_it_as_a_member() {
 
 #[test]
 fn a_status_round_trips_and_damaged_text_never_panics() {
-    let node = Node::member(1);
+    let node = TestNode::member(1);
     let status =
-        NodeStatus { place: at(1, "::1"), incarnations: vec![0, u128::MAX], ..node.status_for(&node) };
+        NodeStatus { node_address: at(1, "::1"), incarnations: vec![0, u128::MAX], ..node.status_for(&node) };
     let text = status.encode();
     assert_eq!(NodeStatus::decode(format!("later=key\n{text}").as_bytes()), Some(status));
     for length in 0..text.len() - 1 {

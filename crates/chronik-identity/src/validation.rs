@@ -16,18 +16,18 @@ use chronik_metadata::{BrokerImage, MemberImage};
 use chronik_types::{DiskId, NodeId};
 
 use crate::peer::{format_peers, parse_peers};
-use crate::{LocalNode, NodeStatus, Peer, Probe, Refusal, RefusalKind};
+use crate::{LocalNode, NodeStatus, Peer, Probe, Rejection, RejectionKind};
 
-/// How the refusal for different peer lists begins.
+/// How the rejection for different peer lists begins.
 const DIFFERENT_LISTS: &str = "CHRONIK_CLUSTER_PEERS is";
 
 /// The disk and address that a caller reports from handshake version 2 on.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct About {
+pub struct CallerInfo {
     /// The disk of its metadata log.
     pub disk_id: DiskId,
     /// Where the others reach it.
-    pub place: Peer,
+    pub node_address: Peer,
 }
 
 /// Where this node dials a member.
@@ -51,7 +51,7 @@ pub struct Caller<'a> {
     /// Its peer list in normal form; empty if it has none.
     pub list: &'a str,
     /// Its disk and address.
-    pub about: Option<&'a About>,
+    pub info: Option<&'a CallerInfo>,
     /// Whether that address can lead to it from here. A loopback address of another machine cannot.
     pub is_address_usable: bool,
     /// Where this node dials the member with its id.
@@ -60,9 +60,9 @@ pub struct Caller<'a> {
 
 impl Caller<'_> {
     /// Whether it reports another address than this node expects.
-    fn has_moved(&self, about: &About) -> bool {
+    fn has_moved(&self, info: &CallerInfo) -> bool {
         self.is_address_usable
-            && self.route.as_ref().is_none_or(|route| !route.expected.has_address_of(&about.place))
+            && self.route.as_ref().is_none_or(|route| !route.expected.has_address_of(&info.node_address))
     }
 }
 
@@ -80,31 +80,29 @@ pub enum Verdict {
     },
 }
 
-fn refuse<T>(kind: RefusalKind, text: String) -> Result<T, Refusal> {
-    Err(Refusal { kind, text })
+fn refuse<T>(kind: RejectionKind, text: String) -> Result<T, Rejection> {
+    Err(Rejection { kind, text })
 }
 
 /// Decides on a connection for Raft messages, a snapshot or a forwarded request.
-pub fn validate(local: &LocalNode<'_>, caller: &Caller<'_>) -> Result<Verdict, Refusal> {
-    let own_id = local.place.id;
-    let verdict = match (caller.about, caller.cluster_id, local.cluster_id()) {
+pub fn validate(local: &LocalNode<'_>, caller: &Caller<'_>) -> Result<Verdict, Rejection> {
+    let own_id = local.node_address.id;
+    let verdict = match (caller.info, caller.cluster_id, local.cluster_id()) {
         (_, Some(theirs), Some(ours)) if theirs != ours => {
             let text = format!(
                 "the data directory of node {} belongs to cluster {theirs}, and that of node {own_id} to cluster {ours}; set \
                  CHRONIK_DATA_DIR on one of them to the directory of the other's cluster, or to an empty one",
                 caller.id
             );
-            return refuse(RefusalKind::Cluster, text);
+            return refuse(RejectionKind::Cluster, text);
         }
-        (Some(about), _, Some(_)) if local.image.members().len() != 0 => {
-            validate_member(local, caller, about)?
-        }
+        (Some(info), _, Some(_)) if local.image.members().len() != 0 => validate_member(local, caller, info)?,
         // This node was admitted, and has yet to receive the metadata.
         (Some(_), Some(_), Some(_)) if local.admitted_to.is_some() => Verdict::Accept,
         _ => validate_list(local, caller).map(|()| Verdict::Accept)?,
     };
     if caller.to != own_id {
-        return Err(Refusal::wrong_node(caller.to, own_id));
+        return Err(Rejection::wrong_node(caller.to, own_id));
     }
     if caller.id == own_id {
         return Err(same_id(own_id));
@@ -112,14 +110,14 @@ pub fn validate(local: &LocalNode<'_>, caller: &Caller<'_>) -> Result<Verdict, R
     Ok(verdict)
 }
 
-impl Refusal {
+impl Rejection {
     /// A connection for node `dialled` has reached node `reached`.
     pub fn wrong_node(dialled: NodeId, reached: NodeId) -> Self {
         let text = format!(
             "the address that CHRONIK_CLUSTER_PEERS gives node {dialled} leads to a node with CHRONIK_NODE_ID={reached}; set it \
              to {dialled} there, or correct the list"
         );
-        Self::new(RefusalKind::Node, text)
+        Self::new(RejectionKind::Node, text)
     }
 
     /// The peer lists of two nodes differ.
@@ -128,25 +126,25 @@ impl Refusal {
             "{DIFFERENT_LISTS} '{theirs}' on node {caller}, and '{ours}' on node {own_id}; write the same list on every \
              node"
         );
-        Self::new(RefusalKind::Peers, text)
+        Self::new(RejectionKind::Peers, text)
     }
 
-    /// Whether the text reports different peer lists. The handshake has no refusal kind for a difference that is not
+    /// Whether the text reports different peer lists. The handshake has no rejection kind for a difference that is not
     /// fatal.
     pub fn reports_different_lists(&self) -> bool {
         self.text.starts_with(DIFFERENT_LISTS)
     }
 }
 
-fn same_id(id: NodeId) -> Refusal {
+fn same_id(id: NodeId) -> Rejection {
     let text =
         format!("CHRONIK_NODE_ID is {id} on two nodes, or none of the list; give each node its own id");
-    Refusal::new(RefusalKind::Node, text)
+    Rejection::new(RejectionKind::Node, text)
 }
 
 /// Nodes that bootstrap a cluster, or whose metadata has no members yet.
-fn validate_list(local: &LocalNode<'_>, caller: &Caller<'_>) -> Result<(), Refusal> {
-    let (own_id, list) = (local.place.id, format_peers(local.list));
+fn validate_list(local: &LocalNode<'_>, caller: &Caller<'_>) -> Result<(), Rejection> {
+    let (own_id, list) = (local.node_address.id, format_peers(local.list));
     let voters = &local.quorum.voters;
     let cannot_decide = caller.route.is_none()
         || local.list.is_empty()
@@ -156,23 +154,23 @@ fn validate_list(local: &LocalNode<'_>, caller: &Caller<'_>) -> Result<(), Refus
         || (local.admitted_to.is_some() && local.stored_cluster_id.is_none())
         // The list of an empty node must not stop a member of a cluster.
         || (caller.cluster_id.is_some() && local.cluster_id().is_none() && caller.list != list);
-    if caller.about.is_some() && caller.id != own_id && cannot_decide {
+    if caller.info.is_some() && caller.id != own_id && cannot_decide {
         if caller.route.is_some() && !local.list.is_empty() && !caller.list.is_empty() && caller.list != list
         {
             // The caller logs this, and goes on.
             return refuse(
-                RefusalKind::NotYet,
-                Refusal::different_lists(caller.id, caller.list, own_id, &list).text,
+                RejectionKind::NotYet,
+                Rejection::different_lists(caller.id, caller.list, own_id, &list).text,
             );
         }
         let text = format!(
             "node {} cannot be taken in yet: the cluster of node {own_id} has not begun, or has nodes of an older version",
             caller.id
         );
-        return refuse(RefusalKind::NotYet, text);
+        return refuse(RejectionKind::NotYet, text);
     }
     if caller.list != list && !is_same_cluster(local, caller) {
-        return Err(Refusal::different_lists(caller.id, caller.list, own_id, &list));
+        return Err(Rejection::different_lists(caller.id, caller.list, own_id, &list));
     }
     if caller.to == own_id && caller.route.is_none() {
         return Err(same_id(caller.id));
@@ -187,24 +185,31 @@ fn is_same_cluster(local: &LocalNode<'_>, caller: &Caller<'_>) -> bool {
     are_same_nodes && caller.cluster_id.is_some() && caller.cluster_id == local.cluster_id()
 }
 
-fn validate_member(local: &LocalNode<'_>, caller: &Caller<'_>, about: &About) -> Result<Verdict, Refusal> {
-    if local.image.is_removed(about.disk_id) {
-        return Err(Refusal::removed(caller.id));
+fn validate_member(
+    local: &LocalNode<'_>,
+    caller: &Caller<'_>,
+    info: &CallerInfo,
+) -> Result<Verdict, Rejection> {
+    if local.image.is_removed(info.disk_id) {
+        return Err(Rejection::removed(caller.id));
     }
     let Some(member) = local.image.member(caller.id) else {
-        return refuse(RefusalKind::NotMember, format!("node {} is not a member of the cluster", caller.id));
+        return refuse(
+            RejectionKind::NotMember,
+            format!("node {} is not a member of the cluster", caller.id),
+        );
     };
     // A node of the first list that starts late.
     if member.disk_id == DiskId::UNKNOWN && caller.cluster_id.is_none() {
         let list = format_peers(local.list);
         if caller.list != list {
-            return Err(Refusal::different_lists(caller.id, caller.list, local.place.id, &list));
+            return Err(Rejection::different_lists(caller.id, caller.list, local.node_address.id, &list));
         }
     }
-    if [DiskId::UNKNOWN, about.disk_id].contains(&member.disk_id) && !caller.has_moved(about) {
+    if [DiskId::UNKNOWN, info.disk_id].contains(&member.disk_id) && !caller.has_moved(info) {
         return Ok(Verdict::Accept);
     }
-    Ok(Verdict::Verify { member: member_address(caller, member), caller: about.place.clone() })
+    Ok(Verdict::Verify { member: member_address(caller, member), caller: info.node_address.clone() })
 }
 
 fn member_address(caller: &Caller<'_>, member: &MemberImage) -> Peer {
@@ -225,15 +230,18 @@ pub fn verify(
     caller: &Caller<'_>,
     at_member: &Probe,
     at_caller: &Probe,
-) -> Result<(), Refusal> {
-    let (Some(about), Some(member)) = (caller.about, local.image.member(caller.id)) else {
-        return refuse(RefusalKind::NotYet, format!("the membership of node {} has just changed", caller.id));
+) -> Result<(), Rejection> {
+    let (Some(info), Some(member)) = (caller.info, local.image.member(caller.id)) else {
+        return refuse(
+            RejectionKind::NotYet,
+            format!("the membership of node {} has just changed", caller.id),
+        );
     };
     let address = member_address(caller, member);
-    if runs_on_other_disk(member, about.disk_id, at_member) {
-        return Err(Refusal::id_in_use(local.image, &address));
+    if runs_on_other_disk(member, info.disk_id, at_member) {
+        return Err(Rejection::id_in_use(local.image, &address));
     }
-    if !caller.has_moved(about) {
+    if !caller.has_moved(info) {
         return Ok(());
     }
     let broker = local.image.broker(caller.id);
@@ -241,32 +249,32 @@ pub fn verify(
         Probe::Found { cluster_id, status, .. } if cluster_id.as_deref() == local.cluster_id() => {
             // The two addresses may be two names of one host.
             let is_caller = match status {
-                Some(status) => status.place.has_address_of(&about.place),
-                None => address.raft_port == about.place.raft_port,
+                Some(status) => status.node_address.has_address_of(&info.node_address),
+                None => address.raft_port == info.node_address.raft_port,
             };
-            return if is_caller { Ok(()) } else { Err(Refusal::duplicate(&address)) };
+            return if is_caller { Ok(()) } else { Err(Rejection::duplicate(&address)) };
         }
         Probe::Unresponsive if broker.is_some_and(|broker| !broker.fenced) => {
             let text = format!("node {} is still active at {}", caller.id, address.raft_address());
-            return refuse(RefusalKind::NotYet, text);
+            return refuse(RejectionKind::NotYet, text);
         }
         Probe::Found { .. } | Probe::Unresponsive | Probe::Absent | Probe::Standalone => {}
     }
     // A new disk has no history that could be outdated.
-    let Some(broker) = broker.filter(|_| member.disk_id == about.disk_id) else { return Ok(()) };
+    let Some(broker) = broker.filter(|_| member.disk_id == info.disk_id) else { return Ok(()) };
     match at_caller {
         Probe::Found { status: Some(status), .. } if is_outdated(status, broker) => {
-            Err(Refusal::outdated_copy(&about.place, &address))
+            Err(Rejection::outdated_copy(&info.node_address, &address))
         }
         Probe::Found { .. } => Ok(()),
         Probe::Absent | Probe::Unresponsive | Probe::Standalone => {
             let text = format!(
                 "node {} does not reach node {} at its new address {}",
-                local.place.id,
+                local.node_address.id,
                 caller.id,
-                about.place.raft_address()
+                info.node_address.raft_address()
             );
-            refuse(RefusalKind::NotYet, text)
+            refuse(RejectionKind::NotYet, text)
         }
     }
 }
@@ -275,7 +283,8 @@ pub fn verify(
 fn is_outdated(status: &NodeStatus, broker: &BrokerImage) -> bool {
     // The caller may not have applied its own registration yet.
     let is_at_new_address = broker.endpoints.iter().any(|endpoint| {
-        endpoint.host == status.place.host && endpoint.port == u32::from(status.place.kafka_port)
+        endpoint.host == status.node_address.host
+            && endpoint.port == u32::from(status.node_address.kafka_port)
     });
     status.registration < Some(broker.epoch)
         && !status.incarnations.contains(&broker.incarnation)
@@ -283,11 +292,11 @@ fn is_outdated(status: &NodeStatus, broker: &BrokerImage) -> bool {
 }
 
 /// Refuses the start if a probe of this node's own id at `address` has found another process of the same cluster.
-pub fn check_duplicate(local: &LocalNode<'_>, address: &Peer, probe: &Probe) -> Result<(), Refusal> {
+pub fn check_duplicate(local: &LocalNode<'_>, address: &Peer, probe: &Probe) -> Result<(), Rejection> {
     let Probe::Found { cluster_id: Some(cluster_id), status, .. } = probe else { return Ok(()) };
     let is_own_process = status.as_ref().is_some_and(|status| status.process_id == local.process.id);
     if is_own_process || local.stored_cluster_id != Some(cluster_id.as_str()) {
         return Ok(());
     }
-    Err(Refusal::duplicate(address))
+    Err(Rejection::duplicate(address))
 }

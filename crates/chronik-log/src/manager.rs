@@ -348,7 +348,7 @@ impl LogManager {
     /// Whether any partition failed to recover only because the disk is full. It is not known yet whether such a
     /// partition has lost records. [`LogManager::maintain`] recovers it once there is space.
     pub fn is_waiting_for_space(&self) -> bool {
-        self.failed.read().values().any(FailedLog::waits_for_room)
+        self.failed.read().values().any(FailedLog::is_waiting_for_space)
     }
 
     /// Returns the recovery error that keeps a directory's checkpoint from being replaced, if any.

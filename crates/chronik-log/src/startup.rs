@@ -108,7 +108,7 @@ impl FailedLog {
 
     /// Whether the recovery failed only for lack of disk space, so that any data loss is still unknown. While this is
     /// true, the directory's checkpoint is not replaced, so the next process starts from the same state.
-    pub(crate) fn waits_for_room(&self) -> bool {
+    pub(crate) fn is_waiting_for_space(&self) -> bool {
         self.is_waiting && matches!(self.error, LogError::DiskFull { .. })
     }
 
@@ -116,7 +116,7 @@ impl FailedLog {
     /// while the log waits for disk space. It is also the case if Kafka wrote the log, because Kafka's checkpoints are
     /// ignored once Chronik has written one.
     pub(crate) fn needs_checkpoint(&self) -> bool {
-        self.waits_for_room() || self.prior.last_writer != LastWriter::Chronik
+        self.is_waiting_for_space() || self.prior.last_writer != LastWriter::Chronik
     }
 
     pub(crate) fn dir(&self) -> &Arc<LogDir> {

@@ -170,7 +170,7 @@ impl Lease {
         } else {
             let back = self.bytes - bytes;
             self.bytes = bytes;
-            self.give_back(back);
+            self.release_bytes(back);
         }
     }
 
@@ -179,7 +179,7 @@ impl Lease {
         self.bytes
     }
 
-    fn give_back(&self, bytes: u64) {
+    fn release_bytes(&self, bytes: u64) {
         if bytes > 0 {
             self.budget.release(bytes);
         }
@@ -188,7 +188,7 @@ impl Lease {
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        self.give_back(self.bytes);
+        self.release_bytes(self.bytes);
     }
 }
 

@@ -338,7 +338,7 @@ impl Task {
             let received = muted_ms == 0
                 && self.closing.is_none()
                 && self.registration.phase() == Phase::Open
-                && self.has_room()
+                && self.may_start_request()
                 && self.poll_receive(cx, &mut turn)?;
             if collected || sent || received {
                 continue;
@@ -420,7 +420,7 @@ impl Task {
     }
 
     /// Whether this connection may start another request.
-    fn has_room(&self) -> bool {
+    fn may_start_request(&self) -> bool {
         if self.muted_ms() != 0 {
             return false;
         }

@@ -428,7 +428,7 @@ async fn accept(
         pause_ms = ACCEPT_PAUSE_MS_MIN;
         let peer = canonical(peer);
         let Ok(local) = stream.local_addr().map(canonical) else { continue };
-        if let Err(error) = set_up(&stream) {
+        if let Err(error) = configure_socket(&stream) {
             tracing::debug!("Setting up the connection from {peer} failed: {error}");
         }
         let permit = permit.or_else(|| ConnectionPermit::of_client(&limits));
@@ -461,7 +461,7 @@ pub fn canonical(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(address.ip().to_canonical(), address.port())
 }
 
-fn set_up(stream: &TcpStream) -> io::Result<()> {
+fn configure_socket(stream: &TcpStream) -> io::Result<()> {
     use rustix::net::sockopt;
     stream.set_nodelay(true)?;
     sockopt::set_socket_keepalive(stream, true)?;

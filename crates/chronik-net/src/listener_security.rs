@@ -121,17 +121,17 @@ impl ListenerSecurity {
         {
             return console_handshake::admit(stream, keys).await.map_err(CloseReason::of_handshake);
         }
-        let is_login_optional = self.is_sasl_optional;
+        let is_sasl_optional = self.is_sasl_optional;
         match (&self.tls, first == [TLS_HANDSHAKE]) {
             (Some(tls), true) => {
                 let stream =
                     TlsStream::accept(stream, tls.config()).await.map_err(CloseReason::of_handshake)?;
-                let certified = self.certified(&stream)?;
+                let certificate_principal = self.certificate_principal(&stream)?;
                 let mechanisms = Arc::clone(&self.mechanisms.encrypted);
                 let access = Access {
                     mechanisms,
-                    is_sasl_optional: is_login_optional,
-                    certificate_principal: certified,
+                    is_sasl_optional,
+                    certificate_principal,
                     is_encrypted: true,
                     ..Access::default()
                 };
@@ -143,16 +143,13 @@ impl ListenerSecurity {
             (None, true) => Err(CloseReason::OtherProtocol { actual: "with TLS", wanted: self.wanted() }),
             (_, false) => {
                 let mechanisms = Arc::clone(&self.mechanisms.plain);
-                Ok((
-                    Stream::Plain(stream),
-                    Access { mechanisms, is_sasl_optional: is_login_optional, ..Access::default() },
-                ))
+                Ok((Stream::Plain(stream), Access { mechanisms, is_sasl_optional, ..Access::default() }))
             }
         }
     }
 
     /// The principal of the client's certificate, if it presented one.
-    fn certified(&self, stream: &TlsStream) -> Result<Option<Principal>, CloseReason> {
+    fn certificate_principal(&self, stream: &TlsStream) -> Result<Option<Principal>, CloseReason> {
         let Some(rules) = &self.rules else { return Ok(None) };
         let Some(presented) = stream.peer_certificates().and_then(<[_]>::first) else { return Ok(None) };
         let subject = Certificate::read(presented).map(|certificate| certificate.subject).unwrap_or_default();

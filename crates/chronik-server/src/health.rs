@@ -129,7 +129,7 @@ impl Health {
     pub fn readiness(&self, node: Option<&NodeSources>) -> Readiness {
         let (recovered, to_recover) = self.recovery();
         let recovery = json!({ "partitions_recovered": recovered, "partitions": to_recover });
-        let refusal = match (self.phase(), node) {
+        let rejection = match (self.phase(), node) {
             (Phase::OpeningMetadata, _) => Some(("starting", "the metadata log is being read".to_owned())),
             (Phase::RecoveringLogs, _) => {
                 Some(("recovering", format!("{recovered} of {to_recover} partitions have been recovered")))
@@ -163,7 +163,7 @@ impl Health {
                     }),
                 );
             }
-            match &refusal {
+            match &rejection {
                 None => {
                     fields.insert("status".to_owned(), json!("ready"));
                 }
@@ -174,7 +174,7 @@ impl Health {
                 }
             }
         }
-        Readiness { is_ready: refusal.is_none(), body }
+        Readiness { is_ready: rejection.is_none(), body }
     }
 }
 

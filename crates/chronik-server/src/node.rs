@@ -143,7 +143,7 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
         incarnations: recovered
             .previous_registration
             .iter()
-            .flat_map(|life| life.incarnations.clone())
+            .flat_map(|registration| registration.incarnations.clone())
             .collect(),
     };
 
@@ -327,10 +327,10 @@ impl Environment {
         process: Process,
         raft: RaftHandle,
     ) -> Result<Option<Arc<PeerNetwork>>, Box<dyn Error>> {
-        let Some(place) = &config.own_address else { return Ok(None) };
+        let Some(own_address) = &config.own_address else { return Ok(None) };
         let _runtime = cluster.peer_runtime.enter();
         let identity = Identity {
-            place: place.clone(),
+            own_address: own_address.clone(),
             disk_id: raft.disk_id(),
             peers: config.cluster_peers.clone(),
             contacts: config.cluster_join.clone().map_or_else(Vec::new, |contacts| contacts.0),
@@ -537,7 +537,7 @@ async fn become_ready(
     node: Arc<Node>,
     clock: Clock,
     network: Option<Arc<PeerNetwork>>,
-    is_open_by_accident: Option<String>,
+    missing_security_error: Option<String>,
     is_secured: impl Fn() -> bool,
 ) -> Result<(), NotReady> {
     let entering = enter_service(&node, clock, network.as_deref());
@@ -551,7 +551,7 @@ async fn become_ready(
         biased;
         outcome = entering => {
             outcome?;
-            match is_open_by_accident.filter(|_| is_secured()) {
+            match missing_security_error.filter(|_| is_secured()) {
                 None => Ok(()),
                 Some(text) => Err(NotReady::Failed(text.into())),
             }
@@ -573,10 +573,10 @@ async fn removed(network: Option<Arc<PeerNetwork>>) -> String {
 async fn enter_service(node: &Node, clock: Clock, network: Option<&PeerNetwork>) -> Result<(), ProposeError> {
     let started = clock.monotonic();
     let is_new = network.is_some() && node.image().cluster_id().is_none();
-    let mut entry = Startup::default();
+    let mut startup = Startup::default();
     let mut has_logged = false;
     let mut has_logged_full = false;
-    while !node.advance_startup(&mut entry, clock.now())? {
+    while !node.advance_startup(&mut startup, clock.now())? {
         if !has_logged_full && node.broker.controller.waits_for_disk_space() {
             has_logged_full = true;
             tracing::warn!(

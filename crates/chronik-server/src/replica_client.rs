@@ -81,7 +81,7 @@ impl NodeCredentials {
         let dial = || async {
             let socket =
                 with_timeout(CONNECT_MAX, TcpStream::connect((address.0.as_str(), address.1))).await?;
-            set_up(&socket)?;
+            configure_socket(&socket)?;
             Ok::<_, io::Error>(socket)
         };
         let socket = dial().await?;
@@ -103,7 +103,7 @@ impl NodeCredentials {
     }
 }
 
-fn set_up(socket: &TcpStream) -> io::Result<()> {
+fn configure_socket(socket: &TcpStream) -> io::Result<()> {
     use rustix::net::sockopt;
     socket.set_nodelay(true)?;
     sockopt::set_socket_keepalive(socket, true)?;

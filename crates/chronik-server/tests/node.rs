@@ -112,8 +112,8 @@ fn batch(bytes: usize) -> Bytes {
 fn a_second_node_on_the_same_directory_is_refused() {
     let dir = tempfile::tempdir().expect("a directory");
     let first = open(dir.path()).expect("an empty directory");
-    let refusal = open(dir.path()).err().expect("the directory is taken");
-    assert!(refusal.contains("CHRONIK_DATA_DIR") && refusal.contains("process"), "{refusal}");
+    let rejection = open(dir.path()).err().expect("the directory is taken");
+    assert!(rejection.contains("CHRONIK_DATA_DIR") && rejection.contains("process"), "{rejection}");
     close(first);
     close(open(dir.path()).expect("the directory is free again"));
 }

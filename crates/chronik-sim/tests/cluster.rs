@@ -295,7 +295,7 @@ planted_bug_tests! {
     detects_unassigned_partitions at 2: AssignNever breaks Convergence "have an owner";
     detects_preferred_leaders_not_restored at 1: StopControllers under Pause | CutNode breaks Convergence "is led by";
     detects_logs_stuck_after_full_disk at 68: StopMaintenance under DiskFull | PowerLossAll breaks Convergence "incomplete ISR";
-    detects_unrepaired_corruption at 0: StopScrubbers under Rot breaks Convergence "has not repaired its disk";
+    detects_unrepaired_corruption at 0: StopScrubbers under CorruptOnDisk breaks Convergence "has not repaired its disk";
     detects_stale_follower_high_watermarks at 0: StaleFollowerWatermarks breaks Convergence "high watermarks and log end offsets";
     detects_unread_records at 0: HideLastRecords breaks Convergence "is read up to";
     detects_panics at 0: Panic breaks Panic "panic: planted bug";

@@ -25,7 +25,7 @@ impl Api for AddOffsetsToTxn {
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: AddOffsetsToTxnRequest) {
         let permissions = broker.access_control.permissions(&context);
-        let refusal = if !permissions
+        let rejection = if !permissions
             .authorize(Operation::Write, AclResource::transactional_id(&request.transactional_id))
         {
             Some(ErrorCode::TransactionalIdAuthorizationFailed)
@@ -34,7 +34,7 @@ impl Api for AddOffsetsToTxn {
         } else {
             None
         };
-        if let Some(error) = refusal {
+        if let Some(error) = rejection {
             context.reply(&AddOffsetsToTxnResponse { error_code: error.code(), ..Default::default() });
             return;
         }

@@ -51,8 +51,8 @@ impl Api for AlterClientQuotas {
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: AlterClientQuotasRequest) {
         if ENTITIES_MAX < request.entries.len() {
             let message = format!("A request may contain at most {ENTITIES_MAX} entities.");
-            let refusal = ApiError::new(ErrorCode::PolicyViolation, message);
-            context.reply(&refuse_all(request.entries, &refusal));
+            let rejection = ApiError::new(ErrorCode::PolicyViolation, message);
+            context.reply(&refuse_all(request.entries, &rejection));
             return;
         }
         let mut seen = BTreeSet::new();
@@ -78,7 +78,7 @@ impl Api for AlterClientQuotas {
                     let entries = results.map(|(entry, result)| to_result(entry, result.err().as_ref()));
                     AlterClientQuotasResponse { entries: entries.collect(), ..Default::default() }
                 }
-                Err(refusal) => refuse_all(entries, &refusal),
+                Err(rejection) => refuse_all(entries, &rejection),
             };
             context.reply(&response);
         });
@@ -95,8 +95,8 @@ fn plan(
 ) -> Planned<Outcome> {
     let mut results: Vec<Result<(), ApiError>> =
         wanted.iter().map(|wanted| wanted.as_ref().map(|_| ()).map_err(Clone::clone)).collect();
-    if let Err(refusal) = check_format(image) {
-        results.fill(Err(refusal));
+    if let Err(rejection) = check_format(image) {
+        results.fill(Err(rejection));
         return Planned { commands: Vec::new(), outcome: (Vec::new(), results) };
     }
     let (mut commands, mut lines) = (Vec::new(), Vec::new());
@@ -188,19 +188,19 @@ fn check(is_of_address: bool, op: &OpData) -> Result<(), ApiError> {
     }
 }
 
-fn refuse_all(entries: Vec<EntryData>, refusal: &ApiError) -> AlterClientQuotasResponse {
-    let entries = entries.into_iter().map(|entry| to_result(entry, Some(refusal))).collect();
+fn refuse_all(entries: Vec<EntryData>, rejection: &ApiError) -> AlterClientQuotasResponse {
+    let entries = entries.into_iter().map(|entry| to_result(entry, Some(rejection))).collect();
     AlterClientQuotasResponse { entries, ..Default::default() }
 }
 
-fn to_result(entry: EntryData, refusal: Option<&ApiError>) -> EntryResult {
+fn to_result(entry: EntryData, rejection: Option<&ApiError>) -> EntryResult {
     let part = |part: chronik_protocol::messages::alter_client_quotas_request::EntityData| EntityData {
         entity_type: part.entity_type,
         entity_name: part.entity_name,
     };
     EntryResult {
-        error_code: refusal.map_or(0, |refusal| refusal.code.code()),
-        error_message: refusal.map(|refusal| refusal.message.clone()),
+        error_code: rejection.map_or(0, |rejection| rejection.code.code()),
+        error_message: rejection.map(|rejection| rejection.message.clone()),
         entity: entry.entity.into_iter().map(part).collect(),
     }
 }

@@ -59,15 +59,15 @@ impl Api for AlterUserScramCredentials {
             move |image: &MetadataImage| plan(image, &request, &|user| authenticator.is_configured(user));
         let audited = |results: &Results| results.values().flatten().cloned().collect();
         planned_change::run(broker, context, plan, audited, move |context, outcome| {
-            let results = outcome.unwrap_or_else(|refusal| {
-                users.into_iter().map(|user| (user, Err(refusal.clone()))).collect()
+            let results = outcome.unwrap_or_else(|rejection| {
+                users.into_iter().map(|user| (user, Err(rejection.clone()))).collect()
             });
             let result = |(user, outcome): (String, Result<String, ApiError>)| {
-                let refusal = outcome.err();
+                let rejection = outcome.err();
                 AlterUserScramCredentialsResult {
                     user,
-                    error_code: refusal.as_ref().map_or(0, |refusal| refusal.code.code()),
-                    error_message: refusal.map(|refusal| refusal.message),
+                    error_code: rejection.as_ref().map_or(0, |rejection| rejection.code.code()),
+                    error_message: rejection.map(|rejection| rejection.message),
                 }
             };
             context.reply(&AlterUserScramCredentialsResponse {

@@ -29,7 +29,7 @@ impl Api for ApiVersions {
     type Response = ApiVersionsResponse;
 
     const VERSIONS: (i16, i16) = (0, 4);
-    const RUNS_BESIDE_EARLIER: bool = true;
+    const RUNS_CONCURRENTLY: bool = true;
 
     #[cfg(test)]
     fn sample() -> ApiVersionsRequest {

@@ -100,7 +100,7 @@ impl Proposal {
             Some(ProposeError::Refused { command_position, error }) => {
                 let owner = self.owner_of(command_position);
                 let has_changed = matches!(error, CommandError::ConfigChanged { .. });
-                let refusal = if has_changed {
+                let rejection = if has_changed {
                     // The change may be valid, so the error must be retriable.
                     ApiError::new(
                         ErrorCode::RequestTimedOut,
@@ -113,7 +113,7 @@ impl Proposal {
                 for (at, mut member) in std::mem::take(&mut self.members).into_iter().enumerate() {
                     if at == owner {
                         if !has_changed || PLANS_MAX <= member.plan_count {
-                            self.outcomes.set(member.position, Err(refusal.clone()));
+                            self.outcomes.set(member.position, Err(rejection.clone()));
                             continue;
                         }
                         member.plan_count += 1;

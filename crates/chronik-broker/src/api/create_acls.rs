@@ -44,8 +44,8 @@ impl Api for CreateAcls {
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: CreateAclsRequest) {
         let count = request.creations.len();
         if broker.access_control.is_off() {
-            let refusal = ApiError::new(ErrorCode::SecurityDisabled, NO_AUTHORIZER);
-            context.reply(&refuse_all(count, &refusal));
+            let rejection = ApiError::new(ErrorCode::SecurityDisabled, NO_AUTHORIZER);
+            context.reply(&refuse_all(count, &rejection));
             return;
         }
         if CREATIONS_MAX < count {
@@ -64,7 +64,7 @@ impl Api for CreateAcls {
                     let results = results.into_iter().map(|result| to_result(result.as_ref().err()));
                     CreateAclsResponse { results: results.collect(), ..Default::default() }
                 }
-                Err(refusal) => refuse_all(count, &refusal),
+                Err(rejection) => refuse_all(count, &rejection),
             };
             context.reply(&response);
         });
@@ -75,8 +75,8 @@ impl Api for CreateAcls {
 type Outcome = (BTreeSet<Acl>, Vec<Result<(), ApiError>>);
 
 fn plan(image: &MetadataImage, wanted: &[Result<Acl, ApiError>]) -> Planned<Outcome> {
-    if let Err(refusal) = check_format(image) {
-        let results = wanted.iter().map(|_| Err(refusal.clone())).collect();
+    if let Err(rejection) = check_format(image) {
+        let results = wanted.iter().map(|_| Err(rejection.clone())).collect();
         return Planned { commands: Vec::new(), outcome: (BTreeSet::new(), results) };
     }
     let is_new = |acl: &&Acl| !image.acls().contains(acl);
@@ -125,13 +125,13 @@ fn wanted(creation: &AclCreation) -> Result<Acl, ApiError> {
     Ok(Acl { pattern, entry })
 }
 
-fn refuse_all(count: usize, refusal: &ApiError) -> CreateAclsResponse {
-    CreateAclsResponse { results: vec![to_result(Some(refusal)); count], ..Default::default() }
+fn refuse_all(count: usize, rejection: &ApiError) -> CreateAclsResponse {
+    CreateAclsResponse { results: vec![to_result(Some(rejection)); count], ..Default::default() }
 }
 
-fn to_result(refusal: Option<&ApiError>) -> AclCreationResult {
+fn to_result(rejection: Option<&ApiError>) -> AclCreationResult {
     AclCreationResult {
-        error_code: refusal.map_or(0, |refusal| refusal.code.code()),
-        error_message: refusal.map(|refusal| refusal.message.clone()),
+        error_code: rejection.map_or(0, |rejection| rejection.code.code()),
+        error_message: rejection.map(|rejection| rejection.message.clone()),
     }
 }

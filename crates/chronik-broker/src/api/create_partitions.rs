@@ -17,7 +17,7 @@ use chronik_security::{Resource as AclResource, ResourceType};
 use chronik_types::{ErrorCode, NodeId};
 
 use crate::api::entry::{Api, Operation, Quota, RequiredAcl, Resource};
-use crate::authorization::refusal;
+use crate::authorization::rejection;
 use crate::broker::Broker;
 use crate::context::RequestContext;
 
@@ -112,7 +112,7 @@ fn create(
         let planned = if may_alter() {
             plan(image, &mut placer, topic, &mut remaining_count)
         } else {
-            let (error, text) = refusal(ResourceType::Topic);
+            let (error, text) = rejection(ResourceType::Topic);
             Err(ApiError::new(error, text))
         };
         let planned = planned.and_then(|batch| {

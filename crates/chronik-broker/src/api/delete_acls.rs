@@ -42,8 +42,8 @@ impl Api for DeleteAcls {
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: DeleteAclsRequest) {
         let count = request.filters.len();
         if broker.access_control.is_off() {
-            let refusal = ApiError::new(ErrorCode::SecurityDisabled, NO_AUTHORIZER);
-            context.reply(&refuse_all(count, &refusal));
+            let rejection = ApiError::new(ErrorCode::SecurityDisabled, NO_AUTHORIZER);
+            context.reply(&refuse_all(count, &rejection));
             return;
         }
         if FILTERS_MAX < count {
@@ -63,7 +63,7 @@ impl Api for DeleteAcls {
                     let filter_results = results.into_iter().map(to_result).collect();
                     DeleteAclsResponse { filter_results, ..Default::default() }
                 }
-                Err(refusal) => refuse_all(count, &refusal),
+                Err(rejection) => refuse_all(count, &rejection),
             };
             context.reply(&response);
         });
@@ -74,9 +74,9 @@ impl Api for DeleteAcls {
 type Outcome = Result<(BTreeSet<Acl>, Vec<Result<Vec<Acl>, ApiError>>), ApiError>;
 
 fn plan(image: &MetadataImage, filters: &[Result<AclFilter, ApiError>]) -> Planned<Outcome> {
-    let none = |refusal| Planned { commands: Vec::new(), outcome: Err(refusal) };
-    if let Err(refusal) = check_format(image) {
-        return none(refusal);
+    let none = |rejection| Planned { commands: Vec::new(), outcome: Err(rejection) };
+    if let Err(rejection) = check_format(image) {
+        return none(rejection);
     }
     let (mut removed, mut results) = (BTreeSet::new(), Vec::with_capacity(filters.len()));
     let mut matched_count = 0_usize;
@@ -110,8 +110,11 @@ fn filter(filter: DeleteAclsFilter) -> Result<AclFilter, ApiError> {
     codes.filter()
 }
 
-fn refuse_all(count: usize, refusal: &ApiError) -> DeleteAclsResponse {
-    DeleteAclsResponse { filter_results: vec![to_result(Err(refusal.clone())); count], ..Default::default() }
+fn refuse_all(count: usize, rejection: &ApiError) -> DeleteAclsResponse {
+    DeleteAclsResponse {
+        filter_results: vec![to_result(Err(rejection.clone())); count],
+        ..Default::default()
+    }
 }
 
 fn to_result(found: Result<Vec<Acl>, ApiError>) -> DeleteAclsFilterResult {
@@ -131,9 +134,9 @@ fn to_result(found: Result<Vec<Acl>, ApiError>) -> DeleteAclsFilterResult {
             error_message: None,
             ..Default::default()
         },
-        Err(refusal) => DeleteAclsFilterResult {
-            error_code: refusal.code.code(),
-            error_message: Some(refusal.message),
+        Err(rejection) => DeleteAclsFilterResult {
+            error_code: rejection.code.code(),
+            error_message: Some(rejection.message),
             ..Default::default()
         },
     }

@@ -83,7 +83,7 @@ impl Api for DeleteTopics {
                 .collect()
         };
         if !broker.cluster.config.delete_topic_enable {
-            let refusal = if DISABLED_KNOWN_FROM <= version {
+            let rejection = if DISABLED_KNOWN_FROM <= version {
                 (
                     ErrorCode::TopicDeletionDisabled,
                     "Topic deletion is disabled: delete.topic.enable is false.",
@@ -92,7 +92,7 @@ impl Api for DeleteTopics {
                 (ErrorCode::InvalidRequest, "Topic deletion is disabled.")
             };
             let responses =
-                requested.into_iter().map(|topic| refused(topic.name, topic.topic_id, refusal)).collect();
+                requested.into_iter().map(|topic| refused(topic.name, topic.topic_id, rejection)).collect();
             context.reply(&DeleteTopicsResponse { responses, ..Default::default() });
             return;
         }
@@ -150,14 +150,14 @@ fn delete(
     let mutations = broker.quotas.mutations(&context);
     targets.retain(|target| {
         let count = image.topic_by_id(target.topic_id).map_or(0, |topic| topic.partitions().count());
-        let refusal = mutations.take(count).err();
-        responses.extend(refusal.iter().map(|refusal| DeletableTopicResult {
+        let rejection = mutations.take(count).err();
+        responses.extend(rejection.iter().map(|rejection| DeletableTopicResult {
             name: Some(target.name.clone()),
             topic_id: target.topic_id,
-            error_code: refusal.code.code(),
-            error_message: Some(refusal.message.clone()),
+            error_code: rejection.code.code(),
+            error_message: Some(rejection.message.clone()),
         }));
-        refusal.is_none()
+        rejection.is_none()
     });
     let deletions: Vec<(TopicId, String)> =
         targets.iter().map(|target| (target.topic_id, target.name.clone())).collect();

@@ -27,13 +27,13 @@ impl Api for DescribeAcls {
         Some(RequiredAcl { operation: Operation::Describe, resource: Resource::Cluster });
 
     fn refused(_request: DescribeAclsRequest, error: ErrorCode, text: &str) -> Option<DescribeAclsResponse> {
-        Some(refusal(error, text.to_owned()))
+        Some(rejection(error, text.to_owned()))
     }
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: DescribeAclsRequest) {
         if broker.access_control.is_off() {
             let text = "No Authorizer is configured on the broker";
-            context.reply(&refusal(ErrorCode::SecurityDisabled, text.to_owned()));
+            context.reply(&rejection(ErrorCode::SecurityDisabled, text.to_owned()));
             return;
         }
         let codes = FilterCodes {
@@ -48,7 +48,7 @@ impl Api for DescribeAcls {
         let filter = match codes.filter() {
             Ok(filter) => filter,
             Err(error) => {
-                context.reply(&refusal(error.code, error.message));
+                context.reply(&rejection(error.code, error.message));
                 return;
             }
         };
@@ -87,6 +87,6 @@ fn by_resource(acls: Vec<Acl>) -> Vec<DescribeAclsResource> {
     resources
 }
 
-fn refusal(error: ErrorCode, text: String) -> DescribeAclsResponse {
+fn rejection(error: ErrorCode, text: String) -> DescribeAclsResponse {
     DescribeAclsResponse { error_code: error.code(), error_message: Some(text), ..Default::default() }
 }

@@ -30,7 +30,7 @@ impl Api for DescribeCluster {
     const VERSIONS: (i16, i16) = (0, 2);
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: DescribeClusterRequest) {
-        let refusal = match request.endpoint_type {
+        let rejection = match request.endpoint_type {
         ENDPOINT_BROKER => None,
         ENDPOINT_CONTROLLER => Some((
             ErrorCode::MismatchedEndpointType,
@@ -39,7 +39,7 @@ impl Api for DescribeCluster {
         )),
         other => Some((ErrorCode::UnsupportedEndpointType, format!("Unsupported endpoint type {other}"))),
     };
-        if let Some((code, message)) = refusal {
+        if let Some((code, message)) = rejection {
             let response = DescribeClusterResponse {
                 error_code: code.code(),
                 error_message: Some(message),

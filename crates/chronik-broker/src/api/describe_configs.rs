@@ -18,7 +18,7 @@ use chronik_security::Resource as AclResource;
 use chronik_types::{ErrorCode, validate_topic_name};
 
 use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
-use crate::authorization::{Permissions, refusal};
+use crate::authorization::{Permissions, rejection};
 use crate::broker::Broker;
 use crate::config::{
     BrokerConfigEntry, BrokerValues, ConfigSource, ConfigType, DescribedConfig, Loggers, TOPIC_CONFIGS,
@@ -77,7 +77,7 @@ impl Api for DescribeConfigs {
             .filter(|resource| seen.insert((resource.resource_type, resource.resource_name.clone())))
             .map(|resource| {
                 let described = match &unknown {
-                    Some(refusal) => Err(refusal.clone()),
+                    Some(rejection) => Err(rejection.clone()),
                     None if cost_max <= described_cost => {
                         let reached = *limit_reached.get_or_insert_with(|| context.count_too_large());
                         Err(ApiError::new(
@@ -130,7 +130,7 @@ pub(super) fn authorize_resource(
     if permissions.authorize(operation, resource) {
         return Ok(());
     }
-    let (error, text) = refusal(resource.resource_type);
+    let (error, text) = rejection(resource.resource_type);
     Err(ApiError::new(error, text.to_owned()))
 }
 

@@ -9,7 +9,7 @@ use chronik_security::{Resource as AclResource, ResourceType};
 use chronik_types::ErrorCode;
 
 use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
-use crate::authorization::refusal;
+use crate::authorization::rejection;
 use crate::broker::Broker;
 use crate::context::RequestContext;
 
@@ -41,7 +41,7 @@ impl Api for DescribeGroups {
             .map(|group_id| {
                 let resource = AclResource::group(group_id);
                 if !permissions.authorize(Operation::Describe, resource) {
-                    let (error, text) = refusal(ResourceType::Group);
+                    let (error, text) = rejection(ResourceType::Group);
                     return DescribedGroup {
                         error_code: error.code(),
                         error_message: (MESSAGES_FROM <= version).then(|| text.to_owned()),

@@ -13,7 +13,7 @@ use chronik_security::{Resource as AclResource, ResourceType};
 use chronik_types::{ErrorCode, Offset, validate_topic_name};
 
 use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
-use crate::authorization::{Permissions, refusal};
+use crate::authorization::{Permissions, rejection};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 
@@ -67,7 +67,7 @@ fn topic_error(broker: &Broker, permissions: &Permissions<'_>, name: &str) -> Op
         ));
     }
     if !permissions.authorize(Operation::Read, AclResource::topic(name)) {
-        let (error, text) = refusal(ResourceType::Topic);
+        let (error, text) = rejection(ResourceType::Topic);
         return Some(ApiError::new(error, text.to_owned()));
     }
     match broker.cluster.metadata.image().topic(name) {

@@ -37,7 +37,7 @@ impl Api for ElectLeaders {
         Some(RequiredAcl { operation: Operation::Alter, resource: Resource::Cluster });
 
     fn refused(request: ElectLeadersRequest, error: ErrorCode, text: &str) -> Option<ElectLeadersResponse> {
-        Some(refusal(request.topic_partitions, &ApiError::new(error, text)))
+        Some(rejection(request.topic_partitions, &ApiError::new(error, text)))
     }
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: ElectLeadersRequest) {
@@ -156,10 +156,10 @@ fn result(partition_id: i32, outcome: Result<(), ElectionError>) -> PartitionRes
 
 /// Rejects the whole request. Version 0 has no top-level error, so each requested partition gets the error too.
 fn refuse(context: RequestContext, named: Option<Vec<TopicPartitions>>, error: &ApiError) {
-    context.reply(&refusal(named, error));
+    context.reply(&rejection(named, error));
 }
 
-fn refusal(named: Option<Vec<TopicPartitions>>, error: &ApiError) -> ElectLeadersResponse {
+fn rejection(named: Option<Vec<TopicPartitions>>, error: &ApiError) -> ElectLeadersResponse {
     let replica_election_results = named
         .unwrap_or_default()
         .into_iter()

@@ -9,7 +9,7 @@ pub use chronik_security::Operation;
 use chronik_security::ResourceType;
 use chronik_types::{ErrorCode, LimitReached};
 
-use crate::authorization::refusal;
+use crate::authorization::rejection;
 use crate::broker::Broker;
 pub use crate::context::Quota;
 use crate::context::RequestContext;
@@ -24,7 +24,7 @@ pub(super) trait Api {
     /// The lowest and highest advertised version.
     const VERSIONS: (i16, i16);
     /// Whether a request may run concurrently with earlier ones on its connection, because it does not depend on them.
-    const RUNS_BESIDE_EARLIER: bool = false;
+    const RUNS_CONCURRENTLY: bool = false;
     /// The primary ACL that the API requires, or `None` if it is open to all clients. [`Api::run`] checks cluster ACLs,
     /// and the handler checks all others.
     const REQUIRED_ACL: Option<RequiredAcl> = None;
@@ -73,7 +73,7 @@ pub(super) trait Api {
                     .permissions(&context)
                     .authorize(operation, chronik_security::Resource::CLUSTER)
             {
-                let (error, text) = refusal(ResourceType::Cluster);
+                let (error, text) = rejection(ResourceType::Cluster);
                 match Self::refused(request, error, text) {
                     Some(response) => context.reply(&response),
                     None => context.close_because(text.to_owned()),
@@ -89,7 +89,7 @@ pub(super) trait Api {
 #[derive(Clone, Copy)]
 pub(crate) struct ApiEntry {
     pub(crate) spec: ApiSpec,
-    pub(super) runs_beside_earlier: bool,
+    pub(super) runs_concurrently: bool,
     pub(super) run: fn(&Arc<Broker>, RequestContext, Bytes),
     /// Sends a sample request of the given version, and decodes the response.
     #[cfg(test)]
@@ -109,7 +109,7 @@ impl ApiEntry {
                 required_acl: A::REQUIRED_ACL,
                 quota: A::QUOTA,
             },
-            runs_beside_earlier: A::RUNS_BESIDE_EARLIER,
+            runs_concurrently: A::RUNS_CONCURRENTLY,
             run: A::run,
             #[cfg(test)]
             send_sample: |fixture, version| {

@@ -13,11 +13,11 @@ use chronik_security::Resource as AclResource;
 use chronik_types::{ErrorCode, PartitionIndex};
 
 use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
-use crate::authorization::refusal;
+use crate::authorization::rejection;
 use crate::broker::Broker;
 use crate::context::RequestContext;
 
-use super::lost_brokers::once_fenced;
+use super::lost_brokers::after_fencing;
 
 /// The key type for group ids.
 const GROUP: i8 = 0;
@@ -38,7 +38,7 @@ impl Api for FindCoordinator {
         Some(RequiredAcl { operation: Operation::Describe, resource: Resource::Group });
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: FindCoordinatorRequest) {
-        let Some((context, request)) = once_fenced(broker, context, request, Self::handle) else { return };
+        let Some((context, request)) = after_fencing(broker, context, request, Self::handle) else { return };
         // An unauthorized request must not create the internal topic.
         let permissions = broker.access_control.permissions(&context);
         let has = |key: &str| {
@@ -110,7 +110,7 @@ fn find(broker: &Broker, context: &RequestContext, key_type: i8, key: String) ->
     if let Some(resource) =
         secured(key_type, &key).filter(|key| !permissions.authorize(Operation::Describe, *key))
     {
-        let (error, text) = refusal(resource.resource_type);
+        let (error, text) = rejection(resource.resource_type);
         return nowhere(key, error, text);
     }
     let Some(topic) = topic_of(key_type) else {

@@ -18,7 +18,7 @@ impl Api for Heartbeat {
     type Response = HeartbeatResponse;
 
     const VERSIONS: (i16, i16) = (0, 4);
-    const RUNS_BESIDE_EARLIER: bool = true;
+    const RUNS_CONCURRENTLY: bool = true;
     const REQUIRED_ACL: Option<RequiredAcl> =
         Some(RequiredAcl { operation: Operation::Read, resource: Resource::Group });
 

@@ -10,7 +10,7 @@ use crate::waiting::Waiting;
 const WAIT_MS: u64 = 5;
 
 /// Returns the request if no broker awaits fencing. Otherwise parks it, and passes it to `again` after a short delay.
-pub(super) fn once_fenced<T: Send + 'static>(
+pub(super) fn after_fencing<T: Send + 'static>(
     broker: &Arc<Broker>,
     context: RequestContext,
     request: T,

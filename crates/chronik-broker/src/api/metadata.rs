@@ -25,7 +25,7 @@ use crate::context::RequestContext;
 use crate::controller::CreationTrigger;
 
 use super::authorized_operations::{OPERATIONS_UNKNOWN, TOPIC_OPERATIONS, cluster_operations};
-use super::lost_brokers::once_fenced;
+use super::lost_brokers::after_fencing;
 
 /// The first version that accepts topic ids.
 const TOPIC_IDS_FROM: i16 = 12;
@@ -44,7 +44,7 @@ impl Api for Metadata {
         Some(RequiredAcl { operation: Operation::Describe, resource: Resource::Topic });
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: MetadataRequest) {
-        let Some((context, request)) = once_fenced(broker, context, request, Self::handle) else { return };
+        let Some((context, request)) = after_fencing(broker, context, request, Self::handle) else { return };
         let version = context.version();
         let wants_all = match &request.topics {
             None => true,

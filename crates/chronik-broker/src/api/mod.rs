@@ -173,7 +173,7 @@ pub fn waits_for_earlier(connection: &Connection, frame: &[u8]) -> bool {
         return true;
     }
     let api_key = frame.first_chunk().and_then(|key| ApiKey::from_key(i16::from_be_bytes(*key)));
-    !api_key.and_then(entry).is_some_and(|entry| entry.runs_beside_earlier)
+    !api_key.and_then(entry).is_some_and(|entry| entry.runs_concurrently)
 }
 
 impl Broker {
@@ -206,7 +206,7 @@ fn dispatch(
     let header = match RequestHeader::decode(&mut reader) {
         Ok(header) => header,
         Err(FrameError::UnknownVersion { api_key: ApiKey::ApiVersions, correlation_id, .. }) => {
-            broker.quotas.charge_refusal(now.monotonic, connection);
+            broker.quotas.charge_rejection(now.monotonic, connection);
             api_versions::refuse_version(correlation_id, responder);
             return;
         }
@@ -230,7 +230,7 @@ fn dispatch(
     }
     let Some(entry) = entry(api_key).filter(|entry| entry.spec.has(version)) else {
         if api_key == ApiKey::ApiVersions {
-            broker.quotas.charge_refusal(now.monotonic, connection);
+            broker.quotas.charge_rejection(now.monotonic, connection);
             api_versions::refuse_version(header.correlation_id, responder);
         } else {
             responder(Reply::Close(format!("{api_key} version {version} is not supported by this broker")));

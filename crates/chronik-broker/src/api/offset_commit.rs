@@ -23,7 +23,7 @@ impl Api for OffsetCommit {
     type Response = OffsetCommitResponse;
 
     const VERSIONS: (i16, i16) = (2, 10);
-    const RUNS_BESIDE_EARLIER: bool = true;
+    const RUNS_CONCURRENTLY: bool = true;
     const REQUIRED_ACL: Option<RequiredAcl> =
         Some(RequiredAcl { operation: Operation::Read, resource: Resource::Group });
 

@@ -85,7 +85,7 @@ impl Api for Produce {
     type Response = messages::ProduceResponse;
 
     const VERSIONS: (i16, i16) = (0, 13);
-    const RUNS_BESIDE_EARLIER: bool = true;
+    const RUNS_CONCURRENTLY: bool = true;
     const REQUIRED_ACL: Option<RequiredAcl> =
         Some(RequiredAcl { operation: Operation::Write, resource: Resource::Topic });
     const QUOTA: Quota = Quota::Produce;

@@ -36,7 +36,7 @@ impl Api for TxnOffsetCommit {
             return;
         };
         let permissions = broker.access_control.permissions(&context);
-        let refusal = if !permissions
+        let rejection = if !permissions
             .authorize(Operation::Write, AclResource::transactional_id(&request.transactional_id))
         {
             Some(ErrorCode::TransactionalIdAuthorizationFailed)
@@ -49,7 +49,7 @@ impl Api for TxnOffsetCommit {
         } else {
             None
         };
-        if let Some(error) = refusal {
+        if let Some(error) = rejection {
             context.reply(&refused(&request, error));
             return;
         }

@@ -59,7 +59,7 @@ impl Api for UnregisterBroker {
 fn plan(image: &MetadataImage, node: NodeId) -> Planned<Result<(), ApiError>> {
     match decommission_command(image, node) {
         Ok(command) => Planned { commands: command.into_iter().collect(), outcome: Ok(()) },
-        Err(refusal) => Planned { commands: Vec::new(), outcome: Err(refusal) },
+        Err(rejection) => Planned { commands: Vec::new(), outcome: Err(rejection) },
     }
 }
 

@@ -59,9 +59,9 @@ impl Api for UpdateFeatures {
                     }
                 }
                 Ok(()) => UpdateFeaturesResponse::default(),
-                Err(refusal) => UpdateFeaturesResponse {
-                    error_code: refusal.code.code(),
-                    error_message: Some(refusal.message),
+                Err(rejection) => UpdateFeaturesResponse {
+                    error_code: rejection.code.code(),
+                    error_message: Some(rejection.message),
                     ..Default::default()
                 },
             };
@@ -74,7 +74,7 @@ impl Api for UpdateFeatures {
             Ok(image) => {
                 let plan = move |image: &MetadataImage, _is_last| match plan(image, version, &request) {
                     Ok(commands) => Planned { commands, outcome: Ok(()) },
-                    Err(refusal) => Planned { commands: Vec::new(), outcome: Err(refusal) },
+                    Err(rejection) => Planned { commands: Vec::new(), outcome: Err(rejection) },
                 };
                 let done = move |outcome: Result<Result<(), ApiError>, ProposeError>| {
                     pending.set(0, outcome.unwrap_or_else(|error| Err(ApiError::from(&error))));

@@ -23,7 +23,7 @@ impl Api for WriteTxnMarkers {
     type Response = WriteTxnMarkersResponse;
 
     const VERSIONS: (i16, i16) = (1, 2);
-    const RUNS_BESIDE_EARLIER: bool = true;
+    const RUNS_CONCURRENTLY: bool = true;
     const REQUIRED_ACL: Option<RequiredAcl> =
         Some(RequiredAcl { operation: Operation::Write, resource: Resource::Resource });
 

@@ -16,7 +16,7 @@ pub(crate) fn client_id(context: &RequestContext) -> String {
 }
 
 /// Returns the original client of a forwarded request, or the anonymous principal if the client id cannot be parsed.
-pub(super) fn asker(context: &RequestContext) -> Requester {
+pub(super) fn original_requester(context: &RequestContext) -> Requester {
     let named = context.header.client_id.as_deref().and_then(|id| {
         let (host, principal) = id.split_once(' ')?;
         Some(Requester::new(Principal::parse(principal)?, host.parse().ok()?))

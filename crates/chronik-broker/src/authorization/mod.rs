@@ -88,7 +88,7 @@ impl AccessControl {
     pub(crate) fn permissions(&self, context: &RequestContext) -> Permissions<'_> {
         let (connection, api_key) = (&context.connection, context.api_key());
         if connection.id == ConnectionId::FORWARDED && !self.is_off() {
-            return self.permissions_as(forwarded::asker(context), api_key);
+            return self.permissions_as(forwarded::original_requester(context), api_key);
         }
         self.permissions_of(connection, api_key)
     }
@@ -101,11 +101,11 @@ impl AccessControl {
         self.permissions_as(Requester::new((*connection.principal()).clone(), connection.peer.ip()), api_key)
     }
 
-    fn permissions_as(&self, asker: Requester, api_key: ApiKey) -> Permissions<'_> {
+    fn permissions_as(&self, original_requester: Requester, api_key: ApiKey) -> Permissions<'_> {
         Permissions(Some(Checked {
             access_control: self,
             image: self.cluster.metadata.image(),
-            asker,
+            original_requester,
             api_key,
         }))
     }
@@ -159,7 +159,7 @@ pub(crate) struct Permissions<'a>(Option<Checked<'a>>);
 struct Checked<'a> {
     access_control: &'a AccessControl,
     image: Arc<MetadataImage>,
-    asker: Requester,
+    original_requester: Requester,
     api_key: ApiKey,
 }
 
@@ -172,8 +172,8 @@ impl Permissions<'_> {
     /// Returns whether the ACLs allow the operation, without recording a denial. Use it if another permission can also
     /// allow the request.
     pub(crate) fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        let Some(Checked { access_control, image, asker, .. }) = &self.0 else { return true };
-        access_control.authorizer.allows(image.acls(), asker, operation, resource)
+        let Some(Checked { access_control, image, original_requester, .. }) = &self.0 else { return true };
+        access_control.authorizer.allows(image.acls(), original_requester, operation, resource)
     }
 
     /// Returns whether to include a resource in a listing. Omissions are not recorded as denials.
@@ -183,8 +183,8 @@ impl Permissions<'_> {
 
     /// Returns whether the ACLs allow the operation on any resource of this type.
     pub(crate) fn allows_any(&self, operation: Operation, resource_type: ResourceType) -> bool {
-        let Some(Checked { access_control, image, asker, .. }) = &self.0 else { return true };
-        access_control.authorizer.allows_any(image.acls(), asker, operation, resource_type)
+        let Some(Checked { access_control, image, original_requester, .. }) = &self.0 else { return true };
+        access_control.authorizer.allows_any(image.acls(), original_requester, operation, resource_type)
     }
 
     /// Returns the operations in `all` that the client may perform, as a bit set indexed by operation code (KIP-430).
@@ -199,7 +199,7 @@ impl Permissions<'_> {
 
     /// Counts and logs a denial. Returns whether the operation may proceed anyway, as in audit-only mode.
     pub(crate) fn deny(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        let Some(Checked { access_control, asker, api_key, .. }) = &self.0 else { return true };
+        let Some(Checked { access_control, original_requester, api_key, .. }) = &self.0 else { return true };
         let passes = self.is_audit_only();
         let counts = if passes { &access_control.would_deny } else { &access_control.denied };
         if let Some(count) = counts.get(index_of(operation)) {
@@ -207,7 +207,10 @@ impl Permissions<'_> {
         }
         let now: MonotonicMs = access_control.cluster.clock.now().monotonic;
         let verdict = if passes { "would be denied" } else { "is denied" };
-        let (principal, host) = (sanitize(&asker.principal().to_string(), LOGGED_CHARS_MAX), asker.host());
+        let (principal, host) = (
+            sanitize(&original_requester.principal().to_string(), LOGGED_CHARS_MAX),
+            original_requester.host(),
+        );
         let (operation, kind, name) =
             (operation.name(), resource.resource_type.name(), sanitize(resource.name, LOGGED_CHARS_MAX));
         let line =
@@ -224,7 +227,7 @@ impl Permissions<'_> {
 }
 
 /// Returns Kafka's authorization error and message for a resource type.
-pub(crate) fn refusal(resource_type: ResourceType) -> (ErrorCode, &'static str) {
+pub(crate) fn rejection(resource_type: ResourceType) -> (ErrorCode, &'static str) {
     match resource_type {
         ResourceType::Topic => (ErrorCode::TopicAuthorizationFailed, "Topic authorization failed."),
         ResourceType::Group => (ErrorCode::GroupAuthorizationFailed, "Group authorization failed."),

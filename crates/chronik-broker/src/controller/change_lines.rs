@@ -96,7 +96,7 @@ pub(crate) struct ChangeLines {
     /// The brokers' states after the last change.
     broker_states: Mutex<BrokerStates>,
     /// On a follower, the lines that the leader is not known to have logged.
-    unlogged: Mutex<Unlogged>,
+    unlogged: Mutex<UnloggedEntries>,
 }
 
 impl ChangeLines {
@@ -128,7 +128,7 @@ impl ChangeLines {
             return;
         }
         for Entry { term, lines, .. } in unlogged.entries.drain(..) {
-            let earlier = Earlier((term < quorum.term).then_some(term));
+            let earlier = EarlierTermSuffix((term < quorum.term).then_some(term));
             log_lines(lines, |line| log(format_args!("{line}{earlier}")));
         }
         unlogged.line_count = 0;
@@ -161,12 +161,12 @@ struct Entry {
 
 /// The entries that no node is known to have logged, in log order.
 #[derive(Debug, Default)]
-struct Unlogged {
+struct UnloggedEntries {
     entries: VecDeque<Entry>,
     line_count: usize,
 }
 
-impl Unlogged {
+impl UnloggedEntries {
     fn push(&mut self, entry: Entry) {
         if entry.lines.is_empty() {
             return;
@@ -204,9 +204,9 @@ impl fmt::Display for Causes<'_> {
 }
 
 /// A suffix for changes that the leader of an earlier term wrote, and may have logged.
-struct Earlier(Option<Term>);
+struct EarlierTermSuffix(Option<Term>);
 
-impl fmt::Display for Earlier {
+impl fmt::Display for EarlierTermSuffix {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
             Some(term) => write!(f, " (written by the controller of term {term}, which may have logged it)"),

@@ -63,7 +63,7 @@ impl Controller {
     }
 
     /// Returns whether this broker has withdrawn because of a stalled disk, so that its clients should be disconnected.
-    pub fn is_out_for_stalled_disk(&self) -> bool {
+    pub fn is_withdrawn_for_stalled_disk(&self) -> bool {
         self.cluster.disk_state() == DiskState::Stalled
             && self.disk_failover.is_silenced.load(Ordering::Acquire)
     }

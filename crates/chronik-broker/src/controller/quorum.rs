@@ -79,7 +79,7 @@ impl Controller {
         let health = seen.health(now, &quorum);
         drop(seen);
         let leaving = image.leaving();
-        let wish = |node: NodeId| {
+        let status_of = |node: NodeId| {
             if leaving.contains(&node) {
                 MemberStatus::Leaving { has_replicas: holds_replicas(&image, node) }
             } else if image.broker(node).is_none() && !quorum.voters.contains(&node) {
@@ -88,7 +88,7 @@ impl Controller {
                 MemberStatus::Active
             }
         };
-        let members = image.members().map(|member| (member.id, wish(member.id))).collect();
+        let members = image.members().map(|member| (member.id, status_of(member.id))).collect();
         let view =
             QuorumView { leader: self.cluster.node_id(), voters: &quorum.voters, learners: &quorum.learners };
         let change = next_change(&members, self.cluster.config.cluster_voters_max, view, &health);

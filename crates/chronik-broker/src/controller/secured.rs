@@ -16,17 +16,17 @@ const RETRY_MS: u64 = 1_000;
 impl Controller {
     /// On the Raft leader, updates the flag to match this node's configuration.
     pub(super) fn persist_secured_flag(self: &Arc<Self>, now: Now) -> Option<MonotonicMs> {
-        let noted = self.cluster.config.security.secured_flag?;
+        let is_secured = self.cluster.config.security.secured_flag?;
         let (image, quorum) = (self.cluster.metadata.image(), self.cluster.metadata.quorum());
-        if !quorum.is_leader || image.format_version() < FORMAT || image.is_secured() == noted {
+        if !quorum.is_leader || image.format_version() < FORMAT || image.is_secured() == is_secured {
             return None;
         }
         let done = Box::new(move |outcome: Result<_, _>| match outcome {
-            Ok(_) if noted => tracing::info!("This cluster is secured from now on"),
+            Ok(_) if is_secured => tracing::info!("This cluster is secured from now on"),
             Ok(_) => tracing::warn!("This cluster is no longer secured: all clients have full access"),
             Err(error) => tracing::debug!("Cannot record whether the cluster is secured: {error}"),
         });
-        let batch = CommandBatch::new(vec![SetSecured::new(noted).into()]);
+        let batch = CommandBatch::new(vec![SetSecured::new(is_secured).into()]);
         self.cluster.metadata.propose_as_leader(quorum.term, batch, done);
         Some(now.monotonic.plus_ms(RETRY_MS))
     }

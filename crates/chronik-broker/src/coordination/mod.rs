@@ -229,10 +229,10 @@ impl<C: Coordinator> Shards<C> {
     fn retire_where(&self, now: Now, is_over: impl Fn((TopicId, PartitionIndex)) -> bool) {
         let changing = self.changing.lock();
         let keys: Vec<_> = self.by_partition.read().keys().copied().filter(|key| is_over(*key)).collect();
-        let refusals: Vec<_> =
+        let rejections: Vec<_> =
             keys.into_iter().filter_map(|key| self.remove(key)).map(Shard::retire).collect();
         drop(changing);
-        for refuse in refusals {
+        for refuse in rejections {
             refuse(now);
         }
     }

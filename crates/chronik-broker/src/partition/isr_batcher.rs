@@ -163,7 +163,7 @@ impl IsrBatcher {
             | ProposeError::DiskFull
             | ProposeError::TooLarge { .. }
             | ProposeError::UnknownFormat { .. }
-            | ProposeError::FormatNotInForce { .. } => (FailedProposal::NotTaken, None),
+            | ProposeError::FormatNotInForce { .. } => (FailedProposal::NotAccepted, None),
             // The Raft leader may have accepted the batch.
             ProposeError::Unacceptable { .. }
             | ProposeError::LeadershipLost

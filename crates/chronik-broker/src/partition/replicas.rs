@@ -57,7 +57,7 @@ pub(super) enum FailedProposal {
     /// The state machine rejected it. That happened after all earlier attempts, so none of them can take effect later.
     Refused,
     /// No Raft leader accepted it, but an earlier attempt may still take effect.
-    NotTaken,
+    NotAccepted,
     /// The outcome is unknown, and the ISR change may still be applied.
     Unknown,
 }

@@ -131,7 +131,7 @@ impl Quotas {
     }
 
     /// Throttles the client for its earlier requests, if a request is rejected before its client id is known.
-    pub(crate) fn charge_refusal(&self, now: MonotonicMs, connection: &Arc<Connection>) {
+    pub(crate) fn charge_rejection(&self, now: MonotonicMs, connection: &Arc<Connection>) {
         if let Some(quotas) = connection.quotas().filter(|_| self.are_set()) {
             self.mute(connection, now, &quotas, debt_ms(now, &quotas, QuotaKind::Request));
         }

@@ -61,7 +61,7 @@ pub(super) enum Placement {
     /// On this channel.
     Into(PeerChannel),
     /// Nowhere yet: it is queued.
-    Later,
+    Queued,
 }
 
 impl InitialSyncs {
@@ -82,7 +82,7 @@ impl InitialSyncs {
             syncs.take_first();
             return Placement::Into(PeerChannel::InitialSync);
         }
-        Placement::Later
+        Placement::Queued
     }
 
     /// Removes a partition from the running and queued syncs, when it is no longer followed or its leader changes.
@@ -287,7 +287,7 @@ mod tests {
         let entries: Vec<Placement> = (0..7)
             .map(|index| syncs.enter(key(index), &moving(if index == 6 { 1 } else { 3 }), own))
             .collect();
-        let (now, later) = (Placement::Into(PeerChannel::InitialSync), Placement::Later);
+        let (now, later) = (Placement::Into(PeerChannel::InitialSync), Placement::Queued);
         assert_eq!(entries, [now, now, now, now, later, later, later]);
         assert_eq!(syncs.next(), None);
         syncs.completed(key(0));

@@ -59,9 +59,9 @@ fn a_stalled_broker_fences_itself_and_sends_no_heartbeats_until_the_disk_returns
     let fixture = three_brokers();
     assert_eq!(settle(&fixture, DiskState::Stalled), (Some(2), vec![2, 3]));
     assert!(!fixture.broker.cluster.is_unfenced() && !sends_heartbeats(&fixture));
-    assert!(fixture.broker.controller.is_out_for_stalled_disk());
+    assert!(fixture.broker.controller.is_withdrawn_for_stalled_disk());
     settle(&fixture, DiskState::Healthy);
-    assert!(sends_heartbeats(&fixture) && !fixture.broker.controller.is_out_for_stalled_disk());
+    assert!(sends_heartbeats(&fixture) && !fixture.broker.controller.is_withdrawn_for_stalled_disk());
     apply(&fixture, vec![UnfenceBroker::new(NODE, None).into()]);
     settle(&fixture, DiskState::Healthy);
     assert!(fixture.broker.cluster.is_unfenced());

@@ -28,7 +28,7 @@ impl PeerClient for SilentLeaders {
     fn call(
         &self,
         to: NodeId,
-        _lane: PeerChannel,
+        _channel: PeerChannel,
         _address: (String, u16),
         frame: Bytes,
         done: PeerCallback,

@@ -22,7 +22,7 @@ type Address = (String, u16);
 struct MockLeaders(Mutex<Vec<(Address, PeerCallback)>>);
 
 impl PeerClient for MockLeaders {
-    fn call(&self, _to: NodeId, _lane: PeerChannel, address: Address, _frame: Bytes, done: PeerCallback) {
+    fn call(&self, _to: NodeId, _channel: PeerChannel, address: Address, _frame: Bytes, done: PeerCallback) {
         self.0.lock().push((address, done));
     }
 }

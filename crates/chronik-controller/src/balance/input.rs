@@ -96,8 +96,8 @@ fn is_round_robin(topic: &TopicImage) -> bool {
     let mut partitions = topic.partitions().map(|(_, partition)| partition).enumerate();
     1 < topic.partition_count()
         && partitions.all(|(index, partition)| {
-            let mut places = partition.target().iter().enumerate();
-            places.all(|(place, node)| leader(index + place).is_none_or(|leader| leader == *node))
+            let mut replicas = partition.target().iter().enumerate();
+            replicas.all(|(position, node)| leader(index + position).is_none_or(|leader| leader == *node))
         })
 }
 

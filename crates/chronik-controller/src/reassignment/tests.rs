@@ -267,9 +267,9 @@ fn invalid_reassignments_are_rejected_with_specific_error_codes() {
     for target in [&[][..], &[1, 1], &[-1], &[1, 9]] {
         assert_eq!(world.error_code(Some(target)), ErrorCode::InvalidReplicaAssignment);
     }
-    let refusal = world.request(Some(&[1, 2]), false).unwrap_err();
-    assert_eq!(refusal.code, ErrorCode::InvalidReplicationFactor);
-    assert!(refusal.message.contains("from 3 to 2"), "{refusal:?}");
+    let rejection = world.request(Some(&[1, 2]), false).unwrap_err();
+    assert_eq!(rejection.code, ErrorCode::InvalidReplicationFactor);
+    assert!(rejection.message.contains("from 3 to 2"), "{rejection:?}");
     world.request(Some(&[4, 2, 3]), false).unwrap();
     world.request(Some(&[4, 5, 3]), false).unwrap();
     let image = world.0.image();

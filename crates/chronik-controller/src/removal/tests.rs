@@ -59,14 +59,14 @@ fn a_rejected_removal_lists_all_blockers() {
     topic(&log, "alone", &[4], &[4]);
     topic(&log, META_TOPIC, &[1, 2, 3], &[1, 2, 3]);
     apply(&log, vec![FenceBroker::new(NodeId(3), None).into(), FenceBroker::new(NodeId(4), None).into()]);
-    let refusal = check_leaving(&log.image(), "4,9").unwrap_err();
-    assert_eq!(refusal.code, ErrorCode::InvalidConfig);
+    let rejection = check_leaving(&log.image(), "4,9").unwrap_err();
+    assert_eq!(rejection.code, ErrorCode::InvalidConfig);
     for part in [
         "node 9 does not belong to the cluster",
         "3 nodes would remain, fewer than the replication factor of wide-0",
         "the only complete replica of alone-0",
     ] {
-        assert!(refusal.message.contains(part), "{refusal:?} lacks {part}");
+        assert!(rejection.message.contains(part), "{rejection:?} lacks {part}");
     }
     let reasons =
         |nodes: &[i32]| removal_blockers(&log.image(), &nodes.iter().copied().map(NodeId).collect());

@@ -174,8 +174,8 @@ fn offset_with_metadata_is_returned_once_however_often_it_is_requested() {
 fn too_many_pending_member_ids_cause_a_retriable_error() {
     let mut harness = Harness::new();
     let mut errors = std::iter::repeat_with(|| join(&mut harness, &Join::default()));
-    let refusal = errors.find(|error| *error != ErrorCode::MemberIdRequired);
-    assert_eq!(refusal, Some(ErrorCode::CoordinatorLoadInProgress));
+    let rejection = errors.find(|error| *error != ErrorCode::MemberIdRequired);
+    assert_eq!(rejection, Some(ErrorCode::CoordinatorLoadInProgress));
     harness.advance(10_001);
     assert_eq!(join(&mut harness, &Join::default()), ErrorCode::MemberIdRequired);
 }

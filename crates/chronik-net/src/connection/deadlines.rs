@@ -68,7 +68,7 @@ impl Task {
             return Ok(now + Duration::from_millis(muted_ms));
         }
         let arriving = self.receiver.waiting.is_none()
-            && self.has_room()
+            && self.may_start_request()
             && (self.receiver.frame.is_some() || !self.receiver.stash.is_empty());
         if arriving {
             let length = self.receiver.frame.as_ref().map_or(0, |frame| frame.length);

@@ -157,11 +157,11 @@ impl Task {
     ) -> Result<bool, CloseReason> {
         let stashed = self.receiver.stash.len();
         let end = if self.receiver.after_large { stashed + AFTER_LARGE_BYTES } else { shared.len() };
-        let Some(room) = shared.get_mut(..end).filter(|room| stashed < room.len()) else {
+        let Some(space) = shared.get_mut(..end).filter(|space| stashed < space.len()) else {
             // The stash exceeds the buffer. It is waiting for a request slot or for memory, not for the socket.
             return Ok(false);
         };
-        let mut buffer = ReadBuf::new(room);
+        let mut buffer = ReadBuf::new(space);
         buffer.put_slice(&self.receiver.stash);
         match Pin::new(&mut self.stream).poll_read(cx, &mut buffer) {
             Poll::Pending => return Ok(false),
@@ -199,7 +199,7 @@ impl Task {
                 }
                 continue;
             }
-            if turn.is_over() || !self.has_room() {
+            if turn.is_over() || !self.may_start_request() {
                 break;
             }
             let Some(length) = self.frame_length(rest)? else { break };

@@ -16,9 +16,9 @@ pub const BEGINNING: u8 = Visitor::BEGINNING;
 pub async fn admit(mut socket: TcpStream, keys: &NodeKeys) -> io::Result<(Stream, Access)> {
     socket.read_u8().await?;
     let mut stream = keys.accept(socket).await?;
-    let mut introduction = vec![0; usize::from(stream.read_u16().await?)];
-    stream.read_exact(&mut introduction).await?;
-    let Visitor { principal, address } = Visitor::parse(&introduction).ok_or_else(|| {
+    let mut payload = vec![0; usize::from(stream.read_u16().await?)];
+    stream.read_exact(&mut payload).await?;
+    let Visitor { principal, address } = Visitor::parse(&payload).ok_or_else(|| {
         io::Error::new(io::ErrorKind::InvalidData, "the console handshake names no valid user")
     })?;
     let access = Access {

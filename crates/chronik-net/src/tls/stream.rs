@@ -155,15 +155,15 @@ impl Outgoing {
             self.bytes = OUTGOING.try_with(Cell::take).ok().flatten().unwrap_or_default();
         }
         let start = self.bytes.len();
-        let mut room = 0;
+        let mut space = 0;
         loop {
-            self.bytes.resize(start + room, 0);
+            self.bytes.resize(start + space, 0);
             match write(self.bytes.get_mut(start..).unwrap_or_default()) {
                 Ok(written) => {
                     self.bytes.truncate(start + written);
                     return Ok(());
                 }
-                Err(Some(required)) if room < required => room = required,
+                Err(Some(required)) if space < required => space = required,
                 Err(_) => {
                     self.bytes.truncate(start);
                     return Err(io::Error::other("the connection's TLS keys are exhausted"));
@@ -243,8 +243,8 @@ fn step<R: Records>(
     let outcome = match state {
         Err(error) => Err(io::Error::new(io::ErrorKind::InvalidData, error)),
         Ok(ConnectionState::EncodeTlsData(mut data)) => outgoing
-            .append(|room| {
-                data.encode(room).map_err(|error| match error {
+            .append(|space| {
+                data.encode(space).map_err(|error| match error {
                     EncodeError::InsufficientSize(InsufficientSizeError { required_size }) => {
                         Some(required_size)
                     }
@@ -281,8 +281,8 @@ fn step<R: Records>(
             };
             let queued = match output {
                 Output::None => Ok(()),
-                Output::Data(plain) => outgoing.append(|room| encrypted(traffic.encrypt(plain, room))),
-                Output::CloseNotify => outgoing.append(|room| encrypted(traffic.queue_close_notify(room))),
+                Output::Data(plain) => outgoing.append(|space| encrypted(traffic.encrypt(plain, space))),
+                Output::CloseNotify => outgoing.append(|space| encrypted(traffic.queue_close_notify(space))),
             };
             queued.map(|()| Step::Done)
         }
@@ -522,8 +522,8 @@ impl TlsStream {
             first
         } else {
             for slice in slices {
-                let room = PLAIN_BYTES_MAX - gathered.len();
-                gathered.extend_from_slice(slice.get(..room.min(slice.len())).unwrap_or_default());
+                let space = PLAIN_BYTES_MAX - gathered.len();
+                gathered.extend_from_slice(slice.get(..space.min(slice.len())).unwrap_or_default());
             }
             gathered.as_slice()
         };

@@ -130,13 +130,14 @@ impl Config {
         let listed = self.cluster_peers.as_ref()?.get(self.node_id)?;
         let others =
             self.persisted_members.iter().flat_map(Peers::as_slice).filter(|peer| peer.id != self.node_id);
-        let is_anothers = |other: &Peer| (&other.host, other.raft_port) == (&listed.host, listed.raft_port);
+        let has_listed_address =
+            |other: &Peer| (&other.host, other.raft_port) == (&listed.host, listed.raft_port);
         let text = option("cluster.peers").and_then(|spec| self.values.text(spec)).unwrap_or_default();
         let is_named = || {
             let mut entries = text.split(',').filter_map(|entry| entry.trim().split_once('@'));
             entries.any(|(id, _)| id.parse() == Ok(self.node_id.get()))
         };
-        (!others.into_iter().any(is_anothers) || is_named()).then_some(listed)
+        (!others.into_iter().any(has_listed_address) || is_named()).then_some(listed)
     }
 
     fn find_own_address(&self, machine: impl FnOnce() -> Option<String>) -> Result<Peer, ConfigError> {

@@ -279,9 +279,11 @@ impl Values {
 
     /// Call after each source, since Kafka's listener settings can only be translated together.
     pub(super) fn end_source(&mut self) -> Result<(), ConfigError> {
-        let is_kafkas =
+        let is_from_kafka_setting =
             |(_, written): &(String, SettingSource)| LISTENER_SETTINGS.contains(&written.name.as_str());
-        if self.listeners.are_replaced() && self.set.get("external.listeners").is_some_and(is_kafkas) {
+        if self.listeners.are_replaced()
+            && self.set.get("external.listeners").is_some_and(is_from_kafka_setting)
+        {
             self.set.remove("external.listeners");
         }
         for (name, text, written) in self.listeners.end_source()? {
@@ -299,7 +301,7 @@ impl Values {
     /// The value of a setting.
     pub(super) fn parse<T: Value>(&self, name: &'static str) -> Result<T, ConfigError> {
         let found = self.find(name)?;
-        T::parse(found.text, found.spec.range).map_err(|detail| found.refusal(detail))
+        T::parse(found.text, found.spec.range).map_err(|detail| found.rejection(detail))
     }
 
     /// Parses a setting. On failure, returns `None` and adds the error to `errors`.
@@ -308,7 +310,7 @@ impl Values {
         name: &'static str,
         errors: &mut Vec<ConfigError>,
     ) -> Option<T> {
-        self.parse(name).map_err(|refusal| errors.push(refusal)).ok()
+        self.parse(name).map_err(|rejection| errors.push(rejection)).ok()
     }
 
     fn find(&self, name: &'static str) -> Result<Found<'_>, ConfigError> {
@@ -334,7 +336,7 @@ struct Found<'a> {
 
 impl Found<'_> {
     #[cold]
-    fn refusal(&self, detail: Option<String>) -> ConfigError {
+    fn rejection(&self, detail: Option<String>) -> ConfigError {
         let by_default = || SettingSource { name: self.spec.name.to_owned(), origin: Origin::Default };
         ConfigError::Value {
             written: self.written.cloned().unwrap_or_else(by_default),

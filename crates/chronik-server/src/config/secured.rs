@@ -236,8 +236,8 @@ impl Config {
     /// The error to report if the data directory belongs to a secured node; `None` if security is configured or
     /// explicitly off.
     pub fn missing_security_error(&self) -> Option<String> {
-        let is_meant = self.security_mode() != SecurityMode::Off || self.security.is_some();
-        (!is_meant).then(|| {
+        let is_explicit = self.security_mode() != SecurityMode::Off || self.security.is_some();
+        (!is_explicit).then(|| {
             let setting = if self.is_clustered() { "cluster.secret" } else { "admin.password" };
             let name = option(setting).map(super::OptionSpec::env_name).unwrap_or_default();
             format!(

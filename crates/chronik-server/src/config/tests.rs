@@ -474,16 +474,16 @@ fn load_with_members(variables: &[(&str, &str)], members: &str) -> Result<Config
 
 #[test]
 fn joining_node_needs_an_id_and_derives_its_address() {
-    let place = |variables: &[(&str, &str)]| {
+    let own_address = |variables: &[(&str, &str)]| {
         let join = [("CHRONIK_CLUSTER_JOIN", "node1:9093"), ("CHRONIK_NODE_ID", "4")];
         let config = load_with_members(&[&join, variables].concat(), "").unwrap();
-        config.own_address.map(|place| place.to_string()).unwrap()
+        config.own_address.map(|own_address| own_address.to_string()).unwrap()
     };
-    assert_eq!(place(&[]), "4@machine:9092:9093");
-    assert_eq!(place(&[("CHRONIK_ADVERTISE", "me:1"), ("CHRONIK_RAFT_PORT", "7")]), "4@me:9092:7");
+    assert_eq!(own_address(&[]), "4@machine:9092:9093");
+    assert_eq!(own_address(&[("CHRONIK_ADVERTISE", "me:1"), ("CHRONIK_RAFT_PORT", "7")]), "4@me:9092:7");
     // As in a compose file, where all nodes have a list in common.
-    assert_eq!(place(&[PEERS, ENABLED]), "4@machine:9092:9093");
-    assert_eq!(place(&[ENABLED, ("CHRONIK_CLUSTER_PEERS", "a:1:2,4@d:3:4")]), "4@d:3:4");
+    assert_eq!(own_address(&[PEERS, ENABLED]), "4@machine:9092:9093");
+    assert_eq!(own_address(&[ENABLED, ("CHRONIK_CLUSTER_PEERS", "a:1:2,4@d:3:4")]), "4@d:3:4");
     assert_rejected(
         &["--cluster-join=node1:9093"],
         &[],
@@ -508,14 +508,14 @@ fn joining_node_needs_an_id_and_derives_its_address() {
 #[test]
 fn shortened_peer_list_does_not_change_a_members_address() {
     let members = "1@n1:1:2,3@n3:1:2,4@n4:1:2";
-    let place = |list: &str| {
+    let own_address = |list: &str| {
         let variables = [("CHRONIK_CLUSTER_PEERS", list), ENABLED, ("CHRONIK_NODE_ID", "3")];
         load_with_members(&variables, members).unwrap().own_address.unwrap().to_string()
     };
-    assert_eq!(place("n1:1:2,n3:1:2,n4:1:2"), "3@n3:1:2");
-    assert_eq!(place("n1:1:2"), "3@n3:1:2", "the list omits the node");
-    assert_eq!(place("n1:1:2,n2:1:2,elsewhere:3:4"), "3@elsewhere:3:4", "the node has moved");
-    assert_eq!(place("n1:1:2,3@n4:1:2"), "3@n4:1:2", "the id is explicit");
+    assert_eq!(own_address("n1:1:2,n3:1:2,n4:1:2"), "3@n3:1:2");
+    assert_eq!(own_address("n1:1:2"), "3@n3:1:2", "the list omits the node");
+    assert_eq!(own_address("n1:1:2,n2:1:2,elsewhere:3:4"), "3@elsewhere:3:4", "the node has moved");
+    assert_eq!(own_address("n1:1:2,3@n4:1:2"), "3@n4:1:2", "the id is explicit");
     let unknown = [("CHRONIK_CLUSTER_PEERS", "n1:1:2"), ENABLED, ("CHRONIK_NODE_ID", "3")];
     assert!(load_with_members(&unknown, "").unwrap_err().to_string().contains("CHRONIK_CLUSTER_JOIN"));
 }

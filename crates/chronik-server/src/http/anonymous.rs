@@ -49,7 +49,7 @@ pub(super) fn status_only(response: &HttpResponse) -> HttpResponse {
 }
 
 /// The 401 response for all other paths.
-pub(super) fn refusal() -> HttpResponse {
+pub(super) fn rejection() -> HttpResponse {
     let text =
         "This cluster is secured. Send the value of CHRONIK_METRICS_TOKEN as: Authorization: Bearer TOKEN\n";
     let mut refused = respond(StatusCode::UNAUTHORIZED, TEXT, text.to_owned());

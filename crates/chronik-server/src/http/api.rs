@@ -30,7 +30,7 @@ pub(super) async fn handle(
     request: Request<Incoming>,
     caller: Caller,
 ) -> (Response, bool) {
-    route(site, shared, request, caller).await.unwrap_or_else(|refusal| (respond(refusal), false))
+    route(site, shared, request, caller).await.unwrap_or_else(|rejection| (respond(rejection), false))
 }
 
 async fn route(
@@ -84,13 +84,13 @@ async fn route(
             };
             return Err(ConsoleResponse::error(403, &format!("To change something, {how}.")));
         }
-        let who = format!(
+        let requester = format!(
             "{} at {}",
             principal.map_or_else(|| "An anonymous user".to_owned(), ToString::to_string),
             caller.address
         );
         let body = body(request, CHANGE_BYTES_MAX).await?;
-        return Ok((console::change(console, who, path, body).await, false));
+        return Ok((console::change(console, requester, path, body).await, false));
     }
     if name == "session" {
         return json(
@@ -113,19 +113,23 @@ async fn authenticate_program(
     request: &Request<Incoming>,
     caller: Caller,
 ) -> Result<Option<Arc<Session>>, ConsoleResponse> {
-    let refusal = || ConsoleResponse::error(401, "Log in with a user and a password of this cluster.");
+    let rejection = || ConsoleResponse::error(401, "Log in with a user and a password of this cluster.");
     let with_token = site.telemetry.as_ref().filter(|telemetry| telemetry.token().is_some());
     if caller.is_node
         || with_token.is_some_and(|telemetry| anonymous::is_trusted(telemetry, request.headers()))
     {
-        let asked = chronik_console::Request {
+        let console_request = chronik_console::Request {
             path: request.uri().path(),
             query: request.uri().query().unwrap_or_default(),
         };
-        return if site.has_client_config || Console::is_report(asked) { Ok(None) } else { Err(refusal()) };
+        return if site.has_client_config || Console::is_report(console_request) {
+            Ok(None)
+        } else {
+            Err(rejection())
+        };
     }
     let login =
-        request.headers().get(AUTHORIZATION).and_then(anonymous::parse_basic_login).ok_or_else(refusal)?;
+        request.headers().get(AUTHORIZATION).and_then(anonymous::parse_basic_login).ok_or_else(rejection)?;
     logins.log_in(caller, login, false).await.map(Some)
 }
 

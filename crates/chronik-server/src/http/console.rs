@@ -56,23 +56,23 @@ pub(super) fn enter(
 /// Applies a change on a blocking thread, and logs it.
 pub(super) async fn change(
     console: Arc<Console>,
-    who: String,
+    requester: String,
     path: String,
     body: Bytes,
 ) -> Response<ResponseBody> {
     let changing = move || {
-        let answer = console.change(&path, &body);
-        let outcome = String::from_utf8_lossy(&answer.body);
+        let reply = console.change(&path, &body);
+        let outcome = String::from_utf8_lossy(&reply.body);
         // INFO lines become events, which an unauthorized user must not be able to push out of the event list.
-        if answer.status == 200 {
-            tracing::info!("{who} requested {path} in the console: {outcome}");
+        if reply.status == 200 {
+            tracing::info!("{requester} requested {path} in the console: {outcome}");
         } else {
-            tracing::debug!("The console rejected {path} for {who}: {outcome}");
+            tracing::debug!("The console rejected {path} for {requester}: {outcome}");
         }
-        answer
+        reply
     };
     match tokio::task::spawn_blocking(changing).await {
-        Ok(answer) => respond(answer),
+        Ok(reply) => respond(reply),
         Err(error) => {
             tracing::error!("The console could not make a change: {error}");
             respond(ConsoleResponse::error(500, "Internal error in the console; see the node's log."))
@@ -89,7 +89,7 @@ pub(super) async fn handle(
     let query = request.uri().query().unwrap_or_default().to_owned();
     let answering = move || console.handle(Request { path: &path, query: &query });
     match tokio::task::spawn_blocking(answering).await {
-        Ok(answer) => respond(answer),
+        Ok(reply) => respond(reply),
         Err(error) => {
             tracing::error!("The console could not handle a request: {error}");
             let mut failed = Response::new(ResponseBody::Whole(None));
@@ -129,11 +129,11 @@ pub(super) fn watch(
     response
 }
 
-pub(super) fn respond(answer: ConsoleResponse) -> Response<ResponseBody> {
-    let mut response = Response::new(ResponseBody::from(answer.body));
-    *response.status_mut() = StatusCode::from_u16(answer.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-    put_headers(&mut response, answer.content_type);
-    if let Some(name) = answer.file_name
+pub(super) fn respond(reply: ConsoleResponse) -> Response<ResponseBody> {
+    let mut response = Response::new(ResponseBody::from(reply.body));
+    *response.status_mut() = StatusCode::from_u16(reply.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+    put_headers(&mut response, reply.content_type);
+    if let Some(name) = reply.file_name
         && let Ok(value) = HeaderValue::from_str(&format!("attachment; filename=\"{name}\""))
     {
         response.headers_mut().insert(CONTENT_DISPOSITION, value);

@@ -57,9 +57,9 @@ pub(super) async fn handle(site: &Site, request: Request<Incoming>, caller: Call
         return (respond_anonymous(telemetry, &request).await, false);
     }
     // Static files and health checks need no cross-origin protection.
-    let is_guarded = is_of_console || site.is_guarded_whole && matches!(path, "/metrics" | "/cluster");
-    if is_guarded && let Some(refusal) = site.guard.rejection(console::origin(&request, caller)) {
-        return (respond_json(StatusCode::FORBIDDEN, &json!({ "error": refusal })), false);
+    let is_guarded = is_of_console || site.guards_all_routes && matches!(path, "/metrics" | "/cluster");
+    if is_guarded && let Some(rejection) = site.guard.rejection(console::origin(&request, caller)) {
+        return (respond_json(StatusCode::FORBIDDEN, &json!({ "error": rejection })), false);
     }
     if is_of_console && matches!(*request.method(), Method::GET | Method::HEAD | Method::POST) {
         return match &site.console {
@@ -113,7 +113,7 @@ async fn respond_anonymous(telemetry: &Arc<Telemetry>, request: &Request<Incomin
         "/health/live" => anonymous::status_only(&live(telemetry).await),
         "/health/ready" => anonymous::status_only(&ready(telemetry)),
         "/health/in-sync" => anonymous::status_only(&in_sync(telemetry).await),
-        _ => anonymous::refusal(),
+        _ => anonymous::rejection(),
     }
 }
 

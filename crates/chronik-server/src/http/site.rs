@@ -43,7 +43,7 @@ pub struct Site {
     pub guard: OriginGuard,
     /// Whether the guard also covers `/metrics` and `/cluster`. An explicitly configured port may be scraped under any
     /// host name.
-    pub is_guarded_whole: bool,
+    pub guards_all_routes: bool,
     /// The login state, if the cluster requires authentication.
     pub(super) logins: Option<Arc<Logins>>,
     /// Whether `console` uses `console.client.config`. If so, the metrics token grants access to it without a login.
@@ -71,7 +71,7 @@ impl Site {
         );
         let listeners = config.listener_settings().map_err(|error| error.to_string())?;
         let accepts_passwords = listeners.iter().any(|listener| {
-            is_password_enough(
+            accepts_password_alone(
                 &listener.mechanisms.encrypted,
                 listener.tls.as_ref().map(|tls| tls.client_auth),
             )
@@ -90,11 +90,11 @@ impl Site {
                 origin: "this node".to_owned(),
                 security: Arc::new(security),
             };
-            let surroundings = Arc::new(NodeEnvironment::new(config.node_id.0, telemetry));
+            let environment = Arc::new(NodeEnvironment::new(config.node_id.0, telemetry));
             Some(Console::new(
                 ClusterTarget { bootstrap, node: Some(config.node_id.0) },
                 access?,
-                surroundings,
+                environment,
             ))
         };
         let local = |principal| {
@@ -134,7 +134,7 @@ impl Site {
             console: console(with_token(shared)).map(Arc::new),
             key: (access == Some(Access::Write) && logins.is_none()).then(Key::generate).flatten(),
             guard: OriginGuard::new(named),
-            is_guarded_whole: config.http_port.is_none(),
+            guards_all_routes: config.http_port.is_none(),
             logins,
             has_client_config: config.console_client_config.is_some(),
             transports: Transports { tls, console_keys: keys },
@@ -144,7 +144,7 @@ impl Site {
 
 /// Whether a listener accepts a password as the only credential. If none does, the console's login would bypass their
 /// authentication.
-fn is_password_enough(mechanisms: &[Mechanism], client_auth: Option<ClientAuth>) -> bool {
+fn accepts_password_alone(mechanisms: &[Mechanism], client_auth: Option<ClientAuth>) -> bool {
     client_auth != Some(ClientAuth::Required)
         && mechanisms.iter().any(|mechanism| *mechanism != Mechanism::OAuthBearer)
 }
@@ -161,9 +161,9 @@ pub fn serve_console(
         None => super::open_default().ok_or("the ports 9644 to 9653 are taken; --port names another")?,
     };
     on_listening(&opened.url().unwrap_or_default());
-    let surroundings = Arc::new(StandaloneEnvironment(Clock::start()));
-    let console = Console::new(ClusterTarget { bootstrap, node: None }, Access::Read, surroundings);
-    let site = Site { console: Some(Arc::new(console)), is_guarded_whole: true, ..Site::default() };
+    let environment = Arc::new(StandaloneEnvironment(Clock::start()));
+    let console = Console::new(ClusterTarget { bootstrap, node: None }, Access::Read, environment);
+    let site = Site { console: Some(Arc::new(console)), guards_all_routes: true, ..Site::default() };
     let (failed, end) = std::sync::mpsc::channel();
     // The receiver may be gone.
     let on_panic: OnPanic = Arc::new(move |_, text| drop(failed.send(text.to_owned())));
@@ -281,9 +281,9 @@ fn percentile_99_ms(classes: &[u64]) -> Option<f64> {
     let all: u64 = classes.iter().sum();
     let wanted = all as f64 * 0.99;
     let (mut below, mut lower_us) = (0.0, 0.0);
-    for (place, count) in classes.iter().enumerate() {
+    for (index, count) in classes.iter().enumerate() {
         // The last bucket has no upper bound, so its lower bound is used.
-        let upper_us = LATENCY_BOUNDS_US.get(place).map_or(lower_us, |bound| *bound as f64);
+        let upper_us = LATENCY_BOUNDS_US.get(index).map_or(lower_us, |bound| *bound as f64);
         let count = *count as f64;
         if count > 0.0 && wanted <= below + count {
             return Some((lower_us + (upper_us - lower_us) * (wanted - below) / count) / 1e3);
@@ -312,9 +312,12 @@ mod tests {
 
     #[test]
     fn a_password_replaces_neither_a_certificate_nor_a_token() {
-        assert!(is_password_enough(&[Mechanism::Plain], None));
-        assert!(is_password_enough(&[Mechanism::OAuthBearer, Mechanism::Plain], Some(ClientAuth::Requested)));
-        assert!(!is_password_enough(&[Mechanism::Plain], Some(ClientAuth::Required)));
-        assert!(!is_password_enough(&[Mechanism::OAuthBearer], None));
+        assert!(accepts_password_alone(&[Mechanism::Plain], None));
+        assert!(accepts_password_alone(
+            &[Mechanism::OAuthBearer, Mechanism::Plain],
+            Some(ClientAuth::Requested)
+        ));
+        assert!(!accepts_password_alone(&[Mechanism::Plain], Some(ClientAuth::Required)));
+        assert!(!accepts_password_alone(&[Mechanism::OAuthBearer], None));
     }
 }

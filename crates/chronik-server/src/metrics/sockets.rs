@@ -89,8 +89,8 @@ fn collect_libraries(into: &mut Exposition<'_>, stats: &RequestStats) -> fmt::Re
 }
 
 fn collect_requests(into: &mut Exposition<'_>, stats: &RequestStats) -> fmt::Result {
-    let offered = API_SPECS.iter().map(|offer| (offer.api_key.name(), Some(offer.api_key as i16)));
-    let apis: Vec<(&str, ApiStats)> = offered
+    let api_keys = API_SPECS.iter().map(|spec| (spec.api_key.name(), Some(spec.api_key as i16)));
+    let apis: Vec<(&str, ApiStats)> = api_keys
         .chain([(UNKNOWN, None)])
         .map(|(name, key)| (name, stats.of(key)))
         .filter(|(_, stats)| stats.requests > 0)

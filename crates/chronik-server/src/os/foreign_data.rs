@@ -25,7 +25,7 @@ use chronik_log::{KAFKA_META_PROPERTIES, is_chronik_file, is_kafka_checkpoint};
 use crate::os::system::DataDirError;
 
 /// Where Kafka 3.3 and later keep their metadata.
-const KAFKAS_METADATA: &str = "__cluster_metadata-0";
+const KAFKA_METADATA_DIR: &str = "__cluster_metadata-0";
 /// The file that Kafka and Chronik hold locked while they use a log directory.
 const LOCK: &str = ".lock";
 
@@ -59,14 +59,15 @@ struct Foreign {
 fn find(disk: &Arc<dyn Disk>, path: &Path) -> io::Result<Option<Foreign>> {
     let entries = disk.read_dir(path)?;
     let has = |name: &str| entries.iter().any(|entry| entry.name == name);
-    let kafkas = |evidence: &str| Ok(Some(Foreign { system: "Apache Kafka", evidence: evidence.to_owned() }));
+    let kafka_data =
+        |evidence: &str| Ok(Some(Foreign { system: "Apache Kafka", evidence: evidence.to_owned() }));
     if has(METADATA_DIR) && is_metadata_dir(disk, &path.join(METADATA_DIR)) {
         return Ok(None);
     }
     // If `raft` is removed from a directory that both systems have used, Kafka can start there, so the contents count
     // as Kafka's.
     if has(KAFKA_META_PROPERTIES) {
-        return kafkas(KAFKA_META_PROPERTIES);
+        return kafka_data(KAFKA_META_PROPERTIES);
     }
     let is_own = |entry: &DirEntry| !entry.is_dir && is_chronik_file(&entry.name);
     if entries.iter().any(is_own)
@@ -74,18 +75,18 @@ fn find(disk: &Arc<dyn Disk>, path: &Path) -> io::Result<Option<Foreign>> {
     {
         return Ok(None);
     }
-    if has(KAFKAS_METADATA) {
-        return kafkas(KAFKAS_METADATA);
+    if has(KAFKA_METADATA_DIR) {
+        return kafka_data(KAFKA_METADATA_DIR);
     }
     if let Some(found) = entries.iter().find(|entry| !entry.is_dir && is_kafka_checkpoint(&entry.name)) {
-        return kafkas(&found.name);
+        return kafka_data(&found.name);
     }
     let holds_something = |entry: &&DirEntry| {
         let is_empty = || {
             let entries = disk.read_dir(&path.join(&entry.name));
-            entries.is_ok_and(|entries| entries.iter().all(|entry| is_of_the_volume(&entry.name)))
+            entries.is_ok_and(|entries| entries.iter().all(|entry| is_volume_system_dir(&entry.name)))
         };
-        entry.is_dir && !is_of_the_volume(&entry.name) && !is_empty()
+        entry.is_dir && !is_volume_system_dir(&entry.name) && !is_empty()
     };
     let other = entries.iter().find(holds_something);
     Ok(other.map(|entry| Foreign { system: "another program", evidence: entry.name.clone() }))
@@ -97,14 +98,14 @@ fn is_metadata_dir(disk: &Arc<dyn Disk>, path: &Path) -> bool {
     let is_own = |name: &str| name == METADATA_LOCK || chronik_raft::is_store_file(name);
     disk.read_dir(path).is_ok_and(|entries| {
         // It may be a volume of its own.
-        entries.iter().all(|entry| is_of_the_volume(&entry.name))
+        entries.iter().all(|entry| is_volume_system_dir(&entry.name))
             || entries.iter().any(|entry| is_own(&entry.name))
     })
 }
 
 /// Whether this is a directory that file systems or storage appliances create on a volume: `lost+found`, `.snapshot`,
 /// `@eaDir`.
-fn is_of_the_volume(name: &str) -> bool {
+fn is_volume_system_dir(name: &str) -> bool {
     name.starts_with(['.', '@', '#', '$']) || ["lost+found", "System Volume Information"].contains(&name)
 }
 

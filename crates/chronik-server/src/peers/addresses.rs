@@ -25,7 +25,7 @@ pub(super) struct Addresses {
     written: Mutex<String>,
     change: OnceLock<AddressChange>,
     /// The members as they were stored at the start.
-    remembered: OnceLock<Vec<Peer>>,
+    persisted_members: OnceLock<Vec<Peer>>,
 }
 
 fn read_text(path: &Path) -> String {
@@ -41,8 +41,8 @@ impl Addresses {
         found_cluster_id: Option<String>,
     ) -> Result<Self, String> {
         // A directory that was mounted on the wrong node still starts on its own.
-        if let Some((place, reason)) = read_text(&data_dir.join(CONFLICT_FILE)).split_once('\n')
-            && Peer::parse(place).is_some_and(|place| place.has_address_of(own))
+        if let Some((node_address, reason)) = read_text(&data_dir.join(CONFLICT_FILE)).split_once('\n')
+            && Peer::parse(node_address).is_some_and(|node_address| node_address.has_address_of(own))
         {
             return Err(reason.trim().to_owned());
         }
@@ -56,7 +56,7 @@ impl Addresses {
             file: Mutex::new(file),
             written: Mutex::new(written),
             change: OnceLock::new(),
-            remembered: OnceLock::new(),
+            persisted_members: OnceLock::new(),
         })
     }
 
@@ -79,7 +79,7 @@ impl Addresses {
 
     /// Records this start. Returns the other nodes to dial, each with its address in the peer list.
     pub(super) fn start(&self, members: &[Peer]) -> Vec<(Peer, Option<Peer>)> {
-        self.remembered.get_or_init(|| members.to_vec());
+        self.persisted_members.get_or_init(|| members.to_vec());
         let change = self.change.get_or_init(|| self.file.lock().start(&self.own, &self.list, members));
         if let AddressChange::Cluster(former) = change {
             tracing::warn!(
@@ -97,8 +97,8 @@ impl Addresses {
             .collect()
     }
 
-    pub(super) fn remembered(&self) -> &[Peer] {
-        self.remembered.get().map_or(&[], Vec::as_slice)
+    pub(super) fn persisted_members(&self) -> &[Peer] {
+        self.persisted_members.get().map_or(&[], Vec::as_slice)
     }
 
     pub(super) fn change(&self) -> AddressChange {
@@ -121,8 +121,8 @@ impl Addresses {
     }
 
     /// See [`IdentityFile::confirm`].
-    pub(super) fn confirm(self: &Arc<Self>, place: &Peer) {
-        if self.file.lock().confirm(place) {
+    pub(super) fn confirm(self: &Arc<Self>, node_address: &Peer) {
+        if self.file.lock().confirm(node_address) {
             let addresses = Arc::clone(self);
             tokio::task::spawn_blocking(move || addresses.write());
         }

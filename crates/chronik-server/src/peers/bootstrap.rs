@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::addresses::Addresses;
-use super::handshake::{self, About, Greeting, HandshakeError, Hello, Refusal, RefusalKind, Stream};
+use super::handshake::{self, CallerInfo, Greeting, HandshakeError, Hello, Rejection, RejectionKind, Stream};
 use super::incoming::{ACCEPT_PAUSE_MS, HELLO_MS_MAX, read_hello};
 use super::outgoing::NotConnected;
 use super::probe::{PROBE_MS_MAX, classify, request};
@@ -58,7 +58,7 @@ pub(crate) async fn find_cluster(
             to: peer.id,
             cluster_id: None,
             peers: list.to_string(),
-            about: Some(About { disk_id: DiskId::UNKNOWN, place: own.clone() }),
+            info: Some(CallerInfo { disk_id: DiskId::UNKNOWN, node_address: own.clone() }),
         };
         probes.spawn(keep_probing(Arc::clone(&survey), proof.clone(), hello, peer.clone()));
     }
@@ -162,14 +162,17 @@ async fn respond(
     if is_trusted && hello.stream == Stream::Messages {
         survey.lock().record_call(hello.to, hello.cluster_id.as_deref());
     }
-    if hello.about.is_none() {
-        // Version 1 has no refusal that means "retry".
+    if hello.info.is_none() {
+        // Version 1 has no rejection that means "retry".
         return Ok(());
     }
     let verdict = if is_trusted && hello.stream == Stream::Probe && hello.to == own.id {
         Ok(Greeting::default())
     } else {
-        Err(Refusal::new(RefusalKind::NotYet, format!("node {} is looking for an existing cluster", own.id)))
+        Err(Rejection::new(
+            RejectionKind::NotYet,
+            format!("node {} is looking for an existing cluster", own.id),
+        ))
     };
     handshake::send_verdict(&mut stream, &hello, &verdict).await
 }

@@ -41,7 +41,7 @@ pub(super) async fn before_serving(shared: &Arc<Shared>) {
     shared.is_checked.send_replace(shared.disagreement.borrow().is_none());
     // A copy with unchanged settings never becomes ready, because its peers respond to the original.
     if !shared.raft.is_leader() {
-        is_duplicate(shared, &shared.place).await;
+        is_duplicate(shared, &shared.own_address).await;
     }
 }
 
@@ -56,10 +56,10 @@ async fn await_metadata(shared: &Shared) {
         let Some(cluster_id) = shared.cluster_id() else { continue };
         let mut members = Vec::new();
         for link in shared.links.all() {
-            members.push(probe(shared, &link.place()).await);
+            members.push(probe(shared, &link.connection_address()).await);
         }
-        if let Err(refusal) = check_rejoin(shared.own_id, &members) {
-            return shared.give_up(refusal);
+        if let Err(rejection) = check_rejoin(shared.own_id, &members) {
+            return shared.give_up(rejection);
         }
         let text = format!(
             "This node's directory is empty, so it cannot vote until a controller of cluster {cluster_id} has sent it the \
@@ -76,11 +76,11 @@ async fn await_metadata(shared: &Shared) {
 async fn is_duplicate(shared: &Shared, address: &Peer) -> bool {
     let found = probe(shared, address).await;
     let checked = shared.decide(|local| check_duplicate(local, address, &found));
-    checked.map_err(|refusal| shared.give_up(refusal)).is_err()
+    checked.map_err(|rejection| shared.give_up(rejection)).is_err()
 }
 
 /// Resolves a conflict with a node that may belong to another cluster. Returns whether it remains undecided: only then
-/// does that node's refusal count against this one.
+/// does that node's rejection count against this one.
 pub(super) async fn other_cluster(shared: &Shared, other: &Peer, has_dialled: bool) -> bool {
     let found = probe(shared, other).await;
     match shared.decide(|local| resolve_conflict(local, other, &found, has_dialled)) {

@@ -8,7 +8,7 @@
 //! | from version 2 on: disk id u128, address | the address is formatted as a peer list entry |
 //!
 //! The accepting node responds with the magic, the version and a frame that starts with a verdict (u8). An acceptance
-//! continues, from version 2 on, with its own disk id and cluster id. A refusal continues with a text that gives the
+//! continues, from version 2 on, with its own disk id and cluster id. A rejection continues with a text that gives the
 //! remedy. A node that knows only version 1 responds to version 2 with its own version, and the caller retries with
 //! that. Every later version starts with the same ten bytes.
 //!
@@ -19,7 +19,7 @@
 //! that both have the cluster secret. The version 2 handshake then runs inside TLS.
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
-pub(crate) use chronik_identity::{About, Refusal, RefusalKind};
+pub(crate) use chronik_identity::{CallerInfo, Rejection, RejectionKind};
 use chronik_types::{DiskId, NodeId};
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
@@ -69,7 +69,7 @@ pub(crate) struct Hello {
     /// The peer list in normal form; empty if the node has none.
     pub(crate) peers: String,
     /// The disk and address, from version 2 on.
-    pub(crate) about: Option<About>,
+    pub(crate) info: Option<CallerInfo>,
 }
 
 /// The accepting node's handshake response.
@@ -84,20 +84,20 @@ pub(crate) struct Greeting {
 impl Hello {
     /// The protocol version of this message.
     fn version(&self) -> u16 {
-        if self.about.is_some() { VERSION } else { VERSION_OF_LISTS }
+        if self.info.is_some() { VERSION } else { VERSION_OF_LISTS }
     }
 }
 
-/// The kinds of refusal by their numbers on the wire, from 1. Version 1 knows the first three.
-const REFUSAL_KINDS: [RefusalKind; 8] = [
-    RefusalKind::Peers,
-    RefusalKind::Cluster,
-    RefusalKind::Node,
-    RefusalKind::NotYet,
-    RefusalKind::NotMember,
-    RefusalKind::Redirect,
-    RefusalKind::Removed,
-    RefusalKind::Misconfigured,
+/// The kinds of rejection by their numbers on the wire, from 1. Version 1 knows the first three.
+const REJECTION_KINDS: [RejectionKind; 8] = [
+    RejectionKind::Peers,
+    RejectionKind::Cluster,
+    RejectionKind::Node,
+    RejectionKind::NotYet,
+    RejectionKind::NotMember,
+    RejectionKind::Redirect,
+    RejectionKind::Removed,
+    RejectionKind::Misconfigured,
 ];
 
 /// The reason a handshake failed.
@@ -136,7 +136,7 @@ impl From<std::io::Error> for HandshakeError {
 pub(crate) async fn send_hello<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     hello: &Hello,
-) -> Result<Result<Greeting, Refusal>, HandshakeError> {
+) -> Result<Result<Greeting, Rejection>, HandshakeError> {
     write_preamble(stream, hello.version(), &encode_hello(hello)).await?;
     let found = read_preamble(stream).await?;
     if found != hello.version() {
@@ -183,7 +183,7 @@ pub(crate) async fn send_version<S: AsyncWrite + Unpin>(stream: &mut S, found: u
 pub(crate) async fn send_verdict<S: AsyncWrite + Unpin>(
     stream: &mut S,
     hello: &Hello,
-    verdict: &Result<Greeting, Refusal>,
+    verdict: &Result<Greeting, Rejection>,
 ) -> Result<(), HandshakeError> {
     let encoded = encode_verdict(verdict, hello.version());
     Ok(write_preamble(stream, hello.version(), &encoded).await?)
@@ -225,9 +225,9 @@ fn encode_hello(hello: &Hello) -> BytesMut {
     out.put_i32(hello.to.get());
     put_text(&mut out, hello.cluster_id.as_deref().unwrap_or_default());
     put_text(&mut out, &hello.peers);
-    if let Some(About { disk_id, place }) = &hello.about {
+    if let Some(CallerInfo { disk_id, node_address }) = &hello.info {
         out.put_u128(disk_id.0);
-        put_text(&mut out, &place.to_string());
+        put_text(&mut out, &node_address.to_string());
     }
     out
 }
@@ -238,17 +238,17 @@ fn decode_hello(mut bytes: Bytes, version: u16) -> Option<Hello> {
     let to = NodeId(bytes.try_get_i32().ok()?);
     let cluster_id = Some(take_text(&mut bytes)?).filter(|id| !id.is_empty());
     let peers = take_text(&mut bytes)?;
-    let about = if version == VERSION_OF_LISTS {
+    let info = if version == VERSION_OF_LISTS {
         None
     } else {
         let disk_id = DiskId(bytes.try_get_u128().ok()?);
-        let place: Peers = take_text(&mut bytes)?.parse().ok()?;
-        Some(About { disk_id, place: place.get(from)?.clone() })
+        let node_address: Peers = take_text(&mut bytes)?.parse().ok()?;
+        Some(CallerInfo { disk_id, node_address: node_address.get(from)?.clone() })
     };
-    bytes.is_empty().then_some(Hello { stream, from, to, cluster_id, peers, about })
+    bytes.is_empty().then_some(Hello { stream, from, to, cluster_id, peers, info })
 }
 
-fn encode_verdict(verdict: &Result<Greeting, Refusal>, version: u16) -> BytesMut {
+fn encode_verdict(verdict: &Result<Greeting, Rejection>, version: u16) -> BytesMut {
     let mut out = BytesMut::new();
     match verdict {
         Ok(greeting) => {
@@ -258,16 +258,16 @@ fn encode_verdict(verdict: &Result<Greeting, Refusal>, version: u16) -> BytesMut
                 put_text(&mut out, greeting.cluster_id.as_deref().unwrap_or_default());
             }
         }
-        Err(refusal) => {
-            let number = (1..).zip(REFUSAL_KINDS).find(|(_, kind)| *kind == refusal.kind);
+        Err(rejection) => {
+            let number = (1..).zip(REJECTION_KINDS).find(|(_, kind)| *kind == rejection.kind);
             out.put_u8(number.map_or(u8::MAX, |(number, _)| number));
-            put_text(&mut out, &refusal.text);
+            put_text(&mut out, &rejection.text);
         }
     }
     out
 }
 
-fn decode_verdict(mut bytes: Bytes) -> Option<Result<Greeting, Refusal>> {
+fn decode_verdict(mut bytes: Bytes) -> Option<Result<Greeting, Rejection>> {
     let Some(kind) = bytes.try_get_u8().ok()?.checked_sub(1) else {
         let mut greeting = Greeting::default();
         if !bytes.is_empty() {
@@ -276,9 +276,9 @@ fn decode_verdict(mut bytes: Bytes) -> Option<Result<Greeting, Refusal>> {
         }
         return bytes.is_empty().then_some(Ok(greeting));
     };
-    let kind = *REFUSAL_KINDS.get(usize::from(kind))?;
+    let kind = *REJECTION_KINDS.get(usize::from(kind))?;
     let text = take_text(&mut bytes)?;
-    bytes.is_empty().then_some(Err(Refusal { kind, text }))
+    bytes.is_empty().then_some(Err(Rejection { kind, text }))
 }
 
 fn put_text(out: &mut BytesMut, text: &str) {
@@ -300,14 +300,14 @@ mod tests {
     use crate::config::Peer;
 
     fn hello() -> Hello {
-        let place = Peer { id: NodeId(0), host: "a".to_owned(), kafka_port: 1, raft_port: 2 };
+        let node_address = Peer { id: NodeId(0), host: "a".to_owned(), kafka_port: 1, raft_port: 2 };
         Hello {
             stream: Stream::Snapshot,
             from: NodeId(0),
             to: NodeId(i32::MAX),
             cluster_id: Some("cluster".to_owned()),
             peers: "0@a:1:2".to_owned(),
-            about: Some(About { disk_id: DiskId(7 << 70), place }),
+            info: Some(CallerInfo { disk_id: DiskId(7 << 70), node_address }),
         }
     }
 
@@ -315,16 +315,16 @@ mod tests {
     fn hellos_and_verdicts_round_trip() {
         for stream in Stream::ALL {
             for cluster_id in [None, Some("c".to_owned())] {
-                for about in [None, hello().about] {
-                    let hello = Hello { stream, cluster_id: cluster_id.clone(), about, ..hello() };
+                for info in [None, hello().info] {
+                    let hello = Hello { stream, cluster_id: cluster_id.clone(), info, ..hello() };
                     assert_eq!(decode_hello(encode_hello(&hello).freeze(), hello.version()), Some(hello));
                 }
             }
         }
-        for kind in REFUSAL_KINDS {
-            let refusal = Refusal { kind, text: "do this".to_owned() };
-            let encoded = encode_verdict(&Err(refusal.clone()), VERSION);
-            assert_eq!(decode_verdict(encoded.freeze()), Some(Err(refusal)));
+        for kind in REJECTION_KINDS {
+            let rejection = Rejection { kind, text: "do this".to_owned() };
+            let encoded = encode_verdict(&Err(rejection.clone()), VERSION);
+            assert_eq!(decode_verdict(encoded.freeze()), Some(Err(rejection)));
         }
         for cluster_id in [None, Some("c".to_owned())] {
             let greeting = Greeting { disk_id: DiskId(3), cluster_id };

@@ -16,9 +16,9 @@ use tokio::time::{sleep, timeout};
 
 use super::frame::{FrameError, read_frame, write_frame};
 use super::handshake::{
-    self, Greeting, HandshakeError, Hello, Refusal, RefusalKind, Stream, VERSION_OF_LISTS, VERSION_OF_TLS,
+    self, Greeting, HandshakeError, Hello, Rejection, RejectionKind, Stream, VERSION_OF_LISTS, VERSION_OF_TLS,
 };
-use super::outgoing::{SNAPSHOT_ACK, set_up};
+use super::outgoing::{SNAPSHOT_ACK, configure_socket};
 use super::validation::{record_address, validate};
 use super::{Shared, checks, join, requests};
 use crate::os::open_files::{CONNECTIONS_PER_PEER_MAX, HANDSHAKES_MAX};
@@ -85,7 +85,7 @@ pub(super) async fn read_hello(
 
 async fn run(shared: Arc<Shared>, socket: TcpStream, permit: OwnedSemaphorePermit) {
     let from = socket.peer_addr().map_or_else(|_| "?".to_owned(), |address| address.to_string());
-    if let Err(error) = set_up(&socket) {
+    if let Err(error) = configure_socket(&socket) {
         tracing::debug!("Setting up the connection from {from} failed: {error}");
     }
     let validating = async {
@@ -96,11 +96,11 @@ async fn run(shared: Arc<Shared>, socket: TcpStream, permit: OwnedSemaphorePermi
                  CHRONIK_CLUSTER_SECRET there to the same value as on the other nodes",
                 shared.own_id, hello.from
             );
-            let verdict = Err(Refusal { kind: RefusalKind::Misconfigured, text });
+            let verdict = Err(Rejection { kind: RejectionKind::Misconfigured, text });
             handshake::send_verdict(&mut stream, &hello, &verdict).await?;
             return Ok((stream, hello, verdict));
         }
-        if hello.about.is_none() && shared.has_members() {
+        if hello.info.is_none() && shared.has_members() {
             // Its build does not know the format of this cluster's metadata.
             return Err(handshake::send_version(&mut stream, VERSION_OF_LISTS).await);
         }
@@ -108,8 +108,8 @@ async fn run(shared: Arc<Shared>, socket: TcpStream, permit: OwnedSemaphorePermi
             return Ok((stream, hello, Ok(Greeting::default())));
         }
         let address = stream.socket().peer_addr()?;
-        if hello.stream != Stream::Probe && hello.from == shared.own_id && shared.is_own_end(address) {
-            shared.reached_itself_as(hello.to);
+        if hello.stream != Stream::Probe && hello.from == shared.own_id && shared.is_own_connection(address) {
+            shared.on_self_connection(hello.to);
         }
         let verdict = validate(&shared, &hello, address.ip()).await;
         if verdict.is_ok() && hello.stream != Stream::Probe {
@@ -130,10 +130,10 @@ async fn run(shared: Arc<Shared>, socket: TcpStream, permit: OwnedSemaphorePermi
             return;
         }
     };
-    if let Err(refusal) = verdict {
-        shared.log_refusal_once(hello.from, &refusal);
-        if let Some(about) = hello.about.filter(|_| refusal.kind == RefusalKind::Cluster) {
-            checks::other_cluster(&shared, &about.place, hello.to == shared.own_id).await;
+    if let Err(rejection) = verdict {
+        shared.log_rejection_once(hello.from, &rejection);
+        if let Some(info) = hello.info.filter(|_| rejection.kind == RejectionKind::Cluster) {
+            checks::other_cluster(&shared, &info.node_address, hello.to == shared.own_id).await;
         }
         return;
     }
@@ -142,8 +142,8 @@ async fn run(shared: Arc<Shared>, socket: TcpStream, permit: OwnedSemaphorePermi
         return;
     }
     if hello.stream == Stream::Probe {
-        let Some(about) = &hello.about else { return };
-        let status = shared.decide(|local| local.status_for(&about.place)).encode();
+        let Some(info) = &hello.info else { return };
+        let status = shared.decide(|local| local.status_for(&info.node_address)).encode();
         let sending = async {
             write_frame(&mut stream, status.as_bytes()).await?;
             stream.flush().await

@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::Shared;
 use super::frame::{read_frame, write_frame};
-use super::handshake::{self, About, HandshakeError, Hello, Refusal, RefusalKind};
+use super::handshake::{self, CallerInfo, HandshakeError, Hello, Rejection, RejectionKind};
 use super::outgoing::{ADMISSION_MS_MAX, NotConnected, request_join};
 use super::probe::{probe, try_probe};
 use crate::config::{Contact, Peer, Peers};
@@ -70,11 +70,11 @@ pub(super) async fn run(shared: Arc<Shared>) {
                     break;
                 }
                 Err(reason) if reason.is_final => {
-                    shared.give_up(reason.refusal);
+                    shared.give_up(reason.rejection);
                     return;
                 }
                 Err(reason) => {
-                    let text = reason.refusal.text;
+                    let text = reason.rejection.text;
                     if logged.as_ref() != Some(&text) {
                         tracing::info!("This node is waiting to be admitted to a cluster: {text}");
                         logged = Some(text);
@@ -88,7 +88,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
 
 /// The reason this node was not admitted.
 struct JoinFailure {
-    refusal: Refusal,
+    rejection: Rejection,
     /// Whether retrying is pointless.
     is_final: bool,
 }
@@ -96,7 +96,8 @@ struct JoinFailure {
 /// Tries each contact in turn, until one admits this node or refuses it permanently.
 async fn join_any(shared: &Shared) -> Result<JoinResponse, JoinFailure> {
     let text = "no node of a cluster is known".to_owned();
-    let mut last = JoinFailure { refusal: Refusal { kind: RefusalKind::NotYet, text }, is_final: false };
+    let mut last =
+        JoinFailure { rejection: Rejection { kind: RejectionKind::NotYet, text }, is_final: false };
     for contact in shared.contacts() {
         match join_via(shared, contact).await {
             Ok(response) => return Ok(response),
@@ -111,10 +112,10 @@ async fn join_via(shared: &Shared, first: Contact) -> Result<JoinResponse, JoinF
     let mut contact = first;
     let retry_later = |contact: &Contact, why: &dyn std::fmt::Display| {
         let text = format!("{contact}: {why}");
-        Err(JoinFailure { refusal: Refusal { kind: RefusalKind::NotYet, text }, is_final: false })
+        Err(JoinFailure { rejection: Rejection { kind: RejectionKind::NotYet, text }, is_final: false })
     };
     for _ in 0..REDIRECTS_MAX {
-        let refusal = match request_join(shared, &contact).await {
+        let rejection = match request_join(shared, &contact).await {
             Ok(mut stream) => {
                 let response = read_frame(&mut stream, JOIN_RESPONSE_BYTES_MAX).await;
                 return match response.map(|bytes| JoinResponse::decode(&bytes)) {
@@ -123,20 +124,26 @@ async fn join_via(shared: &Shared, first: Contact) -> Result<JoinResponse, JoinF
                     Err(error) => retry_later(&contact, &error),
                 };
             }
-            Err(NotConnected::Refused(refusal)) => refusal,
+            Err(NotConnected::Refused(rejection)) => rejection,
             Err(NotConnected::PortClosed) => return retry_later(&contact, &"connection refused"),
             Err(NotConnected::Other(error)) => return retry_later(&contact, &error),
         };
-        match refusal.kind {
-            RefusalKind::Redirect => match refusal.text.parse() {
+        match rejection.kind {
+            RejectionKind::Redirect => match rejection.text.parse() {
                 Ok(leader) => contact = leader,
                 Err(error) => return retry_later(&contact, &error),
             },
-            RefusalKind::NotYet | RefusalKind::NotMember | RefusalKind::Peers | RefusalKind::Secret => {
-                return retry_later(&contact, &refusal.text);
+            RejectionKind::NotYet
+            | RejectionKind::NotMember
+            | RejectionKind::Peers
+            | RejectionKind::Secret => {
+                return retry_later(&contact, &rejection.text);
             }
-            RefusalKind::Cluster | RefusalKind::Node | RefusalKind::Removed | RefusalKind::Misconfigured => {
-                return Err(JoinFailure { refusal, is_final: true });
+            RejectionKind::Cluster
+            | RejectionKind::Node
+            | RejectionKind::Removed
+            | RejectionKind::Misconfigured => {
+                return Err(JoinFailure { rejection, is_final: true });
             }
         }
     }
@@ -149,7 +156,7 @@ pub(super) async fn handle_request(shared: &Arc<Shared>, hello: &Hello, mut stre
     let admitted = timeout(Duration::from_millis(ADMISSION_MS_MAX), admitting).await;
     let admitted = admitted.unwrap_or_else(|_| not_yet("the admission timed out"));
     let responding = async {
-        let verdict = admitted.as_ref().map(|_| shared.greeting()).map_err(Refusal::clone);
+        let verdict = admitted.as_ref().map(|_| shared.greeting()).map_err(Rejection::clone);
         handshake::send_verdict(&mut stream, hello, &verdict).await?;
         if let Ok(response) = &admitted {
             write_frame(&mut stream, response.encode().as_bytes()).await?;
@@ -162,31 +169,31 @@ pub(super) async fn handle_request(shared: &Arc<Shared>, hello: &Hello, mut stre
     }
 }
 
-fn not_yet<T>(text: &str) -> Result<T, Refusal> {
-    Err(Refusal { kind: RefusalKind::NotYet, text: text.to_owned() })
+fn not_yet<T>(text: &str) -> Result<T, Rejection> {
+    Err(Rejection { kind: RejectionKind::NotYet, text: text.to_owned() })
 }
 
-fn refuse<T>(kind: RefusalKind, text: String) -> Result<T, Refusal> {
-    Err(Refusal { kind, text })
+fn refuse<T>(kind: RejectionKind, text: String) -> Result<T, Rejection> {
+    Err(Rejection { kind, text })
 }
 
 /// Admits a node to this node's cluster, if this node is the leader.
-async fn admit(shared: &Arc<Shared>, hello: &Hello) -> Result<JoinResponse, Refusal> {
+async fn admit(shared: &Arc<Shared>, hello: &Hello) -> Result<JoinResponse, Rejection> {
     let (image, quorum) = (shared.raft.image(), shared.raft.quorum());
-    let Some(about) = &hello.about else { return not_yet("it uses an older protocol version") };
+    let Some(info) = &hello.info else { return not_yet("it uses an older protocol version") };
     let JoinPlan { cluster_id, member, existing } =
-        plan_join(&image, &quorum, about, hello.cluster_id.as_deref())?;
+        plan_join(&image, &quorum, info, hello.cluster_id.as_deref())?;
     if existing != Some(&member) {
         // The links follow the metadata a moment later: a member that has just been admitted has none yet.
         let address = |known: &MemberImage| {
-            shared.links.get(known.id).map_or_else(|| Peer::of(known), |link| link.place())
+            shared.links.get(known.id).map_or_else(|| Peer::of(known), |link| link.connection_address())
         };
         let probed = match existing.filter(|known| known.disk_id != member.disk_id).map(address) {
             Some(address) => Some((probe(shared, &address).await, address)),
             None => None,
         };
-        check_admission(&image, about, probed.as_ref().map(|(probe, address)| (address, probe)))?;
-        reach(shared, about).await?;
+        check_admission(&image, info, probed.as_ref().map(|(probe, address)| (address, probe)))?;
+        reach(shared, info).await?;
         let replaced = existing.map_or(DiskId::UNKNOWN, |known| known.disk_id);
         propose_member(shared, quorum.term, &member, replaced).await?;
         tracing::info!("Node {} at {}:{} joins the cluster", member.id, member.host, member.raft_port);
@@ -196,13 +203,13 @@ async fn admit(shared: &Arc<Shared>, hello: &Hello) -> Result<JoinResponse, Refu
 }
 
 /// Checks that the joining node is reachable at its advertised address.
-async fn reach(shared: &Shared, about: &About) -> Result<(), Refusal> {
-    let Peer { id, host, raft_port, .. } = &about.place;
+async fn reach(shared: &Shared, info: &CallerInfo) -> Result<(), Rejection> {
+    let Peer { id, host, raft_port, .. } = &info.node_address;
     let deadline = Instant::now() + Duration::from_millis(REACH_MS_MAX);
     loop {
         let began = Instant::now();
-        let why = match try_probe(shared, &about.place).await {
-            Ok((greeting, _)) if greeting.disk_id == about.disk_id => return Ok(()),
+        let why = match try_probe(shared, &info.node_address).await {
+            Ok((greeting, _)) if greeting.disk_id == info.disk_id => return Ok(()),
             Ok(_) => "another node is there".to_owned(),
             Err(error) => error.to_string(),
         };
@@ -213,7 +220,7 @@ async fn reach(shared: &Shared, about: &About) -> Result<(), Refusal> {
                  {id}, or its entry in CHRONIK_CLUSTER_PEERS, to an address at which the others find it",
                 shared.own_id
             );
-            return refuse(RefusalKind::Misconfigured, text);
+            return refuse(RejectionKind::Misconfigured, text);
         }
         sleep(Duration::from_millis(REACH_PAUSE_MS)).await;
     }
@@ -225,7 +232,7 @@ async fn propose_member(
     term: chronik_types::Term,
     member: &MemberImage,
     replaced: DiskId,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     let (sender, decided) = oneshot::channel();
     let command = AdmitNode::new(member).replacing(replaced);
     let on_commit = Box::new(move |outcome| {
@@ -237,16 +244,16 @@ async fn propose_member(
         Ok(Ok(_)) => Ok(()),
         // Another node with the same id was admitted first.
         Ok(Err(ProposeError::Refused { error: CommandError::OtherDisk { node, .. }, .. })) => {
-            let place = shared.members().into_iter().find(|peer| peer.id == node);
-            match place {
-                Some(place) => Err(Refusal::id_in_use(&shared.raft.image(), &place)),
+            let node_address = shared.members().into_iter().find(|peer| peer.id == node);
+            match node_address {
+                Some(node_address) => Err(Rejection::id_in_use(&shared.raft.image(), &node_address)),
                 None => not_yet("another node has joined under its id"),
             }
         }
         Ok(Err(error @ ProposeError::Refused { .. })) => {
             let cause =
                 std::error::Error::source(&error).map_or_else(|| error.to_string(), ToString::to_string);
-            refuse(RefusalKind::Misconfigured, cause)
+            refuse(RejectionKind::Misconfigured, cause)
         }
         Ok(Err(error)) => not_yet(&error.to_string()),
         Err(_) => not_yet("its leader is shutting down"),

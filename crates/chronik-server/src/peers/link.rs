@@ -70,9 +70,9 @@ impl PeerAddresses {
     /// All distinct addresses, the preferred one first.
     fn candidates(&self) -> Vec<&Peer> {
         let mut candidates: Vec<&Peer> = Vec::new();
-        for place in self.reported.iter().chain([&self.listed]).chain(&self.earlier) {
-            if candidates.iter().all(|known| !is_same_address(known, place)) {
-                candidates.push(place);
+        for node_address in self.reported.iter().chain([&self.listed]).chain(&self.earlier) {
+            if candidates.iter().all(|known| !is_same_address(known, node_address)) {
+                candidates.push(node_address);
             }
         }
         candidates
@@ -140,7 +140,7 @@ impl Link {
 
     /// The address for additional connections: the one at which the message connection reached the peer. The peer's
     /// reported address may be unreachable from here.
-    pub(crate) fn place(&self) -> Peer {
+    pub(crate) fn connection_address(&self) -> Peer {
         let reached = self.addresses.lock().reached.clone();
         reached.unwrap_or_else(|| self.target().0)
     }
@@ -150,7 +150,12 @@ impl Link {
         let addresses = self.addresses.lock();
         let candidates = addresses.candidates();
         let turn = addresses.failed_count.checked_rem(candidates.len()).unwrap_or(0);
-        (candidates.get(turn).map_or_else(|| addresses.listed.clone(), |place| (*place).clone()), turn == 0)
+        (
+            candidates
+                .get(turn)
+                .map_or_else(|| addresses.listed.clone(), |node_address| (*node_address).clone()),
+            turn == 0,
+        )
     }
 
     /// Where the peer is expected, and where it is connected.

@@ -10,7 +10,7 @@ use chronik_metadata::MetadataLog as _;
 use chronik_types::{MonotonicMs, NodeId};
 use tokio::sync::Notify;
 
-use super::handshake::{Greeting, Refusal};
+use super::handshake::{Greeting, Rejection};
 use super::join::{self, JoinResponse};
 use super::link::Link;
 use super::{Shared, outgoing};
@@ -35,7 +35,7 @@ pub(super) async fn follow(shared: Arc<Shared>, changed: Arc<Notify>) {
                 last = Some(text);
             }
             if shared.raft.image().is_removed(shared.disk_id) {
-                shared.give_up(Refusal::removed(shared.own_id));
+                shared.give_up(Rejection::removed(shared.own_id));
             }
         }
         // Check again after either a timeout or a change.
@@ -65,10 +65,10 @@ impl Shared {
     pub(super) fn decide<T>(&self, decision: impl FnOnce(&LocalNode<'_>) -> T) -> T {
         let (stored, admitted_to) = (self.raft.cluster_id(), self.admitted_to.lock().clone());
         decision(&LocalNode {
-            place: &self.place,
+            node_address: &self.own_address,
             process: &self.process,
             list: self.peers.as_ref().map_or(&[], Peers::as_slice),
-            remembered: self.addresses.remembered(),
+            persisted_members: self.addresses.persisted_members(),
             stored_cluster_id: stored.as_deref(),
             admitted_to: admitted_to.as_deref(),
             image: &self.raft.image(),
@@ -105,7 +105,7 @@ impl Shared {
     /// The addresses to send join requests to.
     pub(super) fn contacts(&self) -> Vec<Contact> {
         let links = self.links.all();
-        let known = links.iter().map(|link| Contact::of(&link.place()));
+        let known = links.iter().map(|link| Contact::of(&link.connection_address()));
         join::distinct(self.contacts.iter().cloned().chain(known))
     }
 

@@ -44,7 +44,7 @@ use crate::config::{Contact, Peer, Peers};
 use crate::threads::OnFailure;
 use addresses::Addresses;
 pub(crate) use bootstrap::find_cluster;
-use handshake::{Refusal, RefusalKind, Stream};
+use handshake::{Rejection, RejectionKind, Stream};
 use links::Links;
 pub use links::PeerTransport;
 pub(crate) use replica_guard::ReplicaGuard;
@@ -84,9 +84,9 @@ impl PeerLinks {
     }
 
     /// Adds a queue for every other node that is known at the start, once the metadata log is open.
-    pub fn add_known_nodes(&self, remembered: Option<&Peers>, image: &MetadataImage) {
-        let members = match remembered {
-            Some(remembered) => remembered.as_slice().to_vec(),
+    pub fn add_known_nodes(&self, persisted_members: Option<&Peers>, image: &MetadataImage) {
+        let members = match persisted_members {
+            Some(persisted_members) => persisted_members.as_slice().to_vec(),
             None => image.members().map(|member| Peer::of(member)).collect(),
         };
         for (peer, listed) in self.addresses.start(&members) {
@@ -109,7 +109,7 @@ impl PeerLinks {
 #[derive(Clone, Debug)]
 pub struct Identity {
     /// Its id and addresses.
-    pub place: Peer,
+    pub own_address: Peer,
     /// The disk of its metadata log.
     pub disk_id: DiskId,
     /// Its configured peer list, if any.
@@ -143,7 +143,7 @@ pub struct PeerNetwork {
 /// The state that the tasks share.
 struct Shared {
     own_id: NodeId,
-    place: Peer,
+    own_address: Peer,
     disk_id: DiskId,
     /// The peer list, which must be equal on all nodes that bootstrap a cluster.
     peers: Option<Peers>,
@@ -173,8 +173,8 @@ struct Shared {
     receiving: Mutex<BTreeMap<NodeId, isize>>,
     /// The peers that have accepted this node.
     agreed: Mutex<BTreeSet<NodeId>>,
-    /// The refusals logged so far, so that each is logged once.
-    refusals: Mutex<BTreeSet<(NodeId, String)>>,
+    /// The rejections logged so far, so that each is logged once.
+    rejections: Mutex<BTreeSet<(NodeId, String)>>,
     disagreement: watch::Sender<Option<Disagreement>>,
     /// The local addresses of outgoing connections that are in the handshake. An incoming connection from one of them
     /// is from this node itself.
@@ -195,11 +195,11 @@ impl PeerNetwork {
         on_failure: OnFailure,
     ) -> Self {
         let (disagreement, disagreed) = watch::channel(None);
-        let Identity { place, disk_id, peers, contacts, peer_count, process, proof } = identity;
+        let Identity { own_address, disk_id, peers, contacts, peer_count, process, proof } = identity;
         let is_new = raft.cluster_id().is_none();
         let shared = Arc::new(Shared {
-            own_id: place.id,
-            place,
+            own_id: own_address.id,
+            own_address,
             disk_id,
             peers,
             contacts,
@@ -218,7 +218,7 @@ impl PeerNetwork {
             incoming: Mutex::default(),
             receiving: Mutex::default(),
             agreed: Mutex::default(),
-            refusals: Mutex::default(),
+            rejections: Mutex::default(),
             disagreement,
             handshaking: Mutex::default(),
             service: OnceLock::new(),
@@ -258,7 +258,7 @@ impl PeerNetwork {
     /// Waits until this node's configuration is known to conflict with its peers', or the node was removed. After a
     /// conflict, a serving node continues, but a starting node should stop.
     pub async fn disagreement(&self) -> Disagreement {
-        self.disagreed_if(|_| true).await
+        self.wait_for_disagreement(|_| true).await
     }
 
     /// Waits until the startup checks have passed. If one fails, [`PeerNetwork::disagreement`] returns instead.
@@ -274,12 +274,12 @@ impl PeerNetwork {
 
     /// Waits until this node has been removed from its cluster, and returns the message for the operator.
     pub async fn removal(&self) -> String {
-        self.disagreed_if(|disagreement| disagreement.is_removed).await.text
+        self.wait_for_disagreement(|disagreement| disagreement.is_removed).await.text
     }
 
-    async fn disagreed_if(&self, is_meant: impl Fn(&Disagreement) -> bool) -> Disagreement {
+    async fn wait_for_disagreement(&self, is_wanted: impl Fn(&Disagreement) -> bool) -> Disagreement {
         let mut disagreed = self.disagreed.clone();
-        let current = disagreed.wait_for(|current| current.as_ref().is_some_and(&is_meant)).await;
+        let current = disagreed.wait_for(|current| current.as_ref().is_some_and(&is_wanted)).await;
         match current.map(|current| current.clone()) {
             Ok(Some(disagreement)) => disagreement,
             // The network has shut down, so no disagreement can follow.
@@ -315,18 +315,18 @@ impl Shared {
     }
 
     /// Whether a connection from this address is this node's own.
-    fn is_own_end(&self, address: SocketAddr) -> bool {
+    fn is_own_connection(&self, address: SocketAddr) -> bool {
         self.handshaking.lock().contains(&canonical(address))
     }
 
     /// Reports that this node cannot be part of the cluster without an operator's action.
-    fn give_up(&self, refusal: Refusal) {
-        let is_removed = refusal.kind == RefusalKind::Removed;
+    fn give_up(&self, rejection: Rejection) {
+        let is_removed = rejection.kind == RejectionKind::Removed;
         if is_removed {
             // No peer accepts its connections any more.
             self.links.all().iter().for_each(|link| link.end());
         }
-        self.disagreement.send_replace(Some(Disagreement { is_removed, text: refusal.text }));
+        self.disagreement.send_replace(Some(Disagreement { is_removed, text: rejection.text }));
     }
 
     /// Records that a peer has accepted this node.
@@ -334,15 +334,15 @@ impl Shared {
         self.agreed.lock().insert(peer);
     }
 
-    /// Handles a peer's refusal of this node.
-    fn refused(self: &Arc<Self>, peer: NodeId, refusal: Refusal) {
-        if refusal.kind == RefusalKind::NotMember {
+    /// Handles a peer's rejection of this node.
+    fn refused(self: &Arc<Self>, peer: NodeId, rejection: Rejection) {
+        if rejection.kind == RejectionKind::NotMember {
             self.join_wanted.notify_one();
             return;
         }
-        self.log_refusal_once(peer, &refusal);
-        if matches!(refusal.kind, RefusalKind::Removed | RefusalKind::Misconfigured) {
-            self.give_up(refusal);
+        self.log_rejection_once(peer, &rejection);
+        if matches!(rejection.kind, RejectionKind::Removed | RejectionKind::Misconfigured) {
+            self.give_up(rejection);
             return;
         }
         let shared = Arc::clone(self);
@@ -350,7 +350,7 @@ impl Shared {
             tokio::time::sleep(Duration::from_millis(DISAGREEMENT_GRACE_MS)).await;
             let agreed_count = shared.agreed.lock().len() + 1;
             if agreed_count <= shared.node_count() / 2 {
-                shared.give_up(refusal);
+                shared.give_up(rejection);
             }
         });
     }
@@ -365,7 +365,7 @@ impl Shared {
 
     /// Handles this node having reached itself at another node's address. It must not continue under this id, even if
     /// its peers accept it, unless the other node has further candidate addresses.
-    fn reached_itself_as(&self, other: NodeId) {
+    fn on_self_connection(&self, other: NodeId) {
         if self.links.get(other).is_some_and(|link| link.has_several_addresses()) {
             return;
         }
@@ -374,25 +374,25 @@ impl Shared {
             "CHRONIK_NODE_ID is '{own_id}' here, but CHRONIK_CLUSTER_PEERS gives this node's address to node {other}; \
              set CHRONIK_NODE_ID={other}, or correct the list"
         );
-        self.give_up(Refusal { kind: RefusalKind::Node, text });
+        self.give_up(Rejection { kind: RejectionKind::Node, text });
     }
 
-    /// Logs a refusal, given or received, the first time.
-    fn log_refusal_once(&self, peer: NodeId, refusal: &Refusal) {
-        if self.is_new(peer, &refusal.text) {
+    /// Logs a rejection, given or received, the first time.
+    fn log_rejection_once(&self, peer: NodeId, rejection: &Rejection) {
+        if self.is_new(peer, &rejection.text) {
             tracing::warn!(
                 "The handshake between nodes {} and {peer} was refused: {}",
                 self.own_id,
-                refusal.text
+                rejection.text
             );
         }
     }
 
     /// Whether this text has not been logged for this peer yet.
     fn is_new(&self, peer: NodeId, text: &str) -> bool {
-        let mut refusals = self.refusals.lock();
+        let mut rejections = self.rejections.lock();
         // The limit covers every combination of node and misconfiguration; further entries would be repeats.
-        refusals.len() < REFUSALS_REMEMBERED_MAX && refusals.insert((peer, text.to_owned()))
+        rejections.len() < LOGGED_REJECTIONS_MAX && rejections.insert((peer, text.to_owned()))
     }
 
     /// Adjusts the count of open message connections from a peer.
@@ -447,8 +447,8 @@ const DRAIN_CHECK_MS: u64 = 5;
 /// The maximum number of checks: half a second.
 const DRAIN_CHECKS_MAX: u64 = 100;
 
-/// Distinct refusals that are remembered.
-const REFUSALS_REMEMBERED_MAX: usize = 256;
+/// Distinct rejections that are remembered.
+const LOGGED_REJECTIONS_MAX: usize = 256;
 
 #[cfg(test)]
 mod tests;

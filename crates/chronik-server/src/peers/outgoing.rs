@@ -25,7 +25,7 @@ use tokio::time::{sleep, timeout};
 
 use super::frame::{FrameError, write_frame};
 use super::handshake::{
-    self, About, Greeting, HandshakeError, Hello, Refusal, RefusalKind, Stream, VERSION_OF_LISTS,
+    self, CallerInfo, Greeting, HandshakeError, Hello, Rejection, RejectionKind, Stream, VERSION_OF_LISTS,
     VERSION_OF_TLS,
 };
 use super::link::Link;
@@ -42,7 +42,7 @@ const CONNECT_MS_MAX: u64 = 2_000;
 /// retransmission, whose delay doubles each time.
 const DIAL_MS_MAX: u64 = 1_000;
 /// The connect timeout of the first attempt after a lost connection; it doubles up to [`DIAL_MS_MAX`]. Linux drops a
-/// SYN that arrives just as the process exits, and would retransmit it, and get the refusal, only a second later.
+/// SYN that arrives just as the process exits, and would retransmit it, and get the rejection, only a second later.
 const DIAL_MS_MIN: u64 = 100;
 /// The timeout of a join request, in milliseconds. It includes the leader's reachability check.
 pub(super) const ADMISSION_MS_MAX: u64 = 15_000;
@@ -114,7 +114,7 @@ pub(super) enum NotConnected {
     /// The TCP connection was refused.
     PortClosed,
     /// The peer refused the handshake.
-    Refused(Refusal),
+    Refused(Rejection),
     /// Any other, possibly transient, error.
     Other(HandshakeError),
 }
@@ -123,7 +123,7 @@ impl From<NotConnected> for io::Error {
     fn from(error: NotConnected) -> Self {
         match error {
             NotConnected::PortClosed => Self::from(io::ErrorKind::ConnectionRefused),
-            NotConnected::Refused(refusal) => Self::other(refusal.text),
+            NotConnected::Refused(rejection) => Self::other(rejection.text),
             NotConnected::Other(error) => Self::other(error),
         }
     }
@@ -132,22 +132,22 @@ impl From<NotConnected> for io::Error {
 /// Keeps a connection to one peer, for as long as it belongs to the cluster.
 pub(super) async fn keep_connected(shared: Arc<Shared>, link: Arc<Link>) {
     let mut backoff = Backoff::new();
-    // The refusal from a node of another cluster, since the preferred address was last tried.
+    // The rejection from a node of another cluster, since the preferred address was last tried.
     let mut of_another_cluster = None;
     loop {
         let (peer, is_preferred) = link.target();
-        if let Some(refusal) = of_another_cluster.take_if(|_| is_preferred) {
+        if let Some(rejection) = of_another_cluster.take_if(|_| is_preferred) {
             // The peer was found at no other address. So that node is the peer, and this node has the wrong data
             // directory.
-            shared.refused(link.id, refusal);
+            shared.refused(link.id, rejection);
         }
         let mut connected = connect(&shared, &peer, Stream::Messages, backoff.dial_ms).await;
-        if let Err(NotConnected::Refused(refusal)) = &mut connected
-            && refusal.kind == RefusalKind::Cluster
+        if let Err(NotConnected::Refused(rejection)) = &mut connected
+            && rejection.kind == RejectionKind::Cluster
             && !checks::other_cluster(&shared, &peer, false).await
         {
-            shared.log_refusal_once(link.id, refusal);
-            refusal.kind = RefusalKind::NotYet;
+            shared.log_rejection_once(link.id, rejection);
+            rejection.kind = RejectionKind::NotYet;
         }
         let pause_ms = match connected {
             Ok(stream) => {
@@ -170,27 +170,30 @@ pub(super) async fn keep_connected(shared: Arc<Shared>, link: Arc<Link>) {
                 link.not_found();
                 backoff.gone()
             }
-            Err(NotConnected::Refused(refusal)) => {
+            Err(NotConnected::Refused(rejection)) => {
                 let is_of_lists = matches!(
-                    refusal.kind,
-                    RefusalKind::Peers | RefusalKind::Cluster | RefusalKind::Node | RefusalKind::Redirect
+                    rejection.kind,
+                    RejectionKind::Peers
+                        | RejectionKind::Cluster
+                        | RejectionKind::Node
+                        | RejectionKind::Redirect
                 );
                 if is_of_lists && link.has_several_addresses() {
                     // Another node may be at the peer's former address, or at one that it reports wrongly.
-                    tracing::debug!("Node {} is not at {}: {}", link.id, address(&peer), refusal.text);
-                    if refusal.kind == RefusalKind::Cluster {
-                        of_another_cluster = Some(refusal);
+                    tracing::debug!("Node {} is not at {}: {}", link.id, address(&peer), rejection.text);
+                    if rejection.kind == RejectionKind::Cluster {
+                        of_another_cluster = Some(rejection);
                     }
                     link.not_found();
                     backoff.failed()
-                } else if refusal.kind == RefusalKind::NotYet {
-                    if refusal.reports_different_lists() {
-                        shared.log_refusal_once(link.id, &refusal);
+                } else if rejection.kind == RejectionKind::NotYet {
+                    if rejection.reports_different_lists() {
+                        shared.log_rejection_once(link.id, &rejection);
                     }
-                    tracing::debug!("Node {} does not accept this node yet: {}", link.id, refusal.text);
+                    tracing::debug!("Node {} does not accept this node yet: {}", link.id, rejection.text);
                     backoff.failed()
                 } else {
-                    shared.refused(link.id, refusal);
+                    shared.refused(link.id, rejection);
                     backoff.refused()
                 }
             }
@@ -212,7 +215,7 @@ pub(super) async fn send_snapshots(shared: Arc<Shared>, link: Arc<Link>) {
         link.snapshot_queued.notified().await;
         let Some(bytes) = link.next_snapshot() else { continue };
         let len_bytes = bytes.len();
-        let peer = link.place();
+        let peer = link.connection_address();
         let sending = send_snapshot(&shared, &peer, bytes);
         let arrived = match timeout(Duration::from_millis(SNAPSHOT_MS_MAX), sending).await {
             Ok(Ok(())) => true,
@@ -245,7 +248,7 @@ pub(super) fn hello(shared: &Shared, to: NodeId, stream: Stream) -> Hello {
         to,
         cluster_id: shared.cluster_id(),
         peers: shared.list(),
-        about: Some(About { disk_id: shared.disk_id, place: shared.place.clone() }),
+        info: Some(CallerInfo { disk_id: shared.disk_id, node_address: shared.own_address.clone() }),
     }
 }
 
@@ -270,7 +273,7 @@ async fn connect(
         return Ok(socket);
     }
     // The peer knows only version 1, and may have closed the connection before its response could be read.
-    hello.about = None;
+    hello.info = None;
     Ok(connect_and_handshake(shared, &contact, &hello, dial_ms, CONNECT_MS_MAX).await?.0)
 }
 
@@ -294,10 +297,10 @@ async fn connect_and_handshake(
         }
         match verdict {
             Ok(Ok(greeting)) => Ok((socket, greeting)),
-            Ok(Err(refusal)) => Err(NotConnected::Refused(refusal)),
+            Ok(Err(rejection)) => Err(NotConnected::Refused(rejection)),
             // In TLS 1.3 the server verifies the client's key last, so its rejection arrives only now.
             Err(HandshakeError::Frame(FrameError::Io(error))) if is_secret_mismatch(&error) => {
-                Err(other_secret(contact))
+                Err(secret_mismatch(contact))
             }
             Err(error) => Err(NotConnected::Other(error)),
         }
@@ -318,7 +321,7 @@ async fn dial(contact: &Contact, dial_ms: u64) -> Result<TcpStream, NotConnected
         }
         Err(error) => return Err(NotConnected::Other(HandshakeError::NotReached(error))),
     };
-    if let Err(error) = set_up(&socket) {
+    if let Err(error) = configure_socket(&socket) {
         tracing::debug!("Setting up the connection to {contact} failed: {error}");
     }
     Ok(socket)
@@ -334,7 +337,11 @@ pub(super) async fn connect_authenticated(
     let Some(keys) = proof.keys() else { return Ok(tls::Stream::Plain(socket)) };
     if handshake::request_tls(&mut socket).await.map_err(NotConnected::Other)? == VERSION_OF_TLS {
         return keys.connect(socket).await.map_err(|error| {
-            if is_secret_mismatch(&error) { other_secret(contact) } else { NotConnected::Other(error.into()) }
+            if is_secret_mismatch(&error) {
+                secret_mismatch(contact)
+            } else {
+                NotConnected::Other(error.into())
+            }
         });
     }
     if proof.is_required() {
@@ -342,17 +349,17 @@ pub(super) async fn connect_authenticated(
             "the node at {contact} does not authenticate as a member of the cluster; set \
              CHRONIK_CLUSTER_SECRET there to the same value as on the other nodes"
         );
-        return Err(NotConnected::Refused(Refusal { kind: RefusalKind::Secret, text }));
+        return Err(NotConnected::Refused(Rejection { kind: RejectionKind::Secret, text }));
     }
     // The peer has closed the connection, because it does not know the TLS preamble.
     Ok(tls::Stream::Plain(dial(contact, dial_ms).await?))
 }
 
-fn other_secret(contact: &Contact) -> NotConnected {
+fn secret_mismatch(contact: &Contact) -> NotConnected {
     let text = format!(
         "CHRONIK_CLUSTER_SECRET differs between this node and the node at {contact}; set the same on every node"
     );
-    NotConnected::Refused(Refusal { kind: RefusalKind::Secret, text })
+    NotConnected::Refused(Rejection { kind: RejectionKind::Secret, text })
 }
 
 /// Sends a join request. Returns the connection from which to read the response.
@@ -361,7 +368,7 @@ pub(super) async fn request_join(shared: &Shared, contact: &Contact) -> Result<t
     Ok(connect_and_handshake(shared, contact, &hello, DIAL_MS_MAX, ADMISSION_MS_MAX).await?.0)
 }
 
-pub(super) fn set_up(stream: &TcpStream) -> io::Result<()> {
+pub(super) fn configure_socket(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     rustix::net::sockopt::set_tcp_user_timeout(stream, SILENCE_MS_MAX)?;
     Ok(())

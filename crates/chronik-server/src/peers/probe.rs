@@ -24,23 +24,23 @@ const STATUS_BYTES_MAX: usize = 16 << 10;
 type Response = (Greeting, Option<NodeStatus>);
 
 /// Probes a node.
-pub(super) async fn probe(shared: &Shared, place: &Peer) -> Probe {
-    classify(request(&shared.proof, &hello(shared, place.id, Stream::Probe), place).await)
+pub(super) async fn probe(shared: &Shared, node_address: &Peer) -> Probe {
+    classify(request(&shared.proof, &hello(shared, node_address.id, Stream::Probe), node_address).await)
 }
 
 /// Probes a node, and returns the cause if it does not respond.
-pub(super) async fn try_probe(shared: &Shared, place: &Peer) -> io::Result<Response> {
-    Ok(request(&shared.proof, &hello(shared, place.id, Stream::Probe), place).await?)
+pub(super) async fn try_probe(shared: &Shared, node_address: &Peer) -> io::Result<Response> {
+    Ok(request(&shared.proof, &hello(shared, node_address.id, Stream::Probe), node_address).await?)
 }
 
 /// Sends the `hello` of a probe.
 pub(super) async fn request(
     proof: &NodeAuthentication,
     hello: &Hello,
-    place: &Peer,
+    node_address: &Peer,
 ) -> Result<Response, NotConnected> {
     let requesting = async {
-        let mut stream = connect_authenticated(proof, &Contact::of(place), DIAL_MS_MAX).await?;
+        let mut stream = connect_authenticated(proof, &Contact::of(node_address), DIAL_MS_MAX).await?;
         let verdict = handshake::send_hello(&mut stream, hello).await.map_err(NotConnected::Other)?;
         let greeting = verdict.map_err(NotConnected::Refused)?;
         let status = read_frame(&mut stream, STATUS_BYTES_MAX).await.ok();

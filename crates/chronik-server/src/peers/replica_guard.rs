@@ -47,7 +47,14 @@ fn is_accepted(raft: &RaftHandle) -> bool {
 }
 
 impl PeerClient for ReplicaGuard {
-    fn call(&self, to: NodeId, lane: PeerChannel, address: (String, u16), frame: Bytes, done: PeerCallback) {
+    fn call(
+        &self,
+        to: NodeId,
+        channel: PeerChannel,
+        address: (String, u16),
+        frame: Bytes,
+        done: PeerCallback,
+    ) {
         let (host, port) = &address;
         if self.addresses.is_former_endpoint(to, host, *port) {
             let error =
@@ -56,7 +63,7 @@ impl PeerClient for ReplicaGuard {
             return;
         }
         if is_accepted(&self.raft) {
-            self.client.call(to, lane, address, frame, done);
+            self.client.call(to, channel, address, frame, done);
             return;
         }
         let (client, raft) = (Arc::clone(&self.client), self.raft.clone());
@@ -67,7 +74,7 @@ impl PeerClient for ReplicaGuard {
                 }
             };
             match timeout(Duration::from_millis(WAIT_MS_MAX), accepted).await {
-                Ok(()) => client.call(to, lane, address, frame, done),
+                Ok(()) => client.call(to, channel, address, frame, done),
                 Err(_) => done(Err(PeerError("this node has not reached a controller yet".to_owned()))),
             }
         });

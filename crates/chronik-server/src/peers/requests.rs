@@ -61,7 +61,7 @@ impl ControllerLink for PeerNetwork {
 
 async fn forward_to(shared: &Shared, to: NodeId, frame: &Bytes) -> Result<Bytes, FrameError> {
     let link = shared.links.get(to).ok_or(FrameError::Closed)?;
-    let mut stream = connect_or_fail(shared, &link.place(), Stream::Request).await?;
+    let mut stream = connect_or_fail(shared, &link.connection_address(), Stream::Request).await?;
     write_frame(&mut stream, frame).await?;
     stream.flush().await?;
     read_frame(&mut stream, FRAME_BYTES_MAX).await

@@ -11,7 +11,7 @@ use chronik_net::tls::NodeKeys;
 use chronik_net::{SocketOptions, bind};
 use chronik_raft::{NoPeers, RaftConfig, RaftDriver};
 use chronik_types::{MonotonicMs, Now};
-use handshake::{About, Greeting, Hello, RefusalKind, send_hello};
+use handshake::{CallerInfo, Greeting, Hello, RejectionKind, send_hello};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
@@ -69,7 +69,7 @@ async fn node_with_authentication(peers: &str, driver: RaftDriver, proof: NodeAu
     let links = PeerLinks::open(&data_dir, peers.get(NodeId(1)).unwrap(), Some(&peers), None).unwrap();
     links.add_known_nodes(Some(&peers), &MetadataImage::default());
     let identity = Identity {
-        place: peers.get(NodeId(1)).unwrap().clone(),
+        own_address: peers.get(NodeId(1)).unwrap().clone(),
         disk_id: DiskId(1),
         peers: Some(peers),
         contacts: Vec::new(),
@@ -96,7 +96,7 @@ impl Fixture {
     }
 
     /// Sends node 2's hello, modified by `change`.
-    async fn greet(&self, change: impl FnOnce(&mut Hello)) -> (TcpStream, Result<(), Refusal>) {
+    async fn greet(&self, change: impl FnOnce(&mut Hello)) -> (TcpStream, Result<(), Rejection>) {
         let peers: Peers = PEERS.parse().unwrap();
         let mut hello = Hello {
             stream: Stream::Messages,
@@ -104,7 +104,7 @@ impl Fixture {
             to: NodeId(1),
             cluster_id: None,
             peers: peers.to_string(),
-            about: None,
+            info: None,
         };
         change(&mut hello);
         let mut stream = self.connect().await;
@@ -112,11 +112,11 @@ impl Fixture {
         (stream, verdict.map(drop))
     }
 
-    async fn is_refused(&self, kind: RefusalKind, part: &str, change: impl FnOnce(&mut Hello)) {
+    async fn is_refused(&self, kind: RejectionKind, part: &str, change: impl FnOnce(&mut Hello)) {
         let (mut stream, verdict) = self.greet(change).await;
-        let refusal = verdict.unwrap_err();
-        assert_eq!(refusal.kind, kind, "{refusal:?}");
-        assert!(refusal.text.contains(part), "{refusal:?}");
+        let rejection = verdict.unwrap_err();
+        assert_eq!(rejection.kind, kind, "{rejection:?}");
+        assert!(rejection.text.contains(part), "{rejection:?}");
         is_closed(&mut stream).await;
     }
 }
@@ -132,13 +132,13 @@ async fn is_closed(stream: &mut TcpStream) {
 fn conflicting_settings_are_refused_with_a_remedy() {
     run(async {
         let node = node().await;
-        node.is_refused(RefusalKind::Peers, "write the same list on every node", |hello| {
+        node.is_refused(RejectionKind::Peers, "write the same list on every node", |hello| {
             hello.peers = "1@localhost:1:2,2@localhost:3:4".to_owned();
         })
         .await;
-        node.is_refused(RefusalKind::Node, "CHRONIK_NODE_ID=1", |hello| hello.to = NodeId(3)).await;
-        node.is_refused(RefusalKind::Node, "CHRONIK_NODE_ID is 1", |hello| hello.from = NodeId(1)).await;
-        node.is_refused(RefusalKind::Node, "CHRONIK_NODE_ID is 9", |hello| hello.from = NodeId(9)).await;
+        node.is_refused(RejectionKind::Node, "CHRONIK_NODE_ID=1", |hello| hello.to = NodeId(3)).await;
+        node.is_refused(RejectionKind::Node, "CHRONIK_NODE_ID is 1", |hello| hello.from = NodeId(1)).await;
+        node.is_refused(RejectionKind::Node, "CHRONIK_NODE_ID is 9", |hello| hello.from = NodeId(9)).await;
         let (_, verdict) = node.greet(|_| ()).await;
         assert_eq!(verdict, Ok(()));
     });
@@ -152,8 +152,8 @@ fn nodes_of_one_cluster_connect_despite_different_addresses_in_their_lists() {
         let (of_cluster, moved) = (|| Some("c".to_owned()), "1@localhost:1:2,2@new:3:9,3@localhost:5:6");
         let reported =
             |id| node.network.shared.links.get(NodeId(id)).unwrap().reported().map(|peer| peer.to_string());
-        node.is_refused(RefusalKind::Peers, "same list", |hello| hello.peers = moved.to_owned()).await;
-        node.is_refused(RefusalKind::Peers, "same list", |hello| {
+        node.is_refused(RejectionKind::Peers, "same list", |hello| hello.peers = moved.to_owned()).await;
+        node.is_refused(RejectionKind::Peers, "same list", |hello| {
             hello.cluster_id = of_cluster();
             hello.peers = format!("{moved},4@localhost:7:8");
         })
@@ -208,30 +208,31 @@ async fn node_with_members() -> Fixture {
 fn members_are_identified_by_their_disk_ids() {
     run(async {
         let node = node_with_members().await;
-        let about = |id: i32, disk_id| {
-            let place = Peer { id: NodeId(id), host: "localhost".to_owned(), kafka_port: 5, raft_port: 6 };
-            Some(About { disk_id: DiskId(disk_id), place })
+        let info = |id: i32, disk_id| {
+            let node_address =
+                Peer { id: NodeId(id), host: "localhost".to_owned(), kafka_port: 5, raft_port: 6 };
+            Some(CallerInfo { disk_id: DiskId(disk_id), node_address })
         };
         let greet = async |id: i32, disk_id, cluster_id: Option<&str>, peers: &str| {
             let change = |hello: &mut Hello| {
-                (hello.from, hello.about) = (NodeId(id), about(id, disk_id));
+                (hello.from, hello.info) = (NodeId(id), info(id, disk_id));
                 (hello.cluster_id, hello.peers) = (cluster_id.map(str::to_owned), peers.to_owned());
             };
-            node.greet(change).await.1.map_err(|refusal| refusal.kind)
+            node.greet(change).await.1.map_err(|rejection| rejection.kind)
         };
         let longer = "1@localhost:1:2,2@localhost:3:4,3@localhost:5:6,4@localhost:7:8";
         assert_eq!(greet(2, 2, Some("c"), longer).await, Ok(()));
         let reported = node.network.shared.links.get(NodeId(2)).unwrap().reported();
         assert_eq!(reported.map(|peer| peer.to_string()).as_deref(), Some("2@localhost:5:6"));
         assert_eq!(greet(2, 7, None, "").await, Ok(()), "a new disk, while the former one is offline");
-        assert_eq!(greet(2, 2, Some("d"), longer).await, Err(RefusalKind::Cluster));
+        assert_eq!(greet(2, 2, Some("d"), longer).await, Err(RejectionKind::Cluster));
         // A node of the initial list that has never connected.
-        assert_eq!(greet(3, 3, None, longer).await, Err(RefusalKind::Peers));
+        assert_eq!(greet(3, 3, None, longer).await, Err(RejectionKind::Peers));
         let list = node.network.shared.list();
         assert_eq!(greet(3, 3, None, &list).await, Ok(()));
-        assert_eq!(greet(5, 5, None, longer).await, Err(RefusalKind::NotMember));
-        assert_eq!(greet(5, 44, None, longer).await, Err(RefusalKind::Removed));
-        assert_eq!(greet(1, 9, Some("c"), "").await, Err(RefusalKind::Node));
+        assert_eq!(greet(5, 5, None, longer).await, Err(RejectionKind::NotMember));
+        assert_eq!(greet(5, 44, None, longer).await, Err(RejectionKind::Removed));
+        assert_eq!(greet(1, 9, Some("c"), "").await, Err(RejectionKind::Node));
         // Builds that do not know members cannot read the metadata either.
         let mut stream = node.connect().await;
         let old = Hello {
@@ -240,7 +241,7 @@ fn members_are_identified_by_their_disk_ids() {
             to: NodeId(1),
             cluster_id: None,
             peers: list,
-            about: None,
+            info: None,
         };
         let error = send_hello(&mut stream, &old).await.unwrap_err();
         assert!(matches!(error, handshake::HandshakeError::Version { found: handshake::VERSION }), "{error}");
@@ -251,11 +252,12 @@ fn members_are_identified_by_their_disk_ids() {
 fn a_probe_returns_the_status_of_the_node_that_was_dialled() {
     run(async {
         let node = node_with_members().await;
-        let place = Peer { id: NodeId(1), host: "127.0.0.1".to_owned(), kafka_port: 1, raft_port: node.port };
-        let found = probe::probe(&node.network.shared, &place).await;
+        let node_address =
+            Peer { id: NodeId(1), host: "127.0.0.1".to_owned(), kafka_port: 1, raft_port: node.port };
+        let found = probe::probe(&node.network.shared, &node_address).await;
         let Probe::Found { disk_id, cluster_id, status: Some(status) } = found else { panic!("{found:?}") };
         assert_eq!((disk_id, cluster_id.as_deref(), status.member_count), (DiskId(1), Some("c"), 3));
-        let other = Peer { id: NodeId(2), ..place };
+        let other = Peer { id: NodeId(2), ..node_address };
         assert_eq!(probe::probe(&node.network.shared, &other).await, Probe::Absent);
     });
 }
@@ -378,8 +380,8 @@ fn a_node_that_a_majority_refuses_gives_up() {
     run(async {
         let peers: Peers = PEERS.parse().unwrap();
         let node = node().await;
-        let refusal = |text: &str| Refusal { kind: RefusalKind::Peers, text: text.to_owned() };
-        node.network.shared.refused(NodeId(2), refusal("write this"));
+        let rejection = |text: &str| Rejection { kind: RejectionKind::Peers, text: text.to_owned() };
+        node.network.shared.refused(NodeId(2), rejection("write this"));
         assert_eq!(node.network.disagreement().await.text, "write this");
         assert_eq!(node.network.missing(), ["2@localhost:3:4", "3@localhost:5:6"]);
         assert_eq!((node.network.connected(), peers.as_slice().len()), (Vec::new(), 3));
@@ -387,8 +389,8 @@ fn a_node_that_a_majority_refuses_gives_up() {
     run(async {
         let node = node().await;
         node.network.shared.agreed(NodeId(3));
-        let refusal = Refusal { kind: RefusalKind::Peers, text: "write this".to_owned() };
-        node.network.shared.refused(NodeId(2), refusal);
+        let rejection = Rejection { kind: RejectionKind::Peers, text: "write this".to_owned() };
+        node.network.shared.refused(NodeId(2), rejection);
         let wait = Duration::from_millis(2 * DISAGREEMENT_GRACE_MS);
         let gave_up = tokio::time::timeout(wait, node.network.disagreement()).await;
         assert!(gave_up.is_err(), "with node 3 it is the majority");
@@ -450,7 +452,7 @@ fn keys(secret: &str) -> NodeKeys {
 
 impl Fixture {
     /// Authenticates with this secret, and sends node 2's hello.
-    async fn greet_secured(&self, secret: &str) -> std::io::Result<Result<Greeting, Refusal>> {
+    async fn greet_secured(&self, secret: &str) -> std::io::Result<Result<Greeting, Rejection>> {
         let mut socket = self.connect().await;
         assert_eq!(handshake::request_tls(&mut socket).await.unwrap(), handshake::VERSION_OF_TLS);
         let mut stream = keys(secret).connect(socket).await?;
@@ -460,7 +462,7 @@ impl Fixture {
             to: NodeId(1),
             cluster_id: None,
             peers: PEERS.parse::<Peers>().unwrap().to_string(),
-            about: None,
+            info: None,
         };
         send_hello(&mut stream, &hello).await.map_err(std::io::Error::other)
     }
@@ -478,8 +480,8 @@ fn a_secured_node_accepts_only_peers_with_its_secret() {
         .await;
         assert!(secured.greet_secured("ours").await.unwrap().is_ok());
         assert!(secured.greet_secured("another").await.is_err());
-        // The refusal names the missing setting.
-        secured.is_refused(RefusalKind::Misconfigured, "set CHRONIK_CLUSTER_SECRET there", |_| ()).await;
+        // The rejection names the missing setting.
+        secured.is_refused(RejectionKind::Misconfigured, "set CHRONIK_CLUSTER_SECRET there", |_| ()).await;
 
         let learning =
             node_with_authentication(PEERS, driver(voters), NodeAuthentication::Optional(keys("ours"))).await;

@@ -8,22 +8,22 @@ use std::sync::atomic::Ordering;
 use chronik_identity::{Caller, Verdict};
 
 use super::Shared;
-use super::handshake::{Hello, Refusal, RefusalKind, Stream};
+use super::handshake::{Hello, Rejection, RejectionKind, Stream};
 use super::probe::probe;
 use crate::config::{Peer, Peers, is_loopback};
 
 /// Whether this node accepts the connection. `from` is the address that it comes from.
-pub(super) async fn validate(shared: &Arc<Shared>, hello: &Hello, from: IpAddr) -> Result<(), Refusal> {
+pub(super) async fn validate(shared: &Arc<Shared>, hello: &Hello, from: IpAddr) -> Result<(), Rejection> {
     if hello.stream == Stream::Probe {
         return if hello.to == shared.own_id {
             Ok(())
         } else {
-            Err(Refusal::wrong_node(hello.to, shared.own_id))
+            Err(Rejection::wrong_node(hello.to, shared.own_id))
         };
     }
     if !shared.is_connecting.load(Ordering::Acquire) {
-        return Err(Refusal::new(
-            RefusalKind::NotYet,
+        return Err(Rejection::new(
+            RejectionKind::NotYet,
             format!("node {} is checking its former address", shared.own_id),
         ));
     }
@@ -32,41 +32,44 @@ pub(super) async fn validate(shared: &Arc<Shared>, hello: &Hello, from: IpAddr) 
         to: hello.to,
         cluster_id: hello.cluster_id.as_deref(),
         list: &hello.peers,
-        about: hello.about.as_ref(),
-        is_address_usable: hello.about.as_ref().is_some_and(|about| is_usable(&about.place, from)),
+        info: hello.info.as_ref(),
+        is_address_usable: hello.info.as_ref().is_some_and(|info| is_usable(&info.node_address, from)),
         route: shared.links.get(hello.from).map(|link| link.route()),
     };
     let verdict = shared.decide(|local| chronik_identity::validate(local, &caller))?;
-    let Verdict::Verify { member, caller: place } = verdict else { return Ok(()) };
+    let Verdict::Verify { member, caller: node_address } = verdict else { return Ok(()) };
     // Without a link, the member's address may be that of the cluster which this one was copied from.
     let member = if caller.route.is_some() { Some(member) } else { shared.addresses.route(&member) };
     let at_member = match &member {
         Some(member) => probe(shared, member).await,
         None => chronik_identity::Probe::Absent,
     };
-    let at_caller =
-        if member.as_ref() == Some(&place) { at_member.clone() } else { probe(shared, &place).await };
+    let at_caller = if member.as_ref() == Some(&node_address) {
+        at_member.clone()
+    } else {
+        probe(shared, &node_address).await
+    };
     shared.decide(|local| chronik_identity::verify(local, &caller, &at_member, &at_caller))
 }
 
 /// Whether an address can lead to a node that connects from `from`. The loopback address of another machine cannot.
-fn is_usable(place: &Peer, from: IpAddr) -> bool {
-    !is_loopback(&place.host) || from.to_canonical().is_loopback()
+fn is_usable(node_address: &Peer, from: IpAddr) -> bool {
+    !is_loopback(&node_address.host) || from.to_canonical().is_loopback()
 }
 
 /// Records the address that an accepted peer reports.
 pub(super) fn record_address(shared: &Arc<Shared>, hello: &Hello, from: IpAddr) {
-    if let Some(about) = &hello.about {
-        if !is_usable(&about.place, from) {
+    if let Some(info) = &hello.info {
+        if !is_usable(&info.node_address, from) {
             return;
         }
-        shared.addresses.confirm(&about.place);
+        shared.addresses.confirm(&info.node_address);
         // A node that has lost its metadata, or has moved with its cluster, may have no address for a member.
-        if let Some(link) = shared.links.add(about.place.clone(), None) {
+        if let Some(link) = shared.links.add(info.node_address.clone(), None) {
             shared.open(link);
         }
         if let Some(link) = shared.links.get(hello.from) {
-            link.set_reported_address(&about.place);
+            link.set_reported_address(&info.node_address);
         }
         return;
     }
@@ -75,7 +78,7 @@ pub(super) fn record_address(shared: &Arc<Shared>, hello: &Hello, from: IpAddr) 
         link.set_reported_address(&link.peer());
         return;
     }
-    let text = Refusal::different_lists(hello.from, &hello.peers, shared.own_id, &shared.list()).text;
+    let text = Rejection::different_lists(hello.from, &hello.peers, shared.own_id, &shared.list()).text;
     if shared.is_new(hello.from, &text) {
         tracing::warn!("Nodes {} and {} are connected, but {text}", shared.own_id, hello.from);
     }

@@ -11,12 +11,12 @@ use super::worker::{BackgroundTask, OnPanic, Waker, Worker};
 /// Starts a thread that drives `worker`. It works in small steps, so that it stops promptly; an interrupted compaction
 /// starts over after a restart.
 pub fn start_cleaner(clock: Clock, worker: CleanerWorker, on_panic: OnPanic) -> io::Result<Worker> {
-    Worker::start("cleaner", clock, Waker::new(), Cleaning(worker), on_panic)
+    Worker::start("cleaner", clock, Waker::new(), CleanerTask(worker), on_panic)
 }
 
-struct Cleaning(CleanerWorker);
+struct CleanerTask(CleanerWorker);
 
-impl BackgroundTask for Cleaning {
+impl BackgroundTask for CleanerTask {
     fn run(&mut self, now: Now) -> Option<MonotonicMs> {
         Some(self.0.step(now))
     }

@@ -106,7 +106,9 @@ impl BackgroundTask for Watchdog {
             self.next_transfer_at = now.plus_ms(TRANSFER_INTERVAL_MS);
         }
         let disconnect_ms = match state {
-            DiskState::Stalled if broker.controller.is_out_for_stalled_disk() => Some(STALLED_DISCONNECT_MS),
+            DiskState::Stalled if broker.controller.is_withdrawn_for_stalled_disk() => {
+                Some(STALLED_DISCONNECT_MS)
+            }
             DiskState::Full if !broker.cluster.has_quorum_lease(now) => Some(FULL_DISCONNECT_MS),
             DiskState::Healthy | DiskState::Full | DiskState::Stalled => None,
         };

@@ -130,7 +130,7 @@ impl World {
             | Fault::Bridge
             | Fault::Split
             | Fault::Ring
-            | Fault::Deafen
+            | Fault::CutOneDirection
             | Fault::CutClient => self.partition_network(fault, node),
             Fault::Reset => {
                 let mut streams: Vec<u64> = self.network.streams.keys().copied().collect();
@@ -185,7 +185,7 @@ impl World {
                 self.nodes[node].disk_faults.arm(flip);
                 return false;
             }
-            Fault::Rot => {
+            Fault::CorruptOnDisk => {
                 self.update_recoveries();
                 let others = (0..self.plan.node_count).filter(|other| *other != node);
                 if others.filter(|other| self.nodes[*other].has_lost).count() > 0 {
@@ -263,10 +263,10 @@ impl World {
     pub(super) fn request_shutdown(&mut self, node: usize) -> bool {
         let now = chronik_broker::Clock::now(&self.nodes[node].clock);
         let Some(process) = self.nodes[node].process.as_mut() else { return false };
-        if process.exit.is_some() || !process.entry.is_serving() {
+        if process.shutdown.is_some() || !process.startup.is_serving() {
             return false;
         }
-        process.exit = Some(process.node.begin_shutdown(now));
+        process.shutdown = Some(process.node.begin_shutdown(now));
         self.schedule(node, Task::Leave, self.now_ms);
         true
     }
@@ -308,7 +308,7 @@ impl World {
         let node = &mut self.nodes[position];
         let now = chronik_broker::Clock::now(&node.clock);
         let process = node.process.as_mut()?;
-        match process.node.advance_startup(&mut process.entry, now) {
+        match process.node.advance_startup(&mut process.startup, now) {
             Ok(false) => Some(MonotonicMs(self.now_ms + READY_CHECK_MS)),
             Ok(true) => {
                 self.trace.record(format_args!("{} node {} is serving", self.now_ms, node.id));

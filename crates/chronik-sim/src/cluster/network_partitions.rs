@@ -45,7 +45,7 @@ impl World {
                     }
                 }
             }
-            Fault::Deafen => {
+            Fault::CutOneDirection => {
                 let blocks_outbound = self.rng.chance(50);
                 let others = (0..self.plan.node_count).filter(|other| *other != node).map(Endpoint::Node);
                 for other in others.chain((0..self.clients.len()).map(Endpoint::Client)) {

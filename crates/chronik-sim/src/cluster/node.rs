@@ -63,9 +63,9 @@ pub(super) struct Process {
     pub(super) logs: Arc<LogManager>,
     pub(super) broker: Arc<Broker>,
     pub(super) cleaner: CleanerWorker,
-    pub(super) entry: Startup,
+    pub(super) startup: Startup,
     /// Set once a graceful shutdown has started.
-    pub(super) exit: Option<Shutdown>,
+    pub(super) shutdown: Option<Shutdown>,
     /// The lock on the metadata log's directory.
     _lock: Box<dyn DiskLock>,
     /// The next run time of each task.
@@ -204,7 +204,7 @@ impl Node {
 
     /// The process, if it is serving clients.
     pub(super) fn serving(&self) -> Option<&Process> {
-        self.process.as_ref().filter(|process| process.entry.is_serving())
+        self.process.as_ref().filter(|process| process.startup.is_serving())
     }
 }
 
@@ -319,8 +319,8 @@ pub(super) fn start(node: &mut Node, start: &Start<'_>) -> Result<Process, Strin
         broker: Arc::clone(&running.broker),
         node: running,
         cleaner,
-        entry: Startup::default(),
-        exit: None,
+        startup: Startup::default(),
+        shutdown: None,
         _lock: lock,
         due_ms: [u64::MAX; Task::COUNT],
     })

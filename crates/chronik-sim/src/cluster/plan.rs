@@ -37,7 +37,7 @@ pub enum Fault {
     /// The nodes form a ring, in which each receives traffic from only one other.
     Ring,
     /// All traffic to a node, or all traffic from it, is blocked, including that of clients.
-    Deafen,
+    CutOneDirection,
     /// A client and a node cannot reach each other.
     CutClient,
     /// Connections are reset.
@@ -49,7 +49,7 @@ pub enum Fault {
     /// One disk read returns a flipped bit.
     FlipRead,
     /// A bit of a record is corrupt on disk until it is overwritten.
-    Rot,
+    CorruptOnDisk,
     /// A wall clock jumps, by up to an hour in either direction.
     ClockJump,
     /// A node starts a Raft election.
@@ -73,13 +73,13 @@ impl Fault {
         Self::Bridge,
         Self::Split,
         Self::Ring,
-        Self::Deafen,
+        Self::CutOneDirection,
         Self::CutClient,
         Self::Reset,
         Self::SyncError,
         Self::DiskFull,
         Self::FlipRead,
-        Self::Rot,
+        Self::CorruptOnDisk,
         Self::ClockJump,
         Self::Campaign,
     ];
@@ -223,7 +223,7 @@ impl Plan {
         };
         // Corruption in a compacted log may be unrepairable if its replicas were cleaned at different times. A misread
         // offset also goes unnoticed if gaps are allowed.
-        let changes_bits = faults.iter().any(|fault| matches!(fault, Fault::Rot | Fault::FlipRead));
+        let changes_bits = faults.iter().any(|fault| matches!(fault, Fault::CorruptOnDisk | Fault::FlipRead));
         let is_compacted = (compacted || rng.chance(20)) && !changes_bits;
         // These draws use a copy of the generator, so that they do not shift the other draws.
         let mut aside = rng.clone();
@@ -279,6 +279,6 @@ impl Fault {
 
     /// Whether the fault can destroy or corrupt synced data.
     pub(super) fn destroys_synced_data(self) -> bool {
-        matches!(self, Self::FlipRead | Self::Rot | Self::PowerLossAndFile)
+        matches!(self, Self::FlipRead | Self::CorruptOnDisk | Self::PowerLossAndFile)
     }
 }

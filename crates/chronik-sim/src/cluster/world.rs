@@ -594,7 +594,7 @@ impl World {
         let node = &mut self.nodes[position];
         let now = chronik_broker::Clock::now(&node.clock);
         let process = node.process.as_mut()?;
-        let next = process.node.advance_shutdown(process.exit.as_mut()?, &connected, now);
+        let next = process.node.advance_shutdown(process.shutdown.as_mut()?, &connected, now);
         self.effects.due(process.incarnation, Task::Raft, 0);
         if next.is_none() {
             self.shut_down(position);

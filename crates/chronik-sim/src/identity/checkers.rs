@@ -20,12 +20,13 @@ impl World {
         for restored in self.with_role(Role::Restored) {
             let links = restored.running().into_iter().flat_map(|running| running.links.values());
             let mut dialled = links.filter_map(|link| link.dialled.as_ref());
-            let is_original =
-                |address: &&Peer| self.with_role(Role::Member).any(|it| it.place.has_address_of(address));
+            let is_original = |address: &&Peer| {
+                self.with_role(Role::Member).any(|it| it.node_address.has_address_of(address))
+            };
             if let Some(address) = dialled.find(is_original) {
                 return Err(format!(
                     "ISOLATED: the copy {} has dialled the original {address}",
-                    restored.place
+                    restored.node_address
                 ));
             }
         }
@@ -33,28 +34,28 @@ impl World {
     }
 
     fn check_member(&self, machine: &Machine) -> Checked {
-        let place = &machine.place;
+        let node_address = &machine.node_address;
         if let (Some(served), Some(first)) = (machine.serves(self.now_ms), &self.cluster_id)
             && served != *first
             && self.split_allowed_until_ms < self.now_ms
         {
-            return Err(format!("SPLIT: {place} serves {served} beside {first}"));
+            return Err(format!("SPLIT: {node_address} serves {served} beside {first}"));
         }
         if let State::Refused(reason) = &machine.state
             && !machine.directory.has_conflict
         {
-            return Err(format!("DISPLACED: the member {place} has exited: {reason}"));
+            return Err(format!("DISPLACED: the member {node_address} has exited: {reason}"));
         }
         let Some(image) = machine.running().map(|running| running.raft.image()) else { return Ok(()) };
         let members: Vec<Peer> = image.members().map(|member| Peer::of(member)).collect();
         for member in &members {
-            if self.machines.iter().any(|other| other.role != Role::Member && other.place == *member) {
+            if self.machines.iter().any(|other| other.role != Role::Member && other.node_address == *member) {
                 return Err(format!(
-                    "DISPLACED: the metadata of {place} has {member}, which is not a member"
+                    "DISPLACED: the metadata of {node_address} has {member}, which is not a member"
                 ));
             }
             if members.iter().any(|other| other.id != member.id && other.has_address_of(member)) {
-                return Err(format!("DISPLACED: the metadata of {place} has two members at {member}"));
+                return Err(format!("DISPLACED: the metadata of {node_address} has two members at {member}"));
             }
         }
         Ok(())
@@ -62,21 +63,21 @@ impl World {
 
     /// Describes why a machine is not a healthy voter among the machines with its role, if it is not.
     fn unhealthy(&self, machine: &Machine) -> Option<String> {
-        let place = &machine.place;
+        let node_address = &machine.node_address;
         let (Some(running), Some(served)) = (machine.running(), machine.serves(self.now_ms)) else {
-            return Some(format!("{place} is not serving"));
+            return Some(format!("{node_address} is not serving"));
         };
         let (image, quorum) = (running.raft.image(), running.raft.quorum());
         let is_current = |other: &Machine| {
-            let (id, running) = (other.place.id, other.running());
+            let (id, running) = (other.node_address.id, other.running());
             let is_registered =
                 image.broker(id).zip(running).is_some_and(|(it, own)| it.incarnation == own.process.id);
-            is_registered && image.member(id).is_some_and(|member| Peer::of(member) == other.place)
+            is_registered && image.member(id).is_some_and(|member| Peer::of(member) == other.node_address)
         };
         let is_healthy = self.cluster_id.as_ref().is_none_or(|first| *first == served)
             && quorum.voters.len() == 3
             && self.with_role(machine.role).all(is_current);
-        (!is_healthy).then(|| format!("{place} serves {served} with the voters {:?}", quorum.voters))
+        (!is_healthy).then(|| format!("{node_address} serves {served} with the voters {:?}", quorum.voters))
     }
 
     /// Runs until all machines of this role serve one cluster at their addresses.

@@ -12,7 +12,7 @@ use super::world::{Checked, World};
 const MEMBERS: [usize; 3] = [0, 1, 2];
 /// How long a second cluster may serve after a member of the first has returned, in milliseconds: a few redials.
 const DETECTION_MS_MAX: u64 = 2_000;
-/// Long enough for a bootstrap, an election or a refusal, in milliseconds.
+/// Long enough for a bootstrap, an election or a rejection, in milliseconds.
 const DECISION_MS: u64 = 4_000;
 
 impl World {
@@ -106,9 +106,9 @@ impl World {
         Ok(())
     }
 
-    fn add_copy(&mut self, of: usize, role: Role, place: Peer, list: Vec<Peer>) -> usize {
+    fn add_copy(&mut self, of: usize, role: Role, node_address: Peer, list: Vec<Peer>) -> usize {
         let directory = self.machines[of].directory.copy();
-        self.machines.push(Machine { directory, ..Machine::new(role, place, list) });
+        self.machines.push(Machine { directory, ..Machine::new(role, node_address, list) });
         self.machines.len() - 1
     }
 
@@ -140,9 +140,9 @@ impl World {
     /// An older copy of one directory starts at another address, while its original runs, is paused or is stopped.
     fn clone_member(&mut self, index: usize) -> Checked {
         self.stop(index);
-        let place = self.new_address(self.machines[index].place.id);
-        let list = with_entry(&self.machines[index].list, &place);
-        let clone = self.add_copy(index, Role::Intruder, place, list);
+        let node_address = self.new_address(self.machines[index].node_address.id);
+        let list = with_entry(&self.machines[index].list, &node_address);
+        let clone = self.add_copy(index, Role::Intruder, node_address, list);
         self.start(index)?;
         self.settle(Role::Member)?;
         let is_stopped = self.rng.chance(40);
@@ -150,30 +150,30 @@ impl World {
         if is_stopped {
             self.stop(index);
         }
-        self.await_refusal(clone)?;
+        self.await_rejection(clone)?;
         self.machines[index].is_paused = false;
         if is_stopped { self.start(index) } else { Ok(()) }
     }
 
-    fn await_refusal(&mut self, index: usize) -> Checked {
+    fn await_rejection(&mut self, index: usize) -> Checked {
         self.start(index)?;
         self.run_for(DECISION_MS)?;
-        let Machine { state, place, .. } = &self.machines[index];
+        let Machine { state, node_address, .. } = &self.machines[index];
         if matches!(state, State::Refused(_)) {
             Ok(())
         } else {
-            Err(format!("LIVENESS: {place} is not refused"))
+            Err(format!("LIVENESS: {node_address} is not refused"))
         }
     }
 
     fn move_member(&mut self, index: usize) -> Checked {
         self.stop(index);
-        let place = self.new_address(self.machines[index].place.id);
+        let node_address = self.new_address(self.machines[index].node_address.id);
         // The others read their new list at their next start.
         for machine in &mut self.machines {
-            machine.list = with_entry(&machine.list, &place);
+            machine.list = with_entry(&machine.list, &node_address);
         }
-        self.machines[index].place = place;
+        self.machines[index].node_address = node_address;
         self.start(index)
     }
 
@@ -181,7 +181,8 @@ impl World {
         let list = self.new_addresses();
         for index in MEMBERS {
             self.stop(index);
-            (self.machines[index].place, self.machines[index].list) = (list[index].clone(), list.clone());
+            (self.machines[index].node_address, self.machines[index].list) =
+                (list[index].clone(), list.clone());
         }
         self.start_in_any_order(MEMBERS.into())
     }
@@ -189,14 +190,14 @@ impl World {
     /// A new node joins at the address of a stopped member.
     fn reuse_address(&mut self, index: usize) -> Checked {
         self.stop(index);
-        let place = Peer { id: NodeId(4), ..self.machines[index].place.clone() };
-        self.machines.push(Machine::new(Role::Intruder, place, Vec::new()));
-        self.await_refusal(MEMBERS.len())?;
+        let node_address = Peer { id: NodeId(4), ..self.machines[index].node_address.clone() };
+        self.machines.push(Machine::new(Role::Intruder, node_address, Vec::new()));
+        self.await_rejection(MEMBERS.len())?;
         self.start(index)
     }
 }
 
 /// Returns the peer list with this node's new address.
-fn with_entry(list: &[Peer], place: &Peer) -> Vec<Peer> {
-    list.iter().map(|peer| if peer.id == place.id { place } else { peer }.clone()).collect()
+fn with_entry(list: &[Peer], node_address: &Peer) -> Vec<Peer> {
+    list.iter().map(|peer| if peer.id == node_address.id { node_address } else { peer }.clone()).collect()
 }

@@ -1,7 +1,7 @@
 //! Connections by address: probes, handshakes, requests for admission, and the messages of the metadata log.
 
 use chronik_identity::{
-    About, Caller, Peer, Probe, Refusal, RefusalKind, Resolution, Route, Verdict, check_admission,
+    Caller, CallerInfo, Peer, Probe, Rejection, RejectionKind, Resolution, Route, Verdict, check_admission,
     format_peers, resolve_conflict, validate, verify,
 };
 use chronik_metadata::{AdmitNode, CommandBatch, MetadataLog as _};
@@ -60,7 +60,7 @@ impl World {
     /// The machine whose process listens at an address.
     fn listening_at(&self, address: &Peer) -> Option<usize> {
         self.machines.iter().position(|machine| {
-            machine.place.has_address_of(address)
+            machine.node_address.has_address_of(address)
                 && matches!(machine.state, State::Surveying(..) | State::Running(_))
         })
     }
@@ -78,13 +78,13 @@ impl World {
         if machine.is_paused {
             return Probe::Unresponsive;
         }
-        if machine.place.id != address.id {
+        if machine.node_address.id != address.id {
             return Probe::Absent;
         }
         Probe::Found {
             disk_id: machine.running().map_or(DiskId::UNKNOWN, |running| running.raft.disk_id()),
             cluster_id: machine.decide(|local| local.cluster_id().map(str::to_owned)).flatten(),
-            status: machine.decide(|local| local.status_for(&self.machines[from].place)),
+            status: machine.decide(|local| local.status_for(&self.machines[from].node_address)),
         }
     }
 
@@ -118,25 +118,26 @@ impl World {
             survey.record_call(address.id, cluster_id.as_deref());
             return None;
         }
-        let place = self.machines[from].place.clone();
-        if let Err(refusal) = self.validate(from, to, address.id, cluster_id.as_deref())? {
-            self.record(from, &format!("is refused by {address}: {:?}", refusal.kind));
-            if refusal.kind == RefusalKind::Cluster {
-                self.resolve(to, &place, address.id == self.machines[to].place.id);
+        let node_address = self.machines[from].node_address.clone();
+        if let Err(rejection) = self.validate(from, to, address.id, cluster_id.as_deref())? {
+            self.record(from, &format!("is refused by {address}: {:?}", rejection.kind));
+            if rejection.kind == RejectionKind::Cluster {
+                self.resolve(to, &node_address, address.id == self.machines[to].node_address.id);
                 self.resolve(from, address, false);
-            } else if refusal.kind == RefusalKind::Misconfigured
+            } else if rejection.kind == RejectionKind::Misconfigured
                 && self.machines[from].serves(self.now_ms).is_none()
             {
-                self.refuse(from, &refusal.text);
+                self.refuse(from, &rejection.text);
             }
             return None;
         }
         let acceptor = &mut self.machines[to];
-        acceptor.directory.identity.confirm(&place);
+        acceptor.directory.identity.confirm(&node_address);
         let their_cluster = acceptor.decide(|local| local.cluster_id().map(str::to_owned))?;
         let accepting = acceptor.running_mut()?;
-        let link = accepting.links.entry(place.id).or_insert_with(|| Link::new(place.clone(), None));
-        link.reported = Some(place).filter(|place| *place != link.listed);
+        let link =
+            accepting.links.entry(node_address.id).or_insert_with(|| Link::new(node_address.clone(), None));
+        link.reported = Some(node_address).filter(|node_address| *node_address != link.listed);
         link.attempt_count = 0;
         let accepted_by = accepting.process.id;
         let dialling = self.machines[from].running_mut()?;
@@ -152,20 +153,25 @@ impl World {
         to: usize,
         dialled: NodeId,
         cluster_id: Option<&str>,
-    ) -> Option<Result<(), Refusal>> {
+    ) -> Option<Result<(), Rejection>> {
         let (dialling, acceptor) = (&self.machines[from], &self.machines[to]);
-        let about = About { disk_id: dialling.running()?.raft.disk_id(), place: dialling.place.clone() };
-        let route = acceptor.running()?.links.get(&about.place.id).map(|link| Route {
+        let info = CallerInfo {
+            disk_id: dialling.running()?.raft.disk_id(),
+            node_address: dialling.node_address.clone(),
+        };
+        let route = acceptor.running()?.links.get(&info.node_address.id).map(|link| Route {
             expected: link.reported.as_ref().unwrap_or(&link.listed).clone(),
             connected: self.connected(link).and(link.dialled.clone()),
         });
         let list = format_peers(&dialling.running()?.list);
-        let (id, about) = (about.place.id, Some(&about));
+        let (id, info) = (info.node_address.id, Some(&info));
         let caller =
-            Caller { id, to: dialled, cluster_id, list: &list, about, is_address_usable: true, route };
+            Caller { id, to: dialled, cluster_id, list: &list, info, is_address_usable: true, route };
         acceptor.decide(|local| match validate(local, &caller)? {
-            Verdict::Verify { member, caller: place } if !self.has_bug(PlantedBug::TrustNewAddress) => {
-                verify(local, &caller, &self.probe(to, &member), &self.probe(to, &place))
+            Verdict::Verify { member, caller: node_address }
+                if !self.has_bug(PlantedBug::TrustNewAddress) =>
+            {
+                verify(local, &caller, &self.probe(to, &member), &self.probe(to, &node_address))
             }
             Verdict::Verify { .. } | Verdict::Accept => Ok(()),
         })
@@ -193,7 +199,10 @@ impl World {
         if joining.admitted_to.is_some() || joining.raft.cluster_id().is_some() {
             return None;
         }
-        let about = About { disk_id: joining.raft.disk_id(), place: self.machines[index].place.clone() };
+        let info = CallerInfo {
+            disk_id: joining.raft.disk_id(),
+            node_address: self.machines[index].node_address.clone(),
+        };
         let leads = |machine: &Machine| {
             machine.role == Role::Member
                 && !machine.is_paused
@@ -202,7 +211,7 @@ impl World {
         let leader = self.machines.iter().position(leads)?;
         let raft = self.machines[leader].running()?.raft.clone();
         let image = Some(raft.image()).filter(|image| image.members().len() != 0)?;
-        let (known, wanted) = (image.member(about.place.id), member(&about.place, about.disk_id));
+        let (known, wanted) = (image.member(info.node_address.id), member(&info.node_address, info.disk_id));
         if known.is_some_and(|known| **known == wanted) {
             let joining = self.machines[index].running_mut()?;
             joining.admitted_to = image.cluster_id().map(str::to_owned);
@@ -214,11 +223,11 @@ impl World {
         let probed =
             known.map(|known| Peer::of(known)).map(|address| (self.probe(leader, &address), address));
         let checked =
-            check_admission(&image, &about, probed.as_ref().map(|(probe, address)| (address, probe)));
-        if let Err(refusal) = checked
+            check_admission(&image, &info, probed.as_ref().map(|(probe, address)| (address, probe)));
+        if let Err(rejection) = checked
             && !self.has_bug(PlantedBug::SkipAdmissionCheck)
         {
-            self.refuse(index, &refusal.text);
+            self.refuse(index, &rejection.text);
             return None;
         }
         let command = AdmitNode::new(&wanted).replacing(known.map_or(DiskId::UNKNOWN, |known| known.disk_id));
@@ -237,7 +246,7 @@ impl World {
                 running.raft.snapshot_finished(to, receiver.is_some());
             }
             match receiver {
-                Some(receiver) => receiver.raft.receive(machine.place.id, message.bytes),
+                Some(receiver) => receiver.raft.receive(machine.node_address.id, message.bytes),
                 None => running.raft.peer_unreachable(to),
             }
         }

@@ -72,7 +72,7 @@ impl Directory {
 
 pub(super) struct Machine {
     pub(super) role: Role,
-    pub(super) place: Peer,
+    pub(super) node_address: Peer,
     /// Its peer list. A machine without one joins through the members.
     pub(super) list: Vec<Peer>,
     pub(super) votes_after_loss: bool,
@@ -97,7 +97,7 @@ pub(super) struct Running {
     pub(super) process: Process,
     /// The peer list that it was started with.
     pub(super) list: Vec<Peer>,
-    remembered: Vec<Peer>,
+    persisted_members: Vec<Peer>,
     pub(super) admitted_to: Option<String>,
     pub(super) links: BTreeMap<NodeId, Link>,
 }
@@ -113,11 +113,11 @@ impl Transport for Outbox {
 }
 
 impl Machine {
-    pub(super) fn new(role: Role, place: Peer, list: Vec<Peer>) -> Self {
+    pub(super) fn new(role: Role, node_address: Peer, list: Vec<Peer>) -> Self {
         let directory = Directory::empty();
         Self {
             role,
-            place,
+            node_address,
             list,
             votes_after_loss: false,
             directory,
@@ -138,10 +138,10 @@ impl Machine {
     pub(super) fn decide<T>(&self, decision: impl FnOnce(&LocalNode<'_>) -> T) -> Option<T> {
         let running = self.running()?;
         Some(decision(&LocalNode {
-            place: &self.place,
+            node_address: &self.node_address,
             process: &running.process,
             list: &running.list,
-            remembered: &running.remembered,
+            persisted_members: &running.persisted_members,
             stored_cluster_id: running.raft.cluster_id().as_deref(),
             admitted_to: running.admitted_to.as_deref(),
             image: &running.raft.image(),
@@ -153,13 +153,13 @@ impl Machine {
     pub(super) fn serves(&self, now_ms: u64) -> Option<String> {
         let running = self.running().filter(|running| now_ms < running.raft.contact_until().0)?;
         let image = running.raft.image();
-        image.broker(self.place.id).filter(|broker| broker.incarnation == running.process.id)?;
+        image.broker(self.node_address.id).filter(|broker| broker.incarnation == running.process.id)?;
         image.cluster_id().map(str::to_owned)
     }
 }
 
-pub(super) fn member(place: &Peer, disk_id: DiskId) -> MemberImage {
-    let Peer { id, host, kafka_port, raft_port } = place.clone();
+pub(super) fn member(node_address: &Peer, disk_id: DiskId) -> MemberImage {
+    let Peer { id, host, kafka_port, raft_port } = node_address.clone();
     MemberImage { id, disk_id, host, kafka_port, raft_port }
 }
 
@@ -174,7 +174,7 @@ impl World {
         } else if *has_log || identity.found_cluster_id.is_some() || machine.list.is_empty() || skips_survey {
             self.open(index)?;
         } else {
-            machine.state = State::Surveying(Survey::new(machine.place.id, &machine.list), now_ms);
+            machine.state = State::Surveying(Survey::new(machine.node_address.id, &machine.list), now_ms);
         }
         Ok(())
     }
@@ -210,15 +210,19 @@ impl World {
 
     fn open(&mut self, index: usize) -> Checked {
         let (random, dials_former) = (self.rng.next_u64(), self.has_bug(PlantedBug::DialFormerAddresses));
-        let Machine { place, list, directory, votes_after_loss, .. } = &mut self.machines[index];
+        let Machine { node_address, list, directory, votes_after_loss, .. } = &mut self.machines[index];
         let voters = directory.identity.first_voters(list);
-        let config =
-            RaftConfig { votes_after_loss: *votes_after_loss, ..RaftConfig::new(place.id, voters, random) };
+        let config = RaftConfig {
+            votes_after_loss: *votes_after_loss,
+            ..RaftConfig::new(node_address.id, voters, random)
+        };
         let outbox = Outbox::default();
         let disk = Arc::new(directory.disk.clone());
         let mut driver = RaftDriver::open(config, disk, Path::new("/raft"), Box::new(outbox.clone()))
-            .map_err(|error| format!("LIVENESS: {place} cannot open its metadata log: {error}"))?;
-        driver.poll(MonotonicMs(self.now_ms)).map_err(|error| format!("LIVENESS: {place}: {error}"))?;
+            .map_err(|error| format!("LIVENESS: {node_address} cannot open its metadata log: {error}"))?;
+        driver
+            .poll(MonotonicMs(self.now_ms))
+            .map_err(|error| format!("LIVENESS: {node_address}: {error}"))?;
         let raft = driver.handle();
         let process = Process {
             id: random.into(),
@@ -230,11 +234,13 @@ impl World {
         let change = if dials_former {
             AddressChange::None
         } else {
-            directory.identity.start(place, list, &directory.members)
+            directory.identity.start(node_address, list, &directory.members)
         };
         let known = if directory.members.is_empty() { &*list } else { &directory.members };
-        let routed =
-            known.iter().filter(|peer| peer.id != place.id).filter_map(|peer| directory.identity.route(peer));
+        let routed = known
+            .iter()
+            .filter(|peer| peer.id != node_address.id)
+            .filter_map(|peer| directory.identity.route(peer));
         let listed = |id| list.iter().find(|peer| peer.id == id).cloned();
         let links = routed.map(|peer| (peer.id, Link::new(peer.clone(), listed(peer.id)))).collect();
         let admitted_to = directory.identity.admitted_to(list).filter(|_| raft.cluster_id().is_none());
@@ -244,7 +250,7 @@ impl World {
             outbox,
             process,
             list: list.clone(),
-            remembered: directory.members.clone(),
+            persisted_members: directory.members.clone(),
             admitted_to,
             links,
         };
@@ -254,10 +260,10 @@ impl World {
             && !self.has_bug(PlantedBug::TrustNewAddress)
         {
             let probe = self.probe(index, &former);
-            if let Some(Err(refusal)) =
+            if let Some(Err(rejection)) =
                 self.machines[index].decide(|local| check_duplicate(local, &former, &probe))
             {
-                self.refuse(index, &refusal.text);
+                self.refuse(index, &rejection.text);
             }
         }
         Ok(())
@@ -265,26 +271,28 @@ impl World {
 
     /// Runs the metadata log and the broker of a machine for one tick.
     pub(super) fn poll(&mut self, index: usize) -> Checked {
-        let Machine { place, directory, state: State::Running(running), .. } = &mut self.machines[index]
+        let Machine { node_address, directory, state: State::Running(running), .. } =
+            &mut self.machines[index]
         else {
             return Ok(());
         };
         if self.now_ms.is_multiple_of(PROPOSE_MS) {
-            running.propose(place, self.now_ms);
+            running.propose(node_address, self.now_ms);
         }
         running
             .driver
             .poll(MonotonicMs(self.now_ms))
-            .map_err(|error| format!("LIVENESS: {place}: {error}"))?;
+            .map_err(|error| format!("LIVENESS: {node_address}: {error}"))?;
         let image = running.raft.image();
         directory.has_log |= running.raft.cluster_id().is_some();
-        if let Some(broker) = image.broker(place.id).filter(|broker| broker.incarnation == running.process.id)
+        if let Some(broker) =
+            image.broker(node_address.id).filter(|broker| broker.incarnation == running.process.id)
         {
             directory.registration = Some(broker.epoch);
         }
         if image.members().len() != 0 {
             directory.members = image.members().map(|member| Peer::of(member)).collect();
-            let others = directory.members.iter().filter(|peer| peer.id != place.id);
+            let others = directory.members.iter().filter(|peer| peer.id != node_address.id);
             running.follow(others.filter_map(|peer| directory.identity.route(peer)));
         }
         self.deliver(index);
@@ -301,7 +309,7 @@ impl Running {
     }
 
     /// Makes the proposals of a broker and its controller: registration, members and quorum changes.
-    fn propose(&self, place: &Peer, now_ms: u64) {
+    fn propose(&self, node_address: &Peer, now_ms: u64) {
         let (image, quorum) = (self.raft.image(), self.raft.quorum());
         let propose = |commands: Vec<Command>| self.raft.propose(CommandBatch::new(commands), Box::new(drop));
         if quorum.leader.is_none() {
@@ -313,16 +321,16 @@ impl Running {
             }
             return;
         }
-        if image.broker(place.id).is_none_or(|broker| broker.incarnation != self.process.id) {
-            let (host, port) = (place.host.clone(), place.kafka_port.into());
+        if image.broker(node_address.id).is_none_or(|broker| broker.incarnation != self.process.id) {
+            let (host, port) = (node_address.host.clone(), node_address.kafka_port.into());
             let endpoint = Endpoint { listener: "PLAINTEXT".to_owned(), host, port, security_protocol: 0 };
-            propose(vec![RegisterBroker::new(place.id, self.process.id, vec![endpoint]).into()]);
+            propose(vec![RegisterBroker::new(node_address.id, self.process.id, vec![endpoint]).into()]);
         }
-        if let Some(known) = image.member(place.id) {
+        if let Some(known) = image.member(node_address.id) {
             let disk_id =
                 Some(self.raft.disk_id()).filter(|id| *id != DiskId::UNKNOWN).unwrap_or(known.disk_id);
-            if member(place, disk_id) != **known {
-                propose(vec![AdmitNode::new(&member(place, disk_id)).replacing(known.disk_id).into()]);
+            if member(node_address, disk_id) != **known {
+                propose(vec![AdmitNode::new(&member(node_address, disk_id)).replacing(known.disk_id).into()]);
             }
         }
         if !quorum.is_leader || image.format_version() < MEMBERS_FORMAT {
@@ -340,7 +348,7 @@ impl Running {
                 replica.last_caught_up.is_some_and(|at| MonotonicMs(now_ms).since_ms(at) < PROPOSE_MS * 2);
             (replica.node, NodeHealth { silent_ms: 0, is_caught_up: has_all, active_ms: u64::MAX })
         });
-        let view = QuorumView { leader: place.id, voters: &quorum.voters, learners: &quorum.learners };
+        let view = QuorumView { leader: node_address.id, voters: &quorum.voters, learners: &quorum.learners };
         if let Some(change) = next_change(&members, 3, view, &health.collect()) {
             self.raft.change_quorum(quorum.term, change, Box::new(drop));
         }

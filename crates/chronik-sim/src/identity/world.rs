@@ -52,16 +52,16 @@ impl World {
             split_allowed_until_ms: 0,
             host_count: 0,
         };
-        let places: Vec<Peer> = (1..=3).map(|id| world.new_address(NodeId(id))).collect();
+        let addresses: Vec<Peer> = (1..=3).map(|id| world.new_address(NodeId(id))).collect();
         // Either all have the list of three, or node 1 lists itself and the others join it.
         let is_grown = world.rng.chance(50);
-        for (position, place) in places.iter().enumerate() {
+        for (position, node_address) in addresses.iter().enumerate() {
             let list = match (is_grown, position) {
-                (false, _) => places.clone(),
-                (true, 0) => vec![place.clone()],
+                (false, _) => addresses.clone(),
+                (true, 0) => vec![node_address.clone()],
                 (true, _) => Vec::new(),
             };
-            world.machines.push(Machine::new(Role::Member, place.clone(), list));
+            world.machines.push(Machine::new(Role::Member, node_address.clone(), list));
         }
         world
     }
@@ -77,8 +77,8 @@ impl World {
     }
 
     pub(super) fn record(&mut self, machine: usize, event: &str) {
-        let Machine { role, place, .. } = &self.machines[machine];
-        self.trace.record(format_args!("{} {role:?} {place} {event}", self.now_ms));
+        let Machine { role, node_address, .. } = &self.machines[machine];
+        self.trace.record(format_args!("{} {role:?} {node_address} {event}", self.now_ms));
     }
 
     /// Advances all running machines by one tick, beginning with a random one.

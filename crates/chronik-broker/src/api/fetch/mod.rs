@@ -115,7 +115,7 @@ impl Api for Fetch {
     type Response = FetchResponse;
 
     const VERSIONS: (i16, i16) = (4, 18);
-    const RUNS_BESIDE_EARLIER: bool = true;
+    const RUNS_CONCURRENTLY: bool = true;
     const REQUIRED_ACL: Option<RequiredAcl> =
         Some(RequiredAcl { operation: Operation::Read, resource: Resource::Topic });
     const QUOTA: Quota = Quota::Fetch;

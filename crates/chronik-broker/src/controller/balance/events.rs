@@ -71,8 +71,8 @@ impl Events {
         self.offline.retain(|node, _| is_registered(node));
         self.gone.retain(is_registered);
         let settled_at = now.plus_ms(config.settling_ms);
-        self.follow_list(image, settled_at);
-        self.follow_leaving(image, settled_at);
+        self.track_joining(image, settled_at);
+        self.track_leaving(image, settled_at);
         if let Some(node) = self.racks.update(image) {
             self.uneven.insert(Cause::RackChanged(node), settled_at);
             self.has_new_event = true;
@@ -113,7 +113,7 @@ impl Events {
 
     /// Follows `cluster.nodes.joining`. Adopts the entries that an earlier controller or incarnation did not finish.
     /// Drops the events of nodes removed from the list, which were either rebalanced or cancelled by an operator.
-    fn follow_list(&mut self, image: &MetadataImage, settled_at: MonotonicMs) {
+    fn track_joining(&mut self, image: &MetadataImage, settled_at: MonotonicMs) {
         let listed = joining(image);
         for node in self.listed.iter().filter(|node| !listed.contains(node)) {
             self.uneven.retain(|cause, _| joining_node(*cause) != Some(*node));
@@ -131,7 +131,7 @@ impl Events {
 
     /// Tracks the nodes being decommissioned. If a decommission is cancelled, the node counts as returned unless it is
     /// lost.
-    fn follow_leaving(&mut self, image: &MetadataImage, settled_at: MonotonicMs) {
+    fn track_leaving(&mut self, image: &MetadataImage, settled_at: MonotonicMs) {
         let leaving = image.leaving();
         for node in self.leaving.difference(&leaving) {
             if image.broker(*node).is_some() && !self.gone.contains(node) {

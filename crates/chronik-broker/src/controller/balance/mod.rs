@@ -537,11 +537,11 @@ impl Controller {
                 if topic.partition(*index).is_some_and(|state| is_moved_by_operator(state)) {
                     continue;
                 }
-                if let Err(refusal) = requested.reassign(&topic.name, *index, None) {
+                if let Err(rejection) = requested.reassign(&topic.name, *index, None) {
                     tracing::debug!(
                         "Cannot cancel the reassignment of {}-{index}: {}",
                         topic.name,
-                        refusal.message
+                        rejection.message
                     );
                 }
             }

@@ -144,7 +144,7 @@ impl Stalls {
 
     /// Replaces the stalls with `newer`, and logs the new ones.
     pub(super) fn update(&mut self, newer: Self) {
-        for line in newer.lines_beyond(self) {
+        for line in newer.lines_for_new(self) {
             tracing::warn!("Balancing is stalled: {line}");
         }
         *self = newer;
@@ -152,11 +152,11 @@ impl Stalls {
 
     /// Describes all stalls, if there are any.
     pub(super) fn describe(&self) -> Option<String> {
-        (!self.0.is_empty()).then(|| self.lines_beyond(&Self::default()).join("; "))
+        (!self.0.is_empty()).then(|| self.lines_for_new(&Self::default()).join("; "))
     }
 
     /// Returns a line for each stall that is not in `known`. A different partition count is not a new stall.
-    fn lines_beyond(&self, known: &Self) -> Vec<String> {
+    fn lines_for_new(&self, known: &Self) -> Vec<String> {
         let new = self.0.iter().filter(|(key, _)| !known.0.contains_key(key));
         let line = |((cause, stall), count): (&(Cause, Stall), &usize)| {
             let plural = if *count == 1 { "" } else { "s" };
@@ -176,6 +176,6 @@ mod tests {
         let known = Stalls([((cause, Stall::DisksFull), 5)].into());
         let newer = Stalls([((cause, Stall::DisksFull), 4), ((cause, Stall::Cancelled), 1)].into());
         let line = format!("node 3 is leaving, with 1 partition left: {}", Stall::Cancelled);
-        assert_eq!(newer.lines_beyond(&known), [line]);
+        assert_eq!(newer.lines_for_new(&known), [line]);
     }
 }

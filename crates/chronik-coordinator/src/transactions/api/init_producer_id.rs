@@ -22,14 +22,14 @@ impl TransactionCoordinator {
         let named =
             Producer { id: ProducerId(request.producer_id), epoch: ProducerEpoch(request.producer_epoch) };
         let has_id = named.id != ProducerId::NONE;
-        let refusal = if has_id != (named.epoch != ProducerEpoch::NONE) || id.is_empty() {
+        let rejection = if has_id != (named.epoch != ProducerEpoch::NONE) || id.is_empty() {
             Some(ErrorCode::InvalidRequest)
         } else if !(1..=self.config.transaction_max_timeout_ms).contains(&timeout_ms) {
             Some(ErrorCode::InvalidTransactionTimeout)
         } else {
             None
         };
-        if let Some(error) = refusal {
+        if let Some(error) = rejection {
             let mut fx = Effects::default();
             fx.complete(
                 context.waiter(),

@@ -134,7 +134,7 @@ impl Logins {
         }
         let credentials = self.credentials(&claimed);
         let authenticated = password::check(&node.broker, clock, &login, caller.address).await;
-        let authenticated = authenticated.map_err(|password::Unchecked| {
+        let authenticated = authenticated.map_err(|password::PasswordCheckFailed| {
             ConsoleResponse::error(503, "This node is too busy to check the password; try again.")
         })?;
         let is_correct = authenticated.as_ref() == Some(&claimed.principal);

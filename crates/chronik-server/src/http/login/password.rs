@@ -18,7 +18,7 @@ const LISTENER: &str = "the console";
 const CONNECTION: ConnectionId = ConnectionId(u64::MAX - 1);
 
 /// The broker could not check the password, which may be right.
-pub(super) struct Unchecked;
+pub(super) struct PasswordCheckFailed;
 
 /// Returns the authenticated principal, or `None` if the user or the password is wrong.
 pub(super) async fn check(
@@ -26,7 +26,7 @@ pub(super) async fn check(
     clock: &Clock,
     login: &PlainLogin,
     from: IpAddr,
-) -> Result<Option<Principal>, Unchecked> {
+) -> Result<Option<Principal>, PasswordCheckFailed> {
     let peer = SocketAddr::new(from, 0);
     let access = Access { mechanisms: [Mechanism::Plain].into(), is_encrypted: true, ..Access::default() };
     let connection = Arc::new(
@@ -40,9 +40,9 @@ pub(super) async fn check(
     ];
     let mut is_checked = true;
     for frame in frames {
-        let frame = frame.map_err(|_| Unchecked)?;
+        let frame = frame.map_err(|_| PasswordCheckFailed)?;
         let (sender, response) = oneshot::channel();
-        let request = BytesMut::from(frame.get(FRAME_LENGTH_BYTES..).ok_or(Unchecked)?);
+        let request = BytesMut::from(frame.get(FRAME_LENGTH_BYTES..).ok_or(PasswordCheckFailed)?);
         // The result is read from the connection afterwards.
         broker.handle(clock.now(), &connection, request, Box::new(move |reply| drop(sender.send(reply))));
         is_checked &= matches!(response.await, Ok(Reply::Response(_) | Reply::Last(..)));
@@ -50,5 +50,5 @@ pub(super) async fn check(
     let principal =
         connection.is_authenticated(clock.monotonic()).then(|| Principal::clone(&connection.principal()));
     broker.connection_closed(&connection);
-    if is_checked { Ok(principal) } else { Err(Unchecked) }
+    if is_checked { Ok(principal) } else { Err(PasswordCheckFailed) }
 }

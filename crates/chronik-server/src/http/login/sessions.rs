@@ -66,8 +66,8 @@ impl<View> Sessions<View> {
 
     /// Ends a session.
     pub(super) fn take(&mut self, matches: impl Fn(&Session<View>) -> bool) -> Option<Arc<Session<View>>> {
-        let place = self.0.iter().position(|(session, _)| matches(session))?;
-        Some(self.0.remove(place).0)
+        let index = self.0.iter().position(|(session, _)| matches(session))?;
+        Some(self.0.remove(index).0)
     }
 }
 
@@ -104,10 +104,10 @@ mod tests {
     fn sessions_expire_when_idle_or_too_old() {
         let mut sessions = Sessions::new();
         (0..2).for_each(|number| add(&mut sessions, "alice", number));
-        let mut lives =
+        let mut is_valid =
             |view, at_ms| sessions.find(MonotonicMs(at_ms), |session| session.view == view).is_some();
-        assert!(lives(0, IDLE_MS_MAX - 1) && !lives(1, IDLE_MS_MAX));
-        assert!((IDLE_MS_MAX..AGE_MS_MAX).step_by(60_000).all(|at_ms| lives(0, at_ms)));
-        assert!(!lives(0, AGE_MS_MAX));
+        assert!(is_valid(0, IDLE_MS_MAX - 1) && !is_valid(1, IDLE_MS_MAX));
+        assert!((IDLE_MS_MAX..AGE_MS_MAX).step_by(60_000).all(|at_ms| is_valid(0, at_ms)));
+        assert!(!is_valid(0, AGE_MS_MAX));
     }
 }

@@ -24,7 +24,7 @@ impl Checkers {
             }
             // A process that has just started has an old image, and does not act as leader on it.
             let image = process.handle.image();
-            if !process.entry.is_serving() || image.applied_index() < newest {
+            if !process.startup.is_serving() || image.applied_index() < newest {
                 continue;
             }
             for topic in image.topics() {

@@ -1,22 +1,22 @@
-//! Why a node refuses another.
+//! Why a node rejects another.
 
 use chronik_metadata::MetadataImage;
 use chronik_types::NodeId;
 
 use crate::Peer;
 
-/// Why a node refuses another. The text gives the cause and the remedy.
+/// Why a node rejects another. The text gives the cause and the remedy.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refusal {
-    /// How the refused node reacts.
-    pub kind: RefusalKind,
+pub struct Rejection {
+    /// How the rejected node reacts.
+    pub kind: RejectionKind,
     /// The message that both nodes log.
     pub text: String,
 }
 
-/// The kinds of refusal.
+/// The kinds of rejection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RefusalKind {
+pub enum RejectionKind {
     /// The peer lists differ.
     Peers,
     /// The cluster ids differ.
@@ -37,9 +37,9 @@ pub enum RefusalKind {
     Secret,
 }
 
-impl Refusal {
-    /// A refusal of this kind.
-    pub fn new(kind: RefusalKind, text: impl Into<String>) -> Self {
+impl Rejection {
+    /// A rejection of this kind.
+    pub fn new(kind: RejectionKind, text: impl Into<String>) -> Self {
         Self { kind, text: text.into() }
     }
 
@@ -48,7 +48,7 @@ impl Refusal {
         let text = format!(
             "node {node} was removed from its cluster with this disk; empty its data directory to have it join again as a new node"
         );
-        Self::new(RefusalKind::Removed, text)
+        Self::new(RejectionKind::Removed, text)
     }
 
     /// A running member with another disk has the node's id.
@@ -61,7 +61,7 @@ impl Refusal {
             member.raft_address(),
             id = member.id,
         );
-        Self::new(RefusalKind::Misconfigured, text)
+        Self::new(RejectionKind::Misconfigured, text)
     }
 
     /// The node runs on a copy of the directory of a running member.
@@ -72,7 +72,7 @@ impl Refusal {
             member.id,
             member.raft_address(),
         );
-        Self::new(RefusalKind::Misconfigured, text)
+        Self::new(RejectionKind::Misconfigured, text)
     }
 
     /// The node runs on a copy of a directory that the member has used since.
@@ -83,7 +83,7 @@ impl Refusal {
             caller.raft_address(),
             member.raft_address(),
         );
-        Self::new(RefusalKind::Misconfigured, text)
+        Self::new(RejectionKind::Misconfigured, text)
     }
 }
 
