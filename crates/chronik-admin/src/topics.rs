@@ -99,7 +99,7 @@ pub struct PartitionDetail {
     pub in_sync: Vec<i32>,
     /// The log start offset.
     pub start: Option<i64>,
-    /// The log end offset.
+    /// The high watermark.
     pub end: Option<i64>,
     /// The size of one replica.
     pub size_bytes: Option<u64>,

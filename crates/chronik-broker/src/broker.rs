@@ -234,8 +234,8 @@ impl Broker {
         self.metadata_queue.push(self.cluster.node_id(), image, delta, broker_configs_changed);
     }
 
-    /// Applies the queued metadata changes to partitions, fetchers and coordinators, and completes the proposals and barriers
-    /// that waited for them. Returns when to call it again if it is not woken before.
+    /// Applies the queued metadata changes to partitions, fetchers and coordinators, and completes the proposals and
+    /// barriers that waited for them. Returns when to call it again if it is not woken before.
     pub fn apply_metadata(&self) -> Option<MonotonicMs> {
         self.metadata_queue.drain(|changes| {
             let delta = &changes.delta;

@@ -44,7 +44,7 @@ pub(crate) struct FirstBatches {
 
 impl FirstBatches {
     /// Records a batch that was rejected with a retriable error, if it is its producer's first.
-    pub(crate) fn refused(
+    pub(crate) fn rejected(
         &self,
         now: MonotonicMs,
         topic: &TopicRef,
@@ -69,7 +69,7 @@ impl FirstBatches {
     pub(crate) fn forget_old(&self, now: MonotonicMs) {
         if self.has_any() {
             let mut waiting = self.waiting.lock();
-            waiting.retain(|_, refused| now.since_ms(refused.since) < WAIT_MS_MAX);
+            waiting.retain(|_, rejected| now.since_ms(rejected.since) < WAIT_MS_MAX);
             self.has_any.store(!waiting.is_empty(), Ordering::Release);
         }
     }
@@ -91,15 +91,15 @@ impl FirstBatches {
         is_known: impl FnOnce() -> bool,
     ) -> bool {
         let key = (sequence.producer, topic.clone(), index);
-        let Some(refused) = self.waiting.lock().get(&key).copied() else { return false };
-        if sequence.epoch < refused.epoch {
+        let Some(rejected) = self.waiting.lock().get(&key).copied() else { return false };
+        if sequence.epoch < rejected.epoch {
             // A stale batch does not affect the entry of a newer epoch.
             return false;
         }
         // `is_known` may block on the log, so the lock is not held.
-        let is_early = sequence.epoch == refused.epoch
+        let is_early = sequence.epoch == rejected.epoch
             && sequence.base > 0
-            && now.since_ms(refused.since) < WAIT_MS_MAX
+            && now.since_ms(rejected.since) < WAIT_MS_MAX
             && !is_known();
         if !is_early {
             let mut waiting = self.waiting.lock();
@@ -124,8 +124,8 @@ mod tests {
         Sequence { producer: ProducerId(producer), epoch: ProducerEpoch(epoch), base }
     }
 
-    fn refuse(batches: &FirstBatches, at_ms: u64, sequence: Sequence) {
-        batches.refused(MonotonicMs(at_ms), &topic(), INDEX, Some(sequence));
+    fn reject(batches: &FirstBatches, at_ms: u64, sequence: Sequence) {
+        batches.rejected(MonotonicMs(at_ms), &topic(), INDEX, Some(sequence));
     }
 
     fn is_early(batches: &FirstBatches, at_ms: u64, sequence: Sequence) -> bool {
@@ -136,22 +136,22 @@ mod tests {
     fn later_batches_are_rejected_until_the_first_arrives_or_expires() {
         let batches = FirstBatches::default();
         assert!(!is_early(&batches, 0, sequence(1, 0, 5)), "an unknown producer");
-        refuse(&batches, 0, sequence(1, 0, 5));
-        batches.refused(MonotonicMs(0), &topic(), INDEX, None);
+        reject(&batches, 0, sequence(1, 0, 5));
+        batches.rejected(MonotonicMs(0), &topic(), INDEX, None);
         assert!(!is_early(&batches, 0, sequence(1, 0, 10)), "only a first batch is tracked");
         for _ in 0..2 {
-            refuse(&batches, 0, sequence(1, 0, 0));
+            reject(&batches, 0, sequence(1, 0, 0));
             assert!(is_early(&batches, 1, sequence(1, 0, 5)));
             assert!(!is_early(&batches, 1, sequence(2, 0, 5)), "other producers are unaffected");
             assert!(!is_early(&batches, 2, sequence(1, 0, 0)), "the first batch is accepted");
             assert!(!is_early(&batches, 2, sequence(1, 0, 5)));
         }
-        refuse(&batches, 0, sequence(1, 0, 0));
+        reject(&batches, 0, sequence(1, 0, 0));
         assert!(is_early(&batches, 1, sequence(1, 0, 5)));
         let is_known = batches.is_early(MonotonicMs(1), &topic(), INDEX, sequence(1, 0, 5), || true);
         assert!(!is_known, "the first batch reached another leader");
         assert!(!is_early(&batches, 1, sequence(1, 0, 5)));
-        refuse(&batches, 0, sequence(1, 0, 0));
+        reject(&batches, 0, sequence(1, 0, 0));
         assert!(is_early(&batches, WAIT_MS_MAX - 1, sequence(1, 0, 5)));
         assert!(!is_early(&batches, WAIT_MS_MAX, sequence(1, 0, 5)));
         assert!(!batches.has_any());
@@ -160,8 +160,8 @@ mod tests {
     #[test]
     fn each_epoch_of_a_producer_has_a_first_batch() {
         let batches = FirstBatches::default();
-        refuse(&batches, 0, sequence(1, 3, 0));
-        refuse(&batches, 0, sequence(1, 2, 0));
+        reject(&batches, 0, sequence(1, 3, 0));
+        reject(&batches, 0, sequence(1, 2, 0));
         assert!(!is_early(&batches, 1, sequence(1, 2, 5)), "the log rejects a stale epoch");
         assert!(is_early(&batches, 1, sequence(1, 3, 5)));
         assert!(!is_early(&batches, 1, sequence(1, 4, 0)), "the old epoch will not be resent");
@@ -172,11 +172,11 @@ mod tests {
     fn tracked_batches_are_bounded_in_number_and_time() {
         let batches = FirstBatches::default();
         let no_topic = TopicRef::Name("no topic".to_owned());
-        batches.refused(MonotonicMs(0), &no_topic, INDEX, Some(sequence(1, 0, 0)));
+        batches.rejected(MonotonicMs(0), &no_topic, INDEX, Some(sequence(1, 0, 0)));
         assert!(!batches.has_any(), "an invalid topic name is not tracked");
         let number = |at: usize| i64::try_from(at).unwrap_or(0);
         for producer in 0..=WAITING_MAX {
-            refuse(&batches, 0, sequence(number(producer), 0, 0));
+            reject(&batches, 0, sequence(number(producer), 0, 0));
         }
         assert!(!is_early(&batches, 1, sequence(number(WAITING_MAX), 0, 5)));
         batches.forget_old(MonotonicMs(WAIT_MS_MAX - 1));

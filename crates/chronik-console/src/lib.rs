@@ -209,8 +209,8 @@ impl Console {
         response
     }
 
-    /// Sends a page's data to `sink`, now and after each refresh, until the sink returns false. `data_path` is the data's
-    /// path after [`Console::API`], including the query.
+    /// Sends a page's data to `sink`, now and after each refresh, until the sink returns false. `data_path` is the
+    /// data's path after [`Console::API`], including the query.
     pub fn watch(&self, data_path: &str, sink: Sink) {
         let (path, query) = data_path.split_once('?').unwrap_or((data_path, ""));
         let segments: Vec<String> = path.split('/').map(query::decode).collect();

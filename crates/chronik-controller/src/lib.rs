@@ -1,4 +1,4 @@
-//! The controller's decisions, as pure functions from an image and a request to commands or a [`Rejection`].
+//! The controller's decisions, as pure functions from an image and a request to commands or an [`ApiError`].
 //!
 //! The metadata state machine makes no decisions. They are all made here, before a batch is proposed: name validation,
 //! placement, leader election and config validation. This crate does not propose, wait, read a clock or use randomness.

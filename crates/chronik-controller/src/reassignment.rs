@@ -214,8 +214,9 @@ fn can_complete(state: &PartitionImage, min_insync: usize) -> bool {
             && 0 < staying_count
 }
 
-/// Whether completing the reassignment now would drop a replica that the remaining ones may still need. The ISR does not tell: a
-/// replica that has just left it still has the committed records, and the leader repairs a corrupt batch from it.
+/// Whether completing the reassignment now would drop a replica that the remaining ones may still need. The ISR alone
+/// does not show this: a replica that has just left it still has the committed records, and the leader repairs a
+/// corrupt batch from it.
 fn drops_needed_replica(state: &PartitionImage, min_insync: usize, active: &BTreeSet<NodeId>) -> bool {
     let target = state.target();
     // The ISR and the ELR have every committed record.

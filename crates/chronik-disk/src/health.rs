@@ -98,7 +98,7 @@ struct Tracker {
     checked_at_ms: Option<u64>,
     /// A lower bound on the age of the oldest short operation in flight.
     short_age_ms: u64,
-    /// The same for long operations.
+    /// A lower bound on the age of the oldest long operation in flight.
     long_age_ms: u64,
     sync_count: u64,
     since_sync_ms: u64,

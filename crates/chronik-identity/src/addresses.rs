@@ -1,7 +1,7 @@
-//! Where a node dials the members of its cluster after addresses have changed.
+//! Chooses the addresses at which a node dials the members of its cluster after addresses have changed.
 //!
 //! A directory that starts with new addresses for itself and for all listed members has either moved with its whole
-//! cluster or is a restored copy. The node cannot tell which, and need not: in both cases it never contacts the former
+//! cluster or is a restored copy. The node need not distinguish the two: in both cases it never contacts the former
 //! addresses again, where the original cluster may still run.
 
 use chronik_metadata::BrokerImage;
@@ -12,7 +12,7 @@ use crate::peer::{Peer, field, find, format_peers, parse_peers};
 /// How a node's addresses differ from those in its metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AddressChange {
-    /// They do not.
+    /// The addresses are unchanged.
     None,
     /// This node has moved from the given address, and its cluster has stayed.
     Node(Peer),
@@ -113,8 +113,8 @@ impl IdentityFile {
             && endpoints().any(|(host, port)| self.is_former_endpoint(broker.id, host, port))
     }
 
-    /// Records that a member has connected from `node_address`, and returns whether the file has changed. A node at a former
-    /// address that knows this node's new address belongs to this cluster, not to the original.
+    /// Records that a member has connected from `node_address`, and returns whether the file has changed. A node at a
+    /// former address that knows this node's new address belongs to this cluster, not to the original.
     pub fn confirm(&mut self, node_address: &Peer) -> bool {
         let was_former = self.is_former(node_address);
         self.former.retain(|former| !was_former || former.id != node_address.id);

@@ -1,4 +1,4 @@
-//! Whether the controller admits a node that requests to join.
+//! Decides whether the controller admits a node that requests to join.
 
 use std::net::Ipv6Addr;
 

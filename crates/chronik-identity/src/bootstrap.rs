@@ -1,4 +1,4 @@
-//! Whether a node with an empty directory may bootstrap a cluster.
+//! Decides whether a node with an empty directory may bootstrap a cluster.
 //!
 //! An empty directory is either a first start or a lost disk, and the peer list is the same in both cases. So the node
 //! looks for an existing cluster first: it probes the other nodes of its list, and listens for members that dial it.
@@ -20,13 +20,13 @@ const UNRESPONSIVE_MS_MAX: u64 = 10_000;
 /// The next step for a node with an empty directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Bootstrap {
-    /// No cluster was found: it votes with the nodes of its list.
+    /// No cluster was found: the node bootstraps one with the nodes of its list.
     Proceed,
     /// This cluster exists: the node joins it, and never bootstraps another.
     Join(String),
-    /// It probes and listens further.
+    /// The node keeps probing and listening.
     Wait,
-    /// It waits until this node, which runs outside any cluster, is restarted with a Raft port.
+    /// The node waits until the given standalone node is restarted with a Raft port.
     WaitForStandalone(Peer),
 }
 

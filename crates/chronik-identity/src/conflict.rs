@@ -1,4 +1,4 @@
-//! Which of two clusters stops when their nodes meet.
+//! Decides which of two clusters stops when their nodes connect to each other.
 //!
 //! A node whose disk was emptied while the other members were offline bootstraps a second cluster. The first cluster
 //! has the node as a member that has registered, and the second has never seen the nodes of the first. Both sides

@@ -1,4 +1,4 @@
-//! Why a node rejects another.
+//! The reasons for which a node rejects another node's connection or join request.
 
 use chronik_metadata::MetadataImage;
 use chronik_types::NodeId;

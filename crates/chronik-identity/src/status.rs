@@ -5,7 +5,7 @@ use chronik_types::{BrokerEpoch, DiskId};
 
 use crate::peer::{Peer, field, find};
 
-/// The facts that are fixed for the life of a node's process.
+/// The values that are fixed for the lifetime of a node's process.
 #[derive(Clone, Debug, Default)]
 pub struct Process {
     /// Drawn at random when the process starts.
@@ -17,7 +17,7 @@ pub struct Process {
     pub incarnations: Vec<u128>,
 }
 
-/// The state of the node that decides.
+/// The state of the local node, which is the input of its decisions.
 #[derive(Clone, Copy, Debug)]
 pub struct LocalNode<'a> {
     /// Its id and addresses.
@@ -79,7 +79,7 @@ impl<'a> LocalNode<'a> {
 /// The membership, in a cluster's metadata, of a node at the address where it runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Membership {
-    /// It has no such member.
+    /// The cluster has no such member.
     None,
     /// The node is a member whose broker has never registered.
     NeverRegistered,

@@ -1,6 +1,6 @@
-//! Whether a node accepts a connection from another.
+//! Decides whether a node accepts a connection from another node.
 //!
-//! Nodes that bootstrap a cluster compare their peer lists (ADR 7). Afterwards the metadata says who is a member (ADR
+//! Nodes that bootstrap a cluster compare their peer lists (ADR 7). Afterwards the metadata defines the members (ADR
 //! 21).
 //!
 //! | Caller | This node | Accepted if |
@@ -26,7 +26,7 @@ const DIFFERENT_LISTS: &str = "CHRONIK_CLUSTER_PEERS is";
 pub struct CallerInfo {
     /// The disk of its metadata log.
     pub disk_id: DiskId,
-    /// Where the others reach it.
+    /// The caller's id, and the addresses at which other nodes reach it.
     pub node_address: Peer,
 }
 
@@ -80,7 +80,7 @@ pub enum Verdict {
     },
 }
 
-fn refuse<T>(kind: RejectionKind, text: String) -> Result<T, Rejection> {
+fn reject<T>(kind: RejectionKind, text: String) -> Result<T, Rejection> {
     Err(Rejection { kind, text })
 }
 
@@ -94,7 +94,7 @@ pub fn validate(local: &LocalNode<'_>, caller: &Caller<'_>) -> Result<Verdict, R
                  CHRONIK_DATA_DIR on one of them to the directory of the other's cluster, or to an empty one",
                 caller.id
             );
-            return refuse(RejectionKind::Cluster, text);
+            return reject(RejectionKind::Cluster, text);
         }
         (Some(info), _, Some(_)) if local.image.members().len() != 0 => validate_member(local, caller, info)?,
         // This node was admitted, and has yet to receive the metadata.
@@ -157,8 +157,8 @@ fn validate_list(local: &LocalNode<'_>, caller: &Caller<'_>) -> Result<(), Rejec
     if caller.info.is_some() && caller.id != own_id && cannot_decide {
         if caller.route.is_some() && !local.list.is_empty() && !caller.list.is_empty() && caller.list != list
         {
-            // The caller logs this, and goes on.
-            return refuse(
+            // The caller logs this and keeps running.
+            return reject(
                 RejectionKind::NotYet,
                 Rejection::different_lists(caller.id, caller.list, own_id, &list).text,
             );
@@ -167,7 +167,7 @@ fn validate_list(local: &LocalNode<'_>, caller: &Caller<'_>) -> Result<(), Rejec
             "node {} cannot be taken in yet: the cluster of node {own_id} has not begun, or has nodes of an older version",
             caller.id
         );
-        return refuse(RejectionKind::NotYet, text);
+        return reject(RejectionKind::NotYet, text);
     }
     if caller.list != list && !is_same_cluster(local, caller) {
         return Err(Rejection::different_lists(caller.id, caller.list, own_id, &list));
@@ -194,7 +194,7 @@ fn validate_member(
         return Err(Rejection::removed(caller.id));
     }
     let Some(member) = local.image.member(caller.id) else {
-        return refuse(
+        return reject(
             RejectionKind::NotMember,
             format!("node {} is not a member of the cluster", caller.id),
         );
@@ -232,7 +232,7 @@ pub fn verify(
     at_caller: &Probe,
 ) -> Result<(), Rejection> {
     let (Some(info), Some(member)) = (caller.info, local.image.member(caller.id)) else {
-        return refuse(
+        return reject(
             RejectionKind::NotYet,
             format!("the membership of node {} has just changed", caller.id),
         );
@@ -256,7 +256,7 @@ pub fn verify(
         }
         Probe::Unresponsive if broker.is_some_and(|broker| !broker.fenced) => {
             let text = format!("node {} is still active at {}", caller.id, address.raft_address());
-            return refuse(RejectionKind::NotYet, text);
+            return reject(RejectionKind::NotYet, text);
         }
         Probe::Found { .. } | Probe::Unresponsive | Probe::Absent | Probe::Standalone => {}
     }
@@ -274,7 +274,7 @@ pub fn verify(
                 caller.id,
                 info.node_address.raft_address()
             );
-            refuse(RejectionKind::NotYet, text)
+            reject(RejectionKind::NotYet, text)
         }
     }
 }

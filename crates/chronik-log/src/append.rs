@@ -20,7 +20,7 @@ pub enum AppendOrigin {
     /// a later coordinator epoch than the log knows.
     EndOfTransaction(TransactionNumber),
     /// The leader, aborting a hanging transaction that no coordinator knows. The marker is written only if the
-    /// transaction is still [marked as possibly hanging](crate::Log::doubt_transaction).
+    /// transaction is still [marked as possibly hanging](crate::Log::mark_possibly_hanging).
     HangingTransactionAbort,
 }
 
@@ -62,9 +62,9 @@ impl AppendOrigin {
 
 /// Permits a batch to open its producer's transaction in a log (KIP-890).
 ///
-/// The broker [obtains the guard](crate::Log::needs_admission) and then verifies with the transaction coordinator that
-/// the partition is part of the transaction. The producer's next marker invalidates the guard. This keeps a late batch
-/// from reopening a completed transaction, which would then hang.
+/// The broker [obtains the guard](crate::Log::needs_verification) and then verifies with the transaction coordinator
+/// that the partition is part of the transaction. The producer's next marker invalidates the guard. This keeps a late
+/// batch from reopening a completed transaction, which would then hang.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VerificationGuard {
     /// A broker that was a follower in between may have missed a marker.

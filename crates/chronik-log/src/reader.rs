@@ -47,7 +47,7 @@ pub enum ReadSource {
 /// The data of a read, which always consists of complete batches.
 #[derive(Clone, Debug, Default)]
 pub enum ReadData {
-    /// Nothing.
+    /// No batches.
     #[default]
     Empty,
     /// Batches in memory, in order.

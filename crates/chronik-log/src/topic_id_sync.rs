@@ -6,8 +6,8 @@
 //! be durable too, or a power loss could bring that log back.
 //!
 //! Both need syncs, which can take seconds. Threads that serve clients therefore delegate them to the flush thread
-//! ([`FlushQueue::sync_topic_id`](crate::FlushQueue::identify)) before they append or delete records. Any other caller
-//! blocks on the syncs.
+//! ([`FlushQueue::sync_topic_id`](crate::FlushQueue::sync_topic_id)) before they append or delete records. Any other
+//! caller blocks on the syncs.
 
 use std::io;
 use std::sync::Arc;

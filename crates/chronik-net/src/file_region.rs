@@ -122,7 +122,7 @@ pub(crate) fn can_sendfile(file: &dyn DiskFile) -> bool {
 }
 
 #[cfg(target_os = "linux")]
-#[expect(unsafe_code, reason = "DiskFile gives its descriptor as a number")]
+#[expect(unsafe_code, reason = "DiskFile exposes only a raw descriptor")]
 fn descriptor(file: &dyn DiskFile) -> Option<BorrowedFd<'_>> {
     let number = file.raw_fd().filter(|number| *number >= 0)?;
     // SAFETY: the descriptor belongs to `file`, which stays open for as long as it is borrowed here.

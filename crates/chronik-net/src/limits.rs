@@ -25,7 +25,7 @@ pub const SLOW_SENDER_BYTES_PER_S: u64 = 16 * 1024;
 /// limit is generous while the memory is not contended.
 pub const SLOW_READER_MS_MAX: u64 = 120_000;
 
-/// The same while unsent responses exceed their budget.
+/// Replaces [`SLOW_READER_MS_MAX`] while unsent responses exceed their budget.
 pub const SLOW_READER_CONTENDED_MS_MAX: u64 = 10_000;
 
 /// The requests that one connection may run before it yields the thread.
@@ -81,9 +81,9 @@ pub struct Limits {
     pub creation_rate_max: u32,
     /// `socket.request.max.bytes`: a longer frame closes the connection.
     pub frame_bytes_max: usize,
-    /// `queued.max.request.bytes`: the requests of all clients; sockets are not read past it.
+    /// `queued.max.request.bytes`: the memory budget for all client requests. Reading pauses while it is exhausted.
     pub bytes_in_flight_max: u64,
-    /// The same for the requests of other nodes.
+    /// The memory budget for the requests of other nodes.
     pub node_request_bytes_max: u64,
     /// The memory of unsent responses to all clients.
     pub response_bytes_max: u64,

@@ -151,7 +151,7 @@ impl<K: Ord + Clone> Fetcher<K> {
     }
 
     /// Returns the next request, unless one is in flight or there is nothing to fetch. The caller sends it and then
-    /// calls [`Self::answered`] or [`Self::failed`].
+    /// calls [`Self::on_response`] or [`Self::on_failure`].
     pub fn next_request(&mut self, now: MonotonicMs) -> Option<FetchPlan<K>> {
         if self.is_in_flight {
             return None;

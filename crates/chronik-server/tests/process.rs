@@ -146,7 +146,7 @@ impl Drop for Process {
     }
 }
 
-#[expect(clippy::disallowed_methods, reason = "what another program has written")]
+#[expect(clippy::disallowed_methods, reason = "simulates another program's file")]
 fn write(path: &Path, contents: &str) {
     std::fs::write(path, contents).unwrap();
 }

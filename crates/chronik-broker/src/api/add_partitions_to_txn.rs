@@ -62,15 +62,15 @@ impl Api for AddPartitionsToTxn {
             topics: request.v3_and_below_topics,
         };
         let image = broker.cluster.metadata.image();
-        let refused = if permissions
+        let rejected = if permissions
             .authorize(Operation::Write, AclResource::transactional_id(&transaction.transactional_id))
         {
-            refuse_some(&image, &permissions, &transaction)
+            reject_some(&image, &permissions, &transaction)
         } else {
             Some(results(&transaction, |_, _| ErrorCode::TransactionalIdAuthorizationFailed))
         };
-        if let Some(refused) = refused {
-            let results_by_topic_v3_and_below = refused.topic_results;
+        if let Some(rejected) = rejected {
+            let results_by_topic_v3_and_below = rejected.topic_results;
             context
                 .reply(&AddPartitionsToTxnResponse { results_by_topic_v3_and_below, ..Default::default() });
             return;
@@ -116,7 +116,7 @@ fn gather(broker: &Arc<Broker>, context: RequestContext, transactions: Vec<AddPa
 }
 
 /// Returns an error result if any partition is unknown or unauthorized. No partition is added in that case.
-fn refuse_some(
+fn reject_some(
     image: &MetadataImage,
     permissions: &Permissions<'_>,
     transaction: &AddPartitionsToTxnTransaction,

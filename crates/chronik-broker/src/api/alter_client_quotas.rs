@@ -40,19 +40,19 @@ impl Api for AlterClientQuotas {
     const REQUIRED_ACL: Option<RequiredAcl> =
         Some(RequiredAcl { operation: Operation::AlterConfigs, resource: Resource::Cluster });
 
-    fn refused(
+    fn rejected(
         request: AlterClientQuotasRequest,
         error: ErrorCode,
         text: &str,
     ) -> Option<AlterClientQuotasResponse> {
-        Some(refuse_all(request.entries, &ApiError::new(error, text)))
+        Some(reject_all(request.entries, &ApiError::new(error, text)))
     }
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: AlterClientQuotasRequest) {
         if ENTITIES_MAX < request.entries.len() {
             let message = format!("A request may contain at most {ENTITIES_MAX} entities.");
             let rejection = ApiError::new(ErrorCode::PolicyViolation, message);
-            context.reply(&refuse_all(request.entries, &rejection));
+            context.reply(&reject_all(request.entries, &rejection));
             return;
         }
         let mut seen = BTreeSet::new();
@@ -78,7 +78,7 @@ impl Api for AlterClientQuotas {
                     let entries = results.map(|(entry, result)| to_result(entry, result.err().as_ref()));
                     AlterClientQuotasResponse { entries: entries.collect(), ..Default::default() }
                 }
-                Err(rejection) => refuse_all(entries, &rejection),
+                Err(rejection) => reject_all(entries, &rejection),
             };
             context.reply(&response);
         });
@@ -166,13 +166,13 @@ fn read(entry: &EntryData) -> Result<QuotaChange, ApiError> {
 }
 
 /// Validates a quota's key and value. Byte and connection rates must be integers.
-fn check(is_of_address: bool, op: &OpData) -> Result<(), ApiError> {
+fn check(is_ip_entity: bool, op: &OpData) -> Result<(), ApiError> {
     let OpData { key, value, .. } = op;
     let kind = QuotaKind::ALL.into_iter().find(|kind| kind.key() == key);
     let max = match kind {
-        _ if is_of_address && key == CONNECTION_RATE => Some(f64::from(i32::MAX)),
-        Some(QuotaKind::Produce | QuotaKind::Fetch) if !is_of_address => Some(BYTE_RATE_MAX),
-        Some(QuotaKind::Request | QuotaKind::Mutation) if !is_of_address => None,
+        _ if is_ip_entity && key == CONNECTION_RATE => Some(f64::from(i32::MAX)),
+        Some(QuotaKind::Produce | QuotaKind::Fetch) if !is_ip_entity => Some(BYTE_RATE_MAX),
+        Some(QuotaKind::Request | QuotaKind::Mutation) if !is_ip_entity => None,
         Some(_) | None => return Err(invalid(format!("Invalid configuration key {key}"))),
     };
     if op.remove {
@@ -188,7 +188,7 @@ fn check(is_of_address: bool, op: &OpData) -> Result<(), ApiError> {
     }
 }
 
-fn refuse_all(entries: Vec<EntryData>, rejection: &ApiError) -> AlterClientQuotasResponse {
+fn reject_all(entries: Vec<EntryData>, rejection: &ApiError) -> AlterClientQuotasResponse {
     let entries = entries.into_iter().map(|entry| to_result(entry, Some(rejection))).collect();
     AlterClientQuotasResponse { entries, ..Default::default() }
 }

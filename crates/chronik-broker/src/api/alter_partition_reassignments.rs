@@ -35,7 +35,7 @@ impl Api for AlterPartitionReassignments {
     const REQUIRED_ACL: Option<RequiredAcl> =
         Some(RequiredAcl { operation: Operation::Alter, resource: Resource::Cluster });
 
-    fn refused(
+    fn rejected(
         request: AlterPartitionReassignmentsRequest,
         error: ErrorCode,
         text: &str,

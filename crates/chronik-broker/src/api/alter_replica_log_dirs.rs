@@ -29,7 +29,7 @@ impl Api for AlterReplicaLogDirs {
     const REQUIRED_ACL: Option<RequiredAcl> =
         Some(RequiredAcl { operation: Operation::Alter, resource: Resource::Cluster });
 
-    fn refused(
+    fn rejected(
         request: AlterReplicaLogDirsRequest,
         error: ErrorCode,
         _text: &str,

@@ -39,7 +39,7 @@ impl Api for AlterUserScramCredentials {
     const REQUIRED_ACL: Option<RequiredAcl> =
         Some(RequiredAcl { operation: Operation::Alter, resource: Resource::Cluster });
 
-    fn refused(
+    fn rejected(
         request: AlterUserScramCredentialsRequest,
         error: ErrorCode,
         text: &str,

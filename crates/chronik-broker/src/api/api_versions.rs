@@ -80,7 +80,7 @@ fn add_features(image: &MetadataImage, response: &mut ApiVersionsResponse) {
 }
 
 /// Responds to a request with an unsupported version.
-pub(super) fn refuse_version(correlation_id: i32, responder: Responder) {
+pub(super) fn reject_version(correlation_id: i32, responder: Responder) {
     let mut response =
         ApiVersionsResponse { error_code: ErrorCode::UnsupportedVersion.code(), ..Default::default() };
     response.api_keys =

@@ -37,20 +37,20 @@ impl Api for CreateAcls {
     const REQUIRED_ACL: Option<RequiredAcl> =
         Some(RequiredAcl { operation: Operation::Alter, resource: Resource::Cluster });
 
-    fn refused(request: CreateAclsRequest, error: ErrorCode, text: &str) -> Option<CreateAclsResponse> {
-        Some(refuse_all(request.creations.len(), &ApiError::new(error, text)))
+    fn rejected(request: CreateAclsRequest, error: ErrorCode, text: &str) -> Option<CreateAclsResponse> {
+        Some(reject_all(request.creations.len(), &ApiError::new(error, text)))
     }
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: CreateAclsRequest) {
         let count = request.creations.len();
         if broker.access_control.is_off() {
             let rejection = ApiError::new(ErrorCode::SecurityDisabled, NO_AUTHORIZER);
-            context.reply(&refuse_all(count, &rejection));
+            context.reply(&reject_all(count, &rejection));
             return;
         }
         if CREATIONS_MAX < count {
             let message = format!("A request may create at most {CREATIONS_MAX} ACLs.");
-            context.reply(&refuse_all(count, &ApiError::new(ErrorCode::PolicyViolation, message)));
+            context.reply(&reject_all(count, &ApiError::new(ErrorCode::PolicyViolation, message)));
             return;
         }
         let wanted: Vec<Result<Acl, ApiError>> = request.creations.iter().map(wanted).collect();
@@ -64,7 +64,7 @@ impl Api for CreateAcls {
                     let results = results.into_iter().map(|result| to_result(result.as_ref().err()));
                     CreateAclsResponse { results: results.collect(), ..Default::default() }
                 }
-                Err(rejection) => refuse_all(count, &rejection),
+                Err(rejection) => reject_all(count, &rejection),
             };
             context.reply(&response);
         });
@@ -125,7 +125,7 @@ fn wanted(creation: &AclCreation) -> Result<Acl, ApiError> {
     Ok(Acl { pattern, entry })
 }
 
-fn refuse_all(count: usize, rejection: &ApiError) -> CreateAclsResponse {
+fn reject_all(count: usize, rejection: &ApiError) -> CreateAclsResponse {
     CreateAclsResponse { results: vec![to_result(Some(rejection)); count], ..Default::default() }
 }
 

@@ -35,20 +35,20 @@ impl Api for DeleteAcls {
     const REQUIRED_ACL: Option<RequiredAcl> =
         Some(RequiredAcl { operation: Operation::Alter, resource: Resource::Cluster });
 
-    fn refused(request: DeleteAclsRequest, error: ErrorCode, text: &str) -> Option<DeleteAclsResponse> {
-        Some(refuse_all(request.filters.len(), &ApiError::new(error, text)))
+    fn rejected(request: DeleteAclsRequest, error: ErrorCode, text: &str) -> Option<DeleteAclsResponse> {
+        Some(reject_all(request.filters.len(), &ApiError::new(error, text)))
     }
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: DeleteAclsRequest) {
         let count = request.filters.len();
         if broker.access_control.is_off() {
             let rejection = ApiError::new(ErrorCode::SecurityDisabled, NO_AUTHORIZER);
-            context.reply(&refuse_all(count, &rejection));
+            context.reply(&reject_all(count, &rejection));
             return;
         }
         if FILTERS_MAX < count {
             let message = format!("A request may contain at most {FILTERS_MAX} filters.");
-            context.reply(&refuse_all(count, &ApiError::new(ErrorCode::InvalidRequest, message)));
+            context.reply(&reject_all(count, &ApiError::new(ErrorCode::InvalidRequest, message)));
             return;
         }
         let filters: Vec<Result<AclFilter, ApiError>> = request.filters.into_iter().map(filter).collect();
@@ -63,7 +63,7 @@ impl Api for DeleteAcls {
                     let filter_results = results.into_iter().map(to_result).collect();
                     DeleteAclsResponse { filter_results, ..Default::default() }
                 }
-                Err(rejection) => refuse_all(count, &rejection),
+                Err(rejection) => reject_all(count, &rejection),
             };
             context.reply(&response);
         });
@@ -110,7 +110,7 @@ fn filter(filter: DeleteAclsFilter) -> Result<AclFilter, ApiError> {
     codes.filter()
 }
 
-fn refuse_all(count: usize, rejection: &ApiError) -> DeleteAclsResponse {
+fn reject_all(count: usize, rejection: &ApiError) -> DeleteAclsResponse {
     DeleteAclsResponse {
         filter_results: vec![to_result(Err(rejection.clone())); count],
         ..Default::default()

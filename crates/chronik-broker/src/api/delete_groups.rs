@@ -1,6 +1,7 @@
 //! `DeleteGroups` (key 42, versions 0–2): deletes empty groups and their offsets.
 //!
-//! Each shard deletes its groups with one write. The broker responds once all shards have finished.
+//! Each shard (the coordinator of one `__consumer_offsets` partition) deletes its groups with one write. The broker
+//! responds once all shards have finished.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -39,14 +40,14 @@ impl Api for DeleteGroups {
         Some(RequiredAcl { operation: Operation::Delete, resource: Resource::Group });
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: DeleteGroupsRequest) {
-        // Keyed by the shard's address. Each group that another broker coordinates has a placeholder shard of its own.
+        // Keyed by the shard's pointer. Each group that another broker coordinates has a placeholder shard of its own.
         let mut by_shard: BTreeMap<usize, ShardRequest> = BTreeMap::new();
         let permissions = broker.access_control.permissions(&context);
         let (allowed, denied): (Vec<String>, Vec<String>) = request
             .groups_names
             .into_iter()
             .partition(|group_id| permissions.authorize(Operation::Delete, AclResource::group(group_id)));
-        let denied = refused(denied, ErrorCode::GroupAuthorizationFailed);
+        let denied = rejected(denied, ErrorCode::GroupAuthorizationFailed);
         for group_id in allowed {
             let shard = broker.groups.shard_of(context.now, &group_id);
             let shard_request = by_shard
@@ -96,10 +97,10 @@ impl Api for DeleteGroups {
 
 /// Returns the results for groups whose shard did not finish in time.
 fn timed_out(group_ids: Vec<String>) -> Vec<DeletableGroupResult> {
-    refused(group_ids, ErrorCode::CoordinatorNotAvailable)
+    rejected(group_ids, ErrorCode::CoordinatorNotAvailable)
 }
 
-fn refused(group_ids: Vec<String>, error: ErrorCode) -> Vec<DeletableGroupResult> {
+fn rejected(group_ids: Vec<String>, error: ErrorCode) -> Vec<DeletableGroupResult> {
     let error_code = error.code();
     group_ids.into_iter().map(|group_id| DeletableGroupResult { group_id, error_code }).collect()
 }

@@ -92,7 +92,7 @@ impl Api for DeleteTopics {
                 (ErrorCode::InvalidRequest, "Topic deletion is disabled.")
             };
             let responses =
-                requested.into_iter().map(|topic| refused(topic.name, topic.topic_id, rejection)).collect();
+                requested.into_iter().map(|topic| rejected(topic.name, topic.topic_id, rejection)).collect();
             context.reply(&DeleteTopicsResponse { responses, ..Default::default() });
             return;
         }
@@ -217,24 +217,24 @@ fn resolve(
     let (mut names, mut ids) = (Occurrences::default(), Occurrences::default());
     for topic in requested {
         match (topic.name, topic.topic_id) {
-            (None, TopicId::ZERO) => responses.push(refused(None, TopicId::ZERO, NEITHER)),
+            (None, TopicId::ZERO) => responses.push(rejected(None, TopicId::ZERO, NEITHER)),
             (None, topic_id) => ids.add(topic_id),
             (Some(name), TopicId::ZERO) => names.add(name),
-            (name, topic_id) => responses.push(refused(name, topic_id, NAME_AND_ID)),
+            (name, topic_id) => responses.push(rejected(name, topic_id, NAME_AND_ID)),
         }
     }
     let mut known = BTreeMap::new();
     for name in names.once {
         match image.topic(&name) {
             // Do not reveal whether a topic exists to a client that may not describe it.
-            _ if !permit.is_visible(&name) => responses.push(refused(Some(name), TopicId::ZERO, DENIED)),
+            _ if !permit.is_visible(&name) => responses.push(rejected(Some(name), TopicId::ZERO, DENIED)),
             Some(_) if !permit.may_delete(&name) => {
-                responses.push(refused(Some(name), TopicId::ZERO, DENIED));
+                responses.push(rejected(Some(name), TopicId::ZERO, DENIED));
             }
             Some(topic) => {
                 known.insert(topic.id, name);
             }
-            None => responses.push(refused(Some(name), TopicId::ZERO, UNKNOWN_NAME)),
+            None => responses.push(rejected(Some(name), TopicId::ZERO, UNKNOWN_NAME)),
         }
     }
     let mut targets = Vec::new();
@@ -242,26 +242,26 @@ fn resolve(
         match image.topic_by_id(topic_id) {
             Some(topic) if !permit.may_delete(&topic.name) => {
                 let name = permit.is_visible(&topic.name).then(|| topic.name.to_string());
-                responses.push(refused(name, topic_id, DENIED));
+                responses.push(rejected(name, topic_id, DENIED));
             }
             // The request has both the name and the id of this topic. It is ambiguous, so neither entry is deleted.
             Some(_) if known.contains_key(&topic_id) => {
-                responses.push(refused(known.remove(&topic_id), topic_id, SAME_TOPIC));
+                responses.push(rejected(known.remove(&topic_id), topic_id, SAME_TOPIC));
             }
             Some(topic) => targets.push(Target { topic_id, name: topic.name.to_string() }),
-            None => responses.push(refused(None, topic_id, UNKNOWN_ID)),
+            None => responses.push(rejected(None, topic_id, UNKNOWN_ID)),
         }
     }
-    responses.extend(ids.repeated.iter().map(|topic_id| refused(None, *topic_id, DUPLICATE_ID)));
+    responses.extend(ids.repeated.iter().map(|topic_id| rejected(None, *topic_id, DUPLICATE_ID)));
     for (topic_id, name) in known {
         if ids.repeated.contains(&topic_id) {
-            responses.push(refused(Some(name), topic_id, SAME_TOPIC));
+            responses.push(rejected(Some(name), topic_id, SAME_TOPIC));
         } else {
             targets.push(Target { topic_id, name });
         }
     }
     responses
-        .extend(names.repeated.into_iter().map(|name| refused(Some(name), TopicId::ZERO, DUPLICATE_NAME)));
+        .extend(names.repeated.into_iter().map(|name| rejected(Some(name), TopicId::ZERO, DUPLICATE_NAME)));
     (targets, responses)
 }
 
@@ -290,7 +290,7 @@ impl<T: Ord> Occurrences<T> {
     }
 }
 
-fn refused(name: Option<String>, topic_id: TopicId, (code, message): Reason) -> DeletableTopicResult {
+fn rejected(name: Option<String>, topic_id: TopicId, (code, message): Reason) -> DeletableTopicResult {
     DeletableTopicResult { name, topic_id, error_code: code.code(), error_message: Some(message.to_owned()) }
 }
 

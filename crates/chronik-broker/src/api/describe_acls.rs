@@ -26,7 +26,7 @@ impl Api for DescribeAcls {
     const REQUIRED_ACL: Option<RequiredAcl> =
         Some(RequiredAcl { operation: Operation::Describe, resource: Resource::Cluster });
 
-    fn refused(_request: DescribeAclsRequest, error: ErrorCode, text: &str) -> Option<DescribeAclsResponse> {
+    fn rejected(_request: DescribeAclsRequest, error: ErrorCode, text: &str) -> Option<DescribeAclsResponse> {
         Some(rejection(error, text.to_owned()))
     }
 

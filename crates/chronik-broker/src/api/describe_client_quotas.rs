@@ -45,7 +45,7 @@ impl Api for DescribeClientQuotas {
     const REQUIRED_ACL: Option<RequiredAcl> =
         Some(RequiredAcl { operation: Operation::DescribeConfigs, resource: Resource::Cluster });
 
-    fn refused(
+    fn rejected(
         _request: DescribeClientQuotasRequest,
         error: ErrorCode,
         text: &str,

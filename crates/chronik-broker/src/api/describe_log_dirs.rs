@@ -34,7 +34,7 @@ impl Api for DescribeLogDirs {
     const REQUIRED_ACL: Option<RequiredAcl> =
         Some(RequiredAcl { operation: Operation::Describe, resource: Resource::Cluster });
 
-    fn refused(
+    fn rejected(
         _request: DescribeLogDirsRequest,
         error: ErrorCode,
         _text: &str,

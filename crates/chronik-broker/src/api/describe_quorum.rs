@@ -37,7 +37,7 @@ impl Api for DescribeQuorum {
     const REQUIRED_ACL: Option<RequiredAcl> =
         Some(RequiredAcl { operation: Operation::Describe, resource: Resource::Cluster });
 
-    fn refused(
+    fn rejected(
         _request: DescribeQuorumRequest,
         error: ErrorCode,
         text: &str,

@@ -25,7 +25,7 @@ impl Api for DescribeUserScramCredentials {
     const REQUIRED_ACL: Option<RequiredAcl> =
         Some(RequiredAcl { operation: Operation::Describe, resource: Resource::Cluster });
 
-    fn refused(
+    fn rejected(
         _request: DescribeUserScramCredentialsRequest,
         error: ErrorCode,
         text: &str,

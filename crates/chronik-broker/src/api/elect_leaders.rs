@@ -36,7 +36,7 @@ impl Api for ElectLeaders {
     const REQUIRED_ACL: Option<RequiredAcl> =
         Some(RequiredAcl { operation: Operation::Alter, resource: Resource::Cluster });
 
-    fn refused(request: ElectLeadersRequest, error: ErrorCode, text: &str) -> Option<ElectLeadersResponse> {
+    fn rejected(request: ElectLeadersRequest, error: ErrorCode, text: &str) -> Option<ElectLeadersResponse> {
         Some(rejection(request.topic_partitions, &ApiError::new(error, text)))
     }
 
@@ -44,7 +44,7 @@ impl Api for ElectLeaders {
         let named = request.topic_partitions.clone();
         let Some(election) = ElectionType::from_kafka(request.election_type) else {
             let message = format!("Unknown election type {}", request.election_type);
-            refuse(context, named, &ApiError::new(ErrorCode::InvalidRequest, message));
+            reject(context, named, &ApiError::new(ErrorCode::InvalidRequest, message));
             return;
         };
         let timeout_ms = request.timeout_ms;
@@ -53,7 +53,7 @@ impl Api for ElectLeaders {
             ApiError::new(ErrorCode::RequestTimedOut, "The request timed out before the elections started.")
         };
         if deadline.is_over(broker) {
-            refuse(context, named, &too_late());
+            reject(context, named, &too_late());
             return;
         }
         let outcomes = Outcomes::new(
@@ -69,10 +69,10 @@ impl Api for ElectLeaders {
                                 ..Default::default()
                             });
                         }
-                        Some(Err(error)) => refuse(context, named, &error),
+                        Some(Err(error)) => reject(context, named, &error),
                         None => {
                             let message = "The elections timed out, but may still be applied.";
-                            refuse(context, named, &ApiError::new(ErrorCode::RequestTimedOut, message));
+                            reject(context, named, &ApiError::new(ErrorCode::RequestTimedOut, message));
                         }
                     }
                 },
@@ -155,7 +155,7 @@ fn result(partition_id: i32, outcome: Result<(), ElectionError>) -> PartitionRes
 }
 
 /// Rejects the whole request. Version 0 has no top-level error, so each requested partition gets the error too.
-fn refuse(context: RequestContext, named: Option<Vec<TopicPartitions>>, error: &ApiError) {
+fn reject(context: RequestContext, named: Option<Vec<TopicPartitions>>, error: &ApiError) {
     context.reply(&rejection(named, error));
 }
 

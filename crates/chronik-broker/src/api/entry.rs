@@ -39,12 +39,12 @@ pub(super) trait Api {
     }
 
     /// Returns the response for a client that lacks the cluster ACL. `None` closes the connection.
-    fn refused(_request: Self::Request, _error: ErrorCode, _text: &str) -> Option<Self::Response> {
+    fn rejected(_request: Self::Request, _error: ErrorCode, _text: &str) -> Option<Self::Response> {
         None
     }
 
-    /// The response to a request that exceeds `max.request.memory.bytes`; without one the connection is closed. The lists that did not
-    /// fit are empty in `request`.
+    /// The response to a request that exceeds `max.request.memory.bytes`; without one the connection is closed. The
+    /// lists that did not fit are empty in `request`.
     fn too_large(_request: Self::Request, _version: i16, _error: ErrorCode) -> Option<Self::Response> {
         None
     }
@@ -56,7 +56,7 @@ pub(super) trait Api {
 
     /// Decodes the body, checks the cluster ACL and calls [`Api::handle`]. APIs with custom decoding override this.
     fn run(broker: &Arc<Broker>, context: RequestContext, body: Bytes) {
-        let refuse = |context: RequestContext, request, reached: LimitReached| match Self::too_large(
+        let reject = |context: RequestContext, request, reached: LimitReached| match Self::too_large(
             request,
             context.version(),
             reached.error_code(),
@@ -64,7 +64,7 @@ pub(super) trait Api {
             Some(response) => context.reply(&response),
             None => context.close_too_large(reached),
         };
-        if let Some((context, request)) = context.decode_or(&body, refuse) {
+        if let Some((context, request)) = context.decode_or(&body, reject) {
             // The decoded request owns its data, so release the frame now.
             drop(body);
             if let Some(RequiredAcl { operation, resource: Resource::Cluster }) = Self::REQUIRED_ACL
@@ -74,7 +74,7 @@ pub(super) trait Api {
                     .authorize(operation, chronik_security::Resource::CLUSTER)
             {
                 let (error, text) = rejection(ResourceType::Cluster);
-                match Self::refused(request, error, text) {
+                match Self::rejected(request, error, text) {
                     Some(response) => context.reply(&response),
                     None => context.close_because(text.to_owned()),
                 }

@@ -30,7 +30,7 @@ impl Api for ListConfigResources {
     const REQUIRED_ACL: Option<RequiredAcl> =
         Some(RequiredAcl { operation: Operation::DescribeConfigs, resource: Resource::Cluster });
 
-    fn refused(
+    fn rejected(
         _request: ListConfigResourcesRequest,
         error: ErrorCode,
         _text: &str,

@@ -34,7 +34,7 @@ impl Api for ListPartitionReassignments {
     const REQUIRED_ACL: Option<RequiredAcl> =
         Some(RequiredAcl { operation: Operation::Describe, resource: Resource::Cluster });
 
-    fn refused(
+    fn rejected(
         _request: ListPartitionReassignmentsRequest,
         error: ErrorCode,
         text: &str,

@@ -53,7 +53,7 @@ impl Api for Metadata {
         let topics = request.topics.as_deref().unwrap_or_default();
         let is_by_id = |topic: &MetadataRequestTopic| topic.name.is_none() || topic.topic_id != TopicId::ZERO;
         if version < TOPIC_IDS_FROM && topics.iter().any(is_by_id) {
-            let response = refuse_ids(topics);
+            let response = reject_ids(topics);
             context.reply(&response);
             return;
         }
@@ -102,14 +102,14 @@ impl Api for Metadata {
 }
 
 /// Rejects topic ids and null names. Versions 10 and 11 have these fields but do not support them.
-fn refuse_ids(topics: &[MetadataRequestTopic]) -> MetadataResponse {
-    let refused = |topic: &MetadataRequestTopic| MetadataResponseTopic {
+fn reject_ids(topics: &[MetadataRequestTopic]) -> MetadataResponse {
+    let rejected = |topic: &MetadataRequestTopic| MetadataResponseTopic {
         error_code: ErrorCode::InvalidRequest.code(),
         name: Some(topic.name.clone().unwrap_or_default()),
         topic_id: topic.topic_id,
         ..Default::default()
     };
-    MetadataResponse { topics: topics.iter().map(refused).collect(), ..Default::default() }
+    MetadataResponse { topics: topics.iter().map(rejected).collect(), ..Default::default() }
 }
 
 /// The state of a request after auto-creation.

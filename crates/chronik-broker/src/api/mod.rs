@@ -207,7 +207,7 @@ fn dispatch(
         Ok(header) => header,
         Err(FrameError::UnknownVersion { api_key: ApiKey::ApiVersions, correlation_id, .. }) => {
             broker.quotas.charge_rejection(now.monotonic, connection);
-            api_versions::refuse_version(correlation_id, responder);
+            api_versions::reject_version(correlation_id, responder);
             return;
         }
         Err(error) => {
@@ -231,13 +231,13 @@ fn dispatch(
     let Some(entry) = entry(api_key).filter(|entry| entry.spec.has(version)) else {
         if api_key == ApiKey::ApiVersions {
             broker.quotas.charge_rejection(now.monotonic, connection);
-            api_versions::refuse_version(header.correlation_id, responder);
+            api_versions::reject_version(header.correlation_id, responder);
         } else {
             responder(Reply::Close(format!("{api_key} version {version} is not supported by this broker")));
         }
         return;
     };
-    if broker.access_control.refuses_node(connection, api_key) {
+    if broker.access_control.rejects_node_api(connection, api_key) {
         responder(Reply::Close(format!("a cluster node sent {api_key}, which is not allowed between nodes")));
         return;
     }

@@ -34,7 +34,7 @@ impl Api for OffsetCommit {
         };
         let permissions = broker.access_control.permissions(&context);
         if !permissions.authorize(Operation::Read, AclResource::group(&request.group_id)) {
-            context.reply(&refused(&request, ErrorCode::GroupAuthorizationFailed));
+            context.reply(&rejected(&request, ErrorCode::GroupAuthorizationFailed));
             return;
         }
         broker.groups.run(context, &request.group_id, |coordinator, now, caller| {
@@ -58,7 +58,7 @@ pub(super) fn record_key_bytes<'a>(group_id: &str, topics: impl Iterator<Item = 
     topics.map(topic_bytes).fold(0, usize::saturating_add)
 }
 
-fn refused(request: &OffsetCommitRequest, error: ErrorCode) -> OffsetCommitResponse {
+fn rejected(request: &OffsetCommitRequest, error: ErrorCode) -> OffsetCommitResponse {
     let topics = request.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|partition| OffsetCommitResponsePartition {
             partition_index: partition.partition_index,

@@ -31,8 +31,8 @@ impl Api for OffsetFetch {
     fn too_large(request: OffsetFetchRequest, version: i16, error: ErrorCode) -> Option<OffsetFetchResponse> {
         let groups = offset_fetch_groups(request, version);
         (GROUP_ERROR_FROM <= version && !groups.is_empty()).then(|| {
-            let refused = groups.iter().map(|group| offset_fetch_error(group, version, error));
-            offset_fetch_response(refused.collect(), version)
+            let rejected = groups.iter().map(|group| offset_fetch_error(group, version, error));
+            offset_fetch_response(rejected.collect(), version)
         })
     }
 

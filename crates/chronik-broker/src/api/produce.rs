@@ -108,7 +108,7 @@ impl Api for Produce {
                 let validated = validate(broker, &context, &image, topic_permissions, topics, acks);
                 append(broker, context, validated, transactional_id, acks, timeout_ms);
             }
-            Err(code) => refuse_all(broker, context, topics, acks, code),
+            Err(code) => reject_all(broker, context, topics, acks, code),
         }
     }
 }
@@ -148,10 +148,10 @@ fn validate(
     for (topic_at, topic) in requested_topics.into_iter().enumerate() {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         if !may_write(image, &topic_permissions, &topic.topic) {
-            let refused = |wanted: &ProducePartition| {
+            let rejected = |wanted: &ProducePartition| {
                 ProducePartitionResponse::error(wanted.index, ErrorCode::TopicAuthorizationFailed)
             };
-            partitions.extend(topic.partitions.iter().map(refused));
+            partitions.extend(topic.partitions.iter().map(rejected));
             topics.push(ProduceTopicResponse { topic: topic.topic, partitions });
             continue;
         }
@@ -172,16 +172,16 @@ fn validate(
                 Err(ApiError { code, message }) => {
                     let now = context.now.monotonic;
                     if code.is_retriable() {
-                        broker.partitions.first_batches.refused(now, &topic.topic, wanted.index, sequence);
+                        broker.partitions.first_batches.rejected(now, &topic.topic, wanted.index, sequence);
                     }
                     if let (ErrorCode::UnknownTopicOrPartition, TopicRef::Name(name)) = (code, &topic.topic)
                         && may_auto_create(broker, context, image, &topic_permissions, name)
                     {
                         missing.insert(name.clone());
                     }
-                    let mut refused = ProducePartitionResponse::error(wanted.index, code);
-                    refused.error_message = Some(message).filter(|message| !message.is_empty());
-                    partitions.push(refused);
+                    let mut rejected = ProducePartitionResponse::error(wanted.index, code);
+                    rejected.error_message = Some(message).filter(|message| !message.is_empty());
+                    partitions.push(rejected);
                 }
             }
         }
@@ -249,7 +249,7 @@ fn append(
         let unwritten_count = Arc::clone(&unwritten_count);
         let append = move |now: Now, admission: Result<AppendOrigin, NotAdmitted>| match admission {
             Ok(origin) => batch.append(now, records, origin, confirmation, &unwritten_count),
-            Err(why) => batch.refuse(now, why),
+            Err(why) => batch.reject(now, why),
         };
         transactional.push(TransactionalBatch { partition, header, append: Box::new(append) });
     }
@@ -343,21 +343,21 @@ fn transactional_header(records: &[u8]) -> Option<BatchHeader> {
 }
 
 /// Fails all partitions of the request.
-fn refuse_all(
+fn reject_all(
     broker: &Broker,
     context: RequestContext,
     topics: Vec<ProduceTopic>,
     acks: i16,
     code: ErrorCode,
 ) {
-    let refuse = |topic: ProduceTopic| {
+    let reject = |topic: ProduceTopic| {
         let partitions = topic.partitions.iter();
         ProduceTopicResponse {
             partitions: partitions.map(|found| ProducePartitionResponse::error(found.index, code)).collect(),
             topic: topic.topic,
         }
     };
-    respond(broker, context, topics.into_iter().map(refuse).collect(), acks);
+    respond(broker, context, topics.into_iter().map(reject).collect(), acks);
 }
 
 /// Returns an error that Kafka sends without a message.
@@ -486,8 +486,8 @@ fn fill(
             if includes_log_start(slot.error_code) {
                 slot.log_start_offset = log_start_offset;
             }
-            if let AppendError::Records(refused) = &error {
-                slot.record_errors = record_errors(refused);
+            if let AppendError::Records(rejected) = &error {
+                slot.record_errors = record_errors(rejected);
             }
         }
     }
@@ -527,7 +527,7 @@ impl PendingAppend {
     }
 
     /// Fails a batch that the transaction coordinator rejected.
-    fn refuse(self, now: Now, NotAdmitted { code, coordinator_error }: NotAdmitted) {
+    fn reject(self, now: Now, NotAdmitted { code, coordinator_error }: NotAdmitted) {
         self.record_rejection(now, code);
         let mut outcome = ProducePartitionResponse::error(self.partition.index, code);
         outcome.error_message = Some(format!(
@@ -546,7 +546,7 @@ impl PendingAppend {
         } else {
             TopicRef::Id(self.partition.topic_id)
         };
-        self.broker.partitions.first_batches.refused(
+        self.broker.partitions.first_batches.rejected(
             now.monotonic,
             &topic,
             self.partition.index,
@@ -568,10 +568,10 @@ fn includes_log_start(code: ErrorCode) -> bool {
     )
 }
 
-fn record_errors(refused: &RejectedRecords) -> Vec<RecordError> {
-    let errors = refused.faults.iter().enumerate().map(|(count, fault)| RecordError {
+fn record_errors(rejected: &RejectedRecords) -> Vec<RecordError> {
+    let errors = rejected.faults.iter().enumerate().map(|(count, fault)| RecordError {
         batch_index: fault.index,
-        message: (count < DESCRIBED_RECORDS_MAX).then(|| refused.describe(fault)),
+        message: (count < DESCRIBED_RECORDS_MAX).then(|| rejected.describe(fault)),
     });
     errors.collect()
 }

@@ -50,7 +50,7 @@ impl Api for TxnOffsetCommit {
             None
         };
         if let Some(error) = rejection {
-            context.reply(&refused(&request, error));
+            context.reply(&rejected(&request, error));
             return;
         }
         let (now, version) = (context.now, context.version());
@@ -66,7 +66,7 @@ impl Api for TxnOffsetCommit {
         let broker_then = Arc::clone(broker);
         let append = move |_: Now, decided: Result<AppendOrigin, NotAdmitted>| match decided {
             Ok(origin) => commit(&broker_then, context, origin, &request),
-            Err(why) => context.reply(&refused(&request, why.code)),
+            Err(why) => context.reply(&rejected(&request, why.code)),
         };
         let batch = TransactionalBatch { partition, header, append: Box::new(append) };
         broker.admissions.admit(now, RequestKind::TxnOffsetCommit(version), &transactional_id, vec![batch]);
@@ -82,7 +82,7 @@ fn commit(broker: &Broker, context: RequestContext, origin: AppendOrigin, reques
     });
 }
 
-fn refused(request: &TxnOffsetCommitRequest, error: ErrorCode) -> TxnOffsetCommitResponse {
+fn rejected(request: &TxnOffsetCommitRequest, error: ErrorCode) -> TxnOffsetCommitResponse {
     let topic = |topic: &TxnOffsetCommitRequestTopic| TxnOffsetCommitResponseTopic {
         name: topic.name.clone(),
         partitions: topic

@@ -31,7 +31,7 @@ impl Api for UnregisterBroker {
     const REQUIRED_ACL: Option<RequiredAcl> =
         Some(RequiredAcl { operation: Operation::Alter, resource: Resource::Cluster });
 
-    fn refused(
+    fn rejected(
         _request: UnregisterBrokerRequest,
         error: ErrorCode,
         text: &str,

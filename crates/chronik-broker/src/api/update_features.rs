@@ -34,7 +34,7 @@ impl Api for UpdateFeatures {
     const REQUIRED_ACL: Option<RequiredAcl> =
         Some(RequiredAcl { operation: Operation::Alter, resource: Resource::Cluster });
 
-    fn refused(
+    fn rejected(
         _request: UpdateFeaturesRequest,
         error: ErrorCode,
         text: &str,

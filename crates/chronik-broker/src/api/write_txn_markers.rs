@@ -32,7 +32,7 @@ impl Api for WriteTxnMarkers {
         let may_write = permissions.allows(Operation::Alter, AclResource::CLUSTER)
             || permissions.authorize(Operation::ClusterAction, AclResource::CLUSTER);
         if !may_write {
-            context.reply(&refused(&request));
+            context.reply(&rejected(&request));
             return;
         }
         let now = context.now;
@@ -40,7 +40,7 @@ impl Api for WriteTxnMarkers {
     }
 }
 
-fn refused(request: &WriteTxnMarkersRequest) -> WriteTxnMarkersResponse {
+fn rejected(request: &WriteTxnMarkersRequest) -> WriteTxnMarkersResponse {
     let error_code = ErrorCode::ClusterAuthorizationFailed.code();
     let marker = |marker: &WritableTxnMarker| {
         let topics = marker.topics.iter().map(|topic| {

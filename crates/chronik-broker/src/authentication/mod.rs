@@ -26,7 +26,7 @@ pub(crate) use passwords::Passwords;
 /// The maximum number of characters logged of an unverified user name.
 const LOGGED_CHARS_MAX: usize = 64;
 /// The challenge for a rejected token. The client replies with one byte, and then gets the failure.
-const TOKEN_REFUSED: &[u8] = br#"{"status":"invalid_token"}"#;
+const TOKEN_REJECTED: &[u8] = br#"{"status":"invalid_token"}"#;
 
 /// Runs a CPU-intensive job off the network threads. Returns `false` if the worker has stopped.
 pub type Worker = Box<dyn Fn(Box<dyn FnOnce() + Send>) -> bool + Send + Sync>;
@@ -49,8 +49,8 @@ pub(crate) enum AuthOutcome {
     },
     /// Authentication failed with this error message.
     Rejected(String),
-    /// The credentials could not be checked, and the connection is closed without a response; the text is for the log. Kafka's Java
-    /// client treats every error code in a SASL response as fatal, and retries after a disconnect.
+    /// The credentials could not be checked, and the connection is closed without a response; the text is for the log.
+    /// Kafka's Java client treats every error code in a SASL response as fatal, and retries after a disconnect.
     Disconnect(String),
 }
 
@@ -202,7 +202,7 @@ impl Authenticator {
             Err(failure) => {
                 self.record_failure(attempt, None, failure);
                 attempt.connection.with_sasl_state(|sasl| sasl.step = Step::Wait(attempt.mechanism));
-                AuthOutcome::Challenge(TOKEN_REFUSED.to_vec())
+                AuthOutcome::Challenge(TOKEN_REJECTED.to_vec())
             }
         }
     }

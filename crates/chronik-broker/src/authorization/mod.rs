@@ -116,7 +116,7 @@ impl AccessControl {
     }
 
     /// Returns whether the peer is a cluster node and `api_key` is not an inter-node API.
-    pub(crate) fn refuses_node(&self, connection: &Connection, api_key: ApiKey) -> bool {
+    pub(crate) fn rejects_node_api(&self, connection: &Connection, api_key: ApiKey) -> bool {
         !self.is_off() && connection.access.node.is_some() && !NODE_APIS.contains(&api_key)
     }
 

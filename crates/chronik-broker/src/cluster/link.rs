@@ -40,7 +40,7 @@ impl Cluster {
     }
 
     /// Sets the registry through which the broker closes client connections. Later calls are ignored. Without a
-    /// registry, those requests have no effect.
+    /// registry, `end_connection` and `resume_connection` do nothing.
     pub fn set_connections(&self, connections: Arc<dyn Connections>) {
         if self.connections.set(connections).is_err() {
             tracing::debug!("the connection registry is already set");
@@ -54,7 +54,7 @@ impl Cluster {
         }
     }
 
-    /// Wakes a client connection whose mute has been shortened.
+    /// Wakes a throttled client connection after a quota change has shortened its throttle time.
     pub(crate) fn resume_connection(&self, connection: ConnectionId) {
         if let Some(connections) = self.connections.get() {
             connections.resume(connection);

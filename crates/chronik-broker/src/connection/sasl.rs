@@ -23,7 +23,7 @@ pub(crate) enum Step {
         /// Verifies the proof.
         server: ScramServer,
     },
-    /// None: the password or token is being checked.
+    /// No message is expected: the password or token is being checked.
     Wait(Mechanism),
     /// Any message fails with this error.
     Refused(String),

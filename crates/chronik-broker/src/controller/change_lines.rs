@@ -122,8 +122,8 @@ impl ChangeLines {
         let mut unlogged = self.unlogged.lock();
         unlogged.push(Entry { index: image.applied_index(), term: image.applied_term(), lines });
         unlogged.forget(quorum.leader_applied_index);
-        // After a failover this node may apply the new controller's entries before it learns that it was deposed. The new
-        // controller logs those.
+        // After a failover this node may apply the new controller's entries before it learns that it was deposed. The
+        // new controller logs those.
         if !quorum.is_leader || quorum.term < image.applied_term() {
             return;
         }

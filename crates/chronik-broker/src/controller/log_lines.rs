@@ -1,4 +1,4 @@
-//! Logs partition assignments. The wording of these lines is required: external checks match it exactly.
+//! Logs partition assignments. Do not reword these lines: external checks match them exactly.
 //!
 //! Every node logs each new partition's leader when it applies the assignment, and the controller logs more detail.
 //! Replayed entries are not logged again.

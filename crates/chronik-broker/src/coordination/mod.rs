@@ -199,8 +199,8 @@ impl<C: Coordinator> Shards<C> {
         }
     }
 
-    /// Records the topics that an entry deletes for the shards that this broker leads in `image`. Called on the Raft thread, so it
-    /// takes no lock that is held during IO.
+    /// Records the topics that an entry deletes for the shards that this broker leads in `image`. Called on the Raft
+    /// thread, so it takes no lock that is held during IO.
     pub(crate) fn record_deletions(&self, cluster: &Cluster, image: &MetadataImage, delta: &Delta) {
         // A snapshot may delete a topic and create another with the same name. The coordinators' state under that name
         // then belongs to the new topic.

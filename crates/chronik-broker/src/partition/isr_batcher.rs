@@ -2,8 +2,8 @@
 //!
 //! A single change is proposed at once. If changes keep coming, they are collected and proposed four times a second.
 //!
-//! The state machine applies an entry as a whole or not at all. After a refusal, the changes that the current image would also
-//! refuse fail, and the others are proposed again.
+//! The state machine applies an entry as a whole or not at all. After a rejection, the changes that the current image
+//! would also reject fail, and the others are proposed again.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -51,8 +51,8 @@ impl IsrChange {
         command
     }
 
-    /// Whether the partition has changed or was deleted since. Such a change needs no outcome: the leader forgets it when it
-    /// applies the newer state, which may be the effect of an earlier attempt.
+    /// Whether the partition has changed or was deleted since. Such a change needs no outcome: the leader forgets it
+    /// when it applies the newer state, which may be the effect of an earlier attempt.
     fn is_stale(&self, image: &MetadataImage) -> bool {
         let state = image.topic_by_id(self.topic_id).and_then(|topic| topic.partition(self.index));
         state.is_none_or(|state| self.proposal.partition_epoch < state.partition_epoch)

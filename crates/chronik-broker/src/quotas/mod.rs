@@ -31,7 +31,8 @@ use muted::MutedConnections;
 
 /// The maximum number of usage meters. Further clients share one meter.
 const METERS_MAX: usize = 100_000;
-/// The memory that a request of another node may always take, in bytes: enough for a replica fetch of 100,000 partitions.
+/// The memory that a request of another node may always take, in bytes: enough for a replica fetch of 100,000
+/// partitions.
 const NODE_REQUEST_BYTES_MIN: u64 = 128 << 20;
 /// The longest throttle time for the request quota, in milliseconds.
 const REQUEST_THROTTLE_MS_MAX: u64 = 1_000;
@@ -193,7 +194,8 @@ impl Quotas {
             || self.cluster.config.security.authorization == Authorization::Off && client_id == NODE_CLIENT_ID
     }
 
-    /// The limit on the memory of a request. A node cannot split its requests, so a low limit for clients does not apply to it.
+    /// The limit on the memory of a request. A node cannot split its requests, so a low limit for clients does not
+    /// apply to it.
     pub(crate) fn request_memory_of(&self, connection: &Connection, client_id: Option<&str>) -> Arc<Limit> {
         let is_raised = self.request_memory.max() < NODE_REQUEST_BYTES_MIN
             && self.is_node(connection, client_id.unwrap_or_default());

@@ -1,8 +1,9 @@
-//! How far the other replicas have compacted a partition. The cleaner keeps tombstones and transaction markers until all of them
-//! are past (ADR 34).
+//! Queries how far the other replicas have compacted a partition. The cleaner keeps tombstones and transaction markers
+//! until all of them are past (ADR 34).
 //!
-//! Each replica queries the others directly, so followers know as much as the leader, and a leader change loses nothing. The request
-//! is a `ListOffsets` with a timestamp of Chronik's own. A broker that does not know it returns an error, which counts as unknown.
+//! Each replica queries the others directly, so followers know as much as the leader, and a leader change loses
+//! nothing. The request is a `ListOffsets` with a Chronik-specific timestamp. A broker that does not know it returns an
+//! error, which counts as unknown.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,21 +20,22 @@ use super::bounds::{VERSION, encode};
 use super::{ANY_REPLICA_READER, ReplicaFetchers};
 use crate::peer::{PeerChannel, PeerError, endpoint_of};
 
-/// The `ListOffsets` timestamp that requests [`Log::compacted_offset`]. It is far from those that Kafka assigns, from −1 down.
+/// The `ListOffsets` timestamp that requests [`Log::compacted_offset`]. It is far from those that Kafka assigns, from
+/// −1 down.
 pub(crate) const COMPACTED_OFFSET: i64 = -1_000_001;
 
 /// The most partitions in one request.
 const PARTITIONS_PER_REQUEST_MAX: usize = 10_000;
 
-/// Identifies a topic and a state of its partition; the response carries it as its timestamp. A replica with other metadata may
-/// know of a replica that this broker does not, or hold an earlier topic of the same name.
+/// Identifies a topic and a state of its partition; the response carries it as its timestamp. A replica with other
+/// metadata may know of a replica that this broker does not, or hold an earlier topic of the same name.
 pub(crate) fn metadata_stamp(topic_id: TopicId, state: &PartitionImage) -> i64 {
     let topic = i64::try_from(topic_id.0 & 0x7fff_ffff).unwrap_or(0);
     (topic << 32) | i64::from(state.partition_epoch.get().unsigned_abs())
 }
 
-/// The queries that wait for the request in flight, by broker. A broker is listed while it has a request in flight, and with at
-/// most one query per log.
+/// The queries that wait for the request in flight, by broker. A broker is listed while it has a request in flight, and
+/// with at most one query per log.
 #[derive(Default)]
 pub(super) struct CompactedOffsetQueries(Mutex<BTreeMap<NodeId, Queue>>);
 

@@ -1,4 +1,4 @@
-//! `DescribeTopicPartitions`.
+//! Tests of `DescribeTopicPartitions`: pagination, cursors and the fields of each partition.
 
 use chronik_metadata::UpdateIsr;
 use chronik_protocol::messages::describe_topic_partitions_request::{Cursor, TopicRequest};

@@ -58,7 +58,7 @@ impl MarkerReceiver {
             }
         }
         // Only coordinators send leader epochs.
-        let is_of_coordinator = ends.iter().any(|(.., only_in, _)| only_in.is_some());
+        let is_from_coordinator = ends.iter().any(|(.., only_in, _)| only_in.is_some());
         let pending = PendingResponse {
             response: timed_out_response(request),
             // The extra count is released after all writes have started.
@@ -79,7 +79,7 @@ impl MarkerReceiver {
                 Box::new(move |_, code| collector.set(Some((slot, code)))),
             );
         }
-        writes.wait_at_most(now, if is_of_coordinator { WAIT_MS } else { OPERATOR_WAIT_MS });
+        writes.wait_at_most(now, if is_from_coordinator { WAIT_MS } else { OPERATOR_WAIT_MS });
         writes.set(None);
     }
 

@@ -1,3 +1,5 @@
+//! Tests of the choice of voters and learners.
+
 use proptest::prelude::*;
 
 use super::*;

@@ -1,3 +1,5 @@
+//! Tests of starting, cancelling and completing reassignments.
+
 use std::sync::Arc;
 
 use chronik_metadata::{
@@ -215,8 +217,8 @@ fn a_dead_node_in_both_lists_does_not_block_completion() {
     assert_eq!(world.summary(), (vec![1, 2, 4], vec![1, 4], Some(1)));
 }
 
-/// Node 3 is the only other replica with the newest committed records. If one of them is corrupt on the leader, node 2 can only
-/// catch up after the leader has repaired it from node 3.
+/// Node 3 is the only other replica with the newest committed records. If one of them is corrupt on the leader, node 2
+/// can only catch up after the leader has repaired it from node 3.
 fn cancelled_while_only_the_added_replica_is_in_sync(min_insync: usize) -> World {
     let world = World(World::new().0, min_insync);
     world.reassign(&[1, 2]);

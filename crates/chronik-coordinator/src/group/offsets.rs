@@ -15,7 +15,7 @@ use crate::runtime::WriteId;
 
 /// The estimated memory of a slot, excluding names and metadata, in bytes.
 const SLOT_BYTES: usize = 280;
-/// The same for the maps that hold the slots of one topic of one group.
+/// The estimated memory of the maps that hold the slots of one topic of one group, in bytes.
 const TOPIC_BYTES: u64 = 700;
 /// Metadata up to this length, in bytes, may replace shorter metadata regardless of the limit. Kafka Streams commits
 /// about 20.

@@ -24,9 +24,10 @@ pub(crate) use request::Waiter;
 pub use request::{RequestContext, RequestId};
 pub(crate) use timers::Timers;
 
-/// The size at which the records of a request are split into batches, in bytes: just below the default `max.message.bytes`.
+/// The size at which the records of a request are split into batches, in bytes: just below the default
+/// `max.message.bytes`.
 pub(crate) const BATCH_BYTES_MAX: usize = 1_040_000;
-/// The same for expiry tombstones, which must also succeed with a much lower `max.message.bytes`.
+/// The batch size for expiry tombstones, which must also succeed with a much lower `max.message.bytes`.
 pub(crate) const EXPIRY_BATCH_BYTES_MAX: usize = 100_000;
 /// The maximum overhead of a record in a batch, excluding its key and value, in bytes.
 pub(crate) const RECORD_OVERHEAD_BYTES: usize = 15;

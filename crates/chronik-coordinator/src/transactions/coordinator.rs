@@ -30,8 +30,9 @@ pub enum ExternalAction {
     },
     /// Write markers, and report them to [`TransactionCoordinator::markers_written`].
     Markers(Markers),
-    /// Close a connection once all of its requests are answered. Its producer's transaction has timed out, or has moved
-    /// to another coordinator. The producer may be waiting indefinitely, and a disconnect makes it check its state.
+    /// Close a connection once all of its requests have completed. Its producer's transaction has timed out, or has
+    /// moved to another coordinator. The producer may be waiting indefinitely, and a disconnect makes it check its
+    /// state.
     CloseConnection(u64),
 }
 
@@ -154,7 +155,8 @@ impl Entry {
     }
 }
 
-/// The coordinator of all transactional ids of one partition of `__transaction_state`. See the crate for how it is driven.
+/// The coordinator of all transactional ids of one partition of `__transaction_state`. See the crate for how it is
+/// driven.
 #[derive(Clone, Debug)]
 pub struct TransactionCoordinator {
     phase: Phase,

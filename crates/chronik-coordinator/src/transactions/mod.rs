@@ -8,8 +8,9 @@
 //! # External actions
 //!
 //! A transaction ends with a marker in each of its partitions, and some transitions need a new producer id. Both
-//! involve other brokers, so the coordinator requests them as [`ExternalAction`]s. The broker reports the outcome through
-//! [`markers_written`](TransactionCoordinator::markers_placed) and [`producer_id`](TransactionCoordinator::producer_id).
+//! involve other brokers, so the coordinator requests them as [`ExternalAction`]s. The broker reports the outcome
+//! through [`markers_written`](TransactionCoordinator::markers_written) and
+//! [`producer_id`](TransactionCoordinator::producer_id).
 //!
 //! # Concurrent requests wait briefly
 //!

@@ -1,3 +1,5 @@
+//! Tests of disk health detection.
+
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::JoinHandle;
 

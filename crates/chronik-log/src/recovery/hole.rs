@@ -160,9 +160,9 @@ impl Recovery<'_> {
         let mut announced = None;
         let mut unknown_below = i64::MIN;
         // An earlier topic with this name may have left entries.
-        let is_of_another =
+        let is_other_topic =
             |id: TopicId| id != TopicId::ZERO && self.topic_id != TopicId::ZERO && id != self.topic_id;
-        for entry in self.prior.journal_entries.iter().filter(|entry| !is_of_another(entry.topic_id)) {
+        for entry in self.prior.journal_entries.iter().filter(|entry| !is_other_topic(entry.topic_id)) {
             match entry.kind {
                 JournalEntryKind::Clean => {
                     let before = announced.replace(entry.offset);

@@ -54,7 +54,7 @@ pub struct SetFormatVersion {
 }
 
 impl SetFormatVersion {
-    /// Raises the format to this one.
+    /// Creates a command that raises the format to `format_version`.
     pub fn new(format_version: u32) -> Self {
         Self { format_version }
     }

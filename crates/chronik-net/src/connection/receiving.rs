@@ -102,8 +102,8 @@ impl Task {
             }
         }
         // If a frame has begun, the stash belongs to it: its lease arrived after its first bytes.
-        let is_of_use = self.receiver.frame.is_some() || !self.only_length_missing();
-        if !self.receiver.stash.is_empty() && is_of_use {
+        let can_use_stash = self.receiver.frame.is_some() || !self.only_length_missing();
+        if !self.receiver.stash.is_empty() && can_use_stash {
             let stash = self.receiver.stash.split();
             let consumed = self.consume(&stash, turn)?;
             self.receiver.stash = stash;

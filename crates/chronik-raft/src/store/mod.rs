@@ -356,9 +356,9 @@ impl LogStore {
         let Some(term) = self.term_of(index).filter(|_| self.snapshot.index < index) else {
             return Ok(());
         };
-        let kept_behind = self.entries.iter().rev().skip_while(|entry| index < entry.index);
+        let before_snapshot = self.entries.iter().rev().skip_while(|entry| index < entry.index);
         let (mut retained_bytes, mut base) = (0_usize, LogPosition { index, term });
-        for entry in kept_behind.take(retained_max) {
+        for entry in before_snapshot.take(retained_max) {
             retained_bytes = retained_bytes.saturating_add(cost_bytes(entry));
             if RETAINED_BYTES_MAX < retained_bytes {
                 break;

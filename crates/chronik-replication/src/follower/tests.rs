@@ -1,3 +1,5 @@
+//! Tests of a follower's handling of fetch responses.
+
 use super::*;
 
 /// Epochs with the offsets where they start; the last one ends at `end`.

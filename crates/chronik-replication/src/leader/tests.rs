@@ -1,3 +1,5 @@
+//! Tests of the leader's high watermark and ISR changes.
+
 use super::*;
 
 const LAG_MS: u64 = 10_000;

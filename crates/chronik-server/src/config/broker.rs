@@ -360,7 +360,7 @@ fn allowed(spec: &OptionSpec) -> Option<AllowedValues> {
         }),
         ValueType::OneOf(words) => Some(AllowedValues::OneOf(words)),
         ValueType::ListOf(words) => Some(AllowedValues::ListOf(words)),
-        #[expect(clippy::cast_precision_loss, reason = "bounds are small numbers or no bounds")]
+        #[expect(clippy::cast_precision_loss, reason = "bounds are either small or mean unbounded")]
         ValueType::Number => {
             Some(AllowedValues::Double(min as f64, if max == i64::MAX { f64::MAX } else { max as f64 }))
         }

@@ -1,4 +1,4 @@
-//! The value of `cluster.join`: the nodes that a new node asks for admission.
+//! The value of `cluster.join`: the nodes to which a new node sends its join request.
 
 use std::fmt;
 use std::str::FromStr;

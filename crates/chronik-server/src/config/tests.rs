@@ -1,3 +1,5 @@
+//! Tests of loading and validating the configuration.
+
 use chronik_net::tls::NodeAuthentication;
 use chronik_security::Mechanism;
 

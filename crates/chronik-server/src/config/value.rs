@@ -118,7 +118,7 @@ impl Value for f64 {
     const TYPE: ValueType = ValueType::Number;
     fn parse(text: &str, (min, max): (i64, i64)) -> Result<Self, Invalid> {
         let number: Self = text.parse().map_err(|_| None)?;
-        #[expect(clippy::cast_precision_loss, reason = "bounds are small numbers or no bounds")]
+        #[expect(clippy::cast_precision_loss, reason = "bounds are either small or mean unbounded")]
         let (min, max) = (min as Self, max as Self);
         // NaN is never within bounds.
         let is_within = min <= number && (number <= max || max >= 1e18);

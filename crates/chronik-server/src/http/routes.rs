@@ -46,22 +46,22 @@ pub(super) type HttpResponse = Response<ResponseBody>;
 /// Returns the response, and whether it is a long-lived stream.
 pub(super) async fn handle(site: &Site, request: Request<Incoming>, caller: Caller) -> (HttpResponse, bool) {
     let path = request.uri().path();
-    let is_of_console = path.starts_with(Console::API);
-    let is_of_node = LIST.lines().any(|known| known == path);
+    let is_console_route = path.starts_with(Console::API);
+    let is_node_route = LIST.lines().any(|known| known == path);
     // If the console has a login, it authenticates its own paths.
     if let Some(telemetry) = &site.telemetry
-        && (is_of_node || site.logins.is_none())
+        && (is_node_route || site.logins.is_none())
         && !caller.is_node
         && !anonymous::is_trusted(telemetry, request.headers())
     {
         return (respond_anonymous(telemetry, &request).await, false);
     }
     // Static files and health checks need no cross-origin protection.
-    let is_guarded = is_of_console || site.guards_all_routes && matches!(path, "/metrics" | "/cluster");
+    let is_guarded = is_console_route || site.guards_all_routes && matches!(path, "/metrics" | "/cluster");
     if is_guarded && let Some(rejection) = site.guard.rejection(console::origin(&request, caller)) {
         return (respond_json(StatusCode::FORBIDDEN, &json!({ "error": rejection })), false);
     }
-    if is_of_console && matches!(*request.method(), Method::GET | Method::HEAD | Method::POST) {
+    if is_console_route && matches!(*request.method(), Method::GET | Method::HEAD | Method::POST) {
         return match &site.console {
             Some(shared) => api::handle(site, shared, request, caller).await,
             None => (respond_json(StatusCode::FORBIDDEN, &json!({ "error": NO_CONSOLE.trim() })), false),

@@ -1,4 +1,4 @@
-//! The limits on requests and on the state that clients create, by the name of their setting.
+//! Metrics for the limits on requests and client-created state, labelled with the name of each limit's setting.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! Connections, requests and the memory that they hold.
+//! Network metrics: connections, requests and the memory that they hold.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -124,7 +124,7 @@ fn collect_requests(into: &mut Exposition<'_>, stats: &RequestStats) -> fmt::Res
 
 #[expect(
     clippy::cast_precision_loss,
-    reason = "a sum of microseconds is exact for 285 years, and then nearly so"
+    reason = "a sum of microseconds is exact for 285 years, and approximate afterwards"
 )]
 fn seconds(us: u64) -> f64 {
     us as f64 / 1e6

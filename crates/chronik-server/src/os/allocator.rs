@@ -27,7 +27,7 @@ static BLOCK_BYTES: AtomicUsize = AtomicUsize::new(0);
 const UNCONSTRAINED_BYTES_MIN: u64 = 8_192 * MIB;
 /// The memory that justifies one more arena. Memory that is freed in one arena is of no use to the others.
 const BYTES_PER_ARENA: u64 = 256 * MIB;
-/// The same for address space, of which each further arena reserves up to 128 MiB.
+/// The address space that justifies one more arena. Each additional arena reserves up to 128 MiB.
 const ADDRESS_SPACE_PER_ARENA: u64 = 2_048 * MIB;
 /// Blocks of this fraction of the memory are mapped on their own. Each arena keeps twice as much, so all keep a
 /// sixteenth at most.

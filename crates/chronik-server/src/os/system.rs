@@ -12,7 +12,7 @@ use thiserror::Error;
 /// that size.
 const OPEN_FILES_MAX: u64 = 1024 * 1024;
 
-/// Version 1 of control groups writes "no limit" as a number near the largest.
+/// A cgroup limit from this value on means "unlimited", which cgroup v1 writes as a number near `i64::MAX`.
 const UNLIMITED_MIN: u64 = 1 << 62;
 
 /// Why the data directory cannot be used.
@@ -24,7 +24,7 @@ pub enum DataDirError {
         /// The directory.
         path: PathBuf,
     },
-    /// It does not exist and cannot be created.
+    /// The directory does not exist and cannot be created.
     #[error("cannot create the data directory {}: {source}; choose another with CHRONIK_DATA_DIR", path.display())]
     Create {
         /// The directory.
@@ -46,7 +46,7 @@ pub enum DataDirError {
         #[source]
         source: io::Error,
     },
-    /// Its contents cannot be read.
+    /// The directory's contents cannot be read.
     #[error(
         "cannot read the data directory {}: {source}; make all of it readable for this user, or choose another \
          with CHRONIK_DATA_DIR",
@@ -59,7 +59,7 @@ pub enum DataDirError {
         #[source]
         source: io::Error,
     },
-    /// Another process uses it.
+    /// Another process uses the directory.
     #[error(
         "the data directory {} is in use by {}; stop that, or choose another directory with CHRONIK_DATA_DIR",
         path.display(),
@@ -71,7 +71,7 @@ pub enum DataDirError {
         /// The lock's holder, if the system reports it.
         holder: Option<LockHolder>,
     },
-    /// Another system has written to it.
+    /// Another system has written to the directory.
     #[error(
         "the data directory {} holds data of {system} ({evidence}){} and was left as it is; choose an empty directory \
          with CHRONIK_DATA_DIR",
@@ -81,9 +81,9 @@ pub enum DataDirError {
     Foreign {
         /// The directory.
         path: PathBuf,
-        /// Whose data it is.
+        /// The name of the other system.
         system: &'static str,
-        /// The file or directory that shows it.
+        /// The file or directory that identifies that system.
         evidence: String,
         /// The lock's holder, if it is locked.
         holder: Option<LockHolder>,
@@ -98,7 +98,7 @@ fn name_of(holder: Option<LockHolder>) -> String {
 }
 
 /// The kernel's boot id. It is empty if unavailable, and every start is then treated like one after a power loss.
-#[expect(clippy::disallowed_methods, reason = "the kernel's own file, of which no simulated disk knows")]
+#[expect(clippy::disallowed_methods, reason = "a kernel file, which is not on the `Disk`")]
 pub(crate) fn boot_id() -> String {
     std::fs::read_to_string("/proc/sys/kernel/random/boot_id")
         .map(|id| id.trim().to_owned())
@@ -130,10 +130,7 @@ pub(crate) fn prepare_data_dir(path: &Path) -> Result<PathBuf, DataDirError> {
 }
 
 /// Creates a directory and its parents, and syncs their entries: the durability of every file inside depends on them.
-#[expect(
-    clippy::disallowed_methods,
-    reason = "the data directory is made before there is a disk to go through"
-)]
+#[expect(clippy::disallowed_methods, reason = "the data directory is created before the `Disk` is set up")]
 fn make_dir(path: &Path) -> io::Result<()> {
     let missing: Vec<&Path> = path.ancestors().take_while(|ancestor| !ancestor.exists()).collect();
     std::fs::create_dir_all(path)?;
@@ -144,21 +141,18 @@ fn make_dir(path: &Path) -> io::Result<()> {
 }
 
 /// Restricts a directory to this user and root.
-pub(crate) fn keep_private(path: &Path) -> io::Result<()> {
+pub(crate) fn restrict_to_owner(path: &Path) -> io::Result<()> {
     use std::os::unix::fs::PermissionsExt as _;
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o700))
 }
 
-/// Reads a file that the user names.
-#[expect(
-    clippy::disallowed_methods,
-    reason = "the configuration is read before there is a disk to go through"
-)]
+/// Reads a file outside the data directory, such as a configuration file.
+#[expect(clippy::disallowed_methods, reason = "the configuration is read before the `Disk` is set up")]
 pub(crate) fn read_file(path: &Path) -> io::Result<Vec<u8>> {
     std::fs::read(path)
 }
 
-/// Reads one of the kernel's text files.
+/// Reads a text file, such as one in `/proc`. Returns `None` on any error.
 pub(crate) fn read_text(path: &Path) -> Option<String> {
     read_file(path).ok().map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
 }
@@ -168,7 +162,8 @@ pub(crate) fn cgroup_memory_limit() -> Option<u64> {
     cgroup_limit(read_text, "memory", ["memory.max", "memory.limit_in_bytes"])
 }
 
-/// The lowest limit of this process's control group and those above it. The files are those of versions 2 and 1.
+/// The lowest limit of this process's cgroup and its ancestors. `new` is the limit's file name in cgroup v2, and `old`
+/// in v1.
 pub(crate) fn cgroup_limit(
     read: impl Fn(&Path) -> Option<String>,
     controller: &str,
@@ -212,20 +207,20 @@ pub(crate) fn raise_open_files_limit() -> Option<u64> {
 pub(crate) struct Usage {
     /// Processor time, in milliseconds.
     pub(crate) cpu_ms: Option<u64>,
-    /// Memory in use.
+    /// The resident set size.
     pub(crate) resident_bytes: Option<u64>,
-    /// Memory mapped.
+    /// The virtual memory size.
     pub(crate) virtual_bytes: Option<u64>,
-    /// Threads.
+    /// The number of threads.
     pub(crate) thread_count: Option<u64>,
-    /// Open descriptors.
+    /// The number of open file descriptors.
     pub(crate) open_file_count: Option<u64>,
-    /// How many may be open.
+    /// The soft limit on open file descriptors.
     pub(crate) open_files_max: Option<u64>,
 }
 
 /// Reads the process's resource usage.
-#[expect(clippy::disallowed_methods, reason = "the kernel's own files, of which no simulated disk knows")]
+#[expect(clippy::disallowed_methods, reason = "kernel files, which are not on the `Disk`")]
 pub(crate) fn usage() -> Usage {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
     let open_file_count = std::fs::read_dir("/proc/self/fd").ok().map(|entries| entries.count() as u64);
@@ -236,8 +231,8 @@ pub(crate) fn usage() -> Usage {
 /// Parses a line of `/proc/PID/stat`. The second field, the program's name, may contain anything, so fields are counted
 /// from its end.
 fn parse_stat(stat: &str, page_bytes: u64) -> Usage {
-    let behind_name = stat.rsplit_once(") ").map_or("", |(_, rest)| rest);
-    let fields: Vec<&str> = behind_name.split_ascii_whitespace().collect();
+    let after_name = stat.rsplit_once(") ").map_or("", |(_, rest)| rest);
+    let fields: Vec<&str> = after_name.split_ascii_whitespace().collect();
     // Numbered as in proc(5), where the state is field 3.
     let field = |number: usize| fields.get(number - 3).and_then(|text| text.parse::<u64>().ok());
     let ticks = field(14).zip(field(15)).map(|(user, system)| user.saturating_add(system));
@@ -252,7 +247,7 @@ fn parse_stat(stat: &str, page_bytes: u64) -> Usage {
     }
 }
 
-/// The cores that this process may use.
+/// The number of cores that this process may use.
 pub(crate) fn core_count() -> usize {
     std::thread::available_parallelism().map_or(1, std::num::NonZero::get)
 }

@@ -32,9 +32,9 @@ const MAGIC: [u8; 8] = *b"CHRONIKR";
 /// The version of the protocol between nodes, including the handshake.
 pub(crate) const VERSION: u16 = 2;
 /// The version that requests TLS.
-pub(crate) const VERSION_OF_TLS: u16 = 3;
+pub(crate) const TLS_VERSION: u16 = 3;
 /// The version of builds with metadata formats 1 and 2, which identify members only by peer lists.
-pub(crate) const VERSION_OF_LISTS: u16 = 1;
+pub(crate) const PEER_LIST_VERSION: u16 = 1;
 
 /// The maximum size of the first frame. A list of a thousand nodes fits.
 const HELLO_BYTES_MAX: usize = 64 << 10;
@@ -84,7 +84,7 @@ pub(crate) struct Greeting {
 impl Hello {
     /// The protocol version of this message.
     fn version(&self) -> u16 {
-        if self.info.is_some() { VERSION } else { VERSION_OF_LISTS }
+        if self.info.is_some() { VERSION } else { PEER_LIST_VERSION }
     }
 }
 
@@ -146,7 +146,7 @@ pub(crate) async fn send_hello<S: AsyncRead + AsyncWrite + Unpin>(
     decode_verdict(response).ok_or(HandshakeError::Malformed)
 }
 
-/// Requests TLS, and returns the peer's version: [`VERSION_OF_TLS`] if it agrees.
+/// Requests TLS, and returns the peer's version: [`TLS_VERSION`] if it agrees.
 pub(crate) async fn request_tls<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
 ) -> Result<u16, HandshakeError> {
@@ -157,7 +157,7 @@ pub(crate) async fn request_tls<S: AsyncRead + AsyncWrite + Unpin>(
 /// Writes the preamble that announces TLS.
 pub(crate) async fn write_tls_preamble<S: AsyncWrite + Unpin>(stream: &mut S) -> std::io::Result<()> {
     let mut preamble = MAGIC.to_vec();
-    preamble.extend_from_slice(&VERSION_OF_TLS.to_be_bytes());
+    preamble.extend_from_slice(&TLS_VERSION.to_be_bytes());
     stream.write_all(&preamble).await?;
     stream.flush().await
 }
@@ -167,7 +167,7 @@ pub(crate) async fn read_hello<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     found: u16,
 ) -> Result<Hello, HandshakeError> {
-    if ![VERSION, VERSION_OF_LISTS].contains(&found) {
+    if ![VERSION, PEER_LIST_VERSION].contains(&found) {
         return Err(send_version(stream, found).await);
     }
     decode_hello(read_frame(stream, HELLO_BYTES_MAX).await?, found).ok_or(HandshakeError::Malformed)
@@ -238,7 +238,7 @@ fn decode_hello(mut bytes: Bytes, version: u16) -> Option<Hello> {
     let to = NodeId(bytes.try_get_i32().ok()?);
     let cluster_id = Some(take_text(&mut bytes)?).filter(|id| !id.is_empty());
     let peers = take_text(&mut bytes)?;
-    let info = if version == VERSION_OF_LISTS {
+    let info = if version == PEER_LIST_VERSION {
         None
     } else {
         let disk_id = DiskId(bytes.try_get_u128().ok()?);
@@ -253,7 +253,7 @@ fn encode_verdict(verdict: &Result<Greeting, Rejection>, version: u16) -> BytesM
     match verdict {
         Ok(greeting) => {
             out.put_u8(0);
-            if version != VERSION_OF_LISTS {
+            if version != PEER_LIST_VERSION {
                 out.put_u128(greeting.disk_id.0);
                 put_text(&mut out, greeting.cluster_id.as_deref().unwrap_or_default());
             }
@@ -330,7 +330,7 @@ mod tests {
             let greeting = Greeting { disk_id: DiskId(3), cluster_id };
             let encoded = |version| decode_verdict(encode_verdict(&Ok(greeting.clone()), version).freeze());
             assert_eq!(encoded(VERSION), Some(Ok(greeting.clone())));
-            assert_eq!(encoded(VERSION_OF_LISTS), Some(Ok(Greeting::default())));
+            assert_eq!(encoded(PEER_LIST_VERSION), Some(Ok(Greeting::default())));
         }
     }
 

@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 
 use super::frame::{FrameError, read_frame, write_frame};
 use super::handshake::{
-    self, Greeting, HandshakeError, Hello, Rejection, RejectionKind, Stream, VERSION_OF_LISTS, VERSION_OF_TLS,
+    self, Greeting, HandshakeError, Hello, PEER_LIST_VERSION, Rejection, RejectionKind, Stream, TLS_VERSION,
 };
 use super::outgoing::{SNAPSHOT_ACK, configure_socket};
 use super::validation::{record_address, validate};
@@ -72,7 +72,7 @@ pub(super) async fn read_hello(
     mut socket: TcpStream,
 ) -> Result<(tls::Stream, Hello, bool), HandshakeError> {
     let found = handshake::read_preamble(&mut socket).await?;
-    let Some(keys) = proof.keys().filter(|_| found == VERSION_OF_TLS) else {
+    let Some(keys) = proof.keys().filter(|_| found == TLS_VERSION) else {
         let hello = handshake::read_hello(&mut socket, found).await?;
         return Ok((tls::Stream::Plain(socket), hello, false));
     };
@@ -102,7 +102,7 @@ async fn run(shared: Arc<Shared>, socket: TcpStream, permit: OwnedSemaphorePermi
         }
         if hello.info.is_none() && shared.has_members() {
             // Its build does not know the format of this cluster's metadata.
-            return Err(handshake::send_version(&mut stream, VERSION_OF_LISTS).await);
+            return Err(handshake::send_version(&mut stream, PEER_LIST_VERSION).await);
         }
         if hello.stream == Stream::Join {
             return Ok((stream, hello, Ok(Greeting::default())));

@@ -173,7 +173,7 @@ fn not_yet<T>(text: &str) -> Result<T, Rejection> {
     Err(Rejection { kind: RejectionKind::NotYet, text: text.to_owned() })
 }
 
-fn refuse<T>(kind: RejectionKind, text: String) -> Result<T, Rejection> {
+fn reject<T>(kind: RejectionKind, text: String) -> Result<T, Rejection> {
     Err(Rejection { kind, text })
 }
 
@@ -220,7 +220,7 @@ async fn reach(shared: &Shared, info: &CallerInfo) -> Result<(), Rejection> {
                  {id}, or its entry in CHRONIK_CLUSTER_PEERS, to an address at which the others find it",
                 shared.own_id
             );
-            return refuse(RejectionKind::Misconfigured, text);
+            return reject(RejectionKind::Misconfigured, text);
         }
         sleep(Duration::from_millis(REACH_PAUSE_MS)).await;
     }
@@ -253,7 +253,7 @@ async fn propose_member(
         Ok(Err(error @ ProposeError::Refused { .. })) => {
             let cause =
                 std::error::Error::source(&error).map_or_else(|| error.to_string(), ToString::to_string);
-            refuse(RejectionKind::Misconfigured, cause)
+            reject(RejectionKind::Misconfigured, cause)
         }
         Ok(Err(error)) => not_yet(&error.to_string()),
         Err(_) => not_yet("its leader is shutting down"),

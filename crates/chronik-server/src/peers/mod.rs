@@ -335,7 +335,7 @@ impl Shared {
     }
 
     /// Handles a peer's rejection of this node.
-    fn refused(self: &Arc<Self>, peer: NodeId, rejection: Rejection) {
+    fn on_rejected(self: &Arc<Self>, peer: NodeId, rejection: Rejection) {
         if rejection.kind == RejectionKind::NotMember {
             self.join_wanted.notify_one();
             return;

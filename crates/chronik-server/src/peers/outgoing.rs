@@ -25,8 +25,8 @@ use tokio::time::{sleep, timeout};
 
 use super::frame::{FrameError, write_frame};
 use super::handshake::{
-    self, CallerInfo, Greeting, HandshakeError, Hello, Rejection, RejectionKind, Stream, VERSION_OF_LISTS,
-    VERSION_OF_TLS,
+    self, CallerInfo, Greeting, HandshakeError, Hello, PEER_LIST_VERSION, Rejection, RejectionKind, Stream,
+    TLS_VERSION,
 };
 use super::link::Link;
 use super::{Shared, checks};
@@ -61,7 +61,7 @@ pub(super) const SNAPSHOT_ACK: u8 = 1;
 const SETTLED_MS: u64 = 1_000;
 
 /// The backoff before the next attempt, and its connect timeout, in milliseconds.
-#[expect(clippy::struct_field_names, reason = "they all have their unit")]
+#[expect(clippy::struct_field_names, reason = "every field name ends with its unit")]
 struct Backoff {
     after_failure_ms: u64,
     /// The backoff after a short-lived connection. It is tracked separately: a peer that was offline for long may exit
@@ -88,7 +88,7 @@ impl Backoff {
     }
 
     /// The peer refused the handshake, and is unlikely to accept soon.
-    fn refused(&mut self) -> u64 {
+    fn on_rejected(&mut self) -> u64 {
         self.after_failure_ms = PAUSE_MS_MAX;
         self.failed()
     }
@@ -139,7 +139,7 @@ pub(super) async fn keep_connected(shared: Arc<Shared>, link: Arc<Link>) {
         if let Some(rejection) = of_another_cluster.take_if(|_| is_preferred) {
             // The peer was found at no other address. So that node is the peer, and this node has the wrong data
             // directory.
-            shared.refused(link.id, rejection);
+            shared.on_rejected(link.id, rejection);
         }
         let mut connected = connect(&shared, &peer, Stream::Messages, backoff.dial_ms).await;
         if let Err(NotConnected::Refused(rejection)) = &mut connected
@@ -171,14 +171,14 @@ pub(super) async fn keep_connected(shared: Arc<Shared>, link: Arc<Link>) {
                 backoff.gone()
             }
             Err(NotConnected::Refused(rejection)) => {
-                let is_of_lists = matches!(
+                let may_be_another_node = matches!(
                     rejection.kind,
                     RejectionKind::Peers
                         | RejectionKind::Cluster
                         | RejectionKind::Node
                         | RejectionKind::Redirect
                 );
-                if is_of_lists && link.has_several_addresses() {
+                if may_be_another_node && link.has_several_addresses() {
                     // Another node may be at the peer's former address, or at one that it reports wrongly.
                     tracing::debug!("Node {} is not at {}: {}", link.id, address(&peer), rejection.text);
                     if rejection.kind == RejectionKind::Cluster {
@@ -193,8 +193,8 @@ pub(super) async fn keep_connected(shared: Arc<Shared>, link: Arc<Link>) {
                     tracing::debug!("Node {} does not accept this node yet: {}", link.id, rejection.text);
                     backoff.failed()
                 } else {
-                    shared.refused(link.id, rejection);
-                    backoff.refused()
+                    shared.on_rejected(link.id, rejection);
+                    backoff.on_rejected()
                 }
             }
             Err(NotConnected::Other(error)) => {
@@ -264,7 +264,7 @@ async fn connect(
     let is_older = matches!(
         &first,
         Err(NotConnected::Other(
-            HandshakeError::Version { found: VERSION_OF_LISTS } | HandshakeError::Frame(_)
+            HandshakeError::Version { found: PEER_LIST_VERSION } | HandshakeError::Frame(_)
         ))
     );
     if !is_older {
@@ -335,7 +335,7 @@ pub(super) async fn connect_authenticated(
 ) -> Result<tls::Stream, NotConnected> {
     let mut socket = dial(contact, dial_ms).await?;
     let Some(keys) = proof.keys() else { return Ok(tls::Stream::Plain(socket)) };
-    if handshake::request_tls(&mut socket).await.map_err(NotConnected::Other)? == VERSION_OF_TLS {
+    if handshake::request_tls(&mut socket).await.map_err(NotConnected::Other)? == TLS_VERSION {
         return keys.connect(socket).await.map_err(|error| {
             if is_secret_mismatch(&error) {
                 secret_mismatch(contact)
@@ -434,7 +434,7 @@ mod tests {
             assert_eq!((offline, backoff.dial_ms), (vec![20, 40, 80, 160, 320, 500, 500], DIAL_MS_MAX));
             assert_eq!((backoff.closed(300), backoff.dial_ms), (PAUSE_MS_MIN, DIAL_MS_MIN));
         }
-        assert_eq!(backoff.refused(), PAUSE_MS_MAX);
+        assert_eq!(backoff.on_rejected(), PAUSE_MS_MAX);
     }
 
     #[test]

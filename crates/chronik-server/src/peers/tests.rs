@@ -381,7 +381,7 @@ fn a_node_that_a_majority_refuses_gives_up() {
         let peers: Peers = PEERS.parse().unwrap();
         let node = node().await;
         let rejection = |text: &str| Rejection { kind: RejectionKind::Peers, text: text.to_owned() };
-        node.network.shared.refused(NodeId(2), rejection("write this"));
+        node.network.shared.on_rejected(NodeId(2), rejection("write this"));
         assert_eq!(node.network.disagreement().await.text, "write this");
         assert_eq!(node.network.missing(), ["2@localhost:3:4", "3@localhost:5:6"]);
         assert_eq!((node.network.connected(), peers.as_slice().len()), (Vec::new(), 3));
@@ -390,7 +390,7 @@ fn a_node_that_a_majority_refuses_gives_up() {
         let node = node().await;
         node.network.shared.agreed(NodeId(3));
         let rejection = Rejection { kind: RejectionKind::Peers, text: "write this".to_owned() };
-        node.network.shared.refused(NodeId(2), rejection);
+        node.network.shared.on_rejected(NodeId(2), rejection);
         let wait = Duration::from_millis(2 * DISAGREEMENT_GRACE_MS);
         let gave_up = tokio::time::timeout(wait, node.network.disagreement()).await;
         assert!(gave_up.is_err(), "with node 3 it is the majority");
@@ -454,7 +454,7 @@ impl Fixture {
     /// Authenticates with this secret, and sends node 2's hello.
     async fn greet_secured(&self, secret: &str) -> std::io::Result<Result<Greeting, Rejection>> {
         let mut socket = self.connect().await;
-        assert_eq!(handshake::request_tls(&mut socket).await.unwrap(), handshake::VERSION_OF_TLS);
+        assert_eq!(handshake::request_tls(&mut socket).await.unwrap(), handshake::TLS_VERSION);
         let mut stream = keys(secret).connect(socket).await?;
         let hello = Hello {
             stream: Stream::Messages,

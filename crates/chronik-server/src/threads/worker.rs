@@ -1,7 +1,7 @@
 //! A thread that runs one background task when it is woken or its deadline arrives.
 //!
-//! All work outside of requests has this form. Timers, log maintenance, group syncs and the metadata log differ only in
-//! what they do and in when they run next.
+//! All work outside of requests has this form. Timers, log maintenance, batched flushes and the metadata log differ
+//! only in what they do and in when they run next.
 
 use std::fmt;
 use std::io;

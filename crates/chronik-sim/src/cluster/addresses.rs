@@ -1,7 +1,7 @@
 //! Nodes that restart at a new address. A broker that dials the old address is refused.
 //!
 //! Raft messages and client requests are still routed by node id. Peer discovery belongs to the server, and
-//! `tests/cluster/elastic.py` tests it.
+//! `tests/cluster/test_elastic.py` tests it.
 
 use chronik_metadata::MetadataLog as _;
 

@@ -1,7 +1,8 @@
-//! When the initial sync of a compacted log has to start over.
+//! Decides when the initial sync of a compacted log has to start over.
 //!
-//! Replicas keep tombstones and transaction markers for each other (ADR 34), but not for a replica that was added after they had
-//! removed them. That is harmless as long as the new replica reads one log from its start. It is not in two cases:
+//! Replicas keep tombstones and transaction markers for each other (ADR 34), but not for a replica that was added after
+//! they had removed them. That is harmless as long as the new replica reads one log from its start. It is not in two
+//! cases:
 //!
 //! - The leader changes within a transaction. The new leader may have compacted that transaction away, marker included.
 //! - The log is older than this process. It may be left over from an earlier assignment that ended while the broker was offline.
@@ -16,8 +17,8 @@ use chronik_types::{NodeId, Now};
 use crate::partition::{Applied, LeaderResponse, Partition};
 
 impl Partition {
-    /// Applies a fetch response of `leader`, or empties the log if it must not be continued from that leader. `is_added` says whether
-    /// a reassignment is adding this replica.
+    /// Applies a fetch response of `leader`, or empties the log if it must not be continued from that leader.
+    /// `is_added` says whether a reassignment is adding this replica.
     pub(crate) fn apply_from(
         self: &Arc<Self>,
         now: Now,

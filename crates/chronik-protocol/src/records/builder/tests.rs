@@ -1,3 +1,5 @@
+//! Tests of the batch builder.
+
 use super::*;
 use crate::records::{BatchError, BatchIter, RecordIter};
 

@@ -1,3 +1,5 @@
+//! Tests of record validation.
+
 use chronik_types::ProducerId;
 
 use super::*;

@@ -1,3 +1,5 @@
+//! Tests of recompression.
+
 use chronik_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 
 use super::*;

@@ -1,3 +1,5 @@
+//! Tests of record decoding.
+
 use chronik_types::{LeaderEpoch, ProducerEpoch, ProducerId};
 
 use super::*;

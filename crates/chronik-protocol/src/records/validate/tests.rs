@@ -1,3 +1,5 @@
+//! Tests of the header checks for produced batches.
+
 use bytes::BytesMut;
 use chronik_types::{ErrorCode, ProducerEpoch, ProducerId, TimestampMs};
 

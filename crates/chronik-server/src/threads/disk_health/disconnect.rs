@@ -12,7 +12,7 @@ use std::path::Path;
 const REJECTED_MAX: usize = 4_096;
 
 /// Shuts down every accepted connection on these local ports, and rejects the connections that wait to be accepted.
-#[expect(clippy::disallowed_methods, reason = "the kernel's own files, which no simulated disk has")]
+#[expect(clippy::disallowed_methods, reason = "kernel files, which are not on the `Disk`")]
 pub(super) fn disconnect_clients(ports: &[u16]) {
     let Ok(descriptors) = std::fs::read_dir("/proc/self/fd") else { return };
     for socket in descriptors.flatten().filter_map(|entry| duplicate_socket(&entry.path())) {
