@@ -24,7 +24,8 @@ use chronik_security::Principal;
 use chronik_types::{ErrorCode, MonotonicMs, NodeId, TopicId};
 use parking_lot::Mutex;
 
-/// A session may be evicted for another once it has not been used for this long (`min.incremental.fetch.session.eviction.ms`).
+/// A session may be evicted for another once it has not been used for this long
+/// (`min.incremental.fetch.session.eviction.ms`).
 const EVICTION_AGE_MS_MIN: u64 = 120_000;
 
 /// The memory of one cached partition. If session memory is exhausted, fetches are served without a session, as Kafka

@@ -109,8 +109,8 @@ impl Partitions {
         self.open.read().get(&(topic_id, index)).cloned()
     }
 
-    /// Records which logs an entry removes from this broker. Called on the Raft thread, so it takes no lock that is held
-    /// during IO.
+    /// Records which logs an entry removes from this broker. Called on the Raft thread, so it takes no lock that is
+    /// held during IO.
     pub(crate) fn record_removals(&self, delta: &Delta) {
         let mut removals = self.removals.lock();
         removals.deleted_topics.extend(delta.topics_deleted.iter().map(|topic| topic.id));
@@ -451,7 +451,8 @@ impl Partitions {
         if let Some(partition) = self.get(topic.id, index) {
             let has_newer_epoch =
                 topic.partition(index).is_some_and(|state| partition.leader_epoch() < state.leader_epoch);
-            // The image is ahead of the apply thread. A new leader must serve at once, and a deposed one must not acknowledge.
+            // The image is ahead of the apply thread. A new leader must serve at once, and a deposed one must not
+            // acknowledge.
             if has_newer_epoch && !partition.role_change_failed.load(Ordering::Acquire) {
                 self.refresh_role(self.cluster.clock.now(), &partition);
             }

@@ -87,7 +87,8 @@ impl Timers {
         }
     }
 
-    /// Expires all deadlines, due or not, and then the deadlines that their targets have armed, for [`LAST_ROUNDS_MAX`] rounds.
+    /// Expires all deadlines, due or not, and then the deadlines that their targets have armed, for [`LAST_ROUNDS_MAX`]
+    /// rounds.
     pub(crate) fn run_all(&self, now: Now) {
         for _ in 0..LAST_ROUNDS_MAX {
             let armed = std::mem::take(&mut self.armed.lock().by_deadline);

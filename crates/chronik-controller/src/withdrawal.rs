@@ -73,8 +73,9 @@ impl Withdrawal<'_> {
 
 /// The voter that should lead the metadata log instead of `node`, whose disk has failed.
 ///
-/// The metadata does not say which other disks are full, but those brokers have left most ISRs. So it is the active voter that is in
-/// the most ISRs, if that is more than `node` is in. Brokers that are all full do not pass the role around.
+/// The metadata does not say which other disks are full, but those brokers have left most ISRs. So it is the active
+/// voter that is in the most ISRs, if that is more than `node` is in. Brokers that are all full do not pass the role
+/// around.
 pub fn controller_successor(image: &MetadataImage, node: NodeId, voters: &[NodeId]) -> Option<NodeId> {
     let mut isr_counts = BTreeMap::<NodeId, usize>::new();
     for (_, state) in image.topics().flat_map(|topic| topic.partitions()) {

@@ -255,8 +255,8 @@ impl SimDisk {
         file.corrupt(usize_from(offset_bytes)?, mask)
     }
 
-    /// Makes reads return flipped bits for a stored byte, until the byte is rewritten or [`SimDisk::revert_corruption`] is
-    /// called.
+    /// Makes reads return flipped bits for a stored byte, until the byte is rewritten or [`SimDisk::revert_corruption`]
+    /// is called.
     pub fn corrupt_reversibly(&self, path: &Path, offset_bytes: u64, mask: u8) -> io::Result<()> {
         let mut state = self.state.lock();
         let id = state.tree.lookup(path)?;

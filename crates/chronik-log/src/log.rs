@@ -331,8 +331,8 @@ impl Log {
     ///
     /// For example, if an unclean election loses a marker, the transaction never ends and blocks `read_committed`
     /// consumers forever. The leader marks it, queries all coordinators, and aborts it with
-    /// [`AppendOrigin::HangingTransactionAbort`] if none knows it. If the producer has started its next transaction in the
-    /// meantime, the mark is gone and nothing is aborted.
+    /// [`AppendOrigin::HangingTransactionAbort`] if none knows it. If the producer has started its next transaction in
+    /// the meantime, the mark is gone and nothing is aborted.
     pub fn mark_possibly_hanging(&self, producer_id: ProducerId, first_offset: Offset) -> bool {
         let mut writer = self.writer.lock();
         let is_open = writer.producers.mark_possibly_hanging(producer_id, first_offset);

@@ -1,7 +1,7 @@
 //! The harness shared by the simulations of a single coordinator.
 //!
-//! The harness plays the broker around a [`Coordinator`]. It keeps the coordinator's log, fails appends at random, fires
-//! timers, and fails over to a new coordinator, which may lose the uncommitted end of the log.
+//! The harness plays the broker around a [`Coordinator`]. It keeps the coordinator's log, fails appends at random,
+//! fires timers, and fails over to a new coordinator, which may lose the uncommitted end of the log.
 //!
 //! To simulate another coordinator, embed a [`Harness`] in a type that holds the clients and checkers, and implement
 //! [`Simulation`] for that type. A seed's history depends on the order of random draws, so adding or reordering a draw

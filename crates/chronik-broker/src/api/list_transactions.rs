@@ -1,5 +1,5 @@
-//! `ListTransactions` (key 66, versions 0–2): the transactional ids that this broker coordinates, by state and producer (KIP-664),
-//! duration (KIP-994) and pattern (KIP-1152).
+//! `ListTransactions` (key 66, versions 0–2): the transactional ids that this broker coordinates, by state and producer
+//! (KIP-664), duration (KIP-994) and pattern (KIP-1152).
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! OAUTHBEARER (RFC 7628): `n,,^Aauth=Bearer TOKEN^A^A`, where `^A` is the byte 1 and further `key=value` pairs may follow.
+//! OAUTHBEARER (RFC 7628): `n,,^Aauth=Bearer TOKEN^A^A`, where `^A` is the byte 1 and further `key=value` pairs may
+//! follow.
 
 use chronik_security::AuthenticationFailure;
 

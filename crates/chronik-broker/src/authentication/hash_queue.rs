@@ -7,8 +7,8 @@ use chronik_security::AuthenticationFailure;
 
 use crate::connection::Connection;
 
-/// The most memory that waiting authentications may hold: about 15,000 of them, far more than the server admits unauthenticated
-/// connections.
+/// The most memory that waiting authentications may hold: about 15,000 of them, far more than the server admits
+/// unauthenticated connections.
 pub(super) const WAITING_BYTES_MAX: usize = 8 << 20;
 /// The memory of one authentication beside its user name and password.
 pub(super) const WAITER_BYTES: usize = 512;

@@ -41,8 +41,8 @@ impl Controller {
         append_pause::pause(&self.cluster, self.led_with_others(), Box::new(ready));
     }
 
-    /// If the cluster has committed this broker's handover, the number of partitions that it still leads. The apply thread may not
-    /// have applied the handover yet.
+    /// If the cluster has committed this broker's handover, the number of partitions that it still leads. The apply
+    /// thread may not have applied the handover yet.
     pub fn committed_hand_over(&self) -> Option<usize> {
         let image = self.cluster.metadata.image();
         let own = image.broker(self.cluster.node_id())?;

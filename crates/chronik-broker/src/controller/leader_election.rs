@@ -90,7 +90,8 @@ impl State {
         });
         for broker in image.active_brokers() {
             if let Entry::Vacant(entry) = self.active.entry(broker.id) {
-                // No client is in reconnect backoff for a broker that this process sees for the first time: it may lead at once.
+                // No client is in reconnect backoff for a broker that this process sees for the first time: it may lead
+                // at once.
                 let has_returned = !self.known.insert(broker.id);
                 let offline_ms = self.offline_since.remove(&broker.id).map_or(0, |since| now.since_ms(since));
                 entry.insert((broker.epoch, has_returned.then(|| Return::after(offline_ms, now))));

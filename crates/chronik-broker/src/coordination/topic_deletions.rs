@@ -1,8 +1,8 @@
 //! The topic deletions that coordinators have not applied yet.
 //!
-//! The Raft thread records a deletion before it publishes the next image, and a shard applies it before its next request. So the
-//! offsets of a topic that is created again are neither deleted with the old topic's nor confused with them, however far the
-//! apply thread lags.
+//! The Raft thread records a deletion before it publishes the next image, and a shard applies it before its next
+//! request. So the offsets of a topic that is created again are neither deleted with the old topic's nor confused with
+//! them, however far the apply thread lags.
 
 use std::collections::{BTreeMap, BTreeSet};
 

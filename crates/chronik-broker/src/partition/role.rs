@@ -18,8 +18,8 @@ use super::Partition;
 use super::replicas::{Committing, Role, Trimming, fail};
 use super::replication::{Deferred, LeaderContext};
 
-/// How long a role change waits for a write to the partition before it is postponed. A write that hangs must not delay the
-/// other partitions.
+/// How long a role change waits for a write to the partition before it is postponed. A write that hangs must not delay
+/// the other partitions.
 const ROLE_CHANGE_WAIT: Duration = Duration::from_millis(100);
 
 /// Why a partition does not have the role that the image gives it.

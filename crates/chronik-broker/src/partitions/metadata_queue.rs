@@ -1,8 +1,9 @@
 //! The queue between the Raft thread and the apply thread (ADR 31).
 //!
-//! The Raft thread publishes each image and adds its delta to this queue. The apply thread takes all queued deltas as one,
-//! applies them to partitions, fetchers and coordinators, and then runs the queued callbacks of proposals and barriers. So a
-//! request that is completed by a callback sees the effect of its proposal, and the Raft thread never waits for a partition.
+//! The Raft thread publishes each image and adds its delta to this queue. The apply thread takes all queued deltas as
+//! one, applies them to partitions, fetchers and coordinators, and then runs the queued callbacks of proposals and
+//! barriers. So a request that is completed by a callback sees the effect of its proposal, and the Raft thread never
+//! waits for a partition.
 //!
 //! [`MetadataLog::image`] is always the newest image, and may be many entries ahead of the partitions.
 
@@ -17,8 +18,8 @@ use chronik_metadata::{
 use chronik_types::{MonotonicMs, NodeId, PartitionIndex, Term, TopicId};
 use parking_lot::Mutex;
 
-/// With this many callbacks queued, new proposals and barriers fail with [`ProposeError::Busy`]. It is more than the metadata
-/// log has in flight, so only an apply thread that hangs reaches it.
+/// With this many callbacks queued, new proposals and barriers fail with [`ProposeError::Busy`]. It is more than the
+/// metadata log has in flight, so only an apply thread that hangs reaches it.
 const CALLBACKS_QUEUED_MAX: usize = 32_768;
 
 type Callback = Box<dyn FnOnce() + Send>;
@@ -27,8 +28,8 @@ type Callback = Box<dyn FnOnce() + Send>;
 pub(crate) struct MetadataChanges {
     /// The image after the last entry.
     pub(crate) image: Arc<MetadataImage>,
-    /// The merged deltas, without created topics and members. A partition's `old` state has this node as a replica if any
-    /// state before the last one had.
+    /// The merged deltas, without created topics and members. A partition's `old` state has this node as a replica if
+    /// any state before the last one had.
     pub(crate) delta: Delta,
     /// Whether the effective broker configs have changed.
     pub(crate) broker_configs_changed: bool,
@@ -139,7 +140,8 @@ impl MetadataQueue {
         (self.shared.wake)();
     }
 
-    /// Applies the queued changes and runs the queued callbacks until none are left, unless another call does so already.
+    /// Applies the queued changes and runs the queued callbacks until none are left, unless another call does so
+    /// already.
     pub(crate) fn drain(&self, apply: impl Fn(&MetadataChanges)) {
         let mut queued = self.shared.queued.lock();
         if std::mem::replace(&mut queued.is_draining, true) {

@@ -10,7 +10,8 @@ use crate::connection::Connection;
 /// The list is not searched for ended throttles while it is shorter than this.
 const PRUNE_LEN_MIN: usize = 64;
 
-/// Throttles that may still be in force. A muted connection is not read, so it has no more entries than requests in flight.
+/// Throttles that may still be in force. A muted connection is not read, so it has no more entries than requests in
+/// flight.
 #[derive(Default)]
 pub(super) struct MutedConnections(Mutex<State>);
 

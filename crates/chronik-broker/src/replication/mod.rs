@@ -214,8 +214,8 @@ impl ReplicaFetchers {
             }
             return None;
         }
-        // The role change is postponed, so a truncation for the previous leader may be in flight. A fetch from the present log end
-        // would acknowledge records that this replica is about to drop.
+        // The role change is postponed, so a truncation for the previous leader may be in flight. A fetch from the
+        // present log end would acknowledge records that this replica is about to drop.
         let open = self.partitions.get(topic_id, index);
         if open.is_some_and(|partition| partition.leader_epoch() < state.leader_epoch) {
             blocked.insert(key);

@@ -1,7 +1,7 @@
 //! Bounds the record data that unsent fetch responses keep in memory.
 //!
-//! A response shares batches with the tail ring, and keeps them alive after the ring has dropped them. If the budget is spent, a fetch
-//! responds with file regions instead, so it never waits for memory.
+//! A response shares batches with the tail ring, and keeps them alive after the ring has dropped them. If the budget is
+//! spent, a fetch responds with file regions instead, so it never waits for memory.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,8 +11,8 @@ use bytes::Bytes;
 /// What a batch costs beyond its bytes: its entries in the response and in the send queue.
 const ENTRY_BYTES: u64 = 128;
 
-/// The first bytes of a response may use the whole budget, and the rest only half of it. The socket buffer takes these bytes at once, so
-/// slow consumers leave half of the budget to consumers that keep up.
+/// The first bytes of a response may use the whole budget, and the rest only half of it. The socket buffer takes these
+/// bytes at once, so slow consumers leave half of the budget to consumers that keep up.
 const SMALL_RESPONSE_BYTES: u64 = 1 << 20;
 
 /// The budget that the responses to all consumers share.

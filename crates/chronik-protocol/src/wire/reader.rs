@@ -16,14 +16,15 @@ pub const BUDGET_FLOOR_BYTES: usize = 4 << 20;
 pub const BUDGET_FRAME_MULTIPLE: usize = 4;
 /// The allocator's overhead for each allocation.
 const ALLOCATION_OVERHEAD_BYTES: usize = 16;
-/// The estimated memory for processing an array element that is a number, such as a partition index: its entry in the response,
-/// decoded and encoded.
+/// The estimated memory for processing an array element that is a number, such as a partition index: its entry in the
+/// response, decoded and encoded.
 const NUMBER_COST_BYTES: usize = 128;
 /// The same estimate for a string or structure element, in addition to its own size.
 const ELEMENT_COST_BYTES: usize = 384;
 /// How many copies of a string processing makes: the decoded one, a key, and the decoded and the encoded response.
 const STRING_COPY_COUNT: usize = 4;
-/// A reader with a cost limit may spend this fraction of it beyond the default budget. Many short names exceed the default.
+/// A reader with a cost limit may spend this fraction of it beyond the default budget. Many short names exceed the
+/// default.
 const BUDGET_SHARE_OF_COST: usize = 8;
 
 /// Decodes one frame. Every method either advances past one value or fails; after a failure the position is
@@ -43,8 +44,8 @@ pub struct Reader<'a> {
 struct Cost {
     bytes: usize,
     bytes_max: usize,
-    /// The length of the last string. It usually names the topic of the list that follows, and keys and error messages may repeat it
-    /// for each element.
+    /// The length of the last string. It usually names the topic of the list that follows, and keys and error messages
+    /// may repeat it for each element.
     name_bytes: usize,
     is_exceeded: bool,
     /// Whether the elements of an array are being discarded.

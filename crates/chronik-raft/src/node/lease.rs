@@ -22,8 +22,8 @@ pub const CONTACT_TIMEOUT_MS: u64 = 1_500;
 /// How often this node renews its quorum lease. Several renewals fit into one lease, so losing one is harmless.
 pub const CONTACT_INTERVAL_MS: u64 = 250;
 
-/// A short lease is renewed more often. A long one is not renewed less often: each request counts as a heartbeat, which keeps
-/// this broker unfenced by a controller that has a shorter session timeout.
+/// A short lease is renewed more often. A long one is not renewed less often: each request counts as a heartbeat, which
+/// keeps this broker unfenced by a controller that has a shorter session timeout.
 const REQUESTS_PER_LEASE_MIN: u64 = 6;
 
 /// The state of this node's quorum lease.

@@ -62,8 +62,8 @@ impl RaftNode {
             return Ok(false);
         }
         let last_index = self.raw.raft.raft_log.last_index();
-        // An empty log, while peers have committed more than the bootstrap entry, means that this disk was replaced. This node
-        // may have voted in this term already.
+        // An empty log, while peers have committed more than the bootstrap entry, means that this disk was replaced.
+        // This node may have voted in this term already.
         let carries_commit = matches!(
             kind,
             MessageType::MsgRequestVote | MessageType::MsgRequestPreVote | MessageType::MsgAppend

@@ -49,8 +49,8 @@ impl LogStore {
         Ok(())
     }
 
-    /// The index that this node must reach before it votes, if it is rejoining; [`REJOIN_INDEX_UNKNOWN`] until the leader has
-    /// supplied it.
+    /// The index that this node must reach before it votes, if it is rejoining; [`REJOIN_INDEX_UNKNOWN`] until the
+    /// leader has supplied it.
     pub(crate) fn rejoining_up_to(&self) -> Option<u64> {
         self.rejoining_up_to
     }

@@ -23,7 +23,8 @@ impl Config {
         MemoryShares::of(self.memory_bytes.unwrap_or(u64::MAX))
     }
 
-    /// Sets `memory.bytes` to `available_bytes` unless it is set, and lowers the defaults that exceed their share of it.
+    /// Sets `memory.bytes` to `available_bytes` unless it is set, and lowers the defaults that exceed their share of
+    /// it.
     pub(crate) fn fit_to_memory(&mut self, available_bytes: u64) {
         let total = *self.memory_bytes.get_or_insert(available_bytes);
         self.values.choose("memory.bytes", total.to_string());

@@ -14,7 +14,8 @@ const GROWTH_BYTES_PER_MS: u64 = MIB;
 /// The shortest and the longest pause between two checks.
 const PAUSE_MS_MIN: u64 = 100;
 const PAUSE_MS_MAX: u64 = 10_000;
-/// The pause after a trim that left the process near its limit: the memory is in use, and another trim would find little.
+/// The pause after a trim that left the process near its limit: the memory is in use, and another trim would find
+/// little.
 const PAUSE_MS_IN_USE: u64 = 1_000;
 
 /// Trims whenever more than three quarters of `memory_bytes` are resident, and warns if the process still exceeds the

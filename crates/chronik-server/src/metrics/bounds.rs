@@ -1,7 +1,7 @@
 //! Start offsets and high watermarks of remote partitions, for the lag of groups that this node coordinates.
 //!
-//! A scrape requests them from the leaders, at most every [`REFRESH_INTERVAL_MS`], over dedicated connections. It waits briefly,
-//! and uses the previous values for responses that are late.
+//! A scrape requests them from the leaders, at most every [`REFRESH_INTERVAL_MS`], over dedicated connections. It waits
+//! briefly, and uses the previous values for responses that are late.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

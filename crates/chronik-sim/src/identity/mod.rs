@@ -1,7 +1,7 @@
 //! Cluster identity: nodes are wiped, copied and given other addresses, and start in any order.
 //!
-//! Each node runs the real metadata log and the decisions of `chronik-identity`. Connections go by address, so a node reaches
-//! whichever process listens there. Brokers only register: they have no partitions in this world.
+//! Each node runs the real metadata log and the decisions of `chronik-identity`. Connections go by address, so a node
+//! reaches whichever process listens there. Brokers only register: they have no partitions in this world.
 //!
 //! | Checker | Holds that |
 //! |---|---|
