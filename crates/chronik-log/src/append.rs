@@ -71,7 +71,7 @@ pub struct VerificationGuard {
     pub(crate) leader_epoch: LeaderEpoch,
     /// How many markers of the producer the log had seen.
     pub(crate) marker_count: u32,
-    /// See [`Admission::require_zero_sequence`].
+    /// See [`VerificationGuard::require_zero_sequence`].
     pub(crate) begins_at_zero: bool,
 }
 

@@ -76,7 +76,7 @@ pub enum AppendError {
         /// The producer.
         producer_id: ProducerId,
     },
-    /// The batch would open a transaction, but has no valid [guard](crate::Admission).
+    /// The batch would open a transaction, but has no valid [guard](crate::VerificationGuard).
     #[error(
         "producer {producer_id} has no open transaction on this partition, and the batch was not verified \
          with its transaction coordinator"

@@ -83,7 +83,7 @@ pub(crate) struct ProducerEntry {
     batch_count: u8,
     /// All sequence numbers of this epoch from this one to the last are known to be in the log.
     known_from: i32,
-    /// The number of markers seen since this process opened the log; see [`Admission`].
+    /// The number of markers seen since this process opened the log; see [`crate::VerificationGuard`].
     marker_count: u32,
     /// The offset of the last marker, or an upper bound for it. `None` if this process has not seen a marker yet.
     marker_offset: Option<i64>,

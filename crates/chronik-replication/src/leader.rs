@@ -427,7 +427,8 @@ impl Leader {
     }
 
     /// Handles the rejection of a proposal, which can then never take effect. Call this once, and only after passing
-    /// all earlier metadata changes to [`Self::changed`]: one of them may be an earlier attempt of the same proposal.
+    /// all earlier metadata changes to [`Self::on_partition_change`]: one of them may be an earlier attempt of the same
+    /// proposal.
     pub fn on_proposal_rejected(&mut self, now: MonotonicMs, partition_epoch: PartitionEpoch) -> Effects {
         if self.pending.as_ref().is_some_and(|pending| pending.partition_epoch == partition_epoch) {
             self.pending = None;

@@ -20,7 +20,7 @@ use crate::group::response::Response;
 use crate::group::timers::Timer;
 use crate::runtime::{Coordinator, Phase, Producer, Record, Timers, Waiter, WriteId, Writes, append_error};
 
-/// The coordinator of all groups of one partition of `__consumer_offsets`. See the [crate](crate) for how it is
+/// The coordinator of all groups of one partition of `__consumer_offsets`. See the [crate] for how it is
 /// driven.
 #[derive(Clone, Debug)]
 pub struct GroupCoordinator {

@@ -15,7 +15,7 @@ use crate::image::MetadataImage;
 use crate::records::{ConfigMap, ConfigResource, PartitionImage};
 use crate::snapshot::{SnapshotError, inconsistent};
 
-/// Adds a topic without partitions; [`AssignPartition`] adds them, in the same batch or later.
+/// Adds a topic without partitions; [`super::partition::AssignPartition`] adds them, in the same batch or later.
 #[derive(Clone, PartialEq, Message)]
 pub struct CreateTopic {
     /// The topic's name. It must be valid by Kafka's rules and not in use.

@@ -2,7 +2,7 @@
 //!
 //! On append, a broker checks and patches the batch header in place ([`check_client_batch`], [`patch_append`]) and
 //! validates the records once ([`inspect_records`]). It stores them unchanged, unless the topic requires another codec
-//! ([`recompress`]). [`RecordIter`] reads individual records, for compaction and the coordinators. [`BatchBuilder`]
+//! ([`recompress()`]). [`RecordIter`] reads individual records, for compaction and the coordinators. [`BatchBuilder`]
 //! writes batches.
 
 mod batch_iter;

@@ -57,7 +57,8 @@ use rejoin::{PRIORITY_OF_ONE_OF_TWO, apply_vote_after_loss};
 /// The maximum encoded size of a batch. A topic with 100,000 partitions fits.
 pub const PROPOSAL_BYTES_MAX: usize = 32 << 20;
 
-/// The maximum size of the uncommitted entries. Further proposals fail with [`ProposeError::Busy`].
+/// The maximum size of the uncommitted entries. Further proposals fail with
+/// [`chronik_metadata::ProposeError::Busy`].
 const UNCOMMITTED_BYTES_MAX: u64 = 64 << 20;
 
 /// The maximum size of the entries in one message to a follower.
