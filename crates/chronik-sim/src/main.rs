@@ -79,6 +79,12 @@ fn seeds(text: &str) -> Result<Range<u64>, String> {
 }
 
 fn fault(text: &str) -> Result<cluster::Fault, String> {
+    // Earlier releases used these names.
+    let text = match text.to_ascii_lowercase().as_str() {
+        "rot" => "CorruptOnDisk",
+        "deafen" => "CutOneDirection",
+        _ => text,
+    };
     let named = cluster::Fault::ALL.into_iter().find(|fault| format!("{fault:?}").eq_ignore_ascii_case(text));
     named.ok_or_else(|| format!("unknown fault '{text}'; expected one of {:?}", cluster::Fault::ALL))
 }
