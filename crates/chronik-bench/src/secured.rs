@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
+use aws_lc_rs::pbkdf2;
 use bytes::Bytes;
 use chronik_client::Security;
 use chronik_protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
@@ -18,7 +19,6 @@ use chronik_protocol::messages::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, CreateAclsRequest,
     CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse,
 };
-use ring::pbkdf2;
 
 use crate::client::Connection;
 
@@ -128,7 +128,7 @@ pub(crate) fn remove_other_acls(admin: &mut Connection, topic: &str) -> Result<(
 pub(crate) fn create_user(admin: &mut Connection, topic: &str) -> Result<()> {
     create_acls(admin, vec![allow(USER, PREFIXED, topic.to_owned())])?;
     let salt = Bytes::from_static(b"salt of the benchmark");
-    let mut salted = vec![0; ring::digest::SHA256_OUTPUT_LEN];
+    let mut salted = vec![0; aws_lc_rs::digest::SHA256_OUTPUT_LEN];
     pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, ITERATIONS, &salt, PASSWORD.as_bytes(), &mut salted);
     let user = ScramCredentialUpsertion {
         name: USER.to_owned(),

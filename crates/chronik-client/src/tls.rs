@@ -26,10 +26,9 @@ pub(crate) struct Tls {
     pub(crate) config: Arc<ClientConfig>,
 }
 
-/// Returns the `ring` provider. rustls deprecates it because it lacks post-quantum key exchange.
-#[expect(deprecated, reason = "the workspace builds rustls with ring only")]
+/// Returns the crypto provider.
 fn provider() -> CryptoProvider {
-    rustls::crypto::ring::default_provider()
+    rustls::crypto::aws_lc_rs::default_provider()
 }
 
 /// PEM content, with the setting and path that it came from.

@@ -98,9 +98,8 @@ fn server(ca: &TestCa, limits: Limits, client_auth: ClientAuth, rules: &str) -> 
 
 type Encrypted = StreamOwned<ClientConnection, TcpStream>;
 
-#[expect(deprecated, reason = "the server's provider")]
 fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
+    Arc::new(rustls::crypto::aws_lc_rs::default_provider())
 }
 
 /// Connects with the certificate of this name, if there is one.

@@ -8,9 +8,9 @@
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
+use aws_lc_rs::{digest, hmac, pbkdf2};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use ring::{digest, hmac, pbkdf2};
 use subtle::ConstantTimeEq as _;
 
 use crate::sasl::AuthenticationFailure;

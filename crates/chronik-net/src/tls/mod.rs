@@ -12,7 +12,7 @@ mod stream;
 use std::sync::Arc;
 
 use rustls::crypto::CryptoProvider;
-use rustls::crypto::ring::{self, cipher_suite};
+use rustls::crypto::aws_lc_rs::{self, cipher_suite};
 use rustls::{SupportedCipherSuite, SupportedProtocolVersion};
 
 pub(crate) use certificate::Certificate;
@@ -37,12 +37,8 @@ const CIPHER_SUITES: [SupportedCipherSuite; 9] = [
 ];
 
 /// Returns the crypto provider. This is the only place in the crate that chooses one.
-///
-/// `ring` compiles in 17 s without C++ or `CMake`; aws-lc takes several times as long. rustls deprecates `ring` because
-/// it lacks post-quantum key exchange.
-#[expect(deprecated, reason = "the workspace builds rustls with ring only")]
 pub(crate) fn provider() -> CryptoProvider {
-    CryptoProvider { cipher_suites: CIPHER_SUITES.to_vec(), ..ring::default_provider() }
+    CryptoProvider { cipher_suites: CIPHER_SUITES.to_vec(), ..aws_lc_rs::default_provider() }
 }
 
 /// Looks up a cipher suite by its Java name.

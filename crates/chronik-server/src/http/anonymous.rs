@@ -4,12 +4,12 @@
 //! Programs send the token as `Authorization: Bearer TOKEN`. Browsers prompt for it as the Basic password, with any
 //! user name.
 
+use aws_lc_rs::digest::{SHA256, digest};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use chronik_security::PlainLogin;
 use hyper::StatusCode;
 use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue, WWW_AUTHENTICATE};
-use ring::digest::{SHA256, digest};
 use serde_json::json;
 
 use super::routes::{HttpResponse, TEXT, respond, respond_json};
