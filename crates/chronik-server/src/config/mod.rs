@@ -17,6 +17,7 @@ mod peers;
 mod properties;
 mod secured;
 mod security;
+mod ssl;
 mod timeouts;
 mod tokens;
 mod value;

@@ -9,12 +9,11 @@
 //! if a listener would have less protection than configured.
 
 use std::fmt;
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use chronik_net::Mechanisms;
-use chronik_net::tls::{self, ClientAuth, Pem, PrincipalRules, TlsSettings};
-use chronik_security::{Mechanism, Secret};
+use chronik_net::tls::{PrincipalRules, TlsSettings};
+use chronik_security::Mechanism;
 
 use super::external::ExternalListeners;
 use super::listeners::ListenerDefinition;
@@ -148,15 +147,15 @@ pub(super) fn is_for_listener(name: &str) -> bool {
 }
 
 /// The settings that apply to one listener.
-struct ListenerView<'a> {
-    config: &'a Config,
+pub(super) struct ListenerView<'a> {
+    pub(super) config: &'a Config,
     /// Kafka's name of the listener, in lower case.
     kafka_name: Option<String>,
 }
 
 impl ListenerView<'_> {
     /// The value and source of a setting with this listener's prefix.
-    fn own_text(&self, name: &str) -> Option<(&str, SettingSource)> {
+    pub(super) fn own_text(&self, name: &str) -> Option<(&str, SettingSource)> {
         self.config.values.listener_setting(&format!("{LISTENER_PREFIX}{}.{name}", self.kafka_name.as_ref()?))
     }
 
@@ -171,7 +170,7 @@ impl ListenerView<'_> {
     }
 
     /// The value and source of a setting, if it is set.
-    fn text(&self, name: &str) -> Option<(&str, SettingSource)> {
+    pub(super) fn text(&self, name: &str) -> Option<(&str, SettingSource)> {
         let values = &self.config.values;
         self.own_text(name).or_else(|| {
             let text = option(name).filter(|_| values.is_set(name)).and_then(|spec| values.text(spec))?;
@@ -179,16 +178,12 @@ impl ListenerView<'_> {
         })
     }
 
-    fn path(&self, name: &str) -> Option<Pem> {
-        self.text(name).map(|(text, _)| Pem::File(PathBuf::from(text)))
-    }
-
-    fn inline(&self, name: &str) -> Option<Pem> {
-        self.text(name).map(|(text, written)| Pem::Setting(written.to_string(), Secret::from(text)))
-    }
-
     /// Parses each item of a list with `read`.
-    fn list<T>(&self, name: &str, read: impl Fn(&str) -> Option<T>) -> Result<Vec<T>, ConfigError> {
+    pub(super) fn list<T>(
+        &self,
+        name: &str,
+        read: impl Fn(&str) -> Option<T>,
+    ) -> Result<Vec<T>, ConfigError> {
         let Some((text, written)) = self.text(name) else { return Ok(Vec::new()) };
         let known: Vec<T> = text.split(',').filter_map(|word| read(word.trim())).collect();
         if known.is_empty() {
@@ -200,49 +195,6 @@ impl ListenerView<'_> {
             });
         }
         Ok(known)
-    }
-
-    fn rules(&self) -> Result<PrincipalRules, ConfigError> {
-        let Some((text, written)) = self.text("ssl.principal.mapping.rules") else {
-            return Ok(PrincipalRules::default());
-        };
-        text.parse().map_err(|detail| ConfigError::Value {
-            written,
-            value: text.to_owned(),
-            form: "a list of DEFAULT and RULE:pattern/replacement/".to_owned(),
-            detail: Some(detail),
-        })
-    }
-
-    fn client_auth(&self, has_ca: bool) -> Result<ClientAuth, ConfigError> {
-        let Some((text, written)) = self.text("ssl.client.auth") else {
-            // A configured CA makes client certificates required, or optional if passwords are an alternative.
-            return Ok(match has_ca && self.config.tls_client_ca.is_some() {
-                false => ClientAuth::None,
-                true if self.config.security_mode() == SecurityMode::Off => ClientAuth::Required,
-                true => ClientAuth::Requested,
-            });
-        };
-        let auth = match text.to_ascii_lowercase().as_str() {
-            "none" => ClientAuth::None,
-            "requested" => ClientAuth::Requested,
-            "required" => ClientAuth::Required,
-            _ => {
-                return Err(ConfigError::Value {
-                    written,
-                    value: text.to_owned(),
-                    form: "none or requested or required".to_owned(),
-                    detail: None,
-                });
-            }
-        };
-        if auth != ClientAuth::None && !has_ca {
-            return Err(ConfigError::Contradiction(format!(
-                "{written} is '{text}', but no CA is configured for client certificates; set \
-                 CHRONIK_TLS_CLIENT_CA or ssl.truststore.location to a PEM file with CA certificates"
-            )));
-        }
-        Ok(auth)
     }
 
     /// The enabled SASL mechanisms. PLAIN is offered only over TLS, unless it is listed explicitly.
@@ -268,31 +220,6 @@ impl ListenerView<'_> {
             Mechanism::ALL.into_iter().filter(is_enabled).collect()
         };
         Ok(Mechanisms { encrypted: by_default(true), plain: by_default(false) })
-    }
-
-    fn tls(&self, because: &str) -> Result<TlsSettings, ConfigError> {
-        let missing = |what: &str| {
-            Err(ConfigError::Unprotected(format!(
-                "{because}, but there is no {what}; set CHRONIK_TLS_CERT and CHRONIK_TLS_KEY, or ssl.keystore.location, to PEM files"
-            )))
-        };
-        let store = self.path("ssl.keystore.location");
-        let chain = self.inline("ssl.keystore.certificate.chain").or_else(|| store.clone());
-        let key = self.inline("ssl.keystore.key").or(store);
-        let Some(chain) = chain.or_else(|| self.path("tls.cert")) else { return missing("certificate") };
-        let Some(key) = key.or_else(|| self.path("tls.key")) else { return missing("key") };
-        let client_ca = self.inline("ssl.truststore.certificates");
-        let client_ca = client_ca.or_else(|| self.path("ssl.truststore.location"));
-        let client_ca = client_ca.or_else(|| self.path("tls.client.ca"));
-        let versions = self.list("ssl.enabled.protocols", tls::version)?;
-        Ok(TlsSettings {
-            client_auth: self.client_auth(client_ca.is_some())?,
-            chain,
-            key,
-            client_ca,
-            versions: if versions.is_empty() { rustls::ALL_VERSIONS.to_vec() } else { versions },
-            cipher_suites: self.list("ssl.cipher.suites", tls::cipher)?,
-        })
     }
 }
 
