@@ -12,7 +12,7 @@ from pathlib import Path
 
 # Layers, lowest first. Members of the same layer must not use each other.
 CRATES = [
-    ["types", "disk", "protocol-gen"],
+    ["types", "disk", "protocol-gen", "commit", "protobuf-build"],
     ["protocol", "assignment", "security", "replication"],
     ["metadata"],
     ["log", "raft", "controller", "coordinator", "identity", "client"],

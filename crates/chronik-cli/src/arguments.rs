@@ -16,7 +16,7 @@ use crate::commands::{
 #[derive(Debug, Parser)]
 #[command(
     name = "chronik",
-    version,
+    version = crate::version(),
     max_term_width = 110,
     after_help = "Exit codes: 0 success, 1 rejected, 2 invalid arguments, 3 unreachable or timed out, 10 \
      unhealthy.\n\nExamples:\n  chronik status\n  chronik topic list"

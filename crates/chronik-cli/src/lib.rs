@@ -17,6 +17,7 @@ mod segments;
 mod session;
 mod settings;
 pub mod text_file;
+mod version;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -25,6 +26,7 @@ use std::process::ExitCode;
 use chronik_client::Bootstrap;
 
 pub use invocation::Invocation;
+pub use version::{set_commit, version};
 
 use arguments::{Arguments, Color};
 use error::{CliError, Exit};

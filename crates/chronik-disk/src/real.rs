@@ -107,9 +107,10 @@ fn emulates_flock(file: &File) -> bool {
     })
 }
 
+/// macOS and the BSDs keep both kinds of lock in one table, so the second would conflict with the first.
 #[cfg(not(target_os = "linux"))]
 fn emulates_flock(_file: &File) -> bool {
-    false
+    true
 }
 
 /// An open directory on the file system. `syncfs` on it reports the writeback errors since it was opened.

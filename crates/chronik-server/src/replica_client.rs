@@ -38,7 +38,6 @@ const HANDSHAKE_MAX: Duration = Duration::from_secs(2);
 const SILENCE_EXTRA: Duration = Duration::from_secs(2);
 /// How long a host may leave sent bytes or keepalive probes unacknowledged. This detects a dead host or a network
 /// partition long before `replica.socket.timeout.ms`, which is for a leader that is only slow.
-#[cfg(target_os = "linux")]
 const UNACKNOWLEDGED_MS_MAX: u32 = 3_000;
 /// The pause before and between keepalive probes.
 const KEEPALIVE: Duration = Duration::from_secs(1);
@@ -109,9 +108,7 @@ fn configure_socket(socket: &TcpStream) -> io::Result<()> {
     sockopt::set_socket_keepalive(socket, true)?;
     sockopt::set_tcp_keepidle(socket, KEEPALIVE)?;
     sockopt::set_tcp_keepintvl(socket, KEEPALIVE)?;
-    #[cfg(target_os = "linux")]
-    sockopt::set_tcp_user_timeout(socket, UNACKNOWLEDGED_MS_MAX)?;
-    Ok(())
+    crate::os::platform::set_unacknowledged_timeout(socket, UNACKNOWLEDGED_MS_MAX)
 }
 
 /// The settings that bound how long a response may take.

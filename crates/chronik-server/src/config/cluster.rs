@@ -111,7 +111,12 @@ impl Config {
         let persisted_members = read(&self.data_dir.join(MEMBERS_FILE)).ok();
         let persisted_members = persisted_members.and_then(|text| String::from_utf8(text).ok());
         self.persisted_members = persisted_members.and_then(|text| Peers::parse_members(text.trim()));
-        let machine = || read(Path::new(HOST_NAME)).ok().and_then(|name| String::from_utf8(name).ok());
+        let machine = || {
+            read(Path::new(HOST_NAME))
+                .ok()
+                .and_then(|name| String::from_utf8(name).ok())
+                .or_else(crate::os::platform::host_name)
+        };
         let own = self.find_own_address(machine)?;
         // Already validated: an explicit port is the same, or the listed port has its own listener.
         if !self.values.is_set("kafka.port") {

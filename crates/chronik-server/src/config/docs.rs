@@ -58,7 +58,7 @@ fn command() -> Command {
         );
     let of_http_port = health::SETTINGS.iter().filter_map(|name| option(name));
     let mut command = Command::new("chronik-server")
-        .version(env!("CARGO_PKG_VERSION"))
+        .version(chronik_cli::version())
         .about("A Kafka-compatible broker. By default it serves clients on port 9092 and stores its data in \
          ./chronik-data.")
         .after_help(

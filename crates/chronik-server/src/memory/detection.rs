@@ -3,7 +3,7 @@
 use rustix::process::{Resource, getrlimit};
 
 use super::{MEMORY_BYTES_MIN, MIB, pool_threads_max};
-use crate::os::system;
+use crate::os::{platform, system};
 
 /// The stack of a thread. Process limits count all of it, used or not.
 const STACK_BYTES: u64 = 2 * MIB;
@@ -52,7 +52,7 @@ impl MemoryLimits {
             cgroup: system::cgroup_memory_limit(),
             address_space: ProcessLimit::read(Resource::As, "VmSize"),
             data: ProcessLimit::read(Resource::Data, "VmData"),
-            physical: system::read_size("/proc/meminfo", "MemTotal"),
+            physical: platform::physical_memory_bytes(),
         }
     }
 
@@ -99,7 +99,6 @@ mod tests {
     }
 
     #[test]
-    #[cfg(target_os = "linux")]
     fn physical_memory_is_detected() {
         assert!(MemoryLimits::detect().physical.is_some_and(|bytes| MEMORY_BYTES_MIN < bytes));
     }

@@ -6,7 +6,8 @@
 use std::time::Duration;
 
 use super::MIB;
-use crate::os::{allocator, system};
+use crate::os::allocator;
+use crate::os::platform::resident_bytes;
 
 /// The fastest growth that is detected in time, in bytes per millisecond. A process far below its limit is checked
 /// rarely.
@@ -21,7 +22,6 @@ const PAUSE_MS_IN_USE: u64 = 1_000;
 /// Trims whenever more than three quarters of `memory_bytes` are resident, and warns if the process still exceeds the
 /// setting.
 pub(crate) async fn trim_near_limit(memory_bytes: u64) {
-    let resident_bytes = || system::read_size("/proc/self/status", "VmRSS");
     let threshold = memory_bytes / 4 * 3;
     let mut has_warned = false;
     while let Some(mut resident) = resident_bytes() {

@@ -3,7 +3,10 @@
 pub(crate) mod allocator;
 pub(crate) mod foreign_data;
 pub(crate) mod idle_cores;
+#[cfg(target_os = "macos")]
+mod macos;
 pub(crate) mod open_files;
+pub(crate) mod platform;
 pub(crate) mod runtime_disk;
 pub mod signals;
 pub mod system;

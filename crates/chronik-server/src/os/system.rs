@@ -98,11 +98,8 @@ fn name_of(holder: Option<LockHolder>) -> String {
 }
 
 /// The kernel's boot id. It is empty if unavailable, and every start is then treated like one after a power loss.
-#[expect(clippy::disallowed_methods, reason = "a kernel file, which is not on the `Disk`")]
 pub(crate) fn boot_id() -> String {
-    std::fs::read_to_string("/proc/sys/kernel/random/boot_id")
-        .map(|id| id.trim().to_owned())
-        .unwrap_or_default()
+    super::platform::boot_id().unwrap_or_default()
 }
 
 /// A random seed from the operating system.
@@ -191,6 +188,8 @@ pub(crate) fn read_size(path: &str, field: &str) -> Option<u64> {
 pub(crate) fn raise_open_files_limit() -> Option<u64> {
     let mut limit = getrlimit(Resource::Nofile);
     let wanted = limit.maximum.map_or(OPEN_FILES_MAX, |maximum| maximum.min(OPEN_FILES_MAX));
+    #[cfg(target_os = "macos")]
+    let wanted = super::macos::open_files_max().map_or(wanted, |maximum| maximum.min(wanted));
     if limit.current.is_some_and(|current| current < wanted) {
         let before = limit.current;
         limit.current = Some(wanted);
@@ -220,12 +219,14 @@ pub(crate) struct Usage {
 }
 
 /// Reads the process's resource usage.
-#[expect(clippy::disallowed_methods, reason = "kernel files, which are not on the `Disk`")]
 pub(crate) fn usage() -> Usage {
-    let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    let open_file_count = std::fs::read_dir("/proc/self/fd").ok().map(|entries| entries.count() as u64);
+    let stat = read_text(Path::new("/proc/self/stat"));
+    let usage = stat.map(|stat| parse_stat(&stat, rustix::param::page_size() as u64));
+    #[cfg(target_os = "macos")]
+    let usage = usage.or_else(|| Some(super::macos::usage()));
+    let open_file_count = super::platform::descriptors().map(|numbers| numbers.count() as u64);
     let open_files_max = getrlimit(Resource::Nofile).current;
-    Usage { open_file_count, open_files_max, ..parse_stat(&stat, rustix::param::page_size() as u64) }
+    Usage { open_file_count, open_files_max, ..usage.unwrap_or_default() }
 }
 
 /// Parses a line of `/proc/PID/stat`. The second field, the program's name, may contain anything, so fields are counted

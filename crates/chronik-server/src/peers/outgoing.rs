@@ -370,8 +370,7 @@ pub(super) async fn request_join(shared: &Shared, contact: &Contact) -> Result<t
 
 pub(super) fn configure_socket(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    rustix::net::sockopt::set_tcp_user_timeout(stream, SILENCE_MS_MAX)?;
-    Ok(())
+    crate::os::platform::set_unacknowledged_timeout(stream, SILENCE_MS_MAX)
 }
 
 /// Sends queued messages until the connection closes, and returns the cause.

@@ -1,21 +1,20 @@
 //! Disconnects clients without the network threads, which a stalled disk blocks.
 //!
 //! A client with a request in flight would otherwise wait for its request timeout, 30 to 60 s, before it looks for the
-//! new leader. The blocked tasks own their sockets, so the sockets are found among the descriptors of the process. That
-//! needs Linux's `/proc`.
+//! new leader. The blocked tasks own their sockets, so the sockets are found among the descriptors of the process.
 
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::os::fd::{BorrowedFd, OwnedFd, RawFd};
-use std::path::Path;
+
+use crate::os::platform;
 
 /// The most waiting connections that are rejected on one listener in one call.
 const REJECTED_MAX: usize = 4_096;
 
 /// Shuts down every accepted connection on these local ports, and rejects the connections that wait to be accepted.
-#[expect(clippy::disallowed_methods, reason = "kernel files, which are not on the `Disk`")]
 pub(super) fn disconnect_clients(ports: &[u16]) {
-    let Ok(descriptors) = std::fs::read_dir("/proc/self/fd") else { return };
-    for socket in descriptors.flatten().filter_map(|entry| duplicate_socket(&entry.path())) {
+    let Some(descriptors) = platform::descriptors() else { return };
+    for socket in descriptors.filter_map(duplicate_socket) {
         let socket = TcpStream::from(socket);
         if !socket.local_addr().is_ok_and(|address| ports.contains(&address.port())) {
             continue;
@@ -31,22 +30,20 @@ pub(super) fn disconnect_clients(ports: &[u16]) {
     }
 }
 
-/// A duplicate of the descriptor behind this link, if it is a socket. Closing a duplicate of a file could block, or
+/// A duplicate of this descriptor, if it is a socket. Closing a duplicate of a file could block, or
 /// release its lock.
 #[expect(unsafe_code, reason = "the descriptors belong to tasks that are blocked")]
-fn duplicate_socket(link: &Path) -> Option<OwnedFd> {
-    let number: RawFd = link.file_name()?.to_str()?.parse().ok()?;
-    if !std::fs::read_link(link).ok()?.to_str()?.starts_with("socket:") {
-        return None;
-    }
-    // SAFETY: the number is not -1, and it is used only to duplicate the descriptor. If its owner has already closed
-    // it, that fails or duplicates another descriptor; the caller identifies the duplicate by its own address before
-    // acting on it.
-    unsafe { BorrowedFd::borrow_raw(number) }.try_clone_to_owned().ok()
+fn duplicate_socket(number: RawFd) -> Option<OwnedFd> {
+    // SAFETY: the number is not -1, and it is used only to query and duplicate the descriptor. If its owner has already
+    // closed it, that fails or duplicates another descriptor; the caller identifies the duplicate by its own address
+    // before acting on it.
+    let descriptor = unsafe { BorrowedFd::borrow_raw(number) };
+    // Unlike `fstat`, this does not reach a stalled file system.
+    rustix::net::sockopt::socket_type(descriptor).ok()?;
+    descriptor.try_clone_to_owned().ok()
 }
 
 #[cfg(test)]
-#[cfg(target_os = "linux")]
 mod tests {
     use std::io::{Read as _, Write as _};
 

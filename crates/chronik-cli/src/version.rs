@@ -1,0 +1,15 @@
+//! The text of `--version`.
+
+use std::sync::OnceLock;
+
+static VERSION: OnceLock<String> = OnceLock::new();
+
+/// Records the commit that the binary was built from. The binary supplies it, so that a commit recompiles no library.
+pub fn set_commit(commit: Option<&str>) {
+    VERSION.get_or_init(|| format!("{} ({})", env!("CARGO_PKG_VERSION"), commit.unwrap_or("unknown commit")));
+}
+
+/// The version, followed by the commit in parentheses once [`set_commit`] has been called.
+pub fn version() -> &'static str {
+    VERSION.get().map_or(env!("CARGO_PKG_VERSION"), String::as_str)
+}
