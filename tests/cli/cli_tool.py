@@ -25,6 +25,11 @@ TIMEOUT_S = 150
 PRINTED_MAX = 2000
 # For the first use of a feature on a new cluster, which can be slow.
 LONG_TIMEOUTS = ("--timeout", "60s")
+# The commands whose examples test_cli_admin.py runs, because they need an authorizer or a transaction.
+ADMIN_COMMANDS = tuple(
+    f"chronik {name} "
+    for name in ("acl", "user", "quota", "transaction", "leader", "group delete-offsets", "group copy")
+)
 
 
 class Tool:

@@ -16,7 +16,7 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from cli_tool import Tool, printed, rows
+from cli_tool import ADMIN_COMMANDS, Tool, printed, rows
 from confluent_kafka import Consumer, Producer
 
 from checks import expect
@@ -122,6 +122,8 @@ def test_every_help_example_works(tool: Tool) -> None:
         if not any("--format json" in line for line in own):
             lines.append(f"{own[0]} --format json")
     for line in lines:
+        if line.startswith(ADMIN_COMMANDS):
+            continue
         if line.startswith("chronik node remove"):
             # This needs a cluster: see test_cli_clusters.py and tests/cluster/test_elastic.py.
             continue

@@ -26,6 +26,22 @@ pub enum AdminError {
         /// The cause.
         reason: String,
     },
+    /// The user lacks a permission on the cluster.
+    #[error("{operation}: {reason}")]
+    NotPermitted {
+        /// The failed operation and its object.
+        operation: String,
+        /// The missing permission.
+        reason: String,
+    },
+    /// The cluster does not enforce ACLs.
+    #[error(
+        "{operation}: the cluster has no authorizer; set authorizer.class.name to enable ACLs (SECURITY_DISABLED)"
+    )]
+    NoAuthorizer {
+        /// The failed operation and its object.
+        operation: String,
+    },
     /// The request is invalid, for example because it names a topic that does not exist.
     #[error("{0}")]
     Invalid(String),
@@ -47,7 +63,10 @@ impl AdminError {
         match self {
             Self::Client(error) => error.is_silence(),
             Self::Unavailable { .. } => true,
-            Self::Rejected { .. } | Self::Invalid(_) => false,
+            Self::Rejected { .. }
+            | Self::NotPermitted { .. }
+            | Self::NoAuthorizer { .. }
+            | Self::Invalid(_) => false,
         }
     }
 }

@@ -4,6 +4,7 @@
 //! use Chronik's HTTP ports. It prints nothing and never reads the wall clock: callers pass in the time. Scripts depend
 //! on the JSON fields, so fields may be added but never renamed or removed.
 
+mod access;
 mod changes;
 mod checks;
 mod clients;
@@ -25,8 +26,17 @@ mod snapshot;
 mod text;
 mod time;
 mod topics;
+mod transactions;
 mod update;
 
+pub use access::{
+    AclBinding, CLUSTER_RESOURCE, Quota, QuotaEntity, QuotaEntityType, ScramUser, UserCredential,
+    alter_quotas, check_new_acl, check_quota_entity, create_acls, delete_acls, delete_credential,
+    format_quota, list_acls, list_quotas, list_users, parse_acl_host, parse_acl_operation, parse_mechanism,
+    parse_principal, parse_quota, parse_resource_type, quota_key, same_acl_host, set_password,
+};
+pub use changes::elections::{ElectionType, elect_leaders};
+pub use changes::group_offsets::{CommittedOffset, committed_offsets, copy_offsets, delete_offsets};
 pub use changes::{
     NewTopic, add_partitions, commit_offsets, create_topics, delete_group, delete_topics, trim,
 };
@@ -54,6 +64,10 @@ pub use snapshot::{Snapshot, TopicSettings};
 pub use text::{counted, shell_quote, with_separators};
 pub use time::{iso_time, parse_duration, parse_timestamp, short_time};
 pub use topics::{PartitionDetail, TopicDetail, TopicSummary, describe_topics, summarize_topics};
+pub use transactions::{
+    ActiveProducer, Transaction, TransactionPartitions, abort_transaction, describe_producers,
+    describe_transaction, find_hanging, list_transactions, owning_transaction, terminate_transaction,
+};
 pub use update::{SnapshotUpdate, UpdateScope};
 
 #[cfg(test)]

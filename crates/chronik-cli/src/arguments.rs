@@ -8,8 +8,8 @@ use chronik_admin::parse_duration;
 use clap::{Args, ColorChoice, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, ValueEnum};
 
 use crate::commands::{
-    clients, completions, config, console, consume, doctor, events, group, log, moves, node, produce, status,
-    topic,
+    acl, clients, completions, config, console, consume, doctor, events, group, leader, log, moves, node,
+    produce, quota, status, topic, transaction, user,
 };
 
 /// Inspect and manage Chronik and Kafka clusters.
@@ -121,6 +121,20 @@ pub(crate) enum Command {
     Node(node::Command),
     #[command(subcommand, visible_alias = "moves")]
     Move(moves::Command),
+    #[command(subcommand, visible_alias = "acls")]
+    Acl(acl::Command),
+    #[command(subcommand, visible_alias = "users")]
+    User(user::Command),
+    #[command(subcommand, visible_alias = "quotas")]
+    Quota(quota::Command),
+    #[command(subcommand, visible_alias = "txn", alias = "transactions")]
+    Transaction(transaction::Command),
+    #[command(subcommand, alias = "leaders")]
+    Leader(leader::Command),
+    #[command(hide = true, aliases = ["leader-election", "elect-leaders"])]
+    Elect(leader::Arguments),
+    #[command(subcommand, hide = true)]
+    Security(SecurityCommand),
     Doctor(doctor::Arguments),
     Events(events::Arguments),
     Clients(clients::Arguments),
@@ -135,11 +149,24 @@ pub(crate) enum Command {
     Cluster(ClusterCommand),
 }
 
-/// Aliases of `status` that other Kafka tools use.
+/// Manage ACLs and users, under the names that rpk uses.
+#[derive(Debug, Subcommand)]
+pub(crate) enum SecurityCommand {
+    #[command(subcommand)]
+    Acl(acl::Command),
+    #[command(subcommand)]
+    User(user::Command),
+}
+
+/// Aliases of commands that other Kafka tools use.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
     #[command(alias = "health", alias = "info")]
     Status(status::Arguments),
+    #[command(subcommand, alias = "quota")]
+    Quotas(quota::Command),
+    #[command(subcommand, aliases = ["transaction", "transactions"])]
+    Txn(transaction::Command),
 }
 
 /// Parses a duration argument.

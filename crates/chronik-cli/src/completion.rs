@@ -5,7 +5,7 @@ use std::ffi::{OsStr, OsString};
 use std::path::Path;
 use std::time::Duration;
 
-use chronik_admin::{Layout, fetch_groups};
+use chronik_admin::{Layout, fetch_groups, list_transactions, list_users};
 use chronik_client::{Client, Deadline};
 use clap::CommandFactory as _;
 use clap_complete::CompleteEnv;
@@ -43,6 +43,24 @@ pub(crate) fn topics(current: &OsStr) -> Vec<CompletionCandidate> {
 pub(crate) fn groups(current: &OsStr) -> Vec<CompletionCandidate> {
     candidates(current, |client, deadline| {
         Some(fetch_groups(client, deadline).groups.into_iter().map(|group| group.id).collect())
+    })
+}
+
+pub(crate) fn users(current: &OsStr) -> Vec<CompletionCandidate> {
+    candidates(current, |client, deadline| {
+        Some(list_users(client, deadline).ok()?.into_iter().map(|user| user.user).collect())
+    })
+}
+
+pub(crate) fn transactions(current: &OsStr) -> Vec<CompletionCandidate> {
+    candidates(current, |client, deadline| {
+        Some(
+            list_transactions(client, &[], deadline)
+                .ok()?
+                .into_iter()
+                .map(|it| it.transactional_id)
+                .collect(),
+        )
     })
 }
 

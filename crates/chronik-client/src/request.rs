@@ -80,6 +80,37 @@ requests! {
     SaslHandshakeRequest => SaslHandshakeResponse;
 }
 
+/// The requests that manage ACLs, users, quotas, transactions and leaders.
+mod administration {
+    use chronik_protocol::messages::{
+        AlterClientQuotasRequest, AlterClientQuotasResponse, AlterUserScramCredentialsRequest,
+        AlterUserScramCredentialsResponse, CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest,
+        DeleteAclsResponse, DescribeAclsRequest, DescribeAclsResponse, DescribeClientQuotasRequest,
+        DescribeClientQuotasResponse, DescribeProducersRequest, DescribeProducersResponse,
+        DescribeTransactionsRequest, DescribeTransactionsResponse, DescribeUserScramCredentialsRequest,
+        DescribeUserScramCredentialsResponse, ElectLeadersRequest, ElectLeadersResponse,
+        ListTransactionsRequest, ListTransactionsResponse, Message, WriteTxnMarkersRequest,
+        WriteTxnMarkersResponse,
+    };
+
+    use super::Ask;
+
+    requests! {
+        AlterClientQuotasRequest => AlterClientQuotasResponse, change = true;
+        AlterUserScramCredentialsRequest => AlterUserScramCredentialsResponse, change = true;
+        CreateAclsRequest => CreateAclsResponse, change = true;
+        DeleteAclsRequest => DeleteAclsResponse, change = true;
+        DescribeAclsRequest => DescribeAclsResponse;
+        DescribeClientQuotasRequest => DescribeClientQuotasResponse;
+        DescribeProducersRequest => DescribeProducersResponse;
+        DescribeTransactionsRequest => DescribeTransactionsResponse;
+        DescribeUserScramCredentialsRequest => DescribeUserScramCredentialsResponse;
+        ElectLeadersRequest => ElectLeadersResponse, change = true;
+        ListTransactionsRequest => ListTransactionsResponse;
+        WriteTxnMarkersRequest => WriteTxnMarkersResponse, at most 1, change = true;
+    }
+}
+
 impl Ask for DescribeClusterRequest {
     type Answer = DescribeClusterResponse;
     const VERSION_MAX: i16 = Self::LATEST_STABLE_VERSION;

@@ -55,7 +55,9 @@ fn unavailable(reason: &str) -> ConsoleResponse {
 fn failed(error: &AdminError) -> ConsoleResponse {
     let status = match error {
         AdminError::Client(_) | AdminError::Unavailable { .. } => 503,
-        AdminError::Rejected { .. } => 502,
+        AdminError::Rejected { .. } | AdminError::NotPermitted { .. } | AdminError::NoAuthorizer { .. } => {
+            502
+        }
         AdminError::Invalid(_) => 404,
     };
     ConsoleResponse::error(status, &format!("{error}."))

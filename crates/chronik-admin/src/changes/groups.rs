@@ -79,7 +79,7 @@ pub fn delete_group(client: &Client, group: &str, deadline: Deadline) -> Result<
 }
 
 /// Finds a group's coordinator. Retries, because the first lookup in a cluster creates `__consumer_offsets`.
-fn coordinator(client: &Client, group: &str, deadline: Deadline) -> Result<i32, AdminError> {
+pub(crate) fn coordinator(client: &Client, group: &str, deadline: Deadline) -> Result<i32, AdminError> {
     loop {
         let response = client.coordinator(group, deadline)?;
         match to_error(response.error_code) {

@@ -1,5 +1,7 @@
 //! Operations that change topics and groups. The cluster applies or rejects each change as a whole.
 
+pub(crate) mod elections;
+pub(crate) mod group_offsets;
 mod groups;
 mod topics;
 
@@ -14,7 +16,7 @@ use crate::error::AdminError;
 use crate::layout::Layout;
 
 /// The retry backoff while a coordinator or leader is being elected.
-const RETRY_BACKOFF: Duration = Duration::from_millis(200);
+pub(crate) const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 
 /// Sends a request to the controller, which `ZooKeeper`-based clusters require. Falls back to any node if the
 /// controller is unknown or the request was never sent.

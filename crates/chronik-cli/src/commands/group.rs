@@ -2,7 +2,7 @@
 
 use clap::Subcommand;
 
-use super::{group_delete, group_describe, group_list, group_reset};
+use super::{group_delete, group_describe, group_list, group_offsets, group_reset};
 use crate::error::{CliError, Exit};
 use crate::session::Session;
 
@@ -15,6 +15,10 @@ pub(crate) enum Command {
     #[command(visible_alias = "seek")]
     Reset(group_reset::Arguments),
     Delete(group_delete::Arguments),
+    #[command(aliases = ["offset-delete", "delete-offset"], long_flag = "delete-offsets")]
+    DeleteOffsets(group_offsets::DeleteArguments),
+    #[command(aliases = ["copy-offsets", "clone"])]
+    Copy(group_offsets::CopyArguments),
 }
 
 pub(crate) fn run(session: &mut Session, command: Command) -> Result<Exit, CliError> {
@@ -23,5 +27,7 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<Exit, CliEr
         Command::Describe(arguments) => group_describe::run(session, &arguments),
         Command::Reset(arguments) => group_reset::run(session, &arguments),
         Command::Delete(arguments) => group_delete::run(session, &arguments),
+        Command::DeleteOffsets(arguments) => group_offsets::delete(session, &arguments),
+        Command::Copy(arguments) => group_offsets::copy(session, &arguments),
     }
 }

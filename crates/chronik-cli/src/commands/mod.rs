@@ -1,5 +1,7 @@
 //! The commands, one per module, and their dispatch.
 
+pub(crate) mod acl;
+mod acl_options;
 pub(crate) mod clients;
 pub(crate) mod completions;
 pub(crate) mod config;
@@ -11,16 +13,23 @@ pub(crate) mod group;
 pub(crate) mod group_delete;
 pub(crate) mod group_describe;
 pub(crate) mod group_list;
+mod group_offsets;
 pub(crate) mod group_reset;
+mod immediate;
+pub(crate) mod leader;
 mod lines;
+mod listing;
 pub(crate) mod log;
 pub(crate) mod moves;
 pub(crate) mod node;
 pub(crate) mod node_describe;
 pub(crate) mod node_list;
 pub(crate) mod node_remove;
+mod password;
 mod position;
 pub(crate) mod produce;
+pub(crate) mod quota;
+mod quota_entity;
 pub(crate) mod status;
 pub(crate) mod topic;
 pub(crate) mod topic_alter;
@@ -29,8 +38,11 @@ pub(crate) mod topic_delete;
 pub(crate) mod topic_describe;
 pub(crate) mod topic_list;
 pub(crate) mod topic_trim;
+pub(crate) mod transaction;
+mod transaction_producers;
+pub(crate) mod user;
 
-use crate::arguments::{ClusterCommand, Command};
+use crate::arguments::{ClusterCommand, Command, SecurityCommand};
 use crate::error::{CliError, Exit};
 use crate::session::Session;
 
@@ -38,6 +50,21 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<Exit, CliEr
     match command {
         Command::Status(arguments) | Command::Cluster(ClusterCommand::Status(arguments)) => {
             status::run(session, &arguments)
+        }
+        Command::Acl(command) | Command::Security(SecurityCommand::Acl(command)) => {
+            acl::run(session, command)
+        }
+        Command::User(command) | Command::Security(SecurityCommand::User(command)) => {
+            user::run(session, command)
+        }
+        Command::Quota(command) | Command::Cluster(ClusterCommand::Quotas(command)) => {
+            quota::run(session, command)
+        }
+        Command::Transaction(command) | Command::Cluster(ClusterCommand::Txn(command)) => {
+            transaction::run(session, command)
+        }
+        Command::Leader(leader::Command::Elect(arguments)) | Command::Elect(arguments) => {
+            leader::run(session, &arguments)
         }
         Command::Clients(arguments) => clients::run(session, &arguments),
         Command::Completions(arguments) => completions::run(session, &arguments),

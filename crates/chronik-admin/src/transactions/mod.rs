@@ -1,0 +1,11 @@
+//! Transactions: their state at the coordinators, the producers of partitions, and hanging transactions (KIP-664).
+
+mod coordinators;
+mod hanging;
+mod producers;
+
+pub use coordinators::{
+    Transaction, TransactionPartitions, describe_transaction, list_transactions, terminate_transaction,
+};
+pub use hanging::{abort_transaction, find_hanging, owning_transaction};
+pub use producers::{ActiveProducer, describe_producers};
