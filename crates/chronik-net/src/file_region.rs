@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use chronik_disk::DiskFile;
 use parking_lot::Mutex;
+#[cfg(target_os = "linux")]
 use rustix::fd::BorrowedFd;
 
 /// The largest piece of a file that is read at once.

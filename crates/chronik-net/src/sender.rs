@@ -10,7 +10,7 @@ use std::task::{Context, Poll, ready};
 use bytes::{Buf as _, Bytes};
 use chronik_broker::{Response, ResponsePart};
 use chronik_disk::DiskFile;
-use tokio::io::{AsyncWrite as _, Interest, ReadBuf};
+use tokio::io::{AsyncWrite as _, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 
@@ -350,6 +350,7 @@ fn poll_sendfile(
     len_bytes: usize,
 ) -> Poll<io::Result<usize>> {
     use rustix::fd::AsFd as _;
+    use tokio::io::Interest;
     loop {
         ready!(stream.poll_write_ready(cx))?;
         let send = || file_region::sendfile(stream.as_fd(), file, position, len_bytes);
