@@ -1,0 +1,117 @@
+# Prometheus alerting rules, for `rule_files`. Each alert has a section in docs/troubleshooting.md.
+groups:
+  - name: chronik
+    rules:
+      - alert: NodeAway
+        expr: max by (job) (chronik_brokers_fenced) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} nodes of {{ $labels.job }} are offline"
+          runbook: docs/troubleshooting.md#nodes
+      - alert: NoController
+        expr: sum by (job) (kafka_controller_kafkacontroller_activecontrollercount) != 1
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} has {{ $value }} active controllers instead of one"
+          runbook: docs/troubleshooting.md#quorum
+      - alert: PartitionOffline
+        expr: max by (job) (kafka_controller_kafkacontroller_offlinepartitionscount) > 0
+        for: 10s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} partitions are offline and cannot be read or written"
+          runbook: docs/troubleshooting.md#partition-offline
+      - alert: WritesRefused
+        expr: sum by (job) (kafka_server_replicamanager_underminisrpartitioncount) > 0
+        for: 10s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} partitions are below min.insync.replicas and reject acks=all writes"
+          runbook: docs/troubleshooting.md#writes-refused
+      - alert: UnderReplicated
+        expr: sum by (job) (kafka_server_replicamanager_underreplicatedpartitions) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} partitions are under-replicated"
+          runbook: docs/troubleshooting.md#replicas-behind
+      - alert: LeaderUnreached
+        expr: chronik_unreached_leaders > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot fetch records from {{ $value }} other nodes"
+          runbook: docs/troubleshooting.md#replicas-behind
+      - alert: RecordsLost
+        expr: max by (job) (increase(kafka_controller_controllerstats_uncleanleaderelections_total[10m])) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: An unclean leader election may have lost acknowledged records
+          runbook: docs/troubleshooting.md#records-lost
+      - alert: DiskFullInADay
+        expr: >-
+          predict_linear(chronik_log_dir_usable_bytes[6h], 86400) < 0
+          and chronik_log_dir_usable_bytes / chronik_log_dir_total_bytes < 0.4
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} will be full within a day at the current rate"
+          runbook: docs/troubleshooting.md#disks
+      - alert: DiskLow
+        expr: chronik_log_dir_usable_bytes / chronik_log_dir_total_bytes < 0.1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} has {{ $value | humanizePercentage }} left"
+          runbook: docs/troubleshooting.md#disks
+      - alert: DiskFull
+        expr: chronik_disk_full == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot write: its disk is full, or its quota is exceeded"
+          runbook: docs/troubleshooting.md#disks
+      - alert: DiskStalled
+        expr: chronik_disk_stalled == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} has stalled"
+          runbook: docs/troubleshooting.md#disk-stalled
+      - alert: DiskFailed
+        expr: kafka_log_logmanager_offlinelogdirectorycount > 0 or kafka_server_replicamanager_offlinereplicacount > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has taken logs offline after a disk error"
+          runbook: docs/troubleshooting.md#disk-failed
+      - alert: GroupStuck
+        expr: >-
+          sum by (job, consumergroup, topic) (kafka_consumergroup_lag) > 0
+          and sum by (job, consumergroup, topic) (delta(kafka_consumergroup_current_offset[10m])) == 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.consumergroup }} is stuck on {{ $labels.topic }} with a lag of {{ $value }} records"
+          runbook: docs/troubleshooting.md#groups
+      - alert: ProduceSlow
+        expr: >-
+          histogram_quantile(0.99, sum by (job, le) (rate(chronik_request_duration_seconds_bucket{request="Produce"}[5m]))) > 0.5
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "p99 produce latency is {{ $value | humanizeDuration }}"
+          runbook: docs/troubleshooting.md#produce-slow
+      - alert: FilesNearLimit
+        expr: process_open_fds / process_max_fds > 0.8 and on (job, instance) chronik_build_info
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is using {{ $value | humanizePercentage }} of its open file limit"
+          runbook: docs/troubleshooting.md#limits
+      - alert: MetricsOmitted
+        expr: max by (job, kind) (chronik_metrics_omitted) > 0
+        for: 1h
+        labels: {severity: info}
+        annotations:
+          summary: "{{ $value }} items of kind {{ $labels.kind }} are omitted from the metrics"
+          runbook: docs/troubleshooting.md#metrics-omitted

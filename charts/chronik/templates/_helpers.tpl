@@ -1,0 +1,80 @@
+{{/* The name of the StatefulSet and the prefix of all other names. It leaves room for the longest suffix. */}}
+{{- define "chronik.name" -}}
+{{- $name := contains "chronik" .Release.Name | ternary .Release.Name (printf "%s-chronik" .Release.Name) -}}
+{{- if gt (len $name) 46 -}}
+{{- $name = printf "%s-%s" (trunc 37 $name) (sha256sum $name | trunc 8) -}}
+{{- end -}}
+{{- .Values.fullnameOverride | default (replace "." "-" $name) -}}
+{{- end -}}
+
+{{/* The DNS suffix of the pods. */}}
+{{- define "chronik.podDomain" -}}
+{{ include "chronik.name" . }}-headless.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end -}}
+
+{{- define "chronik.bootstrap" -}}
+{{ include "chronik.name" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}:9092
+{{- end -}}
+
+{{- define "chronik.secretName" -}}
+{{ .Values.auth.existingSecret | default (printf "%s-auth" (include "chronik.name" .)) }}
+{{- end -}}
+
+{{/* The Prometheus job. The alerts aggregate by job, so it is unique for each cluster. */}}
+{{- define "chronik.job" -}}
+{{ .Release.Namespace }}/{{ include "chronik.name" . }}
+{{- end -}}
+
+{{- define "chronik.releaseLabels" -}}
+app.kubernetes.io/name: chronik
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end -}}
+
+{{- define "chronik.selector" -}}
+{{ include "chronik.releaseLabels" . }}
+app.kubernetes.io/component: broker
+{{- end -}}
+
+{{- define "chronik.labels" -}}
+{{ include "chronik.releaseLabels" . }}
+app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
+app.kubernetes.io/managed-by: {{ .Release.Service }}
+helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
+{{- end -}}
+
+{{/* A value as text. Helm reads numbers from files as floats, which would otherwise print as 6.048e+08. */}}
+{{- define "chronik.text" -}}
+{{- if kindIs "string" . }}{{ . }}{{ else if kindIs "slice" . }}{{ join "," . }}{{ else }}{{ toJson . }}{{ end -}}
+{{- end -}}
+
+{{/* Flattens nested maps, which `--set config.num.partitions=6` creates. They override a key that contains dots. */}}
+{{- define "chronik.flatten" -}}
+{{- range $key, $value := .settings -}}
+{{- $name := printf "%s%s" $.prefix $key -}}
+{{- if kindIs "map" $value -}}
+{{- include "chronik.flatten" (dict "prefix" (printf "%s." $name) "settings" $value "into" $.into) -}}
+{{- else if and (not (kindIs "invalid" $value)) (or $.prefix (not (hasKey $.into $name))) -}}
+{{- $_ := set $.into $name (include "chronik.text" $value) -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* The settings as TOML. */}}
+{{- define "chronik.config" -}}
+{{- $settings := dict -}}
+{{- include "chronik.flatten" (dict "prefix" "" "settings" .Values.config "into" $settings) -}}
+{{- $managed := `^((node|broker)\.id|data\.dir|log\.dirs?|bind|advertise|(kafka|raft|http)\.port|http\.bind|(advertised\.|external\.)?listeners|process\.roles|controller\.quorum\.(voters|bootstrap\.servers)|cluster\.(enabled|peers|join)|(cluster\.secret|admin\.password|metrics\.token)(\.file)?|tls\.(cert|key))$` -}}
+{{- range $name, $value := $settings }}
+{{- if regexMatch $managed $name }}
+{{- fail (printf "config sets %s, which the chart manages; remove it, and use the values auth, tls or external if they apply" $name) }}
+{{- end }}
+{{ toJson $name }} = {{ toJson $value }}
+{{- end }}
+{{- end -}}
+
+{{- define "chronik.scripts" -}}
+{{- range list "client-properties.sh" "common.sh" "pre-stop.sh" "read-rack.sh" "start.sh" }}
+{{ . }}: |
+  {{- $.Files.Get (print "files/" .) | replace "\r\n" "\n" | trim | nindent 2 }}
+{{- end }}
+{{- end -}}

@@ -1,0 +1,60 @@
+{{/* The parts that the nodes and the scale-down hook share. */}}
+
+{{- define "chronik.podSettings" -}}
+automountServiceAccountToken: false
+# A Service named chronik or kafka would add variables that look like settings.
+enableServiceLinks: false
+securityContext: {{- toYaml .Values.podSecurityContext | nindent 2 }}
+{{- range list "imagePullSecrets" "nodeSelector" "tolerations" "priorityClassName" }}
+{{- if get $.Values . }}
+{{ . }}: {{ get $.Values . | toJson }}
+{{- end }}
+{{- end }}
+{{- end -}}
+
+{{- define "chronik.containerSettings" -}}
+image: {{ printf "%s:%s" .Values.image.repository (include "chronik.text" (.Values.image.tag | default .Chart.AppVersion)) | quote }}
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+securityContext: {{- toYaml .Values.securityContext | nindent 2 }}
+terminationMessagePolicy: FallbackToLogsOnError
+{{- end -}}
+
+{{- define "chronik.securityEnv" -}}
+- {name: CHRONIK_COMMAND_CONFIG, value: /tmp/admin.properties}
+{{- if .Values.auth.enabled }}
+- {name: CHRONIK_CLUSTER_SECRET_FILE, value: /etc/chronik/auth/cluster-secret}
+- {name: CHRONIK_ADMIN_PASSWORD_FILE, value: /etc/chronik/auth/admin-password}
+- {name: CHRONIK_METRICS_TOKEN_FILE, value: /etc/chronik/auth/metrics-token}
+{{- end }}
+{{- if .Values.tls.existingSecret }}
+- {name: CHRONIK_TLS_CERT, value: /etc/chronik/tls/tls.crt}
+- {name: CHRONIK_TLS_KEY, value: /etc/chronik/tls/tls.key}
+{{- end }}
+{{- end -}}
+
+{{- define "chronik.volumeMounts" -}}
+- {name: tmp, mountPath: /tmp}
+- {name: chart, mountPath: /etc/chronik/chart, readOnly: true}
+{{- if .Values.auth.enabled }}
+- {name: auth, mountPath: /etc/chronik/auth, readOnly: true}
+{{- end }}
+{{- if .Values.tls.existingSecret }}
+- {name: tls, mountPath: /etc/chronik/tls, readOnly: true}
+{{- end }}
+{{- end -}}
+
+{{/* Takes the root context as `root`, and `optional`: whether the pod starts if the objects do not exist. */}}
+{{- define "chronik.volumes" -}}
+- name: tmp
+  emptyDir: {medium: Memory, sizeLimit: 16Mi}
+- name: chart
+  configMap: {name: {{ include "chronik.name" .root }}, optional: {{ .optional }}}
+{{- if .root.Values.auth.enabled }}
+- name: auth
+  secret: {secretName: {{ include "chronik.secretName" .root | quote }}, defaultMode: 288, optional: {{ .optional }}} # 0440
+{{- end }}
+{{- with .root.Values.tls.existingSecret }}
+- name: tls
+  secret: {secretName: {{ quote . }}, defaultMode: 288, optional: {{ $.optional }}} # 0440
+{{- end }}
+{{- end -}}

@@ -1,0 +1,13 @@
+{{- if .Values.podDisruptionBudget.enabled }}
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: {{ include "chronik.name" $ }}
+  namespace: {{ $.Release.Namespace | quote }}
+  labels:
+    {{- include "chronik.labels" $ | nindent 4 }}
+spec:
+  maxUnavailable: {{ int .Values.podDisruptionBudget.maxUnavailable }}
+  selector:
+    matchLabels: {{- include "chronik.selector" . | nindent 6 }}
+{{- end }}

@@ -1,0 +1,31 @@
+# The bootstrap address of clients, and the console.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "chronik.name" $ }}
+  namespace: {{ $.Release.Namespace | quote }}
+  labels:
+    {{- include "chronik.labels" $ | nindent 4 }}
+spec:
+  selector: {{- include "chronik.selector" . | nindent 4 }}
+  ports:
+    - {name: kafka, port: 9092, targetPort: kafka}
+    - {name: http, port: 9644, targetPort: http}
+---
+# The DNS names of the pods. Nodes need each other before they can become ready.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "chronik.name" $ }}-headless
+  namespace: {{ $.Release.Namespace | quote }}
+  labels:
+    {{- include "chronik.labels" $ | nindent 4 }}
+    app.kubernetes.io/component: headless
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {{- include "chronik.selector" . | nindent 4 }}
+  ports:
+    - {name: kafka, port: 9092, targetPort: kafka}
+    - {name: raft, port: 9093, targetPort: raft}
+    - {name: http, port: 9644, targetPort: http}

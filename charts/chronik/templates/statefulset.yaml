@@ -1,0 +1,137 @@
+{{- /* Nothing in the pod template may depend on `replicas`: scaling must not restart pods. */}}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ include "chronik.name" $ }}
+  namespace: {{ $.Release.Namespace | quote }}
+  labels:
+    {{- include "chronik.labels" $ | nindent 4 }}
+spec:
+  replicas: {{ int .Values.replicas }}
+  serviceName: {{ include "chronik.name" . }}-headless
+  # A node becomes ready only once a majority runs.
+  podManagementPolicy: Parallel
+  updateStrategy: {type: RollingUpdate}
+  selector:
+    matchLabels: {{- include "chronik.selector" . | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- merge (include "chronik.selector" . | fromYaml) .Values.podLabels | toYaml | nindent 8 }}
+      annotations:
+        checksum/config: {{ print (include "chronik.config" .) (include "chronik.scripts" .) | sha256sum | quote }}
+        {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
+    spec:
+      serviceAccountName: {{ include "chronik.name" . }}
+      {{- include "chronik.podSettings" . | nindent 6 }}
+      terminationGracePeriodSeconds: {{ add .Values.shutdown.waitSeconds 30 }}
+      {{- with .Values.affinity }}
+      affinity: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      topologySpreadConstraints:
+        {{- with .Values.topologySpreadConstraints }}
+        {{- toYaml . | nindent 8 }}
+        {{- else }}
+        {{- range list .Values.rack.nodeLabel "kubernetes.io/hostname" | uniq }}
+        - topologyKey: {{ quote . }}
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {{- include "chronik.selector" $ | nindent 14 }}
+        {{- end }}
+        {{- end }}
+      {{- if .Values.rack.enabled }}
+      initContainers:
+        - name: read-rack
+          {{- include "chronik.containerSettings" . | nindent 10 }}
+          command: [bash, /etc/chronik/chart/read-rack.sh, $(NODE_NAME), {{ quote .Values.rack.nodeLabel }}]
+          env:
+            - {name: NODE_NAME, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
+          resources: {{- toYaml .Values.resources | nindent 12 }}
+          volumeMounts:
+            - {name: tmp, mountPath: /tmp}
+            - {name: chart, mountPath: /etc/chronik/chart, readOnly: true}
+            - {name: api-access, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true}
+      {{- end }}
+      containers:
+        - name: chronik
+          {{- include "chronik.containerSettings" . | nindent 10 }}
+          command: [bash, /etc/chronik/chart/start.sh]
+          env:
+            - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+            - {name: POD_DOMAIN, value: {{ include "chronik.podDomain" . }}}
+            - {name: CLUSTER_NAME, value: {{ include "chronik.name" . | quote }}}
+            - {name: CHRONIK_CONFIG, value: /etc/chronik/chart/chronik.toml}
+            - {name: CHRONIK_DATA_DIR, value: /var/lib/chronik/data}
+            - {name: CHRONIK_HTTP_PORT, value: "9644"}
+            - {name: CHRONIK_BOOTSTRAP, value: "$(POD_NAME).$(POD_DOMAIN):9092"}
+            {{- include "chronik.securityEnv" . | nindent 12 }}
+            {{- with .Values.external }}
+            {{- if .enabled }}
+            {{- if .host }}
+            - {name: EXTERNAL_HOST, value: {{ quote .host }}}
+            {{- else }}
+            - {name: EXTERNAL_HOST, valueFrom: {fieldRef: {fieldPath: status.hostIP}}}
+            {{- end }}
+            {{- if eq .type "NodePort" }}
+            - {name: EXTERNAL_FIRST_PORT, value: {{ int .firstNodePort | quote }}}
+            {{- else }}
+            - {name: EXTERNAL_PORT, value: {{ int .port | quote }}}
+            {{- end }}
+            {{- end }}
+            {{- end }}
+            {{- with .Values.extraEnv }}{{ toYaml . | nindent 12 }}{{ end }}
+          ports:
+            - {name: kafka, containerPort: 9092}
+            - {name: raft, containerPort: 9093}
+            - {name: http, containerPort: 9644}
+            {{- if .Values.external.enabled }}
+            - {name: external, containerPort: 9094}
+            {{- end }}
+          # The pod is not ready, and a rolling update does not continue, until its replicas are in sync. Filling an
+          # empty volume can take days. This is not the readiness probe because every node that receives a reassigned
+          # partition is out of sync, which would leave the bootstrap Service without endpoints during scaling.
+          startupProbe:
+            httpGet: {path: /health/in-sync, port: http}
+            periodSeconds: 2
+            timeoutSeconds: 5
+            failureThreshold: 302400 # A week.
+          readinessProbe:
+            httpGet: {path: /health/ready, port: http}
+            periodSeconds: 2
+            timeoutSeconds: 5
+          livenessProbe:
+            httpGet: {path: /health/live, port: http}
+            periodSeconds: 10
+            timeoutSeconds: 15
+          {{- with .Values.shutdown.waitSeconds }}
+          lifecycle:
+            preStop:
+              exec:
+                command: [bash, /etc/chronik/chart/pre-stop.sh, {{ int . | quote }}]
+          {{- end }}
+          resources: {{- toYaml .Values.resources | nindent 12 }}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/chronik}
+            {{- include "chronik.volumeMounts" . | nindent 12 }}
+            {{- with .Values.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
+      volumes:
+        {{- include "chronik.volumes" (dict "root" . "optional" false) | nindent 8 }}
+        {{- if .Values.rack.enabled }}
+        - name: api-access
+          projected:
+            sources:
+              - serviceAccountToken: {path: token, expirationSeconds: 600}
+              - configMap: {name: kube-root-ca.crt}
+        {{- end }}
+        {{- with .Values.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
+  volumeClaimTemplates:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata: {name: data}
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.persistence.storageClass }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests: {storage: {{ quote .Values.persistence.size }}}

@@ -1,0 +1,101 @@
+# The number of nodes. Change it only through Helm, which drains and removes nodes before it deletes their pods.
+replicas: 3
+
+# No image is published: build one from the Dockerfile and push it to your registry.
+image:
+  repository: chronik
+  # Defaults to the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+
+# Broker settings, by Chronik's or Kafka's names (docs/configuration.md). A change causes a rolling update.
+config:
+  min.insync.replicas: 2
+
+auth:
+  # Require SASL authentication and enforce ACLs. Traffic between nodes is then encrypted.
+  enabled: true
+  # A Secret with the keys cluster-secret (at least 32 characters), admin-password and metrics-token. If empty, the
+  # chart generates one at installation. Set it if manifests are rendered without cluster access, as by Argo CD.
+  existingSecret: ""
+
+tls:
+  # A Secret with tls.crt, tls.key and optionally ca.crt. Enables TLS for clients.
+  existingSecret: ""
+
+# Access from outside Kubernetes, through one Service for each node. {id} stands for the node id.
+external:
+  enabled: false
+  # NodePort or LoadBalancer.
+  type: NodePort
+  # The advertised host, such as kafka-{id}.example.com. NodePort defaults to the IP address of the Kubernetes node.
+  host: ""
+  # NodePort: the port of node 0. Node 1 has the next port, and so on.
+  firstNodePort: 30092
+  # LoadBalancer: the port of every load balancer.
+  port: 9094
+  annotations: {}
+  loadBalancerSourceRanges: []
+
+rack:
+  # Use a label of the Kubernetes node as the rack. This creates a ClusterRole that can read nodes.
+  enabled: false
+  nodeLabel: topology.kubernetes.io/zone
+
+# Kubernetes does not allow changes to these after installation.
+persistence:
+  size: 10Gi
+  # Defaults to the cluster's default class.
+  storageClass: ""
+
+# The node sizes its caches and buffers from the memory limit, which also covers its page cache.
+resources:
+  requests: {cpu: 250m, memory: 1Gi}
+  limits: {memory: 1Gi}
+
+shutdown:
+  # How long a terminating node waits until every partition would stay available without it.
+  waitSeconds: 60
+
+podDisruptionBudget:
+  enabled: true
+  maxUnavailable: 1
+
+# These need the Prometheus Operator. Set the labels that your Prometheus selects.
+serviceMonitor:
+  enabled: false
+  interval: 15s
+  labels: {}
+prometheusRule:
+  enabled: false
+  labels: {}
+
+# Together, these meet the "restricted" Pod Security Standard.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 10001
+  runAsGroup: 10001
+  fsGroup: 10001
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+
+# If empty, pods are spread over zones and Kubernetes nodes where possible.
+topologySpreadConstraints: []
+affinity: {}
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+podAnnotations: {}
+podLabels: {}
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
+
+clusterDomain: cluster.local
+# Replaces the generated name of the resources. Do not change it after installation.
+fullnameOverride: ""
