@@ -40,7 +40,8 @@ pub(crate) struct QuorumLease {
 impl Broker {
     /// Starts the timer that fails parked requests when the lease expires. Call it once.
     pub(crate) fn start_lease_checks(self: &Arc<Self>, now: Now) {
-        if self.cluster.is_in_cluster() {
+        // A node that starts alone may become part of a cluster while it runs.
+        if !self.cluster.config.cluster_nodes.is_empty() {
             self.cluster
                 .timers
                 .arm(now.monotonic.plus_ms(CHECK_MS), Arc::new(LeaseCheck(Arc::downgrade(self))));

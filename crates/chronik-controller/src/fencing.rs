@@ -16,7 +16,7 @@ pub fn fencing_commands(image: &MetadataImage, changes: &[LivenessChange]) -> Ve
     let mut changes: Vec<&LivenessChange> = changes.iter().collect();
     changes.sort_by_key(|change| matches!(change, LivenessChange::Returned { .. }));
     for change in changes {
-        let Some(broker) = image.broker(change.node()) else { continue };
+        let Some(broker) = image.registration(change.node()) else { continue };
         let epoch = Some(broker.epoch);
         match change {
             LivenessChange::Silent { node } if !broker.fenced => {

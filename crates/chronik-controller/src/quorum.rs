@@ -7,7 +7,7 @@
 //! A live node that is being decommissioned counts until its partitions have moved. Otherwise, with voters 1, 2 and 3
 //! and node 3 leaving, one failure among 1 and 2 would stop the quorum while node 3 still serves partitions.
 //!
-//! The other members are learners. A voter that stays offline is replaced by a learner: with voters 1, 2, 3, learner 4
+//! Broker-only nodes do not count. They and the other members are learners. A voter that stays offline is replaced by a learner: with voters 1, 2, 3, learner 4
 //! and node 3 offline, node 4 is promoted first and node 3 is demoted afterwards. So the number of voters never dips,
 //! and no change leaves the quorum without a live majority.
 
@@ -47,6 +47,8 @@ pub enum MemberStatus {
     Active,
     /// It was admitted but has never registered. It receives the metadata, but no voter waits for it as a replacement.
     Joining,
+    /// It is a broker-only node. It receives the metadata, and is never promoted.
+    Observer,
     /// It is being decommissioned. It may keep its vote while it is alive and has replicas.
     Leaving {
         /// Whether some partition has a replica on it.
@@ -116,7 +118,7 @@ impl Planner<'_> {
             Some(MemberStatus::Leaving { has_replicas }) => {
                 *has_replicas && self.health(node).silent_ms < VOTER_OFFLINE_MS
             }
-            Some(MemberStatus::Joining) | None => false,
+            Some(MemberStatus::Joining | MemberStatus::Observer) | None => false,
         }
     }
 
@@ -190,8 +192,10 @@ impl Planner<'_> {
     fn new_learner(&self) -> Option<QuorumChange> {
         let is_known =
             |node: &NodeId| self.quorum.voters.contains(node) || self.quorum.learners.contains(node);
-        let is_wanted =
-            |node: &NodeId| self.counts(*node) || self.members.get(node) == Some(&MemberStatus::Joining);
+        let is_wanted = |node: &NodeId| {
+            self.counts(*node)
+                || matches!(self.members.get(node), Some(MemberStatus::Joining | MemberStatus::Observer))
+        };
         let mut new = self.members.keys().filter(|node| is_wanted(node) && !is_known(node));
         new.next().copied().map(QuorumChange::AddLearner)
     }

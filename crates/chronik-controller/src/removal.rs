@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_metadata::{
-    Command, ConfigResource, ForgetNode, MetadataImage, NODES_LEAVING_CONFIG, PartitionImage,
+    Command, ConfigResource, ForgetNode, MetadataImage, NODES_LEAVING_CONFIG, PartitionImage, Roles,
 };
 use chronik_types::{DiskId, ErrorCode, NodeId, PartitionIndex};
 
@@ -41,12 +41,13 @@ fn ids(value: &str) -> impl Iterator<Item = NodeId> {
 /// Whether a node was admitted but has never registered. It may never start, so removals do not rely on it. A node of
 /// the initial peer list is different: it votes from the beginning, and has no known disk until it starts.
 fn has_never_started(image: &MetadataImage, node: NodeId) -> bool {
-    image.broker(node).is_none() && image.member(node).is_some_and(|member| member.disk_id != DiskId::UNKNOWN)
+    image.registration(node).is_none()
+        && image.member(node).is_some_and(|member| member.disk_id != DiskId::UNKNOWN)
 }
 
-/// The members that can take over from the leaving ones.
+/// The members that can take over replicas from the leaving ones.
 fn staying(image: &MetadataImage, leaving: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
-    let members = image.members().map(|member| member.id);
+    let members = image.members().map(|member| member.id).filter(|node| !image.is_controller_only(*node));
     members.filter(|node| !leaving.contains(node) && !has_never_started(image, *node)).collect()
 }
 
@@ -66,8 +67,13 @@ pub fn removal_blockers(image: &MetadataImage, leaving: &BTreeSet<NodeId>) -> Ve
     }
     let staying = staying(image, leaving);
     if staying.is_empty() {
-        reasons.push("no node would remain".to_owned());
+        let has_controllers = image.members().any(|member| image.is_controller_only(member.id));
+        reasons.push(format!("no {} would remain", if has_controllers { "broker" } else { "node" }));
         return reasons;
+    }
+    let mut remaining = image.registrations().filter(|node| !leaving.contains(&node.id)).peekable();
+    if remaining.peek().is_some() && remaining.all(|node| node.roles() == Roles::Broker) {
+        reasons.push("no controller would remain".to_owned());
     }
     if image.config(&ConfigResource::BrokerDefault, BALANCE_ENABLED) == Some("false") {
         reasons.push(format!("{BALANCE_ENABLED} is false, so replicas would not be reassigned"));

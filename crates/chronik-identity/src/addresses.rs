@@ -29,6 +29,8 @@ pub struct IdentityFile {
     list: Vec<Peer>,
     /// The addresses that the members had before the whole cluster moved.
     former: Vec<Peer>,
+    /// The addresses that the members in `former` have reported to this process. A list of voters has no Kafka ports.
+    reported: Vec<Peer>,
 }
 
 impl IdentityFile {
@@ -36,7 +38,7 @@ impl IdentityFile {
     pub fn decode(text: &str) -> Self {
         let peers = |key| field(text, key).and_then(parse_peers).unwrap_or_default();
         let found_cluster_id = field(text, "found").filter(|id| !id.is_empty()).map(str::to_owned);
-        Self { found_cluster_id, list: peers("list"), former: peers("former") }
+        Self { found_cluster_id, list: peers("list"), former: peers("former"), reported: Vec::new() }
     }
 
     /// The contents of the file.
@@ -73,11 +75,22 @@ impl IdentityFile {
             self.former = members.to_vec();
         }
         self.former.retain(|former| !has(list, former));
+        self.reported = vec![own.clone()];
         match stored {
             None => AddressChange::None,
             Some(stored) if self.is_former(stored) => AddressChange::Cluster(stored.clone()),
             Some(stored) => AddressChange::Node(stored.clone()),
         }
+    }
+
+    /// A member's addresses since the whole cluster moved.
+    fn current(&self, node: NodeId) -> Option<&Peer> {
+        find(&self.list, node).filter(|listed| listed.has_kafka_port()).or_else(|| find(&self.reported, node))
+    }
+
+    /// Whether the node's former address is still avoided.
+    pub fn has_moved(&self, node: NodeId) -> bool {
+        find(&self.former, node).is_some()
     }
 
     fn is_former(&self, member: &Peer) -> bool {
@@ -95,7 +108,7 @@ impl IdentityFile {
             let is_kept = |now: &Peer| now.kafka_port == kafka_port && now.host == former.host;
             former.kafka_port == kafka_port
                 && former.host.eq_ignore_ascii_case(host)
-                && !find(&self.list, node).is_some_and(is_kept)
+                && !self.current(node).is_some_and(is_kept)
         })
     }
 
@@ -105,7 +118,7 @@ impl IdentityFile {
         let endpoints = || {
             broker.endpoints.iter().filter_map(|it| Some((it.host.as_str(), u16::try_from(it.port).ok()?)))
         };
-        let is_at_listed_address = find(&self.list, broker.id).is_some_and(|listed| {
+        let is_at_listed_address = self.current(broker.id).is_some_and(|listed| {
             endpoints()
                 .any(|(host, port)| listed.kafka_port == port && listed.host.eq_ignore_ascii_case(host))
         });
@@ -116,6 +129,10 @@ impl IdentityFile {
     /// Records that a member has connected from `node_address`, and returns whether the file has changed. A node at a
     /// former address that knows this node's new address belongs to this cluster, not to the original.
     pub fn confirm(&mut self, node_address: &Peer) -> bool {
+        if self.has_moved(node_address.id) {
+            self.reported.retain(|reported| reported.id != node_address.id);
+            self.reported.push(node_address.clone());
+        }
         let was_former = self.is_former(node_address);
         self.former.retain(|former| !was_former || former.id != node_address.id);
         was_former

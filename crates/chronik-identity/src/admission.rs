@@ -29,13 +29,13 @@ pub fn plan_join<'a>(
 ) -> Result<JoinPlan<'a>, Rejection> {
     let retry_later = |text| Err(Rejection::new(RejectionKind::NotYet, text));
     let Peer { id, ref host, kafka_port, raft_port } = node.node_address;
-    let Some(cluster_id) = image.cluster_id() else {
+    let Some(cluster_id) = image.cluster_identity() else {
         return retry_later("its cluster is not bootstrapped yet");
     };
     if node_cluster_id.is_some_and(|theirs| theirs != cluster_id) {
         let text = format!(
-            "the data directory of node {id} belongs to another cluster than {cluster_id}; set CHRONIK_DATA_DIR to an empty \
-             directory to have the node join"
+            "node {id} cannot join cluster {cluster_id}: its data directory belongs to another cluster; set CHRONIK_DATA_DIR to \
+             an empty directory"
         );
         return Err(Rejection::new(RejectionKind::Cluster, text));
     }

@@ -15,7 +15,7 @@ pub const LISTEN_MS: u64 = 2_000;
 
 /// How long a node waits for a listed node that accepts connections and does not respond, in milliseconds. The wait is
 /// bounded because a majority must be able to start without it.
-const UNRESPONSIVE_MS_MAX: u64 = 10_000;
+pub(crate) const UNRESPONSIVE_MS_MAX: u64 = 10_000;
 
 /// The next step for a node with an empty directory.
 #[derive(Clone, Debug, PartialEq, Eq)]

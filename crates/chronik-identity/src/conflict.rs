@@ -47,11 +47,16 @@ pub fn resolve_conflict(local: &LocalNode<'_>, other: &Peer, probe: &Probe, has_
     };
     let (own_id, other_id, address) = (local.node_address.id, other.id, other.raft_address());
     if has_split_from {
+        let rejoin = if status.as_ref().is_some_and(|status| status.is_requester_only_voter) {
+            "its former directory, or recover the quorum with 'chronik-server quorum' and use an empty directory"
+        } else {
+            "an empty directory"
+        };
         return Resolution::StopPermanently(format!(
-            "node {own_id} must not serve: its data directory belongs to a second cluster, {ours}, but node {other_id} at \
-             {address} has it as a member of cluster {theirs}; to rejoin {theirs}, set CHRONIK_DATA_DIR to an empty directory \
-             (records written to {ours} stay in the present one); to keep {ours}, stop the nodes of {theirs} or remove node \
-             {own_id} there, and delete {CONFLICT_FILE} in the data directory"
+            "node {own_id} has stopped: its data directory belongs to a second cluster, {ours}, but node {other_id} at \
+             {address} lists it as a member of cluster {theirs}. To rejoin that cluster, set CHRONIK_DATA_DIR to {rejoin}; \
+             records written to the second cluster stay in the current directory. To keep the second cluster, stop the first \
+             one or remove node {own_id} from it, and delete {CONFLICT_FILE} in the data directory"
         ));
     }
     if is_left_out {

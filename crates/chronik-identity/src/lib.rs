@@ -6,6 +6,7 @@
 //! | Question | Decided by |
 //! |---|---|
 //! | May a node with an empty directory bootstrap a cluster? | [`Survey`] |
+//! | Who bootstraps, if the controllers are known only by address? | [`Discovery`] |
 //! | Can it rejoin the cluster that it has found? | [`check_rejoin`] |
 //! | Has one node moved, or the whole cluster? Where are the members dialled? | [`IdentityFile`] |
 //! | Is another process running as this node? | [`check_duplicate`] |
@@ -17,6 +18,7 @@ mod addresses;
 mod admission;
 mod bootstrap;
 mod conflict;
+mod discovery;
 mod peer;
 mod rejection;
 mod status;
@@ -26,10 +28,13 @@ pub use addresses::{AddressChange, IdentityFile};
 pub use admission::{JoinPlan, check_admission, plan_join};
 pub use bootstrap::{Bootstrap, LISTEN_MS, Survey, check_rejoin};
 pub use conflict::{CONFLICT_FILE, Resolution, resolve_conflict};
+pub use discovery::{ANY_NODE, Discovered, Discovery, Introduction, ServerState};
 pub use peer::{Peer, format_peers, parse_peers};
 pub use rejection::{Rejection, RejectionKind};
 pub use status::{LocalNode, Membership, NodeStatus, Probe, Process};
-pub use validation::{Caller, CallerInfo, Route, Verdict, check_duplicate, validate, verify};
+pub use validation::{
+    Caller, CallerInfo, Route, Verdict, check_configured_id, check_duplicate, validate, verify,
+};
 
 #[cfg(test)]
 mod tests;

@@ -29,6 +29,17 @@ impl Peer {
         }
     }
 
+    /// A node whose Kafka port is unknown or does not exist, as in Kafka's list of voters. It has its Raft port in both
+    /// places.
+    pub fn voter(id: NodeId, host: &str, raft_port: u16) -> Self {
+        Self { id, host: host.to_owned(), kafka_port: raft_port, raft_port }
+    }
+
+    /// Whether its Kafka port is known; see [`Peer::voter`].
+    pub fn has_kafka_port(&self) -> bool {
+        self.kafka_port != self.raft_port
+    }
+
     /// Whether both have the same host and Raft port.
     pub fn has_address_of(&self, other: &Self) -> bool {
         self.raft_port == other.raft_port && self.host.eq_ignore_ascii_case(&other.host)

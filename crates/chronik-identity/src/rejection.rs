@@ -46,18 +46,19 @@ impl Rejection {
     /// The node's disk was removed from the cluster.
     pub fn removed(node: NodeId) -> Self {
         let text = format!(
-            "node {node} was removed from its cluster with this disk; empty its data directory to have it join again as a new node"
+            "node {node} was removed from its cluster; to add it again as a new node, empty its data directory and restart it"
         );
         Self::new(RejectionKind::Removed, text)
     }
 
     /// A running member with another disk has the node's id.
     pub fn id_in_use(image: &MetadataImage, member: &Peer) -> Self {
-        let free = (1..).map(NodeId).filter(|id| image.member(*id).is_none() && image.broker(*id).is_none());
+        let free = (1..).map(NodeId).filter(|id| {
+            *id != member.id && image.member(*id).is_none() && image.registration(*id).is_none()
+        });
         let free = free.take(3).map(|id| id.to_string()).collect::<Vec<_>>().join(", ");
         let text = format!(
-            "CHRONIK_NODE_ID is '{id}' here, but the cluster's node {id} lives at {}; set it to a number that is free, such as \
-             {free}",
+            "CHRONIK_NODE_ID is '{id}' here, but node {id} is already running at {}; use an unused id, such as {free}",
             member.raft_address(),
             id = member.id,
         );

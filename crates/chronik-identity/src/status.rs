@@ -56,12 +56,12 @@ impl<'a> LocalNode<'a> {
         let member = self.image.member(requester.id);
         let member =
             member.filter(|member| is_persisted_address || Peer::of(member).has_address_of(requester));
-        let membership = match (member, self.image.broker(requester.id)) {
+        let membership = match (member, self.image.registration(requester.id)) {
             (None, _) => Membership::None,
             (Some(_), None) => Membership::NeverRegistered,
             (Some(_), Some(_)) => Membership::Registered,
         };
-        let applied = self.image.broker(self.node_address.id).map(|broker| broker.epoch);
+        let applied = self.image.registration(self.node_address.id).map(|broker| broker.epoch);
         NodeStatus {
             node_address: self.node_address.clone(),
             process_id: self.process.id,

@@ -12,14 +12,15 @@
 //! | not a member | a cluster | never: it requests admission |
 //! | a cluster | another cluster | never |
 
-use chronik_metadata::{BrokerImage, MemberImage};
+use chronik_metadata::{BrokerImage, MemberImage, reported_cluster_id};
 use chronik_types::{DiskId, NodeId};
 
 use crate::peer::{format_peers, parse_peers};
 use crate::{LocalNode, NodeStatus, Peer, Probe, Rejection, RejectionKind};
 
-/// How the rejection for different peer lists begins.
-const DIFFERENT_LISTS: &str = "CHRONIK_CLUSTER_PEERS is";
+/// The settings that define a peer list. The rejection for different lists begins with one of them.
+const PEERS: &str = "CHRONIK_CLUSTER_PEERS";
+const VOTERS: &str = "controller.quorum.voters";
 
 /// The disk and address that a caller reports from handshake version 2 on.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -90,8 +91,8 @@ pub fn validate(local: &LocalNode<'_>, caller: &Caller<'_>) -> Result<Verdict, R
     let verdict = match (caller.info, caller.cluster_id, local.cluster_id()) {
         (_, Some(theirs), Some(ours)) if theirs != ours => {
             let text = format!(
-                "the data directory of node {} belongs to cluster {theirs}, and that of node {own_id} to cluster {ours}; set \
-                 CHRONIK_DATA_DIR on one of them to the directory of the other's cluster, or to an empty one",
+                "node {} belongs to cluster {theirs}, but node {own_id} belongs to cluster {ours}, and clusters are never \
+                 merged; on the node that has the wrong data directory, set CHRONIK_DATA_DIR to the right one or to an empty one",
                 caller.id
             );
             return reject(RejectionKind::Cluster, text);
@@ -110,21 +111,47 @@ pub fn validate(local: &LocalNode<'_>, caller: &Caller<'_>) -> Result<Verdict, R
     Ok(verdict)
 }
 
+/// Compares `cluster.id` between a caller and this node before either gives metadata to the other. Each has its id,
+/// the identity of its cluster if it belongs to one, and its `cluster.id`.
+pub fn check_configured_id(
+    (caller, caller_cluster, caller_setting): (NodeId, Option<&str>, Option<&str>),
+    (own_id, own_cluster, own_setting): (NodeId, Option<&str>, Option<&str>),
+) -> Result<(), Rejection> {
+    let theirs = caller_cluster.map(reported_cluster_id).or(caller_setting);
+    let ours = own_cluster.map(reported_cluster_id).or(own_setting);
+    let Some((theirs, ours)) = theirs.zip(ours).filter(|(theirs, ours)| theirs != ours) else {
+        return Ok(());
+    };
+    let kind = match (caller_cluster, own_cluster) {
+        // `validate` reports two clusters.
+        (Some(_), Some(_)) => return Ok(()),
+        (None, Some(_)) => RejectionKind::Misconfigured,
+        // The setting of an empty node must not stop a member of a cluster.
+        (Some(_), None) => RejectionKind::NotYet,
+        (None, None) => RejectionKind::Peers,
+    };
+    let text = format!(
+        "the cluster id is '{theirs}' on node {caller}, but '{ours}' on node {own_id}; set cluster.id (CLUSTER_ID) to the \
+         same value on every node"
+    );
+    reject(kind, text)
+}
+
 impl Rejection {
     /// A connection for node `dialled` has reached node `reached`.
     pub fn wrong_node(dialled: NodeId, reached: NodeId) -> Self {
         let text = format!(
-            "the address that CHRONIK_CLUSTER_PEERS gives node {dialled} leads to a node with CHRONIK_NODE_ID={reached}; set it \
-             to {dialled} there, or correct the list"
+            "the node at the address of node {dialled} runs with CHRONIK_NODE_ID={reached}; set its id to {dialled}, or correct \
+             the address in {PEERS} or {VOTERS}"
         );
         Self::new(RejectionKind::Node, text)
     }
 
     /// The peer lists of two nodes differ.
     pub fn different_lists(caller: NodeId, theirs: &str, own_id: NodeId, ours: &str) -> Self {
+        let ((setting, ours), (_, theirs)) = (as_configured(ours), as_configured(theirs));
         let text = format!(
-            "{DIFFERENT_LISTS} '{theirs}' on node {caller}, and '{ours}' on node {own_id}; write the same list on every \
-             node"
+            "{setting} is '{theirs}' on node {caller}, and '{ours}' on node {own_id}; write the same list on every node"
         );
         Self::new(RejectionKind::Peers, text)
     }
@@ -132,13 +159,25 @@ impl Rejection {
     /// Whether the text reports different peer lists. The handshake has no rejection kind for a difference that is not
     /// fatal.
     pub fn reports_different_lists(&self) -> bool {
-        self.text.starts_with(DIFFERENT_LISTS)
+        [PEERS, VOTERS].iter().any(|setting| self.text.starts_with(&format!("{setting} is")))
+    }
+}
+
+/// The setting that a peer list comes from, and the list in that setting's form.
+fn as_configured(list: &str) -> (&'static str, String) {
+    match parse_peers(list).filter(|peers| !peers.iter().any(Peer::has_kafka_port)) {
+        Some(voters) => {
+            let voters = voters.iter().map(|voter| format!("{}@{}", voter.id, voter.raft_address()));
+            (VOTERS, voters.collect::<Vec<_>>().join(","))
+        }
+        None => (PEERS, list.to_owned()),
     }
 }
 
 fn same_id(id: NodeId) -> Rejection {
-    let text =
-        format!("CHRONIK_NODE_ID is {id} on two nodes, or none of the list; give each node its own id");
+    let text = format!(
+        "CHRONIK_NODE_ID is {id}, which another node uses or the peer list lacks; give each node its own id from the list"
+    );
     Rejection::new(RejectionKind::Node, text)
 }
 
@@ -164,7 +203,7 @@ fn validate_list(local: &LocalNode<'_>, caller: &Caller<'_>) -> Result<(), Rejec
             );
         }
         let text = format!(
-            "node {} cannot be taken in yet: the cluster of node {own_id} has not begun, or has nodes of an older version",
+            "node {} cannot join yet: the cluster of node {own_id} is not bootstrapped, or has nodes of an older version",
             caller.id
         );
         return reject(RejectionKind::NotYet, text);
@@ -244,7 +283,7 @@ pub fn verify(
     if !caller.has_moved(info) {
         return Ok(());
     }
-    let broker = local.image.broker(caller.id);
+    let broker = local.image.registration(caller.id);
     match at_member {
         Probe::Found { cluster_id, status, .. } if cluster_id.as_deref() == local.cluster_id() => {
             // The two addresses may be two names of one host.
@@ -269,7 +308,7 @@ pub fn verify(
         Probe::Found { .. } => Ok(()),
         Probe::Absent | Probe::Unresponsive | Probe::Standalone => {
             let text = format!(
-                "node {} does not reach node {} at its new address {}",
+                "node {} cannot connect to node {} at its new address {}",
                 local.node_address.id,
                 caller.id,
                 info.node_address.raft_address()

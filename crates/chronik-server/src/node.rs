@@ -20,20 +20,20 @@ use chronik_broker::{
 use chronik_disk::Disk;
 use chronik_identity::Process;
 use chronik_log::{Cleaner, CleanerOptions, ManagerOptions};
-use chronik_metadata::{FORMAT_VERSION_MAX, MetadataImage, MetadataLog as _, ProposeError};
+use chronik_metadata::{FORMAT_VERSION_MAX, MetadataImage, MetadataLog as _, Roles, reported_cluster_id};
 use chronik_net::{Clock, LiveLimits, Service};
 use chronik_raft::{NoPeers, RaftConfig, RaftHandle, RaftTimeouts, Transport};
 use chronik_types::{DiskId, LogIndex, MonotonicMs, Now, Term};
 use tokio::time::sleep;
 
 use crate::client_limits::ClientLimits;
-use crate::config::{Config, ExternalListeners};
+use crate::config::{Config, Directory, ExternalListeners};
 use crate::health::{Health, Phase};
 use crate::metrics::Telemetry;
 use crate::node_sources::NodeSources;
 use crate::os::open_files::FileShares;
 use crate::os::{allocator, idle_cores, system};
-use crate::peers::{Disagreement, Identity, PeerLinks, PeerNetwork, ReplicaGuard};
+use crate::peers::{self, Disagreement, Identity, KraftSettings, PeerLinks, PeerNetwork, ReplicaGuard};
 use crate::process::{self, ClusterContext, Context, NotReady};
 use crate::replica_client::{NodeCredentials, ReplicaClient, Timeouts};
 use crate::threads::{
@@ -128,15 +128,15 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
     } = context;
     let disk_health = monitor_disk(&config);
     let disk = disk_health.disk();
-    let mut broker_config = config.broker(kafka_port);
     let env = Environment { clock, open_files_max, on_panic, on_failure, telemetry };
 
     let Metadata { raft, replayed_to, links, worker: metadata_worker } =
-        env.open_metadata(&config, &disk, cluster.as_ref())?;
+        env.open_metadata(&mut config, &disk, cluster.as_ref())?;
+    let mut broker_config = config.broker(kafka_port);
     broker_config.disk_id = raft.disk_id();
     config.apply_dynamic_configs(&broker_config.topic_values.with_image(&raft.image(), config.node_id));
 
-    let recovered = env.recover_logs(&config, &broker_config, &disk, &raft, cluster.is_some())?;
+    let recovered = env.recover_logs(&config, &broker_config, &disk, &raft)?;
     let process = Process {
         id: system::random_seed()?.first_chunk().copied().map_or(0, u128::from_le_bytes),
         registration: recovered.disk_epoch,
@@ -201,6 +201,7 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
         Arc::clone(&node),
         clock,
         network.clone(),
+        config.cluster_id.clone(),
         config.missing_security_error(),
         is_secured,
     ));
@@ -241,11 +242,12 @@ impl Environment {
     /// Locks the data directory, replays the metadata log and starts the metadata thread.
     fn open_metadata(
         &self,
-        config: &Config,
+        config: &mut Config,
         disk: &Arc<dyn Disk>,
         cluster: Option<&ClusterContext>,
     ) -> Result<Metadata, Box<dyn Error>> {
-        let (clock, data_dir) = (self.clock, &config.data_dir);
+        let (clock, data_dir) = (self.clock, &config.data_dir.clone());
+        let directory = Directory::inspect(data_dir);
         let found_cluster_id = cluster.and_then(|cluster| cluster.found_cluster_id.clone());
         let open_links =
             |own| PeerLinks::open(data_dir, own, config.cluster_peers.as_ref(), found_cluster_id);
@@ -267,6 +269,7 @@ impl Environment {
         if let Some(text) = config.missing_security_error().filter(|_| raft.image().is_secured()) {
             return Err(text.into());
         }
+        check_directory(config, directory, &raft)?;
         if let Some(links) = &links {
             links.add_known_nodes(config.persisted_members.as_ref(), &raft.image());
         }
@@ -286,14 +289,16 @@ impl Environment {
         broker_config: &BrokerConfig,
         disk: &Arc<dyn Disk>,
         raft: &RaftHandle,
-        is_clustered: bool,
     ) -> Result<Recovered, Box<dyn Error>> {
         let (clock, data_dir) = (self.clock, config.data_dir.clone());
         let options = manager_options(config, self.open_files_max);
         let recovery =
             Recovery::begin(Arc::clone(disk), data_dir, options, broker_config, raft.image(), clock.now())?;
         recover(&recovery, config.num_recovery_threads_per_data_dir, clock, &self.telemetry.health);
-        Ok(recovery.finish(clock.now(), offline_listener(is_clustered, Arc::clone(&self.on_failure))))
+        let (is_clustered, starts_alone, raft) =
+            (config.own_address.is_some(), config.starts_alone(), raft.clone());
+        let has_others = move || is_clustered && (!starts_alone || raft.image().members().len() != 0);
+        Ok(recovery.finish(clock.now(), offline_listener(has_others, Arc::clone(&self.on_failure))))
     }
 
     /// Builds the client for requests to other brokers.
@@ -333,10 +338,17 @@ impl Environment {
             own_address: own_address.clone(),
             disk_id: raft.disk_id(),
             peers: config.cluster_peers.clone(),
-            contacts: config.cluster_join.clone().map_or_else(Vec::new, |contacts| contacts.0),
+            contacts: config.contacts().to_vec(),
             peer_count: config.peer_count(),
             process,
             proof: config.node_proof()?,
+            introduction: peers::introduction(config, 0),
+            settings: KraftSettings {
+                roles: config.roles(),
+                // Older builds, which only `cluster.peers` connects to, would take it for a part of the peer list.
+                cluster_id: config.kraft.as_ref().and(config.cluster_id.clone()),
+                starts_alone: config.starts_alone(),
+            },
         };
         let on_failure = Arc::clone(&self.on_failure);
         Ok(Some(Arc::new(PeerNetwork::start(cluster.sockets, links, identity, raft, self.clock, on_failure))))
@@ -398,6 +410,42 @@ impl Environment {
             }));
         }))
     }
+}
+
+/// Checks `cluster.id` and `process.roles` against the metadata that the data directory holds.
+fn check_directory(config: &mut Config, directory: Directory, raft: &RaftHandle) -> Result<(), String> {
+    let (written, path) = (config.values.written("cluster.id"), config.data_dir.display());
+    if !directory.has_log
+        && let Err(error) = Directory::mark_new(&config.data_dir)
+    {
+        tracing::debug!("Cannot record which release has created {path}: {error}");
+    }
+    let identity = raft.cluster_id();
+    if let (Some(configured), Some(stored)) =
+        (&config.cluster_id, identity.as_deref().map(reported_cluster_id))
+        && configured != stored
+    {
+        let text =
+            format!("{written} is '{configured}', but the data directory {path} belongs to cluster {stored}");
+        if !directory.is_from_earlier_release {
+            return Err(format!("{text}; set it to '{stored}', or use an empty directory"));
+        }
+        tracing::warn!("{text}. An earlier release has created it, so it keeps its id");
+        config.values.set_effective("cluster.id", stored.to_owned());
+        config.cluster_id = None;
+    }
+    if config.roles() == Roles::Broker
+        && raft.quorum().voters == [config.node_id]
+        && config.quorum_recover.is_none()
+    {
+        return Err(format!(
+            "{} is 'broker', but node {} is the only voter of its cluster; keep the role controller until another \
+             controller votes",
+            config.values.written("process.roles"),
+            config.node_id
+        ));
+    }
+    Ok(())
 }
 
 /// Returns the callback with which the node wakes its background tasks.
@@ -462,9 +510,7 @@ fn raft_config(
     let voters = match (links, &config.cluster_peers) {
         (None, _) => vec![config.node_id],
         // The nodes of the peer list bootstrap the cluster. A joining node learns the voters from the cluster.
-        (Some(links), Some(peers))
-            if config.cluster_join.is_none() && peers.get(config.node_id).is_some() =>
-        {
+        (Some(links), Some(peers)) if config.contacts().is_empty() && peers.get(config.node_id).is_some() => {
             links.first_voters()
         }
         (Some(_), _) => Vec::new(),
@@ -522,9 +568,12 @@ fn recover(recovery: &Recovery, thread_count: usize, clock: Clock, health: &Heal
 
 /// Returns the callback for a failed log directory. A cluster node shuts down, so that in-sync replicas on other nodes
 /// take over its partitions. A single node keeps running, to serve reads.
-fn offline_listener(has_others: bool, on_failure: OnFailure) -> Box<dyn Fn() + Send + Sync> {
+fn offline_listener(
+    has_others: impl Fn() -> bool + Send + Sync + 'static,
+    on_failure: OnFailure,
+) -> Box<dyn Fn() + Send + Sync> {
     Box::new(move || {
-        if has_others {
+        if has_others() {
             tracing::error!("Log directory failed; shutting down so that its partitions fail over");
             on_failure();
         }
@@ -537,10 +586,11 @@ async fn become_ready(
     node: Arc<Node>,
     clock: Clock,
     network: Option<Arc<PeerNetwork>>,
+    cluster_id: Option<String>,
     missing_security_error: Option<String>,
     is_secured: impl Fn() -> bool,
 ) -> Result<(), NotReady> {
-    let entering = enter_service(&node, clock, network.as_deref());
+    let entering = enter_service(&node, clock, network.as_deref(), cluster_id.as_deref());
     let disagreement = async {
         match &network {
             Some(network) => network.disagreement().await,
@@ -550,7 +600,7 @@ async fn become_ready(
     tokio::select! {
         biased;
         outcome = entering => {
-            outcome?;
+            outcome.map_err(NotReady::Failed)?;
             match missing_security_error.filter(|_| is_secured()) {
                 None => Ok(()),
                 Some(text) => Err(NotReady::Failed(text.into())),
@@ -570,13 +620,32 @@ async fn removed(network: Option<Arc<PeerNetwork>>) -> String {
     }
 }
 
-async fn enter_service(node: &Node, clock: Clock, network: Option<&PeerNetwork>) -> Result<(), ProposeError> {
+async fn enter_service(
+    node: &Node,
+    clock: Clock,
+    network: Option<&PeerNetwork>,
+    cluster_id: Option<&str>,
+) -> Result<(), Box<dyn Error>> {
     let started = clock.monotonic();
-    let is_new = network.is_some() && node.image().cluster_id().is_none();
+    let is_new = node.broker.cluster.is_in_cluster() && node.image().cluster_id().is_none();
     let mut startup = Startup::default();
     let mut has_logged = false;
     let mut has_logged_full = false;
-    while !node.advance_startup(&mut startup, clock.now())? {
+    loop {
+        if let Some(found) = node.image().cluster_id() {
+            peers::check_cluster_id(cluster_id, found)?;
+        }
+        if node.advance_startup(&mut startup, clock.now())? {
+            break;
+        }
+        if node.is_controller_with_replicas() {
+            let id = node.broker.cluster.node_id();
+            return Err(format!(
+                "process.roles is 'controller', but node {id} holds partition replicas; start it with both roles, and \
+                 reassign its replicas first"
+            )
+            .into());
+        }
         if !has_logged_full && node.broker.controller.waits_for_disk_space() {
             has_logged_full = true;
             tracing::warn!(
@@ -628,7 +697,7 @@ fn is_bootstrapped(image: &MetadataImage) -> bool {
 
 /// Hands over this node's leaderships. Does nothing on a single node.
 async fn leave(node: Arc<Node>, clock: Clock, network: Option<Arc<PeerNetwork>>, hand_over_ms_max: u64) {
-    let Some(network) = network else { return };
+    let Some(network) = network.filter(|_| node.broker.cluster.is_in_cluster()) else { return };
     let mut exit = node.begin_shutdown(clock.now()).with_hand_over_limit(hand_over_ms_max);
     while let Some(next) = node.advance_shutdown(&mut exit, &network.connected(), clock.now()) {
         sleep(Duration::from_millis(next.since_ms(clock.monotonic()))).await;

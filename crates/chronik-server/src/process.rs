@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::sync::mpsc::RecvTimeoutError;
 use std::time::Duration;
 
+use chronik_metadata::Roles;
 use chronik_net::tls::{LiveTls, NodeAuthentication, TlsError};
 use chronik_net::{Clock, Limits, Listener, ListenerSecurity, LiveLimits, Service, Socket, SocketOptions};
 use chronik_types::Now;
@@ -20,7 +21,7 @@ use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::mpsc;
 
-use crate::config::{self, Command, Config, ConsoleAccess, ExternalListeners, LogFormat, SecurityMode};
+use crate::config::{self, Command, Config, ConsoleAccess, ExternalListeners, LogFormat, Peer, SecurityMode};
 use crate::health::Phase;
 use crate::http::{self, HttpPort, Site};
 use crate::http_client::{HealthCheck, Url};
@@ -38,8 +39,6 @@ pub const DRAIN_MS_MAX: u64 = 3_000;
 
 /// The variable that sets the ports of the external listeners.
 const EXTERNAL_LISTENERS: &str = "CHRONIK_EXTERNAL_LISTENERS";
-/// The variable that sets the Raft port. All nodes must be updated if it changes.
-const RAFT_PORT: &str = "CHRONIK_CLUSTER_PEERS on every node";
 
 /// The time beyond `shutdown.timeout.ms` for writing the last log lines, in milliseconds.
 const WATCHDOG_GRACE_MS: u64 = 500;
@@ -248,12 +247,16 @@ fn start_and_wait(
     let open_files_max = system::raise_open_files_limit();
 
     let (runtime, threads) = start_network_runtime(&config)?;
-    let sockets =
-        runtime.block_on(chronik_net::bind(&config.bind.0, config.kafka_port, config.socket_options()))?;
+    let sockets = match config.roles() {
+        Roles::Controller => Vec::new(),
+        Roles::Combined | Roles::Broker => {
+            runtime.block_on(chronik_net::bind(&config.bind.0, config.kafka_port, config.socket_options()))?
+        }
+    };
     let addresses: Vec<SocketAddr> = sockets.iter().filter_map(|socket| socket.local_addr().ok()).collect();
     let kafka_port = addresses.first().map_or(config.kafka_port, SocketAddr::port);
-    let (mut cluster, cluster_runtimes) = bind_raft_port(&config, threads)?.unzip();
     let Listeners { sockets, certificates, proof } = bind_listeners(&config, &runtime, sockets)?;
+    let (mut cluster, cluster_runtimes) = bind_raft_port(&mut config, threads)?.unzip();
     let http = bind_http(&mut config)?;
     let data_dir = system::prepare_data_dir(&config.data_dir)?;
 
@@ -272,9 +275,9 @@ fn start_and_wait(
         http.map(|http| serve_http(http, &config, &sockets, &telemetry, &on_panic)).transpose()?.unzip();
 
     if let Some(cluster) = &mut cluster {
-        let finding = peers::find_cluster(&config, &cluster.sockets, &proof);
+        let finding = peers::find_cluster(&mut config, &cluster.sockets, &proof);
         match runtime.block_on(unless_stopped(finding, &mut stops)) {
-            Ok(found) => cluster.found_cluster_id = found,
+            Ok(found) => cluster.found_cluster_id = found?,
             Err(Stop::Signal(_)) => return Ok(ExitCode::SUCCESS),
             Err(Stop::Failed | Stop::Removed) => return Ok(ExitCode::from(EXIT_FAILURE)),
         }
@@ -373,14 +376,15 @@ type ClusterRuntimes = [Runtime; 2];
 
 /// Binds the Raft port and starts the cluster's runtimes. Returns `None` for a single node.
 fn bind_raft_port(
-    config: &Config,
+    config: &mut Config,
     network_threads: usize,
 ) -> Result<Option<(ClusterContext, ClusterRuntimes)>, Box<dyn Error>> {
-    let Some(own) = &config.own_address else { return Ok(None) };
-    let options = SocketOptions { port_variable: RAFT_PORT, ..SocketOptions::default() };
+    if config.own_address.is_none() {
+        return Ok(None);
+    }
     let peer_runtime =
         Builder::new_multi_thread().worker_threads(PEER_THREADS).thread_name("peers").enable_all().build()?;
-    let sockets = peer_runtime.block_on(chronik_net::bind(&config.bind.0, own.raft_port, options))?;
+    let Some(sockets) = peer_runtime.block_on(peers::bind(config))? else { return Ok(None) };
     // Followers append on their own threads, because they wait for fsync when a log is truncated or
     // `flush.messages` is set.
     let replica_runtime = Builder::new_multi_thread()
@@ -662,6 +666,8 @@ struct Banner {
     /// The console's URL.
     console_url: Option<String>,
     data_dir: PathBuf,
+    /// The Raft address of a controller-only node.
+    controller: Option<String>,
 }
 
 impl Banner {
@@ -692,11 +698,21 @@ impl Banner {
             address,
             console_url,
             data_dir,
+            controller: config
+                .own_address
+                .as_ref()
+                .filter(|_| config.roles() == Roles::Controller)
+                .map(Peer::raft_address),
         }
     }
 
     fn print(&self) {
         let Self { node_id, listening, address, console_url, data_dir, .. } = self;
+        if let Some(address) = &self.controller {
+            let data_dir = data_dir.display();
+            tracing::info!(name: PROGRESS, "Controller {node_id} is ready at {address}, with its data in {data_dir}");
+            return;
+        }
         match self.format {
             LogFormat::Text => {
                 let console =

@@ -65,7 +65,7 @@ fn plan(image: &MetadataImage, node: NodeId) -> Planned<Result<(), ApiError>> {
 
 /// Returns the command that adds a node to `cluster.nodes.leaving`, or `None` if it is already listed.
 fn decommission_command(image: &MetadataImage, node: NodeId) -> Result<Option<Command>, ApiError> {
-    let registered = image.broker(node);
+    let registered = image.registration(node);
     if registered.is_none() && image.member(node).is_none() {
         let message = format!("Broker ID {node} is not currently registered.");
         return Err(ApiError::new(ErrorCode::BrokerIdNotRegistered, message));

@@ -29,7 +29,11 @@ impl Cluster {
         if is_own && self.config.advertised.is_none() {
             return Some(local_endpoint(connection));
         }
-        let endpoint = registered.endpoints.first()?;
+        // Brokers may list the same listeners in another order.
+        let main = self.config.kraft.as_ref().map(|kraft| &kraft.main_listener);
+        let named =
+            main.and_then(|main| registered.endpoints.iter().find(|endpoint| endpoint.listener == *main));
+        let endpoint = named.or(registered.endpoints.first())?;
         Some((endpoint.host.clone(), i32::try_from(endpoint.port).ok()?))
     }
 

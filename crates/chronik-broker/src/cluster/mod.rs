@@ -12,7 +12,7 @@ use std::sync::{Arc, OnceLock};
 use chronik_controller::{META_TOPIC, TopicRules};
 use chronik_disk::DiskState;
 use chronik_log::LogConfig;
-use chronik_metadata::{ConfigResource, MetadataImage, MetadataLog, PartitionImage, TopicImage};
+use chronik_metadata::{ConfigResource, MetadataImage, MetadataLog, PartitionImage, Roles, TopicImage};
 use chronik_replication::INELIGIBLE_EPOCH;
 use chronik_types::{BrokerEpoch, MonotonicMs, NodeId, Now};
 use parking_lot::Mutex;
@@ -94,35 +94,45 @@ impl Cluster {
     }
 
     /// Returns whether this node belongs to a cluster rather than running standalone.
-    pub(crate) fn is_in_cluster(&self) -> bool {
-        !self.config.cluster_nodes.is_empty()
+    pub fn is_in_cluster(&self) -> bool {
+        let starts_alone = self.config.kraft.as_ref().is_some_and(|kraft| kraft.starts_alone);
+        !self.config.cluster_nodes.is_empty() && (!starts_alone || self.metadata.image().members().len() != 0)
     }
 
-    /// Returns the cluster members in `image`, or the nodes known at startup if the image has none.
+    /// This node's roles.
+    pub fn roles(&self) -> Roles {
+        self.config.roles()
+    }
+
+    /// Returns the cluster members in `image`, or the nodes known at startup if the image has none. Omits
+    /// controller-only nodes.
     pub(crate) fn nodes(&self, image: &MetadataImage) -> Vec<NodeId> {
+        let may_be_broker = |node: &NodeId| !image.is_controller_only(*node);
         if image.members().len() != 0 {
-            return image.members().map(|member| member.id).collect();
+            return image.members().map(|member| member.id).filter(may_be_broker).collect();
         }
-        self.config.cluster_nodes.iter().map(|node| node.id).collect()
+        self.config.cluster_nodes.iter().map(|node| node.id).filter(may_be_broker).collect()
     }
 
     /// Returns whether the cluster is bootstrapped, meaning that `__meta` is assigned. Always true for a standalone
-    /// node.
+    /// node, and for a controller-only node, which must be ready before any broker is.
     pub fn is_initialized(&self) -> bool {
         let image = self.metadata.image();
-        !self.is_in_cluster() || image.topic(META_TOPIC).is_some_and(|topic| topic.partition_count() > 0)
+        !self.is_in_cluster()
+            || self.roles() == Roles::Controller
+            || image.topic(META_TOPIC).is_some_and(|topic| topic.partition_count() > 0)
     }
 
     /// Returns whether this incarnation is fenced in `image`, or `None` if it is not registered.
     pub fn registration(&self, image: &MetadataImage) -> Option<bool> {
-        let registered = image.broker(self.node_id())?;
+        let registered = image.registration(self.node_id())?;
         (registered.incarnation == self.incarnation).then_some(registered.fenced)
     }
 
     /// Returns whether this incarnation is registered and unfenced.
     pub fn is_unfenced(&self) -> bool {
         let image = self.metadata.image();
-        let own = image.broker(self.node_id());
+        let own = image.registration(self.node_id());
         own.is_some_and(|broker| broker.incarnation == self.incarnation && !broker.fenced)
     }
 
@@ -133,7 +143,7 @@ impl Cluster {
 
     /// Returns this incarnation's broker epoch, if it is registered in `image`.
     pub fn epoch_in(&self, image: &MetadataImage) -> Option<BrokerEpoch> {
-        let own = image.broker(self.node_id()).filter(|own| own.incarnation == self.incarnation);
+        let own = image.registration(self.node_id()).filter(|own| own.incarnation == self.incarnation);
         own.map(|own| own.epoch)
     }
 

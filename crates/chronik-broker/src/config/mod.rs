@@ -12,6 +12,7 @@ pub use log::{log_config, topic_log_config};
 pub use security::{Authorization, SecurityConfig};
 
 use chronik_log::ScrubberOptions;
+use chronik_metadata::Roles;
 use chronik_types::{DiskId, NodeId};
 
 /// This broker's advertised address for one listener.
@@ -38,6 +39,17 @@ pub struct ClusterNode {
     pub raft_port: u16,
 }
 
+/// The settings of a node whose cluster is defined by Kafka's quorum settings.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KraftConfig {
+    /// `process.roles`.
+    pub roles: Roles,
+    /// The name of the main listener, by which other brokers' endpoints are looked up for its clients.
+    pub main_listener: String,
+    /// Whether the node behaves as a standalone node until another node joins it.
+    pub starts_alone: bool,
+}
+
 /// The static settings of a broker.
 #[derive(Clone, Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "the settings are independent")]
@@ -50,6 +62,10 @@ pub struct BrokerConfig {
     pub recovers_quorum: bool,
     /// The nodes known at startup, including this one, sorted by id. Empty for a standalone node.
     pub cluster_nodes: Vec<ClusterNode>,
+    /// `cluster.id`: the id that the cluster reports if this node bootstraps it.
+    pub cluster_id: Option<String>,
+    /// Set if Kafka's quorum settings define the cluster.
+    pub kraft: Option<KraftConfig>,
     /// `cluster.voters.max`: the maximum number of voters in the metadata quorum.
     pub cluster_voters_max: usize,
     /// The advertised address. If `None`, each client gets the address that it connected to.
@@ -120,6 +136,13 @@ pub struct BrokerConfig {
     pub entries: Vec<BrokerConfigEntry>,
 }
 
+impl BrokerConfig {
+    /// This node's roles.
+    pub fn roles(&self) -> Roles {
+        self.kraft.as_ref().map_or(Roles::Combined, |kraft| kraft.roles)
+    }
+}
+
 impl Default for BrokerConfig {
     fn default() -> Self {
         Self {
@@ -127,6 +150,8 @@ impl Default for BrokerConfig {
             disk_id: DiskId::UNKNOWN,
             recovers_quorum: false,
             cluster_nodes: Vec::new(),
+            cluster_id: None,
+            kraft: None,
             cluster_voters_max: 5,
             advertised: None,
             default_address: ("localhost".to_owned(), 9092),

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use chronik_controller::{
     ALIVE_TIMEOUT_MS, MemberStatus, NodeHealth, QuorumView, holds_replicas, next_change,
 };
-use chronik_metadata::{MetadataImage, QuorumChange, QuorumState};
+use chronik_metadata::{MetadataImage, QuorumChange, QuorumState, Roles};
 use chronik_types::{BrokerEpoch, MonotonicMs, NodeId, Now, Term};
 use parking_lot::Mutex;
 
@@ -25,7 +25,7 @@ pub(super) struct QuorumMaintenance(Mutex<Seen>);
 struct Seen {
     /// The term that this node leads, and since when.
     led: Option<(Term, MonotonicMs)>,
-    /// The active brokers, with their epochs and the times when they became active.
+    /// The active nodes, with their epochs and the times when they became active.
     active: BTreeMap<NodeId, (BrokerEpoch, MonotonicMs)>,
 }
 
@@ -40,7 +40,7 @@ impl Seen {
             }
         };
         let before = std::mem::take(&mut self.active);
-        let active = image.active_brokers().map(|broker| {
+        let active = image.registrations().filter(|node| node.is_active()).map(|broker| {
             let known = before.get(&broker.id).filter(|(epoch, _)| *epoch == broker.epoch);
             (broker.id, known.copied().unwrap_or((broker.epoch, now)))
         });
@@ -80,9 +80,11 @@ impl Controller {
         drop(seen);
         let leaving = image.leaving();
         let status_of = |node: NodeId| {
-            if leaving.contains(&node) {
+            if image.roles(node) == Some(Roles::Broker) {
+                MemberStatus::Observer
+            } else if leaving.contains(&node) {
                 MemberStatus::Leaving { has_replicas: holds_replicas(&image, node) }
-            } else if image.broker(node).is_none() && !quorum.voters.contains(&node) {
+            } else if image.registration(node).is_none() && !quorum.voters.contains(&node) {
                 MemberStatus::Joining
             } else {
                 MemberStatus::Active

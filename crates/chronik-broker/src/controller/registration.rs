@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use chronik_metadata::{
     Command, CommandBatch, Endpoint, MetadataImage, ProposalDone, ProposeError, RegisterBroker, SetClusterId,
-    SetPartitionLeader, UnfenceBroker,
+    SetPartitionLeader, UnfenceBroker, cluster_identity,
 };
 use chronik_types::{BrokerEpoch, MonotonicMs, Now};
 
@@ -54,7 +54,7 @@ impl Controller {
         image: &MetadataImage,
     ) -> Option<MonotonicMs> {
         let is_ours = image
-            .broker(self.cluster.node_id())
+            .registration(self.cluster.node_id())
             .is_none_or(|broker| broker.incarnation == self.cluster.incarnation);
         if is_ours || !self.has_registered.load(Ordering::Acquire) {
             return None;
@@ -91,8 +91,13 @@ impl Controller {
         let replication = self.cluster.config.replication_address.iter();
         let replication = replication.map(|(host, port)| endpoint(REPLICATION, host, *port));
         // Clients use the first endpoint, and so do nodes that know no replication address.
-        let first = std::iter::once(endpoint(LISTENER, host, *port));
-        let endpoints = first.chain(external).chain(replication).collect();
+        let config = &self.cluster.config;
+        let main_listener = config.kraft.as_ref().map_or(LISTENER, |kraft| &kraft.main_listener);
+        let first = std::iter::once(endpoint(main_listener, host, *port));
+        let mut endpoints = first.chain(external).chain(replication).collect();
+        if let Some(own) = config.cluster_nodes.iter().find(|node| node.id == config.node_id) {
+            config.roles().mark(&mut endpoints, &own.host, own.raft_port);
+        }
         let mut registration =
             RegisterBroker::new(self.cluster.node_id(), self.cluster.incarnation, endpoints);
         registration.rack.clone_from(&self.cluster.config.rack);
@@ -110,7 +115,7 @@ impl Controller {
         }
         let mut commands = Vec::new();
         if self.cluster.metadata.image().cluster_id().is_none() {
-            commands.push(SetClusterId::new(self.cluster.random.uuid().to_string()).into());
+            commands.push(SetClusterId::new(self.new_cluster_identity()).into());
         }
         commands.push(registration.into());
         if !self.cluster.is_in_cluster() {
@@ -126,6 +131,17 @@ impl Controller {
             done(outcome);
         });
         self.cluster.metadata.propose(CommandBatch::new(commands), registered);
+    }
+
+    /// Returns the identity for a cluster that this node bootstraps.
+    fn new_cluster_identity(&self) -> String {
+        let (config, random) = (&self.cluster.config, || self.cluster.random.uuid().to_string());
+        match &config.cluster_id {
+            Some(id) => cluster_identity(id, &random()),
+            // Broker-only nodes accept only callers that know the suffix, which clients never see.
+            None if config.kraft.is_some() => cluster_identity(&random(), &random()),
+            None => random(),
+        }
     }
 
     /// Bumps the leader epoch of all partitions of a standalone node that may have lost records. Consumers that read

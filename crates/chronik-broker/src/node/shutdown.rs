@@ -113,7 +113,7 @@ impl Node {
     /// Returns the next Raft leader, if this node is the current one.
     fn successor(&self, connected: &[NodeId]) -> Option<NodeId> {
         let (quorum, image) = (self.raft.quorum(), self.raft.image());
-        let is_active = |node: NodeId| image.broker(node).is_some_and(|broker| broker.is_active());
+        let is_active = |node: NodeId| image.registration(node).is_some_and(|broker| broker.is_active());
         successor(connected, &quorum.voters, is_active).filter(|_| quorum.is_leader)
     }
 }

@@ -9,7 +9,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use chronik_metadata::{MetadataLog as _, ProposeError};
+use chronik_controller::holds_replicas;
+use chronik_metadata::{MetadataLog as _, ProposeError, Roles};
 use chronik_types::Now;
 use parking_lot::Mutex;
 
@@ -43,7 +44,15 @@ impl Node {
     /// Advances the startup, and returns whether the node can serve clients. An error is permanent.
     pub fn advance_startup(&self, startup: &mut Startup, now: Now) -> Result<bool, ProposeError> {
         let broker = &self.broker;
-        if matches!(startup.stage, Stage::Unregistered) && broker.controller.may_register() {
+        // Only a current image shows whether a former broker still holds replicas.
+        let are_roles_possible = || {
+            broker.cluster.roles() != Roles::Controller
+                || self.has_current_configs(startup) && !self.is_controller_with_replicas()
+        };
+        if matches!(startup.stage, Stage::Unregistered)
+            && are_roles_possible()
+            && broker.controller.may_register()
+        {
             let outcome = Arc::new(Mutex::new(None));
             let slot = Arc::clone(&outcome);
             broker.controller.register(Box::new(move |registered| *slot.lock() = Some(registered.map(drop))));
@@ -80,6 +89,15 @@ impl Node {
             startup.stage = Stage::Serving;
         }
         Ok(startup.is_serving())
+    }
+
+    /// Returns whether this node is configured as a controller only, but the current metadata has replicas on it. It
+    /// never registers then, because its partitions would have a replica that is not a broker.
+    pub fn is_controller_with_replicas(&self) -> bool {
+        let cluster = &self.broker.cluster;
+        cluster.roles() == Roles::Controller
+            && !self.logs.are_deletions_paused()
+            && holds_replicas(&self.image(), cluster.node_id())
     }
 
     /// Returns whether the image is known to be current, so that retention and compaction use the right topic configs.

@@ -6,7 +6,7 @@ use chronik_types::{BrokerEpoch, NodeId};
 use prost::Message;
 use rpds::RedBlackTreeMapSync;
 
-use super::{Record, Section, join, split};
+use super::{Record, Roles, Section, join, split};
 use crate::apply::{CommandOutput, Draft};
 use crate::error::CommandError;
 use crate::image::MetadataImage;
@@ -130,7 +130,7 @@ impl Record for RegisterBroker {
             return Err(CommandError::NotMember { node: id });
         }
         let incarnation = self.incarnation();
-        if let Some(known) = draft.next.broker(id)
+        if let Some(known) = draft.next.registration(id)
             && known.incarnation == incarnation
             && known.endpoints == self.endpoints
             && known.rack == self.rack
@@ -140,7 +140,7 @@ impl Record for RegisterBroker {
         let of_disk = self.disk_epoch.or(self.previous_broker_epoch).filter(|epoch| 0 <= *epoch);
         // Whether this disk predates the broker's last registration with an empty disk.
         let is_older = |emptied: &BrokerEpoch| of_disk.is_some_and(|epoch| epoch < emptied.get());
-        if let (Some(known), Some(previous)) = (draft.next.broker(id), self.previous_broker_epoch)
+        if let (Some(known), Some(previous)) = (draft.next.registration(id), self.previous_broker_epoch)
             && known.epoch.get() != previous
             && !self.previous_incarnations.contains(&known.incarnation.into())
         {
@@ -154,7 +154,7 @@ impl Record for RegisterBroker {
         }
         let epoch = BrokerEpoch(i64::try_from(draft.next.applied_index.get()).unwrap_or(i64::MAX));
         // A broker still counts as emptied after a restart, unless it returns with an older disk.
-        let emptied_at = match draft.next.broker(id) {
+        let emptied_at = match draft.next.registration(id) {
             // An empty disk is normal at the first registration.
             None => None,
             Some(_) if self.has_nothing => Some(epoch),
@@ -280,7 +280,7 @@ impl Draft<'_> {
 
     /// Returns a registered broker, checking its epoch if one is given.
     pub(super) fn broker(&self, node: NodeId, epoch: Option<i64>) -> Result<&Arc<BrokerImage>, CommandError> {
-        let broker = self.next.broker(node).ok_or(CommandError::UnknownBroker { node })?;
+        let broker = self.next.registration(node).ok_or(CommandError::UnknownBroker { node })?;
         match epoch {
             Some(proposed) if proposed != broker.epoch.get() => {
                 Err(CommandError::StaleBrokerEpoch { node, proposed, current: broker.epoch.get() })
@@ -331,24 +331,34 @@ impl Brokers {
 }
 
 impl MetadataImage {
-    /// The broker of this id.
-    pub fn broker(&self, node_id: NodeId) -> Option<&Arc<BrokerImage>> {
+    /// The registration of this node, whatever its roles.
+    pub fn registration(&self, node_id: NodeId) -> Option<&Arc<BrokerImage>> {
         self.sections.brokers.by_id.get(&node_id)
+    }
+
+    /// The registrations of all nodes, including controller-only nodes, sorted by id.
+    pub fn registrations(&self) -> impl Iterator<Item = &Arc<BrokerImage>> {
+        self.sections.brokers.by_id.values()
+    }
+
+    /// The broker of this id. A controller-only node is not a broker.
+    pub fn broker(&self, node_id: NodeId) -> Option<&Arc<BrokerImage>> {
+        self.registration(node_id).filter(|broker| broker.roles() != Roles::Controller)
     }
 
     /// All brokers, sorted by id.
     pub fn brokers(&self) -> impl Iterator<Item = &Arc<BrokerImage>> {
-        self.sections.brokers.by_id.values()
+        self.registrations().filter(|broker| broker.roles() != Roles::Controller)
     }
 
     /// The unfenced brokers, sorted by id.
     pub fn live_brokers(&self) -> impl Iterator<Item = &Arc<BrokerImage>> {
-        self.sections.brokers.by_id.values().filter(|broker| !broker.fenced)
+        self.brokers().filter(|broker| !broker.fenced)
     }
 
     /// The brokers that are unfenced and not in controlled shutdown, sorted by id.
     pub fn active_brokers(&self) -> impl Iterator<Item = &Arc<BrokerImage>> {
-        self.sections.brokers.by_id.values().filter(|broker| broker.is_active())
+        self.brokers().filter(|broker| broker.is_active())
     }
 }
 

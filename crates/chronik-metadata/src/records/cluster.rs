@@ -11,10 +11,24 @@ use crate::error::CommandError;
 use crate::image::MetadataImage;
 use crate::snapshot::SnapshotError;
 
+/// Separates the id that a cluster reports from the random suffix of its identity. No generated id contains it.
+const SUFFIX_SEPARATOR: char = '+';
+
+/// The id that a cluster with this identity reports to clients.
+pub fn reported_cluster_id(identity: &str) -> &str {
+    identity.rsplit_once(SUFFIX_SEPARATOR).map_or(identity, |(id, _)| id)
+}
+
+/// The identity of a cluster that reports `id`. The random `suffix` distinguishes clusters that were bootstrapped with
+/// the same configured id, whose metadata logs must never be mixed.
+pub fn cluster_identity(id: &str, suffix: &str) -> String {
+    format!("{id}{SUFFIX_SEPARATOR}{suffix}")
+}
+
 /// Sets the cluster id, permanently. Repeating the same id has no effect, and a different id is rejected.
 #[derive(Clone, PartialEq, Message)]
 pub struct SetClusterId {
-    /// The cluster id, as clients see it.
+    /// The cluster's identity; see [`cluster_identity`].
     #[prost(string, tag = "1")]
     pub cluster_id: String,
 }
@@ -96,8 +110,13 @@ impl MetadataImage {
         self.sections.cluster.format_version
     }
 
-    /// The cluster id, once it is set.
+    /// The cluster id that clients see, once it is set.
     pub fn cluster_id(&self) -> Option<&str> {
+        self.cluster_identity().map(reported_cluster_id)
+    }
+
+    /// The id by which nodes recognize their cluster, once it is set; see [`cluster_identity`].
+    pub fn cluster_identity(&self) -> Option<&str> {
         self.sections.cluster.id.as_deref()
     }
 }

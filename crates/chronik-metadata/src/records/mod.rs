@@ -16,6 +16,7 @@ mod partition;
 mod producer_ids;
 mod quota;
 mod reassignment;
+mod roles;
 mod topic;
 
 use chronik_types::TopicId;
@@ -25,7 +26,7 @@ pub use acl::{AclMessage, AddAcl, RemoveAcl};
 pub use broker::{
     BeginControlledShutdown, BrokerImage, Endpoint, FenceBroker, Incarnation, RegisterBroker, UnfenceBroker,
 };
-pub use cluster::{SetClusterId, SetFormatVersion};
+pub use cluster::{SetClusterId, SetFormatVersion, cluster_identity, reported_cluster_id};
 pub use config::{ConfigMap, ConfigResource, ExpectedConfig, SetConfig};
 pub use credential::{RemoveScramCredential, SetScramCredential, SetSecured};
 pub use feature::{SUPPORTED_FEATURES, SetFeatureLevel, SupportedFeature};
@@ -34,6 +35,7 @@ pub use partition::{AssignPartition, PartitionImage, SetPartitionLeader, UpdateI
 pub use producer_ids::AllocateProducerIds;
 pub use quota::{QuotaEntityMessage, QuotaMap, QuotaNameMessage, SetClientQuota};
 pub use reassignment::{Reassignment, SetReplicas};
+pub use roles::Roles;
 pub use topic::{CreateTopic, DeleteTopic, TopicImage};
 
 use crate::apply::{CommandOutput, Draft};

@@ -38,7 +38,7 @@ impl Formats {
     /// The newest format that all registered brokers support, if it is newer than the image's. `own` is the leader's.
     fn common(&self, image: &MetadataImage, leader: NodeId, own: u32) -> Option<u32> {
         let in_force = image.format_version();
-        let known = image.brokers().map(|broker| match self.known.get(&broker.id) {
+        let known = image.registrations().map(|broker| match self.known.get(&broker.id) {
             _ if broker.id == leader => own,
             Some((epoch, known)) if *epoch == broker.epoch => *known,
             Some(_) | None => in_force,
@@ -64,7 +64,7 @@ impl RaftNode {
             // A single node serves as soon as its broker is registered, so its format has to come first.
             let is_alone = self.is_only_voter()
                 && self.conf_state.learners.is_empty()
-                && self.image.brokers().next().is_none();
+                && self.image.registrations().next().is_none();
             let common = self.formats.common(&self.image, self.config.node_id, own);
             if let Some(common) = common.or(is_alone.then_some(own))
                 && !is_proposed

@@ -86,7 +86,7 @@ impl RaftNode {
 
     /// Reports that a node's process has exited: its connection closed and a reconnect was refused.
     pub fn peer_gone(&mut self, node: NodeId) {
-        if let Some(broker) = self.image.broker(node) {
+        if let Some(broker) = self.image.registration(node) {
             self.liveness.gone.insert(node, (broker.epoch, self.now));
             self.liveness.stale = true;
         }
@@ -94,7 +94,7 @@ impl RaftNode {
 
     /// The registration of this node's broker, if it belongs to the running process.
     pub(super) fn own_registration(&self) -> Option<&BrokerImage> {
-        let broker = self.image.broker(self.config.node_id)?;
+        let broker = self.image.registration(self.config.node_id)?;
         (Some(broker.incarnation) == self.liveness.own_incarnation).then_some(broker)
     }
 
@@ -147,7 +147,7 @@ impl RaftNode {
         let Some(node) = node_id(from).filter(|_| self.is_leader()) else { return };
         let Some(registered) = self
             .image
-            .broker(node)
+            .registration(node)
             .filter(|broker| broker.incarnation == incarnation && broker.epoch.get() == broker_epoch)
         else {
             return;
@@ -265,11 +265,11 @@ impl RaftNode {
         let mut differences = BTreeSet::new();
         let mut next_silence: Option<MonotonicMs> = None;
         let (image, session_ms) = (&self.image, self.timeouts.session_ms());
-        self.liveness.last_heartbeats.retain(|node, _| image.broker(*node).is_some());
-        self.liveness
-            .gone
-            .retain(|node, (epoch, _)| image.broker(*node).is_some_and(|broker| broker.epoch == *epoch));
-        for broker in self.image.brokers() {
+        self.liveness.last_heartbeats.retain(|node, _| image.registration(*node).is_some());
+        self.liveness.gone.retain(|node, (epoch, _)| {
+            image.registration(*node).is_some_and(|broker| broker.epoch == *epoch)
+        });
+        for broker in self.image.registrations() {
             let node = broker.id;
             let is_own = node == self.config.node_id;
             let is_own_alive = is_own && Some(broker.incarnation) == self.liveness.own_incarnation;

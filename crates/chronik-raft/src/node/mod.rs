@@ -789,7 +789,7 @@ impl RaftNode {
 
     /// Rejects metadata from a different cluster than the one in this node's directory.
     fn check_cluster(&self, image: &MetadataImage) -> Result<(), RaftError> {
-        match (self.raw.store().cluster_id(), image.cluster_id()) {
+        match (self.raw.store().cluster_id(), image.cluster_identity()) {
             (Some(own), Some(found)) if **own != *found => Err(RaftError::OtherCluster {
                 node: self.config.node_id,
                 own: own.to_string(),
@@ -814,7 +814,7 @@ impl RaftNode {
         self.check_cluster(&self.image)?;
         if self.raw.store().cluster_id().is_none()
             && self.stalled.is_none()
-            && let Some(cluster_id) = self.image.cluster_id()
+            && let Some(cluster_id) = self.image.cluster_identity()
         {
             let cluster_id = Arc::from(cluster_id);
             self.raw.mut_store().set_cluster_id(&cluster_id)?;

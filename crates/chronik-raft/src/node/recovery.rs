@@ -8,6 +8,7 @@
 use std::cmp::Reverse;
 use std::str::FromStr;
 
+use chronik_metadata::reported_cluster_id;
 use chronik_metadata::{CommandBatch, MetadataImage};
 use chronik_types::{LogIndex, MonotonicMs, NodeId, Term};
 use raft::GetEntriesContext;
@@ -71,9 +72,9 @@ impl Recovery {
     /// Validates the requested recovery. Returns `None` if there is none, or if it is already complete.
     pub(super) fn of(wanted: Option<&QuorumRecovery>, store: &LogStore) -> Result<Option<Self>, RaftError> {
         let Some(wanted) = wanted else { return Ok(None) };
-        let own = store.cluster_id();
-        if own.is_none_or(|own| **own != *wanted.cluster_id) {
-            let own = own.map_or("no cluster", |own| own);
+        let own = store.cluster_id().map(|own| &**own);
+        if own.is_none_or(|own| ![own, reported_cluster_id(own)].contains(&wanted.cluster_id.as_str())) {
+            let own = own.unwrap_or("no cluster");
             return Err(refused(format!(
                 "this data directory belongs to {own}, not to {}",
                 wanted.cluster_id

@@ -69,6 +69,11 @@ impl fmt::Display for Advertise {
     }
 }
 
+/// This machine's host name, which Kafka advertises for an empty host.
+pub(super) fn machine_name() -> Option<String> {
+    parse_host(crate::os::platform::host_name()?.trim())
+}
+
 fn parse_port(text: &str) -> Result<u16, AdvertiseError> {
     text.parse().ok().filter(|port| *port != 0).ok_or_else(|| AdvertiseError::Port(text.to_owned()))
 }

@@ -4,7 +4,7 @@ use std::str::FromStr;
 
 use chronik_broker::config::{
     AllowedValues, BalanceConfig, BrokerConfig, BrokerConfigEntry, BrokerValues, ClusterNode, ConfigType,
-    ExternalEndpoint, GroupConfig, TOPIC_CONFIGS, TransactionConfig, is_kafka_broker_config,
+    ExternalEndpoint, GroupConfig, KraftConfig, TOPIC_CONFIGS, TransactionConfig, is_kafka_broker_config,
 };
 use chronik_log::{CleanerOptions, ManagerOptions, ScrubberOptions};
 use chronik_net::{Limits, NODE_CONNECTIONS_PER_PEER, SocketOptions};
@@ -46,12 +46,21 @@ impl Config {
             disk_id: DiskId::UNKNOWN,
             recovers_quorum: self.quorum_recover.is_some(),
             cluster_nodes: self.cluster_nodes(),
+            cluster_id: self.cluster_id.clone(),
+            kraft: self.kraft.as_ref().map(|kraft| KraftConfig {
+                roles: kraft.roles,
+                main_listener: kraft.main.name.clone(),
+                starts_alone: kraft.starts_alone,
+            }),
             cluster_voters_max: self.cluster_voters_max,
             advertised: self
                 .advertise
                 .as_ref()
                 .map(|advertise| (advertise.host.clone(), advertise.port.unwrap_or(kafka_port))),
-            default_address: ("localhost".to_owned(), kafka_port),
+            default_address: (
+                self.kraft.as_ref().map_or("localhost", |kraft| &kraft.main.host).to_owned(),
+                kafka_port,
+            ),
             replication_address: self.replication_address(),
             rack: self.rack.clone(),
             num_partitions: self.num_partitions,
@@ -240,9 +249,13 @@ impl Config {
         topic_values
     }
 
-    /// The address from which other nodes replicate: this node's entry in the peer list. If only this node's own list
+    /// The address from which other nodes replicate: the inter-broker listener, or this node's entry in the
+    /// peer list. If only this node's own list
     /// names it `localhost`, the others would reach themselves there, so they get the advertised address.
     fn replication_address(&self) -> Option<(String, u16)> {
+        if let Some(kraft) = &self.kraft {
+            return Some((kraft.inter_broker.host.clone(), kraft.inter_broker.port));
+        }
         let own = self.own_address.as_ref()?;
         let is_found =
             !is_loopback(&own.host) || self.known_nodes().iter().all(|peer| is_loopback(&peer.host));

@@ -22,8 +22,11 @@ const HOST_NAME: &str = "/proc/sys/kernel/hostname";
 /// The minimum number of other nodes to reserve files and connections for, so that a cluster can grow without restarts.
 const PEERS_PLANNED: usize = 4;
 
+/// The maximum length of `cluster.id`. Kafka's ids have 22 characters.
+const CLUSTER_ID_BYTES_MAX: usize = 255;
+
 impl Config {
-    /// Whether this node is configured as part of a cluster.
+    /// Whether Chronik's own settings make this node part of a cluster. For Kafka's, see [`Config::kraft`].
     pub fn is_clustered(&self) -> bool {
         self.cluster_enabled || self.cluster_join.is_some()
     }
@@ -32,6 +35,7 @@ impl Config {
     pub(super) fn check_cluster(&self) -> Result<(), ConfigError> {
         let values = &self.values;
         let written = |name: &str| values.written(name);
+        self.check_cluster_id()?;
         // Spells a setting's name in the form of the source (flag, variable or file) that set its counterpart.
         let partner =
             |of: &str, name: &str| SettingSource { origin: written(of).origin, name: name.to_owned() };
@@ -54,7 +58,7 @@ impl Config {
                     partner("cluster.enabled", "cluster.peers"),
                 ));
             }
-            if values.is_set("raft.port") {
+            if values.is_set("raft.port") && self.quorum_settings().next().is_none() {
                 return contradiction(format!(
                     "{} is '{}', but a single node has no Raft port; remove it, or set {} to true and {} to \
                      the list of nodes",
@@ -75,6 +79,22 @@ impl Config {
             ));
         }
         self.check_id("cluster.peers", &format!("this node's id in the list, one of {}", ids_of(peers)))
+    }
+
+    /// Like Kafka, accepts an id that is not a UUID. It must fit into a line of the nodes' files.
+    fn check_cluster_id(&self) -> Result<(), ConfigError> {
+        let is_valid = |id: &String| id.len() <= CLUSTER_ID_BYTES_MAX && !id.contains(char::is_control);
+        match &self.cluster_id {
+            Some(id) if !is_valid(id) => Err(ConfigError::Value {
+                written: self.values.written("cluster.id"),
+                value: id.escape_debug().to_string(),
+                form: format!(
+                    "one line of at most {CLUSTER_ID_BYTES_MAX} bytes, such as the output of kafka-storage random-uuid"
+                ),
+                detail: None,
+            }),
+            Some(_) | None => Ok(()),
+        }
     }
 
     /// Requires an explicit id; nodes that all used the default would collide.
@@ -99,18 +119,13 @@ impl Config {
         mut read: impl FnMut(&Path) -> io::Result<Vec<u8>>,
     ) -> Result<(), ConfigError> {
         if !self.is_clustered() {
-            return Ok(());
+            return self.resolve_kraft(read);
         }
+        self.override_quorum_settings()?;
         if !self.values.is_set("data.dir") {
-            // Nodes started from one working directory must not share their data. The directory is a sibling of a
-            // standalone node's, because inside that it would look like a partition.
-            let mut name = std::mem::take(&mut self.data_dir).into_os_string();
-            name.push(format!("-{}", self.node_id));
-            self.data_dir = PathBuf::from(name);
+            self.append_id_to_data_dir();
         }
-        let persisted_members = read(&self.data_dir.join(MEMBERS_FILE)).ok();
-        let persisted_members = persisted_members.and_then(|text| String::from_utf8(text).ok());
-        self.persisted_members = persisted_members.and_then(|text| Peers::parse_members(text.trim()));
+        self.read_persisted_members(&mut read);
         let machine = || {
             read(Path::new(HOST_NAME))
                 .ok()
@@ -128,6 +143,19 @@ impl Config {
         advertise.port.get_or_insert(self.kafka_port);
         self.own_address = Some(own);
         Ok(())
+    }
+
+    /// Nodes started from one working directory must not share their data. The directory is a sibling of a standalone
+    /// node's, because inside that it would look like a partition.
+    pub(super) fn append_id_to_data_dir(&mut self) {
+        let mut name = std::mem::take(&mut self.data_dir).into_os_string();
+        name.push(format!("-{}", self.node_id));
+        self.data_dir = PathBuf::from(name);
+    }
+
+    pub(super) fn read_persisted_members(&mut self, mut read: impl FnMut(&Path) -> io::Result<Vec<u8>>) {
+        let text = read(&self.data_dir.join(MEMBERS_FILE)).ok().and_then(|text| String::from_utf8(text).ok());
+        self.persisted_members = text.and_then(|text| Peers::parse_members(text.trim()));
     }
 
     /// This node's entry in the peer list, unless its id is only implied and its address belongs to another member.

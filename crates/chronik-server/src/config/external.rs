@@ -12,7 +12,7 @@ use super::advertise::{Advertise, AdvertiseError};
 /// The name of the listener that every node has.
 const MAIN: &str = "PLAINTEXT";
 /// The maximum number of additional listeners.
-const LISTENERS_MAX: usize = 8;
+const LISTENERS_MAX: usize = 64;
 /// The maximum length of a listener name.
 const NAME_BYTES_MAX: usize = 64;
 
@@ -38,6 +38,13 @@ impl ExternalListeners {
     pub fn as_slice(&self) -> &[ExternalListener] {
         &self.0
     }
+
+    /// Advertises each listener that has no advertised address at its port and `host_of` its bind address.
+    pub(super) fn advertise_all(&mut self, host_of: impl Fn(Option<&str>) -> String) {
+        for ExternalListener { bind, port, advertised, .. } in &mut self.0 {
+            advertised.get_or_insert_with(|| (host_of(bind.as_deref()), *port));
+        }
+    }
 }
 
 /// Why a string is not a valid listener list.
@@ -47,7 +54,7 @@ pub enum ExternalError {
     #[error("'{0}' is not of the form NAME:port=host:port or NAME:address:port=host:port")]
     Form(String),
     /// The listener name is invalid.
-    #[error("'{0}' is not a listener name; use up to {NAME_BYTES_MAX} of A-Z, 0-9, - and _")]
+    #[error("'{0}' is not a listener name; use up to {NAME_BYTES_MAX} of A-Z, 0-9, '.', '-' and '_'")]
     Name(String),
     /// The name is reserved for the main listener.
     #[error("{MAIN} is the name of the listener at kafka.port")]
@@ -88,7 +95,10 @@ impl FromStr for ExternalListeners {
             if !names.insert(&listener.name) {
                 return Err(ExternalError::Duplicate(listener.name.clone()));
             }
-            if !ports.insert(listener.port) {
+            // As on Kafka, an IPv4 and an IPv6 listener may share a port.
+            let address = listener.bind.as_ref().and_then(|bind| bind.parse::<IpAddr>().ok());
+            if !ports.insert((listener.port, address.is_some_and(|it| it.is_ipv6() && !it.is_unspecified())))
+            {
                 return Err(ExternalError::Duplicate(listener.port.to_string()));
             }
         }
@@ -105,9 +115,9 @@ fn parse_one(entry: &str) -> Result<ExternalListener, ExternalError> {
     let (name, endpoint) = listener.split_once(':').ok_or_else(form)?;
     let is_name = !name.is_empty()
         && name.len() <= NAME_BYTES_MAX
-        && name
-            .bytes()
-            .all(|byte| byte.is_ascii_uppercase() || byte.is_ascii_digit() || matches!(byte, b'-' | b'_'));
+        && name.bytes().all(|byte| {
+            byte.is_ascii_uppercase() || byte.is_ascii_digit() || matches!(byte, b'-' | b'_' | b'.')
+        });
     if !is_name {
         return Err(ExternalError::Name(name.to_owned()));
     }
@@ -177,6 +187,6 @@ mod tests {
         check("EXTERNAL:1=0.0.0.0:1", Err("wildcard address"));
         check("A:1=h:1,A:2=h:1", Err("'A' is listed twice"));
         check("A:1=h:1,B:1=h:1", Err("'1' is listed twice"));
-        check(&["A:1=h:1"; 9].join(","), Err("more than"));
+        check(&["A:1=h:1"; 65].join(","), Err("more than"));
     }
 }

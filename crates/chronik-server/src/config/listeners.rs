@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::advertise::machine_name;
 use super::load::{ConfigError, SettingSource};
 use super::security::Protocol;
 
@@ -32,11 +33,27 @@ pub(super) struct KafkaListeners {
 
 /// One listener as `NAME://host:port`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Listener {
+pub struct Listener {
     /// In upper case, as Kafka compares names.
-    name: String,
-    host: String,
-    port: u16,
+    pub name: String,
+    /// A name or an address; an IPv6 address without brackets. Empty for all addresses.
+    pub host: String,
+    /// The port.
+    pub port: u16,
+}
+
+impl Listener {
+    /// The address to listen on.
+    pub(super) fn bind_address(&self) -> String {
+        if self.host.is_empty() { "::".to_owned() } else { self.host.clone() }
+    }
+
+    /// The address to advertise, as `host:port`. An empty host is the machine's name.
+    fn advertised_address(&self) -> String {
+        let host =
+            if self.host.is_empty() { machine_name().unwrap_or_default() } else { bracketed(&self.host) };
+        format!("{host}:{}", self.port)
+    }
 }
 
 /// A listener as Kafka's settings define it.
@@ -85,23 +102,31 @@ impl KafkaListeners {
         if new.contains(LISTENERS)
             && let Some(main) = listeners.first()
         {
-            let host = if main.host.is_empty() { "::" } else { main.host.as_str() };
-            put(LISTENERS, "bind", host.to_owned());
+            put(LISTENERS, "bind", main.bind_address());
             put(LISTENERS, "kafka.port", main.port.to_string());
+        } else if new.contains(LISTENERS)
+            && let Some(controller) = self.controller()
+        {
+            // The HTTP port of a controller-only node listens there too.
+            put(LISTENERS, "bind", controller.bind_address());
         }
         if new.contains(ADVERTISED)
             && let Some(main) = main_advertised
         {
-            put(ADVERTISED, "advertise", format!("{}:{}", main.host, main.port));
+            put(ADVERTISED, "advertise", main.advertised_address());
         }
         let newest = [LISTENERS, ADVERTISED].into_iter().find(|name| new.contains(name));
         if let Some(newest) = newest.filter(|_| listeners.len() > 1) {
             let additional = listeners.iter().skip(1).map(|listener| {
-                let host = if listener.host.is_empty() { "::" } else { listener.host.as_str() };
                 let address = advertised.iter().find(|one| one.name == listener.name);
                 let address =
-                    address.map(|address| format!("={}:{}", address.host, address.port)).unwrap_or_default();
-                format!("{}:{}:{}{address}", listener.name, bracketed(host), listener.port)
+                    address.map(|address| format!("={}", address.advertised_address())).unwrap_or_default();
+                format!(
+                    "{}:{}:{}{address}",
+                    listener.name,
+                    bracketed(&listener.bind_address()),
+                    listener.port
+                )
             });
             put(newest, "external.listeners", additional.collect::<Vec<_>>().join(","));
         }
@@ -151,30 +176,66 @@ impl KafkaListeners {
 
     /// Parses `listeners` or `advertised.listeners`, and returns the client listeners.
     fn parse(&self, name: &'static str) -> Result<Vec<Listener>, ConfigError> {
+        let mut listeners = self.parse_all(name)?;
+        listeners.retain(|one| !self.is_controller_listener(&one.name));
+        Ok(listeners)
+    }
+
+    /// Rejects `listeners` that has only controller listeners.
+    pub(super) fn check_client_listeners(&self) -> Result<(), ConfigError> {
+        match self.settings.get(LISTENERS) {
+            Some((text, written)) if !text.is_empty() && self.parse(LISTENERS)?.is_empty() => {
+                Err(ConfigError::Contradiction(format!(
+                    "{written} is '{text}', but a broker needs a listener for clients; add one such as PLAINTEXT://:9092, or \
+                     set process.roles to controller"
+                )))
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// The name of the listener at which nodes connect to the controllers: the first of `controller.listener.names`.
+    pub(super) fn controller_name(&self) -> String {
+        let first = self.text(CONTROLLERS).and_then(|names| names.split(',').next());
+        first.unwrap_or(CONTROLLER).trim().to_ascii_uppercase()
+    }
+
+    /// This node's controller listener.
+    pub(super) fn controller(&self) -> Option<Listener> {
+        self.parse_all(LISTENERS).ok()?.into_iter().find(|one| one.name == self.controller_name())
+    }
+
+    /// This node's advertised controller listener.
+    pub(super) fn advertised_controller(&self) -> Option<Listener> {
+        self.parse_all(ADVERTISED).ok()?.into_iter().find(|one| one.name == self.controller_name())
+    }
+
+    /// The protocol of the listener with this name, if it is known.
+    pub(super) fn protocol(&self, listener: &str) -> Option<Protocol> {
+        let name = self.protocol_name(listener);
+        // As on Kafka, a controller listener needs no entry in the protocol map.
+        let is_default = name == listener && self.is_controller_listener(listener);
+        Protocol::named(&name).or(is_default.then_some(Protocol::Plaintext))
+    }
+
+    /// Parses `listeners` or `advertised.listeners`.
+    fn parse_all(&self, name: &'static str) -> Result<Vec<Listener>, ConfigError> {
         let Some((text, written)) = self.settings.get(name).filter(|(text, _)| !text.is_empty()) else {
             return Ok(Vec::new());
         };
         let refuse = |detail: Option<String>| ConfigError::Value {
             written: written.clone(),
             value: text.clone(),
-            form: "a list such as PLAINTEXT://host:9092, with a listener for clients without encryption"
-                .to_owned(),
+            form: "a list such as PLAINTEXT://host:9092".to_owned(),
             detail,
         };
-        let all: Option<Vec<Listener>> = text.split(',').map(parse_one).collect();
-        let clients: Vec<Listener> = all
-            .ok_or_else(|| refuse(None))?
-            .into_iter()
-            .filter(|one| !self.is_controller_listener(&one.name))
-            .collect();
-        if clients.is_empty() {
-            return Err(refuse(None));
-        }
+        let entries = text.split(',').filter(|entry| !entry.trim().is_empty());
+        let all: Vec<Listener> = entries.map(parse_one).collect::<Option<_>>().ok_or_else(|| refuse(None))?;
         let mut names = BTreeSet::new();
-        if let Some(twice) = clients.iter().find(|one| !names.insert(one.name.clone())) {
+        if let Some(twice) = all.iter().find(|one| !names.insert(one.name.clone())) {
             return Err(refuse(Some(format!("{} is listed twice", twice.name))));
         }
-        Ok(clients)
+        Ok(all)
     }
 
     fn is_controller_listener(&self, name: &str) -> bool {
@@ -213,7 +274,7 @@ impl KafkaListeners {
             |name: &str| self.settings.get(name).map(|(_, written)| written.to_string()).unwrap_or_default();
         let names: Vec<&str> = listeners.iter().map(|one| one.name.as_str()).collect();
         Err(ConfigError::Contradiction(format!(
-            "{} has the listener {}, which {} does not have; its names should be among {}",
+            "{} has the listener {}, but {} does not; add it there, or advertise only listeners among {}",
             written(ADVERTISED),
             unknown.name,
             written(LISTENERS),
@@ -225,6 +286,7 @@ impl KafkaListeners {
 fn parse_one(text: &str) -> Option<Listener> {
     let (name, address) = text.trim().split_once("://")?;
     let (host, port) = address.rsplit_once(':')?;
+    let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
     Some(Listener { name: name.to_ascii_uppercase(), host: host.to_owned(), port: port.parse().ok()? })
 }
 
@@ -248,7 +310,10 @@ mod tests {
             assert!(listeners.set(&written, text), "{name}");
         }
         let translated = listeners.end_source().map_err(|error| error.to_string())?;
-        listeners.check().map_err(|error| error.to_string())?;
+        listeners
+            .check()
+            .and_then(|()| listeners.check_client_listeners())
+            .map_err(|error| error.to_string())?;
         let shown = translated.into_iter().map(|(name, text, _)| format!("{name}={text}"));
         Ok(shown.collect::<Vec<_>>().join(" "))
     }
@@ -273,7 +338,7 @@ mod tests {
             (ADVERTISED, "PLAINTEXT://host:1000,CONTROLLER://host:1001"),
         ];
         check(&all, "bind=10.0.0.1 kafka.port=9092 advertise=host:1000");
-        check(&[(LISTENERS, "IN://[::1]:7"), (PROTOCOLS, "OUT:SSL,IN:PLAINTEXT")], "bind=[::1] kafka.port=7");
+        check(&[(LISTENERS, "IN://[::1]:7"), (PROTOCOLS, "OUT:SSL,IN:PLAINTEXT")], "bind=::1 kafka.port=7");
     }
 
     #[test]
@@ -326,7 +391,7 @@ mod tests {
         );
         refused(&[(ADVERTISED, "OTHER://host:1")], &["advertised.listeners in x"]);
         refused(&[(LISTENERS, "PLAINTEXT://:port")], &["listeners in x is 'PLAINTEXT://:port'"]);
-        refused(&[(LISTENERS, "CONTROLLER://:9093")], &["with a listener for clients"]);
+        refused(&[(LISTENERS, "CONTROLLER://:9093")], &["needs a listener for clients"]);
         refused(&[(LISTENERS, "PLAINTEXT://:1,plaintext://:2")], &["PLAINTEXT is listed twice"]);
         refused(
             &[(LISTENERS, "PLAINTEXT://:1"), (ADVERTISED, "OTHER://h:1"), (PROTOCOLS, "OTHER:PLAINTEXT")],

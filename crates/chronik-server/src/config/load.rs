@@ -196,6 +196,11 @@ impl Values {
         self.listeners.text(name)
     }
 
+    /// Kafka's listener settings.
+    pub(super) fn listeners(&self) -> &KafkaListeners {
+        &self.listeners
+    }
+
     /// A per-listener setting, by its full name `listener.name.NAME.SETTING`.
     pub(super) fn listener_setting(&self, name: &str) -> Option<(&str, SettingSource)> {
         let (text, written) = self.per_listener.get(name).filter(|(text, _)| !text.is_empty())?;

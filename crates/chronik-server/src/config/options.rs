@@ -78,6 +78,8 @@ macro_rules! options {
             pub own_address: Option<Peer>,
             /// The cluster's nodes as persisted in the data directory.
             pub persisted_members: Option<Peers>,
+            /// Set if Kafka's quorum settings define this node's cluster.
+            pub kraft: Option<super::Kraft>,
         }
 
         impl Config {
@@ -87,7 +89,7 @@ macro_rules! options {
                 let mut errors = Vec::new();
                 let parsed = ($($(values.parse_or_record($name, &mut errors),)+)+);
                 let ($($(Some($field),)+)+) = parsed else { return Err(errors.remove(0)) };
-                Ok(Self { $($($field,)+)+ values, own_address: None, persisted_members: None })
+                Ok(Self { $($($field,)+)+ values, own_address: None, persisted_members: None, kraft: None })
             }
         }
     };
@@ -132,7 +134,8 @@ options! {
         /// `cluster.peers` lists this node, the others reach it at the host in `advertise`, or else at the machine's
         /// host name.
         "cluster.join" cluster_join: Option<Contacts> = "";
-        /// The port for traffic between nodes, including the Raft metadata quorum.
+        /// The port for traffic between nodes, including the Raft metadata quorum. With Kafka's quorum settings it is the
+        /// controller listener's port, and any free port on a broker-only node.
         "raft.port" raft_port: u16 = "9093" in 1..=65_535, shown "this node's port in `cluster.peers`, otherwise 9093";
         /// The maximum number of voters in the metadata quorum; the other nodes are learners. The number of voters is
         /// kept odd: 3 of 4 nodes, 5 of 6. More voters tolerate more simultaneous failures, but each metadata change
@@ -157,6 +160,36 @@ options! {
         /// busy CPUs receives less. A throttle set by `kafka-reassign-partitions.sh` overrides it. Set the same value
         /// on all brokers.
         "cluster.move.bytes.per.second" cluster_move_bytes_per_second: u64 = "50000000" in 1..=LONG;
+    }
+    "Kafka's cluster settings" {
+        /// The id that a new cluster reports, as given to `kafka-storage format`. A node whose data directory or cluster
+        /// has another id refuses to start. A directory that release 2 or earlier created keeps its own id.
+        "cluster.id" cluster_id: Option<String> = "", shown "a random id";
+        /// `broker`, `controller`, or both, separated by a comma. A node that is only a controller holds no partitions
+        /// and serves no clients. A node that is only a broker never votes, and waits for the controllers.
+        "process.roles" process_roles: Option<String> = "", shown "both for a listed voter, otherwise `broker`";
+        /// The controllers, as a comma-separated list of `id@host:port`. They bootstrap the cluster, and the other nodes
+        /// join it. `cluster.peers` and `cluster.join` override this and the next two settings.
+        "controller.quorum.voters" controller_quorum_voters: Option<String> = "";
+        /// The controllers, as a comma-separated list of `host:port`, instead of `controller.quorum.voters`. A node
+        /// joins the cluster that it finds there. If there is none, `initial.controllers` decides who bootstraps it.
+        "controller.quorum.bootstrap.servers" controller_quorum_bootstrap_servers: Option<String> = "";
+        /// The controllers that bootstrap a cluster with `controller.quorum.bootstrap.servers`: a list of `id@host:port`
+        /// with optional directory ids, `standalone` for this node alone, or `none`. These correspond to
+        /// `--initial-controllers`, `--standalone` and `--no-initial-controllers` of `kafka-storage format`.
+        "initial.controllers" initial_controllers: Option<String> = "", shown "all bootstrap servers, once all of them run";
+        /// The listener at whose advertised address the other brokers replicate from this one.
+        "inter.broker.listener.name" inter_broker_listener_name: Option<String> = "", shown "the listener named like `security.inter.broker.protocol`";
+        /// The name of the inter-broker listener if `inter.broker.listener.name` is not set.
+        "security.inter.broker.protocol" security_inter_broker_protocol: Option<String> = "", shown "`PLAINTEXT`";
+        /// The SASL mechanism whose JAAS `username` and `password` authenticate this broker to other brokers.
+        "sasl.mechanism.inter.broker.protocol" sasl_mechanism_inter_broker_protocol: Option<String> = "";
+        /// The SASL mechanism whose JAAS `username` and `password` authenticate this node on the controller listener.
+        "sasl.mechanism.controller.protocol" sasl_mechanism_controller_protocol: Option<String> = "";
+        /// A secret of at least 32 characters, the same on all nodes, that authenticates and encrypts the traffic between
+        /// them instead of the controller and inter-broker listeners' credentials. Unlike `cluster.secret`, it changes
+        /// nothing for clients.
+        "node.secret" node_secret: Option<Secret> = "";
     }
     "Timeouts" {
         /// How long the controller waits for a broker's heartbeat before it fences the broker, in milliseconds. A

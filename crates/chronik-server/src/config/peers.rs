@@ -37,6 +37,11 @@ impl Peers {
         parse_peers(text).map(Self::from)
     }
 
+    /// Parses the address that a node reports for itself. A node without a Kafka port has its Raft port twice.
+    pub(crate) fn parse_reported(text: &str) -> Option<Peer> {
+        parse_peer(1, text).ok()
+    }
+
     /// The nodes, sorted by id.
     pub fn as_slice(&self) -> &[Peer] {
         &self.0

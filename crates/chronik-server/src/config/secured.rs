@@ -103,6 +103,9 @@ impl Config {
     /// How this node authenticates to other nodes.
     pub fn node_proof(&self) -> Result<NodeAuthentication, rustls::Error> {
         let secrets = self.secrets();
+        if !self.node_secrets().is_empty() {
+            return Ok(NodeAuthentication::Required(NodeKeys::new(&self.node_secrets())?));
+        }
         match self.security_mode() {
             SecurityMode::Off => Ok(NodeAuthentication::None),
             _ if secrets.is_empty() => Ok(NodeAuthentication::None),
@@ -169,6 +172,7 @@ impl Config {
     pub(super) fn check_secured(&self) -> Result<(), ConfigError> {
         let written = |name: &str| self.values.written(name);
         let refuse = |text: String| Err(ConfigError::Unprotected(text));
+        self.check_node_secrets(SECRET_CHARS_MIN)?;
         for secret in self.secrets() {
             let count = secret.expose().chars().count();
             if count < SECRET_CHARS_MIN {

@@ -62,8 +62,11 @@ impl Site {
     ) -> Result<Self, String> {
         let with_login = kafka.iter().find(|socket| !socket.security.mechanisms.encrypted.is_empty());
         // In a cluster, the console uses the first listener, as the nodes do among themselves.
-        let console_listener =
-            with_login.filter(|_| !config.is_clustered()).or(kafka.first()).ok_or("there is no listener")?;
+        let Some(console_listener) = with_login.filter(|_| !config.is_clustered()).or(kafka.first()) else {
+            // A controller-only node has no listener for a console to use.
+            let guards_all_routes = config.http_port.is_none();
+            return Ok(Self { telemetry: Some(Arc::clone(telemetry)), guards_all_routes, ..Self::default() });
+        };
         let keys = console_listener.security.console_keys.clone();
         let listening = kafka.iter().filter(|socket| socket.name == console_listener.name);
         let addresses = own_addresses(

@@ -5,8 +5,8 @@ use std::sync::{Arc, OnceLock};
 
 use chronik_disk::{Disk, RealDisk};
 use chronik_identity::{AddressChange, CONFLICT_FILE, IdentityFile};
-use chronik_metadata::BrokerImage;
-use chronik_types::NodeId;
+use chronik_metadata::{BrokerImage, MetadataImage};
+use chronik_types::{BrokerEpoch, NodeId};
 use parking_lot::Mutex;
 
 use crate::config::{Peer, Peers};
@@ -26,6 +26,8 @@ pub(super) struct Addresses {
     change: OnceLock<AddressChange>,
     /// The members as they were stored at the start.
     persisted_members: OnceLock<Vec<Peer>>,
+    /// The registrations from before the whole cluster moved, if the peer list has no Kafka ports to recognize them by.
+    former_epochs: OnceLock<Vec<(NodeId, BrokerEpoch)>>,
 }
 
 fn read_text(path: &Path) -> String {
@@ -57,6 +59,7 @@ impl Addresses {
             written: Mutex::new(written),
             change: OnceLock::new(),
             persisted_members: OnceLock::new(),
+            former_epochs: OnceLock::new(),
         })
     }
 
@@ -78,16 +81,20 @@ impl Addresses {
     }
 
     /// Records this start. Returns the other nodes to dial, each with its address in the peer list.
-    pub(super) fn start(&self, members: &[Peer]) -> Vec<(Peer, Option<Peer>)> {
+    pub(super) fn start(&self, members: &[Peer], image: &MetadataImage) -> Vec<(Peer, Option<Peer>)> {
         self.persisted_members.get_or_init(|| members.to_vec());
         let change = self.change.get_or_init(|| self.file.lock().start(&self.own, &self.list, members));
         if let AddressChange::Cluster(former) = change {
             tracing::warn!(
-                "This node was at {}, and its peer list has new addresses for all members. It does not contact their former \
-                 addresses: if nodes still run there, this is a separate cluster with the same cluster id, and CHRONIK_ADVERTISE \
-                 must not name them",
+                "This node has moved from {}, and its peer list has new addresses for all members. It will not contact the \
+                 former addresses. If nodes still run there, this is a copy of their cluster with the same cluster id: do not \
+                 advertise their addresses",
                 former.raft_address()
             );
+            if !self.list.iter().all(Peer::has_kafka_port) {
+                self.former_epochs
+                    .get_or_init(|| image.brokers().map(|broker| (broker.id, broker.epoch)).collect());
+            }
         }
         self.write();
         let known = if members.is_empty() { &self.list } else { members };
@@ -117,7 +124,14 @@ impl Addresses {
 
     /// See [`IdentityFile::is_former_registration`].
     pub(super) fn is_former_registration(&self, broker: &BrokerImage) -> bool {
-        self.file.lock().is_former_registration(broker)
+        self.has_former_epoch(broker) || self.file.lock().is_former_registration(broker)
+    }
+
+    /// Whether a broker has not registered since a cluster with Kafka's quorum settings moved. Its inter-broker host may
+    /// differ from the host that the members know it by.
+    pub(super) fn has_former_epoch(&self, broker: &BrokerImage) -> bool {
+        self.former_epochs.get().is_some_and(|epochs| epochs.contains(&(broker.id, broker.epoch)))
+            && self.file.lock().has_moved(broker.id)
     }
 
     /// See [`IdentityFile::confirm`].

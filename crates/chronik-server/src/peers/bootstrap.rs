@@ -1,12 +1,13 @@
 //! Looks for an existing cluster before a node with an empty directory may bootstrap one. [`Survey`] decides.
 
+use std::convert::Infallible;
+use std::error::Error;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use chronik_broker::node::METADATA_DIR;
-use chronik_disk::{Disk as _, RealDisk};
-use chronik_identity::{Bootstrap, Probe, Survey};
+use chronik_identity::{ANY_NODE, Bootstrap, Discovered, Introduction, Probe, Survey};
+use chronik_metadata::reported_cluster_id;
 use chronik_net::tls::NodeAuthentication;
 use chronik_types::DiskId;
 use parking_lot::Mutex;
@@ -17,37 +18,83 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::addresses::Addresses;
+use super::discovery;
+use super::frame::write_frame;
 use super::handshake::{self, CallerInfo, Greeting, HandshakeError, Hello, Rejection, RejectionKind, Stream};
 use super::incoming::{ACCEPT_PAUSE_MS, HELLO_MS_MAX, read_hello};
 use super::outgoing::NotConnected;
 use super::probe::{PROBE_MS_MAX, classify, request};
-use crate::config::{Config, Peer};
+use crate::config::{Config, Directory, Peer};
 use crate::os::open_files::HANDSHAKES_MAX;
+use crate::os::system;
 
 /// How often the survey is evaluated, in milliseconds.
-const DECIDE_MS: u64 = 5;
+pub(super) const DECIDE_MS: u64 = 5;
 /// The pause between two probes of one node, in milliseconds.
-const PROBE_PAUSE_MS: u64 = 200;
-/// The prefix of the metadata log's files.
-const WAL_PREFIX: &str = "wal-";
+pub(super) const PROBE_PAUSE_MS: u64 = 200;
 /// An `ApiVersions` v0 request with correlation id 1, which a broker serves before authentication.
 const API_VERSIONS_REQUEST: [u8; 14] = [0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 1, 0xff, 0xff];
 /// How a TLS listener's alert begins.
 const TLS_ALERT: [u8; 2] = [0x15, 0x03];
 
-/// Returns the id of the cluster that this node must join instead of bootstrapping one. Returns at once unless the
-/// directory is empty and the settings allow a bootstrap.
+/// Returns the id of the cluster that this node must join instead of bootstrapping one, and completes `config` with
+/// what the bootstrap servers report. Returns at once unless the directory is empty and the settings allow a bootstrap.
+/// Fails if that cluster has another id than `cluster.id`.
 pub(crate) async fn find_cluster(
+    config: &mut Config,
+    sockets: &[TcpListener],
+    proof: &NodeAuthentication,
+) -> Result<Option<String>, Box<dyn Error>> {
+    let Some(own) = config.own_address.clone() else { return Ok(None) };
+    let servers = config.kraft.as_ref().map(|kraft| kraft.servers.clone()).unwrap_or_default();
+    let token = system::random_seed()?.first_chunk().copied().map_or(0, u128::from_le_bytes);
+    let introduction = discovery::introduction(config, token);
+    let has_found_cluster = Addresses::has_found_cluster(&config.data_dir);
+    let mut found = None;
+    if !servers.is_empty() {
+        if !has_found_cluster {
+            match discovery::discover(&servers, (&own, &introduction), sockets, proof).await {
+                Discovered::Cluster(cluster_id) => found = Some(cluster_id),
+                Discovered::Voters(voters) => config.set_first_voters(voters),
+                Discovered::Nothing | Discovered::Wait(_) => {}
+            }
+        }
+        if has_found_cluster || found.is_some() {
+            config.join_bootstrap_servers();
+        }
+    }
+    let may_bootstrap =
+        config.contacts().is_empty() && !has_found_cluster && !Directory::inspect(&config.data_dir).has_log;
+    // A node that starts alone does not wait for members to dial it. If one does later, the conflict stops it.
+    if may_bootstrap && !config.starts_alone() {
+        found = survey(config, &introduction, sockets, proof).await;
+    }
+    if let Some(cluster_id) = &found {
+        check_cluster_id(config.cluster_id.as_deref(), reported_cluster_id(cluster_id))?;
+        tracing::info!("The data directory is empty and cluster {cluster_id} exists: this node joins it");
+    }
+    Ok(found)
+}
+
+/// Rejects a `cluster.id` that differs from the id of the cluster that this node has found.
+pub(crate) fn check_cluster_id(configured: Option<&str>, found: &str) -> Result<(), String> {
+    match configured {
+        Some(configured) if configured != found => Err(format!(
+            "cluster.id (CLUSTER_ID) is '{configured}', but the other nodes belong to cluster {found}; set it to \
+             '{found}', or correct the addresses of the other nodes"
+        )),
+        Some(_) | None => Ok(()),
+    }
+}
+
+/// Probes the nodes of the peer list, and returns the cluster that exists.
+async fn survey(
     config: &Config,
+    introduction: &Introduction,
     sockets: &[TcpListener],
     proof: &NodeAuthentication,
 ) -> Option<String> {
     let (own, list) = config.own_address.as_ref().zip(config.cluster_peers.as_ref())?;
-    let files = RealDisk.read_dir(&config.data_dir.join(METADATA_DIR)).unwrap_or_default();
-    let has_log = files.iter().any(|file| file.name.starts_with(WAL_PREFIX));
-    if has_log || config.cluster_join.is_some() || Addresses::has_found_cluster(&config.data_dir) {
-        return None;
-    }
     let survey = Arc::new(Mutex::new(Survey::new(own.id, list.as_slice())));
     // Dropping the set ends the probes.
     let mut probes = JoinSet::new();
@@ -65,7 +112,7 @@ pub(crate) async fn find_cluster(
     tokio::select! {
         biased;
         found = decide(&survey) => found,
-        () = listen(sockets, &survey, proof, own) => None,
+        never = listen(sockets, Some(&survey), proof, introduction) => match never {},
     }
 }
 
@@ -76,12 +123,7 @@ async fn decide(survey: &Mutex<Survey>) -> Option<String> {
         let decision = survey.lock().decide(u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX));
         match decision {
             Bootstrap::Proceed => return None,
-            Bootstrap::Join(cluster_id) => {
-                tracing::info!(
-                    "The data directory is empty and cluster {cluster_id} exists: this node joins it"
-                );
-                return Some(cluster_id);
-            }
+            Bootstrap::Join(cluster_id) => return Some(cluster_id),
             Bootstrap::WaitForStandalone(Peer { id, host, kafka_port, .. }) if !has_logged => {
                 has_logged = true;
                 tracing::warn!(
@@ -99,7 +141,9 @@ async fn decide(survey: &Mutex<Survey>) -> Option<String> {
 async fn keep_probing(survey: Arc<Mutex<Survey>>, proof: NodeAuthentication, hello: Hello, peer: Peer) {
     loop {
         let probe = match request(&proof, &hello, &peer).await {
-            Err(NotConnected::PortClosed) if is_broker(&peer).await => Probe::Standalone,
+            Err(NotConnected::PortClosed) if peer.has_kafka_port() && is_broker(&peer).await => {
+                Probe::Standalone
+            }
             response => classify(response),
         };
         survey.lock().record_probe(peer.id, probe);
@@ -121,12 +165,12 @@ async fn is_broker(peer: &Peer) -> bool {
 }
 
 /// Accepts connections on the Raft port until it is dropped.
-async fn listen(
+pub(super) async fn listen(
     sockets: &[TcpListener],
-    survey: &Arc<Mutex<Survey>>,
+    survey: Option<&Arc<Mutex<Survey>>>,
     proof: &NodeAuthentication,
-    own: &Peer,
-) {
+    own: &Introduction,
+) -> Infallible {
     let permits = Arc::new(Semaphore::new(HANDSHAKES_MAX));
     while let Ok(permit) = Arc::clone(&permits).acquire_owned().await {
         let accepting = std::future::poll_fn(|context| {
@@ -140,7 +184,7 @@ async fn listen(
             sleep(Duration::from_millis(ACCEPT_PAUSE_MS)).await;
             continue;
         };
-        let responding = respond(socket, Arc::clone(survey), proof.clone(), own.clone());
+        let responding = respond(socket, survey.cloned(), proof.clone(), own.clone());
         tokio::spawn(async move {
             if let Ok(Err(error)) = timeout(Duration::from_millis(HELLO_MS_MAX), responding).await {
                 tracing::debug!("A connection to the Raft port ended: {error}");
@@ -148,25 +192,27 @@ async fn listen(
             drop(permit);
         });
     }
+    // The semaphore is never closed.
+    std::future::pending().await
 }
 
 /// Records the node that dialled this one, and refuses it with "retry later".
 async fn respond(
     socket: TcpStream,
-    survey: Arc<Mutex<Survey>>,
+    survey: Option<Arc<Mutex<Survey>>>,
     proof: NodeAuthentication,
-    own: Peer,
+    own: Introduction,
 ) -> Result<(), HandshakeError> {
     let (mut stream, hello, is_authenticated) = read_hello(&proof, socket).await?;
     let is_trusted = is_authenticated || !proof.is_required();
-    if is_trusted && hello.stream == Stream::Messages {
+    if let Some(survey) = survey.filter(|_| is_trusted && hello.stream == Stream::Messages) {
         survey.lock().record_call(hello.to, hello.cluster_id.as_deref());
     }
     if hello.info.is_none() {
         // Version 1 has no rejection that means "retry".
         return Ok(());
     }
-    let verdict = if is_trusted && hello.stream == Stream::Probe && hello.to == own.id {
+    let verdict = if is_trusted && hello.stream == Stream::Probe && [own.id, ANY_NODE].contains(&hello.to) {
         Ok(Greeting::default())
     } else {
         Err(Rejection::new(
@@ -174,5 +220,10 @@ async fn respond(
             format!("node {} is looking for an existing cluster", own.id),
         ))
     };
-    handshake::send_verdict(&mut stream, &hello, &verdict).await
+    handshake::send_verdict(&mut stream, &hello, &verdict).await?;
+    if verdict.is_ok() && hello.to == ANY_NODE {
+        write_frame(&mut stream, own.encode().as_bytes()).await?;
+        stream.flush().await?;
+    }
+    Ok(())
 }

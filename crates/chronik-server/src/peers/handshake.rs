@@ -13,7 +13,7 @@
 //! that. Every later version starts with the same ten bytes.
 //!
 //! A node that accepts a probe sends one more frame, its [`chronik_identity::NodeStatus`]. Older builds neither send
-//! nor read it.
+//! nor read it. For a probe that is addressed to any node, the frame is its [`chronik_identity::Introduction`].
 //!
 //! Version 3 consists of the ten bytes alone. If the peer responds with the same, a TLS handshake follows, which proves
 //! that both have the cluster secret. The version 2 handshake then runs inside TLS.
@@ -66,7 +66,8 @@ pub(crate) struct Hello {
     pub(crate) to: NodeId,
     /// The cluster that the node belongs to, once it belongs to one.
     pub(crate) cluster_id: Option<String>,
-    /// The peer list in normal form; empty if the node has none.
+    /// The peer list in normal form; empty if the node has none. A node with Kafka's quorum settings and no cluster yet
+    /// appends its `cluster.id`.
     pub(crate) peers: String,
     /// The disk and address, from version 2 on.
     pub(crate) info: Option<CallerInfo>,
@@ -81,7 +82,20 @@ pub(crate) struct Greeting {
     pub(crate) cluster_id: Option<String>,
 }
 
+/// Precedes `cluster.id` in [`Hello::peers`].
+pub(super) const CONFIGURED_ID: &str = "\ncluster.id=";
+
 impl Hello {
+    /// The caller's peer list.
+    pub(super) fn list(&self) -> &str {
+        self.peers.split_once(CONFIGURED_ID).map_or(&self.peers, |(list, _)| list)
+    }
+
+    /// The caller's `cluster.id`.
+    pub(super) fn configured_id(&self) -> Option<&str> {
+        self.peers.split_once(CONFIGURED_ID).map(|(_, id)| id)
+    }
+
     /// The protocol version of this message.
     fn version(&self) -> u16 {
         if self.info.is_some() { VERSION } else { PEER_LIST_VERSION }
@@ -242,8 +256,8 @@ fn decode_hello(mut bytes: Bytes, version: u16) -> Option<Hello> {
         None
     } else {
         let disk_id = DiskId(bytes.try_get_u128().ok()?);
-        let node_address: Peers = take_text(&mut bytes)?.parse().ok()?;
-        Some(CallerInfo { disk_id, node_address: node_address.get(from)?.clone() })
+        let node_address = Peers::parse_reported(&take_text(&mut bytes)?).filter(|peer| peer.id == from)?;
+        Some(CallerInfo { disk_id, node_address })
     };
     bytes.is_empty().then_some(Hello { stream, from, to, cluster_id, peers, info })
 }

@@ -7,6 +7,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use chronik_identity::ANY_NODE;
 use chronik_net::tls::{self, NodeAuthentication};
 use chronik_raft::{MESSAGE_BYTES_MAX, PROPOSAL_BYTES_MAX};
 use tokio::io::{AsyncWriteExt as _, BufReader};
@@ -20,7 +21,7 @@ use super::handshake::{
 };
 use super::outgoing::{SNAPSHOT_ACK, configure_socket};
 use super::validation::{record_address, validate};
-use super::{Shared, checks, join, requests};
+use super::{Shared, checks, join, observer, requests};
 use crate::os::open_files::{CONNECTIONS_PER_PEER_MAX, HANDSHAKES_MAX};
 
 /// The handshake timeout, in milliseconds.
@@ -100,6 +101,10 @@ async fn run(shared: Arc<Shared>, socket: TcpStream, permit: OwnedSemaphorePermi
             handshake::send_verdict(&mut stream, &hello, &verdict).await?;
             return Ok((stream, hello, verdict));
         }
+        if let Some(verdict) = observer::verdict_for_stranger(&shared, &hello) {
+            handshake::send_verdict(&mut stream, &hello, &verdict).await?;
+            return Ok((stream, hello, verdict));
+        }
         if hello.info.is_none() && shared.has_members() {
             // Its build does not know the format of this cluster's metadata.
             return Err(handshake::send_version(&mut stream, PEER_LIST_VERSION).await);
@@ -119,7 +124,7 @@ async fn run(shared: Arc<Shared>, socket: TcpStream, permit: OwnedSemaphorePermi
         handshake::send_verdict(&mut stream, &hello, &verdict).await?;
         Ok::<_, HandshakeError>((stream, hello, verdict))
     };
-    let (mut stream, hello, verdict) = match timeout(Duration::from_millis(HELLO_MS_MAX), validating).await {
+    let (stream, hello, verdict) = match timeout(Duration::from_millis(HELLO_MS_MAX), validating).await {
         Ok(Ok(validated)) => validated,
         Ok(Err(error)) => {
             tracing::debug!("A connection from {from} to the Raft port ended: {error}");
@@ -142,14 +147,7 @@ async fn run(shared: Arc<Shared>, socket: TcpStream, permit: OwnedSemaphorePermi
         return;
     }
     if hello.stream == Stream::Probe {
-        let Some(info) = &hello.info else { return };
-        let status = shared.decide(|local| local.status_for(&info.node_address)).encode();
-        let sending = async {
-            write_frame(&mut stream, status.as_bytes()).await?;
-            stream.flush().await
-        };
-        // An older build has closed the connection already.
-        drop(timeout(Duration::from_millis(HELLO_MS_MAX), sending).await);
+        send_status(&shared, &hello, stream).await;
         return;
     }
     if hello.stream == Stream::Request {
@@ -191,6 +189,22 @@ async fn run(shared: Arc<Shared>, socket: TcpStream, permit: OwnedSemaphorePermi
         incoming.remove(&key);
     }
     drop(permit);
+}
+
+/// Sends the frame that follows the acceptance of a probe.
+async fn send_status(shared: &Shared, hello: &Hello, mut stream: tls::Stream) {
+    let Some(info) = &hello.info else { return };
+    let status = if hello.to == ANY_NODE {
+        shared.introduction.encode()
+    } else {
+        shared.decide(|local| local.status_for(&info.node_address)).encode()
+    };
+    let sending = async {
+        write_frame(&mut stream, status.as_bytes()).await?;
+        stream.flush().await
+    };
+    // An older build has closed the connection already.
+    drop(timeout(Duration::from_millis(HELLO_MS_MAX), sending).await);
 }
 
 /// Hands messages to the Raft thread until the connection ends.

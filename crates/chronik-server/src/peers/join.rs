@@ -13,7 +13,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_identity::{JoinPlan, check_admission, plan_join};
-use chronik_metadata::{AdmitNode, CommandBatch, CommandError, MemberImage, MetadataLog as _, ProposeError};
+use chronik_metadata::{
+    AdmitNode, CommandBatch, CommandError, FORMAT_VERSION_MAX, MemberImage, MetadataLog as _, ProposeError,
+};
 use chronik_net::tls::Stream;
 use chronik_types::DiskId;
 use tokio::io::AsyncWriteExt as _;
@@ -25,6 +27,7 @@ use super::frame::{read_frame, write_frame};
 use super::handshake::{self, CallerInfo, HandshakeError, Hello, Rejection, RejectionKind};
 use super::outgoing::{ADMISSION_MS_MAX, NotConnected, request_join};
 use super::probe::{probe, try_probe};
+use super::validation::compare_cluster_ids;
 use crate::config::{Contact, Peer, Peers};
 
 /// How long the leader tries to reach a joining node, in milliseconds. The node's DNS name may be brand new, and a
@@ -179,8 +182,14 @@ fn reject<T>(kind: RejectionKind, text: String) -> Result<T, Rejection> {
 
 /// Admits a node to this node's cluster, if this node is the leader.
 async fn admit(shared: &Arc<Shared>, hello: &Hello) -> Result<JoinResponse, Rejection> {
-    let (image, quorum) = (shared.raft.image(), shared.raft.quorum());
     let Some(info) = &hello.info else { return not_yet("it uses an older protocol version") };
+    if shared.cluster_id().is_some() {
+        compare_cluster_ids(shared, hello)?;
+    }
+    if shared.settings.starts_alone && !shared.has_members() && hello.cluster_id.is_none() {
+        become_cluster(shared, info).await?;
+    }
+    let (image, quorum) = (shared.raft.image(), shared.raft.quorum());
     let JoinPlan { cluster_id, member, existing } =
         plan_join(&image, &quorum, info, hello.cluster_id.as_deref())?;
     if existing != Some(&member) {
@@ -202,6 +211,24 @@ async fn admit(shared: &Arc<Shared>, hello: &Hello) -> Result<JoinResponse, Reje
     Ok(JoinResponse { cluster_id: cluster_id.to_owned(), members })
 }
 
+/// Makes a node that has run alone the first member of its cluster, for the first node that can join it.
+async fn become_cluster(shared: &Shared, joining: &CallerInfo) -> Result<(), Rejection> {
+    let (image, quorum) = (shared.raft.image(), shared.raft.quorum());
+    if !quorum.is_leader
+        || image.broker(shared.own_id).is_none()
+        || image.format_version() < FORMAT_VERSION_MAX
+    {
+        return not_yet("it is still starting");
+    }
+    if joining.node_address.id == shared.own_id {
+        return Err(Rejection::id_in_use(&image, &shared.own_address));
+    }
+    reach(shared, joining).await?;
+    let Peer { id, host, kafka_port, raft_port } = shared.own_address.clone();
+    let own = MemberImage { id, disk_id: shared.disk_id, host, kafka_port, raft_port };
+    propose_member(shared, quorum.term, &own, DiskId::UNKNOWN).await
+}
+
 /// Checks that the joining node is reachable at its advertised address.
 async fn reach(shared: &Shared, info: &CallerInfo) -> Result<(), Rejection> {
     let Peer { id, host, raft_port, .. } = &info.node_address;
@@ -216,8 +243,9 @@ async fn reach(shared: &Shared, info: &CallerInfo) -> Result<(), Rejection> {
         // Skip an attempt that would end after the deadline if it took as long as the last one.
         if deadline <= Instant::now() + Duration::from_millis(REACH_PAUSE_MS) + began.elapsed() {
             let text = format!(
-                "node {} of the cluster does not reach node {id} at {host}:{raft_port} ({why}); set CHRONIK_ADVERTISE on node \
-                 {id}, or its entry in CHRONIK_CLUSTER_PEERS, to an address at which the others find it",
+                "cannot join: the controller, node {}, does not reach node {id} at {host}:{raft_port} ({why}); open that port \
+                 (CHRONIK_RAFT_PORT selects it), or set a reachable host in CHRONIK_ADVERTISE, CHRONIK_CLUSTER_PEERS or \
+                 advertised.listeners",
                 shared.own_id
             );
             return reject(RejectionKind::Misconfigured, text);

@@ -11,6 +11,7 @@
 mod addresses;
 mod bootstrap;
 mod checks;
+mod discovery;
 mod frame;
 mod handshake;
 mod incoming;
@@ -18,7 +19,9 @@ mod join;
 mod link;
 mod links;
 mod members;
+mod observer;
 mod outgoing;
+mod port;
 mod probe;
 mod replica_guard;
 mod requests;
@@ -30,8 +33,8 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use chronik_identity::{AddressChange, Process};
-use chronik_metadata::{MetadataImage, MetadataLog as _};
+use chronik_identity::{AddressChange, Introduction, Process};
+use chronik_metadata::{MetadataImage, MetadataLog as _, Roles};
 use chronik_net::tls::NodeAuthentication;
 use chronik_net::{Clock, Service, canonical};
 use chronik_raft::RaftHandle;
@@ -43,10 +46,12 @@ use tokio::sync::{Notify, watch};
 use crate::config::{Contact, Peer, Peers};
 use crate::threads::OnFailure;
 use addresses::Addresses;
-pub(crate) use bootstrap::find_cluster;
+pub(crate) use bootstrap::{check_cluster_id, find_cluster};
+pub(crate) use discovery::introduction;
 use handshake::{Rejection, RejectionKind, Stream};
 use links::Links;
 pub use links::PeerTransport;
+pub(crate) use port::bind;
 pub(crate) use replica_guard::ReplicaGuard;
 
 /// After a peer has refused this node, how long the others have to accept it, in milliseconds. A node that a majority
@@ -89,7 +94,7 @@ impl PeerLinks {
             Some(persisted_members) => persisted_members.as_slice().to_vec(),
             None => image.members().map(|member| Peer::of(member)).collect(),
         };
-        for (peer, listed) in self.addresses.start(&members) {
+        for (peer, listed) in self.addresses.start(&members, image) {
             self.links.add(peer, listed);
         }
     }
@@ -122,6 +127,21 @@ pub struct Identity {
     pub process: Process,
     /// How it authenticates to peers.
     pub proof: NodeAuthentication,
+    /// Its response to a probe for any node.
+    pub introduction: Introduction,
+    /// What Kafka's quorum settings say about it.
+    pub settings: KraftSettings,
+}
+
+/// The part of Kafka's quorum settings that concerns the Raft port. The default is for a node without them.
+#[derive(Clone, Debug, Default)]
+pub struct KraftSettings {
+    /// `process.roles`.
+    pub roles: Roles,
+    /// `cluster.id`.
+    pub cluster_id: Option<String>,
+    /// Whether the node has no members until another node joins it.
+    pub starts_alone: bool,
 }
 
 /// Why this node cannot be part of its cluster.
@@ -151,6 +171,8 @@ struct Shared {
     peer_count: usize,
     proof: NodeAuthentication,
     process: Process,
+    introduction: Introduction,
+    settings: KraftSettings,
     links: Arc<Links>,
     addresses: Arc<Addresses>,
     /// False while a moved node checks that it is not still running at its former address. Until then it neither opens
@@ -195,7 +217,17 @@ impl PeerNetwork {
         on_failure: OnFailure,
     ) -> Self {
         let (disagreement, disagreed) = watch::channel(None);
-        let Identity { own_address, disk_id, peers, contacts, peer_count, process, proof } = identity;
+        let Identity {
+            own_address,
+            disk_id,
+            peers,
+            contacts,
+            peer_count,
+            process,
+            proof,
+            introduction,
+            settings,
+        } = identity;
         let is_new = raft.cluster_id().is_none();
         let shared = Arc::new(Shared {
             own_id: own_address.id,
@@ -207,6 +239,8 @@ impl PeerNetwork {
             proof,
             links: Arc::clone(&links.links),
             process,
+            introduction,
+            settings,
             addresses: Arc::clone(&links.addresses),
             is_connecting: AtomicBool::new(!matches!(links.addresses.change(), AddressChange::Node(_))),
             is_checked: watch::Sender::new(false),
@@ -370,10 +404,17 @@ impl Shared {
             return;
         }
         let own_id = self.own_id;
-        let text = format!(
-            "CHRONIK_NODE_ID is '{own_id}' here, but CHRONIK_CLUSTER_PEERS gives this node's address to node {other}; \
-             set CHRONIK_NODE_ID={other}, or correct the list"
-        );
+        let text = if self.peers.iter().flat_map(Peers::as_slice).all(Peer::has_kafka_port) {
+            format!(
+                "CHRONIK_NODE_ID is '{own_id}' here, but CHRONIK_CLUSTER_PEERS gives this node's address to node {other}; \
+                 set CHRONIK_NODE_ID={other}, or correct the list"
+            )
+        } else {
+            format!(
+                "node.id is '{own_id}' here, but the list of voters gives this node's address to node {other}; set \
+                 node.id={other}, or correct the list"
+            )
+        };
         self.give_up(Rejection { kind: RejectionKind::Node, text });
     }
 
@@ -403,7 +444,7 @@ impl Shared {
     }
 
     fn registered_epoch(&self, peer: NodeId) -> Option<BrokerEpoch> {
-        self.raft.image().broker(peer).map(|broker| broker.epoch)
+        self.raft.image().registration(peer).map(|broker| broker.epoch)
     }
 
     /// Handles the exit of a peer's process, detected by its port refusing connections.

@@ -242,12 +242,17 @@ fn address(peer: &Peer) -> String {
 
 /// Builds this node's hello.
 pub(super) fn hello(shared: &Shared, to: NodeId, stream: Stream) -> Hello {
+    let cluster_id = shared.cluster_id();
+    let mut peers = shared.list();
+    if let Some(configured) = shared.settings.cluster_id.as_ref().filter(|_| cluster_id.is_none()) {
+        peers.extend([handshake::CONFIGURED_ID, configured]);
+    }
     Hello {
         stream,
         from: shared.own_id,
         to,
-        cluster_id: shared.cluster_id(),
-        peers: shared.list(),
+        cluster_id,
+        peers,
         info: Some(CallerInfo { disk_id: shared.disk_id, node_address: shared.own_address.clone() }),
     }
 }

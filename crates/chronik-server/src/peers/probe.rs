@@ -3,6 +3,7 @@
 use std::io;
 use std::time::Duration;
 
+use bytes::Bytes;
 use chronik_identity::{NodeStatus, Probe};
 use chronik_net::tls::NodeAuthentication;
 use tokio::time::timeout;
@@ -39,12 +40,21 @@ pub(super) async fn request(
     hello: &Hello,
     node_address: &Peer,
 ) -> Result<Response, NotConnected> {
+    let (greeting, status) = exchange(proof, hello, &Contact::of(node_address)).await?;
+    Ok((greeting, status.and_then(|bytes| NodeStatus::decode(&bytes))))
+}
+
+/// Sends the `hello` of a probe, and returns the greeting and the frame that follows it.
+pub(super) async fn exchange(
+    proof: &NodeAuthentication,
+    hello: &Hello,
+    contact: &Contact,
+) -> Result<(Greeting, Option<Bytes>), NotConnected> {
     let requesting = async {
-        let mut stream = connect_authenticated(proof, &Contact::of(node_address), DIAL_MS_MAX).await?;
+        let mut stream = connect_authenticated(proof, contact, DIAL_MS_MAX).await?;
         let verdict = handshake::send_hello(&mut stream, hello).await.map_err(NotConnected::Other)?;
         let greeting = verdict.map_err(NotConnected::Refused)?;
-        let status = read_frame(&mut stream, STATUS_BYTES_MAX).await.ok();
-        Ok((greeting, status.and_then(|bytes| NodeStatus::decode(&bytes))))
+        Ok((greeting, read_frame(&mut stream, STATUS_BYTES_MAX).await.ok()))
     };
     let response = timeout(Duration::from_millis(PROBE_MS_MAX), requesting).await;
     response.unwrap_or(Err(NotConnected::Other(HandshakeError::Unresponsive)))

@@ -56,7 +56,9 @@ impl PeerClient for ReplicaGuard {
         done: PeerCallback,
     ) {
         let (host, port) = &address;
-        if self.addresses.is_former_endpoint(to, host, *port) {
+        let is_former =
+            self.raft.image().broker(to).is_some_and(|broker| self.addresses.has_former_epoch(broker));
+        if is_former || self.addresses.is_former_endpoint(to, host, *port) {
             let error =
                 PeerError(format!("{host}:{port} is the broker's address from before the cluster moved"));
             self.runtime.spawn(async move { done(Err(error)) });

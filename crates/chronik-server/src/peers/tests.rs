@@ -76,6 +76,8 @@ async fn node_with_authentication(peers: &str, driver: RaftDriver, proof: NodeAu
         peer_count: 4,
         process: Process::default(),
         proof,
+        introduction: Introduction { id: NodeId(1), token: 0, servers: String::new() },
+        settings: KraftSettings::default(),
     };
     let network =
         PeerNetwork::start(sockets, &links, identity, driver.handle(), Clock::start(), Arc::new(|| ()));

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use chronik_identity::{Caller, Verdict};
+use chronik_identity::{ANY_NODE, Caller, Verdict, check_configured_id};
 
 use super::Shared;
 use super::handshake::{Hello, Rejection, RejectionKind, Stream};
@@ -15,7 +15,7 @@ use crate::config::{Peer, Peers, is_loopback};
 /// Whether this node accepts the connection. `from` is the address that it comes from.
 pub(super) async fn validate(shared: &Arc<Shared>, hello: &Hello, from: IpAddr) -> Result<(), Rejection> {
     if hello.stream == Stream::Probe {
-        return if hello.to == shared.own_id {
+        return if [shared.own_id, ANY_NODE].contains(&hello.to) {
             Ok(())
         } else {
             Err(Rejection::wrong_node(hello.to, shared.own_id))
@@ -27,11 +27,12 @@ pub(super) async fn validate(shared: &Arc<Shared>, hello: &Hello, from: IpAddr) 
             format!("node {} is checking its former address", shared.own_id),
         ));
     }
+    compare_cluster_ids(shared, hello)?;
     let caller = Caller {
         id: hello.from,
         to: hello.to,
         cluster_id: hello.cluster_id.as_deref(),
-        list: &hello.peers,
+        list: hello.list(),
         info: hello.info.as_ref(),
         is_address_usable: hello.info.as_ref().is_some_and(|info| is_usable(&info.node_address, from)),
         route: shared.links.get(hello.from).map(|link| link.route()),
@@ -50,6 +51,14 @@ pub(super) async fn validate(shared: &Arc<Shared>, hello: &Hello, from: IpAddr) 
         probe(shared, &node_address).await
     };
     shared.decide(|local| chronik_identity::verify(local, &caller, &at_member, &at_caller))
+}
+
+/// Rejects a caller whose `cluster.id` or cluster contradicts this node's.
+pub(super) fn compare_cluster_ids(shared: &Shared, hello: &Hello) -> Result<(), Rejection> {
+    check_configured_id(
+        (hello.from, hello.cluster_id.as_deref(), hello.configured_id()),
+        (shared.own_id, shared.cluster_id().as_deref(), shared.settings.cluster_id.as_deref()),
+    )
 }
 
 /// Whether an address can lead to a node that connects from `from`. The loopback address of another machine cannot.

@@ -89,7 +89,10 @@ impl Stalls {
         let mut partitions: BTreeMap<Key, Option<Stall>> = moves.collect();
         partitions.extend(unplaced);
         let leaving = image.leaving();
-        let staying_count = image.members().filter(|member| !leaving.contains(&member.id)).count();
+        let staying_count = image
+            .members()
+            .filter(|member| !leaving.contains(&member.id) && !image.is_controller_only(member.id))
+            .count();
         let mut stalls = Self::default();
         for (key, unplaced) in partitions {
             let Some(topic) = image.topic_by_id(key.0) else { continue };

@@ -1,0 +1,64 @@
+//! What a data directory says about its origin, before it is opened.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use chronik_broker::node::{METADATA_DIR, METADATA_LOCK};
+use chronik_disk::{Disk, RealDisk};
+use chronik_raft::StoreError;
+use chronik_raft::inspect::summarize_log;
+use chronik_types::NodeId;
+
+/// The file that marks a directory as created by a release that follows Kafka's cluster settings. Older builds ignore
+/// it.
+const CREATED_BY: &str = "created-by";
+/// The prefix of the metadata log's files.
+const WAL_PREFIX: &str = "wal-";
+/// The files that only a node of a cluster has.
+const CLUSTER_FILES: [&str; 2] = ["disk-id", "members"];
+
+/// The origin of a data directory.
+#[derive(Clone, Copy, Debug)]
+pub struct Directory {
+    /// Whether it has a metadata log.
+    pub has_log: bool,
+    /// Whether a single node has filled it.
+    pub is_single_node: bool,
+    /// Whether a release that ignored Kafka's cluster settings has created it.
+    pub is_from_earlier_release: bool,
+}
+
+impl Directory {
+    /// Inspects a directory. One that is missing or unreadable counts as empty.
+    pub fn inspect(data_dir: &Path) -> Self {
+        let files = RealDisk.read_dir(&data_dir.join(METADATA_DIR)).unwrap_or_default();
+        let has = |name: &str| files.iter().any(|file| file.name == name);
+        let has_log = files.iter().any(|file| file.name.starts_with(WAL_PREFIX));
+        Self {
+            has_log,
+            is_single_node: has_log && !CLUSTER_FILES.into_iter().any(has),
+            is_from_earlier_release: has_log && !has(CREATED_BY),
+        }
+    }
+
+    /// Records that this release has created the directory.
+    pub fn mark_new(data_dir: &Path) -> io::Result<()> {
+        let path = data_dir.join(METADATA_DIR).join(CREATED_BY);
+        RealDisk.replace_file(&path, concat!(env!("CARGO_PKG_VERSION"), "\n").as_bytes())
+    }
+
+    /// Whether an earlier release has filled it as a single node.
+    pub(super) fn is_earlier_single_node(self) -> bool {
+        self.is_single_node && self.is_from_earlier_release
+    }
+
+    /// The node that the directory belongs to, if that is not `node`.
+    pub(super) fn other_owner(data_dir: &Path, node: NodeId) -> Option<NodeId> {
+        let (disk, dir): (Arc<dyn Disk>, _) = (Arc::new(RealDisk), data_dir.join(METADATA_DIR));
+        // Opening the directory reports any other failure.
+        let _lock = disk.lock(&dir.join(METADATA_LOCK)).ok()?;
+        let Err(StoreError::OtherNode { found, .. }) = summarize_log(disk, &dir, node) else { return None };
+        found
+    }
+}
