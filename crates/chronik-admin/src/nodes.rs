@@ -31,6 +31,9 @@ pub struct MemberNode {
     pub is_in_service: bool,
     /// Whether the node is being decommissioned.
     pub is_leaving: bool,
+    /// Whether the node is a controller and not a broker. Its address is then that of its Raft port.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_controller_only: bool,
     /// The node's role in the metadata quorum.
     pub role: QuorumRole,
     /// The number of partitions that the node leads.
@@ -77,14 +80,17 @@ pub fn member_nodes(client: &Client, deadline: Deadline) -> Result<Vec<MemberNod
     let quorum = quorum(client, deadline).unwrap_or_default();
     let mut addresses: BTreeMap<i32, Option<String>> =
         quorum.voters.keys().chain(&quorum.learners).map(|node| (*node, None)).collect();
-    addresses.extend(
-        fenced(client, deadline).into_iter().map(|(node, address)| (node, Some(address.to_string()))),
-    );
+    let fenced = fenced(client, deadline);
+    let controllers = quorum.dedicated_controllers(&layout, &fenced);
+    addresses.extend(controllers.clone());
+    addresses.extend(fenced.into_iter().map(|(node, address)| (node, Some(address.to_string()))));
     addresses.extend(layout.nodes.iter().map(|node| (node.id, Some(node.address.to_string()))));
     let nodes = addresses.into_iter().map(|(node, address)| MemberNode {
         node,
         address,
-        is_in_service: layout.has_node(node),
+        is_in_service: layout.has_node(node)
+            || controllers.contains_key(&node) && quorum.voters.get(&node) == Some(&true),
+        is_controller_only: controllers.contains_key(&node),
         is_leaving: leaving.contains(&node),
         role: match node {
             _ if quorum.leader == Some(node) => QuorumRole::Leader,

@@ -34,6 +34,9 @@ pub struct NodeSummary {
     pub state: NodeState,
     /// Whether the node is the controller.
     pub is_controller: bool,
+    /// Whether the node is a controller and not a broker. Its address is then that of its Raft port.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_controller_only: bool,
     /// The number of partitions that the node leads.
     pub leader_count: usize,
     /// The number of replicas on the node.
@@ -154,8 +157,10 @@ fn nodes(snapshot: &Snapshot) -> Vec<NodeSummary> {
     let controller = snapshot.quorum_leader.or(snapshot.layout.controller);
     let mut nodes: Vec<NodeSummary> = active
         .chain(offline)
+        .chain(snapshot.dedicated_controllers.clone())
         .map(|(id, address)| {
             let disks = snapshot.disks.get(&id);
+            let is_controller_only = snapshot.dedicated_controllers.contains_key(&id);
             let usage =
                 disks.and_then(|disks| disks.as_ref().ok()).filter(|_| snapshot.operations.may_describe());
             NodeSummary {
@@ -165,9 +170,11 @@ fn nodes(snapshot: &Snapshot) -> Vec<NodeSummary> {
                     Some(Ok(disks)) if disks.free_bytes == Some(0) => NodeState::Full,
                     Some(Ok(_)) => NodeState::Ready,
                     Some(Err(_)) => NodeState::Unreachable,
+                    None if is_controller_only && snapshot.voters.get(&id) == Some(&true) => NodeState::Ready,
                     None => NodeState::Offline,
                 },
                 is_controller: controller == Some(id),
+                is_controller_only,
                 leader_count: leader_counts.get(&id).copied().unwrap_or(0),
                 replica_count: replica_counts.get(&id).copied().unwrap_or(0),
                 log_bytes: usage.map(|disks| disks.log_bytes),

@@ -29,6 +29,8 @@ pub struct Snapshot {
     pub fenced: BTreeMap<i32, Address>,
     /// The voters of the metadata quorum, and whether each is active.
     pub voters: BTreeMap<i32, bool>,
+    /// The voters that are not brokers, and their Raft addresses if the cluster reports them.
+    pub dedicated_controllers: BTreeMap<i32, Option<String>>,
     /// The leader of the metadata quorum.
     pub quorum_leader: Option<i32>,
     /// Whether the cluster has a metadata quorum without a leader.
@@ -88,8 +90,11 @@ impl Snapshot {
             if is_unreachable { deadline.at_most(deadline.straggler_max()) } else { deadline };
         let quorum = operations.may_describe().then(|| quorum(client, quorum_deadline)).flatten();
         let groups = fetch_groups(client, deadline);
+        let dedicated_controllers =
+            quorum.as_ref().map(|quorum| quorum.dedicated_controllers(&layout, &fenced)).unwrap_or_default();
         Ok(Self {
             fenced,
+            dedicated_controllers,
             settings: topic_settings(client, &readable, deadline),
             starts: offsets_at(client, &layout, layout.ids(), OffsetSpec::Start, deadline)?,
             ends: offsets_at(client, &layout, layout.ids(), OffsetSpec::End, deadline)?,
@@ -149,6 +154,28 @@ pub(crate) struct Quorum {
     pub(crate) voters: BTreeMap<i32, bool>,
     /// The non-voting members.
     pub(crate) learners: Vec<i32>,
+    /// The voters that are known to have started.
+    started: Vec<i32>,
+    /// The Raft addresses of the members.
+    addresses: BTreeMap<i32, String>,
+}
+
+impl Quorum {
+    /// Returns the voters that are not brokers, with their Raft addresses. A voter that has never started may still
+    /// register as a broker.
+    pub(crate) fn dedicated_controllers(
+        &self,
+        layout: &Layout,
+        fenced: &BTreeMap<i32, Address>,
+    ) -> BTreeMap<i32, Option<String>> {
+        let is_broker = |node: i32| {
+            layout.has_node(node)
+                || fenced.contains_key(&node)
+                || layout.partitions().any(|(_, partition)| partition.replicas.contains(&node))
+        };
+        let dedicated = self.started.iter().filter(|node| !is_broker(**node));
+        dedicated.map(|node| (*node, self.addresses.get(node).cloned())).collect()
+    }
 }
 
 /// Fetches the quorum state. Returns `None` if the request fails, as it does on `ZooKeeper`-based clusters.
@@ -163,6 +190,11 @@ pub(crate) fn quorum(client: &Client, deadline: Deadline) -> Option<Quorum> {
     if to_error(response.error_code) == Some(ErrorCode::ClusterAuthorizationFailed) {
         return None;
     }
+    let addresses = response.nodes.iter().filter_map(|node| {
+        let listener = node.listeners.first()?;
+        Some((node.node_id, Address { host: listener.host.clone(), port: listener.port }.to_string()))
+    });
+    let addresses = addresses.collect();
     let partition = response.topics.into_iter().flat_map(|topic| topic.partitions).next();
     let partition = partition.filter(|partition| to_error(partition.error_code).is_none());
     let Some(partition) = partition.filter(|partition| partition.leader_id >= 0) else {
@@ -177,10 +209,14 @@ pub(crate) fn quorum(client: &Client, deadline: Deadline) -> Option<Quorum> {
     let is_active = |id: i32, last_fetch: i64| {
         id == leader || now.is_none_or(|now| now.saturating_sub(last_fetch) < VOTER_INACTIVE_MS)
     };
+    let started = voters.iter().filter(|voter| {
+        voter.replica_id == leader || voter.last_fetch_timestamp > 0 || voter.replica_directory_id.0 != 0
+    });
+    let started = started.map(|voter| voter.replica_id).collect();
     let voters = voters
         .iter()
         .map(|voter| (voter.replica_id, is_active(voter.replica_id, voter.last_fetch_timestamp)));
-    Some(Quorum { leader: Some(leader), voters: voters.collect(), learners })
+    Some(Quorum { leader: Some(leader), voters: voters.collect(), learners, started, addresses })
 }
 
 /// Fetches the settings of the given topics, omitting those that cannot be described.

@@ -41,7 +41,7 @@ pub(super) fn table(nodes: &[MemberNode]) -> Table {
         table.row([
             node.node.to_string(),
             dash(node.address.as_ref()),
-            state.to_owned(),
+            format!("{state}{}", if node.is_controller_only { " (controller only)" } else { "" }),
             node.role.label().to_owned(),
             node.leader_count.to_string(),
             node.replica_count.to_string(),

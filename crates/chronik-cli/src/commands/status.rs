@@ -48,7 +48,10 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
 fn fetch_overview(session: &mut Session, without: Option<i32>) -> Result<Overview, CliError> {
     let snapshot = session.execute(Snapshot::take)?;
     let Some(node) = without else { return Ok(Overview::new(&snapshot)) };
-    if !snapshot.layout.has_node(node) && !snapshot.offline_nodes().contains(&node) {
+    if !snapshot.layout.has_node(node)
+        && !snapshot.dedicated_controllers.contains_key(&node)
+        && !snapshot.offline_nodes().contains(&node)
+    {
         return Err(CliError::Usage(format!(
             "invalid --without: node {node} does not exist; run 'chronik node list' to see all nodes"
         )));
@@ -99,7 +102,11 @@ fn print(session: &mut Session, overview: &Overview, is_stop_check: bool) -> Res
             table.row([
                 format!("{}{}", node.node, if node.is_controller { "*" } else { "" }),
                 dash(node.address.as_ref()),
-                node.state.label().to_owned(),
+                format!(
+                    "{}{}",
+                    node.state.label(),
+                    if node.is_controller_only { " (controller only)" } else { "" }
+                ),
                 dash(Some(node.leader_count).filter(|_| !is_offline)),
                 node.replica_count.to_string(),
                 dash(node.log_bytes.map(bytes)),
