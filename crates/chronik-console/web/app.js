@@ -36,7 +36,8 @@ function parseHash() {
 async function request(path, body) {
   let response;
   try {
-    const change = { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify(body) };
+    const headers = { "Content-Type": "application/json", "X-Requested-With": "chronik-console" };
+    const change = { method: "POST", headers, body: JSON.stringify(body) };
     response = await fetch(`api/v1/${path}`, body ? change : {});
   } catch {
     throw new Error("Cannot reach this node.");

@@ -9,7 +9,7 @@ use hyper::header::{
     CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HOST, HeaderName, HeaderValue,
     LOCATION, ORIGIN, REFERRER_POLICY, SET_COOKIE, X_CONTENT_TYPE_OPTIONS,
 };
-use hyper::{Response, StatusCode};
+use hyper::{Response, StatusCode, Version};
 use tokio::sync::mpsc;
 
 use super::body::ResponseBody;
@@ -31,6 +31,10 @@ pub(super) fn origin(request: &hyper::Request<Incoming>, caller: Caller) -> Orig
         host: header(HOST).or_else(|| request.uri().authority().map(hyper::http::uri::Authority::as_str)),
         origin: header(ORIGIN),
         fetch_site: header(HeaderName::from_static("sec-fetch-site")),
+        forwarded_host: header(HeaderName::from_static("x-forwarded-host")),
+        // nginx sends HTTP/1.0 by default, which no browser does. The console's own script sets the header.
+        is_preflighted: header(CONTENT_TYPE) == Some("application/json")
+            && (request.version() == Version::HTTP_10 || request.headers().contains_key("x-requested-with")),
         is_encrypted: caller.is_encrypted,
     }
 }

@@ -125,3 +125,28 @@ fn silent_connections_block_others_only_until_they_time_out() {
     assert!(server.check("/").is_healthy);
     drop(silent);
 }
+
+#[test]
+fn a_login_through_nginx_passes_the_origin_check() {
+    let server = server();
+    // nginx replaces `Host`, and a browser sends no `Sec-Fetch-Site` to a host name over HTTP.
+    let is_cross_origin = |version: &str, content_type: &str, header: &str| {
+        let response = server.raw(
+            format!(
+                "POST /api/v1/login HTTP/{version}\r\nHost: 127.0.0.1:9644\r\nConnection: close\r\n\
+                 Origin: http://kafka.example\r\nContent-Type: {content_type}\r\n{header}Content-Length: 0\r\n\r\n"
+            )
+            .as_bytes(),
+        );
+        assert!(response.starts_with("HTTP/"), "{response}");
+        response.contains("Cross-origin requests")
+    };
+    let json = "application/json";
+    assert!(!is_cross_origin("1.0", json, ""));
+    assert!(!is_cross_origin("1.1", json, "X-Requested-With: chronik-console\r\n"));
+    assert!(!is_cross_origin("1.1", json, "X-Forwarded-Host: kafka.example\r\n"));
+    assert!(is_cross_origin("1.1", json, ""));
+    assert!(is_cross_origin("1.0", "text/plain", ""), "another site can submit a form");
+    assert!(is_cross_origin("1.0", json, "X-Forwarded-Host: other.example\r\n"));
+    assert!(is_cross_origin("1.0", json, "Sec-Fetch-Site: cross-site\r\n"));
+}
