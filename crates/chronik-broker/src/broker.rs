@@ -174,10 +174,9 @@ impl Broker {
         debug_assert!(is_first, "the password worker is set once");
     }
 
-    /// Sets the validator for OAUTHBEARER tokens. Call it once.
-    pub fn set_token_check(&self, check: TokenCheck) {
-        let is_first = self.authenticator.set_token_check(check);
-        debug_assert!(is_first, "the token validator is set once");
+    /// Sets the validator for the OAUTHBEARER tokens of a listener; `None` is the main listener.
+    pub fn set_token_check(&self, listener: Option<Arc<str>>, check: TokenCheck) {
+        self.authenticator.set_token_check(listener, check);
     }
 
     /// Returns the number of authentications, by mechanism and by whether they succeeded.

@@ -43,7 +43,7 @@ mod waiting;
 
 pub use api::{API_SPECS, ApiSpec, Operation, Quota, RequiredAcl, Resource, waits_for_earlier};
 pub use assembly::{BrokerDeps, Recovered, Recovery};
-pub use authentication::{TokenCheck, Worker};
+pub use authentication::{TokenCheck, TokenChecked, Worker};
 pub use authorization::DenialCounts;
 pub use broker::Broker;
 pub use chronik_coordinator::GroupStats;

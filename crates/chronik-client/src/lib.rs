@@ -30,7 +30,7 @@ pub use deadline::{CONNECT_MAX, Deadline};
 pub use dial::survey;
 pub use error::ClientError;
 pub use http::{HttpAnswer, http_get};
-pub use https::{FetchError, https_get};
+pub use https::{FetchError, fetch_document, https_get, is_document_url};
 pub use partitioner::{murmur2, partition_of_key};
 pub use properties::parse_properties;
 pub use request::Ask;

@@ -103,7 +103,7 @@ pub struct Pattern {
 pub struct Entry {
     /// `User:alice`, or `User:*` for all principals.
     pub principal: Arc<str>,
-    /// The client's IP address, or `*` for any.
+    /// The client's IP address or network, or `*` for any.
     pub host: Arc<str>,
     /// The operation.
     pub operation: Operation,

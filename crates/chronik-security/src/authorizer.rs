@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use crate::acls::{Entries, WILDCARD};
-use crate::{Acls, Entry, Operation, PatternType, Permission, Principal, ResourceType};
+use crate::{Acls, Entry, Operation, PatternType, Permission, Principal, ResourceType, acl_host};
 
 /// The ACL principal that matches all principals.
 const WILDCARD_PRINCIPAL: &str = "User:*";
@@ -79,10 +79,8 @@ impl Requester {
     fn entries<'a>(&'a self, entries: &'a Entries) -> impl Iterator<Item = &'a Entry> {
         let wildcard_entries =
             entries.for_principal(WILDCARD_PRINCIPAL).filter(|_| self.text != WILDCARD_PRINCIPAL);
-        entries.for_principal(&self.text).chain(wildcard_entries).filter(|entry| {
-            let is_same_host = |host: IpAddr| host.to_canonical() == self.host;
-            *entry.host == *WILDCARD || entry.host.parse().is_ok_and(is_same_host)
-        })
+        let own_entries = entries.for_principal(&self.text);
+        own_entries.chain(wildcard_entries).filter(|entry| acl_host::matches(&entry.host, self.host))
     }
 }
 
@@ -116,9 +114,10 @@ impl Authorizer {
         Self { super_users: super_users.into_iter().collect(), is_open_without_acls }
     }
 
-    /// Whether `principal` is a super user.
+    /// Whether `principal` is a super user. `User:admin` includes the built-in administrator, but not vice versa.
     pub fn is_super_user(&self, principal: &Principal) -> bool {
         self.super_users.contains(principal)
+            || principal.is_built_in() && self.super_users.contains(&Principal::user(Principal::ADMIN))
     }
 
     /// Whether the requester may perform `operation` on `resource`.

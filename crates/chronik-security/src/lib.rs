@@ -5,9 +5,11 @@
 
 mod acl;
 mod acl_filter;
+mod acl_host;
 mod acls;
 mod authorizer;
 mod credential;
+mod initial_user;
 mod jaas;
 mod mechanism;
 mod principal;
@@ -21,10 +23,12 @@ mod tokens;
 
 pub use acl::{Acl, Entry, Operation, Pattern, PatternType, Permission, ResourceType};
 pub use acl_filter::{AclFilter, PatternFilter};
+pub use acl_host::Network;
 pub use acls::Acls;
 pub use authorizer::{Authorizer, Requester, Resource};
 pub use credential::{ScramCredential, ScramMechanism};
-pub use jaas::JaasEntry;
+pub use initial_user::InitialUser;
+pub use jaas::{JaasEntry, JaasError, JaasFile};
 pub use mechanism::{Mechanism, UnknownMechanism};
 pub use principal::Principal;
 pub use quota::{QuotaEntity, QuotaName};

@@ -354,12 +354,16 @@ impl Environment {
         Ok(Some(Arc::new(PeerNetwork::start(cluster.sockets, links, identity, raft, self.clock, on_failure))))
     }
 
-    /// Starts the password thread, which it returns, and the thread that loads the keys for OAUTHBEARER.
+    /// Starts the password thread, which it returns, and the threads that load the keys for OAUTHBEARER.
     fn start_authentication(&self, config: &Config, broker: &Broker) -> Result<Worker, Box<dyn Error>> {
         let (passwords, worker) = start_passwords(Arc::clone(&self.on_panic))?;
         broker.set_password_worker(passwords);
-        if let Some(settings) = config.token_settings() {
-            broker.set_token_check(start_token_keys(settings)?);
+        for listener in config.listener_settings()? {
+            let Some(tokens) = listener.tokens else { continue };
+            for weakness in tokens.weaknesses() {
+                tracing::warn!("OAUTHBEARER on the listener {}: {weakness}", listener.shown);
+            }
+            broker.set_token_check(listener.name, start_token_keys(tokens)?);
         }
         Ok(worker)
     }

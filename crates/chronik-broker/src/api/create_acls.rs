@@ -12,7 +12,7 @@ use chronik_protocol::messages::create_acls_request::AclCreation;
 use chronik_protocol::messages::create_acls_response::AclCreationResult;
 use chronik_protocol::messages::{CreateAclsRequest, CreateAclsResponse};
 use chronik_security::{
-    Acl, Entry, Pattern, PatternType, Permission, Principal, Resource as AclResource, ResourceType,
+    Acl, Entry, Network, Pattern, PatternType, Permission, Principal, Resource as AclResource, ResourceType,
 };
 use chronik_types::ErrorCode;
 
@@ -118,6 +118,11 @@ fn wanted(creation: &AclCreation) -> Result<Acl, ApiError> {
     }
     if creation.host.is_empty() {
         return Err(invalid("Host should not be empty: use * for all hosts".to_owned()));
+    }
+    if creation.host.contains('/')
+        && let Err(cause) = Network::parse(&creation.host)
+    {
+        return Err(invalid(format!("Invalid CIDR notation '{}': {cause}", creation.host)));
     }
     let pattern = Pattern { resource_type, pattern_type, name: name.into() };
     let entry =

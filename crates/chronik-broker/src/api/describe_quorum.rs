@@ -62,7 +62,7 @@ impl Api for DescribeQuorum {
             return;
         };
         let header = &context.header;
-        let client_id = forwarded_client_id(&context);
+        let client_id = forwarded_client_id(&broker.access_control, &context);
         let frame = encode_request(header.correlation_id, Some(&client_id), &request, header.api_version);
         match frame {
             Ok(frame) => link.forward(

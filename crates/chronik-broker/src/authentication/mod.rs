@@ -1,14 +1,14 @@
 //! SASL authentication with PLAIN, SCRAM and OAUTHBEARER.
 //!
-//! Users come from the node configuration and from the metadata. Configured users take precedence, so that stored
-//! credentials can never lock out the administrator.
+//! Users come from each listener's configuration and from the metadata. The built-in administrator takes precedence,
+//! so that stored credentials can never lock it out.
 
 mod bearer;
 mod hash_queue;
 mod passwords;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use chronik_security::{
     AuthenticationFailure, ClientFirst, Mechanism, PlainLogin, Principal, ScramMechanism, ScramServer,
@@ -31,9 +31,11 @@ const TOKEN_REJECTED: &[u8] = br#"{"status":"invalid_token"}"#;
 /// Runs a CPU-intensive job off the network threads. Returns `false` if the worker has stopped.
 pub type Worker = Box<dyn Fn(Box<dyn FnOnce() + Send>) -> bool + Send + Sync>;
 
-/// Validates a token at the given time, and returns its principal and expiry time.
-pub type TokenCheck =
-    Box<dyn Fn(&str, TimestampMs) -> Result<(Principal, TimestampMs), AuthenticationFailure> + Send + Sync>;
+/// Receives a token's principal and expiry time, or the reason to reject it.
+pub type TokenChecked = Box<dyn FnOnce(Result<(Principal, TimestampMs), AuthenticationFailure>) + Send>;
+
+/// Validates a token at the given time. The result may come later and from another thread, if keys must be fetched.
+pub type TokenCheck = Arc<dyn Fn(&str, TimestampMs, TokenChecked) + Send + Sync>;
 
 /// The result of evaluating one SASL token.
 #[derive(Debug)]
@@ -61,7 +63,8 @@ pub(crate) type AuthCallback = Box<dyn FnOnce(AuthOutcome) + Send>;
 pub(crate) struct Authenticator {
     cluster: Arc<Cluster>,
     passwords: Arc<Passwords>,
-    token_check: OnceLock<TokenCheck>,
+    /// By listener name.
+    token_checks: Mutex<BTreeMap<Option<Arc<str>>, TokenCheck>>,
     counts: Mutex<BTreeMap<(Mechanism, bool), u64>>,
 }
 
@@ -88,9 +91,9 @@ impl Authenticator {
     /// Creates the authenticator. `seed` provides keys that last only for this process.
     pub(crate) fn new(cluster: &Arc<Cluster>, seed: &[u8; 32]) -> Self {
         Self {
-            passwords: Arc::new(Passwords::new(&cluster.config.security.users, seed)),
+            passwords: Arc::new(Passwords::new(&cluster.config.security, seed)),
             cluster: Arc::clone(cluster),
-            token_check: OnceLock::new(),
+            token_checks: Mutex::default(),
             counts: Mutex::default(),
         }
     }
@@ -100,14 +103,14 @@ impl Authenticator {
         self.passwords.set_worker(worker)
     }
 
-    /// Sets the token validator. Returns false if one is already set.
-    pub(crate) fn set_token_check(&self, check: TokenCheck) -> bool {
-        self.token_check.set(check).is_ok()
+    /// Sets a listener's token validator.
+    pub(crate) fn set_token_check(&self, listener: Option<Arc<str>>, check: TokenCheck) {
+        self.token_checks.lock().insert(listener, check);
     }
 
-    /// Returns whether the node configuration defines this user, in which case requests cannot change it.
+    /// Returns whether this is the name of the built-in administrator, which requests cannot change.
     pub(crate) fn is_configured(&self, user: &str) -> bool {
-        self.passwords.is_configured(user)
+        self.passwords.admin(user).is_some()
     }
 
     /// Returns the number of authentications, by mechanism and by whether they succeeded.
@@ -137,11 +140,15 @@ impl Authenticator {
                 self.evaluate_plain(attempt(mechanism), message, done);
             }
             Step::First(mechanism @ Mechanism::OAuthBearer) => {
-                done(self.evaluate_token(&attempt(mechanism), message));
+                self.evaluate_token(attempt(mechanism), message, done);
             }
             Step::Proof { user, server } => {
                 let attempt = attempt(Mechanism::Scram(server.mechanism()));
+                let is_admin = self.is_configured(&user);
                 done(match server.finish(message) {
+                    Ok(token) if is_admin => {
+                        self.start_session(&attempt, Principal::built_in_admin(), None, token)
+                    }
                     Ok(token) => self.start_session(&attempt, Principal::user(user), None, token),
                     Err(failure) => self.reject(&attempt, Some(&user), failure),
                 });
@@ -154,7 +161,8 @@ impl Authenticator {
             Ok(first) => first,
             Err(failure) => return self.reject(attempt, None, failure),
         };
-        let found = self.passwords.credential(&self.cluster.metadata.image(), &first.user, scram);
+        let image = self.cluster.metadata.image();
+        let found = self.passwords.credential(&image, &attempt.connection, &first.user, scram);
         let nonce: Vec<u8> = [self.cluster.random.next_u128(), self.cluster.random.next_u128()]
             .iter()
             .flat_map(|random| random.to_be_bytes())
@@ -173,6 +181,9 @@ impl Authenticator {
         attempt.connection.with_sasl_state(|sasl| sasl.step = Step::Wait(attempt.mechanism));
         let authenticator = Arc::clone(self);
         let (user, connection) = (login.user.clone(), Arc::clone(&attempt.connection));
+        if self.passwords.is_admin_login(&login) {
+            return done(self.start_session(&attempt, Principal::built_in_admin(), None, Vec::new()));
+        }
         let checked = move |outcome: Result<(), AuthenticationFailure>| {
             done(match outcome {
                 Ok(()) => authenticator.start_session(&attempt, Principal::user(user), None, Vec::new()),
@@ -182,26 +193,39 @@ impl Authenticator {
         self.passwords.check(&self.cluster.metadata.image(), login, connection, Box::new(checked));
     }
 
-    fn evaluate_token(&self, attempt: &Attempt, message: &[u8]) -> AuthOutcome {
-        let outcome = bearer::token(message).and_then(|(token, claimed)| {
-            let check = self
-                .token_check
-                .get()
-                .ok_or(AuthenticationFailure::new("no token validator is configured"))?;
-            let (principal, ends_at) = check(token, attempt.now.wall)?;
-            if claimed.is_some_and(|user| user != principal.name()) {
-                return Err(AuthenticationFailure::new(
-                    "the authorization id does not match the token's principal",
-                ));
-            }
-            Ok((principal, ends_at))
+    fn evaluate_token(self: &Arc<Self>, attempt: Attempt, message: &[u8], done: AuthCallback) {
+        attempt.connection.with_sasl_state(|sasl| sasl.step = Step::Wait(attempt.mechanism));
+        let check = self.token_checks.lock().get(&attempt.connection.listener).cloned();
+        let check = check.ok_or(AuthenticationFailure::new("no token validator is configured"));
+        let ((token, claimed), check) = match bearer::token(message).and_then(|parsed| Ok((parsed, check?))) {
+            Ok(found) => found,
+            Err(failure) => return done(self.finish_token(&attempt, Err(failure))),
+        };
+        let (authenticator, claimed, now) = (Arc::clone(self), claimed.map(str::to_owned), attempt.now.wall);
+        let checked: TokenChecked = Box::new(move |outcome| {
+            let outcome = outcome.and_then(|(principal, ends_at)| {
+                if claimed.is_some_and(|user| user != principal.name()) {
+                    return Err(AuthenticationFailure::new(
+                        "the authorization id does not match the token's principal",
+                    ));
+                }
+                Ok((principal, ends_at))
+            });
+            done(authenticator.finish_token(&attempt, outcome));
         });
+        check(token, now, checked);
+    }
+
+    fn finish_token(
+        &self,
+        attempt: &Attempt,
+        outcome: Result<(Principal, TimestampMs), AuthenticationFailure>,
+    ) -> AuthOutcome {
         match outcome {
             Ok((principal, ends_at)) => self.start_session(attempt, principal, Some(ends_at), Vec::new()),
             Err(failure) if failure.is_temporary() => self.reject(attempt, None, failure),
             Err(failure) => {
                 self.record_failure(attempt, None, failure);
-                attempt.connection.with_sasl_state(|sasl| sasl.step = Step::Wait(attempt.mechanism));
                 AuthOutcome::Challenge(TOKEN_REJECTED.to_vec())
             }
         }
@@ -232,7 +256,11 @@ impl Authenticator {
                 principal.name()
             ));
         }
-        let reauth_ms = Some(self.cluster.config.security.reauth_ms_max).filter(|max| 0 < *max);
+        let security = &self.cluster.config.security;
+        let listener = security.listeners.get(&attempt.connection.listener);
+        let own_reauth_ms =
+            listener.and_then(|listener| listener.reauth_ms_max.get(&attempt.mechanism).copied());
+        let reauth_ms = own_reauth_ms.or(Some(security.reauth_ms_max)).filter(|max| 0 < *max);
         let token_ms = token_ends_at
             .map(|end| u64::try_from(end.get().saturating_sub(attempt.now.wall.get())).unwrap_or_default());
         let lifetime_ms = reauth_ms.into_iter().chain(token_ms).min();

@@ -10,12 +10,14 @@ use std::sync::{Arc, OnceLock};
 
 use chronik_metadata::MetadataImage;
 use chronik_security::{
-    AuthenticationFailure, ITERATIONS_MIN, PlainLogin, ScramCredential, ScramMechanism, Secret, keyed_hash,
+    AuthenticationFailure, ITERATIONS_MIN, Mechanism, PlainLogin, Principal, ScramCredential, ScramMechanism,
+    Secret, keyed_hash,
 };
 use parking_lot::Mutex;
 
 use super::Worker;
 use super::hash_queue::{Added, CheckId, Checked, HashQueue, WAITER_BYTES, Waiter};
+use crate::config::{ListenerAuthentication, SecurityConfig};
 use crate::connection::Connection;
 
 /// The maximum number of cached users. The cache is cleared when it is full.
@@ -26,7 +28,9 @@ const INVALID_CREDENTIALS: AuthenticationFailure =
 
 /// The configured users, and the cache of verified passwords.
 pub(crate) struct Passwords {
-    configured: BTreeMap<String, Configured>,
+    admin: Option<Configured>,
+    /// By listener name.
+    listeners: BTreeMap<Option<Arc<str>>, ListenerUsers>,
     /// A random key that lasts only for this process.
     cache_key: [u8; 32],
     verified: Mutex<BTreeMap<String, [u8; 32]>>,
@@ -34,10 +38,44 @@ pub(crate) struct Passwords {
     worker: OnceLock<Worker>,
 }
 
-struct Configured {
+/// The configured users of one listener.
+struct ListenerUsers {
+    /// The console has the users of several listeners, so a name can have several passwords.
+    by_mechanism: BTreeMap<Mechanism, BTreeMap<String, Vec<Configured>>>,
+    rejects_stored_users_for_plain: bool,
+}
+
+impl ListenerUsers {
+    fn new(listener: &ListenerAuthentication) -> Self {
+        let mut by_mechanism = BTreeMap::<_, BTreeMap<_, Vec<_>>>::new();
+        for (mechanism, users) in &listener.users {
+            let by_name = by_mechanism.entry(*mechanism).or_default();
+            for (user, password) in users {
+                by_name.entry(user.clone()).or_default().push(Configured::new(password));
+            }
+        }
+        Self { by_mechanism, rejects_stored_users_for_plain: listener.rejects_stored_users_for_plain }
+    }
+}
+
+/// A password from the node configuration.
+pub(super) struct Configured {
     password: Secret,
     /// Derived on first use, because the salts depend on the cluster id.
     credentials: BTreeMap<ScramMechanism, OnceLock<Arc<ScramCredential>>>,
+}
+
+impl Configured {
+    fn new(password: &Secret) -> Self {
+        let credentials = ScramMechanism::ALL.map(|mechanism| (mechanism, OnceLock::new())).into();
+        Self { password: password.clone(), credentials }
+    }
+
+    fn credential(&self, mechanism: ScramMechanism, salt: &[u8]) -> Option<&Arc<ScramCredential>> {
+        let derive =
+            || ScramCredential::from_password(mechanism, self.password.expose(), salt, ITERATIONS_MIN);
+        Some(self.credentials.get(&mechanism)?.get_or_init(|| Arc::new(derive())))
+    }
 }
 
 /// The credential for a SCRAM exchange.
@@ -48,14 +86,14 @@ pub(super) struct Found {
 }
 
 impl Passwords {
-    pub(super) fn new(users: &[(String, Secret)], seed: &[u8; 32]) -> Self {
+    pub(super) fn new(security: &SecurityConfig, seed: &[u8; 32]) -> Self {
         let cache_key = keyed_hash(seed, &[b"passwords"]);
-        let configured = users.iter().map(|(user, password)| {
-            let credentials = ScramMechanism::ALL.map(|mechanism| (mechanism, OnceLock::new())).into();
-            (user.clone(), Configured { password: password.clone(), credentials })
-        });
+        let listeners = security.listeners.iter();
         Self {
-            configured: configured.collect(),
+            admin: security.admin_password.as_ref().map(Configured::new),
+            listeners: listeners
+                .map(|(name, listener)| (name.clone(), ListenerUsers::new(listener)))
+                .collect(),
             cache_key,
             verified: Mutex::default(),
             queue: Mutex::default(),
@@ -67,25 +105,45 @@ impl Passwords {
         self.worker.set(worker).is_ok()
     }
 
-    pub(super) fn is_configured(&self, user: &str) -> bool {
-        self.configured.contains_key(user)
+    /// Returns the built-in administrator, if it exists and `user` is its name.
+    pub(super) fn admin(&self, user: &str) -> Option<&Configured> {
+        self.admin.as_ref().filter(|_| user == Principal::ADMIN)
+    }
+
+    /// Returns whether these are the credentials of the built-in administrator.
+    pub(super) fn is_admin_login(&self, login: &PlainLogin) -> bool {
+        self.admin(&login.user).is_some_and(|admin| self.matches(admin, &login.password))
+    }
+
+    /// Returns the passwords that the connection's listener has for a user.
+    fn configured(&self, connection: &Connection, mechanism: Mechanism, user: &str) -> &[Configured] {
+        let listener = self.listeners.get(&connection.listener);
+        listener
+            .and_then(|listener| listener.by_mechanism.get(&mechanism)?.get(user))
+            .map_or(&[], Vec::as_slice)
+    }
+
+    /// Compares hashes, so that the time taken does not depend on the password.
+    fn matches(&self, known: &Configured, password: &Secret) -> bool {
+        let hash = |password: &Secret| keyed_hash(&self.cache_key, &[password.expose().as_bytes()]);
+        hash(&known.password) == hash(password)
     }
 
     /// Returns a user's credential, or a decoy for an unknown user.
-    pub(super) fn credential(&self, image: &MetadataImage, user: &str, mechanism: ScramMechanism) -> Found {
+    pub(super) fn credential(
+        &self,
+        image: &MetadataImage,
+        connection: &Connection,
+        user: &str,
+        mechanism: ScramMechanism,
+    ) -> Found {
         let decoy = self.decoy(image, user, mechanism);
-        let found = match self.configured.get(user) {
-            Some(Configured { password, credentials }) => credentials.get(&mechanism).map(|credential| {
-                credential.get_or_init(|| {
-                    Arc::new(ScramCredential::from_password(
-                        mechanism,
-                        password.expose(),
-                        &decoy.salt,
-                        ITERATIONS_MIN,
-                    ))
-                })
+        let found = match self.admin(user) {
+            Some(admin) => admin.credential(mechanism, &decoy.salt),
+            None => image.scram_credential(user, mechanism).or_else(|| {
+                let configured = self.configured(connection, Mechanism::Scram(mechanism), user);
+                configured.first()?.credential(mechanism, &decoy.salt)
             }),
-            None => image.scram_credential(user, mechanism),
         };
         Found { credential: found.map_or(decoy, Arc::clone), is_known: found.is_some() }
     }
@@ -97,7 +155,7 @@ impl Passwords {
         Arc::new(ScramCredential::for_unknown_user(mechanism, key, user))
     }
 
-    /// Verifies a plaintext password.
+    /// Verifies the plaintext password of a user other than the built-in administrator.
     pub(super) fn check(
         self: &Arc<Self>,
         image: &MetadataImage,
@@ -106,14 +164,18 @@ impl Passwords {
         checked: Checked,
     ) {
         let PlainLogin { user, password } = login;
-        if let Some(known) = self.configured.get(&user) {
-            // Compare hashes, so that the time taken does not depend on the password.
-            let hash = |password: &Secret| keyed_hash(&self.cache_key, &[password.expose().as_bytes()]);
-            return checked(if hash(&known.password) == hash(&password) {
-                Ok(())
-            } else {
-                Err(INVALID_CREDENTIALS)
-            });
+        if self
+            .configured(&connection, Mechanism::Plain, &user)
+            .iter()
+            .any(|known| self.matches(known, &password))
+        {
+            return checked(Ok(()));
+        }
+        let listener = self.listeners.get(&connection.listener);
+        if self.admin(&user).is_some()
+            || listener.is_some_and(|listener| listener.rejects_stored_users_for_plain)
+        {
+            return checked(Err(INVALID_CREDENTIALS));
         }
         // A user's mechanisms may have different passwords. Each is accepted, as it would be with SCRAM.
         let stored: Vec<(ScramMechanism, Arc<ScramCredential>)> = ScramMechanism::ALL

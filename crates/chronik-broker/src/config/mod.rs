@@ -9,7 +9,7 @@ pub(crate) use balance::{BALANCE_ENABLED, MOVE_BYTES_PER_SECOND, REPLACE_AFTER_M
 pub use chronik_controller::configs::*;
 pub use chronik_coordinator::{GroupConfig, TransactionConfig};
 pub use log::{log_config, topic_log_config};
-pub use security::{Authorization, SecurityConfig};
+pub use security::{Authorization, ListenerAuthentication, SecurityConfig};
 
 use chronik_log::ScrubberOptions;
 use chronik_metadata::Roles;

@@ -1,6 +1,9 @@
 //! Authentication and authorization settings.
 
-use chronik_security::{Principal, Secret};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use chronik_security::{InitialUser, Mechanism, Principal, Secret};
 
 /// Whether ACLs are enforced.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -16,6 +19,17 @@ pub enum Authorization {
     Enforced,
 }
 
+/// The SASL settings of one listener. The built-in administrator can authenticate on every listener.
+#[derive(Clone, Debug, Default)]
+pub struct ListenerAuthentication {
+    /// The users and passwords from the listener's JAAS configuration. With SCRAM, a stored credential takes precedence.
+    pub users: BTreeMap<Mechanism, Vec<(String, Secret)>>,
+    /// Whether PLAIN rejects the users that are stored in the metadata, as in Kafka.
+    pub rejects_stored_users_for_plain: bool,
+    /// The listener's overrides of [`SecurityConfig::reauth_ms_max`].
+    pub reauth_ms_max: BTreeMap<Mechanism, u64>,
+}
+
 /// The broker's authentication and authorization settings.
 #[derive(Clone, Debug)]
 pub struct SecurityConfig {
@@ -25,9 +39,12 @@ pub struct SecurityConfig {
     pub super_users: Vec<Principal>,
     /// `allow.everyone.if.no.acl.found`: whether resources without any ACL are open to all.
     pub allow_everyone_if_no_acl_found: bool,
-    /// The users and passwords from the node configuration, including `admin`. They take precedence over stored users
-    /// of the same name.
-    pub users: Vec<(String, Secret)>,
+    /// The password of the built-in administrator. It takes precedence over a stored user named `admin`.
+    pub admin_password: Option<Secret>,
+    /// The SASL settings by listener name; `None` is the main listener.
+    pub listeners: BTreeMap<Option<Arc<str>>, ListenerAuthentication>,
+    /// The SCRAM users to store if this node bootstraps the cluster.
+    pub initial_users: Vec<InitialUser>,
     /// `connections.max.reauth.ms`: the session lifetime after which clients must re-authenticate. 0 disables it.
     pub reauth_ms_max: u64,
     /// `connection.failed.authentication.delay.ms`: the delay before the response to a failed authentication.
@@ -43,7 +60,9 @@ impl Default for SecurityConfig {
             authorization: Authorization::default(),
             super_users: Vec::new(),
             allow_everyone_if_no_acl_found: false,
-            users: Vec::new(),
+            admin_password: None,
+            listeners: BTreeMap::new(),
+            initial_users: Vec::new(),
             reauth_ms_max: 0,
             failed_authentication_delay_ms: 100,
             secured_flag: None,

@@ -77,6 +77,9 @@ impl Controller {
     /// Registers this broker, and assigns the cluster id if there is none. Calls `done` once that is applied. A
     /// standalone node is unfenced at once; in a cluster, the controller unfences the broker after its first heartbeat.
     pub fn register(self: &Arc<Self>, done: ProposalDone) {
+        if self.needs_format_for_initial_users() {
+            return self.register_with_format(done);
+        }
         let (host, port) =
             self.cluster.config.advertised.as_ref().unwrap_or(&self.cluster.config.default_address);
         let endpoint = |listener: &str, host: &str, port: u16| Endpoint {
@@ -116,6 +119,7 @@ impl Controller {
         let mut commands = Vec::new();
         if self.cluster.metadata.image().cluster_id().is_none() {
             commands.push(SetClusterId::new(self.new_cluster_identity()).into());
+            commands.extend(self.initial_user_commands());
         }
         commands.push(registration.into());
         if !self.cluster.is_in_cluster() {

@@ -27,8 +27,8 @@ const SHA_512: Mechanism = Mechanism::Scram(ScramMechanism::Sha512);
 
 /// A broker that requires authentication, with the configured user `admin`.
 fn secured(reauth_ms_max: u64) -> Fixture {
-    let users = vec![("admin".to_owned(), "pencil".into())];
-    let security = SecurityConfig { users, reauth_ms_max, ..SecurityConfig::default() };
+    let security =
+        SecurityConfig { admin_password: Some("pencil".into()), reauth_ms_max, ..SecurityConfig::default() };
     let mut fixture = Fixture::with_config(BrokerConfig { security, ..BrokerConfig::default() });
     connect(&mut fixture);
     fixture
@@ -39,6 +39,13 @@ fn connect(fixture: &mut Fixture) {
     let access = Access { mechanisms: Mechanism::ALL.into(), ..Access::default() };
     let id = connection(2).id;
     fixture.connection = Arc::new(Connection::new(id, LOCAL, LOCAL).with_access(access));
+}
+
+type TokenOutcome = Result<(Principal, TimestampMs), AuthenticationFailure>;
+
+/// Gives the main listener a token validator that responds at once.
+fn set_token_check(fixture: &Fixture, check: fn(&str, TimestampMs) -> TokenOutcome) {
+    fixture.broker.set_token_check(None, Arc::new(move |token, now, checked| checked(check(token, now))));
 }
 
 fn handshake(fixture: &Fixture, version: i16, mechanism: &str) -> ErrorCode {
@@ -183,10 +190,10 @@ fn a_session_expires_unless_its_user_reauthenticates() {
 #[test]
 fn bearer_tokens_are_validated_and_their_expiry_ends_the_session() {
     let mut fixture = secured(0);
-    fixture.broker.set_token_check(Box::new(|token, now| match token {
+    set_token_check(&fixture, |token, now| match token {
         "good" => Ok((Principal::user("svc"), TimestampMs(now.get() + 5_000))),
         _ => Err(AuthenticationFailure::new("invalid signature")),
-    }));
+    });
     assert_eq!(handshake(&fixture, 1, "OAUTHBEARER"), ErrorCode::None);
     let response = authenticate(&fixture, b"n,,\x01auth=Bearer bad\x01\x01");
     assert_eq!((&response.auth_bytes[..], response.error_code), (&br#"{"status":"invalid_token"}"#[..], 0));
@@ -278,7 +285,7 @@ fn requests_pipelined_behind_an_authentication_wait_for_it() {
 fn a_bearer_token_is_accepted_only_with_its_own_authorization_id() {
     let mut fixture = secured(0);
     let check = |_: &str, now: TimestampMs| Ok((Principal::user("svc"), TimestampMs(now.get() + 5_000)));
-    fixture.broker.set_token_check(Box::new(check));
+    set_token_check(&fixture, check);
     for user in ["svc", "admin"] {
         connect(&mut fixture);
         assert_eq!(handshake(&fixture, 1, "OAUTHBEARER"), ErrorCode::None);
@@ -291,17 +298,17 @@ fn a_bearer_token_is_accepted_only_with_its_own_authorization_id() {
 
 #[test]
 fn salts_reveal_nothing_about_configured_users_or_their_passwords() {
-    let salt = |configured: &str, password: &str| {
-        let users = vec![(configured.to_owned(), password.into())];
-        let security = SecurityConfig { users, ..SecurityConfig::default() };
+    let salt = |password: Option<&str>| {
+        let security =
+            SecurityConfig { admin_password: password.map(Into::into), ..SecurityConfig::default() };
         let mut fixture = Fixture::with_config(BrokerConfig { security, ..BrokerConfig::default() });
         connect(&mut fixture);
         assert_eq!(handshake(&fixture, 1, SHA_256.name()), ErrorCode::None);
         let response = authenticate(&fixture, b"n,,n=admin,r=x").auth_bytes;
         String::from_utf8_lossy(&response).split_once(",s=").unwrap().1.to_owned()
     };
-    assert_eq!(salt("admin", "pencil"), salt("admin", "pen"));
-    assert_eq!(salt("admin", "pencil"), salt("other", "pencil"));
+    assert_eq!(salt(Some("pencil")), salt(Some("pen")));
+    assert_eq!(salt(Some("pencil")), salt(None));
 }
 
 /// Password hashes that wait for the test to run them.
@@ -369,7 +376,7 @@ fn a_full_password_queue_disconnects_without_an_error_and_skips_clients_that_hav
 #[test]
 fn a_token_that_cannot_be_checked_yet_disconnects_without_an_error() {
     let fixture = secured(0);
-    fixture.broker.set_token_check(Box::new(|_, _| Err(AuthenticationFailure::temporary("no keys"))));
+    set_token_check(&fixture, |_, _| Err(AuthenticationFailure::temporary("no keys")));
     assert_eq!(handshake(&fixture, 1, "OAUTHBEARER"), ErrorCode::None);
     let auth_bytes = Bytes::from_static(b"n,,\x01auth=Bearer good\x01\x01");
     let pending = fixture.send(2, &SaslAuthenticateRequest { auth_bytes });

@@ -3,13 +3,14 @@
 //! The key determines the allowed signature algorithms, never the token. A token must have an expected audience if any
 //! are configured. It must also expire, because tokens cannot be revoked.
 
-mod signatures;
+mod key;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use chronik_types::TimestampMs;
-use jsonwebtoken::jwk::{AlgorithmParameters, EllipticCurve, Jwk, JwkSet, KeyAlgorithm};
-use jsonwebtoken::{Algorithm, DecodingKey, Validation, decode, decode_header};
 use serde_json::{Map, Value};
 
+use self::key::Key;
 use crate::principal::Principal;
 use crate::sasl::AuthenticationFailure;
 
@@ -36,7 +37,7 @@ impl Default for TokenRules {
 /// The reason for rejecting a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TokenError {
-    /// The token's key id is not in the known key set. The issuer may have published newer keys.
+    /// The token's key is not in the known key set. The issuer may have published newer keys.
     UnknownKey,
     /// Any other validation failure.
     Invalid(AuthenticationFailure),
@@ -45,7 +46,9 @@ pub enum TokenError {
 impl From<TokenError> for AuthenticationFailure {
     fn from(error: TokenError) -> Self {
         match error {
-            TokenError::UnknownKey => Self::new("the token's key id (kid) is not in the issuer's key set"),
+            TokenError::UnknownKey => {
+                Self::new("the token is not signed with a key in the issuer's key set (kid)")
+            }
             TokenError::Invalid(failure) => failure,
         }
     }
@@ -54,20 +57,15 @@ impl From<TokenError> for AuthenticationFailure {
 /// The public keys of an issuer.
 #[derive(Clone, Debug)]
 pub struct TokenKeys {
-    keys: Vec<(Option<String>, DecodingKey, Vec<Algorithm>)>,
+    keys: Vec<Key>,
 }
 
 impl TokenKeys {
     /// Parses a JWK set (RFC 7517), ignoring keys that cannot verify signatures. Returns `None` if the JSON is invalid
     /// or has no usable key.
     pub fn parse(json: &[u8]) -> Option<Self> {
-        signatures::install();
-        let set: JwkSet = serde_json::from_slice(json).ok()?;
-        let key = |jwk: &Jwk| {
-            let algorithms = algorithms(jwk)?;
-            Some((jwk.common.key_id.clone(), DecodingKey::from_jwk(jwk).ok()?, algorithms))
-        };
-        let keys: Vec<_> = set.keys.iter().filter_map(key).collect();
+        let set: Value = serde_json::from_slice(json).ok()?;
+        let keys: Vec<_> = set.get("keys")?.as_array()?.iter().filter_map(Key::parse).collect();
         (!keys.is_empty()).then_some(Self { keys })
     }
 
@@ -78,23 +76,7 @@ impl TokenKeys {
         rules: &TokenRules,
         now: TimestampMs,
     ) -> Result<(Principal, TimestampMs), TokenError> {
-        let invalid = |reason: &'static str| TokenError::Invalid(AuthenticationFailure::new(reason));
-        let header = decode_header(token).map_err(|_| invalid("the token is not a valid JWT"))?;
-        // A token without a key id is checked against every key.
-        let is_named = |id: &Option<String>| header.kid.is_none() || *id == header.kid;
-        let mut named = self.keys.iter().filter(|(id, ..)| is_named(id)).peekable();
-        if named.peek().is_none() {
-            return Err(TokenError::UnknownKey);
-        }
-        let claims = named.find_map(|(_, key, algorithms)| {
-            let mut validation = Validation::new(header.alg);
-            validation.algorithms.clone_from(algorithms);
-            // These claims are checked below, because the caller supplies the current time.
-            (validation.validate_exp, validation.validate_aud) = (false, false);
-            validation.required_spec_claims.clear();
-            decode::<Map<String, Value>>(token, key, &validation).ok().map(|token| token.claims)
-        });
-        let claims = claims.ok_or_else(|| invalid("the token's signature is invalid"))?;
+        let claims = self.verified_claims(token)?;
         let time = |name: &str| claims.get(name).and_then(Value::as_f64).and_then(millis);
         let expires_at = time("exp").ok_or_else(|| invalid("the token has no valid expiry time (exp)"))?;
         time("iat").ok_or_else(|| invalid("the token has no valid issue time (iat)"))?;
@@ -117,6 +99,40 @@ impl TokenKeys {
         let subject = subject.ok_or_else(|| invalid("the token has no valid subject claim"))?;
         Ok((Principal::user(subject), TimestampMs(expires_at)))
     }
+
+    /// Verifies a token's signature, and returns its claims.
+    fn verified_claims(&self, token: &str) -> Result<Map<String, Value>, TokenError> {
+        let malformed = invalid("the token is not a valid JWT");
+        let object = |part: &str| {
+            let json = BASE64.decode(part).map_err(|_| malformed)?;
+            serde_json::from_slice::<Map<String, Value>>(&json).map_err(|_| malformed)
+        };
+        let (message, signature) = token.rsplit_once('.').ok_or(malformed)?;
+        let (header, claims) = message.split_once('.').ok_or(malformed)?;
+        let header = object(header)?;
+        let algorithm = header.get("alg").and_then(Value::as_str).ok_or(malformed)?;
+        if signature.is_empty() || algorithm.starts_with("HS") {
+            return Err(invalid("the token is not signed with a private key"));
+        }
+        if header.contains_key("crit") {
+            return Err(invalid("the token has an unsupported critical header (crit)"));
+        }
+        // A token without a key id is checked against every key.
+        let id = header.get("kid").and_then(Value::as_str);
+        let mut named = self.keys.iter().filter(|key| id.is_none() || key.id.as_deref() == id).peekable();
+        let is_key_known = id.is_some() && named.peek().is_some();
+        if named.any(|key| key.verifies(algorithm, message.as_bytes(), signature)) {
+            object(claims)
+        } else if is_key_known {
+            Err(invalid("the token's signature is invalid"))
+        } else {
+            Err(TokenError::UnknownKey)
+        }
+    }
+}
+
+fn invalid(reason: &'static str) -> TokenError {
+    TokenError::Invalid(AuthenticationFailure::new(reason))
 }
 
 /// Converts seconds since the Unix epoch, which may be fractional, to milliseconds.
@@ -138,41 +154,15 @@ fn has_audience(claim: Option<&Value>, audiences: &[String]) -> bool {
     }
 }
 
-/// Returns the signature algorithms that are allowed for a key.
-#[expect(
-    clippy::wildcard_enum_match_arm,
-    reason = "key types added to the library later are unsupported too"
-)]
-fn algorithms(jwk: &Jwk) -> Option<Vec<Algorithm>> {
-    let family = match &jwk.algorithm {
-        AlgorithmParameters::RSA(_) => vec![
-            Algorithm::RS256,
-            Algorithm::RS384,
-            Algorithm::RS512,
-            Algorithm::PS256,
-            Algorithm::PS384,
-            Algorithm::PS512,
-        ],
-        AlgorithmParameters::EllipticCurve(curve) => match curve.curve {
-            EllipticCurve::P256 => vec![Algorithm::ES256],
-            EllipticCurve::P384 => vec![Algorithm::ES384],
-            _ => return None,
-        },
-        AlgorithmParameters::OctetKeyPair(_) => vec![Algorithm::EdDSA],
-        _ => return None,
-    };
-    let Some(named) = jwk.common.key_algorithm else { return Some(family) };
-    let chosen: Vec<Algorithm> =
-        family.into_iter().filter(|algorithm| KeyAlgorithm::from(*algorithm) == named).collect();
-    (!chosen.is_empty()).then_some(chosen)
-}
-
 #[cfg(test)]
 mod tests {
     use aws_lc_rs::rand::SystemRandom;
-    use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _};
-    use base64::Engine as _;
-    use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+    use aws_lc_rs::rsa::KeySize;
+    use aws_lc_rs::signature::{
+        self, ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, Ed25519KeyPair, KeyPair as _, RsaKeyPair,
+        RsaPublicKeyComponents,
+    };
+    use base64::engine::general_purpose::STANDARD;
     use serde_json::json;
 
     use super::*;
@@ -253,10 +243,67 @@ mod tests {
         }
         let unknown = json!({ "alg": "ES256", "kid": "two" });
         assert_eq!(check(&unknown, &good), Err(TokenError::UnknownKey));
+        assert!(check(&json!({ "alg": "ES256", "kid": "one", "crit": ["x"], "x": 1 }), &good).is_err());
         // The token's `alg` header cannot override the key's algorithm.
         for algorithm in ["HS256", "none", "RS256", "ES384"] {
             assert!(check(&json!({ "alg": algorithm, "kid": "one" }), &good).is_err(), "{algorithm}");
         }
+    }
+
+    /// Whether `jwk` verifies a token that `sign` has signed with `algorithm`.
+    fn is_verified(jwk: &Value, algorithm: &str, sign: impl Fn(&[u8]) -> Vec<u8>) -> bool {
+        let claims =
+            json!({ "sub": "svc", "iss": "idp", "aud": "kafka", "exp": 1_000_060, "iat": 1_000_000 });
+        let signed =
+            [json!({ "alg": algorithm }), claims].map(|part| BASE64.encode(part.to_string())).join(".");
+        let token = format!("{signed}.{}", BASE64.encode(sign(signed.as_bytes())));
+        let set = json!({ "keys": [{ "kty": "RSA" }, 7, jwk] });
+        TokenKeys::parse(set.to_string().as_bytes())
+            .is_some_and(|keys| keys.check(&token, &rules(), NOW).is_ok())
+    }
+
+    #[test]
+    fn all_curves_are_verified() {
+        for (name, curve, algorithm) in [
+            ("ES256", "P-256", &ECDSA_P256_SHA256_FIXED_SIGNING),
+            ("ES384", "P-384", &signature::ECDSA_P384_SHA384_FIXED_SIGNING),
+            ("ES512", "P-521", &signature::ECDSA_P521_SHA512_FIXED_SIGNING),
+        ] {
+            let [own, other] = [(); 2].map(|()| EcdsaKeyPair::generate(algorithm).unwrap());
+            let point = &own.public_key().as_ref()[1..];
+            let (x, y) = point.split_at(point.len() / 2);
+            let jwk = json!({ "kty": "EC", "crv": curve, "alg": name, "x": BASE64.encode(x), "y": BASE64.encode(y) });
+            let verified = [&own, &other].map(|pair| {
+                is_verified(&jwk, name, |bytes| {
+                    pair.sign(&SystemRandom::new(), bytes).unwrap().as_ref().to_vec()
+                })
+            });
+            assert_eq!(verified, [true, false], "{name}");
+        }
+        let pair = Ed25519KeyPair::generate().unwrap();
+        let jwk = json!({ "kty": "OKP", "crv": "Ed25519", "x": BASE64.encode(pair.public_key()) });
+        assert!(is_verified(&jwk, "EdDSA", |bytes| pair.sign(bytes).as_ref().to_vec()));
+    }
+
+    #[test]
+    fn rsa_keys_are_read_in_any_encoding_but_used_only_for_their_purpose() {
+        let pair = RsaKeyPair::generate(KeySize::Rsa2048).unwrap();
+        let public = RsaPublicKeyComponents::<Vec<u8>>::from(pair.public_key());
+        let check = |field: &str, value: Value, name: &str, padding: &'static dyn signature::RsaEncoding| {
+            let mut jwk = json!({ "kty": "RSA", "n": BASE64.encode(&public.n), "e": "AQAB" });
+            jwk[field] = value;
+            is_verified(&jwk, name, |bytes| {
+                let mut signature = vec![0; 256];
+                pair.sign(padding, &SystemRandom::new(), bytes, &mut signature).unwrap();
+                signature
+            })
+        };
+        let rs256 = |field: &str, value: Value| check(field, value, "RS256", &signature::RSA_PKCS1_SHA256);
+        assert!(check("use", json!("sig"), "PS512", &signature::RSA_PSS_SHA512));
+        assert!(rs256("n", json!(STANDARD.encode([&[0], &public.n[..]].concat()))));
+        assert!(rs256("key_ops", json!(["verify"])) && rs256("alg", json!("RS256")));
+        assert!(!rs256("use", json!("enc")) && !rs256("key_ops", json!(["encrypt"])));
+        assert!(!rs256("alg", json!("RS512")));
     }
 
     #[test]

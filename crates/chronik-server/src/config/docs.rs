@@ -235,8 +235,8 @@ pub fn markdown() -> String {
          except the controller's is opened, and advertises its entry in `advertised.listeners`. Its name or\n  \
          `listener.security.protocol.map` sets its protocol: PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL.\n\
          - In a file, the prefix `listener.name.external.` applies an `ssl.` setting, `sasl.enabled.mechanisms`,\n  \
-         `sasl.jaas.config` or `max.connection.creation.rate` to the listener EXTERNAL only. On a token validation\n  \
-         setting or `connections.max.reauth.ms` the prefix fails at startup, unless all listeners have that value.\n\
+         `MECHANISM.sasl.jaas.config`, a `sasl.oauthbearer.` setting, `connections.max.reauth.ms` or\n  \
+         `max.connection.creation.rate` to the listener EXTERNAL only.\n\
          - With a `server.properties`, `num.partitions` defaults to 1, as in Kafka.\n",
     );
     let mut section = "";

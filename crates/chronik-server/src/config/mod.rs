@@ -10,6 +10,7 @@ mod docs;
 mod encoding;
 mod external;
 mod health;
+mod jaas;
 mod kraft;
 mod listeners;
 mod load;
@@ -19,6 +20,7 @@ mod options;
 mod peers;
 mod properties;
 mod quorum;
+mod sasl;
 mod secured;
 mod security;
 mod ssl;
@@ -47,8 +49,9 @@ pub use load::{ConfigError, Origin, SettingSource, Values};
 pub use options::{Config, OPTIONS, OptionSpec, RunTimeChange, option};
 pub(crate) use peers::is_loopback;
 pub use peers::{Peer, Peers, PeersError};
+pub(crate) use sasl::CONSOLE_LISTENER;
 pub use security::ListenerSettings;
-pub(crate) use tokens::TokenSettings;
+pub(crate) use tokens::{KeySource, TokenSettings};
 pub use value::{
     CleanupPolicies, CompressionType, ConsoleAccess, Host, LogFilter, LogFormat, SecurityMode, StoreType,
     TimestampType, ValueType,

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use chronik_broker::config::TOPIC_CONFIGS;
 use chronik_net::tls::{ClientAuth, PrincipalRules};
-use chronik_security::Secret;
+use chronik_security::{JaasFile, Secret};
 use chronik_types::NodeId;
 
 use super::advertise::Advertise;
@@ -74,6 +74,8 @@ macro_rules! options {
             )+)+
             /// The source and the text of each value.
             pub values: Values,
+            /// The JAAS file or the reason that it is unusable, if one is configured.
+            pub(super) jaas_file: Option<Result<JaasFile, String>>,
             /// The address at which other nodes reach this one; `None` for a standalone node.
             pub own_address: Option<Peer>,
             /// The cluster's nodes as persisted in the data directory.
@@ -89,7 +91,7 @@ macro_rules! options {
                 let mut errors = Vec::new();
                 let parsed = ($($(values.parse_or_record($name, &mut errors),)+)+);
                 let ($($(Some($field),)+)+) = parsed else { return Err(errors.remove(0)) };
-                Ok(Self { $($($field,)+)+ values, own_address: None, persisted_members: None, kraft: None })
+                Ok(Self { $($($field,)+)+ values, jaas_file: None, own_address: None, persisted_members: None, kraft: None })
             }
         }
     };
@@ -332,19 +334,36 @@ options! {
         "security" security: Option<SecurityMode> = "", shown "`enforced` with a secret or a password";
         /// The enabled SASL mechanisms: any of `SCRAM-SHA-512`, `SCRAM-SHA-256`, `PLAIN` and `OAUTHBEARER`.
         "sasl.enabled.mechanisms" sasl_enabled_mechanisms: Option<String> = "", shown "both SCRAM mechanisms, PLAIN over TLS, and OAUTHBEARER if configured";
-        /// The token issuer's JWKS endpoint, as `https://…` or `file:/…`. Clients can authenticate by OAUTHBEARER with
-        /// tokens signed by its keys. The keys are reloaded every hour, and when a token names an unknown key.
+        /// A JAAS file. A SASL listener without a `sasl.jaas.config` takes its PLAIN users from the section
+        /// `LISTENER.KafkaServer`, with the listener's name in lower case, or else from `KafkaServer`.
+        "java.security.auth.login.config" java_security_auth_login_config: Option<PathBuf> = "";
+        /// The SCRAM users to store when a new cluster forms, as semicolon-separated arguments of `kafka-storage format
+        /// --add-scram`: `SCRAM-SHA-512=[name=alice,password=secret]`. It has no effect on an existing cluster.
+        "sasl.scram.initial.users" sasl_scram_initial_users: Option<Secret> = "";
+        /// The token issuer's JWKS endpoint, as `https://…`, `http://…` or `file:/…`. Clients can authenticate by
+        /// OAUTHBEARER with tokens signed by its keys.
         "sasl.oauthbearer.jwks.endpoint.url" sasl_oauthbearer_jwks_endpoint_url: Option<String> = "";
+        /// The time between reloads of the issuer's keys, in milliseconds. They are also reloaded when a token names an
+        /// unknown key.
+        "sasl.oauthbearer.jwks.endpoint.refresh.ms" sasl_oauthbearer_jwks_endpoint_refresh_ms: u64 = "3600000" in 0..=LONG;
+        /// The pause after a failed reload of the issuer's keys, in milliseconds. It doubles with each further failure.
+        "sasl.oauthbearer.jwks.endpoint.retry.backoff.ms" sasl_oauthbearer_jwks_endpoint_retry_backoff_ms: u64 = "100" in 0..=LONG;
+        /// The longest pause after a failed reload of the issuer's keys, in milliseconds.
+        "sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms" sasl_oauthbearer_jwks_endpoint_retry_backoff_max_ms: u64 = "10000" in 0..=LONG;
         /// A PEM file with the CA certificates used to verify the JWKS endpoint.
         "sasl.oauthbearer.jwks.ca" sasl_oauthbearer_jwks_ca: Option<PathBuf> = "", shown "the system's CA certificates";
         /// The accepted token audiences. A token's `aud` claim must contain one of them.
         "sasl.oauthbearer.expected.audience" sasl_oauthbearer_expected_audience: Option<String> = "";
         /// The accepted token issuer, compared with the `iss` claim.
         "sasl.oauthbearer.expected.issuer" sasl_oauthbearer_expected_issuer: Option<String> = "";
+        /// Whether tokens for any audience are accepted if `sasl.oauthbearer.expected.audience` is not set.
+        "sasl.oauthbearer.allow.unverified.audience" sasl_oauthbearer_allow_unverified_audience: bool = "false";
+        /// Whether tokens from any issuer are accepted if `sasl.oauthbearer.expected.issuer` is not set.
+        "sasl.oauthbearer.allow.unverified.issuer" sasl_oauthbearer_allow_unverified_issuer: bool = "false";
         /// The token claim that holds the user name.
         "sasl.oauthbearer.sub.claim.name" sasl_oauthbearer_sub_claim_name: String = "sub";
         /// The allowed clock skew between this node and the token issuer, in seconds.
-        "sasl.oauthbearer.clock.skew.seconds" sasl_oauthbearer_clock_skew_seconds: u32 = "30" in 0..=3_600;
+        "sasl.oauthbearer.clock.skew.seconds" sasl_oauthbearer_clock_skew_seconds: u32 = "30" in 0..=INT;
         /// How long a SASL session lasts before the client must re-authenticate, in milliseconds. Clients do so
         /// automatically. 0 disables re-authentication (KIP-368).
         "connections.max.reauth.ms" connections_max_reauth_ms: u64 = "0" in 0..=LONG;
@@ -352,8 +371,8 @@ options! {
         "connection.failed.authentication.delay.ms" connection_failed_authentication_delay_ms: u64 = "100" in 0..=INT;
         /// The principals that bypass all ACLs, as `User:alice;User:bob`.
         "super.users" super_users: Option<String> = "";
-        /// Kafka's setting to enable ACL authorization without a cluster secret. Only Kafka's `StandardAuthorizer` is
-        /// accepted.
+        /// Kafka's setting to enable ACL authorization without a cluster secret. Kafka's `StandardAuthorizer` and
+        /// `AclAuthorizer` are accepted.
         "authorizer.class.name" authorizer_class_name: Option<String> = "";
         /// Whether all users have full access to resources that no ACL matches.
         "allow.everyone.if.no.acl.found" allow_everyone_if_no_acl_found: bool = "false";

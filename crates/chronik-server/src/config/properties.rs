@@ -11,7 +11,7 @@ use chronik_client::parse_properties;
 use super::load::{ConfigError, Origin, SettingSource, Values, translated_names};
 use super::options::option;
 use super::secured::is_jaas;
-use super::security::{is_for_listener, reject_per_listener, reject_plugin};
+use super::security::{is_for_listener, reject_plugin};
 use super::timeouts::{KAFKA_TIMEOUTS, check_kafka_timeouts};
 
 /// Kafka's defaults that differ from Chronik's, and that a file written for Kafka relies on.
@@ -59,7 +59,6 @@ pub(super) fn read_properties(values: &mut Values, path: &Path, text: &str) -> R
             continue;
         }
         reject_plugin(&written(name), value)?;
-        reject_per_listener(&written(name), value, |name| properties.get(name).map(|text| text.trim()))?;
         let is_known = option(name).is_some() || translated_names().any(|translated| translated == name);
         if is_known || is_for_listener(name) || is_jaas(&written(name)) {
             values.set(name, Origin::File(path.to_owned()), value)?;
@@ -118,12 +117,6 @@ mod tests {
                 assert!(line.contains(part), "'{line}' lacks '{part}'");
             }
         };
-        for setting in ["sasl.oauthbearer.expected.audience", "connections.max.reauth.ms"] {
-            let line = format!("listener.name.outside.oauthbearer.{setting}=1");
-            refused(&line, &["for one listener", &format!("set {setting} instead")]);
-            read_properties(&mut Values::default(), Path::new("x"), &format!("{line}\n{setting}=1"))
-                .expect("the same");
-        }
         refused("sasl.oauthbearer.jwt.validator.class=com.example.Strict", &["cannot run Java"]);
         refused("log.dirs=/a,/b", &["log.dirs in x"]);
         refused("node.id=7\nbroker.id=8", &["node.id in x is '7'", "broker.id in x is '8'"]);

@@ -14,25 +14,17 @@ use std::path::Path;
 
 use chronik_broker::config::{Authorization, SecurityConfig};
 use chronik_net::tls::{NodeAuthentication, NodeKeys, admin_password, metrics_token};
-use chronik_security::{JaasEntry, Principal, Secret};
+use chronik_security::{Principal, Secret};
 
 use super::load::{ConfigError, SettingSource};
 use super::options::{Config, option};
 use super::value::SecurityMode;
 
-/// The name of the built-in super user.
-const ADMIN: &str = "admin";
 /// Any peer can obtain a public key derived from the secret, so a short secret could be brute-forced offline.
 const SECRET_CHARS_MIN: usize = 32;
-/// The Kafka authorizer whose behaviour Chronik implements.
-const AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
-/// The login modules accepted in `sasl.jaas.config`: PLAIN for its users, and one that only a client would need.
-const LOGIN_MODULES: [&str; 2] = [
-    "org.apache.kafka.common.security.plain.PlainLoginModule",
-    "org.apache.kafka.common.security.scram.ScramLoginModule",
-];
-/// The prefix of a user name in `sasl.jaas.config`.
-const JAAS_USER: &str = "user_";
+/// The Kafka authorizers whose behaviour Chronik implements: the current one, and its predecessor.
+const AUTHORIZERS: [&str; 2] =
+    ["org.apache.kafka.metadata.authorizer.StandardAuthorizer", "kafka.security.authorizer.AclAuthorizer"];
 
 /// Reads a secret from a file.
 fn read_secret(
@@ -69,6 +61,7 @@ impl Config {
         self.admin_password = read_secret(self, "admin.password", password, &mut read)?;
         let token = (self.metrics_token.as_ref(), self.metrics_token_file.as_deref());
         self.metrics_token = read_secret(self, "metrics.token", token, &mut read)?;
+        self.read_jaas_file(&mut read);
         Ok(())
     }
 
@@ -116,13 +109,12 @@ impl Config {
 
     /// The broker's security configuration.
     pub(super) fn security_config(&self) -> SecurityConfig {
-        let admin = self.admin_user_password().map(|password| (ADMIN.to_owned(), password));
+        let admin_password = self.admin_user_password();
         let named = self
             .super_users
             .iter()
             .flat_map(|users| users.split(';'))
             .filter_map(|user| Principal::parse(user.trim()));
-        let is_admin_there = admin.is_some();
         SecurityConfig {
             authorization: match self.security_mode() {
                 SecurityMode::Enforced => Authorization::Enforced,
@@ -130,9 +122,11 @@ impl Config {
                 SecurityMode::Off if self.authorizer_class_name.is_some() => Authorization::Enforced,
                 SecurityMode::Off => Authorization::Off,
             },
-            super_users: named.chain(is_admin_there.then(|| Principal::user(ADMIN))).collect(),
+            super_users: named.chain(admin_password.is_some().then(Principal::built_in_admin)).collect(),
             allow_everyone_if_no_acl_found: self.allow_everyone_if_no_acl_found,
-            users: self.jaas_users().unwrap_or_default().into_iter().chain(admin).collect(),
+            admin_password,
+            listeners: self.authentication_by_listener(),
+            initial_users: self.initial_users().unwrap_or_default(),
             reauth_ms_max: self.connections_max_reauth_ms,
             failed_authentication_delay_ms: self.connection_failed_authentication_delay_ms,
             secured_flag: match self.security_mode() {
@@ -142,30 +136,6 @@ impl Config {
                 SecurityMode::Transition => None,
             },
         }
-    }
-
-    /// The PLAIN users that `sasl.jaas.config` defines.
-    fn jaas_users(&self) -> Result<Vec<(String, Secret)>, ConfigError> {
-        let mut users = Vec::new();
-        for (text, written) in self.values.jaas_configs() {
-            let refuse = |what: &str| {
-                ConfigError::Unprotected(format!(
-                    "{written} {what}; Chronik reads only users from it, as in {} required user_alice=\"her \
-                     password\";",
-                    LOGIN_MODULES[0]
-                ))
-            };
-            let entry = JaasEntry::parse(text).ok_or_else(|| refuse("cannot be parsed"))?;
-            if !LOGIN_MODULES.contains(&entry.module.as_str()) {
-                return Err(refuse("names a login module that Chronik does not support"));
-            }
-            users.extend(
-                entry.options.into_iter().filter_map(|(name, password)| {
-                    Some((name.strip_prefix(JAAS_USER)?.to_owned(), password))
-                }),
-            );
-        }
-        Ok(users)
     }
 
     /// Rejects incomplete or invalid security settings.
@@ -195,11 +165,14 @@ impl Config {
                 mode.as_str()
             ));
         }
-        if let Some(class) = self.authorizer_class_name.as_ref().filter(|class| *class != AUTHORIZER) {
+        if let Some(class) =
+            self.authorizer_class_name.as_deref().filter(|class| !AUTHORIZERS.contains(class))
+        {
             return refuse(format!(
-                "{} is '{class}', but Chronik supports only {AUTHORIZER}; set it to that, or remove the line \
+                "{} is '{class}', but Chronik supports only {}; set it to that, or remove the line \
                  if only trusted clients can reach this node",
-                written("authorizer.class.name")
+                written("authorizer.class.name"),
+                AUTHORIZERS[0]
             ));
         }
         let by = [
@@ -228,13 +201,8 @@ impl Config {
                 detail: None,
             });
         }
-        self.check_tokens()?;
-        self.jaas_users().map(drop)
-    }
-
-    /// Whether the settings define at least one user.
-    pub(super) fn has_users(&self) -> bool {
-        self.admin_user_password().is_some() || self.jaas_users().is_ok_and(|users| !users.is_empty())
+        self.initial_users()?;
+        self.check_jaas()
     }
 
     /// The error to report if the data directory belongs to a secured node; `None` if security is configured or

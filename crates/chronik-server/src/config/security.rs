@@ -11,6 +11,7 @@
 use std::fmt;
 use std::sync::Arc;
 
+use chronik_broker::config::ListenerAuthentication;
 use chronik_net::Mechanisms;
 use chronik_net::tls::{PrincipalRules, TlsSettings};
 use chronik_security::Mechanism;
@@ -19,6 +20,8 @@ use super::external::ExternalListeners;
 use super::listeners::ListenerDefinition;
 use super::load::{ConfigError, SettingSource};
 use super::options::{Config, option};
+use super::sasl::Sasl;
+use super::tokens::TokenSettings;
 use super::value::SecurityMode;
 
 /// The prefix of a per-listener setting.
@@ -26,8 +29,8 @@ pub(super) const LISTENER_PREFIX: &str = "listener.name.";
 
 /// The prefixes of the settings that can be set per listener.
 const PER_LISTENER: [&str; 3] = ["ssl.", "sasl.enabled.mechanisms", CREATION_RATE];
-/// The prefixes of security settings that Kafka supports per listener, but Chronik only per node.
-const PER_NODE: [&str; 2] = ["sasl.oauthbearer.", "connections.max.reauth.ms"];
+/// The prefixes of the settings that can also be set per mechanism, as in `listener.name.NAME.oauthbearer.SETTING`.
+const PER_MECHANISM: [&str; 2] = ["sasl.oauthbearer.", "connections.max.reauth.ms"];
 /// A listener's value for this setting applies in addition to the node's.
 const CREATION_RATE: &str = "max.connection.creation.rate";
 
@@ -39,8 +42,17 @@ const PLUGIN_SETTINGS: [&str; 4] = [
     "ssl.engine.factory.class",
 ];
 /// Kafka's built-in classes for those settings, whose behaviour Chronik implements.
-const KAFKA_BUILTIN_CLASSES: [&str; 3] =
-    ["DefaultKafkaPrincipalBuilder", ".DefaultJwtValidator", ".BrokerJwtValidator"];
+const KAFKA_BUILTIN_CLASSES: [&str; 7] = [
+    "authenticator.DefaultKafkaPrincipalBuilder",
+    "oauthbearer.BrokerJwtValidator",
+    "oauthbearer.DefaultJwtValidator",
+    "oauthbearer.OAuthBearerValidatorCallbackHandler",
+    "oauthbearer.secured.OAuthBearerValidatorCallbackHandler",
+    "plain.internals.PlainServerCallbackHandler",
+    "ssl.DefaultSslEngineFactory",
+];
+/// The package of those classes.
+const KAFKA_SECURITY_PACKAGE: &str = "org.apache.kafka.common.security.";
 
 /// A listener's security protocol, by Kafka's names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -96,6 +108,10 @@ pub struct ListenerSettings {
     pub rules: Option<PrincipalRules>,
     /// The enabled SASL mechanisms.
     pub mechanisms: Mechanisms,
+    /// Its users and session limits.
+    pub(super) authentication: ListenerAuthentication,
+    /// How it validates tokens, if OAUTHBEARER is enabled.
+    pub(crate) tokens: Option<TokenSettings>,
     /// Whether clients may connect without TLS and authentication, during a transition.
     pub is_lenient: bool,
     /// The maximum number of new connections per second, if the listener has its own limit.
@@ -106,57 +122,45 @@ pub struct ListenerSettings {
 pub(super) fn reject_plugin(written: &SettingSource, text: &str) -> Result<(), ConfigError> {
     let name = written.name.strip_prefix(LISTENER_PREFIX).unwrap_or(&written.name);
     let is_plugin = PLUGIN_SETTINGS.iter().any(|code| name.ends_with(code));
-    if is_plugin && !text.is_empty() && !KAFKA_BUILTIN_CLASSES.iter().any(|class| text.ends_with(class)) {
+    let is_builtin =
+        text.strip_prefix(KAFKA_SECURITY_PACKAGE).is_some_and(|class| KAFKA_BUILTIN_CLASSES.contains(&class));
+    if is_plugin && !text.is_empty() && !is_builtin {
         return Err(ConfigError::Unprotected(format!(
-            "{written} is '{text}', but Chronik cannot run Java plugins and would accept clients that this \
-             class rejects; remove the line if nothing relies on it"
+            "{written} is '{text}', but Chronik cannot run Java plugins and could accept clients that this \
+             class rejects; use Kafka's built-in class, or remove the line if nothing relies on it"
         )));
     }
     Ok(())
 }
 
-/// Rejects per-listener token validation or session limits: Chronik applies them per node, and would accept more
-/// clients than intended. `for_all` returns the same file's general value. A line that repeats it or is empty is
-/// accepted.
-pub(super) fn reject_per_listener<'a>(
-    written: &SettingSource,
-    text: &str,
-    for_all: impl Fn(&str) -> Option<&'a str>,
-) -> Result<(), ConfigError> {
-    let is_lost = |setting: &str| {
-        let sets_nothing = text.is_empty() || (setting, text) == ("connections.max.reauth.ms", "0");
-        !sets_nothing && for_all(setting) != Some(text)
-    };
-    let name = written.name.strip_prefix(LISTENER_PREFIX).unwrap_or_default();
-    let mut settings = PER_NODE.iter().filter_map(|start| name.get(name.rfind(start)?..));
-    match settings.find(|setting| option(setting).is_some() && is_lost(setting)) {
-        Some(setting) => Err(ConfigError::Unprotected(format!(
-            "{written} is for one listener, but Chronik applies this setting to all listeners; set {setting} \
-             instead"
-        ))),
-        None => Ok(()),
-    }
-}
-
 /// Whether `name` is a supported per-listener setting.
 pub(super) fn is_for_listener(name: &str) -> bool {
     let setting = name.strip_prefix(LISTENER_PREFIX).and_then(|rest| rest.split_once('.'));
+    let is_among = |prefixes: &[&str], setting: &str| {
+        prefixes.iter().any(|known| setting.starts_with(known)) && option(setting).is_some()
+    };
     setting.is_some_and(|(_, setting)| {
-        PER_LISTENER.iter().any(|known| setting.starts_with(known)) && option(setting).is_some()
+        let of_mechanism = |mechanism: Mechanism| {
+            setting.strip_prefix(&mechanism.name().to_ascii_lowercase())?.strip_prefix('.')
+        };
+        is_among(&PER_LISTENER, setting)
+            || is_among(&PER_MECHANISM, Mechanism::ALL.into_iter().find_map(of_mechanism).unwrap_or(setting))
     })
 }
 
 /// The settings that apply to one listener.
 pub(super) struct ListenerView<'a> {
     pub(super) config: &'a Config,
-    /// Kafka's name of the listener, in lower case.
-    kafka_name: Option<String>,
+    /// The name of the listener, in lower case.
+    pub(super) name: String,
+    /// Whether Kafka's listener settings define it.
+    pub(super) is_from_kafka: bool,
 }
 
 impl ListenerView<'_> {
     /// The value and source of a setting with this listener's prefix.
     pub(super) fn own_text(&self, name: &str) -> Option<(&str, SettingSource)> {
-        self.config.values.listener_setting(&format!("{LISTENER_PREFIX}{}.{name}", self.kafka_name.as_ref()?))
+        self.config.values.listener_setting(&format!("{LISTENER_PREFIX}{}.{name}", self.name))
     }
 
     fn creation_rate(&self) -> Result<Option<u32>, ConfigError> {
@@ -196,31 +200,6 @@ impl ListenerView<'_> {
         }
         Ok(known)
     }
-
-    /// The enabled SASL mechanisms. PLAIN is offered only over TLS, unless it is listed explicitly.
-    fn mechanisms(&self) -> Result<Mechanisms, ConfigError> {
-        let has_tokens = self.config.token_settings().is_some();
-        let named: Vec<Mechanism> = self.list("sasl.enabled.mechanisms", |name| name.parse().ok())?;
-        if named.contains(&Mechanism::OAuthBearer) && !has_tokens {
-            return Err(ConfigError::Contradiction(format!(
-                "{} includes OAUTHBEARER, but no token issuer is configured; set sasl.oauthbearer.jwks.endpoint.url",
-                self.config.values.written("sasl.enabled.mechanisms")
-            )));
-        }
-        if !named.is_empty() {
-            let all: Arc<[Mechanism]> = named.into();
-            return Ok(Mechanisms { encrypted: Arc::clone(&all), plain: all });
-        }
-        let by_default = |is_encrypted: bool| {
-            let is_enabled = |mechanism: &Mechanism| match mechanism {
-                Mechanism::Scram(_) => true,
-                Mechanism::Plain => is_encrypted,
-                Mechanism::OAuthBearer => is_encrypted && has_tokens,
-            };
-            Mechanism::ALL.into_iter().filter(is_enabled).collect()
-        };
-        Ok(Mechanisms { encrypted: by_default(true), plain: by_default(false) })
-    }
 }
 
 impl Config {
@@ -235,7 +214,8 @@ impl Config {
         let known = self.values.listener_definition(name);
         let kafka_name = known.as_ref().map(|known| known.name.as_str());
         let shown = kafka_name.or(name).unwrap_or("PLAINTEXT");
-        let view = ListenerView { config: self, kafka_name: kafka_name.map(str::to_ascii_lowercase) };
+        let view =
+            ListenerView { config: self, name: shown.to_ascii_lowercase(), is_from_kafka: known.is_some() };
         let (is_encrypted, because) = match &known {
             Some(ListenerDefinition { name, protocol, written }) => (
                 protocol.is_encrypted(),
@@ -247,12 +227,8 @@ impl Config {
         let protocol = known.as_ref().map(|known| known.protocol);
         let mode = self.security_mode();
         let uses_sasl = mode != SecurityMode::Off || protocol.is_some_and(Protocol::uses_sasl);
-        if uses_sasl && !self.has_users() {
-            return Err(ConfigError::Unprotected(format!(
-                "{because}, but there is no user to authenticate as; set CHRONIK_ADMIN_PASSWORD, or \
-                 CHRONIK_CLUSTER_SECRET in a cluster"
-            )));
-        }
+        let Sasl { mechanisms, authentication, tokens } =
+            if uses_sasl { view.sasl(&because)? } else { Sasl::default() };
         let rules = view.rules()?;
         Ok(ListenerSettings {
             name: name.map(Arc::from),
@@ -260,7 +236,9 @@ impl Config {
             tls,
             // With SASL_SSL the principal comes from SASL, as in Kafka.
             rules: (protocol != Some(Protocol::SaslSsl)).then_some(rules),
-            mechanisms: if uses_sasl { view.mechanisms()? } else { Mechanisms::default() },
+            mechanisms,
+            authentication,
+            tokens,
             is_lenient: mode == SecurityMode::Transition,
             creation_rate: view.creation_rate()?,
         })
@@ -287,8 +265,8 @@ impl Config {
         let is_secured = |main: &ListenerSettings| main.tls.is_some() || !main.mechanisms.plain.is_empty();
         if self.is_clustered() && self.cluster_secret.is_none() && listeners.first().is_some_and(is_secured) {
             return Err(ConfigError::Unprotected(
-                "the nodes of this cluster connect to each other through the first listener, and cannot \
-                 authenticate there; set CHRONIK_CLUSTER_SECRET to the same value on every node"
+                "the nodes of this cluster connect to each other through the first listener, which requires TLS or \
+                 SASL, but they have no credentials; set CHRONIK_CLUSTER_SECRET to the same value on every node"
                     .to_owned(),
             ));
         }

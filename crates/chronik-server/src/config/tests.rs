@@ -738,7 +738,7 @@ fn oauthbearer_requires_a_key_url_an_audience_and_an_issuer() {
     for (text, part) in [
         (url.to_owned(), "sasl.oauthbearer.expected.audience"),
         (format!("{url}sasl.oauthbearer.expected.audience=kafka"), "sasl.oauthbearer.expected.issuer"),
-        (format!("{rules}sasl.oauthbearer.jwks.endpoint.url=http://idp/keys"), "https://issuer/keys"),
+        (format!("{rules}sasl.oauthbearer.jwks.endpoint.url=ftp://idp/keys"), "https://issuer/keys"),
         ("sasl.enabled.mechanisms=OAUTHBEARER".to_owned(), "no token issuer"),
     ] {
         assert_rejected(&["--properties=p"], &[], Some(&file(&text)), &[part]);
@@ -796,7 +796,9 @@ fn security_summary(config: &Config) -> String {
         NodeAuthentication::Optional(_) => "optional",
         NodeAuthentication::Required(_) => "required",
     };
-    let users: Vec<&str> = security.users.iter().map(|(user, _)| user.as_str()).collect();
+    let plain = security.listeners[&None].users.get(&Mechanism::Plain).into_iter().flatten();
+    let admin = security.admin_password.as_ref().map(|_| "admin");
+    let users: Vec<&str> = plain.map(|(user, _)| user.as_str()).chain(admin).collect();
     let names =
         |mechanisms: &[Mechanism]| mechanisms.iter().map(|one| one.name()).collect::<Vec<_>>().join("+");
     let main = config.listener_settings().unwrap().remove(0);

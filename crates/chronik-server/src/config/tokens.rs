@@ -1,61 +1,139 @@
-//! The settings for validating OAUTHBEARER tokens.
+//! The settings with which a listener validates OAUTHBEARER tokens.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use chronik_client::is_document_url;
+use chronik_security::{Mechanism, Secret, TokenRules};
 
 use super::load::ConfigError;
-use super::options::Config;
-use chronik_security::TokenRules;
+use super::security::ListenerView;
 
 /// The setting that locates the signing keys.
-const URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
-const AUDIENCE: &str = "sasl.oauthbearer.expected.audience";
-const ISSUER: &str = "sasl.oauthbearer.expected.issuer";
+pub(super) const URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
+/// The lower bound of the refresh and retry intervals.
+const INTERVAL_MIN: Duration = Duration::from_millis(10);
 
 /// The location of the OAUTHBEARER signing keys, and the rules that tokens must meet.
 #[derive(Clone, Debug)]
 pub(crate) struct TokenSettings {
-    /// `file:/path` or `https://host/path`.
-    pub(crate) url: String,
-    /// A PEM file with the CAs to trust for `url`. Without it, the system's CAs are trusted.
-    pub(crate) roots: Option<String>,
+    pub(crate) source: KeySource,
     /// The claims that a token must have.
     pub(crate) rules: TokenRules,
+    /// The time between regular reloads of the keys.
+    pub(crate) refresh: Duration,
+    /// The pause after a failed reload. It doubles up to `retry_max`.
+    pub(crate) retry_min: Duration,
+    pub(crate) retry_max: Duration,
 }
 
-impl Config {
-    /// The accepted issuer, its keys and the required claims, if configured.
-    pub(crate) fn token_settings(&self) -> Option<TokenSettings> {
-        let text = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
-        let audiences = text(&self.sasl_oauthbearer_expected_audience).unwrap_or_default();
-        Some(TokenSettings {
-            url: text(&self.sasl_oauthbearer_jwks_endpoint_url)?,
-            roots: self.sasl_oauthbearer_jwks_ca.as_ref().map(|path| path.display().to_string()),
-            rules: TokenRules {
-                audiences: audiences
-                    .split(',')
-                    .map(|one| one.trim().to_owned())
-                    .filter(|one| !one.is_empty())
-                    .collect(),
-                issuer: text(&self.sasl_oauthbearer_expected_issuer),
-                subject_claim: self.sasl_oauthbearer_sub_claim_name.clone(),
-                skew_ms: i64::from(self.sasl_oauthbearer_clock_skew_seconds).saturating_mul(1_000),
-            },
-        })
+/// The location of the signing keys.
+#[derive(Clone, Debug)]
+pub(crate) struct KeySource {
+    /// A `file:`, `http://` or `https://` URL.
+    pub(crate) url: String,
+    /// The `ssl.*` client properties for the URL. Without a truststore, the system's CAs are trusted.
+    pub(crate) tls: BTreeMap<String, Secret>,
+}
+
+impl KeySource {
+    /// The path, if this is a `file:` URL.
+    pub(crate) fn path(&self) -> Option<&str> {
+        let (_, rest) = self.url.split_once(':').filter(|(scheme, _)| scheme.eq_ignore_ascii_case("file"))?;
+        let local = rest.strip_prefix("//localhost").filter(|path| path.starts_with('/'));
+        Some(local.or_else(|| rest.strip_prefix("//")).unwrap_or(rest))
+    }
+}
+
+impl ListenerView<'_> {
+    /// Whether the listener has a token issuer.
+    pub(super) fn has_token_issuer(&self) -> bool {
+        self.mechanism_text(Mechanism::OAuthBearer, URL).is_some()
     }
 
-    /// Rejects settings that would accept tokens issued for other systems.
-    pub(super) fn check_tokens(&self) -> Result<(), ConfigError> {
-        let Some(TokenSettings { url, rules, .. }) = self.token_settings() else { return Ok(()) };
-        let written = self.values.written(URL);
-        if !url.starts_with("https://") && !url.starts_with("file:") {
-            let form = "an address such as https://issuer/keys, or file:/etc/chronik/keys.json".to_owned();
-            return Err(ConfigError::Value { written, value: url, form, detail: None });
+    /// The listener's issuer, its keys and the required claims, if configured. Rejects settings that would accept
+    /// tokens issued for other systems, unless they allow that explicitly.
+    pub(super) fn token_settings(&self) -> Result<Option<TokenSettings>, ConfigError> {
+        let (config, mechanism) = (self.config, Mechanism::OAuthBearer);
+        let Some((url, written)) = self.mechanism_text(mechanism, URL) else { return Ok(None) };
+        let name = |suffix: &str| format!("sasl.oauthbearer.{suffix}");
+        let text =
+            |suffix: &str| self.mechanism_text(mechanism, &name(suffix)).map(|(text, _)| text.to_owned());
+        let mut tls = self.jwks_tls_options()?;
+        if let Some(path) = text("jwks.ca") {
+            tls.insert("ssl.truststore.location".to_owned(), path.as_str().into());
         }
-        let missing = [(AUDIENCE, rules.audiences.is_empty()), (ISSUER, rules.issuer.is_none())];
-        match missing.into_iter().find(|(_, is_missing)| *is_missing) {
-            Some((name, _)) => Err(ConfigError::Unprotected(format!(
-                "{written} is set, but {name} is not, so tokens issued for other systems would be accepted; \
-                 set it to the value in your tokens"
-            ))),
-            None => Ok(()),
+        let source = KeySource { url: url.to_owned(), tls };
+        if source.path().is_none() && !is_document_url(url) {
+            return Err(ConfigError::Value {
+                written,
+                value: if url.contains('@') { "***" } else { url }.to_owned(),
+                form: "a URL without credentials, such as https://issuer/keys or file:/etc/chronik/keys.json"
+                    .to_owned(),
+                detail: None,
+            });
         }
+        let audiences = text("expected.audience").unwrap_or_default();
+        let skew_seconds = self.mechanism_value(mechanism, &name("clock.skew.seconds"))?;
+        let rules = TokenRules {
+            audiences: audiences
+                .split(',')
+                .map(str::trim)
+                .filter(|one| !one.is_empty())
+                .map(str::to_owned)
+                .collect(),
+            issuer: text("expected.issuer"),
+            subject_claim: text("sub.claim.name")
+                .unwrap_or_else(|| config.sasl_oauthbearer_sub_claim_name.clone()),
+            skew_ms: i64::from(skew_seconds.unwrap_or(config.sasl_oauthbearer_clock_skew_seconds)) * 1_000,
+        };
+        for (claim, is_missing) in
+            [("audience", rules.audiences.is_empty()), ("issuer", rules.issuer.is_none())]
+        {
+            let waiver = name(&format!("allow.unverified.{claim}"));
+            if is_missing && self.mechanism_value(mechanism, &waiver)? != Some(true) {
+                return Err(ConfigError::Unprotected(format!(
+                    "{written} is set, but sasl.oauthbearer.expected.{claim} is not, so tokens issued for other \
+                     systems would be accepted; set it to the value in your tokens, or set {waiver}=true"
+                )));
+            }
+        }
+        let interval = |suffix: &str, default_ms: u64| {
+            let ms = self.mechanism_value(mechanism, &name(suffix))?.unwrap_or(default_ms);
+            Ok::<_, ConfigError>(Duration::from_millis(ms).max(INTERVAL_MIN))
+        };
+        Ok(Some(TokenSettings {
+            source,
+            rules,
+            refresh: interval("jwks.endpoint.refresh.ms", config.sasl_oauthbearer_jwks_endpoint_refresh_ms)?,
+            retry_min: interval(
+                "jwks.endpoint.retry.backoff.ms",
+                config.sasl_oauthbearer_jwks_endpoint_retry_backoff_ms,
+            )?,
+            retry_max: interval(
+                "jwks.endpoint.retry.backoff.max.ms",
+                config.sasl_oauthbearer_jwks_endpoint_retry_backoff_max_ms,
+            )?,
+        }))
+    }
+}
+
+impl TokenSettings {
+    /// Describes the settings that weaken token validation, for the log.
+    pub(crate) fn weaknesses(&self) -> impl Iterator<Item = &'static str> {
+        let is_clear_text = self.source.url.to_ascii_lowercase().starts_with("http://");
+        [
+            (
+                is_clear_text,
+                "its signing keys are fetched over plain HTTP; use https:// on an untrusted network",
+            ),
+            (
+                self.rules.audiences.is_empty(),
+                "it accepts any audience; set sasl.oauthbearer.expected.audience",
+            ),
+            (self.rules.issuer.is_none(), "it accepts any issuer; set sasl.oauthbearer.expected.issuer"),
+        ]
+        .into_iter()
+        .filter_map(|(applies, text)| applies.then_some(text))
     }
 }

@@ -80,7 +80,8 @@ pub fn open_default() -> Option<HttpPort> {
     if opened.is_none() {
         let (first, last) = (DEFAULT_PORTS.start(), DEFAULT_PORTS.end());
         tracing::info!(
-            "No console and no metrics: the ports {first} to {last} are taken; {HTTP_PORT} sets another"
+            "The console and metrics are disabled because ports {first} to {last} are in use; set {HTTP_PORT} to a \
+             free port"
         );
     }
     opened

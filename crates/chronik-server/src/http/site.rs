@@ -11,14 +11,14 @@ use chronik_console::{Access, ClusterTarget, Console, ConsoleHost, OriginGuard};
 use chronik_metadata::MetadataLog as _;
 use chronik_net::tls::{ClientAuth, LiveTls, TlsSettings};
 use chronik_net::{ApiStats, Clock, LATENCY_BOUNDS_US, Socket};
-use chronik_security::{Mechanism, Principal, Secret};
+use chronik_security::{Principal, Secret};
 use chronik_types::TimestampMs;
 use parking_lot::Mutex;
 
 use super::key::Key;
 use super::login::{Logins, security_of};
 use super::transport::Transports;
-use crate::config::{Config, ConsoleAccess};
+use crate::config::{Config, ConsoleAccess, ListenerSettings};
 use crate::health::Phase;
 use crate::logging;
 use crate::metrics::Telemetry;
@@ -27,8 +27,6 @@ use crate::threads::OnPanic;
 
 /// The API key of Produce.
 const PRODUCE: i16 = 0;
-/// The super user of every cluster with a secret. The console uses it to look up the nodes' HTTP ports.
-const ADMIN: &str = "admin";
 
 /// The content and access rules of an HTTP port.
 #[derive(Debug, Default)]
@@ -73,12 +71,7 @@ impl Site {
             &listening.filter_map(|socket| socket.socket.local_addr().ok()).collect::<Vec<_>>(),
         );
         let listeners = config.listener_settings().map_err(|error| error.to_string())?;
-        let accepts_passwords = listeners.iter().any(|listener| {
-            accepts_password_alone(
-                &listener.mechanisms.encrypted,
-                listener.tls.as_ref().map(|tls| tls.client_auth),
-            )
-        });
+        let accepts_passwords = listeners.iter().any(ListenerSettings::accepts_password_alone);
         let is_on_by_default = if with_login.is_some() { accepts_passwords } else { is_loopback };
         let access = match config.console {
             Some(ConsoleAccess::Off) => None,
@@ -115,7 +108,8 @@ impl Site {
             None => Security::default(),
         };
         let with_token = |security: Security| security.with_http_token(telemetry.token().map(Secret::expose));
-        let root = with_login.and_then(|_| console(with_token(local(Principal::user(ADMIN)))));
+        // The console looks up the nodes' HTTP ports as the administrator.
+        let root = with_login.and_then(|_| console(with_token(local(Principal::built_in_admin()))));
         let logins =
             root.map(|root| Arc::new(Logins::new(telemetry, root, keys.clone(), config.console.is_some())));
         // Browsers and scrapers need no client certificate.
@@ -131,25 +125,18 @@ impl Site {
             .iter()
             .map(|own| &own.host)
             .chain(config.own_address.iter().map(|own| &own.host));
-        let named = named.map(|name| name.trim().to_owned()).chain(known.cloned());
+        let named = named.map(|name| name.trim().to_owned());
         Ok(Self {
             telemetry: Some(Arc::clone(telemetry)),
             console: console(with_token(shared)).map(Arc::new),
             key: (access == Some(Access::Write) && logins.is_none()).then(Key::generate).flatten(),
-            guard: OriginGuard::new(named),
+            guard: OriginGuard::new(known.cloned()).with_public_names(named),
             guards_all_routes: config.http_port.is_none(),
             logins,
             has_client_config: config.console_client_config.is_some(),
             transports: Transports { tls, console_keys: keys },
         })
     }
-}
-
-/// Whether a listener accepts a password as the only credential. If none does, the console's login would bypass their
-/// authentication.
-fn accepts_password_alone(mechanisms: &[Mechanism], client_auth: Option<ClientAuth>) -> bool {
-    client_auth != Some(ClientAuth::Required)
-        && mechanisms.iter().any(|mechanism| *mechanism != Mechanism::OAuthBearer)
 }
 
 /// Serves a standalone console for any cluster until the process ends, on 127.0.0.1 at `port` or the first free default
@@ -161,7 +148,8 @@ pub fn serve_console(
 ) -> Result<(), String> {
     let opened = match port {
         Some(port) => super::open("127.0.0.1", port).map_err(|error| error.to_string())?,
-        None => super::open_default().ok_or("the ports 9644 to 9653 are taken; --port names another")?,
+        None => super::open_default()
+            .ok_or("cannot start the console: ports 9644 to 9653 are in use; choose another with --port")?,
     };
     on_listening(&opened.url().unwrap_or_default());
     let environment = Arc::new(StandaloneEnvironment(Clock::start()));
@@ -311,16 +299,5 @@ mod tests {
         classes[LATENCY_BOUNDS_US.len()] = 100;
         let latency = percentile_99_ms(&classes).unwrap() * 1e3;
         assert!((latency - bound(LATENCY_BOUNDS_US.len() - 1)).abs() < 1e-6, "{latency}");
-    }
-
-    #[test]
-    fn a_password_replaces_neither_a_certificate_nor_a_token() {
-        assert!(accepts_password_alone(&[Mechanism::Plain], None));
-        assert!(accepts_password_alone(
-            &[Mechanism::OAuthBearer, Mechanism::Plain],
-            Some(ClientAuth::Requested)
-        ));
-        assert!(!accepts_password_alone(&[Mechanism::Plain], Some(ClientAuth::Required)));
-        assert!(!accepts_password_alone(&[Mechanism::OAuthBearer], None));
     }
 }

@@ -71,8 +71,8 @@ impl Logins {
     /// The reason passwords are not accepted over this connection, if any.
     pub(super) fn obstacle(&self, caller: Caller) -> Option<&'static str> {
         (!caller.is_encrypted && !caller.address.is_loopback() && !self.allows_clear_text).then_some(
-            "A password would cross the network in clear text. Use https:// where the node has a certificate \
-             (CHRONIK_TLS_CERT), or a tunnel by ssh. In a network that you trust, set CHRONIK_CONSOLE=read on the node.",
+            "Login is disabled on this connection because the password would be sent unencrypted. Use https:// (the \
+             node needs CHRONIK_TLS_CERT) or an SSH tunnel. On a trusted network, set CHRONIK_CONSOLE=read on the node.",
         )
     }
 
@@ -137,7 +137,7 @@ impl Logins {
         let authenticated = authenticated.map_err(|password::PasswordCheckFailed| {
             ConsoleResponse::error(503, "This node is too busy to check the password; try again.")
         })?;
-        let is_correct = authenticated.as_ref() == Some(&claimed.principal);
+        let is_correct = authenticated.is_some_and(|principal| principal.name() == login.user);
         self.failures.lock().record(claimed.clone(), is_correct, clock.monotonic());
         if is_correct {
             Ok((claimed, credentials))

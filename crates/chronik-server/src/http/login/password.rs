@@ -12,8 +12,8 @@ use chronik_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use chronik_security::{Mechanism, PlainLogin, Principal};
 use tokio::sync::oneshot;
 
-/// The listener name in the audit log.
-const LISTENER: &str = "the console";
+use crate::config::CONSOLE_LISTENER;
+
 /// A connection id that no client has.
 const CONNECTION: ConnectionId = ConnectionId(u64::MAX - 1);
 
@@ -30,7 +30,9 @@ pub(super) async fn check(
     let peer = SocketAddr::new(from, 0);
     let access = Access { mechanisms: [Mechanism::Plain].into(), is_encrypted: true, ..Access::default() };
     let connection = Arc::new(
-        Connection::new(CONNECTION, peer, peer).by_listener(Some(LISTENER.into())).with_access(access),
+        Connection::new(CONNECTION, peer, peer)
+            .by_listener(Some(CONSOLE_LISTENER.into()))
+            .with_access(access),
     );
     let mechanism = Mechanism::Plain.name().to_owned();
     let auth_bytes = format!("\0{}\0{}", login.user, login.password.expose()).into_bytes().into();
