@@ -36,6 +36,7 @@ pytest_suite transactions-failover "kafka" 1 tests/transactions/test_transaction
 
 pytest_suite security "openssl kcat kafka kafka-python-2.0.2 kafkajs go rskafka" 3 \
     tests/security/test_{secured_cluster,security_protocols,authentication,oauthbearer}.py
+pytest_suite sasl-listeners "openssl" 1 tests/security/test_{listener_security,built_in_users}.py
 pytest_suite rights "openssl kafka" 1 tests/security/test_authorization{,_matches_kafka}.py
 
 pytest_suite crash-checker "" 1 tests/crash/test_crash_history.py
@@ -49,6 +50,7 @@ pytest_suite foreign-directories "kafka" 1 tests/foreign/test_foreign_directorie
 pytest_suite metrics "" 1 tests/metrics/test_metrics.py
 pytest_suite monitoring "prometheus" 1 tests/monitoring/test_monitoring.py
 pytest_suite console "console openssl" 1 tests/console/test_console{,_startup,_write_mode,_security}.py
+pytest_suite console-proxy "console nginx" 1 tests/console/test_console_proxy.py
 pytest_suite docker "docker" 1 tests/docker/test_docker.py
 
 pytest_suite chaos-checker "" 1 tests/chaos/test_{chaos_checker,client_processes}.py

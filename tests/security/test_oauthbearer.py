@@ -53,7 +53,7 @@ def test_tokens_are_accepted_once_the_issuer_is_reachable(binary: Path) -> None:
             "CHRONIK_KAFKA_PORT": str(port),
             "CHRONIK_ADMIN_PASSWORD": PASSWORD,
             "CHRONIK_SASL_ENABLED_MECHANISMS": "OAUTHBEARER,SCRAM-SHA-256",
-            **issuer.settings(f"https://localhost:{keys_port}/keys"),
+            **issuer.settings(f"https://localhost:{keys_port}/moved"),
             "CHRONIK_SASL_OAUTHBEARER_JWKS_CA": str(directory / "ca.pem"),
             "CHRONIK_SUPER_USERS": "User:svc",
         }
