@@ -1,6 +1,6 @@
 # shellcheck shell=bash
-# Installs the prerequisites of the tests. The machine must have Rust, Python, Node.js, Go, Java and Maven, and either
-# cargo-deny or micromamba. Debian packages are installed system-wide, npm packages beside their package.json, and
+# Installs the prerequisites of the tests. The machine must have Rust, Python, Node.js, Go, Java and Maven, and
+# micromamba. Debian packages are installed system-wide, npm packages beside their package.json, and
 # everything else under .cache.
 
 LOCKS=$CACHE/locks
@@ -24,6 +24,15 @@ install_prerequisites() {
             old-binary) build_old_binary ;;
             docker) install_docker ;;
             nginx) install_nginx ;;
+            helm) install_conda helm helm kubernetes-helm=4.2 ;;
+            kubernetes) install_conda kubernetes kube-apiserver kubernetes-server=1.34 kubernetes-client=1.34 etcd ;;
+            actionlint) install_conda actionlint actionlint actionlint=1.7 ;;
+            rust-macos) install_conda rust-macos cargo rust=1.96 rust-std-aarch64-apple-darwin=1.96 ;;
+            packaging)
+                install_apt dpkg-shlibdeps dpkg-dev
+                install_apt lintian lintian
+                install_apt systemd-analyze systemd
+                ;;
             kcat | openssl | curl | chromium | gcc | shellcheck | iptables) install_apt "$name" "$name" ;;
             e2fsprogs) install_apt mkfs.ext4 e2fsprogs ;;
             iproute2) install_apt ip iproute2 ;;
@@ -106,6 +115,18 @@ install_cargo_deny() (
     rm -rf "$CACHE/cargo-deny"
     micromamba create --yes --quiet --prefix "$CACHE/cargo-deny" --override-channels --channel conda-forge \
         "cargo-deny=$CARGO_DENY_VERSION"
+)
+
+# Installs packages from conda-forge into .cache/NAME, unless PROGRAM is there: install_conda NAME PROGRAM PACKAGE...
+install_conda() (
+    lock "conda"
+    if [ -x "$CACHE/$1/bin/$2" ]; then exit; fi
+    if ! command -v micromamba >/dev/null; then
+        echo "error: cannot install $1; install micromamba, or link $2 to $CACHE/$1/bin/$2" >&2
+        exit 1
+    fi
+    rm -rf "${CACHE:?}/$1"
+    micromamba create --yes --quiet --prefix "$CACHE/$1" --override-channels --channel conda-forge "${@:3}"
 )
 
 # Installs one pip for all virtual environments, because a copy in each takes seconds to create.

@@ -34,9 +34,9 @@ run_suites() {
         case $suite in
             build) ;;
             # These run one at a time, which benchmarks require.
-            clippy | cargo-test | simulation | *-figures) cpu_bound+=("$suite") ;;
+            clippy | macos | cargo-test | simulation | *-figures) cpu_bound+=("$suite") ;;
             dump-log) last+=("$suite") ;;
-            chaos | cluster-* | console | monitoring | security | rights | transactions-failover | cli-nodes) clusters+=("$suite") ;;
+            chaos | cluster-* | chart-cluster | console | monitoring | security | rights | transactions-failover | cli-nodes) clusters+=("$suite") ;;
             *) others+=("$suite") ;;
         esac
     done
@@ -113,7 +113,7 @@ record_figures() {
 # Succeeds if a suite can only run Chronik's own nodes, so that --kafka does not apply.
 is_chronik_only() {
     case $1 in
-        crash | stored | chaos | cluster-* | cli-nodes | docs | console-proxy | foreign-directories | metrics | docker) ;;
+        crash | stored | chaos | cluster-* | cli-nodes | docs | console-proxy | foreign-directories | chart-cluster | packages | metrics | docker) ;;
         *) return 1 ;;
     esac
 }

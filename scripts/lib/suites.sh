@@ -150,6 +150,7 @@ tool_suite simulation "" run_simulation
 lint_scripts() {
     local tools=$CACHE/venv/tools/bin sources unformatted
     shellcheck --external-sources scripts/test scripts/cluster scripts/lib/*.sh tests/docs/stage.sh .ci/run
+    shellcheck --external-sources scripts/package scripts/check-macos packaging/debian/p* charts/chronik/files/*.sh
     "$tools/ruff" check --no-cache tests
     "$tools/ruff" format --no-cache --check tests
     # mypy needs unique module names. The client libraries are not installed in its environment.

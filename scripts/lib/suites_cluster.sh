@@ -53,6 +53,13 @@ pytest_suite console "console openssl" 1 tests/console/test_console{,_startup,_w
 pytest_suite console-proxy "console nginx" 1 tests/console/test_console_proxy.py
 pytest_suite docker "docker" 1 tests/docker/test_docker.py
 
+pytest_suite chart "helm prometheus" 1 tests/chart/test_chart_templates.py
+pytest_suite chart-cluster "helm kubernetes iproute2 curl openssl" 1 tests/chart/test_chart_cluster.py
+pytest_suite packages "packaging actionlint iproute2 kcat" 1 tests/packaging/test_packages.py
+
+check_macos() { limited scripts/check-macos; }
+tool_suite macos "rust-macos" check_macos
+
 pytest_suite chaos-checker "" 1 tests/chaos/test_{chaos_checker,client_processes}.py
 
 # At the time limit, SIGTERM stops the faults, and the run gets another 15 minutes to check its data.

@@ -1,0 +1,31 @@
+"""Installs the chart on a real Kubernetes control plane, and runs its pods as processes."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+import pytest
+from namespaces import unshare
+
+from prerequisites import MissingPrerequisite
+
+
+@pytest.mark.parametrize("scenario", ["scaling", "features"])
+def test_chart_keeps_one_cluster_and_every_record(scenario: str, binary: Path, pytestconfig: pytest.Config) -> None:
+    if os.geteuid():
+        raise MissingPrerequisite("pods run as another user; run this suite as root")
+    logs = Path(pytestconfig.getoption("logs")).resolve() / scenario
+    shutil.rmtree(logs, ignore_errors=True)
+    logs.mkdir(parents=True)
+    # Every process of the scenario ends with its PID namespace.
+    isolate = unshare("--net", "--pid", "--fork", "--kill-child", "--mount-proc")
+    environment = {"PATH": f"{os.environ['PATH']}:/usr/sbin:/sbin", "PYTHONPATH": os.environ["PYTHONPATH"]}
+    with tempfile.TemporaryDirectory(prefix="chronik-chart-") as directory:
+        program = [sys.executable, "-B", str(Path(__file__).with_name("chart_scenarios.py"))]
+        result = subprocess.run([*isolate, *program, scenario, binary, directory, logs], env=environment, check=False)
+    assert result.returncode == 0, f"the logs of the pods are in {logs}"

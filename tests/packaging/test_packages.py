@@ -1,0 +1,109 @@
+"""Each way of installing Chronik serves a client, away from the checkout."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from pathlib import Path
+
+import pytest
+from installed_root import run_in_new_root
+
+from prerequisites import CACHE, ROOT, installed, program
+
+ROUND_TRIP = """
+chronik topic create orders
+echo hello | kcat -b localhost:9092 -P -t orders -X acks=all
+test "$(kcat -b localhost:9092 -C -t orders -e)" = hello
+"""
+COMPLETE = """
+COMP_WORDS=(chronik topic describe ord) COMP_CWORD=3 COMP_TYPE=9
+# The lookup of topics gives up after 300 ms.
+until _clap_complete_chronik chronik ord && [ "${COMPREPLY[*]}" = orders ]; do ((SECONDS < 300)); done
+"""
+
+
+@pytest.fixture(scope="module")
+def packages(binary: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    program("kcat")
+    program("dpkg-shlibdeps", "dpkg-dev")
+    directory = tmp_path_factory.mktemp("packages")
+    subprocess.run([ROOT / "scripts/package", "--binary", binary, "--output", "with space"], cwd=directory, check=True)
+    return directory / "with space"
+
+
+def test_deb_passes_lintian(packages: Path) -> None:
+    [deb] = packages.glob("*.deb")
+    subprocess.run([program("lintian"), "--allow-root", "--fail-on", "error,warning", deb], check=True)
+
+
+def test_deb_serves_a_client_and_keeps_its_data_and_settings(packages: Path, tmp_path: Path) -> None:
+    program("systemd-analyze", "systemd")
+    script = f"""
+        (cd /packages && sha256sum --check *.sha256)
+        dpkg --install /packages/*.deb
+        unit=/lib/systemd/system/chronik.service
+        findings=$(systemd-analyze verify --man=no $unit 2>&1)
+        [[ $findings != *chronik* ]]
+        start_service $unit
+        {ROUND_TRIP}
+        source /usr/share/bash-completion/completions/chronik
+        {COMPLETE}
+        test -z "$(ss -Hltn | grep -v 127.0.0.1:)"
+        stop_service
+        echo 'num.partitions = 7' >>/etc/chronik/chronik.toml
+        dpkg --install /packages/*.deb
+        start_service $unit
+        test "$(kcat -b localhost:9092 -C -t orders -e)" = hello
+        chronik config get num.partitions | grep -w 7
+        stop_service
+        dpkg --purge chronik
+        test ! -e /usr/bin/chronik -a ! -e /etc/chronik
+        ls /var/lib/chronik
+    """
+    assert "orders-0" in run_in_new_root(tmp_path, packages, script)
+
+
+def test_tarball_serves_a_client_and_its_commented_settings_are_valid(packages: Path, tmp_path: Path) -> None:
+    script = f"""
+        tar -xzf /packages/*.tar.gz -C /usr/local --strip-components 1 --no-overwrite-dir
+        useradd --system --user-group --home-dir /var/lib/chronik chronik
+        install -D -m 644 /usr/local/share/doc/chronik/chronik.toml /etc/chronik/chronik.toml
+        start_service /usr/local/lib/systemd/system/chronik.service
+        {ROUND_TRIP}
+        stop_service
+        zgrep -c 'Permission is hereby granted' /usr/local/share/doc/chronik/third-party-licenses.gz
+        head -c 32 /dev/urandom | base64 >/etc/chronik/cluster-secret
+        sed -i '/^#tls/!s/^#\\([a-z]\\)/\\1/' /etc/chronik/chronik.toml
+        chronik-server client-properties --config /etc/chronik/chronik.toml | grep security.protocol
+    """
+    assert "security.protocol=SASL_PLAINTEXT" in run_in_new_root(tmp_path, packages, script)
+
+
+def test_release_workflow_passes_actionlint() -> None:
+    actionlint = installed(CACHE / "actionlint/bin/actionlint", "actionlint")
+    subprocess.run([actionlint, ROOT / ".github/workflows/release.yml"], cwd=ROOT, check=True)
+
+
+@pytest.mark.timeout(7200)
+def test_git_install_gives_both_programs_and_names_the_commit(tmp_path: Path) -> None:
+    """Installs the last commit, without uncommitted changes."""
+    commit = subprocess.check_output(["git", "rev-parse", "HEAD"], cwd=ROOT, text=True).strip()
+    prefix = tmp_path / "prefix"
+    install = [os.environ.get("CARGO", "cargo"), "install", "--locked", "--git", ROOT.as_uri(), "chronik-server"]
+    options = ["--rev", commit, "--debug", "--root", str(prefix), "--target-dir", str(CACHE / "target-install")]
+    subprocess.run(install + options, cwd=ROOT, check=True)
+    script = f"""
+        PATH=/packages/bin:$PATH
+        cd /tmp
+        chronik-server >&2 &
+        chronik status --wait 5m >&2
+        {{ {ROUND_TRIP} }} >&2
+        chronik-server --version
+        chronik --version
+    """
+    (tmp_path / "root").mkdir()
+    lines = run_in_new_root(tmp_path / "root", prefix, script).splitlines()
+    assert [line.split()[::2] for line in lines] == [
+        [name, f"({commit[:10]})"] for name in ("chronik-server", "chronik")
+    ]
