@@ -16,6 +16,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
+use crate::access_changes;
 use crate::collector::Collector;
 use crate::response::ConsoleResponse;
 
@@ -77,10 +78,7 @@ pub(crate) fn handle(collector: &Arc<Collector>, segments: &[&str], body: &[u8])
     match change.apply(segments, body) {
         Ok(Some(done)) => ConsoleResponse::json(&json!({ "done": done })),
         Ok(None) => ConsoleResponse::error(404, "Unknown operation."),
-        Err(error @ (AdminError::Client(_) | AdminError::Unavailable { .. })) => {
-            ConsoleResponse::error(503, &format!("{error}."))
-        }
-        Err(error) => ConsoleResponse::error(409, &format!("{error}.")),
+        Err(error) => ConsoleResponse::failure(&error, 409),
     }
 }
 
@@ -141,7 +139,7 @@ impl Change {
                 reassign(client, &cancellations, deadline)?;
                 format!("Cancelled {}.", counted(cancellations.len(), "reassignment"))
             }
-            _ => return Ok(None),
+            _ => return access_changes::apply(client, segments, body, deadline),
         }))
     }
 
@@ -190,13 +188,19 @@ impl Change {
                          2026-12-21T21:30"
                     ))
                 })?;
-                find(OffsetSpec::Time(time))?
+                // The lookup sees only committed records. Without a match, stop before any open transaction, whose
+                // records may be newer.
+                let mut found = find(OffsetSpec::StableEnd)?;
+                let matches = find(OffsetSpec::Time(time))?;
+                found.retain(|id, _| matches.contains_key(id));
+                found.extend(matches.into_iter().filter(|(_, found)| found.offset >= 0));
+                found
             }
         };
         let position = |id: TopicPartition| {
             let (start, end) = (starts.get(&id)?.offset, ends.get(&id)?.offset);
-            let wanted = found.get(&id).map(|found| found.offset).filter(|offset| *offset >= 0);
-            Some((id, (start, wanted.unwrap_or(end).clamp(start, end))))
+            let wanted = found.get(&id)?.offset;
+            Some((id, (start, wanted.min(end).max(start))))
         };
         let positions: BTreeMap<_, _> = layout.ids().filter_map(position).collect();
         if positions.len() < layout.ids().count() {
@@ -244,7 +248,7 @@ impl Change {
     }
 }
 
-fn parse_body<T: DeserializeOwned>(body: &[u8]) -> Result<T, AdminError> {
+pub(crate) fn parse_body<T: DeserializeOwned>(body: &[u8]) -> Result<T, AdminError> {
     serde_json::from_slice(body)
         .map_err(|error| AdminError::Invalid(format!("invalid request body: {error}")))
 }

@@ -5,10 +5,12 @@ use std::time::Duration;
 
 use chronik_admin::{Overview, Reassignment, Snapshot, SnapshotUpdate, list_reassignments};
 use chronik_client::{Bootstrap, Client, Deadline, Security};
+use chronik_types::TimestampMs;
 use parking_lot::{Condvar, Mutex};
 
-use crate::history::History;
-use crate::schedule::{Ages, Interest, ROUND, Refresh};
+use crate::history::{History, Values};
+use crate::sampler;
+use crate::schedule::{Ages, Interest, ROUND, Refresh, total_entry_count};
 use crate::view::ClusterView;
 use crate::{ClusterTarget, ConsoleHost};
 
@@ -37,6 +39,10 @@ pub(crate) struct Watcher {
 pub(crate) struct Collector {
     entry: ClusterTarget,
     host: Arc<dyn ConsoleHost>,
+    /// For a logged-in user's collector: the node's own, whose samples fill the gaps in the user's history.
+    root: Option<Arc<Self>>,
+    /// Whether the sampler thread runs.
+    is_sampling: Mutex<bool>,
     state: Mutex<State>,
     /// Signalled when a refresh has finished or failed.
     refreshed: Condvar,
@@ -76,9 +82,15 @@ struct State {
 
 impl Collector {
     pub(crate) fn new(entry: ClusterTarget, host: Arc<dyn ConsoleHost>) -> Arc<Self> {
+        Self::with_root(entry, host, None)
+    }
+
+    fn with_root(entry: ClusterTarget, host: Arc<dyn ConsoleHost>, root: Option<Arc<Self>>) -> Arc<Self> {
         Arc::new(Self {
             entry,
             host,
+            root,
+            is_sampling: Mutex::new(false),
             state: Mutex::default(),
             refreshed: Condvar::new(),
             changed: Condvar::new(),
@@ -95,9 +107,41 @@ impl Collector {
     }
 
     /// Creates a collector for the same cluster with other credentials.
-    pub(crate) fn with_security(&self, security: Security) -> Arc<Self> {
+    pub(crate) fn with_security(self: &Arc<Self>, security: Security) -> Arc<Self> {
         let bootstrap = Bootstrap { security: Arc::new(security), ..self.entry.bootstrap.clone() };
-        Self::new(ClusterTarget { bootstrap, node: self.entry.node }, Arc::clone(&self.host))
+        let entry = ClusterTarget { bootstrap, node: self.entry.node };
+        Self::with_root(entry, Arc::clone(&self.host), Some(Arc::clone(self)))
+    }
+
+    /// Starts background sampling unless it runs. It never uses a logged-in user's credentials.
+    pub(crate) fn start_sampling(self: &Arc<Self>) {
+        let root = self.root.as_ref().unwrap_or(self);
+        let mut is_sampling = root.is_sampling.lock();
+        *is_sampling = *is_sampling || sampler::start(root);
+    }
+
+    /// Adds a sample to the history, unless open pages already do. Returns the time until the next one, or `None` if
+    /// the cluster is unavailable.
+    pub(crate) fn sample(&self) -> Option<Duration> {
+        if let Some(view) = &self.state.lock().view {
+            return Some(sampler::interval(total_entry_count(&view.snapshot)));
+        }
+        if self.host.unavailable_reason().is_some() {
+            return Some(sampler::interval(0));
+        }
+        // The connections close with this client.
+        let deadline = Deadline::after(REFRESH_TIMEOUT).with_stragglers(STRAGGLER_MAX);
+        let client = Client::connect_to(&self.entry.bootstrap, self.entry.node, deadline).ok()?;
+        let snapshot = Snapshot::take(&client, deadline).ok()?;
+        self.add_sample(&mut self.state.lock().history, &snapshot);
+        Some(sampler::interval(total_entry_count(&snapshot)))
+    }
+
+    /// Adds a sample, and returns its time and each topic's records per second.
+    fn add_sample(&self, history: &mut History, snapshot: &Snapshot) -> (TimestampMs, Values) {
+        let at = self.host.now();
+        let latency = self.host.produce_p99_ms().filter(|_| snapshot.operations.may_describe());
+        (at, history.add(at.get(), snapshot, latency))
     }
 
     /// Triggers an immediate refresh after the console has changed the cluster.
@@ -168,6 +212,7 @@ impl Collector {
         if state.is_running {
             return;
         }
+        self.start_sampling();
         let collector = Arc::clone(self);
         let body = move || collector.run_loop();
         match std::thread::Builder::new().name("console".to_owned()).spawn(body) {
@@ -296,9 +341,11 @@ impl Collector {
 
     /// Builds the view from a snapshot and adds a sample to the history.
     fn store_view(&self, state: &mut State, snapshot: Arc<Snapshot>, moves: Arc<Vec<Reassignment>>) {
-        let at = self.host.now();
-        let latency = self.host.produce_p99_ms().filter(|_| snapshot.operations.may_describe());
-        let rates = state.history.add(at.get(), &snapshot, latency);
+        if let Some(root) = self.root.as_ref().filter(|_| state.view.is_none()) {
+            state.history.catch_up(&root.state.lock().history, &snapshot);
+        }
+        let (at, rates) = self.add_sample(&mut state.history, &snapshot);
+        let plots = state.history.plots(sampler::interval(total_entry_count(&snapshot)));
         state.last_error = None;
         state.view = Some(Arc::new(ClusterView {
             at,
@@ -308,7 +355,7 @@ impl Collector {
             snapshot,
             moves,
             rates: Arc::new(rates),
-            plots: Arc::new(state.history.plots()),
+            plots: Arc::new(plots),
         }));
     }
 }

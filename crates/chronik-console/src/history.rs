@@ -1,7 +1,8 @@
-//! The time series behind the plots. They cover the periods of the last hour in which the console was in use.
+//! The time series behind the plots. They cover the last hour.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use chronik_admin::Snapshot;
 use serde_json::{Value, json};
@@ -19,7 +20,7 @@ const LINES_MAX: usize = 5;
 /// The window for record rates. It smooths bursts between two samples.
 const RATE_MS: i64 = 10_000;
 
-type Values = BTreeMap<Arc<str>, f64>;
+pub(crate) type Values = BTreeMap<Arc<str>, f64>;
 
 /// The values at one point in time.
 #[derive(Clone, Debug)]
@@ -78,6 +79,24 @@ impl History {
         rates
     }
 
+    /// Appends the samples of `other` that are newer than all of this history's, without the values that the user of
+    /// `snapshot` may not see.
+    pub(crate) fn catch_up(&mut self, other: &Self, snapshot: &Snapshot) {
+        let is_visible = |topic: &Arc<str>| snapshot.layout.topics.contains_key(topic);
+        // A group's lag is a sum over topics, so it could reveal activity in those that the user may not see.
+        let sees_all_topics = other.ends.back().is_some_and(|(_, ends)| ends.keys().all(is_visible));
+        let may_describe = snapshot.operations.may_describe();
+        let newest = self.samples.back().map(|sample| sample.at);
+        for sample in other.samples.iter().filter(|sample| Some(sample.at) > newest) {
+            let mut sample = sample.clone();
+            sample.records_in.retain(|topic, _| is_visible(topic));
+            sample.lag.retain(|group, _| sees_all_topics && snapshot.groups.get(group).is_some());
+            sample.log_bytes.retain(|_, _| may_describe);
+            sample.produce_p99_ms = sample.produce_p99_ms.filter(|_| may_describe);
+            self.samples.push_back(sample);
+        }
+    }
+
     /// Drops expired samples and downsamples older ones to one every 15 s.
     fn downsample(&mut self, now: i64) {
         while self.samples.front().is_some_and(|sample| now - sample.at > AGE_MS_MAX) {
@@ -93,8 +112,9 @@ impl History {
         }
     }
 
-    /// Returns the series of the four plots. Each series has a value or null for every sample time.
-    pub(crate) fn plots(&self) -> Value {
+    /// Returns the series of the four plots. Each series has a value or null for every sample time. `interval` is the
+    /// time between background samples.
+    pub(crate) fn plots(&self, interval: Duration) -> Value {
         let lines = |of: fn(&Sample) -> &Values| {
             let newest =
                 self.samples.back().map(|sample| largest(of(sample).clone(), LINES_MAX)).unwrap_or_default();
@@ -110,6 +130,7 @@ impl History {
         let has_latency = latencies.iter().any(Option::is_some);
         json!({
             "at": self.samples.iter().map(|sample| sample.at).collect::<Vec<_>>(),
+            "gap_ms": interval.saturating_mul(3).as_millis(),
             "records_in": lines(|sample| &sample.records_in),
             "lag": lines(|sample| &sample.lag),
             "log_bytes": lines(|sample| &sample.log_bytes),
@@ -178,6 +199,21 @@ mod tests {
     }
 
     #[test]
+    fn catching_up_copies_only_newer_samples_of_visible_topics() {
+        let (mut root, mut own) = (History::default(), History::default());
+        own.add(30_000, &snapshot(&[("shop", 30)]), None);
+        for second in [0, 30, 60] {
+            root.add(second * 1_000, &snapshot(&[("shop", second), ("vault", second)]), Some(1.0));
+        }
+        root.samples.back_mut().unwrap().lag.insert("hidden".into(), 1.0);
+        own.catch_up(&root, &snapshot(&[("shop", 60)]));
+        let plots = own.plots(Duration::ZERO);
+        assert_eq!(plots["at"], json!([30_000, 60_000]));
+        assert_eq!(plots["records_in"], json!([{ "name": "shop", "values": [null, 1.0] }]));
+        assert_eq!(plots["lag"], json!([]));
+    }
+
+    #[test]
     fn history_keeps_one_hour() {
         let mut history = History::default();
         for sample_index in 0..3_000 {
@@ -186,7 +222,7 @@ mod tests {
         let (first, last) = (history.samples.front().unwrap().at, history.samples.back().unwrap().at);
         assert!(last - first > AGE_MS_MAX - 2 * COARSE_MS, "{first} to {last}");
         assert!(history.samples.len() < 450, "{}", history.samples.len());
-        let plots = history.plots();
+        let plots = history.plots(Duration::ZERO);
         assert_eq!(plots["records_in"][0]["name"], "a");
         assert_eq!(
             plots["at"].as_array().unwrap().len(),

@@ -3,9 +3,12 @@
 //! This crate has no listener and no HTTP library. The server passes in a [`Request`] and sends back the
 //! [`ConsoleResponse`]. An open page subscribes with [`Console::watch`] and receives every update.
 //!
-//! One thread refreshes the view, and only while the console is in use. It uses the Kafka protocol, so any node can
-//! show the whole cluster, and the console also works with Apache Kafka.
+//! One thread refreshes the view, and only while the console is in use. In between, another takes occasional samples
+//! for the plots. Both use the Kafka protocol, so any node can show the whole cluster, and the console also works with
+//! Apache Kafka.
 
+mod access;
+mod access_changes;
 mod browse;
 mod changes;
 mod collector;
@@ -21,13 +24,14 @@ mod readers;
 mod records;
 mod reports;
 mod response;
+mod sampler;
 mod schedule;
 mod view;
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use chronik_admin::{ClientConnection, Event};
+use chronik_admin::{ClientConnection, Event, Resource};
 use chronik_client::{Bootstrap, Security};
 use chronik_types::TimestampMs;
 
@@ -131,6 +135,11 @@ impl Console {
         Self { collector: Collector::new(entry, host), access, readers: Arc::default(), user: None }
     }
 
+    /// Starts sampling the plots' values now, instead of when the console is first used.
+    pub fn start_sampling(&self) {
+        self.collector.start_sampling();
+    }
+
     /// Creates the console of a logged-in user, with its own view and plots. It connects with `security`, so the
     /// brokers' ACLs decide what it can show and change. Events and clients are fetched through this console and
     /// filtered by the user's permissions.
@@ -184,7 +193,12 @@ impl Console {
             },
             ["clients"] => self.reports().clients(&query).unwrap_or_else(unavailable),
             ["events"] => self.reports().events(&query).unwrap_or_else(unavailable),
-            ["topics", topic, "configs"] => pages::topic_configs(&self.collector, topic),
+            ["topics", topic, "configs"] => pages::configs(&self.collector, Resource::Topic((*topic).to_owned())),
+            ["nodes", id, "configs"] => match id.parse() {
+                Ok(id) => pages::configs(&self.collector, Resource::Node(id)),
+                Err(_) => ConsoleResponse::error(404, &format!("Node {id} does not exist.")),
+            },
+            [list @ ("acls" | "users" | "quotas")] => access::handle(&self.collector, list, &query),
             segments => match self.collector.view(Interest::of(segments)) {
                 Ok(view) => pages::handle(&view, segments, &query),
                 Err(reason) => unavailable(reason),

@@ -20,7 +20,7 @@ use crate::view::ClusterView;
 const ROWS_MAX: usize = 200;
 /// The maximum number of groups in a topic's row. The topic page lists all of them.
 const LISTED_READERS_MAX: usize = 6;
-/// The timeout for describing a topic's configs.
+/// The timeout for describing configs.
 const CONFIGS_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
 
 /// Returns the data of a page.
@@ -144,10 +144,11 @@ fn topic(view: &ClusterView, name: &str) -> Option<Value> {
     }))
 }
 
-/// Fetches a topic's configs on demand, since the view does not include them.
-pub(crate) fn topic_configs(collector: &Arc<Collector>, name: &str) -> ConsoleResponse {
+/// Fetches the configs of a topic or node on demand, since the view does not include them.
+pub(crate) fn configs(collector: &Arc<Collector>, resource: Resource) -> ConsoleResponse {
+    let name = resource.display_name();
     let described = collector.client().and_then(|client| {
-        let resources = [Resource::Topic(name.to_owned())];
+        let resources = [resource];
         let described = describe_configs(&client, &resources, None, Deadline::after(CONFIGS_TIMEOUT));
         described.map_err(|error| format!("Cannot describe the configs of {name}: {error}."))
     });
@@ -156,7 +157,7 @@ pub(crate) fn topic_configs(collector: &Arc<Collector>, name: &str) -> ConsoleRe
         Ok(Some(Err(reason))) => {
             ConsoleResponse::error(404, &format!("Cannot describe the configs of {name}: {reason}."))
         }
-        Ok(None) => ConsoleResponse::error(404, &format!("Topic {name} does not exist.")),
+        Ok(None) => ConsoleResponse::error(404, &format!("The cluster returned no configs of {name}.")),
         Err(reason) => ConsoleResponse::error(503, &reason),
     }
 }

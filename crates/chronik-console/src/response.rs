@@ -1,6 +1,7 @@
 //! The console's HTTP responses.
 
 use bytes::Bytes;
+use chronik_admin::AdminError;
 use serde::Serialize;
 use serde_json::json;
 
@@ -29,6 +30,17 @@ impl ConsoleResponse {
     /// Builds an error response. `reason` is a sentence for the user.
     pub fn error(status: u16, reason: &str) -> Self {
         Self::of(status, "application/json", json!({ "error": reason }).to_string())
+    }
+
+    /// Builds the response to a failed operation. `rejected` is the status if the cluster rejected it for another
+    /// reason than a missing permission on the cluster.
+    pub(crate) fn failure(error: &AdminError, rejected: u16) -> Self {
+        let status = match error {
+            AdminError::Client(_) | AdminError::Unavailable { .. } => 503,
+            AdminError::NotPermitted { .. } => 403,
+            AdminError::Rejected { .. } | AdminError::NoAuthorizer { .. } | AdminError::Invalid(_) => rejected,
+        };
+        Self::error(status, &format!("{error}."))
     }
 
     pub(crate) fn of(status: u16, content_type: &'static str, body: impl Into<Bytes>) -> Self {

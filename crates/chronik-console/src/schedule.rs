@@ -70,7 +70,7 @@ impl Ages {
         is_outdated: bool,
     ) -> Refresh {
         *self = Self { full: self.full + ROUND, lists: self.lists + ROUND, selected: self.selected + ROUND };
-        let all = entry_count(snapshot, snapshot.layout.topics.keys(), snapshot.groups.groups.iter());
+        let all = total_entry_count(snapshot);
         if is_due(
             self.full,
             if is_outdated { OUTDATED_INTERVAL_PER_ENTRY } else { FULL_INTERVAL_PER_ENTRY },
@@ -104,6 +104,11 @@ impl Ages {
 fn is_due(age: Duration, interval_per_entry: Duration, entry_count: usize) -> bool {
     interval_per_entry.saturating_mul(u32::try_from(entry_count).unwrap_or(u32::MAX)).min(INTERVAL_MAX)
         < age + ROUND
+}
+
+/// Counts all partitions and committed offsets.
+pub(crate) fn total_entry_count(snapshot: &Snapshot) -> usize {
+    entry_count(snapshot, snapshot.layout.topics.keys(), snapshot.groups.groups.iter())
 }
 
 /// Counts partitions and committed offsets. A group without commits counts as one.

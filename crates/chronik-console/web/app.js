@@ -7,8 +7,10 @@ import { reloadRecords, resetRecords } from "./browse.js";
 import { dialog, resetForms, outcome } from "./forms.js";
 import { account, login } from "./login.js";
 
-const PAGES = { "": "Overview", topics: "Topics", groups: "Groups", nodes: "Nodes", events: "Events" };
-const KEYS = { o: "", t: "topics", g: "groups", n: "nodes", e: "events" };
+const PAGES = { "": "Overview", topics: "Topics", groups: "Groups", nodes: "Nodes", acls: "Access", events: "Events" };
+/** The pages that belong to another page's navigation entry. */
+const SECTIONS = { users: "acls", quotas: "acls" };
+const KEYS = { o: "", t: "topics", g: "groups", n: "nodes", a: "acls", u: "users", q: "quotas", e: "events" };
 /** The stream counts as disconnected only if it has not reconnected within this time. */
 const DISCONNECT_MS = 4000;
 
@@ -44,7 +46,7 @@ async function request(path, body) {
   }
   const result = await response.json().catch(() => ({ error: `Cannot parse the response (HTTP ${response.status}).` }));
   if (response.status === 401 && session?.user) fetchSession();
-  if (result.error) throw new Error(result.error);
+  if (result.error) throw Object.assign(new Error(result.error), { status: response.status });
   return result;
 }
 
@@ -82,7 +84,7 @@ const app = {
     if (!cache.has(path)) {
       cache.set(path, {});
       const currentCache = cache;
-      request(path).catch((problem) => ({ error: problem.message })).then((result) => {
+      request(path).catch((problem) => ({ error: problem.message, status: problem.status })).then((result) => {
         currentCache.set(path, result);
         draw();
       });
@@ -110,10 +112,13 @@ const app = {
     return cached;
   },
   /** Sets a query parameter in the URL, so that the view can be shared as a link. */
-  setParameter(name, value) {
+  setParameter: (name, value) => app.setParameters({ [name]: value }),
+  setParameters(values) {
     const { query } = parseHash();
-    if (value) query.set(name, value);
-    else query.delete(name);
+    for (const [name, value] of Object.entries(values)) {
+      if (value) query.set(name, value);
+      else query.delete(name);
+    }
     const [path] = location.hash.split("?");
     history.replaceState(null, "", `${path || "#/"}${query.size ? `?${query}` : ""}`);
     route(false);
@@ -191,14 +196,14 @@ function draw() {
       document.querySelector("main").focus();
     }}>Skip to content</a>
     <header><a class="brand" href="#/">Chronik</a>
-      ${session.needs_login ? nothing : html`<nav aria-label="Pages">${Object.entries(PAGES).map(([key, text]) => html`<a href="#/${key}" aria-current=${key === (segments[0] ?? "") ? "page" : nothing}>${text}</a>`)}</nav>`}
+      ${session.needs_login ? nothing : html`<nav aria-label="Pages">${Object.entries(PAGES).map(([key, text]) => html`<a href="#/${key}" aria-current=${key === (SECTIONS[segments[0]] ?? segments[0] ?? "") ? "page" : nothing}>${text}</a>`)}</nav>`}
       <div class="right">${status()}${account(app, session)}
         <button class="icon" aria-label="Toggle dark mode" @click=${() => theme(document.documentElement.dataset.theme === "dark" ? "light" : "dark", true)}>◐</button>
         <button class="icon" aria-label="Keyboard shortcuts" @click=${help}>?</button></div></header>
     <main tabindex="-1" class=${disconnectedAt || error ? "stale" : ""}>${content(page, rest, query)}</main>
     <dialog id="help" aria-labelledby="keys"><h1 id="keys">Keyboard shortcuts</h1><dl>
       <dt><kbd>/</kbd></dt><dd>search or filter</dd><dt><kbd>j</kbd> <kbd>k</kbd></dt><dd>next and previous row; <kbd>Enter</kbd> opens it</dd>
-      <dt><kbd>g</kbd></dt><dd>then <kbd>o</kbd> overview, <kbd>t</kbd> topics, <kbd>g</kbd> groups, <kbd>n</kbd> nodes, <kbd>e</kbd> events</dd>
+      <dt><kbd>g</kbd></dt><dd>then <kbd>o</kbd> overview, <kbd>t</kbd> topics, <kbd>g</kbd> groups, <kbd>n</kbd> nodes, <kbd>a</kbd> ACLs, <kbd>u</kbd> users, <kbd>q</kbd> quotas, <kbd>e</kbd> events</dd>
       <dt><kbd>z</kbd></dt><dd>switch between UTC and local time (currently ${zone()})</dd></dl>
       <form method="dialog"><button>Close</button></form></dialog>${dialog(app)}`, document.body);
 }

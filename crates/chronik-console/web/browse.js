@@ -3,7 +3,8 @@
 import { html, nothing } from "./vendor/lit-html.js";
 import { command, link, shellQuote } from "./parts.js";
 import { button } from "./forms.js";
-import { count, counted, hexDump, hexOf, prettyJson, size, time, enteredTimeToUtc, zone } from "./format.js";
+import { FORMATS, decode, isBinary, preview, schemaOf, toHex, toText } from "./bytes.js";
+import { count, counted, hexDump, prettyJson, size, time, enteredTimeToUtc, zone } from "./format.js";
 
 /** The maximum number of rows while following. */
 const ROWS_MAX = 500;
@@ -85,15 +86,6 @@ async function open(app, topic, record) {
   if (current === state) app.draw();
 }
 
-/** Renders a key or value on one line, labelling null, empty and binary data. */
-function preview(part) {
-  if (part === null) return html`<span class="kind">null</span>`;
-  if (part === "") return html`<span class="kind">empty</span>`;
-  if (typeof part === "string") return part.slice(0, 400);
-  if (part.hex !== undefined) return html`<span class="kind">${size(part.size_bytes)} binary</span> ${part.hex.slice(0, 64)}`;
-  return html`${part.text.slice(0, 400)} <span class="kind">${size(part.size_bytes)}</span>`;
-}
-
 const isJson = (text) => {
   try {
     return /^\s*[[{]/.test(text) && typeof JSON.parse(text) === "object";
@@ -102,13 +94,16 @@ const isJson = (text) => {
   }
 };
 
-function detail(app, topic, { record, error }, formats) {
+function detail(app, topic, { record, error }, formats, query) {
   const key = recordId(record);
   const { value } = record;
-  const text = typeof value === "string" ? value : value?.text;
+  const schema = schemaOf(value);
+  // The payload of a JSON Schema value is text.
+  const text = value ? toText(schema && !isBinary(schema.payload) ? schema.payload : value) : "";
   const base = `api/v1/topics/${encodeURIComponent(topic)}/records/${record.partition}/${record.offset}`;
-  const choices = [...(text && !value.is_cut && isJson(text) ? ["JSON"] : []), ...(text === undefined ? [] : ["text"]), "hex"];
-  const format = choices.includes(formats.get(key)) ? formats.get(key) : choices[0];
+  const choices = value ? [...(!value.is_cut && isJson(text) ? ["JSON"] : []), ...(isBinary(value) ? ["hex", "text"] : ["text", "hex"]),
+    ...["integer", "float", "uuid"].filter((name) => decode(value, name) !== undefined)] : [];
+  const format = [formats.get(key), query.get("value_as"), choices[0]].find((name) => choices.includes(name));
   const choose = (name) => (event) => {
     event.preventDefault();
     formats.set(key, name);
@@ -118,13 +113,15 @@ function detail(app, topic, { record, error }, formats) {
     if (value === null) return html`<span class="kind">null (a tombstone, which deletes this key from a compacted topic)</span>`;
     if (value === "") return html`<span class="kind">empty</span>`;
     if (format === "JSON") return prettyJson(text);
-    return format === "text" ? text : hexDump(value.hex ?? hexOf(text));
+    return format === "text" ? text : format === "hex" ? hexDump(toHex(value)) : decode(value, format);
   };
   const headers = record.headers ?? [];
   return html`<div class="detail"><div><pre class="scroll" tabindex="0" aria-label="Value">${shown()}</pre>
       ${value?.is_cut ? html`<p class="muted">The value is truncated. Its full size is ${size(value.size_bytes)}: <a href="${base}/value" download>download it</a>.</p>` : nothing}
       ${error ? html`<p class="bad">${error}</p>` : nothing}</div>
-    <dl><dt>Key</dt><dd class="mono">${preview(record.key)}</dd>
+    <dl><dt>Key</dt><dd class="mono">${preview(record.key, query.get("key_as"))}</dd>
+      ${record.key && isBinary(record.key) ? html`<dd class="mono">${preview(record.key, "hex")} <span class="kind">hex</span></dd>` : nothing}
+      ${schema ? html`<dt>Schema id</dt><dd>${schema.id}${decode(value, "integer") ? ", unless the value is an integer" : ""}</dd>` : nothing}
       <dt>Headers</dt>${headers.length ? headers.map(([name, part]) => html`<dd class="mono">${preview(name)}: ${preview(part)}</dd>`) : html`<dd>none</dd>`}
       <dt>Size</dt><dd>${size(record.size_bytes)}</dd>
       <dt>Show as</dt><dd class="choices">${value ? choices.map((name) => html`<a href=${location.hash} aria-current=${name === format ? "true" : nothing} @click=${choose(name)}>${name}</a>`) : nothing}
@@ -166,6 +163,8 @@ function toolbar(app, topic, data, query) {
       <option value="" ?selected=${!given}>choose a group</option>
       ${data.groups.map(({ group }) => html`<option value=${group} ?selected=${group === given}>${group}</option>`)}</select>` : nothing}
     <input type="search" aria-label="Filter" placeholder='Filter: some text, key:c-410, $.state = "paid", header:trace   /' .value=${query.get("filter") ?? ""} @change=${change("filter")}>
+    ${["key", "value"].map((part) => html`<select aria-label="Format of ${part}s" @change=${change(`${part}_as`)}>${Object.entries(FORMATS).map(([value, text]) =>
+      html`<option value=${value} ?selected=${value === (query.get(`${part}_as`) ?? "")}>${part}: ${text}</option>`)}</select>`)}
     ${kind === "newest" ? html`<button aria-pressed=${state.isFollowing ? "true" : "false"} @click=${() => {
       state.isFollowing = !state.isFollowing;
       if (state.isFollowing) follow(app, topic, query);
@@ -181,7 +180,7 @@ function toolbar(app, topic, data, query) {
 
 /** Renders the records of a topic for the URL's parameters. */
 export function messages(app, topic, data, query) {
-  const address = `${topic}?${query}`;
+  const address = `${topic}?${JSON.stringify(queryParameters(query))}`;
   if (state.address !== address) {
     state = { address, records: [], opened: new Map(), formats: new Map(), scanned: 0, skipped: 0, kind: null, isFollowing: false };
     // Load after this render; `load` triggers the next one.
@@ -197,8 +196,8 @@ export function messages(app, topic, data, query) {
         <td class="mono"><button class="plain" aria-expanded=${isOpen ? "true" : "false"} aria-label="${time(record.time)}, record ${record.offset} of partition ${record.partition}">${time(record.time)}</button></td>
         <td class="n mono wide">${record.partition}</td>
         <td class="n mono"><a href="${link("topics", topic, "messages")}?partition=${record.partition}&from=${record.offset}">${record.offset}</a></td>
-        <td class="mono">${preview(record.key)}</td><td class="mono">${preview(record.value)}</td></tr>
-      ${isOpen ? html`<tr class="open"><td colspan=${innerWidth > 760 ? 5 : 4}>${detail(app, topic, opened.get(recordId(record)), formats)}</td></tr>` : nothing}`;
+        <td class="mono">${preview(record.key, query.get("key_as"))}</td><td class="mono">${preview(record.value, query.get("value_as"))}</td></tr>
+      ${isOpen ? html`<tr class="open"><td colspan=${innerWidth > 760 ? 5 : 4}>${detail(app, topic, opened.get(recordId(record)), formats, query)}</td></tr>` : nothing}`;
   });
   const empty = query.get("filter")
     ? "No matching records found so far."

@@ -22,11 +22,18 @@ export const resetForms = () => {
   document.querySelector("#form")?.close();
 };
 
+/** Returns the entered values, with each field's initial value as the default. */
+const valuesOf = (form) => ({ ...Object.fromEntries(form.fields.map(({ name, value }) => [name, value])), ...form.values });
+
+/** Returns the fields that are shown. A field with `when` depends on the other values. */
+const fieldsOf = (form) => form.fields.filter(({ when }) => when?.(valuesOf(form)) ?? true);
+
 async function send(app) {
   const form = open;
-  const values = { ...form.values };
-  for (const { name, type, value, isTime } of form.fields) {
-    values[name] ??= value ?? (type === "checkbox" ? false : null);
+  const values = {};
+  for (const { name, type, isTime, options } of fieldsOf(form)) {
+    values[name] = valuesOf(form)[name] ?? (type === "checkbox" ? false : null);
+    if (type === "choices") values[name] = options(valuesOf(form)).map(([key]) => key).filter((key) => values[name]?.[key]);
     if (isTime) values[name] = enteredTimeToUtc(values[name] ?? "");
     if (type === "number" && typeof values[name] === "string") values[name] = values[name] === "" ? null : Number(values[name]);
   }
@@ -52,9 +59,17 @@ const control = (app, form, field) => {
   };
   const value = form.values[field.name] ?? field.value ?? "";
   if (field.type === "checkbox") return html`<label class="check"><input type="checkbox" .checked=${Boolean(value)} @change=${change}> ${field.label}</label>`;
+  if (field.type === "select") {
+    return html`<label>${field.label}<select @change=${change}>${field.options.map(([key, text]) => html`<option value=${key} ?selected=${key === value}>${text}</option>`)}</select></label>`;
+  }
+  if (field.type === "choices") {
+    const toggle = (key) => (event) => change({ target: { value: { ...value, [key]: event.target.checked } } });
+    return html`<fieldset><legend>${field.label}</legend>${field.options(valuesOf(form)).map(([key, text]) =>
+      html`<label class="check"><input type="checkbox" .checked=${Boolean(value[key])} @change=${toggle(key)}> ${text}</label>`)}</fieldset>`;
+  }
   return html`<label>${field.label}${field.isTime ? `, ${zone()}` : ""}${field.type === "textarea"
     ? html`<textarea rows="6" spellcheck="false" .value=${value} @input=${change}></textarea>`
-    : html`<input type=${field.type ?? "text"} autocomplete="off" spellcheck="false" ?required=${field.isRequired} placeholder=${field.hint ?? ""} .value=${String(value)} @input=${change}>`}</label>`;
+    : html`<input type=${field.type ?? "text"} autocomplete=${field.type === "password" ? "new-password" : "off"} spellcheck="false" ?required=${field.isRequired} placeholder=${field.hint ?? ""} .value=${String(value)} @input=${change}>`}</label>`;
 };
 
 /** The form dialog, rendered by the application shell. */
@@ -65,9 +80,9 @@ export const dialog = (app) => html`<dialog id="form" aria-labelledby="form-titl
   event.preventDefault();
   send(app);
 }}><h1 id="form-title">${open.title}</h1>${open.text ? html`<p class="sub">${open.text}</p>` : nothing}
-    ${open.fields.map((field) => control(app, open, field))}
+    ${open.fields.map((field) => (fieldsOf(open).includes(field) ? control(app, open, field) : nothing))}
     ${open.error ? html`<p class="bad" role="alert">${open.error}</p>` : nothing}
-    <p class="actions"><button type="submit" class=${open.confirmName ? "final" : "main"} ?disabled=${open.isSending || (open.confirmName && open.values.name !== open.confirmName)}>${open.isSending ? "…" : open.verb}</button>
+    <p class="actions"><button type="submit" class=${open.confirmName || open.isFinal ? "final" : "main"} ?disabled=${open.isSending || (open.confirmName && open.values.name !== open.confirmName)}>${open.isSending ? "…" : open.verb}</button>
       <button type="button" @click=${() => document.querySelector("#form").close()}>Cancel</button></p></form>` : html`<h1 id="form-title">No form is open</h1>`}</dialog>`;
 
 /** A form for a permanent deletion, which the user confirms by typing the name. */

@@ -1,9 +1,10 @@
 // The pages. Each names the API path of its data (`dataPath`) and renders that data (`draw`).
 
-import { bar, command, failed, good, html, link, nothing, row, searchField, shellQuote, sortableHeader, table, truncationNotice, warned } from "./parts.js";
+import { bar, clipped, command, failed, good, html, link, nothing, row, searchField, shellQuote, sortableHeader, table, truncationNotice, warned } from "./parts.js";
 import { count, counted, duration, rate, size, time, zone } from "./format.js";
 import { plots } from "./plot.js";
 import { button, deletion } from "./forms.js";
+import { ACCESS_PAGES } from "./access.js";
 import { messages } from "./browse.js";
 
 const state = (node) =>
@@ -16,7 +17,7 @@ const free = (node) => {
 };
 
 const nodeRows = (nodes, own) => nodes.map((node) => row([
-  [html`<b>${node.node}</b>${node.is_controller ? html`<span class="tag">controller</span>` : nothing}${node.node === own ? html`<span class="tag wide">this node</span>` : nothing}`],
+  [html`<a href=${link("nodes", node.node)} title="Show the settings of node ${node.node}"><b>Node ${node.node}</b></a>${node.is_controller ? html`<span class="tag">controller</span>` : nothing}${node.node === own ? html`<span class="tag wide">this node</span>` : nothing}`],
   [node.address ?? "–", "mono wide"], [state(node)], [count(node.leader_count), "n"], [count(node.replica_count), "n wide"],
   [size(node.log_bytes), "n"], [free(node), "n"],
 ]));
@@ -103,6 +104,8 @@ const topic = {
 /** Returns a topic's API path. */
 const path = (name) => `topics/${encodeURIComponent(name)}`;
 
+const SOURCES = { topic: "this topic", node: "node", cluster: "cluster", start: "static config", default: "default" };
+
 const TOPIC_TABS = {
   messages: (data, app, name, query) => messages(app, name, data, query),
   partitions: (data, app, name) => html`${table(
@@ -128,10 +131,9 @@ const TOPIC_TABS = {
     const { configs, error } = app.fetchOnce(`topics/${encodeURIComponent(name)}/configs`);
     if (error) return html`<p class="panel notice" role="alert">${error}</p>`;
     if (!configs) return html`<p class="panel empty">Loading…</p>`;
-    const source = { topic: "this topic", node: "node", cluster: "cluster", start: "static config", default: "default" };
     const own = [...configs].sort((one, other) => (other.source === "topic") - (one.source === "topic"));
     return html`${table([["Setting"], ["Value"], ["Source", "wide"], ...(app.mayChange ? [["Change", "n"]] : [])], own.map((config) => row([
-      [config.name, "mono wrap"], [settingValue(config), "wrap"], [config.source === "topic" ? html`<b>this topic</b>` : html`<span class="muted">${source[config.source] ?? config.source}</span>`, "wide"],
+      [config.name, "mono wrap"], [settingValue(config), "wrap"], [config.source === "topic" ? html`<b>this topic</b>` : html`<span class="muted">${SOURCES[config.source] ?? config.source}</span>`, "wide"],
       ...(app.mayChange ? [[button(app, "Change…", {
         title: config.name, path: `${path(name)}/configs`, verb: "Set", text: "Leave the value empty to use the cluster default.",
         fields: [{ name: "value", label: "Value", value: config.value ?? "" }], body: ({ value }) => ({ name: config.name, value: value === "" ? null : value }),
@@ -179,13 +181,13 @@ const group = {
     const named = new Map(data.members.map((member) => [member.id, member]));
     const at = (partition) => `${link("topics", partition.topic, "messages")}?partition=${partition.partition}&from=${partition.committed}`;
     const rows = data.partitions.map((partition) => row([
-      [html`<a href=${link("topics", partition.topic)}>${partition.topic}</a>`, "wrap"], [partition.partition, "n"], [partition.lag === null ? "–" : bar(partition.lag, maxLag)],
+      [clipped(partition.topic, html`<a href=${link("topics", partition.topic)}>${partition.topic}</a>`)], [partition.partition, "n"], [partition.lag === null ? "–" : bar(partition.lag, maxLag)],
       [partition.committed === null ? html`<span class="warn" title="No committed offset; auto.offset.reset applies">none</span>`
         : partition.lag ? html`<a href=${at(partition)} title="Show the next record to be consumed">${count(partition.committed)}</a>` : count(partition.committed), "n"],
-      [count(partition.end), "n wide"], [named.get(partition.member)?.client_id ?? "–", "wide"],
+      [count(partition.end), "n wide"], [clipped(named.get(partition.member)?.client_id ?? "–"), "wide"],
     ]));
     const members = data.members.map((member) => row([
-      [html`${member.client_id}<br><small class="muted">${member.instance_id ?? member.id}</small>`, "wrap"], [member.host, "mono"], [count(member.partitions.length), "n"],
+      [html`${clipped(member.client_id)}<small class="muted">${clipped(member.instance_id ?? member.id)}</small>`], [member.host, "mono"], [count(member.partitions.length), "n"],
     ]));
     return html`<h1>${id}</h1><p class="sub">${data.why}</p><div class="two"><div>
       ${table([["Topic"], ["Partition", "n"], ["Lag"], ["Committed", "n"], ["End", "n wide"], ["Member", "wide"]], rows, "No committed offsets or assigned partitions.", "Partitions")}
@@ -216,13 +218,33 @@ const nodes = {
       [html`<a href=${link("topics", move.topic, "partitions")}>${move.topic}</a>`, "wrap"], [move.partition, "n"], [move.adding.join(", ") || "–"], [move.removing.join(", ") || "–", "wide"],
       [html`${progress(move)} ${size(move.bytes_left)}`, "n"],
     ]));
-    return html`<h1>Nodes</h1><p class="sub">Nodes with their load and disk space, and whether each is safe to restart.</p>
+    return html`<h1>Nodes</h1><p class="sub">Nodes with their load and disk space, and whether each is safe to restart. Select a node to see its settings.</p>
       ${table(NODE_HEADERS, nodeRows(data.nodes, data.node), "", "Nodes")}
       <h2>Restarts</h2>${data.may_describe ? html`<ul class="todo panel">${stops}</ul>` : html`<p class="panel empty">Viewing disks, reassignments and restart safety requires DESCRIBE on the cluster.</p>`}
       ${moves.length ? html`<h2>${counted(data.move_count, "reassignment")} in progress</h2>${table([["Topic"], ["Partition", "n"], ["To node"], ["From node", "wide"], ["Left to copy", "n"]], moves, "", "Reassignments")}
         <p class="actions">${button(app, "Cancel all reassignments…", { title: "Cancel all reassignments", path: "moves/cancel", verb: "Cancel reassignments", text: "Partitions keep their original replicas, and the new replicas are deleted.", fields: [] })}</p>` : nothing}
       <h2>Clients</h2>${clientTable(app)}
       ${command(moves.length ? "chronik move list --watch" : "chronik status --without 2")}`;
+  },
+};
+
+const node = {
+  title: ([id]) => `Node ${id}`,
+  dataPath: () => "nodes",
+  draw(data, app, [id], query) {
+    const { configs, error } = app.fetchOnce(`nodes/${encodeURIComponent(id)}/configs`);
+    const find = (query.get("find") ?? "").trim().toLowerCase();
+    const rows = (configs ?? []).filter(({ name }) => name.toLowerCase().includes(find))
+      .sort((one, other) => (one.source === "default") - (other.source === "default") || one.name.localeCompare(other.name))
+      .map((config) => row([
+        [config.name, "mono wrap name"], [config.value === null ? html`<span class="muted">none or hidden</span>` : settingValue(config), "wrap name"],
+        [config.source === "default" ? html`<span class="muted">default</span>` : html`<b>${SOURCES[config.source] ?? config.source}</b>`], [config.is_read_only ? "needs a restart" : "dynamic", "wide muted"],
+      ]));
+    return html`<h1>Node ${id}</h1><p class="sub">The node's settings, starting with those that are set explicitly. Passwords and other secrets are hidden.</p>
+      ${table(NODE_HEADERS, nodeRows(data.nodes.filter((other) => String(other.node) === id), data.node), "This node is not a member of the cluster.", "Node")}
+      <div class="tools">${searchField(query, "Find a setting", app.setParameter)}</div>
+      ${error ? html`<p class="panel notice" role="alert">${error}</p>` : table([["Setting"], ["Value"], ["Source"], ["Change", "wide"]], rows, configs ? "No matching settings." : "Loading…", "Settings")}
+      ${command(`chronik config get --node ${shellQuote(id)}`)}`;
   },
 };
 
@@ -259,6 +281,6 @@ const events = {
 /** Returns the page for a route, and the route's remaining segments. */
 export function findPage([name = "", ...rest]) {
   if (name === "") return [overview, []];
-  const [list, one] = { topics: [topics, topic], groups: [groups, group], nodes: [nodes], events: [events] }[name] ?? [];
+  const [list, one] = { topics: [topics, topic], groups: [groups, group], nodes: [nodes, node], events: [events], ...ACCESS_PAGES }[name] ?? [];
   return rest.length && one ? [one, rest] : [list, rest];
 }

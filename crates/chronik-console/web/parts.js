@@ -29,6 +29,9 @@ export const sortableHeader = (text, query, by, kind = "n") => {
   return [html`<a href=${to.size ? `${path}?${to}` : path}>${text}${isBy ? (by ? " ↓" : " ↑") : ""}</a>`, kind, isBy ? (by ? "descending" : "ascending") : undefined];
 };
 
+/** A name on one line, shortened with an ellipsis if it is long. The tooltip has the full text. */
+export const clipped = (text, content = text) => html`<span class="clip" title=${text}>${content}</span>`;
+
 export const good = (text) => html`<span class="ok" aria-hidden="true">✓</span> ${text}`;
 export const warned = (text) => html`<span class="warn" aria-hidden="true">▲</span> ${text}`;
 export const failed = (text) => html`<span class="bad" aria-hidden="true">✕</span> ${text}`;

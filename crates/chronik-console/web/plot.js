@@ -4,8 +4,6 @@ import { html, svg, nothing } from "./vendor/lit-html.js";
 import { clock } from "./format.js";
 
 const HEIGHT = 118, TOP = 10, FOOT = 16, LEFT = 46;
-/** Samples further apart than this are not connected, because no data was collected between them. */
-const GAP_MS = 90_000;
 
 /** The pointer's position as a fraction of the time range, shared by all plots on the page. */
 let pointer = null;
@@ -20,15 +18,15 @@ export function plots(data, draw, list) {
     pointer = null;
     draw();
   };
-  return html`<div class="plots">${list.map((plot) => figure(data.at, plot, follow, leave))}</div>`;
+  return html`<div class="plots">${list.map((plot) => figure(data, plot, follow, leave))}</div>`;
 }
 
-function figure(at, { title, unit, lines, show, isLog }, follow, leave) {
+function figure({ at, gap_ms: gapMs }, { title, unit, lines, show, isLog }, follow, leave) {
   const index = pointer === null ? at.length - 1 : nearest(at, at[0] + pointer * (at.at(-1) - at[0]));
-  const named = lines.map(({ name, values }) => `${name} ${values[index] === null ? "–" : show(values[index])}`);
+  const named = lines.map(({ name, values }) => `${name}: ${values[index] === null ? "–" : show(values[index])}`);
   return html`<figure class="panel"><figcaption><b>${title}</b><span>${unit}</span></figcaption>
     <svg role="img" aria-label=${`${title}: ${named.join(", ") || "no data yet"}`} @pointermove=${follow} @pointerleave=${leave}
-      viewBox="0 0 ${width()} ${HEIGHT}" preserveAspectRatio="none">${at.length > 1 && lines.length ? drawing(at, lines, show, isLog) : nothing}</svg>
+      viewBox="0 0 ${width()} ${HEIGHT}" preserveAspectRatio="none">${at.length > 1 && lines.length ? drawing(at, gapMs, lines, show, isLog) : nothing}</svg>
     <div class="legend">${lines.length
       ? named.map((text, line) => html`<span><i class="c${line + 1}"></i>${text}</span>`)
       : html`<span class="muted">No data yet.</span>`}</div></figure>`;
@@ -48,7 +46,7 @@ function nearest(at, time) {
   return best;
 }
 
-function drawing(at, lines, show, isLog) {
+function drawing(at, gapMs, lines, show, isLog) {
   const plotWidth = width(), [first, last] = [at[0], at.at(-1)];
   const scaled = (value) => (isLog ? Math.log10(Math.max(value, 0.1)) : value);
   const all = lines.flatMap(({ values }) => values.filter((value) => value !== null).map(scaled));
@@ -64,18 +62,19 @@ function drawing(at, lines, show, isLog) {
       <text x=${LEFT - 6} y=${y(value) + 4} text-anchor="end">${show(value)}</text>`)}
     ${[0, 0.5, 1].map((share) => svg`<text x=${x(first + share * (last - first))} y=${HEIGHT - 2}
       text-anchor=${["start", "middle", "end"][share * 2]}>${clock(first + share * (last - first))}</text>`)}
-    ${lines.map(({ values }, line) => svg`<path class="c${line + 1}" d=${path(at, values, x, y)}></path>`)}
+    ${lines.map(({ values }, line) => svg`<path class="c${line + 1}" d=${path(at, gapMs, values, x, y)}></path>`)}
     ${pointer === null ? nothing : svg`<line class="cross" x1=${LEFT + pointer * (plotWidth - LEFT - 2)} x2=${LEFT + pointer * (plotWidth - LEFT - 2)} y1=${TOP} y2=${HEIGHT - FOOT}></line>`}`;
 }
 
-function path(at, values, x, y) {
+/** Samples more than `gapMs` apart are not connected, because no data was collected between them. */
+function path(at, gapMs, values, x, y) {
   let drawn = "", before = null;
   values.forEach((value, index) => {
     if (value === null) {
       before = null;
       return;
     }
-    const isGap = before === null || at[index] - before > GAP_MS;
+    const isGap = before === null || at[index] - before > gapMs;
     drawn += `${isGap ? "M" : "L"}${x(at[index]).toFixed(1)} ${y(value).toFixed(1)}`;
     before = at[index];
   });
