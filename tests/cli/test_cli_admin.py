@@ -64,6 +64,8 @@ class Secured:
         }
         if isinstance(daemon, Kafka):
             configs["listeners"] += f",CONTROLLER://127.0.0.1:{daemon.controller_port}"
+            protocols = "PLAINTEXT:PLAINTEXT,SASL_PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT"
+            configs["listener.security.protocol.map"] = protocols
             configs["transaction.partition.verification.enable"] = "false"
             daemon.configs |= configs
         elif isinstance(daemon, Chronik):

@@ -48,7 +48,8 @@ pub fn parse_mechanism(text: &str) -> Result<ScramMechanism, String> {
 
 /// Returns the users with SCRAM credentials, sorted by name. Users in a node's configuration are not included.
 pub fn list_users(client: &Client, deadline: Deadline) -> Result<Vec<ScramUser>, AdminError> {
-    let response = client.any(&DescribeUserScramCredentialsRequest { users: None }, deadline)?;
+    // An empty list selects all users. So does null, but Kafka then never responds to an unauthorized client.
+    let response = client.any(&DescribeUserScramCredentialsRequest { users: Some(Vec::new()) }, deadline)?;
     let message = response.error_message.as_deref();
     check_cluster_response("cannot list users", "DESCRIBE", response.error_code, message)?;
     let mut users = Vec::new();
