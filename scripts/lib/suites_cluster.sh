@@ -49,7 +49,7 @@ pytest_suite cluster-upgrade "old-binary" 1 tests/stored/test_rolling_upgrade.py
 pytest_suite foreign-directories "kafka" 1 tests/foreign/test_foreign_directories.py
 pytest_suite metrics "" 1 tests/metrics/test_metrics.py
 pytest_suite monitoring "prometheus" 1 tests/monitoring/test_monitoring.py
-pytest_suite console "console openssl" 1 tests/console/test_console{,_startup,_write_mode,_security}.py
+pytest_suite console "console openssl" 1 tests/console/test_console{,_startup,_write_mode,_security,_access}.py
 pytest_suite console-proxy "console nginx" 1 tests/console/test_console_proxy.py
 pytest_suite docker "docker" 1 tests/docker/test_docker.py
 

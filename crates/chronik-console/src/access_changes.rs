@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use chronik_admin::{
-    AclBinding, AdminError, CLUSTER_RESOURCE, QuotaEntity, ScramUser, UserCredential, alter_quotas, check_new_acl,
-    check_quota_entity, counted, create_acls, delete_acls, delete_credential, format_quota, list_users,
-    parse_acl_host, parse_acl_operation, parse_principal, parse_quota, parse_resource_type, quota_key, set_password,
+    AclBinding, AdminError, CLUSTER_RESOURCE, QuotaEntity, ScramUser, UserCredential, alter_quotas,
+    check_new_acl, check_quota_entity, counted, create_acls, delete_acls, delete_credential, format_quota,
+    list_users, parse_acl_host, parse_acl_operation, parse_principal, parse_quota, parse_resource_type,
+    quota_key, set_password,
 };
 use chronik_client::{Client, Deadline};
 use chronik_security::{
@@ -92,7 +93,8 @@ impl Acls {
     fn bindings(&self) -> Result<Vec<AclBinding>, String> {
         let permission = Permission::ALL.iter().find(|it| it.name().eq_ignore_ascii_case(&self.permission));
         let permission = *permission.ok_or("the permission must be ALLOW or DENY")?;
-        let pattern_type = PatternType::ALL.iter().find(|it| it.name().eq_ignore_ascii_case(&self.pattern_type));
+        let pattern_type =
+            PatternType::ALL.iter().find(|it| it.name().eq_ignore_ascii_case(&self.pattern_type));
         let pattern = Pattern {
             resource_type: parse_resource_type(&self.resource_type)?,
             pattern_type: *pattern_type.ok_or("the pattern type must be LITERAL or PREFIXED")?,
@@ -130,11 +132,16 @@ fn describe(acls: &[AclBinding]) -> String {
 }
 
 /// Creates a user with both mechanisms, or changes the password of all of an existing user's mechanisms.
-fn write_password(client: &Client, body: &[u8], is_new: bool, deadline: Deadline) -> Result<String, AdminError> {
+fn write_password(
+    client: &Client,
+    body: &[u8],
+    is_new: bool,
+    deadline: Deadline,
+) -> Result<String, AdminError> {
     let invalid = |message: &str| AdminError::Invalid(message.to_owned());
     // The parser's own message could quote the password, and messages are logged.
-    let NewPassword { user, password } =
-        parse_body(body).map_err(|_| invalid("invalid request body: expected the strings user and password"))?;
+    let NewPassword { user, password } = parse_body(body)
+        .map_err(|_| invalid("invalid request body: expected the strings user and password"))?;
     let user = if is_new { user.trim() } else { &user };
     if user.is_empty() || password.is_empty() {
         return Err(invalid("the user name and the password must not be empty"));
@@ -143,12 +150,14 @@ fn write_password(client: &Client, body: &[u8], is_new: bool, deadline: Deadline
         return Err(invalid("enter the user name without the prefix 'User:'"));
     }
     let credentials = match (find_user(client, user, deadline)?, is_new) {
-        (Some(_), true) => return Err(invalid(&format!("user {user} already exists; change its password instead"))),
+        (Some(_), true) => {
+            return Err(invalid(&format!("user {user} already exists; change its password instead")));
+        }
         (None, false) => return Err(no_user(user)),
         (Some(found), false) => found.credentials,
-        (None, true) => {
-            ScramMechanism::ALL.map(|mechanism| UserCredential { mechanism, iterations: ITERATIONS_MIN }).into()
-        }
+        (None, true) => ScramMechanism::ALL
+            .map(|mechanism| UserCredential { mechanism, iterations: ITERATIONS_MIN })
+            .into(),
     };
     let password = Secret::from(password.as_str());
     for credential in credentials {
@@ -172,7 +181,8 @@ fn change_quotas(client: &Client, change: &QuotaChange, deadline: Deadline) -> R
         check_quota_entity(entity, key)?;
         Ok((key.to_owned(), text.as_deref().map(|text| parse_quota(key, text)).transpose()?))
     };
-    let changes: BTreeMap<_, _> = values.iter().map(parse).collect::<Result<_, String>>().map_err(AdminError::Invalid)?;
+    let changes: BTreeMap<_, _> =
+        values.iter().map(parse).collect::<Result<_, String>>().map_err(AdminError::Invalid)?;
     if changes.is_empty() {
         return Err(AdminError::Invalid("enter or change at least one quota".to_owned()));
     }

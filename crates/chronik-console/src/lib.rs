@@ -193,7 +193,9 @@ impl Console {
             },
             ["clients"] => self.reports().clients(&query).unwrap_or_else(unavailable),
             ["events"] => self.reports().events(&query).unwrap_or_else(unavailable),
-            ["topics", topic, "configs"] => pages::configs(&self.collector, Resource::Topic((*topic).to_owned())),
+            ["topics", topic, "configs"] => {
+                pages::configs(&self.collector, Resource::Topic((*topic).to_owned()))
+            }
             ["nodes", id, "configs"] => match id.parse() {
                 Ok(id) => pages::configs(&self.collector, Resource::Node(id)),
                 Err(_) => ConsoleResponse::error(404, &format!("Node {id} does not exist.")),

@@ -38,7 +38,9 @@ impl ConsoleResponse {
         let status = match error {
             AdminError::Client(_) | AdminError::Unavailable { .. } => 503,
             AdminError::NotPermitted { .. } => 403,
-            AdminError::Rejected { .. } | AdminError::NoAuthorizer { .. } | AdminError::Invalid(_) => rejected,
+            AdminError::Rejected { .. } | AdminError::NoAuthorizer { .. } | AdminError::Invalid(_) => {
+                rejected
+            }
         };
         Self::error(status, &format!("{error}."))
     }

@@ -110,6 +110,11 @@ impl Site {
         let with_token = |security: Security| security.with_http_token(telemetry.token().map(Secret::expose));
         // The console looks up the nodes' HTTP ports as the administrator.
         let root = with_login.and_then(|_| console(with_token(local(Principal::built_in_admin()))));
+        let anonymous = console(with_token(shared));
+        // A console that is on only by default sends no requests until it is first used.
+        if let Some(sampled) = root.as_ref().or(anonymous.as_ref()).filter(|_| config.console.is_some()) {
+            sampled.start_sampling();
+        }
         let logins =
             root.map(|root| Arc::new(Logins::new(telemetry, root, keys.clone(), config.console.is_some())));
         // Browsers and scrapers need no client certificate.
@@ -128,7 +133,7 @@ impl Site {
         let named = named.map(|name| name.trim().to_owned());
         Ok(Self {
             telemetry: Some(Arc::clone(telemetry)),
-            console: console(with_token(shared)).map(Arc::new),
+            console: anonymous.map(Arc::new),
             key: (access == Some(Access::Write) && logins.is_none()).then(Key::generate).flatten(),
             guard: OriginGuard::new(known.cloned()).with_public_names(named),
             guards_all_routes: config.http_port.is_none(),
