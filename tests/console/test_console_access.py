@@ -324,6 +324,17 @@ def test_long_client_id_does_not_wrap_the_topic(unsecured: Site) -> None:
     consumer.close()
 
 
+def test_trim_by_time_keeps_newer_records_behind_an_open_transaction(secured: Site) -> None:
+    producer = Producer(secured.settings | {"transactional.id": "open"})
+    producer.init_transactions(120)
+    producer.begin_transaction()
+    producer.produce("recent", b"x", partition=0)
+    expect("unsent records", producer.flush(60), 0)
+    with secured.page("") as page:
+        response = post(page, "topics/recent/trim", {"name": "recent", "before": "1h"})
+    expect("the response", response, (200, '{"done":"Deleted 0 records from recent."}'))
+
+
 @pytest.mark.long
 def test_charts_have_history_from_before_the_first_login(secured: Site) -> None:
     """Takes a minute, because the node samples every 30 s."""
@@ -340,4 +351,5 @@ def test_charts_have_history_from_before_the_first_login(secured: Site) -> None:
         plots = page.evaluate("fetch('api/v1/overview').then((it) => it.json())")["plots"]
         screenshot(page, "history")
     assert plots["at"][-1] - plots["at"][0] >= 30_000, plots["at"]
+    assert all(plots["records_in"][0]["values"][1:3]), plots["records_in"]
     expect("the lines", ([line["name"] for line in plots["records_in"]], plots["log_bytes"]), (["shop"], []))

@@ -95,6 +95,12 @@ impl History {
             sample.produce_p99_ms = sample.produce_p99_ms.filter(|_| may_describe);
             self.samples.push_back(sample);
         }
+        // With these offsets, the next sample has rates and continues the lines.
+        if let Some((at, ends)) = other.ends.back().filter(|(at, _)| Some(*at) > newest) {
+            let mut ends = ends.clone();
+            ends.retain(|topic, _| is_visible(topic));
+            self.ends = VecDeque::from([(*at, ends)]);
+        }
     }
 
     /// Drops expired samples and downsamples older ones to one every 15 s.
@@ -207,10 +213,11 @@ mod tests {
         }
         root.samples.back_mut().unwrap().lag.insert("hidden".into(), 1.0);
         own.catch_up(&root, &snapshot(&[("shop", 60)]));
+        own.add(62_000, &snapshot(&[("shop", 70)]), None);
         let plots = own.plots(Duration::ZERO);
-        assert_eq!(plots["at"], json!([30_000, 60_000]));
-        assert_eq!(plots["records_in"], json!([{ "name": "shop", "values": [null, 1.0] }]));
-        assert_eq!(plots["lag"], json!([]));
+        assert_eq!(plots["at"], json!([30_000, 60_000, 62_000]));
+        assert_eq!(plots["records_in"], json!([{ "name": "shop", "values": [null, 1.0, 5.0] }]));
+        assert!(own.samples.iter().all(|it| it.lag.is_empty() && !it.records_in.contains_key("vault")));
     }
 
     #[test]

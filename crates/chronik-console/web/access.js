@@ -37,7 +37,7 @@ const page = (name, { noun, about, create, headers, cells, actions, empty, line 
         data[name].map((item) => row([...cells(item), ...(app.mayChange ? [[actions(app, item), "n"]] : [])])),
         data.count ? `No matching ${noun}s.` : empty, TABS[name])}${pager(app, data)}`;
     const body = () => {
-      if (data.status === 403) return html`<p class="panel empty" role="alert"><b>Not permitted.</b> ${data.error}</p>`;
+      if (data.status === 403) return html`<p class="panel empty" role="alert"><b>Not permitted.</b> ${data.error.replace(/^./, (first) => first.toUpperCase())}</p>`;
       if (data.error) return html`<p class="panel notice" role="alert">${data.error} <button @click=${app.refresh}>Try again</button></p>`;
       if (data.has_authorizer !== false) return data[name] ? list() : html`<p class="panel empty">Loading…</p>`;
       return html`<p class="panel empty"><b>This cluster has no authorizer,</b> so every client may do everything. To use ACLs, secure the cluster or set <code>authorizer.class.name</code>.</p>`;

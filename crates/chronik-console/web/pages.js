@@ -187,7 +187,7 @@ const group = {
       [count(partition.end), "n wide"], [clipped(named.get(partition.member)?.client_id ?? "–"), "wide"],
     ]));
     const members = data.members.map((member) => row([
-      [html`${clipped(member.client_id)}<small class="muted">${clipped(member.instance_id ?? member.id)}</small>`], [member.host, "mono"], [count(member.partitions.length), "n"],
+      [html`${member.client_id}<small class="muted">${clipped(member.instance_id ?? member.id)}</small>`, "wrap"], [member.host, "mono"], [count(member.partitions.length), "n"],
     ]));
     return html`<h1>${id}</h1><p class="sub">${data.why}</p><div class="two"><div>
       ${table([["Topic"], ["Partition", "n"], ["Lag"], ["Committed", "n"], ["End", "n wide"], ["Member", "wide"]], rows, "No committed offsets or assigned partitions.", "Partitions")}
