@@ -16,6 +16,7 @@ mod http_transport;
 mod https;
 mod partitioner;
 mod properties;
+mod providers;
 mod request;
 mod sasl;
 mod security;
@@ -33,5 +34,9 @@ pub use http::{HttpAnswer, http_get};
 pub use https::{FetchError, fetch_document, https_get, is_document_url};
 pub use partitioner::{murmur2, partition_of_key};
 pub use properties::parse_properties;
+pub use providers::{
+    ConfigProviders, FileReader, ProviderError, VariableLookup, is_provider_setting, is_secret_setting,
+    resolve_placeholders,
+};
 pub use request::Ask;
 pub use security::{Security, SecurityError};
