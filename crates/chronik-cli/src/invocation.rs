@@ -3,6 +3,8 @@
 use std::ffi::OsString;
 use std::path::Path;
 
+use crate::kafka_tools::is_kafka_tool;
+
 /// The program name that selects the CLI.
 const TOOL: &str = "chronik";
 /// Subcommands that the node's own argument parser handles.
@@ -21,9 +23,12 @@ pub enum Invocation {
 
 impl Invocation {
     /// Selects the mode. `chronik-server` runs a node if it has no arguments or starts with a flag, and runs the CLI if
-    /// it starts with a subcommand.
+    /// it starts with a subcommand. The name of one of Kafka's scripts always runs the CLI.
     pub fn from_arguments(arguments: impl IntoIterator<Item = OsString>) -> Self {
         let mut arguments: Vec<OsString> = arguments.into_iter().collect();
+        if arguments.first().is_some_and(is_kafka_tool) {
+            return Self::Tool(arguments);
+        }
         let name = arguments.first().and_then(|path| Path::new(path).file_stem());
         let is_tool = name.is_some_and(|name| name == TOOL);
         let word = arguments.get(1).and_then(|word| word.to_str());
@@ -68,5 +73,8 @@ mod tests {
         check("chronik -b kafka status", "tool -b kafka status");
         check("chronik health", "node health");
         check("chronik server", "node");
+        check("/opt/kafka/bin/kafka-topics.sh --list", "tool --list");
+        check("kafka-storage server", "tool server");
+        check("kafka-server --kafka-port 1", "node --kafka-port 1");
     }
 }

@@ -11,6 +11,7 @@ mod confirm;
 mod docs;
 mod error;
 mod invocation;
+mod kafka_tools;
 mod output;
 mod profile;
 mod segments;
@@ -49,6 +50,14 @@ pub fn run(
     console_server: ConsoleServer,
 ) -> ExitCode {
     let arguments: Vec<OsString> = arguments.into_iter().collect();
+    // Skip variables that are not valid UTF-8.
+    let variables = environment
+        .into_iter()
+        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
+        .collect();
+    if let Some(code) = kafka_tools::run(&arguments, &variables) {
+        return code;
+    }
     match completion::complete(&arguments) {
         Ok(false) => {}
         Ok(true) => return ExitCode::SUCCESS,
@@ -66,11 +75,6 @@ pub fn run(
             return ExitCode::from(code);
         }
     };
-    // Skip variables that are not valid UTF-8.
-    let variables = environment
-        .into_iter()
-        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
-        .collect();
     match execute(arguments, &variables, console_server) {
         Ok(exit) => ExitCode::from(exit.code()),
         Err(error) => {

@@ -744,5 +744,8 @@ impl Banner {
             "[BrokerLifecycleManager id={node_id}] The broker has been unfenced. Transitioning from RECOVERY to \
              RUNNING."
         );
+        // Testcontainers for Python waits for the first line in ZooKeeper mode, and for the second in KRaft mode.
+        tracing::info!(name: PROGRESS, "[KafkaServer id={node_id}] started");
+        tracing::info!(name: PROGRESS, "[KafkaRaftServer nodeId={node_id}] Kafka Server started");
     }
 }

@@ -1,0 +1,273 @@
+//! `kafka-console-consumer`: prints records until a limit or a timeout is reached.
+//!
+//! With `--group`, it starts at the group's offsets and commits them, but does not join the group.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use chronik_admin::{
+    Layout, OffsetSpec, Range, Reader, Record, Resource, commit_offsets, describe_configs, fetch_groups,
+    missing_offset_error, offsets_at,
+};
+use chronik_client::Deadline;
+use chronik_types::{ErrorCode, TopicPartition};
+use regex::Regex;
+
+use super::Call;
+use super::connect::{self, Cluster, RETRY_BACKOFF, topic_request};
+use super::error::{ToolError, check, fail};
+use super::flags::Flags;
+use super::record_options::RecordOptions;
+use crate::output::note;
+
+const FLAGS: &str = "bootstrap-server= topic= include|whitelist= partition= offset= group= from-beginning \
+                     max-messages= timeout-ms= isolation-level= command-config|consumer.config= \
+                     command-property|consumer-property= formatter-property|property= formatter-config= \
+                     key-deserializer= value-deserializer= skip-message-on-error";
+/// How long a fetch waits for records.
+const FETCH_WAIT: Duration = Duration::from_millis(200);
+/// How often to look for new topics and partitions.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The offset of the next record to print, for each partition.
+type Positions = BTreeMap<TopicPartition, i64>;
+
+/// The partitions to read, and where to start.
+struct Subscription<'a> {
+    topic: Option<&'a str>,
+    pattern: Option<Regex>,
+    partition: Option<i32>,
+    group: Option<&'a str>,
+    /// The start for a partition without a committed offset.
+    reset: OffsetSpec,
+    /// The value of a numeric `--offset`.
+    offset: Option<i64>,
+    commits: bool,
+}
+
+pub(super) fn run(call: &mut Call) -> Result<(), ToolError> {
+    let flags = Flags::parse(call, &[FLAGS])?;
+    let properties = connect::properties(call, &flags)?;
+    let subscription = Subscription::new(&flags, &properties)?;
+    let options = RecordOptions::new(&flags, "formatter-config", "formatter-property")?;
+    let deserializers = [flags.all("key-deserializer"), flags.all("value-deserializer")].concat();
+    let named =
+        ["key.deserializer", "value.deserializer", "headers.deserializer"].map(|name| options.get(name));
+    let is_other = |class: &&str| !class.ends_with(".StringDeserializer");
+    if let Some(class) = deserializers.into_iter().chain(named.into_iter().flatten()).find(is_other) {
+        return Err(ToolError::Unsupported(format!("the deserializer {class}")));
+    }
+    let limit = flags.number::<i64>("max-messages")?.and_then(|count| u64::try_from(count).ok());
+    let idle_ms = flags.number::<i64>("timeout-ms")?.and_then(|ms| u64::try_from(ms).ok());
+    let cluster = Cluster::with_properties(&properties)?;
+    let mut consumer = Consumer { cluster, subscription, options, positions: Positions::new(), count: 0 };
+    let result = consumer.consume(
+        call,
+        limit.unwrap_or(u64::MAX),
+        idle_ms.map_or(Duration::MAX, Duration::from_millis),
+    );
+    note(&format!("Processed a total of {} messages", consumer.count));
+    result
+}
+
+impl<'a> Subscription<'a> {
+    fn new(flags: &'a Flags, properties: &'a connect::Properties) -> Result<Self, ToolError> {
+        let property = |name: &str| properties.get(name).map(|value| value.trim());
+        if flags
+            .one("isolation-level")?
+            .or(property("isolation.level"))
+            .is_some_and(|it| it != "read_committed")
+        {
+            return Err(ToolError::Unsupported("an isolation level other than read_committed".to_owned()));
+        }
+        let (topic, include) = (flags.one("topic")?, flags.one("include")?);
+        if topic.is_some() == include.is_some() {
+            return fail("Exactly one of the following arguments is required: [--topic], [--include]");
+        }
+        let (partition, group) = (flags.number("partition")?, flags.one("group")?.or(property("group.id")));
+        let offset = flags.one("offset")?.map(str::to_ascii_lowercase);
+        if partition.is_some() && (topic.is_none() || group.is_some()) {
+            return fail("--partition requires --topic, and cannot be used with a group");
+        }
+        if offset.is_some() && (partition.is_none() || flags.has("from-beginning")) {
+            return fail("--offset requires --partition, and cannot be used with --from-beginning");
+        }
+        let is_earliest = flags.has("from-beginning")
+            || offset.as_deref().or(property("auto.offset.reset")) == Some("earliest");
+        let number = |text: String| {
+            let offset = text.parse::<i64>().ok().filter(|offset| *offset >= 0);
+            offset.map_or_else(|| fail("--offset must be 'earliest', 'latest' or a number from 0"), Ok)
+        };
+        let pattern = |text: &str| {
+            Regex::new(&format!("^(?:{text})$")).or_else(|_| fail(format!("{text} is an invalid regex.")))
+        };
+        Ok(Self {
+            topic,
+            pattern: include.map(pattern).transpose()?,
+            partition,
+            group,
+            reset: if is_earliest { OffsetSpec::Start } else { OffsetSpec::StableEnd },
+            offset: offset.filter(|it| it != "earliest" && it != "latest").map(number).transpose()?,
+            commits: property("enable.auto.commit") != Some("false"),
+        })
+    }
+
+    /// Returns the topics that exist now. As in Kafka, subscribing to a topic may create it.
+    fn layout(&self, cluster: &Cluster) -> Result<Layout, ToolError> {
+        let Some(topic) = self.topic else {
+            let mut layout = Layout::fetch_all(&cluster.client, cluster.deadline())?;
+            let matches = |name: &str| self.pattern.as_ref().is_some_and(|pattern| pattern.is_match(name));
+            layout.topics.retain(|name, topic| !topic.is_internal && matches(name));
+            return Ok(layout);
+        };
+        let response = cluster.client.metadata(&topic_request(topic, true), cluster.deadline())?;
+        let code = response.topics.first().map_or(0, |topic| topic.error_code);
+        if ErrorCode::from_code(code).is_some_and(ErrorCode::is_retriable) {
+            return Ok(Layout::default());
+        }
+        check(code, None)?;
+        Ok(Layout::fetch(&cluster.client, [topic], cluster.deadline())?)
+    }
+}
+
+struct Consumer<'a> {
+    cluster: Cluster,
+    subscription: Subscription<'a>,
+    options: RecordOptions,
+    positions: Positions,
+    count: u64,
+}
+
+impl Consumer<'_> {
+    fn consume(&mut self, call: &mut Call, limit: u64, idle_max: Duration) -> Result<(), ToolError> {
+        let mut committed = self.committed()?;
+        let mut reader = self.add_partitions(&committed, self.subscription.reset)?;
+        let time_label = self.time_label();
+        let (mut idle, mut refresh) = (Deadline::after(idle_max), Deadline::after(REFRESH_INTERVAL));
+        while self.count < limit {
+            if refresh.remaining().is_none() {
+                // All records of a partition that appeared later are new.
+                reader = self.add_partitions(&committed, OffsetSpec::Start)?.or(reader);
+                refresh = Deadline::after(REFRESH_INTERVAL);
+            }
+            if let Some(reader) = &mut reader {
+                reader.fetch(FETCH_WAIT, self.cluster.deadline())?;
+            } else {
+                refresh.pause(RETRY_BACKOFF);
+            }
+            while self.count < limit
+                && let Some(record) = reader.as_mut().and_then(Reader::pop)
+            {
+                call.out.raw(&format(&self.options, time_label, &record))?;
+                self.positions.insert(TopicPartition::new(record.topic, record.partition), record.offset + 1);
+                self.count += 1;
+                idle = Deadline::after(idle_max);
+            }
+            call.out.flush()?;
+            if let Some(group) = self.subscription.group
+                && self.subscription.commits
+                && self.positions.iter().any(|(id, offset)| committed.get(id) != Some(offset))
+            {
+                commit_offsets(&self.cluster.client, group, &self.positions, self.cluster.deadline())?;
+                committed.extend(self.positions.clone());
+            }
+            if idle_max != Duration::MAX && idle.remaining().is_none() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    fn committed(&self) -> Result<Positions, ToolError> {
+        let Some(id) = self.subscription.group else { return Ok(Positions::new()) };
+        let groups = fetch_groups(&self.cluster.client, self.cluster.deadline());
+        match (groups.groups.iter().find(|group| group.id == id), groups.missing.first()) {
+            (Some(group), _) if !group.members.is_empty() => {
+                Err(ToolError::Unsupported(format!("sharing group {id} with its active members")))
+            }
+            (Some(group), _) => group
+                .commits
+                .clone()
+                .map_or_else(|| fail(format!("cannot fetch the offsets of group {id}")), Ok),
+            (None, Some(cause)) => fail(format!("cannot find group {id}: {cause}")),
+            (None, None) => Ok(Positions::new()),
+        }
+    }
+
+    /// Finds the start of each new partition. If there are any, returns a reader for all partitions.
+    fn add_partitions(
+        &mut self,
+        committed: &Positions,
+        reset: OffsetSpec,
+    ) -> Result<Option<Reader>, ToolError> {
+        let (client, deadline) = (&self.cluster.client, self.cluster.deadline());
+        let layout = self.subscription.layout(&self.cluster)?;
+        let is_wanted =
+            |id: &TopicPartition| self.subscription.partition.is_none_or(|index| index == id.partition.0);
+        let new: Vec<_> =
+            layout.ids().filter(|id| is_wanted(id) && !self.positions.contains_key(id)).collect();
+        if new.is_empty() {
+            return Ok(None);
+        }
+        let [starts, ends] = [OffsetSpec::Start, OffsetSpec::StableEnd]
+            .map(|spec| offsets_at(client, &layout, new.iter().cloned(), spec, deadline));
+        let (starts, ends) = (starts?, ends?);
+        for id in new {
+            let Some((start, end)) = starts.get(&id).zip(ends.get(&id)).map(|(a, b)| (a.offset, b.offset))
+            else {
+                return Err(missing_offset_error(client, &layout, &id, deadline).into());
+            };
+            let wanted = self.subscription.offset.or_else(|| committed.get(&id).copied());
+            let fallback = if reset == OffsetSpec::Start { start } else { end };
+            self.positions
+                .insert(id, wanted.filter(|offset| (start..=end).contains(offset)).unwrap_or(fallback));
+        }
+        let ranges =
+            self.positions.iter().map(|(id, from)| (id.clone(), Range { from: *from, until: i64::MAX }));
+        Ok(Some(Reader::new(client.clone(), layout, ranges)))
+    }
+
+    /// Returns the topic's timestamp type, if the output needs it and the user may read it.
+    fn time_label(&self) -> &'static str {
+        let topic = self.subscription.topic.filter(|_| self.options.is_on("print.timestamp"));
+        let resources: Vec<_> = topic.map(|topic| Resource::Topic(topic.to_owned())).into_iter().collect();
+        let (names, deadline) = (["message.timestamp.type"], self.cluster.deadline());
+        let configs =
+            describe_configs(&self.cluster.client, &resources, Some(&names), deadline).unwrap_or_default();
+        let is_append_time =
+            configs.iter().flatten().flatten().any(|it| it.value.as_deref() == Some("LogAppendTime"));
+        if is_append_time { "LogAppendTime" } else { "CreateTime" }
+    }
+}
+
+/// Formats a record as Kafka's default formatter does.
+fn format(options: &RecordOptions, time_label: &str, record: &Record) -> Vec<u8> {
+    let bytes = |value: &Option<Bytes>| {
+        value.as_ref().map_or_else(|| options.text("null.literal", "null").into(), |it| it.to_vec())
+    };
+    let mut fields: Vec<Vec<u8>> = Vec::new();
+    for (option, label, number) in [
+        ("print.timestamp", time_label, record.timestamp.0),
+        ("print.partition", "Partition", record.partition.into()),
+        ("print.offset", "Offset", record.offset),
+    ] {
+        if options.is_on(option) {
+            fields.push(format!("{label}:{number}").into());
+        }
+    }
+    if options.is_on("print.headers") {
+        let headers = record.headers.iter().map(|(name, value)| [name, &b":"[..], &bytes(value)].concat());
+        let headers = headers.collect::<Vec<_>>().join(options.text("headers.separator", ",").as_bytes());
+        fields.push(if record.headers.is_empty() { "NO_HEADERS".into() } else { headers });
+    }
+    if options.is_on("print.key") {
+        fields.push(bytes(&record.key));
+    }
+    if options.get("print.value").is_none() || options.is_on("print.value") {
+        fields.push(bytes(&record.value));
+    }
+    let mut line = fields.join(options.text("key.separator", "\t").as_bytes());
+    line.extend(options.text("line.separator", "\n").bytes());
+    line
+}
