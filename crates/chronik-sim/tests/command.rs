@@ -13,3 +13,16 @@ fn hashes_differ_between_seeds() {
         assert_ne!(hashes[0], hashes[1], "{simulation}");
     }
 }
+
+#[test]
+fn faults_keep_their_released_names() {
+    for (name, is_known) in [("Rot", true), ("deafen", true), ("Absent", false)] {
+        let arguments = ["cluster", "--seeds", "0..0", "--faults", name];
+        let output = Command::new(env!("CARGO_BIN_EXE_chronik-sim")).args(arguments).output().unwrap();
+        assert_eq!(
+            !String::from_utf8_lossy(&output.stderr).contains("unknown fault"),
+            is_known,
+            "{output:?}"
+        );
+    }
+}
