@@ -170,6 +170,7 @@ program_suite scripts "shellcheck linters" lint_scripts
 # Clients. The tests of a module share one broker.
 
 pytest_suite raw "" 1 tests/clients/raw
+pytest_suite protocol "kafka" 1 tests/protocol
 pytest_suite kafka-python "" 1 tests/clients/kafka-python/test_kafka_python.py
 pytest_suite kafka-python-2.0.2 "kafka-python-2.0.2" 1 tests/clients/kafka-python/test_kafka_python.py
 SUITE_PYTHON["kafka-python-2.0.2"]=$CACHE/venv/kafka-python-2.0.2/bin/python

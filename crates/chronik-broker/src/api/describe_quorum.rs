@@ -113,7 +113,8 @@ fn describe(broker: &Broker, now: Now, version: i16, quorum: &QuorumState) -> De
     let image = broker.cluster.metadata.image();
     let replicas = |nodes: &[NodeId]| {
         let replica = |node: &NodeId| {
-            let disk_id = image.member(*node).map_or(DiskId::UNKNOWN, |member| member.disk_id);
+            let member = image.member(*node).filter(|_| NODES_FROM <= version);
+            let disk_id = member.map_or(DiskId::UNKNOWN, |member| member.disk_id);
             ReplicaState { replica_directory_id: TopicId(disk_id.0), ..replica(now, quorum, *node) }
         };
         nodes.iter().map(replica).collect()

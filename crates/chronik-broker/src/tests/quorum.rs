@@ -193,8 +193,12 @@ fn the_quorum_is_described_with_learners_disks_and_addresses() {
         topic_name: "__cluster_metadata".to_owned(),
         partitions: vec![partition],
     };
-    let response: DescribeQuorumResponse =
-        quorum.fixture.call(2, &DescribeQuorumRequest { topics: vec![topic] });
+    let request = DescribeQuorumRequest { topics: vec![topic] };
+    for version in [0, 1] {
+        let response: DescribeQuorumResponse = quorum.fixture.call(version, &request);
+        assert_eq!(response.topics[0].partitions[0].observers[0].replica_id, 4);
+    }
+    let response: DescribeQuorumResponse = quorum.fixture.call(2, &request);
     let described = &response.topics[0].partitions[0];
     let ids = |replicas: &[ReplicaData]| {
         replicas
