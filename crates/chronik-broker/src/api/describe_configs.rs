@@ -40,6 +40,13 @@ const NAME_SHOWN_CHARS_MAX: usize = 249;
 /// each count the same again. The default limit allows 10,000 topics with all three.
 const CONFIG_COST_BYTES: usize = 128;
 
+/// The configs that Kafka lists only while they are set. Its tools parse any listed value as a number.
+const THROTTLE_RATES: [&str; 3] = [
+    "follower.replication.throttled.rate",
+    "leader.replication.throttled.rate",
+    "replica.alter.log.dirs.io.max.bytes.per.second",
+];
+
 /// The handler of this API.
 pub(super) struct DescribeConfigs;
 
@@ -161,7 +168,9 @@ fn describe(
             }
             let values = broker.cluster.configs.values();
             let entries = broker.cluster.configs.entries().iter().filter(|entry| wanted(&entry.name));
-            let known = entries.map(|entry| broker_config(broker, entry, &values, detail));
+            let known = entries
+                .map(|entry| broker_config(broker, entry, &values, detail))
+                .filter(|config| config.value.is_some() || !THROTTLE_RATES.contains(&config.name.as_str()));
             let unknown =
                 broker.cluster.configs.unknown_names(&values).into_iter().filter(|name| wanted(name));
             let unknown = unknown.map(|name| {

@@ -319,7 +319,9 @@ fn kafka_configs_without_effect_are_accepted_and_described() {
             assert_eq!(described.0.as_deref(), Some(value), "{name}");
             set(&fixture, BROKER, resource, &[(DELETE, name, None)]);
         }
-        assert_eq!(describe(&fixture, BROKER, "1", name).unwrap().1, 5, "{name}");
+        // Kafka lists a throttle rate only while it is set.
+        let source = describe(&fixture, BROKER, "1", name).map(|described| described.1);
+        assert_eq!(source, (!name.contains("throttled")).then_some(5), "{name}");
     }
     assert_eq!(value(&fixture, BROKER, "1", "num.io.threads").as_deref(), Some("8"));
 }
