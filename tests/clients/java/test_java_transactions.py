@@ -133,6 +133,8 @@ def test_producers_work_across_transaction_version_changes(tools: Tools) -> None
         assert_matches(
             "feature", output, r"^Feature: transaction.version\s+SupportedMinVersion: 0\s+SupportedMaxVersion: 2\s"
         )
+        assert_matches("metadata.version", output, r"^Feature: metadata.version .* FinalizedVersionLevel: 4\.\d-IV\d ")
+        assert_matches("ELR", output, r"^Feature: eligible.leader.replicas.version .* FinalizedVersionLevel: 1 ")
         found = re.search(r"transaction.version.*FinalizedVersionLevel: (\d+)", output)
         return found.group(1) if found else "none"
 

@@ -19,7 +19,11 @@ use crate::broker::Broker;
 use crate::context::RequestContext;
 use crate::reply::{Reply, Responder, Response};
 
+use super::fixed_features::FIXED_FEATURES;
 use super::{API_SPECS, ApiSpec};
+
+/// The first version whose clients can parse a supported range that starts at 0 (KAFKA-17492).
+const LEVEL_ZERO_FROM: i16 = 4;
 
 /// The handler of this API.
 pub(super) struct ApiVersions;
@@ -54,24 +58,27 @@ impl Api for ApiVersions {
             &request.client_software_version,
         );
         response.api_keys = API_SPECS.iter().copied().map(entry).collect();
-        add_features(&broker.cluster.metadata.image(), &mut response);
+        add_features(&broker.cluster.metadata.image(), context.version(), &mut response);
         context.reply(&response);
     }
 }
 
 /// Adds the supported and finalized feature levels. Like Kafka, omits features that are finalized at level 0.
-fn add_features(image: &MetadataImage, response: &mut ApiVersionsResponse) {
+fn add_features(image: &MetadataImage, version: i16, response: &mut ApiVersionsResponse) {
     response.finalized_features_epoch = i64::try_from(image.features_changed_at().get()).unwrap_or(i64::MAX);
-    for feature in &SUPPORTED_FEATURES {
-        response.supported_features.push(SupportedFeatureKey {
-            name: feature.name.to_owned(),
-            min_version: feature.min_level,
-            max_version: feature.max_level,
-        });
-        let level = image.feature_level(feature);
+    let adjustable = SUPPORTED_FEATURES
+        .iter()
+        .map(|feature| (feature.name, feature.min_level, feature.max_level, image.feature_level(feature)));
+    let fixed =
+        FIXED_FEATURES.iter().map(|feature| (feature.name, feature.level, feature.level, feature.level));
+    for (name, min_version, max_version, level) in adjustable.chain(fixed) {
+        if 0 < min_version || LEVEL_ZERO_FROM <= version {
+            let name = name.to_owned();
+            response.supported_features.push(SupportedFeatureKey { name, min_version, max_version });
+        }
         if 0 < level {
             response.finalized_features.push(FinalizedFeatureKey {
-                name: feature.name.to_owned(),
+                name: name.to_owned(),
                 max_version_level: level,
                 min_version_level: level,
             });

@@ -40,6 +40,7 @@ mod end_txn;
 mod entry;
 mod fetch;
 mod find_coordinator;
+mod fixed_features;
 mod heartbeat;
 mod incremental_alter_configs;
 mod init_producer_id;

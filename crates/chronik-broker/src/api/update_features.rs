@@ -14,6 +14,7 @@ use crate::broker::Broker;
 use crate::cluster::Planned;
 use crate::context::RequestContext;
 
+use super::fixed_features::FIXED_FEATURES;
 use super::outcomes::Outcomes;
 
 /// The upgrade type that can only raise a level. The other types can also lower it.
@@ -100,16 +101,17 @@ fn plan(
             );
             ApiError::new(ErrorCode::InvalidUpdateVersion, message)
         })?;
-        commands.push(command.into());
+        commands.extend(command.map(Command::from));
     }
     Ok(if request.validate_only { Vec::new() } else { commands })
 }
 
+/// Returns the command for one update, or `None` if the update changes nothing that is stored.
 fn plan_one(
     image: &MetadataImage,
     version: i16,
     update: &FeatureUpdateKey,
-) -> Result<SetFeatureLevel, String> {
+) -> Result<Option<SetFeatureLevel>, String> {
     let (name, level) = (&update.feature, update.max_version_level);
     let invalid = |reason: &str| format!("Invalid update version {level} for feature {name}. {reason}");
     let may_lower = if version == 0 { update.allow_downgrade } else { update.upgrade_type != UPGRADE };
@@ -120,7 +122,16 @@ fn plan_one(
         return Err(invalid("A feature version cannot be less than 0."));
     }
     let feature = SUPPORTED_FEATURES.iter().find(|feature| feature.name == *name);
-    let feature = feature.ok_or_else(|| invalid("No broker supports this feature."))?;
+    let Some(feature) = feature else {
+        return match FIXED_FEATURES.iter().find(|fixed| fixed.name == *name) {
+            Some(fixed) if fixed.level == level => Ok(None),
+            Some(fixed) => {
+                Err(invalid(&format!("Brokers support only version {}. {}", fixed.level, fixed.reason)))
+            }
+            None if level == 0 => Ok(None),
+            None => Err(invalid("No broker supports this feature.")),
+        };
+    };
     if image.format_version() < feature.format_version {
         return Err(invalid("Not all brokers of the cluster support this feature yet."));
     }
@@ -133,5 +144,5 @@ fn plan_one(
             "Can't downgrade the version of this feature without setting the upgrade type to either safe or unsafe downgrade.",
         ));
     }
-    Ok(SetFeatureLevel::new(name.clone(), level))
+    Ok(Some(SetFeatureLevel::new(name.clone(), level)))
 }

@@ -11,23 +11,31 @@ use super::{Fixture, code};
 
 const NAME: &str = "transaction.version";
 
-/// The finalized features epoch, and the finalized level.
-fn finalized(fixture: &Fixture) -> (i64, Option<i16>) {
+fn features(fixture: &Fixture, version: i16) -> ApiVersionsResponse {
     let request =
         ApiVersionsRequest { client_software_name: "a".to_owned(), client_software_version: "1".to_owned() };
-    let response: ApiVersionsResponse = fixture.call(3, &request);
-    let [supported] = &response.supported_features[..] else { panic!("{response:?}") };
+    fixture.call(version, &request)
+}
+
+/// The finalized features epoch, and the finalized level.
+fn finalized(fixture: &Fixture) -> (i64, Option<i16>) {
+    let response = features(fixture, 4);
+    let supported = &response.supported_features[0];
     assert_eq!((&*supported.name, supported.min_version, supported.max_version), (NAME, 0, 2));
-    let level = response.finalized_features.first().map(|found| {
-        assert_eq!((&*found.name, found.min_version_level), (NAME, found.max_version_level));
+    let level = response.finalized_features.iter().find(|found| found.name == NAME).map(|found| {
+        assert_eq!(found.min_version_level, found.max_version_level);
         found.max_version_level
     });
     (response.finalized_features_epoch, level)
 }
 
 fn update(fixture: &Fixture, version: i16, level: i16, upgrade_type: i8) -> ErrorCode {
+    update_named(fixture, NAME, version, level, upgrade_type)
+}
+
+fn update_named(fixture: &Fixture, name: &str, version: i16, level: i16, upgrade_type: i8) -> ErrorCode {
     let update = FeatureUpdateKey {
-        feature: NAME.to_owned(),
+        feature: name.to_owned(),
         max_version_level: level,
         upgrade_type,
         ..Default::default()
@@ -61,4 +69,27 @@ fn a_feature_can_be_set_only_to_a_level_that_all_brokers_support() {
     assert_eq!((level, first < second), (Some(1), true));
     assert_eq!(update(&fixture, 2, 0, 3), ErrorCode::None);
     assert_eq!(finalized(&fixture).1, None);
+}
+
+#[test]
+fn fixed_features_are_finalized_and_cannot_be_changed() {
+    let fixture = Fixture::new();
+    let fixed = [("eligible.leader.replicas.version", 1), ("metadata.version", 30)];
+    let response = features(&fixture, 4);
+    let levels = response.finalized_features.iter().map(|found| (&*found.name, found.max_version_level));
+    assert_eq!(levels.collect::<Vec<_>>(), fixed);
+    for (name, level) in fixed {
+        assert_eq!(update_named(&fixture, name, 2, level, 1), ErrorCode::None);
+        assert_eq!(update_named(&fixture, name, 2, level - 1, 3), ErrorCode::InvalidUpdateVersion);
+        assert_eq!(update_named(&fixture, name, 2, level + 1, 1), ErrorCode::InvalidUpdateVersion);
+    }
+    assert_eq!(update_named(&fixture, "unknown.version", 2, 0, 2), ErrorCode::None);
+    assert_eq!(update_named(&fixture, "unknown.version", 2, 1, 1), ErrorCode::InvalidUpdateVersion);
+}
+
+#[test]
+fn version_3_omits_supported_ranges_that_start_at_zero() {
+    let response = features(&Fixture::new(), 3);
+    let lowest: Vec<i16> = response.supported_features.iter().map(|found| found.min_version).collect();
+    assert_eq!(lowest, [1, 30]);
 }
