@@ -157,6 +157,23 @@ def features(kubelet: Kubelet) -> None:
     assert read_all(BOOTSTRAP, TOPIC, settings=settings)
 
 
+def unauthenticated(kubelet: Kubelet) -> None:
+    """Nodes replicate with TLS alone, and a Kubernetes node without the rack label is named."""
+    api, release = kubelet.api, Release(kubelet, "credentials")
+    create_prerequisites(api)
+    api.check("kubectl", "label", "node", "node-c", "topology.kubernetes.io/zone-")
+    values = "auth.enabled=false,tls.existingSecret=certificate,rack.enabled=true"
+    assert "authentication is disabled" in api.check("helm", "install", NAME, str(CHART), "--set", values)
+    log = kubelet.logs / f"{NAME}-2.log"
+    wait_for("the missing label is reported", lambda: "node-c has no label" in log.read_text())
+    api.check("kubectl", "label", "node", "node-c", "topology.kubernetes.io/zone=late")
+    release.await_nodes(3)
+    release.chronik(f"topic create {TOPIC} --partitions {PARTITIONS}")
+    with load(BOOTSTRAP, {"security.protocol": "SSL", "ssl.ca.location": str(api.directory / "ca.crt")}):
+        release.delete_pod(0)
+        release.await_nodes(3)
+
+
 def create_prerequisites(api: ControlPlane) -> None:
     """Create the Secrets, and the resource types of the Prometheus Operator without their schemas."""
     directory, domain = api.directory, f"{NAMESPACE}.svc.cluster.local"
@@ -224,7 +241,8 @@ def main() -> None:
     threading.excepthook = fail
     os.umask(0o022)
     network = PodNetwork(directory, NODE_ADDRESSES)
-    {"scaling": scaling, "features": features}[name](Kubelet(ControlPlane(directory, logs), network, binary))
+    scenario = {"scaling": scaling, "features": features, "unauthenticated": unauthenticated}[name]
+    scenario(Kubelet(ControlPlane(directory, logs), network, binary))
 
 
 if __name__ == "__main__":
