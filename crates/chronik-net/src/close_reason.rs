@@ -38,6 +38,8 @@ pub(crate) enum CloseReason {
     Handshake(#[source] io::Error),
     #[error("no rule of ssl.principal.mapping.rules matches the client's certificate subject '{0}'")]
     UnknownSubject(String),
+    #[error("the client sent nothing within {0} ms")]
+    Silent(u64),
     #[error("the client did not authenticate within {0} ms")]
     Unauthenticated(u64),
     #[error("the client had not authenticated yet and was evicted by newer connections")]

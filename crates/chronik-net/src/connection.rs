@@ -188,6 +188,7 @@ fn log_end(shared: &Shared, registration: &Registration, connection: &Connection
         | CloseReason::Receive(_)
         | CloseReason::Send(_)
         | CloseReason::Idle(_)
+        | CloseReason::Silent(_)
         | CloseReason::Ended
         | CloseReason::ShuttingDown => tracing::debug!("Closed connection {id} from {peer}: {reason}"),
         CloseReason::FrameTooLong { .. }

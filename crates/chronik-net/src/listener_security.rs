@@ -11,8 +11,9 @@ use std::time::Duration;
 use chronik_broker::Access;
 use chronik_security::{Mechanism, Principal};
 use chronik_types::NodeId;
+use rustls::AlertDescription;
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::close_reason::CloseReason;
 use crate::creation_rate::CreationRate;
@@ -100,15 +101,17 @@ impl ListenerSecurity {
         stream: TcpStream,
         timeout_ms: u64,
     ) -> Result<(Stream, Access), CloseReason> {
-        let result = timeout(Duration::from_millis(timeout_ms), self.handshake(stream)).await;
+        let deadline = Instant::now() + Duration::from_millis(timeout_ms);
+        let mut first = [0];
+        let peeked = timeout_at(deadline, stream.peek(&mut first)).await;
+        if peeked.map_err(|_| CloseReason::Silent(timeout_ms))?.map_err(CloseReason::Receive)? == 0 {
+            return Err(CloseReason::ClientClosed);
+        }
+        let result = timeout_at(deadline, self.handshake(stream, first)).await;
         result.unwrap_or(Err(CloseReason::Unauthenticated(timeout_ms)))
     }
 
-    async fn handshake(&self, stream: TcpStream) -> Result<(Stream, Access), CloseReason> {
-        let mut first = [0];
-        if stream.peek(&mut first).await.map_err(CloseReason::Receive)? == 0 {
-            return Err(CloseReason::ClientClosed);
-        }
+    async fn handshake(&self, stream: TcpStream, first: [u8; 1]) -> Result<(Stream, Access), CloseReason> {
         if first == [NODE_FIRST_BYTE]
             && let Some((own_id, keys)) = self.node_keys()
         {
@@ -163,6 +166,44 @@ impl ListenerSecurity {
 impl CloseReason {
     /// Classifies a failed TLS handshake.
     fn of_handshake(error: io::Error) -> Self {
-        if error.kind() == io::ErrorKind::InvalidData { Self::Handshake(error) } else { Self::Receive(error) }
+        let is_cancelled = matches!(
+            error.get_ref().and_then(|cause| cause.downcast_ref()),
+            Some(rustls::Error::AlertReceived(
+                AlertDescription::CloseNotify | AlertDescription::UserCanceled
+            ))
+        );
+        if is_cancelled {
+            Self::ClientClosed
+        } else if error.kind() == io::ErrorKind::InvalidData {
+            Self::Handshake(error)
+        } else {
+            Self::Receive(error)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    #[test]
+    fn a_port_probe_or_cancelled_handshake_is_no_authentication_failure() {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let silent = runtime.block_on(async {
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let _probe = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+            ListenerSecurity::default().admit(listener.accept().await.unwrap().0, 1).await.err()
+        });
+        assert!(matches!(silent, Some(CloseReason::Silent(1))), "{silent:?}");
+        let alerted = |alert| {
+            CloseReason::of_handshake(io::Error::new(
+                io::ErrorKind::InvalidData,
+                rustls::Error::AlertReceived(alert),
+            ))
+        };
+        assert!(matches!(alerted(AlertDescription::CloseNotify), CloseReason::ClientClosed));
+        assert!(matches!(alerted(AlertDescription::UnknownCA), CloseReason::Handshake(_)));
     }
 }
