@@ -359,11 +359,12 @@ impl Environment {
         let (passwords, worker) = start_passwords(Arc::clone(&self.on_panic))?;
         broker.set_password_worker(passwords);
         for listener in config.listener_settings()? {
-            let Some(tokens) = listener.tokens else { continue };
-            for weakness in tokens.weaknesses() {
-                tracing::warn!("OAUTHBEARER on the listener {}: {weakness}", listener.shown);
+            for warning in &listener.warnings {
+                tracing::warn!("Listener {}: {warning}", listener.shown);
             }
-            broker.set_token_check(listener.name, start_token_keys(tokens)?);
+            if let Some(tokens) = listener.tokens {
+                broker.set_token_check(listener.name, start_token_keys(tokens)?);
+            }
         }
         Ok(worker)
     }

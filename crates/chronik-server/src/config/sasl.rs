@@ -26,6 +26,7 @@ pub(super) struct Sasl {
     pub(super) mechanisms: Mechanisms,
     pub(super) authentication: ListenerAuthentication,
     pub(super) tokens: Option<TokenSettings>,
+    pub(super) warnings: Vec<String>,
 }
 
 impl ListenerView<'_> {
@@ -80,7 +81,15 @@ impl ListenerView<'_> {
         authentication.rejects_stored_users_for_plain = config.security_mode() == SecurityMode::Off
             && named.contains(&Mechanism::Plain)
             && self.has_jaas_entry(Mechanism::Plain)?;
-        Ok(Sasl { mechanisms, authentication, tokens })
+        let listed = self.text(MECHANISMS).into_iter().flat_map(|(text, _)| text.split(',')).map(str::trim);
+        let unsupported = listed.filter(|name| !name.is_empty() && name.parse::<Mechanism>().is_err());
+        let warnings = unsupported
+            .map(|name| {
+                format!("the SASL mechanism {name} is not supported, so clients that use it are rejected")
+            })
+            .chain(tokens.iter().flat_map(TokenSettings::weaknesses).map(str::to_owned))
+            .collect();
+        Ok(Sasl { mechanisms, authentication, tokens, warnings })
     }
 
     /// The enabled mechanisms. PLAIN and OAUTHBEARER are offered only over TLS, unless `named` lists them.

@@ -112,6 +112,8 @@ pub struct ListenerSettings {
     pub(super) authentication: ListenerAuthentication,
     /// How it validates tokens, if OAUTHBEARER is enabled.
     pub(crate) tokens: Option<TokenSettings>,
+    /// Remarks on its SASL settings, for the log.
+    pub(crate) warnings: Vec<String>,
     /// Whether clients may connect without TLS and authentication, during a transition.
     pub is_lenient: bool,
     /// The maximum number of new connections per second, if the listener has its own limit.
@@ -227,7 +229,7 @@ impl Config {
         let protocol = known.as_ref().map(|known| known.protocol);
         let mode = self.security_mode();
         let uses_sasl = mode != SecurityMode::Off || protocol.is_some_and(Protocol::uses_sasl);
-        let Sasl { mechanisms, authentication, tokens } =
+        let Sasl { mechanisms, authentication, tokens, warnings } =
             if uses_sasl { view.sasl(&because)? } else { Sasl::default() };
         let rules = view.rules()?;
         Ok(ListenerSettings {
@@ -239,6 +241,7 @@ impl Config {
             mechanisms,
             authentication,
             tokens,
+            warnings,
             is_lenient: mode == SecurityMode::Transition,
             creation_rate: view.creation_rate()?,
         })

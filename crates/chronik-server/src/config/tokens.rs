@@ -120,18 +120,21 @@ impl ListenerView<'_> {
 
 impl TokenSettings {
     /// Describes the settings that weaken token validation, for the log.
-    pub(crate) fn weaknesses(&self) -> impl Iterator<Item = &'static str> {
+    pub(super) fn weaknesses(&self) -> impl Iterator<Item = &'static str> {
         let is_clear_text = self.source.url.to_ascii_lowercase().starts_with("http://");
         [
             (
                 is_clear_text,
-                "its signing keys are fetched over plain HTTP; use https:// on an untrusted network",
+                "OAUTHBEARER keys are fetched over plain HTTP; use https:// on an untrusted network",
             ),
             (
                 self.rules.audiences.is_empty(),
-                "it accepts any audience; set sasl.oauthbearer.expected.audience",
+                "OAUTHBEARER accepts any audience; set sasl.oauthbearer.expected.audience",
             ),
-            (self.rules.issuer.is_none(), "it accepts any issuer; set sasl.oauthbearer.expected.issuer"),
+            (
+                self.rules.issuer.is_none(),
+                "OAUTHBEARER accepts any issuer; set sasl.oauthbearer.expected.issuer",
+            ),
         ]
         .into_iter()
         .filter_map(|(applies, text)| applies.then_some(text))

@@ -129,6 +129,14 @@ fn a_scram_listener_needs_no_configured_user() {
 }
 
 #[test]
+fn an_unsupported_mechanism_is_reported() {
+    let config = read(&format!("{LISTENERS}sasl.enabled.mechanisms=GSSAPI, SCRAM-SHA-512"), "").unwrap();
+    let warnings = config.listener_settings().unwrap().remove(0).warnings;
+    assert!(matches!(&warnings[..], [only] if only.contains("GSSAPI is not supported")), "{warnings:?}");
+    assert_rejected(&format!("{LISTENERS}sasl.enabled.mechanisms=GSSAPI"), "", "supports none");
+}
+
+#[test]
 fn initial_users_must_be_valid_and_not_hidden_by_the_built_in_admin() {
     let initial = "sasl.scram.initial.users=SCRAM-SHA-256=[name=admin,password=hunter2";
     assert_rejected(initial, "", "entry 1 does not end");
