@@ -184,14 +184,13 @@ def test_session_lifetimes_are_per_listener(setup: Setup) -> None:
         ({"aud": "partners"}, []),
         ({"aud": "partners", "client_id": "app", "iss": "another"}, ["partner"]),
         ({"aud": ["partners", AUDIENCE], "client_id": "app"}, ["tokens", "partner"]),
-        ({"aud": ["partners", AUDIENCE], "client_id": "app", "nbf": 3_600}, ["partner"]),
+        ({"aud": ["partners", AUDIENCE], "client_id": "app", "nbf": 3_600, "exp": 7_200}, ["partner"]),
     ],
 )
 def test_each_listener_validates_tokens_by_its_own_rules(
     setup: Setup, claims: dict[str, Any], listeners: list[str]
 ) -> None:
-    if "nbf" in claims:
-        claims = claims | {"nbf": int(time.time()) + claims["nbf"]}
+    claims = claims | {name: int(time.time()) + claims[name] for name in ("nbf", "exp") if name in claims}
     token, _ = setup.issuer.token("svc", claims=claims)
     accepting = [name for name, address in setup.addresses.items() if is_accepted(address, "OAUTHBEARER", "", token)]
     assert accepting == listeners
