@@ -29,7 +29,7 @@ def test_a_namesake_of_admin_is_a_super_user_only_if_listed(binary: Path, tmp_pa
     (tmp_path / "keys.json").write_bytes(issuer.keys)
     file.write_text(
         f"listeners=SASL_PLAINTEXT://127.0.0.1:{port}\nsasl.enabled.mechanisms=PLAIN,SCRAM-SHA-512,OAUTHBEARER\n"
-        f'listener.name.sasl_plaintext.plain.sasl.jaas.config={JAAS.format("plain.PlainLoginModule")} '
+        f"listener.name.sasl_plaintext.plain.sasl.jaas.config={JAAS.format('plain.PlainLoginModule')} "
         f'user_admin="namesake" user_alice="alice";\nsuper.users={"User:admin" if is_listed else ""}\n'
     )
     settings = {"CHRONIK_PROPERTIES": str(file), "CHRONIK_ADMIN_PASSWORD": PASSWORD}

@@ -242,7 +242,9 @@ def is_allowed(setup: Setup, topic: str) -> bool:
 def test_acl_hosts_may_be_networks(setup: Setup, host: str, is_match: bool) -> None:
     name = host.replace("/", "-").replace(":", "x")
     allowed, denied, last = f"allow-{name}", f"deny-{name}", f"last-{name}"
-    assert create_acls(setup, allowed, (ALLOW, host)) + create_acls(setup, denied, (DENY, host), (ALLOW, "*")) == [0] * 3
+    assert (
+        create_acls(setup, allowed, (ALLOW, host)) + create_acls(setup, denied, (DENY, host), (ALLOW, "*")) == [0] * 3
+    )
     create_acls(setup, last, (ALLOW, "*"))
     eventually("the broker has all ACLs", lambda: is_allowed(setup, last))
     assert (is_allowed(setup, allowed), is_allowed(setup, denied)) == (is_match, not is_match)
