@@ -112,7 +112,7 @@ fn only_api_versions_and_sasl_requests_are_served_before_authentication() {
     connect(&mut fixture);
     assert_eq!(authenticate_scram(&fixture, ScramMechanism::Sha512, "admin", "pencil"), Ok(0));
     assert!(is_served(&fixture));
-    assert_eq!(*fixture.connection.principal(), Principal::user("admin"));
+    assert_eq!(*fixture.connection.principal(), Principal::built_in_admin());
     assert_eq!(
         handshake(&fixture, 1, "PLAIN"),
         ErrorCode::IllegalSaslState,
