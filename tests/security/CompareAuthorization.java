@@ -502,8 +502,12 @@ public final class CompareAuthorization {
         cases.add(new Case(ApiKeys.ALTER_CONFIGS, 2, CompareAuthorization::replaceConfigs));
         cases.add(new Case(ApiKeys.DESCRIBE_CLUSTER, 0, () -> new DescribeClusterRequestData()
             .setIncludeClusterAuthorizedOperations(true)));
-        cases.add(new Case(ApiKeys.DESCRIBE_PRODUCERS, 0, () -> new DescribeProducersRequestData().setTopics(
-            List.of(new DescribeProducersRequestData.TopicRequest().setName(TOPIC).setPartitionIndexes(List.of(0))))));
+        cases.add(new Case(ApiKeys.DESCRIBE_PRODUCERS, 0, () -> {
+            // The type of this collection differs between Kafka 4.3 and 4.4.
+            var request = new DescribeProducersRequestData();
+            request.topics().add(new DescribeProducersRequestData.TopicRequest().setName(TOPIC).setPartitionIndexes(List.of(0)));
+            return request;
+        }));
         cases.add(new Case(ApiKeys.DESCRIBE_TOPIC_PARTITIONS, 0, () -> new DescribeTopicPartitionsRequestData()
             .setTopics(List.of(new DescribeTopicPartitionsRequestData.TopicRequest().setName(TOPIC)))));
         cases.add(new Case(ApiKeys.DESCRIBE_CLIENT_QUOTAS, 1, DescribeClientQuotasRequestData::new));
