@@ -15,9 +15,9 @@ use tracing::{Level, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::layer::Context;
 
-/// The capacity of the list, which then takes about 400 kB.
+/// The capacity of the list, which then typically takes 400 kB, and at most about 6 MB.
 const EVENTS_MAX: usize = 2_000;
-/// The maximum length of an event's text, and of its reason.
+/// The maximum length of an event's text, of its reason, and of the name of its group or topic.
 const TEXT_BYTES_MAX: usize = 1_000;
 
 /// A ring buffer of the newest events.
@@ -83,7 +83,7 @@ impl<S: Subscriber> Layer<S> for EventRecorder {
             node: 0,
             number: 0,
             is_warning: *metadata.level() <= Level::WARN,
-            about: fields.about,
+            about: fields.about.map(truncated),
             is_about_group: fields.is_about_group,
             text: truncated(text),
             kind: Some(if is_rebalance { EventKind::RebalanceStarted } else { EventKind::Other }),
@@ -182,6 +182,12 @@ mod tests {
         );
         let last = events.last().unwrap();
         assert!(last.text.starts_with("the last ö") && last.text.len() <= TEXT_BYTES_MAX, "{last:?}");
+    }
+
+    #[test]
+    fn long_group_id_is_truncated() {
+        let events = recorded(|| tracing::info!(group = "g".repeat(32_000), "group is stable"));
+        assert_eq!(events[0].about.as_ref().map(String::len), Some(TEXT_BYTES_MAX));
     }
 
     #[test]

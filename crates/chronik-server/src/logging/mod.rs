@@ -5,6 +5,7 @@
 //! Times are UTC. A dedicated thread (`output`) writes the lines to standard output, where containers and service
 //! managers collect them. `loggers` changes levels at run time, and `events` keeps the node's event list.
 
+mod escape;
 mod events;
 mod loggers;
 mod output;
@@ -26,6 +27,7 @@ use tracing_subscriber::{Layer, Registry, reload};
 
 use crate::config::{LogFilter, LogFormat};
 
+pub(crate) use escape::for_text_line;
 pub use events::RecentEvents;
 pub use loggers::ProcessLoggers;
 pub(crate) use output::write_to;
@@ -143,9 +145,8 @@ fn text_line(now: TimestampMs, event: &Event<'_>) -> String {
     event.record(&mut fields);
     let metadata = event.metadata();
     let time = LogTime::of(now);
-    // Keep each event on one line, even if a client-supplied name contains line breaks.
-    let message = fields.message.replace(['\n', '\r'], " ");
-    format!("[{time}] {} {message}{} ({})\n", metadata.level(), fields.others, metadata.target())
+    let text = for_text_line(&(fields.message + &fields.others));
+    format!("[{time}] {} {text} ({})\n", metadata.level(), metadata.target())
 }
 
 #[derive(Default)]
@@ -159,7 +160,6 @@ impl TextFields {
         if field.name() == "message" {
             value.clone_into(&mut self.message);
         } else {
-            let value = value.replace(['\n', '\r'], " ");
             write!(self.others, " {}={value}", field.name()).expect("writing to a String cannot fail");
         }
     }
@@ -183,7 +183,7 @@ fn json_line(now: TimestampMs, event: &Event<'_>) -> String {
     fields.0.insert("level".to_owned(), metadata.level().as_str().into());
     fields.0.insert("target".to_owned(), metadata.target().into());
     event.record(&mut fields);
-    let mut line = serde_json::Value::Object(fields.0).to_string();
+    let mut line = escape::for_json_line(&serde_json::Value::Object(fields.0).to_string());
     line.push('\n');
     line
 }
@@ -355,6 +355,25 @@ mod tests {
             loggers.set(&[("chronik_node".to_owned(), Some(LogLevel::Debug))]);
             assert!(is_logged());
         });
+    }
+
+    #[test]
+    fn control_characters_of_clients_are_escaped_in_both_formats() {
+        let id = "a\u{1b}[2J\0\t\u{7f}\u{85}\u{9b}\u{202e}\u{2066}\u{61c}\u{2028}\r\nö";
+        let log = || tracing::info!(group = id, client = %id, "member {id}");
+        for format in [LogFormat::Text, LogFormat::Json] {
+            let line = logged(format, "info", log).concat();
+            let body = line.strip_suffix('\n').unwrap();
+            assert!(
+                body.chars().all(|char| char.is_ascii_graphic() || matches!(char, ' ' | 'ö')),
+                "{line:?}"
+            );
+            assert_eq!(body.matches('ö').count(), 3);
+        }
+        assert!(logged(LogFormat::Text, "info", log).concat().contains("member a\\u{1b}[2J"));
+        let json: serde_json::Value =
+            serde_json::from_str(&logged(LogFormat::Json, "info", log).concat()).unwrap();
+        assert_eq!(json["group"], id);
     }
 
     #[test]
