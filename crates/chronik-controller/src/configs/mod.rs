@@ -13,7 +13,10 @@ mod values;
 pub use broker::{BrokerConfigEntry, BrokerConfigs, DescribedConfig, Synonym, ValuesListener};
 pub use broker_rules::{BROKER_RULES, BrokerRule};
 pub use change::{ConfigChange, ConfigRequest, PlannedConfigs};
-pub use kafka_names::{is_kafka_broker_config, kafka_broker_configs};
+pub use kafka_names::{
+    KafkaBrokerConfig, is_kafka_broker_config, kafka_broker_config, kafka_broker_configs,
+    kafka_broker_default,
+};
 pub use loggers::{LogLevel, Loggers, ROOT_LOGGER};
 pub use topic::{
     AllowedValues, ConfigSource, ConfigType, TOPIC_CONFIGS, TopicCleanup, TopicCompression, TopicConfigDef,
