@@ -8,7 +8,7 @@ use crate::kafka_tools::is_kafka_tool;
 /// The program name that selects the CLI.
 const TOOL: &str = "chronik";
 /// Subcommands that the node's own argument parser handles.
-const NODE_SUBCOMMANDS: [&str; 4] = ["health", "quorum", "client-properties", "config-docs"];
+const NODE_SUBCOMMANDS: [&str; 5] = ["health", "quorum", "client-properties", "config-docs", "data-dir"];
 /// The subcommand that runs a node under either program name.
 const SERVER: &str = "server";
 
@@ -38,6 +38,8 @@ impl Invocation {
                 Self::Node(arguments)
             }
             Some(word) if NODE_SUBCOMMANDS.contains(&word) => Self::Node(arguments),
+            // A properties file, as for `kafka-server-start.sh`. No command has a dot or a slash.
+            Some(word) if !is_tool && word.contains(['.', '/']) => Self::Node(arguments),
             // A shell's completion request starts with `--`.
             Some(word) if !word.starts_with('-') || word == "--" => Self::Tool(arguments),
             Some(_) | None if is_tool => Self::Tool(arguments),

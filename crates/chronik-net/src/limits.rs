@@ -1,5 +1,8 @@
 //! The limits of the connection layer, which bound the resources that a client can use.
 
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
 /// The requests of one connection that may be in progress or unsent. Producers pipeline five by default, and librdkafka
 /// has no limit. Beyond this the socket is not read, so the client only sees a full send buffer.
 pub const REQUESTS_IN_FLIGHT_MAX: usize = 128;
@@ -77,6 +80,8 @@ pub struct Limits {
     pub node_connections_max: usize,
     /// `max.connections.per.ip`: more are closed at once.
     pub connections_per_ip_max: u32,
+    /// `max.connections.per.ip.overrides`.
+    pub connections_per_ip_overrides: BTreeMap<IpAddr, u32>,
     /// `max.connection.creation.rate`: more in a second wait for their turn (KIP-612).
     pub creation_rate_max: u32,
     /// `socket.request.max.bytes`: a longer frame closes the connection.
@@ -117,6 +122,7 @@ impl Default for Limits {
             connections_possible_max: usize::MAX,
             node_connections_max: 0,
             connections_per_ip_max: 2_147_483_647,
+            connections_per_ip_overrides: BTreeMap::new(),
             creation_rate_max: CREATION_RATE_UNLIMITED,
             frame_bytes_max: 100 * 1024 * 1024,
             bytes_in_flight_max: 256 * 1024 * 1024,

@@ -1,5 +1,7 @@
 //! The connection limits that can be changed at run time.
 
+use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -19,6 +21,7 @@ pub struct LiveLimits {
     has_peers: bool,
     connections: Mutex<Connections>,
     connections_per_ip_max: AtomicU32,
+    connections_per_ip_overrides: BTreeMap<IpAddr, u32>,
     creation_rate: CreationRate,
 }
 
@@ -38,6 +41,7 @@ impl LiveLimits {
             has_peers: 0 < limits.node_connections_max,
             connections: Mutex::new(Connections { max, surplus_count: 0 }),
             connections_per_ip_max: AtomicU32::new(limits.connections_per_ip_max),
+            connections_per_ip_overrides: limits.connections_per_ip_overrides.clone(),
             creation_rate: CreationRate::new(limits.creation_rate_max),
         })
     }
@@ -79,8 +83,9 @@ impl LiveLimits {
         self.connections_per_ip_max.store(max, Ordering::Relaxed);
     }
 
-    pub(super) fn connections_per_ip_max(&self) -> u32 {
-        self.connections_per_ip_max.load(Ordering::Relaxed)
+    pub(super) fn connections_per_ip_max(&self, ip: IpAddr) -> u32 {
+        let own = self.connections_per_ip_overrides.get(&ip.to_canonical());
+        own.copied().unwrap_or_else(|| self.connections_per_ip_max.load(Ordering::Relaxed))
     }
 
     /// Waits for a client permit.

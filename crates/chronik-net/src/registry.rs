@@ -53,7 +53,7 @@ impl Registry {
     pub(crate) fn admit(self: &Arc<Self>, ip: IpAddr) -> Option<Registration> {
         let mut state = self.state.lock();
         let from_ip = state.per_ip.entry(ip).or_insert(0);
-        if *from_ip >= self.limits.connections_per_ip_max() {
+        if *from_ip >= self.limits.connections_per_ip_max(ip) {
             if *from_ip == 0 {
                 state.per_ip.remove(&ip);
             }

@@ -274,7 +274,7 @@ impl Environment {
             links.add_known_nodes(config.persisted_members.as_ref(), &raft.image());
         }
         // The metadata log contains the SCRAM credentials.
-        system::restrict_to_owner(&data_dir.join(METADATA_DIR))?;
+        crate::os::permissions::restrict_to_owner(&data_dir.join(METADATA_DIR));
         let health = Arc::clone(&self.telemetry.health);
         let on_superseded = Arc::clone(&self.on_failure);
         let thread = MetadataThread { driver, handle: raft.clone(), clock, health, lock, on_superseded };

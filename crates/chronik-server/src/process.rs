@@ -29,7 +29,7 @@ use crate::logging::{ProcessLoggers, write_to};
 use crate::memory::{self, MIB, MemoryLimits};
 use crate::metrics::{Host, Telemetry};
 use crate::os::signals::{self, Stop};
-use crate::os::{allocator, foreign_data, system};
+use crate::os::{allocator, foreign_data, metadata_dir, permissions, system};
 use crate::threads::{OnFailure, OnPanic, Worker};
 use crate::{logging, peers, quorum};
 
@@ -161,6 +161,8 @@ pub fn run(
             return ExitCode::from(EXIT_USAGE);
         }
     };
+    let data_dir = config.data_dir.clone();
+    let open = |context| open(context).map_err(|error| permissions::explain(error, &data_dir));
     let code = match start_and_wait(config, open) {
         Ok(code) => code,
         Err(error) => {
@@ -212,7 +214,7 @@ fn print_error(error: &dyn Error) {
         }
         source = cause.source();
     }
-    let line = line.replace('\n', " ") + "\n";
+    let line = logging::for_text_line(&line) + "\n";
     logging::flush();
     // The write may block if the pipe is not read, so it runs on a thread. The channel closes when that thread ends.
     let (written, end) = std::sync::mpsc::channel::<()>();
@@ -259,6 +261,9 @@ fn start_and_wait(
     let (mut cluster, cluster_runtimes) = bind_raft_port(&mut config, threads)?.unzip();
     let http = bind_http(&mut config)?;
     let data_dir = system::prepare_data_dir(&config.data_dir)?;
+    if let Some(metadata_dir) = &config.metadata_log_dir {
+        metadata_dir::link(&data_dir, metadata_dir)?;
+    }
 
     let (on_failure, on_panic) = failure_handlers(stop_sender);
     let telemetry = Telemetry::new(clock, threads);
@@ -341,6 +346,24 @@ fn log_configuration(config: &Config, memory_source: &str) {
         config.node_id
     );
     tracing::info!(name: PROGRESS, "Memory budget: {} MiB, from {memory_source}", config.memory().total / MIB);
+    match config.values.sources() {
+        [] => tracing::info!(name: PROGRESS, "Configuration: the defaults"),
+        sources => tracing::info!(name: PROGRESS, "Configuration: {}", sources.join(", overridden by ")),
+    }
+    for note in config.values.notes() {
+        tracing::info!(name: PROGRESS, "{note}");
+    }
+    if config.values.is_set("replication.factor")
+        && config.min_insync_replicas > config.replication_factor.into()
+    {
+        tracing::warn!(
+            name: PROGRESS,
+            "min.insync.replicas is {}, but new topics have a replication factor of {}; as in Kafka, acks=all \
+             requires no more replicas than a partition has",
+            config.min_insync_replicas,
+            config.replication_factor
+        );
+    }
     for warning in config.values.warnings() {
         tracing::warn!(name: PROGRESS, "{warning}");
     }

@@ -157,6 +157,11 @@ impl Config {
             connections_max: self.max_connections.min(by_files),
             connections_possible_max: by_files,
             connections_per_ip_max: self.max_connections_per_ip,
+            connections_per_ip_overrides: self
+                .max_connections_per_ip_overrides
+                .clone()
+                .map(|limits| limits.0)
+                .unwrap_or_default(),
             creation_rate_max: self.max_connection_creation_rate,
             frame_bytes_max: self.socket_request_max_bytes,
             // Unlimited is half of what a u64 holds, so that sums stay far from overflowing.
@@ -236,6 +241,9 @@ impl Config {
                 Some((synonym.to_owned(), def.normalize(text).unwrap_or_else(|_| text.to_owned())))
             })
             .collect();
+        if !self.log_cleanup_policy.delete && !self.log_cleanup_policy.compact {
+            topic_values.insert("log.cleanup.policy".to_owned(), String::new());
+        }
         let is_set = |names: &[&str]| names.iter().any(|name| self.values.is_set(name));
         if is_set(&["log.retention.minutes", "log.retention.hours"]) {
             topic_values.insert("log.retention.ms".to_owned(), self.retention_ms().to_string());
@@ -365,6 +373,8 @@ impl Config {
 /// The valid values of a dynamic config.
 fn allowed(spec: &OptionSpec) -> Option<AllowedValues> {
     let (min, max) = spec.range;
+    // At run time, 0 could lock out the client that would undo it.
+    let min = if spec.name == "max.connections.per.ip" { 1 } else { min };
     match spec.value_type {
         ValueType::Boolean => Some(AllowedValues::Boolean),
         ValueType::Integer => Some(match (i32::try_from(min), i32::try_from(max)) {

@@ -1,6 +1,5 @@
 //! The command line, its help and `docs/configuration.md`, all generated from the table of settings.
 
-use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fmt::Write as _;
 
@@ -12,7 +11,9 @@ use clap::{Arg, ArgAction, ArgMatches, Command};
 use super::health;
 use super::load::{ConfigError, nearest, translated_names};
 use super::options::{OPTIONS, OptionSpec, RunTimeChange, flag_name, option};
+use super::sources::Flags;
 use super::value::ValueType;
+use super::verdicts;
 
 /// The parsed command line.
 #[derive(Debug)]
@@ -22,17 +23,21 @@ pub(super) enum Arguments {
     /// Check the health of the node at this URL.
     HealthAt { url: String, is_in_sync_check: bool },
     /// Check the health of the node that these flags configure.
-    Health { flags: BTreeMap<String, String>, is_in_sync_check: bool },
+    Health { flags: Flags, is_in_sync_check: bool },
     /// Show the metadata state of the node that these flags configure.
-    Quorum(BTreeMap<String, String>),
+    Quorum(Flags),
     /// Print client properties for the node that these flags configure.
-    ClientProperties(BTreeMap<String, String>),
-    /// Run with these flags, keyed by setting name.
-    Flags(BTreeMap<String, String>),
+    ClientProperties(Flags),
+    /// Print the data directory that these flags select.
+    DataDir(Flags),
+    /// Run with these flags.
+    Flags(Flags),
 }
 
 /// The hidden subcommand that prints `docs/configuration.md`.
 const CONFIG_DOCS: &str = "config-docs";
+/// The hidden subcommand that prints the data directory, for the container image's scripts.
+const DATA_DIR: &str = "data-dir";
 /// The subcommand that checks a node's health.
 const HEALTH: &str = "health";
 /// The subcommand that prints a client properties file.
@@ -52,12 +57,20 @@ fn command() -> Command {
         .long("properties")
         .value_name("FILE")
         .value_parser(NonEmptyStringValueParser::new())
-        .help(
-            "Read settings from a Kafka server.properties file; unsupported settings are logged and ignored. \
-             [env: CHRONIK_PROPERTIES]",
-        );
+        .help("Read settings from a Kafka server.properties file. [env: CHRONIK_PROPERTIES]");
+    let file = Arg::new("file")
+        .value_name("FILE")
+        .value_parser(NonEmptyStringValueParser::new())
+        .conflicts_with("properties")
+        .help("A Kafka server.properties file, as for kafka-server-start.sh; the same as --properties.");
+    let overrides = Arg::new("override")
+        .long("override")
+        .value_name("NAME=VALUE")
+        .action(ArgAction::Append)
+        .help("Override a setting of the file, as for kafka-server-start.sh. Can be repeated.");
+    let sources = [config, properties, file, overrides];
     let of_http_port = health::SETTINGS.iter().filter_map(|name| option(name));
-    let mut command = Command::new("chronik-server")
+    Command::new("chronik-server")
         .version(chronik_cli::version())
         .about("A Kafka-compatible broker. By default it serves clients on port 9092 and stores its data in \
          ./chronik-data.")
@@ -69,7 +82,10 @@ fn command() -> Command {
         )
         .disable_help_subcommand(true)
         .max_term_width(110)
-        .subcommand(Command::new(CONFIG_DOCS).hide(true))
+        .subcommand(
+            Command::new(CONFIG_DOCS).hide(true).arg(Arg::new("kafka").long("kafka").action(ArgAction::SetTrue)),
+        )
+        .subcommand(Command::new(DATA_DIR).hide(true).args(sources.clone()).args(setting_arguments()))
         .subcommand(
             Command::new(HEALTH)
                 .about("Check whether a node is ready; exit with 0 if it is, otherwise with 1.")
@@ -86,13 +102,13 @@ fn command() -> Command {
                 .arg(Arg::new("in-sync").long("in-sync").action(ArgAction::SetTrue).help(
                     "Also require the node to be in the ISR of each of its partitions (/health/in-sync).",
                 ))
-                .args([config.clone(), properties.clone()])
+                .args(sources.clone())
                 .args(of_http_port.map(|spec| argument(spec, spec.name))),
         )
         .subcommand(
             Command::new(QUORUM)
                 .about("Show the metadata state of a stopped node, to recover from the loss of a majority.")
-                .args([config.clone(), properties.clone()])
+                .args(sources.clone())
                 .args(QUORUM_SETTINGS.iter().filter_map(|name| option(name)).map(|spec| argument(spec, spec.name))),
         )
         .subcommand(
@@ -100,18 +116,20 @@ fn command() -> Command {
                 .about(
                     "Print the admin user's client properties, for --command-config in chronik and Kafka's tools.",
                 )
-                .args([config.clone(), properties.clone()]),
+                .args(sources.clone()),
         )
-        .args([config, properties]);
-    for name in translated_names() {
-        command = command.arg(Arg::new(name).long(flag_name(name)).alias(name).hide(true));
-    }
-    for spec in OPTIONS {
-        for name in [Some(spec.name), spec.alias].into_iter().flatten() {
-            command = command.arg(argument(spec, name));
-        }
-    }
-    command
+        .args(sources)
+        .args(setting_arguments())
+}
+
+/// A flag for each setting, under each of its names.
+fn setting_arguments() -> impl Iterator<Item = Arg> {
+    let translated =
+        translated_names().map(|name| Arg::new(name).long(flag_name(name)).alias(name).hide(true));
+    let own = OPTIONS.iter().flat_map(|spec| {
+        [Some(spec.name), spec.alias].into_iter().flatten().map(|name| argument(spec, name))
+    });
+    translated.chain(own)
 }
 
 fn argument(spec: &OptionSpec, name: &'static str) -> Arg {
@@ -138,7 +156,8 @@ fn value_name(spec: &OptionSpec) -> &'static str {
         ValueType::Integer => "N",
         ValueType::Text | ValueType::Secret => "TEXT",
         ValueType::PrincipalRules => "RULES",
-        ValueType::Path => "DIR",
+        ValueType::Path if spec.name.rsplit('.').next() == Some("dir") => "DIR",
+        ValueType::Path => "FILE",
         ValueType::Host => "ADDRESS",
         ValueType::Advertise => "HOST[:PORT]",
         ValueType::Peers | ValueType::Contacts | ValueType::ExternalListeners => "LIST",
@@ -159,38 +178,48 @@ pub(super) fn parse_arguments(
         }
         Err(error) => return Err(one_line(&error)),
     };
-    if matches.subcommand_name() == Some(CONFIG_DOCS) {
-        return Ok(Arguments::Print(markdown()));
+    if let Some((CONFIG_DOCS, docs)) = matches.subcommand() {
+        return Ok(Arguments::Print(if docs.get_flag("kafka") { verdicts::markdown() } else { markdown() }));
     }
     if let Some((HEALTH, health)) = matches.subcommand() {
         let is_in_sync_check = health.get_flag("in-sync");
         if let Some(url) = health.get_one::<String>("url") {
             return Ok(Arguments::HealthAt { url: url.clone(), is_in_sync_check });
         }
-        let names = health::SETTINGS.into_iter().chain(["config", "properties"]);
-        return Ok(Arguments::Health { flags: flags_of(health, names), is_in_sync_check });
+        let names = health::SETTINGS.into_iter();
+        return Ok(Arguments::Health { flags: flags_of(health, names)?, is_in_sync_check });
     }
     if let Some((QUORUM, quorum)) = matches.subcommand() {
-        let names = QUORUM_SETTINGS.into_iter().chain(["config", "properties"]);
-        return Ok(Arguments::Quorum(flags_of(quorum, names)));
+        let names = QUORUM_SETTINGS.into_iter();
+        return Ok(Arguments::Quorum(flags_of(quorum, names)?));
     }
     if let Some((CLIENT_PROPERTIES, client)) = matches.subcommand() {
-        return Ok(Arguments::ClientProperties(flags_of(client, ["config", "properties"].into_iter())));
+        return Ok(Arguments::ClientProperties(flags_of(client, std::iter::empty())?));
     }
-    let names = OPTIONS
-        .iter()
-        .flat_map(|spec| [Some(spec.name), spec.alias])
-        .flatten()
-        .chain(["config", "properties"]);
+    let names = OPTIONS.iter().flat_map(|spec| [Some(spec.name), spec.alias]).flatten();
     let names = names.chain(translated_names());
-    Ok(Arguments::Flags(flags_of(&matches, names)))
+    if let Some((DATA_DIR, data_dir)) = matches.subcommand() {
+        return flags_of(data_dir, names).map(Arguments::DataDir);
+    }
+    flags_of(&matches, names).map(Arguments::Flags)
 }
 
-/// The flags among `names` that are present.
-fn flags_of(matches: &ArgMatches, names: impl Iterator<Item = &'static str>) -> BTreeMap<String, String> {
-    names
-        .filter_map(|name| matches.get_one::<String>(name).map(|value| (name.to_owned(), value.clone())))
-        .collect()
+/// The files, the overrides, and the flags among `names` that are present.
+fn flags_of(matches: &ArgMatches, names: impl Iterator<Item = &'static str>) -> Result<Flags, ConfigError> {
+    let value = |name: &str| matches.get_one::<String>(name).cloned();
+    let split = |text: &String| {
+        let (name, value) = text
+            .split_once('=')
+            .ok_or_else(|| ConfigError::Arguments("--override needs NAME=VALUE".to_owned()))?;
+        Ok((name.trim().to_owned(), value.to_owned()))
+    };
+    let by_flag = value("properties").map(|path| (path, "--properties"));
+    Ok(Flags {
+        config: value("config"),
+        properties: by_flag.or_else(|| Some((value("file")?, "the FILE argument"))),
+        overrides: matches.get_many("override").into_iter().flatten().map(split).collect::<Result<_, _>>()?,
+        settings: names.filter_map(|name| Some((name.to_owned(), value(name)?))).collect(),
+    })
 }
 
 /// Converts a clap error into a one-line error.
@@ -215,15 +244,18 @@ pub fn markdown() -> String {
     let mut text = String::from(
         "<!-- Generated by `chronik-server config-docs` from crates/chronik-server/src/config/options.rs. -->\n\
          # Configuration\n\n\
-         Chronik runs without any configuration. A setting has four possible sources, in order of precedence:\n\n\
-         1. A flag: `chronik-server --num-partitions 6`\n\
+         Chronik runs without any configuration. A setting has these sources, in order of precedence:\n\n\
+         1. A flag: `chronik-server --num-partitions 6`, or Kafka's `--override num.partitions=6`\n\
          2. An environment variable: `CHRONIK_NUM_PARTITIONS=6`\n\
-         3. A TOML file, named by `--config FILE` or `CHRONIK_CONFIG`: `num.partitions = 6`\n\
-         4. A Kafka `server.properties`, named by `--properties FILE` or `CHRONIK_PROPERTIES`: `num.partitions=6`\n\n\
+         3. [A variable of Kafka's images](coming-from-kafka.md#settings): `KAFKA_NUM_PARTITIONS=6`\n\
+         4. A TOML file, named by `--config FILE` or `CHRONIK_CONFIG`: `num.partitions = 6`\n\
+         5. A Kafka `server.properties`, named by the first argument, `--properties FILE` or `CHRONIK_PROPERTIES`\n\n\
          The flag is the setting's name with dashes for dots. The variable is `CHRONIK_` and the name in upper case,\n\
          with underscores for dots; an empty variable counts as unset. An unknown name or an invalid value fails at\n\
-         startup with a one-line error that shows the expected form. In a `server.properties`, unsupported settings\n\
-         are logged and ignored instead. Settings that also exist in Apache Kafka have Kafka's names and meanings.\n\n\
+         startup with a one-line error that shows the expected form. In Kafka's sources, an unknown name causes a\n\
+         warning instead, and each of [Kafka's settings](kafka-settings.md) is honoured, harmless or refused. The log\n\
+         names the sources that were read. A value in any source can come from a\n\
+         [config provider](coming-from-kafka.md#config-providers).\n\n\
          Whitespace around a value is ignored, including Windows line endings. Files may be UTF-8 or UTF-16. A\n\
          `server.properties` that is neither is read as ISO-8859-1, as in Java.\n\n\
          All settings are read at startup. Those marked below can also be changed at run time (dynamic configs), for\n\
@@ -234,10 +266,10 @@ pub fn markdown() -> String {
          - The listener settings are read as `bind`, `kafka.port`, `advertise` and `external.listeners`. Every listener\n  \
          except the controller's is opened, and advertises its entry in `advertised.listeners`. Its name or\n  \
          `listener.security.protocol.map` sets its protocol: PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL.\n\
-         - In a file, the prefix `listener.name.external.` applies an `ssl.` setting, `sasl.enabled.mechanisms`,\n  \
+         - In a file or in Kafka's variables, the prefix `listener.name.external.` applies an `ssl.` setting, `sasl.enabled.mechanisms`,\n  \
          `MECHANISM.sasl.jaas.config`, a `sasl.oauthbearer.` setting, `connections.max.reauth.ms` or\n  \
          `max.connection.creation.rate` to the listener EXTERNAL only.\n\
-         - With a `server.properties`, `num.partitions` defaults to 1, as in Kafka.\n",
+         - With any of Kafka's sources, `num.partitions` defaults to 1, as in Kafka.\n",
     );
     let mut section = "";
     for spec in OPTIONS {

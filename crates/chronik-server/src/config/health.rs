@@ -3,14 +3,14 @@
 //! Only the settings of the HTTP port are read, so an invalid setting that would prevent a start does not prevent
 //! checking a running node.
 
-use std::collections::BTreeMap;
-use std::io;
 use std::net::IpAddr;
-use std::path::Path;
+
+use chronik_client::FileReader;
 
 use super::load::ConfigError;
+use super::sources::{Environment, Flags, Scope, read_values};
 use super::value::Host;
-use super::{CONFIG_VARIABLE, PROPERTIES_VARIABLE, read_values};
+use super::{CONFIG_VARIABLE, PROPERTIES_VARIABLE};
 use crate::http_client::Url;
 
 /// The port to check if none is configured. The examples and the container image use it.
@@ -18,33 +18,32 @@ const DEFAULT_HTTP_PORT: u16 = 9644;
 
 /// The settings that locate the HTTP port. Kafka's `listeners` also sets `bind`.
 pub(super) const SETTINGS: [&str; 3] = ["http.port", "http.bind", "bind"];
-/// The environment variables that the health command reads.
-const VARIABLES: [&str; 9] = [
-    "CHRONIK_HTTP_PORT",
-    "CHRONIK_HTTP_BIND",
-    "CHRONIK_BIND",
-    "CHRONIK_LISTENERS",
-    "CHRONIK_ADVERTISED_LISTENERS",
-    "CHRONIK_CONTROLLER_LISTENER_NAMES",
-    "CHRONIK_LISTENER_SECURITY_PROTOCOL_MAP",
-    CONFIG_VARIABLE,
-    PROPERTIES_VARIABLE,
-];
+/// The settings that the health command reads.
+const SCOPE: Scope = Scope::Only(&[
+    "http.port",
+    "http.bind",
+    "bind",
+    "listeners",
+    "advertised.listeners",
+    "controller.listener.names",
+    "listener.security.protocol.map",
+]);
 
 /// The URL to check, derived from flags, variables and files.
 pub(super) fn url(
-    mut flags: BTreeMap<String, String>,
-    mut variables: BTreeMap<String, String>,
-    read: impl FnMut(&Path) -> io::Result<Vec<u8>>,
+    flags: Flags,
+    mut environment: Environment,
+    read: FileReader<'_>,
 ) -> Result<Url, ConfigError> {
-    variables.retain(|name, _| VARIABLES.contains(&name.as_str()));
-    let values = if let Ok(values) = read_values(flags.clone(), &variables, read) {
+    let values = if let Ok(values) = read_values(&flags, &environment, read, SCOPE) {
         values
     } else {
         // The files may have become invalid after the running node read them.
-        flags.retain(|name, _| name != "config" && name != "properties");
-        variables.retain(|name, _| name != CONFIG_VARIABLE && name != PROPERTIES_VARIABLE);
-        read_values(flags, &variables, |_| Err(io::ErrorKind::NotFound.into()))?
+        let flags = Flags { settings: flags.settings, ..Flags::default() };
+        environment.retain(|name| {
+            name.starts_with("CHRONIK_") && ![CONFIG_VARIABLE, PROPERTIES_VARIABLE].contains(&name)
+        });
+        read_values(&flags, &environment, &mut |_| Err(std::io::ErrorKind::NotFound.into()), SCOPE)?
     };
     let port: Option<u16> = values.parse("http.port")?;
     let own_host: Option<Host> = values.parse("http.bind")?;

@@ -1,17 +1,18 @@
-//! Reads and merges the sources of settings. Flags override variables, which override files and defaults.
+//! The merged values of all settings with their sources, the errors about them, and the TOML file.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use chronik_broker::config::{is_kafka_broker_config, kafka_broker_configs};
+use chronik_broker::config::is_kafka_broker_config;
 use thiserror::Error;
 
 use super::listeners::{KafkaListeners, LISTENER_SETTINGS, ListenerDefinition};
 use super::options::{OPTIONS, OptionSpec, env_name, flag_name, option};
 use super::secured::is_jaas;
 use super::security::{is_for_listener, reject_plugin};
-use super::value::Value;
+use super::sources::Setting;
+use super::value::{Value, byte_count};
 
 /// The source of a value.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,8 +21,14 @@ pub enum Origin {
     Default,
     /// The file of this path.
     File(PathBuf),
-    /// An environment variable.
+    /// A variable of Kafka's images, with this prefix.
+    KafkaVariable(&'static str),
+    /// Derived from this variable, setting or file, as Kafka or its images do.
+    Derived(Box<str>),
+    /// A `CHRONIK_*` variable.
     Environment,
+    /// An `--override` argument.
+    Override,
     /// A command-line flag.
     Flag,
 }
@@ -40,7 +47,16 @@ impl fmt::Display for SettingSource {
         match &self.origin {
             Origin::Default => write!(f, "the default of {}", self.name),
             Origin::File(path) => write!(f, "{} in {}", self.name, path.display()),
+            Origin::KafkaVariable(prefix @ "KAFKA_") => {
+                let name = self.name.replace('_', "__").replace('-', "___").replace('.', "_");
+                write!(f, "{prefix}{}", name.to_ascii_uppercase())
+            }
+            Origin::KafkaVariable(prefix) => {
+                write!(f, "{prefix}{}", self.name.replace('.', "_").to_ascii_uppercase())
+            }
+            Origin::Derived(source) => write!(f, "{} (from {source})", self.name),
             Origin::Environment => f.write_str(&env_name(&self.name)),
+            Origin::Override => write!(f, "--override {}", self.name),
             Origin::Flag => write!(f, "--{}", flag_name(&self.name)),
         }
     }
@@ -62,7 +78,7 @@ pub enum ConfigError {
         detail: Option<String>,
     },
     /// A setting that does not exist.
-    #[error("{written} is not a Chronik setting{}; chronik-server --help lists them", did_you_mean(suggestion.as_deref()))]
+    #[error("{written} is not a Chronik setting; {}", remedy_for_unknown(suggestion.as_deref()))]
     Unknown {
         /// The name as written.
         written: String,
@@ -80,6 +96,14 @@ pub enum ConfigError {
     NotUtf8 {
         /// The variable or flag.
         name: String,
+    },
+    /// A config provider that cannot be used, or a placeholder that it cannot resolve.
+    #[error("{written} {problem}")]
+    Placeholder {
+        /// The setting and its source.
+        written: String,
+        /// The cause and the remedy.
+        problem: String,
     },
     /// Two settings that contradict each other.
     #[error("{0}")]
@@ -129,8 +153,26 @@ pub enum ConfigError {
     Arguments(String),
 }
 
-fn did_you_mean(suggestion: Option<&str>) -> String {
-    suggestion.map(|suggestion| format!("; did you mean {suggestion}?")).unwrap_or_default()
+fn remedy_for_unknown(suggestion: Option<&str>) -> String {
+    suggestion
+        .map_or("chronik-server --help lists the settings".to_owned(), |name| format!("did you mean {name}?"))
+}
+
+impl ConfigError {
+    /// Replaces a value that a config provider supplied with its entry in `placeholders`.
+    pub(super) fn hiding(self, placeholders: &BTreeMap<String, String>) -> Self {
+        if let Self::Value { written, form, .. } = &self
+            && let Some(original) = placeholders.get(&written.name)
+        {
+            return Self::Value {
+                written: written.clone(),
+                value: original.clone(),
+                form: form.clone(),
+                detail: None,
+            };
+        }
+        self
+    }
 }
 
 /// All settings as strings, with their sources.
@@ -143,6 +185,15 @@ pub struct Values {
     defaults: BTreeMap<&'static str, &'static str>,
     listeners: KafkaListeners,
     warnings: Vec<String>,
+    notes: Vec<String>,
+    /// The files and kinds of variables that were read, lowest precedence first.
+    sources: Vec<String>,
+    /// The unresolved text of the values that config providers supplied, by name as written.
+    placeholders: BTreeMap<String, String>,
+    /// Kafka's settings that are set, but have no effect.
+    ignored: BTreeMap<String, String>,
+    /// The source of `zookeeper.connect`, if it is set.
+    zookeeper: Option<SettingSource>,
 }
 
 /// Kafka's multi-directory equivalent of `data.dir`.
@@ -180,7 +231,9 @@ impl Values {
     /// Records a value that the process chose for an unset setting.
     pub fn choose(&mut self, name: &'static str, text: String) {
         let written = SettingSource { name: name.to_owned(), origin: Origin::Default };
-        self.set.entry(name).or_insert((text, written));
+        if self.set.get(name).is_none_or(|(configured, _)| configured.is_empty()) {
+            self.set.insert(name, (text, written));
+        }
     }
 
     /// Records the value in effect, such as the port that was bound for port 0. An explicit setting keeps its source.
@@ -226,9 +279,55 @@ impl Values {
         }
     }
 
-    /// Whether the setting was set explicitly.
+    /// Whether the setting was set explicitly. An empty value counts as unset, except that an empty `data.dir` has
+    /// always selected the default directory without a node id.
     pub fn is_set(&self, name: &str) -> bool {
-        self.set.contains_key(name)
+        self.set.get(name).is_some_and(|(text, _)| !text.is_empty() || name == "data.dir")
+    }
+
+    /// Informational log messages about the configuration.
+    pub fn notes(&self) -> &[String] {
+        &self.notes
+    }
+
+    pub(super) fn note(&mut self, note: String) {
+        self.notes.push(note);
+    }
+
+    /// The files and kinds of variables that were read, lowest precedence first.
+    pub fn sources(&self) -> &[String] {
+        &self.sources
+    }
+
+    pub(super) fn add_source(&mut self, source: String) {
+        self.sources.push(source);
+    }
+
+    pub(super) fn placeholders(&self) -> &BTreeMap<String, String> {
+        &self.placeholders
+    }
+
+    pub(super) fn set_placeholders(&mut self, placeholders: BTreeMap<String, String>) {
+        self.placeholders = placeholders;
+    }
+
+    /// The values of Kafka's settings that are set but have no effect, by name. Some may be secrets.
+    pub fn ignored(&self) -> &BTreeMap<String, String> {
+        &self.ignored
+    }
+
+    pub(super) fn ignore(&mut self, setting: &Setting) {
+        if is_kafka_broker_config(&setting.written.name) {
+            self.ignored.insert(setting.written.name.clone(), setting.text.clone());
+        }
+    }
+
+    pub(super) fn zookeeper(&self) -> Option<&SettingSource> {
+        self.zookeeper.as_ref()
+    }
+
+    pub(super) fn set_zookeeper(&mut self, written: SettingSource) {
+        self.zookeeper = Some(written);
     }
 
     /// Log messages about ignored settings.
@@ -255,16 +354,27 @@ impl Values {
             self.per_listener.insert(name.to_owned(), (text, written));
             return Ok(());
         }
-        if name == LOG_DIRS {
-            if text.contains(',') {
-                return Err(ConfigError::Value {
+        if name == LOG_DIRS || name == "log.dir" {
+            let mut dirs: Vec<&str> = text.split(',').map(str::trim).filter(|dir| !dir.is_empty()).collect();
+            dirs.dedup();
+            return match dirs.as_slice() {
+                [] if name == LOG_DIRS => Ok(()),
+                [] => self.put("data.dir", written, String::new()),
+                [dir] => self.put("data.dir", written, (*dir).to_owned()),
+                _ => Err(ConfigError::Value {
                     written,
-                    value: text,
-                    form: "a single directory; Chronik does not support several log directories".to_owned(),
+                    value: text.clone(),
+                    form: "a single directory; Chronik does not support several log directories, so combine the \
+                           disks with RAID or LVM"
+                        .to_owned(),
                     detail: None,
-                });
-            }
-            return if text.is_empty() { Ok(()) } else { self.put("data.dir", written, text) };
+                }),
+            };
+        }
+        if name == "memory.bytes"
+            && let Some(bytes) = byte_count(&text)
+        {
+            return self.put("memory.bytes", written, bytes.to_string());
         }
         match option(name) {
             Some(spec) => self.put(spec.name, written, text),
@@ -273,8 +383,9 @@ impl Values {
     }
 
     fn put(&mut self, name: &'static str, written: SettingSource, text: String) -> Result<(), ConfigError> {
-        if let Some((_, first)) = self.set.get(name)
+        if let Some((first_text, first)) = self.set.get(name)
             && first.origin == written.origin
+            && *first_text != text
         {
             return Err(ConfigError::Duplicate { first: first.clone(), second: written });
         }
@@ -362,7 +473,7 @@ fn unknown_in_file(written: &SettingSource) -> ConfigError {
 
 /// Reads the settings from a TOML file. Dotted names need no quotes (`log.segment.bytes = 1`), even if one is a prefix
 /// of another, which plain TOML rejects.
-pub(super) fn read_file(values: &mut Values, path: &Path, text: &str) -> Result<(), ConfigError> {
+pub(super) fn read_file(path: &Path, text: &str) -> Result<Vec<Setting>, ConfigError> {
     let table: toml::Table = quote_names(text).parse().map_err(|error: toml::de::Error| {
         let line = error
             .span()
@@ -376,10 +487,9 @@ pub(super) fn read_file(values: &mut Values, path: &Path, text: &str) -> Result<
     })?;
     let mut flat = Vec::new();
     flatten("", table, &mut flat);
-    for (name, value) in flat {
-        values.set(&name, Origin::File(path.to_owned()), &plain_text(value))?;
-    }
-    values.end_source()
+    let setting =
+        |(name, value): (String, _)| Setting::new(&name, Origin::File(path.to_owned()), &plain_text(value));
+    Ok(flat.into_iter().map(setting).collect())
 }
 
 fn plain_text(value: toml::Value) -> String {
@@ -427,59 +537,6 @@ fn quote_names(text: &str) -> String {
     quoted
 }
 
-/// Reads the settings from environment variables.
-pub(super) fn read_environment(
-    values: &mut Values,
-    variables: &BTreeMap<String, String>,
-) -> Result<(), ConfigError> {
-    let names: BTreeMap<String, &str> = OPTIONS
-        .iter()
-        .flat_map(|spec| [Some(spec.name), spec.alias])
-        .flatten()
-        .chain(translated_names())
-        .map(|name| (env_name(name), name))
-        .collect();
-    for (variable, value) in variables.range("CHRONIK_".to_owned()..) {
-        if !variable.starts_with("CHRONIK_") {
-            break;
-        }
-        if variable == super::CONFIG_VARIABLE
-            || variable == super::PROPERTIES_VARIABLE
-            || chronik_cli::VARIABLES.contains(&variable.as_str())
-            || is_service_link(variable, value)
-        {
-            continue;
-        }
-        let Some(name) = names.get(variable) else {
-            if kafka_broker_configs().iter().any(|name| env_name(name) == *variable) {
-                return Err(ConfigError::Unsupported { written: variable.clone() });
-            }
-            let suggestion = nearest(variable, names.keys().cloned());
-            return Err(ConfigError::Unknown { written: variable.clone(), suggestion });
-        };
-        values.set(name, Origin::Environment, value)?;
-    }
-    values.end_source()
-}
-
-/// Whether Kubernetes set this variable. It injects the address of every service into each container, so a service
-/// named `chronik` or `chronik-node-1` produces variables that look like settings.
-fn is_service_link(variable: &str, value: &str) -> bool {
-    let is_url = value.starts_with("tcp://") || value.starts_with("udp://");
-    variable.ends_with("_SERVICE_HOST")
-        || variable.ends_with("_SERVICE_PORT")
-        || variable.contains("_SERVICE_PORT_")
-        || variable.ends_with("_PORT") && is_url
-        || ["_TCP", "_UDP"].iter().any(|protocol| {
-            variable.split_once(protocol).is_some_and(|(before, after)| {
-                let port = before.rsplit('_').next().unwrap_or_default();
-                !port.is_empty()
-                    && port.bytes().all(|byte| byte.is_ascii_digit())
-                    && matches!(after, "" | "_ADDR" | "_PORT" | "_PROTO")
-            })
-        })
-}
-
 /// The candidate with the smallest edit distance from `name`, if that distance is small.
 pub(super) fn nearest(name: &str, candidates: impl Iterator<Item = String>) -> Option<String> {
     let distance_max = (name.len() / 4).clamp(2, 6);
@@ -497,29 +554,12 @@ mod tests {
     #[test]
     fn names_with_dots_need_no_quotes() {
         let text = "# a = comment\n\"rack\" = \"a = b\"\nmax.connections = 5\n  max.connections.per.ip=3\n[log]\nretention.ms = 7\n";
-        let mut values = Values::default();
-        read_file(&mut values, Path::new("x.toml"), text).expect("valid");
-        let shown = |name: &str| option(name).and_then(|spec| values.text(spec)).map(str::to_owned);
+        let settings = read_file(Path::new("x.toml"), text).expect("valid");
+        let shown =
+            |name: &str| settings.iter().find(|one| one.written.name == name).map(|one| one.text.clone());
         assert_eq!(shown("max.connections").as_deref(), Some("5"));
         assert_eq!(shown("max.connections.per.ip").as_deref(), Some("3"));
         assert_eq!(shown("log.retention.ms").as_deref(), Some("7"));
         assert_eq!(shown("rack").as_deref(), Some("a = b"));
-    }
-
-    #[test]
-    fn kubernetes_service_variables_are_ignored() {
-        for (variable, value) in [
-            ("CHRONIK_SERVICE_HOST", "10.0.0.1"),
-            ("CHRONIK_SERVICE_PORT", "9092"),
-            ("CHRONIK_SERVICE_PORT_KAFKA", "9092"),
-            ("CHRONIK_PORT", "tcp://10.0.0.1:9092"),
-            ("CHRONIK_NODE_1_PORT_9092_TCP", "tcp://10.0.0.1:9092"),
-            ("CHRONIK_PORT_9092_TCP_ADDR", "10.0.0.1"),
-        ] {
-            assert!(is_service_link(variable, value), "{variable}");
-        }
-        for variable in ["CHRONIK_KAFKA_PORT", "CHRONIK_PORT", "CHRONIK_TCP", "CHRONIK_X_TCP"] {
-            assert!(!is_service_link(variable, "9092"), "{variable}");
-        }
     }
 }

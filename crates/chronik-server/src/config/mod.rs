@@ -23,19 +23,21 @@ mod quorum;
 mod sasl;
 mod secured;
 mod security;
+mod sources;
 mod ssl;
 mod timeouts;
 mod tokens;
 mod value;
+mod verdicts;
 
-use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use chronik_broker::config::{BrokerRule, TOPIC_CONFIGS};
 
 use crate::http_client::Url;
+use sources::{Environment, Scope, read_values};
 
 pub use advertise::{Advertise, AdvertiseError};
 pub use cluster::MEMBERS_FILE;
@@ -53,8 +55,8 @@ pub(crate) use sasl::CONSOLE_LISTENER;
 pub use security::ListenerSettings;
 pub(crate) use tokens::{KeySource, TokenSettings};
 pub use value::{
-    CleanupPolicies, CompressionType, ConsoleAccess, Host, LogFilter, LogFormat, SecurityMode, StoreType,
-    TimestampType, ValueType,
+    AddressLimits, CleanupPolicies, CompressionType, ConsoleAccess, Host, LogFilter, LogFormat, SecurityMode,
+    StoreType, TimestampType, ValueType,
 };
 
 /// The variable that names the configuration file.
@@ -85,6 +87,7 @@ pub fn load(
     environment: impl IntoIterator<Item = (OsString, OsString)>,
     mut read: impl FnMut(&Path) -> io::Result<Vec<u8>>,
 ) -> Result<Command, ConfigError> {
+    let environment = Environment::new(environment);
     let (flags, word) = match docs::parse_arguments(arguments)? {
         docs::Arguments::Print(text) => return Ok(Command::Print(text)),
         docs::Arguments::HealthAt { url, is_in_sync_check } => {
@@ -92,76 +95,42 @@ pub fn load(
             return Ok(Command::Health(url.for_check(is_in_sync_check)));
         }
         docs::Arguments::Health { flags, is_in_sync_check } => {
-            let url = health::url(flags, chronik_variables(environment)?, read)?;
+            let url = health::url(flags, environment, &mut read)?;
             return Ok(Command::Health(url.for_check(is_in_sync_check)));
+        }
+        docs::Arguments::DataDir(flags) => {
+            let values = read_values(&flags, &environment, &mut read, sources::DATA_DIR_SCOPE)?;
+            let path: std::path::PathBuf = values.parse("data.dir")?;
+            return Ok(Command::Print(format!("{}\n", path.display())));
         }
         docs::Arguments::Quorum(flags) => (flags, docs::QUORUM),
         docs::Arguments::ClientProperties(flags) => (flags, docs::CLIENT_PROPERTIES),
         docs::Arguments::Flags(flags) => (flags, ""),
     };
-    let variables = chronik_variables(environment)?;
-    let mut config = Config::from_values(read_values(flags, &variables, &mut read)?)?;
+    let values = read_values(&flags, &environment, &mut read, Scope::All)?;
+    let placeholders = values.placeholders().clone();
+    command(word, values, read).map_err(|error| error.hiding(&placeholders))
+}
+
+/// Validates the settings for the subcommand `word`, which is empty for a node.
+fn command(
+    word: &str,
+    values: Values,
+    mut read: impl FnMut(&Path) -> io::Result<Vec<u8>>,
+) -> Result<Command, ConfigError> {
+    let mut config = Config::from_values(values)?;
     config.read_secret_files(&mut read)?;
     if word == docs::CLIENT_PROPERTIES {
         return config.client_properties().map(Command::Print);
     }
     config.check()?;
+    config.check_zookeeper()?;
     config.derive_timeouts()?;
     config.resolve_address(read)?;
     config.check_secured()?;
     config.check_security()?;
     let config = Box::new(config);
     Ok(if word == docs::QUORUM { Command::Quorum(config) } else { Command::Run(config) })
-}
-
-/// The environment variables that belong to Chronik.
-fn chronik_variables(
-    environment: impl IntoIterator<Item = (OsString, OsString)>,
-) -> Result<BTreeMap<String, String>, ConfigError> {
-    let mut variables = BTreeMap::new();
-    for (name, value) in environment {
-        let Some(name) = name.to_str().filter(|name| name.starts_with("CHRONIK_")) else { continue };
-        let value = value.into_string().map_err(|_| ConfigError::NotUtf8 { name: name.to_owned() })?;
-        variables.insert(name.to_owned(), value);
-    }
-    Ok(variables)
-}
-
-/// Merges the flags, the variables and the files that they name.
-fn read_values(
-    flags: BTreeMap<String, String>,
-    variables: &BTreeMap<String, String>,
-    mut read: impl FnMut(&Path) -> io::Result<Vec<u8>>,
-) -> Result<Values, ConfigError> {
-    let mut values = Values::default();
-    let named = |flag: &str, flag_shown: &'static str, variable: &'static str| match (
-        flags.get(flag),
-        variables.get(variable),
-    ) {
-        (Some(path), _) => Some((PathBuf::from(path.trim()), flag_shown)),
-        (None, Some(path)) if !path.trim().is_empty() => Some((PathBuf::from(path.trim()), variable)),
-        (None, _) => None,
-    };
-    let mut open = |path: &Path, named_by| {
-        read(path).map_err(|source| ConfigError::File { path: path.to_owned(), named_by, source })
-    };
-    // The TOML file overrides the Kafka properties file, so it is read second.
-    if let Some((path, named_by)) = named("properties", "--properties", PROPERTIES_VARIABLE) {
-        let text = encoding::properties_text(&path, &open(&path, named_by)?)?;
-        properties::read_properties(&mut values, &path, &text)?;
-    }
-    if let Some((path, named_by)) = named("config", "--config", CONFIG_VARIABLE) {
-        let text = encoding::toml_text(&path, &open(&path, named_by)?)?;
-        load::read_file(&mut values, &path, &text)?;
-    }
-    load::read_environment(&mut values, variables)?;
-    for (name, value) in flags {
-        if name != "config" && name != "properties" {
-            values.set(&name, Origin::Flag, &value)?;
-        }
-    }
-    values.end()?;
-    Ok(values)
 }
 
 impl Config {
@@ -191,23 +160,49 @@ impl Config {
                 written("log.cleaner.max.compaction.lag.ms"),
             )));
         }
-        if values.is_set("min.insync.replicas")
-            && values.is_set("replication.factor")
-            && self.min_insync_replicas > i32::from(self.replication_factor)
-        {
-            return Err(ConfigError::Contradiction(format!(
-                "{} is '{}', but {} is '{}'; every write with acks=all would fail",
-                written("min.insync.replicas"),
-                self.min_insync_replicas,
-                written("replication.factor"),
-                self.replication_factor,
-            )));
+        if self.max_connections_per_ip == 0 && self.max_connections_per_ip_overrides.is_none() {
+            return Err(ConfigError::Value {
+                written: written("max.connections.per.ip"),
+                value: "0".to_owned(),
+                form: "at least 1, unless max.connections.per.ip.overrides admits some addresses".to_owned(),
+                detail: None,
+            });
         }
         Ok(())
     }
 }
 
 impl Config {
+    /// A configuration with `zookeeper.connect` does not name the other brokers, so it can only describe a single node.
+    fn check_zookeeper(&mut self) -> Result<(), ConfigError> {
+        let Some(zookeeper) = self.values.zookeeper().cloned() else { return Ok(()) };
+        let has_quorum = ["controller.quorum.voters", "controller.quorum.bootstrap.servers"]
+            .iter()
+            .any(|name| self.values.is_set(name));
+        if self.is_clustered() || has_quorum {
+            self.values.warn(format!("{zookeeper} has no effect: Chronik does not use ZooKeeper"));
+            return Ok(());
+        }
+        for (name, factor) in [
+            ("replication.factor", self.replication_factor),
+            ("offsets.topic.replication.factor", self.offsets_topic_replication_factor),
+            ("transaction.state.log.replication.factor", self.transaction_state_log_replication_factor),
+        ] {
+            if self.values.is_set(name) && factor > 1 {
+                return Err(ConfigError::Contradiction(format!(
+                    "{} is '{factor}', but {zookeeper} cannot form a cluster, because Chronik does not use \
+                     ZooKeeper; set controller.quorum.voters on every node, or use a replication factor of 1",
+                    self.values.written(name)
+                )));
+            }
+        }
+        self.values.warn(format!(
+            "{zookeeper} has no effect: Chronik does not use ZooKeeper, so this node runs alone. To form a cluster, \
+             set controller.quorum.voters"
+        ));
+        Ok(())
+    }
+
     /// Rejects a retention of zero, which would empty every topic.
     fn check_retention(&self) -> Result<(), ConfigError> {
         let units = ["log.retention.ms", "log.retention.minutes", "log.retention.hours"];

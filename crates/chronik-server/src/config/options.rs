@@ -17,8 +17,8 @@ use super::external::ExternalListeners;
 use super::load::Values;
 use super::peers::{Peer, Peers};
 use super::value::{
-    CleanupPolicies, CompressionType, ConsoleAccess, Host, LogFilter, LogFormat, SecurityMode, StoreType,
-    TimestampType, Value, ValueType,
+    AddressLimits, CleanupPolicies, CompressionType, ConsoleAccess, Host, LogFilter, LogFormat, SecurityMode,
+    StoreType, TimestampType, Value, ValueType,
 };
 
 /// The definition of one setting.
@@ -117,7 +117,11 @@ options! {
         /// has written to the directory, such as Kafka to its `log.dirs`, the node leaves it untouched and refuses to
         /// start: use an empty directory.
         "data.dir" data_dir: PathBuf = "./chronik-data", alias "log.dir";
-        /// The memory that this process may use, in bytes. All caches and buffers are sized from it; `operations.md`
+        /// The directory for the metadata log, if it belongs on another disk. A new node creates its `raft` directory
+        /// there, and links to it from `data.dir`. An existing metadata log is never moved.
+        "metadata.log.dir" metadata_log_dir: Option<PathBuf> = "", shown "`data.dir`";
+        /// The memory that this process may use, in bytes or with a unit: `512Mi`, `512MiB` and `512m` are binary, and
+        /// `512MB` is decimal. All caches and buffers are sized from it; `operations.md`
         /// lists their shares. The page cache and the kernel's socket buffers are not included. Set it if several nodes
         /// share a machine.
         "memory.bytes" memory_bytes: Option<u64> = "" in 16_777_216..=LONG, shown "the lowest of the cgroup limit, the process limits and physical memory";
@@ -264,8 +268,12 @@ options! {
         /// The maximum number of client connections; further clients wait until one closes. The open file limit may
         /// lower it. Connections from other nodes do not count and are always accepted.
         "max.connections" max_connections: usize = "2147483647" in 1..=INT;
-        /// The maximum number of client connections from one IP address; further connections are rejected.
-        "max.connections.per.ip" max_connections_per_ip: u32 = "2147483647" in 1..=INT;
+        /// The maximum number of client connections from one IP address; further connections are rejected. 0
+        /// admits only the addresses in `max.connections.per.ip.overrides`.
+        "max.connections.per.ip" max_connections_per_ip: u32 = "2147483647" in 0..=INT;
+        /// Limits for particular addresses instead of `max.connections.per.ip`, such as `10.0.0.7:200,app1:0`. Host
+        /// names are resolved at startup.
+        "max.connections.per.ip.overrides" max_connections_per_ip_overrides: Option<AddressLimits> = "";
         /// The maximum number of new client connections per second, with bursts of ten times as many after an idle
         /// period; further connections wait. Connections from other nodes do not count. In a file, the prefix
         /// `listener.name.NAME.` sets an additional limit for one listener.
@@ -461,7 +469,7 @@ options! {
         /// How long the first rebalance of an empty group waits for more members, in milliseconds.
         "group.initial.rebalance.delay.ms" group_initial_rebalance_delay_ms: u64 = "3000" in 0..=INT;
         /// The minimum session timeout that a member may request, in milliseconds.
-        "group.min.session.timeout.ms" group_min_session_timeout_ms: i32 = "6000" in 1..=INT;
+        "group.min.session.timeout.ms" group_min_session_timeout_ms: i32 = "6000" in 0..=INT;
         /// The maximum session timeout that a member may request, in milliseconds.
         "group.max.session.timeout.ms" group_max_session_timeout_ms: i32 = "1800000" in 1..=INT;
         /// The maximum number of members in one group.

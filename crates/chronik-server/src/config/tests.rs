@@ -1,5 +1,7 @@
 //! Tests of loading and validating the configuration.
 
+use std::path::PathBuf;
+
 use chronik_net::tls::NodeAuthentication;
 use chronik_security::Mechanism;
 
@@ -523,13 +525,9 @@ fn shortened_peer_list_does_not_change_a_members_address() {
 }
 
 #[test]
-fn min_isr_above_the_replication_factor_is_rejected() {
-    assert_rejected(
-        &["--min-insync-replicas", "3"],
-        &[("CHRONIK_REPLICATION_FACTOR", "2")],
-        None,
-        &["--min-insync-replicas is '3'", "CHRONIK_REPLICATION_FACTOR is '2'"],
-    );
+fn min_isr_above_the_replication_factor_is_accepted_as_in_kafka() {
+    let given = config(&["--properties=p"], &[], Some("min.insync.replicas=2\ndefault.replication.factor=1"));
+    assert_eq!((given.min_insync_replicas, given.replication_factor), (2, 1));
 }
 
 #[test]
@@ -538,7 +536,7 @@ fn values_that_kafka_rejects_are_rejected() {
         ("--log-retention-ms=0", ["--log-retention-ms is '0'", "at least 1, or -1"]),
         ("--log-retention-minutes=0", ["--log-retention-minutes is '0'", "at least 1, or -1"]),
         ("--log-retention-hours=0", ["--log-retention-hours is '0'", "at least 1, or -1"]),
-        ("--max-connections-per-ip=0", ["--max-connections-per-ip is '0'", "from 1 to"]),
+        ("--max-connections-per-ip=0", ["--max-connections-per-ip is '0'", "at least 1"]),
         ("--connections-max-idle-ms=100", ["--connections-max-idle-ms is '100'", "more than 100, or -1"]),
         (
             "--log-cleaner-dedupe-buffer-size=1048576",

@@ -1,5 +1,7 @@
 //! The value types of settings, and their parsers.
 
+use std::collections::BTreeMap;
+use std::net::{IpAddr, ToSocketAddrs as _};
 use std::path::PathBuf;
 
 use chronik_net::tls::{ClientAuth, PrincipalRules};
@@ -99,6 +101,20 @@ pub(super) trait Value: Sized {
 fn integer(text: &str, (min, max): (i64, i64)) -> Result<i64, Invalid> {
     let number: i64 = text.parse().map_err(|_| None)?;
     if min <= number && number <= max { Ok(number) } else { Err(None) }
+}
+
+/// Parses a size such as `512Mi`. `kB`, `MB`, `GB` and `TB` are decimal. The other units are binary, as for the JVM.
+pub(super) fn byte_count(text: &str) -> Option<u64> {
+    let (number, unit) = text.split_at(text.find(|char: char| !char.is_ascii_digit())?);
+    let unit = unit.trim_start().to_ascii_lowercase();
+    let (prefix, rest) = unit.split_at_checked(1)?;
+    let exponent = u32::try_from("bkmgt".find(prefix)?).ok()?;
+    let base: u64 = match rest {
+        "" | "i" | "ib" => 1024,
+        "b" => 1000,
+        _ => return None,
+    };
+    number.parse::<u64>().ok()?.checked_mul(base.pow(exponent))
 }
 
 macro_rules! integer_value {
@@ -216,10 +232,31 @@ impl Value for Host {
     const TYPE: ValueType = ValueType::Host;
     fn parse(text: &str, _range: (i64, i64)) -> Result<Self, Invalid> {
         let bare = text.strip_prefix('[').and_then(|text| text.strip_suffix(']')).unwrap_or(text);
-        let is_address = bare.parse::<std::net::IpAddr>().is_ok();
+        let is_address = bare.parse::<IpAddr>().is_ok();
         let is_name = !bare.is_empty()
             && bare.chars().all(|char| char.is_ascii_alphanumeric() || matches!(char, '.' | '-' | '_'));
         if is_address || is_name { Ok(Self(bare.to_owned())) } else { Err(None) }
+    }
+}
+
+/// Connection limits by client address.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AddressLimits(pub BTreeMap<IpAddr, u32>);
+
+impl Value for AddressLimits {
+    const TYPE: ValueType = ValueType::Text;
+    fn parse(text: &str, _range: (i64, i64)) -> Result<Self, Invalid> {
+        let mut limits = BTreeMap::new();
+        for entry in text.split(',').map(str::trim).filter(|entry| !entry.is_empty()) {
+            let parsed =
+                entry.rsplit_once(':').and_then(|(host, count)| Some((host, count.trim().parse().ok()?)));
+            let (host, count) = parsed.ok_or_else(|| format!("'{entry}' is not host:count"))?;
+            let host = host.trim().trim_matches(['[', ']']);
+            let addresses =
+                (host, 0).to_socket_addrs().map_err(|error| format!("cannot resolve {host}: {error}"))?;
+            limits.extend(addresses.map(|address| (address.ip().to_canonical(), count)));
+        }
+        Ok(Self(limits))
     }
 }
 
@@ -365,7 +402,7 @@ impl Value for CleanupPolicies {
     const TYPE: ValueType = ValueType::ListOf(&["compact", "delete"]);
     fn parse(text: &str, _range: (i64, i64)) -> Result<Self, Invalid> {
         let mut policies = Self { delete: false, compact: false };
-        for word in text.split(',').map(str::trim) {
+        for word in text.split(',').map(str::trim).filter(|_| !text.is_empty()) {
             match word {
                 "delete" => policies.delete = true,
                 "compact" => policies.compact = true,

@@ -5,7 +5,9 @@ pub(crate) mod foreign_data;
 pub(crate) mod idle_cores;
 #[cfg(target_os = "macos")]
 mod macos;
+pub(crate) mod metadata_dir;
 pub(crate) mod open_files;
+pub(crate) mod permissions;
 pub(crate) mod platform;
 pub(crate) mod runtime_disk;
 pub mod signals;

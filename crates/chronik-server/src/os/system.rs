@@ -8,6 +8,8 @@ use rustix::fs::Access;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use thiserror::Error;
 
+use super::permissions::{ownership, remedy};
+
 /// The highest limit on open files that is requested, even if the system allows more: some kernels allocate a table of
 /// that size.
 const OPEN_FILES_MAX: u64 = 1024 * 1024;
@@ -25,7 +27,8 @@ pub enum DataDirError {
         path: PathBuf,
     },
     /// The directory does not exist and cannot be created.
-    #[error("cannot create the data directory {}: {source}; choose another with CHRONIK_DATA_DIR", path.display())]
+    #[error("cannot create the data directory {}: {source}; {}; create it for this user, or choose another \
+         with CHRONIK_DATA_DIR", path.display(), ownership(path))]
     Create {
         /// The directory.
         path: PathBuf,
@@ -35,9 +38,10 @@ pub enum DataDirError {
     },
     /// This user lacks write access.
     #[error(
-        "cannot write to the data directory {}: {source}; make it writable for this user, or choose another \
-         with CHRONIK_DATA_DIR",
-        path.display()
+        "cannot write to the data directory {}: {source}; {}; {}",
+        path.display(),
+        ownership(path),
+        remedy(path)
     )]
     NotWritable {
         /// The directory.
@@ -48,9 +52,10 @@ pub enum DataDirError {
     },
     /// The directory's contents cannot be read.
     #[error(
-        "cannot read the data directory {}: {source}; make all of it readable for this user, or choose another \
-         with CHRONIK_DATA_DIR",
-        path.display()
+        "cannot read the data directory {}: {source}; {}; {}",
+        path.display(),
+        ownership(path),
+        remedy(path)
     )]
     Unreadable {
         /// The directory.
@@ -61,7 +66,7 @@ pub enum DataDirError {
     },
     /// Another process uses the directory.
     #[error(
-        "the data directory {} is in use by {}; stop that, or choose another directory with CHRONIK_DATA_DIR",
+        "the data directory {} is in use by {}; stop that process, or choose another directory with CHRONIK_DATA_DIR",
         path.display(),
         name_of(*holder)
     )]
@@ -73,10 +78,10 @@ pub enum DataDirError {
     },
     /// Another system has written to the directory.
     #[error(
-        "the data directory {} holds data of {system} ({evidence}){} and was left as it is; choose an empty directory \
-         with CHRONIK_DATA_DIR",
+        "the data directory {} holds data of {system} ({evidence}){}; Chronik has not changed it; choose an empty \
+         directory with CHRONIK_DATA_DIR",
         path.display(),
-        holder.map_or_else(String::new, |holder| format!(", is in use by {}", name_of(Some(holder))))
+        holder.map_or_else(String::new, |holder| format!(" and is in use by {}", name_of(Some(holder))))
     )]
     Foreign {
         /// The directory.
@@ -132,15 +137,15 @@ fn make_dir(path: &Path) -> io::Result<()> {
     let missing: Vec<&Path> = path.ancestors().take_while(|ancestor| !ancestor.exists()).collect();
     std::fs::create_dir_all(path)?;
     for parent in missing.into_iter().filter_map(Path::parent) {
-        std::fs::File::open(parent)?.sync_all()?;
+        sync_dir(parent)?;
     }
     Ok(())
 }
 
-/// Restricts a directory to this user and root.
-pub(crate) fn restrict_to_owner(path: &Path) -> io::Result<()> {
-    use std::os::unix::fs::PermissionsExt as _;
-    std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o700))
+/// Makes the entries of a directory durable.
+#[expect(clippy::disallowed_methods, reason = "the data directory is created before the `Disk` is set up")]
+pub(super) fn sync_dir(path: &Path) -> io::Result<()> {
+    std::fs::File::open(path)?.sync_all()
 }
 
 /// Reads a file outside the data directory, such as a configuration file.

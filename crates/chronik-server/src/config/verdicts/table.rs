@@ -1,0 +1,211 @@
+//! The verdicts on the Kafka broker configs that Chronik does not honour.
+//!
+//! A config is harmless only if ignoring it grants no access, loses no data and changes no membership.
+
+/// The verdict on a config.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Verdict {
+    /// It is ignored, for this reason.
+    Harmless(&'static str),
+    /// It prevents startup, unless its value is empty, Kafka's default or among `accepted`.
+    Refused { reason: &'static str, remedy: &'static str, accepted: &'static [&'static str] },
+    /// It names a class that controls access; `reject_plugin` accepts Kafka's built-in ones.
+    Plugin,
+}
+
+use Verdict::{Harmless, Plugin, Refused};
+
+const fn refused(reason: &'static str, remedy: &'static str) -> Verdict {
+    Refused { reason, remedy, accepted: &[] }
+}
+
+/// Names, or prefixes that end in `*`, with their verdict. The first match applies.
+pub(super) const ROWS: &[(&[&str], Verdict)] = &[
+    (
+        &["alter.config.policy.class.name", "create.topic.policy.class.name"],
+        refused(
+            "Chronik cannot run Java plugins, and would accept changes that the policy rejects",
+            "remove it, and restrict those changes with ACLs",
+        ),
+    ),
+    (
+        &["client.quota.callback.class"],
+        refused("Chronik cannot run Java plugins", "remove it, and set quotas with chronik quota"),
+    ),
+    (
+        &["security.providers", "ssl.provider"],
+        Refused {
+            reason: "Chronik cannot load Java security providers",
+            remedy: "remove it if nothing requires that provider",
+            accepted: &["SunJSSE"],
+        },
+    ),
+    (
+        &[
+            "principal.builder.class",
+            "sasl.oauthbearer.jwt.validator.class",
+            "sasl.server.callback.handler.class",
+            "ssl.engine.factory.class",
+        ],
+        Plugin,
+    ),
+    (
+        &["remote.log.storage.system.enable"],
+        refused("Chronik has no tiered storage", "remove it, and size the disk for the whole retention"),
+    ),
+    (
+        &["cordoned.log.dirs"],
+        refused(
+            "Chronik would still place replicas in that directory",
+            "remove it; to empty a node, use chronik node remove",
+        ),
+    ),
+    (
+        &["transaction.two.phase.commit.enable"],
+        refused(
+            "Chronik has no two-phase commit, and aborts every transaction at its timeout",
+            "remove it if no producer relies on it",
+        ),
+    ),
+    (
+        &["max.decompressed.message.bytes"],
+        refused(
+            "Chronik has no configurable limit on the decompressed size of a record",
+            "remove it, and limit batches with message.max.bytes",
+        ),
+    ),
+    (
+        &["delegation.token.secret.key"],
+        refused(
+            "Chronik has no delegation tokens",
+            "remove it, and give those clients SCRAM or OAUTHBEARER credentials",
+        ),
+    ),
+    (&["delegation.token.*"], Harmless("Chronik has no delegation tokens")),
+    (&["sasl.kerberos.*"], Harmless("Chronik does not offer GSSAPI")),
+    (
+        &[
+            "sasl.client.callback.handler.class",
+            "sasl.login.*",
+            "sasl.oauthbearer.assertion.*",
+            "sasl.oauthbearer.client.credentials.*",
+            "sasl.oauthbearer.jwt.retriever.class",
+            "sasl.oauthbearer.scope",
+            "sasl.oauthbearer.token.endpoint.url",
+            "ssl.endpoint.identification.algorithm",
+        ],
+        Harmless(
+            "it configures the broker as a client, and nodes authenticate each other with a shared secret",
+        ),
+    ),
+    (&["sasl.oauthbearer.scope.claim.name"], Harmless("token scopes grant nothing")),
+    (&["sasl.server.max.receive.size"], Harmless("requests before authentication have a fixed size limit")),
+    (&["ssl.protocol"], Harmless("ssl.enabled.protocols selects the TLS versions")),
+    (&["ssl.secure.random.implementation"], Harmless("the TLS library has its own random number generator")),
+    (
+        &["ssl.allow.dn.changes", "ssl.allow.san.changes"],
+        Harmless("certificates are reloaded from their files, and never changed by a request"),
+    ),
+    (
+        &["remote.*", "log.local.retention.*", "log.remote.*", "follower.fetch.last.tiered.offset.enable"],
+        Harmless("it applies only to tiered storage"),
+    ),
+    (
+        &["group.share.*", "share.*", "errors.deadletterqueue.*"],
+        Harmless("Chronik has no share groups, and tells clients so"),
+    ),
+    (
+        &["group.consumer.*", "group.streams.*", "group.coordinator.rebalance.protocols"],
+        Harmless("Chronik offers only the classic group protocol, and tells clients so"),
+    ),
+    (
+        &[
+            "kafka.metrics.*",
+            "metric.reporters",
+            "metrics.*",
+            "telemetry.max.bytes",
+            "controller.performance.*",
+        ],
+        Harmless("metrics are served at /metrics"),
+    ),
+    (
+        &[
+            "background.threads",
+            "group.coordinator.background.threads",
+            "group.coordinator.threads",
+            "num.io.threads",
+            "num.replica.fetchers",
+        ],
+        Harmless("Chronik sizes its own thread pools"),
+    ),
+    (
+        &[
+            "group.coordinator.cached.buffer.max.bytes",
+            "offsets.load.buffer.size",
+            "queued.max.requests",
+            "replica.socket.receive.buffer.bytes",
+            "transaction.state.log.load.buffer.size",
+        ],
+        Harmless("Chronik sizes its own buffers and queues"),
+    ),
+    (
+        &["delete.records.purgatory.*", "fetch.purgatory.*", "producer.purgatory.*"],
+        Harmless("completed requests are removed immediately"),
+    ),
+    (&["alter.log.dirs.*", "num.replica.alter.log.dirs.threads"], Harmless("a node has one log directory")),
+    (
+        &["controller.quota.window.*", "quota.window.*", "replication.quota.window.*"],
+        Harmless("quotas are enforced without configurable sampling windows"),
+    ),
+    (&["controller.quorum.auto.join.enable"], Harmless("controllers always join the quorum automatically")),
+    (
+        &[
+            "controller.quorum.append.linger.ms",
+            "controller.quorum.election.backoff.max.ms",
+            "controller.quorum.fetch.*",
+            "controller.quorum.request.timeout.ms",
+            "controller.quorum.retry.backoff.ms",
+            "controller.socket.timeout.ms",
+        ],
+        Harmless("it tunes Kafka's quorum protocol; Chronik has its own"),
+    ),
+    (
+        &["internal.metadata.*", "metadata.log.max.*", "metadata.log.segment.*", "metadata.max.*"],
+        Harmless("Chronik's metadata log has its own format and snapshots"),
+    ),
+    (
+        &["initial.broker.registration.timeout.ms", "server.max.startup.time.ms"],
+        Harmless("a node waits for its cluster without a time limit"),
+    ),
+    (&["early.start.listeners"], Harmless("ACLs are loaded before any client is served")),
+    (&["controlled.shutdown.enable"], Harmless("a node always hands over its partitions when it shuts down")),
+    (
+        &[
+            "add.partitions.to.txn.*",
+            "group.coordinator.append.linger.ms",
+            "leader.imbalance.check.interval.seconds",
+            "log.flush.offset.checkpoint.interval.ms",
+            "log.flush.start.offset.checkpoint.interval.ms",
+            "log.initial.task.delay.ms",
+            "producer.id.expiration.check.interval.ms",
+            "replica.fetch.backoff.ms",
+            "replica.high.watermark.checkpoint.interval.ms",
+            "request.timeout.ms",
+            "socket.connection.setup.*",
+            "transaction.abort.timed.out.transaction.cleanup.interval.ms",
+            "unclean.leader.election.interval.ms",
+        ],
+        Harmless("it times an internal task, which Chronik schedules itself"),
+    ),
+    (&["log.dir.failure.timeout.ms"], Harmless("a node shuts down when its log directory fails")),
+    (&["log.preallocate"], Harmless("segments grow as records are appended")),
+    (&["offsets.topic.compression.codec"], Harmless("committed offsets are stored uncompressed")),
+    (&["compression.lz4.level"], Harmless("the LZ4 encoder has a single level")),
+    (&["replica.fetch.min.bytes"], Harmless("followers receive records as soon as they are appended")),
+    (
+        &["replica.selector.class"],
+        Harmless("a consumer that sets client.rack always reads from a replica in its rack"),
+    ),
+    (&["transaction.partition.verification.enable"], Harmless("transactional writes are always verified")),
+    (&["unstable.*"], Harmless("Chronik has no unstable APIs or features")),
+];
