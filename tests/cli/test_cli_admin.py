@@ -243,6 +243,7 @@ def test_acls_cover_every_resource_type(secured: Secured) -> None:
     tool = secured.tool
     resources = "--topic a,b --group g --cluster --transactional-id t --delegation-token d --user-principal User:u"
     tool.text("acl", "create", "--allow-principal", "cy", *resources.split(), "--prefixed")
+    tool.text("acl", "--add", "--allow-principal", "User:cy", "--cluster", "kafka-cluster")
 
     def listed() -> list[str]:
         acls = tool.json("acl", "list", "--allow-principal", "cy")["acls"]
@@ -409,6 +410,8 @@ def test_live_transaction_is_shown_and_can_only_be_terminated_as_a_whole(secured
     described = tool.json("transaction", "describe", "--transactional-id", name)
     expect("the state", (described["state"], described["topics"]), ("Ongoing", [{"topic": topic, "partitions": [0]}]))
     expect("the list", tool.json("txn", "list", name, "--state", "ongoing")["transactions"], [described])
+    for pattern, matches in ((f"{name[:-1]}.", [described]), (name[:-1], [])):
+        expect(pattern, tool.json("txn", "list", "--transactional-id-pattern", pattern)["transactions"], matches)
     expect("old transactions", tool.json("txn", "list", name, "--older-than", "1h")["transactions"], [])
     (state,) = tool.json("txn", "describe-producers", "--topic", topic, "--partition", "0")["producers"]
     expect("the producer", (state["producer_id"], state["transaction_start_offset"]), (described["producer_id"], 3))

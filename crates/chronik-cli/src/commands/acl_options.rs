@@ -55,6 +55,9 @@ pub(crate) struct AclOptions {
     /// Name the cluster as a resource.
     #[arg(long)]
     cluster: bool,
+    /// Accept the cluster's resource name after --cluster, which kafka-acls.sh ignores.
+    #[arg(hide = true, requires = "cluster", value_parser = [CLUSTER_RESOURCE])]
+    cluster_name: Option<String>,
     /// Name a transactional id.
     #[arg(long, value_name = "ID")]
     transactional_id: Vec<String>,

@@ -6,6 +6,7 @@ use chronik_admin::{Transaction, describe_transaction, list_transactions, termin
 use chronik_types::TimestampMs;
 use clap::{Args, Subcommand};
 use clap_complete::engine::ArgValueCompleter;
+use regex::Regex;
 
 use super::{listing, transaction_producers};
 use crate::arguments::span;
@@ -52,6 +53,9 @@ pub(crate) struct ListArguments {
     /// Show only ids that contain this text.
     #[arg(value_name = "TEXT")]
     find: Option<String>,
+    /// Show only ids that match this regular expression as a whole.
+    #[arg(long, alias = "transactional-id-pattern", value_name = "REGEX", value_parser = whole_match)]
+    pattern: Option<Regex>,
     /// Show only these states, such as Ongoing or Empty.
     #[arg(long, value_name = "STATE,…", value_delimiter = ',', value_parser = STATES, ignore_case = true, hide_possible_values = true)]
     state: Vec<String>,
@@ -124,6 +128,10 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<Exit, CliEr
     }
 }
 
+fn whole_match(pattern: &str) -> Result<Regex, regex::Error> {
+    Regex::new(&format!("^(?:{pattern})$"))
+}
+
 fn list(session: &mut Session, arguments: &ListArguments) -> Result<Exit, CliError> {
     let mut found =
         session.execute(|client, deadline| list_transactions(client, &arguments.producer_id, deadline))?;
@@ -133,6 +141,7 @@ fn list(session: &mut Session, arguments: &ListArguments) -> Result<Exit, CliErr
         arguments.find.as_ref().is_none_or(|text| it.transactional_id.contains(text.as_str()))
             && (arguments.state.is_empty()
                 || arguments.state.iter().any(|state| state.eq_ignore_ascii_case(&it.state)))
+            && arguments.pattern.as_ref().is_none_or(|pattern| pattern.is_match(&it.transactional_id))
             && started_before.is_none_or(|before| it.start.is_some_and(|start| start <= before))
     });
     listing::print(session, "transactions", &found, &table(&found), "no transactions found")
