@@ -46,7 +46,7 @@ class Site:
             page.get_by_label("User").fill(user)
             page.get_by_label("Password").fill(password)
             page.keyboard.press("Enter")
-            page.get_by_text("live, via node").wait_for()
+            page.locator(".live").wait_for()
             yield page
             self.console.errors[:] = [it for it in self.console.errors if "Failed to load resource" not in it]
 
