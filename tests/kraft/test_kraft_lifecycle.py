@@ -258,3 +258,54 @@ def test_directory_of_a_release_that_ignored_the_variables_opens(setup_of: Setup
     node.start()
     assert setup.consume(3, "orders", 1) == ["kept"]
     node.await_line("as single node 1")
+
+
+@pytest.mark.parametrize(
+    ("name", "old", "new", "cause"),
+    [
+        ("sasl-users-per-node-file", 'password="test-3"', 'password="guess"', "'node-3' was rejected"),
+        ("sasl-users-per-node-file", "CONTROLLER:SASL_PLAINTEXT", "CONTROLLER:PLAINTEXT", "has not authenticated"),
+        ("mutual-tls-file", "node-3.p12", "stranger.p12", "may not act as a node"),
+    ],
+)
+def test_node_without_valid_credentials_cannot_join(
+    setup_of: SetupOf, name: str, old: str, new: str, cause: str
+) -> None:
+    setup = setup_of(name)
+    setup.start(1, 2)
+    setup.nodes[3].replace(old, new)
+    setup.spawn(3)
+    setup.nodes[3].await_refusal(cause)
+    assert "3@" not in (setup.nodes[1].data_dir / "raft" / "members").read_text()
+
+
+def test_node_secret_replaces_missing_credentials(setup_of: SetupOf) -> None:
+    setup = setup_of("sasl-users-per-node-file")
+    for node in (2, 3):
+        setup.nodes[node].replace(f'username="node-{node}" password="test-{node}"', "")
+    setup.spawn(2)
+    setup.nodes[2].await_refusal("CHRONIK_NODE_SECRET")
+    for process in setup.nodes.values():
+        process.settings["CHRONIK_NODE_SECRET"] = "a secret that is only used in this test"
+    setup.start()
+    setup.await_brokers(2, 2, 3)
+    setup.produce(2, "orders", "kept")
+    assert len(setup.metadata(3).topics["orders"].partitions[0].isrs) == 2
+
+
+def test_restored_copy_at_new_addresses_leaves_the_original_alone(setup_of: SetupOf) -> None:
+    original, copy = setup_of("dedicated-controllers-file"), setup_of("dedicated-controllers-file")
+    original.start()
+    original.await_brokers(4, 4, 5, 6)
+    original.produce(4, "orders", "both")
+    for node in original.nodes.values():
+        node.stop()
+        shutil.copytree(node.data_dir, copy.nodes[node.node_id].data_dir)
+    original.start()
+    copy.start()
+    for setup, value in [(original, "original"), (copy, "copy")]:
+        setup.await_brokers(4, 4, 5, 6)
+        setup.produce(5, "orders", value)
+    for setup, value in [(original, "original"), (copy, "copy")]:
+        assert setup.consume(6, "orders", 2) == ["both", value]
+        assert setup.metadata(4).brokers[5].port == setup.places.port(5, 9092)

@@ -450,3 +450,31 @@ fn a_status_round_trips_and_damaged_text_never_panics() {
     assert_eq!(parse_peers("3@a:1:2,4@a:1:2"), Some(vec![at(3, "a"), at(4, "a")]));
     assert_eq!(["", "1@:1:2", "1@a:2", "x@a:1:2"].map(parse_peers), [None, None, None, None]);
 }
+
+#[test]
+fn configured_cluster_ids_are_compared_before_a_node_has_a_cluster() {
+    let kind = |caller: (Option<&str>, Option<&str>), own: (Option<&str>, Option<&str>)| {
+        let checked = crate::check_configured_id((NodeId(2), caller.0, caller.1), (NodeId(1), own.0, own.1));
+        checked.err().map(|rejection| rejection.kind)
+    };
+    let (member, empty, unset) = ((Some("a+1"), None), (None, Some("b")), (None, None));
+    assert_eq!(kind(empty, member), Some(RejectionKind::Misconfigured));
+    assert_eq!(kind(member, empty), Some(RejectionKind::NotYet));
+    assert_eq!(kind((None, Some("a")), empty), Some(RejectionKind::Peers));
+    for (caller, own) in [((None, Some("a")), member), (unset, member), (member, unset), (empty, empty)] {
+        assert_eq!(kind(caller, own), None);
+    }
+}
+
+#[test]
+fn moved_voter_keeps_its_kafka_port_only_once_it_reports_it() {
+    let at = |id, kafka_port, raft_port| Peer { id: NodeId(id), host: "h".to_owned(), kafka_port, raft_port };
+    let list = [Peer::voter(NodeId(1), "h", 31), Peer::voter(NodeId(2), "h", 32)];
+    for (reported_port, is_former) in [(12, false), (42, true)] {
+        let mut file = IdentityFile::default();
+        file.start(&at(1, 11, 31), &list, &[at(1, 11, 21), at(2, 12, 22)]);
+        assert!(file.is_former_endpoint(NodeId(2), "h", 12) && !file.is_former_endpoint(NodeId(1), "h", 11));
+        file.confirm(&at(2, reported_port, 32));
+        assert_eq!(file.is_former_endpoint(NodeId(2), "h", 12), is_former);
+    }
+}

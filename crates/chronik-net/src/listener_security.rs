@@ -174,7 +174,7 @@ impl CloseReason {
         );
         if is_cancelled {
             Self::ClientClosed
-        } else if error.kind() == io::ErrorKind::InvalidData {
+        } else if matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::PermissionDenied) {
             Self::Handshake(error)
         } else {
             Self::Receive(error)

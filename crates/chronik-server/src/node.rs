@@ -155,7 +155,7 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
         metadata: Arc::new(raft.clone()),
         replayed_to,
         peers: match cluster.as_ref().zip(links.as_ref()) {
-            Some((cluster, links)) => env.peer_client(&config, cluster, links, &raft)?,
+            Some((cluster, links)) => env.peer_client(&config, cluster, links, &raft),
             None => Arc::new(NoPeerClient),
         },
         clock: Arc::new(BrokerClock(clock)),
@@ -189,7 +189,7 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
     // The Raft port starts only now: messages from peers change the metadata, so every listener must be registered
     // first.
     let network = match links.zip(cluster) {
-        Some((links, cluster)) => env.start_peer_network(&config, cluster, &links, process, raft)?,
+        Some((links, cluster)) => env.start_peer_network(&config, cluster, &links, process, raft),
         None => None,
     };
     let service: Arc<dyn Service> = Arc::new(BrokerService { broker: Arc::clone(&broker) });
@@ -270,6 +270,9 @@ impl Environment {
             return Err(text.into());
         }
         check_directory(config, directory, &raft)?;
+        if let Some(cluster) = cluster {
+            cluster.security.follow(&raft);
+        }
         if let Some(links) = &links {
             links.add_known_nodes(config.persisted_members.as_ref(), &raft.image());
         }
@@ -308,7 +311,7 @@ impl Environment {
         cluster: &ClusterContext,
         links: &PeerLinks,
         raft: &RaftHandle,
-    ) -> Result<Arc<dyn PeerClient>, Box<dyn Error>> {
+    ) -> Arc<dyn PeerClient> {
         let timeouts = Timeouts {
             fetch_wait: Duration::from_millis(u64::try_from(config.replica_fetch_wait_max_ms).unwrap_or(0)),
             socket: Duration::from_millis(config.replica_socket_timeout_ms),
@@ -317,10 +320,10 @@ impl Environment {
             cluster.runtime.clone(),
             REPLICA_RESPONSE_BYTES_MAX,
             timeouts,
-            NodeCredentials { own_id: config.node_id, proof: config.node_proof()? },
+            NodeCredentials { own_id: config.node_id, proof: cluster.security.replication.clone() },
             Arc::clone(&self.on_panic),
         );
-        Ok(Arc::new(ReplicaGuard::new(Arc::new(client), links, raft.clone(), cluster.runtime.clone())))
+        Arc::new(ReplicaGuard::new(Arc::new(client), links, raft.clone(), cluster.runtime.clone()))
     }
 
     /// Starts serving the Raft port and connecting to peers. Returns `None` for a single node.
@@ -331,8 +334,8 @@ impl Environment {
         links: &PeerLinks,
         process: Process,
         raft: RaftHandle,
-    ) -> Result<Option<Arc<PeerNetwork>>, Box<dyn Error>> {
-        let Some(own_address) = &config.own_address else { return Ok(None) };
+    ) -> Option<Arc<PeerNetwork>> {
+        let own_address = config.own_address.as_ref()?;
         let _runtime = cluster.peer_runtime.enter();
         let identity = Identity {
             own_address: own_address.clone(),
@@ -341,7 +344,7 @@ impl Environment {
             contacts: config.contacts().to_vec(),
             peer_count: config.peer_count(),
             process,
-            proof: config.node_proof()?,
+            proof: cluster.security.raft.clone(),
             introduction: peers::introduction(config, 0),
             settings: KraftSettings {
                 roles: config.roles(),
@@ -351,7 +354,7 @@ impl Environment {
             },
         };
         let on_failure = Arc::clone(&self.on_failure);
-        Ok(Some(Arc::new(PeerNetwork::start(cluster.sockets, links, identity, raft, self.clock, on_failure))))
+        Some(Arc::new(PeerNetwork::start(cluster.sockets, links, identity, raft, self.clock, on_failure)))
     }
 
     /// Starts the password thread, which it returns, and the threads that load the keys for OAUTHBEARER.

@@ -13,7 +13,7 @@ use std::sync::mpsc::RecvTimeoutError;
 use std::time::Duration;
 
 use chronik_metadata::Roles;
-use chronik_net::tls::{LiveTls, NodeAuthentication, TlsError};
+use chronik_net::tls::{LiveTls, TlsError};
 use chronik_net::{Clock, Limits, Listener, ListenerSecurity, LiveLimits, Service, Socket, SocketOptions};
 use chronik_types::Now;
 use chronik_types::log_event::PROGRESS;
@@ -30,6 +30,7 @@ use crate::memory::{self, MIB, MemoryLimits};
 use crate::metrics::{Host, Telemetry};
 use crate::os::signals::{self, Stop};
 use crate::os::{allocator, foreign_data, metadata_dir, permissions, system};
+use crate::peers::NodeSecurity;
 use crate::threads::{OnFailure, OnPanic, Worker};
 use crate::{logging, peers, quorum};
 
@@ -80,6 +81,8 @@ pub struct ClusterContext {
     pub peer_runtime: Handle,
     /// The existing cluster that was found for an empty data directory.
     pub found_cluster_id: Option<String>,
+    /// How nodes authenticate each other.
+    pub security: NodeSecurity,
 }
 
 /// Completes when the node may serve requests, or when it is clear that it never will.
@@ -257,8 +260,9 @@ fn start_and_wait(
     };
     let addresses: Vec<SocketAddr> = sockets.iter().filter_map(|socket| socket.local_addr().ok()).collect();
     let kafka_port = addresses.first().map_or(config.kafka_port, SocketAddr::port);
-    let Listeners { sockets, certificates, proof } = bind_listeners(&config, &runtime, sockets)?;
-    let (mut cluster, cluster_runtimes) = bind_raft_port(&mut config, threads)?.unzip();
+    let security = NodeSecurity::open(&mut config)?;
+    let Listeners { sockets, certificates } = bind_listeners(&config, &runtime, sockets, &security)?;
+    let (mut cluster, cluster_runtimes) = bind_raft_port(&mut config, threads, &security)?.unzip();
     let http = bind_http(&mut config)?;
     let data_dir = system::prepare_data_dir(&config.data_dir)?;
     if let Some(metadata_dir) = &config.metadata_log_dir {
@@ -272,7 +276,7 @@ fn start_and_wait(
     if let Some(token) = config.token_for_metrics() {
         telemetry.set_token(token);
     }
-    for certificate in &certificates {
+    for certificate in certificates.iter().chain(&security.certificates) {
         runtime.spawn(Arc::clone(certificate).follow(clock));
     }
     telemetry.set_certificates(certificates);
@@ -280,7 +284,7 @@ fn start_and_wait(
         http.map(|http| serve_http(http, &config, &sockets, &telemetry, &on_panic)).transpose()?.unzip();
 
     if let Some(cluster) = &mut cluster {
-        let finding = peers::find_cluster(&mut config, &cluster.sockets, &proof);
+        let finding = peers::find_cluster(&mut config, &cluster.sockets, &security.raft);
         match runtime.block_on(unless_stopped(finding, &mut stops)) {
             Ok(found) => cluster.found_cluster_id = found?,
             Err(Stop::Signal(_)) => return Ok(ExitCode::SUCCESS),
@@ -401,6 +405,7 @@ type ClusterRuntimes = [Runtime; 2];
 fn bind_raft_port(
     config: &mut Config,
     network_threads: usize,
+    security: &NodeSecurity,
 ) -> Result<Option<(ClusterContext, ClusterRuntimes)>, Box<dyn Error>> {
     if config.own_address.is_none() {
         return Ok(None);
@@ -420,6 +425,7 @@ fn bind_raft_port(
         runtime: replica_runtime.handle().clone(),
         peer_runtime: peer_runtime.handle().clone(),
         found_cluster_id: None,
+        security: security.clone(),
     };
     Ok(Some((context, [peer_runtime, replica_runtime])))
 }
@@ -429,8 +435,6 @@ struct Listeners {
     sockets: Vec<Socket>,
     /// The certificates of the listeners that use TLS.
     certificates: Vec<Arc<LiveTls>>,
-    /// How nodes authenticate each other.
-    proof: NodeAuthentication,
 }
 
 /// Loads each listener's security settings and binds the external listeners. `main_sockets` are those of the main
@@ -439,12 +443,17 @@ fn bind_listeners(
     config: &Config,
     runtime: &Runtime,
     main_sockets: Vec<TcpListener>,
+    node_security: &NodeSecurity,
 ) -> Result<Listeners, Box<dyn Error>> {
     let listener_settings = config.listener_settings()?;
     let mut certificates = Vec::new();
     let proof = config.node_proof()?;
     let console_keys = http::console_keys(config, &proof);
     let mut listener_security = listener_settings.into_iter().map(|settings| {
+        // A listener's credentials make a caller a node only on the inter-broker listener.
+        let is_inter_broker =
+            config.kraft.as_ref().is_some_and(|kraft| kraft.inter_broker.name == settings.shown);
+        let proof = if is_inter_broker { &node_security.replication } else { &proof };
         let tls = settings.tls.map(|tls| LiveTls::open(settings.shown, tls)).transpose()?;
         certificates.extend(tls.clone());
         let security = ListenerSecurity {
@@ -473,7 +482,7 @@ fn bind_listeners(
             |socket| Socket { name: Some(Arc::clone(&name)), security: Arc::clone(&security), socket };
         sockets.extend(bound.into_iter().map(socket));
     }
-    Ok(Listeners { sockets, certificates, proof })
+    Ok(Listeners { sockets, certificates })
 }
 
 /// Binds the HTTP port, if there is one, and records it in `config`, where other nodes and tools look it up.

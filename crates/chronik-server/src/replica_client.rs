@@ -85,7 +85,7 @@ impl NodeCredentials {
         };
         let socket = dial().await?;
         let Some(keys) = self.proof.keys() else { return Ok(Stream::Plain(socket)) };
-        let opening = async { Ok(replica_handshake::open(socket, keys, self.own_id, to).await) };
+        let opening = async { Ok(replica_handshake::open(socket, &address.0, keys, self.own_id, to).await) };
         match with_timeout(HANDSHAKE_MAX, opening).await? {
             Ok(stream) => Ok(stream),
             Err(HandshakeFailure::NotSecured(_)) if !self.proof.is_required() => {
@@ -93,7 +93,8 @@ impl NodeCredentials {
             }
             Err(HandshakeFailure::NotSecured(error)) => {
                 let text = format!(
-                    "the node did not authenticate as a member of the cluster ({error}); see CHRONIK_CLUSTER_SECRET"
+                    "the node did not authenticate as a member of the cluster ({error}); {}",
+                    crate::config::node_security_remedy(&self.proof)
                 );
                 Err(io::Error::other(text))
             }

@@ -28,6 +28,10 @@ use super::log_lines::list;
 /// milliseconds. Nodes that start together need a fraction of this.
 const NODES_AWAITED_MS: u64 = 3_000;
 
+/// The least replication factor of `__meta` under Kafka's quorum settings. With their default of 1, stopping a broker
+/// would take a partition offline that the operator never created.
+const KRAFT_META_REPLICAS_MIN: i16 = 3;
+
 /// The polling interval, in milliseconds.
 const CHECK_MS: u64 = 50;
 
@@ -204,7 +208,9 @@ impl Controller {
 
     /// Plans `__meta`: one partition with the default replication factor.
     fn plan_meta(&self, placer: &mut Placer) -> Option<CommandBatch> {
-        let wanted_count = i32::from(self.cluster.config.default_replication_factor);
+        let config = &self.cluster.config;
+        let least = if config.kraft.is_some() { KRAFT_META_REPLICAS_MIN } else { 1 };
+        let wanted_count = i32::from(config.default_replication_factor.max(least));
         let factor = placer.clamp_factor(wanted_count);
         let topic_id = self.cluster.random.uuid();
         let replicas = placer.place_topic(1, factor).ok()?;

@@ -3,7 +3,8 @@
 use chronik_metadata::QuorumChange::{self, AddLearner, AddVoter, TransferLeadership};
 use chronik_metadata::{
     AdmitNode, AssignPartition, ConfigResource, CreateTopic, DeleteTopic, MemberImage, NODES_LEAVING_CONFIG,
-    ReplicaState, SetConfig, SetFormatVersion, SetPartitionLeader, UpdateIsr,
+    RegisterBroker, ReplicaState, Roles, SetConfig, SetFormatVersion, SetPartitionLeader, UnfenceBroker,
+    UpdateIsr,
 };
 use chronik_protocol::messages::describe_quorum_response::ReplicaState as ReplicaData;
 use chronik_protocol::messages::{DescribeQuorumRequest, DescribeQuorumResponse, describe_quorum_request};
@@ -211,4 +212,49 @@ fn the_quorum_is_described_with_learners_disks_and_addresses() {
     assert!(0 < described.observers[0].last_caught_up_timestamp && 0 < described.observers[0].log_end_offset);
     let last = response.nodes.last().unwrap();
     assert_eq!((last.node_id, &*last.listeners[0].host, last.listeners[0].port), (4, "elsewhere", 7));
+}
+
+impl Quorum {
+    /// Registers a node again with these roles, and unfences it.
+    fn set_roles(&self, node: i32, roles: Roles) {
+        let mut endpoints = self.fixture.metadata.image().broker(NodeId(node)).unwrap().endpoints.clone();
+        roles.mark(&mut endpoints, "h", 1);
+        let registration = RegisterBroker::new(NodeId(node), 77, endpoints);
+        let commands = vec![registration.into(), UnfenceBroker::new(NodeId(node), None).into()];
+        self.fixture
+            .metadata
+            .propose(CommandBatch::new(commands), Box::new(|outcome| drop(outcome.unwrap())));
+    }
+}
+
+#[test]
+fn controller_only_nodes_are_promoted_and_broker_only_nodes_are_not() {
+    let quorum = Quorum::new(5, &[1], &[2, 3, 4, 5]);
+    for (node, roles) in
+        [(2, Roles::Broker), (3, Roles::Controller), (4, Roles::Broker), (5, Roles::Controller)]
+    {
+        quorum.set_roles(node, roles);
+    }
+    assert_eq!(quorum.advance(120), [AddVoter(NodeId(3)), AddVoter(NodeId(5))]);
+}
+
+#[test]
+fn controller_only_node_is_not_a_broker_even_after_a_snapshot() {
+    let quorum = Quorum::new(3, &[1, 2, 3], &[]);
+    quorum.set_roles(2, Roles::Controller);
+    quorum.set_roles(3, Roles::Broker);
+    let image = quorum.fixture.metadata.image();
+    let restored = MetadataImage::decode_snapshot(&image.encode_snapshot()).unwrap();
+    for image in [&*image, &restored] {
+        assert_eq!(image.brokers().map(|broker| broker.id.get()).collect::<Vec<_>>(), [1, 3]);
+        assert_eq!(image.registrations().count(), 3);
+        assert_eq!(image.roles(NodeId(3)), Some(Roles::Broker));
+        assert_eq!(chronik_controller::Placer::new(image).clamp_factor(3), 2);
+    }
+    let blockers = |leaving: &[i32]| {
+        chronik_controller::removal_blockers(&image, &leaving.iter().copied().map(NodeId).collect())
+    };
+    assert_eq!(blockers(&[1, 3]), ["no broker would remain"]);
+    assert!(blockers(&[1, 2]).contains(&"no controller would remain".to_owned()));
+    assert_eq!(blockers(&[2]), [""; 0]);
 }

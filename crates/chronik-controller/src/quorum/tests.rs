@@ -262,3 +262,19 @@ fn a_node_that_never_started_becomes_a_learner_and_no_voter_waits_for_it() {
     cluster.take(QuorumChange::AddLearner(NodeId(4)));
     assert_eq!(cluster.leaving(3, false).next(), Some(QuorumChange::AddLearner(NodeId(3))));
 }
+
+#[test]
+fn broker_only_nodes_are_learners_even_if_a_voter_is_offline() {
+    let mut cluster =
+        Cluster::new(&[1, 2, 3], &[1, 2, 3], &[]).with(3, OFFLINE).with(4, HEALTHY).with(5, HEALTHY);
+    cluster.members.extend([4, 5].map(|node| (NodeId(node), MemberStatus::Observer)));
+    assert_eq!(cluster.settle(), [4, 5].map(|node| QuorumChange::AddLearner(NodeId(node))));
+}
+
+#[test]
+fn voter_that_becomes_broker_only_hands_over_to_a_controller() {
+    let mut cluster = Cluster::new(&[1, 2], &[1], &[2]);
+    cluster.members.insert(NodeId(1), MemberStatus::Observer);
+    cluster.settle();
+    assert_eq!((cluster.leader, cluster.voters), (NodeId(2), vec![NodeId(2)]));
+}

@@ -25,12 +25,14 @@ use rustls::{
 };
 use tokio::net::TcpStream;
 
-use super::{Stream, TlsStream, shared_provider};
+use super::{LiveTls, NodeLogin, Stream, TlsStream, shared_provider};
 
 /// HKDF labels, one per purpose, so that one derived value reveals nothing about another.
 const NODE_KEY: &[u8] = b"node key";
 const ADMIN_PASSWORD: &[u8] = b"password of admin";
 const METRICS_TOKEN: &[u8] = b"token for metrics";
+/// The secret of nodes that authenticate with a login. TLS then only encrypts.
+const PUBLIC_SECRET: &str = "public";
 /// The HKDF salt.
 const SALT: &[u8] = b"chronik";
 
@@ -70,6 +72,8 @@ pub fn metrics_token(secret: &Secret) -> Secret {
 pub struct NodeKeys {
     client: Arc<ClientConfig>,
     server: Arc<ServerConfig>,
+    /// If set, it authenticates the nodes, and the keys above are public.
+    login: Option<Arc<NodeLogin>>,
 }
 
 impl NodeKeys {
@@ -106,7 +110,21 @@ impl NodeKeys {
         // Send no session tickets: on a Raft message connection, the sender treats any incoming data as a close.
         server.session_storage = Arc::new(NoServerSessionStorage {});
         server.send_tls13_tickets = 0;
-        Ok(Self { client: Arc::new(client), server: Arc::new(server) })
+        Ok(Self { client: Arc::new(client), server: Arc::new(server), login: None })
+    }
+
+    /// Authenticates nodes with a listener's credentials instead of a secret.
+    pub fn with_login(login: NodeLogin) -> Result<Self, Error> {
+        Ok(Self { login: Some(Arc::new(login)), ..Self::new(&[Secret::from(PUBLIC_SECRET)])? })
+    }
+
+    /// The listener whose credentials authenticate the nodes, if no secret does.
+    pub fn listener(&self) -> Option<&str> {
+        self.login.as_ref().map(|login| login.listener.as_str())
+    }
+
+    fn certificates(&self) -> Option<&LiveTls> {
+        self.login.as_ref()?.tls.as_deref()
     }
 
     /// The client configuration, for the console.
@@ -114,17 +132,28 @@ impl NodeKeys {
         Arc::clone(&self.client)
     }
 
-    /// Runs the mutual handshake as the connecting node.
-    pub async fn connect(&self, socket: TcpStream) -> io::Result<Stream> {
-        let name = ServerName::try_from(NAME).map_err(io::Error::other)?;
-        let stream = TlsStream::connect(socket, Arc::clone(&self.client), name).await?;
-        Ok(Stream::Tls(Box::new(stream)))
+    /// Runs the mutual handshake as the connecting node. A listener's certificate must be valid for `host`.
+    pub async fn connect(&self, socket: TcpStream, host: &str) -> io::Result<Stream> {
+        let (config, name) = match self.certificates() {
+            Some(_) => return Err(io::Error::other(format!("cannot verify the certificate of {host}"))),
+            None => (Arc::clone(&self.client), NAME),
+        };
+        let name = ServerName::try_from(name.to_owned()).map_err(io::Error::other)?;
+        let mut stream = Stream::Tls(Box::new(TlsStream::connect(socket, config, name).await?));
+        if let Some(login) = &self.login {
+            login.prove(&mut stream).await?;
+        }
+        Ok(stream)
     }
 
     /// Runs the mutual handshake as the accepting node.
     pub async fn accept(&self, socket: TcpStream) -> io::Result<Stream> {
-        let stream = TlsStream::accept(socket, Arc::clone(&self.server)).await?;
-        Ok(Stream::Tls(Box::new(stream)))
+        let config = self.certificates().map_or_else(|| Arc::clone(&self.server), LiveTls::config);
+        let mut stream = Stream::Tls(Box::new(TlsStream::accept(socket, config).await?));
+        if let Some(login) = &self.login {
+            login.verify(&mut stream).await?;
+        }
+        Ok(stream)
     }
 }
 

@@ -31,9 +31,10 @@ pub enum HandshakeFailure {
     Failed(io::Error),
 }
 
-/// Runs the handshake with node `to`.
+/// Runs the handshake with node `to`, which was dialled as `host`.
 pub async fn open(
     mut socket: TcpStream,
+    host: &str,
     keys: &NodeKeys,
     from: NodeId,
     to: NodeId,
@@ -50,7 +51,7 @@ pub async fn open(
         )));
     }
     let handshake = async {
-        let mut stream = keys.connect(socket).await?;
+        let mut stream = keys.connect(socket, host).await?;
         let ids = [from.get().to_be_bytes(), to.get().to_be_bytes()].concat();
         stream.write_all(&ids).await?;
         stream.flush().await?;

@@ -411,6 +411,11 @@ impl Config {
                 self.data_dir.display()
             ));
         }
+        if !self.values.is_set("replication.factor") {
+            // Kafka's default.
+            self.values.set_default("replication.factor", "1");
+            self.replication_factor = 1;
+        }
         self.raft_port = own.raft_port;
         (self.kraft, self.own_address, self.cluster_peers) = (Some(kraft), Some(own), voters);
     }
@@ -457,3 +462,6 @@ fn is_wildcard(host: &str) -> bool {
 fn reachable(host: &str) -> String {
     if is_wildcard(host) { machine_name().unwrap_or_else(|| "localhost".to_owned()) } else { host.to_owned() }
 }
+
+#[cfg(test)]
+mod tests;

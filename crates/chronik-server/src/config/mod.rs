@@ -48,6 +48,7 @@ pub use external::{ExternalError, ExternalListener, ExternalListeners};
 pub use kraft::Kraft;
 pub use listeners::Listener;
 pub use load::{ConfigError, Origin, SettingSource, Values};
+pub use node_security::{LoginSettings, node_security_remedy};
 pub use options::{Config, OPTIONS, OptionSpec, RunTimeChange, option};
 pub(crate) use peers::is_loopback;
 pub use peers::{Peer, Peers, PeersError};

@@ -83,7 +83,7 @@ impl Protocol {
         matches!(self, Self::Ssl | Self::SaslSsl)
     }
 
-    fn uses_sasl(self) -> bool {
+    pub(super) fn uses_sasl(self) -> bool {
         matches!(self, Self::SaslPlaintext | Self::SaslSsl)
     }
 }

@@ -22,6 +22,7 @@ use super::handshake::{
 use super::outgoing::{SNAPSHOT_ACK, configure_socket};
 use super::validation::{record_address, validate};
 use super::{Shared, checks, join, observer, requests};
+use crate::config::node_security_remedy;
 use crate::os::open_files::{CONNECTIONS_PER_PEER_MAX, HANDSHAKES_MAX};
 
 /// The handshake timeout, in milliseconds.
@@ -93,9 +94,10 @@ async fn run(shared: Arc<Shared>, socket: TcpStream, permit: OwnedSemaphorePermi
         let (mut stream, hello, is_authenticated) = read_hello(&shared.proof, socket).await?;
         if !is_authenticated && shared.proof.is_required() {
             let text = format!(
-                "the cluster of node {} is secured, and node {} has not authenticated; set \
-                 CHRONIK_CLUSTER_SECRET there to the same value as on the other nodes",
-                shared.own_id, hello.from
+                "the cluster of node {} is secured, and node {} has not authenticated; {}",
+                shared.own_id,
+                hello.from,
+                node_security_remedy(&shared.proof)
             );
             let verdict = Err(Rejection { kind: RejectionKind::Misconfigured, text });
             handshake::send_verdict(&mut stream, &hello, &verdict).await?;
@@ -126,6 +128,14 @@ async fn run(shared: Arc<Shared>, socket: TcpStream, permit: OwnedSemaphorePermi
     };
     let (stream, hello, verdict) = match timeout(Duration::from_millis(HELLO_MS_MAX), validating).await {
         Ok(Ok(validated)) => validated,
+        Ok(Err(HandshakeError::Frame(FrameError::Io(error))))
+            if error.kind() == io::ErrorKind::PermissionDenied =>
+        {
+            if shared.is_new(ANY_NODE, &error.to_string()) {
+                tracing::warn!("Rejected a connection from {from} to the Raft port: {error}");
+            }
+            return;
+        }
         Ok(Err(error)) => {
             tracing::debug!("A connection from {from} to the Raft port ended: {error}");
             return;

@@ -25,6 +25,7 @@ mod port;
 mod probe;
 mod replica_guard;
 mod requests;
+mod security;
 mod validation;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -53,6 +54,7 @@ use links::Links;
 pub use links::PeerTransport;
 pub(crate) use port::bind;
 pub(crate) use replica_guard::ReplicaGuard;
+pub use security::NodeSecurity;
 
 /// After a peer has refused this node, how long the others have to accept it, in milliseconds. A node that a majority
 /// accepts keeps running.

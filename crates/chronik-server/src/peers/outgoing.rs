@@ -30,7 +30,7 @@ use super::handshake::{
 };
 use super::link::Link;
 use super::{Shared, checks};
-use crate::config::{Contact, Peer};
+use crate::config::{Contact, Peer, node_security_remedy};
 
 /// The pause after the first attempt that failed; it doubles up to [`PAUSE_MS_MAX`].
 const PAUSE_MS_MIN: u64 = 20;
@@ -341,18 +341,24 @@ pub(super) async fn connect_authenticated(
     let mut socket = dial(contact, dial_ms).await?;
     let Some(keys) = proof.keys() else { return Ok(tls::Stream::Plain(socket)) };
     if handshake::request_tls(&mut socket).await.map_err(NotConnected::Other)? == TLS_VERSION {
-        return keys.connect(socket).await.map_err(|error| {
-            if is_secret_mismatch(&error) {
-                secret_mismatch(contact)
-            } else {
-                NotConnected::Other(error.into())
+        return keys.connect(socket, &contact.host).await.map_err(|error| {
+            let is_rejected = is_secret_mismatch(&error) || error.kind() == io::ErrorKind::PermissionDenied;
+            match keys.listener() {
+                Some(listener) if is_rejected => {
+                    let text = format!(
+                        "cannot authenticate with the node at {contact} on the listener {listener}: {error}"
+                    );
+                    NotConnected::Refused(Rejection { kind: RejectionKind::Secret, text })
+                }
+                None if is_rejected => secret_mismatch(contact),
+                Some(_) | None => NotConnected::Other(error.into()),
             }
         });
     }
     if proof.is_required() {
         let text = format!(
-            "the node at {contact} does not authenticate as a member of the cluster; set \
-             CHRONIK_CLUSTER_SECRET there to the same value as on the other nodes"
+            "the node at {contact} does not authenticate as a member of the cluster; {}",
+            node_security_remedy(proof)
         );
         return Err(NotConnected::Refused(Rejection { kind: RejectionKind::Secret, text }));
     }
@@ -362,7 +368,8 @@ pub(super) async fn connect_authenticated(
 
 fn secret_mismatch(contact: &Contact) -> NotConnected {
     let text = format!(
-        "CHRONIK_CLUSTER_SECRET differs between this node and the node at {contact}; set the same on every node"
+        "CHRONIK_CLUSTER_SECRET differs between this node and the node at {contact}, or CHRONIK_NODE_SECRET does; set the \
+         same on every node"
     );
     NotConnected::Refused(Rejection { kind: RejectionKind::Secret, text })
 }

@@ -47,6 +47,10 @@ fn driver(voters: Vec<NodeId>) -> RaftDriver {
 
 /// Node 1 of a cluster that already has its id.
 async fn node_in_cluster(name: &str) -> Fixture {
+    node_with(PEERS, driver_in_cluster(name)).await
+}
+
+fn driver_in_cluster(name: &str) -> RaftDriver {
     // The only voter decides alone.
     let mut driver = driver(vec![NodeId(1)]);
     driver.poll(MonotonicMs(0)).unwrap();
@@ -54,7 +58,7 @@ async fn node_in_cluster(name: &str) -> Fixture {
     driver.handle().propose(naming, Box::new(|outcome| assert!(outcome.is_ok())));
     driver.poll(MonotonicMs(1)).unwrap();
     assert_eq!(driver.handle().cluster_id().as_deref(), Some(name));
-    node_with(PEERS, driver).await
+    driver
 }
 
 async fn node_with(peers: &str, driver: RaftDriver) -> Fixture {
@@ -62,6 +66,15 @@ async fn node_with(peers: &str, driver: RaftDriver) -> Fixture {
 }
 
 async fn node_with_authentication(peers: &str, driver: RaftDriver, proof: NodeAuthentication) -> Fixture {
+    node_with_settings(peers, driver, proof, KraftSettings::default()).await
+}
+
+async fn node_with_settings(
+    peers: &str,
+    driver: RaftDriver,
+    proof: NodeAuthentication,
+    settings: KraftSettings,
+) -> Fixture {
     let peers: Peers = peers.parse().unwrap();
     let sockets = bind("127.0.0.1", 0, SocketOptions::default()).await.unwrap();
     let port = sockets[0].local_addr().unwrap().port();
@@ -77,7 +90,7 @@ async fn node_with_authentication(peers: &str, driver: RaftDriver, proof: NodeAu
         process: Process::default(),
         proof,
         introduction: Introduction { id: NodeId(1), token: 0, servers: String::new() },
-        settings: KraftSettings::default(),
+        settings,
     };
     let network =
         PeerNetwork::start(sockets, &links, identity, driver.handle(), Clock::start(), Arc::new(|| ()));
@@ -498,5 +511,27 @@ fn a_node_without_the_secret_declines_tls() {
         let open = node().await;
         let mut socket = open.connect().await;
         assert_eq!(handshake::request_tls(&mut socket).await.unwrap(), handshake::VERSION);
+    });
+}
+
+#[test]
+fn broker_only_node_hides_its_cluster_identity_from_strangers() {
+    run(async {
+        let settings = KraftSettings { roles: Roles::Broker, ..KraftSettings::default() };
+        let node =
+            node_with_settings(PEERS, driver_in_cluster("id+suffix"), NodeAuthentication::None, settings)
+                .await;
+        let node_address = PEERS.parse::<Peers>().unwrap().get(NodeId(2)).unwrap().clone();
+        let info = Some(handshake::CallerInfo { disk_id: DiskId(2), node_address });
+        for stream in [Stream::Messages, Stream::Snapshot, Stream::Request, Stream::Join, Stream::Probe] {
+            for cluster_id in [None, Some("id"), Some("id+other")] {
+                let (from, to, cluster_id) = (NodeId(2), NodeId(1), cluster_id.map(str::to_owned));
+                let hello =
+                    Hello { stream, from, to, cluster_id, peers: PEERS.to_owned(), info: info.clone() };
+                let verdict = send_hello(&mut node.connect().await, &hello).await.unwrap();
+                assert_eq!(verdict.is_ok(), stream == Stream::Probe, "{verdict:?}");
+                assert!(!format!("{verdict:?}").contains("suffix"), "{verdict:?}");
+            }
+        }
     });
 }

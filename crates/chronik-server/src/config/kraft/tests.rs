@@ -1,0 +1,128 @@
+//! Tests of Kafka's quorum settings.
+
+use std::ffi::OsString;
+
+use super::super::{Command, load};
+use super::*;
+
+const COMBINED: &str =
+    "node.id=1\nprocess.roles=broker,controller\nlisteners=PLAINTEXT://a:9092,CONTROLLER://:9093\n";
+const BROKER: &str =
+    "node.id=4\nprocess.roles=broker\nlisteners=PLAINTEXT://:9092\nadvertised.listeners=PLAINTEXT://d:9092\n";
+const VOTERS: &str = "controller.quorum.voters=2@B:9094, 1@a:9093,\n";
+const ONE_VOTER: &str = "controller.quorum.voters=1@a:9093\n";
+const SERVERS: &str = "controller.quorum.bootstrap.servers=b:9093,CONTROLLER://a:9093\n";
+const SASL: &str = "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:SASL_PLAINTEXT\n";
+const AUTHORIZER: &str = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n";
+
+/// Loads a `server.properties` that consists of these parts. A later line overrides an earlier one.
+fn loaded(parts: &[&str]) -> Result<Config, String> {
+    let arguments = ["chronik-server", "--properties", "x"].map(OsString::from);
+    let read = |path: &Path| {
+        if path == Path::new("x") {
+            Ok(parts.concat().into_bytes())
+        } else {
+            Err(io::ErrorKind::NotFound.into())
+        }
+    };
+    match load(arguments, [], read).map_err(|error| error.to_string())? {
+        Command::Run(config) => Ok(*config),
+        other => panic!("{other:?}"),
+    }
+}
+
+/// The roles, the own address, the first voters, the contacts and the servers to ask.
+fn plan(parts: &[&str]) -> String {
+    let config = loaded(parts).unwrap();
+    let Some((kraft, own)) = config.kraft.as_ref().zip(config.own_address.as_ref()) else {
+        return "single".to_owned();
+    };
+    let list = |contacts: &[Contact]| contacts.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
+    let voters = config.cluster_peers.iter().flat_map(Peers::as_slice).map(|voter| voter.id.get());
+    let alone = if kraft.starts_alone { " alone" } else { "" };
+    let (joins, asks) = (list(&kraft.contacts), list(&kraft.servers));
+    format!("{} {own} {:?} joins({joins}) asks({asks}){alone}", kraft.roles, voters.collect::<Vec<_>>())
+}
+
+#[test]
+fn quorum_settings_decide_who_bootstraps_and_who_joins() {
+    let controller = "node.id=2\nprocess.roles=controller\nlisteners=CONTROLLER://:9094\n";
+    let own_server = "controller.quorum.bootstrap.servers=localhost:9093\n";
+    let other_server = "controller.quorum.bootstrap.servers=b:9093\n";
+    let named = "advertised.listeners=CONTROLLER://a:9093\n";
+    let initial = "initial.controllers=1@a:9093:bm9kZS0xLWRpcmVjdG9yeQ,2@[::1]:9093\n";
+    let cases: [(&[&str], &str); 11] = [
+        (&[COMBINED], "single"),
+        (&[COMBINED, VOTERS], "broker,controller 1@a:9092:9093 [1, 2] joins() asks()"),
+        (&[COMBINED, ONE_VOTER], "broker,controller 1@a:9092:9093 [1] joins() asks() alone"),
+        (&[controller, VOTERS], "controller 2@b:9094:9094 [1, 2] joins() asks()"),
+        (&[BROKER, VOTERS], "broker 4@d:9092:0 [1, 2] joins(a:9093,b:9094) asks()"),
+        (&[BROKER, SERVERS], "broker 4@d:9092:0 [] joins(a:9093,b:9093) asks()"),
+        (&[COMBINED, own_server], "broker,controller 1@localhost:9092:9093 [1] joins() asks() alone"),
+        (&[COMBINED, named, other_server], "broker,controller 1@a:9092:9093 [] joins() asks(b:9093)"),
+        (&[COMBINED, SERVERS, initial], "broker,controller 1@a:9092:9093 [1, 2] joins() asks(a:9093,b:9093)"),
+        (
+            &[COMBINED, named, SERVERS, "initial.controllers=standalone"],
+            "broker,controller 1@a:9092:9093 [1] joins() asks(a:9093,b:9093)",
+        ),
+        (
+            &[COMBINED, named, SERVERS, "initial.controllers=none"],
+            "broker,controller 1@a:9092:9093 [] joins(a:9093,b:9093) asks()",
+        ),
+    ];
+    for (parts, expected) in cases {
+        assert_eq!(plan(parts), expected, "{parts:?}");
+    }
+}
+
+#[test]
+fn brokers_replicate_through_the_inter_broker_listener() {
+    let listeners = "listeners=PLAINTEXT://:1,TC-0://:2,CONTROLLER://:9093\nadvertised.listeners=TC-0://in:20,PLAINTEXT://:10\n\
+                     listener.security.protocol.map=PLAINTEXT:PLAINTEXT,TC-0:PLAINTEXT,CONTROLLER:PLAINTEXT\n";
+    let address =
+        |setting| loaded(&[COMBINED, VOTERS, listeners, setting]).unwrap().broker(1).replication_address;
+    assert_eq!(address("inter.broker.listener.name=tc-0"), Some(("in".to_owned(), 20)));
+    assert_eq!(address(""), Some((machine_name().unwrap(), 10)));
+}
+
+#[test]
+fn contradictory_or_unprotected_settings_are_refused() {
+    let cases: [(&[&str], &str); 12] = [
+        (&[BROKER], "no controller is named"),
+        (&[BROKER, VOTERS, "node.id=2"], "has node 2"),
+        (&[COMBINED, VOTERS, "node.id=3"], "does not have node 3"),
+        (&[COMBINED, "controller.quorum.voters=a:9093"], "has no node id"),
+        (&[COMBINED, "controller.quorum.voters=1@a:1,2@A:1"], "the address of node 1"),
+        (&[COMBINED, VOTERS, "process.roles=worker"], "'worker' is not a role"),
+        (&[BROKER, SERVERS, "initial.controllers=standalone"], "makes this node a voter"),
+        (&[COMBINED, VOTERS, "inter.broker.listener.name=OTHER"], "no such listener; use one of PLAINTEXT"),
+        (&[COMBINED, VOTERS, "listeners=CONTROLLER://:9093"], "needs a listener for clients"),
+        (
+            &[COMBINED, VOTERS, SASL],
+            "no username and password for PLAIN or SCRAM between nodes; set CHRONIK_NODE_SECRET",
+        ),
+        (&[COMBINED, VOTERS, AUTHORIZER], "denies User:ANONYMOUS"),
+        (&[COMBINED, VOTERS, "node.secret=short"], "at least 32 characters"),
+    ];
+    for (parts, expected) in cases {
+        let error = loaded(parts).map(drop).expect_err(expected);
+        assert!(error.contains(expected), "{parts:?}: {error}");
+    }
+}
+
+#[test]
+fn only_voter_that_cannot_authenticate_nodes_opens_no_raft_port() {
+    for unprotected in [SASL, AUTHORIZER, "admin.password=a-password-for-tests\n"] {
+        assert_eq!(plan(&[COMBINED, ONE_VOTER, unprotected]), "single");
+        let secret = format!("node.secret={}", "s".repeat(32));
+        let config = loaded(&[COMBINED, VOTERS, unprotected, &secret]).unwrap();
+        assert!(config.node_proof().unwrap().is_required());
+    }
+}
+
+#[test]
+fn a_peer_list_overrides_the_quorum_settings_of_a_file() {
+    let config = loaded(&[BROKER, VOTERS, "cluster.enabled=true\ncluster.peers=4@d:9092:9093"]).unwrap();
+    assert!(config.kraft.is_none() && config.contacts().is_empty());
+    assert!(config.values.warnings().iter().any(|line| line.contains("overrides controller.quorum.voters")));
+}
