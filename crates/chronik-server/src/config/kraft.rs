@@ -21,7 +21,7 @@ use super::listeners::Listener;
 use super::load::{ConfigError, Origin};
 use super::options::Config;
 use super::peers::{Peer, Peers, is_loopback};
-use super::quorum::{Bootstrap, Quorum, ROLES};
+use super::quorum::{BOOTSTRAP_SERVERS, Bootstrap, Quorum, ROLES, VOTERS};
 
 const INTER_BROKER_NAME: &str = "inter.broker.listener.name";
 const INTER_BROKER_PROTOCOL: &str = "security.inter.broker.protocol";
@@ -240,6 +240,9 @@ impl Config {
             Bootstrap::Servers => (None, is_new),
             Bootstrap::Never => (None, false),
         };
+        if voters.is_none() && roles != Roles::Broker {
+            self.check_servers_are_members(&own, &servers)?;
+        }
         let is_only_voter = may_bootstrap && voters.as_ref().is_some_and(|voters| voters.len() == 1);
         let names_others = !is_only_server && is_new;
         let kraft = Kraft {
@@ -259,6 +262,24 @@ impl Config {
         };
         self.check_node_security(&kraft, directory)?;
         Ok(Plan { kraft, own, voters: voters.map(Peers::from) })
+    }
+
+    /// Rejects a move of all controllers that only the bootstrap servers describe. They have no ids, so this node could
+    /// only dial the former addresses, where the original of a copied cluster may run (ID-3).
+    fn check_servers_are_members(&self, own: &Peer, servers: &[Contact]) -> Result<(), ConfigError> {
+        let members = self.persisted_members.as_ref().map_or(&[][..], Peers::as_slice);
+        let has_moved = members.iter().any(|member| member.id == own.id && !member.has_address_of(own));
+        if has_moved
+            && 1 < servers.len()
+            && !members.iter().any(|member| servers.contains(&Contact::of(member)))
+        {
+            return Err(ConfigError::Contradiction(format!(
+                "this node has moved, and {} has new addresses for all controllers; start all nodes once with these \
+                 addresses in {VOTERS}",
+                self.values.written(BOOTSTRAP_SERVERS)
+            )));
+        }
+        Ok(())
     }
 
     /// Rejects a single role for the directory of a single node, which has both the only vote and all partitions.
@@ -379,7 +400,9 @@ impl Config {
             listening_port == inter_broker.port
         };
         let host = if is_direct { inter_broker.host.clone() } else { reachable(bind) };
+        // With another inter-broker port the node has moved, and may be a copy: it must not take the original's place.
         let known = self.persisted_members.as_ref().and_then(|members| members.get(self.node_id));
+        let known = known.filter(|known| known.kafka_port == inter_broker.port);
         let port = if self.values.is_set("raft.port") {
             self.raft_port
         } else {
