@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 from kraft_setups import Setup
+
 from security import openssl
 
 

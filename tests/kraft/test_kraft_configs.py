@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable
 
 import pytest
-from cluster import eventually
 from confluent_kafka import KafkaError, Producer
 from kraft_setups import NAMES, Setup
+
+from cluster import eventually
 
 
 def assert_is_rejected(settings: dict[str, str]) -> None:

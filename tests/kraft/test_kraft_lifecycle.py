@@ -9,9 +9,10 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+from kraft_setups import Setup
+
 from cluster import eventually
 from daemon import responds
-from kraft_setups import Setup
 
 SetupOf = Callable[[str], Setup]
 CLUSTER_ID, OTHER_ID = "c2hvcC1kZXYtY2x1c3Rlcg", "YW5vdGhlci1jbHVzdGVyIQ"
@@ -41,7 +42,9 @@ def test_brokers_wait_for_controllers_and_survive_their_failover(setup_of: Setup
         getattr(setup.nodes[4 + count], stop)()
         setup.produce(4, "orders", str(count))
         setup.start(4 + count)
-        eventually("in sync", lambda: all(node.get("/health/in-sync")["status"] == "in sync" for node in setup.nodes.values()))
+        eventually(
+            "in sync", lambda: all(node.get("/health/in-sync")["status"] == "in sync" for node in setup.nodes.values())
+        )
 
     for node in setup.nodes.values():
         node.kill()
@@ -111,7 +114,9 @@ def test_bootstrap_servers_start_one_cluster_only_together(setup_of: SetupOf) ->
         shutil.rmtree(setup.nodes[node].data_dir)
         setup.start(node)
         assert setup.metadata(node).cluster_id == cluster_id
-        eventually("in sync", lambda: all(it.get("/health/in-sync")["status"] == "in sync" for it in setup.nodes.values()))
+        eventually(
+            "in sync", lambda: all(it.get("/health/in-sync")["status"] == "in sync" for it in setup.nodes.values())
+        )
     for stopped in setup.nodes.values():
         stopped.stop()
     setup.start(2, 3, 4)
