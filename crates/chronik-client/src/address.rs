@@ -44,8 +44,12 @@ pub fn parse_addresses(text: &str, default_port: u16) -> Result<Vec<Address>, Ad
 }
 
 fn parse_address(text: &str, default_port: u16) -> Option<Address> {
-    // Kafka's bootstrap lists may include the protocol.
-    let text = text.strip_prefix("PLAINTEXT://").unwrap_or(text);
+    // Kafka's bootstrap lists may include a listener name, which has no effect. A URL is a mistake.
+    let is_listener = |name: &str| !["http", "https"].contains(&name.to_ascii_lowercase().as_str());
+    let text = text.split_once("://").filter(|(name, _)| is_listener(name)).map_or(text, |(_, rest)| rest);
+    if text.contains('/') {
+        return None;
+    }
     let (host, port) = if let Some(rest) = text.strip_prefix('[') {
         let (host, after) = rest.split_once(']')?;
         (host, if after.is_empty() { None } else { Some(after.strip_prefix(':')?) })
@@ -55,7 +59,7 @@ fn parse_address(text: &str, default_port: u16) -> Option<Address> {
         text.split_once(':').map_or((text, None), |(host, port)| (host, Some(port)))
     };
     let port = port.map_or(Some(default_port), |port| port.parse().ok())?;
-    let is_host = !host.is_empty() && !host.contains(|char: char| char.is_whitespace() || char == '/');
+    let is_host = !host.is_empty() && !host.contains(char::is_whitespace);
     (is_host && port != 0).then(|| Address { host: host.to_owned(), port })
 }
 
@@ -79,6 +83,7 @@ mod tests {
         check("[::1]:7", "[::1]:7");
         check("::1", "[::1]:9092");
         check("PLAINTEXT://kafka:9093", "kafka:9093");
+        check("SASL_SSL://a:1,internal://b:2", "a:1 b:2");
         for wrong in ["a:b", "a:0", ":9092", "a:70000", "http://a:9092", "[::1", "[::1]x", "a b"] {
             check(
                 wrong,

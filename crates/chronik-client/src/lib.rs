@@ -22,6 +22,7 @@ mod sasl;
 mod security;
 mod stream;
 mod tls;
+mod unsupported;
 
 pub use address::{Address, AddressError, DEFAULT_PORT, parse_addresses};
 pub use client::{Bootstrap, Client, Node};
@@ -40,3 +41,4 @@ pub use providers::{
 };
 pub use request::Ask;
 pub use security::{Security, SecurityError};
+pub use unsupported::unused_security_settings;

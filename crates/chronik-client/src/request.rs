@@ -9,14 +9,15 @@ use chronik_protocol::messages::{
     DescribeConfigsRequest, DescribeConfigsResponse, DescribeGroupsRequest, DescribeGroupsResponse,
     DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeQuorumRequest, DescribeQuorumResponse,
     DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, FetchRequest, FetchResponse,
-    FindCoordinatorRequest, FindCoordinatorResponse, IncrementalAlterConfigsRequest,
-    IncrementalAlterConfigsResponse, InitProducerIdRequest, InitProducerIdResponse,
+    FindCoordinatorRequest, FindCoordinatorResponse, HeartbeatRequest, HeartbeatResponse,
+    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, InitProducerIdRequest,
+    InitProducerIdResponse, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, LeaveGroupResponse,
     ListConfigResourcesRequest, ListConfigResourcesResponse, ListGroupsRequest, ListGroupsResponse,
     ListOffsetsRequest, ListOffsetsResponse, ListPartitionReassignmentsRequest,
     ListPartitionReassignmentsResponse, Message, MetadataRequest, MetadataResponse, OffsetCommitRequest,
     OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse, OffsetFetchRequest, OffsetFetchResponse,
     ProduceRequest, ProduceResponse, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
-    SaslHandshakeResponse,
+    SaslHandshakeResponse, SyncGroupRequest, SyncGroupResponse,
 };
 
 /// A request that this client can send.
@@ -68,8 +69,10 @@ requests! {
     DescribeTopicPartitionsRequest => DescribeTopicPartitionsResponse;
     FetchRequest => FetchResponse, at most 12, long = true;
     FindCoordinatorRequest => FindCoordinatorResponse, at most 3;
+    HeartbeatRequest => HeartbeatResponse;
     IncrementalAlterConfigsRequest => IncrementalAlterConfigsResponse, change = true;
     InitProducerIdRequest => InitProducerIdResponse;
+    JoinGroupRequest => JoinGroupResponse, long = true;
     ListConfigResourcesRequest => ListConfigResourcesResponse;
     ListGroupsRequest => ListGroupsResponse;
     ListOffsetsRequest => ListOffsetsResponse;
@@ -80,6 +83,7 @@ requests! {
     ProduceRequest => ProduceResponse, at most 12, long = true;
     SaslAuthenticateRequest => SaslAuthenticateResponse;
     SaslHandshakeRequest => SaslHandshakeResponse;
+    SyncGroupRequest => SyncGroupResponse, long = true;
 }
 
 /// The requests that manage ACLs, users, quotas, transactions and leaders.
@@ -123,6 +127,20 @@ impl Ask for DescribeClusterRequest {
     }
 }
 
+impl Ask for LeaveGroupRequest {
+    type Answer = LeaveGroupResponse;
+    const VERSION_MAX: i16 = Self::LATEST_STABLE_VERSION;
+
+    /// Before version 3, a request covers a single member.
+    fn fit(self, version: i16) -> Self {
+        if version >= 3 {
+            return self;
+        }
+        let member_id = self.members.into_iter().next().map(|member| member.member_id).unwrap_or_default();
+        Self { group_id: self.group_id, member_id, members: Vec::new() }
+    }
+}
+
 impl Ask for OffsetFetchRequest {
     type Answer = OffsetFetchResponse;
     const VERSION_MAX: i16 = 9;
@@ -144,7 +162,8 @@ impl Ask for OffsetFetchRequest {
                 })
                 .collect()
         });
-        Self { group_id: group.group_id, topics, ..Self::default() }
+        let require_stable = self.require_stable && version >= 7;
+        Self { group_id: group.group_id, topics, require_stable, ..Self::default() }
     }
 }
 

@@ -51,8 +51,10 @@ pub(crate) fn authenticate(
             send(format!("\0{}\0{}", user.user, user.password.expose()).into_bytes()).map(drop)
         }
         Mechanism::OAuthBearer => {
-            let challenge =
-                send(format!("n,,\u{1}auth=Bearer {}\u{1}\u{1}", user.password.expose()).into_bytes())?;
+            let challenge = send(
+                format!("n,,\u{1}auth=Bearer {}\u{1}{}\u{1}", user.password.expose(), user.extensions)
+                    .into_bytes(),
+            )?;
             if challenge.is_empty() {
                 return Ok(());
             }

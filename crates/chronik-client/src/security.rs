@@ -31,6 +31,8 @@ pub(crate) struct SaslCredentials {
     /// Empty for OAUTHBEARER, where `password` holds a token that identifies the user.
     pub(crate) user: String,
     pub(crate) password: Secret,
+    /// The SASL extensions of OAUTHBEARER, each as `NAME=VALUE` followed by U+0001.
+    pub(crate) extensions: String,
 }
 
 /// The reason the security settings are invalid.
@@ -82,6 +84,7 @@ impl Security {
                 });
             }
         };
+        crate::unsupported::reject(properties)?;
         // An empty value disables host name verification, as does librdkafka's `none`.
         let algorithm = properties.get("ssl.endpoint.identification.algorithm").map(|value| value.trim());
         let checks_names = !matches!(algorithm, Some("" | "none"));
@@ -133,7 +136,18 @@ impl SaslCredentials {
             let token = token.ok_or(SecurityError::Missing(
                 "OAUTHBEARER requires the token in sasl.oauthbearer.token; this client cannot fetch one",
             ))?;
-            return Ok(Self { mechanism, user: String::new(), password: token.as_str().into() });
+            let options = entry.iter().flat_map(|entry| &entry.options);
+            let extensions = options.filter_map(|(name, value)| {
+                Some(format!("{}={}\u{1}", name.strip_prefix("extension_")?, value.expose()))
+            });
+            let (password, extensions) = (token.as_str().into(), extensions.collect());
+            return Ok(Self { mechanism, user: String::new(), password, extensions });
+        }
+        if option("tokenauth").is_some_and(|value| value.eq_ignore_ascii_case("true")) {
+            return Err(SecurityError::Missing(
+                "sasl.jaas.config has tokenauth=true, but this client cannot authenticate with a delegation token; use a \
+                 user name and password",
+            ));
         }
         let user = option("username").or_else(|| get(&["sasl.username"]).map(str::to_owned));
         let password = option("password").or_else(|| get(&["sasl.password"]).map(str::to_owned));
@@ -143,7 +157,7 @@ impl SaslCredentials {
                  sasl.username and sasl.password",
             ));
         };
-        Ok(Self { mechanism, user, password: password.as_str().into() })
+        Ok(Self { mechanism, user, password: password.as_str().into(), extensions: String::new() })
     }
 }
 
