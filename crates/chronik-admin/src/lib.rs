@@ -9,6 +9,7 @@ mod changes;
 mod checks;
 mod clients;
 mod configs;
+mod consumer;
 mod disks;
 mod doctor;
 mod error;
@@ -38,11 +39,13 @@ pub use access::{
 pub use changes::elections::{ElectionType, elect_leaders};
 pub use changes::group_offsets::{CommittedOffset, committed_offsets, copy_offsets, delete_offsets};
 pub use changes::{
-    NewTopic, add_partitions, commit_offsets, create_topics, delete_group, delete_topics, trim,
+    Creation, NewTopic, add_partitions, commit_offsets, create_each_topic, create_topics, delete_group,
+    delete_topics, trim,
 };
 pub use checks::{Finding, Level, Subject, check, check_without};
 pub use clients::{ClientConnection, ClientSummary, Clients, NodeClients, clients, summarize_clients};
 pub use configs::{Config, Resource, Source, alter_configs, describe_configs};
+pub use consumer::{GroupMember, Heartbeat};
 pub use disks::{NodeDisks, disks, replica_bytes};
 pub use doctor::{CHECKS, DoctorReport, doctor};
 pub use error::{AdminError, reason};
@@ -58,7 +61,8 @@ pub use overview::{NodeState, NodeSummary, Overview};
 pub use probe::{Operations, cluster_operations};
 pub use reassignments::{Reassignment, list_reassignments, plan_replication_factor, reassign, reassignments};
 pub use records::{
-    BATCH_BYTES_MAX, NewRecord, Producer, Range, Reader, Record, RecordHeader, RecordMetadata, last_records,
+    BATCH_BYTES_MAX, NewRecord, Producer, Range, Reader, Record, RecordHeader, RecordMetadata, hex,
+    is_binary, last_records, schema_id,
 };
 pub use snapshot::{Snapshot, TopicSettings};
 pub use text::{counted, shell_quote, with_separators};

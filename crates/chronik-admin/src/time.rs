@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use chronik_types::TimestampMs;
-use jiff::SignedDuration;
 use jiff::civil::{Date, DateTime};
+use jiff::{SignedDuration, Span};
 
 const SECOND_MS: i64 = 1_000;
 const MINUTE_MS: i64 = 60 * SECOND_MS;
@@ -62,28 +62,46 @@ pub fn parse_duration(text: &str) -> Option<Duration> {
     (!text.is_empty()).then(|| Duration::from_millis(sum_ms))
 }
 
-/// Parses a point in time. `2h` means two hours ago. `21:30` means today, or yesterday if that would be in the future.
-/// `2026-12-21`, `2026-12-21T21:30` and `2026-12-21T21:30+01:00` are also accepted. The default zone is UTC.
+/// Parses an ISO 8601 duration such as `PT1H30M` or `P7D`. A day has 24 hours.
+fn parse_iso_duration(text: &str) -> Option<Duration> {
+    let span: Span = Some(text).filter(|text| text.starts_with(['P', 'p']))?.parse().ok()?;
+    span.to_duration(EPOCH).ok().filter(|_| span.get_years() == 0 && span.get_months() == 0)?.try_into().ok()
+}
+
+/// Parses milliseconds since the epoch. Rejects numbers with as many digits as a current time in seconds or in
+/// microseconds, which would be misread as a time in 1970 or in the far future.
+fn parse_epoch_ms(digits: &str) -> Option<TimestampMs> {
+    let is_plausible =
+        matches!(digits.len(), 1..=9 | 11..=13) && digits.bytes().all(|it| it.is_ascii_digit());
+    digits.parse().ok().filter(|_| is_plausible).map(TimestampMs)
+}
+
+/// Parses a point in time. `2h`, `-2h` and `PT2H` mean two hours ago. `21:30` means today, or yesterday if that would be in the future.
+/// `2026-12-21`, `2026-12-21T21:30` and `2026-12-21T21:30+01:00` are also accepted, as is `@` followed by milliseconds
+/// since the epoch. The default zone is UTC.
 pub fn parse_timestamp(text: &str, now: TimestampMs) -> Option<TimestampMs> {
     if text == "now" {
         return Some(now);
     }
-    if let Some(span) = parse_duration(text) {
+    if let Some(digits) = text.strip_prefix('@') {
+        return parse_epoch_ms(digits);
+    }
+    let ago = text.strip_prefix('-').unwrap_or(text);
+    if let Some(span) = parse_duration(ago).or_else(|| parse_iso_duration(ago)) {
         let ago_ms = i64::try_from(span.as_millis()).ok()?;
         return Some(TimestampMs(now.0.saturating_sub(ago_ms).max(0)));
     }
-    let (date, clock) = match text.split_once(['T', ' ']) {
-        Some((date, clock)) => (Some(date), clock),
-        None if text.contains(':') => (None, text),
-        None => (Some(text), "00:00"),
+    let (date, clock) = match text.split_once(['T', 't', ' ']) {
+        Some((date, clock)) if !date.contains(':') => (Some(date), clock),
+        Some(_) | None if text.contains(':') => (None, text),
+        Some(_) | None => (Some(text), "00:00"),
     };
     let (clock, zone_ms) = split_zone(clock)?;
     let of_day = parse_clock(clock)?;
     let moment = if let Some(date) = date {
         parse_date(date)? + of_day - zone_ms
     } else {
-        let today = now.0 - now.0 % DAY_MS + of_day - zone_ms;
-        if today > now.0 { today - DAY_MS } else { today }
+        now.0 - (now.0 - (of_day - zone_ms)).rem_euclid(DAY_MS)
     };
     (moment >= 0).then_some(TimestampMs(moment))
 }
@@ -99,7 +117,7 @@ fn parse_date(text: &str) -> Option<i64> {
 /// Parses `21:30`, `21:30:05` or `21:30:05.250` as milliseconds since midnight.
 fn parse_clock(text: &str) -> Option<i64> {
     let (text, fraction) =
-        text.split_once('.').map_or((text, None), |(text, fraction)| (text, Some(fraction)));
+        text.split_once(['.', ',']).map_or((text, None), |(text, fraction)| (text, Some(fraction)));
     let mut numbers = text.split(':');
     let mut next = |max: i64| {
         let number = numbers.next()?;
@@ -123,15 +141,18 @@ fn parse_clock(text: &str) -> Option<i64> {
     Some(hour * HOUR_MS + minute * MINUTE_MS + second.unwrap_or(0) * SECOND_MS + ms)
 }
 
-/// Splits `Z` or `+01:00` off a time of day. Returns the time and the zone's offset from UTC in milliseconds.
+/// Splits `Z`, `UTC`, `+01:00`, `+0100` or `+01` off a time of day. Returns the time and the zone's offset from UTC in
+/// milliseconds.
 fn split_zone(text: &str) -> Option<(&str, i64)> {
-    if let Some(clock) = text.strip_suffix('Z') {
-        return Some((clock, 0));
+    if let Some(clock) = ["Z", "z", "UTC", "GMT"].into_iter().find_map(|zone| text.strip_suffix(zone)) {
+        return Some((clock.trim_end(), 0));
     }
     let Some(index) = text.find(['+', '-']) else { return Some((text, 0)) };
     let (clock, zone) = text.split_at(index);
-    let offset = parse_clock(zone.get(1..)?)?;
-    Some((clock, if zone.starts_with('-') { -offset } else { offset }))
+    let (hours, minutes) = zone.get(1..)?.split_at_checked(2)?;
+    let minutes = if minutes.is_empty() { "00" } else { minutes.strip_prefix(':').unwrap_or(minutes) };
+    let offset = parse_clock(&format!("{hours}:{minutes}"))?;
+    Some((clock.trim_end(), if zone.starts_with('-') { -offset } else { offset }))
 }
 
 #[cfg(test)]
@@ -158,6 +179,21 @@ mod tests {
         check("2026-12-21T21:30+01:00", Some("2026-12-21T20:30:00.000Z"));
         check("2026-12-21 21:30:05.25Z", Some("2026-12-21T21:30:05.250Z"));
         check("2024-02-29T23:59:59.999-00:30", Some("2024-03-01T00:29:59.999Z"));
+        for zone in ["+0000", " +0000", "+00", "-00:00", "z", " UTC"] {
+            check(&format!("2026-12-21T21:30:00{zone}"), Some("2026-12-21T21:30:00.000Z"));
+        }
+        check("2026-12-21 21:30:05,250 -0530", Some("2026-12-22T03:00:05.250Z"));
+        check("21:30 UTC", Some("2026-12-21T21:30:00.000Z"));
+        // A time of day is never in the future, whatever its zone.
+        check("23:30-08:00", Some("2026-12-21T07:30:00.000Z"));
+        check("-2h", Some("2026-12-22T02:05:06.789Z"));
+        check("P1DT2H", Some("2026-12-21T02:05:06.789Z"));
+        check("@1797912306789", Some("2026-12-22T04:05:06.789Z"));
+        for wrong in
+            ["@", "@-1", "@1797912306", "@1797912306789000", "P1M", "21:30+1", "21:30+0é0", "21:30 CET"]
+        {
+            check(wrong, None);
+        }
         for wrong in
             ["", "2x", "25:00", "21:3", "2026-02-29", "2026-13-01", "h", "yesterday", "21:30:", "1969-01-01"]
         {

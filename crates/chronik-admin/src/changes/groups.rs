@@ -13,13 +13,8 @@ use super::RETRY_BACKOFF;
 use crate::error::{AdminError, to_error};
 use crate::layout::Layout;
 
-/// Commits offsets for an empty group, creating the group if it does not exist.
-pub fn commit_offsets(
-    client: &Client,
-    group: &str,
-    offsets: &BTreeMap<TopicPartition, i64>,
-    deadline: Deadline,
-) -> Result<(), AdminError> {
+/// Builds a commit from outside the group, which generation -1 and an empty member id indicate.
+pub(crate) fn commit_request(group: &str, offsets: &BTreeMap<TopicPartition, i64>) -> OffsetCommitRequest {
     let mut topics: Vec<OffsetCommitRequestTopic> = Vec::new();
     for (id, offset) in offsets {
         if topics.last().is_none_or(|topic| *topic.name != *id.topic) {
@@ -35,13 +30,22 @@ pub fn commit_offsets(
             });
         }
     }
-    // Generation -1 and an empty member id mark a commit from outside the group.
-    let request = OffsetCommitRequest {
+    OffsetCommitRequest {
         group_id: group.to_owned(),
         generation_id_or_member_epoch: -1,
         topics,
         ..OffsetCommitRequest::default()
-    };
+    }
+}
+
+/// Commits offsets for an empty group, creating the group if it does not exist.
+pub fn commit_offsets(
+    client: &Client,
+    group: &str,
+    offsets: &BTreeMap<TopicPartition, i64>,
+    deadline: Deadline,
+) -> Result<(), AdminError> {
+    let request = commit_request(group, offsets);
     let operation = || format!("cannot reset {group}");
     loop {
         let response = client.node(coordinator(client, group, deadline)?, &request, deadline)?;

@@ -10,7 +10,8 @@ use std::time::Duration;
 use chronik_client::{Ask, Client, Deadline};
 
 pub use groups::{commit_offsets, delete_group};
-pub use topics::{NewTopic, add_partitions, create_topics, delete_topics, trim};
+pub(crate) use groups::{commit_request, coordinator};
+pub use topics::{Creation, NewTopic, add_partitions, create_each_topic, create_topics, delete_topics, trim};
 
 use crate::error::AdminError;
 use crate::layout::Layout;

@@ -6,14 +6,15 @@ use chronik_client::{Client, Deadline};
 use chronik_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use chronik_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use chronik_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use chronik_protocol::messages::delete_topics_response::DeletableTopicResult;
 use chronik_protocol::messages::{
     CreatePartitionsRequest, CreateTopicsRequest, DeleteRecordsRequest, DeleteTopicsRequest,
 };
-use chronik_types::TopicPartition;
+use chronik_types::{ErrorCode, TopicPartition};
 use serde::Serialize;
 
 use super::{send_to_controller, timeout_ms};
-use crate::error::{AdminError, to_error};
+use crate::error::{AdminError, reason, to_error};
 use crate::layout::Layout;
 
 /// A topic that was created, or would be in a dry run.
@@ -27,6 +28,17 @@ pub struct NewTopic {
     pub replica_count: Option<i16>,
 }
 
+/// The result of creating one topic.
+#[derive(Debug)]
+pub enum Creation {
+    /// The topic was created, or would be in a dry run.
+    Created(NewTopic),
+    /// The named topic already exists.
+    Exists(String, AdminError),
+    /// The named topic was rejected for another reason.
+    Failed(String, AdminError),
+}
+
 /// Creates topics that share a partition count, replication factor and configs. `None` selects the cluster default.
 /// With `validate_only`, nothing is created.
 pub fn create_topics(
@@ -38,6 +50,25 @@ pub fn create_topics(
     validate_only: bool,
     deadline: Deadline,
 ) -> Result<Vec<NewTopic>, AdminError> {
+    let results =
+        create_each_topic(client, names, partition_count, replica_count, configs, validate_only, deadline)?;
+    let created = results.into_iter().map(|result| match result {
+        Creation::Created(topic) => Ok(topic),
+        Creation::Exists(_, error) | Creation::Failed(_, error) => Err(error),
+    });
+    created.collect()
+}
+
+/// Like [`create_topics`], with a result for each topic, in the order of `names`.
+pub fn create_each_topic(
+    client: &Client,
+    names: &[String],
+    partition_count: Option<i32>,
+    replica_count: Option<i16>,
+    configs: &[(String, Option<String>)],
+    validate_only: bool,
+    deadline: Deadline,
+) -> Result<Vec<Creation>, AdminError> {
     let configs =
         configs.iter().map(|(name, value)| CreatableTopicConfig { name: name.clone(), value: value.clone() });
     let configs: Vec<_> = configs.collect();
@@ -53,19 +84,23 @@ pub fn create_topics(
         timeout_ms: timeout_ms(deadline),
         validate_only,
     };
-    let response = send_to_controller(client, &request, deadline)?;
+    let mut response = send_to_controller(client, &request, deadline)?;
+    response.topics.sort_by_cached_key(|topic| names.iter().position(|name| *name == topic.name));
     let created = response.topics.into_iter().map(|topic| {
-        if to_error(topic.error_code).is_some() {
+        if let Some(code) = to_error(topic.error_code) {
             let operation = format!("cannot create {}", topic.name);
-            return Err(AdminError::rejected(operation, topic.error_code, topic.error_message.as_deref()));
+            let error = AdminError::rejected(operation, topic.error_code, topic.error_message.as_deref());
+            let result =
+                if code == ErrorCode::TopicAlreadyExists { Creation::Exists } else { Creation::Failed };
+            return result(topic.name, error);
         }
-        Ok(NewTopic {
+        Creation::Created(NewTopic {
             topic: topic.name,
             partition_count: Some(topic.num_partitions).filter(|count| *count > 0),
             replica_count: Some(topic.replication_factor).filter(|count| *count > 0),
         })
     });
-    created.collect()
+    Ok(created.collect())
 }
 
 /// Increases a topic's partition count to `count`.
@@ -89,7 +124,7 @@ pub fn add_partitions(
     })
 }
 
-/// Deletes topics and their records.
+/// Deletes topics and their records. If only some are deleted, the error names both groups.
 pub fn delete_topics(client: &Client, names: &[String], deadline: Deadline) -> Result<(), AdminError> {
     let request = DeleteTopicsRequest {
         topic_names: names.to_vec(),
@@ -97,10 +132,16 @@ pub fn delete_topics(client: &Client, names: &[String], deadline: Deadline) -> R
         ..DeleteTopicsRequest::default()
     };
     let response = send_to_controller(client, &request, deadline)?;
-    let failed = response.responses.iter().find(|response| to_error(response.error_code).is_some());
-    failed.map_or(Ok(()), |failed| {
-        let operation = format!("cannot delete {}", failed.name.as_deref().unwrap_or_default());
-        Err(AdminError::rejected(operation, failed.error_code, failed.error_message.as_deref()))
+    let (failed, deleted): (Vec<_>, Vec<_>) =
+        response.responses.iter().partition(|response| to_error(response.error_code).is_some());
+    let Some(first) = failed.first() else { return Ok(()) };
+    let names = |responses: &[&DeletableTopicResult]| {
+        responses.iter().filter_map(|response| response.name.as_deref()).collect::<Vec<_>>().join(", ")
+    };
+    let others = if deleted.is_empty() { String::new() } else { format!("; deleted {}", names(&deleted)) };
+    Err(AdminError::Rejected {
+        operation: format!("cannot delete {}", names(&failed)),
+        reason: reason(first.error_code, first.error_message.as_deref()) + &others,
     })
 }
 

@@ -29,7 +29,7 @@ pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
         } else if let Some(percent) = disks.free_percent()
             && percent < FREE_PERCENT_MIN
         {
-            let sentence = format!("the disk of node {id} has {percent} % free space left");
+            let sentence = format!("the disk of node {id} has only {percent} % free space");
             let finding = Finding::warning(CHECK, sentence).advise("chronik topic list --sort size");
             findings.push(finding.about(Subject::Node(*id)));
         }

@@ -14,7 +14,7 @@ pub(super) fn check(bootstrap: &Bootstrap, deadline: Deadline) -> Vec<Finding> {
             Err(error) => {
                 findings.push(Finding::error(
                     CHECK,
-                    format!("{error} (the address is from {})", bootstrap.origin),
+                    format!("{error}. The address is from {}", bootstrap.origin),
                 ));
                 continue;
             }

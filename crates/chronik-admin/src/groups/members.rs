@@ -65,7 +65,7 @@ fn without_slash(host: String) -> String {
 }
 
 /// Decodes an assignment in the standard consumer protocol. Returns no partitions for any other format.
-fn assigned(assignment: &Bytes) -> Vec<TopicPartition> {
+pub(crate) fn assigned(assignment: &Bytes) -> Vec<TopicPartition> {
     let mut reader = Reader::new(assignment);
     let Ok(version) = reader.i16() else { return Vec::new() };
     let version = version.min(ConsumerProtocolAssignment::MAX_VERSION);

@@ -10,6 +10,7 @@ pub use detail::{GroupDetail, GroupPartition, active_members_error, describe_gro
 pub(crate) use fetch::add_details;
 pub use fetch::{Group, GroupList, fetch_groups};
 pub use members::Member;
+pub(crate) use members::assigned;
 
 use crate::error::AdminError;
 use crate::layout::Layout;

@@ -6,6 +6,7 @@ use chronik_types::TimestampMs;
 use serde::de::Error as _;
 use serde::ser::SerializeMap as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde_json::value::RawValue;
 
 use super::{NewRecord, Record, RecordHeader, base64};
 use crate::time::{iso_time, parse_timestamp};
@@ -94,9 +95,13 @@ enum Time {
     Number(i64),
 }
 
-/// Distinguishes an explicit null from an absent field.
+/// Distinguishes an explicit null from an absent field. An object, array, number or boolean stands for its JSON text,
+/// exactly as written.
 fn present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Option<String>>, D::Error> {
-    Option::<String>::deserialize(deserializer).map(Some)
+    let Some(raw) = Option::<Box<RawValue>>::deserialize(deserializer)? else { return Ok(Some(None)) };
+    let text = raw.get();
+    let text = if text.starts_with('"') { serde_json::from_str(text) } else { Ok(text.to_owned()) };
+    text.map(|text| Some(Some(text))).map_err(D::Error::custom)
 }
 
 impl<'de> Deserialize<'de> for NewRecord {
@@ -114,7 +119,8 @@ impl<'de> Deserialize<'de> for NewRecord {
             None => None,
             Some(Time::Number(ms)) => Some(TimestampMs(ms)),
             Some(Time::Text(text)) => {
-                let time = parse_timestamp(&text, TimestampMs::NONE).filter(|_| text.contains('-'));
+                let is_absolute = text.starts_with('@') || text.find('-') == Some("2026".len());
+                let time = parse_timestamp(&text, TimestampMs::NONE).filter(|_| is_absolute);
                 Some(time.ok_or_else(|| {
                     D::Error::custom(format!(
                         "invalid time '{text}'; expected a time such as 2026-12-21T22:31:48.720Z"
@@ -197,6 +203,15 @@ mod tests {
     }
 
     #[test]
+    fn structured_values_keep_their_exact_text() {
+        let value = r#"{"z": 1.10, "a": [123456789012345678901234567890]}"#;
+        let text = format!(r#"{{"key": 7, "value": {value}, "time": "1970-01-01T00:00:01+0000"}}"#);
+        let record: NewRecord = serde_json::from_str(&text).unwrap();
+        assert_eq!((record.key, record.value), (Some("7".into()), Some(value.into())));
+        assert_eq!(record.timestamp, Some(TimestampMs(1_000)));
+    }
+
+    #[test]
     fn invalid_records_are_rejected() {
         let check = |text: &str, wanted: &str| {
             let error = serde_json::from_str::<NewRecord>(text).unwrap_err().to_string();
@@ -206,7 +221,7 @@ mod tests {
         check(r#"{"payload":"x"}"#, "unknown field `payload`");
         check(r#"{"value":"x","value_base64":"eA=="}"#, "mutually exclusive");
         check(r#"{"value_base64":"x"}"#, "not valid base64");
-        check(r#"{"value":{"a":1}}"#, "expected a string");
+        check(r#"{"value":"x","time":"-2h"}"#, "invalid time");
         check(r#"{"value":"x","time":"2h"}"#, "invalid time");
     }
 }

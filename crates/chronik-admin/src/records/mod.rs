@@ -2,6 +2,7 @@
 
 mod base64;
 mod decode;
+mod display;
 mod json;
 mod producer;
 mod reader;
@@ -12,6 +13,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use chronik_types::TimestampMs;
 
+pub use display::{hex, is_binary, schema_id};
 pub use producer::{BATCH_BYTES_MAX, NewRecord, Producer, RecordMetadata};
 pub use reader::{Range, Reader};
 pub use tail::last_records;

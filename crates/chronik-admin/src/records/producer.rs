@@ -9,7 +9,7 @@ use chronik_client::{Client, Deadline, partition_of_key};
 use chronik_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use chronik_protocol::messages::produce_response::PartitionProduceResponse;
 use chronik_protocol::messages::{InitProducerIdRequest, ProduceRequest};
-use chronik_protocol::records::{BatchBuilder, BatchOptions, Header};
+use chronik_protocol::records::{BatchBuilder, BatchOptions, Compression, Header};
 use chronik_types::{ErrorCode, ProducerEpoch, ProducerId, TimestampMs};
 
 use super::RecordHeader;
@@ -64,6 +64,7 @@ pub struct Producer {
     waiting_bytes: usize,
     /// Selects the partition for records without a key. It advances with each send.
     round_robin: usize,
+    compression: Compression,
 }
 
 impl Producer {
@@ -100,7 +101,14 @@ impl Producer {
             waiting: BTreeMap::new(),
             waiting_bytes: 0,
             round_robin: usize::try_from(seed % 65_536).unwrap_or(0),
+            compression: Compression::None,
         })
+    }
+
+    /// Sets the compression codec of the batches.
+    #[must_use]
+    pub fn with_compression(self, compression: Compression) -> Self {
+        Self { compression, ..self }
     }
 
     /// Buffers a record. Returns true if the buffer is full and the caller should [send](Self::send).
@@ -266,6 +274,7 @@ impl Producer {
             producer_id: self.identity.0,
             producer_epoch: self.identity.1,
             base_sequence: self.sequences.get(&partition).copied().unwrap_or(0),
+            compression: self.compression,
             ..BatchOptions::default()
         });
         let failed = |error| {

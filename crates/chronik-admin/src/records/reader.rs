@@ -121,6 +121,14 @@ impl Reader {
         record
     }
 
+    /// Returns the offset of the next record to be returned from each unfinished partition.
+    pub fn positions(&self) -> BTreeMap<TopicPartition, i64> {
+        let cursors = self.waiting.iter().chain(self.ready.iter().map(|((_, id), cursor)| (id, cursor)));
+        cursors
+            .map(|(id, it)| (id.clone(), it.records.front().map_or(it.next, |first| first.offset)))
+            .collect()
+    }
+
     /// Files a partition under `ready` or `waiting`, or drops it if it is finished.
     fn put(&mut self, id: TopicPartition, mut cursor: Cursor) {
         if let Some(first) = cursor.records.front() {
