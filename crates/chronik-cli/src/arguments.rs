@@ -5,12 +5,14 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 use chronik_admin::parse_duration;
+use clap::error::ErrorKind;
 use clap::{Args, ColorChoice, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, ValueEnum};
 
 use crate::commands::{
     acl, clients, completions, config, console, consume, doctor, events, group, leader, log, moves, node,
-    produce, quota, status, topic, transaction, user,
+    produce, profile, quota, status, topic, transaction, user,
 };
+use crate::kafka_flags;
 
 /// Inspect and manage Chronik and Kafka clusters.
 #[derive(Debug, Parser)]
@@ -32,7 +34,12 @@ impl Arguments {
     /// Parses the command line. `--color` also applies to the help and to usage errors.
     pub(crate) fn parse_command_line(arguments: &[OsString]) -> Result<Self, clap::Error> {
         let mut command = Self::command().color(color_choice(arguments));
-        let mut matches = command.try_get_matches_from_mut(arguments)?;
+        // Building fixes the program name in usage lines, so the parser is not built here.
+        let mut built = command.clone();
+        built.build();
+        let arguments = kafka_flags::rewrite(&built, arguments);
+        let arguments = arguments.map_err(|message| command.error(ErrorKind::InvalidValue, message))?;
+        let mut matches = command.try_get_matches_from_mut(arguments).map_err(kafka_flags::with_tip)?;
         Self::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command))
     }
 }
@@ -53,17 +60,24 @@ fn color_choice(arguments: &[OsString]) -> ColorChoice {
 #[command(next_help_heading = "Common options")]
 pub(crate) struct Common {
     /// Connect to any of these bootstrap servers. [env: CHRONIK_BOOTSTRAP] [default: localhost]
-    #[arg(short, long, alias = "bootstrap-server", global = true, value_name = "HOST[:PORT],…")]
+    #[arg(short, long, aliases = ["bootstrap-server", "bootstrap-servers", "broker-list", "brokers"], global = true,
+          value_name = "HOST[:PORT],…")]
     pub(crate) bootstrap: Option<String>,
     /// Use this profile from ~/.config/chronik/profiles.toml. [env: CHRONIK_PROFILE]
     #[arg(long, global = true, value_name = "NAME")]
     pub(crate) profile: Option<String>,
-    /// Read TLS and SASL settings from a Kafka client properties file. [env: CHRONIK_COMMAND_CONFIG]
-    #[arg(long, global = true, value_name = "FILE")]
+    /// Read the servers, TLS and SASL settings from a Kafka client properties file. [env: CHRONIK_COMMAND_CONFIG]
+    #[arg(long, aliases = ["consumer.config", "producer.config"], global = true, value_name = "FILE")]
     pub(crate) command_config: Option<String>,
+    /// Set one client property, overriding the file.
+    #[arg(long = "command-property", aliases = ["consumer-property", "producer-property"], global = true,
+          value_name = "NAME=VALUE")]
+    pub(crate) command_properties: Vec<String>,
     /// Set the output format.
     #[arg(
+        short = 'o',
         long,
+        alias = "output",
         global = true,
         value_enum,
         default_value = "text",
@@ -113,11 +127,11 @@ pub(crate) enum Command {
     Produce(produce::Arguments),
     #[command(subcommand, visible_alias = "topics")]
     Topic(topic::Command),
-    #[command(subcommand, visible_alias = "groups")]
+    #[command(subcommand, visible_alias = "groups", aliases = ["consumer-group", "consumer-groups"])]
     Group(group::Command),
-    #[command(subcommand)]
+    #[command(subcommand, alias = "configs")]
     Config(config::Command),
-    #[command(subcommand, visible_alias = "nodes")]
+    #[command(subcommand, visible_alias = "nodes", aliases = ["broker", "brokers"])]
     Node(node::Command),
     #[command(subcommand, visible_alias = "moves")]
     Move(moves::Command),
@@ -141,7 +155,12 @@ pub(crate) enum Command {
     #[command(subcommand)]
     Log(log::Command),
     Console(console::Arguments),
+    #[command(subcommand, alias = "profiles")]
+    Profile(profile::Command),
     Completions(completions::Arguments),
+    /// Print the version.
+    #[command(after_help = "Examples:\n  chronik version")]
+    Version,
     /// Print docs/commands.md.
     #[command(hide = true)]
     CommandsDocs,

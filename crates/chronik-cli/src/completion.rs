@@ -84,7 +84,7 @@ fn candidates(
     let (bootstrap, profile) = (typed(&["-b", "--bootstrap", "--bootstrap-server"]), typed(&["--profile"]));
     let settings = typed(&["--command-config"]);
     let target = Target::find(bootstrap.as_deref(), profile.as_deref(), &variables)
-        .and_then(|target| target.with_settings(settings.as_deref(), &variables));
+        .and_then(|target| target.with_settings(settings.as_deref(), &[], &variables));
     let Ok(target) = target else { return Vec::new() };
     let deadline = Deadline::after(LOOKUP_TIMEOUT);
     let names = Client::connect(&target.bootstrap, deadline).ok().and_then(|client| fetch(&client, deadline));

@@ -1,4 +1,4 @@
-//! Confirmation of changes: print the plan, prompt, then apply it.
+//! Confirmation of changes: name the cluster, print the plan, prompt, then apply it.
 
 use std::io::{self, BufRead as _, IsTerminal as _, Write as _};
 
@@ -6,14 +6,14 @@ use clap::Args;
 use serde::Serialize;
 
 use crate::error::{CliError, Exit};
-use crate::output::{Table, note};
+use crate::output::{Table, clean, note};
 use crate::session::Session;
 
 /// The options that control confirmation.
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct Confirmation {
     /// Apply the change without prompting.
-    #[arg(short, long)]
+    #[arg(short, long, alias = "execute")]
     yes: bool,
     /// Show the change without applying it.
     #[arg(long, conflicts_with = "yes")]
@@ -46,7 +46,7 @@ impl Confirmation {
         Ok(Exit::Success)
     }
 
-    /// Prints the plan, prompts for confirmation, and calls `apply` if the user confirms.
+    /// Names the cluster, prints the plan, prompts for confirmation, and calls `apply` if the user confirms.
     pub(crate) fn confirm_and_apply<R: Serialize>(
         self,
         session: &mut Session,
@@ -54,11 +54,13 @@ impl Confirmation {
         apply: impl FnOnce(&mut Session) -> Result<(), CliError>,
     ) -> Result<Exit, CliError> {
         let is_json = session.is_json();
+        let cluster = session.cluster_name()?;
+        note(&format!("changes for {cluster}, selected by {}", session.target.source()));
         if !is_json {
             session.output.table(&plan.table)?;
             session.output.flush()?;
         }
-        let is_confirmed = !self.dry_run && self.confirm(session, &plan.deletes)?;
+        let is_confirmed = !self.dry_run && self.confirm(session, &cluster, &plan.deletes)?;
         if is_confirmed {
             apply(session)?;
         }
@@ -72,10 +74,11 @@ impl Confirmation {
 
     /// Returns whether the user confirms. With a production profile, a deletion requires typing the names, even with
     /// `--yes`.
-    fn confirm(self, session: &Session, deletes: &[String]) -> Result<bool, CliError> {
+    fn confirm(self, session: &Session, cluster: &str, deletes: &[String]) -> Result<bool, CliError> {
         if session.target.is_production && !deletes.is_empty() {
             let expected = deletes.join(" ");
-            let typed = prompt(&format!("This is a production cluster. Type '{expected}' to delete it: "))?;
+            let typed =
+                prompt(&format!("This is the production {cluster}. Type '{expected}' to delete it: "))?;
             return if typed == expected {
                 Ok(true)
             } else {
@@ -93,13 +96,13 @@ impl Confirmation {
                     .to_owned(),
             ));
         }
-        Ok(matches!(prompt("Apply? [y/N] ")?.to_lowercase().as_str(), "y" | "yes"))
+        Ok(matches!(prompt(&format!("Apply to {cluster}? [y/N] "))?.to_lowercase().as_str(), "y" | "yes"))
     }
 }
 
 fn prompt(message: &str) -> Result<String, CliError> {
     let mut stderr = io::stderr().lock();
-    write!(stderr, "{message}")?;
+    write!(stderr, "{}", clean(message))?;
     stderr.flush()?;
     let mut line = String::new();
     if io::stdin().lock().read_line(&mut line)? == 0 {

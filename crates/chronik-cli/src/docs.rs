@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 use clap::{Arg, Command, CommandFactory as _};
 
 use crate::arguments::Arguments;
+use crate::kafka_flags::positional_flags;
 
 const HEAD: &str = include_str!("docs_head.md");
 
@@ -40,8 +41,19 @@ fn add(command: &mut Command, path: &str, page: &mut String) {
                 sentence(&about.unwrap_or_default())
             ),
         );
-        for argument in command.get_arguments().filter(|it| !it.is_global_set() && it.get_id() != "help") {
+        let (hidden, shown): (Vec<&Arg>, Vec<&Arg>) = command
+            .get_arguments()
+            .filter(|it| !it.is_global_set() && it.get_id() != "help")
+            .partition(|it| it.is_hide_set());
+        for argument in shown {
             describe(argument, page);
+        }
+        let positional =
+            positional_flags(path.trim_start_matches("chronik ")).iter().map(|flag| format!("`{flag}`"));
+        let others: Vec<String> =
+            positional.chain(hidden.into_iter().flat_map(|it| spellings(it, true))).collect();
+        if !others.is_empty() {
+            write(page, format_args!("\nAlso accepted, as in Kafka's tools: {}.\n", others.join(", ")));
         }
         let after = command.get_after_help().map(ToString::to_string).unwrap_or_default();
         let (remarks, examples) = after.split_once("Examples:").unwrap_or((&after, ""));
@@ -76,7 +88,15 @@ fn describe(argument: &Arg, page: &mut String) {
     let default = argument.get_default_values().first().and_then(|value| value.to_str());
     let default = default.filter(|value| *value != "false").map(|value| format!(" Default: `{value}`."));
     let default = default.unwrap_or_default();
-    write(page, format_args!("- `{name}`: {}{default}\n", sentence(&help)));
+    let aliases = spellings(argument, false).join(", ");
+    let aliases = if aliases.is_empty() { aliases } else { format!(" Also {aliases}.") };
+    write(page, format_args!("- `{name}`: {}{default}{aliases}\n", sentence(&help)));
+}
+
+/// Formats a flag's aliases, preceded by its name if `with_name` is set.
+fn spellings(argument: &Arg, with_name: bool) -> Vec<String> {
+    let names = argument.get_long().filter(|_| with_name).into_iter();
+    names.chain(argument.get_all_aliases().unwrap_or_default()).map(|name| format!("`--{name}`")).collect()
 }
 
 /// Restores the final period, which clap removes from help text.

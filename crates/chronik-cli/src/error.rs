@@ -36,7 +36,7 @@ pub(crate) enum CliError {
     #[error("{0}")]
     Usage(String),
     /// The cluster is unreachable or did not respond in time.
-    #[error("{source}{}", origin.as_ref().map(|origin| format!(" (the address is from {origin})")).unwrap_or_default())]
+    #[error("{source}{}", origin.as_ref().map(|origin| format!(". The address is from {origin}")).unwrap_or_default())]
     Unreachable {
         /// The source of the bootstrap address, if the address may be wrong.
         origin: Option<String>,

@@ -4,6 +4,7 @@
 //! result: as text (a summary line, if any, followed by tables) or as JSON.
 
 mod arguments;
+mod client_config;
 mod clock;
 mod commands;
 mod completion;
@@ -11,9 +12,11 @@ mod confirm;
 mod docs;
 mod error;
 mod invocation;
+mod kafka_flags;
 mod kafka_tools;
 mod output;
 mod profile;
+mod profiles;
 mod segments;
 mod session;
 mod settings;
@@ -29,7 +32,7 @@ use chronik_client::Bootstrap;
 pub use invocation::Invocation;
 pub use version::{set_commit, version};
 
-use arguments::{Arguments, Color};
+use arguments::{Arguments, Color, Command};
 use error::{CliError, Exit};
 use output::{Output, note};
 use profile::Target;
@@ -99,8 +102,16 @@ fn execute(
         Color::Always => Some(true),
         Color::Never => Some(false),
     };
-    let target = Target::find(common.bootstrap.as_deref(), common.profile.as_deref(), variables)?;
-    let target = target.with_settings(common.command_config.as_deref(), variables)?;
+    // These commands connect to no cluster, and must work while a profile is broken.
+    let target = if matches!(arguments.command, Command::Profile(_) | Command::Version) {
+        Target::find(Some("localhost"), None, variables)?
+    } else {
+        let target = Target::find(common.bootstrap.as_deref(), common.profile.as_deref(), variables)?;
+        target.with_settings(common.command_config.as_deref(), &common.command_properties, variables)?
+    };
+    for notice in &target.notices {
+        note(notice);
+    }
     let mut session =
         Session::new(target, common.format, Output::new(has_color), common.timeout, console_server);
     let exit = commands::run(&mut session, arguments.command)?;

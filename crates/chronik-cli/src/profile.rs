@@ -1,16 +1,14 @@
-//! Resolves the cluster to connect to: from flags, then environment variables, then the default profile, then
-//! localhost.
+//! Resolves the cluster to connect to. "Selecting a cluster" in `docs_head.md` lists the precedence.
 
 use std::collections::BTreeMap;
-use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
-use chronik_client::{Bootstrap, DEFAULT_PORT, Security, parse_addresses, parse_properties};
-use serde::Deserialize;
+use chronik_client::{Address, Bootstrap, DEFAULT_PORT, parse_addresses};
 
+use crate::client_config::{ClientConfig, RecordDefaults};
 use crate::error::CliError;
-use crate::text_file;
+use crate::profiles::{Profile, Profiles};
 
 /// The variable that holds the bootstrap addresses.
 pub(crate) const BOOTSTRAP_VARIABLE: &str = "CHRONIK_BOOTSTRAP";
@@ -23,7 +21,16 @@ const TOKEN_VARIABLE: &str = "CHRONIK_METRICS_TOKEN";
 /// The variable that holds the Kafka port of a local node.
 const PORT_VARIABLE: &str = "CHRONIK_KAFKA_PORT";
 /// The profile used if none is specified.
-const DEFAULT_PROFILE: &str = "default";
+pub(crate) const DEFAULT_PROFILE: &str = "default";
+
+/// The source of the bootstrap addresses, from the lowest precedence to the highest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Source {
+    Localhost,
+    CurrentProfile,
+    Variable,
+    Flag,
+}
 
 /// The cluster that a command connects to.
 #[derive(Clone, Debug)]
@@ -31,25 +38,24 @@ pub(crate) struct Target {
     pub(crate) bootstrap: Bootstrap,
     /// Whether deletions must be confirmed by typing the name.
     pub(crate) is_production: bool,
+    /// The `bootstrap.servers` of `--command-config`, if a variable selected other addresses.
+    pub(crate) overridden: Option<Vec<Address>>,
+    pub(crate) defaults: RecordDefaults,
+    /// Messages about settings that have no effect.
+    pub(crate) notices: Vec<String>,
+    pub(crate) profiles: Profiles,
+    source: Source,
     /// The client properties file from the profile.
     properties: Option<PathBuf>,
 }
 
-#[derive(Clone, Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Profile {
-    bootstrap: Addresses,
-    /// The default for `--command-config`.
-    properties: Option<PathBuf>,
-    #[serde(default)]
-    production: bool,
+fn variable<'a>(variables: &'a BTreeMap<String, String>, name: &str) -> Option<&'a str> {
+    variables.get(name).map(|value| value.trim()).filter(|value| !value.is_empty())
 }
 
-#[derive(Clone, Debug, Deserialize)]
-#[serde(untagged, expecting = "bootstrap must be a quoted string or a list of strings")]
-enum Addresses {
-    Text(String),
-    List(Vec<String>),
+fn addresses(text: &str, origin: &str) -> Result<Vec<Address>, CliError> {
+    parse_addresses(text, DEFAULT_PORT)
+        .map_err(|error| CliError::Usage(format!("{error}. The address is from {origin}")))
 }
 
 impl Target {
@@ -59,142 +65,108 @@ impl Target {
         profile: Option<&str>,
         variables: &BTreeMap<String, String>,
     ) -> Result<Self, CliError> {
-        let variable =
-            |name: &str| variables.get(name).map(|value| value.trim()).filter(|value| !value.is_empty());
-        let plain = |text: &str, origin: &str| Self::from_addresses(text, origin.to_owned(), false);
+        let profiles = Profiles::new(variables);
+        let plain = |text: &str, origin: &str, source| {
+            let (addresses, origin) = (addresses(text, origin)?, origin.to_owned());
+            Ok(Self {
+                bootstrap: Bootstrap { addresses, origin, security: Arc::default() },
+                is_production: false,
+                overridden: None,
+                defaults: RecordDefaults::default(),
+                notices: Vec::new(),
+                profiles: profiles.clone(),
+                source,
+                properties: None,
+            })
+        };
+        let from_profile = |profile: Profile, name: &str, source| {
+            let target = plain(&profile.addresses(), &format!("the profile '{name}'"), source)?;
+            Ok(Self { is_production: profile.production, properties: profile.properties, ..target })
+        };
         if let Some(name) = profile {
             // `-b` selects another node of the same cluster, so the profile's credentials and production flag still
             // apply.
-            let mut target = Self::from_named_profile(name, "--profile", variables)?;
+            let mut target: Self = from_profile(profiles.named(name, "--profile")?, name, Source::Flag)?;
             if let Some(text) = bootstrap {
-                target.bootstrap = plain(text, "-b")?.bootstrap;
+                target.bootstrap = plain(text, "-b", Source::Flag)?.bootstrap;
             }
             return Ok(target);
         }
         if let Some(text) = bootstrap {
-            return plain(text, "-b");
+            return plain(text, "-b", Source::Flag);
         }
-        if let Some(text) = variable(BOOTSTRAP_VARIABLE) {
-            return plain(text, BOOTSTRAP_VARIABLE);
+        if let Some(text) = variable(variables, BOOTSTRAP_VARIABLE) {
+            return plain(text, BOOTSTRAP_VARIABLE, Source::Variable);
         }
-        if let Some(name) = variable(PROFILE_VARIABLE) {
-            return Self::from_named_profile(name, PROFILE_VARIABLE, variables);
+        if let Some(name) = variable(variables, PROFILE_VARIABLE) {
+            return from_profile(profiles.named(name, PROFILE_VARIABLE)?, name, Source::Variable);
         }
-        if let Some(profile) = read_profiles(variables)?.1.remove(DEFAULT_PROFILE) {
-            return Self::from_profile(&profile, DEFAULT_PROFILE);
+        if let Some(name) = profiles.current()? {
+            return from_profile(
+                profiles.named(&name, "'chronik profile use'")?,
+                &name,
+                Source::CurrentProfile,
+            );
         }
-        match variable(PORT_VARIABLE) {
-            Some(port) => plain(&format!("localhost:{port}"), PORT_VARIABLE),
-            None => plain("localhost", "the default; use -b to change it"),
+        if let Some(profile) = profiles.all()?.remove(DEFAULT_PROFILE) {
+            return from_profile(profile, DEFAULT_PROFILE, Source::CurrentProfile);
+        }
+        match variable(variables, PORT_VARIABLE) {
+            Some(port) => plain(&format!("localhost:{port}"), PORT_VARIABLE, Source::Localhost),
+            None => plain("localhost", "the default; use -b to change it", Source::Localhost),
         }
     }
 
-    fn from_named_profile(
-        name: &str,
-        named_by: &str,
-        variables: &BTreeMap<String, String>,
-    ) -> Result<Self, CliError> {
-        let (path, mut profiles) = read_profiles(variables)?;
-        let Some(profile) = profiles.remove(name) else {
-            let known: Vec<String> = profiles.into_keys().collect();
-            let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
-            let path = path.display();
-            return Err(CliError::Usage(format!(
-                "profile '{name}' (from {named_by}) not found in {path}; available profiles: {known}"
-            )));
-        };
-        Self::from_profile(&profile, name)
+    /// Names the source of the addresses.
+    pub(crate) fn source(&self) -> &str {
+        self.bootstrap.origin.strip_suffix("; use -b to change it").unwrap_or(&self.bootstrap.origin)
     }
 
-    fn from_profile(profile: &Profile, name: &str) -> Result<Self, CliError> {
-        let addresses = match &profile.bootstrap {
-            Addresses::Text(text) => text.clone(),
-            Addresses::List(list) => list.join(","),
-        };
-        let target = Self::from_addresses(&addresses, format!("the profile '{name}'"), profile.production)?;
-        Ok(Self { properties: profile.properties.clone(), ..target })
-    }
-
-    /// Applies the client properties from the flag, the profile or the environment, in that order. The profile comes
-    /// before the environment, whose credentials may belong to another cluster.
+    /// Applies the client properties from the flag, the profile or the environment, in that order, and then
+    /// `overrides`. The profile comes before the environment, whose credentials may belong to another cluster.
     pub(crate) fn with_settings(
-        self,
+        mut self,
         named: Option<&str>,
+        overrides: &[String],
         variables: &BTreeMap<String, String>,
     ) -> Result<Self, CliError> {
-        let variable =
-            |name: &str| variables.get(name).map(|value| value.trim()).filter(|value| !value.is_empty());
         let path = named.map(PathBuf::from).or_else(|| self.properties.clone());
-        let mut target = match path.or_else(|| variable(COMMAND_CONFIG_VARIABLE).map(PathBuf::from)) {
-            Some(path) => self.with_properties(&path)?,
-            None => self,
-        };
-        if let Some(token) = variable(TOKEN_VARIABLE) {
-            let security = Security::clone(&target.bootstrap.security).with_http_token(Some(token));
-            target.bootstrap.security = Arc::new(security);
+        let path = path.or_else(|| variable(variables, COMMAND_CONFIG_VARIABLE).map(PathBuf::from));
+        let config = ClientConfig::load(path.as_deref(), overrides, variables)?;
+        let file = path.map_or_else(|| "--command-property".to_owned(), |path| path.display().to_string());
+        let is_flag = named.is_some() || overrides.iter().any(|word| word.starts_with("bootstrap.servers="));
+        self.notices = config.notices;
+        match &config.bootstrap {
+            Some(text) => self.apply_servers(text, format!("bootstrap.servers in {file}"), is_flag)?,
+            None if config.has_controllers && self.source == Source::Localhost => {
+                return Err(CliError::Usage(format!(
+                    "{file}: bootstrap.controllers is not supported; set bootstrap.servers, or use -b"
+                )));
+            }
+            None => {}
         }
-        Ok(target)
-    }
-
-    /// Applies the TLS and SASL settings of a properties file.
-    fn with_properties(mut self, file: &Path) -> Result<Self, CliError> {
-        let path = file.display();
-        let text =
-            text_file::read(file).map_err(|source| CliError::File { path: path.to_string(), source })?;
-        let properties = parse_properties(&text)
-            .map_err(|(line, message)| CliError::Usage(format!("{path}, line {line}: {message}")))?;
-        let security = Security::of_properties(&properties)
-            .map_err(|error| CliError::Usage(format!("{path}: {error}")))?;
-        self.bootstrap.security = Arc::new(security);
+        self.bootstrap.security =
+            Arc::new(config.security.with_http_token(variable(variables, TOKEN_VARIABLE)));
+        self.defaults = config.defaults;
         Ok(self)
     }
 
-    fn from_addresses(text: &str, origin: String, is_production: bool) -> Result<Self, CliError> {
-        let addresses = parse_addresses(text, DEFAULT_PORT)
-            .map_err(|error| CliError::Usage(format!("{error} (the address is from {origin})")))?;
-        Ok(Self {
-            bootstrap: Bootstrap { addresses, origin, security: Arc::default() },
-            is_production,
-            properties: None,
-        })
-    }
-}
-
-/// Reads the user's profiles. Returns the file's path too, even if the file does not exist.
-fn read_profiles(
-    variables: &BTreeMap<String, String>,
-) -> Result<(PathBuf, BTreeMap<String, Profile>), CliError> {
-    let directory = match (variables.get("XDG_CONFIG_HOME"), variables.get("HOME")) {
-        (Some(config), _) if !config.is_empty() => PathBuf::from(config),
-        (_, Some(home)) => PathBuf::from(home).join(".config"),
-        (_, None) => return Ok((PathBuf::from("profiles.toml"), BTreeMap::new())),
-    };
-    let path = directory.join("chronik").join("profiles.toml");
-    let text = match text_file::read(&path) {
-        Ok(text) => text,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok((path, BTreeMap::new())),
-        Err(source) => return Err(CliError::File { path: path.display().to_string(), source }),
-    };
-    match toml::from_str::<BTreeMap<String, Profile>>(&text) {
-        Ok(mut profiles) => {
-            for file in profiles.values_mut().filter_map(|profile| profile.properties.as_mut()) {
-                *file = match (file.strip_prefix("~"), variables.get("HOME")) {
-                    (Ok(rest), Some(home)) => Path::new(home).join(rest),
-                    (_, _) => directory.join("chronik").join(&file),
-                };
-            }
-            Ok((path, profiles))
+    /// Uses `bootstrap.servers` if it takes precedence. `is_flag` is whether it was named on the command line.
+    fn apply_servers(&mut self, text: &str, origin: String, is_flag: bool) -> Result<(), CliError> {
+        let is_profile = self.properties.is_some();
+        let is_selected = |address: &Address| self.bootstrap.addresses.contains(address);
+        if self.source == Source::Localhost || self.source == Source::CurrentProfile && is_flag {
+            // The production flag stays: other addresses may still belong to the profile's cluster.
+            (self.bootstrap.addresses, self.bootstrap.origin) = (addresses(text, &origin)?, origin);
+        } else if self.source != Source::Flag
+            && (is_flag || !is_profile)
+            && let Ok(other) = addresses(text, &origin)
+            && !other.iter().any(is_selected)
+        {
+            self.notices.push(format!("not using {origin}, because {} takes precedence", self.source()));
+            self.overridden = is_flag.then_some(other);
         }
-        Err(error) => {
-            let line =
-                error.span().and_then(|span| text.get(..span.start)).unwrap_or_default().split('\n').count();
-            let message = error.message().split_whitespace().collect::<Vec<_>>().join(" ");
-            Err(CliError::Usage(format!(
-                "{}, line {line}: {message}; a profile is a section such as [prod] that contains bootstrap = \
-                 \"kafka:9092\"",
-                path.display()
-            )))
-        }
+        Ok(())
     }
 }
 

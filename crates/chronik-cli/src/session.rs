@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use chronik_admin::AdminError;
-use chronik_client::{Client, Deadline};
+use chronik_admin::{AdminError, Layout};
+use chronik_client::{Bootstrap, CONNECT_MAX, Client, Deadline};
 
 use crate::ConsoleServer;
 use crate::arguments::Format;
@@ -60,6 +60,28 @@ impl Session {
         let deadline = self.deadline();
         let result = self.client(deadline).and_then(|client| operation(&client, deadline));
         result.map_err(|error| self.failure(error))
+    }
+
+    /// Names the cluster that a change is about to affect: `cluster ID at HOST:PORT`. Fails if the `bootstrap.servers`
+    /// of `--command-config` lost to a variable and belong to another cluster.
+    pub(crate) fn cluster_name(&mut self) -> Result<String, CliError> {
+        let identify = |client: &Client, deadline| {
+            let id = Layout::fetch(client, [""; 0], deadline)?.cluster_id;
+            let name = format!("cluster {} at {}", id.as_deref().unwrap_or("without an id"), client.entry());
+            Ok((id, name))
+        };
+        let (id, name) = self.execute(identify)?;
+        let Some(addresses) = self.target.overridden.clone() else { return Ok(name) };
+        let deadline = self.deadline().at_most(CONNECT_MAX);
+        let other = Client::connect(&Bootstrap { addresses, ..self.target.bootstrap.clone() }, deadline);
+        match other.map_err(AdminError::from).and_then(|client| identify(&client, deadline)) {
+            Ok((other_id, other)) if other_id != id => Err(CliError::Usage(format!(
+                "nothing was changed: {} selects {name}, but bootstrap.servers in --command-config selects {other}; \
+                 choose one with -b",
+                self.target.source()
+            ))),
+            Ok(_) | Err(_) => Ok(name),
+        }
     }
 
     /// Returns a connected client, for commands that manage their own deadlines.

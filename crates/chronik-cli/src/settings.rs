@@ -1,15 +1,20 @@
 //! Converts settings with units, such as `retention=30d`, to and from Kafka's names and values.
 
+use std::collections::BTreeSet;
+
 use chronik_admin::parse_duration;
+
+use crate::output::note;
 
 /// A setting and its new value. `None` restores the cluster default.
 pub(crate) type Change = (String, Option<String>);
 
-/// Splits arguments into names and settings. Arguments that contain `=` are settings.
+/// Splits arguments into distinct names and settings. Arguments that contain `=` are settings.
 pub(crate) fn split(words: &[String]) -> Result<(Vec<String>, Vec<Change>), String> {
     let (settings, names): (Vec<&String>, Vec<&String>) = words.iter().partition(|word| word.contains('='));
     let changes = settings.into_iter().map(|word| parse(word)).collect::<Result<_, _>>()?;
-    Ok((names.into_iter().cloned().collect(), changes))
+    let mut seen = BTreeSet::new();
+    Ok((names.into_iter().filter(|name| seen.insert(*name)).cloned().collect(), changes))
 }
 
 /// Removes `partitions=N` or `replicas=N`, which are not Kafka configs, from `changes` and returns `N`.
@@ -37,6 +42,9 @@ pub(crate) fn parse(text: &str) -> Result<Change, String> {
     if value.is_empty() {
         return Ok((full_name(name).to_owned(), None));
     }
+    if let Some(notice) = missing_unit_notice(name, value) {
+        note(&notice);
+    }
     let name = match name {
         "retention" if parse_size(value).is_some() => "retention.bytes",
         name => full_name(name),
@@ -47,6 +55,15 @@ pub(crate) fn parse(text: &str) -> Result<Change, String> {
         Some(_) | None => None,
     };
     Ok((name.to_owned(), Some(number.unwrap_or_else(|| value.to_owned()))))
+}
+
+/// Explains a duration without a unit that is probably not meant as milliseconds: the name does not say so, or it is a
+/// retention of less than a second.
+fn missing_unit_notice(name: &str, value: &str) -> Option<String> {
+    let ms = value.parse::<u64>().ok().filter(|ms| *ms > 0)?;
+    (name == "retention" || name.ends_with("retention.ms") && ms < 1_000).then(|| {
+        format!("{name}={value} has no unit and means {ms} ms (milliseconds); for another unit, write 7d, 12h or 30m")
+    })
 }
 
 /// Expands a short setting name to Kafka's name.

@@ -12,10 +12,19 @@ use crate::output::{Table, dash};
 use crate::session::Session;
 use crate::settings::{Change, format_value, full_name, parse};
 
+/// The node settings that `DescribeConfigs` omits while they have no value.
+const LISTED_ONLY_IF_SET: [&str; 3] = [
+    "follower.replication.throttled.rate",
+    "leader.replication.throttled.rate",
+    "replica.alter.log.dirs.io.max.bytes.per.second",
+];
+
 /// Show and change node, topic and group settings at runtime.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
+    #[command(alias = "describe")]
     Get(Get),
+    #[command(alias = "alter")]
     Set(Set),
     Unset(Unset),
 }
@@ -75,11 +84,14 @@ pub(crate) struct ResourceArgs {
     #[arg(long, value_name = "TOPIC", add = ArgValueCompleter::new(topics))]
     topic: Option<String>,
     /// Use this node's settings.
-    #[arg(long, value_name = "NODE", add = ArgValueCompleter::new(nodes))]
+    #[arg(long, alias = "broker", value_name = "NODE", add = ArgValueCompleter::new(nodes))]
     node: Option<i32>,
     /// Use this consumer group's settings.
     #[arg(long, value_name = "GROUP", add = ArgValueCompleter::new(groups))]
     group: Option<String>,
+    /// Use the cluster-wide settings.
+    #[arg(long, hide = true)]
+    broker_defaults: bool,
 }
 
 impl ResourceArgs {
@@ -169,13 +181,20 @@ fn configs(session: &mut Session, resource: &Resource, names: &[String]) -> Resu
     let names: Vec<&str> = names.iter().map(|name| full_name(name)).collect();
     let names = Some(names.as_slice()).filter(|names| !names.is_empty());
     let resources = std::slice::from_ref(resource);
-    let described = session.execute(|client, deadline| {
+    let mut described = session.execute(|client, deadline| {
         let described = describe_configs(client, resources, names, deadline)?.into_iter().next();
         described.unwrap_or_else(|| Ok(Vec::new())).map_err(|reason| chronik_admin::AdminError::Rejected {
             operation: format!("cannot describe the settings of {}", resource.display_name()),
             reason,
         })
     })?;
+    for name in names.unwrap_or_default() {
+        let is_listed = described.iter().any(|config| config.name == *name);
+        if !is_listed && matches!(resource, Resource::Node(_)) && LISTED_ONLY_IF_SET.contains(name) {
+            let (name, source) = ((*name).to_owned(), Source::Default);
+            described.push(Config { name, value: None, source, is_read_only: false, documentation: None });
+        }
+    }
     if let Some(missing) =
         names.unwrap_or_default().iter().find(|name| described.iter().all(|config| config.name != **name))
     {

@@ -11,11 +11,13 @@ use chronik_types::TopicPartition;
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 
+use super::console_properties::record_pattern;
+use super::consume_group;
 use super::position::{Position, Selection, commits};
 use crate::clock::now;
 use crate::completion::{groups, topics};
 use crate::error::{CliError, Exit};
-use crate::output::{Pattern, Progress, RecordFormat, RecordPrinter, note};
+use crate::output::{Pattern, PayloadFormats, Progress, RecordFormat, RecordPrinter, note};
 use crate::session::Session;
 
 /// The number of records shown without `-n`, as in `tail`.
@@ -28,48 +30,92 @@ const FOLLOW_WAIT: Duration = Duration::from_millis(500);
 const FOLLOW_WAIT_SHARED: Duration = Duration::from_millis(100);
 
 /// Print the latest records of topics, or read from a given position.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 #[command(
-    after_help = "If the output is piped, only the values are printed. Without -n and --from, --grep scans the whole \
-     topic.\n\nTimes are relative (2h, 30m, 7d) or absolute (21:30, 2026-12-21, 2026-12-21T21:30+01:00). The \
+    after_help = "If the output is piped, only the values are printed. On a terminal, binary data is shown as hex. \
+     Without -n and --from, --grep scans the whole topic. Records of open and aborted transactions are never \
+     printed.\n\nWith --group, the command shares the partitions with the group's other members, starts at the \
+     committed offsets and commits what it has read. Partitions without a committed offset begin at --from, at \
+     auto.offset.reset of --command-config, or at the start. It leaves the group at the end of its partitions, or \
+     with --follow on Ctrl-C.\n\n-N is N offsets before the end of each partition, and +N is N after its start.\n\nTimes are relative (2h, 30m, 7d) or absolute (21:30, 2026-12-21, 2026-12-21T21:30+01:00, @1797888600000). The \
      default time zone is UTC.\n\nExamples:\n  chronik consume orders -n 2\n  chronik consume orders --from \
      1h --grep paid --format json"
 )]
 pub(crate) struct Arguments {
     /// Read these topics; optional with --next.
     #[arg(value_name = "TOPIC", required_unless_present = "next", add = ArgValueCompleter::new(topics))]
-    topics: Vec<String>,
-    /// Print N records: the latest, or the first from the start position.
-    #[arg(short = 'n', long, value_name = "N")]
-    count: Option<usize>,
+    pub(super) topics: Vec<String>,
+    /// Print N records: the latest, or the first from the start position. [default: the latest 10]
+    #[arg(short = 'n', long, aliases = ["max-messages", "num"], value_name = "N")]
+    pub(super) count: Option<usize>,
     /// Keep printing new records as they arrive.
     #[arg(short = 'F', long)]
-    follow: bool,
+    pub(super) follow: bool,
     /// Start at 'start', an offset or a time.
-    #[arg(long, value_name = "POSITION", conflicts_with = "next")]
-    from: Option<Position>,
+    #[arg(
+        long,
+        alias = "offset",
+        value_name = "POSITION",
+        allow_hyphen_values = true,
+        conflicts_with = "next"
+    )]
+    pub(super) from: Option<Position>,
+    /// Start at the first record.
+    #[arg(long, hide = true, conflicts_with_all = ["from", "next"])]
+    from_beginning: bool,
+    /// Follow until no record arrives for this many milliseconds.
+    #[arg(long, hide = true, value_name = "MS", conflicts_with = "until")]
+    timeout_ms: Option<u64>,
     /// Stop before this offset or time.
-    #[arg(long, value_name = "POSITION", conflicts_with = "follow")]
+    #[arg(long, value_name = "POSITION", allow_hyphen_values = true, conflicts_with = "follow")]
     until: Option<Position>,
     /// Read only these partitions.
-    #[arg(short, long, value_name = "N,…", value_delimiter = ',')]
+    #[arg(short, long, alias = "partition", value_name = "N,…", value_delimiter = ',')]
     partitions: Vec<i32>,
     /// Start at this group's committed offsets; without -n, print one record per partition.
     #[arg(long, value_name = "GROUP", add = ArgValueCompleter::new(groups))]
     next: Option<String>,
+    /// Join this consumer group and commit the offsets.
+    #[arg(short, long, value_name = "GROUP", conflicts_with_all = ["next", "until", "partitions"],
+          add = ArgValueCompleter::new(groups))]
+    group: Option<String>,
     /// Print only records whose key, value or headers contain this text.
     #[arg(long, value_name = "TEXT")]
     grep: Option<String>,
     /// Format records as kcat does: %t topic, %p partition, %o offset, %k key, %s value, %T time in ms, %h headers.
     #[arg(short = 'f', long = "fields", value_name = "PATTERN", conflicts_with = "format")]
     fields: Option<Pattern>,
+    /// Set print.key, key.separator and similar properties.
+    #[arg(long = "property", alias = "formatter-property", hide = true, value_name = "NAME=VALUE",
+          conflicts_with_all = ["fields", "format"])]
+    properties: Vec<String>,
+    #[command(flatten)]
+    payloads: PayloadFormats,
 }
 
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
+    let arguments = &Arguments {
+        from: arguments.from.or(arguments.from_beginning.then_some(Position::Start)),
+        follow: arguments.follow || arguments.timeout_ms.is_some(),
+        fields: record_pattern(&arguments.properties)?.or_else(|| arguments.fields.clone()),
+        ..arguments.clone()
+    };
+    if session.is_json() && arguments.payloads != PayloadFormats::AUTO {
+        let text =
+            "--format json prints exact bytes, so it cannot be combined with --key-format or --value-format";
+        return Err(CliError::Usage(text.to_owned()));
+    }
     for (label, position) in [("from", arguments.from), ("until", arguments.until)] {
         if let Some(time) = position.and_then(Position::as_iso_time) {
             note(&format!("{label} {time}"));
         }
+    }
+    if let Some(group) = &arguments.group {
+        let mut printer = Printer::new(session, arguments, arguments.topics.len());
+        return consume_group::run(session, arguments, group, &mut printer);
+    }
+    if let Some(group) = &session.target.defaults.group {
+        note(&format!("group.id is not used; to join {group} and commit offsets, add --group"));
     }
     let client = session.connect()?;
     let (layout, parts) = session.execute(|client, deadline| {
@@ -82,26 +128,22 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
         let parts = ranges(arguments, &selection, client, &layout, deadline)?;
         Ok((layout, parts))
     })?;
-    let format = match &arguments.fields {
-        _ if session.is_json() => RecordFormat::Json,
-        Some(pattern) => RecordFormat::Pattern(pattern.clone()),
-        None if session.output.is_terminal() => RecordFormat::Table,
-        None => RecordFormat::Values,
-    };
-    let mut printer = Printer {
-        records: RecordPrinter::new(format, layout.topics.len() > 1),
-        needle: arguments.grep.as_deref().map(str::as_bytes),
-        left: usize::MAX,
-        seen: 0,
-        matched: 0,
-        progress: Progress::new(None, false),
-    };
+    let mut printer = Printer::new(session, arguments, layout.topics.len());
     let is_tail = arguments.from.is_none() && arguments.next.is_none() && arguments.grep.is_none();
     if is_tail {
         let count = arguments.count.unwrap_or(TAIL_COUNT);
-        let records = last_records(&client, &layout, &parts, count, session.timeout());
-        let records = records.map_err(|error| session.failure(error))?;
+        // On a terminal the offsets show that there are older records. In a file, nothing would.
+        let needs_notice = arguments.count.is_none() && !arguments.follow && !session.output.is_terminal();
+        let records =
+            last_records(&client, &layout, &parts, count + usize::from(needs_notice), session.timeout());
+        let mut records = records.map_err(|error| session.failure(error))?;
+        let omitted = records.drain(..records.len().saturating_sub(count)).count();
         printer.print(session, records)?;
+        if omitted > 0 {
+            session.output.remark(&format!(
+                "printed only the last {count} records; use --from start for all, or -n for another count"
+            ))?;
+        }
     } else {
         printer.left = match (&arguments.next, arguments.count) {
             (Some(_), None) if !arguments.follow && arguments.grep.is_none() => {
@@ -136,13 +178,18 @@ fn ranges(
     let ids = selection.ids(layout)?;
     let starts = offsets_at(client, layout, ids.clone(), OffsetSpec::Start, deadline)?;
     let ends = offsets_at(client, layout, ids.clone(), OffsetSpec::StableEnd, deadline)?;
-    let from = match (&arguments.next, &arguments.from) {
-        (Some(group), _) => Some(commits(client, group, deadline)?),
-        (None, Some(position)) => Some(position.offsets(client, layout, &ids, deadline)?),
-        (None, None) => None,
+    let resolve = |position: Position| {
+        let resolved = position.resolve(client, layout, &ids, deadline)?;
+        if let Some(problem) = position.past_end(&resolved, |_, _| false) {
+            note(&problem);
+        }
+        Ok::<_, chronik_admin::AdminError>(resolved.into_iter().map(|(id, it)| (id, it.wanted)).collect())
     };
-    let until =
-        arguments.until.map(|position| position.offsets(client, layout, &ids, deadline)).transpose()?;
+    let from = match &arguments.next {
+        Some(group) => Some(commits(client, group, deadline)?),
+        None => arguments.from.map(resolve).transpose()?,
+    };
+    let until = arguments.until.map(resolve).transpose()?;
     let mut parts = Vec::with_capacity(ids.len());
     for id in ids {
         let (Some(start), Some(end)) = (starts.get(&id), ends.get(&id)) else {
@@ -175,48 +222,105 @@ fn print_next(
         note("the group has no unread records");
     }
     printer.left = usize::MAX;
+    let needs_notice = !first.is_empty() && !session.output.is_terminal();
     printer.print(session, first)?;
+    if needs_notice {
+        session.output.remark("printed only the next record of each partition; use -n for more")?;
+    }
     Ok(Exit::Success)
 }
 
 /// Prints new records until the count is reached, if any. Retries while nodes are unreachable.
 fn follow(session: &mut Session, mut reader: Reader, printer: &mut Printer<'_>) -> Result<(), CliError> {
     session.output.flush()?;
-    let mut last_message = String::new();
-    while printer.left > 0 {
-        let wait = if reader.leader_count() > 1 { FOLLOW_WAIT_SHARED } else { FOLLOW_WAIT };
-        match reader.fetch(wait, Deadline::after(session.timeout())) {
-            Ok(_) => {}
-            Err(error) if error.is_unavailable() => {
-                let message = format!("waiting: {error}");
-                if message != last_message {
-                    note(&message);
-                    last_message = message;
-                }
-            }
-            Err(error) => return Err(session.failure(error)),
-        }
-        let mut records = Vec::new();
-        while let Some(record) = reader.pop() {
-            records.push(record);
-        }
-        printer.print(session, records)?;
-        session.output.flush()?;
+    printer.restart_idle_timer();
+    let mut outage = Outage::default();
+    while !printer.is_done() {
+        outage.tolerate(printer.poll(session, &mut reader))?;
     }
     Ok(())
 }
 
+/// Reports why the cluster is unavailable, without repeating itself.
+#[derive(Default)]
+pub(super) struct Outage(String);
+
+impl Outage {
+    /// Passes on a result, except that an unavailable cluster is reported and gives `None`.
+    pub(super) fn tolerate<T>(&mut self, result: Result<T, CliError>) -> Result<Option<T>, CliError> {
+        let Err(CliError::Unreachable { source, .. }) = &result else { return result.map(Some) };
+        let message = format!("waiting: {source}");
+        if message != self.0 {
+            note(&message);
+            self.0 = message;
+        }
+        Deadline::after(Duration::MAX).pause(FOLLOW_WAIT_SHARED);
+        Ok(None)
+    }
+}
+
 /// Filters records and prints them up to the requested count.
-struct Printer<'a> {
+pub(super) struct Printer<'a> {
     records: RecordPrinter,
     needle: Option<&'a [u8]>,
-    left: usize,
+    /// The number of records still to print.
+    pub(super) left: usize,
+    /// With `--timeout-ms`, the time at which to stop if no record arrives.
+    idle: Option<Deadline>,
     seen: usize,
     matched: usize,
     progress: Progress,
 }
 
-impl Printer<'_> {
+impl<'a> Printer<'a> {
+    fn new(session: &Session, arguments: &'a Arguments, topic_count: usize) -> Self {
+        let format = match &arguments.fields {
+            _ if session.is_json() => RecordFormat::Json,
+            Some(pattern) => RecordFormat::Pattern(pattern.clone()),
+            None if session.output.is_terminal() => RecordFormat::Table,
+            None => RecordFormat::Values,
+        };
+        Self {
+            records: RecordPrinter::new(format, topic_count > 1).with_payloads(arguments.payloads),
+            needle: arguments.grep.as_deref().map(str::as_bytes),
+            left: usize::MAX,
+            idle: arguments.timeout_ms.map(|ms| Deadline::after(Duration::from_millis(ms))),
+            seen: 0,
+            matched: 0,
+            progress: Progress::new(None, false),
+        }
+    }
+
+    /// Returns whether the count is reached, or no record has arrived for `--timeout-ms`.
+    pub(super) fn is_done(&self) -> bool {
+        self.left == 0 || self.idle.is_some_and(|idle| idle.remaining().is_none())
+    }
+
+    /// Restarts the wait of `--timeout-ms`.
+    pub(super) fn restart_idle_timer(&mut self) {
+        self.idle = self.idle.map(|idle| Deadline::after(idle.limit()));
+    }
+
+    /// Fetches once, and prints and flushes the new records. Records beyond the count stay in the reader.
+    pub(super) fn poll(&mut self, session: &mut Session, reader: &mut Reader) -> Result<(), CliError> {
+        let wait = if reader.leader_count() > 1 { FOLLOW_WAIT_SHARED } else { FOLLOW_WAIT };
+        let fetched = reader.fetch(wait, session.deadline());
+        let (mut records, seen) = (Vec::new(), self.seen);
+        while records.len() < self.left
+            && let Some(record) = reader.pop()
+        {
+            if self.matches(&record) {
+                records.push(record);
+            }
+        }
+        self.emit(session, &records)?;
+        session.output.flush()?;
+        if self.seen > seen {
+            self.restart_idle_timer();
+        }
+        fetched.map(drop).map_err(|error| session.failure(error))
+    }
+
     /// Prints the reader's remaining records.
     fn drain(&mut self, session: &mut Session, reader: &mut Reader) -> Result<(), CliError> {
         let mut records = Vec::new();

@@ -12,8 +12,9 @@ pub(crate) enum Command {
     #[command(visible_alias = "ls")]
     List(group_list::Arguments),
     Describe(group_describe::Arguments),
-    #[command(visible_alias = "seek")]
+    #[command(visible_alias = "seek", alias = "reset-offsets")]
     Reset(group_reset::Arguments),
+    #[command(alias = "rm", alias = "remove")]
     Delete(group_delete::Arguments),
     #[command(aliases = ["offset-delete", "delete-offset"], long_flag = "delete-offsets")]
     DeleteOffsets(group_offsets::DeleteArguments),

@@ -4,14 +4,14 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use chronik_admin::{
-    AdminError, OffsetSpec, active_members_error, commit_offsets, counted, describe_group,
-    missing_offset_error, offsets_at, with_separators,
+    AdminError, active_members_error, commit_offsets, counted, describe_group, with_separators,
 };
+use chronik_types::TopicPartition;
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 use serde::Serialize;
 
-use super::position::{Position, Selection};
+use super::position::{Position, Resolved, Selection};
 use crate::completion::{groups, topics};
 use crate::confirm::{Confirmation, Plan};
 use crate::error::{CliError, Exit};
@@ -21,24 +21,75 @@ use crate::session::Session;
 /// Reset a consumer group's offsets to replay or skip records.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "The group must have no active members.\n\nExamples:\n  chronik group reset billing --to 2h --dry-run\n \
+    after_help = "The group must have no active members. An offset past the end of a partition is rejected. +N and -N \
+     move the committed offsets, at most to the end or the start. Write milliseconds since 1970 as \
+     @1797888600000.\n\nExamples:\n  chronik group reset billing --to 2h --dry-run\n \
      chronik group reset billing --to start --topic orders -p 5 --yes"
 )]
 pub(crate) struct Arguments {
     /// Reset this group; a new group requires --topic.
     #[arg(value_name = "GROUP", add = ArgValueCompleter::new(groups))]
     group: String,
-    /// Reset to 'start', 'end', an offset or a time.
-    #[arg(long, value_name = "POSITION")]
-    to: Position,
-    /// Reset only this topic. [default: all topics that the group consumes]
+    #[command(flatten)]
+    target: ResetTarget,
+    /// Reset all topics that the group consumes.
+    #[arg(long, hide = true, conflicts_with = "topics")]
+    all_topics: bool,
+    /// Reset only this topic, or its partitions as in orders:0,1. [default: all topics that the group consumes]
     #[arg(long = "topic", value_name = "TOPIC", add = ArgValueCompleter::new(topics))]
     topics: Vec<String>,
     /// Reset only these partitions.
-    #[arg(short, long, value_name = "N,…", value_delimiter = ',')]
+    #[arg(short, long, alias = "partition", value_name = "N,…", value_delimiter = ',')]
     partitions: Vec<i32>,
     #[command(flatten)]
     confirmation: Confirmation,
+}
+
+/// `--to`, or one of its equivalents in `kafka-consumer-groups.sh`.
+#[derive(Debug, Args)]
+#[group(required = true, multiple = false)]
+struct ResetTarget {
+    /// Reset to 'start', 'end', an offset or a time, or shift by +N or -N.
+    #[arg(long, value_name = "POSITION", allow_hyphen_values = true)]
+    to: Option<Position>,
+    /// Reset to the start.
+    #[arg(long, hide = true)]
+    to_earliest: bool,
+    /// Reset to the end.
+    #[arg(long, hide = true)]
+    to_latest: bool,
+    /// Keep the committed offsets.
+    #[arg(long, hide = true)]
+    to_current: bool,
+    /// Reset to this offset.
+    #[arg(long, hide = true, value_name = "OFFSET")]
+    to_offset: Option<i64>,
+    /// Reset to this time, or to this long ago.
+    #[arg(long, hide = true, alias = "by-duration", value_name = "TIME", value_parser = time)]
+    to_datetime: Option<Position>,
+    /// Shift the committed offsets.
+    #[arg(long, hide = true, value_name = "N", allow_negative_numbers = true)]
+    shift_by: Option<i64>,
+}
+
+impl ResetTarget {
+    fn position(&self) -> Position {
+        let choices = [
+            self.to.or(self.to_datetime),
+            self.to_earliest.then_some(Position::Start),
+            self.to_latest.then_some(Position::End),
+            self.to_offset.map(Position::Offset),
+            self.shift_by.map(Position::Shift),
+        ];
+        // The only other choice is `--to-current`.
+        choices.into_iter().flatten().next().unwrap_or(Position::Shift(0))
+    }
+}
+
+fn time(text: &str) -> Result<Position, String> {
+    let position = text.parse().ok().filter(|position| matches!(position, Position::Time(_)));
+    position
+        .ok_or_else(|| "expected a time such as 2026-12-21T21:30:00.000, @1797888600000 or PT2H".to_owned())
 }
 
 #[derive(Serialize)]
@@ -50,7 +101,8 @@ struct Change {
 }
 
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
-    if let Some(time) = arguments.to.as_iso_time() {
+    let to = arguments.target.position();
+    if let Some(time) = to.as_iso_time() {
         note(&format!("to {time}"));
     }
     let name = &arguments.group;
@@ -63,22 +115,17 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     if let Some(error) = group.as_ref().and_then(active_members_error) {
         return Err(CliError::Rejected(error));
     }
-    let selection =
-        Selection { topics: &arguments.topics, partitions: &arguments.partitions, group: Some(name) };
-    let (starts, ends, wanted) = session.execute(|client, deadline| {
-        let layout = selection.layout(client, deadline)?;
-        let ids = selection.ids(&layout)?;
-        let starts = offsets_at(client, &layout, ids.clone(), OffsetSpec::Start, deadline)?;
-        let ends = offsets_at(client, &layout, ids.clone(), OffsetSpec::End, deadline)?;
-        if let Some(id) = ids.iter().find(|id| !starts.contains_key(id) || !ends.contains_key(id)) {
-            return Err(missing_offset_error(client, &layout, id, deadline));
-        }
-        Ok((starts, ends, arguments.to.offsets(client, &layout, &ids, deadline)?))
-    })?;
+    let mut resolved = resolve(session, arguments, to)?;
     let partitions = group.iter().flat_map(|group| &group.partitions);
     let commits: BTreeMap<(&str, i32), i64> = partitions
         .filter_map(|partition| Some(((&*partition.topic, partition.partition), partition.committed?)))
         .collect();
+    let committed = |id: &TopicPartition| commits.get(&(&*id.topic, id.partition.0)).copied();
+    if let Position::Shift(by) = to {
+        shift(&mut resolved, by, name, committed)?;
+    } else {
+        to.reject_past_end(&resolved, |id, it| committed(id).unwrap_or(it.start) < it.end)?;
+    }
 
     let mut plan = Plan {
         changes: Vec::new(),
@@ -86,11 +133,8 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
         deletes: Vec::new(),
     };
     let mut offsets = BTreeMap::new();
-    for (id, wanted) in wanted {
-        let (start, end) =
-            (starts.get(&id).map_or(0, |it| it.offset), ends.get(&id).map_or(0, |it| it.offset));
-        let becomes = wanted.min(end).max(start);
-        let committed = commits.get(&(&*id.topic, id.partition.0)).copied();
+    for (id, found) in resolved {
+        let (committed, becomes) = (committed(&id), found.clamped());
         let number = |offset: i64| with_separators(u64::try_from(offset).unwrap_or(0));
         let (topic, partition) = (id.topic.to_string(), id.partition.0.to_string());
         plan.table.row([
@@ -111,6 +155,62 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     arguments.confirmation.confirm_and_apply(session, &plan, |session| {
         session.execute(|client, deadline| commit_offsets(client, name, &offsets, deadline))
     })
+}
+
+/// Resolves the position in the selected partitions.
+fn resolve(
+    session: &mut Session,
+    arguments: &Arguments,
+    to: Position,
+) -> Result<BTreeMap<TopicPartition, Resolved>, CliError> {
+    let mut selections = Vec::new();
+    for text in &arguments.topics {
+        let (topic, partitions) = match text.split_once(':') {
+            Some((topic, list)) => (topic, list.split(',').map(|it| it.trim().parse()).collect()),
+            None => (text.as_str(), Ok(arguments.partitions.clone())),
+        };
+        let invalid = |_| CliError::Usage(format!("invalid --topic '{text}'; expected orders or orders:0,1"));
+        selections.push((vec![topic.to_owned()], partitions.map_err(invalid)?));
+    }
+    if selections.is_empty() {
+        selections.push((Vec::new(), arguments.partitions.clone()));
+    }
+    let mut resolved = BTreeMap::new();
+    for (topics, partitions) in &selections {
+        let selection = Selection { topics, partitions, group: Some(&arguments.group) };
+        resolved.extend(session.execute(|client, deadline| {
+            let layout = selection.layout(client, deadline)?;
+            to.resolve(client, &layout, &selection.ids(&layout)?, deadline)
+        })?);
+    }
+    Ok(resolved)
+}
+
+/// Makes each position relative to the committed offset, and drops the partitions that have none.
+fn shift(
+    resolved: &mut BTreeMap<TopicPartition, Resolved>,
+    by: i64,
+    group: &str,
+    committed: impl Fn(&TopicPartition) -> Option<i64>,
+) -> Result<(), CliError> {
+    if resolved.keys().all(|id| committed(id).is_none()) {
+        return Err(CliError::Usage(format!(
+            "cannot shift {group}: it has no committed offset in these partitions; reset it to an offset or a time"
+        )));
+    }
+    resolved.retain(|id, found| {
+        let Some(offset) = committed(id) else {
+            note(&format!("{id} has no committed offset to shift"));
+            return false;
+        };
+        found.wanted = offset.saturating_add(by);
+        if found.clamped() != found.wanted {
+            let limit = if found.wanted > found.end { "end" } else { "start" };
+            note(&format!("the shift stops at the {limit} of {id}, offset {}", found.clamped()));
+        }
+        true
+    });
+    Ok(())
 }
 
 fn effect(committed: Option<i64>, becomes: i64) -> String {

@@ -6,7 +6,9 @@ pub(crate) mod clients;
 pub(crate) mod completions;
 pub(crate) mod config;
 pub(crate) mod console;
+mod console_properties;
 pub(crate) mod consume;
+mod consume_group;
 pub(crate) mod doctor;
 pub(crate) mod events;
 pub(crate) mod group;
@@ -28,6 +30,7 @@ pub(crate) mod node_remove;
 mod password;
 mod position;
 pub(crate) mod produce;
+pub(crate) mod profile;
 pub(crate) mod quota;
 mod quota_entity;
 pub(crate) mod status;
@@ -81,6 +84,15 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<Exit, CliEr
         Command::Move(command) => moves::run(session, command),
         Command::Node(command) => node::run(session, command),
         Command::Produce(arguments) => produce::run(session, &arguments),
+        Command::Profile(command) => profile::run(session, command),
+        Command::Version => {
+            if session.is_json() {
+                session.output.json(&serde_json::json!({ "version": crate::version() }))?;
+            } else {
+                session.output.line(&format!("chronik {}", crate::version()))?;
+            }
+            Ok(Exit::Success)
+        }
         Command::Topic(command) => topic::run(session, command),
         Command::Group(command) => group::run(session, command),
     }

@@ -1,13 +1,17 @@
-//! Parses positions such as `start`, `5192` or `2h`, and selects the partitions that a command applies to.
+//! Parses positions such as `start`, `5192`, `-10` or `2h`, and selects the partitions that a command applies to.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
-use chronik_admin::{AdminError, Layout, OffsetSpec, describe_group, iso_time, offsets_at, parse_timestamp};
+use chronik_admin::{
+    AdminError, Layout, OffsetSpec, describe_group, iso_time, missing_offset_error, offsets_at,
+    parse_timestamp,
+};
 use chronik_client::{Client, Deadline};
 use chronik_types::{TimestampMs, TopicPartition};
 
 use crate::clock::now;
+use crate::error::CliError;
 
 /// A position in a partition, as given on the command line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,6 +22,8 @@ pub(crate) enum Position {
     End,
     /// An offset.
     Offset(i64),
+    /// A signed number of offsets from a base that depends on the command.
+    Shift(i64),
     /// A time.
     Time(TimestampMs),
 }
@@ -26,18 +32,38 @@ impl FromStr for Position {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        match text {
+        let text = text.trim();
+        match text.to_ascii_lowercase().as_str() {
             "start" | "beginning" | "earliest" => return Ok(Self::Start),
             "end" | "latest" => return Ok(Self::End),
             _ => {}
         }
-        if let Ok(offset) = text.parse::<i64>()
-            && offset >= 0
-        {
-            return Ok(Self::Offset(offset));
+        if let Ok(number) = text.parse::<i64>() {
+            return Ok(if text.starts_with(['+', '-']) { Self::Shift(number) } else { Self::Offset(number) });
         }
-        let moment = parse_timestamp(text, now()).map(Self::Time);
-        moment.ok_or_else(|| "expected 'start', 'end', an offset such as 5192, or a time such as 2h, 21:30 or 2026-12-21T21:30".to_owned())
+        let expected = if text.starts_with('@') {
+            "expected milliseconds since 1970, such as @1797888600000, not seconds or microseconds"
+        } else {
+            "expected 'start', 'end', an offset such as 5192, a shift such as -10, or a time such as 2h, 21:30, \
+             2026-12-21T21:30 or @1797888600000"
+        };
+        parse_timestamp(text, now()).map(Self::Time).ok_or_else(|| expected.to_owned())
+    }
+}
+
+/// A partition's offsets, and the offset of a position in it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Resolved {
+    pub(crate) start: i64,
+    pub(crate) end: i64,
+    /// The position's offset, which may be outside `start..=end`.
+    pub(crate) wanted: i64,
+}
+
+impl Resolved {
+    /// Returns the existing offset that is nearest to the position.
+    pub(crate) fn clamped(self) -> i64 {
+        self.wanted.min(self.end).max(self.start)
     }
 }
 
@@ -47,28 +73,71 @@ impl Position {
         if let Self::Time(time) = self { iso_time(time) } else { None }
     }
 
-    /// Resolves this position to an offset in each partition. A time after the last record gives `i64::MAX`, which
-    /// callers clamp to the end.
-    pub(crate) fn offsets(
+    /// Resolves this position in each partition. A shift counts forward from the start, or back from the end.
+    pub(crate) fn resolve(
         self,
         client: &Client,
         layout: &Layout,
         ids: &[TopicPartition],
         deadline: Deadline,
-    ) -> Result<BTreeMap<TopicPartition, i64>, AdminError> {
-        let spec = match self {
-            Self::Offset(offset) => return Ok(ids.iter().map(|id| (id.clone(), offset)).collect()),
-            Self::Start => OffsetSpec::Start,
-            Self::End => OffsetSpec::End,
-            Self::Time(time) => OffsetSpec::Time(time),
+    ) -> Result<BTreeMap<TopicPartition, Resolved>, AdminError> {
+        let find = |spec| {
+            let found = offsets_at(client, layout, ids.iter().cloned(), spec, deadline)?;
+            let offset = |id| found.get(id).ok_or_else(|| missing_offset_error(client, layout, id, deadline));
+            ids.iter().map(|id| Ok(offset(id)?.offset)).collect::<Result<Vec<i64>, AdminError>>()
         };
-        let found = offsets_at(client, layout, ids.iter().cloned(), spec, deadline)?;
-        // ListOffsets returns -1 if no record has that timestamp or a later one.
-        let is_past_end = |offset: i64| offset < 0;
-        Ok(found
-            .into_iter()
-            .map(|(id, found)| (id, if is_past_end(found.offset) { i64::MAX } else { found.offset }))
-            .collect())
+        let (starts, ends) = (find(OffsetSpec::Start)?, find(OffsetSpec::End)?);
+        let wanted = match self {
+            Self::Start => starts.clone(),
+            Self::End => ends.clone(),
+            Self::Offset(offset) => vec![offset; ids.len()],
+            Self::Shift(by) => {
+                let bases = if by < 0 { &ends } else { &starts };
+                bases.iter().map(|base| base.saturating_add(by)).collect()
+            }
+            Self::Time(time) => {
+                // The lookup returns -1 if no record below the last stable offset is that new. Records above it may be.
+                let stable_ends = find(OffsetSpec::StableEnd)?;
+                let found = find(OffsetSpec::Time(time))?.into_iter().zip(stable_ends);
+                found.map(|(offset, stable_end)| if offset < 0 { stable_end } else { offset }).collect()
+            }
+        };
+        let offsets = starts.into_iter().zip(ends).zip(wanted);
+        let resolved = offsets.map(|((start, end), wanted)| Resolved { start, end, wanted });
+        Ok(ids.iter().cloned().zip(resolved).collect())
+    }
+
+    /// Describes a number that is past the end of all partitions, or of one that `is_affected` selects.
+    pub(crate) fn past_end(
+        self,
+        resolved: &BTreeMap<TopicPartition, Resolved>,
+        is_affected: impl Fn(&TopicPartition, &Resolved) -> bool,
+    ) -> Option<String> {
+        let (Self::Offset(number) | Self::Shift(number)) = self else { return None };
+        let is_past_all = resolved.values().all(|it| it.wanted > it.end);
+        let (id, found) =
+            resolved.iter().find(|(id, it)| it.wanted > it.end && (is_past_all || is_affected(id, it)))?;
+        // Ten digits are a time in seconds, and thirteen a time in milliseconds.
+        let remedy = match number.checked_ilog10() {
+            Some(9) => format!("for a time in seconds, write @{number}000"),
+            Some(12) => format!("for a time in milliseconds, write @{number}"),
+            Some(_) | None if is_past_all => "use a smaller offset, or 'end'".to_owned(),
+            Some(_) | None => "select partitions with -p, or use 'end'".to_owned(),
+        };
+        Some(format!(
+            "offset {} is past the end of {id}, which is offset {}; {remedy}",
+            found.wanted, found.end
+        ))
+    }
+
+    /// Fails if [`Self::past_end`] finds a partition, instead of letting a change apply to all its records.
+    pub(crate) fn reject_past_end(
+        self,
+        resolved: &BTreeMap<TopicPartition, Resolved>,
+        is_affected: impl Fn(&TopicPartition, &Resolved) -> bool,
+    ) -> Result<(), CliError> {
+        let problem = self.past_end(resolved, is_affected);
+        problem.map_or(Ok(()), |problem| Err(CliError::Usage(format!("nothing was changed: {problem}"))))
     }
 }
 

@@ -1,15 +1,17 @@
 //! `produce`: writes records from an argument, a file, lines of input or the JSON output of `consume`.
 
 use std::collections::BTreeMap;
-use std::io::{self, IsTerminal as _};
+use std::io::{self, IsTerminal as _, Read as _};
 
 use bytes::Bytes;
 use chronik_admin::{AdminError, NewRecord, Producer, RecordHeader, RecordMetadata, counted};
+use chronik_protocol::records::Compression;
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 use serde::Serialize;
 
-use super::lines::Lines;
+use super::console_properties::key_separator;
+use super::lines::{LINE_BYTES_MAX, Lines};
 use crate::clock::now;
 use crate::completion::topics;
 use crate::error::{CliError, Exit};
@@ -17,10 +19,12 @@ use crate::output::{Progress, note};
 use crate::session::Session;
 
 /// Write one record from the command line, or one per line of standard input.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 #[command(
-    after_help = "Records are written with acks=all. With --format json, the input is the output of 'consume --format \
-     json', and keys, headers, timestamps and partitions are preserved.\n\nExamples:\n  chronik produce \
+    after_help = "Records are written with acks=all. Lines may end in LF or CRLF, a byte order mark is removed, and UTF-16 is \
+     converted to UTF-8. With --format json, the input is the output of 'consume --format \
+     json', and keys, headers, timestamps and partitions are preserved. A key or value that is not a \
+     string is written as its JSON text.\n\nExamples:\n  chronik produce \
      orders '{\"order\": 1}' -k c-419 -H trace=7f3a91\n  chronik consume orders -n 5 --format json | chronik \
      produce refunds --format json --by-key"
 )]
@@ -35,7 +39,7 @@ pub(crate) struct Arguments {
     #[arg(short, long, value_name = "KEY", conflicts_with = "separator")]
     key: Option<String>,
     /// Split each line into key and value at this separator; \t means tab.
-    #[arg(short = 'K', long, value_name = "SEPARATOR", conflicts_with_all = ["value", "file"])]
+    #[arg(short = 'K', long, alias = "key-separator", value_name = "SEPARATOR", conflicts_with_all = ["value", "file"])]
     separator: Option<String>,
     /// Add this header to all records; without '=', its value is null.
     #[arg(short = 'H', long = "header", value_name = "NAME=VALUE")]
@@ -43,7 +47,7 @@ pub(crate) struct Arguments {
     /// Write a tombstone for the key of -k; with -K, write empty values as tombstones.
     #[arg(long)]
     null: bool,
-    /// Write the entire file, including line endings, as one record.
+    /// Write the entire file, including line endings, as one record; - is standard input.
     #[arg(long, value_name = "FILE", conflicts_with = "null")]
     file: Option<String>,
     /// Write to this partition. [default: by key, as in the Java producer]
@@ -52,6 +56,27 @@ pub(crate) struct Arguments {
     /// Partition by key, even if a JSON record specifies a partition.
     #[arg(long, conflicts_with = "partition")]
     by_key: bool,
+    /// Split the input only at LF, and keep all other bytes.
+    #[arg(long, alias = "raw")]
+    verbatim: bool,
+    /// Compress with none, gzip, snappy, lz4 or zstd. [default: compression.type of --command-config, or none]
+    #[arg(short = 'z', long, aliases = ["compression-codec", "compression-type"], value_name = "CODEC", value_parser = codec)]
+    compression: Option<Compression>,
+    /// Set parse.key or key.separator.
+    #[arg(long = "property", alias = "reader-property", hide = true, value_name = "NAME=VALUE",
+          conflicts_with_all = ["separator", "key", "value", "file"])]
+    properties: Vec<String>,
+}
+
+fn codec(name: &str) -> Result<Compression, String> {
+    match name.to_ascii_lowercase().as_str() {
+        "none" => Ok(Compression::None),
+        "gzip" => Ok(Compression::Gzip),
+        "snappy" => Ok(Compression::Snappy),
+        "lz4" => Ok(Compression::Lz4),
+        "zstd" => Ok(Compression::Zstd),
+        _ => Err("expected none, gzip, snappy, lz4 or zstd".to_owned()),
+    }
 }
 
 #[derive(Serialize)]
@@ -69,6 +94,14 @@ struct PartitionOutput {
 }
 
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
+    let separator = key_separator(&arguments.properties)?.or_else(|| arguments.separator.clone());
+    let arguments = &Arguments { separator, ..arguments.clone() };
+    let compression = match (arguments.compression, &session.target.defaults.compression) {
+        (Some(compression), _) => compression,
+        (None, Some(name)) => codec(name)
+            .map_err(|expected| CliError::Usage(format!("invalid compression.type '{name}'; {expected}")))?,
+        (None, None) => Compression::None,
+    };
     let is_json = session.is_json();
     let has_key_or_headers =
         arguments.key.is_some() || arguments.separator.is_some() || !arguments.headers.is_empty();
@@ -86,7 +119,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     let seed = now().0.unsigned_abs();
     let producer = Producer::new(client, &arguments.topic, seed, session.deadline());
     let mut writer = Writer {
-        producer: producer.map_err(|error| session.failure(error))?,
+        producer: producer.map_err(|error| session.failure(error))?.with_compression(compression),
         sent: BTreeMap::new(),
         progress: Progress::new(None, !io::stdin().is_terminal()),
     };
@@ -119,16 +152,19 @@ fn write(session: &mut Session, arguments: &Arguments, writer: &mut Writer) -> R
     if io::stdin().is_terminal() {
         note("enter one record per line; press Ctrl-D to finish");
     }
-    let mut lines = Lines::new(io::stdin().lock());
+    let mut lines = Lines::new(io::stdin().lock(), arguments.verbatim);
     // Send buffered records before blocking on more input.
     while let Some(line) = lines.next(|| writer.send(session))? {
-        let record = if session.is_json() {
-            if line.trim_ascii().is_empty() {
-                continue;
-            }
-            parse_json(&line, lines.number())?
+        let is_blank = line.trim_ascii().is_empty();
+        let parsed = if session.is_json() {
+            parse_json(&line, lines.number())
         } else {
-            parse_line(arguments, line, lines.number())?
+            parse_line(arguments, line, lines.number())
+        };
+        let record = match parsed {
+            // A blank line is an empty value if it needs no separator or JSON, and otherwise not a record.
+            Err(_) if is_blank => continue,
+            parsed => parsed?,
         };
         writer.add(session, apply_options(arguments, record))?;
     }
@@ -176,6 +212,17 @@ fn parse_json(line: &[u8], number: usize) -> Result<NewRecord, CliError> {
 
 #[expect(clippy::disallowed_methods, reason = "the user specifies the file")]
 fn read_file(path: &str) -> Result<Bytes, CliError> {
+    if path == "-" {
+        let mut content = Vec::new();
+        let read = io::stdin().lock().take(LINE_BYTES_MAX as u64 + 1).read_to_end(&mut content);
+        read.map_err(|source| CliError::File { path: "standard input".to_owned(), source })?;
+        if content.len() > LINE_BYTES_MAX {
+            return Err(CliError::Usage(
+                "standard input exceeds the maximum record size of 256 MiB".to_owned(),
+            ));
+        }
+        return Ok(Bytes::from(content));
+    }
     let content = std::fs::read(path).map_err(|source| CliError::File { path: path.to_owned(), source })?;
     Ok(Bytes::from(content))
 }

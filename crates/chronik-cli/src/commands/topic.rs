@@ -16,7 +16,9 @@ pub(crate) enum Command {
     Describe(topic_describe::Arguments),
     Create(topic_create::Arguments),
     Alter(topic_alter::Arguments),
+    #[command(alias = "rm", alias = "remove")]
     Delete(topic_delete::Arguments),
+    #[command(alias = "delete-records")]
     Trim(topic_trim::Arguments),
     #[command(hide = true)]
     Consume(consume::Arguments),

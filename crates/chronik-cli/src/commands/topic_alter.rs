@@ -9,6 +9,7 @@ use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 use serde::Serialize;
 
+use super::topic_delete::existing;
 use crate::completion::topics;
 use crate::confirm::{Confirmation, Plan};
 use crate::error::{CliError, Exit};
@@ -28,6 +29,15 @@ pub(crate) struct Arguments {
     /// Name the topics and the changes to apply to each: SETTING=VALUE, partitions=N or replicas=N.
     #[arg(required = true, value_name = "TOPIC|SETTING=VALUE", add = ArgValueCompleter::new(topics))]
     words: Vec<String>,
+    /// Set the number of partitions, like partitions=N.
+    #[arg(short, long, value_name = "N")]
+    partitions: Option<i32>,
+    /// Set the replication factor, like replicas=N.
+    #[arg(short, long, alias = "replication-factor", value_name = "N")]
+    replicas: Option<i16>,
+    /// Skip topics that do not exist instead of failing.
+    #[arg(long)]
+    if_exists: bool,
     #[command(flatten)]
     confirmation: Confirmation,
 }
@@ -43,7 +53,10 @@ struct Change {
 
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
     let usage = |text: &str| CliError::Usage(text.to_owned());
-    let (names, mut changes) = split(&arguments.words).map_err(CliError::Usage)?;
+    let mut words = arguments.words.clone();
+    words.extend(arguments.partitions.map(|count| format!("partitions={count}")));
+    words.extend(arguments.replicas.map(|count| format!("replicas={count}")));
+    let (mut names, mut changes) = split(&words).map_err(CliError::Usage)?;
     if names.is_empty() || changes.is_empty() {
         return Err(usage(
             "a topic and a change are required, for example: chronik topic alter orders retention=14d",
@@ -51,6 +64,12 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     }
     let partitions = take_count::<i32>(&mut changes, "partitions").map_err(CliError::Usage)?;
     let replicas = take_count::<usize>(&mut changes, "replicas").map_err(CliError::Usage)?;
+    if arguments.if_exists {
+        names = existing(&session.execute(Layout::fetch_all)?, &names, true)?;
+        if names.is_empty() {
+            return Confirmation::nothing_to_do(session);
+        }
+    }
 
     let topics = session.execute(|client, deadline| describe_topics(client, &names, deadline))?;
     let mut plan = Plan {

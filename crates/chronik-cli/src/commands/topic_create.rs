@@ -1,38 +1,52 @@
 //! `topic create`: creates topics.
 
-use chronik_admin::{NewTopic, counted, create_topics};
+use chronik_admin::{Creation, NewTopic, counted, create_each_topic};
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 use serde::Serialize;
 
 use crate::completion::topics;
 use crate::error::{CliError, Exit};
+use crate::output::note;
 use crate::session::Session;
 use crate::settings::{split, take_count};
 
 /// Create topics.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples:\n  chronik topic create refunds -p 6 retention=30d\n  chronik topic create customers cleanup.policy=compact --dry-run"
+    after_help = "Each topic is created or rejected on its own. The exit code is 1 if any is rejected.\n\nExamples:\n  chronik topic create refunds -p 6 retention=30d\n  chronik topic create customers cleanup.policy=compact --dry-run"
 )]
 pub(crate) struct Arguments {
     /// Name the topics and the settings for each; units such as 30d and 10GB are accepted.
     #[arg(required = true, value_name = "TOPIC|SETTING=VALUE", add = ArgValueCompleter::new(topics))]
     words: Vec<String>,
     /// Set the number of partitions. [default: the cluster default]
-    #[arg(short, long, value_name = "N")]
+    #[arg(short, long, value_name = "N", allow_negative_numbers = true)]
     partitions: Option<i32>,
     /// Set the replication factor. [default: the cluster default]
-    #[arg(short, long, value_name = "N")]
+    #[arg(short, long, alias = "replication-factor", value_name = "N", allow_negative_numbers = true)]
     replicas: Option<i16>,
+    /// Leave existing topics unchanged instead of failing.
+    #[arg(long)]
+    if_not_exists: bool,
     /// Validate the request without creating the topics.
     #[arg(long)]
     dry_run: bool,
 }
 
+#[derive(Default, Serialize)]
+struct CreateOutput {
+    /// The topics that were created.
+    topics: Vec<NewTopic>,
+    /// The topics that `--if-not-exists` skipped.
+    existing: Vec<String>,
+    failed: Vec<Failure>,
+}
+
 #[derive(Serialize)]
-struct CreateOutput<'a> {
-    topics: &'a [NewTopic],
+struct Failure {
+    topic: String,
+    error: String,
 }
 
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
@@ -46,19 +60,43 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
         arguments.partitions.or(take_count(&mut configs, "partitions").map_err(CliError::Usage)?);
     let replicas = arguments.replicas.or(take_count(&mut configs, "replicas").map_err(CliError::Usage)?);
     let dry_run = arguments.dry_run;
-    let topics = session.execute(|client, deadline| {
-        create_topics(client, &names, partitions, replicas, &configs, dry_run, deadline)
+    let results = session.execute(|client, deadline| {
+        create_each_topic(client, &names, partitions, replicas, &configs, dry_run, deadline)
     })?;
-    if session.is_json() {
-        session.output.json(&CreateOutput { topics: &topics })?;
-        return Ok(Exit::Success);
+    let (mut outcome, mut errors) = (CreateOutput::default(), Vec::new());
+    for result in results {
+        match result {
+            Creation::Created(topic) => outcome.topics.push(topic),
+            Creation::Exists(topic, _) if arguments.if_not_exists => outcome.existing.push(topic),
+            Creation::Exists(topic, error) | Creation::Failed(topic, error) => {
+                outcome.failed.push(Failure { topic, error: error.to_string() });
+                errors.push(error);
+            }
+        }
     }
-    for topic in &topics {
+    if !session.is_json() {
+        print(session, &outcome, dry_run)?;
+    } else if errors.len() < names.len() {
+        session.output.json(&outcome)?;
+    }
+    session.output.flush()?;
+    let Some(last) = errors.pop() else { return Ok(Exit::Success) };
+    for error in errors {
+        note(&format!("chronik: {error}"));
+    }
+    Err(CliError::Rejected(last))
+}
+
+fn print(session: &mut Session, outcome: &CreateOutput, dry_run: bool) -> Result<(), CliError> {
+    for topic in &outcome.existing {
+        session.output.line(&format!("{topic} already exists and was not changed."))?;
+    }
+    for topic in &outcome.topics {
         let size = topic.partition_count.zip(topic.replica_count).map(|(partitions, replicas)| {
             format!(" with {} and {}", counted(partitions, "partition"), counted(replicas, "replica"))
         });
         let was = if dry_run { "would be" } else { "was" };
         session.output.line(&format!("{} {was} created{}.", topic.topic, size.unwrap_or_default()))?;
     }
-    Ok(Exit::Success)
+    Ok(())
 }

@@ -23,6 +23,9 @@ pub(crate) struct Arguments {
     /// Include internal topics such as __consumer_offsets.
     #[arg(short, long)]
     all: bool,
+    /// Omit internal topics, which is the default.
+    #[arg(long, hide = true, conflicts_with = "all")]
+    exclude_internal: bool,
     /// Sort by name, or by size or record count in descending order.
     #[arg(
         long,

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::fmt::Write as _;
+use std::io;
 
 /// Replaces control characters with escapes such as `\n` and `\u{1b}`.
 pub(crate) fn clean(text: &str) -> Cow<'_, str> {
@@ -21,6 +22,24 @@ pub(crate) fn clean(text: &str) -> Cow<'_, str> {
         }
     }
     Cow::Owned(cleaned)
+}
+
+/// Writes compact JSON that also escapes the dangerous characters that JSON allows, such as U+009B.
+pub(super) struct JsonEscapes;
+
+impl serde_json::ser::Formatter for JsonEscapes {
+    fn write_string_fragment<W: ?Sized + io::Write>(
+        &mut self,
+        writer: &mut W,
+        fragment: &str,
+    ) -> io::Result<()> {
+        let mut rest = fragment;
+        while let Some((index, char)) = rest.char_indices().find(|(_, char)| is_dangerous(*char)) {
+            write!(writer, "{}\\u{:04x}", &rest[..index], u32::from(char))?;
+            rest = &rest[index + char.len_utf8()..];
+        }
+        writer.write_all(rest.as_bytes())
+    }
 }
 
 /// Matches control characters, line separators and bidirectional formatting characters.

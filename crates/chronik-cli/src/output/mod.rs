@@ -2,6 +2,7 @@
 
 mod clean;
 mod pattern;
+mod payload;
 mod progress;
 mod records;
 mod table;
@@ -14,6 +15,7 @@ use serde::Serialize;
 
 pub(crate) use clean::clean;
 pub(crate) use pattern::Pattern;
+pub(crate) use payload::PayloadFormats;
 pub(crate) use progress::Progress;
 pub(crate) use records::{RecordFormat, RecordPrinter};
 pub(crate) use table::Table;
@@ -21,12 +23,14 @@ pub(crate) use units::{bytes, dash, ids};
 
 /// Buffered standard output with its terminal and color settings.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(crate) struct Output {
     stdout: BufWriter<StdoutLock<'static>>,
     is_terminal: bool,
     has_color: bool,
     /// Whether the next write clears the screen first.
     begins_frame: bool,
+    has_frame: bool,
 }
 
 impl Output {
@@ -38,6 +42,7 @@ impl Output {
             is_terminal,
             has_color: has_color.unwrap_or(is_terminal),
             begins_frame: false,
+            has_frame: false,
         }
     }
 
@@ -57,7 +62,9 @@ impl Output {
 
     pub(crate) fn raw(&mut self, bytes: &[u8]) -> io::Result<()> {
         if std::mem::take(&mut self.begins_frame) {
-            self.stdout.write_all(b"\x1b[H\x1b[2J\x1b[3J")?;
+            // Many terminals add the screen to the scrollback on `2J`, so later frames overwrite it instead.
+            let is_first = !std::mem::replace(&mut self.has_frame, true);
+            self.stdout.write_all(if is_first { b"\x1b[H\x1b[2J" } else { b"\x1b[H\x1b[J" })?;
         }
         self.stdout.write_all(bytes)
     }
@@ -73,9 +80,10 @@ impl Output {
         self.raw(text.as_bytes())
     }
 
-    /// Writes a JSON document on one line.
+    /// Writes a JSON document on one line, with all control characters escaped.
     pub(crate) fn json(&mut self, document: &impl Serialize) -> io::Result<()> {
-        serde_json::to_writer(&mut self.stdout, document)?;
+        document
+            .serialize(&mut serde_json::Serializer::with_formatter(&mut self.stdout, clean::JsonEscapes))?;
         self.raw(b"\n")
     }
 

@@ -4,7 +4,11 @@ use chronik_admin::{Record, RecordHeader};
 
 /// A parsed format string.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Pattern(Vec<Part>);
+pub(crate) struct Pattern {
+    parts: Vec<Part>,
+    /// The text of a null key or value.
+    null: String,
+}
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Part {
@@ -61,27 +65,32 @@ impl std::str::FromStr for Pattern {
             }
         }
         parts.push(Part::Text(literal));
-        Ok(Self(parts))
+        Ok(Self { parts, null: String::new() })
     }
 }
 
 impl Pattern {
+    /// Sets the text of a null key or value, which is empty by default.
+    pub(crate) fn with_null(self, null: &str) -> Self {
+        Self { null: null.to_owned(), ..self }
+    }
+
     /// Formats a record. `clean` is applied to keys, values and headers, to escape them for a terminal.
     pub(crate) fn apply(&self, record: &Record, clean: fn(&[u8]) -> Vec<u8>) -> Vec<u8> {
         let length =
             |bytes: Option<&[u8]>| bytes.map_or(-1, |bytes| i64::try_from(bytes.len()).unwrap_or(i64::MAX));
         let (key, value) = (record.key.as_deref(), record.value.as_deref());
         let mut out = Vec::new();
-        for part in &self.0 {
+        for part in &self.parts {
             match part {
                 Part::Text(text) => out.extend_from_slice(text),
                 Part::Field(letter) => match letter {
                     't' => out.extend_from_slice(record.topic.as_bytes()),
                     'p' => out.extend(record.partition.to_string().into_bytes()),
                     'o' => out.extend(record.offset.to_string().into_bytes()),
-                    'k' => out.extend(clean(key.unwrap_or_default())),
+                    'k' => out.extend(clean(key.unwrap_or(self.null.as_bytes()))),
                     'K' => out.extend(length(key).to_string().into_bytes()),
-                    's' => out.extend(clean(value.unwrap_or_default())),
+                    's' => out.extend(clean(value.unwrap_or(self.null.as_bytes()))),
                     'S' => out.extend(length(value).to_string().into_bytes()),
                     'R' => out.extend(i32::try_from(length(value)).unwrap_or(i32::MAX).to_be_bytes()),
                     'T' => out.extend(record.timestamp.0.to_string().into_bytes()),

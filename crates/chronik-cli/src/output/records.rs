@@ -1,14 +1,13 @@
 //! Prints records as a table, as bare values, with a format string or as JSON.
 
 use std::io;
-use std::str::from_utf8;
 
-use chronik_admin::{Record, short_time};
+use chronik_admin::{Record, hex, is_binary, schema_id, short_time};
 use chronik_types::TimestampMs;
 
 use super::clean::clean;
 use super::pattern::Pattern;
-use super::{Output, Table};
+use super::{Output, PayloadFormats, Table};
 
 /// The number of bytes shown of a binary value.
 const BINARY_SHOWN_MAX: usize = 16;
@@ -33,13 +32,19 @@ pub(crate) enum RecordFormat {
 pub(crate) struct RecordPrinter {
     format: RecordFormat,
     with_topic: bool,
+    payloads: PayloadFormats,
     /// The previous table, whose column widths the next one continues.
     table: Option<Table>,
 }
 
 impl RecordPrinter {
     pub(crate) const fn new(format: RecordFormat, with_topic: bool) -> Self {
-        Self { format, with_topic, table: None }
+        Self { format, with_topic, payloads: PayloadFormats::AUTO, table: None }
+    }
+
+    /// Sets how keys and values are decoded.
+    pub(crate) fn with_payloads(self, payloads: PayloadFormats) -> Self {
+        Self { payloads, ..self }
     }
 
     /// Prints a batch of records, widening table columns as needed.
@@ -52,6 +57,7 @@ impl RecordPrinter {
         if records.is_empty() {
             return Ok(());
         }
+        let records = &*self.payloads.decode(records);
         match &self.format {
             RecordFormat::Table => {
                 let table = self.table(records, now);
@@ -85,24 +91,28 @@ impl RecordPrinter {
     }
 }
 
-/// Formats bytes unambiguously: `null`, `""` if empty, UTF-8 as text, and anything else as hex. Text that looks like
+/// Formats bytes unambiguously: `null`, `""` if empty, text as it is, and binary data as hex. Text that looks like
 /// one of the first two is quoted.
 fn display_bytes(bytes: Option<&[u8]>) -> String {
     let Some(bytes) = bytes else { return "null".to_owned() };
-    match from_utf8(bytes) {
-        Ok("") => "\"\"".to_owned(),
-        Ok(text @ ("null" | "\"\"" | "\"null\"")) => format!("\"{text}\""),
-        Ok(text) => text.chars().take(LINE_CHARS_MAX).collect(),
-        Err(_) => {
-            let begin = bytes.iter().take(BINARY_SHOWN_MAX);
-            let digits = begin.fold(String::new(), |digits, byte| digits + &format!("{byte:02x}"));
-            let more = if bytes.len() > BINARY_SHOWN_MAX { "…" } else { "" };
-            format!("0x{digits}{more} ({} bytes)", bytes.len())
-        }
+    if is_binary(bytes) {
+        let digits = hex(&bytes[..bytes.len().min(BINARY_SHOWN_MAX)]);
+        let more = if bytes.len() > BINARY_SHOWN_MAX { "…" } else { "" };
+        // Eight bytes are more often an integer.
+        let schema = schema_id(bytes).filter(|_| bytes.len() != 8).map(|id| format!(", schema id {id}"));
+        return format!("0x{digits}{more} ({} bytes{})", bytes.len(), schema.unwrap_or_default());
+    }
+    match &*String::from_utf8_lossy(bytes) {
+        "" => "\"\"".to_owned(),
+        text @ ("null" | "\"\"" | "\"null\"") => format!("\"{text}\""),
+        text => text.chars().take(LINE_CHARS_MAX).collect(),
     }
 }
 
 fn clean_bytes(bytes: &[u8]) -> Vec<u8> {
+    if is_binary(bytes) {
+        return format!("0x{}", hex(bytes)).into_bytes();
+    }
     clean(&String::from_utf8_lossy(bytes)).into_owned().into_bytes()
 }
 
@@ -118,6 +128,8 @@ mod tests {
             (Some(b"null"), "\"null\""),
             (Some(b"{\"id\": 1152921504606846976}"), "{\"id\": 1152921504606846976}"),
             (Some(b"\x00\xff"), "0x00ff (2 bytes)"),
+            (Some(b"\0\0\0\0\0\0\0\x2a"), "0x000000000000002a (8 bytes)"),
+            (Some(b"\0\0\0\0\x07\x02a"), "0x00000000070261 (7 bytes, schema id 7)"),
         ] {
             assert_eq!(display_bytes(bytes), expected);
         }

@@ -1,0 +1,76 @@
+//! Reads the Kafka client properties of `--command-config` and `--command-property`.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use chronik_client::{Security, parse_properties, resolve_placeholders, unused_security_settings};
+
+use crate::error::CliError;
+use crate::text_file;
+
+/// The client properties that the commands use.
+#[derive(Debug)]
+pub(crate) struct ClientConfig {
+    pub(crate) security: Security,
+    /// `bootstrap.servers`.
+    pub(crate) bootstrap: Option<String>,
+    /// Whether `bootstrap.controllers` is set.
+    pub(crate) has_controllers: bool,
+    pub(crate) defaults: RecordDefaults,
+    /// Messages about settings that have no effect.
+    pub(crate) notices: Vec<String>,
+}
+
+/// The properties of `produce` and `consume`.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct RecordDefaults {
+    /// `compression.type`.
+    pub(crate) compression: Option<String>,
+    /// `group.id`.
+    pub(crate) group: Option<String>,
+    /// `auto.offset.reset`, in lower case.
+    pub(crate) offset_reset: Option<String>,
+}
+
+impl ClientConfig {
+    /// Reads the file, applies the `NAME=VALUE` overrides, and resolves the placeholders of `config.providers`.
+    #[expect(clippy::disallowed_methods, reason = "config providers read the user's files")]
+    pub(crate) fn load(
+        file: Option<&Path>,
+        overrides: &[String],
+        variables: &BTreeMap<String, String>,
+    ) -> Result<Self, CliError> {
+        let name = file.map_or_else(|| "--command-property".to_owned(), |file| file.display().to_string());
+        let text = file
+            .map(text_file::read)
+            .transpose()
+            .map_err(|source| CliError::File { path: name.clone(), source })?;
+        let mut properties = parse_properties(&text.unwrap_or_default())
+            .map_err(|(line, message)| CliError::Usage(format!("{name}, line {line}: {message}")))?;
+        for word in overrides {
+            // The word is not shown, because it may be a password.
+            let invalid = || CliError::Usage("invalid --command-property; expected NAME=VALUE".to_owned());
+            let (name, value) = word.split_once('=').ok_or_else(invalid)?;
+            properties.insert(name.trim().to_owned(), value.to_owned());
+        }
+        resolve_placeholders(&mut properties, &|name| variables.get(name).cloned(), &mut |path| {
+            std::fs::read(path)
+        })
+        .map_err(|error| CliError::Usage(format!("{name}: {error}")))?;
+        let security = Security::of_properties(&properties)
+            .map_err(|error| CliError::Usage(format!("{name}: {error}")))?;
+        let get =
+            |name: &str| properties.get(name).map(|it| it.trim().to_owned()).filter(|it| !it.is_empty());
+        Ok(Self {
+            security,
+            bootstrap: get("bootstrap.servers").or_else(|| get("metadata.broker.list")),
+            has_controllers: get("bootstrap.controllers").is_some(),
+            defaults: RecordDefaults {
+                compression: get("compression.type").or_else(|| get("compression.codec")),
+                group: get("group.id"),
+                offset_reset: get("auto.offset.reset").map(|value| value.to_ascii_lowercase()),
+            },
+            notices: unused_security_settings(&properties).iter().map(|it| format!("{name}: {it}")).collect(),
+        })
+    }
+}

@@ -1,0 +1,199 @@
+//! `consume --group`: consumes as a group member, and commits the offsets of records once they are written out.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use chronik_admin::{AdminError, GroupMember, Heartbeat, Layout, OffsetSpec, Range, Reader, offsets_at};
+use chronik_client::{Client, Deadline};
+use chronik_types::TopicPartition;
+use signal_hook::consts::{SIGINT, SIGTERM};
+
+use super::consume::{Arguments, Outage, Printer};
+use super::position::Position;
+use crate::error::{CliError, Exit};
+use crate::output::note;
+use crate::session::Session;
+
+/// The interval between heartbeats, and between commits.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a member without partitions sleeps between checks.
+const IDLE_WAIT: Duration = Duration::from_millis(100);
+
+type Offsets = BTreeMap<TopicPartition, i64>;
+
+pub(super) fn run(
+    session: &mut Session,
+    arguments: &Arguments,
+    group: &str,
+    printer: &mut Printer<'_>,
+) -> Result<Exit, CliError> {
+    let reset = match (arguments.from, session.target.defaults.offset_reset.as_deref()) {
+        (Some(position), _) => position,
+        (None, None | Some("earliest" | "smallest" | "beginning")) => Position::Start,
+        (None, Some("latest" | "largest" | "end")) => Position::End,
+        (None, Some(other)) => {
+            other.strip_prefix("by_duration:").and_then(|it| it.parse().ok()).ok_or_else(|| {
+                CliError::Usage(format!(
+                    "auto.offset.reset={other} is not supported; choose a position with --from"
+                ))
+            })?
+        }
+    };
+    let client = session.connect()?;
+    session.execute(|client, deadline| Layout::fetch(client, &arguments.topics, deadline))?;
+    let interrupt = Interrupt::install()?;
+    printer.left = arguments.count.unwrap_or(usize::MAX);
+    let member = GroupMember::new(client.clone(), group, arguments.topics.clone(), session.timeout());
+    let mut consumer =
+        Consumer { client, member, arguments, reset, interrupt: &interrupt, committed: Offsets::new() };
+    let result = consumer.run(session, printer);
+    if let Err(error) = consumer.member.leave() {
+        note(&format!("{error}; the group removes this member when its session times out"));
+    }
+    result?;
+    interrupt.resume()?;
+    Ok(Exit::Success)
+}
+
+struct Consumer<'a> {
+    client: Client,
+    member: GroupMember,
+    arguments: &'a Arguments,
+    /// Where partitions without a valid committed offset begin.
+    reset: Position,
+    interrupt: &'a Interrupt,
+    committed: Offsets,
+}
+
+impl Consumer<'_> {
+    /// Consumes one assignment after another. With `--follow`, it waits while the cluster is unavailable.
+    fn run(&mut self, session: &mut Session, printer: &mut Printer<'_>) -> Result<(), CliError> {
+        let mut outage = Outage::default();
+        loop {
+            let result = self.consume_assignment(session, printer);
+            let result = if self.arguments.follow { outage.tolerate(result)? } else { Some(result?) };
+            if result == Some(Heartbeat::Stable) || self.interrupt.is_set() || printer.is_done() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Joins the group, and consumes until the group rebalances or the command is finished.
+    fn consume_assignment(
+        &mut self,
+        session: &mut Session,
+        printer: &mut Printer<'_>,
+    ) -> Result<Heartbeat, CliError> {
+        let joined = self.member.join(&|| self.interrupt.is_set());
+        let Some(assigned) = joined.map_err(|error| session.failure(error))? else {
+            return Ok(Heartbeat::Stable);
+        };
+        let names: Vec<String> = assigned.iter().map(ToString::to_string).collect();
+        note(&format!(
+            "assigned {}",
+            if names.is_empty() { "no partitions".to_owned() } else { names.join(", ") }
+        ));
+        let opened = self.open(&assigned, session.deadline());
+        let (mut reader, ends) = opened.map_err(|error| session.failure(error))?;
+        let (mut state, mut due) = (Heartbeat::Stable, Deadline::after(HEARTBEAT_INTERVAL));
+        let is_at_end =
+            |reader: &Reader| reader.positions().iter().all(|(id, next)| ends.get(id) <= Some(next));
+        printer.restart_idle_timer();
+        while state == Heartbeat::Stable
+            && !self.interrupt.is_set()
+            && !printer.is_done()
+            && (self.arguments.follow || !is_at_end(&reader))
+        {
+            if assigned.is_empty() {
+                Deadline::after(Duration::MAX).pause(IDLE_WAIT);
+            }
+            printer.poll(session, &mut reader)?;
+            if due.remaining().is_none() {
+                let beat = self.commit(&reader).and_then(|_| self.member.heartbeat());
+                state = match beat {
+                    // The coordinator is moving. Rejoining now would repeat the records since the last commit.
+                    Err(error) if error.is_unavailable() && self.commit(&reader).is_ok() => Heartbeat::Stable,
+                    beat => beat.map_err(|error| session.failure(error))?,
+                };
+                due = Deadline::after(HEARTBEAT_INTERVAL);
+            }
+        }
+        if !self.commit(&reader).map_err(|error| session.failure(error))? {
+            note(
+                "the group rebalanced before the last commit, so the latest records will be delivered again",
+            );
+        }
+        Ok(state)
+    }
+
+    /// Returns a reader at the committed offsets, and the current last stable offsets.
+    fn open(
+        &mut self,
+        assigned: &[TopicPartition],
+        deadline: Deadline,
+    ) -> Result<(Reader, Offsets), AdminError> {
+        self.committed = self.member.committed()?;
+        let layout = Layout::fetch(&self.client, &self.arguments.topics, deadline)?;
+        let resolved = self.reset.resolve(&self.client, &layout, assigned, deadline)?;
+        let stable = offsets_at(&self.client, &layout, assigned.to_vec(), OffsetSpec::StableEnd, deadline)?;
+        let (mut ranges, mut ends) = (Vec::new(), Offsets::new());
+        for (id, found) in resolved {
+            let end = stable.get(&id).map_or(found.end, |stable| stable.offset);
+            let from = match self.committed.get(&id) {
+                Some(offset) if (found.start..=found.end).contains(offset) => *offset,
+                committed => {
+                    let from = found.clamped().min(end).max(found.start);
+                    if let Some(offset) = committed {
+                        note(&format!(
+                            "the committed offset {offset} of {id} is out of range; starting at {from}"
+                        ));
+                    }
+                    from
+                }
+            };
+            ends.insert(id.clone(), end);
+            ranges.push((id, Range { from, until: i64::MAX }));
+        }
+        Ok((Reader::new(self.client.clone(), layout, ranges), ends))
+    }
+
+    /// Commits the positions that have changed. Returns false if the group rejected them because it has rebalanced.
+    fn commit(&mut self, reader: &Reader) -> Result<bool, AdminError> {
+        let mut positions = reader.positions();
+        positions.retain(|id, next| self.committed.get(id) != Some(next));
+        let is_committed = positions.is_empty() || self.member.commit(&positions)?;
+        if is_committed {
+            self.committed.append(&mut positions);
+        }
+        Ok(is_committed)
+    }
+}
+
+/// Defers SIGINT and SIGTERM until the member has left its group. A second signal ends the process at once.
+struct Interrupt(Arc<AtomicUsize>);
+
+impl Interrupt {
+    fn install() -> std::io::Result<Self> {
+        let (received, is_second) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicBool::new(false)));
+        for signal in [SIGINT, SIGTERM] {
+            signal_hook::flag::register_conditional_default(signal, Arc::clone(&is_second))?;
+            signal_hook::flag::register(signal, Arc::clone(&is_second))?;
+            signal_hook::flag::register_usize(signal, Arc::clone(&received), signal.unsigned_abs() as usize)?;
+        }
+        Ok(Self(received))
+    }
+
+    fn is_set(&self) -> bool {
+        self.0.load(Ordering::Relaxed) != 0
+    }
+
+    /// Ends the process with the signal that was received, if any, so that a calling script stops too.
+    fn resume(&self) -> std::io::Result<()> {
+        match i32::try_from(self.0.load(Ordering::Relaxed)) {
+            Ok(0) | Err(_) => Ok(()),
+            Ok(signal) => signal_hook::low_level::emulate_default_handler(signal),
+        }
+    }
+}
