@@ -21,7 +21,7 @@ auth:
   existingSecret: ""
 
 tls:
-  # A Secret with tls.crt, tls.key and optionally ca.crt. Enables TLS for clients.
+  # A Secret with tls.crt, tls.key and optionally ca.crt. Enables TLS for clients, and requires auth.enabled.
   existingSecret: ""
 
 # Access from outside Kubernetes, through one Service for each node. {id} stands for the node id.

@@ -158,18 +158,17 @@ def features(kubelet: Kubelet) -> None:
 
 
 def unauthenticated(kubelet: Kubelet) -> None:
-    """Nodes replicate with TLS alone, and a Kubernetes node without the rack label is named."""
-    api, release = kubelet.api, Release(kubelet, "credentials")
-    create_prerequisites(api)
+    """A cluster runs without authentication, and a Kubernetes node without the rack label is named."""
+    api, release = kubelet.api, Release(kubelet, secret="")
     api.check("kubectl", "label", "node", "node-c", "topology.kubernetes.io/zone-")
-    values = "auth.enabled=false,tls.existingSecret=certificate,rack.enabled=true"
+    values = "auth.enabled=false,rack.enabled=true"
     assert "authentication is disabled" in api.check("helm", "install", NAME, str(CHART), "--set", values)
     log = kubelet.logs / f"{NAME}-2.log"
     wait_for("the missing label is reported", lambda: "node-c has no label" in log.read_text())
     api.check("kubectl", "label", "node", "node-c", "topology.kubernetes.io/zone=late")
     release.await_nodes(3)
     release.chronik(f"topic create {TOPIC} --partitions {PARTITIONS}")
-    with load(BOOTSTRAP, {"security.protocol": "SSL", "ssl.ca.location": str(api.directory / "ca.crt")}):
+    with load(BOOTSTRAP, {}):
         release.delete_pod(0)
         release.await_nodes(3)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import json
 import time
+from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
@@ -55,7 +56,8 @@ class Release:
         return {member["node"]: member for member in json.loads(self.chronik("node list --format json"))}
 
     def readiness(self, node: int) -> Object:
-        _, body = http_get(self.pod(node).address or "127.0.0.1", 9644, "/health/ready", self.secret("metrics-token"))
+        token = self.secret("metrics-token") if self.secret_name else ""
+        _, body = http_get(self.pod(node).address or "127.0.0.1", 9644, "/health/ready", token)
         return dict(json.loads(body or "{}"))
 
     def await_nodes(self, count: int) -> str:
@@ -119,7 +121,7 @@ def await_acknowledgements(producer: Producer) -> None:
 
 @contextmanager
 def load(bootstrap: str, settings: dict[str, Any]) -> Iterator[Producer]:
-    """Produce with acks=all. Afterwards, check that every record was acknowledged and is at its offset."""
+    """Produce with acks=all. Afterwards, check that every record was acknowledged and is stored once."""
     producer = Producer(bootstrap, TOPIC, idempotent=True)
     producer.settings |= settings
     producer.rest_s = 0.02
@@ -130,6 +132,14 @@ def load(bootstrap: str, settings: dict[str, Any]) -> Iterator[Producer]:
     producer.stopping.set()
     producer.thread.join()
     expect("producer errors", producer.errors, [])
-    expect("acknowledged records", len(producer.acknowledged), producer.sent_count)
-    expect("lost records", producer.missing_from(read_all(bootstrap, TOPIC, settings=settings)), {})
-    print(f"{producer.sent_count} records were acknowledged and read back", flush=True)
+    expect("acknowledged records", len(producer.spans_s), producer.sent_count)
+    found = read_all(bootstrap, TOPIC, settings=settings)
+    copies = Counter(map(int, found.values()))
+    expect("lost or duplicated records", [number for number in range(producer.sent_count) if copies[number] != 1], [])
+    # The acknowledgement of a retried batch may have no offset (ADR 12).
+    unplaced = [position for position in producer.acknowledged if position[1] is None or position[1] < 0]
+    for position in unplaced:
+        del producer.acknowledged[position]
+    expect("records at other offsets", producer.missing_from(found), {})
+    without_offset = producer.sent_count - len(producer.acknowledged)
+    print(f"{producer.sent_count} records were read back; {without_offset} were acknowledged without an offset")

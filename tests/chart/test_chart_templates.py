@@ -99,6 +99,7 @@ def test_alerts_are_those_of_the_manual_limited_to_the_release(tmp_path: Path) -
         ("replicas=0", "replicas"),
         ("replicaCount=5", "replicaCount"),
         ("auth.enable=false", "enable"),
+        ("auth.enabled=false,tls.existingSecret=certificate", "set auth.enabled=true"),
         ("config.cluster.peers=a:1:2", "config sets cluster.peers"),
         ("config.admin.password=secret", "config sets admin.password"),
         ("external.enabled=true,external.type=LoadBalancer", "set external.host"),

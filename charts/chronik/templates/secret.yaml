@@ -1,3 +1,6 @@
+{{- if and .Values.tls.existingSecret (not .Values.auth.enabled) }}
+{{- fail "with TLS, the nodes need the cluster secret to connect to each other; set auth.enabled=true, or remove tls.existingSecret" }}
+{{- end }}
 {{- if and .Values.auth.enabled (not .Values.auth.existingSecret) }}
 {{- $existing := (lookup "v1" "Secret" .Release.Namespace (include "chronik.secretName" .)).data | default dict }}
 apiVersion: v1
