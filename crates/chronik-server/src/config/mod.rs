@@ -2,6 +2,7 @@
 
 mod advertise;
 mod broker;
+mod byte_order_mark;
 mod client_properties;
 mod cluster;
 mod contacts;

@@ -16,6 +16,7 @@ use chronik_broker::config::{Authorization, SecurityConfig};
 use chronik_net::tls::{NodeAuthentication, NodeKeys, admin_password, metrics_token};
 use chronik_security::{Principal, Secret};
 
+use super::byte_order_mark::{self, is_marked, strip, stripped, with_variants};
 use super::load::{ConfigError, SettingSource};
 use super::options::{Config, option};
 use super::value::SecurityMode;
@@ -41,10 +42,10 @@ fn read_secret(
     let refuse = |what: &str| {
         Err(ConfigError::Contradiction(format!("{written} is '{}', which {what}", path.display())))
     };
-    match read(path).map(String::from_utf8) {
+    match read(path).map(byte_order_mark::decode) {
         Err(error) => refuse(&format!("cannot be read: {error}")),
-        Ok(Err(_)) => refuse("is not a text file"),
-        Ok(Ok(text)) if text.trim().is_empty() => refuse("is empty"),
+        Ok(Err(_)) => refuse("is not a text file; save it as UTF-8"),
+        Ok(Ok(text)) if strip(&text).is_empty() => refuse("is empty"),
         Ok(Ok(text)) => Ok(Some(Secret::from(text.trim()))),
     }
 }
@@ -61,8 +62,27 @@ impl Config {
         self.admin_password = read_secret(self, "admin.password", password, &mut read)?;
         let token = (self.metrics_token.as_ref(), self.metrics_token_file.as_deref());
         self.metrics_token = read_secret(self, "metrics.token", token, &mut read)?;
+        self.strip_byte_order_marks();
         self.read_jaas_file(&mut read);
         Ok(())
+    }
+
+    /// Removes byte order marks from the password and the token, and warns that release 2 kept them.
+    fn strip_byte_order_marks(&mut self) {
+        for (what, secret, affected) in [
+            ("cluster secret", &self.cluster_secret, "a derived admin password or metrics token"),
+            ("admin password", &self.admin_password, "the password"),
+            ("metrics token", &self.metrics_token, "the token"),
+        ] {
+            if secret.as_ref().is_some_and(is_marked) {
+                self.values.warn(format!(
+                    "The {what} starts with a byte order mark, which is ignored. Release 2 included it, so {affected} \
+                     has changed since that release; 'chronik-server client-properties' prints the current credentials"
+                ));
+            }
+        }
+        self.admin_password = self.admin_password.as_ref().map(stripped);
+        self.metrics_token = self.metrics_token.as_ref().map(stripped);
     }
 
     /// The cluster secrets. The first is used, and all are accepted.
@@ -82,7 +102,7 @@ impl Config {
         if self.security_mode() == SecurityMode::Off {
             return None;
         }
-        self.admin_password.clone().or_else(|| self.secrets().first().map(admin_password))
+        self.admin_password.clone().or_else(|| self.secrets().first().map(|it| admin_password(&stripped(it))))
     }
 
     /// The token required to read metrics, if any.
@@ -90,7 +110,7 @@ impl Config {
         if self.security_mode() == SecurityMode::Off && self.metrics_token.is_none() {
             return None;
         }
-        self.metrics_token.clone().or_else(|| self.secrets().first().map(metrics_token))
+        self.metrics_token.clone().or_else(|| self.secrets().first().map(|it| metrics_token(&stripped(it))))
     }
 
     /// How this node authenticates to other nodes.
@@ -102,8 +122,12 @@ impl Config {
         match self.security_mode() {
             SecurityMode::Off => Ok(NodeAuthentication::None),
             _ if secrets.is_empty() => Ok(NodeAuthentication::None),
-            SecurityMode::Enforced => Ok(NodeAuthentication::Required(NodeKeys::new(&secrets)?)),
-            SecurityMode::Transition => Ok(NodeAuthentication::Optional(NodeKeys::new(&secrets)?)),
+            SecurityMode::Enforced => {
+                Ok(NodeAuthentication::Required(NodeKeys::new(&with_variants(&secrets))?))
+            }
+            SecurityMode::Transition => {
+                Ok(NodeAuthentication::Optional(NodeKeys::new(&with_variants(&secrets))?))
+            }
         }
     }
 

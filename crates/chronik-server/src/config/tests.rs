@@ -841,6 +841,24 @@ fn one_secret_secures_nodes_and_clients() {
 }
 
 #[test]
+fn password_and_token_files_are_read_in_any_encoding() {
+    let text = "\u{feff}größe\r\n";
+    let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for bytes in [text.as_bytes(), &utf16, &utf16[2..]] {
+        let files = [("CHRONIK_ADMIN_PASSWORD_FILE", "/password"), ("CHRONIK_METRICS_TOKEN_FILE", "/token")];
+        let Ok(Command::Run(config)) = run_with_bytes(&[], &files, Some(bytes)) else { panic!("{bytes:x?}") };
+        assert_eq!(config.admin_user_password().unwrap().expose(), "größe");
+        assert_eq!(config.token_for_metrics().unwrap().expose(), "größe");
+    }
+    assert_rejected(
+        &[],
+        &[("CHRONIK_ADMIN_PASSWORD_FILE", "/password")],
+        Some("\u{feff}\r\n"),
+        &["is empty"],
+    );
+}
+
+#[test]
 fn jaas_users_and_super_users_are_read() {
     let module = "org.apache.kafka.common.security.plain.PlainLoginModule required";
     let file = format!(
