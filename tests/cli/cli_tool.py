@@ -20,6 +20,8 @@ from pathlib import Path
 from typing import Any
 
 from checks import expect
+from cluster import eventually
+from data import topic_name
 
 TIMEOUT_S = 150
 PRINTED_MAX = 2000
@@ -43,7 +45,7 @@ class Tool:
         # Ignore the profiles of the user who runs the tests.
         self.environment = inherited | {
             "HOME": self.directory.name,
-            "XDG_CONFIG_HOME": self.directory.name,
+            "XDG_CONFIG_HOME": f"{self.directory.name}/config",
             "PATH": f"{self.directory.name}:{inherited.get('PATH', '')}",
             "CHRONIK_BOOTSTRAP": bootstrap,
             **(settings or {}),
@@ -157,6 +159,14 @@ class Tool:
             process.wait()
             os.close(terminal)
         return sent.decode().replace("\r\n", "\n")
+
+
+def make_topic(tool: Tool, purpose: str, *words: str) -> str:
+    """Create a unique topic and wait until its partitions have leaders."""
+    name = topic_name(purpose)
+    tool.text("topic", "create", name, *words)
+    eventually(f"{name} has leaders", lambda: tool.run("consume", name, "-n", "1").returncode == 0)
+    return name
 
 
 def printed(done: subprocess.CompletedProcess[bytes]) -> str:

@@ -16,7 +16,7 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from cli_tool import ADMIN_COMMANDS, Tool, printed, rows
+from cli_tool import ADMIN_COMMANDS, Tool, make_topic, printed, rows
 from confluent_kafka import Consumer, Producer
 
 from checks import expect
@@ -28,14 +28,6 @@ from prerequisites import ROOT
 LARGE = 1152921504606846976
 # A timestamp in the past, and the setting that keeps retention from deleting such records.
 LONG_AGO_MS, KEEP = 1_700_000_040_000, "retention.ms=-1"
-
-
-def make_topic(tool: Tool, purpose: str, *words: str) -> str:
-    """Create a unique topic and wait until its partitions have leaders."""
-    name = topic_name(purpose)
-    tool.text("topic", "create", name, *words)
-    eventually(f"{name} has leaders", lambda: tool.run("consume", name, "-n", "1").returncode == 0)
-    return name
 
 
 @contextmanager
