@@ -280,7 +280,7 @@ def test_node_without_valid_credentials_cannot_join(
     setup.start(1, 2)
     setup.nodes[3].replace(old, new)
     setup.spawn(3)
-    setup.nodes[3].await_refusal(cause)
+    setup.nodes[3].await_line(cause)
     assert "3@" not in (setup.nodes[1].data_dir / "raft" / "members").read_text()
 
 

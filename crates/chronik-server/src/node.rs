@@ -316,6 +316,7 @@ impl Environment {
             fetch_wait: Duration::from_millis(u64::try_from(config.replica_fetch_wait_max_ms).unwrap_or(0)),
             socket: Duration::from_millis(config.replica_socket_timeout_ms),
         };
+        let has_credentials = cluster.security.replication.keys().is_some();
         let client = ReplicaClient::new(
             cluster.runtime.clone(),
             REPLICA_RESPONSE_BYTES_MAX,
@@ -323,7 +324,13 @@ impl Environment {
             NodeCredentials { own_id: config.node_id, proof: cluster.security.replication.clone() },
             Arc::clone(&self.on_panic),
         );
-        Arc::new(ReplicaGuard::new(Arc::new(client), links, raft.clone(), cluster.runtime.clone()))
+        Arc::new(ReplicaGuard::new(
+            Arc::new(client),
+            has_credentials,
+            links,
+            raft.clone(),
+            cluster.runtime.clone(),
+        ))
     }
 
     /// Starts serving the Raft port and connecting to peers. Returns `None` for a single node.
@@ -347,6 +354,7 @@ impl Environment {
             proof: cluster.security.raft.clone(),
             introduction: peers::introduction(config, 0),
             settings: KraftSettings {
+                are_set: config.kraft.is_some(),
                 roles: config.roles(),
                 // Older builds, which only `cluster.peers` connects to, would take it for a part of the peer list.
                 cluster_id: config.kraft.as_ref().and(config.cluster_id.clone()),

@@ -46,6 +46,9 @@ pub struct KraftConfig {
     pub roles: Roles,
     /// The name of the main listener, by which other brokers' endpoints are looked up for its clients.
     pub main_listener: String,
+    /// Kafka's id of the inter-broker listener's security protocol, if nodes log in with that listener's credentials;
+    /// otherwise 0.
+    pub replication_protocol: i32,
     /// Whether the node behaves as a standalone node until another node joins it.
     pub starts_alone: bool,
 }

@@ -92,7 +92,10 @@ impl Controller {
             endpoint(&external.listener, external.host.as_ref().unwrap_or(host), external.port)
         });
         let replication = self.cluster.config.replication_address.iter();
-        let replication = replication.map(|(host, port)| endpoint(REPLICATION, host, *port));
+        let security_protocol =
+            self.cluster.config.kraft.as_ref().map_or(0, |kraft| kraft.replication_protocol);
+        let replication = replication
+            .map(|(host, port)| Endpoint { security_protocol, ..endpoint(REPLICATION, host, *port) });
         // Clients use the first endpoint, and so do nodes that know no replication address.
         let config = &self.cluster.config;
         let main_listener = config.kraft.as_ref().map_or(LISTENER, |kraft| &kraft.main_listener);

@@ -50,6 +50,11 @@ impl Config {
             kraft: self.kraft.as_ref().map(|kraft| KraftConfig {
                 roles: kraft.roles,
                 main_listener: kraft.main.name.clone(),
+                replication_protocol: self
+                    .inter_broker_login(kraft)
+                    .ok()
+                    .flatten()
+                    .map_or(0, |login| login.protocol_id()),
                 starts_alone: kraft.starts_alone,
             }),
             cluster_voters_max: self.cluster_voters_max,

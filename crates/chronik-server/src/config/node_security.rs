@@ -29,6 +29,13 @@ pub struct LoginSettings {
     pub users: Vec<(String, Secret)>,
 }
 
+impl LoginSettings {
+    /// Kafka's id of the listener's security protocol.
+    pub(super) fn protocol_id(&self) -> i32 {
+        i32::from(self.tls.is_some()) + 2 * i32::from(self.own.is_some())
+    }
+}
+
 impl Config {
     /// The values of `node.secret`. The first is used, and all are accepted.
     pub(super) fn node_secrets(&self) -> Vec<Secret> {

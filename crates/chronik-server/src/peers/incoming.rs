@@ -146,10 +146,7 @@ async fn run(shared: Arc<Shared>, socket: TcpStream, permit: OwnedSemaphorePermi
         }
     };
     if let Err(rejection) = verdict {
-        shared.log_rejection_once(hello.from, &rejection);
-        if let Some(info) = hello.info.filter(|_| rejection.kind == RejectionKind::Cluster) {
-            checks::other_cluster(&shared, &info.node_address, hello.to == shared.own_id).await;
-        }
+        after_rejection(&shared, &hello, &rejection).await;
         return;
     }
     if hello.stream == Stream::Join {
@@ -199,6 +196,18 @@ async fn run(shared: Arc<Shared>, socket: TcpStream, permit: OwnedSemaphorePermi
         incoming.remove(&key);
     }
     drop(permit);
+}
+
+/// Logs a rejection, and resolves the conflict if the caller belongs to another cluster.
+async fn after_rejection(shared: &Shared, hello: &Hello, rejection: &Rejection) {
+    // Every broker-only node dials the voters before it is admitted.
+    let is_early = matches!(rejection.kind, RejectionKind::NotYet | RejectionKind::NotMember);
+    if !(shared.settings.are_set && is_early) {
+        shared.log_rejection_once(hello.from, rejection);
+    }
+    if let Some(info) = hello.info.as_ref().filter(|_| rejection.kind == RejectionKind::Cluster) {
+        checks::other_cluster(shared, &info.node_address, hello.to == shared.own_id).await;
+    }
 }
 
 /// Sends the frame that follows the acceptance of a probe.

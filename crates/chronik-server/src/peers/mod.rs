@@ -138,6 +138,8 @@ pub struct Identity {
 /// The part of Kafka's quorum settings that concerns the Raft port. The default is for a node without them.
 #[derive(Clone, Debug, Default)]
 pub struct KraftSettings {
+    /// Whether the node has such settings.
+    pub are_set: bool,
     /// `process.roles`.
     pub roles: Roles,
     /// `cluster.id`.

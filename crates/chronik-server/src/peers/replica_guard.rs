@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_broker::{PeerCallback, PeerChannel, PeerClient, PeerError};
-use chronik_metadata::MetadataLog as _;
+use chronik_metadata::{BrokerImage, MetadataLog as _};
 use chronik_raft::RaftHandle;
 use chronik_types::{MonotonicMs, NodeId};
 use tokio::runtime::Handle;
@@ -25,6 +25,8 @@ const CHECK_MS: u64 = 10;
 /// Wraps the client for other brokers.
 pub(crate) struct ReplicaGuard {
     client: Arc<dyn PeerClient>,
+    /// Whether the client authenticates. A controller-only node may have no credentials for the brokers.
+    has_credentials: bool,
     addresses: Arc<Addresses>,
     raft: RaftHandle,
     runtime: Handle,
@@ -33,11 +35,12 @@ pub(crate) struct ReplicaGuard {
 impl ReplicaGuard {
     pub(crate) fn new(
         client: Arc<dyn PeerClient>,
+        has_credentials: bool,
         links: &PeerLinks,
         raft: RaftHandle,
         runtime: Handle,
     ) -> Self {
-        Self { client, addresses: Arc::clone(&links.addresses), raft, runtime }
+        Self { client, has_credentials, addresses: Arc::clone(&links.addresses), raft, runtime }
     }
 }
 
@@ -56,11 +59,20 @@ impl PeerClient for ReplicaGuard {
         done: PeerCallback,
     ) {
         let (host, port) = &address;
-        let is_former =
-            self.raft.image().broker(to).is_some_and(|broker| self.addresses.has_former_epoch(broker));
+        let image = self.raft.image();
+        let is_former = image.broker(to).is_some_and(|broker| self.addresses.has_former_epoch(broker));
         if is_former || self.addresses.is_former_endpoint(to, host, *port) {
             let error =
                 PeerError(format!("{host}:{port} is the broker's address from before the cluster moved"));
+            self.runtime.spawn(async move { done(Err(error)) });
+            return;
+        }
+        let is_protected =
+            |broker: &Arc<BrokerImage>| broker.endpoints.iter().any(|it| it.security_protocol != 0);
+        if !self.has_credentials && image.broker(to).is_some_and(is_protected) {
+            let error = PeerError(format!(
+                "{host}:{port} requires authentication; give the inter-broker listener the same protocol on every broker"
+            ));
             self.runtime.spawn(async move { done(Err(error)) });
             return;
         }
