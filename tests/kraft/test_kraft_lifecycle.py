@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 from kraft_setups import Setup
 
+import kafka_tools
 from cluster import eventually
 from daemon import responds
 
@@ -314,3 +315,15 @@ def test_restored_copy_at_new_addresses_leaves_the_original_alone(setup_of: Setu
     for setup, value in [(original, "original"), (copy, "copy")]:
         assert setup.consume(6, "orders", 2) == ["both", value]
         assert setup.metadata(4).brokers[5].port == setup.places.port(5, 9092)
+
+
+def test_kafkas_quorum_tool_shows_voters_and_observers(setup_of: SetupOf, kafka_libs: Path) -> None:
+    setup = setup_of("dedicated-controllers-file")
+    setup.start()
+    setup.await_brokers(4, 4, 5, 6)
+    tool = "org.apache.kafka.tools.MetadataQuorumCommand"
+    status = kafka_tools.run(kafka_libs, tool, setup.address(4), "describe", "--status")
+    fields = dict(line.split(":", 1) for line in status.splitlines() if ":" in line)
+    assert fields["ClusterId"].strip() == CLUSTER_ID
+    assert [voter["id"] for voter in json.loads(fields["CurrentVoters"])] == [1, 2, 3]
+    assert [observer["id"] for observer in json.loads(fields["CurrentObservers"])] == [4, 5, 6]
