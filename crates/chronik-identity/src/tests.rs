@@ -454,7 +454,7 @@ fn a_status_round_trips_and_damaged_text_never_panics() {
 #[test]
 fn configured_cluster_ids_are_compared_before_a_node_has_a_cluster() {
     let kind = |caller: (Option<&str>, Option<&str>), own: (Option<&str>, Option<&str>)| {
-        let checked = crate::check_configured_id((NodeId(2), caller.0, caller.1), (NodeId(1), own.0, own.1));
+        let checked = check_configured_id((NodeId(2), caller.0, caller.1), (NodeId(1), own.0, own.1));
         checked.err().map(|rejection| rejection.kind)
     };
     let (member, empty, unset) = ((Some("a+1"), None), (None, Some("b")), (None, None));

@@ -323,7 +323,7 @@ mod tests {
                     stream.write_u32(7).await?;
                     stream.flush().await
                 });
-                let mut stream = dialler.connect(socket).await?;
+                let mut stream = dialler.connect(socket, "localhost").await?;
                 assert_eq!(stream.read_u32().await?, 7);
                 accepting.await.expect("no panic")
             })
