@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use chronik_client::{
     Bootstrap, Client, DEFAULT_PORT, Deadline, Security, parse_addresses, parse_properties,
+    resolve_placeholders,
 };
 use chronik_protocol::messages::metadata_request::MetadataRequestTopic;
 use chronik_protocol::messages::{MetadataRequest, MetadataResponse};
@@ -94,9 +95,13 @@ pub(super) fn topic_request(topic: &str, allow_auto_topic_creation: bool) -> Met
 }
 
 /// Returns the client properties from `--command-config`, `--command-property` and `--bootstrap-server`.
+#[expect(clippy::disallowed_methods, reason = "config providers read files that the user names")]
 pub(super) fn properties(call: &Call, flags: &Flags) -> Result<Properties, ToolError> {
     let mut properties = flags.one("command-config")?.map(read_properties).transpose()?.unwrap_or_default();
     properties.extend(flags.pairs("command-property")?);
+    let variable = |name: &str| call.variables.get(name).cloned();
+    resolve_placeholders(&mut properties, &variable, &mut |path| std::fs::read(path))
+        .or_else(|error| fail(error.to_string()))?;
     let servers = match (flags.one("bootstrap-server")?, flags.one("zookeeper")?) {
         (Some(servers), _) => Some(servers.to_owned()),
         (None, Some(zookeeper)) => Some(local_broker(&call.variables, zookeeper).map_or_else(
