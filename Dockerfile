@@ -12,6 +12,8 @@ ARG BUILD_BASE=rust:1.95-slim-bookworm
 
 FROM ${BUILD_BASE} AS build
 ARG BINARY=
+# The commit that --version names; .git is not in the build context.
+ARG SOURCE_COMMIT=
 WORKDIR /source
 COPY . .
 RUN mkdir -p /out \
@@ -23,18 +25,23 @@ RUN mkdir -p /out \
     && chmod 755 /out/chronik-server
 
 FROM ${BASE}
-RUN groupadd --gid 10001 chronik \
-    && useradd --uid 10001 --gid chronik --no-create-home --home-dir /var/lib/chronik --shell /usr/sbin/nologin chronik \
-    && install -d -o chronik -g chronik /var/lib/chronik
+ARG BASE
+# CA certificates, and the programs that health checks for Kafka's images use. With your own BASE, the build also
+# succeeds without a package mirror; that base should then contain these packages.
+RUN packages="ca-certificates curl netcat-openbsd procps"; \
+    dpkg -s $packages >/dev/null 2>&1 \
+    || { apt-get update && apt-get install -y --no-install-recommends $packages && rm -rf /var/lib/apt/lists/*; } \
+    || { echo "Cannot install $packages." >&2; [ "$BASE" != debian:bookworm-slim ]; }
+COPY docker/ /usr/local/lib/chronik/
+RUN bash /usr/local/lib/chronik/install
 COPY --from=build /out/chronik-server /usr/local/bin/chronik-server
-# The CLI, for example: docker exec NODE chronik status
-RUN ln -s chronik-server /usr/local/bin/chronik
-USER chronik
-# A new volume inherits the directory's owner, so the chronik user can write to it.
+# Numeric, so that Kubernetes can verify runAsNonRoot.
+USER 10001
+# The data directory, unless a setting names another, or a volume is mounted at the path of one of Kafka's images.
 VOLUME /var/lib/chronik
-WORKDIR /var/lib/chronik
-ENV CHRONIK_DATA_DIR=/var/lib/chronik CHRONIK_HTTP_PORT=9644
+WORKDIR /home/appuser
+ENV CHRONIK_IMAGE=1 CHRONIK_HTTP_PORT=9644
 # Kafka, Raft and HTTP (health checks, metrics and console).
 EXPOSE 9092 9093 9644
-HEALTHCHECK --interval=5s --timeout=15s --start-period=60s --retries=3 CMD ["chronik-server", "health"]
-ENTRYPOINT ["chronik-server"]
+HEALTHCHECK --interval=2s --timeout=15s --start-period=60s --retries=8 CMD ["/usr/local/lib/chronik/health"]
+ENTRYPOINT ["/usr/local/lib/chronik/entrypoint"]

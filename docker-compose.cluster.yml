@@ -11,7 +11,6 @@
 # HTTP_PORT_4 change the published ports.
 #
 # To add a fourth node, which receives its share of the partitions, and then decommission it:
-# A fourth node joins, gets its share of the partitions, and leaves again:
 #
 #   docker-compose -f docker-compose.cluster.yml up -d chronik-node-4
 #   docker exec chronik-node-1 chronik node list
