@@ -23,6 +23,7 @@ install_prerequisites() {
             rskafka) build_rskafka_suite ;;
             old-binary) build_old_binary ;;
             docker) install_docker ;;
+            testcontainers) install_testcontainers ;;
             nginx) install_nginx ;;
             helm) install_conda helm helm kubernetes-helm=4.2 ;;
             kubernetes) install_conda kubernetes kube-apiserver kubernetes-server=1.34 kubernetes-client=1.34 etcd ;;
@@ -187,6 +188,20 @@ install_docker() {
     install_apt iptables iptables || true
     install_apt debootstrap debootstrap || true
 }
+
+# Installs Testcontainers for Python, Java, Node.js and Go.
+install_testcontainers() (
+    local programs=tests/docker/testcontainers
+    install_venv testcontainers $programs/requirements.txt
+    install_jars testcontainers $programs/java/pom.xml
+    install_node_packages $programs/node
+    lock "testcontainers-programs"
+    (cd $programs/go && go build -o "$CACHE/testcontainers-go" .)
+    # The Node.js module needs version 22.
+    if [ ! -e "$CACHE/node/bin/node" ] && [ "$(node -p 'parseInt(process.versions.node)')" -lt 22 ]; then
+        micromamba create --yes --quiet --prefix "$CACHE/node" --override-channels --channel conda-forge "nodejs>=22"
+    fi
+)
 
 # Prints the released chronik-server for upgrade tests: CHRONIK_OLD_BINARY, else the one that this run builds, if any.
 old_binary() {

@@ -114,6 +114,7 @@ record_figures() {
 is_chronik_only() {
     case $1 in
         crash | stored | chaos | cluster-* | cli-nodes | docs | console-proxy | foreign-directories | chart-cluster | packages | metrics | docker) ;;
+        docker-figures | testcontainers | kafka-scripts) ;;
         *) return 1 ;;
     esac
 }

@@ -151,12 +151,13 @@ lint_scripts() {
     local tools=$CACHE/venv/tools/bin sources unformatted
     shellcheck --external-sources scripts/test scripts/cluster scripts/lib/*.sh tests/docs/stage.sh .ci/run
     shellcheck --external-sources scripts/package scripts/check-macos packaging/debian/p* charts/chronik/files/*.sh
+    shellcheck --external-sources docker/{entrypoint,health,install,run-as-owner,start,storage}
     "$tools/ruff" check --no-cache tests
     "$tools/ruff" format --no-cache --check tests
     # mypy needs unique module names. The client libraries are not installed in its environment.
     mapfile -t sources < <(find tests -maxdepth 3 -name '*.py' ! -name conftest.py ! -name secured.py)
     "$tools/mypy" --cache-dir "$CACHE/mypy" --disable-error-code import-not-found "${sources[@]}"
-    unformatted=$(gofmt -l tests/clients/go)
+    unformatted=$(gofmt -l tests/clients/go tests/docker/testcontainers/go)
     if [ -n "$unformatted" ]; then
         echo "error: run gofmt on $unformatted"
         return 1

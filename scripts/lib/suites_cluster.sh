@@ -51,7 +51,11 @@ pytest_suite metrics "" 1 tests/metrics/test_metrics.py
 pytest_suite monitoring "prometheus" 1 tests/monitoring/test_monitoring.py
 pytest_suite console "console openssl" 1 tests/console/test_console{,_startup,_write_mode,_security,_access}.py
 pytest_suite console-proxy "console nginx" 1 tests/console/test_console_proxy.py
-pytest_suite docker "docker" 1 tests/docker/test_docker.py
+pytest_suite docker "docker" 1 tests/docker/test_{docker,drop_in}.py
+pytest_suite testcontainers "docker testcontainers openssl" 1 tests/docker/test_testcontainers.py
+pytest_suite kafka-scripts "kafka" 1 tests/docker/test_kafka_scripts.py
+docker_figures() { limited "$PYTHON" tests/docker/start_figures.py "$BINARY"; }
+program_suite docker-figures "docker kafka" docker_figures
 
 pytest_suite chart "helm prometheus" 1 tests/chart/test_chart_templates.py
 pytest_suite chart-cluster "helm kubernetes iproute2 curl openssl" 1 tests/chart/test_chart_cluster.py

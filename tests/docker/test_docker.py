@@ -1,14 +1,9 @@
-"""Tests of the image and the compose file on a real Docker engine.
-
-The tests use the running engine, or start their own if they run as root. They are skipped on a machine that cannot run
-an engine, such as an unprivileged container.
-"""
+"""Tests of the image and the compose file on a real Docker engine."""
 
 from __future__ import annotations
 
 import contextlib
 import json
-import os
 import shlex
 import shutil
 import subprocess
@@ -20,6 +15,7 @@ from pathlib import Path
 
 import kafka
 import pytest
+from docker_engine import BASE_IMAGE, COMPOSE_FILE, NODE_IMAGE, PROJECT, STAGED, Engine
 from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer
 from kafka.admin import NewTopic
 from pages import blocks
@@ -28,149 +24,32 @@ from ports import free_port
 import wire
 from checks import expect
 from cluster import catch_up, eventually, metadata
-from prerequisites import CACHE, ROOT, MissingPrerequisite, program
+from prerequisites import ROOT
 
 pytestmark = [pytest.mark.long, pytest.mark.chronik_only]
-COMPOSE_FILE = ROOT / "docker-compose.cluster.yml"
-PROJECT = "chronik-test"
-BASE_IMAGE = "chronik-test-base"
-NODE_IMAGE = "chronik-test-node"
 NODES = (1, 2, 3)
 # Compose starts this node only if it is named.
 FOURTH = 4
-ENGINE_WAIT_S = 45
 HEALTHY_WAIT_S = 60
-DEBIAN = "bookworm"
-
-
-class Engine:
-    """A Docker engine: the running one, or one that the tests start."""
-
-    def __init__(self, directory: Path) -> None:
-        self.directory = directory
-        self.process: subprocess.Popen[bytes] | None = None
-        self.environment = dict(os.environ)
-
-    def start(self) -> None:
-        """Use the running engine, or start one."""
-        program("docker", "docker.io")
-        program("docker-compose")
-        if self.is_running():
-            return
-        if os.geteuid() != 0:
-            raise MissingPrerequisite("no Docker engine is running; start one, or run the tests as root")
-        dockerd = program("dockerd", "docker.io")
-        socket = self.directory / "docker.sock"
-        self.environment["DOCKER_HOST"] = f"unix://{socket}"
-        log = (self.directory / "dockerd.log").open("wb")
-        self.process = subprocess.Popen(
-            [
-                dockerd,
-                f"--data-root={self.directory / 'data'}",
-                f"--exec-root={self.directory / 'exec'}",
-                f"--pidfile={self.directory / 'dockerd.pid'}",
-                f"--host=unix://{socket}",
-            ],
-            stdout=log,
-            stderr=log,
-            start_new_session=True,
-        )
-        deadline = time.monotonic() + ENGINE_WAIT_S
-        while time.monotonic() < deadline:
-            if self.is_running():
-                return
-            if self.process.poll() is not None:
-                break
-            time.sleep(0.3)
-        tail = (self.directory / "dockerd.log").read_text(errors="replace").splitlines()[-3:]
-        self.stop()
-        pytest.skip("this machine cannot run dockerd: " + " | ".join(tail))
-
-    def is_running(self) -> bool:
-        """Whether the engine responds."""
-        result = subprocess.run(
-            ["docker", "info", "--format", "{{.ServerVersion}}"],
-            env=self.environment,
-            capture_output=True,
-            timeout=30,
-            check=False,
-        )
-        return result.returncode == 0 and result.stdout.strip() != b""
-
-    def run(self, *command: str, check: bool = True, timeout_s: float = 300) -> str:
-        """Run a command against this engine, and return its output."""
-        done = subprocess.run(
-            command,
-            env=self.environment,
-            cwd=ROOT,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
-            text=True,
-            timeout=timeout_s,
-            check=False,
-        )
-        if check and done.returncode != 0:
-            raise RuntimeError(f"{' '.join(command)} failed with {done.returncode}:\n{done.stdout[-3000:]}")
-        return done.stdout
-
-    def compose(self, *arguments: str, check: bool = True) -> str:
-        """Run docker-compose on the file under test."""
-        return self.run("docker-compose", "-p", PROJECT, "-f", str(COMPOSE_FILE), *arguments, check=check)
-
-    def stop(self) -> None:
-        """Stop the engine, if the tests started it."""
-        if self.process is not None and self.process.poll() is None:
-            self.process.terminate()
-            try:
-                self.process.wait(timeout=30)
-            except subprocess.TimeoutExpired:
-                self.process.kill()
-                self.process.wait()
-
-
-def import_base_image(engine: Engine, archive: Path) -> None:
-    """Import a minimal Debian with Python as the base image. The archive is built once and cached."""
-    if not archive.exists():
-        archive.parent.mkdir(parents=True, exist_ok=True)
-        with tempfile.TemporaryDirectory(prefix="chronik-base-", dir=archive.parent) as scratch:
-            root = Path(scratch) / "root"
-            engine.run(
-                "debootstrap", "--variant=minbase", "--include=python3-minimal,libpython3-stdlib", DEBIAN, str(root)
-            )
-            partial = archive.with_suffix(".partial")
-            engine.run("tar", "-C", str(root), "--exclude=./var/cache/apt/archives", "-cf", str(partial), ".")
-            partial.rename(archive)
-    engine.run("docker", "import", str(archive), BASE_IMAGE)
 
 
 class ComposeCluster:
     """The nodes of the compose file, on free host ports."""
 
-    def __init__(self, engine: Engine, binary: Path) -> None:
+    def __init__(self, engine: Engine) -> None:
         self.engine = engine
-        self.binary = binary
         self.kafka_ports = {node: free_port() for node in (*NODES, FOURTH)}
         self.http_ports = {node: free_port() for node in (*NODES, FOURTH)}
-        staged = ROOT / "target" / "image" / "chronik-server"
         engine.environment.update(
             {
                 "CHRONIK_IMAGE": NODE_IMAGE,
                 "CHRONIK_BASE": BASE_IMAGE,
                 "CHRONIK_BUILD_BASE": BASE_IMAGE,
-                "CHRONIK_IMAGE_BINARY": str(staged.relative_to(ROOT)),
+                "CHRONIK_IMAGE_BINARY": STAGED,
                 **{f"KAFKA_PORT_{node}": str(port) for node, port in self.kafka_ports.items()},
                 **{f"HTTP_PORT_{node}": str(port) for node, port in self.http_ports.items()},
             }
         )
-        self.staged = staged
-
-    def build(self) -> None:
-        """Build the image from the binary under test."""
-        self.staged.parent.mkdir(parents=True, exist_ok=True)
-        shutil.copy(self.binary, self.staged)
-        # Debug info is most of a debug build. Symbols stay, as in a release image, for backtraces.
-        self.engine.run("strip", "--strip-debug", str(self.staged), check=False)
-        self.engine.compose("build")
 
     def address(self, node: int) -> str:
         """Return the address of a node for clients on the host."""
@@ -231,31 +110,15 @@ def broker_addresses(bootstrap: str) -> list[tuple[int, str, int]]:
 
 
 @pytest.fixture(scope="module")
-def engine() -> Iterator[Engine]:
-    """A Docker engine with the base image. The tests' images are removed afterwards."""
-    with tempfile.TemporaryDirectory(prefix="chronik-docker-", ignore_cleanup_errors=True) as directory:
-        engine = Engine(Path(directory))
-        engine.start()
-        try:
-            import_base_image(engine, CACHE / "docker" / f"{DEBIAN}.tar")
-            yield engine
-        finally:
-            with contextlib.suppress(Exception):
-                engine.run("docker", "rmi", "-f", NODE_IMAGE, BASE_IMAGE, check=False)
-            engine.stop()
-
-
-@pytest.fixture(scope="module")
-def project(engine: Engine, binary: Path) -> Iterator[ComposeCluster]:
+def project(engine: Engine) -> Iterator[ComposeCluster]:
     """The compose project with its image built. Its containers may or may not be running."""
-    cluster = ComposeCluster(engine, binary)
+    cluster = ComposeCluster(engine)
     try:
-        cluster.build()
+        engine.compose("build")
         yield cluster
     finally:
         with contextlib.suppress(Exception):
             engine.compose("--profile", "grow", "down", "-v", check=False)
-        cluster.staged.unlink(missing_ok=True)
 
 
 @pytest.fixture
@@ -407,9 +270,9 @@ def run_block(engine: Engine, page: str, key: str, directory: Path, replacements
     engine.run("bash", "-euo", "pipefail", "-c", f"cd {shlex.quote(str(directory))}\n{text}")
 
 
-def test_single_container_from_the_manual_accepts_records(engine: Engine, project: ComposeCluster) -> None:
-    port, staged = free_port(), project.staged.relative_to(ROOT)
-    prebuilt = f"--build-arg BASE={BASE_IMAGE} --build-arg BUILD_BASE={BASE_IMAGE} --build-arg BINARY={staged}"
+def test_single_container_from_the_manual_accepts_records(engine: Engine) -> None:
+    port = free_port()
+    prebuilt = f"--build-arg BASE={BASE_IMAGE} --build-arg BUILD_BASE={BASE_IMAGE} --build-arg BINARY={STAGED}"
     replacements = {
         "-t chronik .": f"-t {NODE_IMAGE} {prebuilt} .",
         "--name chronik": f"--name {PROJECT}",
