@@ -39,7 +39,7 @@ impl Stream {
                 ClientError::Broken {
                     address: address.clone(),
                     request: "the cluster secret handshake",
-                    source,
+                    source: explain_secret_mismatch(source),
                 }
             })?;
         }
@@ -81,6 +81,17 @@ impl Stream {
     }
 }
 
+/// Replaces the TLS error with which a console rejects the key of a node that has another secret, or none.
+fn explain_secret_mismatch(error: io::Error) -> io::Error {
+    let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
+    if !matches!(cause, Some(rustls::Error::InvalidCertificate(_))) {
+        return error;
+    }
+    let text = "the console needs a secret that both nodes share; set CHRONIK_NODE_SECRET, or CHRONIK_CLUSTER_SECRET \
+                if the cluster has one, to the same value on every node";
+    io::Error::new(error.kind(), text)
+}
+
 impl Read for Stream {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         match self {
@@ -103,5 +114,20 @@ impl Write for Stream {
             Self::Plain(socket) => socket.flush(),
             Self::Encrypted(stream) => stream.flush(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rustls::CertificateError::ApplicationVerificationFailure;
+
+    use super::*;
+
+    #[test]
+    fn only_a_rejected_key_is_reported_as_a_secret_mismatch() {
+        let has_remedy = |error| explain_secret_mismatch(error).to_string().contains("CHRONIK_NODE_SECRET");
+        let rejected = rustls::Error::InvalidCertificate(ApplicationVerificationFailure);
+        assert!(has_remedy(io::Error::new(io::ErrorKind::InvalidData, rejected)));
+        assert!(!has_remedy(io::ErrorKind::TimedOut.into()));
     }
 }
