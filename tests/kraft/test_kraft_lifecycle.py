@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import shutil
 import subprocess
 from collections.abc import Callable
@@ -283,6 +284,14 @@ def test_node_without_valid_credentials_cannot_join(
     setup.spawn(3)
     setup.nodes[3].await_line(cause)
     assert "3@" not in (setup.nodes[1].data_dir / "raft" / "members").read_text()
+
+
+def test_logs_do_not_show_the_whole_cluster_identity(setup_of: SetupOf) -> None:
+    setup = setup_of("authorizer-plaintext-file")
+    setup.start()
+    setup.nodes[2].await_line(f"admitted to cluster {CLUSTER_ID}+")
+    for process in setup.nodes.values():
+        assert not re.search(rf"{CLUSTER_ID}\+[\w-]{{7}}", process.log_path.read_text())
 
 
 def test_node_secret_replaces_missing_credentials(setup_of: SetupOf) -> None:

@@ -5,7 +5,7 @@ use std::net::Ipv6Addr;
 use chronik_metadata::{MemberImage, MetadataImage, QuorumState};
 
 use crate::validation::runs_on_other_disk;
-use crate::{CallerInfo, Peer, Probe, Rejection, RejectionKind};
+use crate::{CallerInfo, Peer, Probe, Rejection, RejectionKind, abbreviated_identity};
 
 /// The controller's next step for a join request that it has not refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,6 +33,7 @@ pub fn plan_join<'a>(
         return retry_later("its cluster is not bootstrapped yet");
     };
     if node_cluster_id.is_some_and(|theirs| theirs != cluster_id) {
+        let cluster_id = abbreviated_identity(cluster_id);
         let text = format!(
             "node {id} cannot join cluster {cluster_id}: its data directory belongs to another cluster; set CHRONIK_DATA_DIR to \
              an empty directory"

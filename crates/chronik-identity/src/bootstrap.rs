@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use chronik_types::NodeId;
 
-use crate::{Peer, Probe, Rejection, RejectionKind};
+use crate::{Peer, Probe, Rejection, RejectionKind, abbreviated_identity};
 
 /// How long a node that is alone in its list listens for members, in milliseconds. They redial a host that
 /// drops packets, such as a container that is being replaced, up to 1.5 s apart.
@@ -98,6 +98,7 @@ pub fn check_rejoin(own_id: NodeId, members: &[Probe]) -> Result<(), Rejection> 
     if !first.is_requester_only_voter || statuses.any(|(_, status)| !status.is_requester_only_voter) {
         return Ok(());
     }
+    let cluster_id = abbreviated_identity(cluster_id);
     let text = format!(
         "node {own_id} cannot rejoin cluster {cluster_id}: it was the only voter, and its data directory is empty; start it with \
          its former directory, or stop the other nodes, run 'chronik-server quorum' on each, recover as that describes, and then \

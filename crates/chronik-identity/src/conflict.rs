@@ -4,7 +4,7 @@
 //! has the node as a member that has registered, and the second has never seen the nodes of the first. Both sides
 //! evaluate the same two statuses, so at most one of them stops.
 
-use crate::{LocalNode, Membership, NodeStatus, Peer, Probe};
+use crate::{LocalNode, Membership, NodeStatus, Peer, Probe, abbreviated_identity};
 
 /// The file below the data directory that keeps a second cluster stopped across restarts.
 pub const CONFLICT_FILE: &str = "raft/conflict";
@@ -46,6 +46,7 @@ pub fn resolve_conflict(local: &LocalNode<'_>, other: &Peer, probe: &Probe, has_
         None => (false, false),
     };
     let (own_id, other_id, address) = (local.node_address.id, other.id, other.raft_address());
+    let (ours, theirs) = (abbreviated_identity(ours), abbreviated_identity(theirs));
     if has_split_from {
         let rejoin = if status.as_ref().is_some_and(|status| status.is_requester_only_voter) {
             "its former directory, or recover the quorum with 'chronik-server quorum' and use an empty directory"

@@ -14,6 +14,7 @@
 //! | May a node join? | [`plan_join`], then [`check_admission`] |
 //! | Two clusters have met: which one stops? | [`resolve_conflict`] |
 
+mod abbreviation;
 mod addresses;
 mod admission;
 mod bootstrap;
@@ -24,6 +25,7 @@ mod rejection;
 mod status;
 mod validation;
 
+pub use abbreviation::abbreviated_identity;
 pub use addresses::{AddressChange, IdentityFile};
 pub use admission::{JoinPlan, check_admission, plan_join};
 pub use bootstrap::{Bootstrap, LISTEN_MS, Survey, check_rejoin};

@@ -414,6 +414,15 @@ fn of_two_clusters_only_the_second_stops() {
 }
 
 #[test]
+fn messages_distinguish_clusters_without_their_whole_identity() {
+    let first = TestNode::new(3, "c+first-hidden", &[1, 2, 3], &[1, 2, 3]);
+    let second = TestNode::new(1, "c+other-hidden", &[1], &[1]);
+    let Resolution::StopPermanently(text) = second.resolve(&first) else { panic!("no conflict") };
+    assert!(text.contains("c+first-") && text.contains("c+other-") && !text.contains("hidden"), "{text}");
+    assert_eq!(abbreviated_identity("id-of-an-earlier-release"), "id-of-an-earlier-release");
+}
+
+#[test]
 fn a_stray_node_does_not_stop_a_complete_cluster() {
     let rebuilt = TestNode::new(1, "d", &[1, 2], &[1, 2]);
     let mut stray = TestNode::member(3);

@@ -16,7 +16,7 @@ use chronik_metadata::{BrokerImage, MemberImage, reported_cluster_id};
 use chronik_types::{DiskId, NodeId};
 
 use crate::peer::{format_peers, parse_peers};
-use crate::{LocalNode, NodeStatus, Peer, Probe, Rejection, RejectionKind};
+use crate::{LocalNode, NodeStatus, Peer, Probe, Rejection, RejectionKind, abbreviated_identity};
 
 /// The settings that define a peer list. The rejection for different lists begins with one of them.
 const PEERS: &str = "CHRONIK_CLUSTER_PEERS";
@@ -90,6 +90,7 @@ pub fn validate(local: &LocalNode<'_>, caller: &Caller<'_>) -> Result<Verdict, R
     let own_id = local.node_address.id;
     let verdict = match (caller.info, caller.cluster_id, local.cluster_id()) {
         (_, Some(theirs), Some(ours)) if theirs != ours => {
+            let (theirs, ours) = (abbreviated_identity(theirs), abbreviated_identity(ours));
             let text = format!(
                 "node {} belongs to cluster {theirs}, but node {own_id} belongs to cluster {ours}, and clusters are never \
                  merged; on the node that has the wrong data directory, set CHRONIK_DATA_DIR to the right one or to an empty one",

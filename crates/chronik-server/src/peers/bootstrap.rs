@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use chronik_identity::{ANY_NODE, Bootstrap, Discovered, Introduction, Probe, Survey};
+use chronik_identity::{ANY_NODE, Bootstrap, Discovered, Introduction, Probe, Survey, abbreviated_identity};
 use chronik_metadata::reported_cluster_id;
 use chronik_net::tls::NodeAuthentication;
 use chronik_types::DiskId;
@@ -71,6 +71,7 @@ pub(crate) async fn find_cluster(
     }
     if let Some(cluster_id) = &found {
         check_cluster_id(config.cluster_id.as_deref(), reported_cluster_id(cluster_id))?;
+        let cluster_id = abbreviated_identity(cluster_id);
         tracing::info!("The data directory is empty and cluster {cluster_id} exists: this node joins it");
     }
     Ok(found)

@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use chronik_identity::{AddressChange, Resolution, check_duplicate, check_rejoin, resolve_conflict};
+use chronik_identity::{
+    AddressChange, Resolution, abbreviated_identity, check_duplicate, check_rejoin, resolve_conflict,
+};
 use chronik_metadata::MetadataLog as _;
 
 use super::probe::probe;
@@ -61,6 +63,7 @@ async fn await_metadata(shared: &Shared) {
         if let Err(rejection) = check_rejoin(shared.own_id, &members) {
             return shared.give_up(rejection);
         }
+        let cluster_id = abbreviated_identity(&cluster_id);
         let text = format!(
             "This node's directory is empty, so it cannot vote until a controller of cluster {cluster_id} has sent it the \
              metadata. Start the other members. If a majority of the voters have lost their disks, restart those once with \

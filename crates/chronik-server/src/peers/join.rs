@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_identity::{JoinPlan, check_admission, plan_join};
+use chronik_identity::{JoinPlan, abbreviated_identity, check_admission, plan_join};
 use chronik_metadata::{
     AdmitNode, CommandBatch, CommandError, FORMAT_VERSION_MAX, MemberImage, MetadataLog as _, ProposeError,
 };
@@ -68,7 +68,8 @@ pub(super) async fn run(shared: Arc<Shared>) {
         loop {
             match join_any(&shared).await {
                 Ok(response) => {
-                    tracing::info!("This node was admitted to cluster {}", response.cluster_id);
+                    let cluster_id = abbreviated_identity(&response.cluster_id);
+                    tracing::info!("This node was admitted to cluster {cluster_id}");
                     shared.on_admitted(response);
                     break;
                 }
