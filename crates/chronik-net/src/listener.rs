@@ -85,8 +85,8 @@ pub enum BindError {
     },
     /// An address of another machine.
     #[error(
-        "cannot listen on {address}: this machine has no such address. Set CHRONIK_BIND to one that it has, or \
-         leave it out to listen on all"
+        "cannot listen on {address}: this machine has no such address; set CHRONIK_BIND to one of its \
+         addresses, or unset it to listen on all of them"
     )]
     NotLocal {
         /// The requested address.
