@@ -60,7 +60,7 @@ class Codec:
         ]
         return b"".join(parts) + (wire.NO_TAGS if self.is_flexible else b"")
 
-    def _encode(self, value: Any, field: Message, kind: str) -> bytes:  # noqa: ANN401
+    def _encode(self, value: Any, field: Message, kind: str) -> bytes:
         if kind in NUMBERS:
             return struct.pack(NUMBERS[kind], value)
         if kind == "uuid":
@@ -84,7 +84,7 @@ class Codec:
             message[tagged[tag]["name"]] = self._decode(data, tagged[tag], tagged[tag]["type"])
         return message
 
-    def _decode(self, reader: wire.Reader, field: Message, kind: str) -> Any:  # noqa: ANN401
+    def _decode(self, reader: wire.Reader, field: Message, kind: str) -> Any:
         is_nullable = kind == field["type"] and includes(field.get("nullableVersions", "none"), self.version)
         if kind in NUMBERS:
             return struct.unpack(NUMBERS[kind], reader.take(struct.calcsize(NUMBERS[kind])))[0]

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-
 from api_samples import Population
+
 from cluster import Cluster, eventually
 from schema_codec import Schemas, error_codes
 

@@ -387,7 +387,7 @@ fn log_configuration(config: &Config, memory_source: &str) {
 fn start_network_runtime(config: &Config) -> io::Result<(Runtime, usize)> {
     let memory_bytes = config.memory().total;
     let pool_threads_max = memory::pool_threads_max(memory_bytes);
-    let threads = config.num_network_threads.unwrap_or_else(|| system::core_count().min(pool_threads_max));
+    let threads = config.network_threads();
     let runtime = Builder::new_multi_thread()
         .worker_threads(threads)
         .max_blocking_threads(BLOCKING_THREADS_MAX.min(pool_threads_max))

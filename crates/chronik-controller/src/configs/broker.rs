@@ -327,6 +327,10 @@ const NODE_LISTS: [(&str, &str); 2] = [
 /// Adds the configs accepted for compatibility and the node lists, and sorts by name.
 fn with_compatibility_entries(mut entries: Vec<BrokerConfigEntry>) -> Vec<BrokerConfigEntry> {
     for accepted in ACCEPTED_CONFIGS {
+        if let Some(entry) = entries.iter_mut().find(|entry| entry.name == accepted.name) {
+            entry.dynamic = Some(accepted.allowed);
+            continue;
+        }
         entries.push(BrokerConfigEntry {
             name: accepted.name.to_owned(),
             value: accepted.default.map(str::to_owned),

@@ -108,11 +108,9 @@ impl Config {
             transaction_state_log_segment_bytes: self.transaction_state_log_segment_bytes,
             security: self.security_config(),
             topic_values: self.topic_values(),
-            entries: OPTIONS
-                .iter()
-                .map(|spec| self.entry(spec))
-                .chain(self.address_entries(kafka_port))
-                .collect(),
+            entries: self.in_kafkas_form(
+                OPTIONS.iter().map(|spec| self.entry(spec)).chain(self.address_entries(kafka_port)).collect(),
+            ),
         }
     }
 
@@ -496,6 +494,18 @@ mod tests {
             shown(&["--replication-factor=2"], "default.replication.factor"),
             ("1".to_owned(), true, 2)
         );
+    }
+
+    #[test]
+    fn an_ignored_password_is_described_without_its_value() {
+        let file = b"sasl.oauthbearer.client.credentials.client.secret=hunter2\nqueued.max.requests=7\n";
+        let arguments = ["chronik-server", "--properties=p"].map(OsString::from);
+        let Ok(Command::Run(config)) = load(arguments, [], |_| Ok(file.to_vec())) else { panic!("refused") };
+        let entries = config.broker(7).entries;
+        assert!(!format!("{entries:?}").contains("hunter2"));
+        let entry = |name: &str| entries.iter().find(|entry| entry.name.ends_with(name)).expect(name);
+        assert!(entry("client.secret").is_sensitive);
+        assert_eq!(entry("queued.max.requests").value.as_deref(), Some("7"));
     }
 
     #[test]

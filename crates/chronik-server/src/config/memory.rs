@@ -1,7 +1,8 @@
 //! `memory.bytes`, and the defaults of other settings that derive from it.
 
 use super::options::Config;
-use crate::memory::{MIB, MemoryShares};
+use crate::memory::{MIB, MemoryShares, pool_threads_max};
+use crate::os::system::core_count;
 
 /// Replica fetches in flight to one leader: one each for in-sync partitions, lagging partitions and reassignments.
 const FETCHES_PER_LEADER: u64 = 3;
@@ -21,6 +22,11 @@ impl Config {
     /// limit at startup.
     pub fn memory(&self) -> MemoryShares {
         MemoryShares::of(self.memory_bytes.unwrap_or(u64::MAX))
+    }
+
+    /// The number of threads that serve client connections.
+    pub(crate) fn network_threads(&self) -> usize {
+        self.num_network_threads.unwrap_or_else(|| core_count().min(pool_threads_max(self.memory().total)))
     }
 
     /// Sets `memory.bytes` to `available_bytes` unless it is set, and lowers the defaults that exceed their share of

@@ -6,6 +6,7 @@ mod byte_order_mark;
 mod client_properties;
 mod cluster;
 mod contacts;
+mod described;
 mod directory;
 mod docs;
 mod encoding;

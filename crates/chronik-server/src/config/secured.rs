@@ -24,7 +24,7 @@ use super::value::SecurityMode;
 /// Any peer can obtain a public key derived from the secret, so a short secret could be brute-forced offline.
 const SECRET_CHARS_MIN: usize = 32;
 /// The Kafka authorizers whose behaviour Chronik implements: the current one, and its predecessor.
-const AUTHORIZERS: [&str; 2] =
+pub(super) const AUTHORIZERS: [&str; 2] =
     ["org.apache.kafka.metadata.authorizer.StandardAuthorizer", "kafka.security.authorizer.AclAuthorizer"];
 
 /// Reads a secret from a file.
