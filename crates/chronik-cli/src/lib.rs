@@ -11,6 +11,7 @@ mod completion;
 mod confirm;
 mod docs;
 mod error;
+mod interrupt;
 mod invocation;
 mod kafka_flags;
 mod kafka_tools;

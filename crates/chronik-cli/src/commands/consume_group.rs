@@ -1,18 +1,16 @@
 //! `consume --group`: consumes as a group member, and commits the offsets of records once they are written out.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use chronik_admin::{AdminError, GroupMember, Heartbeat, Layout, OffsetSpec, Range, Reader, offsets_at};
 use chronik_client::{Client, Deadline};
 use chronik_types::TopicPartition;
-use signal_hook::consts::{SIGINT, SIGTERM};
 
 use super::consume::{Arguments, Outage, Printer};
 use super::position::Position;
 use crate::error::{CliError, Exit};
+use crate::interrupt::Interrupt;
 use crate::output::note;
 use crate::session::Session;
 
@@ -168,32 +166,5 @@ impl Consumer<'_> {
             self.committed.append(&mut positions);
         }
         Ok(is_committed)
-    }
-}
-
-/// Defers SIGINT and SIGTERM until the member has left its group. A second signal ends the process at once.
-struct Interrupt(Arc<AtomicUsize>);
-
-impl Interrupt {
-    fn install() -> std::io::Result<Self> {
-        let (received, is_second) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicBool::new(false)));
-        for signal in [SIGINT, SIGTERM] {
-            signal_hook::flag::register_conditional_default(signal, Arc::clone(&is_second))?;
-            signal_hook::flag::register(signal, Arc::clone(&is_second))?;
-            signal_hook::flag::register_usize(signal, Arc::clone(&received), signal.unsigned_abs() as usize)?;
-        }
-        Ok(Self(received))
-    }
-
-    fn is_set(&self) -> bool {
-        self.0.load(Ordering::Relaxed) != 0
-    }
-
-    /// Ends the process with the signal that was received, if any, so that a calling script stops too.
-    fn resume(&self) -> std::io::Result<()> {
-        match i32::try_from(self.0.load(Ordering::Relaxed)) {
-            Ok(0) | Err(_) => Ok(()),
-            Ok(signal) => signal_hook::low_level::emulate_default_handler(signal),
-        }
     }
 }

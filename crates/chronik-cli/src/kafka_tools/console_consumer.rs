@@ -1,13 +1,11 @@
 //! `kafka-console-consumer`: prints records until a limit or a timeout is reached.
-//!
-//! With `--group`, it starts at the group's offsets and commits them, but does not join the group.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_admin::{
-    Layout, OffsetSpec, Range, Reader, Record, Resource, commit_offsets, describe_configs, fetch_groups,
+    GroupMember, Heartbeat, Layout, OffsetSpec, Range, Reader, Record, Resource, describe_configs,
     missing_offset_error, offsets_at,
 };
 use chronik_client::Deadline;
@@ -19,6 +17,7 @@ use super::connect::{self, Cluster, RETRY_BACKOFF, topic_request};
 use super::error::{ToolError, check, fail};
 use super::flags::Flags;
 use super::record_options::RecordOptions;
+use crate::interrupt::Interrupt;
 use crate::output::note;
 
 const FLAGS: &str = "bootstrap-server= topic= include|whitelist= partition= offset= group= from-beginning \
@@ -27,7 +26,7 @@ const FLAGS: &str = "bootstrap-server= topic= include|whitelist= partition= offs
                      key-deserializer= value-deserializer= skip-message-on-error";
 /// How long a fetch waits for records.
 const FETCH_WAIT: Duration = Duration::from_millis(200);
-/// How often to look for new topics and partitions.
+/// How often to send a heartbeat, or without a group, to look for new topics and partitions.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The offset of the next record to print, for each partition.
@@ -61,13 +60,22 @@ pub(super) fn run(call: &mut Call) -> Result<(), ToolError> {
     let limit = flags.number::<i64>("max-messages")?.and_then(|count| u64::try_from(count).ok());
     let idle_ms = flags.number::<i64>("timeout-ms")?.and_then(|ms| u64::try_from(ms).ok());
     let cluster = Cluster::with_properties(&properties)?;
-    let mut consumer = Consumer { cluster, subscription, options, positions: Positions::new(), count: 0 };
-    let result = consumer.consume(
-        call,
-        limit.unwrap_or(u64::MAX),
-        idle_ms.map_or(Duration::MAX, Duration::from_millis),
-    );
+    let mut consumer = Consumer {
+        cluster,
+        subscription,
+        options,
+        interrupt: Interrupt::install()?,
+        member: None,
+        positions: Positions::new(),
+        committed: Positions::new(),
+        count: 0,
+    };
+    let result = consumer.consume(call, limit.unwrap_or(u64::MAX), idle_ms.map(Duration::from_millis));
+    if let Some(Err(error)) = consumer.member.take().map(GroupMember::leave) {
+        note(&format!("WARN {error}"));
+    }
     note(&format!("Processed a total of {} messages", consumer.count));
+    consumer.interrupt.resume()?;
     result
 }
 
@@ -135,26 +143,29 @@ struct Consumer<'a> {
     cluster: Cluster,
     subscription: Subscription<'a>,
     options: RecordOptions,
+    interrupt: Interrupt,
+    member: Option<GroupMember>,
     positions: Positions,
+    committed: Positions,
     count: u64,
 }
 
 impl Consumer<'_> {
-    fn consume(&mut self, call: &mut Call, limit: u64, idle_max: Duration) -> Result<(), ToolError> {
-        let mut committed = self.committed()?;
-        let mut reader = self.add_partitions(&committed, self.subscription.reset)?;
+    fn consume(&mut self, call: &mut Call, limit: u64, idle_max: Option<Duration>) -> Result<(), ToolError> {
+        let mut reader = None;
+        self.refresh(&mut reader, self.subscription.reset)?;
         let time_label = self.time_label();
-        let (mut idle, mut refresh) = (Deadline::after(idle_max), Deadline::after(REFRESH_INTERVAL));
-        while self.count < limit {
+        let (mut idle, mut refresh) = (idle_max.map(Deadline::after), Deadline::after(REFRESH_INTERVAL));
+        while self.count < limit && !self.interrupt.is_set() {
             if refresh.remaining().is_none() {
                 // All records of a partition that appeared later are new.
-                reader = self.add_partitions(&committed, OffsetSpec::Start)?.or(reader);
+                self.refresh(&mut reader, OffsetSpec::Start)?;
                 refresh = Deadline::after(REFRESH_INTERVAL);
             }
             if let Some(reader) = &mut reader {
                 reader.fetch(FETCH_WAIT, self.cluster.deadline())?;
             } else {
-                refresh.pause(RETRY_BACKOFF);
+                Deadline::after(Duration::MAX).pause(RETRY_BACKOFF);
             }
             while self.count < limit
                 && let Some(record) = reader.as_mut().and_then(Reader::pop)
@@ -162,51 +173,57 @@ impl Consumer<'_> {
                 call.out.raw(&format(&self.options, time_label, &record))?;
                 self.positions.insert(TopicPartition::new(record.topic, record.partition), record.offset + 1);
                 self.count += 1;
-                idle = Deadline::after(idle_max);
+                idle = idle_max.map(Deadline::after);
             }
             call.out.flush()?;
-            if let Some(group) = self.subscription.group
+            if let Some(member) = &mut self.member
                 && self.subscription.commits
-                && self.positions.iter().any(|(id, offset)| committed.get(id) != Some(offset))
+                && self.positions.iter().any(|(id, offset)| self.committed.get(id) != Some(offset))
+                && member.commit(&self.positions)?
             {
-                commit_offsets(&self.cluster.client, group, &self.positions, self.cluster.deadline())?;
-                committed.extend(self.positions.clone());
+                self.committed.clone_from(&self.positions);
             }
-            if idle_max != Duration::MAX && idle.remaining().is_none() {
+            if idle.is_some_and(|idle| idle.remaining().is_none()) {
                 break;
             }
         }
         Ok(())
     }
 
-    fn committed(&self) -> Result<Positions, ToolError> {
-        let Some(id) = self.subscription.group else { return Ok(Positions::new()) };
-        let groups = fetch_groups(&self.cluster.client, self.cluster.deadline());
-        match (groups.groups.iter().find(|group| group.id == id), groups.missing.first()) {
-            (Some(group), _) if !group.members.is_empty() => {
-                Err(ToolError::Unsupported(format!("sharing group {id} with its active members")))
-            }
-            (Some(group), _) => group
-                .commits
-                .clone()
-                .map_or_else(|| fail(format!("cannot fetch the offsets of group {id}")), Ok),
-            (None, Some(cause)) => fail(format!("cannot find group {id}: {cause}")),
-            (None, None) => Ok(Positions::new()),
+    /// Replaces the reader if the partitions to read have changed. Without a group, new ones start at `reset`.
+    fn refresh(&mut self, reader: &mut Option<Reader>, reset: OffsetSpec) -> Result<(), ToolError> {
+        if self.member.as_mut().map(GroupMember::heartbeat).transpose()? == Some(Heartbeat::Stable) {
+            return Ok(());
         }
+        let layout = self.subscription.layout(&self.cluster)?;
+        let Some(group) = self.subscription.group.filter(|_| !layout.topics.is_empty()) else {
+            let is_wanted =
+                |id: &TopicPartition| self.subscription.partition.is_none_or(|index| index == id.partition.0);
+            let new = layout.ids().filter(|id| is_wanted(id) && !self.positions.contains_key(id)).collect();
+            *reader = self.add_partitions(layout, new, reset)?.or(reader.take());
+            return Ok(());
+        };
+        let member = self.member.get_or_insert_with(|| {
+            let topics = layout.topics.keys().map(ToString::to_string).collect();
+            GroupMember::new(self.cluster.client.clone(), group, topics, self.cluster.deadline().limit())
+        });
+        let assigned = member.join(&|| self.interrupt.is_set())?.unwrap_or_default();
+        self.committed = member.committed()?;
+        self.positions.clear();
+        // Partitions may have been added during the rebalance.
+        let layout = self.subscription.layout(&self.cluster)?;
+        *reader = self.add_partitions(layout, assigned, self.subscription.reset)?;
+        Ok(())
     }
 
     /// Finds the start of each new partition. If there are any, returns a reader for all partitions.
     fn add_partitions(
         &mut self,
-        committed: &Positions,
+        layout: Layout,
+        new: Vec<TopicPartition>,
         reset: OffsetSpec,
     ) -> Result<Option<Reader>, ToolError> {
         let (client, deadline) = (&self.cluster.client, self.cluster.deadline());
-        let layout = self.subscription.layout(&self.cluster)?;
-        let is_wanted =
-            |id: &TopicPartition| self.subscription.partition.is_none_or(|index| index == id.partition.0);
-        let new: Vec<_> =
-            layout.ids().filter(|id| is_wanted(id) && !self.positions.contains_key(id)).collect();
         if new.is_empty() {
             return Ok(None);
         }
@@ -218,7 +235,7 @@ impl Consumer<'_> {
             else {
                 return Err(missing_offset_error(client, &layout, &id, deadline).into());
             };
-            let wanted = self.subscription.offset.or_else(|| committed.get(&id).copied());
+            let wanted = self.subscription.offset.or_else(|| self.committed.get(&id).copied());
             let fallback = if reset == OffsetSpec::Start { start } else { end };
             self.positions
                 .insert(id, wanted.filter(|offset| (start..=end).contains(offset)).unwrap_or(fallback));

@@ -4,6 +4,7 @@ use std::io::{self, BufRead as _, BufReader, IsTerminal as _, Read as _};
 
 use bytes::Bytes;
 use chronik_admin::{NewRecord, Producer};
+use chronik_protocol::records::Compression;
 use chronik_types::ErrorCode;
 use memchr::memmem;
 
@@ -15,9 +16,10 @@ use super::record_options::RecordOptions;
 use crate::clock::now;
 
 const FLAGS: &str = "bootstrap-server|broker-list= topic= command-config|producer.config= \
-                     command-property|producer-property= reader-property|property= reader-config=";
-/// Flags that tune Java's producer. The stand-in always uses `acks=all` and no compression.
-const TUNING_FLAGS: &str = "sync batch-size= compression-codec=? request-required-acks= request-timeout-ms= timeout= \
+                     command-property|producer-property= reader-property|property= reader-config= \
+                     compression-codec=?";
+/// Flags that tune Java's producer. The stand-in always uses `acks=all`.
+const TUNING_FLAGS: &str = "sync batch-size= request-required-acks= request-timeout-ms= timeout= \
                             message-send-max-retries= retry-backoff-ms= metadata-expiry-ms= max-block-ms= \
                             max-memory-bytes= max-partition-memory-bytes= socket-buffer-size=";
 const LINE_BYTES_MAX: u64 = 256 << 20;
@@ -32,6 +34,17 @@ pub(super) fn run(call: &mut Call) -> Result<(), ToolError> {
     {
         return Err(ToolError::Unsupported(format!("the property {name}")));
     }
+    let codec = flags.one("compression-codec")?.map(|codec| if codec.is_empty() { "gzip" } else { codec });
+    let compression = match codec.or(properties.get("compression.type").map(|codec| codec.trim())) {
+        None | Some("none") => Compression::None,
+        Some("gzip") => Compression::Gzip,
+        Some("snappy") => Compression::Snappy,
+        Some("lz4") => Compression::Lz4,
+        Some("zstd") => Compression::Zstd,
+        Some(other) => {
+            return fail(format!("unknown codec '{other}'; expected none, gzip, snappy, lz4 or zstd"));
+        }
+    };
     let cluster = Cluster::with_properties(&properties)?;
     let mut input = BufReader::with_capacity(256 << 10, io::stdin());
     let mut producer = None;
@@ -44,7 +57,7 @@ pub(super) fn run(call: &mut Call) -> Result<(), ToolError> {
         // As in Kafka, empty input does not create the topic.
         let producer = match &mut producer {
             Some(producer) => producer,
-            None => producer.insert(open(&cluster, topic)?),
+            None => producer.insert(open(&cluster, topic)?.with_compression(compression)),
         };
         let record = format.parse(line, number);
         let is_full = record.as_ref().map_or(Ok(true), |record| producer.add(record.clone()))?;
