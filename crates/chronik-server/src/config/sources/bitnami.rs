@@ -20,6 +20,8 @@ const TLS_TYPE: &str = "KAFKA_TLS_TYPE";
 const CERTIFICATE_PASSWORD: &str = "KAFKA_CERTIFICATE_PASSWORD";
 const TRUSTSTORE: &str = "KAFKA_TLS_TRUSTSTORE_FILE";
 const MECHANISMS: &str = "KAFKA_CFG_SASL_ENABLED_MECHANISMS";
+/// The JAAS file that the image uses if it is mounted.
+pub(super) const JAAS_FILE_NAME: &str = "kafka_jaas.conf";
 /// The image's password for every user whose password is not set.
 const DEFAULT_PASSWORD: &str = "bitnami";
 const PLAIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
@@ -67,6 +69,16 @@ pub(super) fn is_own_variable(variable: &str) -> bool {
 pub(super) fn config_dirs(environment: &Environment) -> [PathBuf; 2] {
     let mounted = environment.get("KAFKA_MOUNTED_CONF_DIR").unwrap_or("/bitnami/kafka/config");
     [mounted.into(), "/opt/bitnami/kafka/config".into()]
+}
+
+/// The path of a mounted configuration file, if it exists.
+pub(super) fn find_mounted(
+    environment: &Environment,
+    relative: &str,
+    read: FileReader<'_>,
+) -> Option<String> {
+    let mut paths = config_dirs(environment).into_iter().map(|dir| dir.join(relative));
+    paths.find(|path| exists(path, read)).map(|path| path.display().to_string())
 }
 
 /// Adds the derived settings.
@@ -132,15 +144,9 @@ impl Bitnami<'_> {
         }
     }
 
-    /// The path of a mounted file, if it exists.
-    fn find(&mut self, relative: &str) -> Option<String> {
-        let mut paths = config_dirs(self.environment).into_iter().map(|dir| dir.join(relative));
-        paths.find(|path| exists(path, self.read)).map(|path| path.display().to_string())
-    }
-
     /// The path of a mounted certificate file, or else the usual one, for the error that follows.
     fn certificate_file(&mut self, name: &str) -> String {
-        self.find(&format!("certs/{name}"))
+        find_mounted(self.environment, &format!("certs/{name}"), self.read)
             .unwrap_or_else(|| format!("/opt/bitnami/kafka/config/certs/{name}"))
     }
 
@@ -148,7 +154,7 @@ impl Bitnami<'_> {
         if let Some(path) = self.variable("KAFKA_OPTS")?.as_deref().and_then(jaas_option) {
             kafka.derive(JAAS_FILE, "KAFKA_OPTS", path);
         }
-        if let Some(path) = self.find("kafka_jaas.conf") {
+        if let Some(path) = find_mounted(self.environment, JAAS_FILE_NAME, self.read) {
             kafka.derive(JAAS_FILE, "a mounted file", &path);
         }
         Ok(())

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::Setting;
-use crate::config::load::{ConfigError, Origin, Values};
+use crate::config::load::{ConfigError, Origin, SettingSource, Values};
 use crate::config::security::reject_plugin;
 use crate::config::timeouts::{KAFKA_TIMEOUTS, check_kafka_timeouts};
 use crate::config::verdicts::{self, Outcome};
@@ -92,6 +92,13 @@ impl KafkaSettings {
             match verdicts::judge(&written.name, text, |name| self.text(name)) {
                 Outcome::Honoured => honoured.push(setting.clone()),
                 Outcome::Equivalent => values.ignore(setting),
+                // A line of a private key becomes a name if the line before it lacks a backslash.
+                Outcome::Ignored(_) if !resembles_a_name(&written.name) => {
+                    let hidden = SettingSource { name: "A line".to_owned(), origin: written.origin.clone() };
+                    values.warn(format!(
+                        "{hidden} is not a setting; if it continues a value, end the line before it with a backslash"
+                    ));
+                }
                 Outcome::Ignored(reason) => {
                     values.warn(format!("{written} has no effect: {reason}"));
                     values.ignore(setting);
@@ -179,4 +186,9 @@ impl KafkaSettings {
             self.retain(|name| !name.starts_with("zookeeper."));
         }
     }
+}
+
+/// Whether text may be a setting's name rather than part of a secret.
+fn resembles_a_name(text: &str) -> bool {
+    text.contains('.') || text.chars().all(|char| char.is_ascii_lowercase() || matches!(char, '_' | '-'))
 }

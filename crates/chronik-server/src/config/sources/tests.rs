@@ -187,6 +187,13 @@ fn special_values_mean_what_they_mean_in_kafka() {
 }
 
 #[test]
+fn stray_line_of_a_private_key_is_not_logged() {
+    let given = config("p", "", &[("p", "ssl.keystore.key=-----BEGIN PRIVATE KEY-----\nMIGHhunter2/x==")]);
+    let [warning] = given.values.warnings() else { panic!("{:?}", given.values.warnings()) };
+    assert!(warning.starts_with("A line in p is not a setting") && !warning.contains("hunter2"), "{warning}");
+}
+
+#[test]
 fn memory_bytes_takes_units() {
     for (size, bytes) in [("512Mi", 512 << 20), ("2g", 2 << 30), ("1 GiB", 1 << 30), ("500MB", 500_000_000)] {
         assert_eq!(config("", &format!("CHRONIK_MEMORY_BYTES={size}"), &[]).memory_bytes, Some(bytes));

@@ -156,9 +156,8 @@ pub(super) fn read_indirect(
 ) -> Result<(), ConfigError> {
     let is_active = are_active(environment);
     let protocols = kafka.listener_protocols();
-    if protocols.values().any(|protocol| protocol.starts_with("SASL_"))
-        && let Some((variable, path)) = jaas_file(environment)
-    {
+    let has_sasl = protocols.values().any(|protocol| protocol.starts_with("SASL_"));
+    if has_sasl && let Some((variable, path)) = jaas_file(environment) {
         // `kafka-server-start.sh` also takes the file from here, but in a shell it may be a client's.
         let mut is_for_broker = || {
             read(Path::new(path)).is_ok_and(|bytes| String::from_utf8_lossy(&bytes).contains("KafkaServer"))
@@ -188,6 +187,11 @@ pub(super) fn read_indirect(
     }
     if bitnami::is_in_use(environment) {
         bitnami::read_into(kafka, environment, has_properties_file, read, values)?;
+    } else if has_sasl
+        && environment.is_in_image()
+        && let Some(path) = bitnami::find_mounted(environment, bitnami::JAAS_FILE_NAME, read)
+    {
+        kafka.derive(JAAS_FILE, "a mounted file", &path);
     }
     Ok(())
 }

@@ -65,6 +65,15 @@ fn base_name(name: &str) -> &str {
     tails.find(|tail| is_kafka_broker_config(tail)).unwrap_or(name)
 }
 
+/// Whether the listener in a prefix is not among Kafka's listeners. `KAFKA_LISTENER_NAME_SASL_SSL_…` has this effect,
+/// since the listener `SASL_SSL` needs two underscores there.
+fn names_unknown_listener<'a>(name: &str, value_of: impl Fn(&str) -> Option<&'a str>) -> bool {
+    let prefixed = name.strip_prefix(LISTENER_PREFIX).and_then(|rest| rest.split_once('.'));
+    let (Some((listener, _)), Some(listeners)) = (prefixed, value_of("listeners")) else { return false };
+    let mut names = listeners.split(',').filter_map(|one| one.trim().split_once("://"));
+    !names.any(|(name, _)| name.eq_ignore_ascii_case(listener))
+}
+
 /// Decides about one setting. `value_of` returns the other settings of the same configuration.
 pub(super) fn judge<'a>(name: &str, text: &str, value_of: impl Fn(&str) -> Option<&'a str>) -> Outcome {
     if is_honoured(name) {
@@ -75,6 +84,8 @@ pub(super) fn judge<'a>(name: &str, text: &str, value_of: impl Fn(&str) -> Optio
     if base != name && is_honoured(base) {
         return if text.is_empty() || equals(value_of(base).or_else(|| kafka_broker_default(base))) {
             Outcome::Equivalent
+        } else if names_unknown_listener(name, &value_of) {
+            Outcome::Ignored("this node has no listener of that name".to_owned())
         } else if PROTECT_LISTENER.iter().any(|start| base.starts_with(start)) {
             Outcome::Refused {
                 reason: "Chronik applies this setting only to all listeners together".to_owned(),

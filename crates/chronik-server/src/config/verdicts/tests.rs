@@ -169,6 +169,8 @@ fn limit_for_one_listener_is_applied_or_refused() {
     let error = loaded("listener.name.plaintext.max.connections=5").unwrap_err();
     assert!(error.contains("set max.connections instead"), "{error}");
     loaded("listener.name.plaintext.max.connections=5\nmax.connections=5").unwrap();
+    let unknown = loaded("listeners=PLAINTEXT://:1\nlistener.name.other.max.connections=5").unwrap();
+    assert!(unknown.values.warnings()[0].contains("no listener of that name"));
     let protects =
         |name: &&str| is_honoured(name) && PROTECT_LISTENER.iter().any(|start| name.starts_with(start));
     for name in kafka_broker_configs().iter().copied().filter(protects) {
