@@ -113,7 +113,7 @@ record_figures() {
 # Succeeds if a suite can only run Chronik's own nodes, so that --kafka does not apply.
 is_chronik_only() {
     case $1 in
-        crash | stored | chaos | cluster-* | cli-nodes | docs | console-proxy | foreign-directories | chart-cluster | packages | metrics | docker) ;;
+        crash | stored | chaos | cluster-* | cli-nodes | docs | console-proxy | foreign-directories | config | chart-cluster | packages | metrics | docker) ;;
         docker-figures | testcontainers | kafka-scripts) ;;
         *) return 1 ;;
     esac

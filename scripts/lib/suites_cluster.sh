@@ -47,6 +47,7 @@ pytest_suite kraft-lifecycle "openssl kafka" 1 tests/kraft/test_kraft_lifecycle.
 pytest_suite cluster-upgrade "old-binary" 1 tests/stored/test_rolling_upgrade.py
 
 pytest_suite foreign-directories "kafka" 1 tests/foreign/test_foreign_directories.py
+pytest_suite config "" 1 tests/config/test_kafka_configuration.py
 pytest_suite metrics "" 1 tests/metrics/test_metrics.py
 pytest_suite monitoring "prometheus" 1 tests/monitoring/test_monitoring.py
 pytest_suite console "console openssl" 1 tests/console/test_console{,_startup,_write_mode,_security,_access}.py
