@@ -76,7 +76,7 @@ fn variables_of_a_client_change_nothing() {
     let given = config("", client, &[]);
     assert_eq!((given.num_partitions, &given.cluster_id), (3, &None));
     assert!(given.values.sources().is_empty() && given.values.warnings().is_empty());
-    assert!(given.values.notes()[0].starts_with("Ignoring KAFKA_NUM_PARTITIONS"));
+    assert!(given.values.notes().iter().any(|note| note.starts_with("Ignoring KAFKA_NUM_PARTITIONS")));
     for defining in [
         "KAFKA_LISTENERS=PLAINTEXT://:1",
         "KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://a:1",
