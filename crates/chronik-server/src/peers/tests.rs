@@ -470,7 +470,7 @@ impl Fixture {
     async fn greet_secured(&self, secret: &str) -> std::io::Result<Result<Greeting, Rejection>> {
         let mut socket = self.connect().await;
         assert_eq!(handshake::request_tls(&mut socket).await.unwrap(), handshake::TLS_VERSION);
-        let mut stream = keys(secret).connect(socket).await?;
+        let mut stream = keys(secret).connect(socket, "localhost").await?;
         let hello = Hello {
             stream: Stream::Messages,
             from: NodeId(2),
@@ -522,7 +522,7 @@ fn broker_only_node_hides_its_cluster_identity_from_strangers() {
             node_with_settings(PEERS, driver_in_cluster("id+suffix"), NodeAuthentication::None, settings)
                 .await;
         let node_address = PEERS.parse::<Peers>().unwrap().get(NodeId(2)).unwrap().clone();
-        let info = Some(handshake::CallerInfo { disk_id: DiskId(2), node_address });
+        let info = Some(CallerInfo { disk_id: DiskId(2), node_address });
         for stream in [Stream::Messages, Stream::Snapshot, Stream::Request, Stream::Join, Stream::Probe] {
             for cluster_id in [None, Some("id"), Some("id+other")] {
                 let (from, to, cluster_id) = (NodeId(2), NodeId(1), cluster_id.map(str::to_owned));
