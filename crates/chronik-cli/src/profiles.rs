@@ -1,7 +1,7 @@
 //! Reads and edits the user's profiles in `~/.config/chronik`.
 
 use std::collections::BTreeMap;
-use std::io;
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
@@ -68,7 +68,9 @@ impl Profiles {
         let Some(directory) = &self.directory else { return Ok(String::new()) };
         let path = directory.join(file);
         match text_file::read(&path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(String::new()),
+            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
+                Ok(String::new())
+            }
             result => result.map_err(|source| CliError::File { path: path.display().to_string(), source }),
         }
     }

@@ -205,7 +205,7 @@ fn parse_json(line: &[u8], number: usize) -> Result<NewRecord, CliError> {
         let text = error.to_string();
         let text = text.split(" at line ").next().unwrap_or_default();
         CliError::Usage(format!(
-            "line {number} is not a record in the format of 'consume --format json': {text}"
+            "line {number} is not a record in the format of 'consume --format json': {text}; write one JSON object per line"
         ))
     })
 }
