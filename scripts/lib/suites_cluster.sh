@@ -37,6 +37,7 @@ pytest_suite transactions-failover "kafka" 1 tests/transactions/test_transaction
 pytest_suite security "openssl kcat kafka kafka-python-2.0.2 kafkajs go rskafka" 3 \
     tests/security/test_{secured_cluster,security_protocols,authentication,oauthbearer}.py
 pytest_suite sasl-listeners "openssl" 1 tests/security/test_{listener_security,built_in_users}.py
+pytest_suite tls "openssl kafka" 1 tests/tls
 pytest_suite rights "openssl kafka" 1 tests/security/test_authorization{,_matches_kafka}.py
 
 pytest_suite crash-checker "" 1 tests/crash/test_crash_history.py

@@ -13,7 +13,7 @@ from batch_client import Client, Record, encode
 import wire
 from checks import expect
 from cluster import Cluster, Node, create_topics, eventually
-from security import CREATE_ACLS, PASSWORD, SECRET, authenticate, create_acl
+from security import CREATE_ACLS, PASSWORD, SECRET, authenticate, await_ready, create_acl, start_cluster
 
 pytestmark = pytest.mark.chronik_only
 
@@ -148,3 +148,17 @@ def test_acls_are_rejected_until_the_last_node_is_upgraded(old_binary: Path, bin
             expect("running nodes", len(list(cluster.running())), 3)
         eventually("all nodes accept ACLs", lambda: create_acl_codes() == {0})
         upgrade.check("when all nodes are upgraded")
+
+
+def test_secured_nodes_of_both_builds_form_a_quorum(old_binary: Path, binary: Path) -> None:
+    """The builds may use different crypto libraries for TLS between nodes. A node needs a peer to become ready."""
+    with Cluster(old_binary, settings=SETTINGS | {"CHRONIK_CLUSTER_SECRET": SECRET}) as cluster:
+        start_cluster(cluster)
+        upgraded, old, _ = cluster.nodes
+        for node in cluster.nodes:
+            node.kill()
+        upgraded.binary = binary
+        for node in (upgraded, old):
+            node.spawn()
+        for node in (upgraded, old):
+            await_ready(node, 2)

@@ -14,7 +14,7 @@ from pathlib import Path
 CRATES = [
     ["types", "disk", "protocol-gen", "commit", "protobuf-build"],
     ["protocol", "assignment", "security", "replication"],
-    ["metadata"],
+    ["metadata", "tls"],
     ["log", "raft", "controller", "coordinator", "identity", "client"],
     ["broker", "admin", "bench"],
     ["cli", "console", "net"],

@@ -40,7 +40,7 @@ pub enum ClientError {
         protocol: &'static str,
     },
     /// Authentication failed.
-    #[error("authentication to {address} failed: {reason}")]
+    #[error("cannot authenticate to {address}: {reason}")]
     NotLetIn {
         /// The node's address.
         address: Address,
@@ -174,9 +174,9 @@ impl ClientError {
     }
 }
 
-/// Formats an I/O error without its error number.
+/// Formats an I/O error without its error number, and a TLS error with its remedy.
 fn without_errno(error: &io::Error) -> String {
-    let text = error.to_string();
+    let text = chronik_tls::explain(error);
     match text.split_once(" (os error") {
         Some((message, _)) => message.to_lowercase(),
         None => text,

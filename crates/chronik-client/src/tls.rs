@@ -1,24 +1,15 @@
-//! Builds the client's TLS configuration from PEM certificates, with the system's CAs as the default.
+//! Builds the client's TLS configuration from the `ssl.*` properties of the Java client and of librdkafka.
 
 use std::sync::Arc;
 
-use rustls::client::WebPkiServerVerifier;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::CryptoProvider;
-use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use chronik_security::Secret;
+use chronik_tls::{KeyStore, Source, StoreError, TrustStore};
+use rustls::{ClientConfig, SupportedCipherSuite, SupportedProtocolVersion};
 
 use crate::security::SecurityError;
 
-/// The usual locations of the system's CA bundle. `rustls-native-certs` is not used, because it lets `SSL_CERT_FILE`
-/// and `SSL_CERT_DIR` replace the bundle, also for the keys with which a node verifies tokens.
-const SYSTEM_ROOTS: [&str; 4] = [
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/ssl/ca-bundle.pem",
-    "/etc/ssl/cert.pem",
-];
+/// Returns the value of the first of these properties that is set.
+type Get<'f, 'a> = &'f dyn Fn(&[&str]) -> Option<&'a str>;
 
 /// The client's TLS configuration.
 #[derive(Clone, Debug)]
@@ -26,178 +17,108 @@ pub(crate) struct Tls {
     pub(crate) config: Arc<ClientConfig>,
 }
 
-/// Returns the crypto provider.
-fn provider() -> CryptoProvider {
-    rustls::crypto::aws_lc_rs::default_provider()
-}
-
-/// PEM content, with the setting and path that it came from.
-struct Pem {
-    name: &'static str,
-    path: String,
-    text: Vec<u8>,
-}
-
 impl Tls {
     /// Builds the configuration from client properties. `checks_names` enables host name verification.
-    pub(crate) fn from_settings<'a>(
-        get: &dyn Fn(&[&str]) -> Option<&'a str>,
-        checks_names: bool,
-    ) -> Result<Self, SecurityError> {
-        for name in ["ssl.truststore.type", "ssl.keystore.type"] {
-            if let Some(kind) = get(&[name]).filter(|kind| !kind.eq_ignore_ascii_case("PEM")) {
-                return Err(SecurityError::Value {
-                    name,
-                    value: kind.to_owned(),
-                    form: "PEM; convert other formats with `keytool` or `openssl`",
-                });
+    pub(crate) fn from_settings(get: Get<'_, '_>, checks_names: bool) -> Result<Self, SecurityError> {
+        for (name, choices) in chronik_tls::CHOICES {
+            if let Some(value) = get(&[name]).filter(|value| !choices.contains(value)) {
+                return Err(SecurityError::Value { name, value: value.to_owned(), form: choices.0 });
             }
         }
-        let provider = Arc::new(provider());
-        let roots = Arc::new(roots(get)?);
-        let missing = |_| {
-            SecurityError::Missing("no trusted CA certificates; set ssl.truststore.location to a PEM file")
-        };
-        let verifier = WebPkiServerVerifier::builder_with_provider(roots, Arc::clone(&provider));
-        let verifier: Arc<dyn ServerCertVerifier> = verifier.build().map_err(missing)?;
-        let verifier = if checks_names { verifier } else { Arc::new(SkipHostnameVerification { verifier }) };
-        let wrong = |error: Error| SecurityError::File {
-            name: "ssl.keystore.location",
-            path: "the configured certificate and key".to_owned(),
-            reason: error.to_string(),
-        };
-        let builder = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .map_err(wrong)?
+        let trust_store = trust_store(get)?;
+        let verifier = trust_store.source.read().and_then(|content| trust_store.parse(&content));
+        let mut verifier = verifier.map_err(failed("the trust store"))?;
+        verifier.verifies_host_names = checks_names;
+        let builder = ClientConfig::builder_with_provider(chronik_tls::provider(&cipher_suites(get)?))
+            .with_protocol_versions(&versions(get)?)
+            .map_err(|_| {
+                SecurityError::Missing("no suite in ssl.cipher.suites works with ssl.enabled.protocols")
+            })?
             .dangerous()
-            .with_custom_certificate_verifier(verifier);
-        let config = match client_identity(get)? {
-            Some((chain, key)) => builder.with_client_auth_cert(chain, key).map_err(wrong)?,
+            .with_custom_certificate_verifier(Arc::new(verifier));
+        let config = match key_store(get)? {
+            Some(store) => {
+                let identities = store.chain.read().and_then(|chain| store.parse(&chain, &store.key.read()?));
+                builder.with_client_cert_resolver(Arc::new(identities.map_err(failed("the key store"))?))
+            }
             None => builder.with_no_client_auth(),
         };
         Ok(Self { config: Arc::new(config) })
     }
 }
 
-fn roots<'a>(get: &dyn Fn(&[&str]) -> Option<&'a str>) -> Result<RootCertStore, SecurityError> {
-    let inline = get(&["ssl.truststore.certificates", "ssl.ca.pem"]);
-    let pem = match (inline, get(&["ssl.truststore.location", "ssl.ca.location"])) {
-        (Some(text), _) => inline_pem("ssl.truststore.certificates", text),
-        (None, Some(path)) => read("ssl.truststore.location", path)?,
-        (None, None) => SYSTEM_ROOTS.iter().find_map(|path| read("the system's CAs", path).ok()).ok_or(
-            SecurityError::Missing("this system has no CA bundle; set ssl.truststore.location to a PEM file"),
-        )?,
-    };
-    let mut roots = RootCertStore::empty();
-    // System bundles contain obsolete certificates that rustls rejects; skip those.
-    let (added_count, _) = roots.add_parsable_certificates(certificates(&pem)?);
-    if added_count == 0 { Err(pem.missing_error("certificate")) } else { Ok(roots) }
+fn failed(name: &'static str) -> impl Fn(StoreError) -> SecurityError {
+    move |error| SecurityError::File { name, path: error.origin, reason: error.problem.to_string() }
 }
 
-/// The client's certificate chain and private key.
-type ClientIdentity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
+/// The first of the `inline` properties that is set, or else the first of the `files`.
+fn source(get: Get<'_, '_>, inline: &[&str], files: &[&str]) -> Result<Option<Source>, SecurityError> {
+    let setting = |name: &&str| Some(Source::Setting((*name).to_owned(), get(&[name])?.into()));
+    let file = || files.iter().find_map(|name| Some(Source::file(name, get(&[name])?)));
+    inline.iter().find_map(setting).map(Ok).or_else(file).transpose().map_err(failed("a file"))
+}
 
-fn client_identity<'a>(
-    get: &dyn Fn(&[&str]) -> Option<&'a str>,
-) -> Result<Option<ClientIdentity>, SecurityError> {
-    let chain = match (
-        get(&["ssl.keystore.certificate.chain"]),
-        get(&["ssl.certificate.location", "ssl.keystore.location"]),
-    ) {
-        (Some(text), _) => inline_pem("ssl.keystore.certificate.chain", text),
-        (None, Some(path)) => read("ssl.keystore.location", path)?,
-        (None, None) => return Ok(None),
-    };
-    let key = match (get(&["ssl.keystore.key"]), get(&["ssl.key.location", "ssl.keystore.location"])) {
-        (Some(text), _) => inline_pem("ssl.keystore.key", text),
-        (None, Some(path)) => read("ssl.keystore.location", path)?,
-        (None, None) => {
-            return Err(SecurityError::Missing("ssl.keystore.certificate.chain requires ssl.keystore.key"));
+fn trust_store(get: Get<'_, '_>) -> Result<TrustStore, SecurityError> {
+    // With `probe`, librdkafka looks for the system's CAs.
+    let is_probed = get(&["ssl.ca.location"]) == Some("probe");
+    let files = &["ssl.truststore.location", "ssl.ca.location"][..if is_probed { 1 } else { 2 }];
+    match source(get, &["ssl.truststore.certificates", "ssl.ca.pem"], files)? {
+        Some(source) => {
+            Ok(TrustStore { source, password: get(&["ssl.truststore.password"]).map(Secret::from) })
         }
-    };
-    let found =
-        PrivateKeyDer::from_pem_slice(&key.text).map_err(|_| key.missing_error("unencrypted private key"))?;
-    let chain_found = certificates(&chain)?;
-    if chain_found.is_empty() {
-        Err(chain.missing_error("certificate"))
-    } else {
-        Ok(Some((chain_found, found)))
+        None => TrustStore::system()
+            .ok_or(SecurityError::Missing("this system has no CA bundle; set ssl.truststore.location")),
     }
 }
 
-fn certificates(pem: &Pem) -> Result<Vec<CertificateDer<'static>>, SecurityError> {
-    CertificateDer::pem_slice_iter(&pem.text)
-        .collect::<Result<_, _>>()
-        .map_err(|_| pem.missing_error("valid certificate"))
-}
-
-fn inline_pem(name: &'static str, text: &str) -> Pem {
-    Pem { name, path: "the inline value".to_owned(), text: text.as_bytes().to_vec() }
-}
-
-#[expect(clippy::disallowed_methods, reason = "certificates are read from files")]
-fn read(name: &'static str, path: &str) -> Result<Pem, SecurityError> {
-    match std::fs::read(path) {
-        Ok(text) => Ok(Pem { name, path: path.to_owned(), text }),
-        Err(error) => Err(SecurityError::File { name, path: path.to_owned(), reason: error.to_string() }),
+fn key_store(get: Get<'_, '_>) -> Result<Option<KeyStore>, SecurityError> {
+    let inline = ["ssl.keystore.certificate.chain", "ssl.certificate.pem"];
+    let chain = source(get, &inline, &["ssl.certificate.location", "ssl.keystore.location"])?;
+    let key =
+        source(get, &["ssl.keystore.key", "ssl.key.pem"], &["ssl.key.location", "ssl.keystore.location"])?;
+    match (chain, key) {
+        (Some(chain), Some(key)) => Ok(Some(KeyStore {
+            chain,
+            key,
+            password: get(&["ssl.keystore.password"]).map(Secret::from),
+            key_password: get(&["ssl.key.password"]).map(Secret::from),
+        })),
+        (Some(_), None) => Err(SecurityError::Missing(
+            "the client certificate has no key; set ssl.keystore.key or ssl.key.location",
+        )),
+        (None, Some(_)) => Err(SecurityError::Missing(
+            "the client key has no certificate; set ssl.keystore.certificate.chain or ssl.certificate.location",
+        )),
+        (None, None) => Ok(None),
     }
 }
 
-impl Pem {
-    fn missing_error(&self, item: &str) -> SecurityError {
-        SecurityError::File {
-            name: self.name,
-            path: self.path.clone(),
-            reason: format!("no {item} found in PEM format"),
-        }
+fn versions(get: Get<'_, '_>) -> Result<Vec<&'static SupportedProtocolVersion>, SecurityError> {
+    const NAME: &str = "ssl.enabled.protocols";
+    let Some(text) = get(&[NAME]) else { return Ok(rustls::ALL_VERSIONS.to_vec()) };
+    let versions: Vec<_> = text.split(',').filter_map(|name| chronik_tls::version(name.trim())).collect();
+    if versions.is_empty() {
+        return Err(SecurityError::Value { name: NAME, value: text.to_owned(), form: "TLSv1.2 or TLSv1.3" });
     }
+    Ok(versions)
 }
 
-/// Verifies a server's certificate chain but not its host name.
-#[derive(Debug)]
-struct SkipHostnameVerification {
-    verifier: Arc<dyn ServerCertVerifier>,
-}
-
-impl ServerCertVerifier for SkipHostnameVerification {
-    fn verify_server_cert(
-        &self,
-        end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        server_name: &ServerName<'_>,
-        ocsp_response: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        match self.verifier.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now) {
-            // The chain is verified before the name, so a name error implies a valid chain.
-            Err(Error::InvalidCertificate(
-                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
-            )) => Ok(ServerCertVerified::assertion()),
-            outcome => outcome,
-        }
+/// The enabled cipher suites; empty means all.
+fn cipher_suites(get: Get<'_, '_>) -> Result<Vec<SupportedCipherSuite>, SecurityError> {
+    const NAME: &str = "ssl.cipher.suites";
+    let text = get(&[NAME]).unwrap_or_default();
+    let mut suites: Vec<_> = text.split([',', ':', ' ']).filter_map(chronik_tls::cipher_suite).collect();
+    let has_java_names = text.contains("TLS_") || text.contains("SSL_");
+    if has_java_names && suites.is_empty() {
+        let form = "a suite with AES-GCM or ChaCha20 and forward secrecy, such as TLS_AES_256_GCM_SHA384";
+        return Err(SecurityError::Value { name: NAME, value: text.to_owned(), form });
     }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.verifier.verify_tls12_signature(message, cert, dss)
+    // librdkafka's list does not apply to TLS 1.3. Every supported suite is in a class such as `HIGH`.
+    if !has_java_names && !suites.is_empty() {
+        let all = chronik_tls::provider(&[]);
+        suites.extend(all.cipher_suites.iter().filter(|suite| suite.tls13().is_some()));
     }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.verifier.verify_tls13_signature(message, cert, dss)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.verifier.supported_verify_schemes()
-    }
+    Ok(suites)
 }
 
 #[cfg(test)]
@@ -222,8 +143,28 @@ mod tests {
             assert!(output.contains("1 passed"), "{output}");
             return;
         }
-        let configured = roots(&|names| names.contains(&"ssl.ca.location").then_some(CA)).unwrap();
-        let system = roots(&|_| None).map(|store| store.roots).unwrap_or_default();
-        assert!(!system.contains(&configured.roots[0]), "the CA from SSL_CERT_FILE is trusted");
+        let system = trust_store(&|_| None).map(|store| store.source.to_string()).unwrap_or_default();
+        assert_ne!(system, CA, "the CA from SSL_CERT_FILE is trusted");
+    }
+
+    #[test]
+    fn unsupported_versions_and_suites_are_rejected() {
+        let read = |name: &'static str, value: &'static str| {
+            let get = |names: &[&str]| {
+                names.contains(&name).then_some(value).or(names.contains(&"ssl.ca.location").then_some(CA))
+            };
+            Tls::from_settings(&get, true).map(|tls| tls.config.crypto_provider().cipher_suites.len()).ok()
+        };
+        assert_eq!(read("ssl.enabled.protocols", "TLSv1.1"), None);
+        assert_eq!(read("ssl.enabled.protocols", "TLSv1.2, TLSv1.1"), Some(9));
+        assert_eq!(read("ssl.cipher.suites", "TLS_RSA_WITH_AES_128_CBC_SHA"), None);
+        assert_eq!(read("ssl.cipher.suites", "TLS_AES_256_GCM_SHA384,TLS_RSA_WITH_AES_128_CBC_SHA"), Some(1));
+        assert_eq!(
+            read("ssl.cipher.suites", "ECDHE-RSA-AES128-GCM-SHA256:ECDHE-RSA-CHACHA20-POLY1305"),
+            Some(5)
+        );
+        assert_eq!(read("ssl.cipher.suites", "HIGH:!aNULL"), Some(9));
+        assert_eq!(read("ssl.keystore.type", "PKCS11"), None);
+        assert_eq!(read("ssl.trustmanager.algorithm", "Spiffe"), None);
     }
 }

@@ -34,10 +34,17 @@ pub(crate) enum CloseReason {
          the client's configuration"
     )]
     OtherProtocol { actual: &'static str, wanted: &'static str },
-    #[error("the TLS handshake failed: {0}")]
+    #[error("the TLS handshake failed: {}", chronik_tls::explain(.0))]
     Handshake(#[source] io::Error),
     #[error("no rule of ssl.principal.mapping.rules matches the client's certificate subject '{0}'")]
     UnknownSubject(String),
+    #[error(
+        "a rule of ssl.principal.mapping.rules needs too much backtracking for the client's certificate subject '{0}'; \
+         simplify its pattern"
+    )]
+    CostlyRule(String),
+    #[error("cannot parse the subject of the client's certificate; reissue the certificate")]
+    UnreadableSubject,
     #[error("the client sent nothing within {0} ms")]
     Silent(u64),
     #[error("the client did not authenticate within {0} ms")]

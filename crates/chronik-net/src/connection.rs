@@ -197,6 +197,8 @@ fn log_end(shared: &Shared, registration: &Registration, connection: &Connection
         | CloseReason::OtherProtocol { .. }
         | CloseReason::Handshake(_)
         | CloseReason::UnknownSubject(_)
+        | CloseReason::CostlyRule(_)
+        | CloseReason::UnreadableSubject
         | CloseReason::Unauthenticated(_)
         | CloseReason::Evicted
         | CloseReason::SlowSender

@@ -19,7 +19,7 @@ use crate::close_reason::CloseReason;
 use crate::creation_rate::CreationRate;
 use crate::tls::replica_handshake::{self, NODE_FIRST_BYTE};
 use crate::tls::{
-    Certificate, LiveTls, NodeAuthentication, NodeKeys, PrincipalRules, Stream, TlsStream, console_handshake,
+    LiveTls, NodeAuthentication, NodeKeys, PrincipalRules, Stream, TlsStream, console_handshake,
 };
 
 /// How long a node may take to send its first bytes, in milliseconds.
@@ -155,10 +155,11 @@ impl ListenerSecurity {
     fn certificate_principal(&self, stream: &TlsStream) -> Result<Option<Principal>, CloseReason> {
         let Some(rules) = &self.rules else { return Ok(None) };
         let Some(presented) = stream.peer_certificates().and_then(<[_]>::first) else { return Ok(None) };
-        let subject = Certificate::read(presented).map(|certificate| certificate.subject).unwrap_or_default();
+        let subject = chronik_tls::subject(presented).ok_or(CloseReason::UnreadableSubject)?;
         match rules.principal(&subject) {
-            Some(principal) => Ok(Some(principal)),
-            None => Err(CloseReason::UnknownSubject(subject)),
+            Ok(Some(principal)) => Ok(Some(principal)),
+            Ok(None) => Err(CloseReason::UnknownSubject(subject)),
+            Err(_) => Err(CloseReason::CostlyRule(subject)),
         }
     }
 }

@@ -13,9 +13,10 @@ use std::sync::Arc;
 
 use bytes::{Buf as _, BufMut as _};
 use chronik_disk::{Disk as _, OpenMode, RealDisk};
-use chronik_net::tls::{ClientAuth, LiveTls, Pem, PrincipalRules, TlsSettings};
+use chronik_net::tls::{ClientAuth, LiveTls, PrincipalRules, TlsSettings};
 use chronik_net::{FileSend, Limits, ListenerSecurity, Mechanisms, UNAUTHENTICATED_REQUESTS_MAX};
 use chronik_security::Mechanism;
+use chronik_tls::{KeyStore, Source, TrustStore};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -61,11 +62,16 @@ impl TestCa {
         ));
     }
 
+    fn key_store(&self, chain: &str, key: &str) -> KeyStore {
+        let (chain, key) = (Source::File(self.path(chain)), Source::File(self.path(key)));
+        KeyStore { chain, key, password: None, key_password: None }
+    }
+
     fn settings(&self, name: &str, client_auth: ClientAuth) -> TlsSettings {
         TlsSettings {
-            chain: Pem::File(self.path(&format!("{name}.pem"))),
-            key: Pem::File(self.path(&format!("{name}.key"))),
-            client_ca: Some(Pem::File(self.path("ca.pem"))),
+            key_store: self.key_store(&format!("{name}.pem"), &format!("{name}.key")),
+            trust_store: Some(TrustStore { source: Source::File(self.path("ca.pem")), password: None }),
+            verifies_host_names: true,
             client_auth,
             versions: rustls::ALL_VERSIONS.to_vec(),
             cipher_suites: Vec::new(),
@@ -289,19 +295,16 @@ fn unusable_files_are_rejected_with_a_remedy() {
     ca.openssl("pkcs12 -export -in server.pem -inkey server.key -passout pass:secret -out server.p12");
     ca.openssl("pkey -in server.key -aes128 -passout pass:secret -out encrypted.key");
     let refused = |chain: &str, key: &str| {
-        let settings = TlsSettings {
-            chain: Pem::File(ca.path(chain)),
-            key: Pem::File(ca.path(key)),
-            ..ca.settings("server", ClientAuth::None)
-        };
+        let settings =
+            TlsSettings { key_store: ca.key_store(chain, key), ..ca.settings("server", ClientAuth::None) };
         LiveTls::open("TEST".to_owned(), settings).unwrap_err().to_string()
     };
     for (chain, key, part) in [
-        ("server.p12", "server.p12", "openssl pkcs12 -in"),
-        ("server.pem", "encrypted.key", "openssl pkey -in"),
+        ("server.p12", "server.p12", "set ssl.keystore.password"),
+        ("server.pem", "encrypted.key", "set ssl.key.password"),
         ("server.key", "server.key", "no certificate"),
         ("server.pem", "server.pem", "no private key"),
-        ("server.pem", "ca.key", "cannot be used"),
+        ("server.pem", "ca.key", "matches no certificate"),
         ("gone.pem", "server.key", "cannot read"),
     ] {
         let error = refused(chain, key);

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::RwLock;
-use rustls::ServerConfig;
+use rustls::{ClientConfig, ServerConfig};
 
 use super::files::{Loaded, TlsError, TlsSettings};
 use crate::clock::Clock;
@@ -24,7 +24,7 @@ pub struct LiveTls {
     /// The listener's name in logs and metrics.
     listener: String,
     settings: TlsSettings,
-    loaded: RwLock<Loaded>,
+    loaded: RwLock<Arc<Loaded>>,
     /// The files have changed, but their new content is unusable.
     is_refused: AtomicBool,
 }
@@ -32,12 +32,7 @@ pub struct LiveTls {
 impl LiveTls {
     /// Reads the files.
     pub fn open(listener: String, settings: TlsSettings) -> Result<Arc<Self>, TlsError> {
-        // Without a previous configuration, `load` never returns `None`.
-        let loaded = settings.load(None)?.ok_or_else(|| TlsError::Missing {
-            origin: settings.chain.to_string(),
-            what: "certificate",
-            detail: None,
-        })?;
+        let loaded = Arc::new(settings.load(settings.read()?)?);
         Ok(Arc::new(Self {
             listener,
             settings,
@@ -48,7 +43,14 @@ impl LiveTls {
 
     /// The configuration for the next connection.
     pub fn config(&self) -> Arc<ServerConfig> {
-        Arc::clone(&self.loaded.read().config)
+        Arc::clone(&self.loaded.read().server)
+    }
+
+    /// The configuration for the next connection to the same listener of another node. It presents the key store and
+    /// verifies against the trust store, or else the system's CAs.
+    pub fn client_config(&self) -> Result<Arc<ClientConfig>, TlsError> {
+        let loaded = Arc::clone(&self.loaded.read());
+        self.settings.client_config(&loaded)
     }
 
     /// The listener's name.
@@ -58,7 +60,7 @@ impl LiveTls {
 
     /// The earliest expiry time in the chain, as Unix time.
     pub fn expires_at_s(&self) -> i64 {
-        self.loaded.read().expires_at_s
+        self.loaded.read().identities.expires_at_s()
     }
 
     /// Whether the last reload failed.
@@ -68,11 +70,13 @@ impl LiveTls {
 
     /// Reloads the files and returns whether they changed. On error, the previous certificate stays in use.
     pub fn reload(&self) -> Result<bool, TlsError> {
-        let last = self.loaded.read().clone();
-        let loaded = self.settings.load(Some(&last));
+        let loaded = self.settings.read().and_then(|contents| {
+            let is_changed = contents != self.loaded.read().contents;
+            is_changed.then(|| self.settings.load(contents)).transpose()
+        });
         self.is_refused.store(loaded.is_err(), Ordering::Relaxed);
         let Some(loaded) = loaded? else { return Ok(false) };
-        *self.loaded.write() = loaded;
+        *self.loaded.write() = Arc::new(loaded);
         Ok(true)
     }
 
@@ -96,7 +100,7 @@ impl LiveTls {
                         tracing::info!(
                             "Listener {} reloaded its certificate from {}",
                             self.listener,
-                            self.settings.chain
+                            self.settings.key_store.chain
                         );
                         warned_at_s = None;
                     }
@@ -114,7 +118,7 @@ impl LiveTls {
     }
 
     fn warn(&self, left_s: i64) {
-        let Self { listener, settings: TlsSettings { chain, .. }, .. } = self;
+        let (listener, chain) = (&self.listener, &self.settings.key_store.chain);
         if left_s < 0 {
             tracing::warn!(
                 "The certificate of listener {listener} has expired: clients refuse it. Renew {chain}"

@@ -25,7 +25,7 @@ use rustls::{
 };
 use tokio::net::TcpStream;
 
-use super::{LiveTls, NodeLogin, Stream, TlsStream, shared_provider};
+use super::{LiveTls, NodeLogin, Stream, TlsStream};
 
 /// HKDF labels, one per purpose, so that one derived value reveals nothing about another.
 const NODE_KEY: &[u8] = b"node key";
@@ -79,13 +79,15 @@ pub struct NodeKeys {
 impl NodeKeys {
     /// Derives this node's key from the first secret. Peers with any of the secrets are accepted.
     pub fn new(secrets: &[Secret]) -> Result<Self, Error> {
-        let provider = shared_provider(&[]);
+        let provider = chronik_tls::provider(&[]);
         let keys = secrets.iter().map(|secret| {
             let pkcs8 = [PKCS8.as_slice(), &derive(secret, NODE_KEY)].concat();
             let key = provider
                 .key_provider
                 .load_private_key(PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(pkcs8)))?;
-            let public = key.public_key().ok_or(Error::General("a key without a public half".to_owned()))?;
+            let public = key.public_key().ok_or(Error::General(
+                "cannot derive the public node key from the cluster secret".to_owned(),
+            ))?;
             // With raw public keys, `CertificateDer` holds the key.
             let public = CertificateDer::from(public.to_vec());
             Ok(Arc::new(CertifiedKey::new(vec![public], key)))

@@ -3,7 +3,12 @@
 use std::str::FromStr;
 
 use chronik_security::Principal;
-use regex::Regex;
+use fancy_regex::{Regex, RegexBuilder};
+
+use super::java_regex::{self, Translation};
+
+/// The most backtracking steps of one search. A subject that needs more is rejected.
+const BACKTRACKS_MAX: usize = 500_000;
 
 /// An ordered list of rules. The first match wins.
 #[derive(Clone, Debug)]
@@ -14,7 +19,23 @@ enum Rule {
     /// The subject is the name.
     Default,
     /// The whole subject has to match.
-    Pattern { pattern: Regex, replacement: String, case: Case },
+    Pattern(Box<PatternRule>),
+}
+
+#[derive(Clone, Debug)]
+struct PatternRule {
+    /// The pattern, anchored at both ends.
+    whole: Regex,
+    pattern: Regex,
+    replacement: Vec<Piece>,
+    case: Case,
+}
+
+/// A part of a replacement.
+#[derive(Clone, Debug)]
+enum Piece {
+    Char(char),
+    Group(usize),
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -31,19 +52,45 @@ impl Default for PrincipalRules {
 }
 
 impl PrincipalRules {
-    /// Maps a subject to its principal. Returns `None` if no rule matches.
-    pub(crate) fn principal(&self, subject: &str) -> Option<Principal> {
-        self.0.iter().find_map(|rule| rule.apply(subject)).map(Principal::user)
+    /// Maps a subject to its principal. Returns `None` if no rule matches. A rule that exceeds the backtracking limit is
+    /// an error, because a later rule could name another user.
+    pub(crate) fn principal(&self, subject: &str) -> Result<Option<Principal>, fancy_regex::Error> {
+        for rule in &self.0 {
+            match rule {
+                Rule::Default => return Ok(Some(Principal::user(subject))),
+                Rule::Pattern(rule) if rule.whole.is_match(subject)? => {
+                    return Ok(Some(Principal::user(rule.replace_all(subject)?)));
+                }
+                Rule::Pattern(_) => {}
+            }
+        }
+        Ok(None)
     }
 }
 
-impl Rule {
-    fn apply(&self, subject: &str) -> Option<String> {
-        let Self::Pattern { pattern, replacement, case } = self else { return Some(subject.to_owned()) };
-        let found = pattern.captures(subject)?;
+impl PatternRule {
+    /// Java's `replaceAll`, which Kafka calls. It searches again without anchors, so a lazy pattern can match a part of
+    /// the subject, and `(.*)` matches a second time at its end.
+    fn replace_all(&self, subject: &str) -> Result<String, fancy_regex::Error> {
         let mut name = String::new();
-        found.expand(replacement, &mut name);
-        Some(match case {
+        let (mut copied, mut from) = (0, 0);
+        while from <= subject.len()
+            && let Some(found) = self.pattern.captures_from_pos(subject, from)?
+            && let Some(all) = found.get(0)
+        {
+            name.push_str(&subject[copied..all.start()]);
+            for piece in &self.replacement {
+                match piece {
+                    Piece::Char(char) => name.push(*char),
+                    Piece::Group(group) => name.extend(found.get(*group).map(|group| group.as_str())),
+                }
+            }
+            copied = all.end();
+            let next_char_bytes = subject[copied..].chars().next().map_or(1, char::len_utf8);
+            from = if all.start() == copied { copied + next_char_bytes } else { copied };
+        }
+        name.push_str(&subject[copied..]);
+        Ok(match self.case {
             Case::Kept => name,
             Case::Lower => name.to_lowercase(),
             Case::Upper => name.to_uppercase(),
@@ -56,7 +103,8 @@ impl FromStr for PrincipalRules {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let mut rules = Vec::new();
-        let mut rest = text.trim();
+        let is_separator = |char: char| char == ',' || char.is_whitespace();
+        let mut rest = text.trim_start_matches(is_separator);
         while !rest.is_empty() {
             let (rule, after) = match rest.strip_prefix("RULE:") {
                 Some(rule) => parse_rule(rule)?,
@@ -65,12 +113,16 @@ impl FromStr for PrincipalRules {
             rules.push(rule);
             let after = after.trim_start();
             rest = match after.strip_prefix(',') {
-                Some(next) => next.trim_start(),
+                Some(next) => next.trim_start_matches(is_separator),
                 None if after.is_empty() => after,
                 None => return Err(form(after)),
             };
         }
-        if rules.is_empty() { Ok(Self::default()) } else { Ok(Self(rules)) }
+        match rules.is_empty() {
+            false => Ok(Self(rules)),
+            true if text.trim().is_empty() => Ok(Self::default()),
+            true => Err(form(text)),
+        }
     }
 }
 
@@ -90,10 +142,17 @@ fn parse_rule(text: &str) -> Result<(Rule, &str), String> {
         (_, Some(rest)) => (Case::Upper, rest),
         (None, None) => (Case::Kept, rest),
     };
-    let whole = Regex::new(&format!(r"\A(?:{pattern})\z"));
-    let whole = whole.map_err(|_| format!("'{pattern}' is not a supported regular expression"))?;
-    let replacement = references(replacement, whole.captures_len() - 1);
-    Ok((Rule::Pattern { pattern: whole, replacement, case }, rest))
+    let invalid = |cause: String| format!("the pattern '{pattern}' is invalid or unsupported: {cause}");
+    let Translation { pattern, groups } = java_regex::translate(pattern).map_err(invalid)?;
+    let compile = |pattern: &str| {
+        RegexBuilder::new(pattern)
+            .backtrack_limit(BACKTRACKS_MAX)
+            .build()
+            .map_err(|error| invalid(error.to_string()))
+    };
+    let (whole, pattern) = (compile(&format!(r"\A(?:{pattern})\z"))?, compile(&pattern)?);
+    let replacement = parse_replacement(replacement, &groups)?;
+    Ok((Rule::Pattern(Box::new(PatternRule { whole, pattern, replacement, case })), rest))
 }
 
 /// Splits the text at the first unescaped slash.
@@ -107,72 +166,97 @@ fn until_slash(text: &str) -> Option<(&str, &str)> {
     Some((text.get(..end)?, text.get(end + 1..)?))
 }
 
-/// Converts a Java replacement string to the `regex` crate's syntax. In Java, `$1a` is group 1 followed by `a`, and
-/// with only one group `$12` is group 1 followed by `2`. A backslash escapes the next character.
-fn references(java: &str, group_count: usize) -> String {
-    let mut text = String::new();
-    let mut chars = java.chars().peekable();
+/// Parses a Java replacement string. `$1a` is group 1 followed by `a`, and with only one group `$12` is group 1 followed
+/// by `2`. A backslash escapes the next character. Kafka keeps a reference to a number above the last group as text.
+fn parse_replacement(java: &str, groups: &[Option<String>]) -> Result<Vec<Piece>, String> {
+    let unknown = || {
+        format!(
+            "the replacement '{java}' refers to a group that the pattern does not have; write $1 or ${{name}} for a \
+             group, and \\$ for a dollar sign"
+        )
+    };
+    let mut pieces = Vec::new();
+    let mut chars = java.chars();
     while let Some(char) = chars.next() {
-        match char {
-            '\\' => match chars.next() {
-                Some('$') => text.push_str("$$"),
-                Some(other) => text.push(other),
-                None => {}
-            },
-            '$' => {
-                let mut group = None;
-                while let Some(digit) = chars.peek().and_then(|char| char.to_digit(10)) {
-                    let next = group.unwrap_or(0) * 10 + digit as usize;
-                    if group_count < next {
-                        break;
-                    }
-                    group = Some(next);
-                    chars.next();
+        let mut rest = chars.as_str();
+        if char == '\\' {
+            pieces.extend(chars.next().map(Piece::Char));
+        } else if char != '$' {
+            pieces.push(Piece::Char(char));
+        } else if let Some((name, rest)) = rest.strip_prefix('{').and_then(|rest| rest.split_once('}')) {
+            let index = groups.iter().position(|known| known.as_deref() == Some(name)).ok_or_else(unknown)?;
+            pieces.push(Piece::Group(index + 1));
+            chars = rest.chars();
+        } else {
+            match java_regex::group_number(&mut rest, groups.len()) {
+                Some(group) if group <= groups.len() => {
+                    pieces.push(Piece::Group(group));
+                    chars = rest.chars();
                 }
-                match group {
-                    Some(group) => text.extend(["${", &group.to_string(), "}"]),
-                    None => text.push_str("$$"),
+                // As text, these would give every client the same name. Kafka rejects the clients.
+                Some(_) if groups.is_empty() => return Err(unknown()),
+                None if rest.starts_with(|next: char| next == '{' || next.is_alphabetic()) => {
+                    return Err(unknown());
                 }
+                Some(_) | None => pieces.push(Piece::Char('$')),
             }
-            other => text.push(other),
         }
     }
-    text
+    Ok(pieces)
 }
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
 
-    fn user(rules: &str, subject: &str) -> Option<String> {
-        let rules: PrincipalRules = rules.parse().expect("rules");
-        rules.principal(subject).map(|principal| principal.to_string())
+    fn user(rules: &str, subject: &str) -> String {
+        let Ok(rules) = rules.parse::<PrincipalRules>() else { return "INVALID".to_owned() };
+        rules.principal(subject).unwrap().map_or("NO MATCH".to_owned(), |principal| principal.to_string())
+    }
+
+    /// `tests/tls/test_principal_rules.py` checks the same table against Kafka's `SslPrincipalMapper`.
+    #[test]
+    fn subjects_are_mapped_as_in_kafka() {
+        let rows =
+            include_str!("../../tests/data/principal_rules.tsv").lines().filter(|row| !row.starts_with('#'));
+        let wrong = rows.filter_map(|row| {
+            let [rules, subject, expected] = row.split('\t').collect::<Vec<_>>()[..] else { panic!("{row}") };
+            let actual = user(rules, subject);
+            (actual != expected).then(|| format!("{row}, but is {actual}"))
+        });
+        assert_eq!(wrong.collect::<Vec<_>>(), [""; 0]);
     }
 
     #[test]
-    fn the_first_rule_that_matches_the_whole_subject_names_the_user() {
-        let subject = "CN=Alice,OU=eng,O=Acme";
-        assert_eq!(user("", subject).as_deref(), Some("User:CN=Alice,OU=eng,O=Acme"));
-        let rules = "RULE:^CN=(.*?),OU=ops,.*$/ops-$1/, RULE:^CN=(.*?),OU=(.*?),.*$/$1@$2/L,DEFAULT";
-        assert_eq!(user(rules, subject).as_deref(), Some("User:alice@eng"));
-        assert_eq!(user(rules, "CN=Bob").as_deref(), Some("User:CN=Bob"));
-        assert_eq!(user("RULE:CN=(.*?),.*/$1/U", subject).as_deref(), Some("User:ALICE"));
-        // Only a part of the subject matches: an attacker may have written the rest.
-        assert_eq!(user("RULE:CN=Alice/admin/", subject), None);
-        assert_eq!(user("RULE:CN=Alice|CN=Bob/admin/", "CN=Bob,O=x"), None);
+    fn rules_that_only_chronik_accepts_keep_their_meaning() {
+        assert_eq!(user("", "CN=a"), "User:CN=a");
+        assert_eq!(user("RULE:CN=(?P<n>.*)/$1$/", "CN=a"), "User:a$");
     }
 
     #[test]
-    fn groups_are_named_as_in_java() {
-        let subject = "CN=a/b";
-        assert_eq!(user(r"RULE:CN=(.)\/(.)/$2$1x/", subject).as_deref(), Some("User:bax"));
-        assert_eq!(user("RULE:CN=(.).*/$12-$3-\\$1/", subject).as_deref(), Some("User:a2-$3-$1"));
+    fn unsupported_constructs_are_named() {
+        for (rules, part) in
+            [(r"RULE:\Ga/b/", r"'\G'"), (r"RULE:\p{InGreek}/b/", "InGreek"), ("RULE:(a)/${b}/", "${b}")]
+        {
+            let error = rules.parse::<PrincipalRules>().unwrap_err();
+            assert!(error.contains(part), "{error}");
+        }
     }
 
     #[test]
-    fn malformed_rules_are_rejected() {
-        for text in ["CN=x", "RULE:a/b", "DEFAULT x", "RULE:(/x/", "RULE:(?=a)/x/", "RULE:a/b/X"] {
-            assert!(text.parse::<PrincipalRules>().is_err(), "{text}");
+    fn excessive_backtracking_does_not_fall_through_to_the_next_rule() {
+        let rules: PrincipalRules = r"RULE:^CN=(a|aa)+\1(?=b)/x/,DEFAULT".parse().unwrap();
+        assert!(rules.principal(&format!("CN={}", "a".repeat(64))).is_err());
+    }
+
+    proptest! {
+        #[test]
+        fn arbitrary_rules_do_not_panic(rule in r"[a\\()\[\]{}?*+|^$.<>=!&ikpQEux0-2é,-]{0,10}/[$1{}é]{0,3}") {
+            if let Ok(rules) = format!("RULE:{rule}/").parse::<PrincipalRules>() {
+                drop((rules.principal("aé"), rules.principal("")));
+            }
         }
     }
 }

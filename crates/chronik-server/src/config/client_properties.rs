@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use chronik_net::tls::Pem;
+use chronik_tls::{KeyStore, Source};
 
 use super::load::ConfigError;
 use super::options::Config;
@@ -33,15 +33,22 @@ impl Config {
                 ),
             );
         }
-        if let Some(Pem::File(chain)) = tls.map(|tls| tls.chain) {
+        if let Some(KeyStore { chain: source @ Source::File(_), password, .. }) = tls.map(|tls| tls.key_store)
+        {
+            // A key store trusts its own certificate. A file that cannot be read here is assumed to be PEM.
+            let kind = source.read().map_or("PEM", |content| content.store_type());
             write_all(
                 &mut text,
                 format_args!(
                     "# The CA certificate also works here, and stays valid when the certificate is renewed.\n\
-                     ssl.truststore.type=PEM\nssl.truststore.location={}\n",
-                    chain.display()
+                     ssl.truststore.type={kind}\nssl.truststore.location={source}\n"
                 ),
             );
+            if kind != "PEM" && password.is_some() {
+                text.push_str(
+                    "# For a PKCS12 file, also set ssl.truststore.password to the key store's password.\n",
+                );
+            }
         }
         if let Some(token) = self.token_for_metrics() {
             write_all(

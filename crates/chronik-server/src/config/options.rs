@@ -387,31 +387,42 @@ options! {
         /// A PEM file with the server certificate, followed by its intermediate certificates. Enables TLS for clients,
         /// which then set `security.protocol=SSL`. The file is reloaded when it changes.
         "tls.cert" tls_cert: Option<PathBuf> = "";
-        /// A PEM file with the unencrypted private key for `tls.cert`.
+        /// A PEM file with the private key for `tls.cert`. If it is encrypted, set `ssl.key.password`.
         "tls.key" tls_key: Option<PathBuf> = "";
         /// A PEM file with CA certificates for mutual TLS. Each client must present a certificate issued by one of
         /// them; its subject is the client's principal.
         "tls.client.ca" tls_client_ca: Option<PathBuf> = "";
-        /// A PEM file with both the certificate and its private key, for listeners with the SSL protocol.
+        /// The key store of listeners with the SSL or `SASL_SSL` protocol: a JKS, PKCS12 or PEM file with the certificate
+        /// and its private key. The file is reloaded when it changes.
         "ssl.keystore.location" ssl_keystore_location: Option<PathBuf> = "";
-        /// The format of the key store. Any format other than PEM fails at startup, with instructions for converting
-        /// it.
-        "ssl.keystore.type" ssl_keystore_type: StoreType = "PEM";
+        /// The format of the key store. Chronik detects the format from the content, so any of these values works.
+        "ssl.keystore.type" ssl_keystore_type: StoreType = "JKS";
+        /// The password of a JKS or PKCS12 key store.
+        "ssl.keystore.password" ssl_keystore_password: Option<Secret> = "";
+        /// The password of the private key, in a key store or in PEM format.
+        "ssl.key.password" ssl_key_password: Option<Secret> = "", shown "`ssl.keystore.password`";
+        /// Any of the JDK's key managers: `SunX509`, `NewSunX509` or `PKIX`. They mean the same here.
+        "ssl.keymanager.algorithm" ssl_keymanager_algorithm: String = "SunX509";
         /// The certificate chain in PEM format, instead of a file.
         "ssl.keystore.certificate.chain" ssl_keystore_certificate_chain: Option<Secret> = "";
         /// The private key in PEM format, instead of a file.
         "ssl.keystore.key" ssl_keystore_key: Option<Secret> = "";
-        /// A PEM file with the CA certificates used to verify client certificates.
+        /// The trust store against which client certificates are verified: a JKS, PKCS12 or PEM file.
         "ssl.truststore.location" ssl_truststore_location: Option<PathBuf> = "";
         /// The format of the trust store; see `ssl.keystore.type`.
-        "ssl.truststore.type" ssl_truststore_type: StoreType = "PEM";
+        "ssl.truststore.type" ssl_truststore_type: StoreType = "JKS";
+        /// The password of the trust store. Without it, the integrity of a JKS file is not checked.
+        "ssl.truststore.password" ssl_truststore_password: Option<Secret> = "";
+        /// Any of the JDK's trust managers, such as `PKIX` or `SunX509`. They mean the same here.
+        "ssl.trustmanager.algorithm" ssl_trustmanager_algorithm: String = "PKIX";
         /// The CA certificates in PEM format, instead of a file.
         "ssl.truststore.certificates" ssl_truststore_certificates: Option<Secret> = "";
         /// Whether clients authenticate with a certificate. With `requested`, a client without one is `User:ANONYMOUS`.
         "ssl.client.auth" ssl_client_auth: Option<ClientAuth> = "", shown "`required` with `tls.client.ca`, otherwise `none`";
         /// Comma-separated rules that map a certificate's subject to a user name: `RULE:pattern/replacement/`,
         /// optionally followed by `L` or `U` for lower or upper case, or `DEFAULT` for the subject itself. The first
-        /// pattern that matches the whole subject applies. If none matches, the client is rejected.
+        /// pattern that matches the whole subject applies. If none matches, the client is rejected. Patterns and
+        /// replacements have Java's syntax.
         "ssl.principal.mapping.rules" ssl_principal_mapping_rules: PrincipalRules = "DEFAULT";
         /// The enabled TLS versions.
         "ssl.enabled.protocols" ssl_enabled_protocols: String = "TLSv1.2,TLSv1.3";

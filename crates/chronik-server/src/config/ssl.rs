@@ -1,21 +1,45 @@
 //! Derives a listener's TLS configuration from the `tls.*` and `ssl.*` settings.
 
-use std::path::PathBuf;
-
-use chronik_net::tls::{self, ClientAuth, Pem, PrincipalRules, TlsSettings};
+use chronik_net::tls::{ClientAuth, PrincipalRules, TlsSettings};
 use chronik_security::Secret;
+use chronik_tls::{KeyStore, Source, TrustStore};
 
 use super::load::ConfigError;
 use super::security::ListenerView;
 use super::value::SecurityMode;
 
 impl ListenerView<'_> {
-    fn path(&self, name: &str) -> Option<Pem> {
-        self.text(name).map(|(text, _)| Pem::File(PathBuf::from(text)))
+    /// Where one kind of material is: in the setting `inline`, else in the file of `location`, else in that of `file`.
+    /// A setting with this listener's prefix outranks all three.
+    fn source(&self, inline: &str, location: &str, file: &str) -> Result<Option<Source>, ConfigError> {
+        let own = [inline, location].into_iter().find_map(|name| Some((name, self.own_text(name)?)));
+        let general = || [inline, location, file].into_iter().find_map(|name| Some((name, self.text(name)?)));
+        let Some((name, (text, written))) = own.or_else(general) else { return Ok(None) };
+        if name == inline {
+            return Ok(Some(Source::Setting(written.to_string(), Secret::from(text))));
+        }
+        let source = Source::file(&written.to_string(), text);
+        source.map(Some).map_err(|error| ConfigError::Contradiction(error.to_string()))
     }
 
-    fn inline(&self, name: &str) -> Option<Pem> {
-        self.text(name).map(|(text, written)| Pem::Setting(written.to_string(), Secret::from(text)))
+    fn password(&self, name: &str) -> Option<Secret> {
+        self.text(name).map(|(text, _)| Secret::from(text))
+    }
+
+    /// Rejects store types and algorithms that need a Java plugin.
+    fn check_choices(&self) -> Result<(), ConfigError> {
+        for (name, choices) in chronik_tls::CHOICES {
+            if let Some((text, written)) = self.text(name).filter(|(text, _)| !choices.contains(text)) {
+                let detail = Some("Chronik cannot run Java security providers".to_owned());
+                return Err(ConfigError::Value {
+                    written,
+                    value: text.to_owned(),
+                    form: choices.0.to_owned(),
+                    detail,
+                });
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn rules(&self) -> Result<PrincipalRules, ConfigError> {
@@ -55,7 +79,7 @@ impl ListenerView<'_> {
         if auth != ClientAuth::None && !has_ca {
             return Err(ConfigError::Contradiction(format!(
                 "{written} is '{text}', but no CA is configured for client certificates; set \
-                 CHRONIK_TLS_CLIENT_CA or ssl.truststore.location to a PEM file with CA certificates"
+                 ssl.truststore.location to a trust store, or CHRONIK_TLS_CLIENT_CA to a PEM file"
             )));
         }
         Ok(auth)
@@ -63,26 +87,32 @@ impl ListenerView<'_> {
 
     pub(super) fn tls(&self, because: &str) -> Result<TlsSettings, ConfigError> {
         let missing = |what: &str| {
-            Err(ConfigError::Unprotected(format!(
-                "{because}, but there is no {what}; set CHRONIK_TLS_CERT and CHRONIK_TLS_KEY, or ssl.keystore.location, to PEM files"
-            )))
+            ConfigError::Unprotected(format!(
+                "{because}, but there is no {what}; set CHRONIK_TLS_CERT and CHRONIK_TLS_KEY to PEM files, or \
+                 ssl.keystore.location to a key store"
+            ))
         };
-        let store = self.path("ssl.keystore.location");
-        let chain = self.inline("ssl.keystore.certificate.chain").or_else(|| store.clone());
-        let key = self.inline("ssl.keystore.key").or(store);
-        let Some(chain) = chain.or_else(|| self.path("tls.cert")) else { return missing("certificate") };
-        let Some(key) = key.or_else(|| self.path("tls.key")) else { return missing("key") };
-        let client_ca = self.inline("ssl.truststore.certificates");
-        let client_ca = client_ca.or_else(|| self.path("ssl.truststore.location"));
-        let client_ca = client_ca.or_else(|| self.path("tls.client.ca"));
-        let versions = self.list("ssl.enabled.protocols", tls::version)?;
+        self.check_choices()?;
+        let chain = self.source("ssl.keystore.certificate.chain", "ssl.keystore.location", "tls.cert")?;
+        let key = self.source("ssl.keystore.key", "ssl.keystore.location", "tls.key")?;
+        let key_store = KeyStore {
+            chain: chain.ok_or_else(|| missing("certificate"))?,
+            key: key.ok_or_else(|| missing("key"))?,
+            password: self.password("ssl.keystore.password"),
+            key_password: self.password("ssl.key.password"),
+        };
+        let trusted =
+            self.source("ssl.truststore.certificates", "ssl.truststore.location", "tls.client.ca")?;
+        let trust_store =
+            trusted.map(|source| TrustStore { source, password: self.password("ssl.truststore.password") });
+        let versions = self.list("ssl.enabled.protocols", chronik_tls::version)?;
         Ok(TlsSettings {
-            client_auth: self.client_auth(client_ca.is_some())?,
-            chain,
-            key,
-            client_ca,
+            client_auth: self.client_auth(trust_store.is_some())?,
+            key_store,
+            trust_store,
+            verifies_host_names: true,
             versions: if versions.is_empty() { rustls::ALL_VERSIONS.to_vec() } else { versions },
-            cipher_suites: self.list("ssl.cipher.suites", tls::cipher)?,
+            cipher_suites: self.list("ssl.cipher.suites", chronik_tls::cipher_suite)?,
         })
     }
 }

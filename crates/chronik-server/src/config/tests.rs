@@ -659,8 +659,8 @@ fn committed_documentation_matches_the_settings_table() {
 fn tls_summary(config: &Config) -> String {
     let shown = |listener: ListenerSettings| {
         let tls = listener.tls.map_or("plain".to_owned(), |tls| {
-            let ca = tls.client_ca.map_or("-".to_owned(), |ca| ca.to_string());
-            format!("{} {} {ca} {:?}", tls.chain, tls.key, tls.client_auth)
+            let ca = tls.trust_store.map_or("-".to_owned(), |store| store.source.to_string());
+            format!("{} {} {ca} {:?}", tls.key_store.chain, tls.key_store.key, tls.client_auth)
         });
         format!("{}: {tls}", listener.shown)
     };

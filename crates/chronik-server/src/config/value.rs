@@ -330,10 +330,12 @@ keyword_enum! {
     StoreType {
         /// PEM text.
         Pem = "PEM",
-        /// A Java key store, which the operator must convert to PEM.
+        /// A Java key store.
         Jks = "JKS",
-        /// PKCS #12, which the operator must convert to PEM.
+        /// PKCS #12.
         Pkcs12 = "PKCS12",
+        /// A Java key store with stronger key protection.
+        Jceks = "JCEKS",
     }
 }
 

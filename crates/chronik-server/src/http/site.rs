@@ -118,7 +118,7 @@ impl Site {
         let logins =
             root.map(|root| Arc::new(Logins::new(telemetry, root, keys.clone(), config.console.is_some())));
         // Browsers and scrapers need no client certificate.
-        let tls = tls.map(|tls| TlsSettings { client_ca: None, client_auth: ClientAuth::None, ..tls });
+        let tls = tls.map(|tls| TlsSettings { trust_store: None, client_auth: ClientAuth::None, ..tls });
         let tls = tls
             .map(|tls| LiveTls::open("HTTP".to_owned(), tls))
             .transpose()
