@@ -23,7 +23,7 @@ use aws_lc_rs::{hmac, pbkdf2, rand};
 use chronik_security::{Principal, Secret};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use super::{Certificate, LiveTls, PrincipalRules, Stream};
+use super::{LiveTls, PrincipalRules, Stream};
 
 const NONCE_BYTES: usize = 32;
 const PROOF_BYTES: usize = 32;
@@ -177,7 +177,7 @@ impl NodeLogin {
         }
         let (Some(_), Stream::Tls(stream)) = (&self.tls, stream) else { return Some(Principal::anonymous()) };
         match stream.peer_certificates().and_then(<[_]>::first) {
-            Some(presented) => self.rules.principal(&Certificate::read(presented)?.subject),
+            Some(presented) => self.rules.principal(&chronik_tls::subject(presented)?).ok()?,
             None => Some(Principal::anonymous()),
         }
     }

@@ -137,7 +137,7 @@ impl NodeKeys {
     /// Runs the mutual handshake as the connecting node. A listener's certificate must be valid for `host`.
     pub async fn connect(&self, socket: TcpStream, host: &str) -> io::Result<Stream> {
         let (config, name) = match self.certificates() {
-            Some(_) => return Err(io::Error::other(format!("cannot verify the certificate of {host}"))),
+            Some(tls) => (tls.client_config().map_err(io::Error::other)?, host),
             None => (Arc::clone(&self.client), NAME),
         };
         let name = ServerName::try_from(name.to_owned()).map_err(io::Error::other)?;

@@ -260,6 +260,11 @@ impl Values {
         Some((text, written.clone()))
     }
 
+    /// Whether a per-listener setting is present with an empty value.
+    pub(super) fn is_listener_setting_empty(&self, name: &str) -> bool {
+        self.per_listener.get(name).is_some_and(|(text, _)| text.is_empty())
+    }
+
     /// All `sasl.jaas.config` values.
     pub(super) fn jaas_configs(&self) -> impl Iterator<Item = (&str, &SettingSource)> {
         let all = self.per_listener.values().filter(|(text, written)| is_jaas(written) && !text.is_empty());

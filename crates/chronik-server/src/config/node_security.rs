@@ -151,9 +151,6 @@ impl Config {
         let because = format!(
             "nodes connect to each other through the listener {listener} with the protocol {protocol}"
         );
-        if protocol.is_encrypted() {
-            return Err(unprotected(&because));
-        }
         let view = ListenerView { config: self, name: listener.to_ascii_lowercase(), is_from_kafka: true };
         let mut login = LoginSettings {
             listener: listener.to_owned(),

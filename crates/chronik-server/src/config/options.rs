@@ -424,6 +424,8 @@ options! {
         /// pattern that matches the whole subject applies. If none matches, the client is rejected. Patterns and
         /// replacements have Java's syntax.
         "ssl.principal.mapping.rules" ssl_principal_mapping_rules: PrincipalRules = "DEFAULT";
+        /// Set to an empty value to skip host name verification when this node connects to another node's SSL listener.
+        "ssl.endpoint.identification.algorithm" ssl_endpoint_identification_algorithm: Option<String> = "https";
         /// The enabled TLS versions.
         "ssl.enabled.protocols" ssl_enabled_protocols: String = "TLSv1.2,TLSv1.3";
         /// The enabled cipher suites, by their Java names. Unsupported suites are ignored.

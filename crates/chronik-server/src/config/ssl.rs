@@ -5,7 +5,7 @@ use chronik_security::Secret;
 use chronik_tls::{KeyStore, Source, TrustStore};
 
 use super::load::ConfigError;
-use super::security::ListenerView;
+use super::security::{LISTENER_PREFIX, ListenerView};
 use super::value::SecurityMode;
 
 impl ListenerView<'_> {
@@ -24,6 +24,15 @@ impl ListenerView<'_> {
 
     fn password(&self, name: &str) -> Option<Secret> {
         self.text(name).map(|(text, _)| Secret::from(text))
+    }
+
+    /// As in Kafka, an empty value disables the verification.
+    fn verifies_host_names(&self) -> bool {
+        const NAME: &str = "ssl.endpoint.identification.algorithm";
+        let is_disabled =
+            self.config.values.is_listener_setting_empty(&format!("{LISTENER_PREFIX}{}.{NAME}", self.name));
+        !is_disabled
+            && (self.own_text(NAME).is_some() || self.config.ssl_endpoint_identification_algorithm.is_some())
     }
 
     /// Rejects store types and algorithms that need a Java plugin.
@@ -110,7 +119,7 @@ impl ListenerView<'_> {
             client_auth: self.client_auth(trust_store.is_some())?,
             key_store,
             trust_store,
-            verifies_host_names: true,
+            verifies_host_names: self.verifies_host_names(),
             versions: if versions.is_empty() { rustls::ALL_VERSIONS.to_vec() } else { versions },
             cipher_suites: self.list("ssl.cipher.suites", chronik_tls::cipher_suite)?,
         })

@@ -683,6 +683,34 @@ fn certificate_enables_tls_on_all_listeners() {
 }
 
 #[test]
+fn listener_prefix_outranks_every_general_form_of_a_store() {
+    let file = "listeners=A://:9092,B://:9094\nlistener.security.protocol.map=A:SSL,B:SSL\n\
+                ssl.keystore.key=k\nssl.keystore.certificate.chain=c\nssl.key.password=general\n\
+                listener.name.b.ssl.keystore.location=/own\nlistener.name.b.ssl.key.password=own\n";
+    let listeners = config(&["--properties=p"], &[], Some(file)).listener_settings().unwrap();
+    let stores: Vec<_> = listeners.into_iter().map(|listener| listener.tls.unwrap().key_store).collect();
+    assert!(stores[0].key.to_string().starts_with("ssl.keystore.key"));
+    assert_eq!(stores[0].key_password.as_ref().unwrap().expose(), "general");
+    assert_eq!(stores[1].key.to_string(), "/own");
+    assert_eq!(stores[1].key_password.as_ref().unwrap().expose(), "own");
+}
+
+#[test]
+fn only_an_empty_identification_algorithm_disables_host_name_verification() {
+    let name = "ssl.endpoint.identification.algorithm";
+    for (lines, expected) in [
+        (String::new(), true),
+        (format!("{name}="), false),
+        (format!("listener.name.ssl.{name}="), false),
+        (format!("{name}=\nlistener.name.ssl.{name}=HTTPS"), true),
+    ] {
+        let file = format!("listeners=SSL://:9092\nssl.keystore.location=/s\n{lines}");
+        let listeners = config(&["--properties=p"], &[], Some(&file)).listener_settings().unwrap();
+        assert_eq!(listeners[0].tls.as_ref().unwrap().verifies_host_names, expected, "{lines}");
+    }
+}
+
+#[test]
 fn kafka_listeners_use_their_mapped_protocol() {
     let file = "listeners=PLAINTEXT://:9092,OUTSIDE://:9094,INSIDE://:9095\n\
                 listener.security.protocol.map=OUTSIDE:SSL,INSIDE:ssl\n\

@@ -92,7 +92,6 @@ pub(super) const ROWS: &[(&[&str], Verdict)] = &[
             "sasl.oauthbearer.jwt.retriever.class",
             "sasl.oauthbearer.scope",
             "sasl.oauthbearer.token.endpoint.url",
-            "ssl.endpoint.identification.algorithm",
         ],
         Harmless(
             "it configures the broker as a client, and nodes authenticate each other with a shared secret",
