@@ -105,11 +105,13 @@ fn pbes2(parameters: Reader<'_>, data: &[u8], password: &Password<'_>) -> Result
     let parameters = Parameters::from_der(parameters.0).map_err(|_| unsupported())?;
     if let Kdf::Pbkdf2(kdf) = &parameters.kdf {
         check_iterations(kdf.iteration_count)?;
-    } else if let Kdf::Scrypt(kdf) = &parameters.kdf
-        && kdf.cost_parameter.saturating_mul(u64::from(kdf.block_size) * u64::from(kdf.parallelization))
-            > SCRYPT_COST_MAX
-    {
-        return Err(unsupported());
+    } else if let Kdf::Scrypt(kdf) = &parameters.kdf {
+        let cost =
+            kdf.cost_parameter.saturating_mul(u64::from(kdf.block_size) * u64::from(kdf.parallelization));
+        // The library panics if the cost parameter is zero.
+        if !(1..=SCRYPT_COST_MAX).contains(&cost) {
+            return Err(unsupported());
+        }
     }
     match parameters.decrypt(password.text, data) {
         Ok(plain) => Ok(Some(plain.into())),
@@ -176,4 +178,29 @@ fn rc4(key: &[u8], _iv: &[u8], data: &[u8]) -> Plaintext {
     let mut plain = Zeroizing::new(data.to_vec());
     Rc4::new_from_slice(key).ok()?.apply_keystream(&mut plain);
     Some(plain)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::asn1::{INTEGER, OID, encode};
+
+    const SCRYPT: &[u8] = &[OID, 9, 0x2b, 6, 1, 4, 1, 0xda, 0x47, 4, 11];
+    const AES_256_CBC: &[u8] = &[OID, 9, 0x60, 0x86, 0x48, 1, 0x65, 3, 4, 1, 42];
+
+    #[test]
+    fn scrypt_costs_out_of_range_are_rejected() {
+        let is_supported = |cost: &[u8]| {
+            let salt = encode(OCTET_STRING, &[&[7; 16]]);
+            let costs =
+                encode(SEQUENCE, &[&salt, &encode(INTEGER, &[cost]), &[INTEGER, 1, 8, INTEGER, 1, 1]]);
+            let (kdf, cipher) =
+                (encode(SEQUENCE, &[SCRYPT, &costs]), encode(SEQUENCE, &[AES_256_CBC, &salt]));
+            let password = Password::encodings("secret").next().unwrap();
+            pbes2(Reader(&encode(SEQUENCE, &[&kdf, &cipher])), &[0; 16], &password).is_ok()
+        };
+        assert!(is_supported(&[2]));
+        assert!(!is_supported(&[0]));
+        assert!(!is_supported(&[0x40, 0, 0]));
+    }
 }
