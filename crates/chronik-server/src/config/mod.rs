@@ -186,12 +186,13 @@ impl Config {
             self.values.warn(format!("{zookeeper} has no effect: Chronik does not use ZooKeeper"));
             return Ok(());
         }
+        let has_run_alone = Directory::inspect(&self.data_dir).is_earlier_single_node();
         for (name, factor) in [
             ("replication.factor", self.replication_factor),
             ("offsets.topic.replication.factor", self.offsets_topic_replication_factor),
             ("transaction.state.log.replication.factor", self.transaction_state_log_replication_factor),
         ] {
-            if self.values.is_set(name) && factor > 1 {
+            if self.values.is_set(name) && factor > 1 && !has_run_alone {
                 return Err(ConfigError::Contradiction(format!(
                     "{} is '{factor}', but {zookeeper} cannot form a cluster, because Chronik does not use \
                      ZooKeeper; set controller.quorum.voters on every node, or use a replication factor of 1",

@@ -4,6 +4,9 @@ use std::ffi::OsString;
 use std::io;
 use std::path::Path;
 
+use chronik_broker::node::METADATA_DIR;
+use chronik_disk::{Disk as _, RealDisk};
+
 use crate::config::{Command, Config, load, option};
 
 /// Paths with their contents.
@@ -214,6 +217,24 @@ fn zookeeper_configuration_starts_alone_unless_it_asks_for_replicas() {
         assert_refused("", &variables, &[], &[topic, "controller.quorum.voters"]);
         config("--cluster-enabled --cluster-peers=a:1:2,b:1:2", &variables, &[]);
     }
+}
+
+/// A data directory as an earlier release leaves it on a single node.
+fn earlier_single_node() -> tempfile::TempDir {
+    let dir = tempfile::tempdir().unwrap();
+    let metadata = dir.path().join(METADATA_DIR);
+    RealDisk.create_dir_all(&metadata).unwrap();
+    RealDisk.replace_file(&metadata.join("wal-0000000001"), b"").unwrap();
+    dir
+}
+
+#[test]
+fn zookeeper_configuration_that_an_earlier_release_ran_alone_keeps_starting() {
+    let dir = earlier_single_node();
+    let file =
+        format!("zookeeper.connect=z:2181\ndefault.replication.factor=3\nlog.dirs={}", dir.path().display());
+    let given = config("s.properties", "", &[("s.properties", &file)]);
+    assert!(given.values.warnings().iter().any(|warning| warning.contains("runs alone")));
 }
 
 #[test]
