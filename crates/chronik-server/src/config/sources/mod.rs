@@ -24,7 +24,7 @@ pub(super) use environment::Environment;
 
 use super::load::{self, ConfigError, Origin, SettingSource, Values};
 use super::options::{OptionSpec, option};
-use super::{CONFIG_VARIABLE, PROPERTIES_VARIABLE, encoding, properties, verdicts};
+use super::{CONFIG_VARIABLE, Directory, PROPERTIES_VARIABLE, encoding, properties, verdicts};
 use kafka::KafkaSettings;
 
 /// A setting as one source gives it.
@@ -133,8 +133,38 @@ pub(super) fn read_values(
     merge(kafka, own, &mut values).map_err(|error| error.hiding(&placeholders))?;
     if environment.is_in_image() {
         image::apply_defaults(&mut values, read);
+    } else {
+        keep_earlier_data_dir(&mut values, flags, environment, read);
     }
     Ok(values)
+}
+
+/// Keeps the directory that an earlier release, which ignored `KAFKA_LOG_DIRS`, has filled under the same settings.
+fn keep_earlier_data_dir(
+    values: &mut Values,
+    flags: &Flags,
+    environment: &Environment,
+    read: FileReader<'_>,
+) {
+    let written = values.written("data.dir");
+    let data_dir = |values: &Values| values.parse::<PathBuf>("data.dir").ok();
+    if !matches!(written.origin, Origin::KafkaVariable(_))
+        || data_dir(values).is_none_or(|dir| Directory::inspect(&dir).has_log)
+    {
+        return;
+    }
+    let mut environment = environment.clone();
+    environment.retain(|name| !name.starts_with(variables::PREFIX));
+    let earlier =
+        read_values(flags, &environment, read, DATA_DIR_SCOPE).ok().and_then(|values| data_dir(&values));
+    if let Some(dir) = earlier.filter(|dir| Directory::inspect(dir).is_from_earlier_release) {
+        let dir = dir.display().to_string();
+        values.warn(format!(
+            "{written} is ignored, because an earlier release has stored this node's data in {dir}; to change that, stop \
+             the node and move that directory"
+        ));
+        values.set_effective("data.dir", dir);
+    }
 }
 
 /// The precedence of a source, and whether it follows Kafka's rules.

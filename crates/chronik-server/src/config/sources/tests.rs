@@ -238,6 +238,27 @@ fn zookeeper_configuration_that_an_earlier_release_ran_alone_keeps_starting() {
 }
 
 #[test]
+fn log_dirs_variable_does_not_hide_the_data_of_an_earlier_release() {
+    let (earlier, filled, empty) =
+        (earlier_single_node(), earlier_single_node(), tempfile::tempdir().unwrap());
+    let unused = empty.path().join("unused");
+    for (in_file, in_variable, expected) in [
+        (earlier.path(), empty.path(), earlier.path()),
+        (earlier.path(), filled.path(), filled.path()),
+        (unused.as_path(), empty.path(), empty.path()),
+    ] {
+        let file = format!("log.dirs={}", in_file.display());
+        let variables =
+            format!("KAFKA_LISTENERS=PLAINTEXT://:9092\nKAFKA_LOG_DIRS={}", in_variable.display());
+        let given = config("s.properties", &variables, &[("s.properties", &file)]);
+        assert_eq!(given.data_dir, expected);
+        let is_reported =
+            given.values.warnings().iter().any(|line| line.contains("KAFKA_LOG_DIRS is ignored"));
+        assert_eq!(is_reported, expected != in_variable);
+    }
+}
+
+#[test]
 fn store_and_credentials_variables_name_files_in_the_secrets_directory() {
     let variables = "KAFKA_ADVERTISED_LISTENERS=SSL://a:9093\nKAFKA_SSL_KEYSTORE_FILENAME=k.jks\n\
                      KAFKA_SSL_KEYSTORE_CREDENTIALS=store\nKAFKA_SSL_KEY_CREDENTIALS=key\n\

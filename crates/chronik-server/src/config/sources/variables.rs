@@ -10,7 +10,7 @@ use super::{Environment, Setting, bitnami};
 use crate::config::encoding;
 use crate::config::load::{ConfigError, Origin, Values};
 
-const PREFIX: &str = "KAFKA_";
+pub(super) const PREFIX: &str = "KAFKA_";
 /// The prefix of Bitnami's settings.
 pub(super) const BITNAMI_PREFIX: &str = "KAFKA_CFG_";
 /// The setting that names a JAAS file, like the Java system property.
