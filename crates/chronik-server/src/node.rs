@@ -432,7 +432,7 @@ impl Environment {
 fn check_directory(config: &mut Config, directory: Directory, raft: &RaftHandle) -> Result<(), String> {
     let (written, path) = (config.values.written("cluster.id"), config.data_dir.display());
     if !directory.has_log
-        && let Err(error) = Directory::mark_new(&config.data_dir)
+        && let Err(error) = Directory::mark_new(config)
     {
         tracing::debug!("Cannot record which release has created {path}: {error}");
     }

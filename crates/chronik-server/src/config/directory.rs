@@ -5,10 +5,13 @@ use std::path::Path;
 use std::sync::Arc;
 
 use chronik_broker::node::{METADATA_DIR, METADATA_LOCK};
+use chronik_client::FileReader;
 use chronik_disk::{Disk, RealDisk};
 use chronik_raft::StoreError;
 use chronik_raft::inspect::summarize_log;
 use chronik_types::NodeId;
+
+use super::options::Config;
 
 /// The file that marks a directory as created by a release that follows Kafka's cluster settings. Older builds ignore
 /// it.
@@ -42,10 +45,17 @@ impl Directory {
         }
     }
 
-    /// Records that this release has created the directory.
-    pub fn mark_new(data_dir: &Path) -> io::Result<()> {
-        let path = data_dir.join(METADATA_DIR).join(CREATED_BY);
-        RealDisk.replace_file(&path, concat!(env!("CARGO_PKG_VERSION"), "\n").as_bytes())
+    /// Records that this release has created the data directory, and for which node if it has Kafka's quorum settings.
+    pub fn mark_new(config: &Config) -> io::Result<()> {
+        let path = config.data_dir.join(METADATA_DIR).join(CREATED_BY);
+        let node = config.quorum_settings().next().map(|_| node_line(config.node_id)).unwrap_or_default();
+        RealDisk.replace_file(&path, format!("{}\n{node}", env!("CARGO_PKG_VERSION")).as_bytes())
+    }
+
+    /// Whether `node` has created the directory under Kafka's quorum settings.
+    pub(super) fn is_created_by(data_dir: &Path, node: NodeId, read: FileReader<'_>) -> bool {
+        let text = read(&data_dir.join(METADATA_DIR).join(CREATED_BY));
+        text.is_ok_and(|text| text.ends_with(node_line(node).as_bytes()))
     }
 
     /// Whether an earlier release has filled it as a single node.
@@ -61,4 +71,8 @@ impl Directory {
         let Err(StoreError::OtherNode { found, .. }) = summarize_log(disk, &dir, node) else { return None };
         found
     }
+}
+
+fn node_line(node: NodeId) -> String {
+    format!("node.id={node}\n")
 }

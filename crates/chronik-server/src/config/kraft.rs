@@ -11,6 +11,7 @@ use std::io;
 use std::net::IpAddr;
 use std::path::Path;
 
+use chronik_client::FileReader;
 use chronik_metadata::Roles;
 
 use super::advertise::{Advertise, machine_name};
@@ -105,8 +106,8 @@ impl Config {
     ) -> Result<(), ConfigError> {
         let quorum = self.quorum();
         let is_alone = matches!(&quorum, Ok(Some(quorum)) if self.is_alone_in(quorum));
-        if matches!(quorum, Ok(Some(_))) && !is_alone {
-            self.separate_data_dir();
+        if matches!(quorum, Ok(Some(_))) {
+            self.choose_data_dir(is_alone, &mut read);
         }
         let directory = Directory::inspect(&self.data_dir);
         if directory.is_earlier_single_node() && self.keep_earlier_node_id() {
@@ -145,13 +146,22 @@ impl Config {
         format!("This node runs as a single node that no other node can join: {cause}")
     }
 
-    /// Gives nodes that start from one working directory a data directory each, unless an earlier release has used it.
-    fn separate_data_dir(&mut self) {
-        if !self.values.is_set("data.dir")
-            && self.data_dir == Path::new(WORKING_DATA_DIR)
-            && !Directory::inspect(&self.data_dir).is_from_earlier_release
-        {
-            self.append_id_to_data_dir();
+    /// Gives nodes that start from one working directory a data directory each. A node keeps the one that it has used
+    /// under an earlier release, or with another number of voters.
+    fn choose_data_dir(&mut self, is_alone: bool, read: FileReader<'_>) {
+        let plain = Path::new(WORKING_DATA_DIR);
+        if self.values.is_set("data.dir") || self.data_dir != plain {
+            return;
+        }
+        self.append_id_to_data_dir();
+        let (directory, id) = (Directory::inspect(plain), self.node_id);
+        let uses_plain = if Directory::is_created_by(&self.data_dir, id, read) {
+            is_alone && directory.has_log
+        } else {
+            is_alone || directory.is_from_earlier_release || Directory::is_created_by(plain, id, read)
+        };
+        if uses_plain {
+            plain.clone_into(&mut self.data_dir);
         }
     }
 

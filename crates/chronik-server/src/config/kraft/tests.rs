@@ -17,10 +17,17 @@ const AUTHORIZER: &str = "authorizer.class.name=org.apache.kafka.metadata.author
 
 /// Loads a `server.properties` that consists of these parts. A later line overrides an earlier one.
 fn loaded(parts: &[&str]) -> Result<Config, String> {
+    loaded_beside(parts, ("", ""))
+}
+
+/// Like [`loaded`], with the path and the contents of one more file.
+fn loaded_beside(parts: &[&str], (other_path, other_text): (&str, &str)) -> Result<Config, String> {
     let arguments = ["chronik-server", "--properties", "x"].map(OsString::from);
     let read = |path: &Path| {
         if path == Path::new("x") {
             Ok(parts.concat().into_bytes())
+        } else if path == Path::new(other_path) {
+            Ok(other_text.into())
         } else {
             Err(io::ErrorKind::NotFound.into())
         }
@@ -125,4 +132,21 @@ fn a_peer_list_overrides_the_quorum_settings_of_a_file() {
     let config = loaded(&[BROKER, VOTERS, "cluster.enabled=true\ncluster.peers=4@d:9092:9093"]).unwrap();
     assert!(config.kraft.is_none() && config.contacts().is_empty());
     assert!(config.values.warnings().iter().any(|line| line.contains("overrides controller.quorum.voters")));
+}
+
+#[test]
+fn a_node_keeps_its_default_directory_when_the_number_of_voters_changes() {
+    let (plain, own) = ("./chronik-data", "./chronik-data-1");
+    for (voters, existing, created_by, expected) in [
+        (ONE_VOTER, "./other", "", plain),
+        (VOTERS, "./other", "", own),
+        (VOTERS, plain, "0.1.0\nnode.id=1\n", plain),
+        (VOTERS, plain, "0.1.0\nnode.id=11\n", own),
+        (VOTERS, plain, "0.1.0\n", own),
+        (ONE_VOTER, own, "0.1.0\nnode.id=1\n", own),
+    ] {
+        let file = format!("{existing}/raft/created-by");
+        let config = loaded_beside(&[COMBINED, voters], (&file, created_by)).unwrap();
+        assert_eq!(config.data_dir, Path::new(expected), "{voters} {existing} {created_by}");
+    }
 }
