@@ -17,7 +17,6 @@ pub(crate) fn link(data_dir: &Path, metadata_dir: &Path) -> Result<(), Box<dyn E
         return Ok(());
     }
     let (link, target) = (data_dir.join(METADATA_DIR), metadata_dir.join(METADATA_DIR));
-    let linked_to = link.read_link().ok();
     if link.exists() {
         if resolved(&link) != resolved(&target) {
             tracing::warn!(
@@ -30,10 +29,11 @@ pub(crate) fn link(data_dir: &Path, metadata_dir: &Path) -> Result<(), Box<dyn E
         }
         return Ok(());
     }
-    if linked_to.as_ref().is_some_and(|linked_to| *linked_to != target) {
+    // An empty log would start a new cluster, which knows none of the partitions in the data directory.
+    if let Ok(missing) = link.read_link() {
         return Err(format!(
-            "{} links to a metadata log that is missing, and not to metadata.log.dir; restore that log or remove the \
-             link",
+            "the metadata log {} is missing; mount or restore it, or remove the link {} to start with an empty one",
+            missing.display(),
             link.display()
         )
         .into());
@@ -46,17 +46,15 @@ pub(crate) fn link(data_dir: &Path, metadata_dir: &Path) -> Result<(), Box<dyn E
     };
     foreign_data::check(&metadata_dir).map_err(in_metadata_dir)?;
     system::prepare_data_dir(&target).map_err(in_metadata_dir)?;
-    if linked_to.is_none() {
-        std::os::unix::fs::symlink(&target, &link).and_then(|()| system::sync_dir(data_dir)).map_err(
-            |error| {
-                format!(
-                    "cannot link {} to {}: {error}; remove metadata.log.dir",
-                    link.display(),
-                    target.display()
-                )
-            },
-        )?;
-    }
+    std::os::unix::fs::symlink(&target, &link).and_then(|()| system::sync_dir(data_dir)).map_err(
+        |error| {
+            format!(
+                "cannot link {} to {}: {error}; remove metadata.log.dir",
+                link.display(),
+                target.display()
+            )
+        },
+    )?;
     Ok(())
 }
 
@@ -85,5 +83,16 @@ mod tests {
         dir("kafka/__cluster_metadata-0");
         let error = link(&dir("other"), &dir("kafka")).unwrap_err().to_string();
         assert!(error.contains("Apache Kafka") && error.contains("metadata.log.dir"), "{error}");
+    }
+
+    #[test]
+    fn missing_metadata_log_is_not_replaced_by_an_empty_one() {
+        let root = tempfile::tempdir().unwrap();
+        let (data, unmounted) = (root.path(), tempfile::tempdir().unwrap());
+        let metadata = unmounted.path().to_owned();
+        link(data, &metadata).unwrap();
+        unmounted.close().unwrap();
+        let error = link(data, &metadata).unwrap_err().to_string();
+        assert!(error.contains("is missing") && !metadata.exists(), "{error}");
     }
 }
