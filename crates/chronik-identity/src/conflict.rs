@@ -51,7 +51,7 @@ pub fn resolve_conflict(local: &LocalNode<'_>, other: &Peer, probe: &Probe, has_
         let rejoin = if status.as_ref().is_some_and(|status| status.is_requester_only_voter) {
             "its former directory, or recover the quorum with 'chronik-server quorum' and use an empty directory"
         } else {
-            "an empty directory"
+            "an empty directory, and list the other controllers in controller.quorum.bootstrap.servers if that is set"
         };
         return Resolution::StopPermanently(format!(
             "node {own_id} has stopped: its data directory belongs to a second cluster, {ours}, but node {other_id} at \

@@ -110,8 +110,9 @@ impl Config {
             self.choose_data_dir(is_alone, &mut read);
         }
         let directory = Directory::inspect(&self.data_dir);
-        if directory.is_earlier_single_node() && self.keep_earlier_node_id() {
-            return self.check_client_listeners();
+        let may_stay_single = directory.is_earlier_single_node() && self.check_client_listeners().is_ok();
+        if may_stay_single && self.keep_earlier_node_id() {
+            return Ok(());
         }
         let plan = match quorum {
             Ok(None) => return self.check_client_listeners(),
@@ -128,7 +129,7 @@ impl Config {
                 let warning = self.run_without_raft_port(&error);
                 self.values.warn(warning);
             }
-            Err(error) if directory.is_earlier_single_node() => {
+            Err(error) if may_stay_single => {
                 self.values.warn(format!(
                     "This node keeps running as a single node and replicates nothing, because an earlier release filled {} \
                      as one and Kafka's quorum settings cannot apply to it: {error}",

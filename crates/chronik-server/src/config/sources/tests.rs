@@ -259,6 +259,17 @@ fn log_dirs_variable_does_not_hide_the_data_of_an_earlier_release() {
 }
 
 #[test]
+fn controller_with_the_directory_of_an_earlier_single_node_is_told_to_use_an_empty_one() {
+    let dir = earlier_single_node();
+    let variables = format!(
+        "KAFKA_NODE_ID=1\nKAFKA_PROCESS_ROLES=controller\nKAFKA_LISTENERS=CONTROLLER://:9093\n\
+         KAFKA_CONTROLLER_QUORUM_VOTERS=1@a:9093\nKAFKA_LOG_DIRS={}",
+        dir.path().display()
+    );
+    assert_refused("", &variables, &[], &["partitions of a single node", "use an empty directory"]);
+}
+
+#[test]
 fn store_and_credentials_variables_name_files_in_the_secrets_directory() {
     let variables = "KAFKA_ADVERTISED_LISTENERS=SSL://a:9093\nKAFKA_SSL_KEYSTORE_FILENAME=k.jks\n\
                      KAFKA_SSL_KEYSTORE_CREDENTIALS=store\nKAFKA_SSL_KEY_CREDENTIALS=key\n\
