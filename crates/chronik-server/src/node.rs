@@ -27,7 +27,7 @@ use chronik_types::{DiskId, LogIndex, MonotonicMs, Now, Term};
 use tokio::time::sleep;
 
 use crate::client_limits::ClientLimits;
-use crate::config::{Config, Directory, ExternalListeners};
+use crate::config::{Config, Directory, ExpectedClusterId, ExternalListeners};
 use crate::health::{Health, Phase};
 use crate::metrics::Telemetry;
 use crate::node_sources::NodeSources;
@@ -201,7 +201,7 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
         Arc::clone(&node),
         clock,
         network.clone(),
-        config.cluster_id.clone(),
+        config.expected_cluster_id(),
         config.missing_security_error(),
         is_secured,
     ));
@@ -443,10 +443,14 @@ fn check_directory(config: &mut Config, directory: Directory, raft: &RaftHandle)
     {
         let text =
             format!("{written} is '{configured}', but the data directory {path} belongs to cluster {stored}");
-        if !directory.is_from_earlier_release {
+        let is_accepted =
+            identity.as_deref().is_some_and(|it| config.expected_cluster_id().check(it).is_ok());
+        if !directory.is_from_earlier_release && !is_accepted {
             return Err(format!("{text}; set it to '{stored}', or use an empty directory"));
         }
-        tracing::warn!("{text}. An earlier release has created it, so it keeps its id");
+        tracing::warn!(
+            "{text}. That cluster has formed under an earlier release or without this setting, and keeps its id"
+        );
         config.values.set_effective("cluster.id", stored.to_owned());
         config.cluster_id = None;
     }
@@ -602,11 +606,11 @@ async fn become_ready(
     node: Arc<Node>,
     clock: Clock,
     network: Option<Arc<PeerNetwork>>,
-    cluster_id: Option<String>,
+    cluster_id: ExpectedClusterId,
     missing_security_error: Option<String>,
     is_secured: impl Fn() -> bool,
 ) -> Result<(), NotReady> {
-    let entering = enter_service(&node, clock, network.as_deref(), cluster_id.as_deref());
+    let entering = enter_service(&node, clock, network.as_deref(), &cluster_id);
     let disagreement = async {
         match &network {
             Some(network) => network.disagreement().await,
@@ -640,7 +644,7 @@ async fn enter_service(
     node: &Node,
     clock: Clock,
     network: Option<&PeerNetwork>,
-    cluster_id: Option<&str>,
+    cluster_id: &ExpectedClusterId,
 ) -> Result<(), Box<dyn Error>> {
     let started = clock.monotonic();
     let is_new = node.broker.cluster.is_in_cluster() && node.image().cluster_id().is_none();
@@ -648,8 +652,8 @@ async fn enter_service(
     let mut has_logged = false;
     let mut has_logged_full = false;
     loop {
-        if let Some(found) = node.image().cluster_id() {
-            peers::check_cluster_id(cluster_id, found)?;
+        if let Some(found) = node.image().cluster_identity() {
+            cluster_id.check(found)?;
         }
         if node.advance_startup(&mut startup, clock.now())? {
             break;

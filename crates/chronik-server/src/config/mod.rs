@@ -5,6 +5,7 @@ mod broker;
 mod byte_order_mark;
 mod client_properties;
 mod cluster;
+mod cluster_id;
 mod contacts;
 mod described;
 mod directory;
@@ -43,6 +44,7 @@ use sources::{Environment, Scope, read_values};
 
 pub use advertise::{Advertise, AdvertiseError};
 pub use cluster::MEMBERS_FILE;
+pub use cluster_id::ExpectedClusterId;
 pub use contacts::{Contact, Contacts};
 pub use directory::Directory;
 pub use docs::markdown;

@@ -7,7 +7,6 @@ use std::task::Poll;
 use std::time::Duration;
 
 use chronik_identity::{ANY_NODE, Bootstrap, Discovered, Introduction, Probe, Survey, abbreviated_identity};
-use chronik_metadata::reported_cluster_id;
 use chronik_net::tls::NodeAuthentication;
 use chronik_types::DiskId;
 use parking_lot::Mutex;
@@ -70,22 +69,11 @@ pub(crate) async fn find_cluster(
         found = survey(config, &introduction, sockets, proof).await;
     }
     if let Some(cluster_id) = &found {
-        check_cluster_id(config.cluster_id.as_deref(), reported_cluster_id(cluster_id))?;
+        config.expected_cluster_id().check(cluster_id)?;
         let cluster_id = abbreviated_identity(cluster_id);
         tracing::info!("The data directory is empty and cluster {cluster_id} exists: this node joins it");
     }
     Ok(found)
-}
-
-/// Rejects a `cluster.id` that differs from the id of the cluster that this node has found.
-pub(crate) fn check_cluster_id(configured: Option<&str>, found: &str) -> Result<(), String> {
-    match configured {
-        Some(configured) if configured != found => Err(format!(
-            "cluster.id (CLUSTER_ID) is '{configured}', but the other nodes belong to cluster {found}; set it to \
-             '{found}', or correct the addresses of the other nodes"
-        )),
-        Some(_) | None => Ok(()),
-    }
 }
 
 /// Probes the nodes of the peer list, and returns the cluster that exists.

@@ -47,7 +47,7 @@ use tokio::sync::{Notify, watch};
 use crate::config::{Contact, Peer, Peers};
 use crate::threads::OnFailure;
 use addresses::Addresses;
-pub(crate) use bootstrap::{check_cluster_id, find_cluster};
+pub(crate) use bootstrap::find_cluster;
 pub(crate) use discovery::introduction;
 use handshake::{Rejection, RejectionKind, Stream};
 use links::Links;

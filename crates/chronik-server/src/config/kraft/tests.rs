@@ -150,3 +150,17 @@ fn a_node_keeps_its_default_directory_when_the_number_of_voters_changes() {
         assert_eq!(config.data_dir, Path::new(expected), "{voters} {existing} {created_by}");
     }
 }
+
+#[test]
+fn cluster_id_in_a_file_does_not_keep_a_node_out_of_a_peer_list_cluster_that_generated_its_id() {
+    let accepts = |cluster, identity| {
+        loaded(&[COMBINED, "cluster.id=given\n", cluster])
+            .unwrap()
+            .expected_cluster_id()
+            .check(identity)
+            .is_ok()
+    };
+    let peers = "cluster.enabled=true\ncluster.peers=a:9092:9093,b:9092:9093";
+    assert!(accepts(peers, "generated") && accepts(peers, "given+suffix") && accepts(VOTERS, "given+suffix"));
+    assert!(!accepts(peers, "other+suffix") && !accepts(VOTERS, "generated"));
+}
