@@ -39,6 +39,7 @@ impl Rejection {
             E::UnknownIssuer => CertificateError::UnknownIssuer.into(),
             E::CertExpired { time, not_after } => CertificateError::ExpiredContext { time, not_after }.into(),
             E::CertNotValidYet { time, not_before } => CertificateError::NotValidYetContext { time, not_before }.into(),
+            E::InvalidCertValidity => CertificateError::Expired.into(),
             E::InvalidSignatureForPublicKey => CertificateError::BadSignature.into(),
             E::RequiredEkuNotFoundContext(_) => CertificateError::InvalidPurpose.into(),
             E::UnsupportedSignatureAlgorithmContext(_) | E::UnsupportedSignatureAlgorithmForPublicKeyContext(_) => {
@@ -103,6 +104,7 @@ fn explain_certificate(cause: &CertificateError) -> String {
         CertificateError::UnknownIssuer => "UnknownIssuer: neither it nor its CA is trusted; add the CA to the trust \
                                             store (ssl.truststore.location), and any intermediate CA to the peer's chain"
             .to_owned(),
+        CertificateError::Expired => format!("certificate expired; {REISSUE}"),
         CertificateError::ExpiredContext { .. } => format!("{cause}; {REISSUE}"),
         CertificateError::BadSignature => format!(
             "BadSignature: it was signed by another CA with the same name, or with an RSA key below 2048 bits; trust \

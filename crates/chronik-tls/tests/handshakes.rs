@@ -195,7 +195,7 @@ fn invalid_certificates_are_rejected_with_a_remedy() {
         ("self", "self", CA, "", "ca", "UnknownIssuer"),
         ("sibling", "ca", LEAF, "", "pinned", "UnknownIssuer"),
         ("issued-by-leaf", "pinned", LEAF, "", "pinned", "is not a CA certificate"),
-        ("expired-v1", "ca", "", "-days -1", "ca", "openssl x509 -req"),
+        ("expired-v1", "ca", "", "-days -1", "ca", "expired; reissue it with `openssl x509"),
         ("expired-pinned", "ca", LEAF, "-days -1", "expired-pinned", "expired"),
         ("sha1", "ca", "", "-sha1", "ca", "-sha256"),
         ("other-name", "ca", "subjectAltName=DNS:other", "", "ca", "subjectAltName=DNS:localhost"),
