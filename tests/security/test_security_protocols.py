@@ -144,6 +144,7 @@ def test_client_connects_only_with_valid_credentials(binary: Path, is_long: bool
             f"ssl.keystore.type=PEM\nssl.keystore.location={directory}/server.store\n"
             f"ssl.truststore.type=PEM\nssl.truststore.location={directory}/ca.pem\n"
             f"listener.name.ssl.ssl.client.auth=required\nlistener.name.sasl_ssl.plain.sasl.jaas.config={users}\n"
+            f"listener.name.sasl_plaintext.plain.sasl.jaas.config={users}\n"
             f"sasl.enabled.mechanisms={','.join(MECHANISMS)}\n"
             "group.initial.rebalance.delay.ms=0\noffsets.topic.num.partitions=1\n"
         )
