@@ -32,10 +32,9 @@ fn loaded_beside(parts: &[&str], (other_path, other_text): (&str, &str)) -> Resu
             Err(io::ErrorKind::NotFound.into())
         }
     };
-    match load(arguments, [], read).map_err(|error| error.to_string())? {
-        Command::Run(config) => Ok(*config),
-        other => panic!("{other:?}"),
-    }
+    let command = load(arguments, [], read).map_err(|error| error.to_string())?;
+    let Command::Run(config) = command else { panic!("{command:?}") };
+    Ok(*config)
 }
 
 /// The roles, the own address, the first voters, the contacts and the servers to ask.
