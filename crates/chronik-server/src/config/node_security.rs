@@ -151,7 +151,12 @@ impl Config {
         let because = format!(
             "nodes connect to each other through the listener {listener} with the protocol {protocol}"
         );
-        let view = ListenerView { config: self, name: listener.to_ascii_lowercase(), is_from_kafka: true };
+        let view = ListenerView {
+            config: self,
+            name: listener.to_ascii_lowercase(),
+            is_from_kafka: true,
+            is_sasl_ssl: protocol == Protocol::SaslSsl,
+        };
         let mut login = LoginSettings {
             listener: listener.to_owned(),
             tls: protocol.is_encrypted().then(|| view.tls(&because)).transpose()?,

@@ -157,6 +157,8 @@ pub(super) struct ListenerView<'a> {
     pub(super) name: String,
     /// Whether Kafka's listener settings define it.
     pub(super) is_from_kafka: bool,
+    /// Whether those settings give it the protocol `SASL_SSL`.
+    pub(super) is_sasl_ssl: bool,
 }
 
 impl ListenerView<'_> {
@@ -216,8 +218,12 @@ impl Config {
         let known = self.values.listener_definition(name);
         let kafka_name = known.as_ref().map(|known| known.name.as_str());
         let shown = kafka_name.or(name).unwrap_or("PLAINTEXT");
-        let view =
-            ListenerView { config: self, name: shown.to_ascii_lowercase(), is_from_kafka: known.is_some() };
+        let view = ListenerView {
+            config: self,
+            name: shown.to_ascii_lowercase(),
+            is_from_kafka: known.is_some(),
+            is_sasl_ssl: known.as_ref().is_some_and(|known| known.protocol == Protocol::SaslSsl),
+        };
         let (is_encrypted, because) = match &known {
             Some(ListenerDefinition { name, protocol, written }) => (
                 protocol.is_encrypted(),
@@ -229,8 +235,9 @@ impl Config {
         let protocol = known.as_ref().map(|known| known.protocol);
         let mode = self.security_mode();
         let uses_sasl = mode != SecurityMode::Off || protocol.is_some_and(Protocol::uses_sasl);
-        let Sasl { mechanisms, authentication, tokens, warnings } =
+        let Sasl { mechanisms, authentication, tokens, mut warnings } =
             if uses_sasl { view.sasl(&because)? } else { Sasl::default() };
+        warnings.extend(view.unapplied_client_auth());
         let rules = view.rules()?;
         Ok(ListenerSettings {
             name: name.map(Arc::from),

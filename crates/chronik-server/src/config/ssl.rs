@@ -4,9 +4,11 @@ use chronik_net::tls::{ClientAuth, PrincipalRules, TlsSettings};
 use chronik_security::Secret;
 use chronik_tls::{KeyStore, Source, TrustStore};
 
-use super::load::ConfigError;
+use super::load::{ConfigError, Origin};
 use super::security::{LISTENER_PREFIX, ListenerView};
 use super::value::SecurityMode;
+
+const CLIENT_AUTH: &str = "ssl.client.auth";
 
 impl ListenerView<'_> {
     /// Where one kind of material is: in the setting `inline`, else in the file of `location`, else in that of `file`.
@@ -63,8 +65,23 @@ impl ListenerView<'_> {
         })
     }
 
+    /// A warning if `ssl.client.auth` is set, but does not apply to this listener. Kafka applies it to a `SASL_SSL`
+    /// listener only with the listener's prefix. Chronik's own flag and variable apply to all listeners.
+    pub(super) fn unapplied_client_auth(&self) -> Option<String> {
+        let (text, written) = self.text(CLIENT_AUTH).filter(|_| self.own_text(CLIENT_AUTH).is_none())?;
+        let applies = !self.is_sasl_ssl || matches!(written.origin, Origin::Environment | Origin::Flag);
+        (!applies && !text.eq_ignore_ascii_case("none")).then(|| {
+            format!(
+                "as in Kafka, {written} does not apply to SASL_SSL listeners; to ask their clients for a certificate \
+                 too, set listener.name.{}.{CLIENT_AUTH}",
+                self.name
+            )
+        })
+    }
+
     fn client_auth(&self, has_ca: bool) -> Result<ClientAuth, ConfigError> {
-        let Some((text, written)) = self.text("ssl.client.auth") else {
+        let Some((text, written)) = self.text(CLIENT_AUTH).filter(|_| self.unapplied_client_auth().is_none())
+        else {
             // A configured CA makes client certificates required, or optional if passwords are an alternative.
             return Ok(match has_ca && self.config.tls_client_ca.is_some() {
                 false => ClientAuth::None,

@@ -711,6 +711,20 @@ fn only_an_empty_identification_algorithm_disables_host_name_verification() {
 }
 
 #[test]
+fn client_auth_applies_to_sasl_ssl_only_with_the_listeners_prefix() {
+    let file = "listeners=SSL://:9092,SASL_SSL://:9094\nssl.keystore.location=/s\nssl.truststore.location=/t\n\
+                sasl.enabled.mechanisms=SCRAM-SHA-512\nssl.client.auth=required\n";
+    let summary = |auth: &str| format!("SSL: /s /s /t Required; SASL_SSL: /s /s /t {auth}");
+    let unprefixed = config(&["--properties=p"], &[], Some(file));
+    assert_eq!(tls_summary(&unprefixed), summary("None"));
+    assert!(unprefixed.listener_settings().unwrap()[1].warnings[0].contains("listener.name.sasl_ssl."));
+    let prefixed = format!("{file}listener.name.sasl_ssl.ssl.client.auth=required\n");
+    assert_eq!(tls_summary(&config(&["--properties=p"], &[], Some(&prefixed))), summary("Required"));
+    let own = config(&["--properties=p", "--ssl-client-auth=required"], &[], Some(file));
+    assert_eq!(tls_summary(&own), summary("Required"));
+}
+
+#[test]
 fn kafka_listeners_use_their_mapped_protocol() {
     let file = "listeners=PLAINTEXT://:9092,OUTSIDE://:9094,INSIDE://:9095\n\
                 listener.security.protocol.map=OUTSIDE:SSL,INSIDE:ssl\n\
