@@ -284,6 +284,8 @@ def test_acl_hosts_accept_cidr_ranges(secured: Secured) -> None:
         ("quota set --user a connections=1", "IP addresses"),
         ("quota set --user a --default-user produce=1", "more than once"),
         ("quota set --entity-type users produce=1", "--entity-name"),
+        ("quota set --user User:bob produce=1MB", "is a principal"),
+        ("quota set --user <default> produce=1MB", "--default"),
         ("leader elect --yes", "--all"),
         ("group delete-offsets g --yes", "--topic"),
     ],

@@ -102,6 +102,13 @@ fn create(session: &mut Session, arguments: &CreateArguments) -> Result<Exit, Cl
         return Confirmation::nothing_to_do(session);
     }
     let names: BTreeSet<&str> = acls.iter().map(|acl| &*acl.0.pattern.name).collect();
+    // A distinguished name contains commas too.
+    let principals: BTreeSet<&str> = acls.iter().map(|acl| &*acl.0.entry.principal).collect();
+    for name in names.union(&principals).filter(|name| name.contains(',') && !name.contains('=')) {
+        session
+            .output
+            .remark(&format!("'{name}' is one name, not a list; repeat the option for each name"))?;
+    }
     for name in names.into_iter().filter(|name| name.len() > 1 && name.ends_with('*')) {
         session
             .output

@@ -112,8 +112,22 @@ fn list(session: &mut Session, arguments: &ListArguments) -> Result<Exit, CliErr
     listing::print(session, "quotas", &quotas, &table, if_empty)
 }
 
+/// Rejects names that are meant as a principal or a default. A quota for such a name would apply to no client.
+fn check_names(entity: &QuotaEntity) -> Result<(), String> {
+    for (kind, name) in entity.0.iter().filter_map(|(kind, name)| Some((kind, name.as_deref()?))) {
+        if matches!(name, "*" | "<default>") {
+            return Err(format!("'{name}' is not a wildcard; use one of the --default options"));
+        }
+        if let Some(bare) = name.strip_prefix("User:").filter(|_| *kind == QuotaEntityType::User) {
+            return Err(format!("'{name}' is a principal; the user name is '{bare}'"));
+        }
+    }
+    Ok(())
+}
+
 fn set(session: &mut Session, arguments: &SetArguments) -> Result<Exit, CliError> {
     let entity = arguments.entity.entity().map_err(CliError::Usage)?;
+    check_names(&entity).map_err(CliError::Usage)?;
     let wanted = parse_changes(arguments, &entity).map_err(CliError::Usage)?;
     let plan = plan(&entity, &current(session, &entity)?, &wanted);
     let dry_run = arguments.immediate.dry_run;
