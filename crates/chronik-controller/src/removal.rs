@@ -82,7 +82,7 @@ pub fn removal_blockers(image: &MetadataImage, leaving: &BTreeSet<NodeId>) -> Ve
     let active_count = staying.iter().filter(|node| is_active(node)).count();
     if active_count <= staying.len() / 2 {
         reasons.push(format!(
-            "only {active_count} of the {} remaining nodes are active, which is not a majority",
+            "only {active_count} of the {} remaining brokers are active, which is not a majority",
             staying.len()
         ));
     }
@@ -106,7 +106,7 @@ pub fn removal_blockers(image: &MetadataImage, leaving: &BTreeSet<NodeId>) -> Ve
     if !too_wide.is_empty() {
         reasons.push(format!(
             "{} nodes would remain, fewer than the replication factor of {too_wide}: reduce it with \
-             kafka-reassign-partitions.sh first",
+             chronik topic alter TOPIC replicas=N first",
             staying.len()
         ));
     }
