@@ -393,7 +393,7 @@ def test_token_is_not_rejected_before_the_signing_keys_are_loaded(binary: Path) 
             try:
                 reader = connection.request(SASL_AUTHENTICATE, 1, sized(b"n,,\1auth=Bearer a.b.c\1\1"))
             except wire.Closed:
-                await_line(node, "the signing keys have not been read yet")
+                await_line(node, "the signing keys cannot be read")
             else:
                 raise AssertionError(f"the token got a response: {reader.data!r}")
 
