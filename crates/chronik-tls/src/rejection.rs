@@ -94,6 +94,10 @@ pub fn explain(error: &io::Error) -> String {
                 "{error}; the peer rejects the certificate of this side: see the peer's log and trust store"
             )
         }
+        Some(Error::General(cause)) if cause == "incompatible signing key" => format!(
+            "{error}; the peer cannot verify this key type (an RSASSA-PSS key needs TLS 1.3); enable TLS 1.3 there, \
+             or create a key with {NEW_KEY} and {REISSUE}"
+        ),
         _ => error.to_string(),
     }
 }

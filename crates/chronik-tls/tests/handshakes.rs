@@ -163,7 +163,13 @@ fn usual_keys_and_hashes_are_accepted() {
         ("ed25519", &[""]),
     ] {
         files.issue("root", "localhost", key, "root", CA, "");
-        assert_eq!(files.connect("root", "root"), Ok(()), "{key}");
+        if key.starts_with("rsa-pss") {
+            // rustls allows such a key in the handshake only with TLS 1.3.
+            let own = Arc::new(files.open("root", None, None).unwrap());
+            assert_eq!(handshake(own.clone(), own, &files.trust("root", None).unwrap(), 0), Ok(()));
+        } else {
+            assert_eq!(files.connect("root", "root"), Ok(()), "{key}");
+        }
         for options in options {
             files.issue("leaf", "localhost", EC, "root", LEAF, options);
             assert_eq!(files.connect("leaf", "root"), Ok(()), "{key} {options}");

@@ -5,6 +5,7 @@ use chronik_security::Secret;
 use chronik_tls::{KeyStore, Source, TrustStore};
 
 use super::load::{ConfigError, Origin};
+use super::options::option;
 use super::security::{LISTENER_PREFIX, ListenerView};
 use super::value::SecurityMode;
 
@@ -33,8 +34,9 @@ impl ListenerView<'_> {
         const NAME: &str = "ssl.endpoint.identification.algorithm";
         let is_disabled =
             self.config.values.is_listener_setting_empty(&format!("{LISTENER_PREFIX}{}.{NAME}", self.name));
-        !is_disabled
-            && (self.own_text(NAME).is_some() || self.config.ssl_endpoint_identification_algorithm.is_some())
+        // The field of `Config` holds the default if the value is empty.
+        let general = option(NAME).and_then(|spec| self.config.values.text(spec));
+        !is_disabled && (self.own_text(NAME).is_some() || general.is_some())
     }
 
     /// Rejects store types and algorithms that need a Java plugin.

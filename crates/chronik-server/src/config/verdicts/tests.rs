@@ -9,7 +9,7 @@ use crate::config::{Command, Config, ValueType, load};
 const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
 
 /// The honoured settings whose effect is not visible in `effect`. Other tests cover them.
-const TESTED_ELSEWHERE: [&str; 11] = [
+const TESTED_ELSEWHERE: [&str; 12] = [
     // In `sources`.
     "config.providers",
     // In `sasl` and `tests/security`.
@@ -20,6 +20,8 @@ const TESTED_ELSEWHERE: [&str; 11] = [
     "sasl.mechanism.controller.protocol",
     "sasl.mechanism.inter.broker.protocol",
     "security.inter.broker.protocol",
+    // Only an empty value has an effect; see `config::tests`.
+    "ssl.endpoint.identification.algorithm",
     // These are only validated, since a store's format is detected from its contents.
     "ssl.keymanager.algorithm",
     "ssl.keystore.type",
