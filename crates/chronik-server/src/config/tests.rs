@@ -608,7 +608,8 @@ fn all_client_listeners_of_a_properties_file_are_opened() {
 fn addresses_and_directories_are_described_under_kafkas_names() {
     let shown = |config: &Config, name: &str| {
         let entry = config.broker(9092).entries.into_iter().find(|entry| entry.name == name).expect(name);
-        assert!(entry.dynamic.is_none() && entry.default.is_none(), "{name}");
+        assert!(entry.dynamic.is_none(), "{name}");
+        assert_eq!(entry.default.as_deref(), chronik_broker::config::kafka_broker_default(name), "{name}");
         (entry.value, entry.is_static)
     };
     let text = |text: &str| Some(text.to_owned());
