@@ -34,7 +34,10 @@ chronik status --wait 2m
 """
 # Acceptable errors, besides exit codes 0 and 10: a change that stops at its confirmation prompt, a command that is
 # named without its arguments, and the removal of a node that a topic with three replicas needs.
-GOOD_ENDS = "use --yes|required arguments|^Commands:|nodes would remain"
+GOOD_ENDS = (
+    "use --yes|required arguments|^Commands:|nodes would remain|has no authorizer|the password is empty|"
+    "a new ACL needs|name a principal|name the clients|SCRAM user USER does not exist"
+)
 
 # A location in the manual, a command, and the output that the manual shows.
 Step = tuple[str, str, str]

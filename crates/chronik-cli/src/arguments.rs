@@ -249,7 +249,9 @@ mod tests {
             for (summary, long) in options.chain([(command.get_about(), command.get_long_about())]) {
                 let summary = summary.map(ToString::to_string).unwrap_or_default();
                 let verb = summary.split([' ', ',']).next().unwrap_or_default();
-                let is_imperative = !verb.is_empty() && !verb.ends_with('s') && !["A", "The"].contains(&verb);
+                let is_imperative = !verb.is_empty()
+                    && (!verb.ends_with('s') || verb.ends_with("ss"))
+                    && !["A", "The"].contains(&verb);
                 assert!(is_imperative && long.is_none(), "{}: '{summary}'", command.get_name());
             }
             commands.extend(command.get_subcommands().filter(|command| !command.is_hide_set()).cloned());
