@@ -33,7 +33,8 @@ await chronik group reset billing --topic orders --to start --yes
 chronik status --wait 2m
 """
 # Acceptable errors, besides exit codes 0 and 10: a change that stops at its confirmation prompt, a command that is
-# named without its arguments, and the removal of a node that a topic with three replicas needs.
+# named without its arguments or password, the removal of a node that a topic with three replicas needs, and ACLs or
+# users on a cluster that has none.
 GOOD_ENDS = (
     "use --yes|required arguments|^Commands:|nodes would remain|has no authorizer|the password is empty|"
     "a new ACL needs|name a principal|name the clients|SCRAM user USER does not exist"
