@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 
 use crate::LogError;
 use crate::active_files::ActiveFiles;
+use crate::change_listener::ChangeListeners;
 use crate::config::ManagerOptions;
 use crate::error::is_out_of_files;
 use crate::file_cache::FileCache;
@@ -168,6 +169,7 @@ pub(crate) struct LogDir {
     /// Lock order: after a log's `writer` and before `journal`.
     deferred_entries: Mutex<BTreeSet<(TopicPartition, JournalEntryKind)>>,
     pub(crate) removals: RemovalQueue,
+    pub(crate) change_listeners: ChangeListeners,
 }
 
 impl LogDir {
@@ -197,6 +199,7 @@ impl LogDir {
             deferred_entries: Mutex::default(),
             cleaner_offsets: Mutex::new(()),
             removals: RemovalQueue::default(),
+            change_listeners: ChangeListeners::default(),
         }
     }
 
@@ -230,6 +233,7 @@ impl LogDir {
             tracing::error!(dir = %self.path.display(), %error, "log directory is offline; its partitions reject requests until the disk is repaired and the \
              broker is restarted");
             self.shared.notify_offline();
+            self.change_listeners.notify_all();
         }
     }
 

@@ -18,6 +18,7 @@ mod active_files;
 mod append;
 mod appender;
 mod bytes_io;
+mod change_listener;
 mod checkpoint;
 mod cleaner;
 mod config;

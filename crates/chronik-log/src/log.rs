@@ -47,6 +47,8 @@ const NEVER_CLEANED: i64 = -1;
 /// One partition's log.
 #[expect(clippy::struct_field_names, reason = "log start and log end offset are Kafka's names")]
 pub struct Log {
+    /// Unique among the logs of this process, including deleted ones.
+    pub(crate) id: u64,
     pub(crate) partition: TopicPartition,
     topic_id: Mutex<TopicId>,
     pub(crate) dir: Arc<LogDir>,
@@ -174,6 +176,7 @@ impl Log {
             .map(|segment| segment.base_offset)
             .collect::<BTreeSet<_>>();
         let log = Self {
+            id: file_generation,
             partition,
             topic_id: Mutex::new(topic_id),
             dir,
@@ -570,6 +573,8 @@ impl Log {
         let mut view = self.view.lock();
         view.ring = None;
         self.invalidate_cached_files(&mut view);
+        drop(view);
+        self.notify_last_change();
     }
 
     /// Invalidates the log's cached files, so that none is mistaken for a new file with the same name.

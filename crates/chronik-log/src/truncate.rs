@@ -130,6 +130,7 @@ impl Log {
             self.high_watermark.store(offset, Ordering::Release);
             std::mem::take(&mut view.segments)
         };
+        self.notify_change();
         writer.active_file = None;
         self.size_bytes.store(0, Ordering::Relaxed);
         self.recovery_point.store(offset, Ordering::Release);
@@ -172,6 +173,7 @@ impl Log {
         self.log_start_offset.fetch_max(offset, Ordering::AcqRel);
         self.high_watermark.fetch_max(offset, Ordering::AcqRel);
         self.recovery_point.fetch_max(offset, Ordering::AcqRel);
+        self.notify_change();
         let mut epochs = self.view.lock().epochs.clone();
         let epoch_count = epochs.entries().len();
         epochs.truncate_from_start(offset);
