@@ -5,11 +5,12 @@
 //! librdkafka takes the second's acknowledgement for both (KAFKA-15591).
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use chronik_protocol::produce::TopicRef;
 use chronik_types::{MonotonicMs, PartitionIndex, ProducerEpoch, ProducerId, validate_topic_name};
-use parking_lot::Mutex;
+
+use crate::sharded::Sharded;
 
 /// How long a rejected batch blocks later ones: as long as clients may take to retry. After that, a producer that has
 /// dropped the batch continues, as on Kafka.
@@ -37,9 +38,10 @@ struct Refused {
 /// The rejected first batches that have not been resent.
 #[derive(Debug, Default)]
 pub(crate) struct FirstBatches {
-    waiting: Mutex<BTreeMap<Key, Refused>>,
-    /// Avoids the lock while `waiting` is empty, which is nearly always.
-    has_any: AtomicBool,
+    /// Sharded by producer id.
+    waiting: Sharded<BTreeMap<Key, Refused>>,
+    /// The number of entries. It avoids the locks while there are none, which is nearly always.
+    count: AtomicUsize,
 }
 
 impl FirstBatches {
@@ -55,28 +57,34 @@ impl FirstBatches {
         if matches!(topic, TopicRef::Name(name) if validate_topic_name(name).is_err()) {
             return;
         }
-        let mut waiting = self.waiting.lock();
+        let mut waiting = self.waiting.lock(producer.get().unsigned_abs());
         let key = (producer, topic.clone(), index);
         // A batch of an earlier epoch is stale, and will not be resent.
         let is_late = waiting.get(&key).is_some_and(|newer| epoch < newer.epoch);
-        if waiting.len() < WAITING_MAX && !is_late {
-            waiting.insert(key, Refused { epoch, since: now });
-            self.has_any.store(true, Ordering::Release);
+        if self.count.load(Ordering::Acquire) < WAITING_MAX
+            && !is_late
+            && waiting.insert(key, Refused { epoch, since: now }).is_none()
+        {
+            self.count.fetch_add(1, Ordering::AcqRel);
         }
     }
 
     /// Drops expired entries. Most of these batches were resent to another broker.
     pub(crate) fn forget_old(&self, now: MonotonicMs) {
-        if self.has_any() {
-            let mut waiting = self.waiting.lock();
+        if !self.has_any() {
+            return;
+        }
+        for shard in self.waiting.all() {
+            let mut waiting = shard.lock();
+            let count = waiting.len();
             waiting.retain(|_, rejected| now.since_ms(rejected.since) < WAIT_MS_MAX);
-            self.has_any.store(!waiting.is_empty(), Ordering::Release);
+            self.count.fetch_sub(count - waiting.len(), Ordering::AcqRel);
         }
     }
 
     /// Returns whether any batch is tracked.
     pub(crate) fn has_any(&self) -> bool {
-        self.has_any.load(Ordering::Acquire)
+        0 < self.count.load(Ordering::Acquire)
     }
 
     /// Returns whether a batch must be rejected because its producer's first batch is outstanding. The entry is dropped
@@ -91,7 +99,8 @@ impl FirstBatches {
         is_known: impl FnOnce() -> bool,
     ) -> bool {
         let key = (sequence.producer, topic.clone(), index);
-        let Some(rejected) = self.waiting.lock().get(&key).copied() else { return false };
+        let shard = sequence.producer.get().unsigned_abs();
+        let Some(rejected) = self.waiting.lock(shard).get(&key).copied() else { return false };
         if sequence.epoch < rejected.epoch {
             // A stale batch does not affect the entry of a newer epoch.
             return false;
@@ -101,10 +110,8 @@ impl FirstBatches {
             && sequence.base > 0
             && now.since_ms(rejected.since) < WAIT_MS_MAX
             && !is_known();
-        if !is_early {
-            let mut waiting = self.waiting.lock();
-            waiting.remove(&key);
-            self.has_any.store(!waiting.is_empty(), Ordering::Release);
+        if !is_early && self.waiting.lock(shard).remove(&key).is_some() {
+            self.count.fetch_sub(1, Ordering::AcqRel);
         }
         is_early
     }

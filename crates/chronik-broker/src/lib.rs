@@ -34,6 +34,7 @@ mod random;
 mod registration_file;
 mod replication;
 mod reply;
+mod sharded;
 mod stats;
 #[cfg(test)]
 mod tests;

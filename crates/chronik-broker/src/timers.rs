@@ -1,13 +1,16 @@
 //! The broker's timers, such as the deadlines of parked requests.
 //!
 //! Timers are kept in a map ordered by deadline, so arming and disarming take logarithmic time and nothing is scanned.
-//! The timer task calls [`Timers::run`], and the waker notifies it of a new earliest deadline.
+//! The timer task calls [`Timers::run`], and the waker notifies it of a new earliest deadline. Each thread arms
+//! its timers in its own shard, and timers of different shards that are due together expire in any order.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use chronik_types::{MonotonicMs, Now};
 use parking_lot::Mutex;
+
+use crate::sharded::{Sharded, thread_key};
 
 /// How many times a stopping broker expires all timers. Its time does not advance, so a target that rearms itself until
 /// some deadline would otherwise loop forever.
@@ -24,6 +27,7 @@ pub(crate) trait Expire: Send + Sync {
 pub(crate) struct TimerKey {
     deadline: MonotonicMs,
     serial: u64,
+    shard: u64,
 }
 
 type Waker = Box<dyn Fn(MonotonicMs) + Send + Sync>;
@@ -31,7 +35,7 @@ type Waker = Box<dyn Fn(MonotonicMs) + Send + Sync>;
 /// All armed timers. Their number is bounded by the parked requests, which are limited per connection.
 #[derive(Default)]
 pub(crate) struct Timers {
-    armed: Mutex<Armed>,
+    armed: Sharded<Armed>,
     waker: OnceLock<Waker>,
 }
 
@@ -39,6 +43,9 @@ pub(crate) struct Timers {
 struct Armed {
     by_deadline: BTreeMap<TimerKey, Arc<dyn Expire>>,
     next_serial: u64,
+    /// The timer task runs at this time at the latest. Disarming leaves it unchanged, so that a request that replaces
+    /// its predecessor's timer does not call the waker.
+    next_run: Option<MonotonicMs>,
 }
 
 impl Timers {
@@ -51,11 +58,16 @@ impl Timers {
     /// Calls `target.expire` once `deadline` has passed.
     pub(crate) fn arm(&self, deadline: MonotonicMs, target: Arc<dyn Expire>) -> TimerKey {
         let (key, is_first) = {
-            let mut armed = self.armed.lock();
-            let key = TimerKey { deadline, serial: armed.next_serial };
+            let shard = thread_key();
+            let mut armed = self.armed.lock(shard);
+            let key = TimerKey { deadline, serial: armed.next_serial, shard };
             armed.next_serial = armed.next_serial.wrapping_add(1);
             armed.by_deadline.insert(key, target);
-            (key, armed.by_deadline.first_key_value().is_some_and(|(first, _)| *first == key))
+            let is_first = armed.next_run.is_none_or(|next_run| deadline < next_run);
+            if is_first {
+                armed.next_run = Some(deadline);
+            }
+            (key, is_first)
         };
         if is_first && let Some(waker) = self.waker.get() {
             waker(deadline);
@@ -65,7 +77,7 @@ impl Timers {
 
     /// Cancels a timer. Does nothing if it has already expired.
     pub(crate) fn disarm(&self, key: TimerKey) {
-        let removed = self.armed.lock().by_deadline.remove(&key);
+        let removed = self.armed.lock(key.shard).by_deadline.remove(&key);
         // Drop the target outside the lock, because its destructor may disarm other timers.
         drop(removed);
     }
@@ -73,25 +85,43 @@ impl Timers {
     /// Expires everything that is due and returns the next deadline.
     pub(crate) fn run(&self, now: Now) -> Option<MonotonicMs> {
         loop {
-            let due = {
-                let mut armed = self.armed.lock();
-                match armed.by_deadline.first_key_value() {
-                    None => return None,
-                    Some((key, _)) if key.deadline > now.monotonic => return Some(key.deadline),
-                    Some(_) => armed.by_deadline.pop_first(),
+            let mut next = None;
+            let mut has_expired_any = false;
+            for shard in self.armed.all() {
+                while let Some(target) = Self::pop_due(shard, now.monotonic, &mut next) {
+                    has_expired_any = true;
+                    target.expire(now);
                 }
-            };
-            if let Some((_, target)) = due {
-                target.expire(now);
+            }
+            // A target may have armed a timer in a shard that was already visited.
+            if !has_expired_any {
+                return next;
             }
         }
+    }
+
+    /// Removes a shard's first timer if it is due. Otherwise lowers `next` to its deadline.
+    fn pop_due(
+        shard: &Mutex<Armed>,
+        now: MonotonicMs,
+        next: &mut Option<MonotonicMs>,
+    ) -> Option<Arc<dyn Expire>> {
+        let mut armed = shard.lock();
+        armed.next_run = armed.by_deadline.first_key_value().map(|(key, _)| key.deadline);
+        let deadline = armed.next_run?;
+        if now < deadline {
+            *next = Some(next.map_or(deadline, |next| next.min(deadline)));
+            return None;
+        }
+        armed.by_deadline.pop_first().map(|(_, target)| target)
     }
 
     /// Expires all deadlines, due or not, and then the deadlines that their targets have armed, for [`LAST_ROUNDS_MAX`]
     /// rounds.
     pub(crate) fn run_all(&self, now: Now) {
         for _ in 0..LAST_ROUNDS_MAX {
-            let armed = std::mem::take(&mut self.armed.lock().by_deadline);
+            let armed: BTreeMap<_, _> =
+                self.armed.all().flat_map(|shard| std::mem::take(&mut shard.lock().by_deadline)).collect();
             for target in armed.into_values() {
                 target.expire(now);
             }
@@ -101,7 +131,7 @@ impl Timers {
     /// How many deadlines are armed.
     #[cfg(test)]
     pub(crate) fn armed_count(&self) -> usize {
-        self.armed.lock().by_deadline.len()
+        self.armed.all().map(|shard| shard.lock().by_deadline.len()).sum()
     }
 }
 
@@ -143,6 +173,33 @@ mod tests {
         again.0.arm(MonotonicMs(5), again.clone());
         again.0.run_all(at(0));
         assert_eq!(again.1.load(Ordering::Relaxed), LAST_ROUNDS_MAX as u64);
+    }
+
+    #[test]
+    fn threads_arm_timers_in_different_shards() {
+        let (timers, counter) = (Timers::default(), Arc::new(Counter::default()));
+        let arm = |ms| {
+            std::thread::scope(|scope| scope.spawn(|| timers.arm(MonotonicMs(ms), counter.clone())).join())
+        };
+        let keys: Vec<_> = (1..=16).map(|ms| arm(ms).unwrap()).collect();
+        assert!(timers.armed.all().filter(|shard| !shard.lock().by_deadline.is_empty()).count() >= 8);
+        timers.disarm(keys[10]);
+        assert_eq!(timers.run(at(10)), Some(MonotonicMs(12)));
+        assert_eq!(counter.0.load(Ordering::Relaxed), 10);
+    }
+
+    #[test]
+    fn successive_requests_call_the_waker_once() {
+        let (timers, woken) = (Timers::default(), Arc::new(Counter::default()));
+        let counter = Arc::clone(&woken);
+        timers.set_waker(Box::new(move |_| Arc::clone(&counter).expire(at(0))));
+        for ms in 500..600 {
+            timers.disarm(timers.arm(MonotonicMs(ms), Arc::new(Counter::default())));
+        }
+        assert_eq!(woken.0.load(Ordering::Relaxed), 1);
+        assert_eq!(timers.run(at(500)), None);
+        timers.arm(MonotonicMs(900), Arc::new(Counter::default()));
+        assert_eq!(woken.0.load(Ordering::Relaxed), 2);
     }
 
     #[test]

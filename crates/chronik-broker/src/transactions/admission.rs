@@ -7,8 +7,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
+use arc_swap::ArcSwap;
 use chronik_coordinator::Producer;
 use chronik_disk::DiskState;
 use chronik_log::{AppendOrigin, VerificationGuard};
@@ -17,10 +17,11 @@ use chronik_types::{
     ErrorCode, LeaderEpoch, MonotonicMs, Now, Offset, PartitionIndex, ProducerEpoch, ProducerId, TopicId,
     TopicPartition,
 };
-use parking_lot::Mutex;
+use parking_lot::MutexGuard;
 
 use crate::cluster::Cluster;
 use crate::partition::Partition;
+use crate::sharded::Sharded;
 use crate::timers::Expire;
 
 /// `add.partitions.to.txn.retry.backoff.ms`: the retry delay while the coordinator is still completing the producer's
@@ -193,28 +194,30 @@ enum Next {
 /// The batches that wait for verification. Bounded by the requests in flight on all connections.
 pub(crate) struct Admissions {
     cluster: Arc<Cluster>,
-    coordinators: Mutex<Arc<dyn Coordinators>>,
+    coordinators: ArcSwap<Arc<dyn Coordinators>>,
     /// The thread that creates a queue sends the request for its first batch, and the thread that gets the response
     /// continues with the next. Each queue thus has one request in flight.
-    waiting: Mutex<BTreeMap<Key, VecDeque<Waiting>>>,
-    /// Avoids the lock while no batch waits.
-    has_any: AtomicBool,
+    waiting: Sharded<BTreeMap<Key, VecDeque<Waiting>>>,
 }
 
 impl Admissions {
     pub(crate) fn new(cluster: Arc<Cluster>, coordinators: Arc<dyn Coordinators>) -> Arc<Self> {
         Arc::new(Self {
             cluster,
-            coordinators: Mutex::new(coordinators),
-            waiting: Mutex::default(),
-            has_any: AtomicBool::new(false),
+            coordinators: ArcSwap::from_pointee(coordinators),
+            waiting: Sharded::default(),
         })
+    }
+
+    /// Locks the shard with the queues of a producer.
+    fn queues_of(&self, (producer_id, ..): Key) -> MutexGuard<'_, BTreeMap<Key, VecDeque<Waiting>>> {
+        self.waiting.lock(producer_id.get().unsigned_abs())
     }
 
     /// Replaces the coordinators.
     #[cfg(test)]
     pub(crate) fn set_coordinators(&self, coordinators: Arc<dyn Coordinators>) {
-        *self.coordinators.lock() = coordinators;
+        self.coordinators.store(Arc::new(coordinators));
     }
 
     /// Appends the batches of one request, which all have the same producer, as soon as their transaction allows. Sends
@@ -250,10 +253,8 @@ impl Admissions {
 
     /// Queues a batch behind its producer's earlier batches for the partition. Returns it if there are none.
     fn wait_behind(&self, waiting: Waiting) -> Option<Waiting> {
-        if !self.has_any.load(Ordering::Acquire) {
-            return Some(waiting);
-        }
-        match self.waiting.lock().get_mut(&waiting.batch.key()) {
+        let key = waiting.batch.key();
+        match self.queues_of(key).get_mut(&key) {
             Some(others) => others.push_back(waiting),
             None => return Some(waiting),
         }
@@ -263,8 +264,7 @@ impl Admissions {
     /// Queues a batch for verification. Returns false if another thread has just created the queue, so that the batch
     /// waits behind that thread's.
     fn begin_queue(&self, key: Key, waiting: Waiting) -> bool {
-        let mut all = self.waiting.lock();
-        self.has_any.store(true, Ordering::Release);
+        let mut all = self.queues_of(key);
         let is_first = !all.contains_key(&key);
         all.entry(key).or_default().push_back(waiting);
         is_first
@@ -276,7 +276,7 @@ impl Admissions {
         key: Key,
         requested: VerificationGuard,
     ) -> Option<(Arc<Partition>, VerificationGuard)> {
-        let front = self.waiting.lock().get(&key)?.front()?.front();
+        let front = self.queues_of(key).get(&key)?.front()?.front();
         let admission = front.needed().filter(|needed| *needed != requested)?;
         Some((front.partition, admission))
     }
@@ -314,11 +314,10 @@ impl Admissions {
     /// Returns the next step for a queue. The queue exists until its last batch is appended, so that no new batch can
     /// overtake it. A batch that arrives later creates a new queue and its own request.
     fn next(self: &Arc<Self>, now: Now, key: Key, epoch: ProducerEpoch) -> Option<Next> {
-        let mut all = self.waiting.lock();
+        let mut all = self.queues_of(key);
         let others = all.get_mut(&key)?;
         if others.is_empty() {
             all.remove(&key);
-            self.has_any.store(!all.is_empty(), Ordering::Release);
             return None;
         }
         if let Some(decided) = others.pop_front_if(|next| next.batch.header.producer_epoch == epoch) {
@@ -413,7 +412,7 @@ impl PendingVerification {
 impl Expire for PendingVerification {
     /// Sends the request, initially or as a retry.
     fn expire(self: Arc<Self>, now: Now) {
-        let coordinators = Arc::clone(&self.admissions.coordinators.lock());
+        let coordinators = self.admissions.coordinators.load_full();
         let request = self.request.clone();
         coordinators.verify(now, request, Box::new(move |now, codes| self.on_response(now, &codes)));
     }
