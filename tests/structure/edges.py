@@ -21,10 +21,10 @@ CRATES = [
     ["server", "sim"],
 ]
 BROKER = [
-    ["audit", "clock", "config", "connection", "deleted_topics", "fetch_session", "first_batches", "registration_file"],
-    ["random", "reply", "stats", "timers"],
+    ["audit", "clock", "config", "connection", "deleted_topics", "registration_file", "sharded"],
+    ["first_batches", "random", "reply", "stats", "timers"],
     ["cluster", "context", "partition"],
-    ["authorization", "partitions", "peer", "producer_ids", "waiting"],
+    ["authorization", "fetch_session", "partitions", "peer", "producer_ids", "waiting"],
     ["authentication", "coordination", "replication"],
     ["groups", "quotas"],
     ["transactions"],

@@ -1,11 +1,10 @@
 //! One partition on this broker: its log, its role, and the requests that wait for it.
 //!
 //! This is the only place on the data path where threads share state: the append queue, the high watermark and the
-//! waiting requests. The thread that gets the append lock writes all queued batches. A parked fetch registers itself
-//! before its last check of the high watermark, and an append advances the high watermark before it checks for waiters.
-//! One of the two always sees the other, so no wake-up is lost.
+//! waiting requests. The thread that gets the append lock writes all queued batches.
 //!
-//! Locks are taken in this order: `changing_role`, `appending`, `replicas`. No callback runs with any of them held.
+//! Locks are taken in this order: `changing_role`, `appending`, `replicas`, `subscribers`. No callback runs with any
+//! of them held.
 
 mod initial_sync;
 mod isr_batcher;
@@ -14,9 +13,10 @@ mod readers;
 mod replicas;
 mod replication;
 mod role;
+mod subscribers;
 mod transactions;
+mod worklist;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicUsize, Ordering};
 
@@ -35,25 +35,21 @@ use crate::stats::TrafficCounters;
 pub(crate) use isr_batcher::IsrBatcher;
 pub(crate) use replication::{Applied, LeaderContext, LeaderResponse, position_in};
 pub(crate) use role::RoleChangeError;
+pub(crate) use subscribers::{Reader, Slot, Subscriber, Subscription, Watcher};
 pub(crate) use transactions::{MarkerDone, TransactionEnd, marker_batch};
+pub(crate) use worklist::{Check, Worklists};
 
 use initial_sync::InitialSyncFlush;
 use lifecycle::{AtomicLifecycle, Lifecycle};
 pub(crate) use readers::Isolation;
-use readers::{Readers, Redirects};
+use readers::{Redirects, StableBytes};
 use replicas::{Committing, Replicas, Trimming, deposed, fail, undecided};
+use subscribers::{Change, Subscribers};
+use worklist::Scheduled;
 
 /// Called once with an append's result when it can be acknowledged: after the commit, or after the leader's write,
 /// depending on its [`Confirmation`].
 pub(crate) type AppendDone = Box<dyn FnOnce(Now, Result<Appended, AppendError>) + Send>;
-
-/// A listener for newly readable records. It is woken with no lock held.
-pub(crate) trait Watcher: Send + Sync {
-    /// Reports `bytes` more readable bytes. Returns whether the watcher should be woken.
-    fn arrived(&self, bytes: u64) -> bool;
-    /// Wakes the watcher.
-    fn wake(self: Arc<Self>, now: Now);
-}
 
 /// The broker's services that all partitions use.
 pub(crate) struct PartitionServices {
@@ -63,6 +59,7 @@ pub(crate) struct PartitionServices {
     pub(crate) isr_batcher: Arc<IsrBatcher>,
     pub(crate) flush_queue: Arc<FlushQueue>,
     pub(crate) clock: SharedClock,
+    pub(crate) worklists: Worklists,
 }
 
 /// One partition of one topic on this broker.
@@ -118,10 +115,9 @@ pub(crate) struct Partition {
     appending: Mutex<()>,
     replicas: Mutex<Replicas>,
     redirects: Redirects,
-    /// The watchers of committed records.
-    readers: Readers,
-    /// The watchers of appended records, which are followers.
-    append_watchers: Mutex<BTreeMap<u64, Arc<dyn Watcher>>>,
+    stable_bytes: StableBytes,
+    subscribers: Arc<Subscribers>,
+    scheduled: Scheduled,
 }
 
 /// The appends that are written together, usually just one.
@@ -156,6 +152,13 @@ impl Partition {
     ) -> Self {
         // The true high watermark may be higher. This broker learns it as leader, or from its leader.
         let high_watermark = log.high_watermark();
+        let subscribers = Arc::<Subscribers>::default();
+        let notified = Arc::downgrade(&subscribers);
+        log.set_change_listener(Box::new(move || {
+            if let Some(subscribers) = notified.upgrade() {
+                subscribers.mark_changed();
+            }
+        }));
         Self {
             topic,
             topic_id,
@@ -182,8 +185,9 @@ impl Partition {
             appending: Mutex::new(()),
             replicas: Mutex::default(),
             redirects: Redirects::default(),
-            readers: Readers::default(),
-            append_watchers: Mutex::new(BTreeMap::new()),
+            stable_bytes: StableBytes::default(),
+            subscribers,
+            scheduled: Scheduled::default(),
         }
     }
 
@@ -449,7 +453,8 @@ impl Partition {
         self.log_disk_state(&results);
         if let Some(written) = &written {
             // Followers fetch uncommitted records too.
-            wake(&self.append_watchers, now, written.bytes);
+            self.notify(now, Change::Appended(written.bytes));
+            self.schedule(Check::Transactions);
         }
         let sync_up_to = results.iter().flatten().filter_map(|appended| appended.sync_up_to).max();
         let Some(sync_up_to) = sync_up_to else {
@@ -516,8 +521,14 @@ impl Partition {
             let mut replicas = self.replicas.lock();
             let leads = replicas.leads_in(epoch);
             let end = replicas.counted_end();
-            let effects =
-                replicas.leader().filter(|_| leads).map(|leader| leader.on_append(now.monotonic, end));
+            let effects = replicas.leader().filter(|_| leads).map(|leader| {
+                if leader.is_replicated() {
+                    for (node, fetched_at) in self.subscribers.follower_fetches() {
+                        leader.on_idle_fetch(fetched_at, node);
+                    }
+                }
+                leader.on_append(now.monotonic, end)
+            });
             let deferred = self.follow_up(&mut replicas, effects.unwrap_or_default());
             let high_watermark = self.high_watermark();
             for (AppendJob { confirmation, done, .. }, result) in waiting.into_iter().zip(results) {
@@ -564,23 +575,6 @@ impl Partition {
         }
     }
 
-    /// Registers `watcher` under `id` for records that become readable at `isolation`.
-    pub(crate) fn watch(&self, id: u64, isolation: Isolation, watcher: Arc<dyn Watcher>) {
-        self.readers.insert(id, isolation, watcher);
-    }
-
-    /// Unregisters a watcher.
-    pub(crate) fn unwatch(&self, id: u64) {
-        let committed = self.readers.remove(id);
-        let appended = self.append_watchers.lock().remove(&id);
-        drop((committed, appended));
-    }
-
-    /// Registers `watcher` under `id` for all appended records.
-    pub(crate) fn watch_appends(&self, id: u64, watcher: Arc<dyn Watcher>) {
-        self.append_watchers.lock().insert(id, watcher);
-    }
-
     /// Retires the partition after it was reassigned to other brokers. Its waiting requests have already been
     /// redirected to the new leader.
     pub(crate) fn mark_reassigned(self: &Arc<Self>, now: Now) {
@@ -619,13 +613,7 @@ impl Partition {
             (replicas.take_all(), replicas.take_all_trimming())
         };
         fail(now, waiting, trimming);
-        self.readers.wake_all(now);
-    }
-
-    /// Wakes all watchers, regardless of the bytes available.
-    fn wake_all(&self, now: Now) {
-        self.readers.wake_all(now);
-        wake(&self.append_watchers, now, u64::MAX);
+        self.wake_consumers(now);
     }
 }
 
@@ -703,16 +691,4 @@ fn take_stale(jobs: &mut Queued, epoch: LeaderEpoch) -> Vec<AppendJob> {
     let (stale, in_time): (Vec<_>, Vec<_>) = std::mem::take(jobs).into_iter().partition(is_stale);
     *jobs = in_time.into();
     stale
-}
-
-fn wake(watchers: &Mutex<BTreeMap<u64, Arc<dyn Watcher>>>, now: Now, bytes: u64) {
-    let mut ready = SmallVec::<[Arc<dyn Watcher>; 4]>::new();
-    for watcher in watchers.lock().values() {
-        if watcher.arrived(bytes) {
-            ready.push(Arc::clone(watcher));
-        }
-    }
-    for watcher in ready {
-        watcher.wake(now);
-    }
 }

@@ -5,22 +5,24 @@
 
 mod metadata_queue;
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use arc_swap::ArcSwap;
 use chronik_log::{Log, LogError, LogManager};
 use chronik_metadata::{ConfigResource, Delta, MetadataImage, PartitionChange, PartitionImage, TopicImage};
 use chronik_replication::{FetchPosition, LeaderSettings};
 use chronik_types::{ErrorCode, LeaderEpoch, Now, Offset, PartitionIndex, TopicId, TopicPartition};
-use parking_lot::{Mutex, ReentrantMutex, RwLock};
+use parking_lot::{Mutex, ReentrantMutex};
+use rpds::HashTrieMapSync;
 
 use crate::cluster::Cluster;
 use crate::config::topic_log_config;
 use crate::deleted_topics::DeletedTopics;
 use crate::first_batches::FirstBatches;
 use crate::partition::{
-    IsrBatcher, LeaderContext, Partition, PartitionServices, RoleChangeError, position_in,
+    Check, IsrBatcher, LeaderContext, Partition, PartitionServices, RoleChangeError, Worklists, position_in,
 };
 use crate::stats::{TopicTraffic, Traffic};
 
@@ -47,7 +49,8 @@ pub struct Partitions {
     /// The partitions whose role changes the apply thread has to try again.
     postponed: Mutex<BTreeSet<(TopicId, PartitionIndex)>>,
     services: Arc<PartitionServices>,
-    open: RwLock<HashMap<(TopicId, PartitionIndex), Arc<Partition>>>,
+    /// Requests read this without a lock. It is replaced under `changing`.
+    open: ArcSwap<HashTrieMapSync<(TopicId, PartitionIndex), Arc<Partition>>>,
     /// Held while a partition is opened or a log is deleted, so that no partition of a just-deleted topic is opened.
     /// Role changes do not take it. It is reentrant.
     changing: ReentrantMutex<()>,
@@ -69,6 +72,7 @@ impl Partitions {
         ));
         let services = Arc::new(PartitionServices {
             isr_batcher,
+            worklists: Worklists::default(),
             node_id: cluster.node_id(),
             metadata: Arc::clone(&cluster.metadata),
             flush_queue: Arc::clone(logs.flush_queue()),
@@ -82,17 +86,16 @@ impl Partitions {
             removals: Mutex::default(),
             postponed: Mutex::default(),
             services,
-            open: RwLock::default(),
+            open: ArcSwap::default(),
             changing: ReentrantMutex::new(()),
             closed_traffic: Mutex::default(),
         }
     }
 
     /// Returns the traffic per topic and in total. Only topics with an open partition are listed.
-    #[expect(clippy::iter_over_hash_type, reason = "sums do not depend on the order, and are keyed by name")]
     pub fn traffic(&self) -> TopicTraffic {
         let mut sums = TopicTraffic { total: *self.closed_traffic.lock(), ..TopicTraffic::default() };
-        for partition in self.open.read().values() {
+        for partition in self.open.load().values() {
             let traffic = partition.traffic.read();
             sums.total += traffic;
             *sums.topics.entry(Arc::clone(&partition.topic)).or_default() += traffic;
@@ -106,7 +109,7 @@ impl Partitions {
     }
 
     pub(crate) fn get(&self, topic_id: TopicId, index: PartitionIndex) -> Option<Arc<Partition>> {
-        self.open.read().get(&(topic_id, index)).cloned()
+        self.open.load().get(&(topic_id, index)).cloned()
     }
 
     /// Records which logs an entry removes from this broker. Called on the Raft thread, so it takes no lock that is
@@ -201,9 +204,41 @@ impl Partitions {
 
     /// Returns all open partitions, in a deterministic order.
     pub(crate) fn open_partitions(&self) -> Vec<Arc<Partition>> {
-        let mut found: Vec<_> = self.open.read().values().cloned().collect();
+        let mut found: Vec<_> = self.open.load().values().cloned().collect();
         found.sort_unstable_by_key(|partition| (partition.topic_id, partition.index));
         found
+    }
+
+    /// Returns the partitions that `check` has to visit. Each must be scheduled again if it needs another visit.
+    pub(crate) fn take_scheduled(&self, check: Check) -> Vec<Arc<Partition>> {
+        let keys = self.services.worklists.take(check).into_iter();
+        let partitions: Vec<_> = keys.filter_map(|(topic_id, index)| self.get(topic_id, index)).collect();
+        for partition in &partitions {
+            partition.unschedule(check);
+        }
+        partitions
+    }
+
+    /// Retries failed role changes, and checks for lagging replicas. Returns the number of partitions visited.
+    pub(crate) fn check_replicas(&self, now: Now) -> usize {
+        let partitions = self.take_scheduled(Check::Replicas);
+        for partition in &partitions {
+            if partition.role_change_failed.load(Ordering::Acquire) {
+                self.refresh_role(now, partition);
+            }
+            if partition.leads_followers() {
+                partition.check_replicas(now);
+            }
+        }
+        partitions.len()
+    }
+
+    /// Runs `work` with all node-wide locks of the partitions held.
+    #[cfg(test)]
+    pub(crate) fn while_locked(&self, work: impl FnOnce()) {
+        let _locks =
+            (self.changing.lock(), self.removals.lock(), self.postponed.lock(), self.closed_traffic.lock());
+        work();
     }
 
     /// Applies the current configs to the logs of these topics.
@@ -270,8 +305,8 @@ impl Partitions {
 
     /// Closes a partition, and keeps its traffic in the broker's totals.
     fn close(&self, key: (TopicId, PartitionIndex)) {
-        let partition = self.open.write().remove(&key);
-        if let Some(partition) = partition {
+        if let Some(partition) = self.get(key.0, key.1) {
+            self.open.rcu(|open| open.remove(&key));
             *self.closed_traffic.lock() += partition.traffic.read();
         }
     }
@@ -510,7 +545,12 @@ impl Partitions {
         });
         match opened {
             Ok(partition) => {
-                self.open.write().insert((topic.id, index), Arc::clone(&partition));
+                self.open.rcu(|open| open.insert((topic.id, index), Arc::clone(&partition)));
+                for check in [Check::Replicas, Check::Transactions] {
+                    // A check that ran before the partition was in `open` has dropped it from its worklist.
+                    partition.unschedule(check);
+                    partition.schedule(check);
+                }
                 Ok(partition)
             }
             Err(error) => {

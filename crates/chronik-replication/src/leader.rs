@@ -266,6 +266,11 @@ impl Leader {
         !self.followers.is_empty()
     }
 
+    /// Whether any replica is outside the ISR.
+    pub fn is_under_replicated(&self) -> bool {
+        self.isr.len() < self.replicas.len()
+    }
+
     /// Whether `node` is a new replica that has not caught up yet.
     pub fn is_in_initial_sync(&self, node: NodeId) -> bool {
         self.copying.contains(&node)
@@ -384,8 +389,32 @@ impl Leader {
         Effects { propose, ..self.advance_high_watermark(now) }
     }
 
+    /// Handles a follower's earlier request that did not visit this partition, because nothing had changed. Call this
+    /// before [`Self::on_append`], so that the follower's lag counts from that request.
+    pub fn on_idle_fetch(&mut self, fetched_at: MonotonicMs, node: NodeId) {
+        if let Some(progress) = self.followers.get_mut(&node)
+            && progress.log_end_offset >= Some(self.log_end_offset)
+        {
+            progress.caught_up_at = progress.caught_up_at.map(|at| at.max(fetched_at));
+        }
+    }
+
+    /// Whether [`Self::check`] can have an effect before the next event.
+    pub fn needs_check(&self) -> bool {
+        let is_behind = |node| {
+            self.followers
+                .get(node)
+                .is_some_and(|progress| progress.log_end_offset != Some(self.log_end_offset))
+        };
+        self.pending.is_some()
+            || self.is_recovering
+            || self.isr.iter().any(is_behind)
+            || self.has_enough_in_sync()
+                && (self.high_watermark < self.log_end_offset || !self.elr.is_empty())
+    }
+
     /// Proposes to remove lagging replicas from the ISR, or repeats a proposal that is still needed. Call this at least
-    /// twice per `replica.lag.time.max.ms`.
+    /// twice per `replica.lag.time.max.ms` while [`Self::needs_check`] holds.
     pub fn check(&mut self, now: MonotonicMs) -> Effects {
         let mut effects = self.advance_high_watermark(now);
         if self.pending.is_none() {

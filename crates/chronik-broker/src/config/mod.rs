@@ -167,7 +167,7 @@ impl Default for BrokerConfig {
             delete_topic_enable: true,
             fetch_max_bytes: 57_671_680,
             max_incremental_fetch_session_cache_slots: 1_000,
-            fetch_session_bytes_max: 50_000_000,
+            fetch_session_bytes_max: 80_000_000,
             response_record_bytes_max: 256 << 20,
             max_request_partition_size_limit: 2_000,
             auto_leader_rebalance_enable: true,

@@ -1,15 +1,13 @@
-//! Consumers of a partition: parked fetches that wait for committed records, and consumers that fetch from followers
-//! (KIP-392).
+//! Consumers of a partition: the records that they may read, and fetching from followers (KIP-392).
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use chronik_log::Log;
 use chronik_types::{ErrorCode, MonotonicMs, NodeId, Now, Offset};
 use parking_lot::Mutex;
 
-use super::{Partition, Watcher};
+use super::{Change, Partition};
 
 /// How long a consumer may fetch from a follower before it returns to the leader, in milliseconds. The Java client and
 /// librdkafka return after 5 minutes, and franz-go after 30.
@@ -25,42 +23,20 @@ pub(crate) enum Isolation {
     ReadCommitted,
 }
 
-/// A watcher and its isolation level.
-type Reader = (Isolation, Arc<dyn Watcher>);
-
-/// The watchers that wait for records to become readable.
+/// Counts the bytes that become readable for `read_committed` consumers.
 ///
 /// A `read_committed` watcher is not woken while an open transaction hides the new records, or its consumer would spin
 /// on empty fetches. If a transaction starts at offset 100 and the high watermark moves from 100 to 180, the watcher is
 /// not notified. Once the marker at 180 commits, it is notified of all those bytes.
 #[derive(Default)]
-pub(super) struct Readers {
-    waiting: Mutex<BTreeMap<u64, Reader>>,
+pub(super) struct StableBytes {
     /// The last stable offset at the last notification.
     stable_up_to: AtomicI64,
     /// The bytes committed since then, but hidden by an open transaction.
     held_back_bytes: AtomicU64,
 }
 
-impl Readers {
-    pub(super) fn insert(&self, id: u64, isolation: Isolation, watcher: Arc<dyn Watcher>) {
-        self.waiting.lock().insert(id, (isolation, watcher));
-    }
-
-    pub(super) fn remove(&self, id: u64) -> Option<Arc<dyn Watcher>> {
-        self.waiting.lock().remove(&id).map(|(_, watcher)| watcher)
-    }
-
-    /// Wakes all watchers, regardless of the bytes available.
-    pub(super) fn wake_all(&self, now: Now) {
-        self.wake_for(now, u64::MAX, u64::MAX);
-    }
-
-    /// Notifies the watchers that the high watermark has advanced by `bytes`.
-    pub(super) fn wake(&self, now: Now, bytes: u64, log: &Log) {
-        self.wake_for(now, bytes, self.newly_stable(bytes, log));
-    }
-
+impl StableBytes {
     /// Returns how many bytes became stable when `bytes` were committed, or 0 if none did.
     fn newly_stable(&self, bytes: u64, log: &Log) -> u64 {
         if log.first_unstable_offset().is_none() && self.held_back_bytes.load(Ordering::Acquire) == 0 {
@@ -74,23 +50,6 @@ impl Readers {
         }
         // A concurrent thread may already have taken this thread's bytes, so report at least 1.
         self.held_back_bytes.swap(0, Ordering::AcqRel).max(1)
-    }
-
-    fn wake_for(&self, now: Now, committed_bytes: u64, stable_bytes: u64) {
-        let has_arrived = |isolation, watcher: &Arc<dyn Watcher>| match isolation {
-            Isolation::ReadUncommitted => watcher.arrived(committed_bytes),
-            Isolation::ReadCommitted => 0 < stable_bytes && watcher.arrived(stable_bytes),
-        };
-        let ready: Vec<Arc<dyn Watcher>> = self
-            .waiting
-            .lock()
-            .values()
-            .filter(|(isolation, watcher)| has_arrived(*isolation, watcher))
-            .map(|(_, watcher)| Arc::clone(watcher))
-            .collect();
-        for watcher in ready {
-            watcher.wake(now);
-        }
     }
 }
 
@@ -126,8 +85,16 @@ impl Partition {
         if before < high_watermark {
             // The sizes of records written before this broker became a follower are unknown.
             let bytes = self.replicas.lock().take_sizes(high_watermark).max(1);
-            self.readers.wake(now, bytes, &self.log);
+            self.notify_committed(now, bytes);
+        } else if high_watermark < before {
+            self.subscribers.mark_changed();
         }
+    }
+
+    /// Notifies the subscribers that the high watermark has advanced by `bytes`.
+    pub(super) fn notify_committed(&self, now: Now, bytes: u64) {
+        let stable_bytes = self.stable_bytes.newly_stable(bytes, &self.log);
+        self.notify(now, Change::Committed { bytes, stable_bytes });
     }
 
     /// On the leader, picks the preferred read replica for `offset`: the in-sync follower among `nodes` that is

@@ -14,7 +14,7 @@ use chronik_replication::{
 use chronik_types::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Now, Offset};
 
 use super::replicas::{Committing, FailedProposal, Replicas, Role, TrimmedDone, Trimming};
-use super::{Partition, wake};
+use super::{Check, Partition};
 
 /// Work to do after the `replicas` lock is released.
 #[derive(Default)]
@@ -144,6 +144,9 @@ impl Partition {
             deferred.committed_bytes = Some(replicas.take_sizes(high_watermark).max(1));
             deferred.done = replicas.take_committed(high_watermark);
         }
+        if replicas.leader().is_some_and(|leader| leader.needs_check()) {
+            self.schedule(Check::Replicas);
+        }
         if replicas.is_trimming()
             && let Some(low_watermark) = self.low_watermark(replicas)
         {
@@ -157,7 +160,7 @@ impl Partition {
     pub(super) fn run(self: &Arc<Self>, now: Now, deferred: Deferred) {
         let Deferred { committed_bytes, done, trimmed, propose } = deferred;
         if let Some(bytes) = committed_bytes {
-            self.readers.wake(now, bytes, &self.log);
+            self.notify_committed(now, bytes);
         }
         for Committing { appended, done } in done {
             done(now, Ok(appended));
@@ -213,7 +216,7 @@ impl Partition {
             (abandoned.done)(Err(ErrorCode::RequestTimedOut));
         }
         // Wake the parked follower fetches, so that they get the new log start offset.
-        wake(&self.append_watchers, now, u64::MAX);
+        self.wake_followers(now);
     }
 
     /// On the leader, passes an event to the leader state machine and applies its effects.
@@ -241,6 +244,14 @@ impl Partition {
     /// Handles brokers becoming active or inactive.
     pub(crate) fn membership_changed(self: &Arc<Self>, now: Now, leader_context: &LeaderContext<'_>) {
         self.with_leader(now, |leader| leader.on_membership_change(now.monotonic, leader_context));
+        self.revisit_out_of_sync_followers();
+    }
+
+    /// Makes the followers' next fetches visit this partition, because a replica joins the ISR only through a fetch.
+    fn revisit_out_of_sync_followers(&self) {
+        if self.replicas.lock().leader().is_some_and(|leader| leader.is_under_replicated()) {
+            self.subscribers.mark_changed();
+        }
     }
 
     /// Shrinks the ISR if replicas lag, and repeats an ISR proposal whose outcome is unknown.
@@ -310,6 +321,7 @@ impl Partition {
                 Effects::default()
             }
         });
+        self.revisit_out_of_sync_followers();
     }
 
     /// Returns the position from which this broker would fetch as a follower.

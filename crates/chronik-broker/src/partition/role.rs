@@ -14,9 +14,9 @@ use chronik_replication::{Effects, Leader, LeaderPartitionState};
 use chronik_types::{LeaderEpoch, NodeId, Now};
 use parking_lot::{Mutex, MutexGuard};
 
-use super::Partition;
 use super::replicas::{Committing, Role, Trimming, fail};
 use super::replication::{Deferred, LeaderContext};
+use super::{Check, Partition};
 
 /// How long a role change waits for a write to the partition before it is postponed. A write that hangs must not delay
 /// the other partitions.
@@ -82,12 +82,17 @@ impl Partition {
         if is_postponed {
             self.resign_if_deposed(&mut completions);
         }
+        if self.role_change_failed.load(Ordering::Acquire) {
+            self.schedule(Check::Replicas);
+        }
+        self.schedule(Check::Transactions);
+        self.subscribers.mark_changed();
         let Completions { waiting, trimming, deferred, wake, drains } = completions;
         fail(now, waiting, trimming);
         self.run(now, deferred);
         match wake {
             Wake::None => {}
-            Wake::Consumers => self.readers.wake_all(now),
+            Wake::Consumers => self.wake_consumers(now),
             Wake::All => self.wake_all(now),
         }
         if drains {

@@ -16,7 +16,6 @@ mod throttle;
 mod unreachable;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 use chronik_metadata::{Delta, MetadataImage, PartitionImage};
@@ -327,14 +326,7 @@ impl Expire for ReplicaCheck {
         else {
             return;
         };
-        for partition in fetchers.partitions.open_partitions() {
-            if partition.role_change_failed.load(Ordering::Acquire) {
-                fetchers.partitions.refresh_role(now, &partition);
-            }
-            if partition.leads_followers() {
-                partition.check_replicas(now);
-            }
-        }
+        fetchers.partitions.check_replicas(now);
         fetchers.follow_blocked();
         let waited = fetchers.start_queued_syncs(&fetchers.cluster.metadata.image());
         fetchers.fetch_at_once(waited);

@@ -29,7 +29,9 @@ use parking_lot::Mutex;
 
 use super::{Fixture, NODE, Pending, code, take_response};
 use crate::config::{BrokerConfig, ClusterNode};
-use crate::partition::{Applied, Confirmation, Isolation, LeaderResponse, Watcher};
+use crate::partition::{
+    Applied, Confirmation, Isolation, LeaderResponse, Reader, Subscriber, Subscription, Watcher,
+};
 
 pub(super) const TOPIC: TopicId = TopicId(7);
 pub(super) const INDEX: PartitionIndex = PartitionIndex(0);
@@ -241,11 +243,10 @@ fn acks_all_gets_not_enough_replicas_after_append_if_the_isr_shrinks_before_the_
     let fixture = three_brokers();
     let pending = produce(&fixture, 9);
     let alone = UpdateIsr::new(TOPIC, INDEX, &[NodeId(1)], None).into();
-    fixture.partition("shared", 0).watch(
-        u64::MAX,
-        Isolation::ReadUncommitted,
-        Arc::new(ApplyOnCommit(Arc::clone(&fixture.metadata), alone)),
-    );
+    let now = fixture.broker.cluster.clock.now().monotonic;
+    let subscriber = Subscriber::new(now, Reader::Consumer(Isolation::ReadUncommitted));
+    subscriber.watch(0, Arc::new(ApplyOnCommit(Arc::clone(&fixture.metadata), alone)));
+    let _subscription = Subscription::new(&fixture.partition("shared", 0), &subscriber, 0);
     replica_fetch(&fixture, 2, 1, 0);
     assert!(pending.lock().is_none(), "the request waits for the whole ISR, not the minimum");
     replica_fetch(&fixture, 3, 1, 0);

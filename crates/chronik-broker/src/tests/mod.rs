@@ -27,6 +27,7 @@ mod full_disk;
 mod group_concurrency;
 mod group_shards;
 mod groups;
+mod idle_partitions;
 mod initial_sync;
 mod lagging_apply;
 pub(crate) mod leadership;

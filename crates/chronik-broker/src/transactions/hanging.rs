@@ -15,7 +15,7 @@ use std::sync::Arc;
 use chronik_types::{MonotonicMs, Now, Offset, PartitionIndex, ProducerId, TopicId};
 use parking_lot::Mutex;
 
-use crate::partition::Partition;
+use crate::partition::{Check, Partition};
 use crate::partitions::Partitions;
 use crate::timers::Expire;
 
@@ -80,11 +80,18 @@ impl HangingTransactions {
         let mut open_since = self.open_since.lock();
         let mut open = BTreeMap::new();
         let mut overdue = Vec::new();
-        for partition in self.partitions.open_partitions() {
-            if partition.check_leader().is_err() {
+        for partition in self.partitions.take_scheduled(Check::Transactions) {
+            if partition.check_role().is_err() {
                 continue;
             }
-            for producer in partition.log().open_transactions() {
+            let producers = partition.log().open_transactions();
+            if !producers.is_empty() {
+                partition.schedule(Check::Transactions);
+            }
+            if partition.may_be_deposed() {
+                continue;
+            }
+            for producer in producers {
                 let Some(first_offset) = producer.current_txn_start_offset else { continue };
                 let key = (partition.topic_id, partition.index, producer.producer_id, first_offset);
                 let since = open_since.get(&key).copied().unwrap_or(now.monotonic);

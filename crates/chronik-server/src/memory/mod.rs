@@ -58,7 +58,7 @@ impl MemoryShares {
             response_records: share(16, 256 * MIB),
             response_metadata: share(16, 256 * MIB),
             file_chunks: share(32, 128 * MIB),
-            fetch_sessions: share(16, 50_000_000),
+            fetch_sessions: share(16, 80_000_000),
             replica_fetches: total / 16,
             cleaner_dedupe: share(16, 128 * MIB),
         }

@@ -14,21 +14,22 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use chronik_metadata::MetadataImage;
 use chronik_protocol::fetch::TOPIC_ID_VERSION;
 use chronik_protocol::messages::{FetchRequest, FetchResponse};
 use chronik_replication::INELIGIBLE_EPOCH;
-use chronik_types::{BrokerEpoch, ErrorCode, LogIndex, MonotonicMs, NodeId, TopicId};
+use chronik_types::{BrokerEpoch, ErrorCode, LogIndex, MonotonicMs, NodeId, Offset, PartitionIndex, TopicId};
 
 use crate::api::entry::{Api, Operation, Quota, RequiredAcl, Resource};
 use crate::api::repeats::may_repeat;
 use crate::broker::Broker;
 use crate::context::RequestContext;
-use crate::fetch_session::{FetchContext, PartitionFetch, SessionKey, SessionRequest};
+use crate::fetch_session::{Conditions, FetchContext, PartitionFetch, SessionKey, SessionRequest, Target};
 use crate::partition::Isolation;
 use crate::replication::ANY_REPLICA_READER;
 
 use rack::Rack;
-use read::{FetchLimits, Replica, Target, read_all, record_follower_fetch};
+use read::{FetchLimits, Replica, read_all, record_follower_fetch};
 
 /// The `read_committed` isolation level.
 const READ_COMMITTED: i8 = 1;
@@ -37,14 +38,30 @@ const READ_COMMITTED: i8 = 1;
 struct FetchPlan {
     limits: FetchLimits,
     session: FetchContext,
+    session_epoch: i32,
+    /// The partitions to visit. An incremental fetch omits the idle partitions of its session.
     targets: Vec<Target>,
-    /// The readable end offset of each target, sampled before the read.
-    seen_ends: Vec<i64>,
     /// The last ACL change at the time when the targets were authorized.
     acls_changed_at: LogIndex,
 }
 
 impl FetchPlan {
+    /// Adds the session's partitions that have changed since the targets were chosen.
+    fn add_changed(&mut self) {
+        if let FetchContext::Incremental(session) = &self.session {
+            let mut session = session.lock();
+            if session.is_current(self.session_epoch) {
+                session.add_changed(&mut self.targets);
+            }
+        }
+    }
+
+    /// Returns the readable end offset of each resolved target.
+    fn readable_ends(&self) -> Vec<Offset> {
+        let partitions = self.targets.iter().filter_map(|target| target.partition.as_ref().ok());
+        partitions.map(|partition| self.limits.end_of(partition)).collect()
+    }
+
     /// Fails all targets with an authorization error.
     fn deny_all(&mut self) {
         for target in &mut self.targets {
@@ -145,7 +162,8 @@ impl Api for Fetch {
         let is_unauthorized_follower = replica.is_some() && limits.replica.is_none();
         let by_id = version >= TOPIC_ID_VERSION;
         let owner = broker.access_control.session_owner(&context.connection);
-        let (named, forgotten) = name_partitions(broker, &request, by_id);
+        let image = broker.cluster.metadata.image();
+        let (named, forgotten) = name_partitions(&image, &request, by_id);
         let session_request = SessionRequest {
             session_id: request.session_id,
             session_epoch: request.session_epoch,
@@ -161,27 +179,45 @@ impl Api for Fetch {
                 return;
             }
         };
+        let (now, acls_changed_at) = (context.now.monotonic, image.acls_changed_at());
         let wanted = match &session {
             FetchContext::Sessionless | FetchContext::Full => named,
-            FetchContext::Incremental(session) => session.lock().partitions(),
+            FetchContext::Incremental(session) => {
+                let conditions = Conditions {
+                    connection: context.connection.id,
+                    reader: limits.reader(),
+                    broker_epoch: replica.and_then(|replica| replica.broker_epoch),
+                    any_replica: limits.any_replica,
+                    rack: limits.rack.clone(),
+                    acls_changed_at,
+                    has_quorum_lease: broker.cluster.has_quorum_lease(now),
+                };
+                session.lock().begin(now, conditions)
+            }
         };
-        let targets = wanted.into_iter().map(|(key, fetch)| target(broker, key, fetch, by_id)).collect();
-        let acls_changed_at = broker.cluster.metadata.image().acls_changed_at();
-        let mut plan = FetchPlan { limits, session, targets, seen_ends: Vec::new(), acls_changed_at };
+        let targets =
+            wanted.into_iter().map(|(key, fetch)| target(broker, &image, key, fetch, by_id)).collect();
+        let mut plan =
+            FetchPlan { limits, session, session_epoch: request.session_epoch, targets, acls_changed_at };
         if is_unauthorized_follower {
             plan.deny_all();
         } else if plan.limits.replica.is_none() {
             plan.check_topics(broker, &context);
         }
+        // Both come before the read, so that a parked fetch detects every later append.
+        let (has_partitions, seen_ends) = match &plan.session {
+            FetchContext::Incremental(session) => (session.lock().subscribe(&plan.targets), Vec::new()),
+            FetchContext::Sessionless | FetchContext::Full => {
+                let ends = plan.readable_ends();
+                (!ends.is_empty(), ends)
+            }
+        };
         if let Some(replica) = plan.limits.replica {
             for target in &plan.targets {
                 record_follower_fetch(context.now, replica, target);
             }
         }
-        // Sampled before the read, so that a parked fetch detects every later append.
-        let seen_ends = plan.targets.iter().map(|target| target.readable_end(&plan.limits)).collect();
         let mut reading = read_all(&plan.limits, &plan.targets);
-        let has_partitions = plan.targets.iter().any(|target| target.partition.is_ok());
         let is_time_up = plan.limits.max_wait_ms <= 0;
         if is_time_up
             || broker.cluster.is_stopping()
@@ -194,8 +230,7 @@ impl Api for Fetch {
             }
             respond::fetched(broker, context, &plan, reading);
         } else {
-            plan.seen_ends = seen_ends;
-            parked::park(broker, context, plan, reading.bytes);
+            parked::park(broker, context, plan, reading.bytes, &seen_ends);
         }
     }
 }
@@ -236,8 +271,7 @@ type Named = (Vec<(SessionKey, PartitionFetch)>, Vec<SessionKey>);
 
 /// Builds the session key of each partition, from the topic id or name. A name is allocated once per topic, and is
 /// shared with the metadata image if the topic exists.
-fn name_partitions(broker: &Broker, request: &FetchRequest, by_id: bool) -> Named {
-    let image = broker.cluster.metadata.image();
+fn name_partitions(image: &MetadataImage, request: &FetchRequest, by_id: bool) -> Named {
     let nameless = Arc::<str>::default();
     let shared = |name: &str| {
         if by_id {
@@ -299,11 +333,19 @@ fn keep_last(wanted: &mut Vec<(SessionKey, PartitionFetch)>) {
     });
 }
 
-fn target(broker: &Arc<Broker>, key: SessionKey, fetch: PartitionFetch, by_id: bool) -> Target {
-    let partition = if by_id {
-        broker.partitions.partition_by_id(key.topic_id, key.partition)
+fn target(
+    broker: &Broker,
+    image: &MetadataImage,
+    key: SessionKey,
+    fetch: PartitionFetch,
+    by_id: bool,
+) -> Target {
+    let topic = if by_id {
+        image.topic_by_id(key.topic_id).ok_or(ErrorCode::UnknownTopicId)
     } else {
-        broker.partitions.partition_by_name(&key.topic, key.partition)
+        image.topic(&key.topic).ok_or(ErrorCode::UnknownTopicOrPartition)
     };
+    let partition =
+        topic.and_then(|topic| broker.partitions.partition_of(topic, PartitionIndex(key.partition)));
     Target { key, fetch, partition }
 }

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use chronik_types::Now;
+use chronik_types::{Now, Offset};
 
 use crate::broker::Broker;
 use crate::context::RequestContext;
-use crate::partition::{Partition, Watcher};
+use crate::fetch_session::FetchContext;
+use crate::partition::{Subscriber, Subscription, Watcher};
 use crate::waiting::Waiting;
 
 use super::read::read_all;
@@ -55,20 +56,36 @@ impl Arrivals {
 struct PendingFetch {
     context: RequestContext,
     plan: FetchPlan,
-    watches: Watches,
+    watch: Watch,
 }
 
-/// The partitions that a parked fetch watches. Dropping this unregisters the fetch.
-struct Watches {
+/// The registration of a parked fetch. Dropping this unregisters the fetch.
+struct Watch {
     id: u64,
-    partitions: Vec<Arc<Partition>>,
+    subscriber: Arc<Subscriber>,
+    /// Empty for an incremental fetch, whose session has the subscriptions.
+    subscriptions: Vec<Subscription>,
 }
 
-impl Drop for Watches {
+impl Drop for Watch {
     fn drop(&mut self) {
-        for partition in &self.partitions {
-            partition.unwatch(self.id);
+        self.subscriber.unwatch(self.id);
+    }
+}
+
+impl PendingFetch {
+    /// Subscribes a fetch without a session to its partitions. Returns whether any changed since it saw `seen_ends`.
+    fn subscribe(&mut self, seen_ends: &[Offset]) -> bool {
+        let Self { plan, watch, .. } = self;
+        let partitions = plan.targets.iter().filter_map(|target| target.partition.as_ref().ok());
+        let mut has_changed = false;
+        for ((partition, seen), slot) in partitions.zip(seen_ends).zip(0..) {
+            watch.subscriptions.push(Subscription::new(partition, &watch.subscriber, slot));
+            has_changed |= plan.limits.end_of(partition) != *seen
+                || plan.limits.check_role(partition).is_err()
+                || partition.may_be_deposed();
         }
+        has_changed
     }
 }
 
@@ -78,68 +95,56 @@ struct ParkedFetch {
     waiting: Arc<Waiting<PendingFetch>>,
 }
 
-/// Parks a fetch that has found `found_bytes` so far, for at most `max_wait_ms`.
-pub(super) fn park(broker: &Arc<Broker>, context: RequestContext, plan: FetchPlan, found_bytes: u64) {
+/// Parks a fetch that has found `found_bytes` so far, for at most `max_wait_ms`. `seen_ends` has the readable ends from
+/// before that read, and is empty for an incremental fetch.
+pub(super) fn park(
+    broker: &Arc<Broker>,
+    context: RequestContext,
+    plan: FetchPlan,
+    found_bytes: u64,
+    seen_ends: &[Offset],
+) {
     let now = context.now;
-    let limits = plan.limits.clone();
     let connection = Arc::clone(&context.connection);
-    let deadline = now.monotonic.plus_ms(u64::try_from(limits.max_wait_ms).unwrap_or(0));
-    let seen: Vec<(Arc<Partition>, i64)> = plan
-        .targets
-        .iter()
-        .zip(&plan.seen_ends)
-        .filter_map(|(target, seen)| target.partition.as_ref().ok().map(|found| (Arc::clone(found), *seen)))
-        .collect();
-    let partitions = || seen.iter().map(|(partition, _)| Arc::clone(partition)).collect();
-    let mut own_id = 0;
-    let pending = |id| {
-        own_id = id;
-        PendingFetch { context, plan, watches: Watches { id, partitions: partitions() } }
+    let deadline = now.monotonic.plus_ms(u64::try_from(plan.limits.max_wait_ms).unwrap_or(0));
+    let arrivals = Arrivals {
+        needed_bytes: u64::try_from(plan.limits.min_bytes).unwrap_or(0),
+        counted_bytes: AtomicU64::new(found_bytes),
     };
+    let subscriber = match &plan.session {
+        FetchContext::Incremental(session) => Arc::clone(session.lock().subscriber()),
+        FetchContext::Sessionless | FetchContext::Full => {
+            Subscriber::new(now.monotonic, plan.limits.reader())
+        }
+    };
+    let pending =
+        |id| PendingFetch { context, plan, watch: Watch { id, subscriber, subscriptions: Vec::new() } };
     let responding = Arc::clone(broker);
     let waiting =
         Waiting::new(&broker.cluster, Some(&connection), pending, move |pending: PendingFetch, now| {
-            let PendingFetch { mut context, mut plan, watches } = pending;
-            drop(watches);
+            let PendingFetch { mut context, mut plan, watch } = pending;
+            drop(watch);
             context.now = now;
+            plan.add_changed();
             plan.reauthorize(&responding, &context);
             read_and_respond(&responding, context, &plan, deadline <= now.monotonic);
         });
-    let parked = Arc::new(ParkedFetch {
-        arrivals: Arrivals {
-            needed_bytes: u64::try_from(limits.min_bytes).unwrap_or(0),
-            counted_bytes: AtomicU64::new(found_bytes),
-        },
-        waiting,
+    let parked = Arc::new(ParkedFetch { arrivals, waiting });
+    // The request's lock keeps another thread from completing the fetch while it is only partly registered.
+    let has_missed_changes = parked.waiting.with_request(|pending| {
+        let must_read =
+            pending.watch.subscriber.watch(pending.watch.id, Arc::clone(&parked) as Arc<dyn Watcher>);
+        pending.subscribe(seen_ends) || must_read
     });
-    for (partition, _) in &seen {
-        let watcher = || Arc::clone(&parked) as Arc<dyn Watcher>;
-        if limits.replica.is_some() {
-            partition.watch_appends(own_id, watcher());
-        }
-        if limits.replica.is_none_or(|replica| partition.may_have_readers(now.monotonic, replica.node)) {
-            partition.watch(own_id, limits.isolation, watcher());
-        }
-    }
     parked.waiting.park(deadline);
-    // Appends between the read and the registration notified no watcher, so check for them now.
-    let has_moved = seen.iter().any(|(partition, seen)| {
-        limits.end_of(partition).get() != *seen
-            || limits.check_role(partition).is_err()
-            || partition.may_be_deposed()
-    });
     let owes_high_watermark = || {
-        parked
-            .waiting
-            .with_request(|pending| pending.plan.owes_high_watermark(now.monotonic))
-            .unwrap_or(false)
+        parked.waiting.with_request(|pending| pending.plan.owes_high_watermark(now.monotonic)) == Some(true)
     };
-    if broker.cluster.is_stopping() || has_moved && parked.has_enough() || owes_high_watermark() {
+    if broker.cluster.is_stopping()
+        || has_missed_changes == Some(true) && parked.has_enough()
+        || owes_high_watermark()
+    {
         parked.waiting.end(now);
-    }
-    if parked.waiting.is_over() {
-        // Another thread may have completed the fetch during registration. Remove the watchers added after that.
-        drop(Watches { id: own_id, partitions: partitions() });
     }
 }
 
@@ -148,6 +153,7 @@ impl ParkedFetch {
     fn has_enough(&self) -> bool {
         self.arrivals.count_missed(|| {
             self.waiting.with_request(|PendingFetch { plan, .. }| {
+                plan.add_changed();
                 let reading = read_all(&plan.limits, &plan.targets);
                 (reading.bytes, reading.is_enough(&plan.limits))
             })

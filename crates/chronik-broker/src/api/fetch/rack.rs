@@ -13,24 +13,13 @@
 //! with another rack, or none, has stale metadata, and returns the current leader.
 
 use chronik_protocol::messages::FetchRequest;
-use chronik_types::NodeId;
 
 use crate::broker::Broker;
 use crate::cluster::is_reachable;
 use crate::connection::Connection;
+pub(super) use crate::fetch_session::Rack;
 
 use super::replica_of;
-
-/// A consumer's rack, relative to this broker.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Rack {
-    /// The client sent no rack id or is not a consumer. Only leaders serve it.
-    Unnamed,
-    /// This broker is in the consumer's rack, and serves it as leader or follower.
-    Own,
-    /// Another rack, with its brokers that the consumer can reach.
-    Other(Vec<NodeId>),
-}
 
 impl Rack {
     /// Classifies the request's rack id, which exists from version 11.

@@ -6,8 +6,8 @@ use chronik_log::{AbortedTransaction, EpochEndOffset, LogError, ReadData, ReadRe
 use chronik_replication::FollowerFetch;
 use chronik_types::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Now, Offset};
 
-use crate::fetch_session::{PartitionFetch, PartitionSummary, SessionKey, Turn};
-use crate::partition::{Isolation, Partition};
+use crate::fetch_session::{PartitionFetch, PartitionSummary, Target, Turn};
+use crate::partition::{Isolation, Partition, Reader};
 use crate::reply::{RecordLease, RecordMemory};
 
 use super::rack::Rack;
@@ -31,6 +31,11 @@ pub(crate) struct FetchLimits {
 }
 
 impl FetchLimits {
+    /// Returns the kind of client, which decides the changes that wake this fetch.
+    pub(super) fn reader(&self) -> Reader {
+        self.replica.map_or(Reader::Consumer(self.isolation), |replica| Reader::Follower(replica.node))
+    }
+
     /// Fails if this broker's role does not allow it to serve this fetch.
     pub(super) fn check_role(&self, partition: &Partition) -> Result<(), ErrorCode> {
         match partition.check_role() {
@@ -69,21 +74,6 @@ pub(crate) struct Replica {
     pub(crate) node: NodeId,
     /// The follower's broker epoch, if the request has one (KIP-903).
     pub(crate) broker_epoch: Option<BrokerEpoch>,
-}
-
-/// One partition of a fetch.
-pub(crate) struct Target {
-    pub(crate) key: SessionKey,
-    pub(crate) fetch: PartitionFetch,
-    /// The partition, or the error from resolving it.
-    pub(crate) partition: Result<Arc<Partition>, ErrorCode>,
-}
-
-impl Target {
-    /// Returns the readable end offset, or −1 if the target has an error.
-    pub(crate) fn readable_end(&self, limits: &FetchLimits) -> i64 {
-        self.partition.as_ref().map_or(-1, |partition| limits.end_of(partition).get())
-    }
 }
 
 /// Records a follower's progress: it has all records below its fetch offset, unless its log diverges from this one.

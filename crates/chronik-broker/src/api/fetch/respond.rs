@@ -79,6 +79,7 @@ pub(super) fn fetched(broker: &Broker, context: RequestContext, plan: &FetchPlan
     };
     let mut session = shared_session.as_ref().map(|session| session.lock());
     let session_id = session.as_ref().map_or(0, |session| session.id());
+    session.take_if(|session| !session.is_current(plan.session_epoch));
     let is_full_response = !matches!(plan.session, FetchContext::Incremental(_));
     let mut topics: Vec<FetchTopicResponse<RecordData>> = Vec::new();
     let mut last: Option<&SessionKey> = None;
