@@ -42,7 +42,7 @@ impl Api for AddOffsetsToTxn {
         // The offsets topic does not exist yet if no group has used this cluster.
         broker.controller.with_internal_topic(OFFSETS_TOPIC, move || {
             let image = broker_then.cluster.metadata.image();
-            let partition_count = image.topic(OFFSETS_TOPIC).map_or(0, |topic| topic.partitions().count());
+            let partition_count = image.topic(OFFSETS_TOPIC).map_or(0, |topic| topic.partition_count());
             let partition_count = i32::try_from(partition_count).unwrap_or(i32::MAX);
             let Some(partition) = partition_for(&request.group_id, partition_count) else {
                 let error_code = ErrorCode::CoordinatorNotAvailable.code();

@@ -149,7 +149,7 @@ fn delete(
     drop(permissions);
     let mutations = broker.quotas.mutations(&context);
     targets.retain(|target| {
-        let count = image.topic_by_id(target.topic_id).map_or(0, |topic| topic.partitions().count());
+        let count = image.topic_by_id(target.topic_id).map_or(0, |topic| topic.partition_count());
         let rejection = mutations.take(count).err();
         responses.extend(rejection.iter().map(|rejection| DeletableTopicResult {
             name: Some(target.name.clone()),

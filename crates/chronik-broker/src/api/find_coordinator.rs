@@ -130,7 +130,7 @@ fn coordinator(
 ) -> Option<(i32, String, i32)> {
     let image = broker.cluster.metadata.image();
     let topic = image.topic(topic)?;
-    let partition_count = i32::try_from(topic.partitions().count()).ok()?;
+    let partition_count = i32::try_from(topic.partition_count()).ok()?;
     let partition = topic.partition(PartitionIndex(partition_for(key, partition_count)?))?;
     let leader = image.broker(broker.cluster.known_leader(partition)?).filter(|leader| !leader.fenced)?;
     let (host, port) = broker.cluster.endpoint_for(leader, &context.connection)?;

@@ -302,6 +302,6 @@ pub(crate) fn coordinator_context(cluster: &Cluster, context: &RequestContext) -
 /// Returns the partition that `key` hashes to.
 fn partition_of_key<C: Coordinator>(image: &MetadataImage, key: &str) -> Option<(TopicId, PartitionIndex)> {
     let topic = image.topic(C::TOPIC)?;
-    let partition_count = i32::try_from(topic.partitions().count()).unwrap_or(i32::MAX);
+    let partition_count = i32::try_from(topic.partition_count()).unwrap_or(i32::MAX);
     partition_for(key, partition_count).map(|index| (topic.id, PartitionIndex(index)))
 }

@@ -45,7 +45,7 @@ impl Topics for ImageTopics {
     }
 
     fn partition_count(&self, name: &str) -> i32 {
-        let count = self.0.topic(name).map_or(0, |topic| topic.partitions().count());
+        let count = self.0.topic(name).map_or(0, |topic| topic.partition_count());
         i32::try_from(count).unwrap_or(i32::MAX)
     }
 }
