@@ -2,13 +2,12 @@
 //!
 //! Timers are kept in a map ordered by deadline, so arming and disarming take logarithmic time and nothing is scanned.
 //! The timer task calls [`Timers::run`], and the waker notifies it of a new earliest deadline. Each thread arms
-//! its timers in its own shard, and timers of different shards that are due together expire in any order.
+//! its timers in its own shard.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use chronik_types::{MonotonicMs, Now};
-use parking_lot::Mutex;
 
 use crate::sharded::{Sharded, thread_key};
 
@@ -83,37 +82,29 @@ impl Timers {
     }
 
     /// Expires everything that is due and returns the next deadline.
+    ///
+    /// Timers expire in deadline order. After a pause of the process, the quorum lease must expire before the sessions
+    /// of group members do.
     pub(crate) fn run(&self, now: Now) -> Option<MonotonicMs> {
         loop {
-            let mut next = None;
-            let mut has_expired_any = false;
+            let (mut due, mut next) = (Vec::<TimerKey>::new(), None);
             for shard in self.armed.all() {
-                while let Some(target) = Self::pop_due(shard, now.monotonic, &mut next) {
-                    has_expired_any = true;
+                let mut armed = shard.lock();
+                armed.next_run = armed.by_deadline.first_key_value().map(|(key, _)| key.deadline);
+                next = next.into_iter().chain(armed.next_run).min();
+                due.extend(armed.by_deadline.keys().take_while(|key| key.deadline <= now.monotonic));
+            }
+            if due.is_empty() {
+                return next;
+            }
+            due.sort_unstable();
+            for key in due {
+                let target = self.armed.lock(key.shard).by_deadline.remove(&key);
+                if let Some(target) = target {
                     target.expire(now);
                 }
             }
-            // A target may have armed a timer in a shard that was already visited.
-            if !has_expired_any {
-                return next;
-            }
         }
-    }
-
-    /// Removes a shard's first timer if it is due. Otherwise lowers `next` to its deadline.
-    fn pop_due(
-        shard: &Mutex<Armed>,
-        now: MonotonicMs,
-        next: &mut Option<MonotonicMs>,
-    ) -> Option<Arc<dyn Expire>> {
-        let mut armed = shard.lock();
-        armed.next_run = armed.by_deadline.first_key_value().map(|(key, _)| key.deadline);
-        let deadline = armed.next_run?;
-        if now < deadline {
-            *next = Some(next.map_or(deadline, |next| next.min(deadline)));
-            return None;
-        }
-        armed.by_deadline.pop_first().map(|(_, target)| target)
     }
 
     /// Expires all deadlines, due or not, and then the deadlines that their targets have armed, for [`LAST_ROUNDS_MAX`]
@@ -186,6 +177,26 @@ mod tests {
         timers.disarm(keys[10]);
         assert_eq!(timers.run(at(10)), Some(MonotonicMs(12)));
         assert_eq!(counter.0.load(Ordering::Relaxed), 10);
+    }
+
+    /// Expects that this many timers have expired before it.
+    struct InTurn(Arc<Counter>, u64);
+
+    impl Expire for InTurn {
+        fn expire(self: Arc<Self>, _now: Now) {
+            assert_eq!(self.0.0.fetch_add(1, Ordering::Relaxed), self.1);
+        }
+    }
+
+    #[test]
+    fn overdue_timers_of_different_threads_expire_in_deadline_order() {
+        let (timers, counter) = (Timers::default(), Arc::new(Counter::default()));
+        for ms in (0..8).rev() {
+            let arm = || timers.arm(MonotonicMs(ms), Arc::new(InTurn(Arc::clone(&counter), ms)));
+            std::thread::scope(|scope| scope.spawn(arm).join().unwrap());
+        }
+        assert_eq!(timers.run(at(10)), None);
+        assert_eq!(counter.0.load(Ordering::Relaxed), 8);
     }
 
     #[test]
