@@ -187,10 +187,10 @@ impl Partition {
                 let woken = state.watchers.iter().filter(|(_, watcher)| watcher.arrived(bytes));
                 ready.extend(woken.map(|(_, watcher)| Arc::clone(watcher)));
             }
-            // Abandoned sessions must not slow down appends. A follower stays subscribed through an append, which
-            // needs the time of its last fetch.
-            let is_suspended =
-                was_changed && state.watchers.is_empty() && matches!(change, Change::Committed { .. });
+            // Abandoned sessions must not slow down appends. They stay subscribed until records are committed, because
+            // the append of those records needs the time of a follower's last fetch.
+            let is_commit = matches!(change, Change::Committed { bytes, .. } if bytes != u64::MAX);
+            let is_suspended = is_commit && was_changed && state.watchers.is_empty();
             state.must_read |= 0 < bytes || is_suspended;
             !is_suspended
         });

@@ -181,6 +181,22 @@ fn follower_of_a_long_idle_partition_lags_only_from_its_last_request() {
 }
 
 #[test]
+fn idle_follower_stays_in_the_isr_after_a_brief_loss_of_the_lease() {
+    let fixture = replicated(1);
+    let mut follower = Client::open(&fixture, FOLLOWER.get(), 1);
+    fixture.advance(2 * fixture.broker.cluster.config.replica_lag_time_max_ms);
+    follower.fetch(&[]);
+    *fixture.metadata.lease_until.lock() = MonotonicMs(1);
+    for _ in 0..3 {
+        fixture.partition("shared", 0).on_lease_lost(fixture.clock.now());
+    }
+    *fixture.metadata.lease_until.lock() = MonotonicMs(u64::MAX);
+    produce(&fixture, 9);
+    check_replicas(&fixture);
+    assert_eq!(isr(&fixture), [NODE, FOLLOWER]);
+}
+
+#[test]
 fn idle_follower_joins_the_isr_after_it_is_unfenced_and_after_a_rejected_proposal() {
     let fixture = replicated(1);
     apply(
