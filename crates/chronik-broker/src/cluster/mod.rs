@@ -9,13 +9,13 @@ mod proposals;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use arc_swap::ArcSwap;
 use chronik_controller::{META_TOPIC, TopicRules};
 use chronik_disk::DiskState;
 use chronik_log::LogConfig;
 use chronik_metadata::{ConfigResource, MetadataImage, MetadataLog, PartitionImage, Roles, TopicImage};
 use chronik_replication::INELIGIBLE_EPOCH;
 use chronik_types::{BrokerEpoch, MonotonicMs, NodeId, Now};
-use parking_lot::Mutex;
 
 use crate::audit::Audit;
 use crate::clock::SharedClock;
@@ -56,7 +56,7 @@ pub struct Cluster {
     connections: OnceLock<Arc<dyn Connections>>,
     next_parked_id: AtomicU64,
     is_stopping: AtomicBool,
-    disk_state: Mutex<DiskState>,
+    disk_state: ArcSwap<DiskState>,
 }
 
 impl Cluster {
@@ -77,7 +77,7 @@ impl Cluster {
             timers: Timers::default(),
             next_parked_id: AtomicU64::new(1),
             is_stopping: AtomicBool::new(false),
-            disk_state: Mutex::default(),
+            disk_state: ArcSwap::default(),
             random,
             config,
             configs,
@@ -160,11 +160,13 @@ impl Cluster {
 
     /// The state of this broker's disk at its last check.
     pub fn disk_state(&self) -> DiskState {
-        *self.disk_state.lock()
+        **self.disk_state.load()
     }
 
     pub(crate) fn set_disk_state(&self, state: DiskState) {
-        *self.disk_state.lock() = state;
+        if self.disk_state() != state {
+            self.disk_state.store(Arc::new(state));
+        }
     }
 
     /// Returns the broker epoch to send in replica fetches: `epoch`, or an ISR-ineligible one while the disk is full.

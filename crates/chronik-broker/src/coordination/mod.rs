@@ -18,10 +18,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::{Arc, Weak};
 
+use arc_swap::ArcSwap;
 use chronik_coordinator::{Coordinator, RequestContext as CoordinatorContext, RequestId, partition_for};
 use chronik_metadata::{Delta, MetadataImage, PartitionImage};
 use chronik_types::{ErrorCode, NodeId, Now, PartitionIndex, TopicId};
-use parking_lot::{Mutex, RwLock};
+use parking_lot::Mutex;
 
 use crate::cluster::Cluster;
 use crate::context::RequestContext;
@@ -51,7 +52,7 @@ type ByPartition<C> = BTreeMap<(TopicId, PartitionIndex), Arc<Shard<C>>>;
 
 /// The shards of one internal topic.
 pub(crate) struct Shards<C: Coordinator> {
-    by_partition: RwLock<ByPartition<C>>,
+    by_partition: ArcSwap<ByPartition<C>>,
     /// Held while shards are created and retired.
     changing: Mutex<()>,
     loader: Arc<Loader<C>>,
@@ -65,7 +66,7 @@ impl<C: Coordinator> Shards<C> {
         actions: Arc<dyn ActionRunner<C>>,
     ) -> Self {
         Self {
-            by_partition: RwLock::new(BTreeMap::new()),
+            by_partition: ArcSwap::default(),
             changing: Mutex::new(()),
             loader: Arc::new(Loader::new(partitions, config, actions)),
         }
@@ -93,16 +94,25 @@ impl<C: Coordinator> Shards<C> {
 
     /// The shard of a partition, if there is one.
     pub(crate) fn get(&self, topic_id: TopicId, index: PartitionIndex) -> Option<Arc<Shard<C>>> {
-        self.by_partition.read().get(&(topic_id, index)).cloned()
+        self.by_partition.load().get(&(topic_id, index)).cloned()
     }
 
     /// Returns all existing shards, in partition order.
     pub(crate) fn all(&self) -> Vec<Arc<Shard<C>>> {
-        self.by_partition.read().values().cloned().collect()
+        self.by_partition.load().values().cloned().collect()
     }
 
     fn remove(&self, key: (TopicId, PartitionIndex)) -> Option<Arc<Shard<C>>> {
-        self.by_partition.write().remove(&key)
+        let shard = self.get(key.0, key.1)?;
+        self.update(|shards| drop(shards.remove(&key)));
+        Some(shard)
+    }
+
+    /// Replaces the map of shards, which requests read without a lock. Call it with `changing` held.
+    fn update(&self, change: impl FnOnce(&mut ByPartition<C>)) {
+        let mut shards = ByPartition::clone(&self.by_partition.load());
+        change(&mut shards);
+        self.by_partition.store(Arc::new(shards));
     }
 
     /// Returns the shard for `key`, a group id or transactional id. If this broker is not the coordinator, returns a
@@ -228,7 +238,7 @@ impl<C: Coordinator> Shards<C> {
 
     fn retire_where(&self, now: Now, is_over: impl Fn((TopicId, PartitionIndex)) -> bool) {
         let changing = self.changing.lock();
-        let keys: Vec<_> = self.by_partition.read().keys().copied().filter(|key| is_over(*key)).collect();
+        let keys: Vec<_> = self.by_partition.load().keys().copied().filter(|key| is_over(*key)).collect();
         let rejections: Vec<_> =
             keys.into_iter().filter_map(|key| self.remove(key)).map(Shard::retire).collect();
         drop(changing);
@@ -265,7 +275,7 @@ impl<C: Coordinator> Shards<C> {
             Arc::new(Shard::new(partitions, &self.loader, shard_id))
         });
         if let Some(shard) = &next {
-            self.by_partition.write().insert(key, Arc::clone(shard));
+            self.update(|shards| drop(shards.insert(key, Arc::clone(shard))));
             self.loader.load(partitions, now, Arc::clone(shard));
         } else {
             self.remove(key);

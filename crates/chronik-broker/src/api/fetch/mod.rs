@@ -144,6 +144,7 @@ impl Api for Fetch {
         let max_bytes = request.max_bytes.min(broker.cluster.config.fetch_max_bytes);
         let max_bytes = max_bytes.min(broker.quotas.amount_max(&context));
         let replica = replica_of(&request);
+        let rack = Rack::of(broker, &context.connection, &request);
         let limits = FetchLimits {
             max_wait_ms: request.max_wait_ms,
             // A `min_bytes` above the response limit could never be satisfied.
@@ -156,7 +157,8 @@ impl Api for Fetch {
             },
             replica: replica.filter(|replica| broker.access_control.may_fetch_as(&context, replica.node)),
             any_replica: [request.replica_id, request.replica_state.replica_id].contains(&ANY_REPLICA_READER),
-            rack: Rack::of(broker, &context.connection, &request),
+            link: broker.cluster.controller_link.get().filter(|_| matches!(rack, Rack::Other(_))).cloned(),
+            rack,
             record_memory: Arc::clone(&broker.record_memory),
         };
         let is_unauthorized_follower = replica.is_some() && limits.replica.is_none();

@@ -31,13 +31,10 @@ impl Rack {
         if broker.cluster.config.rack.as_deref() == Some(name) {
             return Self::Own;
         }
-        let link = broker.cluster.controller_link.get();
-        // The controller may not have fenced a broker that has just stopped.
-        let has_ended = |node| link.is_some_and(|link| link.has_just_lost(node));
         let image = broker.cluster.metadata.image();
-        let there = image.active_brokers().filter(|other| {
-            other.rack.as_deref() == Some(name) && is_reachable(other, connection) && !has_ended(other.id)
-        });
+        let there = image
+            .active_brokers()
+            .filter(|other| other.rack.as_deref() == Some(name) && is_reachable(other, connection));
         Self::Other(there.map(|other| other.id).collect())
     }
 }

@@ -6,6 +6,7 @@ use chronik_log::{AbortedTransaction, EpochEndOffset, LogError, ReadData, ReadRe
 use chronik_replication::FollowerFetch;
 use chronik_types::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Now, Offset};
 
+use crate::cluster::ControllerLink;
 use crate::fetch_session::{PartitionFetch, PartitionSummary, Target, Turn};
 use crate::partition::{Isolation, Partition, Reader};
 use crate::reply::{RecordLease, RecordMemory};
@@ -13,7 +14,6 @@ use crate::reply::{RecordLease, RecordMemory};
 use super::rack::Rack;
 
 /// The parameters that apply to all partitions of a fetch.
-#[derive(Clone, Debug)]
 pub(crate) struct FetchLimits {
     pub(crate) max_wait_ms: i32,
     pub(crate) min_bytes: i32,
@@ -26,6 +26,8 @@ pub(crate) struct FetchLimits {
     pub(crate) any_replica: bool,
     /// The consumer's rack.
     pub(crate) rack: Rack,
+    /// Set if the consumer may be redirected to another rack.
+    pub(crate) link: Option<Arc<dyn ControllerLink>>,
     /// Bounds the records that responses to consumers keep in memory.
     pub(crate) record_memory: Arc<RecordMemory>,
 }
@@ -62,7 +64,14 @@ impl FetchLimits {
     /// Returns the follower from which the consumer should read `offset` instead of from this leader.
     fn preferred_replica(&self, partition: &Partition, offset: Offset) -> Option<NodeId> {
         match &self.rack {
-            Rack::Other(nodes) => partition.preferred_of(nodes, offset),
+            Rack::Other(nodes) => {
+                partition.preferred_of(nodes, offset)?;
+                // The controller may not have fenced a broker that has just stopped. Finding that out takes a
+                // node-wide lock, so only a redirect does it.
+                let has_ended = |node| self.link.as_ref().is_some_and(|link| link.has_just_lost(node));
+                let running: Vec<_> = nodes.iter().copied().filter(|node| !has_ended(*node)).collect();
+                partition.preferred_of(&running, offset)
+            }
             Rack::Own | Rack::Unnamed => None,
         }
     }
