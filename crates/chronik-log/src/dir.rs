@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
 use chronik_disk::{Disk, DiskFile, FileSystem, OpenMode, is_disk_full};
 use chronik_types::{TopicId, TopicPartition};
@@ -17,6 +17,7 @@ use crate::change_listener::ChangeListeners;
 use crate::config::ManagerOptions;
 use crate::error::is_out_of_files;
 use crate::file_cache::FileCache;
+use crate::flush::{FlushQueue, SyncExecutor};
 use crate::journal::{Journal, JournalEntry, JournalEntryKind};
 use crate::names;
 use crate::producer_state::limits::ProducerLimits;
@@ -44,6 +45,9 @@ pub(crate) struct Shared {
     pub(crate) counters: LogCounters,
     pub(crate) producer_limits: ProducerLimits,
     pub(crate) waker: OnceLock<Waker>,
+    pub(crate) executor: OnceLock<Arc<dyn SyncExecutor>>,
+    /// Weak, because the queue holds logs.
+    pub(crate) flush_queue: OnceLock<Weak<FlushQueue>>,
     pub(crate) offline_listener: OnceLock<Waker>,
     pub(crate) loss_listener: OnceLock<Waker>,
     /// Offsets at which readers suspect corruption, queued for the scrubber.
@@ -66,6 +70,8 @@ impl Shared {
             counters: LogCounters::default(),
             producer_limits: ProducerLimits::default(),
             waker: OnceLock::new(),
+            executor: OnceLock::new(),
+            flush_queue: OnceLock::new(),
             offline_listener: OnceLock::new(),
             loss_listener: OnceLock::new(),
             corruption_reports: Mutex::default(),
@@ -73,6 +79,10 @@ impl Shared {
             has_lost_records: AtomicBool::new(false),
             next_file_generation: AtomicU64::new(0),
         }
+    }
+
+    pub(crate) fn flush_queue(&self) -> Option<Arc<FlushQueue>> {
+        self.flush_queue.get()?.upgrade()
     }
 
     pub(crate) fn next_file_generation(&self) -> u64 {
@@ -134,9 +144,6 @@ pub(crate) struct LogDir {
     /// The file system, if it can be synced as a whole. It is opened with the directory, so that it reports all
     /// writeback errors since then.
     file_system: Option<Arc<dyn FileSystem>>,
-    /// Set once a file system sync has failed, possibly because of another program's data. Files are then synced
-    /// individually.
-    has_sync_all_failed: AtomicBool,
     offline: OnceLock<Arc<str>>,
     journal: Mutex<Journal>,
     /// The generation of `journal`, readable without its lock. A log whose last entry is from an older generation
@@ -181,7 +188,6 @@ impl LogDir {
             path,
             shared,
             file_system,
-            has_sync_all_failed: AtomicBool::new(false),
             offline: OnceLock::new(),
             journal,
             generation: AtomicU64::new(0),
@@ -282,21 +288,7 @@ impl LogDir {
 
     /// Whether [`sync_all`](Self::sync_all) is available and faster than syncing `file_count` files individually.
     pub(crate) fn prefers_file_system_sync(&self, file_count: usize) -> bool {
-        self.can_sync_all() && FILE_SYSTEM_SYNC_FILES_MIN <= file_count
-    }
-
-    /// Whether the file system can be synced as a whole.
-    pub(crate) fn can_sync_all(&self) -> bool {
-        self.file_system.is_some() && !self.has_sync_all_failed.load(Ordering::Acquire)
-    }
-
-    /// Like [`sync_all`](Self::sync_all), but a failure only returns false, because it may concern another program's
-    /// data. Files are then synced individually from now on, because the file system reports a failure only once.
-    pub(crate) fn try_sync_all(&self) -> bool {
-        add(&self.shared.counters.sync_count, 1);
-        let is_synced = self.file_system.as_ref().is_some_and(|all| all.sync().is_ok());
-        self.has_sync_all_failed.fetch_or(!is_synced, Ordering::AcqRel);
-        is_synced
+        self.file_system.is_some() && FILE_SYSTEM_SYNC_FILES_MIN <= file_count
     }
 
     /// Syncs the whole file system that contains the directory.
@@ -538,6 +530,8 @@ impl LogDir {
     /// overrides them.
     pub(crate) fn sync_renames(&self) -> Result<(), LogError> {
         let _sync_lock = self.syncing_renames.lock();
+        // The sync that this thread has waited for may have failed (LOG-3).
+        self.check_online()?;
         let mut journals = {
             // Hold the lock: a concurrent `start_journal` would otherwise drop the journal that has the entry.
             let journal = self.journal.lock();

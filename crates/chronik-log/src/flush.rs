@@ -1,141 +1,37 @@
-//! Syncs logs to disk in batches, and writes index files and producer snapshots.
+//! Syncs logs to disk, and writes index files and producer snapshots.
 //!
 //! A sync does not hold the writer lock during disk I/O. It plans which files to sync, lets appends continue, and then
 //! advances the recovery point to the log end offset at the time of the plan. The state after a failed sync is unknown,
 //! so a failure takes the directory offline and is never retried (LOG-3).
 
-use std::collections::BTreeMap;
+mod executor;
+mod queue;
+
+use std::io::ErrorKind;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, OnceLock};
 
 use chronik_disk::{DiskFile, OpenMode};
 use chronik_types::Offset;
-use parking_lot::Mutex;
 
-use crate::dir::{LogDir, Waker};
+use crate::dir::LogDir;
 use crate::error::is_out_of_files;
 use crate::index::{IndexEntry, encode_all};
 use crate::log::{Log, replace_unsynced};
 use crate::stats::add;
-use crate::topic_id_sync::sync_topic_ids;
 use crate::txn_index::AbortedTransaction;
 use crate::{LogError, names};
+use executor::SyncStep;
+pub use executor::{SyncClass, SyncExecutor, SyncJob};
+pub(crate) use queue::Requests;
+pub use queue::{FlushDone, FlushQueue, SyncedBatch, TopicIdSyncDone};
 
-/// Called when a requested sync has succeeded or failed.
-pub type FlushDone = Box<dyn FnOnce(Result<Offset, LogError>) + Send>;
-
-/// Called when a log's topic id is durable, so that appends need no sync, or when syncing it has failed.
-pub type TopicIdSyncDone = Box<dyn FnOnce(Result<(), LogError>) + Send>;
-
-struct Request {
-    log: Arc<Log>,
-    up_to: Offset,
-    done: Option<FlushDone>,
-}
-
-/// The queue of logs to sync.
-///
-/// Any thread may call [`request`](Self::request); one flush thread calls [`sync_batch`](Self::sync_batch). The work in
-/// flight bounds the queue: an entry with a callback belongs to a client request, and an entry without one to a log.
-#[derive(Default)]
-pub struct FlushQueue {
-    requests: Mutex<Vec<Request>>,
-    /// Logs whose first batch is waiting for the topic id to be synced.
-    topic_id_requests: Mutex<Vec<(Arc<Log>, TopicIdSyncDone)>>,
-    waker: OnceLock<Waker>,
-}
-
-/// The result of one round of syncs.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct SyncedBatch {
-    /// Logs that were synced.
-    pub log_count: usize,
-    /// Logs whose sync failed. Their directories are offline.
-    pub failed_count: usize,
-}
-
-impl FlushQueue {
-    /// Queues a sync of `log` up to `up_to`, exclusive. `done` runs on the flush thread and receives the new recovery
-    /// point. If the queue was empty, wakes the flush thread and returns true.
-    pub fn request(&self, log: &Arc<Log>, up_to: Offset, done: Option<FlushDone>) -> bool {
-        let mut requests = self.requests.lock();
-        let was_empty = requests.is_empty();
-        requests.push(Request { log: Arc::clone(log), up_to, done });
-        drop(requests);
-        if let (true, Some(wake)) = (was_empty, self.waker.get()) {
-            wake();
-        }
-        was_empty
-    }
-
-    /// Queues a sync of the log's topic id, which must precede its first batch. `done` runs on the flush thread. If no
-    /// [waker is set](Self::set_waker), there is no flush thread, so the sync and `done` run on the calling thread.
-    pub fn sync_topic_id(&self, log: &Arc<Log>, done: TopicIdSyncDone) {
-        let Some(wake) = self.waker.get() else { return done(log.ensure_topic_id_durable()) };
-        let was_empty = {
-            let mut topic_id_requests = self.topic_id_requests.lock();
-            topic_id_requests.push((Arc::clone(log), done));
-            topic_id_requests.len() == 1
-        };
-        if was_empty {
-            wake();
-        }
-    }
-
-    /// Sets the callback that wakes the flush thread. Only the first call has an effect.
-    pub fn set_waker(&self, wake: Box<dyn Fn() + Send + Sync>) {
-        // There is only one flush thread.
-        drop(self.waker.set(wake));
-    }
-
-    /// Whether the queue is empty.
-    pub fn is_empty(&self) -> bool {
-        self.requests.lock().is_empty() && self.topic_id_requests.lock().is_empty()
-    }
-
-    /// Syncs all queued topic ids and then runs their callbacks.
-    pub fn sync_queued_topic_ids(&self) {
-        let topic_id_requests = std::mem::take(&mut *self.topic_id_requests.lock());
-        let logs: Vec<Arc<Log>> = topic_id_requests.iter().map(|(log, _)| Arc::clone(log)).collect();
-        sync_topic_ids(&logs);
-        for (log, done) in topic_id_requests {
-            done(log.ensure_topic_id_durable());
-        }
-    }
-
-    /// Drains the queue, syncs each file once, and runs the callbacks.
-    pub fn sync_batch(&self) -> SyncedBatch {
-        self.sync_queued_topic_ids();
-        let requests = std::mem::take(&mut *self.requests.lock());
-        // Keep the request order, so that simulations do not depend on the memory addresses of the logs.
-        let mut positions: BTreeMap<*const Log, usize> = BTreeMap::new();
-        let mut by_log: Vec<Vec<Request>> = Vec::new();
-        for request in requests {
-            let position = *positions.entry(Arc::as_ptr(&request.log)).or_insert(by_log.len());
-            match by_log.get_mut(position) {
-                Some(others) => others.push(request),
-                None => by_log.push(vec![request]),
-            }
-        }
-        let mut synced = SyncedBatch::default();
-        for requests in by_log {
-            // This way the first record of a new topic waits for at most one other log, however many are in their
-            // initial sync.
-            self.sync_queued_topic_ids();
-            let Some(first) = requests.first() else { continue };
-            let up_to = requests.iter().map(|request| request.up_to).max().unwrap_or(first.up_to);
-            let outcome = first.log.sync_up_to(up_to);
-            match &outcome {
-                Ok(_) => synced.log_count += 1,
-                Err(_) => synced.failed_count += 1,
-            }
-            for done in requests.into_iter().filter_map(|request| request.done) {
-                done(outcome.clone());
-            }
-        }
-        synced
-    }
+/// The object of one sync.
+pub(crate) enum SyncTarget {
+    /// A file, with its descriptor if it is open.
+    File(Option<Arc<dyn DiskFile>>),
+    Directory,
 }
 
 /// The files that a sync must cover, collected under the writer lock.
@@ -160,46 +56,65 @@ pub(crate) fn sync_together(dir: &LogDir, logs: &[&Arc<Log>]) -> Result<(), LogE
 impl Log {
     /// Syncs the log at least up to `up_to`, and returns the new recovery point.
     pub fn sync_up_to(&self, up_to: Offset) -> Result<Offset, LogError> {
+        self.sync_as(None, up_to)
+    }
+
+    /// Like [`sync_up_to`](Self::sync_up_to). With a class, the log's files are synced concurrently.
+    fn sync_as(&self, class: Option<SyncClass>, up_to: Offset) -> Result<Offset, LogError> {
         let _sync_lock = self.sync_lock.lock();
         self.check_usable()?;
         if up_to <= self.recovery_point() {
             return Ok(self.recovery_point());
         }
         let plan = self.plan_sync();
-        for (path, file) in &plan.files {
-            let synced = match file {
-                Some(file) => file.sync_data(),
-                None => match self.dir.open(path, OpenMode::ReadWrite) {
-                    Ok(file) => file.sync_data(),
-                    // An index or snapshot that was never written, or a segment that was deleted concurrently.
-                    Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
-                    // Fall back to syncing the file system, whose descriptor is always open if that is supported.
-                    Err(error) if is_out_of_files(&error) => {
-                        self.dir.sync_all()?;
-                        self.recovery_point.fetch_max(plan.end_offset.get(), Ordering::AcqRel);
-                        self.dir.mark_changed();
-                        return Ok(plan.end_offset);
-                    }
-                    Err(error) => Err(error),
-                },
-            };
-            add(&self.dir.shared.counters.sync_count, 1);
-            synced.map_err(|source| self.dir.sync_failed(path, source))?;
-        }
+        add(&self.dir.shared.counters.sync_count, plan.files.len() as u64);
+        let mut steps: Vec<SyncStep> =
+            plan.files.into_iter().map(|(path, file)| self.sync_step(path, SyncTarget::File(file))).collect();
         if plan.dir {
-            for path in [self.path(), self.dir.path.clone()] {
-                self.dir.disk.sync_dir(&path).or_else(|source| {
-                    if source.kind() == std::io::ErrorKind::NotFound {
-                        // The log may have been deleted: a deletion closes the log first and does not wait for syncs.
-                        self.check_usable()?;
-                    }
-                    Err(self.dir.sync_failed(&path, source))
-                })?;
+            steps.extend(
+                [self.path(), self.dir.path.clone()].map(|path| self.sync_step(path, SyncTarget::Directory)),
+            );
+        }
+        match self.run_steps(class, steps) {
+            Err(LogError::Closed) => {
+                // The log may have been deleted: a deletion closes the log first and does not wait for syncs.
+                self.check_usable()?;
+                return Err(self.dir.sync_failed(&self.path(), ErrorKind::NotFound.into()));
             }
+            synced => synced?,
         }
         self.recovery_point.fetch_max(plan.end_offset.get(), Ordering::AcqRel);
         self.dir.mark_changed();
         Ok(plan.end_offset)
+    }
+
+    /// A step that syncs `path`. It fails with `Closed` if a directory is missing.
+    pub(crate) fn sync_step(&self, path: PathBuf, target: SyncTarget) -> SyncStep {
+        let dir = Arc::clone(&self.dir);
+        Box::new(move || {
+            dir.check_online()?;
+            let synced = match &target {
+                SyncTarget::File(Some(file)) => file.sync_data(),
+                SyncTarget::File(None) => {
+                    dir.open(&path, OpenMode::ReadWrite).and_then(|file| file.sync_data())
+                }
+                SyncTarget::Directory => dir.disk.sync_dir(&path),
+            };
+            match (synced, target) {
+                // The kernel reports a failure once, possibly to a concurrent sync.
+                (Ok(()), _) => dir.check_online(),
+                // An index or snapshot that was never written, or a segment that was deleted concurrently.
+                (Err(error), SyncTarget::File(None)) if error.kind() == ErrorKind::NotFound => Ok(()),
+                (Err(error), SyncTarget::Directory) if error.kind() == ErrorKind::NotFound => {
+                    Err(LogError::Closed)
+                }
+                // Fall back to syncing the file system, whose descriptor is always open if that is supported.
+                (Err(error), SyncTarget::File(None) | SyncTarget::Directory) if is_out_of_files(&error) => {
+                    dir.sync_all()
+                }
+                (Err(error), _) => Err(dir.sync_failed(&path, error)),
+            }
+        })
     }
 
     /// Syncs the whole log.

@@ -22,6 +22,7 @@ mod change_listener;
 mod checkpoint;
 mod cleaner;
 mod config;
+mod creation;
 mod dir;
 mod epoch_cache;
 mod error;
@@ -65,7 +66,7 @@ pub use append::{
 pub use cleaner::{Cleaner, CleanerOptions, CleanerWorker, CompactedOffsetDone, OtherReplicas};
 pub use config::{CleanupPolicy, LogConfig, ManagerOptions};
 pub use error::{AppendError, LogError, RejectedRecords};
-pub use flush::{FlushDone, FlushQueue, SyncedBatch, TopicIdSyncDone};
+pub use flush::{FlushDone, FlushQueue, SyncClass, SyncExecutor, SyncJob, SyncedBatch, TopicIdSyncDone};
 pub use log::{EpochEndOffset, Log};
 pub use lookup::{OffsetQuery, TimestampAndOffset};
 pub use manager::{ConfigSource, LogDirDescription, LogManager};

@@ -28,6 +28,7 @@ use crate::active_files::ActiveFile;
 use crate::dir::LogDir;
 use crate::epoch_cache::EpochCache;
 use crate::file_cache::{FileKey, FileKind};
+use crate::flush::{FlushDone, Requests, TopicIdSyncDone};
 use crate::journal::JournalEntryKind;
 use crate::open_transactions::{EndedTransaction, UnstableTransactions};
 use crate::producer_state::ProducerState;
@@ -68,6 +69,12 @@ pub struct Log {
     /// The offset up to which the log was cleaned, or [`NEVER_CLEANED`].
     cleaned_up_to: AtomicI64,
     pub(crate) pending_topic_id_sync: PendingTopicIdSync,
+    /// Whether the directory exists. Held while it is created, and taken after `writer`.
+    pub(crate) is_created: Mutex<bool>,
+    pub(crate) flush_requests: Mutex<Requests<FlushDone>>,
+    pub(crate) topic_id_requests: Mutex<Requests<TopicIdSyncDone>>,
+    /// Whether the flush queue has synced the log. The first sync covers several files and directories.
+    pub(crate) was_flushed: AtomicBool,
     /// Whether the first segment had a future timestamp at the last retention check.
     pub(crate) is_ahead_of_clock: AtomicBool,
     /// See [`Log::hole`]; sorted. Locked after all others.
@@ -138,6 +145,8 @@ pub struct EpochEndOffset {
 /// The initial state of a log, either from recovery or empty for a new partition.
 #[derive(Default)]
 pub(crate) struct LogParts {
+    /// Whether the directory exists.
+    pub(crate) is_created: bool,
     pub(crate) segments: Vec<Segment>,
     pub(crate) epochs: EpochCache,
     pub(crate) producers: ProducerState,
@@ -194,6 +203,10 @@ impl Log {
             unclaimed: AtomicBool::new(false),
             cleaned_up_to: AtomicI64::new(parts.cleaned_up_to.unwrap_or(NEVER_CLEANED)),
             pending_topic_id_sync: parts.pending_topic_id_sync,
+            is_created: Mutex::new(parts.is_created),
+            flush_requests: Mutex::default(),
+            topic_id_requests: Mutex::default(),
+            was_flushed: AtomicBool::new(false),
             is_ahead_of_clock: AtomicBool::new(false),
             holes: Mutex::new(parts.holes),
             segments_lock: Mutex::new(()),
@@ -690,6 +703,7 @@ impl Log {
 
     /// Writes the leader epoch file and publishes the epochs to readers.
     pub(crate) fn store_epochs(&self, writer: &mut Writer, epochs: EpochCache) -> Result<(), LogError> {
+        self.ensure_created()?;
         let path = self.path().join(names::LEADER_EPOCH_CHECKPOINT);
         replace_unsynced(&self.dir, &path, epochs.to_file().as_bytes())?;
         writer.dir_unsynced = true;

@@ -170,7 +170,7 @@ impl Log {
     fn add_to_checkpoint(&self, checkpoint: &mut CheckpointWriter) -> Result<(), LogError> {
         let _segments_lock = self.segments_lock.lock();
         let mut writer = self.writer.lock();
-        if self.check_usable().is_err() {
+        if self.check_usable().is_err() || !self.is_created() {
             return Ok(());
         }
         // Recovery from a checkpoint would not notice that the leader epoch file is out of date.
@@ -380,9 +380,14 @@ fn store_checkpoint(
 
 pub(crate) fn shut_down(manager: &LogManager, now: Now) -> Result<(), LogError> {
     let mut first_error = None;
-    let logs = manager.logs();
     // Complete the queued syncs first. Any failure surfaces again below.
     manager.flush_queue().sync_batch();
+    // A log without a directory is empty, and has nothing to persist.
+    let (logs, uncreated): (Vec<_>, Vec<_>) =
+        manager.logs().into_iter().partition(|log| log.ensure_created().is_ok());
+    for log in uncreated {
+        log.close();
+    }
     for managed_dir in &manager.dirs {
         let dir = &managed_dir.dir;
         let mut result = dir.check_online().and_then(|()| prepare_together(manager, managed_dir, &logs));

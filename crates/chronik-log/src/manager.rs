@@ -19,7 +19,8 @@ use crate::startup::{FailedLog, Recovered, StartingLogManager};
 use crate::stats::LogStats;
 use crate::topic_id_sync::PendingTopicIdSync;
 use crate::{
-    FlushQueue, Log, LogConfig, LogError, ManagerOptions, kafka_checkpoint, names, partition_metadata,
+    FlushQueue, Log, LogConfig, LogError, ManagerOptions, SyncClass, SyncExecutor, kafka_checkpoint, names,
+    partition_metadata,
 };
 
 /// Provides a topic's settings, at startup and when a log is created.
@@ -111,6 +112,8 @@ impl LogManager {
     ) -> Self {
         let maintenance = Mutex::new(crate::maintenance::Schedule::first(&shared.options, now));
         let log_dirs = dirs.iter().map(|managed_dir| Arc::clone(&managed_dir.dir)).collect();
+        let flush_queue = Arc::default();
+        shared.flush_queue.get_or_init(|| Arc::downgrade(&flush_queue));
         Self {
             disk,
             shared,
@@ -120,7 +123,7 @@ impl LogManager {
             failed: RwLock::new(recovered.failed),
             others: recovered.others,
             creating: Mutex::new(()),
-            flush_queue: Arc::default(),
+            flush_queue,
             renamed_count: AtomicU64::new(0),
             holds_deletions: AtomicBool::new(false),
             maintenance,
@@ -149,7 +152,8 @@ impl LogManager {
         self.logs.read().get(partition).cloned()
     }
 
-    /// Returns the partition's log, creating it if needed.
+    /// Returns the partition's log, creating it if needed. The [executor](Self::set_sync_executor), if there is one,
+    /// creates its directory in the background.
     ///
     /// Fails with `InconsistentTopicId` if the directory belongs to another topic with the same name; retire that log
     /// first. If the log failed to recover, returns that error until [`maintain`](Self::maintain) has recovered it.
@@ -175,18 +179,17 @@ impl LogManager {
         if self.others.contains(partition) {
             return Err(LogError::NotAPartition(path));
         }
-        dir.disk
-            .create_dir_all(&path)
-            .map_err(|source| dir.write_failed("create the directory", &path, source))?;
-        let metadata = partition_metadata::format(topic_id);
-        replace_unsynced(&dir, &path.join(names::PARTITION_METADATA), metadata.as_bytes())?;
         let pending_topic_id_sync = PendingTopicIdSync::for_new_log(Arc::clone(&self.log_dirs));
         let parts = LogParts { pending_topic_id_sync, ..LogParts::default() };
         let log = Log::new(Arc::clone(&dir), partition.clone(), topic_id, config, parts);
         let log = Arc::new(log);
+        let own = Arc::clone(&log);
+        // If this fails, the first append tries again and reports the error.
+        if !log.execute(SyncClass::NewLog, move || drop(own.ensure_created())) {
+            log.ensure_created()?;
+        }
         self.logs.write().insert(partition.clone(), Arc::clone(&log));
-        // Recovery assumes that a log in the checkpoint has a durable topic id, so that checkpoint must be synced.
-        dir.require_synced_checkpoint();
+        dir.mark_changed();
         Ok(log)
     }
 
@@ -242,6 +245,9 @@ impl LogManager {
     /// The caller holds `creating`.
     fn delete_now(&self, now: Now, partition: &TopicPartition) -> Result<bool, LogError> {
         let delay_ms = self.get(partition).map_or(0, |log| log.config().file_delete_delay_ms);
+        if self.discard_uncreated(partition) {
+            return Ok(true);
+        }
         let Some((dir, path)) = self.rename_dir(now, partition, names::DELETE_DIR)? else {
             return Ok(false);
         };
@@ -256,12 +262,23 @@ impl LogManager {
         if let Some(failed) = self.failed.read().get(partition).filter(|log| log.is_being_recovered()) {
             return Err(failed.error.clone());
         }
+        if self.discard_uncreated(partition) {
+            return Ok(true);
+        }
         let Some((_, path)) = self.rename_dir(now, partition, names::STRAY_DIR)? else { return Ok(false) };
         tracing::warn!(%partition, path = %path.display(), "no topic owns this partition; renamed its directory as stray and kept the data");
         Ok(true)
     }
 
-    /// The caller holds `creating`, and the log is not being recovered.
+    /// Closes the partition's log. If it has no directory, also removes it and returns true. The caller holds
+    /// `creating`.
+    fn discard_uncreated(&self, partition: &TopicPartition) -> bool {
+        let Some(log) = self.get(partition) else { return false };
+        log.close();
+        !log.is_created() && self.logs.write().remove(partition).is_some()
+    }
+
+    /// The caller holds `creating`, and the log is closed and not being recovered.
     fn rename_dir(
         &self,
         now: Now,
@@ -269,11 +286,7 @@ impl LogManager {
         suffix: &str,
     ) -> Result<Option<(Arc<LogDir>, PathBuf)>, LogError> {
         let dir = match self.get(partition) {
-            Some(log) => {
-                let dir = Arc::clone(&log.dir);
-                log.close();
-                dir
-            }
+            Some(log) => Arc::clone(&log.dir),
             None => match self.dir_of_failed(partition) {
                 Some(dir) => dir,
                 None => return Ok(None),
@@ -500,7 +513,20 @@ impl LogManager {
         self.dirs.iter().filter_map(offline).collect()
     }
 
-    /// The queue that the server's flush thread processes.
+    /// Sets the threads that sync and create logs. Only the first call has an effect.
+    pub fn set_sync_executor(&self, executor: Arc<dyn SyncExecutor>) {
+        let executor = self.shared.executor.get_or_init(|| executor);
+        for dir in self.log_dirs.iter().cloned() {
+            // Otherwise the first new log waits for these syncs. A failure takes the directory offline.
+            executor.execute(
+                SyncClass::Background,
+                &Arc::default(),
+                Box::new(move || drop(dir.sync_renames())),
+            );
+        }
+    }
+
+    /// The queue of logs to sync.
     pub fn flush_queue(&self) -> &Arc<FlushQueue> {
         &self.flush_queue
     }

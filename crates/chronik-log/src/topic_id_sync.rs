@@ -5,23 +5,19 @@
 //! the journal entries would be attributed to a different log. The deletion of an earlier log with the same name must
 //! be durable too, or a power loss could bring that log back.
 //!
-//! Both need syncs, which can take seconds. Threads that serve clients therefore delegate them to the flush thread
+//! Both need syncs, which can take seconds. Threads that serve clients therefore delegate them to a sync thread
 //! ([`FlushQueue::sync_topic_id`](crate::FlushQueue::sync_topic_id)) before they append or delete records. Any other
 //! caller blocks on the syncs.
 
-use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use chronik_disk::OpenMode;
+use parking_lot::Mutex;
 
 use crate::dir::LogDir;
+use crate::flush::{SyncClass, SyncTarget};
 use crate::log::Log;
 use crate::{LogError, names};
-
-/// With at least this many logs, the file system is synced instead of each log's files. That also waits for other
-/// programs' data, possibly gigabytes, but syncing 500 logs individually takes about 3 s.
-const FILE_SYSTEM_SYNC_LOGS_MIN: usize = 500;
 
 /// The syncs that are still required before a log's first batch.
 #[derive(Default)]
@@ -30,17 +26,28 @@ pub(crate) struct PendingTopicIdSync {
     write_count: AtomicU64,
     /// The directories where an earlier log of the same name may have been deleted.
     deleted_in: Arc<[Arc<LogDir>]>,
+    /// The transient error of a sync thread's attempt, such as a full disk. The next change to the log fails with it,
+    /// and the one after that causes a new attempt.
+    failure: Mutex<Option<Box<LogError>>>,
 }
 
 impl PendingTopicIdSync {
     /// The state of a newly created log.
     pub(crate) fn for_new_log(log_dirs: Arc<[Arc<LogDir>]>) -> Self {
-        Self { write_count: AtomicU64::new(1), deleted_in: log_dirs }
+        Self { write_count: AtomicU64::new(1), deleted_in: log_dirs, ..Self::default() }
     }
 
     /// The state of a log that was recovered at startup.
     pub(crate) fn for_recovered_log(is_pending: bool) -> Self {
-        Self { write_count: AtomicU64::new(u64::from(is_pending)), deleted_in: Arc::default() }
+        Self { write_count: AtomicU64::new(u64::from(is_pending)), ..Self::default() }
+    }
+
+    fn is_done(&self) -> bool {
+        self.write_count.load(Ordering::Acquire) == 0
+    }
+
+    pub(crate) fn set_failure(&self, error: Option<&LogError>) {
+        *self.failure.lock() = error.filter(|error| error.is_transient()).cloned().map(Box::new);
     }
 
     fn sync_deletions(&self) -> Result<(), LogError> {
@@ -56,9 +63,10 @@ impl PendingTopicIdSync {
 }
 
 impl Log {
-    /// Whether the topic id is durable, so that an append does not have to sync it.
+    /// Whether the topic id is durable, so that an append does not have to sync it. Also true if the next append fails
+    /// without a sync, because the log's directory could not be created.
     pub fn is_topic_id_durable(&self) -> bool {
-        self.pending_topic_id_sync.write_count.load(Ordering::Acquire) == 0
+        self.pending_topic_id_sync.is_done() || self.pending_topic_id_sync.failure.lock().is_some()
     }
 
     /// Records that `partition.metadata` was rewritten.
@@ -69,47 +77,29 @@ impl Log {
     /// Makes the topic id durable if it is not yet. Takes none of the log's locks, so other threads can keep using the
     /// log.
     pub(crate) fn ensure_topic_id_durable(&self) -> Result<(), LogError> {
+        if self.pending_topic_id_sync.is_done() {
+            return Ok(());
+        }
+        let failure = self.pending_topic_id_sync.failure.lock().take();
+        failure.map_or_else(|| self.sync_topic_id_as(None), |error| Err(*error))
+    }
+
+    pub(crate) fn sync_topic_id_as(&self, class: Option<SyncClass>) -> Result<(), LogError> {
         // This terminates, because a log without an id is assigned one only once.
-        while !self.is_topic_id_durable() {
+        while !self.pending_topic_id_sync.is_done() {
             let write_count = self.pending_topic_id_sync.write_count.load(Ordering::Acquire);
+            self.ensure_created()?;
             self.pending_topic_id_sync.sync_deletions()?;
-            self.sync_id()?;
-            self.pending_topic_id_sync.mark_synced(write_count);
+            let steps = vec![
+                self.sync_step(self.path().join(names::PARTITION_METADATA), SyncTarget::File(None)),
+                self.sync_step(self.path(), SyncTarget::Directory),
+            ];
+            match self.run_steps(class, steps) {
+                // If the directory is missing, the next operation on the log fails.
+                Ok(()) | Err(LogError::Closed) => self.pending_topic_id_sync.mark_synced(write_count),
+                Err(error) => return Err(error),
+            };
         }
         Ok(())
-    }
-
-    fn sync_id(&self) -> Result<(), LogError> {
-        let path = self.path().join(names::PARTITION_METADATA);
-        let file = self.dir.open(&path, OpenMode::ReadWrite);
-        let synced =
-            file.and_then(|file| file.sync_data()).and_then(|()| self.dir.disk.sync_dir(&self.path()));
-        match synced {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(self.dir.sync_failed(&path, error)),
-            Ok(()) | Err(_) => Ok(()),
-        }
-    }
-}
-
-/// Like [`Log::ensure_topic_id_durable`], for many logs with one sync per directory. Skips the logs of a directory if
-/// that would not be faster, or if the sync fails.
-pub(crate) fn sync_topic_ids(logs: &[Arc<Log>]) {
-    let mut rest: Vec<&Arc<Log>> = logs.iter().filter(|log| !log.is_topic_id_durable()).collect();
-    while let Some(first) = rest.first() {
-        let dir = Arc::clone(&first.dir);
-        let (here, elsewhere): (Vec<_>, Vec<_>) =
-            rest.into_iter().partition(|log| Arc::ptr_eq(&log.dir, &dir));
-        rest = elsewhere;
-        let write_counts: Vec<u64> =
-            here.iter().map(|log| log.pending_topic_id_sync.write_count.load(Ordering::Acquire)).collect();
-        if !dir.can_sync_all() || here.len() < FILE_SYSTEM_SYNC_LOGS_MIN {
-            continue;
-        }
-        let deletions = here.iter().try_for_each(|log| log.pending_topic_id_sync.sync_deletions());
-        if deletions.is_ok() && dir.try_sync_all() {
-            for (log, write_count) in here.into_iter().zip(write_counts) {
-                log.pending_topic_id_sync.mark_synced(write_count);
-            }
-        }
     }
 }

@@ -38,7 +38,7 @@ use crate::process::{self, ClusterContext, Context, NotReady};
 use crate::replica_client::{NodeCredentials, ReplicaClient, Timeouts};
 use crate::threads::{
     DiskWatch, MetadataThread, OnFailure, OnPanic, Waker, Worker, monitor_disk, start_cleaner,
-    start_disk_watch, start_metadata, start_passwords, start_token_keys,
+    start_disk_watch, start_metadata, start_passwords, start_sync_pool, start_token_keys,
 };
 
 /// How often a starting node polls for readiness, in milliseconds.
@@ -137,6 +137,7 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
     config.apply_dynamic_configs(&broker_config.topic_values.with_image(&raft.image(), config.node_id));
 
     let recovered = env.recover_logs(&config, &broker_config, &disk, &raft)?;
+    let sync_pool = env.start_syncing(&config, &recovered)?;
     let process = Process {
         id: system::random_seed()?.first_chunk().copied().map_or(0, u128::from_le_bytes),
         registration: recovered.disk_epoch,
@@ -210,6 +211,7 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
 
     let mut workers = vec![env.start_authentication(&config, &broker)?];
     workers.extend(disk_workers);
+    workers.push(sync_pool);
     workers.extend(env.start_tasks(&node, &wakers)?);
     workers.push(metadata_worker);
     let listening = env.start_cleaning(&config, &node, &mut workers)?;
@@ -302,6 +304,14 @@ impl Environment {
             (config.own_address.is_some(), config.starts_alone(), raft.clone());
         let has_others = move || is_clustered && (!starts_alone || raft.image().members().len() != 0);
         Ok(recovery.finish(clock.now(), offline_listener(has_others, Arc::clone(&self.on_failure))))
+    }
+
+    /// Starts the threads that sync and create logs.
+    fn start_syncing(&self, config: &Config, recovered: &Recovered) -> std::io::Result<Worker> {
+        let open_files_max = FileShares::of(self.open_files_max, config.peer_count()).logs;
+        let (pool, worker) = start_sync_pool(open_files_max, self.clock, &self.on_panic)?;
+        recovered.logs.set_sync_executor(pool);
+        Ok(worker)
     }
 
     /// Builds the client for requests to other brokers.

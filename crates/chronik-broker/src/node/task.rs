@@ -23,7 +23,7 @@ pub enum Task {
     Maintenance,
     /// Scans the logs for corruption.
     Scrub,
-    /// Syncs the logs with pending flush requests, each file once per run.
+    /// Syncs the logs with pending flush requests, each file once per run, unless a sync executor does.
     Sync,
     /// Applies metadata changes to the partitions, and completes the requests that waited for the metadata log.
     Apply,

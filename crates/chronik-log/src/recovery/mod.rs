@@ -272,6 +272,7 @@ impl Recovery<'_> {
         let is_in_checkpoint =
             self.prior.checkpoint.as_ref().is_some_and(|checkpoint| checkpoint.topic_id == topic_id);
         let parts = LogParts {
+            is_created: true,
             segments,
             epochs: self.epochs,
             producers,

@@ -1,9 +1,10 @@
-//! The background threads: one per task of the node, the log cleaner's, and the metadata log's.
+//! The background threads: one per task of the node, the sync pool, the log cleaner's, and the metadata log's.
 
 mod cleaner;
 mod disk_health;
 mod metadata;
 mod passwords;
+mod sync_pool;
 mod token_keys;
 mod worker;
 
@@ -11,5 +12,6 @@ pub use cleaner::start_cleaner;
 pub(crate) use disk_health::{DiskWatch, monitor_disk, start_disk_watch};
 pub use metadata::{MetadataThread, start_metadata};
 pub(crate) use passwords::start_passwords;
+pub(crate) use sync_pool::start_sync_pool;
 pub(crate) use token_keys::start_token_keys;
 pub use worker::{BackgroundTask, OnFailure, OnPanic, Waker, Worker};

@@ -1,0 +1,80 @@
+//! The interface to the threads that run syncs. This crate starts none itself.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use crate::{Log, LogError};
+
+/// A kind of sync. Each has its own threads, so that it never waits for another kind.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum SyncClass {
+    /// Records that a caller or `flush.ms` waits for.
+    Flush,
+    /// The creation of a log, its topic id, and its first flush.
+    NewLog,
+    /// Rolled segments, which are large and which no caller waits for.
+    Background,
+}
+
+/// Work that blocks on the disk.
+pub type SyncJob = Box<dyn FnOnce() + Send>;
+
+/// Runs jobs concurrently on other threads.
+pub trait SyncExecutor: Send + Sync {
+    /// Queues a job for a log of `topic`. Returns false, and drops the job, if the executor has stopped.
+    fn execute(&self, class: SyncClass, topic: &Arc<str>, job: SyncJob) -> bool;
+}
+
+/// One sync of a file or directory.
+pub(crate) type SyncStep = Box<dyn FnOnce() -> Result<(), LogError> + Send>;
+
+/// A step that runs once, on the first thread that gets to it.
+struct SharedStep {
+    step: Option<SyncStep>,
+    outcome: Result<(), LogError>,
+}
+
+impl SharedStep {
+    fn run(&mut self) {
+        if let Some(step) = self.step.take() {
+            self.outcome = step();
+        }
+    }
+}
+
+impl Log {
+    /// Passes a job to the executor. Returns false if there is none.
+    pub(crate) fn execute(&self, class: SyncClass, job: impl FnOnce() + Send + 'static) -> bool {
+        let executor = self.dir.shared.executor.get();
+        executor.is_some_and(|executor| executor.execute(class, &self.partition.topic, Box::new(job)))
+    }
+
+    /// Runs the steps, concurrently if they have a class, and returns the first error. The calling thread runs every
+    /// step that no other thread has started, so it never waits for a free thread.
+    pub(crate) fn run_steps(&self, class: Option<SyncClass>, steps: Vec<SyncStep>) -> Result<(), LogError> {
+        let Some(class) = class.filter(|_| 1 < steps.len()) else {
+            return steps.into_iter().try_for_each(|step| step());
+        };
+        // The initial outcome is seen only if a step panics.
+        let share =
+            |step| Arc::new(Mutex::new(SharedStep { step: Some(step), outcome: Err(LogError::Closed) }));
+        let steps: Vec<_> = steps.into_iter().map(share).collect();
+        let run_if_free = |step: &Mutex<SharedStep>| {
+            if let Some(mut step) = step.try_lock() {
+                step.run();
+            }
+        };
+        for step in steps.iter().skip(1).cloned() {
+            self.execute(class, move || run_if_free(&step));
+        }
+        for step in &steps {
+            run_if_free(step);
+        }
+        steps.iter().try_for_each(|step| {
+            let mut step = step.lock();
+            step.run();
+            step.outcome.clone()
+        })
+    }
+}

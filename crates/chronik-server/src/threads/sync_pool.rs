@@ -1,0 +1,269 @@
+//! The threads that sync and create logs.
+//!
+//! They wait for the disk, so their number follows the load and not the cores. Each [`SyncClass`] has its own threads,
+//! and within a class the topics take turns. One permanent thread starts the others, which end when they are idle.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::thread::{self, Thread};
+use std::time::Duration;
+
+use chronik_log::{SyncClass, SyncExecutor, SyncJob};
+use chronik_net::{Clock, panic_text};
+use chronik_types::{MonotonicMs, Now};
+use parking_lot::{Condvar, Mutex, MutexGuard};
+
+use super::worker::{BackgroundTask, OnPanic, Waker, Worker};
+
+/// The thread limits of the classes. A log's first flush syncs five files and directories.
+const FLUSH_THREADS_MAX: usize = 128;
+const NEW_LOG_THREADS_MAX: usize = 256;
+const BACKGROUND_THREADS_MAX: usize = 16;
+/// A thread ends after this long without a job.
+const IDLE_MAX: Duration = Duration::from_secs(10);
+const STACK_BYTES: usize = 512 << 10;
+
+/// Starts the pool. A job may open a file, so no class gets more threads than `open_files_max`. Stopping the worker
+/// completes the queued jobs.
+pub(crate) fn start_sync_pool(
+    open_files_max: usize,
+    clock: Clock,
+    on_panic: &OnPanic,
+) -> io::Result<(Arc<dyn SyncExecutor>, Worker)> {
+    let threads = |name, count_max: usize| {
+        Arc::new(Threads {
+            name,
+            count_max: count_max.min(open_files_max),
+            state: Mutex::default(),
+            ended: Condvar::new(),
+            on_panic: Arc::clone(on_panic),
+        })
+    };
+    let pool = SyncPool {
+        flush: threads("fsync-flush", FLUSH_THREADS_MAX),
+        new_log: threads("fsync-new-log", NEW_LOG_THREADS_MAX),
+        background: threads("fsync-rolled", BACKGROUND_THREADS_MAX),
+        starter: Waker::new(),
+    };
+    let worker =
+        Worker::start("fsync-pool", clock, pool.starter.clone(), pool.clone(), Arc::clone(on_panic))?;
+    Ok((Arc::new(pool), worker))
+}
+
+#[derive(Clone)]
+struct SyncPool {
+    flush: Arc<Threads>,
+    new_log: Arc<Threads>,
+    background: Arc<Threads>,
+    starter: Waker,
+}
+
+/// The threads of one class.
+struct Threads {
+    name: &'static str,
+    count_max: usize,
+    state: Mutex<State>,
+    ended: Condvar,
+    on_panic: OnPanic,
+}
+
+#[derive(Default)]
+struct State {
+    /// The queued jobs by topic. A log queues about one per unsynced file, which bounds them.
+    jobs: BTreeMap<Arc<str>, VecDeque<SyncJob>>,
+    /// The keys of `jobs`, in the order of their turns.
+    turns: VecDeque<Arc<str>>,
+    job_count: usize,
+    thread_count: usize,
+    busy_count: usize,
+    /// The parked threads. The last is woken first, so that the surplus stays idle and ends.
+    idle: Vec<Thread>,
+    is_stopped: bool,
+}
+
+impl State {
+    fn push(&mut self, topic: &Arc<str>, job: SyncJob) {
+        let jobs = self.jobs.entry(Arc::clone(topic)).or_default();
+        if jobs.is_empty() {
+            self.turns.push_back(Arc::clone(topic));
+        }
+        jobs.push_back(job);
+        self.job_count += 1;
+    }
+
+    fn pop(&mut self) -> Option<SyncJob> {
+        let topic = self.turns.pop_front()?;
+        let jobs = self.jobs.get_mut(&topic)?;
+        let job = jobs.pop_front()?;
+        if jobs.is_empty() {
+            self.jobs.remove(&topic);
+        } else {
+            self.turns.push_back(topic);
+        }
+        self.job_count -= 1;
+        Some(job)
+    }
+}
+
+impl SyncExecutor for SyncPool {
+    fn execute(&self, class: SyncClass, topic: &Arc<str>, job: SyncJob) -> bool {
+        let threads = match class {
+            SyncClass::Flush => &self.flush,
+            SyncClass::NewLog => &self.new_log,
+            SyncClass::Background => &self.background,
+        };
+        let mut state = threads.state.lock();
+        if state.is_stopped {
+            return false;
+        }
+        state.push(topic, job);
+        let (idle, needs_thread) = (state.idle.pop(), threads.needs_thread(&state));
+        drop(state);
+        if let Some(idle) = idle {
+            idle.unpark();
+        }
+        if needs_thread {
+            self.starter.wake();
+        }
+        true
+    }
+}
+
+impl BackgroundTask for SyncPool {
+    fn run(&mut self, now: Now) -> Option<MonotonicMs> {
+        let has_grown = [&self.flush, &self.new_log, &self.background].map(Threads::grow);
+        has_grown.contains(&true).then_some(now.monotonic)
+    }
+
+    fn finish(&mut self, _now: Now) {
+        // The jobs of new logs request flushes.
+        for threads in [&self.new_log, &self.flush, &self.background] {
+            threads.stop();
+        }
+    }
+}
+
+impl Threads {
+    fn needs_thread(&self, state: &State) -> bool {
+        state.thread_count < (state.busy_count + state.job_count).min(self.count_max)
+    }
+
+    /// Starts a thread if one is needed, and returns whether it was. If the system refuses, runs one job instead.
+    fn grow(self: &Arc<Self>) -> bool {
+        let mut state = self.state.lock();
+        if !self.needs_thread(&state) {
+            return false;
+        }
+        state.thread_count += 1;
+        drop(state);
+        let own = Arc::clone(self);
+        let builder = thread::Builder::new().name(self.name.to_owned()).stack_size(STACK_BYTES);
+        if let Err(error) = builder.spawn(move || own.serve()) {
+            tracing::debug!(%error, "cannot start another sync thread; raise the limit on threads for faster syncs");
+            let mut state = self.state.lock();
+            self.run_next(&mut state);
+            state.thread_count -= 1;
+        }
+        true
+    }
+
+    /// Runs a job without the lock. Returns false if there is none.
+    fn run_next(&self, state: &mut MutexGuard<'_, State>) -> bool {
+        let Some(job) = state.pop() else { return false };
+        state.busy_count += 1;
+        MutexGuard::unlocked(state, || {
+            if let Err(panic) = catch_unwind(AssertUnwindSafe(job)) {
+                (self.on_panic)(self.name, &panic_text(panic.as_ref()));
+            }
+        });
+        state.busy_count -= 1;
+        true
+    }
+
+    fn serve(&self) {
+        let own = thread::current();
+        let mut state = self.state.lock();
+        let mut is_needed = true;
+        loop {
+            while self.run_next(&mut state) {
+                is_needed = true;
+            }
+            if state.is_stopped || !is_needed {
+                break;
+            }
+            state.idle.push(own.clone());
+            MutexGuard::unlocked(&mut state, || thread::park_timeout(IDLE_MAX));
+            if let Some(at) = state.idle.iter().position(|idle| idle.id() == own.id()) {
+                state.idle.remove(at);
+                is_needed = false;
+            }
+        }
+        state.thread_count -= 1;
+        self.ended.notify_all();
+    }
+
+    /// Rejects new jobs, and waits for the others.
+    fn stop(&self) {
+        let mut state = self.state.lock();
+        state.is_stopped = true;
+        for idle in state.idle.drain(..) {
+            idle.unpark();
+        }
+        while self.run_next(&mut state) {}
+        self.ended.wait_while(&mut state, |state| 0 < state.thread_count);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc::channel;
+
+    use parking_lot::RwLock;
+
+    use super::*;
+
+    const TIMEOUT: Duration = Duration::from_secs(20);
+
+    fn start(open_files_max: usize) -> (Arc<dyn SyncExecutor>, Worker) {
+        let on_panic: OnPanic = Arc::new(|name, text| panic!("{name}: {text}"));
+        start_sync_pool(open_files_max, Clock::start(), &on_panic).unwrap()
+    }
+
+    #[test]
+    fn each_class_runs_up_to_its_limit_while_the_others_are_blocked() {
+        let (pool, worker) = start(usize::MAX);
+        let (gate, (sender, started)) = (Arc::new(RwLock::new(())), channel());
+        let closed = gate.write();
+        for (class, count) in [(SyncClass::Background, 16), (SyncClass::NewLog, 256), (SyncClass::Flush, 128)]
+        {
+            for _ in 0..count + 10 {
+                let (gate, sender) = (Arc::clone(&gate), sender.clone());
+                let job = move || {
+                    sender.send(class).unwrap();
+                    drop(gate.read());
+                };
+                assert!(pool.execute(class, &"orders".into(), Box::new(job)));
+            }
+            assert!((0..count).all(|_| started.recv_timeout(TIMEOUT) == Ok(class)));
+        }
+        drop(closed);
+        worker.stop();
+        assert_eq!(started.try_iter().count(), 30, "stopping completes the queued jobs");
+        assert!(!pool.execute(SyncClass::Flush, &"orders".into(), Box::new(|| ())));
+    }
+
+    #[test]
+    fn topics_take_turns() {
+        let (pool, _worker) = start(1);
+        let ((release, blocked), (sender, order)) = (channel(), channel());
+        pool.execute(SyncClass::Flush, &"first".into(), Box::new(move || blocked.recv().unwrap()));
+        for topic in ["a", "a", "a", "b"] {
+            let sender = sender.clone();
+            pool.execute(SyncClass::Flush, &topic.into(), Box::new(move || sender.send(topic).unwrap()));
+        }
+        release.send(()).unwrap();
+        assert_eq!([(); 4].map(|()| order.recv_timeout(TIMEOUT).unwrap()), ["a", "b", "a", "a"]);
+    }
+}
