@@ -1,8 +1,8 @@
 //! The checkpoint of a log directory: the state that a restart needs to open its partitions without scanning them.
 //!
-//! The checkpoint is written every few seconds while anything changes, to one of two files. One file is synced,
-//! normally once per [`SYNCED_INTERVAL_MS`]. The other is not synced and is usually newer. A restart uses the newest
-//! intact file:
+//! A checkpoint is written every few seconds while anything changes ([`pacing`]). Most hold only the changes
+//! ([`delta`]). A full checkpoint replaces one of two files. One file is synced. The other is not, and is written only
+//! while the directory has a log that failed to recover. A restart uses the newest intact file:
 //!
 //! - After a process crash, that is the last one written, synced or not.
 //! - After a power loss, the unsynced file may be torn, but the synced one is intact. Both record each log's recovery
@@ -10,15 +10,19 @@
 //!
 //! Layout: magic, generation, boot id, clean-shutdown flag, partition count, the partitions, and a CRC-32C of all that.
 
+pub(crate) mod delta;
+pub(crate) mod pacing;
+
 use std::io;
 use std::path::{Path, PathBuf};
 
 use chronik_disk::{Disk, OpenMode, SpaceReservation, overwrite};
-use chronik_types::{TopicId, TopicPartition};
+use chronik_types::{Offset, TopicId, TopicPartition};
 
 use crate::bytes_io::{ByteReader, put_i32, put_i64, put_str, put_u32, put_u64, put_u128};
 use crate::epoch_cache::{EpochCache, EpochEntry};
 use crate::index::{Index, OffsetEntry, TimeEntry};
+use crate::log::{Log, View};
 use crate::names;
 use crate::open_transactions::EndedTransactions;
 use crate::producer_state::{Encoding, ProducerState};
@@ -33,7 +37,7 @@ const RECENT: &str = "chronik-checkpoint.recent";
 
 /// Whether `name` is the name of a checkpoint file.
 pub(crate) fn is_name(name: &str) -> bool {
-    name == SYNCED || name == RECENT
+    name == SYNCED || name == RECENT || name == delta::NAME
 }
 
 /// The interval between synced checkpoints while the logs change. An unsynced checkpoint costs recovery time after a
@@ -41,7 +45,7 @@ pub(crate) fn is_name(name: &str) -> bool {
 pub(crate) const SYNCED_INTERVAL_MS: u64 = 60_000;
 /// The maximum number of producers that a checkpoint stores for one log. With more, recovery loads the last snapshot
 /// and replays the later batches, as Kafka does.
-const PRODUCERS_MAX: usize = 1000;
+pub(crate) const PRODUCERS_MAX: usize = 1000;
 /// Flags that say whether a partition's producer state follows. Any other value means the encoding of earlier versions.
 const WITHOUT_PRODUCERS: u8 = 0;
 const WITH_PRODUCERS: u8 = 2;
@@ -54,6 +58,8 @@ const WITH_TRANSACTIONS: u8 = 4;
 pub(crate) struct PartitionCheckpoint {
     pub(crate) partition: TopicPartition,
     pub(crate) topic_id: TopicId,
+    /// Whether the topic id comes from a delta, which may not be durable, and was not synced either.
+    pub(crate) is_id_unsynced: bool,
     pub(crate) log_start_offset: i64,
     pub(crate) log_end_offset: i64,
     pub(crate) high_watermark: i64,
@@ -73,6 +79,8 @@ pub(crate) struct Checkpoint {
     /// Whether a clean shutdown wrote it, after it had synced everything.
     pub(crate) clean: bool,
     pub(crate) partitions: Vec<PartitionCheckpoint>,
+    /// How much of this generation's journal the deltas cover.
+    pub(crate) journal_bytes: u64,
 }
 
 /// Builds a checkpoint's bytes.
@@ -94,49 +102,9 @@ impl CheckpointWriter {
         Self { out, count: 0, count_at }
     }
 
-    pub(crate) fn add(
-        &mut self,
-        partition: &TopicPartition,
-        topic_id: TopicId,
-        offsets: [i64; 4],
-        segments: &[Segment],
-        epochs: &EpochCache,
-        producers: Option<&ProducerState>,
-    ) {
-        let out = &mut self.out;
-        put_str(out, &partition.topic);
-        put_i32(out, partition.partition.get());
-        put_u128(out, topic_id.0);
-        for offset in offsets {
-            put_i64(out, offset);
-        }
-        put_len(out, segments.len());
-        for segment in segments {
-            put_segment(out, segment);
-        }
-        // Omit an epoch without records. Another leader's history may replace it, and a restart can detect that only
-        // from the records. Recovery also finds an epoch that starts here from its records.
-        let [_, log_end_offset, ..] = offsets;
-        let with_records = || epochs.entries().iter().filter(|entry| entry.start_offset < log_end_offset);
-        put_len(out, with_records().count());
-        for entry in with_records() {
-            put_i32(out, entry.epoch);
-            put_i64(out, entry.start_offset);
-        }
-        let producers = producers.filter(|producers| producers.len() <= PRODUCERS_MAX);
-        let has_ended = producers.is_some_and(|producers| !producers.ended().is_empty());
-        let has_aborts = segments.iter().any(|segment| segment.txn_index.on_disk_count() > 0);
-        let transactions = if has_ended || has_aborts { WITH_TRANSACTIONS } else { 0 };
-        out.push(transactions | if producers.is_some() { WITH_PRODUCERS } else { WITHOUT_PRODUCERS });
-        if let Some(producers) = producers {
-            producers.encode(out);
-        }
-        if transactions != 0 {
-            producers.map_or(&EndedTransactions::default(), ProducerState::ended).encode(out);
-            for segment in segments {
-                put_u32(out, segment.txn_index.on_disk_count());
-            }
-        }
+    /// Adds a log. The caller holds its `segments_lock`.
+    pub(crate) fn add(&mut self, log: &Log, view: &View, producers: &ProducerState) {
+        put_log(&mut self.out, log, &view.segments, &view.epochs, producers);
         self.count += 1;
     }
 
@@ -149,7 +117,8 @@ impl CheckpointWriter {
             earlier.recovery_point,
         ];
         let PartitionCheckpoint { partition, topic_id, segments, epochs, producers, .. } = earlier;
-        self.add(partition, *topic_id, offsets, segments, epochs, producers.as_ref());
+        put_partition(&mut self.out, partition, *topic_id, offsets, segments, epochs, producers.as_ref());
+        self.count += 1;
     }
 
     pub(crate) fn finish(mut self) -> Vec<u8> {
@@ -159,6 +128,69 @@ impl CheckpointWriter {
         let crc = crc32c::crc32c(&self.out);
         put_u32(&mut self.out, crc);
         self.out
+    }
+}
+
+fn put_log(
+    out: &mut Vec<u8>,
+    log: &Log,
+    segments: &[Segment],
+    epochs: &EpochCache,
+    producers: &ProducerState,
+) {
+    let offsets = [log.log_start_offset(), log.log_end_offset(), log.high_watermark(), log.recovery_point()];
+    put_partition(
+        out,
+        &log.partition,
+        log.topic_id(),
+        offsets.map(Offset::get),
+        segments,
+        epochs,
+        Some(producers),
+    );
+}
+
+fn put_partition(
+    out: &mut Vec<u8>,
+    partition: &TopicPartition,
+    topic_id: TopicId,
+    offsets: [i64; 4],
+    segments: &[Segment],
+    epochs: &EpochCache,
+    producers: Option<&ProducerState>,
+) {
+    put_str(out, &partition.topic);
+    put_i32(out, partition.partition.get());
+    put_u128(out, topic_id.0);
+    for offset in offsets {
+        put_i64(out, offset);
+    }
+    put_len(out, segments.len());
+    for segment in segments {
+        put_segment(out, segment);
+    }
+    // Omit an epoch without records. Another leader's history may replace it, and a restart can detect that only
+    // from the records. Recovery also finds an epoch that starts here from its records.
+    let [_, log_end_offset, ..] = offsets;
+    let with_records = || epochs.entries().iter().filter(|entry| entry.start_offset < log_end_offset);
+    put_len(out, with_records().count());
+    for entry in with_records() {
+        put_i32(out, entry.epoch);
+        put_i64(out, entry.start_offset);
+    }
+    let producers = producers.filter(|producers| producers.len() <= PRODUCERS_MAX);
+    let has_ended = producers.is_some_and(|producers| !producers.ended().is_empty());
+    let has_aborts = segments.iter().any(|segment| segment.txn_index.on_disk_count() > 0);
+    let transactions = if has_ended || has_aborts { WITH_TRANSACTIONS } else { 0 };
+    out.push(transactions | if producers.is_some() { WITH_PRODUCERS } else { WITHOUT_PRODUCERS });
+    if let Some(producers) = producers {
+        producers.encode(out);
+    }
+    if transactions != 0 {
+        producers.map_or(&EndedTransactions::default(), ProducerState::ended).encode(out);
+        for segment in segments {
+            put_u32(out, segment.txn_index.on_disk_count());
+        }
     }
 }
 
@@ -237,6 +269,7 @@ fn read_partition(reader: &mut ByteReader<'_>) -> Option<PartitionCheckpoint> {
     Some(PartitionCheckpoint {
         partition,
         topic_id,
+        is_id_unsynced: false,
         log_start_offset,
         log_end_offset,
         high_watermark,
@@ -264,7 +297,13 @@ pub(crate) fn decode(contents: &[u8]) -> Option<Checkpoint> {
     for _ in 0..reader.read_u32()? {
         partitions.push(read_partition(&mut reader)?);
     }
-    reader.rest().is_empty().then_some(Checkpoint { generation, boot_id, clean, partitions })
+    reader.rest().is_empty().then_some(Checkpoint {
+        generation,
+        boot_id,
+        clean,
+        partitions,
+        journal_bytes: 0,
+    })
 }
 
 /// The result of loading the two checkpoint files.
@@ -295,6 +334,9 @@ pub(crate) fn load(disk: &dyn Disk, dir: &Path) -> Loaded {
             }
         }
     }
+    if let Some(checkpoint) = &mut loaded.checkpoint {
+        delta::load(disk, dir, checkpoint);
+    }
     loaded
 }
 
@@ -302,6 +344,7 @@ pub(crate) fn load(disk: &dyn Disk, dir: &Path) -> Loaded {
 pub(crate) fn store(disk: &dyn Disk, dir: &Path, contents: &[u8], synced: bool) -> io::Result<()> {
     if synced {
         disk.replace_file(&dir.join(SYNCED), contents)?;
+        disk.remove_file_if_exists(&dir.join(delta::NAME))?;
         return disk.remove_file_if_exists(&dir.join(RECENT));
     }
     let temporary = dir.join(format!("{RECENT}{}", names::TMP));

@@ -27,6 +27,7 @@ impl Log {
         let metadata = partition_metadata::format(self.topic_id());
         replace_unsynced(dir, &path.join(names::PARTITION_METADATA), metadata.as_bytes())?;
         *is_created = true;
+        self.mark_changed();
         // The checkpoint restores a topic id that a power loss has dropped, so it must be synced.
         dir.require_synced_checkpoint();
         Ok(())

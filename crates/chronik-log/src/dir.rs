@@ -1,7 +1,7 @@
 //! State that logs share. [`LogDir`] is one log directory: its disk, its offline state, its journal, and the flags that
 //! schedule checkpoints. [`Shared`] holds the caches, limits and listeners of all directories.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -14,6 +14,8 @@ use parking_lot::Mutex;
 use crate::LogError;
 use crate::active_files::ActiveFiles;
 use crate::change_listener::ChangeListeners;
+use crate::changes::Changes;
+use crate::checkpoint::pacing::Pacing;
 use crate::config::ManagerOptions;
 use crate::error::is_out_of_files;
 use crate::file_cache::FileCache;
@@ -156,8 +158,8 @@ pub(crate) struct LogDir {
     /// Held while renames are synced, so that a thread that acquires it knows that earlier renames are durable. Lock
     /// order: before `journal`.
     syncing_renames: Mutex<()>,
-    /// Bytes appended since the last checkpoint.
-    uncheckpointed_bytes: AtomicU64,
+    pub(crate) pacing: Pacing,
+    pub(crate) changes: Changes,
     /// Whether a log start offset has advanced, so that segments can be deleted.
     start_moved: AtomicBool,
     /// Whether anything changed since the last checkpoint.
@@ -170,8 +172,8 @@ pub(crate) struct LogDir {
     has_unsynced_truncations: AtomicBool,
     /// Whether the cleaner checkpoint file is out of date.
     cleaner_offsets_changed: AtomicBool,
-    /// Held while the cleaner checkpoint file is written.
-    pub(crate) cleaner_offsets: Mutex<()>,
+    /// The offsets in the cleaner checkpoint file. Held while it is written.
+    pub(crate) cleaner_offsets: Mutex<BTreeMap<TopicPartition, i64>>,
     /// Journal entries that could not be written because the disk was full. They are written once space is available.
     /// Lock order: after a log's `writer` and before `journal`.
     deferred_entries: Mutex<BTreeSet<(TopicPartition, JournalEntryKind)>>,
@@ -195,7 +197,8 @@ impl LogDir {
             has_unsynced_renames: AtomicBool::new(true),
             unsynced_journals: Mutex::default(),
             syncing_renames: Mutex::new(()),
-            uncheckpointed_bytes: AtomicU64::new(0),
+            pacing: Pacing::default(),
+            changes: Changes::default(),
             start_moved: AtomicBool::new(false),
             changed: AtomicBool::new(false),
             // The previous process may have left such entries.
@@ -203,7 +206,7 @@ impl LogDir {
             has_unsynced_truncations: AtomicBool::new(false),
             cleaner_offsets_changed: AtomicBool::new(false),
             deferred_entries: Mutex::default(),
-            cleaner_offsets: Mutex::new(()),
+            cleaner_offsets: Mutex::default(),
             removals: RemovalQueue::default(),
             change_listeners: ChangeListeners::default(),
         }
@@ -476,6 +479,10 @@ impl LogDir {
         file.map_or(Ok(()), |file| self.sync_journal(&path, &*file))
     }
 
+    pub(crate) fn journal_bytes(&self) -> u64 {
+        self.journal.lock().len_bytes()
+    }
+
     fn newest_journal(&self) -> (PathBuf, Option<Arc<dyn DiskFile>>) {
         let journal = self.journal.lock();
         (journal.path(), journal.file())
@@ -552,19 +559,6 @@ impl LogDir {
         synced
     }
 
-    pub(crate) fn count_appended(&self, bytes: u64) {
-        let before = self.uncheckpointed_bytes.fetch_add(bytes, Ordering::Relaxed);
-        let limit = self.shared.options.checkpoint_bytes_max;
-        if before < limit && limit <= before.saturating_add(bytes) {
-            self.shared.wake_maintenance();
-        }
-    }
-
-    /// Whether enough bytes have been appended to make a checkpoint due early.
-    pub(crate) fn checkpoint_is_due(&self) -> bool {
-        self.uncheckpointed_bytes.load(Ordering::Relaxed) >= self.shared.options.checkpoint_bytes_max
-    }
-
     pub(crate) fn mark_start_moved(&self) {
         self.start_moved.store(true, Ordering::Release);
         self.shared.wake_maintenance();
@@ -577,6 +571,7 @@ impl LogDir {
     /// Makes the next checkpoint a synced one, because it replaces journal entries that must survive a power loss.
     pub(crate) fn require_synced_checkpoint(&self) {
         self.has_durable_entries.store(true, Ordering::Release);
+        self.pacing.mark_urgent();
         self.mark_changed();
     }
 
@@ -598,9 +593,8 @@ impl LogDir {
         self.changed.store(true, Ordering::Release);
     }
 
-    /// Returns whether anything changed since the last call, and resets the count of appended bytes.
+    /// Returns whether anything changed since the last call.
     pub(crate) fn take_changed(&self) -> bool {
-        self.uncheckpointed_bytes.store(0, Ordering::Relaxed);
         self.changed.swap(false, Ordering::AcqRel)
     }
 }

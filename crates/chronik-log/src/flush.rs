@@ -48,8 +48,8 @@ pub(crate) fn sync_together(dir: &LogDir, logs: &[&Arc<Log>]) -> Result<(), LogE
     dir.sync_all()?;
     for (log, plan) in logs.iter().zip(plans) {
         log.recovery_point.fetch_max(plan.end_offset.get(), Ordering::AcqRel);
+        log.mark_changed();
     }
-    dir.mark_changed();
     Ok(())
 }
 
@@ -84,7 +84,7 @@ impl Log {
             synced => synced?,
         }
         self.recovery_point.fetch_max(plan.end_offset.get(), Ordering::AcqRel);
-        self.dir.mark_changed();
+        self.mark_changed();
         Ok(plan.end_offset)
     }
 

@@ -1,6 +1,6 @@
-//! The journal of a log directory, which records the partitions that changed since the last checkpoint.
+//! The journal of a log directory, which records the partitions that changed since the last full checkpoint.
 //!
-//! A partition gets an entry before its first append after a checkpoint, and before each truncation. After a process
+//! A partition gets an entry before its first append after a full checkpoint, and before each truncation. After a process
 //! crash, recovery uses the entries to limit its work:
 //!
 //! - Without an entry, it takes the partition from the checkpoint.
@@ -111,6 +111,10 @@ impl Journal {
         self.generation
     }
 
+    pub(crate) fn len_bytes(&self) -> u64 {
+        self.len_bytes
+    }
+
     pub(crate) fn path(&self) -> PathBuf {
         path(&self.dir, self.generation)
     }
@@ -206,6 +210,18 @@ pub(crate) fn read(contents: &[u8]) -> (Vec<JournalEntry>, bool) {
         rest = after;
     }
     (journal_entries, true)
+}
+
+/// Like [`read`], for a journal whose first `covered_bytes` a checkpoint includes. A log journals only its first append
+/// or truncation before it grows, so the covered entries are returned as appends.
+pub(crate) fn read_after(contents: &[u8], covered_bytes: u64) -> (Vec<JournalEntry>, bool) {
+    // After a power loss, the journal may be shorter than the checkpoint says.
+    let at = usize::try_from(covered_bytes).unwrap_or(usize::MAX).min(contents.len());
+    let (covered, rest) = contents.split_at(at);
+    let (later, is_complete) = read(rest);
+    let appends =
+        read(covered).0.into_iter().map(|entry| JournalEntry { kind: JournalEntryKind::Append, ..entry });
+    (appends.chain(later).collect(), is_complete)
 }
 
 fn read_entry(bytes: &[u8]) -> Option<(JournalEntry, &[u8])> {

@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64, Ordering};
 
 use chronik_disk::{DiskFile, OpenMode, overwrite};
 use chronik_protocol::records::BatchHeader;
@@ -25,6 +25,8 @@ use chronik_types::{
 use parking_lot::{Mutex, RwLock};
 
 use crate::active_files::ActiveFile;
+use crate::changes::Visitor;
+use crate::checkpoint::delta::Checkpointed;
 use crate::dir::LogDir;
 use crate::epoch_cache::EpochCache;
 use crate::file_cache::{FileKey, FileKind};
@@ -64,6 +66,8 @@ pub struct Log {
     unstable: Mutex<UnstableTransactions>,
     pub(crate) size_bytes: AtomicU64,
     closed: AtomicBool,
+    /// The flags of the [`Visitor`]s that have yet to see the last change.
+    pub(crate) change_flags: AtomicU8,
     /// See [`Log::is_unclaimed`].
     unclaimed: AtomicBool,
     /// The offset up to which the log was cleaned, or [`NEVER_CLEANED`].
@@ -99,6 +103,9 @@ pub(crate) struct Writer {
     pub(crate) snapshots: BTreeSet<i64>,
     /// The generation of the last journal in which this log has an entry.
     pub(crate) journal_generation: Option<u64>,
+    pub(crate) checkpointed: Checkpointed,
+    /// The appended bytes that do not count toward the next checkpoint yet.
+    pub(crate) uncounted_bytes: u64,
     /// The base offsets of the segments with unsynced data.
     pub(crate) unsynced: BTreeSet<i64>,
     /// Whether files were created or renamed since the directory was last synced.
@@ -200,6 +207,7 @@ impl Log {
             unstable: Mutex::default(),
             size_bytes: AtomicU64::new(size_bytes),
             closed: AtomicBool::new(false),
+            change_flags: AtomicU8::new(0),
             unclaimed: AtomicBool::new(false),
             cleaned_up_to: AtomicI64::new(parts.cleaned_up_to.unwrap_or(NEVER_CLEANED)),
             pending_topic_id_sync: parts.pending_topic_id_sync,
@@ -261,7 +269,9 @@ impl Log {
     }
 
     pub(crate) fn mark_claimed(&self) {
-        self.unclaimed.store(false, Ordering::Release);
+        if self.unclaimed.swap(false, Ordering::AcqRel) {
+            self.mark_for(&[Visitor::Retention, Visitor::Cleaner]);
+        }
     }
 
     /// The first offset that the log holds.
@@ -283,10 +293,14 @@ impl Log {
     /// Retention and `delete_records` stop at the high watermark.
     pub fn set_high_watermark(&self, high_watermark: Offset) {
         let (start, end) = (self.log_start_offset().get(), self.log_end_offset().get());
-        self.high_watermark.store(high_watermark.get().min(end).max(start), Ordering::Release);
+        let high_watermark = high_watermark.get().min(end).max(start);
+        let before = self.high_watermark.swap(high_watermark, Ordering::AcqRel);
         if self.first_unstable_offset.load(Ordering::Acquire) != STABLE {
             // A marker may have been committed.
             self.publish_first_unstable_offset(&mut self.unstable.lock());
+        }
+        if before != high_watermark {
+            self.mark_changed();
         }
     }
 
@@ -391,6 +405,7 @@ impl Log {
     /// Replaces the settings.
     pub fn update_config(&self, config: Arc<LogConfig>) {
         *self.config.write() = config;
+        self.mark_for(&[Visitor::Activity, Visitor::Retention, Visitor::Cleaner]);
     }
 
     /// The offset up to which compaction has cleaned the log, or `None` if it never has.
@@ -401,6 +416,7 @@ impl Log {
 
     pub(crate) fn set_cleaned_up_to(&self, offset: Option<i64>) {
         self.cleaned_up_to.store(offset.unwrap_or(NEVER_CLEANED), Ordering::Release);
+        self.mark_for(&[Visitor::Cleaner, Visitor::CleanerCheckpoint]);
         self.dir.mark_cleaner_offsets_changed();
     }
 
@@ -587,6 +603,7 @@ impl Log {
         view.ring = None;
         self.invalidate_cached_files(&mut view);
         drop(view);
+        self.mark_changed();
         self.notify_last_change();
     }
 
@@ -643,7 +660,7 @@ impl Log {
     }
 
     /// Prepares for an append: makes the topic id durable, writes pending leader epochs, and journals the append unless
-    /// that was done since the last checkpoint.
+    /// that was done since the last full checkpoint.
     pub(crate) fn journal_append(&self, writer: &mut Writer) -> Result<(), LogError> {
         self.ensure_topic_id_durable()?;
         writer.epochs_unwritten |= writer.is_new_epoch_unwritten;
@@ -654,15 +671,19 @@ impl Log {
         Ok(())
     }
 
-    /// Journals a change that is about to be made to the log, and returns the journal's generation.
+    /// Journals a change that is about to be made to the log, and returns the journal's generation. The caller holds
+    /// `writer` or `segments_lock` until the change is complete.
     pub(crate) fn write_journal_entry(&self, kind: JournalEntryKind, offset: i64) -> Result<u64, LogError> {
         self.ensure_topic_id_durable()?;
+        // Mark first: a checkpoint that covers the entry must include the log.
+        self.mark_changed();
         self.dir.write_journal_entry(&self.partition, self.topic_id(), kind, offset)
     }
 
     /// Journals the new log start offset, or defers the entry if the disk is full.
     pub(crate) fn journal_log_start(&self, offset: i64) -> Result<(), LogError> {
         self.ensure_topic_id_durable()?;
+        self.mark_changed();
         self.dir.journal_or_defer(&self.partition, self.topic_id(), JournalEntryKind::LogStart, offset)
     }
 
@@ -709,7 +730,7 @@ impl Log {
         writer.dir_unsynced = true;
         writer.epochs_unwritten = false;
         writer.is_new_epoch_unwritten = false;
-        self.dir.mark_changed();
+        self.mark_changed();
         self.view.lock().epochs = epochs;
         Ok(())
     }
@@ -727,7 +748,7 @@ impl Log {
         match self.store_epochs(writer, epochs.clone()) {
             Err(error) if error.is_transient() => {
                 writer.epochs_unwritten = true;
-                self.dir.mark_changed();
+                self.mark_changed();
                 self.view.lock().epochs = epochs;
                 Ok(())
             }

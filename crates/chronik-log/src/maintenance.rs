@@ -1,5 +1,5 @@
-//! Periodic work for all logs (retention, producer expiry, checkpoints, timed flushes and file removal), and the clean
-//! shutdown.
+//! Periodic work for the logs (retention, producer expiry, checkpoints, timed flushes and file removal), and the clean
+//! shutdown. A run visits only the logs that have changed or reached a deadline.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -9,10 +9,15 @@ use std::sync::atomic::Ordering;
 use chronik_disk::OpenMode;
 use chronik_types::{MonotonicMs, Now, TopicPartition};
 
+use crate::changes::Visitor;
+use crate::checkpoint::delta::DeltaFile;
+use crate::checkpoint::pacing::CheckpointTimer;
 use crate::checkpoint::{self, CheckpointWriter, SYNCED_INTERVAL_MS};
-use crate::flush::sync_together;
-use crate::log::Log;
+use crate::dir::LogDir;
+use crate::flush::{SyncClass, sync_together};
+use crate::log::{Log, View, Writer};
 use crate::manager::{LogManager, ManagedDir};
+use crate::partition_queue::PartitionQueue;
 use crate::retention::delete_old_segments;
 use crate::stats::add;
 use crate::{LogError, ManagerOptions, journal, kafka_checkpoint, names};
@@ -41,11 +46,64 @@ impl Schedule {
     }
 }
 
+/// The times at which a directory and its unchanged logs need maintenance.
+#[derive(Default)]
+pub(crate) struct DirSchedule {
+    checkpoint: CheckpointTimer,
+    /// When `flush.ms` ends.
+    flushes: PartitionQueue<MonotonicMs>,
+    /// When a log becomes idle.
+    releases: PartitionQueue<MonotonicMs>,
+    /// When a segment or producer expires, by the wall clock.
+    expiries: PartitionQueue<i64>,
+}
+
+impl DirSchedule {
+    /// Deletes old segments and expires producers.
+    fn apply_retention(&mut self, manager: &LogManager, dir: &Arc<LogDir>, now: Now) {
+        let visited = manager.take_changed(dir, Visitor::Retention, self.expiries.pop_up_to(now.wall.get()));
+        let logs: Vec<Arc<Log>> = visited.iter().filter_map(|(_, log)| log.clone()).collect();
+        delete_old_segments(dir, &logs, true, now);
+        for (partition, log) in visited {
+            let next =
+                log.and_then(|log| log.expire_producers(now).into_iter().chain(log.next_deletion(now)).min());
+            self.expiries.set(&partition, next);
+        }
+    }
+
+    /// Requests the syncs that are due, and frees the memory of idle logs.
+    fn visit_active(&mut self, manager: &LogManager, dir: &Arc<LogDir>, now: Now) {
+        let due = [self.flushes.pop_up_to(now.monotonic), self.releases.pop_up_to(now.monotonic)].concat();
+        for (partition, log) in manager.take_changed(dir, Visitor::Activity, due) {
+            let Some(log) = log else {
+                self.flushes.set(&partition, None);
+                continue;
+            };
+            let flush_ms = log.config().flush_ms;
+            let mut writer = log.writer.lock();
+            log.count_appended(&mut writer);
+            let release_at = log.release_idle(&mut writer, now);
+            let mut flush_at =
+                writer.unsynced_since.zip(flush_ms).map(|(since, flush_ms)| since.plus_ms(flush_ms));
+            let has_rolled = writer.unsynced.len() > 1;
+            drop(writer);
+            if flush_at.take_if(|at| *at <= now.monotonic).is_some() {
+                manager.flush_queue().request(&log, log.log_end_offset(), None);
+            } else if has_rolled {
+                // Recovery after a power loss need not scan a synced segment.
+                manager.flush_queue().request_as(SyncClass::Background, &log, log.log_end_offset(), None);
+            }
+            self.flushes.set(&partition, flush_at);
+            self.releases.set(&partition, release_at);
+        }
+    }
+}
+
 pub(crate) fn run(manager: &LogManager, now: Now) -> MonotonicMs {
     let mut due = manager.maintenance.lock();
     let options = &manager.shared.options;
     manager.recover_waiting(now);
-    let logs = manager.logs();
+    let mut next = now.monotonic.plus_ms(PASS_MS_MAX);
     let holds_deletions = manager.are_deletions_paused();
     let retention_is_due = due.retention <= now.monotonic && !holds_deletions;
     if retention_is_due {
@@ -55,20 +113,21 @@ pub(crate) fn run(manager: &LogManager, now: Now) -> MonotonicMs {
         if managed_dir.dir.check_online().is_err() {
             continue;
         }
-        let starts_moved = managed_dir.dir.take_start_moved();
-        if retention_is_due || starts_moved {
-            // `DeleteRecords` on one log must not trigger time or size retention on the others.
-            delete_old_segments(&managed_dir.dir, &logs, retention_is_due, now);
-        }
+        let (dir, mut schedule) = (&managed_dir.dir, managed_dir.schedule.lock());
         if retention_is_due {
-            for log in logs.iter().filter(|log| Arc::ptr_eq(&log.dir, &managed_dir.dir)) {
-                log.expire_producers(now);
-            }
+            schedule.apply_retention(manager, dir, now);
         }
+        if dir.take_start_moved() {
+            let moved = manager.take_changed(dir, Visitor::MovedStart, Vec::new());
+            let logs: Vec<Arc<Log>> = moved.into_iter().filter_map(|(_, log)| log).collect();
+            delete_old_segments(dir, &logs, false, now);
+        }
+        schedule.visit_active(manager, dir, now);
+        next = schedule.flushes.first_key().map_or(next, |at| next.min(at));
         managed_dir.dir.removals.remove_due(&*manager.disk, now.monotonic);
         // Write deferred entries before anything else takes the freed space.
         write_deferred_entries(manager, managed_dir);
-        if due.checkpoint <= now.monotonic || managed_dir.dir.checkpoint_is_due() {
+        if schedule.checkpoint.poll(dir, now.monotonic, due.checkpoint <= now.monotonic) {
             let synced = due.synced_checkpoint <= now.monotonic;
             match write_checkpoint(manager, managed_dir, synced, None) {
                 Ok(true) if synced => {
@@ -83,22 +142,10 @@ pub(crate) fn run(manager: &LogManager, now: Now) -> MonotonicMs {
     }
     if due.checkpoint <= now.monotonic {
         due.checkpoint = now.monotonic.plus_ms(options.checkpoint_interval_ms);
-        for log in &logs {
-            log.release_idle(now, options.tail_idle_ms);
-        }
     }
-    let mut next = now.monotonic.plus_ms(PASS_MS_MAX).min(due.checkpoint);
+    next = next.min(due.checkpoint);
     if !holds_deletions {
         next = next.min(due.retention);
-    }
-    for log in &logs {
-        match log.needs_flush(now) {
-            FlushDecision::Now => {
-                manager.flush_queue().request(log, log.log_end_offset(), None);
-            }
-            FlushDecision::At(at) => next = next.min(at),
-            FlushDecision::None => {}
-        }
     }
     let removal = manager.dirs.iter().filter_map(|managed_dir| managed_dir.dir.removals.next_due()).min();
     removal.map_or(next, |removal| next.min(removal.max(now.monotonic.plus_ms(1))))
@@ -111,29 +158,7 @@ fn write_deferred_entries(manager: &LogManager, managed_dir: &ManagedDir) {
     });
 }
 
-/// Whether a log needs a sync that no caller has requested.
-enum FlushDecision {
-    None,
-    Now,
-    At(MonotonicMs),
-}
-
 impl Log {
-    /// Decides when to sync the log. `flush.ms` limits the age of unsynced data. A rolled segment is always synced, so
-    /// that recovery after a power loss need not scan it.
-    fn needs_flush(&self, now: Now) -> FlushDecision {
-        let flush_ms = self.config().flush_ms;
-        let writer = self.writer.lock();
-        if writer.unsynced.len() > 1 {
-            return FlushDecision::Now;
-        }
-        let (Some(flush_ms), Some(since)) = (flush_ms, writer.unsynced_since) else {
-            return FlushDecision::None;
-        };
-        let at = since.plus_ms(flush_ms);
-        if at <= now.monotonic { FlushDecision::Now } else { FlushDecision::At(at) }
-    }
-
     /// Writes the log's deferred log start entry, if any. A closed log skips it, because the entry would apply to the
     /// next log with the same name.
     fn write_deferred_start(&self) -> Result<(), LogError> {
@@ -147,31 +172,37 @@ impl Log {
         }
     }
 
-    fn expire_producers(&self, now: Now) {
+    /// Removes the expired producers, and returns when the next one expires.
+    fn expire_producers(&self, now: Now) -> Option<i64> {
         let expiration_ms = self.dir.shared.options.producer_id_expiration_ms;
         let mut writer = self.writer.lock();
         self.dir.shared.producer_limits.count(&mut writer.producers);
         if !writer.producers.is_empty() && writer.producers.expire(now.wall, expiration_ms) > 0 {
-            self.dir.mark_changed();
+            self.mark_changed();
         }
+        writer.producers.next_expiry(expiration_ms)
     }
 
-    /// Frees the tail ring and closes the active file if the log is idle.
-    fn release_idle(&self, now: Now, idle_ms: u64) {
-        let mut writer = self.writer.lock();
-        let holds_something = writer.active_file.is_some() || self.view.lock().ring.is_some();
-        if holds_something && now.monotonic.since_ms(writer.last_append) >= idle_ms {
-            writer.active_file = None;
-            self.view.lock().ring = None;
+    /// Frees the tail ring and closes the active file if the log is idle. Otherwise returns when it will be.
+    fn release_idle(&self, writer: &mut Writer, now: Now) -> Option<MonotonicMs> {
+        let mut view = self.view.lock();
+        let idle_at = writer.last_append.plus_ms(self.dir.shared.options.tail_idle_ms);
+        if now.monotonic < idle_at {
+            return (writer.active_file.is_some() || view.ring.is_some()).then_some(idle_at);
         }
+        view.ring = None;
+        drop(view);
+        writer.active_file = None;
+        None
     }
 
-    /// Adds this log to a checkpoint, after writing its pending index entries so that a restart finds them.
-    fn add_to_checkpoint(&self, checkpoint: &mut CheckpointWriter) -> Result<(), LogError> {
+    /// Passes this log's state to `add`, after writing its pending index entries so that a restart finds them. Returns
+    /// false if the log does not belong in a checkpoint.
+    fn add_to_checkpoint(&self, add: impl FnOnce(&mut Writer, &View)) -> Result<bool, LogError> {
         let _segments_lock = self.segments_lock.lock();
         let mut writer = self.writer.lock();
         if self.check_usable().is_err() || !self.is_created() {
-            return Ok(());
+            return Ok(false);
         }
         // Recovery from a checkpoint would not notice that the leader epoch file is out of date.
         self.write_deferred_epochs(&mut writer)?;
@@ -188,21 +219,8 @@ impl Log {
             // The entries stay in memory and are written later. Without them, reads after a restart only scan further.
             tracing::warn!(partition = %self.partition, %error, "cannot write the indexes");
         }
-        let view = self.view.lock();
-        checkpoint.add(
-            &self.partition,
-            self.topic_id(),
-            [
-                self.log_start_offset().get(),
-                self.log_end_offset().get(),
-                self.high_watermark().get(),
-                self.recovery_point().get(),
-            ],
-            &view.segments,
-            &view.epochs,
-            Some(&writer.producers),
-        );
-        Ok(())
+        add(&mut writer, &self.view.lock());
+        Ok(true)
     }
 
     /// Persists all state that the next startup would otherwise have to rebuild.
@@ -284,6 +302,8 @@ fn write_checkpoint(
     if let Some(error) = manager.checkpoint_blocker(dir) {
         return if clean { Err(error) } else { Ok(false) };
     }
+    let mut deltas = managed_dir.deltas.lock();
+    let appended_bytes = dir.pacing.reset();
     if !dir.take_changed() && !clean {
         return Ok(false);
     }
@@ -293,6 +313,17 @@ fn write_checkpoint(
     {
         dir.mark_changed();
         return Err(error);
+    }
+    if let Some(mut file) =
+        deltas.take().filter(|file| !clean && !file.is_full_due(dir.journal_bytes(), synced))
+    {
+        file.appended_bytes += appended_bytes;
+        let stored = store_delta(manager, dir, &mut file, synced);
+        managed_dir.was_disk_full.store(matches!(stored, Err(LogError::DiskFull { .. })), Ordering::Release);
+        stored.inspect_err(|_| dir.require_synced_checkpoint())?;
+        *deltas = Some(file);
+        add(&manager.shared.counters.checkpoint_count, 1);
+        return Ok(true);
     }
     // From here on, logs write to the next journal. The checkpoint covers all earlier changes, because the logs,
     // including new ones, are listed only after this point. Concurrent changes may appear in both, which is harmless.
@@ -307,20 +338,22 @@ fn write_checkpoint(
     let had_durable_entries = dir.take_synced_checkpoint_required();
     let synced = synced || had_durable_entries;
     managed_dir.old_journals.lock().push(old_generation);
-    let logs = shutdown_logs.map_or_else(|| manager.logs(), <[_]>::to_vec);
+    dir.changes.reset(Visitor::Checkpoint);
+    let all =
+        manager.take_changed(dir, Visitor::Checkpoint, Vec::new()).into_iter().filter_map(|(_, log)| log);
+    let logs = shutdown_logs.map_or_else(|| all.collect(), <[_]>::to_vec);
     if clean {
         // No more entries will be written.
         dir.release_journal_reservation();
     }
     let stored = store_checkpoint(manager, managed_dir, &logs, generation, synced, clean);
     managed_dir.was_disk_full.store(matches!(stored, Err(LogError::DiskFull { .. })), Ordering::Release);
-    if let Err(error) = stored {
+    *deltas = stored.inspect_err(|_| {
         dir.mark_changed();
         if had_durable_entries {
             dir.require_synced_checkpoint();
         }
-        return Err(error);
-    }
+    })?;
     add(&manager.shared.counters.checkpoint_count, 1);
     for generation in std::mem::take(&mut *managed_dir.old_journals.lock()) {
         let path = journal::path(&dir.path, generation);
@@ -345,6 +378,40 @@ fn require_space(manager: &LogManager, managed_dir: &ManagedDir) -> Result<(), L
         .map_err(|source| LogError::io("write the checkpoint of", &managed_dir.dir.path, source))
 }
 
+/// Appends the changed logs to the checkpoint.
+fn store_delta(
+    manager: &LogManager,
+    dir: &Arc<LogDir>,
+    file: &mut DeltaFile,
+    synced: bool,
+) -> Result<(), LogError> {
+    // A log is marked as changed before it writes an entry, so the delta covers all entries up to here.
+    let journal_bytes = dir.journal_bytes();
+    let synced = dir.take_synced_checkpoint_required() || synced;
+    for (partition, log) in manager.take_changed(dir, Visitor::Checkpoint, Vec::new()) {
+        let is_added =
+            log.map_or(Ok(false), |log| log.add_to_checkpoint(|writer, view| file.add(&log, writer, view)))?;
+        if !is_added {
+            file.add_deleted(&partition);
+        }
+    }
+    prepare_store(manager, dir)?;
+    file.append(dir, journal_bytes, synced)
+        .map_err(|source| LogError::io("write the checkpoint of", &dir.path, source))
+}
+
+/// Persists the state that an encoded checkpoint depends on.
+fn prepare_store(manager: &LogManager, dir: &Arc<LogDir>) -> Result<(), LogError> {
+    // A log created in the meantime may have the name of a deleted one.
+    dir.sync_renames()?;
+    // If the directory went offline, its logs were skipped and the checkpoint is incomplete.
+    dir.check_online()?;
+    // Write this before the checkpoint supersedes the journal, which records truncations.
+    manager.write_cleaner_offsets(dir)
+}
+
+/// Writes a full checkpoint, and returns the file for its deltas. There is none while a log has failed to recover,
+/// because a delta would cover that log's journal entries.
 fn store_checkpoint(
     manager: &LogManager,
     managed_dir: &ManagedDir,
@@ -352,7 +419,8 @@ fn store_checkpoint(
     generation: u64,
     synced: bool,
     clean: bool,
-) -> Result<(), LogError> {
+) -> Result<Option<DeltaFile>, LogError> {
+    let mut deltas = DeltaFile::default();
     let dir = &managed_dir.dir;
     let failed = manager.carry_failed(dir)?;
     // For logs that failed to recover, the next process must still see the reboot and the unclean shutdown. This costs
@@ -364,18 +432,18 @@ fn store_checkpoint(
         checkpoint.carry(earlier);
     }
     for log in logs.iter().filter(|log| Arc::ptr_eq(&log.dir, dir)) {
-        log.add_to_checkpoint(&mut checkpoint)?;
+        log.add_to_checkpoint(|writer, view| {
+            checkpoint.add(log, view, &writer.producers);
+            deltas.mark_stored(writer, view);
+        })?;
     }
-    // A log created in the meantime may have the name of a deleted one.
-    dir.sync_renames()?;
-    // If the directory went offline, its logs were skipped and the checkpoint is incomplete.
-    dir.check_online()?;
+    prepare_store(manager, dir)?;
     let contents = checkpoint.finish();
-    // Write this before the journal, which records truncations, is deleted.
-    manager.write_cleaner_offsets(dir)?;
     managed_dir.checkpoint_bytes.store(contents.len() as u64, Ordering::Release);
-    let stored = checkpoint::store(&*manager.disk, &dir.path, &contents, synced);
-    stored.map_err(|source| LogError::io("write the checkpoint of", &dir.path, source))
+    // A synced delta needs a durable full checkpoint.
+    let stored = checkpoint::store(&*manager.disk, &dir.path, &contents, synced || failed.is_empty());
+    stored.map_err(|source| LogError::io("write the checkpoint of", &dir.path, source))?;
+    Ok((failed.is_empty() && !clean).then_some(deltas))
 }
 
 pub(crate) fn shut_down(manager: &LogManager, now: Now) -> Result<(), LogError> {

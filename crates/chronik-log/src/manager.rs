@@ -11,9 +11,12 @@ use chronik_disk::{Disk, DiskLock, DiskSpace};
 use chronik_types::{MonotonicMs, Now, TopicId, TopicPartition};
 use parking_lot::{Mutex, RwLock};
 
+use crate::changes::Visitor;
+use crate::checkpoint::delta::DeltaFile;
 use crate::dir::{LogDir, Shared};
 use crate::journal::JournalEntryKind;
 use crate::log::{LogParts, replace_unsynced};
+use crate::maintenance::DirSchedule;
 use crate::recovery::PriorState;
 use crate::startup::{FailedLog, Recovered, StartingLogManager};
 use crate::stats::LogStats;
@@ -61,6 +64,9 @@ pub(crate) struct ManagedDir {
     pub(crate) was_disk_full: AtomicBool,
     /// The size of the last checkpoint, whether or not it was written.
     pub(crate) checkpoint_bytes: AtomicU64,
+    /// `None` if the next checkpoint must be a full one. Held while a checkpoint is written.
+    pub(crate) deltas: Mutex<Option<DeltaFile>>,
+    pub(crate) schedule: Mutex<DirSchedule>,
 }
 
 impl ManagedDir {
@@ -71,6 +77,8 @@ impl ManagedDir {
             old_journals: Mutex::new(journals),
             was_disk_full: AtomicBool::new(false),
             checkpoint_bytes: AtomicU64::new(0),
+            deltas: Mutex::default(),
+            schedule: Mutex::default(),
         }
     }
 }
@@ -188,9 +196,15 @@ impl LogManager {
         if !log.execute(SyncClass::NewLog, move || drop(own.ensure_created())) {
             log.ensure_created()?;
         }
-        self.logs.write().insert(partition.clone(), Arc::clone(&log));
-        dir.mark_changed();
+        self.insert(&log);
         Ok(log)
+    }
+
+    fn insert(&self, log: &Arc<Log>) {
+        let mut logs = self.logs.write();
+        logs.insert(log.partition.clone(), Arc::clone(log));
+        log.dir.changes.add(&log.partition);
+        log.dir.mark_changed();
     }
 
     /// Returns an existing log if it belongs to this topic. A log without a topic id is adopted, unless it is
@@ -200,8 +214,11 @@ impl LogManager {
         if found == TopicId::ZERO && !log.is_unclaimed() {
             let path = log.path().join(names::PARTITION_METADATA);
             replace_unsynced(&log.dir, &path, partition_metadata::format(topic_id).as_bytes())?;
+            // A checkpoint must not see the new id without its pending sync.
+            let _writer = log.writer.lock();
             log.adopt_topic_id(topic_id);
             log.mark_topic_id_unsynced();
+            log.mark_changed();
             log.dir.require_synced_checkpoint();
         } else if found != topic_id {
             return Err(LogError::InconsistentTopicId { found, expected: topic_id });
@@ -305,6 +322,7 @@ impl LogManager {
         dir.mark_renamed();
         self.logs.write().remove(partition);
         self.failed.write().remove(partition);
+        dir.changes.add(partition);
         // A later topic with the same name must not inherit the cleaner offset.
         dir.mark_cleaner_offsets_changed();
         Ok(Some((dir, to)))
@@ -443,7 +461,7 @@ impl LogManager {
                 log.dir.sync_recovery();
                 tracing::info!(%partition, "recovered the partition");
                 let log = Arc::new(log);
-                self.logs.write().insert(partition.clone(), Arc::clone(&log));
+                self.insert(&log);
                 self.failed.write().remove(partition);
                 // The next checkpoint deletes the journal with this log's copied entries, which may have been durable.
                 log.dir.require_synced_checkpoint();
@@ -516,7 +534,7 @@ impl LogManager {
     /// Sets the threads that sync and create logs. Only the first call has an effect.
     pub fn set_sync_executor(&self, executor: Arc<dyn SyncExecutor>) {
         let executor = self.shared.executor.get_or_init(|| executor);
-        for dir in self.log_dirs.iter().cloned() {
+        for dir in self.log_dirs.iter().map(Arc::clone) {
             // Otherwise the first new log waits for these syncs. A failure takes the directory offline.
             executor.execute(
                 SyncClass::Background,
@@ -556,22 +574,23 @@ impl LogManager {
 
     /// Writes a directory's `cleaner-offset-checkpoint` if it is out of date.
     pub(crate) fn write_cleaner_offsets(&self, dir: &Arc<LogDir>) -> Result<(), LogError> {
-        let _writing = dir.cleaner_offsets.lock();
+        let mut known = dir.cleaner_offsets.lock();
         if !dir.take_cleaner_offsets_changed() {
             return Ok(());
         }
-        let logs = self.logs();
+        for (partition, log) in self.take_changed(dir, Visitor::CleanerCheckpoint, Vec::new()) {
+            match log.and_then(|log| log.cleaned_up_to()) {
+                Some(offset) => known.insert(partition, offset.get()),
+                None => known.remove(&partition),
+            };
+        }
         let of_failed = |(partition, failed): (&TopicPartition, &FailedLog)| {
             let is_here = Arc::ptr_eq(failed.dir(), dir);
             Some((partition.clone(), failed.prior().cleaned_up_to.filter(|_| is_here)?))
         };
         let failed: Vec<(TopicPartition, i64)> = self.failed.read().iter().filter_map(of_failed).collect();
-        let offsets: BTreeMap<TopicPartition, i64> = logs
-            .iter()
-            .filter(|log| Arc::ptr_eq(&log.dir, dir))
-            .filter_map(|log| Some((log.topic_partition().clone(), log.cleaned_up_to()?.get())))
-            .chain(failed)
-            .collect();
+        let mut offsets = known.clone();
+        offsets.extend(failed);
         let path = dir.path.join(names::CLEANER_CHECKPOINT);
         dir.disk.replace_file(&path, kafka_checkpoint::format(&offsets).as_bytes()).map_err(|source| {
             dir.mark_cleaner_offsets_changed();

@@ -13,9 +13,10 @@
 //! | any | none | any sequence is accepted |
 //! | same epoch | last sequence `s` | sequence must be `s + 1`, or 0 after 2147483647 |
 
+mod delta;
 pub(crate) mod limits;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use chronik_protocol::records::{BatchHeader, ControlType, EndTxnMarker, TimestampType};
@@ -320,6 +321,8 @@ pub(crate) struct ProducerState {
     ended: EndedTransactions,
     /// The number of `entries`.
     usage: Usage,
+    /// The producers that have changed since the last checkpoint, or `None` if it does not hold this state.
+    changed: Option<BTreeSet<i64>>,
 }
 
 impl ProducerState {
@@ -352,7 +355,7 @@ impl ProducerState {
         }
         let mut usage = Usage::default();
         usage.set(entries.len() as u64);
-        Self { entries, open, ended: EndedTransactions::default(), usage }
+        Self { entries, open, ended: EndedTransactions::default(), usage, changed: None }
     }
 
     /// Replaces a producer's entry and returns the previous one.
@@ -365,6 +368,7 @@ impl ProducerState {
         };
         self.open.change(producer_id, previous.as_ref().and_then(first_offset), after);
         self.usage.set(self.entries.len() as u64);
+        self.mark_changed(producer_id);
         previous
     }
 
@@ -585,6 +589,7 @@ impl ProducerState {
     /// Adds the batches below `end_offset` from an earlier state. The log must be unchanged below that offset. This is
     /// needed because Kafka's snapshots have only each producer's last batch, although earlier ones may be retried too.
     pub(crate) fn remember(&mut self, older: &Self, end_offset: i64) {
+        self.changed = None;
         for (producer_id, entry) in &mut self.entries {
             if let Some(older) = older.entries.get(producer_id) {
                 entry.remember(older, end_offset);
@@ -613,10 +618,18 @@ impl ProducerState {
     /// Removes the producers that have been idle for `expiration_ms` and have no open transaction. Returns their
     /// number.
     pub(crate) fn expire(&mut self, now: TimestampMs, expiration_ms: u64) -> usize {
-        let before = self.entries.len();
-        self.entries.retain(|_, entry| !entry.is_expired(now, expiration_ms));
-        self.usage.set(self.entries.len() as u64);
-        before - self.entries.len()
+        let expired = self.entries.iter().filter(|(_, entry)| entry.is_expired(now, expiration_ms));
+        let expired: Vec<i64> = expired.map(|(producer_id, _)| *producer_id).collect();
+        for &producer_id in &expired {
+            self.replace(producer_id, None);
+        }
+        expired.len()
+    }
+
+    /// The wall-clock time at which the next producer expires.
+    pub(crate) fn next_expiry(&self, expiration_ms: u64) -> Option<i64> {
+        let expiring = self.entries.values().filter(|entry| entry.current_txn_first_offset.is_none());
+        expiring.map(|entry| entry.last_timestamp.saturating_add_unsigned(expiration_ms)).min()
     }
 
     /// The last batches of each producer, which compaction keeps. Kafka keeps only one, but a replica that copied only

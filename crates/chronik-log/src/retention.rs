@@ -176,6 +176,7 @@ impl Log {
             let after = view.segments.partition_point(|segment| segment.base_offset <= below);
             view.segments.drain(..after.saturating_sub(1)).collect()
         };
+        self.mark_changed();
         let mut deleted = Deleted::default();
         for segment in removed {
             self.retire_segment(&mut writer, now, segment.base_offset, delay_ms)?;
@@ -186,6 +187,24 @@ impl Log {
             deleted.bytes += segment.size_bytes;
         }
         Ok(deleted)
+    }
+
+    /// The wall-clock time from which retention may delete a segment, unless the log changes first.
+    pub(crate) fn next_deletion(&self, now: Now) -> Option<i64> {
+        let config = self.config();
+        if self.is_unclaimed() {
+            return None;
+        }
+        if self.deletable(&config, true, now).count() > 0 {
+            // The last attempt has failed.
+            return Some(i64::MIN);
+        }
+        let retention_ms = config.retention_ms.filter(|_| config.cleanup_policy.delete)?;
+        let view = self.view.lock();
+        let first = view.segments.first().filter(|first| first.size_bytes > 0 || view.segments.len() > 1)?;
+        let is_warning_due =
+            now.wall.get() < first.max_timestamp && !self.is_ahead_of_clock.load(Ordering::Relaxed);
+        Some(if is_warning_due { i64::MIN } else { newest_ms(first).saturating_add_unsigned(retention_ms) })
     }
 
     fn deletable(&self, config: &LogConfig, apply_retention: bool, now: Now) -> Reasons {
@@ -242,6 +261,9 @@ impl Log {
 /// The age of a segment, as in Kafka: by its largest timestamp, even a future one, or by its last append if it has no
 /// timestamps. With `retention.ms` of one day, a record dated tomorrow keeps its segment for two days.
 fn age_ms(segment: &Segment, now: Now) -> u64 {
-    let newest = if segment.max_timestamp < 0 { segment.last_append_ms } else { segment.max_timestamp };
-    u64::try_from(now.wall.get().saturating_sub(newest)).unwrap_or(0)
+    u64::try_from(now.wall.get().saturating_sub(newest_ms(segment))).unwrap_or(0)
+}
+
+fn newest_ms(segment: &Segment) -> i64 {
+    if segment.max_timestamp < 0 { segment.last_append_ms } else { segment.max_timestamp }
 }

@@ -326,7 +326,8 @@ impl StartingLogManager {
         }
         journals.sort_unstable();
         for &found in journals.iter().filter(|&&found| known_generation <= found) {
-            read_journal(&*disk, path, found, &mut journal_entries);
+            let covered_bytes = if found == known_generation { checkpoint.journal_bytes } else { 0 };
+            read_journal(&*disk, path, found, covered_bytes, &mut journal_entries);
         }
         // Always start a new journal, so that entries are never appended after the torn end of an old one.
         dir.start_journal(generation + 1);
@@ -428,11 +429,12 @@ fn read_journal(
     disk: &dyn Disk,
     dir: &Path,
     generation: u64,
+    covered_bytes: u64,
     journal_entries: &mut BTreeMap<String, Vec<JournalEntry>>,
 ) {
     let path = journal::path(dir, generation);
     let (found, is_complete) = match disk.read_file(&path) {
-        Ok(contents) => journal::read(&contents),
+        Ok(contents) => journal::read_after(&contents, covered_bytes),
         Err(_) => (Vec::new(), false),
     };
     if !is_complete {

@@ -42,7 +42,7 @@ impl PendingTopicIdSync {
         Self { write_count: AtomicU64::new(u64::from(is_pending)), ..Self::default() }
     }
 
-    fn is_done(&self) -> bool {
+    pub(crate) fn is_done(&self) -> bool {
         self.write_count.load(Ordering::Acquire) == 0
     }
 

@@ -79,6 +79,20 @@ impl Log {
         })
     }
 
+    /// The next wall-clock time at which a compaction lag ends, so that an unchanged log may need cleaning.
+    pub(super) fn next_lag_end(&self, config: &LogConfig, now: Now) -> Option<i64> {
+        let min_lag_ms = Some(config.min_compaction_lag_ms).filter(|&lag_ms| lag_ms > 0);
+        let ends = |segment: &Segment| {
+            [
+                min_lag_ms.map(|lag_ms| segment.max_timestamp.saturating_add_unsigned(lag_ms)),
+                config
+                    .max_compaction_lag_ms
+                    .map(|lag_ms| segment.first_timestamp.saturating_add_unsigned(lag_ms)),
+            ]
+        };
+        self.view.lock().segments.iter().flat_map(ends).flatten().filter(|&end| now.wall.get() <= end).min()
+    }
+
     /// The offset up to which the log is clean, or the log start offset if that is unknown or out of range.
     fn first_dirty_offset(&self, config: &LogConfig) -> i64 {
         let (start, end) = (self.log_start_offset().get(), self.log_end_offset().get());

@@ -24,6 +24,7 @@ mod replicas;
 mod swap;
 mod transactions;
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -31,6 +32,8 @@ use std::sync::atomic::Ordering;
 use chronik_types::{MonotonicMs, Now, Offset, TopicId, TopicPartition};
 use parking_lot::{Mutex, RwLock};
 
+use crate::changes::Visitor;
+use crate::partition_queue::PartitionQueue;
 use crate::stats::add;
 use crate::throttle::Throttle;
 use crate::{Log, LogError, LogManager};
@@ -109,6 +112,10 @@ struct State {
     retained: BTreeMap<TopicPartition, Retained>,
     /// Logs whose cleaning is postponed, with the time of the next attempt.
     deferred: BTreeMap<TopicPartition, MonotonicMs>,
+    /// The logs that need cleaning, by the bits of their dirty ratio, which sort like the ratio.
+    due: PartitionQueue<Reverse<u64>>,
+    /// The wall-clock times at which unchanged logs may need cleaning.
+    lag_ends: PartitionQueue<i64>,
 }
 
 struct Failures {
@@ -136,6 +143,9 @@ impl Cleaner {
         options: CleanerOptions,
         replicas: Option<Arc<dyn OtherReplicas>>,
     ) -> Arc<Self> {
+        for managed_dir in &manager.dirs {
+            managed_dir.dir.changes.reset(Visitor::Cleaner);
+        }
         Arc::new(Self {
             manager,
             replicas,
@@ -205,8 +215,9 @@ impl Cleaner {
 
     /// Selects the dirtiest log that needs cleaning, and marks it as in progress.
     fn choose(&self, now: Now) -> Option<(Arc<Log>, CleanableRange)> {
-        let logs = self.manager.logs();
         let mut state = self.state.lock();
+        let mut waiting = state.lag_ends.pop_up_to(now.wall.get());
+        waiting.extend(state.deferred.keys().chain(state.retained.keys()).cloned());
         state.deferred.retain(|_, until| now.monotonic < *until);
         state.uncleanable.retain(|partition, failures| {
             self.manager.get(partition).is_some_and(|log| log.topic_id() == failures.topic_id)
@@ -214,39 +225,53 @@ impl Cleaner {
         let counters = &self.manager.shared.counters;
         counters.uncleanable_count.store(state.uncleanable.len() as u64, Ordering::Relaxed);
         counters.retaining_count.store(state.retained.len() as u64, Ordering::Relaxed);
-        let mut dirtiest: Option<(Arc<Log>, CleanableRange)> = None;
-        for log in logs {
-            let config = log.config();
-            let partition = log.topic_partition();
-            let is_skipped = !config.cleanup_policy.compact
-                || log.is_unclaimed()
-                || log.check_usable().is_err()
-                || state.in_progress.contains(partition)
-                || state.deferred.contains_key(partition);
-            if is_skipped {
-                continue;
-            }
-            if let Err(error) = log.roll_overdue(&config, now) {
-                tracing::warn!(%partition, %error, "cannot roll the active segment for compaction");
-            }
-            let is_removable = |cleanable_range: &CleanableRange| {
-                state.retained.get(partition).is_some_and(|retained| {
-                    let bound = retained.bound.as_ref().map_or(0, RemovalBound::offset);
-                    retained.offset < bound.min(cleanable_range.upper_bound)
-                })
-            };
-            let due = log
-                .cleanable_range(&config, now)
-                .filter(|cleanable_range| cleanable_range.is_due(&config) || is_removable(cleanable_range));
-            let Some(cleanable_range) = due else { continue };
-            if dirtiest.as_ref().is_none_or(|(_, best)| best.ratio < cleanable_range.ratio) {
-                dirtiest = Some((log, cleanable_range));
+        for managed_dir in &self.manager.dirs {
+            let waiting = std::mem::take(&mut waiting);
+            for (partition, _) in self.manager.take_changed(&managed_dir.dir, Visitor::Cleaner, waiting) {
+                let ratio = self
+                    .examine(&mut state, &partition, now)
+                    .map(|(_, range)| Reverse(range.ratio.to_bits()));
+                state.due.set(&partition, ratio);
             }
         }
-        if let Some((log, _)) = &dirtiest {
-            state.in_progress.insert(log.topic_partition().clone());
+        loop {
+            let partition = state.due.pop()?;
+            if let Some(dirtiest) = self.examine(&mut state, &partition, now) {
+                state.in_progress.insert(partition);
+                return Some(dirtiest);
+            }
         }
-        dirtiest
+    }
+
+    /// Returns the partition's log and range if it needs cleaning, and schedules its next examination.
+    fn examine(
+        &self,
+        state: &mut State,
+        partition: &TopicPartition,
+        now: Now,
+    ) -> Option<(Arc<Log>, CleanableRange)> {
+        state.lag_ends.set(partition, None);
+        let log = self.manager.get(partition)?;
+        let config = log.config();
+        let is_skipped = !config.cleanup_policy.compact
+            || log.is_unclaimed()
+            || log.check_usable().is_err()
+            || state.in_progress.contains(partition)
+            || state.deferred.contains_key(partition);
+        if is_skipped {
+            return None;
+        }
+        if let Err(error) = log.roll_overdue(&config, now) {
+            tracing::warn!(%partition, %error, "cannot roll the active segment for compaction");
+            log.mark_for(&[Visitor::Cleaner]);
+        }
+        state.lag_ends.set(partition, log.next_lag_end(&config, now));
+        let range = log.cleanable_range(&config, now)?;
+        let is_removable = state.retained.get(partition).is_some_and(|retained| {
+            let bound = retained.bound.as_ref().map_or(0, RemovalBound::offset);
+            retained.offset < bound.min(range.upper_bound)
+        });
+        (range.is_due(&config) || is_removable).then_some((log, range))
     }
 
     /// Releases a log after a pass, and schedules a retry if the pass failed.
@@ -254,6 +279,8 @@ impl Cleaner {
         let partition = log.topic_partition();
         let mut state = self.state.lock();
         state.in_progress.remove(partition);
+        // By name, because a new log may have replaced this one during the pass.
+        state.lag_ends.set(partition, Some(i64::MIN));
         let counters = &self.manager.shared.counters;
         let Err(error) = outcome else {
             add(&counters.clean_count, 1);
@@ -387,8 +414,9 @@ impl CleanerWorker {
     fn finish(&self, pass: &Pass, now: Now) {
         let log = &pass.log;
         log.finish_clean(pass.truncation_count, pass.end_offset());
-        let written = self.cleaner.manager.write_cleaner_offsets(&log.dir);
-        if let Err(error) = written {
+        // The file lists all cleaned logs. While more are waiting, leave it to the directory's next checkpoint.
+        let is_last = self.cleaner.state.lock().due.first_key().is_none();
+        if is_last && let Err(error) = self.cleaner.manager.write_cleaner_offsets(&log.dir) {
             tracing::warn!(partition = %log.topic_partition(), %error, "cannot write the cleaner checkpoint; will retry");
         }
         tracing::info!(

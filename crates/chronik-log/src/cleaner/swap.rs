@@ -44,13 +44,7 @@ impl Log {
             return Ok(false);
         }
         let base_offset = cleaned.base_offset;
-        self.ensure_topic_id_durable()?;
-        self.dir.write_journal_entry(
-            &self.partition,
-            self.topic_id(),
-            JournalEntryKind::Clean,
-            end_offset,
-        )?;
+        self.write_journal_entry(JournalEntryKind::Clean, end_offset)?;
         self.rename_to_swap(base_offset)?;
         // The swap is now committed: after a crash, recovery completes it.
         {
@@ -81,12 +75,7 @@ impl Log {
             }
         }
         drop(writer);
-        match self.dir.write_journal_entry(
-            &self.partition,
-            self.topic_id(),
-            JournalEntryKind::Cleaned,
-            base_offset,
-        ) {
+        match self.write_journal_entry(JournalEntryKind::Cleaned, base_offset) {
             // Without this entry, recovery merely cannot detect a lost segment until the next checkpoint.
             Ok(_) | Err(LogError::DiskFull { .. }) => Ok(true),
             Err(error) => Err(error),

@@ -65,7 +65,7 @@ impl Log {
                 step.run();
             }
         };
-        for step in steps.iter().skip(1).cloned() {
+        for step in steps.iter().skip(1).map(Arc::clone) {
             self.execute(class, move || run_if_free(&step));
         }
         for step in &steps {

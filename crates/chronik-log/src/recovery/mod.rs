@@ -269,8 +269,11 @@ impl Recovery<'_> {
             self.dir.mark_changed();
         }
         self.finish_deletions(offsets.log_start)?;
-        let is_in_checkpoint =
-            self.prior.checkpoint.as_ref().is_some_and(|checkpoint| checkpoint.topic_id == topic_id);
+        let is_in_checkpoint = self
+            .prior
+            .checkpoint
+            .as_ref()
+            .is_some_and(|checkpoint| checkpoint.topic_id == topic_id && !checkpoint.is_id_unsynced);
         let parts = LogParts {
             is_created: true,
             segments,
@@ -342,9 +345,10 @@ impl Recovery<'_> {
     /// Whether two segments were adjacent at the checkpoint, and the first is still complete.
     fn were_adjacent_at_checkpoint(&self, before: &Segment, base_offset: i64) -> bool {
         let Some(checkpoint) = &self.prior.checkpoint else { return false };
-        let mut known = checkpoint.segments.iter().rev().skip_while(|known| known.base_offset != base_offset);
+        let count = checkpoint.segments.partition_point(|known| known.base_offset <= base_offset);
+        let mut known = checkpoint.segments.split_at(count).0.iter().rev();
         // After a truncation, new segments may have started at other offsets.
-        known.next().is_some()
+        known.next().is_some_and(|known| known.base_offset == base_offset)
             && self.truncation_offset().is_none_or(|truncation_offset| base_offset < truncation_offset)
             && known.next().is_some_and(|known| known.next_offset <= before.next_offset)
     }
@@ -371,7 +375,7 @@ impl Recovery<'_> {
     /// The checkpoint's entry for a segment.
     fn known_segment(&self, base_offset: i64) -> Option<&Segment> {
         let segments = &self.prior.checkpoint.as_ref()?.segments;
-        segments.iter().find(|segment| segment.base_offset == base_offset)
+        segments.get(segments.binary_search_by_key(&base_offset, |segment| segment.base_offset).ok()?)
     }
 
     /// Whether an earlier segment is corrupt and the following data is not known to be synced.

@@ -2,6 +2,7 @@
 //! running them.
 #![expect(clippy::unwrap_used, reason = "test setup may panic")]
 
+mod checkpoint_deltas;
 mod common;
 mod compaction;
 mod compaction_crash;
@@ -10,6 +11,7 @@ mod compaction_races;
 mod compaction_repair;
 mod compaction_replicas;
 mod concurrent;
+mod concurrent_syncs;
 mod crash;
 mod delayed_recovery;
 mod deleted_records;
@@ -20,6 +22,7 @@ mod foreign;
 mod full_disk;
 mod full_disk_checkpoints;
 mod full_disk_replica;
+mod idle_logs;
 mod lookup;
 mod lost_records;
 mod manager;

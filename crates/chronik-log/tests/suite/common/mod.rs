@@ -1,6 +1,7 @@
 //! Helpers for all log tests: batch builders, and a log manager on a simulated disk.
 
 pub(crate) mod compaction;
+pub(crate) mod observed;
 pub(crate) mod scrubbing;
 
 use std::path::{Path, PathBuf};
@@ -128,6 +129,14 @@ impl Node {
 
     pub(crate) fn log(&self) -> Arc<Log> {
         self.manager.get_or_create(&partition(), TOPIC_ID, Arc::clone(&self.config)).unwrap()
+    }
+
+    /// The first `count` logs of a topic.
+    pub(crate) fn logs(&self, topic: &str, count: i32) -> Vec<Arc<Log>> {
+        let open = |at| {
+            self.manager.get_or_create(&TopicPartition::new(topic, at), TOPIC_ID, Arc::clone(&self.config))
+        };
+        (0..count).map(|at| open(at).unwrap()).collect()
     }
 
     /// Simulates a crash and restarts the node.
