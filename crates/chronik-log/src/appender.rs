@@ -263,7 +263,8 @@ impl Log {
         if closing.is_some() {
             add(&self.dir.shared.counters.rolled_segment_count, 1);
         }
-        self.dir.mark_changed();
+        self.mark_changed();
+        self.dir.pacing.mark_urgent();
         Ok(())
     }
 
@@ -639,7 +640,7 @@ impl<'a> Appending<'a> {
         }
         drop(old_ring);
         log.size_bytes.fetch_add(group.bytes, Ordering::Relaxed);
-        log.dir.count_appended(group.bytes);
+        log.record_append(self.writer, group.bytes);
         self.writer.last_append = self.now.monotonic;
         self.writer.unsynced_since.get_or_insert(self.now.monotonic);
         self.writer.unsynced_record_count += record_count;

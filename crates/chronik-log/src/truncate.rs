@@ -9,6 +9,7 @@ use chronik_disk::{DiskFile, OpenMode, is_disk_full};
 use chronik_protocol::records::BatchError;
 use chronik_types::{Now, Offset};
 
+use crate::changes::Visitor;
 use crate::index::{OffsetEntry, TimeEntry};
 use crate::journal::JournalEntryKind;
 use crate::log::{Log, Writer};
@@ -103,7 +104,7 @@ impl Log {
         self.reload_transactions(&producers);
         writer.producers = producers;
         self.remove_holes_from(end_offset)?;
-        self.dir.mark_changed();
+        self.mark_changed();
         Ok(true)
     }
 
@@ -164,6 +165,7 @@ impl Log {
         // Journal the offset before responding, unless the disk is full, so that deleted records do not reappear.
         self.journal_log_start(offset.get())?;
         self.move_start(&mut writer, offset.get())?;
+        self.mark_for(&[Visitor::MovedStart]);
         self.dir.mark_start_moved();
         Ok(offset)
     }
@@ -184,7 +186,7 @@ impl Log {
             // the log starts at 500, because every recovery truncates the epochs to the log start offset.
             self.view.lock().epochs = epochs;
         }
-        self.dir.mark_changed();
+        self.mark_changed();
         Ok(())
     }
 
