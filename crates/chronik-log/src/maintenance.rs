@@ -274,7 +274,11 @@ fn prepare_together(
     logs: &[Arc<Log>],
 ) -> Result<(), LogError> {
     let dir = &managed_dir.dir;
-    let is_unsynced = |log: &&Arc<Log>| Arc::ptr_eq(&log.dir, dir) && !log.writer.lock().unsynced.is_empty();
+    // A flush does not cover the indexes of the active segment.
+    let is_unsynced = |log: &&Arc<Log>| {
+        Arc::ptr_eq(&log.dir, dir)
+            && (log.was_flushed.load(Ordering::Relaxed) || !log.writer.lock().unsynced.is_empty())
+    };
     let unsynced: Vec<&Arc<Log>> = logs.iter().filter(is_unsynced).collect();
     let file_count = unsynced.len().saturating_mul(SYNCED_FILES_MIN);
     if !dir.prefers_file_system_sync(file_count) {

@@ -199,3 +199,14 @@ fn a_creation_on_a_full_disk_fails_one_append_and_is_retried() {
     assert!(matches!(attempt(), Err(AppendError::Log(LogError::DiskFull { .. }))));
     attempt().unwrap();
 }
+
+#[test]
+fn a_shutdown_does_not_sync_the_indexes_of_flushed_logs_one_by_one() {
+    let node = Node::new(LogConfig::default());
+    produce(&node, &node.logs("wide", 100));
+    node.manager.flush_queue().sync_batch();
+    let before = node.disk.sync_count();
+    node.manager.shutdown(now_at(0)).unwrap();
+    let count = node.disk.sync_count() - before;
+    assert!(count < 30, "{count}");
+}

@@ -58,9 +58,9 @@ fn retention_reaches_an_idle_log_by_time_and_by_a_changed_setting() {
 
 #[test]
 fn cleaning_many_logs_visits_each_a_few_times_and_writes_one_checkpoint() {
-    let node = Node::new(LogConfig { cleanup_policy: CleanupPolicy::COMPACT, ..LogConfig::default() });
+    let node = Node::new(LogConfig { cleanup_policy: CleanupPolicy::COMPACT, ..small_segments() });
     for log in node.logs("wide", 40) {
-        append_keyed(&log, None, &["key", "key"], Some("value"));
+        append_keyed(&log, None, &["key"; 5], Some("value"));
         roll_segment(&log);
     }
     node.disk.inject(FaultRule::always(Operation::Rename, "cleaner-offset", Fault::Io).after(1));
