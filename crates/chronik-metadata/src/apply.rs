@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use chronik_types::{BrokerEpoch, LogIndex, ProducerId, Term, TopicId};
+use chronik_types::{BrokerEpoch, LogIndex, PartitionIndex, ProducerId, Term, TopicId};
 use prost::Message;
 
 use crate::command::{CommandBatch, RequestId};
@@ -234,6 +234,16 @@ impl Draft<'_> {
             }
         }
         for topic in self.topics.into_values().flatten() {
+            let (old, indexes) =
+                (self.base.topic_by_id(topic.id).map(Arc::as_ref), &mut next.sections.topics.indexes);
+            if old.is_some_and(|old| old.requested_replication_factor == topic.requested_replication_factor) {
+                let keys = (topic.id, PartitionIndex(0))..=(topic.id, PartitionIndex(i32::MAX));
+                for key in self.touched.partitions.range(keys) {
+                    indexes.update_partition(*key, old, Some(&topic));
+                }
+            } else {
+                indexes.update_topic(old, Some(&topic));
+            }
             next.sections.topics.put(topic);
         }
         (next, self.touched)

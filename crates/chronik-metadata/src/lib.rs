@@ -18,12 +18,14 @@ mod delta;
 mod error;
 mod image;
 mod in_memory;
+mod indexes;
 mod liveness;
 mod log;
 mod quorum;
 mod records;
 mod requests;
 mod snapshot;
+mod visits;
 
 pub use apply::{ApplyResult, BatchOutcome, CommandOutput};
 pub use command::{COMMANDS_PER_BATCH_MAX, CommandBatch, RequestId};
@@ -31,6 +33,7 @@ pub use delta::{Delta, PartitionChange};
 pub use error::{ApplyError, CommandError};
 pub use image::MetadataImage;
 pub use in_memory::InMemoryMetadata;
+pub use indexes::{NodeCounts, PartitionRef};
 pub use liveness::{LivenessChange, LivenessListener};
 pub use log::{
     Applied, BarrierDone, MetadataListener, MetadataLog, ProposalDone, ProposeError, QuorumState,
@@ -41,6 +44,7 @@ pub use records::*;
 pub use requests::REQUESTS_OUTSTANDING_MAX;
 pub use requests::RequestStatus;
 pub use snapshot::{SNAPSHOT_VERSION_MAX, SnapshotError};
+pub use visits::visited_count;
 
 // Former names. They stay because the API of `chronik-raft` exposes these types.
 #[doc(hidden)]

@@ -191,6 +191,7 @@ proptest! {
             prop_assert_eq!(&step.delta, &Delta::between(&image, &step.image));
             // META-1: an image restored from a snapshot behaves identically.
             let restored = MetadataImage::decode_snapshot(&image.encode_snapshot()).unwrap();
+            prop_assert_eq!(&restored, &image, "the derived indexes are equal too");
             let same = restored.apply(index, term, &batch).unwrap();
             prop_assert_eq!(same.image.encode_snapshot(), step.image.encode_snapshot());
             prop_assert_eq!(&same.outcome, &step.outcome);

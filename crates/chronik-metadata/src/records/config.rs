@@ -12,7 +12,9 @@ use super::{Record, Section};
 use crate::apply::{CommandOutput, Draft};
 use crate::error::CommandError;
 use crate::image::MetadataImage;
+use crate::indexes::add;
 use crate::snapshot::{SnapshotError, inconsistent};
+use crate::visits::counted;
 
 /// Configs of one resource that differ from the defaults, by name.
 pub type ConfigMap = BTreeMap<String, String>;
@@ -105,11 +107,7 @@ impl Record for SetConfig {
 impl Draft<'_> {
     /// Sets all configs of a resource at once.
     pub(super) fn put_configs(&mut self, resource: ConfigResource, configs: ConfigMap) {
-        if configs.is_empty() {
-            self.next.sections.configs.by_resource.remove_mut(&resource);
-        } else {
-            self.next.sections.configs.by_resource.insert_mut(resource.clone(), Arc::new(configs));
-        }
+        self.next.sections.configs.put(&resource, configs);
         self.touched.configs.insert(resource);
     }
 }
@@ -179,6 +177,23 @@ impl fmt::Display for ConfigResource {
 pub(crate) struct Configs {
     /// Has no empty maps.
     by_resource: RedBlackTreeMapSync<ConfigResource, Arc<ConfigMap>>,
+    /// For each config name, the number of resources with a non-empty value. Derived from `by_resource`.
+    use_counts: RedBlackTreeMapSync<String, usize>,
+}
+
+impl Configs {
+    fn put(&mut self, resource: &ConfigResource, configs: ConfigMap) {
+        for (configs, step) in [(Some(&configs), 1), (self.by_resource.get(resource).map(Arc::as_ref), -1)] {
+            for (key, _) in configs.into_iter().flatten().filter(|(_, value)| !value.is_empty()) {
+                add(&mut self.use_counts, key.clone(), step);
+            }
+        }
+        if configs.is_empty() {
+            self.by_resource.remove_mut(resource);
+        } else {
+            self.by_resource.insert_mut(resource.clone(), Arc::new(configs));
+        }
+    }
 }
 
 impl MetadataImage {
@@ -192,9 +207,14 @@ impl MetadataImage {
         self.sections.configs.by_resource.get(resource)?.get(key).map(String::as_str)
     }
 
+    /// Whether any resource has a non-empty value for this config.
+    pub fn is_config_in_use(&self, key: &str) -> bool {
+        self.sections.configs.use_counts.contains_key(key)
+    }
+
     /// All resources with configs, in order.
     pub fn config_resources(&self) -> impl Iterator<Item = (&ConfigResource, &Arc<ConfigMap>)> {
-        self.sections.configs.by_resource.iter()
+        counted(self.sections.configs.by_resource.iter())
     }
 }
 
@@ -236,7 +256,7 @@ impl Section for Configs {
             let resource = resource.ok_or_else(|| {
                 inconsistent(format!("unknown config resource type {}", config.resource_type))
             })?;
-            configs.by_resource.insert_mut(resource, Arc::new(config.configs));
+            configs.put(&resource, config.configs);
         }
         Ok(configs)
     }

@@ -97,19 +97,18 @@ impl Record for AssignPartition {
         }
         let assigned = Arc::new(PartitionImage {
             replicas,
-            isr: Arc::new([]),
-            elr: Arc::new([]),
+            isr: Arc::default(),
+            elr: Arc::default(),
             leader: None,
             is_recovering: false,
             last_in_sync: None,
             moving: None,
             wanted: self.wanted,
-            dropped: Arc::new([]),
+            dropped: Arc::default(),
             leader_epoch: LeaderEpoch::NONE,
             partition_epoch: PartitionEpoch(0),
         });
-        topic.partitions.push_back_mut(Arc::clone(&assigned));
-        draft.next.sections.topics.update_indexes(self.topic_id(), partition, None, Some(&assigned));
+        topic.partitions.push_back_mut(assigned);
         draft.touched.partitions.insert((self.topic_id(), partition));
         Ok(CommandOutput::Done)
     }
@@ -192,7 +191,7 @@ impl Record for SetPartitionLeader {
                 partition.elr = if is_eligible {
                     partition.replicas.iter().copied().filter(|node| *node != leader && holds(node)).collect()
                 } else {
-                    Arc::new([])
+                    Arc::default()
                 };
                 partition.isr = Arc::new([leader]);
                 partition.last_in_sync = None;
@@ -204,7 +203,7 @@ impl Record for SetPartitionLeader {
                     topic: topic.to_owned(),
                     partition: index,
                 })?);
-            partition.dropped = Arc::new([]);
+            partition.dropped = Arc::default();
             Ok(true)
         })
     }
@@ -353,7 +352,9 @@ impl Record for UpdateIsr {
             }
             partition.is_recovering = is_recovering;
             partition.last_in_sync = None;
-            partition.elr = elr.into();
+            if *partition.elr != *elr {
+                partition.elr = elr.into();
+            }
             // Usually all replicas are in sync, so the two lists can share one allocation.
             partition.isr =
                 if *partition.replicas == *isr { Arc::clone(&partition.replicas) } else { isr.into() };
@@ -481,12 +482,12 @@ fn lose_replica(partition: &mut PartitionImage, node: NodeId, emptied: Option<Br
             changed = true;
         } else if !partition.elr.is_empty() {
             // The ELR has the same committed records, and one of its members is elected as soon as it is active.
-            partition.isr = std::mem::replace(&mut partition.elr, Arc::new([]));
+            partition.isr = std::mem::take(&mut partition.elr);
             partition.is_recovering = false;
             changed = true;
         } else if emptied.is_some() && partition.replicas.len() > 1 {
             // Only an unclean election can choose a leader now.
-            partition.isr = Arc::new([]);
+            partition.isr = Arc::default();
             partition.last_in_sync = emptied;
             partition.is_recovering = true;
             changed = true;
@@ -499,15 +500,20 @@ fn lose_replica(partition: &mut PartitionImage, node: NodeId, emptied: Option<Br
         // Even if the node stays in the ISR, its next writes must belong to a new leader epoch.
         partition.leader = None;
         partition.leader_epoch = LeaderEpoch(partition.leader_epoch.get().checked_add(1)?);
-        partition.dropped = Arc::new([]);
+        partition.dropped = Arc::default();
         changed = true;
     }
     Some(changed)
 }
 
-/// Replica lists are short, and a set is cheap enough even for long ones.
+/// Lists up to this length are compared pairwise, which needs no allocation.
+const PAIRWISE_NODES_MAX: usize = 16;
+
 pub(super) fn has_no_duplicates(nodes: &[NodeId]) -> bool {
-    nodes.iter().collect::<BTreeSet<_>>().len() == nodes.len()
+    if PAIRWISE_NODES_MAX < nodes.len() {
+        return nodes.iter().collect::<BTreeSet<_>>().len() == nodes.len();
+    }
+    nodes.iter().enumerate().all(|(position, node)| !nodes.iter().take(position).any(|other| other == node))
 }
 
 /// One partition.

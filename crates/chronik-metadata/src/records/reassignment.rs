@@ -158,9 +158,6 @@ impl Record for SetReplicas {
             partition.moving = moving;
             partition.wanted = self.wanted;
             Ok(true)
-        })?;
-        let after = draft.topic_mut(topic_id)?.partition(index).cloned();
-        draft.next.sections.topics.update_indexes(topic_id, index, before.as_deref(), after.as_deref());
-        Ok(CommandOutput::Done)
+        })
     }
 }

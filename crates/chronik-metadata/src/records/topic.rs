@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use chronik_types::{NodeId, PartitionIndex, TopicId, TopicPartition, validate_topic_name};
+use chronik_types::{PartitionIndex, TopicId, TopicPartition, validate_topic_name};
 use prost::Message;
 use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync, VectorSync};
 
@@ -12,8 +12,10 @@ use super::{Record, Section, join, split};
 use crate::apply::{CommandOutput, Draft};
 use crate::error::CommandError;
 use crate::image::MetadataImage;
+use crate::indexes::Indexes;
 use crate::records::{ConfigMap, ConfigResource, PartitionImage};
 use crate::snapshot::{SnapshotError, inconsistent};
+use crate::visits::counted;
 
 /// Adds a topic without partitions; [`super::partition::AssignPartition`] adds them, in the same batch or later.
 #[derive(Clone, PartialEq, Message)]
@@ -112,11 +114,7 @@ impl DeleteTopic {
 impl Record for DeleteTopic {
     fn apply(&self, draft: &mut Draft<'_>) -> Result<CommandOutput, CommandError> {
         let topic_id = self.topic_id();
-        let deleted = draft.topic_mut(topic_id)?.clone();
-        let name = Arc::clone(&deleted.name);
-        for (index, partition) in deleted.partitions() {
-            draft.next.sections.topics.update_indexes(topic_id, index, Some(partition), None);
-        }
+        let name = Arc::clone(&draft.topic_mut(topic_id)?.name);
         draft.names.insert(Arc::clone(&name), None);
         draft.topics.insert(topic_id, None);
         draft.touched.topics.insert(topic_id);
@@ -173,12 +171,19 @@ impl TopicImage {
 
     /// All partitions, in order.
     pub fn partitions(&self) -> impl Iterator<Item = (PartitionIndex, &Arc<PartitionImage>)> {
-        (0..).map(PartitionIndex).zip(self.partitions.iter())
+        (0..).map(PartitionIndex).zip(counted(self.partitions.iter()))
     }
 
     /// The number of partitions.
     pub fn partition_count(&self) -> usize {
         self.partitions.len()
+    }
+
+    /// The number of replicas that a partition should have: the count set by an operator, or else the topic's
+    /// replication factor.
+    pub fn wanted_replica_count(&self, partition: &PartitionImage) -> usize {
+        let given = partition.wanted.and_then(|given| usize::try_from(given).ok());
+        given.unwrap_or_else(|| usize::try_from(self.requested_replication_factor).unwrap_or(0))
     }
 
     /// The index that the topic's next partition will get.
@@ -193,15 +198,24 @@ pub(crate) struct Topics {
     /// The same topics as in `by_id`.
     by_name: RedBlackTreeMapSync<Arc<str>, Arc<TopicImage>>,
     by_id: RedBlackTreeMapSync<TopicId, Arc<TopicImage>>,
-    /// Each node's number of preferred leaderships, cached so that topic creation need not scan all topics. Has no
-    /// zeros.
-    preferred_counts: RedBlackTreeMapSync<NodeId, usize>,
-    /// The partitions that are being reassigned, indexed to avoid scanning all partitions.
-    moving: RedBlackTreeSetSync<(TopicId, PartitionIndex)>,
+    /// The names that contain a dot, each preceded by its [`metric_name`].
+    dotted_names: RedBlackTreeSetSync<(String, Arc<str>)>,
+    /// The names of the topics without partitions.
+    unassigned: RedBlackTreeSetSync<Arc<str>>,
+    pub(crate) indexes: Indexes,
 }
 
 impl Topics {
+    /// Adds or replaces a topic. The caller updates `indexes`, because it knows which partitions have changed.
     pub(crate) fn put(&mut self, topic: TopicImage) {
+        if topic.name.contains('.') && !self.by_id.contains_key(&topic.id) {
+            self.dotted_names.insert_mut((metric_name(&topic.name), Arc::clone(&topic.name)));
+        }
+        if topic.partitions.is_empty() {
+            self.unassigned.insert_mut(Arc::clone(&topic.name));
+        } else {
+            self.unassigned.remove_mut(&topic.name);
+        }
         let topic = Arc::new(topic);
         self.by_name.insert_mut(Arc::clone(&topic.name), Arc::clone(&topic));
         self.by_id.insert_mut(topic.id, topic);
@@ -210,36 +224,15 @@ impl Topics {
     pub(crate) fn remove(&mut self, topic: &TopicImage) {
         self.by_id.remove_mut(&topic.id);
         self.by_name.remove_mut(&topic.name);
+        self.dotted_names.remove_mut(&(metric_name(&topic.name), Arc::clone(&topic.name)));
+        self.unassigned.remove_mut(&topic.name);
+        self.indexes.update_topic(Some(topic), None);
     }
+}
 
-    fn preferred_count(&self, node_id: NodeId) -> usize {
-        self.preferred_counts.get(&node_id).copied().unwrap_or(0)
-    }
-
-    /// Updates the cached counts and the reassignment index for a changed partition.
-    pub(super) fn update_indexes(
-        &mut self,
-        topic_id: TopicId,
-        index: PartitionIndex,
-        before: Option<&PartitionImage>,
-        now: Option<&PartitionImage>,
-    ) {
-        for (partition, is_new) in [(before, false), (now, true)] {
-            let Some(node_id) = partition.and_then(|partition| partition.replicas.first()) else { continue };
-            let counted = self.preferred_count(*node_id);
-            let count = if is_new { counted.saturating_add(1) } else { counted.saturating_sub(1) };
-            if count == 0 {
-                self.preferred_counts.remove_mut(node_id);
-            } else {
-                self.preferred_counts.insert_mut(*node_id, count);
-            }
-        }
-        if now.is_some_and(|partition| partition.moving.is_some()) {
-            self.moving.insert_mut((topic_id, index));
-        } else {
-            self.moving.remove_mut(&(topic_id, index));
-        }
-    }
+/// A topic's name in Kafka's metrics.
+fn metric_name(name: &str) -> String {
+    name.replace('.', "_")
 }
 
 impl MetadataImage {
@@ -255,7 +248,7 @@ impl MetadataImage {
 
     /// All topics, by name.
     pub fn topics(&self) -> impl Iterator<Item = &Arc<TopicImage>> {
-        self.sections.topics.by_name.values()
+        counted(self.sections.topics.by_name.values())
     }
 
     /// The number of topics.
@@ -263,32 +256,23 @@ impl MetadataImage {
         self.sections.topics.by_name.size()
     }
 
-    /// The number of partitions of all topics.
-    pub fn partition_count(&self) -> usize {
-        self.topics().map(|topic| topic.partition_count()).sum()
-    }
-
     /// One partition, by topic name.
     pub fn partition(&self, topic_partition: &TopicPartition) -> Option<&Arc<PartitionImage>> {
         self.topic(&topic_partition.topic)?.partition(topic_partition.partition)
     }
 
-    /// The number of partitions whose preferred leader (first replica) is this node.
-    pub fn preferred_count(&self, node_id: NodeId) -> usize {
-        self.sections.topics.preferred_count(node_id)
+    /// The topics that have no partitions yet, by name.
+    pub fn unassigned_topics(&self) -> impl Iterator<Item = &Arc<TopicImage>> {
+        counted(self.sections.topics.unassigned.iter()).filter_map(|name| self.topic(name))
     }
 
-    /// The partitions that are being reassigned.
-    pub fn moving(&self) -> impl Iterator<Item = (&Arc<TopicImage>, PartitionIndex, &Arc<PartitionImage>)> {
-        self.sections.topics.moving.iter().filter_map(|(topic_id, index)| {
-            let topic = self.topic_by_id(*topic_id)?;
-            Some((topic, *index, topic.partition(*index)?))
-        })
-    }
-
-    /// The number of partitions that are being reassigned.
-    pub fn moving_count(&self) -> usize {
-        self.sections.topics.moving.size()
+    /// A topic whose name equals `name` if dots count as underscores.
+    pub fn colliding_topic(&self, name: &str) -> Option<&Arc<TopicImage>> {
+        let wanted = metric_name(name);
+        match self.sections.topics.dotted_names.range((wanted.clone(), Arc::<str>::default())..).next() {
+            Some((found, dotted)) if *found == wanted => self.topic(dotted),
+            Some(_) | None => self.topic(&wanted),
+        }
     }
 }
 
@@ -329,9 +313,7 @@ impl Section for Topics {
             if topics.by_name.contains_key(&topic.name) || topics.by_id.contains_key(&topic.id) {
                 return Err(inconsistent(format!("duplicate topic '{}'", topic.name)));
             }
-            for (index, partition) in topic.partitions() {
-                topics.update_indexes(topic.id, index, None, Some(partition));
-            }
+            topics.indexes.update_topic(None, Some(&topic));
             topics.put(topic);
         }
         Ok(topics)
