@@ -1,6 +1,7 @@
-//! Round-robin assignment in a running cluster, which has offline brokers and other topics. The controller uses this.
+//! Round-robin assignment in a running cluster, which has offline brokers and other topics.
 //!
 //! Replica *r* of partition *p* is broker *(start + p + r) mod n*; [`Start`] selects the first broker.
+//! [`assign_spread`] chooses the same leaders, and varies their followers.
 //!
 //! As in Kafka, an offline broker gets replicas only if the active brokers are too few or cover too few racks. With
 //! node 2 of three offline, partitions with two replicas go to nodes 1 and 3. Partitions with three replicas get
@@ -14,6 +15,8 @@ use thiserror::Error;
 use crate::AssignmentError;
 use crate::ring::{self, Slot};
 use crate::round_robin::replica_count;
+use crate::spread;
+pub use crate::spread::FollowerCounts;
 
 /// A registered broker.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -92,6 +95,32 @@ pub fn assign(
     replication_factor: i32,
     start: Start<'_>,
 ) -> Result<Vec<Vec<NodeId>>, PlacementError> {
+    assign_with(registered, count, replication_factor, start, ring::assign)
+}
+
+/// Like [`assign`], but gives each leader the followers with which it shares the fewest `existing` partitions, so that
+/// many brokers can take over its leaderships.
+///
+/// The result is that of [`assign`] if at most three brokers are active, or if offline brokers must get replicas.
+pub fn assign_spread(
+    registered: &[Broker],
+    count: i32,
+    replication_factor: i32,
+    start: Start<'_>,
+    existing: &FollowerCounts,
+) -> Result<Vec<Vec<NodeId>>, PlacementError> {
+    assign_with(registered, count, replication_factor, start, |ring, position, count, replica_count| {
+        spread::assign(ring, position, count, replica_count, existing)
+    })
+}
+
+fn assign_with(
+    registered: &[Broker],
+    count: i32,
+    replication_factor: i32,
+    start: Start<'_>,
+    place: impl FnOnce(&[Slot], usize, usize, usize) -> Vec<Vec<NodeId>>,
+) -> Result<Vec<Vec<NodeId>>, PlacementError> {
     let count = usize::try_from(count).map_err(|_| PlacementError::NegativePartitionCount { count })?;
     let replica_count = replica_count(replication_factor)?;
     let all =
@@ -110,7 +139,7 @@ pub fn assign(
         Start::NewTopic(preferred_counts) => start_of_new_topic(&eligible, count, preferred_counts),
         Start::After(last) => start_after(&eligible, &all, last),
     };
-    Ok(ring::assign(&eligible, position, count, replica_count))
+    Ok(place(&eligible, position, count, replica_count))
 }
 
 /// Removes the inactive brokers from the ring if the active ones are enough and cover enough racks. If they stayed,

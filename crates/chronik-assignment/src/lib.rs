@@ -2,7 +2,8 @@
 //!
 //! - [`assign`] is the basic rule: replica *r* of partition *p* is broker *(p + r) mod n*.
 //! - [`cluster::assign`] applies the same rule in a running cluster: it spreads small topics and allows for offline
-//!   brokers. The controller uses it.
+//!   brokers.
+//! - [`cluster::assign_spread`] also varies each leader's followers. The controller uses it.
 //! - [`validate_manual`] checks an assignment that a client supplies.
 //!
 //! If every broker has a rack and there are at least two racks, the replicas of a partition are spread over as many
@@ -14,6 +15,7 @@ pub mod cluster;
 mod manual;
 mod ring;
 mod round_robin;
+mod spread;
 
 pub use manual::validate_manual;
 pub use round_robin::{assign, clamp_replication_factor};

@@ -1,8 +1,8 @@
-//! Property tests of `cluster::assign`.
+//! Property tests of `cluster::assign` and `cluster::assign_spread`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chronik_assignment::cluster::{Broker, Start, assign};
+use chronik_assignment::cluster::{Broker, Start, assign, assign_spread};
 use chronik_types::NodeId;
 use proptest::prelude::*;
 
@@ -37,8 +37,13 @@ proptest! {
         live in clusters(),
         count in 0..100_i32,
         factor in 1..6_i32,
+        is_spread in any::<bool>(),
     ) {
-        let placed = assign(&live, count, factor, FRESH);
+        let placed = if is_spread {
+            assign_spread(&live, count, factor, FRESH, &BTreeMap::new())
+        } else {
+            assign(&live, count, factor, FRESH)
+        };
         if live.len() < usize::try_from(factor).unwrap() {
             prop_assert!(placed.is_err());
             return Ok(());
@@ -101,6 +106,7 @@ proptest! {
         offline in prop::collection::vec(any::<bool>(), 12),
         count in 0..40_i32,
         factor in 1..6_i32,
+        is_spread in any::<bool>(),
     ) {
         let registered: Vec<Broker> = live
             .into_iter()
@@ -110,7 +116,11 @@ proptest! {
         let active: BTreeSet<NodeId> =
             registered.iter().filter(|candidate| candidate.is_active).map(|candidate| candidate.node).collect();
         let wanted = usize::try_from(factor).unwrap();
-        let placed = assign(&registered, count, factor, FRESH);
+        let placed = if is_spread {
+            assign_spread(&registered, count, factor, FRESH, &BTreeMap::new())
+        } else {
+            assign(&registered, count, factor, FRESH)
+        };
         prop_assert_eq!(placed.is_ok(), wanted <= registered.len() && !active.is_empty());
         let racks: BTreeMap<NodeId, Option<String>> =
             registered.iter().map(|candidate| (candidate.node, candidate.rack.clone())).collect();
