@@ -7,8 +7,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use chronik_metadata::{Command, MetadataImage, PartitionImage, SetPartitionLeader, TopicImage, UpdateIsr};
+use chronik_metadata::{Command, MetadataImage, PartitionImage, PartitionRef, SetPartitionLeader, UpdateIsr};
 use chronik_types::{MonotonicMs, NodeId, PartitionEpoch, PartitionIndex, TopicId};
+
+use crate::successors::{Failover, shortlist};
 
 /// The maximum number of partitions that one proposal changes. The next proposal handles the rest.
 pub(crate) const PARTITIONS_PER_PROPOSAL_MAX: usize = 20_000;
@@ -59,29 +61,41 @@ impl<'a> Candidates<'a> {
 
 /// Returns the commands that elect active leaders and remove inactive brokers from ISRs. A leader comes from the ISR,
 /// or else from the ELR. If neither has an active member and the topic allows unclean elections, another replica is
-/// elected.
+/// elected. The new leaderships are spread over the eligible brokers.
 pub fn elections(
     image: &MetadataImage,
     changes: &BrokerChanges,
     rules_of: &dyn Fn(&Arc<str>) -> TopicRules,
 ) -> Vec<Command> {
     let candidates = Candidates::of(image, changes);
-    let mut commands = Vec::new();
-    let mut changed_count = 0;
-    for topic in image.topics() {
-        let rules = rules_of(&topic.name);
-        for (index, state) in topic.partitions() {
-            let before = commands.len();
-            elect(&candidates, rules, (topic.id, index), state, &mut commands);
-            if commands.len() > before {
-                changed_count += 1;
-                if changed_count == PARTITIONS_PER_PROPOSAL_MAX {
-                    return commands;
-                }
-            }
+    let is_inactive = |node: &NodeId| !candidates.active.contains(node);
+    if !image.replica_holders().any(|(node, counts)| 0 < counts.in_sync && is_inactive(&node)) {
+        return elect_all(&candidates, image.leaderless(), rules_of);
+    }
+    let all =
+        image.topics().flat_map(|topic| topic.partitions().map(move |(index, state)| (topic, index, state)));
+    let affected = all.filter(|(_, _, state)| state.leader.is_none() || state.isr.iter().any(is_inactive));
+    elect_all(&candidates, affected, rules_of)
+}
+
+fn elect_all<'a>(
+    candidates: &Candidates<'_>,
+    partitions: impl Iterator<Item = PartitionRef<'a>>,
+    rules_of: &dyn Fn(&Arc<str>) -> TopicRules,
+) -> Vec<Command> {
+    let mut failover = Failover::new(candidates.image, &candidates.active);
+    let (mut changed_count, mut last_rules) = (0, None);
+    for (topic, index, state) in partitions {
+        last_rules = last_rules.filter(|(topic_id, _)| *topic_id == topic.id);
+        let (_, rules) = *last_rules.get_or_insert_with(|| (topic.id, rules_of(&topic.name)));
+        let before = failover.command_count();
+        elect(candidates, rules, (topic.id, index), state, &mut failover);
+        changed_count += usize::from(before < failover.command_count());
+        if changed_count == PARTITIONS_PER_PROPOSAL_MAX {
+            break;
         }
     }
-    commands
+    failover.into_commands()
 }
 
 fn elect(
@@ -89,7 +103,7 @@ fn elect(
     rules: TopicRules,
     (topic_id, index): (TopicId, PartitionIndex),
     state: &PartitionImage,
-    commands: &mut Vec<Command>,
+    failover: &mut Failover,
 ) {
     if state.is_new() {
         // The partition is assigned but not initialized yet, which is not an election's job.
@@ -100,11 +114,11 @@ fn elect(
     let active_isr: Vec<NodeId> = state.isr.iter().copied().filter(|node| live.contains(node)).collect();
     let leads = state.leader.is_some_and(|leader| live.contains(&leader));
     if !leads {
-        // Use replica order, so that the preferred leader comes first.
-        let in_sync = state.replicas.iter().copied().filter(|node| active_isr.contains(node));
-        let clean = in_sync.min_by_key(|node| candidates.returned.get(node));
-        let of_elr = |node: &NodeId| state.elr.contains(node) && live.contains(node);
-        let clean = clean.or_else(|| state.replicas.iter().copied().find(of_elr));
+        let complete: &[NodeId] = if active_isr.is_empty() { &state.elr } else { &active_isr };
+        let eligible =
+            state.replicas.iter().copied().filter(|node| complete.contains(node) && live.contains(node));
+        let successors = shortlist(state, eligible, candidates.returned);
+        let clean = successors.first().copied();
         // A replica in its initial sync may have almost no data.
         let may_lead = |node: &NodeId| rules.is_unclean_allowed && !state.is_copying(*node);
         let unclean = || any_replica(candidates.image, state, live).filter(may_lead);
@@ -116,7 +130,7 @@ fn elect(
             // An unclean leader becomes the only ISR member, and records that only other replicas had are lost.
             command.unclean = clean.is_none() && candidate.is_some();
             command.partition_epoch = Some(epoch.get());
-            commands.push(command.into());
+            failover.push_election(command.into(), &successors);
             epoch = PartitionEpoch(epoch.get().saturating_add(1));
         }
     }
@@ -126,7 +140,7 @@ fn elect(
         // members that have since been fenced. A rejected proposal is planned again.
         let elr = state.elr_after(&active_isr, rules.min_insync);
         let command = UpdateIsr::new(topic_id, index, &active_isr, Some(epoch)).with_elr(&elr);
-        commands.push(command.with_broker_epochs(active_isr.iter().map(|_| None)).into());
+        failover.push(command.with_broker_epochs(active_isr.iter().map(|_| None)).into());
     }
 }
 
@@ -145,32 +159,21 @@ pub(crate) fn any_replica(
     state.replicas.iter().copied().filter(|node| live.contains(node)).min_by_key(lack)
 }
 
-/// Returns the elections that restore the preferred leaders of `topics`. A preferred leader must be in sync, active and
-/// accepted by `may_return`. Partitions that are being reassigned are skipped.
+/// Returns the elections that restore the preferred leaders of partitions from [`MetadataImage::displaced`]. A preferred
+/// leader must be active and accepted by `may_return`.
 pub fn preferred_elections<'a>(
     image: &MetadataImage,
-    topics: impl IntoIterator<Item = &'a Arc<TopicImage>>,
+    displaced: impl Iterator<Item = PartitionRef<'a>>,
     may_return: &dyn Fn(NodeId) -> bool,
-) -> Vec<SetPartitionLeader> {
+) -> impl Iterator<Item = SetPartitionLeader> {
     let live: BTreeSet<NodeId> =
         image.active_brokers().map(|broker| broker.id).filter(|node| may_return(*node)).collect();
-    let mut elections = Vec::new();
-    for topic in topics {
-        for (index, state) in topic.partitions() {
-            let Some(preferred) = state.replicas.first().copied() else { continue };
-            let may_lead = live.contains(&preferred) && state.isr.contains(&preferred);
-            let is_led_by_another = state.leader.is_some_and(|leader| leader != preferred);
-            if is_led_by_another && may_lead && state.moving.is_none() {
-                let mut election = SetPartitionLeader::new(topic.id, index, Some(preferred));
-                election.partition_epoch = Some(state.partition_epoch.get());
-                elections.push(election);
-                if elections.len() == PARTITIONS_PER_PROPOSAL_MAX {
-                    return elections;
-                }
-            }
-        }
-    }
-    elections
+    let elections = displaced.filter_map(move |(topic, index, state)| {
+        let preferred = state.replicas.first().filter(|node| live.contains(node))?;
+        let election = SetPartitionLeader::new(topic.id, index, Some(*preferred));
+        Some(SetPartitionLeader { partition_epoch: Some(state.partition_epoch.get()), ..election })
+    });
+    elections.take(PARTITIONS_PER_PROPOSAL_MAX)
 }
 
 #[cfg(test)]
@@ -249,7 +252,7 @@ mod tests {
         /// The preferred leader elections that are possible now.
         fn preferred(&self) -> Vec<Command> {
             let image = self.image();
-            preferred_elections(&image, image.topics(), &|_| true).into_iter().map(Command::from).collect()
+            preferred_elections(&image, image.displaced(), &|_| true).map(Command::from).collect()
         }
 
         /// Leader and ISR of each partition.

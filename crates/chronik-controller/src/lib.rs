@@ -13,6 +13,7 @@ mod quorum;
 mod reassignment;
 mod removal;
 mod requested_elections;
+mod successors;
 mod topics;
 mod withdrawal;
 

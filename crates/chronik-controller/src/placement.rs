@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chronik_assignment::cluster::{Broker, PlacementError, Start, assign};
+use chronik_assignment::cluster::{Broker, FollowerCounts, PlacementError, Start, assign_spread};
 use chronik_assignment::{clamp_replication_factor, validate_manual};
 use chronik_metadata::{AssignPartition, Command, MetadataImage, SetPartitionLeader, TopicImage, UpdateIsr};
 use chronik_types::{ErrorCode, NodeId, PartitionIndex, TopicId};
@@ -21,6 +21,8 @@ pub struct Placer {
     active: BTreeSet<NodeId>,
     /// Each node's number of preferred leaderships, including those planned by this placer.
     preferred_counts: BTreeMap<NodeId, usize>,
+    /// Also includes the partitions planned by this placer.
+    follower_counts: FollowerCounts,
 }
 
 /// The replica lists of a topic's new partitions, in index order.
@@ -42,7 +44,7 @@ impl Placer {
         let active = image.active_brokers().map(|broker| broker.id).collect();
         let preferred_counts =
             brokers.iter().map(|broker| (broker.node, image.preferred_count(broker.node))).collect();
-        Self { brokers, active, preferred_counts }
+        Self { brokers, active, preferred_counts, follower_counts: image.follower_counts().collect() }
     }
 
     /// The number of registered brokers that are not being decommissioned, which is the maximum replication factor.
@@ -72,7 +74,13 @@ impl Placer {
     ) -> Result<Replicas, ApiError> {
         check_count(partition_count)?;
         let start = Start::NewTopic(&self.preferred_counts);
-        let replicas = assign(&self.brokers, partition_count, factor(replication_factor), start);
+        let replicas = assign_spread(
+            &self.brokers,
+            partition_count,
+            factor(replication_factor),
+            start,
+            &self.follower_counts,
+        );
         self.planned(replicas)
     }
 
@@ -86,7 +94,13 @@ impl Placer {
         let last = PartitionIndex(topic.next_partition().get().saturating_sub(1));
         let last = topic.partition(last).and_then(|last| last.replicas.first());
         let start = last.map_or(Start::NewTopic(&self.preferred_counts), |last| Start::After(*last));
-        let replicas = assign(&self.brokers, additional_count, factor(self.replicas_of(topic)), start);
+        let replicas = assign_spread(
+            &self.brokers,
+            additional_count,
+            factor(self.replicas_of(topic)),
+            start,
+            &self.follower_counts,
+        );
         self.planned(replicas)
     }
 
@@ -111,7 +125,10 @@ impl Placer {
 
     fn planned(&mut self, replicas: Result<Replicas, PlacementError>) -> Result<Replicas, ApiError> {
         let replicas = replicas.map_err(|error| ApiError::new(error.error_code(), error.to_string()))?;
-        for preferred in replicas.iter().filter_map(|nodes| nodes.first()) {
+        for (preferred, followers) in replicas.iter().filter_map(|nodes| nodes.split_first()) {
+            for follower in followers {
+                *self.follower_counts.entry((*preferred, *follower)).or_default() += 1;
+            }
             let count = self.preferred_counts.entry(*preferred).or_default();
             *count = count.saturating_add(1);
         }

@@ -13,7 +13,7 @@ use chronik_types::{DiskId, ErrorCode, NodeId, PartitionIndex};
 
 use crate::RequestedReassignments;
 use crate::api_error::ApiError;
-use crate::topics::is_internal_topic;
+use crate::topics::{INTERNAL_TOPICS, is_internal_topic};
 
 /// The maximum number of topics listed in one blocker message.
 const LISTED_TOPICS_MAX: usize = 5;
@@ -147,8 +147,7 @@ impl std::fmt::Display for PartitionList {
 
 /// Whether some partition has a replica on this node.
 pub fn holds_replicas(image: &MetadataImage, node: NodeId) -> bool {
-    let mut partitions = image.topics().flat_map(|topic| topic.partitions());
-    partitions.any(|(_, partition)| partition.replicas.contains(&node))
+    0 < image.node_counts(node).replicas
 }
 
 /// Returns the next commands for decommissioning; the balancer moves the replicas themselves.
@@ -175,7 +174,7 @@ pub fn next_removal(
         // Do not cancel: the added replicas may be the most complete by now, and reverting may need the node too.
         requested.balance(topic, index, state.target());
     }
-    for topic in image.topics().filter(|topic| is_internal_topic(&topic.name)) {
+    for topic in INTERNAL_TOPICS.iter().filter_map(|name| image.topic(name)) {
         for (index, partition) in topic.partitions() {
             let target = partition.target();
             let kept: Vec<NodeId> = target.iter().copied().filter(|node| !leaving.contains(node)).collect();

@@ -20,7 +20,8 @@ pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 
 /// Kafka's and Chronik's internal topics.
-const INTERNAL_TOPICS: &[&str] = &[META_TOPIC, OFFSETS_TOPIC, TRANSACTIONS_TOPIC, "__share_group_state"];
+pub(crate) const INTERNAL_TOPICS: &[&str] =
+    &[META_TOPIC, OFFSETS_TOPIC, TRANSACTIONS_TOPIC, "__share_group_state"];
 
 /// Whether a request for all topics returns this one. `__meta` is returned only if requested by name: no client
 /// produces to it or consumes it, and tools would list it among the users' topics.
@@ -143,15 +144,9 @@ fn check_name(image: &MetadataImage, name: &str) -> Result<(), ApiError> {
         return Err(ApiError::new(ErrorCode::TopicAlreadyExists, message));
     }
     // Metric names replace dots with underscores, so topics that differ only in those would share metrics.
-    if name.contains(['.', '_']) {
-        let folded = name.replace('.', "_");
-        let twin = image
-            .topics()
-            .find(|topic| topic.name.len() == name.len() && topic.name.replace('.', "_") == folded);
-        if let Some(twin) = twin {
-            let message = format!("Topic '{name}' collides with existing topic: {}", twin.name);
-            return Err(ApiError::new(ErrorCode::InvalidTopicException, message));
-        }
+    if let Some(twin) = image.colliding_topic(name) {
+        let message = format!("Topic '{name}' collides with existing topic: {}", twin.name);
+        return Err(ApiError::new(ErrorCode::InvalidTopicException, message));
     }
     Ok(())
 }

@@ -15,6 +15,7 @@ use chronik_metadata::{Command, MetadataImage, PartitionImage, SetPartitionLeade
 use chronik_types::{MonotonicMs, NodeId, PartitionEpoch, PartitionIndex, TopicId};
 
 use crate::elections::PARTITIONS_PER_PROPOSAL_MAX;
+use crate::successors::{Failover, shortlist};
 
 /// A broker that cannot write.
 pub struct Withdrawal<'a> {
@@ -33,41 +34,51 @@ impl Withdrawal<'_> {
     pub fn commands(&self, image: &MetadataImage) -> Vec<Command> {
         let others: BTreeSet<NodeId> =
             image.active_brokers().map(|broker| broker.id).filter(|node| *node != self.node).collect();
-        let changes = image.topics().flat_map(|topic| {
-            let (others, min_insync) = (&others, (self.min_insync)(&topic.name));
-            let in_sync = topic.partitions().filter(|(_, state)| state.isr.contains(&self.node));
-            in_sync.filter_map(move |(index, state)| self.leave((topic.id, index), state, others, min_insync))
-        });
-        changes.take(PARTITIONS_PER_PROPOSAL_MAX).flatten().collect()
+        let (mut failover, mut changed_count) = (Failover::new(image, &others), 0);
+        for topic in image.topics_sharing_isr(self.node) {
+            let min_insync = (self.min_insync)(&topic.name);
+            for (index, state) in topic.partitions().filter(|(_, state)| state.isr.contains(&self.node)) {
+                changed_count +=
+                    usize::from(self.leave((topic.id, index), state, &others, min_insync, &mut failover));
+                if changed_count == PARTITIONS_PER_PROPOSAL_MAX {
+                    return failover.into_commands();
+                }
+            }
+        }
+        failover.into_commands()
     }
 
+    /// Adds the commands for one partition. Returns false if the broker has to stay in its ISR.
     fn leave(
         &self,
         (topic_id, index): (TopicId, PartitionIndex),
         state: &PartitionImage,
         others: &BTreeSet<NodeId>,
         min_insync: usize,
-    ) -> Option<Vec<Command>> {
+        failover: &mut Failover,
+    ) -> bool {
         let remains = |node: &NodeId| state.isr.contains(node) && others.contains(node);
         let isr: Vec<NodeId> = state.replicas.iter().copied().filter(remains).collect();
-        let (mut commands, mut epoch) = (Vec::new(), state.partition_epoch);
+        let mut epoch = state.partition_epoch;
         if state.leader == Some(self.node) {
             let has_shrunk = isr.len().saturating_add(1) < state.settled_count();
             if has_shrunk && isr.len() < min_insync || self.uncommitted.contains(&(topic_id, index)) {
-                return None;
+                return false;
             }
-            let successor = isr.iter().copied().min_by_key(|node| self.returned.get(node))?;
-            let election = SetPartitionLeader::new(topic_id, index, Some(successor));
-            commands.push(SetPartitionLeader { partition_epoch: Some(epoch.get()), ..election }.into());
+            let successors = shortlist(state, isr.iter().copied(), self.returned);
+            let Some(successor) = successors.first() else { return false };
+            let mut election = SetPartitionLeader::new(topic_id, index, Some(*successor));
+            election.partition_epoch = Some(epoch.get());
+            failover.push_election(election.into(), &successors);
             epoch = PartitionEpoch(epoch.get().saturating_add(1));
-        } else if !isr.contains(&state.leader?) {
+        } else if state.leader.is_none_or(|leader| !isr.contains(&leader)) {
             // The controller's election comes first.
-            return None;
+            return false;
         }
         let update =
             UpdateIsr::new(topic_id, index, &isr, Some(epoch)).with_elr(&state.elr_after(&isr, min_insync));
-        commands.push(update.with_broker_epochs(isr.iter().map(|_| None)).into());
-        Some(commands)
+        failover.push(update.with_broker_epochs(isr.iter().map(|_| None)).into());
+        true
     }
 }
 
@@ -77,13 +88,7 @@ impl Withdrawal<'_> {
 /// voter that is in the most ISRs, if that is more than `node` is in. Brokers that are all full do not pass the role
 /// around.
 pub fn controller_successor(image: &MetadataImage, node: NodeId, voters: &[NodeId]) -> Option<NodeId> {
-    let mut isr_counts = BTreeMap::<NodeId, usize>::new();
-    for (_, state) in image.topics().flat_map(|topic| topic.partitions()) {
-        for member in state.isr.iter().filter(|_| 1 < state.replicas.len()) {
-            *isr_counts.entry(*member).or_default() += 1;
-        }
-    }
-    let isr_count = |node: &NodeId| isr_counts.get(node).copied().unwrap_or(0);
+    let isr_count = |node: &NodeId| image.node_counts(*node).replicated_in_sync;
     let candidates = image.active_brokers().map(|broker| broker.id).filter(|node| voters.contains(node));
     candidates.max_by_key(isr_count).filter(|best| isr_count(&node) < isr_count(best))
 }

@@ -58,14 +58,13 @@ impl Controller {
             .map(|broker| broker.id)
             .filter(|node| *node != self.cluster.node_id())
             .collect();
-        let mut partitions = self.partitions.open_partitions();
-        partitions.retain(|partition| {
-            let topic = image.topic_by_id(partition.topic_id);
-            topic.and_then(|topic| topic.partition(partition.index)).is_some_and(|state| {
-                state.leader == Some(self.cluster.node_id())
-                    && state.isr.iter().any(|node| others.contains(node))
-            })
-        });
+        let (own, mut partitions) = (self.cluster.node_id(), Vec::new());
+        for topic in image.topics_sharing_isr(own) {
+            let led = topic.partitions().filter(|(_, state)| {
+                state.leader == Some(own) && state.isr.iter().any(|node| others.contains(node))
+            });
+            partitions.extend(led.filter_map(|(index, _)| self.partitions.get(topic.id, index)));
+        }
         partitions
     }
 
@@ -106,7 +105,5 @@ impl Controller {
 
 /// Returns the number of partitions that this broker leads.
 fn led_by(cluster: &Cluster) -> usize {
-    let image = cluster.metadata.image();
-    let partitions = image.topics().flat_map(|topic| topic.partitions());
-    partitions.filter(|(_, state)| state.leader == Some(cluster.node_id())).count()
+    cluster.metadata.image().node_counts(cluster.node_id()).leaders
 }

@@ -47,7 +47,8 @@ impl CoordinatorReturns {
         image: &MetadataImage,
         may_return: &dyn Fn(NodeId) -> bool,
     ) -> Vec<Command> {
-        let elections = preferred_elections(image, image.topic(OFFSETS_TOPIC), may_return);
+        let displaced = image.topic(OFFSETS_TOPIC).into_iter().flat_map(|topic| image.displaced_in(topic.id));
+        let elections: Vec<_> = preferred_elections(image, displaced, may_return).collect();
         let since = |election: &SetPartitionLeader| {
             let index = PartitionIndex(election.partition);
             (index, self.waiting.get(&index).copied().unwrap_or(now))
@@ -69,12 +70,9 @@ impl Controller {
         }
         let image = self.cluster.metadata.image();
         let topic = image.topic(OFFSETS_TOPIC)?;
-        let leads = |election: &SetPartitionLeader| {
-            let state = topic.partition(PartitionIndex(election.partition));
-            state.is_some_and(|state| state.leader == Some(self.cluster.node_id()))
-        };
-        let mut elections = preferred_elections(&image, [topic], &|_| true);
-        elections.retain(leads);
+        let led =
+            image.displaced_in(topic.id).filter(|(_, _, state)| state.leader == Some(self.cluster.node_id()));
+        let mut elections: Vec<_> = preferred_elections(&image, led, &|_| true).collect();
         if elections.is_empty() {
             return None;
         }

@@ -32,9 +32,18 @@ const FENCING_RETRY_MS: u64 = 1_000;
 pub(super) struct DiskFailover {
     is_withdrawing: AtomicBool,
     next_withdrawal_at: Mutex<MonotonicMs>,
+    /// Whether the last plan was empty, and neither the metadata nor the disk has changed since.
+    is_withdrawn: AtomicBool,
     next_fencing_at: Mutex<MonotonicMs>,
     /// Set from when heartbeats stop until the broker is unfenced again.
     is_silenced: AtomicBool,
+}
+
+impl DiskFailover {
+    /// Makes a broker with a full disk plan its withdrawal again.
+    pub(super) fn invalidate(&self) {
+        self.is_withdrawn.store(false, Ordering::Release);
+    }
 }
 
 /// Whether the next attempt is due. If so, the one after it is due in `pause_ms`.
@@ -52,7 +61,11 @@ impl Controller {
     /// After a change to [`DiskState::Full`], the caller must wake the controller task.
     pub fn follow_disk(&self, state: DiskState) {
         let (cluster, failover) = (&self.cluster, &self.disk_failover);
+        let has_changed = cluster.disk_state() != state;
         cluster.set_disk_state(state);
+        if has_changed {
+            failover.invalidate();
+        }
         if state == DiskState::Stalled {
             self.fence_self();
         } else if failover.is_silenced.load(Ordering::Acquire) {
@@ -122,10 +135,13 @@ impl Controller {
         if !is_due || failover.is_withdrawing.load(Ordering::Acquire) {
             return Some(again);
         }
-        let image = self.cluster.metadata.image();
-        if self.plan_withdrawal(&image, &[]).is_empty() {
+        // Set before the image is read, so that a concurrent change clears it.
+        if failover.is_withdrawn.swap(true, Ordering::AcqRel)
+            || self.plan_withdrawal(&self.cluster.metadata.image(), &[]).is_empty()
+        {
             return None;
         }
+        failover.invalidate();
         failover.is_withdrawing.store(true, Ordering::Release);
         let controller = Arc::clone(self);
         let propose = move |paused: PausedAppends| controller.propose_withdrawal(Arc::new(paused));

@@ -15,7 +15,7 @@
 use std::sync::Arc;
 
 use chronik_controller::{META_TOPIC, Placer};
-use chronik_metadata::{Command, CommandBatch, CreateTopic, MetadataImage, TopicImage};
+use chronik_metadata::{Command, CommandBatch, CreateTopic, TopicImage};
 use chronik_types::log_event::PROGRESS;
 use chronik_types::{MonotonicMs, NodeId, Now, Term};
 use parking_lot::Mutex;
@@ -138,7 +138,7 @@ impl Controller {
             state.phase = Phase::Waiting { until: now.monotonic };
         }
         let Phase::Waiting { until } = state.phase else { return None };
-        let unassigned = unassigned(&image);
+        let unassigned: Vec<_> = image.unassigned_topics().collect();
         let active: Vec<NodeId> = image.active_brokers().map(|broker| broker.id).collect();
         let are_missing = self.cluster.nodes(&image).iter().any(|node| !active.contains(node));
         let has_work = is_meta_missing || !unassigned.is_empty();
@@ -220,11 +220,6 @@ impl Controller {
         log_proposed(placer, META_TOPIC, &replicas);
         Some(CommandBatch::new(commands))
     }
-}
-
-/// Returns the topics that have no partitions yet.
-fn unassigned(image: &MetadataImage) -> Vec<Arc<TopicImage>> {
-    image.topics().filter(|topic| topic.partition_count() == 0).cloned().collect()
 }
 
 fn plan_assignment(placer: &mut Placer, topic: &TopicImage) -> Option<CommandBatch> {

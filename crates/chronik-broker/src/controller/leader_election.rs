@@ -135,8 +135,7 @@ impl ElectionInputs {
 }
 
 impl LeaderElection {
-    /// Forces a new scan. Called if configs changed, which may affect eligibility, or if a partition is new or has no
-    /// active leader.
+    /// Forces a new scan. Called if a metadata change may require an election.
     pub(crate) fn invalidate(&self) {
         self.0.lock().settled = None;
     }
@@ -187,8 +186,9 @@ impl Controller {
         }
         let unsettled = state.unsettled(now.monotonic);
         let may_return = |node: NodeId| !unsettled.contains(&node);
-        let others = image.topics().filter(|topic| &*topic.name != OFFSETS_TOPIC);
-        let elections = preferred_elections(&image, others, &may_return);
+        let others = image.displaced().filter(|(topic, _, _)| &*topic.name != OFFSETS_TOPIC);
+        let elections: Vec<_> =
+            preferred_elections(&image, others, &may_return).take(PREFERRED_PER_STEP_MAX + 1).collect();
         let next = if PREFERRED_PER_STEP_MAX < elections.len() {
             now.monotonic.plus_ms(PREFERRED_STEP_MS)
         } else {

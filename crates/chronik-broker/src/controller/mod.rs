@@ -21,10 +21,11 @@ mod registration;
 mod secured;
 mod topic_creation;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use chronik_metadata::{Delta, MetadataImage};
+use chronik_metadata::{ConfigResource, Delta, MetadataImage};
 use chronik_types::{BrokerEpoch, LogIndex, NodeId, Term};
 
 use crate::cluster::Cluster;
@@ -126,16 +127,21 @@ impl Controller {
     /// Schedules balancing and elections if a metadata change may require them.
     pub(crate) fn follow_image(&self, image: &MetadataImage, delta: &Delta) {
         self.balance.follow_image(delta);
-        if !delta.configs_changed.is_empty() || may_need_election(image, delta) {
+        self.disk_failover.invalidate();
+        if may_need_election(image, delta) {
             self.leader_election.invalidate();
         }
     }
 }
 
-/// Returns whether a changed partition is new or has no active leader. A proposal planned before a broker was fenced
-/// may still make it leader, and nothing else would correct that.
+/// Returns whether a changed partition has no leader or an inactive ISR member, or whether configs of existing
+/// partitions have changed, which may allow an unclean election. A proposal planned before a broker was fenced may still
+/// make it leader, and nothing else would correct that.
 fn may_need_election(image: &MetadataImage, delta: &Delta) -> bool {
-    let is_active = |leader: NodeId| image.broker(leader).is_some_and(|broker| broker.is_active());
-    let mut changed = delta.partitions_changed.iter();
-    changed.any(|change| change.old.is_none() || !change.new.leader.is_some_and(is_active))
+    let active: BTreeSet<NodeId> = image.active_brokers().map(|broker| broker.id).collect();
+    let created: BTreeSet<ConfigResource> =
+        delta.topics_created.iter().map(|topic| ConfigResource::Topic(Arc::clone(&topic.name))).collect();
+    let mut changed = delta.partitions_changed.iter().map(|change| &change.new);
+    delta.configs_changed.iter().any(|resource| !created.contains(resource))
+        || changed.any(|state| state.leader.is_none() || state.isr.iter().any(|node| !active.contains(node)))
 }

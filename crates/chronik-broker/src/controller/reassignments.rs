@@ -66,8 +66,8 @@ impl Controller {
         drop(state);
         let leaving: BTreeSet<Key> =
             due.iter().filter(|(_, end)| end.changes_leader).map(|(key, _)| *key).collect();
-        let mut paused = self.partitions.open_partitions();
-        paused.retain(|partition| leaving.contains(&(partition.topic_id, partition.index)));
+        let paused =
+            leaving.iter().filter_map(|(topic_id, index)| self.partitions.get(*topic_id, *index)).collect();
         let controller = Arc::clone(self);
         append_pause::pause(
             &self.cluster,

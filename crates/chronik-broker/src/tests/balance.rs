@@ -2,6 +2,7 @@
 //! assignments that they leave unchanged.
 
 mod racks;
+mod scans;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use chronik_metadata::{
     AdmitNode, Command, CommandBatch, ConfigResource, LivenessChange, MemberImage, NODES_LEAVING_CONFIG,
     SetConfig, SetFormatVersion, SetPartitionLeader, UpdateIsr,
 };
-use chronik_protocol::frame::{FRAME_LENGTH_BYTES, encode_response};
+use chronik_protocol::frame::{FRAME_LENGTH_BYTES, encode_request, encode_response};
 use chronik_protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
@@ -24,7 +25,8 @@ use chronik_protocol::messages::describe_log_dirs_response::{
 };
 use chronik_protocol::messages::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, CreatePartitionsRequest,
-    CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse, DescribeLogDirsResponse,
+    CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse, DescribeLogDirsRequest,
+    DescribeLogDirsResponse,
 };
 use chronik_types::{DiskId, NodeId, PartitionIndex};
 use parking_lot::Mutex;
@@ -32,6 +34,7 @@ use parking_lot::Mutex;
 use super::Fixture;
 use super::leadership::apply;
 use crate::config::{BrokerConfig, ClusterNode};
+use crate::peer::CLIENT_ID;
 use crate::{PeerCallback, PeerChannel, PeerClient, PeerError};
 
 const MINUTE_MS: u64 = 60_000;
@@ -623,7 +626,7 @@ impl PeerClient for Disks {
         to: NodeId,
         channel: PeerChannel,
         _address: (String, u16),
-        _frame: Bytes,
+        frame: Bytes,
         done: PeerCallback,
     ) {
         if channel == PeerChannel::Disks {
@@ -640,6 +643,9 @@ impl PeerClient for Disks {
                 name: "sized".to_owned(),
                 partitions: (0..8).map(sized).collect(),
             }];
+            let without_sizes = DescribeLogDirsRequest { topics: Some(Vec::new()) };
+            let without_sizes = encode_request(0, Some(CLIENT_ID), &without_sizes, 4).unwrap();
+            let topics = if frame == without_sizes { Vec::new() } else { topics };
             let usable_bytes = total_bytes / 100 * (100 - full_percent);
             let dir = DescribeLogDirsResult { total_bytes, usable_bytes, topics, ..Default::default() };
             let body = DescribeLogDirsResponse { results: vec![dir], ..Default::default() };

@@ -48,14 +48,12 @@ impl BalanceInput {
         });
         let partitions = image.topics().flat_map(|topic| {
             let leadership_cost = leadership_cost(topic);
-            let usual = usize::try_from(topic.requested_replication_factor).unwrap_or(0);
             topic.partitions().map(move |(index, partition)| {
                 let replicas = partition.target().to_vec();
-                let given = partition.wanted.and_then(|given| usize::try_from(given).ok());
                 Partition {
                     topic: topic.id,
                     index,
-                    wanted: given.unwrap_or(usual).max(replicas.len()),
+                    wanted: topic.wanted_replica_count(partition).max(replicas.len()),
                     replicas,
                     bytes: reports.bytes.get(&(topic.id, index)).copied(),
                     leadership_cost,
@@ -74,6 +72,17 @@ impl BalanceInput {
     pub fn repair(&self) -> Plan {
         super::repair(&self.nodes, &self.partitions)
     }
+}
+
+/// Whether a replica is on a leaving or lost node, or a partition lacks a replica that some broker could hold. If not,
+/// [`BalanceInput::repair`] has no moves. `states` is as in [`NodeReports`]. Visits no partition.
+pub fn may_need_repair(image: &MetadataImage, states: &BTreeMap<NodeId, NodeState>) -> bool {
+    let stays = |node: NodeId| {
+        image.broker(node).is_some() && states.get(&node).is_none_or(|state| *state <= NodeState::Frozen)
+    };
+    let staying_count = image.brokers().filter(|broker| stays(broker.id)).count();
+    image.replica_holders().any(|(node, counts)| 0 < counts.targets && !stays(node))
+        || image.smallest_incomplete_replica_count().is_some_and(|count| count < staying_count)
 }
 
 fn leadership_cost(topic: &TopicImage) -> LeadershipCost {

@@ -22,14 +22,14 @@ mod input;
 mod joining;
 mod layout;
 mod leaders;
-mod path;
+pub(crate) mod path;
 mod relief;
 mod repair;
 mod types;
 
 pub use describe::{Cause, Summary};
 pub use disks::DiskReport;
-pub use input::{BalanceInput, NodeReports};
+pub use input::{BalanceInput, NodeReports, may_need_repair};
 pub use joining::{NODES_JOINING_CONFIG, joining, set_joining};
 pub use relief::full_disks;
 pub use types::{Disk, LeadershipCost, Move, Node, NodeState, Partition, Plan, Unplaced, UnplacedReason};

@@ -8,25 +8,25 @@ use std::collections::VecDeque;
 
 /// The move of one replica or leadership between two nodes.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Hop {
-    pub(super) part: usize,
-    pub(super) from: usize,
-    pub(super) to: usize,
+pub(crate) struct Hop {
+    pub(crate) part: usize,
+    pub(crate) from: usize,
+    pub(crate) to: usize,
 }
 
 /// The state of a path search.
-pub(super) struct Search {
+pub(crate) struct Search {
     is_settled: Vec<bool>,
 }
 
 impl Search {
-    pub(super) fn new(node_count: usize) -> Self {
+    pub(crate) fn new(node_count: usize) -> Self {
         Self { is_settled: vec![false; node_count] }
     }
 
     /// Finds a path from the most loaded node that has one, and returns it last hop first. `hops` returns one hop from
     /// a node to each unvisited node that it can reach.
-    pub(super) fn path(
+    pub(crate) fn path(
         &mut self,
         nodes: &[usize],
         count: impl Fn(usize) -> usize,

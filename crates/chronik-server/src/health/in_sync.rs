@@ -29,21 +29,18 @@ impl ReplicaCounts {
     fn of(image: &MetadataImage, node: NodeId) -> Self {
         let is_active = |node: &NodeId| image.broker(*node).is_some_and(|broker| broker.is_active());
         // A pending election counts as a leader: a replaced disk leaves its partitions leaderless briefly.
-        let has_leader = |state: &PartitionImage| {
-            state.leader.is_some() || state.isr.iter().chain(state.elr.iter()).any(is_active)
+        let is_missed = |state: &PartitionImage| {
+            state.replicas.contains(&node)
+                && !state.isr.contains(&node)
+                && state.isr.iter().chain(state.elr.iter()).any(is_active)
         };
-        let mut counts = Self::default();
-        for (_, state) in image.topics().flat_map(|topic| topic.partitions()) {
-            if state.replicas.contains(&node) {
-                counts.total += 1;
-                counts.out_of_sync += usize::from(!state.isr.contains(&node) && has_leader(state));
-            }
-        }
-        counts
+        let pending_count = image.leaderless().filter(|(_, _, state)| is_missed(state)).count();
+        let counts = image.node_counts(node);
+        Self { total: counts.replicas, out_of_sync: counts.out_of_sync + pending_count }
     }
 }
 
-/// The counts of the last image that was probed, so that probes of a stable cluster scan no partitions.
+/// The counts of the last image that was probed, so that repeated probes do not visit the leaderless partitions.
 #[derive(Default)]
 pub(super) struct ReplicaCountsCache(Mutex<Option<(LogIndex, ReplicaCounts)>>);
 
@@ -147,6 +144,9 @@ mod tests {
             leader(Some(NodeId(1))),
         ]);
         assert_eq!(created, (1, 1));
+        let before = chronik_metadata::visited_count();
+        ReplicaCounts::of(&log.image(), NodeId(2));
+        assert_eq!(chronik_metadata::visited_count() - before, 1, "only the leaderless partition is visited");
         assert_eq!(apply(vec![leader(None)]), (1, 1), "broker 1 is about to be elected");
         assert_eq!(apply(vec![FenceBroker::new(NodeId(1), None).into()]), (1, 0), "the partition is offline");
         assert_eq!(apply(vec![UnfenceBroker::new(NodeId(1), None).into(), leader(Some(NodeId(1)))]), (1, 1));

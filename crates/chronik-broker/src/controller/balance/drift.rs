@@ -10,8 +10,8 @@ use chronik_controller::balance::{Cause, Disk, full_disks};
 use chronik_metadata::MetadataImage;
 use chronik_types::{MonotonicMs, NodeId};
 
-/// The minimum time between two checks, in milliseconds, because each counts all partitions. No timer is needed: the
-/// controller already wakes to request disk reports.
+/// The minimum time between two checks, in milliseconds. No timer is needed: the controller already wakes to request
+/// disk reports.
 const CHECK_INTERVAL_MS: u64 = 15_000;
 /// How long a disk must stay full before replicas move off it, in milliseconds. Retention may free space first.
 const FULL_DISK_MS: u64 = 600_000;
@@ -75,16 +75,8 @@ impl Drift {
 
 /// Counts preferred leaders, because elections move the leaderships to them.
 fn are_leaderships_uneven(image: &MetadataImage, nodes: impl Iterator<Item = NodeId>) -> bool {
-    let mut counts: BTreeMap<NodeId, usize> = nodes.map(|node| (node, 0)).collect();
-    if counts.len() < 2 {
-        return false;
-    }
-    for (_, state) in image.topics().flat_map(|topic| topic.partitions()) {
-        if let Some(count) = state.target().first().and_then(|node| counts.get_mut(node)) {
-            *count += 1;
-        }
-    }
-    counts.values().min().zip(counts.values().max()).is_some_and(|(least, most)| {
+    let counts: Vec<usize> = nodes.map(|node| image.preferred_count(node)).collect();
+    counts.iter().min().zip(counts.iter().max()).is_some_and(|(least, most)| {
         LEADERSHIP_GAP_MAX < most - least && most * LEADERSHIP_GAP_PERCENT_MAX < (most - least) * 100
     })
 }

@@ -81,7 +81,7 @@ impl Events {
         let known = self.known.get_or_insert_default();
         known.retain(is_registered);
         // The nodes that bootstrap a cluster have no replicas to take over.
-        let is_bootstrapped = image.topics().any(|topic| &*topic.name != META_TOPIC);
+        let is_bootstrapped = usize::from(image.topic(META_TOPIC).is_some()) < image.topic_count();
         let mut next = Vec::new();
         for broker in image.brokers() {
             let node = broker.id;

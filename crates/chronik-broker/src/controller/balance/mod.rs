@@ -36,7 +36,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use chronik_controller::RequestedReassignments;
 use chronik_controller::balance::{
     BalanceInput, Cause, Move, NodeReports, NodeState, Partition, UnplacedReason, balance_leaders,
-    relieve_disk, set_joining,
+    may_need_repair, relieve_disk, set_joining,
 };
 use chronik_metadata::{
     CommandBatch, Delta, MetadataImage, PartitionChange, PartitionImage, ProposeError, SetConfig,
@@ -55,7 +55,7 @@ use work::{Work, can_move};
 
 /// The first metadata format that distinguishes automatic from manual reassignments.
 const BALANCE_FORMAT: u32 = 3;
-/// The minimum time between two plans, in milliseconds, because each scans all partitions.
+/// The minimum time between two plans, in milliseconds, because each may scan all partitions.
 const PLAN_PAUSE_MS: u64 = 1_000;
 /// The polling interval while a proposal is in flight, in milliseconds.
 const RETRY_MS: u64 = 100;
@@ -146,12 +146,7 @@ impl Obstacle {
         let offline = image.brokers().find(|broker| !broker.is_active() && !states.contains_key(&broker.id));
         let offline = offline.map(|broker| Self::Offline(broker.id));
         let has_reassignment = || image.moving().any(|(_, _, state)| is_moved_by_operator(state));
-        let is_throttled = || {
-            let mut configs = image.config_resources().map(|(_, configs)| configs);
-            configs.any(|configs| {
-                THROTTLE_LISTS.iter().any(|name| configs.get(*name).is_some_and(|list| !list.is_empty()))
-            })
-        };
+        let is_throttled = || THROTTLE_LISTS.iter().any(|name| image.is_config_in_use(name));
         offline
             .or_else(|| has_reassignment().then_some(Self::Reassignment))
             .or_else(|| is_throttled().then_some(Self::Throttle))
@@ -258,6 +253,26 @@ impl State {
             self.planned_for = None;
         }
         self.excluded.extend(taken_over);
+    }
+
+    /// Returns whether a plan could have moves. Only then are partitions scanned and their sizes requested.
+    fn may_move(&self, now: MonotonicMs, image: &MetadataImage, inputs: &PlanInputs) -> bool {
+        may_need_repair(image, &inputs.states)
+            || if inputs.causes.is_empty() {
+                !self.drift.due(now).is_empty()
+            } else {
+                Obstacle::of(image, &inputs.states).is_none()
+            }
+    }
+
+    /// Updates the status if no plan could have moves.
+    fn skip_plan(&mut self, now: MonotonicMs, image: &MetadataImage, inputs: &PlanInputs) {
+        self.lacks_disk_space = false;
+        self.stalls = Stalls::default();
+        match inputs.causes.first().and_then(|cause| Some((*cause, Obstacle::of(image, &inputs.states)?))) {
+            Some((cause, obstacle)) => self.wait_for(now, cause, obstacle),
+            None => self.obstacle = None,
+        }
     }
 
     /// Returns the next plan, if any is needed.
@@ -438,12 +453,13 @@ impl Controller {
             state.stalls.update(Stalls::while_disabled(&image));
             return None;
         }
-        let next = self.request_disk_reports(now, &image).into_iter().chain(next).min();
+        let inputs = PlanInputs { states: state.events.states(&image), causes: state.events.due(now) };
+        let may_move = state.work.is_some() || state.may_move(now, &image, &inputs);
+        let next = self.request_disk_reports(now, &image, may_move).into_iter().chain(next).min();
         let has_drifted = state.has_drifted(now, &image, &self.balance.disks);
         let may_have_disk_space = state.lacks_disk_space && self.balance.disks.has_changes();
         let has_changes =
             self.balance.has_changes.swap(false, Ordering::AcqRel) || has_drifted || may_have_disk_space;
-        let inputs = PlanInputs { states: state.events.states(&image), causes: state.events.due(now) };
         let is_other = state.planned_for.as_ref() != Some(&inputs);
         let is_to_remind = reminder.is_some_and(|at| at <= now);
         if !has_changes && !is_other && !is_to_remind {
@@ -477,7 +493,11 @@ impl Controller {
             return Some(waits_until);
         }
         state.planned_at = Some(now);
-        state.work = state.plan(now, &image, &inputs, self.balance.disks.reports(&image));
+        if may_move {
+            state.work = state.plan(now, &image, &inputs, self.balance.disks.reports(&image));
+        } else {
+            state.skip_plan(now, &image, &inputs);
+        }
         state.planned_for = Some(inputs);
         let Some(work) = &mut state.work else { return next };
         tracing::info!("Balancing started: {}: {}", work.cause, work.summary);

@@ -136,8 +136,7 @@ impl Stalls {
     pub(super) fn while_disabled(image: &MetadataImage) -> Self {
         let mut stalls = Self::default();
         for node in image.leaving() {
-            let partitions = image.topics().flat_map(|topic| topic.partitions());
-            let count = partitions.filter(|(_, state)| state.target().contains(&node)).count();
+            let count = image.node_counts(node).targets;
             if 0 < count {
                 stalls.0.insert((Cause::Leaving(node), Stall::Disabled), count);
             }
