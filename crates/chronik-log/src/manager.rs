@@ -497,7 +497,11 @@ impl LogManager {
 
     /// Describes each directory and its partitions.
     pub fn describe_dirs(&self) -> Vec<LogDirDescription> {
-        let logs = self.logs();
+        self.describe_dirs_with(&self.logs())
+    }
+
+    /// Like [`describe_dirs`](Self::describe_dirs), but lists only these logs.
+    pub fn describe_dirs_with(&self, logs: &[Arc<Log>]) -> Vec<LogDirDescription> {
         let describe = |managed_dir: &ManagedDir| {
             let dir = &managed_dir.dir;
             let space = self.disk.space(&dir.path).ok();

@@ -54,8 +54,14 @@ impl Api for DescribeLogDirs {
             None => is_listed_topic(topic),
             Some(wanted) => wanted.get(topic).is_some_and(|partitions| partitions.contains(&index.get())),
         };
-        let dirs = broker.partitions.logs.describe_dirs();
-        let mut without_files = partitions_without_files(broker, &dirs, &is_wanted);
+        // The controller polls for disk space with an empty list.
+        let (dirs, mut without_files) = if wanted.as_ref().is_some_and(BTreeMap::is_empty) {
+            (broker.partitions.logs.describe_dirs_with(&[]), Vec::new())
+        } else {
+            let dirs = broker.partitions.logs.describe_dirs();
+            let without_files = partitions_without_files(broker, &dirs, &is_wanted);
+            (dirs, without_files)
+        };
         // The file system's free space does not reflect a disk quota.
         let is_full = broker.cluster.disk_state() == DiskState::Full;
         let mut results = Vec::with_capacity(dirs.len());

@@ -20,14 +20,15 @@ pub(crate) type DiskReportCallback = Box<dyn FnOnce(Option<DiskReport>) + Send>;
 
 impl ReplicaFetchers {
     /// Requests a disk report from a broker, which may be this one. Keep at most one request per broker in flight.
-    pub(crate) fn request_disk_report(&self, broker: NodeId, done: DiskReportCallback) {
+    /// The report lists replicas only if `with_sizes` is set.
+    pub(crate) fn request_disk_report(&self, broker: NodeId, with_sizes: bool, done: DiskReportCallback) {
         let image = self.cluster.metadata.image();
         if broker == self.cluster.node_id() {
-            done(self.own_disk(&image));
+            done(self.own_disk(&image, with_sizes));
             return;
         }
-        // All topics.
-        let request = DescribeLogDirsRequest { topics: None };
+        // `None` means all topics.
+        let request = DescribeLogDirsRequest { topics: (!with_sizes).then(Vec::new) };
         let address = endpoint_of(&image, broker);
         let (Some(address), Ok(frame)) = (address, encode_request(0, Some(CLIENT_ID), &request, VERSION))
         else {
@@ -50,10 +51,10 @@ impl ReplicaFetchers {
         self.peers.call(broker, PeerChannel::Disks, address, frame, Box::new(on_response));
     }
 
-    fn own_disk(&self, image: &MetadataImage) -> Option<DiskReport> {
+    fn own_disk(&self, image: &MetadataImage, with_sizes: bool) -> Option<DiskReport> {
         let space = self.partitions.logs.space()?;
         let disk = Disk { free_bytes: space.usable_bytes, size_bytes: space.total_bytes };
-        let logs = self.partitions.logs.logs();
+        let logs = if with_sizes { self.partitions.logs.logs() } else { Vec::new() };
         let sizes = logs.iter().filter_map(|log| {
             let name = log.topic_partition();
             Some(((image.topic(&name.topic)?.id, name.partition), log.size_bytes()))

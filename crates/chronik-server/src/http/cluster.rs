@@ -1,7 +1,5 @@
 //! `/cluster`: the cluster's members, its reassignments and the state of automatic rebalancing.
 
-use std::collections::BTreeMap;
-
 use chronik_metadata::{MetadataImage, MetadataLog as _, PartitionImage, TopicImage};
 use chronik_types::{NodeId, PartitionIndex};
 use serde_json::{Value, json};
@@ -14,18 +12,9 @@ const MOVES_MAX: usize = 1_000;
 /// Describes the cluster as this node sees it.
 pub(super) fn describe(node: &NodeSources) -> Value {
     let (image, quorum) = (node.metadata.image(), node.metadata.quorum());
-    let mut shares: BTreeMap<NodeId, (usize, usize)> = BTreeMap::new();
-    for (_, partition) in image.topics().flat_map(|topic| topic.partitions()) {
-        for replica in partition.replicas.iter() {
-            shares.entry(*replica).or_default().0 += 1;
-        }
-        if let Some(leader) = partition.leader {
-            shares.entry(leader).or_default().1 += 1;
-        }
-    }
     let leaving = image.leaving();
     let nodes = image.brokers().map(|broker| {
-        let (replicas, leads) = shares.get(&broker.id).copied().unwrap_or_default();
+        let counts = image.node_counts(broker.id);
         json!({
             "id": broker.id.get(),
             "address": broker.endpoints.first().map(|endpoint| format!("{}:{}", endpoint.host, endpoint.port)),
@@ -33,8 +22,8 @@ pub(super) fn describe(node: &NodeSources) -> Value {
             "in_service": broker.is_active(),
             "votes": quorum.voters.contains(&broker.id),
             "leaves": leaving.contains(&broker.id),
-            "replicas": replicas,
-            "leads": leads,
+            "replicas": counts.replicas,
+            "leads": counts.leaders,
         })
     });
     let nodes: Vec<Value> = nodes.collect();
