@@ -6,6 +6,7 @@
 pytest_suite cluster-nodes "kafka" 4 tests/cluster/test_cluster_nodes.py
 pytest_suite cluster-replication "" 4 tests/cluster/test_replication.py
 pytest_suite cluster-in-sync "kafka network" 4 tests/cluster/test_in_sync.py
+pytest_suite cluster-leader-spread "" 1 tests/cluster/test_leader_spread.py
 pytest_suite cluster-rolling "" 1 tests/cluster/test_rolling_restart.py
 pytest_suite cluster-failover "network" 4 tests/cluster/test_failover.py
 pytest_suite cluster-groups "" 4 tests/groups/test_coordinator_failover.py
