@@ -4,6 +4,8 @@
 //! the ring by the same distance, so a complete round gives each broker the same number of replicas. A round takes the
 //! shift whose leaders and followers share the fewest partitions so far. On nine brokers, broker 1 leads `[1,2,3]`,
 //! `[1,4,5]`, `[1,6,7]` and `[1,8,9]`.
+//!
+//! If the racks differ in size, no shift gives equal counts, and each partition takes its own.
 
 use std::collections::BTreeMap;
 
@@ -37,8 +39,9 @@ pub(crate) fn assign(
     let rounds: Vec<_> = (0..ring.len() - 1).map(round).collect();
     let mut load = Load::new(ring, existing);
     let mut placed = Vec::with_capacity(count);
-    for first in (0..count).step_by(ring.len()) {
-        let rounds = rounds.iter().map(|round| &round[..round.len().min(count - first)]);
+    let step = if are_racks_equal(ring) { ring.len() } else { 1 };
+    for first in (0..count).step_by(step) {
+        let rounds = rounds.iter().map(|round| &round[first % ring.len()..][..step.min(count - first)]);
         for replicas in rounds.min_by_key(|round| load.cost(round, replica_count)).unwrap_or_default() {
             for follower in &replicas[1..] {
                 load.add(replicas[0], *follower, 1);
@@ -47,6 +50,14 @@ pub(crate) fn assign(
         }
     }
     placed
+}
+
+fn are_racks_equal(ring: &[Slot]) -> bool {
+    let mut sizes = BTreeMap::<usize, usize>::new();
+    for slot in ring {
+        *sizes.entry(slot.rack).or_default() += 1;
+    }
+    sizes.values().min() == sizes.values().max()
 }
 
 /// Returns ring positions: the leader, followers in further racks until `rack_count` are covered, and then any others.

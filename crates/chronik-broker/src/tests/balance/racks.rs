@@ -32,7 +32,7 @@ fn four_nodes() -> Fixture {
     let response: CreateTopicsResponse = fixture.call(7, &request);
     assert_eq!(response.topics[0].error_code, 0, "{response:?}");
     run_for(&fixture, 5_000, true);
-    assert_eq!(confined_count(&fixture), 4);
+    assert_eq!(confined_count(&fixture), 2);
     fixture
 }
 
