@@ -6,6 +6,7 @@
 //! Locks are taken in this order: `changing_role`, `appending`, `replicas`, `subscribers`. No callback runs with any
 //! of them held.
 
+mod follower;
 mod initial_sync;
 mod isr_batcher;
 mod lifecycle;
@@ -32,8 +33,9 @@ use smallvec::SmallVec;
 use crate::clock::SharedClock;
 use crate::stats::TrafficCounters;
 
+pub(crate) use follower::{Applied, LeaderResponse, position_in};
 pub(crate) use isr_batcher::IsrBatcher;
-pub(crate) use replication::{Applied, LeaderContext, LeaderResponse, position_in};
+pub(crate) use replication::LeaderContext;
 pub(crate) use role::RoleChangeError;
 pub(crate) use subscribers::{Reader, Slot, Subscriber, Subscription, Watcher};
 pub(crate) use transactions::{MarkerDone, TransactionEnd, marker_batch};

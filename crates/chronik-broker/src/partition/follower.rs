@@ -1,0 +1,298 @@
+//! Replication of one partition as follower: applies the leader's fetch responses.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use chronik_log::{AppendError, Log, LogError};
+use chronik_protocol::records::BatchHeader;
+use chronik_replication::FetchPosition;
+use chronik_replication::follower::{self, BACKOFF_MS, EpochEnd, LocalLog, STORAGE_BACKOFF_MS, Step};
+use chronik_types::{ErrorCode, LeaderEpoch, Now, Offset};
+
+use super::Partition;
+use super::replicas::Role;
+
+/// This partition's part of a leader's fetch response.
+#[derive(Clone, Debug)]
+pub(crate) struct LeaderResponse {
+    /// The leader epoch in the request.
+    pub(crate) leader_epoch: LeaderEpoch,
+    /// The fetch offset in the request.
+    pub(crate) fetched_from: Offset,
+    pub(crate) error: ErrorCode,
+    pub(crate) high_watermark: Offset,
+    pub(crate) log_start_offset: Offset,
+    pub(crate) diverging: Option<EpochEnd>,
+    pub(crate) records: Bytes,
+}
+
+impl LeaderResponse {
+    /// Returns whether the leader served the fetch, with neither an error nor a diverging epoch.
+    pub(crate) fn is_served(&self) -> bool {
+        self.error.is_none() && self.diverging.is_none()
+    }
+}
+
+/// A follower's next step after a response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Applied {
+    /// Fetch from this position.
+    At(FetchPosition),
+    /// Retry after a delay.
+    Wait {
+        /// The position to fetch from.
+        position: FetchPosition,
+        /// The delay in milliseconds.
+        delay_ms: u64,
+    },
+    /// This broker is no longer a follower in that epoch.
+    Over,
+}
+
+/// Adapts a log to the follower state machine.
+struct LogView<'a>(&'a Log);
+
+impl LocalLog for LogView<'_> {
+    fn log_end_offset(&self) -> Offset {
+        self.0.log_end_offset()
+    }
+
+    fn log_start_offset(&self) -> Offset {
+        self.0.log_start_offset()
+    }
+
+    fn epoch_end(&self, leader_epoch: LeaderEpoch) -> Option<EpochEnd> {
+        self.0
+            .end_offset_for_epoch(leader_epoch)
+            .map(|end| EpochEnd { leader_epoch: end.leader_epoch, end_offset: end.end_offset })
+    }
+
+    fn last_record_epoch(&self) -> Option<LeaderEpoch> {
+        self.0.last_record_epoch()
+    }
+}
+
+impl Partition {
+    pub(super) fn truncate_at_hole(&self, now: Now, hole: Offset) -> Result<(), LogError> {
+        tracing::warn!(
+            "Truncating {}-{} from offset {} to {hole}: records are missing from there and will be fetched \
+             from the leader",
+            self.topic,
+            self.index,
+            self.log.log_end_offset(),
+        );
+        self.truncate_to(now, hole)
+    }
+
+    /// Truncates the log. A compacted log that would be truncated below its high watermark is emptied instead. Its
+    /// remainder could lack values that the truncated records had replaced, and keep values that they had deleted, and
+    /// the leader may have compacted those records away.
+    fn truncate_to(&self, now: Now, offset: Offset) -> Result<(), LogError> {
+        let restarts = self.log.config().cleanup_policy.compact && offset < self.high_watermark();
+        if restarts {
+            tracing::info!(
+                "Replicating {}-{} again from the start, because its log is compacted",
+                self.topic,
+                self.index
+            );
+        }
+        self.log.truncate_to(now, if restarts { Offset::ZERO } else { offset })?;
+        self.initial_sync.begin_if(restarts);
+        self.set_follower_high_watermark(self.high_watermark().min(self.log.log_end_offset()));
+        Ok(())
+    }
+
+    /// Returns the position from which this broker would fetch as a follower.
+    pub(crate) fn fetch_position(&self) -> FetchPosition {
+        position_in(&self.log, self.leader_epoch())
+    }
+
+    /// Applies the leader's fetch response.
+    pub(crate) fn apply_response(self: &Arc<Self>, now: Now, response: LeaderResponse) -> Applied {
+        let (fetched_from, leader_high_watermark) =
+            (response.fetched_from, response.is_served().then_some(response.high_watermark));
+        let size_bytes = response.records.len() as u64;
+        let high_watermark = self.high_watermark();
+        let apply = || {
+            let follows = matches!(
+                self.replicas.lock().role,
+                Role::Follower { leader_epoch, .. } if leader_epoch == response.leader_epoch
+            );
+            let still_follows = follows && !self.lifecycle.is_removed();
+            still_follows.then(|| self.apply_in_order(now, response))
+        };
+        let applied = self.without_appends(now, apply, |applied| {
+            self.wake_readers(now, high_watermark);
+            self.position_after(fetched_from, applied)
+        });
+        match applied {
+            Applied::At(_) => self.flush_initial_sync(leader_high_watermark, size_bytes),
+            // The records were appended before the error, and the next fetch acknowledges them to the leader.
+            Applied::Wait { position, .. } if fetched_from < position.fetch_offset => {
+                self.flush_initial_sync(None, size_bytes);
+            }
+            Applied::Wait { .. } | Applied::Over => {}
+        }
+        applied
+    }
+
+    /// Returns the next step after a response for `fetched_from`. `applied` holds the delay in milliseconds.
+    fn position_after(&self, fetched_from: Offset, applied: Option<Result<u64, AppendError>>) -> Applied {
+        let Some(applied) = applied else { return Applied::Over };
+        match applied {
+            Ok(delay_ms) => {
+                let position = self.fetch_position();
+                if delay_ms == 0 { Applied::At(position) } else { Applied::Wait { position, delay_ms } }
+            }
+            Err(error) => {
+                tracing::warn!(
+                    topic = &*self.topic,
+                    partition = self.index.get(),
+                    "cannot apply the leader's fetch response; will retry: {error}"
+                );
+                let mut position = self.fetch_position();
+                if self.log.check_usable().is_err() {
+                    // The last append may never reach the disk, and fetching from its end would acknowledge it to the
+                    // leader.
+                    position.fetch_offset = position.fetch_offset.min(fetched_from);
+                }
+                Applied::Wait { position, delay_ms: STORAGE_BACKOFF_MS }
+            }
+        }
+    }
+
+    fn apply_in_order(&self, now: Now, response: LeaderResponse) -> Result<u64, AppendError> {
+        self.log.check_usable()?;
+        let summary = follower::LeaderResponse {
+            error: response.error,
+            log_start_offset: response.log_start_offset,
+            diverging: response.diverging,
+        };
+        if self.log.hole().is_some() {
+            self.settle_hole(now, &summary)?;
+            return Ok(if self.log.hole().is_some() { BACKOFF_MS } else { 0 });
+        }
+        match follower::next_step(&LogView(&self.log), response.fetched_from, &summary) {
+            Step::Wait { delay_ms } => Ok(delay_ms),
+            Step::Append => {
+                if !response.records.is_empty() {
+                    self.begin_with_batch(now, response.log_start_offset, &response.records)?;
+                    let len_bytes = response.records.len() as u64;
+                    let appended = self.log.append_as_follower(now, response.records, response.leader_epoch);
+                    if let Err(AppendError::Log(LogError::DiskFull { .. })) = &appended {
+                        // Still advance the high watermark and log start offset, so that deletions can free disk space.
+                        self.follow_leader_offsets(response.high_watermark, response.log_start_offset)?;
+                    }
+                    let appended = appended?;
+                    self.replicas.lock().wrote(self.log.log_end_offset(), len_bytes, None);
+                    if let Some(up_to) = appended.sync_up_to {
+                        // The next fetch acknowledges these records. They must be on disk by then, or all replicas
+                        // could lose acknowledged records together.
+                        self.log.sync_up_to(up_to)?;
+                    }
+                }
+                self.follow_leader_offsets(response.high_watermark, response.log_start_offset)?;
+                Ok(0)
+            }
+            Step::TruncateTo(offset) => {
+                tracing::info!(
+                    "Truncating {}-{} from offset {} to {offset}: the log diverges there from the leader of \
+                     epoch {}",
+                    self.topic,
+                    self.index,
+                    self.log.log_end_offset(),
+                    response.leader_epoch,
+                );
+                self.truncate_to(now, offset)?;
+                Ok(0)
+            }
+            Step::StartAt(offset) => {
+                // A compacted log restarts at the leader's log start offset, because older records may be the only ones
+                // for their keys.
+                let is_compacted = self.log.config().cleanup_policy.compact;
+                let leader_start = response.log_start_offset;
+                let begins_earlier = is_compacted && (Offset::ZERO..offset).contains(&leader_start);
+                let offset = if begins_earlier { leader_start } else { offset };
+                tracing::info!(
+                    "Resetting {}-{} to start at offset {offset}: the local log cannot be continued from the \
+                     leader's log",
+                    self.topic,
+                    self.index,
+                );
+                self.log.truncate_fully_and_start_at(now, offset)?;
+                self.initial_sync.begin_if(true);
+                self.set_follower_high_watermark(offset);
+                Ok(0)
+            }
+        }
+    }
+
+    /// Advances the high watermark and log start offset to the leader's, within the bounds of this log.
+    fn follow_leader_offsets(
+        &self,
+        high_watermark: Offset,
+        log_start_offset: Offset,
+    ) -> Result<(), LogError> {
+        let high_watermark = follower::high_watermark(high_watermark, self.log.log_end_offset());
+        if self.high_watermark() < high_watermark {
+            self.set_follower_high_watermark(high_watermark);
+        }
+        if self.log.log_start_offset() < log_start_offset {
+            self.log.delete_records(log_start_offset.min(self.high_watermark()))?;
+        }
+        Ok(())
+    }
+
+    /// Resolves a hole with the leader's log start offset. If this log starts later than it used to but no later than
+    /// the leader's, nothing is missing at the start. A hole further on remains, and is truncated if that is allowed.
+    fn settle_hole(&self, now: Now, response: &follower::LeaderResponse) -> Result<(), LogError> {
+        let is_served = response.error.is_none() || response.error == ErrorCode::OffsetOutOfRange;
+        if !is_served || response.log_start_offset < Offset::ZERO {
+            return Ok(());
+        }
+        if self.log.log_start_offset() <= response.log_start_offset {
+            self.log.clear_holes_before_start()?;
+        }
+        match self.log.hole() {
+            Some(hole) if self.may_truncate.load(Ordering::Acquire) => self.truncate_at_hole(now, hole),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Restarts the log at the first fetched batch, if that batch spans the log end offset.
+    ///
+    /// A log that was reset to the leader's log start offset may start inside a batch, because records are deleted
+    /// individually but fetched in whole batches (KAFKA-6975). Its start offset advances again after the append. The
+    /// same applies to a log that lies entirely below the leader's start, because it may have diverged undetectably.
+    fn begin_with_batch(&self, now: Now, leader_start: Offset, records: &[u8]) -> Result<(), AppendError> {
+        let end = self.log.log_end_offset();
+        let Ok(first) = BatchHeader::parse(records) else { return Ok(()) };
+        let lies_within = first.base_offset < end && first.last_offset().is_some_and(|last| end <= last);
+        if lies_within && (self.log.log_start_offset() == end || end <= leader_start) {
+            self.log.truncate_fully_and_start_at(now, first.base_offset)?;
+        }
+        Ok(())
+    }
+
+    /// Sets a follower's high watermark, which the caller has limited to this log.
+    fn set_follower_high_watermark(&self, high_watermark: Offset) {
+        self.high_watermark.store(high_watermark.get(), Ordering::SeqCst);
+        self.log.set_high_watermark(high_watermark);
+    }
+}
+
+/// Returns the position from which a follower with `log` fetches in `leader_epoch`.
+pub(crate) fn position_in(log: &Log, leader_epoch: LeaderEpoch) -> FetchPosition {
+    // Report the epoch of the last record, not an empty epoch that this broker began as leader. A log that lost its
+    // tail in a power failure would otherwise seem to match that epoch up to its end. Also stop at a hole, because the
+    // leader treats everything below the fetch offset as replicated.
+    let fetch_offset = log.hole().unwrap_or_else(|| log.log_end_offset());
+    let last_fetched_epoch = log.epoch_before(fetch_offset).unwrap_or(LeaderEpoch::NONE);
+    FetchPosition {
+        fetch_offset,
+        log_start_offset: log.log_start_offset(),
+        current_leader_epoch: leader_epoch,
+        last_fetched_epoch,
+    }
+}
