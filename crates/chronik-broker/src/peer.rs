@@ -13,10 +13,12 @@ pub(crate) const CLIENT_ID: &str = "chronik-replica-fetcher";
 /// each kind of traffic has its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PeerChannel {
-    /// Fetches for partitions that are caught up. The leader parks each request until it has new data.
-    Main,
-    /// Fetches for newly followed or lagging partitions. They neither wait for the main channel nor starve it.
-    CatchUp,
+    /// Fetches for partitions that are caught up. The leader parks each request until it has new data. Each
+    /// fetcher has one.
+    Main(u8),
+    /// Fetches for newly followed or lagging partitions. They neither wait for the main channel nor starve it. Each
+    /// fetcher has one.
+    CatchUp(u8),
     /// Fetches for replicas being added to this broker, until they first catch up. Throttled, and a few at a time.
     InitialSync,
     /// Fetches of single batches from any replica, to repair corruption.
@@ -39,10 +41,8 @@ pub enum PeerChannel {
 /// The number of verification requests that one broker may have in flight to another.
 pub(crate) const VERIFICATION_CHANNELS: usize = 2;
 
-impl PeerChannel {
-    /// The channels that carry replica fetches.
-    pub(crate) const ALL: [Self; 3] = [Self::Main, Self::CatchUp, Self::InitialSync];
-}
+/// The most fetchers per leader. A larger `num.replica.fetchers` is lowered to this.
+pub const REPLICA_FETCHERS_MAX: u8 = 16;
 
 /// Why a request got no response. The connection is no longer usable.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -65,6 +65,11 @@ pub trait PeerClient: Send + Sync {
         frame: Bytes,
         done: PeerCallback,
     );
+
+    /// Returns the milliseconds between the first and the last byte of a channel's latest response.
+    fn transfer_ms(&self, _to: NodeId, _channel: PeerChannel) -> u64 {
+        0
+    }
 }
 
 /// Returns a broker's replication address, or its client address if an older build registered it without one.

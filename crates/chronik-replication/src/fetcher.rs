@@ -2,7 +2,7 @@
 //!
 //! One request is in flight at a time, and the leader holds it until it has something to return. If the leader grants a
 //! fetch session (KIP-227), a request lists only the partitions whose position has changed, so idle partitions cost
-//! nothing on the wire.
+//! nothing on the wire. Building such a request visits only those partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -44,13 +44,33 @@ struct Slot {
     sent: Option<FetchPosition>,
     /// The end of the partition's backoff.
     resume_at: Option<MonotonicMs>,
+    /// Whether the partition is paused until it is released.
+    is_held: bool,
+}
+
+impl Slot {
+    fn is_paused(&self) -> bool {
+        self.is_held || self.resume_at.is_some()
+    }
+
+    /// The position that the leader's session should have.
+    fn wanted(&self) -> Option<FetchPosition> {
+        (!self.is_paused()).then_some(self.position)
+    }
 }
 
 /// The fetch state for one leader. `K` identifies a partition.
 #[derive(Clone, Debug)]
 pub struct Fetcher<K> {
     partitions: BTreeMap<K, Slot>,
-    /// Partitions to remove from the leader's session with the next request.
+    /// The partitions whose entry in the leader's session is out of date. A full request ignores it.
+    changed: BTreeSet<K>,
+    /// The partitions in a backoff, ordered by its end.
+    delayed: BTreeSet<(MonotonicMs, K)>,
+    paused_count: usize,
+    held_count: usize,
+    visit_count: u64,
+    /// Partitions to remove from the leader's session with the next request, unless it fetches them again.
     to_forget: BTreeSet<K>,
     session_id: i32,
     session_epoch: i32,
@@ -64,6 +84,11 @@ impl<K> Default for Fetcher<K> {
     fn default() -> Self {
         Self {
             partitions: BTreeMap::new(),
+            changed: BTreeSet::new(),
+            delayed: BTreeSet::new(),
+            paused_count: 0,
+            held_count: 0,
+            visit_count: 0,
             to_forget: BTreeSet::new(),
             session_id: 0,
             session_epoch: INITIAL_EPOCH,
@@ -81,13 +106,40 @@ impl<K: Ord + Clone> Fetcher<K> {
 
     /// Starts following a partition, or resets its position.
     pub fn follow(&mut self, key: K, position: FetchPosition) {
-        self.to_forget.remove(&key);
-        let sent = self.partitions.get(&key).and_then(|slot| slot.sent);
-        self.partitions.insert(key, Slot { position, sent, resume_at: None });
+        let new = Slot { position, sent: None, resume_at: None, is_held: false };
+        if self.partitions.contains_key(&key) {
+            self.update(&key, |slot| *slot = Slot { sent: slot.sent, ..new });
+        } else {
+            self.changed.insert(key.clone());
+            self.partitions.insert(key, new);
+        }
+    }
+
+    /// Changes a followed partition's slot, and keeps the indexes and counts in step.
+    fn update(&mut self, key: &K, change: impl FnOnce(&mut Slot)) {
+        let Some(slot) = self.partitions.get_mut(key) else { return };
+        self.visit_count += 1;
+        let old = *slot;
+        change(slot);
+        self.paused_count = self.paused_count + usize::from(slot.is_paused()) - usize::from(old.is_paused());
+        self.held_count = self.held_count + usize::from(slot.is_held) - usize::from(old.is_held);
+        if old.resume_at != slot.resume_at {
+            if let Some(at) = old.resume_at {
+                self.delayed.remove(&(at, key.clone()));
+            }
+            self.delayed.extend(slot.resume_at.map(|at| (at, key.clone())));
+        }
+        if slot.sent == slot.wanted() {
+            self.changed.remove(key);
+        } else {
+            self.changed.insert(key.clone());
+        }
     }
 
     /// Stops following a partition.
     pub fn stop(&mut self, key: &K) {
+        self.update(key, |slot| (slot.resume_at, slot.is_held) = (None, false));
+        self.changed.remove(key);
         if self.partitions.remove(key).is_some_and(|slot| slot.sent.is_some()) {
             self.to_forget.insert(key.clone());
         }
@@ -95,9 +147,34 @@ impl<K: Ord + Clone> Fetcher<K> {
 
     /// Pauses fetching a partition until `until`.
     pub fn delay(&mut self, key: &K, until: MonotonicMs) {
-        if let Some(slot) = self.partitions.get_mut(key) {
-            slot.resume_at = Some(until);
-        }
+        self.update(key, |slot| slot.resume_at = Some(until));
+    }
+
+    /// Holds or releases a partition, independently of its backoff. A held partition leaves the leader's session, so
+    /// its position is not acknowledged, and the leader does not send its records again.
+    pub fn set_held(&mut self, key: &K, is_held: bool) {
+        self.update(key, |slot| slot.is_held = is_held);
+    }
+
+    /// Whether a partition is held.
+    pub fn is_held(&self, key: &K) -> bool {
+        self.partitions.get(key).is_some_and(|slot| slot.is_held)
+    }
+
+    /// Whether any partition is held.
+    pub fn has_held(&self) -> bool {
+        0 < self.held_count
+    }
+
+    /// Whether the next request would report a position to the leader.
+    pub fn has_unsent_position(&self) -> bool {
+        self.session_epoch == INITIAL_EPOCH
+            || self.changed.iter().filter_map(|key| self.partitions.get(key)).any(|slot| !slot.is_paused())
+    }
+
+    /// How often a partition was updated, or examined for a request.
+    pub fn visit_count(&self) -> u64 {
+        self.visit_count
     }
 
     /// The position of a followed partition.
@@ -112,14 +189,18 @@ impl<K: Ord + Clone> Fetcher<K> {
 
     /// Updates a partition's position. Ignored if the partition is now followed in another leader epoch.
     pub fn update_position(&mut self, key: &K, position: FetchPosition) {
-        if let Some(slot) = self.partitions.get_mut(key)
-            && slot.position.current_leader_epoch == position.current_leader_epoch
+        if let Some(old) = self.position(key)
+            && old.current_leader_epoch == position.current_leader_epoch
+            && old != position
         {
-            if slot.position != position {
-                self.last_advanced = Some(key.clone());
-            }
-            slot.position = position;
+            self.last_advanced = Some(key.clone());
+            self.update(key, |slot| slot.position = position);
         }
+    }
+
+    /// Whether a partition's current position has been sent to the leader.
+    pub fn is_requested(&self, key: &K) -> bool {
+        self.partitions.get(key).is_some_and(|slot| slot.sent == Some(slot.position))
     }
 
     /// The partitions whose current position has been sent to the leader.
@@ -147,7 +228,7 @@ impl<K: Ord + Clone> Fetcher<K> {
 
     /// The earliest time at which a paused partition resumes.
     pub fn next_resume(&self) -> Option<MonotonicMs> {
-        self.partitions.values().filter_map(|slot| slot.resume_at).min()
+        self.delayed.first().map(|(at, _)| *at)
     }
 
     /// Returns the next request, unless one is in flight or there is nothing to fetch. The caller sends it and then
@@ -156,30 +237,41 @@ impl<K: Ord + Clone> Fetcher<K> {
         if self.is_in_flight {
             return None;
         }
-        for slot in self.partitions.values_mut() {
-            slot.resume_at = slot.resume_at.filter(|at| now < *at);
+        while let Some((_, key)) = self.delayed.first().filter(|(at, _)| *at <= now).cloned() {
+            self.update(&key, |slot| slot.resume_at = None);
         }
-        if self.partitions.values().all(|slot| slot.resume_at.is_some()) {
+        if self.paused_count == self.partitions.len() {
             return None;
         }
         let mut plan = FetchPlan {
             session_id: self.session_id,
             session_epoch: self.session_epoch,
             fetch: Vec::new(),
-            forget: std::mem::take(&mut self.to_forget).into_iter().collect(),
+            forget: Vec::new(),
         };
         let is_full = self.session_epoch == INITIAL_EPOCH;
+        let mut stopped = std::mem::take(&mut self.to_forget);
+        stopped.retain(|key| self.partitions.get(key).is_none_or(Slot::is_paused));
+        plan.forget.extend(stopped);
+        let changed = std::mem::take(&mut self.changed);
+        let mut visit = |key: &K, slot: &mut Slot| {
+            self.visit_count += 1;
+            slot.sent = slot.wanted();
+            match slot.sent {
+                Some(position) => plan.fetch.push((key.clone(), position)),
+                None => plan.forget.push(key.clone()),
+            }
+        };
         if is_full {
+            for (key, slot) in &mut self.partitions {
+                visit(key, slot);
+            }
             plan.forget.clear();
-        }
-        for (key, slot) in &mut self.partitions {
-            if slot.resume_at.is_some() {
-                if slot.sent.take().is_some() && !is_full {
-                    plan.forget.push(key.clone());
+        } else {
+            for key in &changed {
+                if let Some(slot) = self.partitions.get_mut(key) {
+                    visit(key, slot);
                 }
-            } else if is_full || slot.sent != Some(slot.position) {
-                slot.sent = Some(slot.position);
-                plan.fetch.push((key.clone(), slot.position));
             }
         }
         if let Some(last) = self.last_advanced.as_ref().filter(|_| is_full) {
@@ -311,6 +403,28 @@ mod tests {
         assert_eq!(serve(), [1, 2, 3, 4]);
         fetcher.stop(&2);
         assert_eq!(request(&mut fetcher, 0).2, [(3, 1), (4, 1), (1, 2)]);
+    }
+
+    #[test]
+    fn held_partition_is_sent_only_after_its_release_and_its_backoff() {
+        let mut fetcher = Fetcher::new();
+        fetcher.follow(1, at(0));
+        fetcher.follow(2, at(0));
+        request(&mut fetcher, 0);
+        fetcher.update_position(&1, at(5));
+        fetcher.set_held(&1, true);
+        fetcher.delay(&1, MonotonicMs(3));
+        fetcher.on_response(7);
+        assert_eq!(request(&mut fetcher, 3), (7, 1, vec![], vec![1]));
+        fetcher.on_failure();
+        assert_eq!(request(&mut fetcher, 3), (0, 0, vec![(2, 0)], vec![]));
+        fetcher.on_response(8);
+        fetcher.delay(&1, MonotonicMs(9));
+        fetcher.set_held(&1, false);
+        fetcher.set_held(&2, true);
+        fetcher.stop(&2);
+        assert_eq!((fetcher.next_request(MonotonicMs(8)), fetcher.has_held()), (None, false));
+        assert_eq!(request(&mut fetcher, 9), (8, 1, vec![(1, 5)], vec![2]));
     }
 
     #[test]

@@ -88,14 +88,8 @@ pub fn next_step(log: &dyn LocalLog, fetched_from: Offset, response: &LeaderResp
             Some(_) | None => Step::StartAt(response.log_start_offset),
         };
     }
-    if matches!(response.error, ErrorCode::KafkaStorageError | ErrorCode::CorruptMessage) {
-        return Step::Wait { delay_ms: STORAGE_BACKOFF_MS };
-    }
-    if response.error == ErrorCode::UnknownLeaderEpoch {
-        return Step::Wait { delay_ms: UNKNOWN_EPOCH_BACKOFF_MS };
-    }
     if !response.error.is_none() {
-        return Step::Wait { delay_ms: BACKOFF_MS };
+        return Step::Wait { delay_ms: backoff_ms(response.error) };
     }
     let Some(theirs) = response.diverging else { return Step::Append };
     // KIP-279: find the largest epoch that both logs have, and truncate to the smaller of its end offsets. Repeat until
@@ -107,6 +101,17 @@ pub fn next_step(log: &dyn LocalLog, fetched_from: Offset, response: &LeaderResp
     };
     // Truncating to the log end offset is not a no-op: it removes an empty epoch that starts there.
     if target < log.log_start_offset() { Step::StartAt(theirs.end_offset) } else { Step::TruncateTo(target) }
+}
+
+/// The backoff after a partition's error in a fetch response, in milliseconds.
+pub fn backoff_ms(error: ErrorCode) -> u64 {
+    if matches!(error, ErrorCode::KafkaStorageError | ErrorCode::CorruptMessage) {
+        STORAGE_BACKOFF_MS
+    } else if error == ErrorCode::UnknownLeaderEpoch {
+        UNKNOWN_EPOCH_BACKOFF_MS
+    } else {
+        BACKOFF_MS
+    }
 }
 
 /// The follower's high watermark: the leader's, capped at the local log end offset. A follower never truncates to it.

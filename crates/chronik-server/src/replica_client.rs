@@ -10,6 +10,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes, BytesMut};
@@ -18,12 +19,12 @@ use chronik_net::panic_text;
 use chronik_net::tls::replica_handshake::{self, HandshakeFailure};
 use chronik_net::tls::{NodeAuthentication, Stream};
 use chronik_types::NodeId;
-use parking_lot::Mutex;
+use parking_lot::RwLock;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::threads::OnPanic;
 
@@ -48,8 +49,10 @@ const LENGTH_BYTES: usize = 4;
 const READ_BYTES: usize = 16 << 20;
 /// The initial buffer size. It holds a whole response if producers send small batches.
 const FIRST_READ_BYTES: usize = 64 << 10;
-/// The buffer of a larger response is freed, so that a replica that was once far behind does not keep it.
-const REUSED_BYTES_MAX: usize = 1 << 20;
+/// A larger buffer is freed once it is not needed, so that a replica that was once far behind does not keep it.
+const IDLE_BUFFER_BYTES_MAX: usize = 256 << 10;
+/// A large buffer is kept for this long after the last response that filled a quarter of it.
+const BUFFER_KEEP: Duration = Duration::from_secs(1);
 /// The requests that may queue for one connection. The broker keeps one in flight; more indicate a bug.
 const WAITING_MAX: usize = 2;
 
@@ -125,10 +128,17 @@ impl Timeouts {
     /// How long a connection of this channel may be silent before it is closed.
     fn silence_max(self, channel: PeerChannel) -> Duration {
         let is_replica_fetch =
-            matches!(channel, PeerChannel::Main | PeerChannel::CatchUp | PeerChannel::InitialSync);
+            matches!(channel, PeerChannel::Main(_) | PeerChannel::CatchUp(_) | PeerChannel::InitialSync);
         let extra = if is_replica_fetch { self.socket } else { self.socket.min(SILENCE_EXTRA) };
         self.fetch_wait.saturating_add(extra)
     }
+}
+
+/// A handle to the task of one connection.
+struct ConnectionTask {
+    calls: mpsc::Sender<Call>,
+    /// The time between the first and the last byte of the latest response.
+    transfer_ms: Arc<AtomicU64>,
 }
 
 /// The connections to all leaders.
@@ -137,7 +147,7 @@ pub(crate) struct ReplicaClient {
     response_bytes_max: usize,
     timeouts: Timeouts,
     credentials: NodeCredentials,
-    connections: Mutex<BTreeMap<(NodeId, PeerChannel), mpsc::Sender<Call>>>,
+    connections: RwLock<BTreeMap<(NodeId, PeerChannel), ConnectionTask>>,
     on_panic: OnPanic,
 }
 
@@ -150,16 +160,18 @@ impl ReplicaClient {
         credentials: NodeCredentials,
         on_panic: OnPanic,
     ) -> Self {
-        Self { runtime, response_bytes_max, timeouts, credentials, connections: Mutex::default(), on_panic }
+        Self { runtime, response_bytes_max, timeouts, credentials, connections: RwLock::default(), on_panic }
     }
 
-    fn connection(&self, channel: PeerChannel) -> mpsc::Sender<Call> {
+    fn connection(&self, channel: PeerChannel) -> ConnectionTask {
         let bounds = Bounds {
             response_bytes_max: self.response_bytes_max,
             silence_max: self.timeouts.silence_max(channel),
         };
         let (sender, calls) = mpsc::channel(WAITING_MAX);
-        let task = self.runtime.spawn(serve(calls, self.credentials.clone(), bounds));
+        let transfer_ms = Arc::default();
+        let task =
+            self.runtime.spawn(serve(calls, self.credentials.clone(), bounds, Arc::clone(&transfer_ms)));
         let on_panic = Arc::clone(&self.on_panic);
         self.runtime.spawn(async move {
             if let Err(error) = task.await
@@ -168,7 +180,7 @@ impl ReplicaClient {
                 on_panic(TASK_NAME, &panic_text(panic.as_ref()));
             }
         });
-        sender
+        ConnectionTask { calls: sender, transfer_ms }
     }
 }
 
@@ -181,8 +193,15 @@ impl PeerClient for ReplicaClient {
         frame: Bytes,
         done: PeerCallback,
     ) {
-        let sender =
-            self.connections.lock().entry((to, channel)).or_insert_with(|| self.connection(channel)).clone();
+        let known = self.connections.read().get(&(to, channel)).map(|task| task.calls.clone());
+        let sender = known.unwrap_or_else(|| {
+            self.connections
+                .write()
+                .entry((to, channel))
+                .or_insert_with(|| self.connection(channel))
+                .calls
+                .clone()
+        });
         if let Err(refused) = sender.try_send(Call { to, address, frame, done }) {
             let (mpsc::error::TrySendError::Full(call) | mpsc::error::TrySendError::Closed(call)) = refused;
             // The callback runs on another thread, as it does for every other result.
@@ -190,6 +209,10 @@ impl PeerClient for ReplicaClient {
                 (call.done)(Err(PeerError("too many requests wait for its connection".to_owned())));
             });
         }
+    }
+
+    fn transfer_ms(&self, to: NodeId, channel: PeerChannel) -> u64 {
+        self.connections.read().get(&(to, channel)).map_or(0, |task| task.transfer_ms.load(Ordering::Relaxed))
     }
 }
 
@@ -202,12 +225,32 @@ struct Connection {
     /// The capacity reserved before each response: enough for the longest so far, so that growing the buffer copies
     /// nothing.
     reserve_bytes: usize,
+    /// When a response last needed a buffer of this size.
+    needed_at: Instant,
+}
+
+/// Waits for the next request, and frees a large buffer that is no longer needed.
+async fn next_call(calls: &mut mpsc::Receiver<Call>, connection: Option<&mut Connection>) -> Option<Call> {
+    if let Some(open) = connection.filter(|open| IDLE_BUFFER_BYTES_MAX < open.reserve_bytes) {
+        if let Some(remaining) = BUFFER_KEEP.checked_sub(open.needed_at.elapsed())
+            && let Ok(call) = timeout(remaining, calls.recv()).await
+        {
+            return call;
+        }
+        (open.received, open.reserve_bytes) = (BytesMut::new(), FIRST_READ_BYTES);
+    }
+    calls.recv().await
 }
 
 /// Sends requests one at a time.
-async fn serve(mut calls: mpsc::Receiver<Call>, credentials: NodeCredentials, bounds: Bounds) {
+async fn serve(
+    mut calls: mpsc::Receiver<Call>,
+    credentials: NodeCredentials,
+    bounds: Bounds,
+    transfer_ms: Arc<AtomicU64>,
+) {
     let mut connection: Option<Connection> = None;
-    while let Some(Call { to, address, frame, done }) = calls.recv().await {
+    while let Some(Call { to, address, frame, done }) = next_call(&mut calls, connection.as_mut()).await {
         let open = connection.take().filter(|open| open.address == address);
         let connecting = async {
             if let Some(open) = open {
@@ -219,9 +262,10 @@ async fn serve(mut calls: mpsc::Receiver<Call>, credentials: NodeCredentials, bo
                 stream,
                 received: BytesMut::new(),
                 reserve_bytes: FIRST_READ_BYTES,
+                needed_at: Instant::now(),
             })
         };
-        let exchanging = async { exchange(connecting.await?, &frame, bounds).await };
+        let exchanging = async { exchange(connecting.await?, &frame, bounds, &transfer_ms).await };
         match exchanging.await {
             Ok((open, response)) => {
                 connection = Some(open);
@@ -239,8 +283,9 @@ async fn exchange(
     mut connection: Connection,
     frame: &Bytes,
     Bounds { response_bytes_max, silence_max }: Bounds,
+    transfer_ms: &AtomicU64,
 ) -> io::Result<(Connection, Bytes)> {
-    let Connection { stream, received, reserve_bytes, .. } = &mut connection;
+    let Connection { stream, received, reserve_bytes, needed_at, .. } = &mut connection;
     with_timeout(silence_max, stream.write_all(frame)).await?;
     // The length is read together with the body, so most responses take one system call.
     received.reserve(*reserve_bytes);
@@ -249,6 +294,7 @@ async fn exchange(
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
     }
+    let first_byte_at = Instant::now();
     let len_bytes = usize::try_from(received.get_u32()).unwrap_or(usize::MAX);
     if len_bytes > response_bytes_max {
         let text = format!("a response of {len_bytes} bytes is longer than {response_bytes_max}");
@@ -268,10 +314,12 @@ async fn exchange(
         return Err(io::Error::new(io::ErrorKind::InvalidData, "unexpected bytes follow the response"));
     }
     let response = received.split().freeze();
-    if len_bytes > REUSED_BYTES_MAX {
-        *received = BytesMut::new();
-    } else {
-        *reserve_bytes = (*reserve_bytes).max(LENGTH_BYTES + len_bytes);
+    let now = Instant::now();
+    transfer_ms
+        .store(u64::try_from((now - first_byte_at).as_millis()).unwrap_or(u64::MAX), Ordering::Relaxed);
+    *reserve_bytes = (*reserve_bytes).max(LENGTH_BYTES + len_bytes);
+    if *reserve_bytes / 4 < len_bytes {
+        *needed_at = now;
     }
     Ok((connection, response))
 }
@@ -341,13 +389,13 @@ mod tests {
             let done = Box::new(move |outcome: Result<Bytes, PeerError>| {
                 sender.send(outcome.map_err(|error| error.0)).expect("the test waits");
             });
-            client.call(NODE, PeerChannel::Main, ("127.0.0.1".to_owned(), port), frame(text), done);
+            client.call(NODE, PeerChannel::Main(0), ("127.0.0.1".to_owned(), port), frame(text), done);
             response.recv_timeout(Duration::from_secs(30)).expect("a response")
         };
         assert_eq!(request("one", port), Ok(Bytes::from_static(b"one")));
         assert_eq!(request("two", port), Ok(Bytes::from_static(b"two")));
         for len_bytes in
-            [FIRST_READ_BYTES, 3, 3 * FIRST_READ_BYTES, 2 * FIRST_READ_BYTES, REUSED_BYTES_MAX + 1, 5]
+            [FIRST_READ_BYTES, 3, 3 * FIRST_READ_BYTES, 2 * FIRST_READ_BYTES, IDLE_BUFFER_BYTES_MAX + 1, 5]
         {
             let text: String = ('a'..='w').cycle().take(len_bytes).collect();
             assert!(request(&text, port) == Ok(text.into()), "a response of {len_bytes} bytes");
@@ -359,8 +407,30 @@ mod tests {
     }
 
     #[test]
+    fn large_buffer_is_reused_until_it_is_not_needed() {
+        runtime().block_on(async {
+            let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+            let address = ("127.0.0.1".to_owned(), listener.local_addr().expect("an address").port());
+            tokio::spawn(echo(listener));
+            let stream = credentials().connect(NODE, &address).await.expect("a connection");
+            let (received, needed_at) = (BytesMut::new(), Instant::now());
+            let open = Connection { address, stream, received, reserve_bytes: FIRST_READ_BYTES, needed_at };
+            let bounds = Bounds { response_bytes_max: 4 << 20, silence_max: TIMEOUTS.socket };
+            let request = frame(&"x".repeat(3 << 20));
+            let (mut open, response) =
+                exchange(open, &request, bounds, &AtomicU64::new(0)).await.expect("a response");
+            drop(response);
+            assert!(open.received.try_reclaim(3 << 20));
+            open.needed_at -= 2 * BUFFER_KEEP;
+            let (_, mut calls) = mpsc::channel(1);
+            assert!(next_call(&mut calls, Some(&mut open)).await.is_none());
+            assert_eq!(open.received.capacity(), 0);
+        });
+    }
+
+    #[test]
     fn replica_fetches_wait_for_the_socket_timeout_and_other_requests_do_not() {
-        assert_eq!(TIMEOUTS.silence_max(PeerChannel::Main), TIMEOUTS.socket);
+        assert_eq!(TIMEOUTS.silence_max(PeerChannel::Main(0)), TIMEOUTS.socket);
         assert_eq!(TIMEOUTS.silence_max(PeerChannel::Markers), SILENCE_EXTRA);
         let runtime = runtime();
         let silent = runtime.block_on(TcpListener::bind("127.0.0.1:0")).expect("a port");
@@ -370,7 +440,7 @@ mod tests {
         let client = ReplicaClient::new(runtime.handle().clone(), 1 << 20, timeouts, credentials(), on_panic);
         let (sender, outcome) = channel();
         let done = Box::new(move |result| sender.send(result).expect("the test waits"));
-        client.call(NODE, PeerChannel::Main, address, frame("one"), done);
+        client.call(NODE, PeerChannel::Main(0), address, frame("one"), done);
         let error =
             outcome.recv_timeout(Duration::from_secs(30)).expect("an outcome").expect_err("a timeout");
         assert!(error.0.contains("for 70 ms"), "{error}");
@@ -384,7 +454,7 @@ mod tests {
             Arc::new(move |_: &str, text: &str| sender.send(text.to_owned()).expect("the test waits"));
         let client = ReplicaClient::new(runtime.handle().clone(), 1 << 20, TIMEOUTS, credentials(), on_panic);
         let done = Box::new(|_| panic!("this cannot be"));
-        client.call(NODE, PeerChannel::Main, ("127.0.0.1".to_owned(), 1), frame("one"), done);
+        client.call(NODE, PeerChannel::Main(0), ("127.0.0.1".to_owned(), 1), frame("one"), done);
         assert_eq!(panics.recv_timeout(Duration::from_secs(30)).as_deref(), Ok("this cannot be"));
     }
 }

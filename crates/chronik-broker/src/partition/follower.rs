@@ -108,24 +108,33 @@ impl Partition {
         position_in(&self.log, self.leader_epoch())
     }
 
-    /// Applies the leader's fetch response.
+    /// Applies the leader's fetch response. The returned position must not be sent while [`Self::is_syncing`].
     pub(crate) fn apply_response(self: &Arc<Self>, now: Now, response: LeaderResponse) -> Applied {
         let (fetched_from, leader_high_watermark) =
             (response.fetched_from, response.is_served().then_some(response.high_watermark));
         let size_bytes = response.records.len() as u64;
         let high_watermark = self.high_watermark();
+        let mut sync_up_to = None;
         let apply = || {
             let follows = matches!(
                 self.replicas.lock().role,
                 Role::Follower { leader_epoch, .. } if leader_epoch == response.leader_epoch
             );
             let still_follows = follows && !self.lifecycle.is_removed();
-            still_follows.then(|| self.apply_in_order(now, response))
+            let applied = still_follows.then(|| self.apply_in_order(now, response, &mut sync_up_to));
+            if sync_up_to.is_some() {
+                self.follower_syncs.begin_record_sync();
+            }
+            // Read under the lock, so that the position covers no records whose sync is not counted yet.
+            self.position_after(fetched_from, applied)
         };
         let applied = self.without_appends(now, apply, |applied| {
             self.wake_readers(now, high_watermark);
-            self.position_after(fetched_from, applied)
+            applied
         });
+        if let Some(up_to) = sync_up_to {
+            self.sync_fetched(up_to);
+        }
         match applied {
             Applied::At(_) => self.flush_initial_sync(leader_high_watermark, size_bytes),
             // The records were appended before the error, and the next fetch acknowledges them to the leader.
@@ -162,7 +171,13 @@ impl Partition {
         }
     }
 
-    fn apply_in_order(&self, now: Now, response: LeaderResponse) -> Result<u64, AppendError> {
+    /// Returns the delay in milliseconds. Sets `sync_up_to` if appended records need a sync, even if a later step fails.
+    fn apply_in_order(
+        &self,
+        now: Now,
+        response: LeaderResponse,
+        sync_up_to: &mut Option<Offset>,
+    ) -> Result<u64, AppendError> {
         self.log.check_usable()?;
         let summary = follower::LeaderResponse {
             error: response.error,
@@ -184,13 +199,8 @@ impl Partition {
                         // Still advance the high watermark and log start offset, so that deletions can free disk space.
                         self.follow_leader_offsets(response.high_watermark, response.log_start_offset)?;
                     }
-                    let appended = appended?;
+                    *sync_up_to = appended?.sync_up_to;
                     self.replicas.lock().wrote(self.log.log_end_offset(), len_bytes, None);
-                    if let Some(up_to) = appended.sync_up_to {
-                        // The next fetch acknowledges these records. They must be on disk by then, or all replicas
-                        // could lose acknowledged records together.
-                        self.log.sync_up_to(up_to)?;
-                    }
                 }
                 self.follow_leader_offsets(response.high_watermark, response.log_start_offset)?;
                 Ok(0)

@@ -85,12 +85,13 @@ impl Partition {
                 // The last pieces stay in the page cache for consumers at the end of the log.
                 Ok(_) => drop(copy.awaited_count.fetch_sub(1, Ordering::AcqRel)),
             }
+            partition.sync_finished();
         };
         self.services.flush_queue.request(&self.log, end, Some(Box::new(synced)));
     }
 
-    /// Returns whether the next fetch must wait for a flush.
-    pub(crate) fn is_syncing(&self) -> bool {
+    /// Returns whether the next fetch must wait for a flush of the initial sync.
+    pub(crate) fn is_flushing_initial_sync(&self) -> bool {
         let copy = &self.initial_sync;
         0 < copy.awaited_count.load(Ordering::Acquire)
             || copy.is_piece_syncing.load(Ordering::Acquire)

@@ -3,18 +3,21 @@
 //! Each channel has at most one request in flight. The thread that receives the response applies it, holding only the
 //! partitions' locks, and then sends the next request.
 
+mod response;
+mod sync_wait;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use chronik_replication::{FetchPosition, Fetcher, follower};
-use chronik_types::{ErrorCode, MonotonicMs, NodeId, Now};
+use chronik_replication::{FetchPosition, Fetcher};
+use chronik_types::{MonotonicMs, Now};
 
-use super::request::{Bounds, DecodedResponse, decode, encode, to_leader_response};
+use super::request::{Bounds, encode};
 use super::throttle::{Rates, response_bytes_max};
-use super::{Channels, Key, ReplicaFetchers};
-use crate::partition::Applied;
-use crate::peer::{PeerChannel, PeerError, endpoint_of};
+use super::window::Window;
+use super::{Channel, ChannelKind, Key, ReplicaFetchers};
+use crate::peer::{PeerError, endpoint_of};
 use crate::timers::{Expire, TimerKey};
 
 /// The backoff after the first failure, in milliseconds. Each further failure doubles it.
@@ -24,9 +27,6 @@ const BACKOFF_MS_MAX: u64 = 500;
 /// How long the leader may park a catch-up fetch. Caught-up partitions join the main channel only with its next
 /// request, and until then a producer may wait this long for them.
 const CATCH_UP_WAIT_MS: i32 = 10;
-
-/// How often a partition that is being flushed is checked, in milliseconds.
-const SYNC_CHECK_MS: u64 = 5;
 
 /// The state of one channel.
 #[derive(Default)]
@@ -42,8 +42,16 @@ pub(super) struct ChannelState {
     /// The throttled partitions whose last response did not reduce their lag.
     not_gaining: BTreeSet<Key>,
     pub(super) rates_cached_at: Option<MonotonicMs>,
-    /// The partitions that are not fetched until their flush completes.
-    syncing: BTreeSet<Key>,
+    /// The partitions of a catch-up or initial sync channel that the last request or response listed. They are caught
+    /// up if the next response omits them, unless they are `behind`.
+    unconfirmed: BTreeSet<Key>,
+    /// When a partition was last held for a disk sync.
+    held_at: MonotonicMs,
+    /// Until when the next request waits for the held partitions.
+    linger_until: MonotonicMs,
+    window: Window,
+    /// How often a partition was examined for a response.
+    visit_count: u64,
     /// When the last request was sent.
     pub(super) requested_at: MonotonicMs,
     /// The shortest round-trip time on this connection, in milliseconds.
@@ -60,7 +68,6 @@ impl ChannelState {
         self.behind.remove(&key);
         self.throttled.remove(&key);
         self.not_gaining.remove(&key);
-        self.syncing.remove(&key);
         self.fetcher.follow(key, position);
     }
 
@@ -91,44 +98,30 @@ impl ChannelState {
     /// Returns the size limit for the response to the current request, if all its partitions are throttled. Other
     /// responses are not limited, because producers may wait for them.
     fn throttled_bytes_max(&self) -> Option<i32> {
+        if self.throttled.is_empty() {
+            return None;
+        }
         let bytes_max = self.fetcher.requested().try_fold(0, |most: u64, key| {
             Some(most.max(response_bytes_max(self.throttled.get(&key)?, self.round_trip_ms.unwrap_or(0))?))
         });
         bytes_max?.try_into().ok()
     }
 
-    /// Stops fetching a partition until its flush completes.
-    pub(super) fn wait_for_sync(&mut self, key: Key) {
-        self.syncing.insert(key);
-    }
-
-    /// Delays the partitions that are still being flushed.
-    fn delay_unflushed(&mut self, now: MonotonicMs, is_syncing: impl Fn(Key) -> bool) {
-        self.syncing.retain(|key| is_syncing(*key));
-        for key in &self.syncing {
-            self.fetcher.delay(key, now.plus_ms(SYNC_CHECK_MS));
-        }
-    }
-
-    pub(super) fn stop(&mut self, key: &Key) {
+    /// Removes a partition, and returns its position if this channel had it.
+    pub(super) fn stop(&mut self, key: &Key) -> Option<FetchPosition> {
         self.caught_up.remove(key);
         self.behind.remove(key);
         self.throttled.remove(key);
         self.not_gaining.remove(key);
-        self.syncing.remove(key);
+        self.unconfirmed.remove(key);
+        let position = self.fetcher.position(key);
         self.fetcher.stop(key);
+        position
     }
 
-    /// Moves a partition to the channel `next`, including any pending flush. Returns false if this channel does not
-    /// have the partition.
-    pub(super) fn transfer(&mut self, key: Key, next: &mut Self) -> bool {
-        let Some(position) = self.fetcher.position(&key) else { return false };
-        next.follow(key, position);
-        if self.syncing.contains(&key) {
-            next.wait_for_sync(key);
-        }
-        self.stop(&key);
-        true
+    #[cfg(test)]
+    pub(super) fn visit_count(&self) -> u64 {
+        self.visit_count + self.fetcher.visit_count()
     }
 
     /// Ends the backoff, because the metadata has changed.
@@ -149,28 +142,36 @@ impl ChannelState {
 /// The timer that resumes a channel after a delay.
 struct Retry {
     fetchers: Weak<ReplicaFetchers>,
-    leader: NodeId,
-    channel: PeerChannel,
+    channel: Channel,
 }
 
 impl Expire for Retry {
     fn expire(self: Arc<Self>, now: Now) {
         if let Some(fetchers) = self.fetchers.upgrade() {
-            fetchers.channel(self.leader, self.channel).lock().timer = None;
-            fetchers.send_next(now, self.leader, self.channel);
+            self.channel.lock().timer = None;
+            fetchers.send_next(now, &self.channel);
         }
     }
 }
 
 impl ReplicaFetchers {
     /// Sends a channel's next request, if it has partitions to fetch and no request in flight.
-    pub(super) fn send_next(self: &Arc<Self>, now: Now, leader: NodeId, channel: PeerChannel) {
+    pub(super) fn send_next(self: &Arc<Self>, now: Now, channel: &Channel) {
         if self.cluster.is_stopping() {
             return;
         }
-        if channel == PeerChannel::Main {
-            self.promote_caught_up(leader);
+        if channel.kind == ChannelKind::Main {
+            self.promote_caught_up(channel);
         }
+        let mut state = channel.lock();
+        if state.fetcher.is_in_flight() {
+            return;
+        }
+        if state.fetcher.is_empty() {
+            self.windows.reset(&mut state.window);
+            return;
+        }
+        let leader = channel.leader.node;
         let image = self.cluster.metadata.image();
         let Some(address) = endpoint_of(&image, leader) else { return };
         // Until this incarnation is registered, the leader would mistake it for the previous one.
@@ -179,295 +180,124 @@ impl ReplicaFetchers {
         else {
             return;
         };
-        let mut bounds = Bounds {
-            max_wait_ms: if channel == PeerChannel::Main {
-                self.cluster.config.replica_fetch_wait_max_ms
-            } else {
-                CATCH_UP_WAIT_MS
-            },
-            max_bytes: self.cluster.config.replica_fetch_response_max_bytes,
-            partition_max_bytes: self.cluster.config.replica_fetch_max_bytes,
+        if let Some(until) =
+            state.not_before.max(state.lingers_until()).filter(|until| now.monotonic < *until)
+        {
+            self.rearm(&mut state, channel, until);
+            return;
+        }
+        state.not_before = None;
+        self.delay_throttled(now.monotonic, &image, &mut state);
+        if channel.kind == ChannelKind::InitialSync {
+            self.pause_if_disk_is_low(now.monotonic, &mut state);
+        }
+        let Some(plan) = state.fetcher.next_request(now.monotonic) else {
+            if let Some(resume) = state.fetcher.next_resume() {
+                self.rearm(&mut state, channel, resume);
+            }
+            return;
         };
-        let frame = {
-            let state = self.channel(leader, channel);
-            let mut state = state.lock();
-            if let Some(until) = state.not_before.filter(|until| now.monotonic < *until) {
-                self.rearm(&mut state, leader, channel, until);
+        state.requested_at = now.monotonic;
+        let max_wait_ms = if channel.kind == ChannelKind::Main {
+            self.cluster.config.replica_fetch_wait_max_ms
+        } else {
+            state.unconfirmed.extend(plan.fetch.iter().map(|(key, _)| *key));
+            CATCH_UP_WAIT_MS
+        };
+        let [partition_bytes, response_bytes] =
+            self.windows.limits(&state.window, self.parallel_count(channel));
+        let throttled_bytes = state.throttled_bytes_max();
+        let bounds = Bounds {
+            max_wait_ms: max_wait_ms.min(state.held_wait_ms_max(now.monotonic).unwrap_or(i32::MAX)),
+            max_bytes: response_bytes.min(throttled_bytes.unwrap_or(i32::MAX)),
+        };
+        // A throttled partition gets no more than its rate allows, however far the others have grown the window.
+        let partition_max_bytes = |key: &Key| {
+            let by_rate = state
+                .throttled
+                .get(key)
+                .and_then(|rates| response_bytes_max(rates, state.round_trip_ms.unwrap_or(0)));
+            let by_rate = by_rate.and_then(|bytes| i32::try_from(bytes).ok()).unwrap_or(i32::MAX);
+            partition_bytes.min(by_rate.max(self.cluster.config.replica_fetch_max_bytes))
+        };
+        let broker_epoch = self.cluster.fetch_epoch(own.epoch);
+        let frame = match encode(self.cluster.node_id(), broker_epoch, bounds, &plan, partition_max_bytes) {
+            Ok(frame) => frame,
+            Err(error) => {
+                tracing::error!("cannot encode a fetch request for broker {leader}: {error}");
+                state.failed(now.monotonic);
+                let until = state.not_before.unwrap_or(now.monotonic);
+                self.rearm(&mut state, channel, until);
                 return;
             }
-            state.not_before = None;
-            self.delay_throttled(now.monotonic, &image, &mut state);
-            if channel == PeerChannel::InitialSync {
-                self.pause_if_disk_is_low(now.monotonic, &mut state);
-            }
-            state.delay_unflushed(now.monotonic, |key| self.partitions.is_syncing(key));
-            let Some(plan) = state.fetcher.next_request(now.monotonic) else {
-                if let Some(resume) = state.fetcher.next_resume().filter(|_| !state.fetcher.is_in_flight()) {
-                    self.rearm(&mut state, leader, channel, resume);
-                }
-                return;
-            };
-            state.requested_at = now.monotonic;
-            bounds.max_bytes = bounds.max_bytes.min(state.throttled_bytes_max().unwrap_or(i32::MAX));
-            match encode(self.cluster.node_id(), self.cluster.fetch_epoch(own.epoch), bounds, &plan) {
-                Ok(frame) => frame,
-                Err(error) => {
-                    tracing::error!("cannot encode a fetch request for broker {leader}: {error}");
-                    state.failed(now.monotonic);
-                    let until = state.not_before.unwrap_or(now.monotonic);
-                    self.rearm(&mut state, leader, channel, until);
-                    return;
-                }
-            }
         };
-        let fetchers = Arc::downgrade(self);
+        drop(state);
+        let (fetchers, sent_on) = (Arc::downgrade(self), channel.clone());
         let done = Box::new(move |response: Result<Bytes, PeerError>| {
             if let Some(fetchers) = fetchers.upgrade() {
-                fetchers.on_response(leader, channel, response);
+                fetchers.on_response(&sent_on, response);
             }
         });
-        self.peers.call(leader, channel, address, frame, done);
+        self.peers.call(leader, channel.peer_channel(), address, frame, done);
     }
 
-    fn rearm(
-        self: &Arc<Self>,
-        state: &mut ChannelState,
-        leader: NodeId,
-        channel: PeerChannel,
-        at: MonotonicMs,
-    ) {
+    /// Returns the number of channels of this kind to one leader.
+    fn parallel_count(&self, channel: &Channel) -> u8 {
+        if channel.kind == ChannelKind::InitialSync { 1 } else { self.fetcher_count() }
+    }
+
+    fn rearm(self: &Arc<Self>, state: &mut ChannelState, channel: &Channel, at: MonotonicMs) {
         if let Some(timer) = state.timer.take() {
             self.cluster.timers.disarm(timer);
         }
-        let retry = Retry { fetchers: Arc::downgrade(self), leader, channel };
+        let retry = Retry { fetchers: Arc::downgrade(self), channel: channel.clone() };
         state.timer = Some(self.cluster.timers.arm(at, Arc::new(retry)));
     }
 
+    /// Moves a partition to the channel `next`, where it still waits for any sync. Returns false if `from` does not
+    /// have the partition.
+    pub(super) fn transfer(
+        self: &Arc<Self>,
+        key: Key,
+        from: &mut ChannelState,
+        next: &Channel,
+        next_state: &mut ChannelState,
+    ) -> bool {
+        let is_held = from.fetcher.is_held(&key);
+        let Some(position) = from.stop(&key) else { return false };
+        next_state.follow(key, position);
+        if is_held {
+            self.hold_while_syncing(next, next_state, key);
+        }
+        true
+    }
+
     /// Moves caught-up partitions to the main channel.
-    fn promote_caught_up(&self, leader: NodeId) {
-        self.with_channels(leader, |Channels { catch_up, main, .. }| {
-            if main.fetcher.is_in_flight() {
-                return;
-            }
-            for key in std::mem::take(&mut catch_up.caught_up) {
-                catch_up.transfer(key, main);
-            }
-        });
+    fn promote_caught_up(self: &Arc<Self>, main: &Channel) {
+        let catch_up = main.sibling(ChannelKind::CatchUp);
+        let (mut from, mut to) = (catch_up.lock(), main.lock());
+        if to.fetcher.is_in_flight() {
+            return;
+        }
+        for key in std::mem::take(&mut from.caught_up) {
+            self.transfer(key, &mut from, main, &mut to);
+        }
+        // If its last partitions were held, the catch-up channel has no request whose response would do this.
+        if from.fetcher.is_empty() && !from.fetcher.is_in_flight() {
+            self.windows.reset(&mut from.window);
+        }
     }
 
     /// Moves partitions that lack committed records from the main channel to the catch-up channel, so that they do not
     /// fill responses that producers wait for. No producer waits for them, because an in-sync replica has all committed
     /// records.
-    fn demote_lagging(&self, leader: NodeId, keys: &[Key]) {
-        self.with_channels(leader, |Channels { catch_up, main, .. }| {
-            for key in keys {
-                if main.transfer(*key, catch_up) {
-                    catch_up.behind.insert(*key);
-                }
+    fn demote_lagging(self: &Arc<Self>, main: &Channel, keys: &[Key]) {
+        let catch_up = main.sibling(ChannelKind::CatchUp);
+        let (mut to, mut from) = (catch_up.lock(), main.lock());
+        for key in keys {
+            if self.transfer(*key, &mut from, &catch_up, &mut to) {
+                to.behind.insert(*key);
             }
-        });
-    }
-
-    fn on_response(
-        self: &Arc<Self>,
-        leader: NodeId,
-        channel: PeerChannel,
-        response: Result<Bytes, PeerError>,
-    ) {
-        let now = self.cluster.clock.now();
-        let decoded = response.and_then(|frame| {
-            decode(&frame).map_err(|error| PeerError(format!("cannot decode its response: {error}")))
-        });
-        let state = self.channel(leader, channel);
-        match decoded {
-            Ok(decoded) if decoded.error.is_none() => {
-                let session_id = decoded.session_id;
-                self.process_response(now, leader, channel, decoded);
-                let mut state = state.lock();
-                state.fetcher.on_response(session_id);
-                state.failure_count = 0;
-                let took_ms = now.monotonic.since_ms(state.requested_at);
-                state.round_trip_ms = Some(state.round_trip_ms.map_or(took_ms, |ms| ms.min(took_ms)));
-                drop(state);
-                if let Some(lasted_ms) = self.unreachable.succeeded(now.monotonic, leader) {
-                    tracing::info!("Broker {leader} is reachable again after {} s", lasted_ms / 1_000);
-                }
-            }
-            Ok(DecodedResponse { error, .. }) => {
-                tracing::debug!("broker {leader} rejected a fetch: {error}");
-                let mut state = state.lock();
-                let is_session = matches!(
-                    error,
-                    ErrorCode::FetchSessionIdNotFound
-                        | ErrorCode::InvalidFetchSessionEpoch
-                        | ErrorCode::FetchSessionTopicIdError
-                );
-                if is_session {
-                    // Create a new session without a backoff.
-                    state.fetcher.on_failure();
-                } else {
-                    state.failed(now.monotonic);
-                    drop(state);
-                    let reason = format!("it rejects fetch requests: {error}");
-                    self.unreachable.failed(now.monotonic, leader, reason);
-                }
-            }
-            Err(error) => {
-                tracing::debug!("no response from broker {leader}: {error}");
-                state.lock().failed(now.monotonic);
-                self.unreachable.failed(now.monotonic, leader, error.0);
-            }
-        }
-        let now = self.cluster.clock.now();
-        self.send_next(now, leader, channel);
-        let main_is_idle = channel == PeerChannel::CatchUp && {
-            let main = self.channel(leader, PeerChannel::Main);
-            let main = main.lock();
-            !main.fetcher.is_in_flight()
-        };
-        if main_is_idle {
-            self.send_next(now, leader, PeerChannel::Main);
-        }
-    }
-
-    /// Applies each partition's part of the response, and updates its fetch position and channel.
-    fn process_response(
-        self: &Arc<Self>,
-        now: Now,
-        leader: NodeId,
-        channel: PeerChannel,
-        decoded: DecodedResponse,
-    ) {
-        let state = self.channel(leader, channel);
-        let image = self.cluster.metadata.image();
-        let mut named = BTreeSet::new();
-        let mut fallen_behind = Vec::new();
-        let mut synced = Vec::new();
-        for (key, data) in decoded.partitions {
-            if channel != PeerChannel::Main {
-                named.insert(key);
-            }
-            let Some(requested) = state.lock().fetcher.sent_position(&key) else { continue };
-            let response = to_leader_response(requested, data);
-            let high_watermark = response.high_watermark;
-            let size_bytes = response.records.len() as u64;
-            let is_served = response.is_served();
-            let is_caught_up =
-                is_served && response.records.is_empty() && high_watermark <= requested.fetch_offset;
-            let (topic_id, index) = key;
-            let Some(topic) = image.topic_by_id(topic_id) else { continue };
-            let applied = if is_caught_up && self.partitions.is_untouched(topic, index, requested) {
-                // Do not open a partition that was never written, so that idle partitions stay cheap.
-                Applied::At(requested)
-            } else {
-                match self.partitions.partition_of(topic, index) {
-                    Ok(partition) => {
-                        let node = self.cluster.node_id();
-                        let is_added = topic.partition(index).is_some_and(|state| state.is_copying(node));
-                        partition.apply_from(now, leader, is_added, response)
-                    }
-                    Err(error) => {
-                        tracing::debug!("cannot follow {}-{index}: {error}", topic.name);
-                        let delay_ms = follower::STORAGE_BACKOFF_MS;
-                        Applied::Wait { position: requested, delay_ms }
-                    }
-                }
-            };
-            let is_syncing = self.partitions.is_syncing(key);
-            let end = match &applied {
-                Applied::At(position) => position.fetch_offset.get(),
-                Applied::Wait { .. } | Applied::Over => requested.fetch_offset.get(),
-            };
-            let missing = high_watermark.get().saturating_sub(end);
-            if channel == PeerChannel::InitialSync && 0 < size_bytes {
-                let record_count = end.saturating_sub(requested.fetch_offset.get());
-                let gained_bytes = self.initial_syncs.gained_bytes(&key, size_bytes, record_count, missing);
-                self.charge_gained(now.monotonic, &state, key, gained_bytes);
-            }
-            let mut state = state.lock();
-            self.charge_fetched(now.monotonic, &image, &mut state, &key, size_bytes);
-            if is_syncing {
-                state.wait_for_sync(key);
-            }
-            match applied {
-                Applied::At(position) => {
-                    state.fetcher.update_position(&key, position);
-                    let is_behind = position.fetch_offset < high_watermark;
-                    match channel {
-                        PeerChannel::Main if is_behind => fallen_behind.push(key),
-                        PeerChannel::CatchUp | PeerChannel::InitialSync if is_behind => {
-                            state.behind.insert(key);
-                            state.caught_up.remove(&key);
-                            if channel == PeerChannel::InitialSync {
-                                self.warn_if_not_gaining(now.monotonic, &image, key, missing);
-                            }
-                        }
-                        PeerChannel::CatchUp | PeerChannel::InitialSync if !is_served => {
-                            state.behind.remove(&key);
-                        }
-                        // After the flush, the next fetch shows whether more records remain. That fetch may admit this
-                        // replica to the ISR, where producers wait for it, so stop throttling it.
-                        PeerChannel::CatchUp | PeerChannel::InitialSync if is_syncing => {
-                            state.behind.remove(&key);
-                            state.throttled.remove(&key);
-                        }
-                        PeerChannel::InitialSync => {
-                            state.behind.remove(&key);
-                            synced.push(key);
-                        }
-                        PeerChannel::CatchUp => {
-                            state.behind.remove(&key);
-                            state.throttled.remove(&key);
-                            // Promote it even if the response had records, because a producer may already wait for the
-                            // next ones.
-                            state.caught_up.insert(key);
-                        }
-                        // The main channel needs no action here, and the others carry no replica fetches.
-                        PeerChannel::Main
-                        | PeerChannel::Repairs
-                        | PeerChannel::Bounds
-                        | PeerChannel::Compaction
-                        | PeerChannel::Disks
-                        | PeerChannel::Markers
-                        | PeerChannel::SlowMarkers
-                        | PeerChannel::Verification(_) => {}
-                    }
-                }
-                Applied::Wait { position, delay_ms } => {
-                    state.fetcher.update_position(&key, position);
-                    if delay_ms > 0 {
-                        state.fetcher.delay(&key, now.monotonic.plus_ms(delay_ms));
-                    }
-                }
-                // The image will name the new leader. Back off until this broker follows it, to avoid useless fetches.
-                Applied::Over => {
-                    let is_same_epoch = |position: FetchPosition| {
-                        position.current_leader_epoch == requested.current_leader_epoch
-                    };
-                    if state.fetcher.position(&key).is_some_and(is_same_epoch) {
-                        state.fetcher.delay(&key, now.monotonic.plus_ms(follower::BACKOFF_MS));
-                    }
-                }
-            }
-        }
-        if matches!(channel, PeerChannel::CatchUp | PeerChannel::InitialSync) {
-            // An incremental response omits the partitions that have no changes.
-            let mut state = state.lock();
-            let silent =
-                state.fetcher.requested().filter(|key| !named.contains(key) && !state.behind.contains(key));
-            let silent: Vec<Key> = silent.collect();
-            if channel == PeerChannel::InitialSync {
-                synced.extend(silent);
-            } else {
-                state.caught_up.extend(silent);
-            }
-        }
-        if !synced.is_empty() {
-            self.promote_synced(leader, &synced);
-        }
-        if !fallen_behind.is_empty() {
-            self.demote_lagging(leader, &fallen_behind);
-            self.send_next(now, leader, PeerChannel::CatchUp);
         }
     }
 }
@@ -478,7 +308,7 @@ mod tests {
     use std::thread;
     use std::time::Duration;
 
-    use chronik_types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
+    use chronik_types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 
     use super::*;
     use crate::tests::leadership::three_brokers;
@@ -500,29 +330,28 @@ mod tests {
     }
 
     /// Stops a partition while it is being moved between channels.
-    fn stop_while(begins_in: PeerChannel, go_over: impl Fn(&ReplicaFetchers, NodeId) + Sync) {
+    fn stop_while(begins_in: ChannelKind, go_over: impl Fn(&Arc<ReplicaFetchers>, &Channel) + Sync) {
         let fixture = three_brokers();
         let fetchers = &fixture.broker.fetchers;
         let leader = NodeId(2);
         let position = position();
         let epoch = position.current_leader_epoch;
-        let channels =
-            [PeerChannel::CatchUp, PeerChannel::Main].map(|channel| fetchers.channel(leader, channel));
         // Nothing is ever sent, so `recv_timeout` acts as a sleep.
         let (_silent, receiver) = mpsc::channel::<()>();
-        for held in &channels {
-            fetchers.followed.lock().insert(key(), (leader, epoch));
+        for held in 0..2 {
+            let catch_up = fetchers.assign(key(), leader, epoch);
+            let channels = [ChannelKind::CatchUp, ChannelKind::Main].map(|kind| catch_up.sibling(kind));
             {
-                let channel = fetchers.channel(leader, begins_in);
+                let channel = catch_up.sibling(begins_in);
                 let mut channel = channel.lock();
                 channel.fetcher.follow(key(), position);
                 channel.caught_up.insert(key());
             }
             thread::scope(|scope| {
-                let held = held.lock();
+                let held = channels[held].lock();
                 scope.spawn(|| fetchers.stop(&key()));
                 assert!(receiver.recv_timeout(PAUSE).is_err());
-                scope.spawn(|| go_over(fetchers, leader));
+                scope.spawn(|| go_over(fetchers, &channels[1]));
                 assert!(receiver.recv_timeout(PAUSE).is_err());
                 drop(held);
             });
@@ -533,23 +362,12 @@ mod tests {
     }
 
     #[test]
-    fn demoted_partition_still_waits_for_its_flush() {
-        let fixture = three_brokers();
-        let fetchers = &fixture.broker.fetchers;
-        let main = fetchers.channel(NodeId(2), PeerChannel::Main);
-        main.lock().follow(key(), position());
-        main.lock().wait_for_sync(key());
-        fetchers.demote_lagging(NodeId(2), &[key()]);
-        assert_eq!(fetchers.channel(NodeId(2), PeerChannel::CatchUp).lock().syncing, [key()].into());
-    }
-
-    #[test]
     fn partition_stopped_during_promotion_is_in_no_channel() {
-        stop_while(PeerChannel::CatchUp, ReplicaFetchers::promote_caught_up);
+        stop_while(ChannelKind::CatchUp, ReplicaFetchers::promote_caught_up);
     }
 
     #[test]
     fn partition_stopped_during_demotion_is_in_no_channel() {
-        stop_while(PeerChannel::Main, |fetchers, leader| fetchers.demote_lagging(leader, &[key()]));
+        stop_while(ChannelKind::Main, |fetchers, main| fetchers.demote_lagging(main, &[key()]));
     }
 }

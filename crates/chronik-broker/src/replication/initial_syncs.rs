@@ -17,8 +17,7 @@ use parking_lot::Mutex;
 
 use super::channel::ChannelState;
 use super::throttle::throttle_name;
-use super::{Key, ReplicaFetchers};
-use crate::peer::PeerChannel;
+use super::{Channel, ChannelKind, Key, ReplicaFetchers};
 
 /// The number of concurrent initial syncs: enough to keep a disk busy, and few enough that the first finish soon.
 const INITIAL_SYNCS_MAX: usize = 4;
@@ -59,7 +58,7 @@ struct Progress {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Placement {
     /// On this channel.
-    Into(PeerChannel),
+    Into(ChannelKind),
     /// Nowhere yet: it is queued.
     Queued,
 }
@@ -70,17 +69,17 @@ impl InitialSyncs {
         let mut syncs = self.0.lock();
         if !state.is_copying(own) {
             syncs.completed.remove(&key);
-            return Placement::Into(PeerChannel::CatchUp);
+            return Placement::Into(ChannelKind::CatchUp);
         }
         if syncs.completed.contains(&key) {
-            return Placement::Into(PeerChannel::CatchUp);
+            return Placement::Into(ChannelKind::CatchUp);
         }
         syncs.waiting.insert((state.isr.len(), key));
         syncs.in_sync.insert(key, state.isr.len());
         let is_first = syncs.waiting.first().is_some_and(|(_, first)| *first == key);
         if syncs.running.len() < INITIAL_SYNCS_MAX && is_first {
             syncs.take_first();
-            return Placement::Into(PeerChannel::InitialSync);
+            return Placement::Into(ChannelKind::InitialSync);
         }
         Placement::Queued
     }
@@ -162,45 +161,34 @@ fn has_disk_space(space: DiskSpace) -> bool {
 
 impl ReplicaFetchers {
     /// Starts queued syncs while slots are free. Returns the leaders to fetch from.
-    pub(super) fn start_queued_syncs(&self, image: &MetadataImage) -> BTreeSet<NodeId> {
+    pub(super) fn start_queued_syncs(self: &Arc<Self>, image: &MetadataImage) -> BTreeSet<NodeId> {
         let mut leaders = BTreeSet::new();
+        // Held throughout, so that a concurrent `stop` finds the partition in its channel.
+        let followed = self.followed.lock();
         while let Some(key) = self.initial_syncs.next() {
-            let followed = self.followed.lock().get(&key).copied();
-            let topic = image.topic_by_id(key.0);
-            let Some(((leader, epoch), topic)) = followed.zip(topic) else {
+            let Some((followed, topic)) = followed.get(&key).zip(image.topic_by_id(key.0)) else {
                 self.initial_syncs.leave(&key);
                 continue;
             };
-            let position = self.partitions.fetch_position(topic, key.1, epoch);
-            self.follow_in(image, leader, PeerChannel::InitialSync, key, position);
-            // A concurrent `stop` may have run before the partition was added to the channel.
-            if self.followed.lock().get(&key) != Some(&(leader, epoch)) {
-                self.channel(leader, PeerChannel::InitialSync).lock().stop(&key);
-                self.initial_syncs.leave(&key);
-                continue;
-            }
-            leaders.insert(leader);
+            let position = self.partitions.fetch_position(topic, key.1, followed.leader_epoch);
+            self.follow_in(image, &followed.catch_up.sibling(ChannelKind::InitialSync), key, position);
+            leaders.insert(followed.catch_up.leader.node);
         }
         leaders
     }
 
-    /// Moves partitions that have completed their initial sync to the catch-up channel.
-    pub(super) fn promote_synced(self: &Arc<Self>, leader: NodeId, keys: &[Key]) {
-        self.with_channels(leader, |channels| {
-            for key in keys {
-                channels.initial_sync.transfer(*key, channels.catch_up);
-            }
-        });
+    /// Moves partitions that have completed their initial sync to their catch-up channels.
+    pub(super) fn promote_synced(self: &Arc<Self>, initial_sync: &Channel, keys: &[Key]) {
         for key in keys {
-            self.initial_syncs.completed(*key);
-        }
-        let now = self.cluster.clock.now();
-        self.send_next(now, leader, PeerChannel::CatchUp);
-        for other in self.start_queued_syncs(&self.cluster.metadata.image()) {
-            if other != leader {
-                self.send_next(now, other, PeerChannel::InitialSync);
+            let followed = self.followed.lock();
+            let Some(catch_up) = followed.get(key).map(|followed| &followed.catch_up) else { continue };
+            if self.transfer(*key, &mut initial_sync.lock(), catch_up, &mut catch_up.lock()) {
+                self.initial_syncs.completed(*key);
             }
         }
+        let mut leaders = self.start_queued_syncs(&self.cluster.metadata.image());
+        leaders.insert(initial_sync.leader.node);
+        self.fetch_at_once(leaders);
     }
 
     /// Delays initial syncs while disk space is low.
@@ -287,7 +275,7 @@ mod tests {
         let entries: Vec<Placement> = (0..7)
             .map(|index| syncs.enter(key(index), &moving(if index == 6 { 1 } else { 3 }), own))
             .collect();
-        let (now, later) = (Placement::Into(PeerChannel::InitialSync), Placement::Queued);
+        let (now, later) = (Placement::Into(ChannelKind::InitialSync), Placement::Queued);
         assert_eq!(entries, [now, now, now, now, later, later, later]);
         assert_eq!(syncs.next(), None);
         syncs.completed(key(0));
@@ -296,7 +284,7 @@ mod tests {
         syncs.leave(&key(4));
         assert_eq!(syncs.next(), Some(key(5)), "partition 4 left the queue");
         let again = syncs.enter(key(0), &moving(3), own);
-        assert_eq!(again, Placement::Into(PeerChannel::CatchUp), "it already completed its initial sync");
+        assert_eq!(again, Placement::Into(ChannelKind::CatchUp), "it already completed its initial sync");
         syncs.forget(&key(0));
         syncs.leave(&key(2));
         assert_eq!(syncs.enter(key(0), &moving(3), own), now, "it was removed and added again");

@@ -10,12 +10,15 @@ mod compacted_offsets;
 mod disk_use;
 mod headroom;
 mod initial_syncs;
+mod leader_channels;
 mod repair;
 mod request;
 mod throttle;
 mod unreachable;
+mod window;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, Weak};
 
 use chronik_metadata::{Delta, MetadataImage, PartitionImage};
@@ -25,22 +28,23 @@ use parking_lot::Mutex;
 
 use crate::cluster::Cluster;
 use crate::partitions::Partitions;
-use crate::peer::{PeerChannel, PeerClient};
+use crate::peer::{PeerClient, REPLICA_FETCHERS_MAX};
 use crate::timers::Expire;
 
 pub use bounds::{BoundsCallback, PartitionBounds};
 pub use headroom::IdleGauge;
 
-use channel::ChannelState;
 use compacted_offsets::CompactedOffsetQueries;
 pub(crate) use compacted_offsets::{COMPACTED_OFFSET, metadata_stamp};
 use headroom::Headroom;
 use initial_syncs::{InitialSyncs, Placement};
+use leader_channels::{Channel, ChannelKind, LeaderChannels};
 pub(crate) use repair::Repairs;
 pub(crate) use request::ANY_REPLICA_READER;
 pub use request::is_from_node;
 use throttle::Throttle;
 use unreachable::{UnreachableLeader, UnreachableLeaders};
+use window::Windows;
 
 /// Identifies a partition.
 pub(crate) type Key = (TopicId, PartitionIndex);
@@ -51,7 +55,12 @@ const LAG_CHECKS_PER_LIMIT: u64 = 4;
 /// The longest time between two checks, in milliseconds. Each check also repeats ISR proposals with an unknown outcome.
 const CHECK_MS_MAX: u64 = 1_000;
 
-type SharedChannel = Arc<Mutex<ChannelState>>;
+/// A partition that is fetched, or queued for its initial sync.
+struct Followed {
+    /// The catch-up channel of its leader and fetcher.
+    catch_up: Channel,
+    leader_epoch: LeaderEpoch,
+}
 
 /// The replica fetchers of this broker.
 pub struct ReplicaFetchers {
@@ -59,14 +68,17 @@ pub struct ReplicaFetchers {
     partitions: Arc<Partitions>,
     repairs: Repairs,
     peers: Arc<dyn PeerClient>,
-    followed: Mutex<BTreeMap<Key, (NodeId, LeaderEpoch)>>,
+    /// Locked after `blocked` and before any channel.
+    followed: Mutex<BTreeMap<Key, Followed>>,
     /// The partitions that are not fetched, because their log is not recovered or their role change is postponed. A
     /// fetch acknowledges all earlier records, which for an empty partition is enough to join the ISR. They are retried
     /// periodically, and bounded by the number of such partitions.
     ///
     /// This lock is also held while a partition's leader is chosen, so that the newest image wins.
     blocked: Mutex<BTreeSet<Key>>,
-    channels: Mutex<BTreeMap<(NodeId, PeerChannel), SharedChannel>>,
+    leaders: Mutex<BTreeMap<NodeId, Arc<LeaderChannels>>>,
+    fetcher_count: AtomicU8,
+    windows: Windows,
     unreachable: UnreachableLeaders,
     throttle: Throttle,
     headroom: Headroom,
@@ -74,24 +86,19 @@ pub struct ReplicaFetchers {
     compacted_offset_queries: CompactedOffsetQueries,
 }
 
-/// The fetch channels to one leader.
-struct Channels<'a> {
-    initial_sync: &'a mut ChannelState,
-    catch_up: &'a mut ChannelState,
-    main: &'a mut ChannelState,
-}
-
 impl ReplicaFetchers {
     pub(crate) fn new(partitions: Arc<Partitions>, peers: Arc<dyn PeerClient>) -> Self {
         let cluster = Arc::clone(&partitions.cluster);
         Self {
             repairs: Repairs::new(&partitions.logs, cluster.config.scrubber),
+            fetcher_count: AtomicU8::new(cluster.config.num_replica_fetchers.clamp(1, REPLICA_FETCHERS_MAX)),
+            windows: Windows::new(&cluster.config),
             cluster,
             partitions,
             peers,
             followed: Mutex::default(),
             blocked: Mutex::default(),
-            channels: Mutex::default(),
+            leaders: Mutex::default(),
             unreachable: UnreachableLeaders::default(),
             throttle: Throttle::default(),
             headroom: Headroom::default(),
@@ -106,38 +113,44 @@ impl ReplicaFetchers {
         debug_assert!(is_first, "the idle gauge is set once");
     }
 
-    fn channel(&self, leader: NodeId, channel: PeerChannel) -> SharedChannel {
-        Arc::clone(self.channels.lock().entry((leader, channel)).or_default())
+    /// Records that a partition is followed, and returns the catch-up channel of its fetcher.
+    fn assign(&self, key: Key, leader: NodeId, leader_epoch: LeaderEpoch) -> Channel {
+        let catch_up = self
+            .leaders
+            .lock()
+            .entry(leader)
+            .or_insert_with(|| LeaderChannels::new(leader))
+            .assign(self.fetcher_count());
+        catch_up.leader.partition_count.fetch_add(1, Ordering::Relaxed);
+        self.followed.lock().insert(key, Followed { catch_up: catch_up.clone(), leader_epoch });
+        catch_up
     }
 
     /// Stops fetching a partition on all channels.
     fn stop(&self, key: &Key) {
-        let Some((leader, _)) = self.followed.lock().remove(key) else { return };
-        // Lock all channels together, or a partition that is moving between two could be missed in both.
-        self.with_channels(leader, |channels| {
-            channels.initial_sync.stop(key);
-            channels.catch_up.stop(key);
-            channels.main.stop(key);
-        });
+        let Some(Followed { catch_up, .. }) = self.followed.lock().remove(key) else { return };
+        catch_up.leader.partition_count.fetch_sub(1, Ordering::Relaxed);
+        catch_up.sibling(ChannelKind::InitialSync).lock().stop(key);
+        catch_up.remove_from_fetcher(key);
         self.initial_syncs.leave(key);
     }
 
-    /// Locks the fetch channels to a leader. The lock order is the order in which partitions pass through them.
-    fn with_channels<T>(&self, leader: NodeId, run: impl FnOnce(Channels<'_>) -> T) -> T {
-        let [initial_sync, catch_up, main] =
-            [PeerChannel::InitialSync, PeerChannel::CatchUp, PeerChannel::Main]
-                .map(|channel| self.channel(leader, channel));
-        let mut initial_sync = initial_sync.lock();
-        let mut catch_up = catch_up.lock();
-        let mut main = main.lock();
-        run(Channels { initial_sync: &mut initial_sync, catch_up: &mut catch_up, main: &mut main })
+    /// How often the channels have visited a partition.
+    #[cfg(test)]
+    pub(crate) fn visit_count(&self) -> u64 {
+        self.leaders
+            .lock()
+            .values()
+            .flat_map(LeaderChannels::all)
+            .map(|channel| channel.lock().visit_count())
+            .sum()
     }
 }
 
 impl ReplicaFetchers {
     /// Starts and stops fetching partitions according to a metadata change.
     pub(crate) fn follow_image(self: &Arc<Self>, image: &MetadataImage, delta: &Delta) {
-        let mut touched = BTreeSet::new();
+        let mut touched = self.update_fetcher_count(image);
         for topic in &delta.topics_deleted {
             for (index, _) in topic.partitions() {
                 let key = (topic.id, index);
@@ -155,7 +168,7 @@ impl ReplicaFetchers {
         touched.extend(delta.brokers_changed.iter().copied().filter(|node| *node != self.cluster.node_id()));
         if delta.brokers_changed.contains(&self.cluster.node_id()) {
             // This broker may have just registered, which allows it to fetch.
-            touched.extend(self.channels.lock().keys().map(|(leader, _)| *leader));
+            touched.extend(self.leaders.lock().keys());
         }
         touched.extend(self.start_queued_syncs(image));
         self.fetch_at_once(touched);
@@ -164,9 +177,10 @@ impl ReplicaFetchers {
     fn fetch_at_once(self: &Arc<Self>, leaders: BTreeSet<NodeId>) {
         let now = self.cluster.clock.now();
         for leader in leaders {
-            for channel in PeerChannel::ALL {
-                self.channel(leader, channel).lock().try_at_once();
-                self.send_next(now, leader, channel);
+            let Some(channels) = self.leaders.lock().get(&leader).cloned() else { continue };
+            for channel in channels.all() {
+                channel.lock().try_at_once();
+                self.send_next(now, &channel);
             }
         }
     }
@@ -174,7 +188,7 @@ impl ReplicaFetchers {
     /// Ensures that a partition is fetched from its current leader only, or not at all while it is blocked. Returns the
     /// leader if fetching from it starts now.
     fn follow_partition(
-        &self,
+        self: &Arc<Self>,
         blocked: &mut BTreeSet<Key>,
         image: &MetadataImage,
         key: Key,
@@ -192,7 +206,10 @@ impl ReplicaFetchers {
             }
             return None;
         };
-        if self.followed.lock().get(&key) == Some(&(leader, state.leader_epoch)) {
+        let is_current = |followed: &Followed| {
+            followed.catch_up.leader.node == leader && followed.leader_epoch == state.leader_epoch
+        };
+        if self.followed.lock().get(&key).is_some_and(is_current) {
             return None;
         }
         self.stop(&key);
@@ -229,34 +246,30 @@ impl ReplicaFetchers {
         {
             partition.flush_initial_sync(None, 0);
         }
-        self.followed.lock().insert(key, (leader, state.leader_epoch));
+        let catch_up = self.assign(key, leader, state.leader_epoch);
         let entry = self.initial_syncs.enter(key, state, self.cluster.node_id());
-        let Placement::Into(channel) = entry else { return None };
-        self.follow_in(image, leader, channel, key, position);
+        let Placement::Into(kind) = entry else { return None };
+        self.follow_in(image, &catch_up.sibling(kind), key, position);
         Some(leader)
     }
 
     /// Adds a partition to a channel.
     fn follow_in(
-        &self,
+        self: &Arc<Self>,
         image: &MetadataImage,
-        leader: NodeId,
-        channel: PeerChannel,
+        channel: &Channel,
         key: Key,
         position: FetchPosition,
     ) {
         let rates = self.throttle_rates(image, key);
-        let state = self.channel(leader, channel);
-        let mut state = state.lock();
-        if channel == PeerChannel::InitialSync || !rates.is_empty() {
+        let mut state = channel.lock();
+        if channel.kind == ChannelKind::InitialSync || !rates.is_empty() {
             state.follow_throttled(key, position, rates);
         } else {
             state.follow(key, position);
         }
         // Even a new leader may admit this replica to the ISR on its first fetch, so keep waiting for the flush.
-        if self.partitions.is_syncing(key) {
-            state.wait_for_sync(key);
-        }
+        self.hold_while_syncing(channel, &mut state, key);
     }
 
     /// Follows partitions whose logs are recovered by now, or whose postponed role changes are complete.
@@ -281,7 +294,7 @@ impl ReplicaFetchers {
     /// The leader from which a partition is fetched.
     #[cfg(test)]
     pub(crate) fn fetched_leader(&self, key: Key) -> Option<NodeId> {
-        self.followed.lock().get(&key).map(|(leader, _)| *leader)
+        self.followed.lock().get(&key).map(|followed| followed.catch_up.leader.node)
     }
 
     /// Returns the number of leaders that have been unreachable for longer than a restart takes.
@@ -294,7 +307,10 @@ impl ReplicaFetchers {
         if self.unreachable.is_empty() {
             return;
         }
-        let followed = self.followed.lock().values().map(|(leader, _)| *leader).collect();
+        let if_followed = |leader: &Arc<LeaderChannels>| {
+            (0 < leader.partition_count.load(Ordering::Relaxed)).then_some(leader.node)
+        };
+        let followed = self.leaders.lock().values().filter_map(if_followed).collect();
         for UnreachableLeader { leader, lasted_ms, reason } in self.unreachable.due(now.monotonic, &followed)
         {
             tracing::warn!(

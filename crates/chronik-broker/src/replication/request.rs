@@ -57,7 +57,6 @@ pub fn is_from_node(beginning: &[u8]) -> Option<bool> {
 pub(super) struct Bounds {
     pub(super) max_wait_ms: i32,
     pub(super) max_bytes: i32,
-    pub(super) partition_max_bytes: i32,
 }
 
 /// Encodes a replica fetch.
@@ -66,16 +65,17 @@ pub(super) fn encode(
     broker_epoch: BrokerEpoch,
     bounds: Bounds,
     plan: &FetchPlan<Key>,
+    partition_max_bytes: impl Fn(&Key) -> i32,
 ) -> Result<Bytes, FrameError> {
     let mut topics: Vec<FetchTopic> = Vec::new();
-    for ((topic_id, partition), position) in &plan.fetch {
+    for (key @ (topic_id, partition), position) in &plan.fetch {
         let wanted = FetchPartition {
             partition: partition.get(),
             current_leader_epoch: position.current_leader_epoch.get(),
             fetch_offset: position.fetch_offset.get(),
             last_fetched_epoch: position.last_fetched_epoch.get(),
             log_start_offset: position.log_start_offset.get(),
-            partition_max_bytes: bounds.partition_max_bytes,
+            partition_max_bytes: partition_max_bytes(key),
             ..FetchPartition::default()
         };
         match topics.last_mut().filter(|topic| topic.topic_id == *topic_id) {
@@ -188,9 +188,9 @@ mod tests {
 
     #[test]
     fn nodes_are_distinguished_from_clients_by_a_request_prefix() {
-        let bounds = Bounds { max_wait_ms: 1, max_bytes: 1, partition_max_bytes: 1 };
+        let bounds = Bounds { max_wait_ms: 1, max_bytes: 1 };
         let plan = FetchPlan { session_id: 0, session_epoch: 0, fetch: Vec::new(), forget: Vec::new() };
-        let nodes = encode(NodeId(1), BrokerEpoch(1), bounds, &plan).unwrap();
+        let nodes = encode(NodeId(1), BrokerEpoch(1), bounds, &plan, |_| 1).unwrap();
         let nodes = &nodes[FRAME_LENGTH_BYTES..];
         let name_end = 10 + CLIENT_ID.len();
         for len in 0..name_end {

@@ -19,7 +19,7 @@ use chronik_types::{MonotonicMs, NodeId, PartitionIndex};
 use parking_lot::Mutex;
 
 use super::channel::ChannelState;
-use super::{Key, ReplicaFetchers};
+use super::{Channel, Key, ReplicaFetchers};
 use crate::config::MOVE_BYTES_PER_SECOND;
 
 /// Kafka's throttle configs: the topic configs that list replicas, and the broker configs that set rates in bytes per
@@ -200,13 +200,7 @@ impl ReplicaFetchers {
 
     /// Charges the CPU account for the part of a response that reduced a sync's lag. A sync that gained nothing is
     /// exempt from that account, or it would keep falling behind its producers while other syncs gain.
-    pub(super) fn charge_gained(
-        &self,
-        now: MonotonicMs,
-        channel: &Mutex<ChannelState>,
-        key: Key,
-        gained_bytes: u64,
-    ) {
+    pub(super) fn charge_gained(&self, now: MonotonicMs, channel: &Channel, key: Key, gained_bytes: u64) {
         let (requested_at, rate) = {
             let mut state = channel.lock();
             state.record_gain(key, 0 < gained_bytes);
@@ -215,7 +209,7 @@ impl ReplicaFetchers {
                 state.throttled.get(&key).and_then(|rates| rates.get(&Account::Cores).copied()),
             )
         };
-        // The channel's lock is released first: the gauge may read a file, and the main channel takes that lock too.
+        // The channel's lock is released first: the gauge may read a file, and the apply thread takes that lock too.
         if let Some(rate) = rate {
             let charged_bytes = self.headroom.charged_bytes(now, rate, gained_bytes);
             self.throttle.spend(requested_at, charged_bytes, [(Account::Cores, rate)]);

@@ -72,7 +72,7 @@ impl MockLeader {
             partitions: vec![partition(high_watermark)],
             ..Default::default()
         });
-        let session_id = if channel == PeerChannel::Main { 1 } else { 2 };
+        let session_id = if channel == PeerChannel::Main(0) { 1 } else { 2 };
         let body =
             FetchResponse { session_id, responses: topics.into_iter().collect(), ..Default::default() };
         done(Ok(encode_response(0, &body, 16).unwrap().slice(FRAME_LENGTH_BYTES..)));
@@ -172,7 +172,7 @@ fn a_partition_uses_the_catch_up_channel_only_while_it_lacks_committed_records()
     let peers = Arc::new(MockLeader::default());
     let fixture = three_brokers().kill_and_restart(Arc::clone(&peers) as Arc<dyn PeerClient>);
     elect_leader(&fixture, 2);
-    let (main, catch_up) = (PeerChannel::Main, PeerChannel::CatchUp);
+    let (main, catch_up) = (PeerChannel::Main(0), PeerChannel::CatchUp(0));
     assert_eq!((peers.names(catch_up), peers.names(main)), (Some(true), None));
     peers.respond(catch_up, Some(9));
     assert_eq!(

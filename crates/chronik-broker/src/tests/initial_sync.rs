@@ -193,7 +193,10 @@ fn the_first_record_after_an_empty_initial_sync_waits_for_no_flush() {
     let partition = fixture.partition("moved", 1);
     leader.respond(1, &Bytes::new(), 0);
     let first = PartitionData { partition_index: 1, records: Some(record()), ..Default::default() };
-    leader.respond_on(PeerChannel::CatchUp, &first);
+    leader.respond_on(PeerChannel::CatchUp(0), &first);
+    // The record is fetched again once the topic id is durable.
+    fixture.run(Task::Sync);
+    leader.respond_on(PeerChannel::CatchUp(0), &first);
     assert_eq!((partition.log().log_end_offset(), partition.is_syncing()), (Offset(1), false));
 }
 
@@ -219,7 +222,7 @@ fn a_replica_truncated_during_its_initial_sync_is_still_flushed_at_the_end() {
     assert_eq!(next_fetch_offset(&fixture, &leader), Some(1));
     leader.respond(1, &record_at(1, 10), 2);
     assert_eq!(
-        (next_fetch_offset(&fixture, &leader), leader.fetching(2, PeerChannel::CatchUp)),
+        (next_fetch_offset(&fixture, &leader), leader.fetching(2, PeerChannel::CatchUp(0))),
         (None, vec![])
     );
     fixture.run(Task::Sync);
@@ -256,7 +259,7 @@ fn four_partitions_sync_at_a_time_and_are_flushed_before_they_count_as_caught_up
     fixture.advance(5);
     assert_eq!(leader.fetching(2, PeerChannel::InitialSync), [(0, 0), (1, 1), (2, 0), (3, 0)]);
     leader.respond(1, &Bytes::new(), 1);
-    assert_eq!(leader.fetching(2, PeerChannel::CatchUp), [(1, 1)], "partition 1 has caught up");
+    assert_eq!(leader.fetching(2, PeerChannel::CatchUp(0)), [(1, 1)], "partition 1 has caught up");
     assert_eq!(
         leader.fetching(2, PeerChannel::InitialSync),
         [(0, 0), (2, 0), (3, 0), (4, 0)],
@@ -464,7 +467,7 @@ fn initial_syncs_pause_while_disk_space_is_low() {
     assert_eq!(leader.fetching(2, PeerChannel::InitialSync), []);
     add_partition_in_sync(&fixture, MOVED, PARTITION_COUNT);
     assert_eq!(
-        leader.fetching(2, PeerChannel::CatchUp),
+        leader.fetching(2, PeerChannel::CatchUp(0)),
         [(PARTITION_COUNT, 0)],
         "an in-sync replica is still fetched"
     );
@@ -506,7 +509,7 @@ fn add_partition_in_sync(fixture: &Fixture, topic: TopicId, index: i32) {
 fn a_new_partition_is_fetched_immediately_while_initial_syncs_wait() {
     let (fixture, leader) = reassigned();
     add_partition_in_sync(&fixture, MOVED, PARTITION_COUNT);
-    assert_eq!(leader.fetching(2, PeerChannel::CatchUp), [(PARTITION_COUNT, 0)]);
+    assert_eq!(leader.fetching(2, PeerChannel::CatchUp(0)), [(PARTITION_COUNT, 0)]);
 }
 
 #[test]

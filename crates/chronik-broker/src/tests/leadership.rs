@@ -499,14 +499,14 @@ fn with_flush_messages_a_follower_acknowledges_only_flushed_records() {
     let Applied::At(position) = applied else { panic!("{applied:?}") };
     assert_eq!(position.fetch_offset, Offset(1), "the next fetch acknowledges the record");
     let partition = fixture.partition("shared", 0);
-    assert_eq!(partition.log().recovery_point(), Offset(1), "the record is durable");
+    assert!(partition.is_syncing(), "that fetch waits");
+    fixture.run(crate::node::Task::Sync);
+    assert_eq!((partition.log().recovery_point(), partition.is_syncing()), (Offset(1), false));
 
     fixture.disk.inject(FaultRule::once(Operation::Sync, ".log", Fault::Io));
-    for _ in 0..2 {
-        let applied = follow_one(&fixture, Offset(1));
-        let Applied::Wait { position, .. } = applied else { panic!("{applied:?}") };
-        assert!(position.fetch_offset <= partition.log().recovery_point(), "LOG-3: {position:?}");
-    }
+    follow_one(&fixture, Offset(1));
+    fixture.run(crate::node::Task::Sync);
+    assert!(partition.is_syncing(), "LOG-3: the record is never acknowledged");
 }
 
 #[test]

@@ -20,6 +20,7 @@ mod disk_failover;
 mod disk_syncs;
 mod features;
 mod fetch;
+mod fetcher_scaling;
 mod fetchers;
 mod first_batches;
 mod followers;

@@ -93,4 +93,8 @@ impl PeerClient for ReplicaGuard {
             }
         });
     }
+
+    fn transfer_ms(&self, to: NodeId, channel: PeerChannel) -> u64 {
+        self.client.transfer_ms(to, channel)
+    }
 }
