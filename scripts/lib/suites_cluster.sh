@@ -20,6 +20,7 @@ pytest_suite cluster-script "" 1 tests/cluster-launch/test_cluster_script.py
 
 pytest_suite cluster-mixed-load "" 1 tests/cluster/test_mixed_load.py
 pytest_suite cluster-overload "openssl" 1 tests/cluster/test_overload.py
+pytest_suite cluster-fetch-window "" 1 tests/cluster/test_fetch_window.py
 pytest_suite cluster-limits "openssl" 1 tests/cluster/test_limits.py
 pytest_suite cluster-many-partitions "old-binary" 1 tests/cluster/test_many_partitions.py
 pytest_suite cluster-identity "" 4 tests/cluster/test_identity.py

@@ -55,7 +55,7 @@ pub use connection::{Access, ClientInfo, Connection, ConnectionId, Connections};
 pub use controller::{BalanceStatus, Controller, HandoverCallback};
 pub use groups::Groups;
 pub use partitions::{MetadataQueue, Partitions};
-pub use peer::{NoPeerClient, PeerCallback, PeerChannel, PeerClient, PeerError};
+pub use peer::{NoPeerClient, PeerCallback, PeerChannel, PeerClient, PeerError, REPLICA_FETCHERS_MAX};
 pub use registration_file::{PreviousRegistration, RegistrationFile};
 pub use replication::{BoundsCallback, IdleGauge, PartitionBounds, ReplicaFetchers, is_from_node};
 pub use reply::{Reply, Responder, Response, ResponsePart};

@@ -7,6 +7,7 @@
 //! of them held.
 
 mod follower;
+mod follower_sync;
 mod initial_sync;
 mod isr_batcher;
 mod lifecycle;
@@ -41,6 +42,7 @@ pub(crate) use subscribers::{Reader, Slot, Subscriber, Subscription, Watcher};
 pub(crate) use transactions::{MarkerDone, TransactionEnd, marker_batch};
 pub(crate) use worklist::{Check, Worklists};
 
+use follower_sync::FollowerSyncs;
 use initial_sync::InitialSyncFlush;
 use lifecycle::{AtomicLifecycle, Lifecycle};
 pub(crate) use readers::Isolation;
@@ -92,6 +94,7 @@ pub(crate) struct Partition {
     /// Whether the partition has other replicas, which could become its leader.
     is_replicated: AtomicBool,
     initial_sync: InitialSyncFlush,
+    follower_syncs: FollowerSyncs,
     /// Whether this incarnation is registered and in the ISR.
     is_in_sync: AtomicBool,
     /// Whether a disk error prevented the last role change.
@@ -172,6 +175,7 @@ impl Partition {
             lifecycle: AtomicLifecycle::default(),
             is_replicated: AtomicBool::new(false),
             initial_sync: InitialSyncFlush::default(),
+            follower_syncs: FollowerSyncs::default(),
             is_in_sync: AtomicBool::new(false),
             role_change_failed: AtomicBool::new(false),
             is_role_change_postponed: AtomicBool::new(false),

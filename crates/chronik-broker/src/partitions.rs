@@ -103,11 +103,6 @@ impl Partitions {
         sums
     }
 
-    /// Returns whether a partition's initial sync is being flushed, so that its next fetch must wait.
-    pub(crate) fn is_syncing(&self, (topic_id, index): (TopicId, PartitionIndex)) -> bool {
-        self.get(topic_id, index).is_some_and(|partition| partition.is_syncing())
-    }
-
     pub(crate) fn get(&self, topic_id: TopicId, index: PartitionIndex) -> Option<Arc<Partition>> {
         self.open.load().get(&(topic_id, index)).cloned()
     }

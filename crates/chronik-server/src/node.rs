@@ -571,7 +571,7 @@ fn open_error(error: OpenMetadataError) -> Box<dyn Error> {
 /// The log manager's options, with its share of the limit on open files.
 fn manager_options(config: &Config, open_files_max: Option<u64>) -> ManagerOptions {
     let options = ManagerOptions { boot_id: system::boot_id(), ..config.manager_options() };
-    let shares = FileShares::of(open_files_max, config.peer_count());
+    let shares = FileShares::of(open_files_max, config.peer_count(), config.replica_fetchers());
     ManagerOptions {
         open_files_max: shares.reading(),
         active_files_max: options.active_files_max.min(shares.logs),

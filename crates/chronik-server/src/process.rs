@@ -413,8 +413,7 @@ fn bind_raft_port(
     let peer_runtime =
         Builder::new_multi_thread().worker_threads(PEER_THREADS).thread_name("peers").enable_all().build()?;
     let Some(sockets) = peer_runtime.block_on(peers::bind(config))? else { return Ok(None) };
-    // Followers append on their own threads, because they wait for fsync when a log is truncated or
-    // `flush.messages` is set.
+    // Followers append on their own threads, because they wait for fsync when a log is truncated.
     let replica_runtime = Builder::new_multi_thread()
         .worker_threads(network_threads)
         .thread_name("replicas")

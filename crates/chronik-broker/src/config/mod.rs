@@ -111,6 +111,12 @@ pub struct BrokerConfig {
     pub replica_fetch_max_bytes: i32,
     /// `replica.fetch.response.max.bytes`: the total bytes in a follower's fetch.
     pub replica_fetch_response_max_bytes: i32,
+    /// Whether the bytes per partition in a follower's fetch grow with the round trip.
+    pub replica_fetch_max_bytes_grows: bool,
+    /// The bytes by which the responses to all of this follower's fetches may grow together. `None` fixes their limit.
+    pub replica_fetch_growth_bytes_max: Option<u64>,
+    /// `num.replica.fetchers`: the number of parallel fetchers per leader.
+    pub num_replica_fetchers: u8,
     /// The settings of automatic balancing.
     pub balance: BalanceConfig,
     /// The settings of the group coordinator.
@@ -176,6 +182,9 @@ impl Default for BrokerConfig {
             replica_fetch_wait_max_ms: 500,
             replica_fetch_max_bytes: 1 << 20,
             replica_fetch_response_max_bytes: 10 << 20,
+            replica_fetch_max_bytes_grows: true,
+            replica_fetch_growth_bytes_max: Some(64 << 20),
+            num_replica_fetchers: 1,
             balance: BalanceConfig::default(),
             groups: GroupConfig::default(),
             offsets_topic_num_partitions: 50,

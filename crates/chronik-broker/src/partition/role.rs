@@ -25,7 +25,7 @@ const ROLE_CHANGE_WAIT: Duration = Duration::from_millis(100);
 /// Why a partition does not have the role that the image gives it.
 #[derive(Debug)]
 pub(crate) enum RoleChangeError {
-    /// Another thread holds the partition. The caller tries again later.
+    /// Another thread holds the partition, or syncs the records that it fetched. The caller tries again later.
     Postponed,
     /// The log has failed.
     Log(LogError),
@@ -185,6 +185,9 @@ impl Partition {
         completions.drains = true;
         if state.leader_epoch < self.leader_epoch() || self.lifecycle.is_removed() {
             return Ok(());
+        }
+        if self.is_syncing_fetched() {
+            return Err(RoleChangeError::Postponed);
         }
         // This log is now authoritative, so any records missing from it are lost.
         self.log.clear_holes()?;

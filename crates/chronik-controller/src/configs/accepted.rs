@@ -50,7 +50,6 @@ pub(super) const ACCEPTED_CONFIGS: &[AcceptedConfig] = &[
     accepted("leader.replication.throttled.rate", None, THROTTLE),
     accepted("metric.reporters", Some(""), NO_CLASSES),
     accepted("num.io.threads", Some("8"), COUNT),
-    accepted("num.replica.fetchers", Some("1"), COUNT),
     accepted("remote.fetch.max.wait.ms", Some("500"), COUNT),
     accepted("remote.list.offsets.request.timeout.ms", Some("30000"), BYTES_PER_SECOND),
     accepted("remote.log.index.file.cache.total.size.bytes", Some("1073741824"), BYTES_PER_SECOND),

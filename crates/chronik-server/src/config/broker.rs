@@ -7,7 +7,7 @@ use chronik_broker::config::{
     ExternalEndpoint, GroupConfig, KraftConfig, TOPIC_CONFIGS, TransactionConfig, is_kafka_broker_config,
 };
 use chronik_log::{CleanerOptions, ManagerOptions, ScrubberOptions};
-use chronik_net::{Limits, NODE_CONNECTIONS_PER_PEER, SocketOptions};
+use chronik_net::{Limits, SocketOptions};
 use chronik_types::DiskId;
 
 use super::external::ExternalListeners;
@@ -15,7 +15,7 @@ use super::load::Origin;
 use super::options::{Config, OPTIONS, OptionSpec};
 use super::peers::{Peer, is_loopback};
 use super::value::ValueType;
-use crate::os::open_files::FileShares;
+use crate::os::open_files::{FileShares, node_connections_per_peer};
 
 /// The name of the listener that every node has.
 const MAIN_LISTENER: &str = "PLAINTEXT";
@@ -86,6 +86,9 @@ impl Config {
             replica_fetch_wait_max_ms: self.replica_fetch_wait_max_ms,
             replica_fetch_max_bytes: self.replica_fetch_max_bytes,
             replica_fetch_response_max_bytes: self.replica_fetch_response_max_bytes,
+            replica_fetch_max_bytes_grows: !self.values.is_set("replica.fetch.max.bytes"),
+            replica_fetch_growth_bytes_max: self.replica_fetch_growth_bytes_max(),
+            num_replica_fetchers: self.replica_fetchers(),
             balance: BalanceConfig {
                 is_enabled: self.cluster_balance_enabled,
                 replace_after_ms: self.cluster_replace_after_ms,
@@ -153,10 +156,10 @@ impl Config {
 
     /// The connection limits of a process that may open `open_files_max` files.
     pub fn limits(&self, open_files_max: Option<u64>) -> Limits {
-        let by_files = FileShares::of(open_files_max, self.peer_count()).clients;
+        let by_files = FileShares::of(open_files_max, self.peer_count(), self.replica_fetchers()).clients;
         let memory = self.memory();
         Limits {
-            node_connections_max: NODE_CONNECTIONS_PER_PEER * self.peer_count(),
+            node_connections_max: node_connections_per_peer(self.replica_fetchers()) * self.peer_count(),
             connections_max: self.max_connections.min(by_files),
             connections_possible_max: by_files,
             connections_per_ip_max: self.max_connections_per_ip,

@@ -72,6 +72,7 @@ impl Config {
                 AUTHORIZERS[0]
             }
             "num.network.threads" => return Some(self.network_threads().to_string()),
+            "num.replica.fetchers" => return Some(self.default_replica_fetchers().to_string()),
             "sasl.enabled.mechanisms" if self.security_mode() == SecurityMode::Off => "",
             "sasl.enabled.mechanisms" => "SCRAM-SHA-512,SCRAM-SHA-256",
             "ssl.client.auth" if self.tls_client_ca.is_some() => "required",

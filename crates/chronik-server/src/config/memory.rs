@@ -1,11 +1,18 @@
 //! `memory.bytes`, and the defaults of other settings that derive from it.
 
+use chronik_broker::REPLICA_FETCHERS_MAX;
+
 use super::options::Config;
 use crate::memory::{MIB, MemoryShares, pool_threads_max};
 use crate::os::system::core_count;
 
-/// Replica fetches in flight to one leader: one each for in-sync partitions, lagging partitions and reassignments.
+/// Full-size responses in flight from one leader: one each for in-sync partitions, lagging partitions and reassignments.
 const FETCHES_PER_LEADER: u64 = 3;
+
+/// The range of the default of `num.replica.fetchers`. Each fetcher keeps a fetch session in use, and the oldest leaders
+/// of a mixed-version cluster keep four per follower.
+const DEFAULT_FETCHERS_MIN: usize = 2;
+const DEFAULT_FETCHERS_MAX: usize = 4;
 
 /// A cleaner thread needs more than 1 MiB, as in Kafka.
 const DEDUPE_BYTES_PER_THREAD_MIN: u64 = 2 * MIB;
@@ -27,6 +34,22 @@ impl Config {
     /// The number of threads that serve client connections.
     pub(crate) fn network_threads(&self) -> usize {
         self.num_network_threads.unwrap_or_else(|| core_count().min(pool_threads_max(self.memory().total)))
+    }
+
+    /// The default of `num.replica.fetchers`. Replication has as many threads as the network, for two or more leaders.
+    pub(super) fn default_replica_fetchers(&self) -> usize {
+        (self.network_threads() / 2).clamp(DEFAULT_FETCHERS_MIN, DEFAULT_FETCHERS_MAX)
+    }
+
+    /// The number of fetchers per leader at startup.
+    pub(crate) fn replica_fetchers(&self) -> u8 {
+        let count = self.num_replica_fetchers.unwrap_or_else(|| self.default_replica_fetchers());
+        u8::try_from(count).unwrap_or(u8::MAX).min(REPLICA_FETCHERS_MAX)
+    }
+
+    /// The bytes by which the responses to replica fetches may grow together, unless the operator has limited them.
+    pub(super) fn replica_fetch_growth_bytes_max(&self) -> Option<u64> {
+        (!self.values.is_set("replica.fetch.response.max.bytes")).then(|| self.memory().replica_fetches / 2)
     }
 
     /// Sets `memory.bytes` to `available_bytes` unless it is set, and lowers the defaults that exceed their share of
@@ -127,6 +150,22 @@ mod tests {
         let entries = config.broker(9092).entries;
         let entry = entries.iter().find(|entry| entry.name == "queued.max.request.bytes").unwrap();
         assert_eq!((entry.value.as_deref(), entry.is_static), (Some("67108864"), false));
+    }
+
+    #[test]
+    fn replica_fetchers_follow_the_threads_and_their_windows_follow_the_memory() {
+        let broker = |flag| fitted(&[flag], 512 * MIB).broker(9092);
+        let flags = [
+            "--num-network-threads=1",
+            "--num-network-threads=64",
+            "--num-replica-fetchers=1",
+            "--num-replica-fetchers=999",
+        ];
+        assert_eq!(flags.map(|flag| broker(flag).num_replica_fetchers), [2, 4, 1, 16]);
+        let limited = ["--replica-fetch-max-bytes=9", "--replica-fetch-response-max-bytes=9"].map(broker);
+        let growth = limited
+            .map(|config| (config.replica_fetch_max_bytes_grows, config.replica_fetch_growth_bytes_max));
+        assert_eq!(growth, [(false, Some(16 * MIB)), (true, None)]);
     }
 
     #[test]

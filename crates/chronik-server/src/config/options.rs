@@ -445,11 +445,17 @@ options! {
         "replica.lag.time.max.ms" replica_lag_time_max_ms: u64 = "30000" in 1..=LONG;
         /// How long a leader may hold a follower's fetch while there is no new data, in milliseconds.
         "replica.fetch.wait.max.ms" replica_fetch_wait_max_ms: i32 = "500" in 1..=INT;
-        /// The maximum bytes per partition in a follower's fetch. A single larger batch is still returned.
+        /// The maximum bytes per partition in a follower's fetch. A single larger batch is still returned. Unless this
+        /// is set, the limit grows up to 64 MiB while the round trip to the leader limits replication.
         "replica.fetch.max.bytes" replica_fetch_max_bytes: i32 = "1048576" in 1..=INT;
         /// The maximum size of the response to a follower's fetch, in bytes. A single larger batch is still returned.
-        /// The default is lowered so that the fetches from all leaders fit in a sixteenth of `memory.bytes`.
+        /// The default is lowered so that the fetches from all leaders fit in a sixteenth of `memory.bytes`. Unless
+        /// this is set, the fetchers of a leader share it, and each share grows up to 64 MiB while the round trip limits
+        /// replication. All growth together is limited to 1/32 of `memory.bytes`.
         "replica.fetch.response.max.bytes" replica_fetch_response_max_bytes: i32 = "10485760" in 1..=INT;
+        /// The number of fetchers that replicate from each leader in parallel. Each has its own connections and an
+        /// even share of the partitions. A value above 16 counts as 16.
+        "num.replica.fetchers" num_replica_fetchers: Option<usize> = "" in 1..=INT, shown "half of `num.network.threads`, from 2 to 4";
         /// How long a follower waits for an unresponsive leader, beyond `replica.fetch.wait.max.ms`, before it
         /// reconnects, in milliseconds. An unreachable host is detected within a few seconds regardless.
         "replica.socket.timeout.ms" replica_socket_timeout_ms: u64 = "30000" in 1..=INT;
@@ -637,6 +643,7 @@ const DYNAMIC: &[&str] = &[
     "max.producers.per.partition",
     "max.request.memory.bytes",
     "max.transactional.ids",
+    "num.replica.fetchers",
 ];
 
 impl OptionSpec {

@@ -14,6 +14,7 @@ const RENAMED: &[(&str, &str)] = &[
     ("chronik_broker::last_life", "chronik_broker::registration_file"),
     ("chronik_broker::login", "chronik_broker::authentication"),
     ("chronik_broker::partition::copy_sync", "chronik_broker::partition::initial_sync"),
+    ("chronik_broker::partition::replication", "chronik_broker::partition::follower"),
     ("chronik_broker::partition::replication", "chronik_broker::partition::isr_batcher"),
     ("chronik_broker::replication::copies", "chronik_broker::replication::initial_syncs"),
     ("chronik_broker::replication::lane", "chronik_broker::replication::channel"),

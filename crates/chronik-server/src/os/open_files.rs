@@ -4,7 +4,7 @@
 //! metrics. Clients and logs share the rest, each with its own limit, so that neither can starve the other or use the
 //! reserve.
 //!
-//! Example: with a limit of 1,024, a node of a three-node cluster reserves 292. Of the other 732, clients may use 549,
+//! Example: with a limit of 1,024, a node of a three-node cluster reserves 300. Of the other 724, clients may use 543,
 //! and logs keep 45 files open for appending and 90 for reading. Unsent responses may hold another 45 deleted segments.
 
 use chronik_net::{ADMISSION_QUEUE_MAX, NODE_CONNECTIONS_PER_PEER};
@@ -41,9 +41,9 @@ pub(crate) struct FileShares {
 
 impl FileShares {
     /// Divides `open_files_max` on a node with `peer_count` peers. Without a system limit, the shares are unlimited.
-    pub(crate) fn of(open_files_max: Option<u64>, peer_count: usize) -> Self {
+    pub(crate) fn of(open_files_max: Option<u64>, peer_count: usize, fetcher_count: u8) -> Self {
         let Some(max) = open_files_max else { return Self { clients: usize::MAX, logs: usize::MAX } };
-        let set_aside = OWN + to_u64(HTTP_CONNECTIONS_MAX) + for_peers(peer_count);
+        let set_aside = OWN + to_u64(HTTP_CONNECTIONS_MAX) + for_peers(peer_count, fetcher_count);
         // With a very low limit, the reserve takes at most half.
         let rest = max - set_aside.min(max / 2);
         let to_usize = |count: u64| usize::try_from(count).unwrap_or(usize::MAX);
@@ -59,11 +59,22 @@ impl FileShares {
     }
 }
 
-fn for_peers(peer_count: usize) -> u64 {
+/// The Kafka port connections that are reserved for each peer, which is assumed to run `fetcher_count` fetchers too.
+pub(crate) fn node_connections_per_peer(fetcher_count: u8) -> usize {
+    NODE_CONNECTIONS_PER_PEER + for_further_fetchers(fetcher_count)
+}
+
+/// Each fetcher after the first adds a main and a catch-up connection.
+fn for_further_fetchers(fetcher_count: u8) -> usize {
+    2 * usize::from(fetcher_count.saturating_sub(1))
+}
+
+fn for_peers(peer_count: usize, fetcher_count: u8) -> u64 {
     if peer_count == 0 {
         return 0;
     }
-    let each = to_u64(CONNECTIONS_PER_PEER_MAX + NODE_CONNECTIONS_PER_PEER) + OPENED_PER_PEER;
+    let incoming = CONNECTIONS_PER_PEER_MAX + node_connections_per_peer(fetcher_count);
+    let each = to_u64(incoming + for_further_fetchers(fetcher_count)) + OPENED_PER_PEER;
     to_u64(peer_count) * each + to_u64(HANDSHAKES_MAX + ADMISSION_QUEUE_MAX)
 }
 
@@ -78,18 +89,18 @@ mod tests {
     #[test]
     fn descriptors_for_the_cluster_are_reserved_first() {
         let shares = |max, peer_count| {
-            let FileShares { clients, logs } = FileShares::of(max, peer_count);
+            let FileShares { clients, logs } = FileShares::of(max, peer_count, 2);
             (clients, logs)
         };
         assert_eq!(shares(None, 2), (usize::MAX, usize::MAX));
-        assert_eq!(shares(Some(1_024), 2), (549, 45));
+        assert_eq!(shares(Some(1_024), 2), (543, 45));
         assert_eq!(shares(Some(1_024), 0), (672, 56));
         assert_eq!(shares(Some(1), 2), (1, LOG_FILES_MIN));
         for (max, peer_count) in [(1_024, 0), (1_024, 2), (4_096, 8), (1_048_576, 100)] {
             let (clients, logs) = shares(Some(max), peer_count);
-            let reading = FileShares::of(Some(max), peer_count).reading();
+            let reading = FileShares::of(Some(max), peer_count, 2).reading();
             let used = to_u64(clients + logs + reading + reading / 2);
-            let set_aside = OWN + to_u64(HTTP_CONNECTIONS_MAX) + for_peers(peer_count);
+            let set_aside = OWN + to_u64(HTTP_CONNECTIONS_MAX) + for_peers(peer_count, 2);
             assert!(used + set_aside <= max, "{used} and {set_aside} of {max}");
         }
     }

@@ -377,6 +377,7 @@ fn broker_config(id: NodeId, plan: &Plan) -> BrokerConfig {
         scrubber: ScrubberOptions { max_bytes_per_second: f64::MAX, interval_ms: plan.scrub_ms },
         // Small, so that a lagging follower needs several fetches.
         replica_fetch_max_bytes: 16 << 10,
+        num_replica_fetchers: if id.get() % 2 == 0 { 1 } else { 2 },
         offsets_topic_num_partitions: 1,
         offsets_topic_replication_factor: plan.replication_factor,
         offsets_topic_segment_bytes: 1 << 20,

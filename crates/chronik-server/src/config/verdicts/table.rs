@@ -133,7 +133,6 @@ pub(super) const ROWS: &[(&[&str], Verdict)] = &[
             "group.coordinator.background.threads",
             "group.coordinator.threads",
             "num.io.threads",
-            "num.replica.fetchers",
         ],
         Harmless("Chronik sizes its own thread pools"),
     ),
