@@ -8,7 +8,6 @@ use clap::ValueEnum;
 
 use crate::client::{Connection, Layout};
 use crate::load::{self, Throughput, Volume};
-use crate::secured_lead::{self, Client};
 use crate::single_broker::{Access, SingleBroker};
 use crate::stats::{self, Measurements};
 use crate::systems::System;
@@ -34,14 +33,6 @@ pub(crate) enum Case {
     Small,
     /// Produce with acks=all and then consume 1 KiB records in 256 KiB batches.
     Large,
-    /// Run small with and without TLS, SCRAM and ACLs, and report how much of the lead over the baseline remains.
-    SecuredSmall,
-    /// Run large with and without TLS, SCRAM and ACLs, and report how much of the lead over the baseline remains.
-    SecuredLarge,
-    /// Run the secured comparison with the franz-go client and 100-byte records.
-    FranzGoSmall,
-    /// Run the secured comparison with the franz-go client and 1 KiB records.
-    FranzGoLarge,
     /// Compare the CPU time of small requests with 1,000 ACLs and with one ACL.
     Acls,
     /// Compare the CPU time of two builds under concurrent load (use with --beside).
@@ -63,17 +54,9 @@ pub(crate) enum Case {
 }
 
 impl Case {
-    /// Returns the default cases, omitting those that need a baseline if there is none. `Builds` has no JVM warm-up, so
-    /// it runs only if requested by name.
-    pub(crate) fn all(has_baseline: bool) -> Vec<Self> {
-        let needs_baseline = |case: &Self| {
-            matches!(case, Self::SecuredSmall | Self::SecuredLarge | Self::FranzGoSmall | Self::FranzGoLarge)
-        };
-        Self::value_variants()
-            .iter()
-            .copied()
-            .filter(|case| *case != Self::Builds && (has_baseline || !needs_baseline(case)))
-            .collect()
+    /// Returns the default cases. `Builds` has no JVM warm-up, so it runs only if requested by name.
+    pub(crate) fn all() -> Vec<Self> {
+        Self::value_variants().iter().copied().filter(|case| *case != Self::Builds).collect()
     }
 }
 
@@ -108,21 +91,11 @@ pub(crate) fn run(case: Case, systems: &[System], options: Options) -> Result<()
             Err(anyhow!("this case compares two systems; specify the baseline with --kafka-libs or --beside"))
         }
     };
-    let lead = |client, sizes| {
-        let (measurements, kept) = secured_lead::compare(pair()?, client, options.sized(sizes), options)?;
-        stats::print(systems, &measurements);
-        kept.print();
-        Ok(())
-    };
     let each = |one: &dyn Fn(&System) -> Result<Measurements>| in_turn(systems, options.rounds, one);
     match case {
         Case::Start => each(&start),
         Case::Small => each(&|system| throughput(system, options.sized(SMALL), options)),
         Case::Large => each(&|system| throughput(system, options.sized(LARGE), options)),
-        Case::SecuredSmall => lead(Client::BuiltIn, SMALL),
-        Case::SecuredLarge => lead(Client::BuiltIn, LARGE),
-        Case::FranzGoSmall => lead(Client::FranzGo, SMALL),
-        Case::FranzGoLarge => lead(Client::FranzGo, LARGE),
         Case::Acls => each(&|system| acls::cost(system, options)),
         Case::Builds => builds::compare(pair()?, options.rounds).map(|ratios| ratios.print()),
         Case::Idle => each(&|system| idle(system, options)),
@@ -213,15 +186,6 @@ fn idle(system: &System, options: Options) -> Result<Measurements> {
 pub(crate) enum Direction {
     Produce,
     Consume,
-}
-
-impl Direction {
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::Produce => "produce",
-            Self::Consume => "consume",
-        }
-    }
 }
 
 #[expect(clippy::cast_precision_loss, reason = "the results are only displayed")]

@@ -1,6 +1,5 @@
 //! The load generator. It builds batches once, produces them repeatedly, and consumes them.
 
-use std::io::Write as _;
 use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -96,17 +95,6 @@ pub(crate) fn wall_clock() -> Result<TimestampMs> {
 /// Waits until the kernel has written all produced data to disk.
 pub(crate) fn write_back() -> Result<()> {
     Command::new("sync").status().context("cannot run sync")?;
-    Ok(())
-}
-
-/// Fills and then frees page cache of twice the size that is about to be written. A virtual machine returns memory to
-/// its host after a second or two without use, and the broker that touches it first would pay several times the normal
-/// cost of a write.
-pub(crate) fn touch_memory(volume: Volume) -> Result<()> {
-    let (mut file, piece) = (tempfile::tempfile()?, vec![1; 1 << 20]);
-    for _ in 0..2 * volume.total_bytes / piece.len() as u64 {
-        file.write_all(&piece)?;
-    }
     Ok(())
 }
 

@@ -14,13 +14,11 @@ mod acls;
 mod builds;
 mod cases;
 mod client;
-mod franz_go;
 mod latency;
 mod load;
 mod process;
 mod replicated;
 mod secured;
-mod secured_lead;
 mod single_broker;
 mod stats;
 mod stream;
@@ -52,7 +50,7 @@ struct Arguments {
     /// Heap size of Kafka's JVM.
     #[arg(long, default_value = "1g")]
     kafka_heap: String,
-    /// Cases to run; by default all applicable cases except builds.
+    /// Cases to run; by default all cases except builds.
     #[arg(value_enum)]
     cases: Vec<Case>,
     /// Number of times that each system runs each case.
@@ -90,11 +88,7 @@ fn main() -> Result<()> {
     if let Some(libs) = &arguments.kafka_libs {
         systems.push(System::kafka(libs, &arguments.kafka_heap, arguments.broker_core));
     }
-    let cases =
-        if arguments.cases.is_empty() { Case::all(systems.len() > 1) } else { arguments.cases.clone() };
-    if cases.contains(&Case::FranzGoSmall) || cases.contains(&Case::FranzGoLarge) {
-        franz_go::check()?;
-    }
+    let cases = if arguments.cases.is_empty() { Case::all() } else { arguments.cases.clone() };
     let options = cases::Options {
         rounds: arguments.rounds,
         megabytes: arguments.megabytes,
