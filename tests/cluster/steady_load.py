@@ -2,17 +2,15 @@
 
 An idempotent producer with `acks=all` writes at a fixed rate; a consumer and a group read the topic. One of the two
 removed nodes is running and the other is dead. No record may be lost, duplicated or reordered, and no replica may move
-once the cluster is balanced. Latencies are printed for the time before, during and after the reassignments.
+once the cluster is balanced. Latencies are printed for the time before and during the reassignments.
 
 `test_growing.py` runs this with a light load, and `growing_figures.py` as a benchmark.
 """
 
 from __future__ import annotations
 
-import bisect
 import contextlib
 import json
-import math
 import os
 import sys
 import threading
@@ -39,8 +37,6 @@ QUEUE_BYTES = 1000 * MEGABYTE
 RETENTION_BYTES = 200 * MEGABYTE
 # How long latencies are measured before any reassignment: about as long as a new node needs to get its share.
 BEFORE_S = 60
-# Sampling interval of CPU steal time.
-STEAL_EVERY_S = 0.05
 SETTINGS = {
     "CHRONIK_MIN_INSYNC_REPLICAS": "2",
     # Delete old segments evenly, before and during the moves. At the default of 5 minutes, one phase would have 1,400
@@ -193,37 +189,6 @@ class Reader(Worker):
         return sum((expected - partition) // PARTITIONS for partition, expected in self.next_numbers.copy().items())
 
 
-def stolen_s() -> float:
-    """Return the CPU steal time of this machine so far, per core."""
-    ticks = int(Path("/proc/stat").read_text().split()[8])
-    return ticks / os.sysconf("SC_CLK_TCK") / (os.cpu_count() or 1)
-
-
-class Steals(Worker):
-    """Records when CPU steal occurs: 1% of steal, in a few pauses, is enough to determine a p99."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self.seen_at: list[float] = []
-
-    def run(self) -> None:
-        """Sample the steal time until stopped."""
-        known_s = stolen_s()
-        while not self.stopping.wait(STEAL_EVERY_S):
-            if known_s < (now_s := stolen_s()):
-                known_s = now_s
-                self.seen_at.append(time.monotonic())
-
-    def unaffected(self, records: list[tuple[float, float]]) -> list[tuple[float, float]]:
-        """Return the records sent at a time without steal. Selecting by latency instead would drop the slow ones."""
-
-        def seen_before(moment: float) -> int:
-            return bisect.bisect(self.seen_at, moment)
-
-        near_s = 2 * STEAL_EVERY_S
-        return [(sent, took) for sent, took in records if seen_before(sent - near_s) == seen_before(sent + near_s)]
-
-
 @dataclass
 class Phase:
     """A period with reassignments, or one without them for comparison."""
@@ -234,14 +199,10 @@ class Phase:
     # Times at which reassignments were in progress, and the final replica count of each node.
     moving_at: list[float] = field(default_factory=list)
     shares: list[int] = field(default_factory=list)
-    stolen_before_s: float = field(default_factory=stolen_s)
-    # Latencies of two phases are comparable only if this is similar.
-    stolen_percent: float = 0.0
 
     def end(self) -> None:
         """End the phase."""
         self.ended = time.monotonic()
-        self.stolen_percent = 100 * (stolen_s() - self.stolen_before_s) / (self.ended - self.began)
 
     def moves(self) -> tuple[float, float]:
         """Return when reassignments were first and last observed, or the whole phase if they were too quick."""
@@ -319,46 +280,14 @@ def grow_and_shrink(cluster: Cluster, stored_mb: int) -> list[Phase]:
     return phases
 
 
-def observe_after_moves(seconds: float) -> list[Phase]:
-    """Wait, in phases as long as the one before the moves."""
-    phases = []
-    for since_s in range(0, math.ceil(seconds), BEFORE_S):
-        phases.append(phase := Phase(f"from {since_s} s after the moves"))
-        time.sleep(min(seconds - since_s, BEFORE_S))
-        phase.end()
-    return phases
-
-
-def print_latencies(writer: Writer, before: Phase, phases: list[Phase], after: list[Phase], steals: Steals) -> None:
-    """Print the latencies. The phases after the moves show the effect of the host alone."""
-    usual = writer.sent_in((before.began, before.ended))
-    usual_ms = p99_ms(usual)
-    print(
-        f"# {writer.sent_count} records; p99 before the moves: {usual_ms:.1f} ms, "
-        f"with {before.stolen_percent:.0f} % steal"
-    )
+def print_latencies(writer: Writer, before: Phase, phases: list[Phase]) -> None:
+    """Print the produce p99 before the moves and during each phase."""
+    usual_ms = p99_ms(writer.sent_in((before.began, before.ended)))
+    print(f"# {writer.sent_count} records; p99 before the moves: {usual_ms:.1f} ms")
     for phase in phases:
         since, until = phase.moves()
         during_ms = p99_ms(writer.sent_in((since, until)))
-        print(
-            f"# {phase.name}: {during_ms:.1f} ms ({during_ms / usual_ms:.1f} times; goal: 2) "
-            f"in {until - since:.1f} s of moves, with {phase.stolen_percent:.0f} % steal; "
-            f"replicas by node: {phase.shares}"
-        )
-    during = writer.sent_in(*(phase.moves() for phase in phases))
-    print(f"# during all moves: {p99_ms(during):.1f} ms ({p99_ms(during) / usual_ms:.1f} times; goal: 2)")
-    spared_usual, unaffected = steals.unaffected(usual), steals.unaffected(during)
-    print(
-        f"# of the {len(spared_usual) / max(len(usual), 1):.0%} and {len(unaffected) / max(len(during), 1):.0%} of "
-        f"records without steal: {p99_ms(spared_usual):.1f} ms before, and {p99_ms(unaffected):.1f} ms during all "
-        f"moves ({p99_ms(unaffected) / p99_ms(spared_usual):.1f} times)"
-    )
-    for phase in after:
-        after_ms = p99_ms(writer.sent_in((phase.began, phase.ended)))
-        print(
-            f"# {phase.name}: {after_ms:.1f} ms ({after_ms / usual_ms:.1f} times), "
-            f"with {phase.stolen_percent:.0f} % steal"
-        )
+        print(f"# {phase.name}: p99 {during_ms:.1f} ms in {until - since:.1f} s; replicas by node: {phase.shares}")
 
 
 @contextlib.contextmanager
@@ -407,8 +336,6 @@ def grow_and_shrink_under_load(binary: Path, options: LoadOptions) -> None:
         if options.is_measured():
             # Sync now, or the kernel would write the old records during the measurement.
             os.sync()
-        steals = Steals()
-        steals.thread.start()
         with load(cluster, options.rate) as writer:
             if options.is_measured():
                 # Until retention deletes as much as is written.
@@ -420,11 +347,10 @@ def grow_and_shrink_under_load(binary: Path, options: LoadOptions) -> None:
             eventually("the balancer is idle", lambda: is_balancer_idle(cluster))
             settled, begun_count = replica_sets(cluster.nodes[0]), logged_moves(cluster)
             expect("the moves so far are logged", begun_count > 0, True)
-            after = observe_after_moves(options.stable_s)
+            time.sleep(options.stable_s)
             expect("the replicas are unchanged", replica_sets(cluster.nodes[0]), settled)
             expect("number of logged moves", logged_moves(cluster), begun_count)
             eventually("the balancer stays idle", lambda: is_balancer_idle(cluster))
-        steals.stop()
         read_again(cluster, old, options.stored_mb)
-        print_latencies(writer, before, phases, after, steals)
+        print_latencies(writer, before, phases)
         print(f"# no replica moved in the following {options.stable_s:.0f} s", flush=True)
