@@ -114,7 +114,7 @@ record_figures() {
 is_chronik_only() {
     case $1 in
         crash | stored | chaos | cluster-* | cli-nodes | docs | console-proxy | foreign-directories | config | chart-cluster | packages | metrics | docker) ;;
-        docker-figures | testcontainers | kafka-scripts) ;;
+        docker-figures | testcontainers | kafka-scripts | compare) ;;
         *) return 1 ;;
     esac
 }

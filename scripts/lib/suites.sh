@@ -149,7 +149,7 @@ tool_suite simulation "" run_simulation
 
 lint_scripts() {
     local tools=$CACHE/venv/tools/bin sources unformatted
-    shellcheck --external-sources scripts/test scripts/cluster scripts/lib/*.sh tests/docs/stage.sh .ci/run
+    shellcheck --external-sources scripts/test scripts/cluster scripts/compare scripts/lib/*.sh tests/docs/stage.sh .ci/run
     shellcheck --external-sources scripts/package scripts/check-macos packaging/debian/p* charts/chronik/files/*.sh
     shellcheck --external-sources docker/{entrypoint,health,install,run-as-owner,start,storage}
     "$tools/ruff" check --no-cache tests
@@ -199,13 +199,15 @@ pytest_suite transactions-go "go" 1 tests/clients/go/test_go_transactions.py
 pytest_suite transactions-java-tools "kafka" 1 tests/clients/java/test_java_transactions.py
 pytest_suite transactions-streams "streams" 1 tests/clients/java/test_streams.py
 
-# The command-line tool and the manual
+# The command-line tool, the manual and scripts/compare
 
 pytest_suite cli "" 3 tests/cli/test_cli.py tests/cli/test_cli_clusters.py tests/cli/test_cli_group.py \
     tests/cli/test_cli_input.py tests/cli/test_cli_secret_files.py
 pytest_suite cli-admin "" 1 tests/cli/test_cli_admin.py
 pytest_suite cli-nodes "" 3 tests/cli/test_cli_nodes.py
 pytest_suite docs "iproute2 curl kcat openssl ${is_long:+kafka kafkajs go ssh nginx}" 3 tests/docs
+
+pytest_suite compare "go openssl" 1 tests/compare
 
 cli_figures() { limited "$PYTHON" tests/cli/cli_figures.py --binary "$BINARY"; }
 program_suite cli-figures "" cli_figures

@@ -2,83 +2,289 @@ package main
 
 import (
 	"context"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"flag"
 	"fmt"
 	"math/rand"
 	"os"
-	"strconv"
+	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/sasl/scram"
 )
 
-// runLoad is the client of chronik-bench's franz-go case: it produces or consumes records and prints the elapsed seconds.
-// Arguments: produce or consume, HOST:PORT, topic, record size in bytes, count. If KAFKA_CA is set, it uses TLS and
-// authenticates as KAFKA_USER. It keeps franz-go's defaults except for compression, which would only load the client.
+// loadTimeout only catches hangs.
+const loadTimeout = 5 * time.Minute
+
+// load holds the options of one `go-suite load` command.
+type load struct {
+	address, topic                              string
+	partitions, replicas, size, clients, window int
+	rate                                        int
+	records                                     int64
+	seconds                                     float64
+	fsync, spread                               bool
+	value                                       []byte
+}
+
+// loadResult is printed as JSON.
+type loadResult struct {
+	Records int64   `json:"records"`
+	Seconds float64 `json:"seconds"`
+	P50     float64 `json:"p50_ms,omitempty"`
+	P99     float64 `json:"p99_ms,omitempty"`
+}
+
+// runLoad is the load generator of scripts/compare. It keeps franz-go's defaults, including acks=all and idempotence,
+// except for compression, which would only load the client. If KAFKA_CA is set, it uses TLS.
 func runLoad(arguments []string) error {
-	direction, address, topic := arguments[0], arguments[1], arguments[2]
-	recordBytes, err := strconv.Atoi(arguments[3])
+	var l load
+	actions := map[string]func(context.Context, *kadm.Client) (loadResult, error){
+		"create": l.create, "delete": l.delete, "produce": l.produce, "consume": l.consume, "latency": l.latency,
+	}
+	if len(arguments) < 3 || actions[arguments[0]] == nil {
+		return errors.New("usage: go-suite load create|delete|produce|consume|latency HOST:PORT TOPIC [FLAG...]")
+	}
+	l.address, l.topic = arguments[1], arguments[2]
+	flags := flag.NewFlagSet("load", flag.ExitOnError)
+	flags.IntVar(&l.partitions, "partitions", 6, "create: number of partitions")
+	flags.IntVar(&l.replicas, "replicas", 1, "create: replication factor")
+	flags.BoolVar(&l.fsync, "fsync", false, "create: set flush.messages=1")
+	flags.IntVar(&l.size, "size", 1000, "bytes per record value")
+	flags.IntVar(&l.clients, "clients", 1, "produce, consume: number of clients; each consumer reads the whole topic")
+	flags.Int64Var(&l.records, "records", 100_000, "produce: maximum number of records over all clients")
+	flags.Float64Var(&l.seconds, "seconds", 60, "produce, latency: stop sending after this time")
+	flags.IntVar(&l.window, "window", 0, "produce: unacknowledged records per client, without linger (0: defaults)")
+	flags.BoolVar(&l.spread, "spread", false, "produce: send each record to the next partition")
+	flags.IntVar(&l.rate, "rate", 500, "latency: records per second")
+	if err := flags.Parse(arguments[3:]); err != nil {
+		return err
+	}
+	if min(l.size, l.clients, l.rate) < 1 {
+		return errors.New("-size, -clients and -rate must be positive")
+	}
+	l.value = make([]byte, l.size)
+	rand.New(rand.NewSource(1)).Read(l.value)
+	ctx, cancel := context.WithTimeout(context.Background(), loadTimeout)
+	defer cancel()
+	admin, err := l.connect()
 	if err != nil {
 		return err
 	}
-	count, err := strconv.Atoi(arguments[4])
+	defer admin.Close()
+	result, err := actions[arguments[0]](ctx, kadm.NewClient(admin))
 	if err != nil {
-		return err
+		return fmt.Errorf("%s %s: %w", arguments[0], l.topic, err)
 	}
+	return json.NewEncoder(os.Stdout).Encode(result)
+}
+
+func (l *load) connect(options ...kgo.Opt) (*kgo.Client, error) {
 	encryption, err := tlsOfEnvironment()
 	if err != nil {
-		return err
+		return nil, err
 	}
-	options := []kgo.Opt{kgo.SeedBrokers(address), kgo.DefaultProduceTopic(topic), kgo.ProducerBatchCompression(kgo.NoCompression())}
-	if encryption != nil {
-		login := scram.Auth{User: os.Getenv("KAFKA_USER"), Pass: os.Getenv("KAFKA_PASSWORD")}
-		options = append(options, kgo.DialTLSConfig(encryption), kgo.SASL(login.AsSha256Mechanism()))
+	return kgo.NewClient(append([]kgo.Opt{
+		kgo.SeedBrokers(l.address), kgo.DialTLSConfig(encryption), kgo.DefaultProduceTopic(l.topic),
+		kgo.ProducerBatchCompression(kgo.NoCompression()),
+		// The default of 5 s would delay the first write to a new topic.
+		kgo.MetadataMinAge(50 * time.Millisecond),
+	}, options...)...)
+}
+
+// create also writes a record to each partition, so that no measurement includes the creation of a log.
+func (l *load) create(ctx context.Context, admin *kadm.Client) (loadResult, error) {
+	configs := map[string]*string{}
+	if l.fsync {
+		configs["flush.messages"] = kadm.StringPtr("1")
 	}
-	client, err := kgo.NewClient(options...)
+	if _, err := admin.CreateTopic(ctx, int32(l.partitions), int16(l.replicas), configs, l.topic); err != nil {
+		return loadResult{}, err
+	}
+	client, err := l.connect(kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.UnknownTopicRetries(-1),
+		kgo.RetryBackoffFn(func(int) time.Duration { return 50 * time.Millisecond }))
 	if err != nil {
-		return err
+		return loadResult{}, err
 	}
 	defer client.Close()
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
-	defer cancel()
+	var records []*kgo.Record
+	for partition := range int32(l.partitions) {
+		records = append(records, &kgo.Record{Partition: partition, Value: l.value})
+	}
+	return loadResult{Records: int64(len(records))}, client.ProduceSync(ctx, records...).FirstErr()
+}
+
+func (l *load) delete(ctx context.Context, admin *kadm.Client) (loadResult, error) {
+	_, err := admin.DeleteTopic(ctx, l.topic)
+	return loadResult{}, err
+}
+
+// stored returns the sum of the topic's end offsets.
+func (l *load) stored(ctx context.Context, admin *kadm.Client) (int64, error) {
+	offsets, err := admin.ListEndOffsets(ctx, l.topic)
+	if err == nil && len(offsets[l.topic]) == 0 {
+		err = kerr.UnknownTopicOrPartition
+	}
+	var sum int64
+	offsets.Each(func(end kadm.ListedOffset) { sum += end.Offset })
+	return sum, errors.Join(err, offsets.Error())
+}
+
+// onEachClient runs work on all clients at once, and adds up the record counts that it returns.
+func (l *load) onEachClient(options []kgo.Opt, work func(*kgo.Client) (int64, error)) (loadResult, error) {
+	var group sync.WaitGroup
+	var total atomic.Int64
+	failures := make([]error, l.clients)
 	began := time.Now()
-	if direction == "produce" {
-		err = produceLoad(ctx, client, recordBytes, count)
-	} else {
-		client.AddConsumeTopics(topic)
-		err = consumeLoad(ctx, client, count)
-	}
-	fmt.Println(time.Since(began).Seconds())
-	return err
-}
-
-func produceLoad(ctx context.Context, client *kgo.Client, recordBytes, count int) error {
-	value := make([]byte, recordBytes)
-	rand.New(rand.NewSource(1)).Read(value)
-	var failure atomic.Pointer[error]
-	onDelivery := func(_ *kgo.Record, err error) {
+	for index := range l.clients {
+		client, err := l.connect(options...)
 		if err != nil {
-			kept := err
-			failure.Store(&kept)
+			return loadResult{}, err
 		}
+		defer client.Close()
+		group.Go(func() {
+			count, err := work(client)
+			total.Add(count)
+			failures[index] = err
+		})
 	}
-	for range count {
-		client.Produce(context.Background(), &kgo.Record{Value: value}, onDelivery)
-	}
-	if err := client.Flush(ctx); err != nil || failure.Load() == nil {
-		return err
-	}
-	return *failure.Load()
+	group.Wait()
+	return loadResult{Records: total.Load(), Seconds: time.Since(began).Seconds()}, errors.Join(failures...)
 }
 
-func consumeLoad(ctx context.Context, client *kgo.Client, count int) error {
-	for count > 0 {
-		fetches := client.PollFetches(ctx)
-		if err := fetches.Err(); err != nil {
-			return err
-		}
-		count -= fetches.NumRecords()
+// produce fails unless every record is acknowledged and the end offsets advance by their number.
+func (l *load) produce(ctx context.Context, admin *kadm.Client) (loadResult, error) {
+	before, err := l.stored(ctx, admin)
+	if err != nil {
+		return loadResult{}, err
 	}
-	return nil
+	var options []kgo.Opt
+	if l.window > 0 {
+		options = append(options, kgo.ProducerLinger(0))
+	}
+	if l.spread {
+		options = append(options, kgo.RecordPartitioner(kgo.RoundRobinPartitioner()))
+	}
+	var isOver atomic.Bool
+	time.AfterFunc(time.Duration(l.seconds*float64(time.Second)), func() { isOver.Store(true) })
+	result, err := l.onEachClient(options, func(client *kgo.Client) (int64, error) {
+		ctx, fail := context.WithCancelCause(ctx)
+		defer fail(nil)
+		window := make(chan struct{}, l.window)
+		onDelivery := func(_ *kgo.Record, err error) {
+			if err != nil {
+				fail(err)
+			}
+			if l.window > 0 {
+				<-window
+			}
+		}
+		var sent int64
+		for share := l.records / int64(l.clients); sent == 0 || sent < share && !isOver.Load(); sent++ {
+			if l.window > 0 {
+				window <- struct{}{}
+			}
+			client.Produce(ctx, &kgo.Record{Value: l.value}, onDelivery)
+		}
+		return sent, errors.Join(client.Flush(ctx), context.Cause(ctx))
+	})
+	if err != nil {
+		return result, err
+	}
+	after, err := l.stored(ctx, admin)
+	if err == nil && after-before != result.Records {
+		err = fmt.Errorf("%d records were acknowledged, but the end offsets advanced by %d", result.Records, after-before)
+	}
+	return result, err
+}
+
+// consume fails unless each client reads every offset once, in order, with a value of the expected size.
+func (l *load) consume(ctx context.Context, admin *kadm.Client) (loadResult, error) {
+	stored, err := l.stored(ctx, admin)
+	if err != nil {
+		return loadResult{}, err
+	}
+	return l.onEachClient([]kgo.Opt{kgo.ConsumeTopics(l.topic)}, func(client *kgo.Client) (count int64, err error) {
+		next := map[int32]int64{}
+		for count < stored && err == nil {
+			fetches := client.PollFetches(ctx)
+			err = fetches.Err()
+			fetches.EachPartition(func(partition kgo.FetchTopicPartition) {
+				offset := next[partition.Partition]
+				for _, record := range partition.Records {
+					if err == nil && (record.Offset != offset || len(record.Value) != l.size) {
+						err = fmt.Errorf("partition %d: got offset %d with %d bytes, want offset %d with %d bytes",
+							record.Partition, record.Offset, len(record.Value), offset, l.size)
+					}
+					offset++
+				}
+				next[partition.Partition] = offset
+				count += int64(len(partition.Records))
+			})
+		}
+		return count, err
+	})
+}
+
+// latency measures the time from Produce until a consumer has the record. Records are sent on a schedule, without
+// waiting for earlier ones, so a stall counts for every record that it delays.
+func (l *load) latency(ctx context.Context, admin *kadm.Client) (loadResult, error) {
+	producer, err := l.connect(kgo.ProducerLinger(0))
+	if err != nil {
+		return loadResult{}, err
+	}
+	defer producer.Close()
+	consumer, err := l.connect(kgo.ConsumeTopics(l.topic))
+	if err != nil {
+		return loadResult{}, err
+	}
+	defer consumer.Close()
+	// Both clients connect and reach the end of the topic before the measurement.
+	if err := producer.ProduceSync(ctx, &kgo.Record{Value: l.value}).FirstErr(); err != nil {
+		return loadResult{}, err
+	}
+	unread, err := l.stored(ctx, admin)
+	for unread > 0 && err == nil {
+		fetches := consumer.PollFetches(ctx)
+		unread, err = unread-int64(fetches.NumRecords()), fetches.Err()
+	}
+	if err != nil {
+		return loadResult{}, err
+	}
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	count, began := max(1, int(l.seconds*float64(l.rate))), time.Now()
+	go func() {
+		for index := range count {
+			time.Sleep(time.Duration(index)*time.Second/time.Duration(l.rate) - time.Since(began))
+			sentAt := binary.BigEndian.AppendUint64(nil, uint64(time.Since(began)))
+			producer.Produce(ctx, &kgo.Record{Key: sentAt, Value: l.value}, func(_ *kgo.Record, err error) {
+				if err != nil {
+					fail(err)
+				}
+			})
+		}
+	}()
+	milliseconds := make([]float64, 0, count)
+	for len(milliseconds) < count {
+		fetches := consumer.PollFetches(ctx)
+		now := time.Since(began)
+		if err := fetches.Err(); err != nil {
+			return loadResult{}, errors.Join(err, context.Cause(ctx))
+		}
+		for record := range fetches.RecordsAll() {
+			if len(record.Key) != 8 || len(milliseconds) == count {
+				return loadResult{}, fmt.Errorf("partition %d: unexpected record at offset %d", record.Partition, record.Offset)
+			}
+			milliseconds = append(milliseconds, (now-time.Duration(binary.BigEndian.Uint64(record.Key))).Seconds()*1000)
+		}
+	}
+	slices.Sort(milliseconds)
+	return loadResult{int64(count), time.Since(began).Seconds(), milliseconds[count/2], milliseconds[count*99/100]}, nil
 }

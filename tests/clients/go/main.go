@@ -101,7 +101,7 @@ func main() {
 		}
 		return
 	}
-	if os.Args[1] == "load" && len(os.Args) == 7 {
+	if os.Args[1] == "load" {
 		if err := runLoad(os.Args[2:]); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)

@@ -1,0 +1,180 @@
+"""Compare Chronik with Apache Kafka on this machine, and write results.json, report.md and chart.svg.
+
+cases, by group:
+  node     small latency produce-100 produce-1k consume-1 consume-8 fsync (the default)
+  cluster  replicated idle topics failover (three Chronik nodes)
+  tls      tls-produce tls-consume (Chronik with and without TLS)
+  all      all of these
+
+variables:
+  CHRONIK_BINARY  a chronik-server to measure instead of building one
+  TMPDIR          the directory for the brokers' data; it needs 4 GB
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import json
+import os
+import platform
+import re
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Generator
+from pathlib import Path
+
+import compare_cluster
+import compare_docs
+from compare_chart import chart
+from compare_node import TLS_WORKLOADS, WORKLOADS, peak_memory, run_case, running, running_with_tls
+from compare_report import Results, report
+from compare_tools import Options, Samples
+
+from checks import unwind_when_terminated
+from prerequisites import CACHE, ROOT, go_suite
+
+GROUPS = {"node": list(WORKLOADS), "tls": list(TLS_WORKLOADS), "cluster": list(compare_cluster.CASES)}
+GROUPS["all"] = [case for cases in GROUPS.values() for case in cases]
+WARM_UP_S = 10.0
+
+
+def parse_arguments() -> argparse.Namespace:
+    """Parse and validate the command line, and expand the groups of cases."""
+    parser = argparse.ArgumentParser(
+        "scripts/compare", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    add = parser.add_argument
+    add("cases", nargs="*", default=["node"], metavar="CASE", help="cases or groups to run")
+    other = parser.add_mutually_exclusive_group()
+    other.add_argument("--chronik-only", action="store_true", help="do not run Kafka")
+    other.add_argument("--beside", type=Path, metavar="BINARY", help="run another chronik-server in place of Kafka")
+    add("--set", action="append", default=[], metavar="NAME=VALUE", help="configure Chronik, but not --beside")
+    add("--rounds", type=int, default=5, help="measure each system this many times (default: 5)")
+    add("--warm-up", type=float, default=WARM_UP_S, metavar="SECONDS", help="warm up Kafka per case (default: 10)")
+    add("--scale", type=float, default=1.0, help="multiply volumes, durations and the cluster's partitions and topics")
+    add("--output", type=Path, default=CACHE / "compare", metavar="DIR", help="write here (default: .cache/compare)")
+    add("--update-docs", action="store_true", help="replace the measured cases in the README and the manual")
+    add("--render", type=Path, metavar="JSON", help="use the results of an earlier run instead of measuring")
+    arguments = parser.parse_args()
+    named = {case for name in arguments.cases for case in GROUPS.get(name, [name])}
+    if unknown := sorted(named - set(GROUPS["all"])):
+        parser.error(f"unknown case '{unknown[0]}'; --help lists the cases")
+    arguments.cases = [case for case in GROUPS["all"] if case in named]
+    if arguments.rounds < 1 or not arguments.scale > 0:
+        parser.error("--rounds and --scale must be positive")
+    if any("=" not in setting for setting in arguments.set):
+        parser.error("--set needs NAME=VALUE")
+    for path in (arguments.beside, arguments.render, os.environ.get("CHRONIK_BINARY")):
+        if path and not Path(path).is_file():
+            parser.error(f"{path} is not a file")
+    is_reduced = arguments.scale != 1 or arguments.warm_up < WARM_UP_S
+    arguments.is_standard = not (is_reduced or arguments.chronik_only or arguments.beside or arguments.set)
+    if arguments.update_docs and not arguments.is_standard:
+        parser.error("--update-docs excludes --scale, --set, --beside, --chronik-only and a shorter --warm-up")
+    return arguments
+
+
+def prepare(arguments: argparse.Namespace) -> tuple[Options, dict[str, Path]]:
+    """Install and build what the cases need. Return the options, and the programs of the single-node systems."""
+    others, needs = {}, ["go"]
+    if arguments.beside:
+        others["other"] = arguments.beside
+    elif not arguments.chronik_only and WORKLOADS.keys() & arguments.cases:
+        others["kafka"] = Path(os.environ["COMPARED_KAFKA_LIBS"])
+        needs.append("compared-kafka")
+    if TLS_WORKLOADS.keys() & arguments.cases:
+        needs.append("openssl")
+    subprocess.run([ROOT / "scripts/test", "--install", *needs], check=True)
+    if given := os.environ.get("CHRONIK_BINARY"):
+        binary = Path(given).resolve()
+    else:
+        subprocess.run(["cargo", "build", "--release", "--locked", "--bin", "chronik-server"], cwd=ROOT, check=True)
+        binary = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "release/chronik-server"
+    if arguments.is_standard:
+        # The kernel would otherwise write back the build's files during the measurement.
+        os.sync()
+    pairs = (setting.split("=", 1) for setting in arguments.set)
+    settings = {"CHRONIK_" + name.upper().replace(".", "_"): value for name, value in pairs}
+    options = Options(binary, go_suite(), arguments.rounds, arguments.scale, arguments.warm_up, settings)
+    return options, {"chronik": binary, **others}
+
+
+def describe_run(options: Options, programs: dict[str, Path]) -> str:
+    """Describe the hardware, the software and the size of this run."""
+
+    def first_line(*command: str | Path) -> str:
+        return subprocess.check_output(command, text=True).splitlines()[0]
+
+    model = re.search(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text())
+    memory_gib = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / 2**30
+    file_system = first_line("findmnt", "--noheadings", "--output=FSTYPE", "--target", tempfile.gettempdir())
+    software = [first_line(options.binary, "--version")]
+    software += re.findall(r"franz-go v\S+", (ROOT / "tests/clients/go/go.mod").read_text())
+    if "kafka" in programs:
+        version = next(programs["kafka"].glob("kafka_*.jar")).stem.split("-", 1)[1]
+        software.append(f"Apache Kafka {version} on {' '.join(first_line('java', '--version').split()[:2])}")
+    scale = "" if options.scale == 1 else f" **Volumes and counts are scaled by {options.scale:g}.**"
+    return (
+        f"Measured on {time.strftime('%Y-%m-%d')} with {len(os.sched_getaffinity(0))} cores "
+        f"({model[1] if model else platform.machine()}), {memory_gib:.0f} GiB of memory, {file_system} and "
+        f"Linux {platform.release().split('-')[0]}: {', '.join(software)}. Rounds: {options.rounds}.{scale}"
+    )
+
+
+def measure(
+    cases: list[str], options: Options, programs: dict[str, Path]
+) -> Generator[tuple[str, Samples], None, None]:
+    """Run the cases, and yield the samples of each."""
+    if selected := [case for case in cases if case in WORKLOADS]:
+        with contextlib.ExitStack() as stack:
+            systems = [stack.enter_context(running(name, program, options)) for name, program in programs.items()]
+            for case in selected:
+                yield case, run_case(case, systems, options)
+            yield "memory", peak_memory(systems)
+    if selected := [case for case in cases if case in TLS_WORKLOADS]:
+        with running("chronik", options.binary, options) as plain, running_with_tls(options) as encrypted:
+            for case in selected:
+                yield case, run_case(case, [plain, encrypted], options)
+    for case in cases:
+        if case in compare_cluster.CASES:
+            yield case, compare_cluster.CASES[case](options)
+
+
+def save(results: Results, arguments: argparse.Namespace) -> None:
+    """Write the output files, and the documentation if requested."""
+    arguments.output.mkdir(parents=True, exist_ok=True)
+    for name, render in (("results.json", compare_docs.to_json), ("report.md", report), ("chart.svg", chart)):
+        (arguments.output / name).write_text(render(results))
+    if arguments.update_docs:
+        if not all(result["is_standard"] for result in results.values()):
+            sys.exit("cannot update the docs: the results come from a run with non-standard options; measure again")
+        # The published peak covers all single-node cases.
+        new = {case: it for case, it in results.items() if case != "memory" or results.keys() >= WORKLOADS.keys()}
+        for path, content in compare_docs.generate(ROOT, new).items():
+            path.write_text(content)
+
+
+def main() -> None:
+    """Run the comparison. Results are saved after each case, so a failure does not lose the earlier ones."""
+    arguments = parse_arguments()
+    unwind_when_terminated()
+    results: Results = {}
+    if arguments.render:
+        results = json.loads(arguments.render.read_text())
+        save(results, arguments)
+    else:
+        options, programs = prepare(arguments)
+        run, began = describe_run(options, programs), time.monotonic()
+        with contextlib.closing(measure(arguments.cases, options, programs)) as measured:
+            for case, samples in measured:
+                results[case] = {"run": run, "is_standard": arguments.is_standard, "samples": samples}
+                save(results, arguments)
+                print(f"{time.monotonic() - began:4.0f} s  {case}", file=sys.stderr, flush=True)
+    print(f"\n{report(results)}\nThe results are in {arguments.output}.")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,158 @@
+"""The single-node cases. All brokers stay up for the whole run, and take turns under the same load."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import tempfile
+import time
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+
+from compare_tools import MB, Options, Sample, Samples, System, add_sample, bare_copy, touch_page_cache
+
+import security
+from daemon import Chronik, Daemon, Kafka
+
+# A produce turn ends after this time if it has not written its volume yet.
+TURN_S = 2.0
+LATENCY_TURN_S = 3.0
+LATENCY_RATE = 500
+# At 500 records/s, a JVM would need minutes to compile the code that this case uses.
+LATENCY_WARM_UP_RATE = 5_000
+DELETE_DELAY_MS = "200"
+CHRONIK_SETTINGS = {"CHRONIK_HTTP_PORT": "0", "CHRONIK_LOG_SEGMENT_DELETE_DELAY_MS": DELETE_DELAY_MS}
+
+
+@dataclass(frozen=True)
+class Workload:
+    """The arguments of `go-suite load` for one turn."""
+
+    action: str
+    size: int
+    megabytes: int
+    flags: str = ""
+    topic_flags: str = ""
+
+
+# The cases with the most requests come first, because they warm up a JVM for the others.
+WORKLOADS = {
+    "small": Workload("produce", 100, 30, "-clients 16 -window 1"),
+    "latency": Workload("latency", 100, 1),
+    "produce-100": Workload("produce", 100, 250),
+    "produce-1k": Workload("produce", 1000, 800),
+    "consume-1": Workload("consume", 1000, 1000),
+    "consume-8": Workload("consume", 1000, 400, "-clients 8"),
+    "fsync": Workload("produce", 1000, 300, "-clients 4 -window 1000 -spread", "-partitions 100 -fsync"),
+}
+TLS_WORKLOADS = {"tls-produce": WORKLOADS["produce-1k"], "tls-consume": WORKLOADS["consume-1"]}
+
+
+class ProductionKafka(Kafka):
+    """Kafka with the heap and JVM options of its start scripts, instead of the tests' options for a quick start."""
+
+    def command(self) -> list[str]:
+        options = (
+            "-Xmx1G -Xms1G -server -XX:+UseG1GC -XX:MaxGCPauseMillis=20 -XX:InitiatingHeapOccupancyPercent=35 "
+            "-XX:+ExplicitGCInvokesConcurrent -XX:MaxInlineLevel=15 -Dorg.slf4j.simpleLogger.defaultLogLevel=warn "
+            # `System.jit_s` cannot count a compiler thread that has exited.
+            "-XX:-UseDynamicNumberOfCompilerThreads"
+        )
+        return ["java", *options.split(), "-cp", f"{self.libs}/*", "kafka.Kafka", str(self.properties)]
+
+
+@contextlib.contextmanager
+def running(name: str, program: Path, options: Options) -> Iterator[System]:
+    """Run one broker. `program` is a chronik-server, or the directory of the jars if `name` is `kafka`."""
+    with tempfile.TemporaryDirectory(prefix="chronik-compare-") as directory:
+        node: Daemon
+        if name == "kafka":
+            node = ProductionKafka(program, Path(directory, "data"))
+            node.configs = {"log.segment.delete.delay.ms": DELETE_DELAY_MS, "log.initial.task.delay.ms": "0"}
+        else:
+            node = Chronik(program, Path(directory, "data"))
+            node.settings = CHRONIK_SETTINGS | (options.settings if name == "chronik" else {})
+        try:
+            node.start()
+            yield System(name, [node], options.go_suite)
+        finally:
+            node.kill()
+
+
+@contextlib.contextmanager
+def running_with_tls(options: Options) -> Iterator[System]:
+    """Run Chronik with TLS and without authentication."""
+    with security.certificate_authority("server") as directory:
+        settings = CHRONIK_SETTINGS | options.settings | security.tls_settings(directory)
+        with security.broker(options.binary, directory, settings) as node:
+            client = {"KAFKA_CA": str(directory / "ca.pem"), "KAFKA_STORE": str(directory / "server.store")}
+            yield System("tls", [node], options.go_suite, client)
+
+
+def write_turn(system: System, workload: Workload, options: Options, is_warm_up: bool = False) -> Sample:
+    """Run a produce or latency load on a new topic."""
+    records = options.scaled(workload.megabytes * MB / workload.size)
+    if workload.action == "latency":
+        rate = LATENCY_WARM_UP_RATE if is_warm_up else LATENCY_RATE
+        flags = f"-rate {rate} -seconds {LATENCY_TURN_S * options.scale}"
+    else:
+        flags = f"-records {records} -seconds {TURN_S * options.scale} {workload.flags}"
+    with system.topic(f"-size {workload.size} {workload.topic_flags}") as topic:
+        if not is_warm_up:
+            system.settle()
+            touch_page_cache(records * workload.size * len(system.nodes))
+        sample = system.measure(workload.action, topic, workload.size, flags)
+        stored = sum(file.stat().st_size for file in system.files(topic) if file.suffix == ".log")
+    system.settle()
+    return sample | {"disk_bytes_record": stored / sample["records"]}
+
+
+def fill(system: System, topic: str, workload: Workload, options: Options) -> None:
+    """Write the records of a consume case. They are synced, so that no writeback runs during the measurement."""
+    records = options.scaled(workload.megabytes * MB / workload.size)
+    system.load("produce", topic, f"-size {workload.size} -records {records} -seconds 240")
+    for path in system.files(topic):
+        if path.suffix == ".log":
+            with path.open("rb") as file:
+                os.fsync(file.fileno())
+
+
+def alternate(turns: dict[str, Callable[[], Sample]], rounds: int) -> Samples:
+    """Run each turn once per round, in the order A B, B A, so that drift affects all systems equally."""
+    samples: Samples = {}
+    for number in range(rounds):
+        for name in reversed(turns) if number % 2 else turns:
+            add_sample(samples, name, turns[name]())
+    return samples
+
+
+def run_case(case: str, systems: list[System], options: Options) -> Samples:
+    """Warm up each system with a case's load, and then measure them in turn."""
+    workload = (WORKLOADS | TLS_WORKLOADS)[case]
+    turns: dict[str, Callable[[], Sample]] = {}
+    with contextlib.ExitStack() as topics:
+        for system in systems:
+            if workload.action == "consume":
+                topic = topics.enter_context(system.topic(f"-size {workload.size}"))
+                fill(system, topic, workload, options)
+                warm_up = turn = partial(system.measure, "consume", topic, workload.size, workload.flags)
+            else:
+                turn = partial(write_turn, system, workload, options)
+                warm_up = partial(turn, is_warm_up=True)
+            turns[system.name] = turn
+            # The first load on a JVM compiles most of the code that all cases share.
+            until = time.monotonic() + options.warm_up_s * options.scale * (1 if system.is_warm else 3)
+            warm_up()
+            while system.name == "kafka" and time.monotonic() < until:
+                warm_up()
+            system.is_warm = True
+        if case == "produce-1k":
+            turns["copy"] = partial(bare_copy, options.scaled(workload.megabytes * MB))
+        return alternate(turns, options.rounds)
+
+
+def peak_memory(systems: list[System]) -> Samples:
+    """Return each broker's peak resident memory since its start."""
+    return {system.name: {"peak_mb": [system.nodes[0].memory_bytes() / MB]} for system in systems}

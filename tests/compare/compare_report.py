@@ -1,0 +1,254 @@
+"""Turns samples into medians, ratios, verdicts and Markdown tables."""
+
+from __future__ import annotations
+
+import math
+import statistics
+from dataclasses import dataclass
+from typing import TypedDict
+
+from compare_tools import Samples
+
+NOT_MEASURED = "Not measured."
+# Producing 1 KB records also meets its target within this multiple of the bare copy.
+COPY_TARGET = 1.2
+# A smaller lead than this counts as level.
+LEVEL_MARGIN = 1.1
+
+
+class Result(TypedDict):
+    """The measurements of one case, and a description of the run that they come from."""
+
+    run: str
+    # Whether the run used the method that the documentation describes.
+    is_standard: bool
+    samples: Samples
+
+
+Results = dict[str, Result]
+
+LABELS = {
+    "produce-1k": "Produce 1 KB, large batches",
+    "produce-100": "Produce 100 B, large batches",
+    "small": "Small requests, 16 producers",
+    "consume-1": "Consume, 1 reader",
+    "consume-8": "Consume, 8 readers",
+    "fsync": "Fsync before ack, 100 partitions",
+    "latency": "End to end at 500 records/s",
+    "memory": "Peak memory",
+}
+UNITS = {"cpu_s_gb": "CPU s/GB", "p99_ms": "p99 ms", "peak_mb": "MB", "mb_s": "MB/s"}
+# Case, metric and target ratio. The target is a minimum for throughput, and otherwise a maximum.
+TARGETS = [
+    ("produce-1k", "cpu_s_gb", 0.4),
+    ("produce-100", "cpu_s_gb", 0.25),
+    ("small", "cpu_s_gb", 0.17),
+    ("consume-1", "cpu_s_gb", 0.4),
+    ("consume-8", "cpu_s_gb", 0.4),
+    ("latency", "p99_ms", 0.2),
+    ("memory", "peak_mb", 0.15),
+    *[(case, "mb_s", 1.0) for case in ("produce-1k", "produce-100", "small", "consume-1", "consume-8")],
+    ("fsync", "mb_s", 5.0),
+]
+
+
+def values(results: Results, case: str, metric: str, system: str = "chronik") -> list[float]:
+    """Return the samples of a metric, or none if it was not measured."""
+    return results[case]["samples"].get(system, {}).get(metric, []) if case in results else []
+
+
+def median(results: Results, case: str, metric: str, system: str = "chronik") -> float:
+    """Return the median of a metric, or NaN if it was not measured."""
+    return statistics.median(values(results, case, metric, system) or [math.nan])
+
+
+def number(value: float) -> str:
+    """Format a value with at least three significant digits and no exponent."""
+    if math.isnan(value):
+        return "not measured"
+    decimals = max(0, 2 - math.floor(math.log10(abs(value)))) if value else 0
+    return f"{value:,.{decimals}f}"
+
+
+def spread(samples: list[float]) -> str:
+    """Format the median, and the range if there are several samples."""
+    text = number(statistics.median(samples))
+    return f"{text} ({number(min(samples))}–{number(max(samples))})" if len(samples) > 1 else text
+
+
+def table(head: list[str], lines: list[list[str]]) -> str:
+    """Format a Markdown table."""
+    if not lines:
+        return NOT_MEASURED
+    first, *rest = [f"| {' | '.join(cells)} |" for cells in [head, *lines]]
+    return "\n".join([first, "|" + "---|" * len(head), *rest])
+
+
+def verdict(is_met: bool) -> str:
+    """Format whether a target is met."""
+    return "yes" if is_met else "**no**"
+
+
+@dataclass
+class Row:
+    """One metric of one case, for Chronik and the system that it is compared with."""
+
+    case: str
+    metric: str
+    target: float
+    ours: list[float]
+    theirs: list[float]
+    # Chronik's CPU time as a multiple of the bare copy's. NaN in the rows that have no such target.
+    copy_ratio: float
+
+    @property
+    def label(self) -> str:
+        """The case and the unit."""
+        return f"{LABELS[self.case]}: {UNITS[self.metric]}"
+
+    @property
+    def is_throughput(self) -> bool:
+        """Whether higher is better."""
+        return self.metric == "mb_s"
+
+    @property
+    def ratio(self) -> float:
+        """Chronik's median divided by the other system's."""
+        return statistics.median(self.ours) / statistics.median(self.theirs)
+
+    def is_met(self) -> bool:
+        """Whether the unrounded ratio reaches the target."""
+        if self.is_throughput:
+            return self.ratio >= self.target
+        return self.ratio <= self.target or self.copy_ratio <= COPY_TARGET
+
+    def standing(self) -> str | None:
+        """Describe Kafka's standing, unless Chronik is clearly ahead."""
+        lead = self.ratio if self.is_throughput else 1 / self.ratio
+        if lead < 1:
+            return "Kafka is ahead"
+        if lead < LEVEL_MARGIN:
+            return "level"
+        if min(self.ours) <= max(self.theirs) and min(self.theirs) <= max(self.ours):
+            return "Chronik's median is better, but the ranges overlap"
+        return None
+
+
+def baseline(results: Results) -> str | None:
+    """Return the system that Chronik was compared with."""
+    return next((name for it in results.values() for name in it["samples"] if name in ("kafka", "other")), None)
+
+
+def rows(results: Results) -> list[Row]:
+    """Return the measured rows of the single-node table."""
+    found = []
+    for case, metric, target in TARGETS:
+        if ours := values(results, case, metric):
+            copy = median(results, case, metric, "copy") if metric == "cpu_s_gb" else math.nan
+            theirs = values(results, case, metric, baseline(results) or "")
+            found.append(Row(case, metric, target, ours, theirs, statistics.median(ours) / copy))
+    return found
+
+
+def node_table(results: Results) -> str:
+    """Format the single-node results. The targets apply only to a comparison with Kafka."""
+    other, lines, note = baseline(results), [], ""
+    head = [
+        "Case",
+        "Chronik",
+        *{"kafka": ["Kafka", "Ratio", "Target", "Met"], "other": ["Other", "Ratio"], None: []}[other],
+    ]
+    for row in rows(results):
+        target = f"{'≥' if row.is_throughput else '≤'} {row.target:g}"
+        if not math.isnan(row.copy_ratio):
+            target += f", or ≤ {COPY_TARGET} × bare copy"
+            note = (
+                f"\n\nA bare socket-to-file copy takes {spread(values(results, row.case, row.metric, 'copy'))} "
+                f"CPU s/GB. Producing 1 KB records to Chronik takes {number(row.copy_ratio)} times that."
+            )
+        compared = [spread(row.theirs), number(row.ratio), target, verdict(row.is_met())] if other else []
+        lines.append([row.label, spread(row.ours), *compared][: len(head)])
+    return table(head, lines) + note
+
+
+def level_or_ahead(results: Results) -> str:
+    """List the rows in which Chronik is not clearly ahead of Kafka."""
+    if baseline(results) != "kafka":
+        return NOT_MEASURED
+    lines = [f"- {row.label}, ratio {number(row.ratio)}: {row.standing()}." for row in rows(results) if row.standing()]
+    return "\n".join(lines) or "Chronik is clearly ahead in every row of the table."
+
+
+def headline(results: Results) -> str:
+    """Summarize the single-node ratios for the README."""
+    names = {
+        "cpu_s_gb": "Broker CPU per GB produced or consumed",
+        "mb_s": "Throughput",
+        "fsync": "Throughput with fsync before each acknowledgement",
+        "p99_ms": "End-to-end p99 latency",
+        "peak_mb": "Peak memory",
+    }
+    ratios: dict[str, list[float]] = {}
+    for row in rows(results):
+        ratios.setdefault(names.get(row.case) or names[row.metric], []).append(row.ratio)
+    lines = [
+        [name, " to ".join(f"{it:.2f}" for it in sorted({min(found), max(found)}))] for name, found in ratios.items()
+    ]
+    return table(["One node, franz-go", "Chronik ÷ Kafka"], lines)
+
+
+def cluster_table(results: Results) -> str:
+    """Format the three-node results."""
+    lines = []
+
+    def add(label: str, samples: list[float], maximum: float | None = None) -> None:
+        if samples:
+            target = [f"≤ {maximum:g}", verdict(statistics.median(samples) <= maximum)] if maximum else ["", ""]
+            lines.append([label, spread(samples), *target])
+
+    add("Produce 1 KB, large batches: cluster CPU s/GB", values(results, "replicated", "cpu_s_gb"))
+    add("The same: MB/s", values(results, "replicated", "mb_s"))
+    add("One record at a time: cluster CPU µs per record", values(results, "idle", "record_us_none"))
+    add("The same beside 10,000 idle partitions", values(results, "idle", "record_us_many"))
+    if "idle" in results:
+        ratio = median(results, "idle", "record_us_many") / median(results, "idle", "record_us_none")
+        add("Ratio of these two", [ratio], 1.5)
+    add("Idle node without replicas: % of a core", values(results, "idle", "cpu_percent_none"))
+    add("Idle node with 50,000 replicas: % of a core", values(results, "idle", "cpu_percent_many"), 2)
+    add("Idle node without replicas: resident MB", values(results, "idle", "rss_mb_none"))
+    add("Idle node with 50,000 replicas: resident MB", values(results, "idle", "rss_mb_many"))
+    add("New topic beside 500 topics: cluster CPU ms", values(results, "topics", "topic_ms_few"))
+    add("New topic beside 5,000 topics: cluster CPU ms", values(results, "topics", "topic_ms_many"))
+    for role, name in (("broker", "a broker"), ("controller", "the controller")):
+        led, accepted = (values(results, "failover", f"{metric}_s_{role}") for metric in ("leaders", "accepted"))
+        add(f"`kill -9` of {name}: seconds until 10,000 partitions have live leaders", led)
+        add("The same, until each has acknowledged a record", accepted, 1)
+    add("Seconds for those 10,000 writes without a failure", values(results, "failover", "accepted_s_healthy"))
+    return table(["Three nodes", "Chronik", "Target", "Met"], lines)
+
+
+def tls_table(results: Results) -> str:
+    """Format Chronik's results with and without TLS."""
+    lines = [
+        [f"{label}: {UNITS[metric]}", *(spread(values(results, case, metric, it)) for it in ("chronik", "tls"))]
+        for case, label in (("tls-produce", LABELS["produce-1k"]), ("tls-consume", LABELS["consume-1"]))
+        for metric in ("cpu_s_gb", "mb_s")
+        if case in results
+    ]
+    return table(["Chronik", "Plaintext", "TLS"], lines)
+
+
+def runs(results: Results) -> str:
+    """Describe the runs that the results come from."""
+    cases: dict[str, list[str]] = {}
+    for case, result in results.items():
+        cases.setdefault(result["run"], []).append(f"`{case}`")
+    if len(cases) <= 1:
+        return next(iter(cases), NOT_MEASURED)
+    return "\n".join(f"- {', '.join(names)}: {run}" for run, names in cases.items())
+
+
+def report(results: Results) -> str:
+    """Format everything that was measured."""
+    parts = [part(results) for part in (runs, node_table, level_or_ahead, cluster_table, tls_table)]
+    return "\n\n".join(part for part in parts if part != NOT_MEASURED) + "\n"

@@ -1,0 +1,165 @@
+"""The load generator, CPU clocks and the bare copy, which the single-node and cluster cases share."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import socket
+import subprocess
+import tempfile
+import time
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from checks import expect
+from cluster import eventually
+from daemon import Daemon
+
+MB, GB = 1e6, 1e9
+CHUNK_BYTES = 256 << 10
+# A broker has finished its deferred work if it uses less than a tenth of a core for one interval.
+QUIET_INTERVAL_S, QUIET_INTERVALS_MAX = 0.05, 10
+
+# One measurement, by metric.
+Sample = dict[str, float]
+# All measurements of a case, by system and metric.
+Samples = dict[str, dict[str, list[float]]]
+
+
+@dataclass
+class Options:
+    """The programs and the size of a run."""
+
+    binary: Path
+    go_suite: Path
+    rounds: int
+    # Multiplies volumes, durations, and the numbers of partitions and topics in the cluster cases.
+    scale: float
+    warm_up_s: float
+    # Environment variables for `binary`.
+    settings: dict[str, str] = field(default_factory=dict)
+
+    def scaled(self, count: float) -> int:
+        """Scale a count, to at least 1."""
+        return max(1, round(count * self.scale))
+
+
+def add_sample(samples: Samples, system: str, sample: Sample) -> None:
+    """Append a measurement."""
+    for metric, value in sample.items():
+        samples.setdefault(system, {}).setdefault(metric, []).append(round(value, 6))
+
+
+@dataclass
+class System:
+    """A running broker or cluster, and the means to load it."""
+
+    name: str
+    nodes: Sequence[Daemon]
+    go_suite: Path
+    client_environment: dict[str, str] = field(default_factory=dict)
+    is_warm: bool = False
+
+    def load(self, action: str, topic: str, flags: str = "") -> Sample:
+        """Run `go-suite load`, which verifies the record counts."""
+        command = [str(self.go_suite), "load", action, self.nodes[0].bootstrap, topic, *flags.split()]
+        # Fewer garbage collections in the client leave more CPU to the broker.
+        environment = {"GOGC": "400", **self.client_environment}
+        done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
+        if done.returncode != 0:
+            raise RuntimeError(f"the load on {self.name} failed: {done.stderr}\n{self.nodes[0].log_tail()}")
+        result: Sample = json.loads(done.stdout)
+        return result
+
+    @contextlib.contextmanager
+    def topic(self, flags: str) -> Iterator[str]:
+        """Create a topic. Afterwards delete it and wait until its files are gone, which bounds the disk use."""
+        name = f"load{time.monotonic_ns()}"
+        self.load("create", name, flags)
+        yield name
+        self.load("delete", name)
+        eventually(f"{self.name} deletes {name}", lambda: not self.files(name))
+
+    def files(self, topic: str) -> list[Path]:
+        """Return the files of a topic's replicas."""
+        return [file for node in self.nodes for file in node.data_dir.glob(f"{topic}-*/*")]
+
+    def pids(self) -> list[int]:
+        """Return the nodes' process ids."""
+        return [node.process.pid for node in self.nodes if node.process]
+
+    def cpu_s(self) -> float:
+        """Return the nodes' user and system time, including that of threads that have exited."""
+        # This is the clock that clock_getcpuclockid(3) returns. /proc/PID/stat only counts ticks of 10 ms.
+        return sum(time.clock_gettime(~pid << 3 | 2) for pid in self.pids())
+
+    def jit_s(self) -> float:
+        """Return the CPU time of a JVM's compiler threads."""
+        nanoseconds = 0
+        for task in (task for pid in self.pids() for task in Path(f"/proc/{pid}/task").iterdir()):
+            with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+                if "CompilerThre" in (task / "comm").read_text():
+                    nanoseconds += int((task / "schedstat").read_text().split()[0])
+        return nanoseconds / 1e9
+
+    def settle(self) -> None:
+        """Wait briefly for deferred work, so that it counts towards the load that caused it."""
+        for _ in range(QUIET_INTERVALS_MAX):
+            before = self.cpu_s()
+            time.sleep(QUIET_INTERVAL_S)
+            if self.cpu_s() - before < QUIET_INTERVAL_S / 10:
+                return
+
+    def measure(self, action: str, topic: str, size: int, flags: str) -> Sample:
+        """Run a load with values of `size` bytes, and return its rates and costs."""
+        cpu_before, jit_before = self.cpu_s(), self.jit_s()
+        result = self.load(action, topic, f"-size {size} {flags}")
+        self.settle()
+        jit_s = self.jit_s() - jit_before
+        cpu_s = self.cpu_s() - cpu_before - jit_s
+        return result | rates(result["records"], size, result["seconds"], cpu_s) | {"jit_s": jit_s}
+
+
+def rates(records: float, size: int, seconds: float, cpu_s: float) -> Sample:
+    """Return throughput and CPU costs. Only the bytes of record values count."""
+    return {
+        "mb_s": records * size / MB / seconds,
+        "cpu_s_gb": cpu_s / (records * size / GB),
+        "cpu_us_record": cpu_s / records * 1e6,
+    }
+
+
+def touch_page_cache(byte_count: float) -> None:
+    """Fill and free more page cache than a load is about to write.
+
+    A virtual machine returns unused memory to its host, and the first write to it then costs several times as much.
+    """
+    chunk = bytes(CHUNK_BYTES)
+    with tempfile.TemporaryFile(buffering=0) as file:
+        for _ in range(int(1.5 * byte_count / CHUNK_BYTES)):
+            file.write(chunk)
+
+
+def bare_copy(byte_count: int) -> Sample:
+    """Measure a thread that only receives from a loopback socket and appends to a file."""
+    chunk, chunk_count = os.urandom(CHUNK_BYTES), max(1, byte_count // CHUNK_BYTES)
+
+    def send(address: tuple[str, int]) -> None:
+        with socket.create_connection(address) as sender:
+            for _ in range(chunk_count):
+                sender.sendall(chunk)
+
+    touch_page_cache(byte_count)
+    with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor(1) as pool:
+        pool.submit(send, listener.getsockname())
+        with listener.accept()[0] as receiver, tempfile.TemporaryFile(buffering=0) as file:
+            buffer = memoryview(bytearray(CHUNK_BYTES))
+            began, cpu_before = time.monotonic(), time.thread_time()
+            while length := receiver.recv_into(buffer, CHUNK_BYTES, socket.MSG_WAITALL):
+                file.write(buffer[:length])
+            sample = rates(chunk_count, CHUNK_BYTES, time.monotonic() - began, time.thread_time() - cpu_before)
+            expect("bytes copied", file.tell(), chunk_count * CHUNK_BYTES)
+    return sample

@@ -1,0 +1,146 @@
+"""The arithmetic of scripts/compare, and a tiny run of each case against Chronik."""
+
+from __future__ import annotations
+
+import json
+import math
+import os
+import subprocess
+from functools import partial
+from pathlib import Path
+from xml.etree import ElementTree
+
+import compare_docs
+import pytest
+from compare_chart import BARS_WIDTH, BARS_X, chart
+from compare_node import alternate, running
+from compare_report import TARGETS, Results, cluster_table, level_or_ahead, node_table, rows
+from compare_sizing import DESCRIPTIONS, Example, unit_costs
+from compare_tools import Options, Sample, Samples, rates
+
+from compare import GROUPS
+
+from prerequisites import ROOT, go_suite
+
+
+def result(case: str, samples: Samples) -> Results:
+    return {case: {"run": "A test.", "is_standard": False, "samples": samples}}
+
+
+def measured(case: str, metric: str, **systems: list[float]) -> Results:
+    return result(case, {system: {metric: values} for system, values in systems.items()})
+
+
+def compare(binary: Path, *arguments: str | Path) -> subprocess.CompletedProcess[str]:
+    command, environment = [ROOT / "scripts/compare", *arguments], os.environ | {"CHRONIK_BINARY": str(binary)}
+    return subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
+
+
+def test_rates_count_decimal_bytes_of_values() -> None:
+    assert rates(500_000, 1000, 2, 0.25) == {"mb_s": 250, "cpu_s_gb": 0.5, "cpu_us_record": 0.5}
+
+
+def test_systems_swap_their_order_each_round() -> None:
+    order = []
+
+    def turn(name: str) -> Sample:
+        order.append(name)
+        return {"turn": len(order)}
+
+    samples = alternate({name: partial(turn, name) for name in "AB"}, 3)
+    assert samples == {"A": {"turn": [1, 4, 5]}, "B": {"turn": [2, 3, 6]}}
+
+
+def test_a_row_has_medians_ranges_and_the_ratio_of_medians() -> None:
+    text = node_table(measured("consume-1", "cpu_s_gb", chronik=[9, 1, 2], kafka=[4, 8, 1200]))
+    assert text.endswith("| 2.00 (1.00–9.00) | 8.00 (4.00–1,200) | 0.250 | ≤ 0.4 | yes |")
+
+
+@pytest.mark.parametrize(
+    ("results", "is_met"),
+    [
+        (measured("consume-1", "cpu_s_gb", chronik=[4], kafka=[10]), True),
+        (measured("consume-1", "cpu_s_gb", chronik=[4.001], kafka=[10]), False),
+        (measured("fsync", "mb_s", chronik=[50], kafka=[10]), True),
+        (measured("fsync", "mb_s", chronik=[49], kafka=[10]), False),
+        (measured("produce-1k", "cpu_s_gb", chronik=[6], kafka=[10], copy=[5]), True),
+        (measured("produce-1k", "cpu_s_gb", chronik=[6], kafka=[10], copy=[4.9]), False),
+        (measured("produce-1k", "mb_s", chronik=[6], kafka=[10], copy=[20]), False),
+    ],
+)
+def test_a_target_is_met_up_to_its_bound(results: Results, is_met: bool) -> None:
+    assert [row.is_met() for row in rows(results)] == [is_met]
+
+
+@pytest.mark.parametrize(
+    ("metric", "ours", "words"),
+    [
+        ("mb_s", [9], "Kafka is ahead"),
+        ("cpu_s_gb", [12], "Kafka is ahead"),
+        ("mb_s", [10.5], "level"),
+        ("mb_s", [9, 20, 21], "ranges overlap"),
+        ("cpu_s_gb", [5], "clearly ahead"),
+    ],
+)
+def test_rows_without_a_clear_lead_are_listed(metric: str, ours: list[float], words: str) -> None:
+    assert words in level_or_ahead(measured("small", metric, chronik=ours, kafka=[10]))
+
+
+def test_idle_partitions_that_double_the_cost_miss_the_target() -> None:
+    results = result("idle", {"chronik": {"record_us_none": [100], "record_us_many": [200]}})
+    assert "| 2.00 | ≤ 1.5 | **no** |" in cluster_table(results)
+
+
+def test_bars_are_proportional_to_the_medians() -> None:
+    drawing = ElementTree.fromstring(chart(measured("small", "mb_s", chronik=[8], kafka=[1, 2, 6])))
+    widths = [float(it.attrib["width"]) for it in drawing.findall(f"{{*}}rect[@x='{BARS_X}']")]
+    assert widths == [BARS_WIDTH, BARS_WIDTH / 4]
+
+
+def test_unit_costs_are_derived_only_from_measured_cases() -> None:
+    costs = unit_costs(
+        measured("produce-1k", "cpu_s_gb", chronik=[1])
+        | measured("replicated", "cpu_s_gb", chronik=[4])
+        | measured("consume-1", "cpu_s_gb", chronik=[1])
+        | measured("tls-produce", "cpu_s_gb", chronik=[1], tls=[1.25])
+        | result("idle", {"chronik": {"cpu_percent_none": [1], "cpu_percent_many": [11]}})
+    )
+    known = {name: cost for name, cost in costs.items() if not math.isnan(cost)}
+    assert known == pytest.approx({"write": 1, "follow": 1.5, "tls_in": 0.25, "idle": 2})
+
+
+def test_an_example_follows_the_documented_formulas() -> None:
+    costs = dict(zip(DESCRIPTIONS, [1, 2, 0.5, 0.2, 0.1, 100, 10, 100, 8, 20, 1.4], strict=True))
+    example = Example(nodes=5, mb_s=1000, readers=4, requests_s=7000, partitions=10_000, connections=2000, hours=1)
+    assert list(example.needs(costs).values()) == pytest.approx([4, 4.6, 400, 5400, 750, 1500])
+
+
+def test_a_page_without_its_markers_is_rejected() -> None:
+    with pytest.raises(ValueError, match="restore the markers"):
+        compare_docs.replace_section("<!-- scripts/compare: node -->\nText", "node", "")
+
+
+def test_the_documentation_matches_the_published_results() -> None:
+    stale = [path.name for path, content in compare_docs.generate(ROOT, {}).items() if path.read_text() != content]
+    assert not stale, "run scripts/compare --render docs/performance.json --update-docs"
+
+
+def test_a_tiny_run_fills_every_section_but_cannot_be_published(binary: Path, tmp_path: Path) -> None:
+    done = compare(binary, "all", "--beside", binary, "--scale=0.002", "--rounds=1", "--output", tmp_path)
+    assert done.returncode == 0, done.stderr
+    results = json.loads((tmp_path / "results.json").read_text())
+    assert set(results) == {*GROUPS["all"], "memory"}
+    assert [(len(row.ours), len(row.theirs)) for row in rows(results)] == [(1, 1)] * len(TARGETS)
+    # Each partition starts with one record.
+    assert results["consume-8"]["samples"]["chronik"]["records"] == [8 * (800 + 6)]
+    assert not any(map(math.isnan, unit_costs(results).values()))
+    refused = compare(binary, "--render", tmp_path / "results.json", "--update-docs", "--output", tmp_path)
+    assert (refused.returncode, "non-standard options" in refused.stderr) == (1, True)
+
+
+def test_a_load_fails_on_rejected_or_unexpected_records(binary: Path) -> None:
+    with running("chronik", binary, Options(binary, go_suite(), 1, 1, 0)) as system, system.topic("-size 10") as topic:
+        with pytest.raises(RuntimeError, match="with 10 bytes, want offset 0 with 11 bytes"):
+            system.load("consume", topic, "-size 11")
+        with pytest.raises(RuntimeError, match="MESSAGE_TOO_LARGE"):
+            system.load("produce", topic, "-size 2000000 -records 1")
