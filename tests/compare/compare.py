@@ -8,7 +8,7 @@ cases, by group:
 
 variables:
   CHRONIK_BINARY  a chronik-server to measure instead of building one
-  TMPDIR          the directory for the brokers' data; it needs 4 GB
+  TMPDIR          the directory for the brokers' data; it needs 5 GB
 """
 
 from __future__ import annotations

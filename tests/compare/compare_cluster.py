@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import contextlib
+import shutil
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 
-from compare_node import CHRONIK_SETTINGS, Workload, write_turn
+from compare_node import CHRONIK_SETTINGS, Workload, Writer
 from compare_tools import MB, Options, Sample, Samples, System, add_sample
 
 import wire
@@ -19,6 +21,7 @@ FEW_TOPICS, MANY_TOPICS, NEW_TOPICS = 500, 5_000, 20
 CONNECTIONS = 900
 IDLE_S = 2.0
 TIMEOUT_S = 180
+DELETE_THREADS = 32
 TOPIC = "many"
 RECORD = wire.batch(bytes(100)).encode()
 
@@ -29,6 +32,11 @@ def three_nodes(options: Options) -> Iterator[tuple[Cluster, System]]:
     with Cluster(options.binary, settings=CHRONIK_SETTINGS | options.settings) as cluster:
         cluster.start()
         yield cluster, System("chronik", cluster.nodes, options.go_suite)
+        for node in cluster.nodes:
+            node.kill()
+        # On a file system that discards freed blocks, deleting 30,000 logs in sequence takes minutes.
+        with ThreadPoolExecutor(DELETE_THREADS) as pool:
+            list(pool.map(shutil.rmtree, cluster.directory.glob(f"*/{TOPIC}-*")))
 
 
 def create(cluster: Cluster, names: list[str], partitions: int) -> None:
@@ -76,6 +84,7 @@ def idle(options: Options) -> Samples:
                 sample = system.measure("produce", "probe", 100, f"-window 1 -seconds {options.scale}")
                 add_sample(samples, "chronik", {f"record_us_{label}": sample["cpu_us_record"]})
 
+        await_stable(cluster, options)
         add_sample(samples, "chronik", idle_cost(system, "none", options))
         system.load("create", "probe", "-partitions 1 -replicas 3")
         measure_records("none")
@@ -178,10 +187,10 @@ def replicated(options: Options) -> Samples:
             for _ in range(count):
                 metadata(connections.enter_context(node.connect()))
             add_sample(samples, "chronik", {"connection_kb": (node.memory_bytes("VmRSS") - before) / 1000 / count})
-        workload = Workload("produce", 1000, 300, topic_flags="-replicas 3")
-        write_turn(system, workload, options, is_warm_up=True)
-        for _ in range(options.rounds):
-            add_sample(samples, "chronik", write_turn(system, workload, options))
+        with Writer(system, Workload("produce", 1000, 300, topic_flags="-replicas 3"), options) as writer:
+            writer.turn(is_warm_up=True)
+            for _ in range(options.rounds):
+                add_sample(samples, "chronik", writer.turn())
         add_sample(samples, "chronik", {"peak_mb": max(node.memory_bytes() for node in cluster.nodes) / MB})
     return samples
 

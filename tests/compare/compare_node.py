@@ -35,17 +35,19 @@ class Workload:
     megabytes: int
     flags: str = ""
     topic_flags: str = ""
+    # The topic is replaced once it is larger. Large unsynced writes get a new one each turn, before writeback starts.
+    kept_mb_max: int = 0
 
 
 # The cases with the most requests come first, because they warm up a JVM for the others.
 WORKLOADS = {
-    "small": Workload("produce", 100, 30, "-clients 16 -window 1"),
-    "latency": Workload("latency", 100, 1),
+    "small": Workload("produce", 100, 30, "-clients 16 -window 1", kept_mb_max=100),
+    "latency": Workload("latency", 100, 1, kept_mb_max=100),
     "produce-100": Workload("produce", 100, 250),
     "produce-1k": Workload("produce", 1000, 800),
     "consume-1": Workload("consume", 1000, 1000),
     "consume-8": Workload("consume", 1000, 400, "-clients 8"),
-    "fsync": Workload("produce", 1000, 300, "-clients 4 -window 1000 -spread", "-partitions 100 -fsync"),
+    "fsync": Workload("produce", 1000, 300, "-clients 4 -window 1000 -spread", "-partitions 100 -fsync", 2000),
 }
 TLS_WORKLOADS = {"tls-produce": WORKLOADS["produce-1k"], "tls-consume": WORKLOADS["consume-1"]}
 
@@ -91,22 +93,38 @@ def running_with_tls(options: Options) -> Iterator[System]:
             yield System("tls", [node], options.go_suite, client)
 
 
-def write_turn(system: System, workload: Workload, options: Options, is_warm_up: bool = False) -> Sample:
-    """Run a produce or latency load on a new topic."""
-    records = options.scaled(workload.megabytes * MB / workload.size)
-    if workload.action == "latency":
-        rate = LATENCY_WARM_UP_RATE if is_warm_up else LATENCY_RATE
-        flags = f"-rate {rate} -seconds {LATENCY_TURN_S * options.scale}"
-    else:
-        flags = f"-records {records} -seconds {TURN_S * options.scale} {workload.flags}"
-    with system.topic(f"-size {workload.size} {workload.topic_flags}") as topic:
+class Writer(contextlib.ExitStack):
+    """Runs the turns of a produce or latency load, and owns their topic."""
+
+    def __init__(self, system: System, workload: Workload, options: Options) -> None:
+        super().__init__()
+        self.system, self.workload, self.options = system, workload, options
+        self.topic = ""
+
+    def stored_bytes(self) -> int:
+        """Return the size of the topic's segments."""
+        return sum(file.stat().st_size for file in self.system.files(self.topic) if file.suffix == ".log")
+
+    def turn(self, is_warm_up: bool = False) -> Sample:
+        """Run the load once."""
+        system, workload, scale = self.system, self.workload, self.options.scale
+        records = self.options.scaled(workload.megabytes * MB / workload.size)
+        if workload.action == "latency":
+            flags = f"-rate {LATENCY_WARM_UP_RATE if is_warm_up else LATENCY_RATE} -seconds {LATENCY_TURN_S * scale}"
+        else:
+            flags = f"-records {records} -seconds {TURN_S * scale} {workload.flags}"
+        self.topic = self.topic or self.enter_context(system.topic(f"-size {workload.size} {workload.topic_flags}"))
+        before = self.stored_bytes()
         if not is_warm_up:
             system.settle()
             touch_page_cache(records * workload.size * len(system.nodes))
-        sample = system.measure(workload.action, topic, workload.size, flags)
-        stored = sum(file.stat().st_size for file in system.files(topic) if file.suffix == ".log")
-    system.settle()
-    return sample | {"disk_bytes_record": stored / sample["records"]}
+        sample = system.measure(workload.action, self.topic, workload.size, flags)
+        after = self.stored_bytes()
+        if after > workload.kept_mb_max * MB:
+            self.close()
+            self.topic = ""
+            system.settle()
+        return sample | {"disk_bytes_record": (after - before) / sample["records"]}
 
 
 def fill(system: System, topic: str, workload: Workload, options: Options) -> None:
@@ -137,11 +155,10 @@ def run_case(case: str, systems: list[System], options: Options) -> Samples:
             if workload.action == "consume":
                 topic = topics.enter_context(system.topic(f"-size {workload.size}"))
                 fill(system, topic, workload, options)
-                warm_up = turn = partial(system.measure, "consume", topic, workload.size, workload.flags)
+                warm_up = turns[system.name] = partial(system.measure, "consume", topic, workload.size, workload.flags)
             else:
-                turn = partial(write_turn, system, workload, options)
-                warm_up = partial(turn, is_warm_up=True)
-            turns[system.name] = turn
+                writer = topics.enter_context(Writer(system, workload, options))
+                warm_up, turns[system.name] = partial(writer.turn, is_warm_up=True), writer.turn
             # The first load on a JVM compiles most of the code that all cases share.
             until = time.monotonic() + options.warm_up_s * options.scale * (1 if system.is_warm else 3)
             warm_up()

@@ -6,6 +6,7 @@ import json
 import math
 import os
 import subprocess
+import tempfile
 from functools import partial
 from pathlib import Path
 from xml.etree import ElementTree
@@ -20,6 +21,7 @@ from compare_tools import Options, Sample, Samples, rates
 
 from compare import GROUPS
 
+from cluster import CLUSTERS_IN
 from prerequisites import ROOT, go_suite
 
 
@@ -32,7 +34,8 @@ def measured(case: str, metric: str, **systems: list[float]) -> Results:
 
 
 def compare(binary: Path, *arguments: str | Path) -> subprocess.CompletedProcess[str]:
-    command, environment = [ROOT / "scripts/compare", *arguments], os.environ | {"CHRONIK_BINARY": str(binary)}
+    command = [ROOT / "scripts/compare", *arguments]
+    environment = os.environ | {"CHRONIK_BINARY": str(binary), "TMPDIR": CLUSTERS_IN or tempfile.gettempdir()}
     return subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
 
 
