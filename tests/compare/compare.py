@@ -53,7 +53,7 @@ def parse_arguments() -> argparse.Namespace:
     other.add_argument("--beside", type=Path, metavar="BINARY", help="run another chronik-server in place of Kafka")
     add("--set", action="append", default=[], metavar="NAME=VALUE", help="configure Chronik, but not --beside")
     add("--rounds", type=int, default=5, help="measure each system this many times (default: 5)")
-    add("--warm-up", type=float, default=WARM_UP_S, metavar="SECONDS", help="warm up Kafka per case (default: 10)")
+    add("--warm-up", type=float, default=WARM_UP_S, metavar="SECONDS", help="Kafka's time per case (default: 10)")
     add("--scale", type=float, default=1.0, help="multiply volumes, durations and the cluster's partitions and topics")
     add("--output", type=Path, default=CACHE / "compare", metavar="DIR", help="write here (default: .cache/compare)")
     add("--update-docs", action="store_true", help="replace the measured cases in the README and the manual")

@@ -19,6 +19,8 @@ PARTITIONS, IDLE_REPLICAS = 10_000, 50_000
 FEW_TOPICS, MANY_TOPICS, NEW_TOPICS = 500, 5_000, 20
 # Below the usual limit of 1,024 open files.
 CONNECTIONS = 900
+# The controller limits the number of proposals in flight.
+TOPICS_PER_REQUEST = 250
 IDLE_S = 2.0
 TIMEOUT_S = 180
 DELETE_THREADS = 32
@@ -42,8 +44,9 @@ def three_nodes(options: Options) -> Iterator[tuple[Cluster, System]]:
 def create(cluster: Cluster, names: list[str], partitions: int) -> None:
     """Create topics, and wait until every node knows them."""
     with cluster.nodes[0].connect(TIMEOUT_S) as connection:
-        created = create_topics(connection, dict.fromkeys(names, (partitions, 3)), TIMEOUT_S * 1000)
-    expect("CreateTopics", set(created.values()), {(0, None)})
+        for first in range(0, len(names), TOPICS_PER_REQUEST):
+            wanted = dict.fromkeys(names[first : first + TOPICS_PER_REQUEST], (partitions, 3))
+            expect("CreateTopics", set(create_topics(connection, wanted, TIMEOUT_S * 1000).values()), {(0, None)})
     cluster.catch_up()
 
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from compare_tools import MB, Options, Sample, Samples, System, add_sample, bare_copy, touch_page_cache
+from compare_tools import MB, WARM_JIT_CORES, Options, Sample, Samples, System, add_sample, bare_copy, touch_page_cache
 
 import security
 from daemon import Chronik, Daemon, Kafka
@@ -22,6 +22,8 @@ LATENCY_TURN_S = 3.0
 LATENCY_RATE = 500
 # At 500 records/s, a JVM would need minutes to compile the code that this case uses.
 LATENCY_WARM_UP_RATE = 5_000
+# Additional warm-up time, in multiples of that of one case. The first case compiles most of the shared code.
+SPARE_WARM_UPS = 6
 DELETE_DELAY_MS = "200"
 CHRONIK_SETTINGS = {"CHRONIK_HTTP_PORT": "0", "CHRONIK_LOG_SEGMENT_DELETE_DELAY_MS": DELETE_DELAY_MS}
 
@@ -78,7 +80,8 @@ def running(name: str, program: Path, options: Options) -> Iterator[System]:
             node.settings = CHRONIK_SETTINGS | (options.settings if name == "chronik" else {})
         try:
             node.start()
-            yield System(name, [node], options.go_suite)
+            spare_s = SPARE_WARM_UPS * options.warm_up_s * options.scale
+            yield System(name, [node], options.go_suite, spare_warm_up_s=spare_s)
         finally:
             node.kill()
 
@@ -146,6 +149,16 @@ def alternate(turns: dict[str, Callable[[], Sample]], rounds: int) -> Samples:
     return samples
 
 
+def warm_up_jvm(system: System, turn: Callable[[], Sample], allowance_s: float) -> None:
+    """Repeat a turn until the JIT compiler is quiet twice in a row, or the allowance and the spare time are used up."""
+    until, quiet_count = time.monotonic() + allowance_s + system.spare_warm_up_s, 0
+    while quiet_count < 2:
+        quiet_count = quiet_count + 1 if turn()["jit_cores"] <= WARM_JIT_CORES else 0
+        if time.monotonic() > until:
+            break
+    system.spare_warm_up_s = max(0, until - time.monotonic())
+
+
 def run_case(case: str, systems: list[System], options: Options) -> Samples:
     """Warm up each system with a case's load, and then measure them in turn."""
     workload = (WORKLOADS | TLS_WORKLOADS)[case]
@@ -159,12 +172,10 @@ def run_case(case: str, systems: list[System], options: Options) -> Samples:
             else:
                 writer = topics.enter_context(Writer(system, workload, options))
                 warm_up, turns[system.name] = partial(writer.turn, is_warm_up=True), writer.turn
-            # The first load on a JVM compiles most of the code that all cases share.
-            until = time.monotonic() + options.warm_up_s * options.scale * (1 if system.is_warm else 3)
-            warm_up()
-            while system.name == "kafka" and time.monotonic() < until:
+            if system.name == "kafka":
+                warm_up_jvm(system, warm_up, options.warm_up_s * options.scale)
+            else:
                 warm_up()
-            system.is_warm = True
         if case == "produce-1k":
             turns["copy"] = partial(bare_copy, options.scaled(workload.megabytes * MB))
         return alternate(turns, options.rounds)

@@ -7,7 +7,7 @@ import statistics
 from dataclasses import dataclass
 from typing import TypedDict
 
-from compare_tools import Samples
+from compare_tools import WARM_JIT_CORES, Samples
 
 NOT_MEASURED = "Not measured."
 # Producing 1 KB records also meets its target within this multiple of the bare copy.
@@ -37,7 +37,7 @@ LABELS = {
     "latency": "End to end at 500 records/s",
     "memory": "Peak memory",
 }
-UNITS = {"cpu_s_gb": "CPU s/GB", "p99_ms": "p99 ms", "peak_mb": "MB", "mb_s": "MB/s"}
+UNITS = {"cpu_s_gb": "CPU s/GB", "p99_ms": "ms (p99)", "peak_mb": "MB", "mb_s": "MB/s"}
 # Case, metric and target ratio. The target is a minimum for throughput, and otherwise a maximum.
 TARGETS = [
     ("produce-1k", "cpu_s_gb", 0.4),
@@ -168,6 +168,9 @@ def node_table(results: Results) -> str:
             )
         compared = [spread(row.theirs), number(row.ratio), target, verdict(row.is_met())] if other else []
         lines.append([row.label, spread(row.ours), *compared][: len(head)])
+    shares = {case: median(results, case, "jit_cores", "kafka") for case in results}
+    if cold := [f"`{case}` ({share:.0%} of a core)" for case, share in shares.items() if share > WARM_JIT_CORES]:
+        note += f"\n\nKafka's JIT compiler was still active in {', '.join(cold)}. A longer run may favour Kafka."
     return table(head, lines) + note
 
 

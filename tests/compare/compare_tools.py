@@ -22,6 +22,8 @@ MB, GB = 1e6, 1e9
 CHUNK_BYTES = 256 << 10
 # A broker has finished its deferred work if it uses less than a tenth of a core for one interval.
 QUIET_INTERVAL_S, QUIET_INTERVALS_MAX = 0.05, 10
+# A JVM is warm if its compiler threads use at most this share of a core under load.
+WARM_JIT_CORES = 0.1
 
 # One measurement, by metric.
 Sample = dict[str, float]
@@ -61,7 +63,8 @@ class System:
     nodes: Sequence[Daemon]
     go_suite: Path
     client_environment: dict[str, str] = field(default_factory=dict)
-    is_warm: bool = False
+    # The warm-up time that earlier cases have left over.
+    spare_warm_up_s: float = 0
 
     def load(self, action: str, topic: str, flags: str = "") -> Sample:
         """Run `go-suite load`, which verifies the record counts."""
@@ -115,12 +118,12 @@ class System:
 
     def measure(self, action: str, topic: str, size: int, flags: str) -> Sample:
         """Run a load with values of `size` bytes, and return its rates and costs."""
-        cpu_before, jit_before = self.cpu_s(), self.jit_s()
+        began, cpu_before, jit_before = time.monotonic(), self.cpu_s(), self.jit_s()
         result = self.load(action, topic, f"-size {size} {flags}")
         self.settle()
         jit_s = self.jit_s() - jit_before
-        cpu_s = self.cpu_s() - cpu_before - jit_s
-        return result | rates(result["records"], size, result["seconds"], cpu_s) | {"jit_s": jit_s}
+        cpu_s, jit_cores = self.cpu_s() - cpu_before - jit_s, jit_s / (time.monotonic() - began)
+        return result | rates(result["records"], size, result["seconds"], cpu_s) | {"jit_cores": jit_cores}
 
 
 def rates(records: float, size: int, seconds: float, cpu_s: float) -> Sample:

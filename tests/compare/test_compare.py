@@ -14,10 +14,10 @@ from xml.etree import ElementTree
 import compare_docs
 import pytest
 from compare_chart import BARS_WIDTH, BARS_X, chart
-from compare_node import alternate, running
+from compare_node import alternate, running, warm_up_jvm
 from compare_report import TARGETS, Results, cluster_table, level_or_ahead, node_table, rows
 from compare_sizing import DESCRIPTIONS, Example, unit_costs
-from compare_tools import Options, Sample, Samples, rates
+from compare_tools import Options, Sample, Samples, System, rates
 
 from compare import GROUPS
 
@@ -52,6 +52,18 @@ def test_systems_swap_their_order_each_round() -> None:
 
     samples = alternate({name: partial(turn, name) for name in "AB"}, 3)
     assert samples == {"A": {"turn": [1, 4, 5]}, "B": {"turn": [2, 3, 6]}}
+
+
+@pytest.mark.parametrize(("allowance_s", "unused_count"), [(3600, 1), (-1, 5)])
+def test_warm_up_ends_after_two_quiet_turns_or_its_allowance(allowance_s: float, unused_count: int) -> None:
+    shares = [0.5, 0, 0.5, 0, 0, 0]
+    warm_up_jvm(System("kafka", [], Path()), lambda: {"jit_cores": shares.pop(0)}, allowance_s)
+    assert len(shares) == unused_count
+
+
+def test_a_jvm_that_is_still_compiling_is_reported() -> None:
+    results = measured("small", "jit_cores", kafka=[0.3]) | measured("fsync", "jit_cores", kafka=[0.05])
+    assert "still active in `small` (30% of a core). " in node_table(results)
 
 
 def test_a_row_has_medians_ranges_and_the_ratio_of_medians() -> None:
