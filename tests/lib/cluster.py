@@ -320,8 +320,9 @@ class Cluster:
         ids: list[int] | None = None,
         settings: dict[str, str] | None = None,
         host: str = "localhost",
+        parent: Path | None = None,
     ) -> None:
-        self.directory = Path(tempfile.mkdtemp(prefix="chronik-cluster-", dir=CLUSTERS_IN))
+        self.directory = Path(tempfile.mkdtemp(prefix="chronik-cluster-", dir=parent or CLUSTERS_IN))
         numbers = ids or [1, 2, 3]
         ports = free_ports(2 * len(numbers))
         self.kafka_ports, self.raft_ports = ports[: len(numbers)], ports[len(numbers) :]
