@@ -7,9 +7,10 @@ import shutil
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 from compare_node import CHRONIK_SETTINGS, Workload, Writer
-from compare_tools import MB, Options, Sample, Samples, System, add_sample
+from compare_tools import GB, MB, Options, Sample, Samples, System, add_sample
 
 import wire
 from checks import expect
@@ -24,21 +25,22 @@ TOPICS_PER_REQUEST = 250
 IDLE_S = 2.0
 TIMEOUT_S = 180
 DELETE_THREADS = 32
+TMPFS = Path("/dev/shm")
 TOPIC = "many"
 RECORD = wire.batch(bytes(100)).encode()
 
 
 @contextlib.contextmanager
-def three_nodes(options: Options) -> Iterator[tuple[Cluster, System]]:
+def three_nodes(options: Options, parent: Path | None = None) -> Iterator[tuple[Cluster, System]]:
     """Run a cluster."""
-    with Cluster(options.binary, settings=CHRONIK_SETTINGS | options.settings) as cluster:
+    with Cluster(options.binary, settings=CHRONIK_SETTINGS | options.settings, parent=parent) as cluster:
         cluster.start()
         yield cluster, System("chronik", cluster.nodes, options.go_suite)
         for node in cluster.nodes:
             node.kill()
         # On a file system that discards freed blocks, deleting 30,000 logs in sequence takes minutes.
         with ThreadPoolExecutor(DELETE_THREADS) as pool:
-            list(pool.map(shutil.rmtree, cluster.directory.glob(f"*/{TOPIC}-*")))
+            list(pool.map(shutil.rmtree, cluster.directory.glob("*/*-[0-9]*/")))
 
 
 def create(cluster: Cluster, names: list[str], partitions: int) -> None:
@@ -79,7 +81,9 @@ def idle_cost(system: System, label: str, options: Options) -> Sample:
 def idle(options: Options) -> Samples:
     """Measure what idle partitions cost by themselves, and what they add to a record of another topic."""
     samples: Samples = {}
-    with three_nodes(options) as (cluster, system):
+    # This case does not wait for the disk, and deleting its 150,000 replicas from one takes longer than the case.
+    has_tmpfs = TMPFS.is_dir() and shutil.disk_usage(TMPFS).free > 2 * GB
+    with three_nodes(options, TMPFS if has_tmpfs else None) as (cluster, system):
 
         def measure_records(label: str) -> None:
             await_stable(cluster, options)
