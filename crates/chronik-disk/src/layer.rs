@@ -48,6 +48,17 @@ pub trait FileLayer: Send + Sync + 'static {
         self.inner().read_at(buffer, offset_bytes)
     }
 
+    /// See [`DiskFile::read_cached_at`]. By default, it bypasses [`read_at`](Self::read_at) only if the wrapper exposes
+    /// its descriptor.
+    fn read_cached_at(&self, buffer: &mut [u8], offset_bytes: u64) -> io::Result<usize> {
+        FileLayer::raw_fd(self).map_or(Ok(0), |_| self.inner().read_cached_at(buffer, offset_bytes))
+    }
+
+    /// See [`DiskFile::is_cached`].
+    fn is_cached(&self, offset_bytes: u64, len_bytes: usize) -> bool {
+        self.inner().is_cached(offset_bytes, len_bytes)
+    }
+
     /// See [`DiskFile::write_all_at`].
     fn write_all_at(&self, bytes: &[u8], offset_bytes: u64) -> io::Result<()> {
         self.inner().write_all_at(bytes, offset_bytes)
@@ -129,6 +140,14 @@ impl<L: DiskLayer> Disk for L {
 impl<F: FileLayer> DiskFile for F {
     fn read_at(&self, buffer: &mut [u8], offset_bytes: u64) -> io::Result<usize> {
         FileLayer::read_at(self, buffer, offset_bytes)
+    }
+
+    fn read_cached_at(&self, buffer: &mut [u8], offset_bytes: u64) -> io::Result<usize> {
+        FileLayer::read_cached_at(self, buffer, offset_bytes)
+    }
+
+    fn is_cached(&self, offset_bytes: u64, len_bytes: usize) -> bool {
+        FileLayer::is_cached(self, offset_bytes, len_bytes)
     }
 
     fn write_all_at(&self, bytes: &[u8], offset_bytes: u64) -> io::Result<()> {

@@ -7,6 +7,8 @@
 //! All calls are synchronous and thread-safe, and none retries. In particular, a failed sync is reported only once: a
 //! later successful sync does not mean that the earlier data is durable (LOG-3).
 
+#[cfg(target_os = "linux")]
+mod cached_reads;
 mod health;
 mod layer;
 mod monitored;
@@ -14,6 +16,7 @@ mod monitored;
 mod page_cache;
 mod real;
 mod reservation;
+mod sharded;
 mod sim;
 
 use std::io::{self, IoSlice};
@@ -24,6 +27,7 @@ pub use health::{DISK_CHECK_MS, DiskHealth, DiskHealthOptions, DiskState};
 pub use layer::{DiskLayer, FileLayer};
 pub use real::{LockHolder, RealDisk};
 pub use reservation::{SpaceReservation, is_disk_full};
+pub use sharded::{SHARD_COUNT, ShardedCounter, thread_shard};
 pub use sim::{Crash, Fault, FaultRule, Operation, SECTOR_BYTES, SimDisk};
 
 /// How a file is opened.
@@ -151,6 +155,15 @@ pub trait DiskLock: Send + Sync {}
 pub trait DiskFile: Send + Sync + 'static {
     /// Reads up to `buffer.len()` bytes at `offset_bytes`, fewer only at the end of the file.
     fn read_at(&self, buffer: &mut [u8], offset_bytes: u64) -> io::Result<usize>;
+    /// Like [`read_at`](Self::read_at), but never waits for the disk. Returns fewer bytes, or none, if the rest is not
+    /// known to be in the page cache.
+    fn read_cached_at(&self, _buffer: &mut [u8], _offset_bytes: u64) -> io::Result<usize> {
+        Ok(0)
+    }
+    /// Whether the whole range is known to be in the page cache.
+    fn is_cached(&self, _offset_bytes: u64, _len_bytes: usize) -> bool {
+        false
+    }
     /// Writes all of `bytes` at `offset_bytes`. After an error any part of them may have been written.
     fn write_all_at(&self, bytes: &[u8], offset_bytes: u64) -> io::Result<()>;
     /// Writes all slices consecutively at `offset_bytes`, in as few system calls as possible. After an error, any part

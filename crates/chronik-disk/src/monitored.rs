@@ -6,24 +6,26 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use crate::{DirEntry, Disk, DiskFile, DiskLock, DiskSpace, FileSystem, OpenMode, is_disk_full};
+use crate::{
+    DirEntry, Disk, DiskFile, DiskLock, DiskSpace, FileSystem, OpenMode, ShardedCounter, is_disk_full,
+};
 
 /// Operations in flight, in two generations. New operations join the current generation, so the previous one drains
 /// unless an operation hangs.
 #[derive(Debug, Default)]
 pub(crate) struct InFlight {
     is_odd: AtomicBool,
-    even_count: AtomicU64,
-    odd_count: AtomicU64,
+    even_count: ShardedCounter,
+    odd_count: ShardedCounter,
 }
 
 impl InFlight {
-    const fn count(&self, is_odd: bool) -> &AtomicU64 {
+    const fn count(&self, is_odd: bool) -> &ShardedCounter {
         if is_odd { &self.odd_count } else { &self.even_count }
     }
 
     fn during<T>(&self, operation: impl FnOnce() -> T) -> T {
-        let count = self.count(self.is_odd.load(Ordering::Relaxed));
+        let count = self.count(self.is_odd.load(Ordering::Relaxed)).local();
         count.fetch_add(1, Ordering::Relaxed);
         let outcome = operation();
         count.fetch_sub(1, Ordering::Relaxed);
@@ -145,6 +147,14 @@ impl FileSystem for Monitored<dyn FileSystem> {
 impl DiskFile for Monitored<dyn DiskFile> {
     fn read_at(&self, buffer: &mut [u8], offset_bytes: u64) -> io::Result<usize> {
         self.activity.short(|| self.inner.read_at(buffer, offset_bytes))
+    }
+
+    fn read_cached_at(&self, buffer: &mut [u8], offset_bytes: u64) -> io::Result<usize> {
+        self.activity.short(|| self.inner.read_cached_at(buffer, offset_bytes))
+    }
+
+    fn is_cached(&self, offset_bytes: u64, len_bytes: usize) -> bool {
+        self.inner.is_cached(offset_bytes, len_bytes)
     }
 
     fn write_all_at(&self, bytes: &[u8], offset_bytes: u64) -> io::Result<()> {

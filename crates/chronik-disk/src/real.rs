@@ -15,9 +15,9 @@ use rustix::fs::{FlockOperation, fcntl_lock};
 use rustix::io::Errno;
 use rustix::process::{Flock, FlockType, fcntl_getlk};
 
-#[cfg(target_os = "linux")]
-use crate::page_cache;
 use crate::{DirEntry, Disk, DiskFile, DiskLock, DiskSpace, FileSystem, OpenMode};
+#[cfg(target_os = "linux")]
+use crate::{cached_reads::CachedReads, page_cache};
 
 /// The maximum number of slices in one `pwritev` (Linux's `IOV_MAX`).
 const SLICES_PER_CALL_MAX: usize = 1024;
@@ -28,7 +28,7 @@ pub struct RealDisk;
 
 /// An open operating system file.
 #[derive(Debug)]
-struct RealFile(File);
+struct RealFile(File, #[cfg(target_os = "linux")] CachedReads);
 
 /// Identifies a file independently of its name: device and inode.
 type FileId = (u64, u64);
@@ -160,7 +160,11 @@ impl Disk for RealDisk {
                 options.write(true).create_new(true);
             }
         }
-        Ok(Arc::new(RealFile(options.open(path)?)))
+        Ok(Arc::new(RealFile(
+            options.open(path)?,
+            #[cfg(target_os = "linux")]
+            CachedReads::default(),
+        )))
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
@@ -278,6 +282,16 @@ impl DiskFile for RealFile {
             }
         }
         Ok(read_bytes)
+    }
+
+    #[cfg(target_os = "linux")]
+    fn read_cached_at(&self, buffer: &mut [u8], offset_bytes: u64) -> io::Result<usize> {
+        self.1.read(&self.0, buffer, offset_bytes)
+    }
+
+    #[cfg(target_os = "linux")]
+    fn is_cached(&self, offset_bytes: u64, len_bytes: usize) -> bool {
+        self.1.is_cached(&self.0, offset_bytes, len_bytes)
     }
 
     fn write_all_at(&self, bytes: &[u8], offset_bytes: u64) -> io::Result<()> {

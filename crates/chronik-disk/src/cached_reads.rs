@@ -1,0 +1,104 @@
+//! Reads from Linux's page cache without waiting for the disk.
+//!
+//! `RWF_NOWAIT` does so in one call, but a miss wastes a read, and some file systems do not support it. `mincore` takes
+//! three calls and works on all. A file uses `RWF_NOWAIT` until that fails, and then `mincore` until its data is cached
+//! again.
+
+use std::fs::File;
+use std::io::{self, IoSliceMut};
+use std::os::fd::AsRawFd as _;
+use std::os::unix::fs::FileExt as _;
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use rustix::io::{Errno, ReadWriteFlags, preadv2};
+
+/// The number of consecutive hits after which a file tries `RWF_NOWAIT` again.
+const CHECKED_READS: u32 = 32;
+
+/// Selects how one file is read.
+#[derive(Debug, Default)]
+pub(crate) struct CachedReads {
+    /// The reads that still use `mincore`.
+    checks_left: AtomicU32,
+}
+
+impl CachedReads {
+    /// See [`DiskFile::read_cached_at`](crate::DiskFile::read_cached_at).
+    pub(crate) fn read(&self, file: &File, buffer: &mut [u8], offset_bytes: u64) -> io::Result<usize> {
+        if self.checks_left.load(Ordering::Relaxed) == 0 {
+            let read = preadv2(file, &mut [IoSliceMut::new(buffer)], offset_bytes, ReadWriteFlags::NOWAIT);
+            if read != Ok(buffer.len()) {
+                self.checks_left.store(CHECKED_READS, Ordering::Relaxed);
+            }
+            match read {
+                Err(Errno::AGAIN | Errno::INTR) => return Ok(0),
+                Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL) => {}
+                read => return Ok(read?),
+            }
+        }
+        if !self.is_cached(file, offset_bytes, buffer.len()) {
+            return Ok(0);
+        }
+        self.checks_left.update(Ordering::Relaxed, Ordering::Relaxed, |left| left.saturating_sub(1));
+        match file.read_at(buffer, offset_bytes) {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => Ok(0),
+            read => read,
+        }
+    }
+
+    /// See [`DiskFile::is_cached`](crate::DiskFile::is_cached).
+    pub(crate) fn is_cached(&self, file: &File, offset_bytes: u64, len_bytes: usize) -> bool {
+        let is_cached = page_states(file, offset_bytes, len_bytes)
+            .is_some_and(|pages| pages.iter().all(|page| page & 1 == 1));
+        if !is_cached {
+            self.checks_left.store(CHECKED_READS, Ordering::Relaxed);
+        }
+        is_cached
+    }
+}
+
+/// The result of `mincore` for the pages of a range. Unlike `cachestat`, it omits pages that are still being read.
+#[expect(unsafe_code, reason = "rustix has no mincore")]
+fn page_states(file: &File, offset_bytes: u64, len_bytes: usize) -> Option<Vec<u8>> {
+    let page_bytes = rustix::param::page_size();
+    let lead_bytes = offset_bytes % page_bytes as u64;
+    let start = libc::off_t::try_from(offset_bytes - lead_bytes).ok()?;
+    let len = len_bytes.checked_add(usize::try_from(lead_bytes).ok()?)?;
+    let mut pages = vec![0; len.div_ceil(page_bytes)];
+    // SAFETY: the kernel chooses the address of the mapping, which is never accessed and is removed before the block
+    // ends. `pages` has one byte for each of its pages.
+    unsafe {
+        let map =
+            libc::mmap(std::ptr::null_mut(), len, libc::PROT_READ, libc::MAP_SHARED, file.as_raw_fd(), start);
+        if map == libc::MAP_FAILED {
+            return None;
+        }
+        let status = libc::mincore(map, len, pages.as_mut_ptr());
+        libc::munmap(map, len);
+        (status == 0).then_some(pages)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_cached_pages_are_read_with_and_without_nowait() {
+        // A memory file does not support `RWF_NOWAIT`.
+        let in_memory = rustix::fs::memfd_create("segment", rustix::fs::MemfdFlags::CLOEXEC).unwrap();
+        for file in [tempfile::tempfile().unwrap(), in_memory.into()] {
+            file.write_all_at(&[7; 10_000], 0).unwrap();
+            // A hole is not cached until it is read.
+            file.set_len(64 << 20).unwrap();
+            let (reads, mut buffer) = (CachedReads::default(), [0; 5_000]);
+            for _ in 0..2 {
+                assert_eq!(reads.read(&file, &mut buffer, 4_099).unwrap(), 5_000);
+                assert_eq!(std::mem::replace(&mut buffer, [0; 5_000]), [7; 5_000]);
+                assert!(reads.is_cached(&file, 1, 9_999));
+                assert!(!reads.is_cached(&file, 1, 32 << 20));
+                assert_eq!(reads.read(&file, &mut buffer, 48 << 20).unwrap(), 0);
+            }
+        }
+    }
+}
