@@ -84,7 +84,7 @@ fn appends(path: &Path) {
     let template = batch(1024);
     let since = Instant::now();
     for _ in 0..5_000 {
-        let group = || PendingBatch { batch: template.clone(), origin: AppendOrigin::Client };
+        let group = || PendingBatch::new(template.clone(), AppendOrigin::Client);
         for result in log.append_many(now(), (0..16).map(|_| group()).collect(), LeaderEpoch(0)) {
             result.unwrap();
         }

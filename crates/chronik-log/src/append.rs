@@ -102,6 +102,16 @@ pub struct PendingBatch {
     pub batch: BytesMut,
     /// The source of the batch.
     pub origin: AppendOrigin,
+    /// Whether the batch is less than half of its buffer. The tail ring then keeps a copy, so that it never retains
+    /// more than twice its accounted size.
+    pub shares_buffer: bool,
+}
+
+impl PendingBatch {
+    /// A batch that has its own buffer.
+    pub fn new(batch: BytesMut, origin: AppendOrigin) -> Self {
+        Self { batch, origin, shares_buffer: false }
+    }
 }
 
 /// The first offset reported for a duplicate batch whose original offset is no longer known (ADR 12).

@@ -21,7 +21,7 @@ use crate::open_transactions::EndedTransaction;
 use crate::producer_state::{Applied, BatchMetadata, Gap, Prepared, Undo};
 use crate::segment::{BatchSummary, Segment};
 use crate::stats::add;
-use crate::tail_ring::TailRing;
+use crate::tail_ring::{COPY_BELOW_BYTES, TailRing};
 use crate::validate::{ValidatedBatch, validate};
 use crate::{AppendError, LogConfig, LogError, names};
 
@@ -49,6 +49,8 @@ struct Group {
 
 struct GroupBatch {
     bytes: Bytes,
+    /// See [`PendingBatch::shares_buffer`].
+    shares_buffer: bool,
     facts: BatchSummary,
     record_count: u64,
     /// The batch's index in `Appending::results`.
@@ -86,7 +88,7 @@ impl Log {
         origin: AppendOrigin,
         leader_epoch: LeaderEpoch,
     ) -> Result<Appended, AppendError> {
-        let mut results = self.append_many(now, vec![PendingBatch { batch, origin }], leader_epoch);
+        let mut results = self.append_many(now, vec![PendingBatch::new(batch, origin)], leader_epoch);
         results.pop().unwrap_or(Err(AppendError::Log(LogError::Closed)))
     }
 
@@ -347,7 +349,7 @@ impl<'a> Appending<'a> {
         validated: ValidatedBatch,
         leader_epoch: LeaderEpoch,
     ) -> Result<(), AppendError> {
-        let ValidatedBatch { mut batch, header, origin, log_append_time } = validated;
+        let ValidatedBatch { mut batch, header, origin, log_append_time, shares_buffer } = validated;
         // Only the leader checks this. A follower accepts the leader's batches regardless of the current
         // `segment.bytes`.
         let (size_bytes, max_bytes) = (header.size_bytes as u64, self.config.segment_bytes);
@@ -407,7 +409,7 @@ impl<'a> Appending<'a> {
             self.record_applied(applied);
         }
         patch_append(&mut batch, Offset(facts.base_offset), leader_epoch);
-        self.push(index, batch.freeze(), facts, &header, log_append_time);
+        self.push(index, batch.freeze(), shares_buffer, facts, &header, log_append_time);
         Ok(())
     }
 
@@ -479,7 +481,7 @@ impl<'a> Appending<'a> {
         if let Some(applied) = self.writer.producers.replay(header, marker) {
             self.record_applied(applied);
         }
-        self.push(index, bytes, facts, header, TimestampMs::NONE);
+        self.push(index, bytes, true, facts, header, TimestampMs::NONE);
         Ok(())
     }
 
@@ -493,6 +495,7 @@ impl<'a> Appending<'a> {
         &mut self,
         index: usize,
         bytes: Bytes,
+        shares_buffer: bool,
         facts: BatchSummary,
         header: &BatchHeader,
         log_append_time: TimestampMs,
@@ -503,7 +506,14 @@ impl<'a> Appending<'a> {
             self.group.transactional.push(header.producer_id.get());
         }
         let record_count = u64::try_from(header.record_count).unwrap_or(0);
-        self.group.batches.push(GroupBatch { bytes, facts, record_count, index, log_append_time });
+        self.group.batches.push(GroupBatch {
+            bytes,
+            shares_buffer,
+            facts,
+            record_count,
+            index,
+            log_append_time,
+        });
     }
 
     /// Rolls the active segment if the batch does not fit into it.
@@ -551,13 +561,13 @@ impl<'a> Appending<'a> {
 
     /// Writes the group and makes it visible to readers. If the write fails, undoes the whole group.
     fn write_group(&mut self) -> Result<(), LogError> {
-        let group = std::mem::take(&mut self.group);
+        let mut group = std::mem::take(&mut self.group);
         if group.batches.is_empty() {
             return Ok(());
         }
         match self.write(&group) {
             Ok(()) => {
-                self.publish(&group);
+                self.publish(&mut group);
                 Ok(())
             }
             Err(error) => {
@@ -594,40 +604,55 @@ impl<'a> Appending<'a> {
         Err(error)
     }
 
-    fn publish(&mut self, group: &Group) {
+    /// Returns the size of the tail ring with this group, or 0 for no ring. Copies the batches that would keep a much
+    /// larger buffer alive in the ring.
+    fn prepare_for_ring(&self, group: &mut Group) -> u64 {
+        let ring_bytes = match self.tail {
+            Tail::Kept => self
+                .log
+                .reads
+                .tail
+                .record_append(group.bytes, self.log.dir.shared.options.tail_ring_bytes_max),
+            Tail::Dropped => return 0,
+        };
+        for batch in &mut group.batches {
+            if batch.shares_buffer && (COPY_BELOW_BYTES as u64..=ring_bytes).contains(&batch.facts.size_bytes)
+            {
+                batch.bytes = Bytes::copy_from_slice(&batch.bytes);
+            }
+        }
+        ring_bytes
+    }
+
+    fn publish(&mut self, group: &mut Group) {
         let log = self.log;
         let record_count: u64 = group.batches.iter().map(|batch| batch.record_count).sum();
         let counters = &log.dir.shared.counters;
-        add(&counters.append_write_count, 1);
-        add(&counters.appended_batch_count, group.batches.len() as u64);
-        add(&counters.appended_bytes, group.bytes);
+        add(counters.append_write_count.local(), 1);
+        add(counters.appended_batch_count.local(), group.batches.len() as u64);
+        add(counters.appended_bytes.local(), group.bytes);
         if !group.transactional.is_empty() {
             // Publish the transactions before the high watermark can pass them.
             log.publish_transactions(&mut self.writer.producers, &group.transactional, &group.ended);
         }
+        let ring_bytes = self.prepare_for_ring(group);
         // Dropped outside the lock.
         let mut old_ring = None;
         {
             let mut view = log.view.lock();
             let view = &mut *view;
-            let mut ring =
-                match self.tail {
-                    Tail::Kept => Some(view.ring.get_or_insert_with(|| {
-                        Box::new(TailRing::new(Arc::clone(&log.dir.shared.tail_memory)))
-                    })),
-                    Tail::Dropped => {
-                        // The ring must reach the log end offset, so drop it.
-                        old_ring = view.ring.take();
-                        None
-                    }
-                };
+            if ring_bytes == 0 {
+                // The ring must reach the log end offset, so drop it.
+                old_ring = view.ring.take();
+            } else if view.ring.is_none() {
+                view.ring = Some(Box::new(TailRing::new(Arc::clone(&log.dir.shared.tail_memory))));
+            }
             if let Some(segment) = view.segments.last_mut() {
                 for batch in &group.batches {
                     segment.add(batch.facts, self.config.index_interval_bytes);
                     let BatchSummary { base_offset, last_offset, .. } = batch.facts;
-                    if let Some(ring) = &mut ring {
-                        let bytes_max = log.dir.shared.options.tail_ring_bytes_max;
-                        ring.push(base_offset, last_offset, &batch.bytes, bytes_max);
+                    if let Some(ring) = &mut view.ring {
+                        ring.push(base_offset, last_offset, &batch.bytes, ring_bytes);
                     }
                 }
                 for aborted in group.ended.iter().filter_map(|ended| ended.aborted) {

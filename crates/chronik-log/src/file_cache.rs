@@ -1,12 +1,18 @@
 //! A bounded LRU cache of the segment and index files that are open for reading.
+//!
+//! Each log has weak references to the files that it has read recently. The lock that all logs share is taken only to
+//! open or close a file.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
 use chronik_disk::{DiskFile, FileLayer};
 use parking_lot::Mutex;
+
+/// The files that one log finds without the shared lock: those of ten segments or more.
+const RECENT_FILES_MAX: usize = 40;
 
 /// The kind of a segment's file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,7 +39,9 @@ pub(crate) struct FileCache {
     capacity: usize,
     /// Includes pinned files that were removed from the cache, such as deleted segments.
     pinned_count: Arc<AtomicUsize>,
-    inner: Mutex<Inner>,
+    /// Advances whenever a file is opened, and dates the uses of all files.
+    clock: AtomicU64,
+    files: Mutex<Files>,
 }
 
 /// A file that stays open until the last response that reads it is sent.
@@ -58,98 +66,124 @@ impl Drop for PinnedFile {
     }
 }
 
-#[derive(Default)]
-struct Inner {
-    files: BTreeMap<FileKey, Slot>,
-    uses: u64,
-}
+type Files = BTreeMap<FileKey, Arc<Slot>>;
 
 struct Slot {
     file: Arc<dyn DiskFile>,
-    last_use: u64,
-    pinned: Weak<PinnedFile>,
+    last_use: AtomicU64,
+    pinned: Mutex<Weak<PinnedFile>>,
 }
 
+/// The cached files that one log has used most recently.
+#[derive(Default)]
+pub(crate) struct RecentFiles(Mutex<VecDeque<(FileKey, Weak<Slot>)>>);
+
+impl RecentFiles {
+    fn get(&self, key: FileKey) -> Option<Arc<Slot>> {
+        self.0.lock().iter().find(|(known, _)| *known == key)?.1.upgrade()
+    }
+
+    fn insert(&self, key: FileKey, slot: &Arc<Slot>) {
+        let mut recent = self.0.lock();
+        recent.retain(|(known, slot)| *known != key && slot.strong_count() > 0);
+        recent.truncate(RECENT_FILES_MAX - 1);
+        recent.push_front((key, Arc::downgrade(slot)));
+    }
+}
+
+// Closing a deleted file can wait for the disk, so removed slots are dropped after the lock is released.
 impl FileCache {
     pub(crate) fn new(capacity: usize) -> Self {
-        Self { capacity: capacity.max(4), pinned_count: Arc::default(), inner: Mutex::default() }
+        Self {
+            capacity: capacity.max(4),
+            pinned_count: Arc::default(),
+            clock: AtomicU64::new(0),
+            files: Mutex::default(),
+        }
     }
 
     /// Returns the cached file, or calls `open` and caches the result.
     pub(crate) fn get(
         &self,
+        recent: &RecentFiles,
         key: FileKey,
         open: impl FnOnce() -> io::Result<Arc<dyn DiskFile>>,
     ) -> io::Result<Arc<dyn DiskFile>> {
-        {
-            let mut inner = self.inner.lock();
-            inner.uses += 1;
-            let uses = inner.uses;
-            if let Some(slot) = inner.files.get_mut(&key) {
-                slot.last_use = uses;
-                return Ok(Arc::clone(&slot.file));
-            }
-            if inner.files.len() >= self.capacity {
-                inner.evict(self.capacity.saturating_sub((self.capacity / 4).max(1)));
-            }
+        let slot = match recent.get(key) {
+            Some(slot) => slot,
+            None => self.get_shared(key, open).inspect(|slot| recent.insert(key, slot))?,
+        };
+        slot.last_use.store(self.clock.load(Ordering::Relaxed), Ordering::Relaxed);
+        Ok(Arc::clone(&slot.file))
+    }
+
+    fn get_shared(
+        &self,
+        key: FileKey,
+        open: impl FnOnce() -> io::Result<Arc<dyn DiskFile>>,
+    ) -> io::Result<Arc<Slot>> {
+        let mut files = self.files.lock();
+        if let Some(slot) = files.get(&key) {
+            return Ok(Arc::clone(slot));
         }
+        let evicted =
+            (files.len() >= self.capacity).then(|| evict(&mut files, self.capacity - self.capacity / 4));
+        drop(files);
+        drop(evicted);
         // The lock is not held, so two threads may open the same file. Both handles work, and the later one is cached.
-        let file = open()?;
-        let mut inner = self.inner.lock();
-        let last_use = inner.uses;
-        inner.files.insert(key, Slot { file: Arc::clone(&file), last_use, pinned: Weak::new() });
-        Ok(file)
+        let last_use = AtomicU64::new(self.clock.fetch_add(1, Ordering::Relaxed));
+        let slot = Arc::new(Slot { file: open()?, last_use, pinned: Mutex::default() });
+        let _replaced = self.files.lock().insert(key, Arc::clone(&slot));
+        Ok(slot)
     }
 
     /// Keeps `file`, which was opened under `key`, open for a response. Returns `None` if too many other files are
     /// pinned.
-    pub(crate) fn pin(&self, key: FileKey, file: &Arc<dyn DiskFile>) -> Option<Arc<dyn DiskFile>> {
-        let mut inner = self.inner.lock();
-        let slot = inner.files.get_mut(&key);
-        if let Some(pinned) = slot.as_ref().and_then(|slot| slot.pinned.upgrade()) {
+    pub(crate) fn pin(
+        &self,
+        recent: &RecentFiles,
+        key: FileKey,
+        file: &Arc<dyn DiskFile>,
+    ) -> Option<Arc<dyn DiskFile>> {
+        let slot = recent.get(key);
+        let mut shared = slot.as_ref().map(|slot| slot.pinned.lock());
+        if let Some(pinned) = shared.as_ref().and_then(|shared| shared.upgrade()) {
             return Some(pinned);
         }
         let take = |count: usize| (count < self.capacity / 2).then_some(count + 1);
         self.pinned_count.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).ok()?;
         let pinned =
             Arc::new(PinnedFile { file: Arc::clone(file), pinned_count: Arc::clone(&self.pinned_count) });
-        if let Some(slot) = slot {
-            slot.pinned = Arc::downgrade(&pinned);
+        if let Some(shared) = &mut shared {
+            **shared = Arc::downgrade(&pinned);
         }
         Some(pinned)
     }
 
     /// Removes the files of one segment from the cache.
     pub(crate) fn remove_segment(&self, log: u64, base_offset: i64) {
-        let mut inner = self.inner.lock();
-        for kind in [FileKind::Log, FileKind::Index, FileKind::TimeIndex, FileKind::TxnIndex] {
-            inner.files.remove(&FileKey { log, base_offset, kind });
-        }
+        self.remove_segments(log, base_offset, base_offset);
     }
 
     /// Removes all files of a log from the cache.
     pub(crate) fn remove_log(&self, log: u64) {
-        let first = FileKey { log, base_offset: i64::MIN, kind: FileKind::Log };
-        let mut inner = self.inner.lock();
-        while let Some(key) =
-            inner.files.range(first..).next().map(|(key, _)| *key).filter(|key| key.log == log)
-        {
-            inner.files.remove(&key);
-        }
+        self.remove_segments(log, i64::MIN, i64::MAX);
+    }
+
+    fn remove_segments(&self, log: u64, first: i64, last: i64) {
+        let first = FileKey { log, base_offset: first, kind: FileKind::Log };
+        let last = FileKey { log, base_offset: last, kind: FileKind::TxnIndex };
+        let _removed: Vec<_> = self.files.lock().extract_if(first..=last, |_, _| true).collect();
     }
 }
 
-impl Inner {
-    /// Evicts the least recently used files until `kept` remain. Files that readers hold are never evicted.
-    fn evict(&mut self, kept: usize) {
-        let is_held = |slot: &Slot| 1 < Arc::strong_count(&slot.file);
-        let mut uses: Vec<u64> =
-            self.files.values().filter(|slot| !is_held(slot)).map(|slot| slot.last_use).collect();
-        uses.sort_unstable();
-        let excess = self.files.len().saturating_sub(kept);
-        let threshold = uses.get(excess).copied().unwrap_or(u64::MAX);
-        self.files.retain(|_, slot| slot.last_use >= threshold || is_held(slot));
-    }
+/// Removes the least recently used files until `kept` remain. Files that readers hold are never removed.
+fn evict(files: &mut Files, kept: usize) -> Vec<Arc<Slot>> {
+    let unheld = files.iter().filter(|(_, slot)| Arc::strong_count(&slot.file) == 1);
+    let mut uses: Vec<_> = unheld.map(|(key, slot)| (slot.last_use.load(Ordering::Relaxed), *key)).collect();
+    uses.sort_unstable();
+    uses.truncate(files.len().saturating_sub(kept));
+    uses.iter().filter_map(|(_, key)| files.remove(key)).collect()
 }
 
 #[cfg(test)]
@@ -161,20 +195,35 @@ mod tests {
     use super::*;
 
     #[test]
+    fn an_open_file_is_found_and_pinned_while_the_shared_lock_is_held() {
+        let (cache, recent) = (FileCache::new(8), RecentFiles::default());
+        let key = FileKey { log: 1, base_offset: 0, kind: FileKind::Log };
+        let get =
+            || cache.get(&recent, key, || SimDisk::new().open(Path::new("/file"), OpenMode::Create)).unwrap();
+        get();
+        let (done, outcome) = std::sync::mpsc::channel();
+        std::thread::scope(|scope| {
+            let _held = cache.files.lock();
+            scope.spawn(|| done.send(cache.pin(&recent, key, &get()).is_some()));
+            assert_eq!(outcome.recv_timeout(std::time::Duration::from_secs(20)), Ok(true));
+        });
+    }
+
+    #[test]
     fn half_of_the_capacity_can_be_pinned_and_other_files_still_open() {
         let disk = SimDisk::new();
-        let cache = FileCache::new(8);
+        let (cache, recent) = (FileCache::new(8), RecentFiles::default());
         let pin = |base_offset| {
             let key = FileKey { log: 1, base_offset, kind: FileKind::Log };
-            let file = cache.get(key, || disk.open(Path::new("/file"), OpenMode::Create)).unwrap();
-            assert!(cache.inner.lock().files.len() <= 8);
-            cache.pin(key, &file)
+            let file = cache.get(&recent, key, || disk.open(Path::new("/file"), OpenMode::Create)).unwrap();
+            assert!(cache.files.lock().len() <= 8);
+            cache.pin(&recent, key, &file)
         };
         let mut pinned: Vec<_> = (0..1_000).filter_map(pin).collect();
         assert_eq!(pinned.len(), 4);
         assert!(pin(3).is_some(), "responses share a pinned file");
         cache.remove_log(1);
-        assert!(cache.inner.lock().files.is_empty());
+        assert!(cache.files.lock().is_empty());
         assert!(pin(5_000).is_none(), "deleted files are still open");
         pinned.pop();
         assert!(pin(5_000).is_some());

@@ -9,11 +9,15 @@
 //! the segment is rolled. Written entries are searched on disk, so the indexes of an inactive segment use no memory,
 //! however large it is.
 
+mod search;
+
 use std::io;
 
 use chronik_disk::DiskFile;
 
 use crate::bytes_io::{ByteReader, put_i64, put_u32};
+
+pub(crate) use search::IndexSearch;
 
 /// The size of the largest entry that any index has.
 const ENTRY_BYTES_MAX: usize = 34;

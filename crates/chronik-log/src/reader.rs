@@ -4,7 +4,9 @@
 //! which it locates through the offset index and the few batch headers after the index entry. It never reads the
 //! records themselves.
 
+mod cursor;
 mod response_file;
+mod state;
 
 use std::fmt;
 use std::io;
@@ -15,12 +17,15 @@ use chronik_disk::DiskFile;
 use chronik_types::Offset;
 
 use crate::file_cache::{FileKey, FileKind};
-use crate::index::{Found, OffsetEntry, find_on_disk};
 use crate::log::{Log, View};
 use crate::scan::{BatchWalker, FoundBatch, ScanError};
 use crate::segment::Segment;
 use crate::stats::add;
 use crate::{LogError, names};
+
+use cursor::Cursor;
+use response_file::Origin;
+pub(crate) use state::ReadState;
 
 /// The parameters of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,8 +63,7 @@ pub enum ReadData {
 
 /// A region of a segment file. The file stays readable while the region is held, even if the segment is deleted.
 ///
-/// Bytes below the high watermark never change. Above it, they can change if the log is truncated and appended to. Only
-/// followers read there, and they verify each batch's CRC.
+/// Its bytes change if the log is truncated and appended to. [`Log::hold_for_response`] guards against that.
 #[derive(Clone)]
 pub struct FileRegion {
     /// The file.
@@ -68,14 +72,14 @@ pub struct FileRegion {
     pub position: u64,
     /// How long it is, in bytes.
     pub len_bytes: u64,
-    /// The file's key in the file cache, if it came from there.
-    key: Option<FileKey>,
+    /// Set if the region comes from a log.
+    origin: Option<Origin>,
 }
 
 impl FileRegion {
     /// A region of a file that the caller has opened.
     pub fn new(file: Arc<dyn DiskFile>, position: u64, len_bytes: u64) -> Self {
-        Self { file, position, len_bytes, key: None }
+        Self { file, position, len_bytes, origin: None }
     }
 }
 
@@ -115,16 +119,13 @@ struct Target {
     size_bytes: u64,
     /// Distinguishes the segment's files from earlier ones with the same name.
     file_generation: u64,
-    /// The index entry at or before the requested offset.
-    start: Found<OffsetEntry>,
-    /// The index entry at or before the upper bound, if the segment reaches beyond the bound.
-    end: Option<Found<OffsetEntry>>,
 }
 
 /// The part of a read that is decided under the view lock.
 enum Plan {
     Done(ReadResult),
-    File(Target),
+    /// The segment, and the number of truncations of the log so far.
+    File(Target, u64),
 }
 
 impl Log {
@@ -139,11 +140,11 @@ impl Log {
         let mut attempts_left = ATTEMPTS_MAX;
         loop {
             self.check_usable()?;
-            let target = match self.plan_read(&request, source)? {
+            let (target, truncation_count) = match self.plan_read(&request, source)? {
                 Plan::Done(result) => return Ok(result),
-                Plan::File(target) => target,
+                Plan::File(target, truncation_count) => (target, truncation_count),
             };
-            let found = self.read_file(&request, &target);
+            let found = self.read_file(&request, &target, truncation_count);
             if self.view.lock().file_generation != target.file_generation && attempts_left > 0 {
                 // The segment was replaced concurrently, so the result may come from a different file than planned.
                 attempts_left -= 1;
@@ -204,39 +205,53 @@ impl Log {
             log_end_offset,
         };
         let upper_bound = request.upper_bound_offset.min(log_end_offset);
+        let lag_bytes = view.ring.as_ref().and_then(|ring| ring.bytes_from(start_offset.get()));
+        // A reader that waits at its upper bound is about to read the newest batches.
+        if let Some(lag_bytes) = lag_bytes.or((upper_bound <= start_offset).then_some(0)) {
+            self.record_lag(lag_bytes);
+        }
         if upper_bound <= start_offset {
             return Ok(Plan::Done(result));
         }
         if source == ReadSource::Any && read_ring(&view, request, upper_bound, &mut result) {
-            add(&self.dir.shared.counters.read_from_memory_count, 1);
+            add(self.dir.shared.counters.read_from_memory_count.local(), 1);
             return Ok(Plan::Done(result));
         }
         Ok(match choose_segment(&view.segments, start_offset.get()) {
             None => Plan::Done(result),
-            Some(segment) => Plan::File(Target {
-                base_offset: segment.base_offset,
-                next_offset: segment.next_offset,
-                size_bytes: segment.size_bytes,
-                file_generation: view.file_generation,
-                start: segment.find_offset(start_offset.get()),
-                end: (upper_bound.get() < segment.next_offset)
-                    .then(|| segment.find_offset(upper_bound.get())),
-            }),
+            Some(segment) => Plan::File(
+                Target {
+                    base_offset: segment.base_offset,
+                    next_offset: segment.next_offset,
+                    size_bytes: segment.size_bytes,
+                    file_generation: view.file_generation,
+                },
+                view.truncation_count,
+            ),
         })
     }
 
+    fn record_lag(&self, lag_bytes: u64) {
+        self.reads.tail.record_read(lag_bytes, self.dir.shared.options.tail_ring_bytes_max);
+    }
+
     /// Finds the file region of the requested batches. Returns `None` if the segment ends before the offset.
-    fn read_file(&self, request: &ReadRequest, target: &Target) -> Result<Option<ReadResult>, ScanError> {
+    fn read_file(
+        &self,
+        request: &ReadRequest,
+        target: &Target,
+        truncation_count: u64,
+    ) -> Result<Option<ReadResult>, ScanError> {
         let base_offset = target.base_offset;
         let file = self.open_file(target.file_generation, base_offset, FileKind::Log)?;
         let start_offset = request.start_offset.get();
         let upper_bound = request.upper_bound_offset.get();
-        let from = self.resolve(target, target.start, below_offset(target, start_offset))?;
-        let mut walker = BatchWalker::headers(&*file, from, target.size_bytes);
+        let mut cursor = Cursor::new(self, target, &*file);
+        cursor.skip_to_offset(start_offset)?;
         // The offset after the previous batch.
         let mut previous_end = base_offset;
         let first = loop {
-            match walker.next_header()? {
+            match cursor.next_header()? {
                 None => return Ok(None),
                 Some(found) if found.last_offset() < start_offset => {
                     let overlaps_previous = found.header.base_offset.get() < previous_end;
@@ -276,14 +291,13 @@ impl Log {
         // Make sure that the reader advances even if the header is corrupt.
         let mut next_offset = first.last_offset().max(start_offset).saturating_add(1);
         if end_position < limit {
-            if target.end.is_none() && target.size_bytes <= limit {
+            if target.next_offset <= upper_bound && target.size_bytes <= limit {
                 // The rest of the segment fits, so its headers need not be read.
                 end_position = target.size_bytes;
                 next_offset = target.next_offset;
             } else {
-                let skip_to = self.last_known_before(target, limit, upper_bound)?;
-                let mut walker = BatchWalker::headers(&*file, skip_to.max(end_position), target.size_bytes);
-                while let Some(found) = walker.next_header()? {
+                cursor.skip_to_end(limit, upper_bound)?;
+                while let Some(found) = cursor.next_header()? {
                     if limit < found.end_position() || upper_bound <= found.last_offset() {
                         // Any batches that the index lookup skipped precede this one.
                         end_position = end_position.max(found.position);
@@ -296,12 +310,20 @@ impl Log {
             }
         }
         let len_bytes = end_position - first.position;
-        let key = Some(FileKey { log: target.file_generation, base_offset, kind: FileKind::Log });
-        result.data = ReadData::File(FileRegion { file, position: first.position, len_bytes, key });
+        if let Some(entry_number) = cursor.entry_number.filter(|_| end_position < target.size_bytes) {
+            self.reads.index_hints.insert(next_offset, entry_number);
+        }
+        if self.view.lock().segments.last().is_some_and(|active| active.base_offset == base_offset) {
+            self.record_lag(target.size_bytes - first.position);
+        }
+        let key = FileKey { log: target.file_generation, base_offset, kind: FileKind::Log };
+        let is_committed = next_offset <= self.high_watermark().get();
+        let origin = Some(Origin { key, truncation_count, is_committed });
+        result.data = ReadData::File(FileRegion { file, position: first.position, len_bytes, origin });
         result.len_bytes = len_bytes;
         result.first_offset = first.header.base_offset;
         result.next_offset = Offset(next_offset);
-        add(&self.dir.shared.counters.read_from_file_count, 1);
+        add(self.dir.shared.counters.read_from_file_count.local(), 1);
         Ok(Some(result))
     }
 
@@ -320,41 +342,6 @@ impl Log {
         is_suspicious && is_followed_by(found, start_offset, file, target)
     }
 
-    /// Resolves an index lookup to a batch position, searching the index file if needed. Returns 0 if there is no
-    /// entry, or if the entry does not point at the right batch.
-    fn resolve(
-        &self,
-        target: &Target,
-        found: Found<OffsetEntry>,
-        at_or_below: impl Fn(&OffsetEntry) -> bool,
-    ) -> Result<u64, ScanError> {
-        let entry = match found {
-            Found::Nothing => None,
-            Found::Entry(entry) => Some(entry),
-            Found::OnDisk(count) => self.search_index(target, count, at_or_below)?,
-        };
-        let Some(entry) = entry else { return Ok(0) };
-        let position = u64::from(entry.position);
-        let file = self.open_file(target.file_generation, target.base_offset, FileKind::Log)?;
-        let named = BatchWalker::headers(&*file, position, target.size_bytes).next_header();
-        let offset = target.base_offset.saturating_add(i64::from(entry.relative_offset));
-        match named {
-            Ok(Some(batch)) if batch.last_offset() == offset => Ok(position),
-            Err(ScanError::Io(error)) => Err(error.into()),
-            Ok(_) | Err(ScanError::Batch { .. })
-                if self.view.lock().file_generation != target.file_generation =>
-            {
-                // The segment was replaced, so the caller retries.
-                Ok(0)
-            }
-            Ok(_) | Err(ScanError::Batch { .. }) => {
-                let path = self.file_path(target.base_offset, names::INDEX);
-                tracing::warn!(path = %path.display(), "the offset index is corrupt; scanning the segment from the start");
-                Ok(0)
-            }
-        }
-    }
-
     /// The position of a batch at or before the one that contains `offset`.
     pub(crate) fn position_before(
         &self,
@@ -363,44 +350,11 @@ impl Log {
         size_bytes: u64,
         offset: i64,
     ) -> Result<u64, ScanError> {
-        let start = {
-            let view = self.view.lock();
-            find_segment(&view, file_generation, base_offset)
-                .map_or(Found::Nothing, |segment| segment.find_offset(offset))
-        };
-        let target =
-            Target { base_offset, next_offset: i64::MAX, size_bytes, file_generation, start, end: None };
-        self.resolve(&target, start, below_offset(&target, offset))
-    }
-
-    /// The position of an indexed batch at or before both `limit` and the upper bound. The scan for the end of the
-    /// region starts there.
-    fn last_known_before(&self, target: &Target, limit: u64, upper_bound: i64) -> Result<u64, ScanError> {
-        let by_bound = match target.end {
-            None => u64::MAX,
-            Some(found) => self.resolve(target, found, below_offset(target, upper_bound))?,
-        };
-        let found = {
-            let view = self.view.lock();
-            find_segment(&view, target.file_generation, target.base_offset)
-                .map_or(Found::Nothing, |segment| segment.find_position(limit))
-        };
-        let by_limit = self.resolve(target, found, |entry| u64::from(entry.position) <= limit)?;
-        Ok(by_limit.min(by_bound))
-    }
-
-    fn search_index(
-        &self,
-        target: &Target,
-        count: u32,
-        at_or_below: impl Fn(&OffsetEntry) -> bool,
-    ) -> io::Result<Option<OffsetEntry>> {
-        match self.open_file(target.file_generation, target.base_offset, FileKind::Index) {
-            Ok(index) => find_on_disk(&*index, count, at_or_below),
-            // Without an index, scan the segment from the start. The next startup rebuilds the index.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(error),
-        }
+        let target = Target { base_offset, next_offset: i64::MAX, size_bytes, file_generation };
+        let file = self.open_file(file_generation, base_offset, FileKind::Log)?;
+        let mut cursor = Cursor::new(self, &target, &*file);
+        cursor.skip_to_offset(offset)?;
+        Ok(cursor.position())
     }
 }
 
@@ -408,21 +362,6 @@ impl Log {
 fn is_followed_by(found: &FoundBatch, offset: i64, file: &dyn DiskFile, target: &Target) -> bool {
     let next = BatchWalker::headers(file, found.end_position(), target.size_bytes).next_header();
     matches!(next, Ok(Some(next)) if next.header.base_offset.get() <= offset)
-}
-
-/// The segment with this base offset, unless the file generation has changed.
-fn find_segment(view: &View, file_generation: u64, base_offset: i64) -> Option<&Segment> {
-    if view.file_generation != file_generation {
-        return None;
-    }
-    let at = view.segments.binary_search_by_key(&base_offset, |segment| segment.base_offset).ok()?;
-    view.segments.get(at)
-}
-
-/// Returns a predicate for index entries whose batch ends at or before `offset`.
-fn below_offset(target: &Target, offset: i64) -> impl Fn(&OffsetEntry) -> bool + use<> {
-    let relative = offset.saturating_sub(target.base_offset);
-    move |entry| i64::from(entry.relative_offset) <= relative
 }
 
 /// The segment that contains `offset`, or the next non-empty one if the log has a gap there.

@@ -2,12 +2,14 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use chronik_disk::ShardedCounter;
+
 macro_rules! counters {
-    ($($(#[$doc:meta])* $name:ident),* $(,)?) => {
+    ($($(#[$doc:meta])* $name:ident: $type:ty),* $(,)?) => {
         /// Monotonic counters and two gauges, which can be read at any time.
         #[derive(Debug, Default)]
         pub struct LogCounters {
-            $($(#[$doc])* pub(crate) $name: AtomicU64,)*
+            $($(#[$doc])* pub(crate) $name: $type,)*
         }
 
         /// A snapshot of the counters.
@@ -27,41 +29,41 @@ macro_rules! counters {
 
 counters! {
     /// Batches appended.
-    appended_batch_count,
+    appended_batch_count: ShardedCounter,
     /// Bytes appended.
-    appended_bytes,
+    appended_bytes: ShardedCounter,
     /// Write calls for appends.
-    append_write_count,
+    append_write_count: ShardedCounter,
     /// Batches that were duplicates of earlier ones.
-    duplicate_batch_count,
+    duplicate_batch_count: AtomicU64,
     /// Reads served from memory.
-    read_from_memory_count,
+    read_from_memory_count: ShardedCounter,
     /// Reads served from a segment file.
-    read_from_file_count,
+    read_from_file_count: ShardedCounter,
     /// Segments rolled.
-    rolled_segment_count,
+    rolled_segment_count: AtomicU64,
     /// Segments deleted by retention or `DeleteRecords`.
-    deleted_segment_count,
+    deleted_segment_count: AtomicU64,
     /// Completed compaction passes.
-    clean_count,
+    clean_count: AtomicU64,
     /// Bytes that compaction has read and written.
-    clean_io_bytes,
+    clean_io_bytes: AtomicU64,
     /// Gauge: logs whose last compaction failed.
-    uncleanable_count,
+    uncleanable_count: AtomicU64,
     /// Gauge: logs that keep expired tombstones or transaction markers for another replica.
-    retaining_count,
+    retaining_count: AtomicU64,
     /// Bytes that the scrubber has verified.
-    scrubbed_bytes,
+    scrubbed_bytes: AtomicU64,
     /// Corrupt batches that the scrubber has found.
-    damaged_batch_count,
+    damaged_batch_count: AtomicU64,
     /// Corrupt ranges repaired from another replica.
-    repaired_batch_count,
+    repaired_batch_count: AtomicU64,
     /// File syncs.
-    sync_count,
+    sync_count: AtomicU64,
     /// Checkpoints written.
-    checkpoint_count,
+    checkpoint_count: AtomicU64,
     /// Appends rejected for lack of disk space.
-    disk_full_count,
+    disk_full_count: AtomicU64,
 }
 
 pub(crate) fn add(counter: &AtomicU64, count: u64) {

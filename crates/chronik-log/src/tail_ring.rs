@@ -1,15 +1,19 @@
 //! An in-memory cache of a log's most recent batches, for readers at the end of the log.
 
+mod demand;
+
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::{Bytes, BytesMut};
 
+pub(crate) use demand::TailDemand;
+
 /// Batches smaller than this are copied, because a reference would keep the whole request buffer alive, which can
-/// double the memory use. Larger batches are kept by reference: the broker passes none that is less than half of its
+/// double the memory use. Larger batches are kept by reference: the appender passes none that is less than half of its
 /// request.
-const COPY_BELOW_BYTES: usize = 2 * 1024;
+pub(crate) const COPY_BELOW_BYTES: usize = 2 * 1024;
 /// Copies share blocks of this fraction of the ring's size, so that the first and last blocks waste little memory.
 const BLOCK_DIVISOR: u64 = 16;
 /// The maximum block size. The budget does not count the unused parts of a ring's first and last blocks.
@@ -48,7 +52,9 @@ impl MemoryBudget {
     }
 
     pub(crate) fn release(&self, bytes: u64) {
-        self.used_bytes.fetch_sub(bytes, Ordering::Relaxed);
+        if bytes > 0 {
+            self.used_bytes.fetch_sub(bytes, Ordering::Relaxed);
+        }
     }
 }
 
@@ -58,6 +64,8 @@ pub(crate) struct RingBatch {
     pub(crate) base_offset: i64,
     pub(crate) last_offset: i64,
     pub(crate) bytes: Bytes,
+    /// The total size of the batches before it, counted from an arbitrary start.
+    position: u64,
 }
 
 /// The most recent batches of one log. They are contiguous and reach the log end offset.
@@ -79,18 +87,19 @@ impl TailRing {
     /// because it must never have a gap before the log end offset.
     pub(crate) fn push(&mut self, base_offset: i64, last_offset: i64, bytes: &Bytes, bytes_max: u64) {
         let len = bytes.len() as u64;
-        while self.bytes.saturating_add(len) > bytes_max && self.pop_front() {}
-        if len > bytes_max {
-            return;
+        // The new batch takes over the share of those that it evicts. The shared budget sees only the difference.
+        let (needed, mut freed) = (len + ENTRY_BYTES, 0);
+        while self.bytes.saturating_add(len) > bytes_max
+            || (freed < needed && !self.budget.try_take(needed - freed))
+        {
+            let Some(evicted) = self.batches.pop_front() else { return self.budget.release(freed) };
+            freed += self.subtract(&evicted);
         }
-        while !self.budget.try_take(len + ENTRY_BYTES) {
-            if !self.pop_front() {
-                return;
-            }
-        }
+        self.budget.release(freed.saturating_sub(needed));
         self.bytes += len;
         let bytes = if bytes.len() < COPY_BELOW_BYTES { self.copy(bytes) } else { bytes.clone() };
-        self.batches.push_back(RingBatch { base_offset, last_offset, bytes });
+        let position = self.batches.back().map_or(0, |last| last.position + last.bytes.len() as u64);
+        self.batches.push_back(RingBatch { base_offset, last_offset, bytes, position });
     }
 
     /// Copies a small batch into a shared block. In a ring of 160 kB, one allocation holds 81 batches of 100 bytes.
@@ -115,12 +124,23 @@ impl TailRing {
     }
 
     fn release(&mut self, batch: &RingBatch) {
+        let freed = self.subtract(batch);
+        self.budget.release(freed);
+    }
+
+    /// Accounts for a removed batch, and returns its share of the budget.
+    fn subtract(&mut self, batch: &RingBatch) -> u64 {
         let len = batch.bytes.len() as u64;
         self.bytes -= len;
-        self.budget.release(len + ENTRY_BYTES);
         if self.bytes == 0 {
             self.block = BytesMut::new();
         }
+        len + ENTRY_BYTES
+    }
+
+    /// The size of the batches from the one that contains `offset` on, if the ring has that batch.
+    pub(crate) fn bytes_from(&self, offset: i64) -> Option<u64> {
+        Some(self.bytes - (self.batches_from(offset)?.next()?.position - self.batches.front()?.position))
     }
 
     /// The batches starting with the one that contains `offset`, or `None` if the ring does not reach back that far.

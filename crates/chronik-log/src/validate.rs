@@ -24,6 +24,8 @@ pub struct ValidatedBatch {
     pub(crate) origin: AppendOrigin,
     /// The broker's timestamp with `LogAppendTime`, and −1 otherwise.
     pub(crate) log_append_time: TimestampMs,
+    /// See [`PendingBatch::shares_buffer`].
+    pub(crate) shares_buffer: bool,
 }
 
 impl ValidatedBatch {
@@ -47,8 +49,8 @@ pub(crate) fn validate(
     config: &LogConfig,
     now: Now,
 ) -> Result<ValidatedBatch, AppendError> {
-    let PendingBatch { batch, origin } = pending;
-    match origin {
+    let PendingBatch { batch, origin, shares_buffer } = pending;
+    let validated = match origin {
         AppendOrigin::Client | AppendOrigin::Verified(_) => validate_client(batch, origin, config, now),
         AppendOrigin::Coordinator
         | AppendOrigin::InTransaction(_)
@@ -58,7 +60,8 @@ pub(crate) fn validate(
             let facts = RecordsFacts { max_timestamp: header.max_timestamp, ..RecordsFacts::default() };
             Ok(stamped(batch, header, &facts, origin, log_append_time(config, now)))
         }
-    }
+    };
+    Ok(ValidatedBatch { shares_buffer, ..validated? })
 }
 
 fn validate_client(
@@ -97,7 +100,13 @@ fn validate_client(
             "recompression to the topic's codec produced no batch",
         )));
     };
-    Ok(ValidatedBatch { batch: recompressed.batch, header: recompressed.header, origin, log_append_time })
+    Ok(ValidatedBatch {
+        batch: recompressed.batch,
+        header: recompressed.header,
+        origin,
+        log_append_time,
+        shares_buffer: false,
+    })
 }
 
 /// The broker's timestamp for all records, or −1 if the records keep their own.
@@ -154,7 +163,7 @@ fn stamped(
         patch_max_timestamp(&mut batch, timestamp_type, max_timestamp);
         header.max_timestamp = max_timestamp;
     }
-    ValidatedBatch { batch, header, origin, log_append_time }
+    ValidatedBatch { batch, header, origin, log_append_time, shares_buffer: false }
 }
 
 /// Checks that a batch built by a coordinator on this broker is complete and intact.

@@ -33,6 +33,7 @@ mod page_cache;
 mod power_loss;
 mod producer_histories;
 mod producers;
+mod read_costs;
 mod recreated_topics;
 mod scrub;
 mod scrub_scheduling;

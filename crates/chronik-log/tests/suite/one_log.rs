@@ -97,10 +97,16 @@ fn regions_beyond_the_open_files_are_reopened_until_their_segment_is_replaced() 
     for (offset, read) in (0..).zip(&held) {
         assert_eq!(records_of(&bytes_of(read)), [(offset, b"old".to_vec())]);
     }
-    // The same file names now hold other records.
-    log.truncate_to(now_at(0), Offset(0)).unwrap();
-    fill(b"new");
     let is_readable =
         |data: &ReadData| matches!(data, ReadData::File(region) if region.file.read_at(&mut [0], 0).is_ok());
-    assert_eq!(held.iter().filter(|read| is_readable(&read.data)).count(), 2, "only the pinned files");
+    let readable_count = || held.iter().filter(|read| is_readable(&read.data)).count();
+    fill(b"new");
+    log.set_high_watermark(Offset(40));
+    log.delete_records(Offset(20)).unwrap();
+    node.manager.maintain(now_at(10_000));
+    assert_eq!(readable_count(), 2, "only the pinned files");
+    // The same file names now hold other records.
+    log.truncate_to(now_at(10_000), Offset(0)).unwrap();
+    fill(b"new");
+    assert_eq!(readable_count(), 0);
 }

@@ -136,19 +136,18 @@ fn a_duplicate_returns_the_originals_offset_and_timestamp() {
 fn batches_of_one_call_are_checked_against_each_other() {
     let node = Node::new(LogConfig::default());
     let log = node.log();
-    let pending =
-        |sequence| PendingBatch { batch: idempotent(1, 0, sequence, &[b"v"]), origin: AppendOrigin::Client };
+    let pending = |sequence| PendingBatch::new(idempotent(1, 0, sequence, &[b"v"]), AppendOrigin::Client);
     let mut broken = batch(BASE_MS, &[b"x"]);
     let last = broken.len() - 1;
     broken[last] ^= 1;
     let batches = vec![
         pending(0),
         pending(1),
-        PendingBatch { batch: broken, origin: AppendOrigin::Client },
+        PendingBatch::new(broken, AppendOrigin::Client),
         pending(1),
         pending(3),
         pending(2),
-        PendingBatch { batch: batch(BASE_MS, &[b"p", b"q"]), origin: AppendOrigin::Client },
+        PendingBatch::new(batch(BASE_MS, &[b"p", b"q"]), AppendOrigin::Client),
     ];
     let results = log.append_many(now_at(0), batches, LeaderEpoch(0));
     let codes: Vec<_> = results
@@ -179,8 +178,7 @@ fn a_failed_write_rolls_back_the_producer_state() {
     let log = node.log();
     append(&log, idempotent(1, 0, 0, &[b"a"])).unwrap();
     node.disk.set_capacity_bytes(Some(node.disk.used_bytes() + 10));
-    let pending =
-        |sequence| PendingBatch { batch: idempotent(1, 0, sequence, &[b"v"]), origin: AppendOrigin::Client };
+    let pending = |sequence| PendingBatch::new(idempotent(1, 0, sequence, &[b"v"]), AppendOrigin::Client);
     let results = log.append_many(now_at(0), vec![pending(1), pending(2), pending(1)], LeaderEpoch(0));
     assert!(results.iter().all(Result::is_err));
     node.disk.set_capacity_bytes(None);
