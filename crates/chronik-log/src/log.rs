@@ -55,6 +55,7 @@ pub struct Log {
     pub(crate) partition: TopicPartition,
     topic_id: Mutex<TopicId>,
     pub(crate) dir: Arc<LogDir>,
+    pub(crate) reads: crate::reader::ReadState,
     config: RwLock<Arc<LogConfig>>,
     pub(crate) log_start_offset: AtomicI64,
     pub(crate) log_end_offset: AtomicI64,
@@ -216,6 +217,7 @@ impl Log {
             topic_id_requests: Mutex::default(),
             was_flushed: AtomicBool::new(false),
             is_ahead_of_clock: AtomicBool::new(false),
+            reads: crate::reader::ReadState::default(),
             holes: Mutex::new(parts.holes),
             segments_lock: Mutex::new(()),
             sync_lock: Mutex::new(()),
@@ -642,21 +644,25 @@ impl Log {
             FileKind::TimeIndex => names::TIME_INDEX,
             FileKind::TxnIndex => names::TXN_INDEX,
         };
-        self.dir.shared.files.get(FileKey { log: file_generation, base_offset, kind }, || {
-            let path = self.file_path(base_offset, extension);
-            let is_swapping = {
-                let view = self.view.lock();
-                view.file_generation == file_generation && view.swapping == Some(base_offset)
-            };
-            if is_swapping {
-                match self.dir.open(&names::with_suffix(&path, names::SWAP), OpenMode::Read) {
-                    // The swap has finished, and the file has its final name.
-                    Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                    opened => return opened,
+        self.dir.shared.files.get(
+            &self.reads.files,
+            FileKey { log: file_generation, base_offset, kind },
+            || {
+                let path = self.file_path(base_offset, extension);
+                let is_swapping = {
+                    let view = self.view.lock();
+                    view.file_generation == file_generation && view.swapping == Some(base_offset)
+                };
+                if is_swapping {
+                    match self.dir.open(&names::with_suffix(&path, names::SWAP), OpenMode::Read) {
+                        // The swap has finished, and the file has its final name.
+                        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                        opened => return opened,
+                    }
                 }
-            }
-            self.dir.open(&path, OpenMode::Read)
-        })
+                self.dir.open(&path, OpenMode::Read)
+            },
+        )
     }
 
     /// Prepares for an append: makes the topic id durable, writes pending leader epochs, and journals the append unless

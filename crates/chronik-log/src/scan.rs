@@ -90,6 +90,25 @@ impl<'a> BatchWalker<'a> {
         Self { file, position, end, buffer: Vec::new(), buffer_position: 0, chunk_bytes, expected: None }
     }
 
+    /// Enlarges the reads so that one covers all headers between two index entries.
+    pub(crate) fn with_index_interval(self, interval_bytes: u64) -> Self {
+        let interval_bytes = usize::try_from(interval_bytes).unwrap_or(usize::MAX);
+        Self {
+            chunk_bytes: interval_bytes.clamp(WALK_BUFFER_BYTES, SCAN_BUFFER_BYTES) + BATCH_HEADER_BYTES,
+            ..self
+        }
+    }
+
+    /// The position of the next batch.
+    pub(crate) fn position(&self) -> u64 {
+        self.position
+    }
+
+    /// Continues at `position`, and keeps the read buffer.
+    pub(crate) fn seek(&mut self, position: u64) {
+        self.position = position;
+    }
+
     /// Creates a walker for reading whole batches.
     pub(crate) fn batches(file: &'a dyn DiskFile, position: u64, end: u64) -> Self {
         Self { chunk_bytes: SCAN_BUFFER_BYTES, ..Self::headers(file, position, end) }

@@ -154,17 +154,6 @@ impl Segment {
         u32::try_from(offset.checked_sub(self.base_offset)?).ok()
     }
 
-    /// Where to begin a search for the batch that holds `offset`.
-    pub(crate) fn find_offset(&self, offset: i64) -> Found<OffsetEntry> {
-        let Some(relative) = offset.checked_sub(self.base_offset) else { return Found::Nothing };
-        self.offset_index.find(|entry| i64::from(entry.relative_offset) <= relative)
-    }
-
-    /// Where to begin a search for the batch at or before `position`.
-    pub(crate) fn find_position(&self, position: u64) -> Found<OffsetEntry> {
-        self.offset_index.find(|entry| u64::from(entry.position) <= position)
-    }
-
     /// The last entry of the time index at or before `timestamp`.
     pub(crate) fn find_time(&self, timestamp: i64) -> Found<TimeEntry> {
         self.time_index.find(|entry| entry.timestamp <= timestamp)

@@ -13,13 +13,14 @@
 
 use std::io;
 use std::ops::Range;
+use std::sync::Arc;
 
 use chronik_disk::DiskFile;
 use chronik_types::{Offset, ProducerId};
 
 use crate::bytes_io::{ByteReader, put_i16, put_i64};
 use crate::file_cache::FileKind;
-use crate::index::{IndexEntry, partition_point_on_disk};
+use crate::index::{IndexEntry, IndexSearch};
 use crate::log::Log;
 use crate::reader::ATTEMPTS_MAX;
 use crate::{LogError, ReadRequest, ReadResult};
@@ -78,6 +79,7 @@ pub(crate) fn read_entries(file: &dyn DiskFile, range: Range<u32>) -> io::Result
 /// A snapshot of one segment's index, so that a search can continue without the view lock.
 struct SegmentIndex {
     base_offset: i64,
+    next_offset: i64,
     on_disk_count: u32,
     tail: Vec<AbortedTransaction>,
 }
@@ -151,11 +153,15 @@ impl Log {
         to: Offset,
     ) -> io::Result<Vec<AbortedTransaction>> {
         let mut search = Search { from, to, found: Vec::new() };
-        for SegmentIndex { base_offset, on_disk_count, tail } in self.indexes_from(from) {
+        for SegmentIndex { base_offset, next_offset, on_disk_count, tail } in self.indexes_from(from) {
             if on_disk_count > 0 {
                 let file = self.open_file(file_generation, base_offset, FileKind::TxnIndex)?;
-                let is_before = |entry: &AbortedTransaction| entry.marker_offset < from;
-                let mut at = partition_point_on_disk(&*file, on_disk_count, is_before)?;
+                let marker = |entry: &AbortedTransaction| entry.marker_offset.get();
+                let mut at = 0;
+                if base_offset < from.get() && ENTRIES_READ < on_disk_count {
+                    let mut index = IndexSearch::new(Arc::clone(&file), on_disk_count);
+                    (at, _) = index.find(marker, from.get() - 1, base_offset..next_offset, None)?;
+                }
                 while at < on_disk_count {
                     let end = at.saturating_add(ENTRIES_READ).min(on_disk_count);
                     let entries = read_entries(&*file, at..end)?;
@@ -184,6 +190,7 @@ impl Log {
             .filter(|segment| segment.txn_index.len() > 0)
             .map(|segment| SegmentIndex {
                 base_offset: segment.base_offset,
+                next_offset: segment.next_offset,
                 on_disk_count: segment.txn_index.on_disk_count(),
                 tail: segment.txn_index.unwritten().to_vec(),
             })
