@@ -15,11 +15,13 @@ mod authorized_topics;
 mod client_info;
 mod client_quotas;
 mod sasl;
+mod task;
 
 pub(crate) use authorized_topics::AuthorizedTopics;
 pub use client_info::ClientInfo;
 pub(crate) use client_quotas::{ClientQuotas, SpentQuota};
 pub(crate) use sasl::{SaslState, Session, Step};
+pub use task::{ConnectionTask, DeferredJob};
 
 /// The expiry time of a session that never expires.
 const NEVER_EXPIRES: u64 = u64::MAX;
@@ -91,6 +93,7 @@ pub struct Connection {
     muted_until: AtomicU64,
     client_info: OnceLock<ClientInfo>,
     is_frame_released: AtomicBool,
+    task: OnceLock<Arc<dyn ConnectionTask>>,
     closed: AtomicBool,
     parked: Mutex<BTreeMap<u64, Arc<dyn Parked>>>,
 }
@@ -125,6 +128,7 @@ impl Connection {
             muted_until: AtomicU64::new(0),
             client_info: OnceLock::new(),
             is_frame_released: AtomicBool::new(false),
+            task: OnceLock::new(),
             closed: AtomicBool::new(false),
             parked: Mutex::default(),
         }

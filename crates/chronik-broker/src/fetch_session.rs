@@ -64,6 +64,7 @@ pub(crate) struct PartitionFetch {
 }
 
 /// One partition that a fetch visits.
+#[derive(Clone)]
 pub(crate) struct Target {
     pub(crate) key: SessionKey,
     pub(crate) fetch: PartitionFetch,

@@ -51,7 +51,9 @@ pub use chronik_coordinator::GroupStats;
 pub use clock::{Clock, SharedClock};
 pub use cluster::{Cluster, ControllerLink, ForwardCallback};
 pub use config::{BrokerConfig, BrokerConfigEntry};
-pub use connection::{Access, ClientInfo, Connection, ConnectionId, Connections};
+pub use connection::{
+    Access, ClientInfo, Connection, ConnectionId, ConnectionTask, Connections, DeferredJob,
+};
 pub use controller::{BalanceStatus, Controller, HandoverCallback};
 pub use groups::Groups;
 pub use partitions::{MetadataQueue, Partitions};

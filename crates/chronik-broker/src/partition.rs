@@ -22,10 +22,11 @@ mod worklist;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicUsize, Ordering};
 
+#[cfg(test)]
 use bytes::BytesMut;
-use chronik_log::{
-    AppendError, AppendOrigin, Appended, FlushQueue, Log, LogError, PendingBatch, ValidatedBatch,
-};
+#[cfg(test)]
+use chronik_log::AppendOrigin;
+use chronik_log::{AppendError, Appended, FlushQueue, Log, LogError, PendingBatch, ValidatedBatch};
 use chronik_metadata::MetadataLog;
 use chronik_types::{ErrorCode, LeaderEpoch, NodeId, Now, Offset, PartitionIndex, TopicId};
 use parking_lot::Mutex;
@@ -274,8 +275,8 @@ impl Partition {
         self.enqueue(now, pending, Confirmation::Committed, Some(epoch), done);
     }
 
-    /// Validates a batch on this thread and queues it. Either this call writes it, or a thread that is currently
-    /// writing to this partition does.
+    /// Queues a batch that has its own buffer.
+    #[cfg(test)]
     pub(crate) fn append_with(
         self: &Arc<Self>,
         now: Now,
@@ -284,10 +285,12 @@ impl Partition {
         confirmation: Confirmation,
         done: AppendDone,
     ) {
-        self.enqueue(now, PendingBatch { batch, origin }, confirmation, None, done);
+        self.enqueue(now, PendingBatch::new(batch, origin), confirmation, None, done);
     }
 
-    fn enqueue(
+    /// Validates a batch on this thread and queues it. Either this call writes it, or a thread that is currently
+    /// writing to this partition does.
+    pub(crate) fn enqueue(
         self: &Arc<Self>,
         now: Now,
         pending: PendingBatch,

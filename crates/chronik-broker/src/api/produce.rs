@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::{Bytes, BytesMut};
 use chronik_controller::{ApiError, is_internal_topic};
-use chronik_log::{AppendError, AppendOrigin, Appended, RejectedRecords, UNKNOWN_OFFSET};
+use chronik_log::{AppendError, AppendOrigin, Appended, PendingBatch, RejectedRecords, UNKNOWN_OFFSET};
 use chronik_metadata::MetadataImage;
 use chronik_protocol::messages;
 use chronik_protocol::produce::{
@@ -75,6 +75,8 @@ struct PendingAppend {
     partition: Arc<Partition>,
     sequence: Option<Sequence>,
     version: i16,
+    /// See [`PendingBatch::shares_buffer`].
+    shares_buffer: bool,
 }
 
 /// The handler of this API.
@@ -233,6 +235,7 @@ fn append(
         }
         respond(&responding, context, topics, acks);
     };
+    let frame_bytes = context.frame_bytes;
     let outcomes = Outcomes::outliving_client(broker, context, accepted.len(), Box::new(finish));
     let confirmation = if acks == ACKS_ALL { Confirmation::Committed } else { Confirmation::Appended };
     let mut transactional = Vec::new();
@@ -240,7 +243,8 @@ fn append(
     let unwritten_count = Arc::new(AtomicUsize::new(accepted.len()));
     for (position, Accepted { partition, records, sequence }) in accepted.into_iter().enumerate() {
         let (broker, outcomes) = (Arc::clone(broker), outcomes.clone());
-        let batch = PendingAppend { broker, outcomes, position, partition, sequence, version };
+        let shares_buffer = records.len() < frame_bytes / 2;
+        let batch = PendingAppend { broker, outcomes, position, partition, sequence, version, shares_buffer };
         let Some(header) = transactional_id.as_ref().and_then(|_| transactional_header(&records)) else {
             batch.append(now, records, AppendOrigin::Client, confirmation, &unwritten_count);
             continue;
@@ -406,7 +410,7 @@ fn check(
         let min = broker.cluster.min_insync_replicas(image, &topic.name).min(state.settled_count());
         check_in_sync(min, state.isr.len(), broker.cluster.node_id())?;
     }
-    Ok((partition, detach(records, context.frame_bytes)))
+    Ok((partition, records))
 }
 
 /// Returns the producer id, epoch and base sequence of an idempotent producer's batch.
@@ -446,12 +450,6 @@ fn in_order(
          before it"
     );
     Err(ApiError::new(ErrorCode::LeaderNotAvailable, message))
-}
-
-/// Copies a batch that is less than half of its request. A batch in the tail ring keeps the whole request buffer alive,
-/// and must not retain more than twice its accounted size.
-fn detach(records: BytesMut, frame_bytes: usize) -> BytesMut {
-    if records.len() < frame_bytes / 2 { BytesMut::from(records.as_ref()) } else { records }
 }
 
 fn check_in_sync(min: usize, in_sync: usize, node: NodeId) -> Result<(), ApiError> {
@@ -504,6 +502,7 @@ impl PendingAppend {
         unwritten_count: &AtomicUsize,
     ) {
         let partition = Arc::clone(&self.partition);
+        let pending = PendingBatch { batch: records, origin, shares_buffer: self.shares_buffer };
         let done = move |now: Now, result: Result<Appended, AppendError>| {
             if let Err(error) = &result {
                 self.record_rejection(now, error.error_code());
@@ -520,7 +519,7 @@ impl PendingAppend {
             }
             self.outcomes.set(self.position, outcome);
         };
-        partition.append_with(now, records, origin, confirmation, Box::new(done));
+        partition.enqueue(now, pending, confirmation, None, Box::new(done));
         if !partition.has_queued_appends() {
             unwritten_count.fetch_sub(1, Ordering::Relaxed);
         }

@@ -373,7 +373,7 @@ impl<C: Coordinator> Shard<C> {
             partition.append_in(
                 now,
                 self.leader_epoch(),
-                PendingBatch { batch, origin },
+                PendingBatch::new(batch, origin),
                 Box::new(move |now, outcome| {
                     shard.outcomes.lock().push(WriteOutcome { generation, write: id, outcome });
                     shard.deliver_outcomes(now);

@@ -61,7 +61,7 @@ impl Partition {
         let appended = move |now: Now, result: Result<_, AppendError>| {
             done(now, result.err().map_or(ErrorCode::None, |error| error.error_code()));
         };
-        let pending = PendingBatch { batch, origin };
+        let pending = PendingBatch::new(batch, origin);
         self.enqueue(now, pending, Confirmation::Committed, only_in, Box::new(appended));
     }
 }

@@ -1,5 +1,7 @@
 //! `Fetch`: duplicate and unknown partitions, fairness, session cleanup and response memory.
 
+use std::sync::{Arc, mpsc};
+
 use chronik_metadata::{AssignPartition, CreateTopic, SetPartitionLeader, UpdateIsr};
 use chronik_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use chronik_protocol::messages::{FetchRequest, FetchResponse};
@@ -9,6 +11,7 @@ use chronik_types::{ErrorCode, NodeId, PartitionIndex, TopicId};
 use super::leadership::apply;
 use super::{Fixture, NODE, Pending, code, take_response};
 use crate::config::BrokerConfig;
+use crate::connection::{ConnectionTask, DeferredJob};
 use crate::reply::{Reply, ResponsePart};
 
 fn partition(index: i32, fetch_offset: i64) -> FetchPartition {
@@ -166,6 +169,23 @@ fn an_unknown_topic_lets_a_fetch_wait_but_not_leader_completes_it_immediately() 
     let missing: FetchResponse = take_response(&missing, 11);
     let codes: Vec<_> = results(&missing).iter().map(|result| result.2).collect();
     assert_eq!(codes, [ErrorCode::None, ErrorCode::UnknownTopicOrPartition]);
+}
+
+#[test]
+fn a_woken_fetch_reads_on_the_task_of_its_connection() {
+    struct Task(mpsc::Sender<DeferredJob>);
+    impl ConnectionTask for Task {
+        fn defer(&self, job: DeferredJob) {
+            self.0.send(job).unwrap();
+        }
+    }
+    let (fixture, (task, jobs)) = (fixture(), mpsc::channel());
+    fixture.connection.set_task(Arc::new(Task(task)));
+    let pending = fixture.send(11, &request(500, &[("a", &[(0, 0)])]));
+    fixture.append("a", 0, &[1], BatchOptions::default());
+    assert!(pending.lock().is_none());
+    jobs.try_recv().unwrap()();
+    assert_eq!(results(&take_response(&pending, 11)), [("a", 0, ErrorCode::None, true)]);
 }
 
 #[test]

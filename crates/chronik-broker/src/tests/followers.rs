@@ -497,7 +497,7 @@ fn a_batch_of_an_earlier_epoch_is_not_written_in_a_later_one() {
         let done = Box::new(move |_, appended: Result<Appended, AppendError>| {
             *slot.lock() = Some(appended.map(|appended| appended.first_offset));
         });
-        let pending = PendingBatch { batch: batch("a"), origin: AppendOrigin::Coordinator };
+        let pending = PendingBatch::new(batch("a"), AppendOrigin::Coordinator);
         partition.append_in(fixture.clock.now(), LeaderEpoch(epoch), pending, done);
         outcome.lock().take()
     };

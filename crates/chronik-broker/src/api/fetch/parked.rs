@@ -125,9 +125,12 @@ pub(super) fn park(
             let PendingFetch { mut context, mut plan, watch } = pending;
             drop(watch);
             context.now = now;
-            plan.add_changed();
-            plan.reauthorize(&responding, &context);
-            read_and_respond(&responding, context, &plan, deadline <= now.monotonic);
+            let broker = Arc::clone(&responding);
+            Arc::clone(&context.connection).defer(move || {
+                plan.add_changed();
+                plan.reauthorize(&broker, &context);
+                read_and_respond(&broker, context, &plan, deadline <= now.monotonic);
+            });
         });
     let parked = Arc::new(ParkedFetch { arrivals, waiting });
     // The request's lock keeps another thread from completing the fetch while it is only partly registered.
@@ -152,11 +155,13 @@ impl ParkedFetch {
     /// Returns whether the data that is readable now satisfies the fetch.
     fn has_enough(&self) -> bool {
         self.arrivals.count_missed(|| {
-            self.waiting.with_request(|PendingFetch { plan, .. }| {
+            let (limits, targets) = self.waiting.with_request(|PendingFetch { plan, .. }| {
                 plan.add_changed();
-                let reading = read_all(&plan.limits, &plan.targets);
-                (reading.bytes, reading.is_enough(&plan.limits))
-            })
+                (plan.limits.clone(), plan.targets.clone())
+            })?;
+            // The read may wait for the disk, and producers and timers take the request's lock.
+            let reading = read_all(&limits, &targets);
+            Some((reading.bytes, reading.is_enough(&limits)))
         })
     }
 }

@@ -14,6 +14,7 @@ use crate::reply::{RecordLease, RecordMemory};
 use super::rack::Rack;
 
 /// The parameters that apply to all partitions of a fetch.
+#[derive(Clone)]
 pub(crate) struct FetchLimits {
     pub(crate) max_wait_ms: i32,
     pub(crate) min_bytes: i32,
