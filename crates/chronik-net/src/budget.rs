@@ -213,6 +213,20 @@ mod tests {
     }
 
     #[test]
+    fn memory_is_acquired_and_released_while_the_queue_is_locked() {
+        let budget = Budget::new(1000 * KIB);
+        let (done, outcome) = std::sync::mpsc::channel();
+        std::thread::scope(|scope| {
+            let _held = budget.queue.lock();
+            scope.spawn(|| {
+                granted(budget.acquire(400 * KIB)).resize(KIB);
+                done.send(budget.used_bytes())
+            });
+            assert_eq!(outcome.recv_timeout(std::time::Duration::from_secs(20)), Ok(0));
+        });
+    }
+
+    #[test]
     fn waiters_are_served_in_order_when_the_budget_is_exhausted() {
         let budget = Budget::new(1000 * KIB);
         let first = granted(budget.acquire(400 * KIB));

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use chronik_protocol::api::ApiKey;
+use tokio::sync::Semaphore;
 
 use crate::budget::{Admission, Budget, Lease, SMALL_FRAME_BYTES_MAX};
 use crate::limits::Limits;
@@ -57,6 +58,8 @@ pub(crate) struct Budgets {
     pub(crate) responses: Arc<Budget>,
     /// Buffers for file regions. They get smaller as it fills; no connection waits.
     pub(crate) file_chunks: Arc<Budget>,
+    /// One permit for each chunk that is being read from the disk.
+    pub(crate) cold_reads: Arc<Semaphore>,
 }
 
 impl Budgets {
@@ -67,6 +70,7 @@ impl Budgets {
             uncommitted: Budget::new(limits.bytes_in_flight_max),
             responses: Budget::new(limits.response_bytes_max),
             file_chunks: Budget::new(limits.file_chunk_bytes_max),
+            cold_reads: Arc::new(Semaphore::new(limits.cold_reads_max)),
         })
     }
 

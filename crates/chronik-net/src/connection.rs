@@ -13,7 +13,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::BytesMut;
-use chronik_broker::{Access, Connection, ConnectionId, Reply};
+use chronik_broker::{Access, Connection, ConnectionId, ConnectionTask, Reply};
 use chronik_security::Principal;
 use chronik_types::MonotonicMs;
 use tokio::net::TcpStream;
@@ -25,7 +25,9 @@ use crate::budgets::{Budgets, Peer};
 use crate::clock::Clock;
 use crate::close_reason::CloseReason;
 use crate::creation_rate;
-use crate::limits::{BYTES_PER_TURN_MAX, Limits, REQUESTS_PER_TURN_MAX, UNAUTHENTICATED_REQUESTS_MAX};
+use crate::limits::{
+    BYTES_PER_TURN_MAX, FileSend, Limits, REQUESTS_PER_TURN_MAX, UNAUTHENTICATED_REQUESTS_MAX,
+};
 use crate::listener_security::ListenerSecurity;
 use crate::live::LiveLimits;
 use crate::log_rate_limiter::LogRateLimiter;
@@ -267,7 +269,12 @@ impl Task {
         connection: Arc<Connection>,
     ) -> Self {
         let now = Instant::now();
-        let sender = Sender::new(Arc::clone(&shared.budgets.file_chunks), shared.limits.file_send);
+        let file_send = match stream {
+            Stream::Plain(_) => shared.limits.file_send,
+            Stream::Tls(_) => FileSend::Copy,
+        };
+        let sender = Sender::new(Arc::clone(&shared.budgets), file_send);
+        connection.set_task(Arc::clone(registration.outbox()) as Arc<dyn ConnectionTask>);
         let idle = Duration::from_millis(shared.limits.idle_ms_max);
         Self {
             outbox: Arc::clone(registration.outbox()),
@@ -324,6 +331,7 @@ impl Task {
     fn poll_turn(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), CloseReason>> {
         let mut turn = Turn::default();
         loop {
+            self.run_deferred()?;
             let collected = self.collect();
             if self.unauthenticated.is_some() {
                 self.poll_authentication(cx)?;
@@ -350,6 +358,15 @@ impl Task {
                 return Poll::Pending;
             }
         }
+    }
+
+    /// Runs the jobs that other threads have left to this task.
+    fn run_deferred(&self) -> Result<(), CloseReason> {
+        for job in self.outbox.take_jobs() {
+            catch_unwind(AssertUnwindSafe(job))
+                .map_err(|panic| CloseReason::HandlerPanicked(panic_text(panic.as_ref())))?;
+        }
+        Ok(())
     }
 
     /// Moves completed responses to the sender.
@@ -545,9 +562,9 @@ impl Task {
         // request memory either.
         if self.connection.take_frame_released() || self.peer == Peer::Node {
             drop(lease);
-            self.outbox.hold_until_response(self.shared.budgets.uncommitted.count(length as u64));
+            self.outbox.hold_until_response(|| self.shared.budgets.uncommitted.count(length as u64));
         } else {
-            self.outbox.hold_until_response(lease);
+            self.outbox.hold_until_response(|| lease);
         }
         if has_quotas {
             self.shared.service.spent(now, &self.connection, began_at.elapsed());

@@ -1,15 +1,15 @@
 //! Reads regions of segment files without blocking a network thread on the disk.
 //!
-//! Data in the page cache is read at once. Otherwise the read returns [`Reading::Cold`], and the sender reads that
-//! chunk on a blocking thread.
+//! The sender reads data in the page cache at once, and any other chunk with [`read_cold`].
 
 use std::io;
-use std::sync::Arc;
+use std::num::NonZero;
+use std::pin::Pin;
+use std::sync::{Arc, LazyLock};
 
-use chronik_disk::DiskFile;
+use chronik_disk::{DiskFile, SHARD_COUNT, thread_shard};
 use parking_lot::Mutex;
-#[cfg(target_os = "linux")]
-use rustix::fd::BorrowedFd;
+use tokio::sync::Semaphore;
 
 /// The largest piece of a file that is read at once.
 pub(crate) const CHUNK_BYTES_MAX: usize = 256 * 1024;
@@ -17,10 +17,22 @@ pub(crate) const CHUNK_BYTES_MAX: usize = 256 * 1024;
 /// The smallest piece, used if many connections hold one: a TLS record.
 pub(crate) const CHUNK_BYTES_MIN: usize = 16 * 1024;
 
-/// The number of buffers kept for reuse.
-const POOL_COUNT_MAX: usize = 16;
+/// The number of buffers that each pool keeps for reuse.
+const POOL_COUNT_MAX: usize = 4;
 
-static POOL: Mutex<Vec<Vec<u8>>> = Mutex::new(Vec::new());
+#[derive(Default)]
+#[repr(align(64))]
+struct Pool(Mutex<Vec<Vec<u8>>>);
+
+/// One pool per core.
+static POOLS: LazyLock<Vec<Pool>> = LazyLock::new(|| {
+    let core_count = std::thread::available_parallelism().map_or(1, NonZero::get);
+    (0..core_count.min(SHARD_COUNT)).map(|_| Pool::default()).collect()
+});
+
+fn local_pool() -> &'static Mutex<Vec<Vec<u8>>> {
+    &POOLS[thread_shard() % POOLS.len()].0
+}
 
 /// A buffer of up to [`CHUNK_BYTES_MAX`] that goes back to a pool when dropped. Reused because a fresh one would
 /// be zeroed before each read.
@@ -34,7 +46,7 @@ impl ChunkBuffer {
         if len_bytes <= CHUNK_BYTES_MAX / 2 {
             return Self(vec![0; len_bytes]);
         }
-        let pooled = POOL.lock().pop();
+        let pooled = local_pool().lock().pop();
         Self(pooled.unwrap_or_else(|| vec![0; CHUNK_BYTES_MAX]))
     }
 
@@ -50,7 +62,7 @@ impl ChunkBuffer {
 impl Drop for ChunkBuffer {
     fn drop(&mut self) {
         if self.0.len() == CHUNK_BYTES_MAX {
-            let mut pool = POOL.lock();
+            let mut pool = local_pool().lock();
             if pool.len() < POOL_COUNT_MAX {
                 pool.push(std::mem::take(&mut self.0));
             }
@@ -58,74 +70,24 @@ impl Drop for ChunkBuffer {
     }
 }
 
-/// The result of a non-blocking read.
-#[derive(Debug)]
-pub enum Reading {
-    /// The number of bytes read.
-    Read(usize),
-    /// The read would block on the disk.
-    Cold,
-}
+/// A read that waits for the disk. It returns its buffer and the number of bytes read.
+pub(crate) type ColdRead = Pin<Box<dyn Future<Output = io::Result<(ChunkBuffer, usize)>> + Send>>;
 
-/// Reads from the page cache, or from a file in memory.
-#[cfg(target_os = "linux")]
-pub fn read_now(file: &dyn DiskFile, buffer: &mut [u8], position: u64) -> io::Result<Reading> {
-    use rustix::io::{Errno, IoSliceMut, ReadWriteFlags, preadv2};
-
-    if let Some(fd) = descriptor(file) {
-        match preadv2(fd, &mut [IoSliceMut::new(buffer)], position, ReadWriteFlags::NOWAIT) {
-            // Linux 5.9 and 5.10 also return 0 bytes for an uncached page, so only a blocking read can detect the end
-            // of the file.
-            Ok(0) | Err(Errno::AGAIN) => return Ok(Reading::Cold),
-            Ok(read) => return Ok(Reading::Read(read)),
-            // The file system does not support `NOWAIT`; fall back to a blocking read of one chunk.
-            Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL | Errno::INTR) => {}
-            Err(error) => return Err(error.into()),
-        }
-    }
-    file.read_at(buffer, position).map(Reading::Read)
-}
-
-/// Reads from the page cache, or from a file in memory.
-#[cfg(not(target_os = "linux"))]
-pub fn read_now(file: &dyn DiskFile, buffer: &mut [u8], position: u64) -> io::Result<Reading> {
-    file.read_at(buffer, position).map(Reading::Read)
-}
-
-/// Reads a chunk, blocking on the disk if necessary.
-pub(crate) fn read_waiting(
-    file: &Arc<dyn DiskFile>,
+/// Reads a chunk on a blocking thread, once one of `permits` is free.
+pub(crate) fn read_cold(
+    permits: Arc<Semaphore>,
+    file: Arc<dyn DiskFile>,
     position: u64,
     len_bytes: usize,
-) -> io::Result<(ChunkBuffer, usize)> {
-    let mut buffer = ChunkBuffer::new(len_bytes);
-    let wanted = buffer.0.get_mut(..len_bytes).ok_or(io::ErrorKind::InvalidInput)?;
-    let read = file.read_at(wanted, position)?;
-    Ok((buffer, read))
-}
-
-/// Sends up to `len_bytes` of the file with `sendfile`.
-#[cfg(target_os = "linux")]
-pub(crate) fn sendfile(
-    socket: BorrowedFd<'_>,
-    file: &dyn DiskFile,
-    position: u64,
-    len_bytes: usize,
-) -> io::Result<usize> {
-    let fd = descriptor(file).ok_or(io::ErrorKind::Unsupported)?;
-    let mut offset = position;
-    Ok(rustix::fs::sendfile(socket, fd, Some(&mut offset), len_bytes)?)
-}
-
-/// Whether [`sendfile`] can send this file.
-pub(crate) fn can_sendfile(file: &dyn DiskFile) -> bool {
-    cfg!(target_os = "linux") && file.raw_fd().is_some()
-}
-
-#[cfg(target_os = "linux")]
-#[expect(unsafe_code, reason = "DiskFile exposes only a raw descriptor")]
-fn descriptor(file: &dyn DiskFile) -> Option<BorrowedFd<'_>> {
-    let number = file.raw_fd().filter(|number| *number >= 0)?;
-    // SAFETY: the descriptor belongs to `file`, which stays open for as long as it is borrowed here.
-    Some(unsafe { BorrowedFd::borrow_raw(number) })
+) -> ColdRead {
+    Box::pin(async move {
+        let permit = permits.acquire_owned().await.map_err(io::Error::other)?;
+        let mut buffer = ChunkBuffer::new(len_bytes);
+        let read = move || {
+            let _permit = permit;
+            let wanted = buffer.0.get_mut(..len_bytes).ok_or(io::ErrorKind::InvalidInput)?;
+            file.read_at(wanted, position).map(|read| (buffer, read))
+        };
+        tokio::task::spawn_blocking(read).await?
+    })
 }

@@ -65,8 +65,10 @@ pub const AUTHENTICATION_MS_MAX: u64 = 10_000;
 pub enum FileSend {
     /// Read into memory, then written together with the adjacent parts.
     Copy,
-    /// Handed to the kernel by `sendfile`.
+    /// Handed to the kernel by `sendfile` if they are committed and cached, and the connection has no TLS.
     Sendfile,
+    /// Like `Sendfile` for large regions, and like `Copy` for small ones.
+    Auto,
 }
 
 /// The limits of the connection layer; the defaults are those of the named options.
@@ -110,8 +112,9 @@ pub struct Limits {
     pub unauthenticated_max: usize,
     /// [`AUTHENTICATION_MS_MAX`].
     pub authentication_ms_max: u64,
-    /// How file regions are sent. On loopback, and whenever the client shares the machine's cores, copying was measured
-    /// to be faster than `sendfile`.
+    /// The uncached chunks of file regions that are read at once. Each takes a blocking thread.
+    pub cold_reads_max: usize,
+    /// `socket.sendfile`.
     pub file_send: FileSend,
 }
 
@@ -137,7 +140,8 @@ impl Default for Limits {
             slow_reader_contended_ms_max: SLOW_READER_CONTENDED_MS_MAX,
             unauthenticated_max: UNAUTHENTICATED_MAX,
             authentication_ms_max: AUTHENTICATION_MS_MAX,
-            file_send: FileSend::Copy,
+            cold_reads_max: 64,
+            file_send: FileSend::Auto,
         }
     }
 }

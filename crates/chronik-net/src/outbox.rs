@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::task::Waker;
 
-use chronik_broker::{Reply, Response};
+use chronik_broker::{ConnectionTask, DeferredJob, Reply, Response};
 use parking_lot::Mutex;
 
 use crate::budget::Lease;
@@ -25,6 +25,8 @@ pub(crate) struct Outbox {
     open_count: AtomicUsize,
     /// The connection should close once no request is in flight.
     is_ending: AtomicBool,
+    /// Whether jobs are queued, readable without the lock.
+    has_jobs: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -37,6 +39,35 @@ struct State {
     /// A wakeup was requested while the task was running.
     poked: bool,
     closed: bool,
+    jobs: Jobs,
+}
+
+/// Deferred jobs. Each completes a request, so the limit on requests in flight bounds them.
+#[derive(Default)]
+struct Jobs(Vec<DeferredJob>);
+
+impl std::fmt::Debug for Jobs {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Jobs({})", self.0.len())
+    }
+}
+
+impl ConnectionTask for Outbox {
+    fn defer(&self, job: DeferredJob) {
+        let mut state = self.state.lock();
+        if state.closed {
+            // The job may own a ticket, which takes the lock when it is dropped.
+            drop(state);
+            return;
+        }
+        state.jobs.0.push(job);
+        self.has_jobs.store(true, Ordering::Relaxed);
+        let waker = state.waker.take();
+        drop(state);
+        if let Some(waker) = waker {
+            waker.wake();
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -72,16 +103,26 @@ impl Outbox {
         Ticket { outbox: Arc::clone(self), sequence, lease: Some(lease) }
     }
 
-    /// Keeps the lease of the newest request until that gets its response.
-    pub(crate) fn hold_until_response(&self, lease: Lease) {
+    /// Keeps the lease of the newest request until that gets its response. `lease` is not called if it has one already.
+    pub(crate) fn hold_until_response(&self, lease: impl FnOnce() -> Lease) {
         let mut state = self.state.lock();
         if let Some(Slot::Pending(held)) = state.slots.back_mut() {
-            *held = Some(lease);
+            *held = Some(lease());
         } else {
             // Outside the lock, since dropping a lease may wake others.
             drop(state);
             drop(lease);
         }
+    }
+
+    /// Takes the deferred jobs.
+    pub(crate) fn take_jobs(&self) -> Vec<DeferredJob> {
+        if !self.has_jobs.load(Ordering::Relaxed) {
+            return Vec::new();
+        }
+        let mut state = self.state.lock();
+        self.has_jobs.store(false, Ordering::Relaxed);
+        std::mem::take(&mut state.jobs.0)
     }
 
     /// Takes the front slot if it is complete.
@@ -125,7 +166,7 @@ impl Outbox {
     pub(crate) fn sleep(&self, waker: &Waker, can_take: bool) -> bool {
         let mut state = self.state.lock();
         let is_ready = !matches!(state.slots.front(), None | Some(Slot::Pending(_)));
-        if state.poked || can_take && is_ready {
+        if state.poked || !state.jobs.0.is_empty() || can_take && is_ready {
             state.poked = false;
             return false;
         }
@@ -168,7 +209,7 @@ impl Outbox {
             completed.map(|slot| std::mem::replace(slot, Slot::Dropped)).collect::<Vec<_>>()
         };
         // Outside the lock, since dropping a lease may wake others.
-        drop(slots);
+        drop((slots, self.take_jobs()));
     }
 
     fn fill(&self, sequence: u64, mut slot: Slot) {
@@ -292,7 +333,7 @@ mod tests {
         let budget = Budget::new(1000);
         let outbox = Arc::new(Outbox::default());
         let ticket = outbox.open(lease(&budget, 0));
-        outbox.hold_until_response(lease(&budget, 100));
+        outbox.hold_until_response(|| lease(&budget, 100));
         assert_eq!(budget.used_bytes(), 100);
         ticket.respond(response("12345"));
         assert_eq!((budget.used_bytes(), outbox.completed_bytes()), (5 + PART_BYTES, 5));
@@ -342,9 +383,9 @@ mod tests {
         let budget = Budget::new(1000);
         let outbox = Arc::new(Outbox::default());
         let ticket = outbox.open(lease(&budget, 0));
-        outbox.hold_until_response(lease(&budget, 100));
+        outbox.hold_until_response(|| lease(&budget, 100));
         outbox.open(lease(&budget, 0)).respond(response("x"));
-        outbox.hold_until_response(lease(&budget, 100));
+        outbox.hold_until_response(|| lease(&budget, 100));
         outbox.close();
         assert_eq!(budget.used_bytes(), 100, "the parked request still holds its frame");
         ticket.respond(response("late"));

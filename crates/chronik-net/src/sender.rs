@@ -11,12 +11,12 @@ use bytes::{Buf as _, Bytes};
 use chronik_broker::{Response, ResponsePart};
 use chronik_disk::DiskFile;
 use tokio::io::{AsyncWrite as _, ReadBuf};
-use tokio::net::TcpStream;
-use tokio::task::JoinHandle;
 
-use crate::budget::{Budget, Lease};
-use crate::file_region::{self, CHUNK_BYTES_MAX, CHUNK_BYTES_MIN, ChunkBuffer, Reading};
+use crate::budget::Lease;
+use crate::budgets::Budgets;
+use crate::file_region::{self, CHUNK_BYTES_MAX, CHUNK_BYTES_MIN, ChunkBuffer, ColdRead};
 use crate::limits::FileSend;
+use crate::sendfile;
 use crate::tls::Stream;
 
 /// The parts passed to one system call. Linux allows 1,024, but beyond a few dozen the call's overhead is negligible.
@@ -35,9 +35,8 @@ const CHUNK_DIVISOR: u64 = 32;
 const IDLE_PARTS_MAX: usize = 64;
 
 /// The unsent data of one connection.
-#[derive(Debug)]
 pub(crate) struct Sender {
-    chunk_budget: Arc<Budget>,
+    budgets: Arc<Budgets>,
     /// Covers `memory_bytes` while the queue is not empty.
     lease: Option<Lease>,
     /// The sum over the parts in the queue.
@@ -46,11 +45,10 @@ pub(crate) struct Sender {
     queue: VecDeque<Part>,
     queued_bytes: u64,
     /// A blocking read of the next chunk of the first file region.
-    cold_read: Option<JoinHandle<io::Result<(ChunkBuffer, usize)>>>,
+    cold_read: Option<ColdRead>,
 }
 
 /// One part of a response.
-#[derive(Debug)]
 struct Part {
     data: Data,
     /// Its share of the response budget.
@@ -79,16 +77,6 @@ enum Data {
     File { file: Arc<dyn DiskFile>, position: u64, len_bytes: u64 },
 }
 
-impl std::fmt::Debug for Data {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Bytes(bytes) => write!(f, "Bytes({})", bytes.len()),
-            Self::Chunk(chunk) => write!(f, "Chunk({}..{})", chunk.start, chunk.end),
-            Self::File { position, len_bytes, .. } => write!(f, "File({position}+{len_bytes})"),
-        }
-    }
-}
-
 impl Data {
     /// The bytes that can be written from memory; empty for a file region.
     fn bytes(&self) -> &[u8] {
@@ -101,9 +89,9 @@ impl Data {
 }
 
 impl Sender {
-    pub(crate) fn new(chunk_budget: Arc<Budget>, file_send: FileSend) -> Self {
+    pub(crate) fn new(budgets: Arc<Budgets>, file_send: FileSend) -> Self {
         Self {
-            chunk_budget,
+            budgets,
             lease: None,
             memory_bytes: 0,
             file_send,
@@ -155,7 +143,8 @@ impl Sender {
 
     /// How much of a file region is read at once.
     fn chunk_bytes(&self) -> usize {
-        let unused_bytes = self.chunk_budget.capacity_bytes().saturating_sub(self.chunk_budget.used_bytes());
+        let unused_bytes =
+            self.budgets.file_chunks.capacity_bytes().saturating_sub(self.budgets.file_chunks.used_bytes());
         clamp_chunk(unused_bytes / CHUNK_DIVISOR).max(CHUNK_BYTES_MIN)
     }
 
@@ -174,16 +163,12 @@ impl Sender {
     }
 
     fn poll_step(&mut self, stream: &mut Stream, cx: &mut Context<'_>) -> Poll<io::Result<u64>> {
-        if self.file_send == FileSend::Sendfile
-            && let Stream::Plain(stream) = stream
+        if let Stream::Plain(socket) = stream
+            && self.is_for_sendfile(0)
             && let Some(Part { data: Data::File { file, position, len_bytes }, .. }) = self.queue.front()
-            && file_region::can_sendfile(file.as_ref())
+            && let sent @ 1.. =
+                ready!(sendfile::poll_region(socket, cx, file.as_ref(), *position, *len_bytes))?
         {
-            let len_bytes = clamp_chunk(*len_bytes);
-            let sent = ready!(poll_sendfile(stream, cx, file.as_ref(), *position, len_bytes))?;
-            if sent == 0 {
-                return Poll::Ready(Err(file_ended(*position)));
-            }
             self.advance(sent);
             return Poll::Ready(Ok(sent as u64));
         }
@@ -200,7 +185,12 @@ impl Sender {
             slice_count += 1;
         }
         let slices = slices.get(..slice_count).unwrap_or_default();
-        let written = ready!(poll_write(stream, cx, slices))?;
+        let written = match stream {
+            Stream::Plain(socket) if self.is_for_sendfile(slice_count) => {
+                ready!(sendfile::poll_prefix(socket, cx, slices))?
+            }
+            Stream::Plain(_) | Stream::Tls(_) => ready!(poll_write(stream, cx, slices))?,
+        };
         if written == 0 {
             return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
         }
@@ -208,51 +198,58 @@ impl Sender {
         Poll::Ready(Ok(written as u64))
     }
 
-    /// Loads a chunk of the first file region if few unsent bytes precede it. Returns `Pending` only if nothing can be
-    /// sent until the chunk is loaded.
+    /// Whether the part at `index` is a region for which `sendfile` is tried first.
+    fn is_for_sendfile(&self, index: usize) -> bool {
+        self.cold_read.is_none()
+            && matches!(self.queue.get(index), Some(Part { data: Data::File { file, len_bytes, .. }, .. })
+                if sendfile::applies(self.file_send, file.as_ref(), *len_bytes))
+    }
+
+    /// Loads file regions until about one chunk is ready for the next write. Returns `Pending` only if nothing can be
+    /// sent until a chunk is loaded.
     fn poll_load(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let mut before_bytes = 0;
         // Search only as far as one system call reaches. Otherwise a response of 100,000 small batches would be scanned
         // 1,500 times.
-        let first_file =
-            self.queue.iter().take(SLICES_MAX).position(|part| matches!(part.data, Data::File { .. }));
-        let Some(index) = first_file else { return Poll::Ready(Ok(())) };
-        let before_bytes: usize = self.queue.iter().take(index).map(|part| part.data.bytes().len()).sum();
-        let chunk_bytes = self.chunk_bytes();
-        if self.file_send == FileSend::Sendfile && before_bytes > 0 || before_bytes >= chunk_bytes {
-            return Poll::Ready(Ok(()));
+        for index in 0..SLICES_MAX {
+            let Some(part) = self.queue.get(index) else { break };
+            if matches!(part.data, Data::File { .. }) {
+                // A cold read is always polled, because it may have been given a permit that others wait for.
+                let is_enough = self.cold_read.is_none() && before_bytes >= self.chunk_bytes() / 2;
+                if is_enough || (index > 0 && self.is_for_sendfile(index)) {
+                    break;
+                }
+                if self.poll_chunk(cx, index)?.is_pending() {
+                    return if index == 0 { Poll::Pending } else { Poll::Ready(Ok(())) };
+                }
+            }
+            before_bytes += self.queue.get(index).map_or(0, |part| part.data.bytes().len());
         }
+        Poll::Ready(Ok(()))
+    }
+
+    /// Loads a chunk of the first file region, which is at `index`.
+    fn poll_chunk(&mut self, cx: &mut Context<'_>, index: usize) -> Poll<io::Result<()>> {
         let Some(Part { data: Data::File { file, position, len_bytes }, .. }) = self.queue.get(index) else {
             return Poll::Ready(Ok(()));
         };
-        let (position, wanted) = (*position, clamp_chunk(*len_bytes).min(chunk_bytes));
-
+        let position = *position;
         let (buffer, read) = if let Some(reading) = &mut self.cold_read {
-            match Pin::new(reading).poll(cx) {
-                Poll::Pending if before_bytes > 0 => return Poll::Ready(Ok(())),
-                Poll::Pending => return Poll::Pending,
-                Poll::Ready(done) => {
-                    self.cold_read = None;
-                    done.map_err(io::Error::other)??
-                }
-            }
+            let done = ready!(reading.as_mut().poll(cx));
+            self.cold_read = None;
+            done?
         } else {
+            let wanted = clamp_chunk(*len_bytes).min(self.chunk_bytes());
             let mut buffer = ChunkBuffer::new(wanted);
-            let into = buffer.bytes_mut().get_mut(..wanted).unwrap_or_default();
-            // Without a descriptor, a non-blocking read is impossible.
-            let reading = match file.raw_fd() {
-                Some(_) => file_region::read_now(file.as_ref(), into, position)?,
-                None => Reading::Cold,
-            };
-            match reading {
-                Reading::Read(read) => (buffer, read),
-                Reading::Cold => {
-                    drop(buffer);
-                    let file = Arc::clone(file);
-                    let read = move || file_region::read_waiting(&file, position, wanted);
-                    self.cold_read = Some(tokio::task::spawn_blocking(read));
-                    return self.poll_load(cx);
-                }
+            let read =
+                file.read_cached_at(buffer.bytes_mut().get_mut(..wanted).unwrap_or_default(), position)?;
+            if read == 0 {
+                drop(buffer);
+                let permits = Arc::clone(&self.budgets.cold_reads);
+                self.cold_read = Some(file_region::read_cold(permits, Arc::clone(file), position, wanted));
+                return self.poll_chunk(cx, index);
             }
+            (buffer, read)
         };
         if read == 0 {
             return Poll::Ready(Err(file_ended(position)));
@@ -263,7 +260,7 @@ impl Sender {
 
     /// Inserts a chunk before the rest of its file region, or replaces the region if the chunk covers all of it.
     fn put_chunk(&mut self, index: usize, buffer: ChunkBuffer, read: usize) {
-        let lease = self.chunk_budget.count(buffer.bytes().len() as u64);
+        let lease = self.budgets.file_chunks.count(buffer.bytes().len() as u64);
         let data = Data::Chunk(Box::new(Chunk { buffer, start: 0, end: read, _lease: lease }));
         let Some(region) = self.queue.get_mut(index) else { return };
         if let Data::File { position, len_bytes, .. } = &mut region.data {
@@ -339,35 +336,4 @@ fn file_ended(position: u64) -> io::Error {
         io::ErrorKind::UnexpectedEof,
         format!("a segment file ended at byte {position} while a region of it was being sent"),
     )
-}
-
-#[cfg(target_os = "linux")]
-fn poll_sendfile(
-    stream: &TcpStream,
-    cx: &mut Context<'_>,
-    file: &dyn DiskFile,
-    position: u64,
-    len_bytes: usize,
-) -> Poll<io::Result<usize>> {
-    use rustix::fd::AsFd as _;
-    use tokio::io::Interest;
-    loop {
-        ready!(stream.poll_write_ready(cx))?;
-        let send = || file_region::sendfile(stream.as_fd(), file, position, len_bytes);
-        match stream.try_io(Interest::WRITABLE, send) {
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-            other => return Poll::Ready(other),
-        }
-    }
-}
-
-#[cfg(not(target_os = "linux"))]
-fn poll_sendfile(
-    _stream: &TcpStream,
-    _cx: &mut Context<'_>,
-    _file: &dyn DiskFile,
-    _position: u64,
-    _len_bytes: usize,
-) -> Poll<io::Result<usize>> {
-    Poll::Ready(Err(io::ErrorKind::Unsupported.into()))
 }

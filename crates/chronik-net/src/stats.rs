@@ -3,19 +3,16 @@
 //! Each thread updates its own shard, so that threads do not contend for cache lines; a scrape sums the shards.
 //! Counting one request takes a few relaxed additions.
 
-use std::cell::Cell;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use chronik_broker::Connection;
+use chronik_disk::{SHARD_COUNT, thread_shard};
 use parking_lot::Mutex;
 
 /// API keys below this are counted separately; Kafka's go up to 93. All others share one counter.
 pub const API_KEYS_MAX: usize = 128;
-
-/// More threads than this share shards.
-const SHARDS_MAX: usize = 16;
 
 /// The upper bounds of the latency histogram's buckets, in microseconds. One more bucket holds the rest.
 pub const LATENCY_BOUNDS_US: [u64; 15] = [
@@ -77,27 +74,12 @@ struct Open {
     prune_at_count: usize,
 }
 
-thread_local! {
-    static SHARD: Cell<usize> = const { Cell::new(usize::MAX) };
-}
-
-/// This thread's number, assigned in sequence.
-fn thread_number() -> usize {
-    static NEXT: AtomicUsize = AtomicUsize::new(0);
-    let mut number = SHARD.get();
-    if number == usize::MAX {
-        number = NEXT.fetch_add(1, Ordering::Relaxed);
-        SHARD.set(number);
-    }
-    number
-}
-
 impl RequestStats {
     /// Creates counters sharded for about `thread_count` threads.
     pub fn new(thread_count: usize) -> Self {
         let shard = || (0..=API_KEYS_MAX).map(|_| ApiCounters::default()).collect();
         Self {
-            shards: (0..thread_count.clamp(1, SHARDS_MAX)).map(|_| shard()).collect(),
+            shards: (0..thread_count.clamp(1, SHARD_COUNT)).map(|_| shard()).collect(),
             connections_accepted: AtomicU64::new(0),
             connections_refused: AtomicU64::new(0),
             open: Mutex::default(),
@@ -114,7 +96,7 @@ impl RequestStats {
         response_bytes: u64,
     ) {
         let at = usize::try_from(api_key).unwrap_or(API_KEYS_MAX).min(API_KEYS_MAX);
-        let shard = self.shards.get(thread_number() % self.shards.len());
+        let shard = self.shards.get(thread_shard() % self.shards.len());
         let Some(counters) = shard.and_then(|shard| shard.get(at)) else { return };
         let add = |counter: &AtomicU64, count| {
             counter.fetch_add(count, Ordering::Relaxed);

@@ -1,7 +1,7 @@
 //! Connections over loopback, with a toy service behind them.
 #![expect(clippy::unwrap_used, clippy::expect_used, reason = "a test's helpers fail the test")]
 
-#[expect(unreachable_pub, reason = "each test file uses a part of it")]
+#[expect(unreachable_pub, dead_code, reason = "each test file uses a part of it")]
 mod toy;
 
 use std::io::{Read as _, Write as _};

@@ -4,47 +4,14 @@
 #[expect(unreachable_pub, dead_code, reason = "each test file uses a part of it")]
 mod toy;
 
-use std::io::{self, IoSlice, Write as _};
-use std::os::fd::AsRawFd as _;
-use std::os::unix::fs::FileExt as _;
+use std::io::Write as _;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
 
-use chronik_disk::DiskFile;
+use chronik_disk::DiskFile as _;
 use chronik_net::{FileSend, Limits};
-use toy::{ECHO, REGION, Server, eventually, frame, pattern};
-
-/// A real file, or one that hides its descriptor.
-struct TestFile {
-    file: std::fs::File,
-    shows_descriptor: bool,
-}
-
-impl DiskFile for TestFile {
-    fn read_at(&self, buffer: &mut [u8], offset_bytes: u64) -> io::Result<usize> {
-        self.file.read_at(buffer, offset_bytes)
-    }
-    fn write_all_at(&self, bytes: &[u8], offset_bytes: u64) -> io::Result<()> {
-        self.file.write_all_at(bytes, offset_bytes)
-    }
-    fn write_all_vectored_at(&self, _slices: &mut [IoSlice<'_>], _offset_bytes: u64) -> io::Result<()> {
-        Err(io::ErrorKind::Unsupported.into())
-    }
-    fn truncate(&self, len_bytes: u64) -> io::Result<()> {
-        self.file.set_len(len_bytes)
-    }
-    fn reserve(&self, _len_bytes: u64) -> io::Result<()> {
-        Ok(())
-    }
-    fn sync_data(&self) -> io::Result<()> {
-        self.file.sync_data()
-    }
-    fn len_bytes(&self) -> io::Result<u64> {
-        Ok(self.file.metadata()?.len())
-    }
-    fn raw_fd(&self) -> Option<i32> {
-        self.shows_descriptor.then(|| self.file.as_raw_fd())
-    }
-}
+use toy::file::TestFile;
+use toy::{ECHO, PARK, REGION, Server, eventually, frame, pattern};
 
 const FILE_BYTES: usize = 3_000_000;
 
@@ -54,17 +21,17 @@ fn region(position: usize, len: usize) -> Vec<u8> {
 }
 
 fn each_way(check: impl Fn(&Server, &Arc<TestFile>)) {
-    for (file_send, shows_descriptor) in [
-        (FileSend::Copy, true),
-        (FileSend::Copy, false),
-        (FileSend::Sendfile, true),
-        (FileSend::Sendfile, false),
+    for (file_send, shows_descriptor, is_cached) in [
+        (FileSend::Copy, true, true),
+        (FileSend::Auto, true, true),
+        (FileSend::Auto, true, false),
+        (FileSend::Sendfile, true, true),
+        (FileSend::Sendfile, false, true),
     ] {
-        let file = tempfile::tempfile().unwrap();
-        file.write_all_at(&pattern(0, FILE_BYTES), 0).unwrap();
-        let file = Arc::new(TestFile { file, shows_descriptor });
         let server = Server::start(Limits { file_send, ..Limits::default() });
-        *server.toy.file.lock() = Some(Arc::clone(&file) as Arc<dyn DiskFile>);
+        let file = TestFile::serve(&server, FILE_BYTES);
+        file.shows_descriptor.store(shows_descriptor, SeqCst);
+        file.is_cached.store(is_cached, SeqCst);
         check(&server, &file);
         eventually("all memory given back", || server.listener().bytes_in_flight() == 0);
     }
@@ -130,4 +97,68 @@ fn slow_readers_of_large_regions_get_all_of_them() {
             assert!(client.receive() == (n, expected.clone()), "response {n}");
         }
     });
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_mebibyte_takes_four_reads_unless_sendfile_applies() {
+    for (file_send, is_cached, len, read_counts) in [
+        (FileSend::Copy, true, 1 << 20, 4..=4),
+        (FileSend::Sendfile, false, 1 << 20, 4..=4),
+        (FileSend::Sendfile, true, 1_000, 0..=0),
+        (FileSend::Auto, true, 1_000, 1..=1),
+        // If the socket takes only a part, a small remainder is copied.
+        (Limits::default().file_send, true, 1 << 20, 0..=1),
+    ] {
+        let server = Server::start(Limits { file_send, ..Limits::default() });
+        let file = TestFile::serve(&server, len);
+        file.is_cached.store(is_cached, SeqCst);
+        let mut client = server.connect();
+        client.send(REGION, 1, &region(0, len));
+        assert_eq!(client.receive().1.len(), len + 3);
+        assert!(read_counts.contains(&file.read_count.load(SeqCst)), "{file_send:?} {is_cached} {len}");
+    }
+}
+
+#[test]
+fn cached_regions_are_sent_while_more_readers_than_threads_wait_for_the_disk() {
+    let server = Server::start(Limits { cold_reads_max: 4, ..Limits::default() });
+    let fetch = || {
+        let mut client = server.connect();
+        client.send(REGION, 1, &region(0, 300_000));
+        client
+    };
+    let cold = TestFile::serve(&server, 300_000);
+    cold.is_cached.store(false, SeqCst);
+    let gate = cold.gate.write();
+    let blocked: Vec<_> = (0..20).map(|_| fetch()).collect();
+    for client in &blocked {
+        client.stream.peek(&mut [0]).unwrap();
+    }
+    eventually("four reads wait", || cold.read_count.load(SeqCst) >= 4);
+    TestFile::serve(&server, 300_000);
+    let expected = fetch().receive();
+    assert_eq!(cold.read_count.load(SeqCst), 4);
+    drop(gate);
+    assert!(blocked.into_iter().all(|mut client| client.receive() == expected));
+}
+
+#[test]
+fn a_deferred_job_runs_on_its_connection_and_is_dropped_after_a_close() {
+    let server = Server::start(Limits::default());
+    let mut client = server.connect();
+    client.send(PARK, 1, b"parked");
+    eventually("the request is parked", || server.toy.handled() == 1);
+    let (connection, toy) = (Arc::clone(&server.toy.connections.lock()[0]), Arc::clone(&server.toy));
+    connection.defer(move || {
+        assert!(tokio::task::try_id().is_some());
+        toy.release();
+    });
+    assert_eq!(client.receive(), (1, b"parked".to_vec()));
+    connection.defer(|| panic!("requested by the test"));
+    assert!(client.try_receive().is_err());
+    let state = Arc::new(());
+    let held = Arc::downgrade(&state);
+    connection.defer(move || panic!("ran with {state:?}"));
+    assert_eq!(held.strong_count(), 0);
 }

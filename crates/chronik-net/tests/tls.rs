@@ -12,7 +12,6 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 
 use bytes::{Buf as _, BufMut as _};
-use chronik_disk::{Disk as _, OpenMode, RealDisk};
 use chronik_net::tls::{ClientAuth, LiveTls, PrincipalRules, TlsSettings};
 use chronik_net::{FileSend, Limits, ListenerSecurity, Mechanisms, UNAUTHENTICATED_REQUESTS_MAX};
 use chronik_security::Mechanism;
@@ -194,19 +193,18 @@ fn a_client_that_reads_late_gets_everything_in_order() {
 #[test]
 fn file_regions_are_encrypted_in_both_send_modes() {
     let ca = TestCa::new();
-    let path = ca.path("segment");
-    let contents = pattern(0, 900_000);
-    RealDisk.open(&path, OpenMode::Create).unwrap().write_all_at(&contents, 0).unwrap();
+    let contents = pattern(0, 1_100_000);
     for file_send in [FileSend::Copy, FileSend::Sendfile] {
         let (server, _) = server(&ca, Limits { file_send, ..Limits::default() }, ClientAuth::None, "");
-        *server.toy.file.lock() = Some(RealDisk.open(&path, OpenMode::Read).unwrap());
+        let file = toy::file::TestFile::serve(&server, contents.len());
         let mut stream = connect(&ca, server.address, &rustls::version::TLS13, None).unwrap();
         let mut body = Vec::new();
         body.put_i64(10);
-        body.put_i64(800_000);
+        body.put_i64(1 << 20);
         stream.write_all(&frame(REGION, 1, &body)).unwrap();
         let (_, response) = receive(&mut stream).unwrap();
-        assert!(response == [&contents[10..800_010], b"end"].concat(), "{file_send:?}");
+        assert!(response == [&contents[10..][..1 << 20], b"end"].concat(), "{file_send:?}");
+        assert_eq!(file.read_count.load(std::sync::atomic::Ordering::SeqCst), 4);
     }
 }
 

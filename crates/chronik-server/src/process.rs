@@ -242,7 +242,8 @@ fn start_and_wait(
     let (_running, finished) = std::sync::mpsc::channel::<()>();
     // This check comes first: if Kafka runs on this directory, a port conflict would hide the real cause.
     foreign_data::check(&config.data_dir)?;
-    let memory_source = fit_to_memory(&mut config);
+    let memory_limits = MemoryLimits::detect();
+    let memory_source = fit_to_memory(&mut config, &memory_limits);
     let memory = config.memory();
     let clock = Clock::start();
     let loggers = Some(logging::start(&config.log, config.log_format, clock)?);
@@ -251,7 +252,8 @@ fn start_and_wait(
     signals::start(stop_sender.clone())?;
     let open_files_max = system::raise_open_files_limit();
 
-    let (runtime, threads) = start_network_runtime(&config)?;
+    let blocking_threads = memory_limits.blocking_threads(memory.total);
+    let (runtime, threads) = start_network_runtime(&config, blocking_threads)?;
     let sockets = match config.roles() {
         Roles::Controller => Vec::new(),
         Roles::Combined | Roles::Broker => {
@@ -291,7 +293,8 @@ fn start_and_wait(
             Err(Stop::Failed | Stop::Removed) => return Ok(ExitCode::from(EXIT_FAILURE)),
         }
     }
-    let limits = config.limits(open_files_max);
+    let mut limits = config.limits(open_files_max);
+    limits.cold_reads_max = blocking_threads.div_ceil(COLD_READS_DIVISOR);
     let stop_ms_max = config.shutdown_timeout_ms;
     let banner = Banner::new(&config, &addresses, console_url.flatten(), data_dir);
     let node = open(Context {
@@ -384,13 +387,12 @@ fn log_configuration(config: &Config, memory_source: &str) {
 }
 
 /// Starts the runtime for client connections. Returns it with its number of worker threads.
-fn start_network_runtime(config: &Config) -> io::Result<(Runtime, usize)> {
+fn start_network_runtime(config: &Config, blocking_threads: usize) -> io::Result<(Runtime, usize)> {
     let memory_bytes = config.memory().total;
-    let pool_threads_max = memory::pool_threads_max(memory_bytes);
     let threads = config.network_threads();
     let runtime = Builder::new_multi_thread()
         .worker_threads(threads)
-        .max_blocking_threads(BLOCKING_THREADS_MAX.min(pool_threads_max))
+        .max_blocking_threads(blocking_threads)
         .thread_name("network")
         .enable_all()
         .build()?;
@@ -622,13 +624,12 @@ impl Lifecycle<'_> {
 
 /// Sizes the settings and the allocator for the available memory, before any thread starts. Returns the name of the
 /// limit that applies.
-fn fit_to_memory(config: &mut Config) -> &'static str {
-    let limits = MemoryLimits::detect();
+fn fit_to_memory(config: &mut Config, limits: &MemoryLimits) -> &'static str {
     let threads = config.num_network_threads.unwrap_or_else(system::core_count);
-    let (available_bytes, limit_name) = limits.available(threads.max(BLOCKING_THREADS_MAX));
+    let (available_bytes, limit_name) = limits.available(threads.max(memory::LIMITED_BLOCKING_THREADS_MAX));
     let source = if config.memory_bytes.is_some() { "memory.bytes" } else { limit_name };
     config.fit_to_memory(available_bytes);
-    allocator::configure(config.memory().total, limits.address_space_bytes());
+    allocator::configure(config.memory().total, limits.address_space_bytes(), threads);
     source
 }
 
@@ -684,8 +685,9 @@ fn close_node(
 /// heartbeats must not stall with them. There are two, because one may be busy with a forwarded request.
 const PEER_THREADS: usize = 2;
 
-/// The threads that read uncached file chunks. More than a disk can serve at once would only queue.
-const BLOCKING_THREADS_MAX: usize = 16;
+/// Reads of record data may take this fraction of the blocking threads. The others replace network threads that wait
+/// for an index or a batch header.
+const COLD_READS_DIVISOR: usize = 4;
 
 /// The message that is printed when the node is ready.
 struct Banner {

@@ -1,5 +1,7 @@
 //! A toy service and client with a minimal protocol: the API key selects the service's action.
 
+pub mod file;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};

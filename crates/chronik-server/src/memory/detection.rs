@@ -11,6 +11,12 @@ const STACK_BYTES: u64 = 2 * MIB;
 const SINGLE_THREADS: u64 = 18;
 /// The pools: network, replication and cold reads.
 const POOLS: u64 = 3;
+/// The threads that wait for the disk. They start on demand and exit when idle.
+const BLOCKING_THREADS_MAX: usize = 512;
+/// The same under a process limit, which counts their whole stacks.
+pub(crate) const LIMITED_BLOCKING_THREADS_MAX: usize = 16;
+/// The memory that justifies one more blocking thread, which uses about a twentieth of it.
+const BYTES_PER_BLOCKING_THREAD: u64 = 4 * MIB;
 /// Assumed if the system reports no limit and no physical memory.
 const UNKNOWN_BYTES: u64 = 4_096 * MIB;
 
@@ -59,6 +65,16 @@ impl MemoryLimits {
     /// The address space limit, which also counts memory that the allocator has only reserved.
     pub(crate) fn address_space_bytes(&self) -> Option<u64> {
         self.address_space.map(|limit| limit.limit_bytes)
+    }
+
+    /// The number of threads that may wait for the disk in a process with `memory_bytes`.
+    pub(crate) fn blocking_threads(&self, memory_bytes: u64) -> usize {
+        if self.address_space.is_some() || self.data.is_some() {
+            return pool_threads_max(memory_bytes).min(LIMITED_BLOCKING_THREADS_MAX);
+        }
+        usize::try_from(memory_bytes / BYTES_PER_BLOCKING_THREAD)
+            .unwrap_or(usize::MAX)
+            .min(BLOCKING_THREADS_MAX)
     }
 
     /// The memory available to a process with up to `pool_threads` threads in each pool, and the name of the lowest

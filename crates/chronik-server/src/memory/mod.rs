@@ -6,7 +6,7 @@
 mod detection;
 mod trimming;
 
-pub(crate) use detection::MemoryLimits;
+pub(crate) use detection::{LIMITED_BLOCKING_THREADS_MAX, MemoryLimits};
 pub(crate) use trimming::trim_near_limit;
 
 /// One mebibyte.
@@ -51,7 +51,7 @@ impl MemoryShares {
         let share = |divisor: u64, max: u64| (total / divisor).min(max);
         Self {
             total,
-            tail_rings: share(8, 128 * MIB),
+            tail_rings: share(8, 64 * MIB),
             client_requests: share(8, 256 * MIB),
             largest_request: share(4, 100 * MIB),
             node_requests: share(64, 64 * MIB),

@@ -27,6 +27,9 @@ static BLOCK_BYTES: AtomicUsize = AtomicUsize::new(0);
 const UNCONSTRAINED_BYTES_MIN: u64 = 8_192 * MIB;
 /// The memory that justifies one more arena. Memory that is freed in one arena is of no use to the others.
 const BYTES_PER_ARENA: u64 = 256 * MIB;
+/// One arena for each network thread and each replica thread. Cold reads move the connections from thread to thread,
+/// and every arena that has served them keeps megabytes.
+const ARENAS_PER_THREAD: u64 = 2;
 /// The address space that justifies one more arena. Each additional arena reserves up to 128 MiB.
 const ADDRESS_SPACE_PER_ARENA: u64 = 2_048 * MIB;
 /// Blocks of this fraction of the memory are mapped on their own. Each arena keeps twice as much, so all keep a
@@ -34,12 +37,11 @@ const ADDRESS_SPACE_PER_ARENA: u64 = 2_048 * MIB;
 const BLOCK_DIVISOR: u64 = 32;
 
 /// Bounds the number of arenas and the free memory that each keeps. Called before threads are started.
-pub(crate) fn configure(memory_bytes: u64, address_space_bytes: Option<u64>) {
+pub(crate) fn configure(memory_bytes: u64, address_space_bytes: Option<u64>, network_threads: usize) {
     let is_constrained = memory_bytes < UNCONSTRAINED_BYTES_MIN;
-    if is_constrained || address_space_bytes.is_some() {
-        let by_address_space = address_space_bytes.map_or(u64::MAX, |bytes| bytes / ADDRESS_SPACE_PER_ARENA);
-        glibc::limit_arenas((memory_bytes / BYTES_PER_ARENA).min(by_address_space).max(1));
-    }
+    let by_address_space = address_space_bytes.map_or(u64::MAX, |bytes| bytes / ADDRESS_SPACE_PER_ARENA);
+    let by_threads = (network_threads as u64 + 1) * ARENAS_PER_THREAD;
+    glibc::limit_arenas((memory_bytes / BYTES_PER_ARENA).min(by_address_space).min(by_threads).max(1));
     if is_constrained {
         glibc::set_thresholds((memory_bytes / BLOCK_DIVISOR).min(BLOCK_BYTES_MAX as u64));
         // Fixed thresholds leave `expect_frame` nothing to do.
@@ -87,7 +89,9 @@ pub(crate) fn expect_frame(frame_bytes: usize) {
         return;
     }
     let block_bytes = frame_bytes.saturating_mul(FRAMES_IN_BLOCK).min(BLOCK_BYTES_MAX);
-    if BLOCK_BYTES.fetch_max(block_bytes, Ordering::Relaxed) < block_bytes {
+    if BLOCK_BYTES.load(Ordering::Relaxed) < block_bytes
+        && BLOCK_BYTES.fetch_max(block_bytes, Ordering::Relaxed) < block_bytes
+    {
         drop(black_box(Vec::<u8>::with_capacity(block_bytes)));
     }
 }

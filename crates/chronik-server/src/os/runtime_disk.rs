@@ -1,25 +1,31 @@
-//! A disk layer for tokio threads: before a worker blocks on the disk, it wakes another worker to serve the
-//! connections.
+//! A disk layer for tokio threads, which keeps the other connections served while one task waits for the disk.
 //!
-//! A fetch of old records reads batch headers and index entries that are not in the page cache, and a follower syncs
-//! before the first record of a log. Either would stall all connections of the runtime, because idle workers poll no
-//! sockets while one worker runs a task.
+//! A fetch or an offset lookup opens files and reads index entries and batch headers. If these are not cached, the
+//! thread first hands its other tasks to a thread of the blocking pool. The size of that pool bounds the number of
+//! tasks that can wait like this; any further one blocks its worker.
 
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
 use chronik_disk::{Disk, DiskFile, DiskLayer, FileLayer, OpenMode};
-use chronik_net::{Reading, read_now};
-use tokio::runtime::Handle;
+use tokio::runtime::{Handle, RuntimeFlavor};
 
-/// A disk whose syncs, renames and uncached reads block only the calling worker.
+/// A disk whose reads block only the calling task, and whose syncs and renames only the calling worker.
 pub(crate) struct RuntimeDisk<D>(pub(crate) D);
 
 struct RuntimeFile(Arc<dyn DiskFile>);
 
-/// Wakes an idle worker, and then waits. `block_in_place` would move the worker to a new thread instead, and each
-/// thread that has served clients keeps megabytes in its allocator: a node's memory doubled with it.
+/// Hands this worker's tasks to another thread, and then reads.
+fn reading<T>(read: impl FnOnce() -> T) -> T {
+    if Handle::try_current().is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread) {
+        tokio::task::block_in_place(read)
+    } else {
+        read()
+    }
+}
+
+/// Wakes an idle worker, and then waits. Idle workers poll no sockets while one worker runs a task.
 fn waiting<T>(wait: impl FnOnce() -> T) -> T {
     if let Ok(runtime) = Handle::try_current() {
         // A worker keeps its newest task to itself. The second pushes the first into the queue, and that wakes another
@@ -37,7 +43,8 @@ impl<D: Disk> DiskLayer for RuntimeDisk<D> {
     }
 
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        Ok(Arc::new(RuntimeFile(self.0.open(path, mode)?)))
+        let open = || self.0.open(path, mode);
+        Ok(Arc::new(RuntimeFile(if mode == OpenMode::Read { reading(open) } else { open() }?)))
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
@@ -57,14 +64,11 @@ impl FileLayer for RuntimeFile {
     }
 
     fn read_at(&self, buffer: &mut [u8], offset_bytes: u64) -> io::Result<usize> {
+        let is_task = tokio::task::try_id().is_some();
+        let cached = if is_task { self.0.read_cached_at(buffer, offset_bytes)? } else { 0 };
         // A shorter read has met either the end of the file or a page that is not cached.
-        if Handle::try_current().is_ok()
-            && let Ok(Reading::Read(len)) = read_now(&*self.0, buffer, offset_bytes)
-            && len == buffer.len()
-        {
-            return Ok(len);
-        }
-        waiting(|| self.0.read_at(buffer, offset_bytes))
+        let Some(rest) = buffer.get_mut(cached..).filter(|rest| !rest.is_empty()) else { return Ok(cached) };
+        Ok(cached + reading(|| self.0.read_at(rest, offset_bytes.saturating_add(cached as u64)))?)
     }
 
     fn sync_data(&self) -> io::Result<()> {
@@ -80,6 +84,7 @@ impl FileLayer for RuntimeFile {
 #[cfg(target_os = "linux")]
 mod tests {
     use std::os::unix::net::UnixDatagram;
+    use std::sync::mpsc;
     use std::time::Duration;
 
     use chronik_disk::RealDisk;
@@ -179,11 +184,66 @@ mod tests {
             Disk::rename(&disk, dir.path(), dir.path()).unwrap();
             rest().await;
             // A read past the end looks like a read into an uncached page: it returns fewer bytes.
-            if matches!(read_now(&*file, &mut [0; 9], 2), Ok(Reading::Read(4) | Reading::Cold)) {
-                assert_eq!(read(&*file, 9, 2), b"ader");
-            }
+            assert_eq!(read(&*file, 9, 2), b"ader");
         });
         runtime.block_on(task).unwrap();
+    }
+
+    /// A disk or file whose opens and reads report themselves, and wait until the report is dropped.
+    struct Gated<T>(T, mpsc::Sender<mpsc::Sender<()>>);
+
+    impl<T> Gated<T> {
+        fn wait(&self) {
+            let (report, released) = mpsc::channel();
+            drop(self.1.send(report));
+            released.recv().unwrap_err();
+        }
+    }
+
+    impl DiskLayer for Gated<RealDisk> {
+        fn inner(&self) -> &dyn Disk {
+            &self.0
+        }
+
+        fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
+            self.wait();
+            Ok(Arc::new(Gated(self.0.open(path, mode)?, self.1.clone())))
+        }
+    }
+
+    impl FileLayer for Gated<Arc<dyn DiskFile>> {
+        fn inner(&self) -> &dyn DiskFile {
+            &*self.0
+        }
+
+        fn read_at(&self, buffer: &mut [u8], offset_bytes: u64) -> io::Result<usize> {
+            self.wait();
+            self.0.read_at(buffer, offset_bytes)
+        }
+    }
+
+    #[test]
+    fn one_worker_serves_sockets_while_fifty_tasks_wait_to_open_or_read() {
+        let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+        let (dir, (gate, reports)) = (tempfile::tempdir().unwrap(), mpsc::channel());
+        written(&RealDisk, dir.path());
+        let echo = runtime.block_on(async { SlowDisk::start() });
+        let tasks = [(); 50].map(|()| {
+            let (disk, path) = (RuntimeDisk(Gated(RealDisk, gate.clone())), dir.path().join("file"));
+            runtime.spawn(async move {
+                let file = Disk::open(&disk, &path, OpenMode::Read).unwrap();
+                // Return to the worker.
+                tokio::task::yield_now().await;
+                read(&*file, 6, 0)
+            })
+        });
+        for operation in ["open", "read"] {
+            let _blocked = [(); 50].map(|()| reports.recv_timeout(Duration::from_secs(20)).expect(operation));
+            echo.wait_for_echo().unwrap();
+        }
+        for task in tasks {
+            assert_eq!(runtime.block_on(task).unwrap(), b"header");
+        }
     }
 
     #[test]
