@@ -178,6 +178,7 @@ impl Config {
             node_request_bytes_max: memory.node_requests,
             response_bytes_max: memory.response_records + memory.response_metadata,
             file_chunk_bytes_max: memory.file_chunks,
+            file_send: self.socket_sendfile,
             // A negative value disables the timeout.
             idle_ms_max: u64::try_from(self.connections_max_idle_ms).unwrap_or(i64::MAX.unsigned_abs()),
             ..Limits::default()

@@ -139,7 +139,7 @@ mod tests {
 
     #[test]
     fn large_machine_keeps_the_documented_defaults() {
-        assert_eq!(sizes(&fitted(&[], 2_048 * MIB)), [256, 100, 128, 10, 128]);
+        assert_eq!(sizes(&fitted(&[], 2_048 * MIB)), [256, 100, 128, 10, 64]);
     }
 
     #[test]

@@ -7,6 +7,7 @@
 use std::path::PathBuf;
 
 use chronik_broker::config::TOPIC_CONFIGS;
+use chronik_net::FileSend;
 use chronik_net::tls::{ClientAuth, PrincipalRules};
 use chronik_security::{JaasFile, Secret};
 use chronik_types::NodeId;
@@ -286,6 +287,9 @@ options! {
         "socket.send.buffer.bytes" socket_send_buffer_bytes: i64 = "-1" in -1..=INT;
         /// The receive buffer of each connection in bytes. -1 leaves it to the operating system, which adapts it.
         "socket.receive.buffer.bytes" socket_receive_buffer_bytes: i64 = "-1" in -1..=INT;
+        /// When to send records from the page cache with `sendfile`, on Linux and without TLS. `auto` does so from
+        /// 256 KiB per partition.
+        "socket.sendfile" socket_sendfile: FileSend = "auto";
         /// The maximum size of a fetch response, in bytes. A single larger batch is still returned.
         "fetch.max.bytes" fetch_max_bytes: i32 = "57671680" in 1024..=INT;
         /// How many incremental fetch sessions are kept (KIP-227).

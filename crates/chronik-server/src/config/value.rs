@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, ToSocketAddrs as _};
 use std::path::PathBuf;
 
+use chronik_net::FileSend;
 use chronik_net::tls::{ClientAuth, PrincipalRules};
 use chronik_security::Secret;
 use chronik_types::NodeId;
@@ -299,6 +300,18 @@ macro_rules! keyword_enum {
             }
         }
     };
+}
+
+impl Value for FileSend {
+    const TYPE: ValueType = ValueType::OneOf(&["auto", "always", "never"]);
+    fn parse(text: &str, _range: (i64, i64)) -> Result<Self, Invalid> {
+        match text.to_ascii_lowercase().as_str() {
+            "auto" => Ok(Self::Auto),
+            "always" => Ok(Self::Sendfile),
+            "never" => Ok(Self::Copy),
+            _ => Err(None),
+        }
+    }
 }
 
 impl Value for ClientAuth {
