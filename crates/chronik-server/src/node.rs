@@ -308,7 +308,8 @@ impl Environment {
 
     /// Starts the threads that sync and create logs.
     fn start_syncing(&self, config: &Config, recovered: &Recovered) -> std::io::Result<Worker> {
-        let open_files_max = FileShares::of(self.open_files_max, config.peer_count()).logs;
+        let open_files_max =
+            FileShares::of(self.open_files_max, config.peer_count(), config.replica_fetchers()).logs;
         let (pool, worker) = start_sync_pool(open_files_max, self.clock, &self.on_panic)?;
         recovered.logs.set_sync_executor(pool);
         Ok(worker)
