@@ -216,6 +216,10 @@ impl Log {
         if let Some(base_offset) = unwritten
             && let Err(error) = self.write_indexes(base_offset)
         {
+            if self.view.lock().segments.last().is_some_and(|last| !last.txn_index.unwritten().is_empty()) {
+                // Recovery from this checkpoint would not find these aborted transactions.
+                return Err(error);
+            }
             // The entries stay in memory and are written later. Without them, reads after a restart only scan further.
             tracing::warn!(partition = %self.partition, %error, "cannot write the indexes");
         }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::common::compaction::*;
 use crate::common::*;
-use chronik_disk::{Crash, Disk, SimDisk};
+use chronik_disk::{Crash, Disk, Fault, FaultRule, Operation, SimDisk};
 use chronik_log::{
     AbortedTransaction, AppendError, AppendOrigin, CleanupPolicy, Log, LogConfig, ReadRequest,
     TransactionNumber,
@@ -529,4 +529,18 @@ fn a_hanging_transaction_is_aborted_unless_its_producer_continues() {
     assert!(!abort().is_duplicate);
     log.set_high_watermark(log.log_end_offset());
     assert_eq!(log.first_unstable_offset(), None);
+}
+
+#[test]
+fn abort_survives_a_crash_after_a_checkpoint_could_not_write_its_index() {
+    let node = Node::new(LogConfig::default());
+    let log = node.log();
+    put(&log, within(1, b"key"));
+    node.manager.maintain(now_at(100_000));
+    end(&log, 1, false);
+    node.disk.inject(FaultRule::once(Operation::Write, ".txnindex", Fault::NoSpace));
+    node.manager.maintain(now_at(105_000));
+    drop(log);
+    let node = node.restart(Crash::Process, "boot-1");
+    assert_eq!(all_aborted(&node.log()), [(1, 0, 1)]);
 }
