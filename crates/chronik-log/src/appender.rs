@@ -196,7 +196,7 @@ impl Log {
         let sync_up_to = appending
             .results
             .into_iter()
-            .try_fold(None, |_, result| result.map(|appended| appended.sync_up_to))?;
+            .try_fold(None, |up_to, result| result.map(|appended| appended.sync_up_to.max(up_to)))?;
         Ok(ReplicaAppended {
             first_offset,
             log_end_offset: self.log_end_offset(),

@@ -147,6 +147,8 @@ pub(crate) struct LogDir {
     /// writeback errors since then.
     file_system: Option<Arc<dyn FileSystem>>,
     offline: OnceLock<Arc<str>>,
+    /// The first failed sync. It is set at once, whereas `offline` waits for the failed-sync marker.
+    sync_failure: OnceLock<LogError>,
     journal: Mutex<Journal>,
     /// The generation of `journal`, readable without its lock. A log whose last entry is from an older generation
     /// writes a new entry before it appends.
@@ -191,6 +193,7 @@ impl LogDir {
             shared,
             file_system,
             offline: OnceLock::new(),
+            sync_failure: OnceLock::new(),
             journal,
             generation: AtomicU64::new(0),
             // The previous process may have left unsynced renames.
@@ -228,6 +231,12 @@ impl LogDir {
             None => Ok(()),
             Some(reason) => Err(LogError::Offline { dir: self.path.clone(), reason: Arc::clone(reason) }),
         }
+    }
+
+    /// Fails if the directory is offline, or is about to go offline after a failed sync.
+    pub(crate) fn check_syncs(&self) -> Result<(), LogError> {
+        self.check_online()?;
+        self.sync_failure.get().cloned().map_or(Ok(()), Err)
     }
 
     /// Why the directory is offline, if it is.
@@ -280,11 +289,12 @@ impl LogDir {
     /// would succeed without writing them. So a marker file warns the next process. The marker needs no sync, because
     /// it matters only until the machine reboots.
     pub(crate) fn sync_failed(&self, path: &Path, source: io::Error) -> LogError {
+        let error = LogError::io("sync", path, source);
+        self.sync_failure.get_or_init(|| error.clone());
         let marker = self.path.join(names::SYNC_FAILED);
         if let Err(error) = self.disk.open(&marker, OpenMode::Create) {
             tracing::error!(path = %marker.display(), %error, "cannot create the failed-sync marker; reboot the machine before restarting the broker");
         }
-        let error = LogError::io("sync", path, source);
         self.take_offline(&error);
         error
     }

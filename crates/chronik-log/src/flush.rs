@@ -92,7 +92,7 @@ impl Log {
     pub(crate) fn sync_step(&self, path: PathBuf, target: SyncTarget) -> SyncStep {
         let dir = Arc::clone(&self.dir);
         Box::new(move || {
-            dir.check_online()?;
+            dir.check_syncs()?;
             let synced = match &target {
                 SyncTarget::File(Some(file)) => file.sync_data(),
                 SyncTarget::File(None) => {
@@ -102,7 +102,7 @@ impl Log {
             };
             match (synced, target) {
                 // The kernel reports a failure once, possibly to a concurrent sync.
-                (Ok(()), _) => dir.check_online(),
+                (Ok(()), _) => dir.check_syncs(),
                 // An index or snapshot that was never written, or a segment that was deleted concurrently.
                 (Err(error), SyncTarget::File(None)) if error.kind() == ErrorKind::NotFound => Ok(()),
                 (Err(error), SyncTarget::Directory) if error.kind() == ErrorKind::NotFound => {

@@ -85,8 +85,8 @@ impl FlushQueue {
     /// Queues a sync of `log` up to `up_to`, exclusive. `done` runs on a sync thread and receives the new recovery
     /// point. Returns whether the request needed a new job.
     pub fn request(&self, log: &Arc<Log>, up_to: Offset, done: Option<FlushDone>) -> bool {
-        let class =
-            if log.was_flushed.load(Ordering::Relaxed) { SyncClass::Flush } else { SyncClass::NewLog };
+        let is_established = log.was_flushed.load(Ordering::Relaxed) || Offset::ZERO < log.recovery_point();
+        let class = if is_established { SyncClass::Flush } else { SyncClass::NewLog };
         self.request_as(class, log, up_to, done)
     }
 
