@@ -131,8 +131,10 @@ pub(crate) struct View {
     /// Identifies this log's files in the file cache. It is unique across logs, and changes whenever the log discards
     /// segments whose file names may be reused.
     pub(crate) file_generation: u64,
-    /// The number of truncations so far.
+    /// Increases with every truncation.
     pub(crate) truncation_count: u64,
+    /// The value of `truncation_count` after the last truncation of committed records.
+    pub(crate) committed_truncated_at: u64,
     /// The base offset of the cleaned segment whose files still have their `.swap` names, if any.
     pub(crate) swapping: Option<i64>,
     /// Sorted by base offset. The last one is the active segment.
@@ -234,6 +236,7 @@ impl Log {
             view: Mutex::new(View {
                 file_generation,
                 truncation_count: 0,
+                committed_truncated_at: 0,
                 swapping: None,
                 segments: parts.segments,
                 ring: None,
@@ -495,6 +498,9 @@ impl Log {
     /// Records a truncation, after which the log is dirty from `offset` on. The caller holds `segments_lock`.
     pub(crate) fn record_truncation(&self, view: &mut View, offset: i64) {
         view.truncation_count += 1;
+        if offset < self.high_watermark().get() {
+            view.committed_truncated_at = view.truncation_count;
+        }
         if self.cleaned_up_to.load(Ordering::Acquire) > offset {
             self.set_cleaned_up_to(Some(offset));
         }

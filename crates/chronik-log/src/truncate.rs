@@ -97,8 +97,13 @@ impl Log {
             self.sync_partition_dir()?;
         }
         self.truncate_segment(&mut writer, &*file, &mut last, end_bytes, end_offset)?;
-        if let Some(slot) = self.view.lock().segments.last_mut() {
-            *slot = last;
+        {
+            let mut view = self.view.lock();
+            // A read that was planned meanwhile saw the segment's old size.
+            self.record_truncation(&mut view, end_offset);
+            if let Some(slot) = view.segments.last_mut() {
+                *slot = last;
+            }
         }
         self.end_at(&mut writer, end_offset)?;
         self.reload_transactions(&producers);
@@ -124,6 +129,7 @@ impl Log {
             let mut view = self.view.lock();
             view.ring = None;
             view.truncation_count += 1;
+            view.committed_truncated_at = view.truncation_count;
             self.set_cleaned_up_to(None);
             self.invalidate_cached_files(&mut view);
             self.log_start_offset.store(offset, Ordering::Release);

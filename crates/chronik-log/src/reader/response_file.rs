@@ -22,9 +22,9 @@ pub(super) struct Origin {
 }
 
 impl Log {
-    /// Prepares a region of this log to be held until a client has read it. Reading it fails once the log is truncated.
-    /// If too many files are held open already, the region releases its file, and reading it also fails once the
-    /// segment is deleted or replaced.
+    /// Prepares a region of this log to be held until a client has read it. Reading it fails after a truncation that
+    /// may have changed it. If too many files are held open already, the region releases its file, and reading it also
+    /// fails once the segment is deleted or replaced.
     pub fn hold_for_response(self: &Arc<Self>, region: &mut FileRegion) {
         let Some(origin) = region.origin.take() else { return };
         let pinned = self.dir.shared.files.pin(&self.reads.files, origin.key, &region.file);
@@ -50,7 +50,9 @@ impl ResponseFile {
     fn check_unchanged(&self) -> io::Result<()> {
         let view = self.log.view.lock();
         let is_same_file = self.pinned.is_some() || view.file_generation == self.origin.key.log;
-        if is_same_file && view.truncation_count == self.origin.truncation_count {
+        let truncated_at =
+            if self.origin.is_committed { view.committed_truncated_at } else { view.truncation_count };
+        if is_same_file && truncated_at <= self.origin.truncation_count {
             return Ok(());
         }
         Err(io::Error::other("the segment was truncated, deleted or replaced before the client had read it"))
