@@ -2,7 +2,8 @@
 //!
 //! `RWF_NOWAIT` does so in one call, but a miss wastes a read, and some file systems do not support it. `mincore` takes
 //! three calls and works on all. A file uses `RWF_NOWAIT` until that fails, and then `mincore` until its data is cached
-//! again.
+//! again. Before `sendfile`, such a file uses `mincore` too, and any other uses `cachestat`, which does not lock the
+//! process's address space.
 
 use std::fs::File;
 use std::io::{self, IoSliceMut};
@@ -48,6 +49,9 @@ impl CachedReads {
 
     /// See [`DiskFile::is_cached`](crate::DiskFile::is_cached).
     pub(crate) fn is_cached(&self, file: &File, offset_bytes: u64, len_bytes: usize) -> bool {
+        if self.checks_left.load(Ordering::Relaxed) == 0 && has_all_pages(file, offset_bytes, len_bytes) {
+            return true;
+        }
         let is_cached = page_states(file, offset_bytes, len_bytes)
             .is_some_and(|pages| pages.iter().all(|page| page & 1 == 1));
         if !is_cached {
@@ -55,6 +59,18 @@ impl CachedReads {
         }
         is_cached
     }
+}
+
+/// Whether `cachestat` finds all pages of a range. False if it is unsupported, as before Linux 6.5.
+#[expect(unsafe_code, reason = "rustix has no cachestat")]
+fn has_all_pages(file: &File, offset_bytes: u64, len_bytes: usize) -> bool {
+    const SYS_CACHESTAT: libc::c_long = 451;
+    let page_bytes = rustix::param::page_size() as u64;
+    let (range, mut counts) = ([offset_bytes, len_bytes as u64], [0_u64; 5]);
+    // SAFETY: the arrays have the layouts of `struct cachestat_range` and `struct cachestat`, and outlive the call.
+    let status =
+        unsafe { libc::syscall(SYS_CACHESTAT, file.as_raw_fd(), range.as_ptr(), counts.as_mut_ptr(), 0) };
+    status == 0 && (offset_bytes % page_bytes + len_bytes as u64).div_ceil(page_bytes) <= counts[0]
 }
 
 /// The result of `mincore` for the pages of a range. Unlike `cachestat`, it omits pages that are still being read.
