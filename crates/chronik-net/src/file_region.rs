@@ -17,8 +17,8 @@ pub(crate) const CHUNK_BYTES_MAX: usize = 256 * 1024;
 /// The smallest piece, used if many connections hold one: a TLS record.
 pub(crate) const CHUNK_BYTES_MIN: usize = 16 * 1024;
 
-/// The number of buffers that each pool keeps for reuse.
-const POOL_COUNT_MAX: usize = 4;
+/// The number of buffers that all pools keep for reuse, rounded up to a multiple of the pools.
+const POOL_COUNT_MAX: usize = 16;
 
 #[derive(Default)]
 #[repr(align(64))]
@@ -63,7 +63,7 @@ impl Drop for ChunkBuffer {
     fn drop(&mut self) {
         if self.0.len() == CHUNK_BYTES_MAX {
             let mut pool = local_pool().lock();
-            if pool.len() < POOL_COUNT_MAX {
+            if pool.len() < POOL_COUNT_MAX.div_ceil(POOLS.len()) {
                 pool.push(std::mem::take(&mut self.0));
             }
         }

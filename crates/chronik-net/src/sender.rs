@@ -244,9 +244,15 @@ impl Sender {
             let read =
                 file.read_cached_at(buffer.bytes_mut().get_mut(..wanted).unwrap_or_default(), position)?;
             if read == 0 {
+                // Reads that wait for a permit count too, or all of them would choose the largest chunk.
+                let lease = self.budgets.file_chunks.count(buffer.bytes().len() as u64);
                 drop(buffer);
                 let permits = Arc::clone(&self.budgets.cold_reads);
-                self.cold_read = Some(file_region::read_cold(permits, Arc::clone(file), position, wanted));
+                let read = file_region::read_cold(permits, Arc::clone(file), position, wanted);
+                self.cold_read = Some(Box::pin(async move {
+                    let _lease = lease;
+                    read.await
+                }));
                 return self.poll_chunk(cx, index);
             }
             (buffer, read)

@@ -13,7 +13,7 @@ use crate::config::BrokerConfig;
 /// No limit grows beyond this. The leader also applies its `fetch.max.bytes`.
 const WINDOW_BYTES_MAX: u64 = 64 << 20;
 /// The smallest share of the response limit that a fetcher starts with.
-const SHARE_BYTES_MIN: u64 = 1 << 20;
+const SHARE_BYTES_MIN: u64 = 256 << 10;
 /// A shorter wait cannot be distinguished from a tick of the clock.
 const WAIT_MS_MIN: u64 = 2;
 /// A limit grows while the wait is at least this part of a round.
