@@ -2,6 +2,7 @@
 
 use chronik_broker::REPLICA_FETCHERS_MAX;
 
+use super::load::Origin;
 use super::options::Config;
 use crate::memory::{MIB, MemoryShares, pool_threads_max};
 use crate::os::system::core_count;
@@ -49,7 +50,8 @@ impl Config {
 
     /// The bytes by which the responses to replica fetches may grow together, unless the operator has limited them.
     pub(super) fn replica_fetch_growth_bytes_max(&self) -> Option<u64> {
-        (!self.values.is_set("replica.fetch.response.max.bytes")).then(|| self.memory().replica_fetches / 2)
+        let is_default = self.values.written("replica.fetch.response.max.bytes").origin == Origin::Default;
+        is_default.then(|| self.memory().replica_fetches / 2)
     }
 
     /// Sets `memory.bytes` to `available_bytes` unless it is set, and lowers the defaults that exceed their share of
