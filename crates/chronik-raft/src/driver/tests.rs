@@ -491,21 +491,3 @@ fn requests_queued_behind_a_fatal_message_complete() {
     let is_proposal_completed = result.lock().is_some();
     assert_eq!((is_proposal_completed, is_completed.load(Ordering::Relaxed)), (true, true));
 }
-
-#[test]
-fn a_larger_image_is_written_to_a_snapshot_less_often() {
-    for (config_bytes, expected_count) in [(1, 6), (1 << 20, 3)] {
-        let mut driver = open(&disk(), of_first_format(config_with_snapshots())).unwrap();
-        let mut large = CreateTopic::new("large", TopicId(1_000), 1, 1);
-        large.configs.insert("key".to_owned(), "x".repeat(config_bytes));
-        submit(&driver.handle(), CommandBatch::new(vec![large.into()]));
-        for number in 0..3 {
-            create_topic(&mut driver, number).unwrap();
-        }
-        let before = driver.handle().metrics().snapshots_written_count;
-        for number in 3..21 {
-            create_topic(&mut driver, number).unwrap();
-        }
-        assert_eq!(driver.handle().metrics().snapshots_written_count - before, expected_count);
-    }
-}

@@ -11,10 +11,6 @@ const SNAPSHOT_ATTEMPTS: u64 = 16;
 /// The retry interval on a full disk while a joining node waits for a snapshot.
 const AWAITED_RETRY_MS: u64 = 1_000;
 
-/// The entry limit applies once per this many bytes of the last snapshot, so that the snapshot bytes written per entry
-/// do not grow with the image.
-const SNAPSHOT_BYTES_PER_ENTRY_LIMIT: u64 = 1 << 20;
-
 /// The result of the last snapshot attempt.
 #[derive(Default)]
 pub(super) struct Compaction {
@@ -36,9 +32,7 @@ impl RaftNode {
         let applied_index = self.image.applied_index().get();
         let entry_count = applied_index.saturating_sub(store.snapshot_index());
         let log_bytes_max = self.config.snapshot_log_bytes_max.max(store.snapshot_bytes().saturating_mul(4));
-        let scale = store.snapshot_bytes().div_ceil(SNAPSHOT_BYTES_PER_ENTRY_LIMIT).max(1);
-        let entries_max = self.config.snapshot_entries_max.saturating_mul(scale);
-        let is_long = entries_max <= entry_count || log_bytes_max <= store.wal_bytes();
+        let is_long = self.config.snapshot_entries_max <= entry_count || log_bytes_max <= store.wal_bytes();
         // On a full disk, compact while the log's reserved space can still hold a snapshot.
         let is_due = is_long || store.is_reservation_low();
         let is_pressing = is_long && self.compaction.failed_since.is_none();

@@ -96,7 +96,7 @@ pub struct RaftConfig {
     pub recovery: Option<QuorumRecovery>,
     /// The timeout for proposals and barriers.
     pub proposal_timeout_ms: u64,
-    /// A snapshot is taken when the log reaches this many entries, times the last snapshot's size in MiB, rounded up.
+    /// A snapshot is taken when the log reaches this many entries.
     pub snapshot_entries_max: u64,
     /// A snapshot is also taken when the log reaches both this size and four times the last snapshot's size.
     pub snapshot_log_bytes_max: u64,
