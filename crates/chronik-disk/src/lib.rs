@@ -127,7 +127,10 @@ pub trait Disk: Send + Sync + 'static {
 
 /// Replaces a file's contents in place. If the write fails, the file is truncated to free the partially written data.
 pub fn overwrite(file: &dyn DiskFile, contents: &[u8]) -> io::Result<()> {
-    file.truncate(0)?;
+    // ext4 writes a truncated file to the disk as soon as it is closed, even if it was empty.
+    if 0 < file.len_bytes()? {
+        file.truncate(0)?;
+    }
     file.write_all_at(contents, 0).inspect_err(|_| drop(file.truncate(0)))
 }
 

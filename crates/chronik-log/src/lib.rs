@@ -26,6 +26,7 @@ mod config;
 mod creation;
 mod dir;
 mod epoch_cache;
+mod epoch_file;
 mod error;
 mod file_cache;
 mod flush;

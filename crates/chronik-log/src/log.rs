@@ -737,8 +737,7 @@ impl Log {
     /// Writes the leader epoch file and publishes the epochs to readers.
     pub(crate) fn store_epochs(&self, writer: &mut Writer, epochs: EpochCache) -> Result<(), LogError> {
         self.ensure_created()?;
-        let path = self.path().join(names::LEADER_EPOCH_CHECKPOINT);
-        replace_unsynced(&self.dir, &path, epochs.to_file().as_bytes())?;
+        self.write_epoch_file(&epochs)?;
         writer.dir_unsynced = true;
         writer.epochs_unwritten = false;
         writer.is_new_epoch_unwritten = false;

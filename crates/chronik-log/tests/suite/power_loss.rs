@@ -253,3 +253,33 @@ fn the_truncation_of_a_log_with_a_delayed_recovery_survives_a_power_loss() {
         assert_eq!(Offset(i64::try_from(records.len()).unwrap()), log.log_end_offset(), "seed {seed}");
     }
 }
+
+#[test]
+fn new_epoch_needs_no_rename_and_matches_the_batches_after_a_power_loss() {
+    for seed in 0..50 {
+        let node = Node::new(LogConfig::default());
+        let log = node.log();
+        let append_in = |epoch| {
+            let batch = idempotent(1, 0, epoch, &[b"a"]);
+            log.append(now_at(0), batch, AppendOrigin::Client, LeaderEpoch(epoch)).unwrap();
+        };
+        append_in(0);
+        log.sync().unwrap();
+        node.disk.inject(FaultRule::always(Operation::Rename, "leader-epoch-checkpoint", Fault::Io));
+        (1..12).for_each(append_in);
+        assert!(
+            node.disk.read_file(&file("leader-epoch-checkpoint")).unwrap().starts_with(b"0\n12\n0 0\n1 1\n")
+        );
+        node.disk.clear_faults();
+        drop(log);
+        let node = node.restart(Crash::PowerLoss { seed }, "boot-2");
+        let log = node.log();
+        for epoch in 0..i32::try_from(log.log_end_offset().get()).unwrap() {
+            assert_eq!(
+                log.epoch_before(Offset(i64::from(epoch) + 1)),
+                Some(LeaderEpoch(epoch)),
+                "seed {seed}"
+            );
+        }
+    }
+}

@@ -182,6 +182,8 @@ fn only_committed_regions_have_a_descriptor_and_none_is_readable_after_a_truncat
         region.file
     });
     assert_eq!(files.each_ref().map(|file| file.raw_fd().is_some()), [true, false]);
+    log.truncate_to(now_at(0), Offset(2)).unwrap();
+    assert_eq!(files.each_ref().map(|file| file.read_at(&mut [0], 0).is_ok()), [true, false]);
     log.truncate_to(now_at(0), Offset(1)).unwrap();
     append_values(&log, 4);
     for file in files {
