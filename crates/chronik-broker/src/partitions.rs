@@ -546,6 +546,13 @@ impl Partitions {
                     partition.unschedule(check);
                     partition.schedule(check);
                 }
+                if config.flush_messages.is_some()
+                    && partition.leads_followers()
+                    && !partition.log().is_topic_id_durable()
+                {
+                    // The first records already wait for two syncs on each follower.
+                    self.services.flush_queue.sync_topic_id(partition.log(), Box::new(drop));
+                }
                 Ok(partition)
             }
             Err(error) => {

@@ -242,6 +242,7 @@ fn start_and_wait(
     let (_running, finished) = std::sync::mpsc::channel::<()>();
     // This check comes first: if Kafka runs on this directory, a port conflict would hide the real cause.
     foreign_data::check(&config.data_dir)?;
+    system::grow_descriptor_table();
     let memory_limits = MemoryLimits::detect();
     let memory_source = fit_to_memory(&mut config, &memory_limits);
     let memory = config.memory();

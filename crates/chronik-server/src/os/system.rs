@@ -206,6 +206,15 @@ pub(crate) fn raise_open_files_limit() -> Option<u64> {
     limit.current
 }
 
+/// Enlarges the kernel's descriptor table in one step. Call it before the first thread starts: afterwards, each doubling
+/// blocks all threads that open a file or accept a connection, for tens of milliseconds.
+pub(crate) fn grow_descriptor_table() {
+    const DESCRIPTORS: u16 = 16_384;
+    let limit = getrlimit(Resource::Nofile).current.and_then(|limit| u16::try_from(limit).ok());
+    let last = i32::from(limit.map_or(DESCRIPTORS, |limit| limit.min(DESCRIPTORS))) - 1;
+    drop(rustix::io::fcntl_dupfd_cloexec(io::stderr(), last));
+}
+
 /// The process's resource usage. A field is `None` if the system does not report it.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Usage {
