@@ -29,6 +29,7 @@ use tokio::time::sleep;
 use crate::client_limits::ClientLimits;
 use crate::config::{Config, Directory, ExpectedClusterId, ExternalListeners};
 use crate::health::{Health, Phase};
+use crate::memory::MemoryLimits;
 use crate::metrics::Telemetry;
 use crate::node_sources::NodeSources;
 use crate::os::open_files::FileShares;
@@ -310,7 +311,9 @@ impl Environment {
     fn start_syncing(&self, config: &Config, recovered: &Recovered) -> std::io::Result<Worker> {
         let open_files_max =
             FileShares::of(self.open_files_max, config.peer_count(), config.replica_fetchers()).logs;
-        let (pool, worker) = start_sync_pool(open_files_max, self.clock, &self.on_panic)?;
+        // Each job may open a file.
+        let threads_max = MemoryLimits::detect().sync_threads(config.memory().total).min(open_files_max);
+        let (pool, worker) = start_sync_pool(threads_max, self.clock, &self.on_panic)?;
         recovered.logs.set_sync_executor(pool);
         Ok(worker)
     }

@@ -17,6 +17,8 @@ const BLOCKING_THREADS_MAX: usize = 512;
 pub(crate) const LIMITED_BLOCKING_THREADS_MAX: usize = 16;
 /// The memory that justifies one more blocking thread, which uses about a twentieth of it.
 const BYTES_PER_BLOCKING_THREAD: u64 = 4 * MIB;
+/// Under a process limit, the memory that justifies one more sync thread of each class. Their stacks take a tenth of it.
+const LIMITED_BYTES_PER_SYNC_THREAD: u64 = 16 * MIB;
 /// Assumed if the system reports no limit and no physical memory.
 const UNKNOWN_BYTES: u64 = 4_096 * MIB;
 
@@ -52,7 +54,7 @@ pub(crate) struct MemoryLimits {
 }
 
 impl MemoryLimits {
-    /// Reads the limits from the operating system. Call it before starting threads.
+    /// Reads the limits from the operating system. For [`Self::available`], call it before starting threads.
     pub(crate) fn detect() -> Self {
         Self {
             cgroup: system::cgroup_memory_limit(),
@@ -75,6 +77,13 @@ impl MemoryLimits {
         usize::try_from(memory_bytes / BYTES_PER_BLOCKING_THREAD)
             .unwrap_or(usize::MAX)
             .min(BLOCKING_THREADS_MAX)
+    }
+
+    /// The number of sync threads of each class whose stacks fit into a process with `memory_bytes`.
+    pub(crate) fn sync_threads(&self, memory_bytes: u64) -> usize {
+        let count =
+            self.address_space.or(self.data).map(|_| (memory_bytes / LIMITED_BYTES_PER_SYNC_THREAD).max(1));
+        count.and_then(|count| usize::try_from(count).ok()).unwrap_or(usize::MAX)
     }
 
     /// The memory available to a process with up to `pool_threads` threads in each pool, and the name of the lowest
@@ -117,5 +126,16 @@ mod tests {
     #[test]
     fn physical_memory_is_detected() {
         assert!(MemoryLimits::detect().physical.is_some_and(|bytes| MEMORY_BYTES_MIN < bytes));
+    }
+
+    #[test]
+    fn only_a_process_limit_bounds_the_sync_threads() {
+        let limit = Some(ProcessLimit { limit_bytes: 512 * MIB, used_bytes: 0 });
+        assert_eq!(MemoryLimits::default().sync_threads(256 * MIB), usize::MAX);
+        assert_eq!(
+            MemoryLimits { address_space: limit, ..MemoryLimits::default() }.sync_threads(256 * MIB),
+            16
+        );
+        assert_eq!(MemoryLimits { data: limit, ..MemoryLimits::default() }.sync_threads(MIB), 1);
     }
 }

@@ -25,17 +25,17 @@ const BACKGROUND_THREADS_MAX: usize = 16;
 const IDLE_MAX: Duration = Duration::from_secs(10);
 const STACK_BYTES: usize = 512 << 10;
 
-/// Starts the pool. A job may open a file, so no class gets more threads than `open_files_max`. Stopping the worker
+/// Starts the pool. No class gets more threads than `threads_max`. Stopping the worker
 /// completes the queued jobs.
 pub(crate) fn start_sync_pool(
-    open_files_max: usize,
+    threads_max: usize,
     clock: Clock,
     on_panic: &OnPanic,
 ) -> io::Result<(Arc<dyn SyncExecutor>, Worker)> {
     let threads = |name, count_max: usize| {
         Arc::new(Threads {
             name,
-            count_max: count_max.min(open_files_max),
+            count_max: count_max.min(threads_max),
             state: Mutex::default(),
             ended: Condvar::new(),
             on_panic: Arc::clone(on_panic),
@@ -226,9 +226,9 @@ mod tests {
 
     const TIMEOUT: Duration = Duration::from_secs(20);
 
-    fn start(open_files_max: usize) -> (Arc<dyn SyncExecutor>, Worker) {
+    fn start(threads_max: usize) -> (Arc<dyn SyncExecutor>, Worker) {
         let on_panic: OnPanic = Arc::new(|name, text| panic!("{name}: {text}"));
-        start_sync_pool(open_files_max, Clock::start(), &on_panic).unwrap()
+        start_sync_pool(threads_max, Clock::start(), &on_panic).unwrap()
     }
 
     #[test]
