@@ -41,7 +41,8 @@ class DelayProxy(socketserver.ThreadingTCPServer):
         self.is_open = threading.Event()
         self.is_open.set()
 
-    def finish_request(self, request: socket.socket, client_address: object) -> None:
+    def finish_request(self, request: object, client_address: object) -> None:
+        assert isinstance(request, socket.socket)
         with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", self.target_port)) as target:
             requests, responses = request.makefile("rb"), target.makefile("rb")
             while frame := read_frame(requests):
