@@ -29,6 +29,7 @@ OTHER_VALUE = {
     "controller.quorum.election.timeout.ms",
     # These follow the machine.
     "num.network.threads",
+    "num.replica.fetchers",
     "queued.max.request.bytes",
     "socket.listen.backlog.size",
     "socket.receive.buffer.bytes",
