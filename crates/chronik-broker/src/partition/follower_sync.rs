@@ -45,10 +45,11 @@ impl Partition {
     /// Queues a sync of the topic id if `response` would make the first change to the log. Returns whether that sync is
     /// in flight. The caller then drops the response and fetches again later, so no records wait in memory.
     pub(crate) fn sync_topic_id_for(self: &Arc<Self>, response: &LeaderResponse) -> bool {
+        // The leader repeats records, diverging epochs and errors, but sends a new log start offset only once.
         let changes_log = || {
             !response.records.is_empty()
                 || response.diverging.is_some()
-                || self.log.log_start_offset() < response.log_start_offset
+                || !response.is_served() && self.log.log_start_offset() < response.log_start_offset
         };
         if !self.needs_identity_sync() || !changes_log() {
             return false;

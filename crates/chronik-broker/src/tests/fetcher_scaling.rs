@@ -334,3 +334,22 @@ fn topic_id_syncs_of_new_partitions_do_not_delay_another_topic() {
     leader.respond(MAIN, BUSY, 0..300, &record(0, 1));
     assert_eq!(leader.offsets(BUSY), [1; 300]);
 }
+
+#[test]
+fn new_log_start_offset_is_applied_although_the_topic_id_is_not_synced() {
+    let (fixture, leader) = follower(BrokerConfig::default());
+    create(&fixture, BUSY, 1, &[]);
+    leader.settle();
+    leader.respond(MAIN, BUSY, 0..1, &record(0, 1));
+    let leader = Arc::new(MockLeader::default());
+    let fixture = fixture.kill_and_restart(Arc::clone(&leader) as Arc<dyn PeerClient>);
+    leader.settle();
+    assert!(!fixture.partition("topic-20", 0).log().is_topic_id_durable());
+    fixture.hold_syncs();
+    // The leader does not repeat this response.
+    let deleted = PartitionData { high_watermark: 1, log_start_offset: 1, ..Default::default() };
+    leader.respond(MAIN, BUSY, 0..1, &deleted);
+    fixture.run(Task::Sync);
+    leader.settle();
+    assert_eq!(leader.0.lock()[&MAIN].partitions[&(BUSY, 0)].log_start_offset, 1);
+}
