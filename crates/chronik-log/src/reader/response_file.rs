@@ -74,6 +74,18 @@ impl DiskFile for ResponseFile {
         self.pinned.as_ref().is_some_and(|file| file.is_cached(offset_bytes, len_bytes))
     }
 
+    fn evict_from_cache(&self, offset_bytes: u64, len_bytes: u64) {
+        if let Some(file) = &self.pinned {
+            file.evict_from_cache(offset_bytes, len_bytes);
+        }
+    }
+
+    fn read_ahead(&self, offset_bytes: u64, len_bytes: u64) {
+        if let Some(file) = &self.pinned {
+            file.read_ahead(offset_bytes, len_bytes);
+        }
+    }
+
     /// After `sendfile` returns, the socket still refers to the file's pages, and a truncation would change them. So
     /// uncommitted records have no descriptor.
     fn raw_fd(&self) -> Option<i32> {

@@ -6,8 +6,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use chronik_disk::{Disk, DiskFile, DiskLayer, FileLayer, OpenMode, SimDisk};
-use chronik_log::{FileRegion, LogConfig};
-use chronik_types::TopicId;
+use chronik_log::{FileRegion, Log, LogConfig, ReadData, ReadRequest, ReadSource};
+use chronik_types::{Offset, TopicId};
 use parking_lot::Mutex;
 
 use crate::common::*;
@@ -51,13 +51,33 @@ impl FileLayer for RecordingFile {
     }
 }
 
-#[test]
-fn the_last_page_stays_cached_until_the_next_eviction() {
+fn recorded_log() -> (Arc<Log>, AdviceLog) {
     let advice = AdviceLog::default();
     let disk: Arc<dyn Disk> = Arc::new(RecordingDisk(SimDisk::new(), Arc::clone(&advice)));
     let config = Arc::new(LogConfig::default());
     let manager = open_manager(&disk, &dir(), options("boot"), &config, now_at(0)).unwrap();
-    let log = manager.get_or_create(&partition(), TopicId(1), config).unwrap();
+    (manager.get_or_create(&partition(), TopicId(1), config).unwrap(), advice)
+}
+
+#[test]
+fn a_region_that_is_held_for_a_response_passes_on_its_advice() {
+    let (log, advice) = recorded_log();
+    append(&log, batch(0, &[b"a"])).unwrap();
+    let request = ReadRequest {
+        start_offset: Offset(0),
+        max_bytes: 1_000,
+        at_least_one_batch: true,
+        upper_bound_offset: Offset(1),
+    };
+    let ReadData::File(mut region) = log.read_from(request, ReadSource::File).unwrap().data else { panic!() };
+    log.hold_for_response(&mut region);
+    region.advise_sequential_read();
+    assert!(matches!(advice.lock()[..], [Advice::ReadAhead(_), Advice::Evict(_)]));
+}
+
+#[test]
+fn the_last_page_stays_cached_until_the_next_eviction() {
+    let (log, advice) = recorded_log();
     let piece = batch(0, &[&vec![0; 900_000]]);
     let piece_bytes = piece.len() as u64;
     for _ in 0..4 {
