@@ -45,6 +45,8 @@ pub(crate) struct Checkpointed {
     segments_version: (u64, u64, i64),
     closed_count: usize,
     pub(super) producer_count: usize,
+    /// The producers that have changed since, and already count toward the next checkpoint.
+    pub(super) counted_producer_count: usize,
     item_count: u64,
 }
 
@@ -57,6 +59,7 @@ impl Checkpointed {
             segments_version: (view.file_generation, view.truncation_count, first_base),
             closed_count: view.segments.len().saturating_sub(1),
             producer_count,
+            counted_producer_count: 0,
             item_count: (1 + view.segments.len() + stored_count) as u64,
         }
     }

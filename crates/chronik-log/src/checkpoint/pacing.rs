@@ -12,10 +12,10 @@ use crate::changes::Visitor;
 use crate::dir::LogDir;
 use crate::log::{Log, Writer};
 
-/// The appended bytes that justify checkpointing one log, which takes up to 350 bytes with one active producer.
-const APPENDED_BYTES_PER_LOG: u64 = 16 << 10;
-/// A checkpoint of up to this many logs fits into one page, and is never postponed.
-const SMALL_LOGS_MAX: u64 = 12;
+/// The appended bytes that justify checkpointing one log or one producer, each of which takes up to 190 bytes.
+const APPENDED_BYTES_PER_ENTRY: u64 = 8 << 10;
+/// A checkpoint of up to this many logs and producers fits into one page, and is never postponed.
+const SMALL_ENTRIES_MAX: u64 = 24;
 /// A checkpoint is postponed for at most this long.
 const POSTPONED_MS_MAX: u64 = 55_000;
 /// Appends count as paused after this long.
@@ -28,6 +28,8 @@ const COUNT_STEPS: u64 = 256;
 #[derive(Default)]
 pub(crate) struct Pacing {
     appended_bytes: AtomicU64,
+    /// The producer states that have changed.
+    producer_count: AtomicU64,
     is_urgent: AtomicBool,
 }
 
@@ -42,6 +44,7 @@ impl Pacing {
     /// Begins a checkpoint, and returns the bytes appended since the last one.
     pub(crate) fn reset(&self) -> u64 {
         self.is_urgent.store(false, Ordering::Relaxed);
+        self.producer_count.store(0, Ordering::Relaxed);
         self.appended_bytes.swap(0, Ordering::Relaxed)
     }
 }
@@ -64,8 +67,9 @@ impl CheckpointTimer {
         if has_interval_ended {
             self.due_since.get_or_insert(now);
         }
-        let log_count = dir.changes.count(Visitor::Checkpoint) as u64;
-        let is_cheap = log_count <= SMALL_LOGS_MAX || log_count * APPENDED_BYTES_PER_LOG <= bytes;
+        let entry_count =
+            dir.changes.count(Visitor::Checkpoint) as u64 + dir.pacing.producer_count.load(Ordering::Relaxed);
+        let is_cheap = entry_count <= SMALL_ENTRIES_MAX || entry_count * APPENDED_BYTES_PER_ENTRY <= bytes;
         let is_due = match self.due_since {
             Some(since) => {
                 is_cheap
@@ -96,8 +100,14 @@ impl Log {
         }
     }
 
-    /// Counts the log's appended bytes toward the next checkpoint.
+    /// Counts the log's appended bytes and changed producers toward the next checkpoint.
     pub(crate) fn count_appended(&self, writer: &mut Writer) {
+        let changed_count = writer.producers.changed_count();
+        let counted = std::mem::replace(&mut writer.checkpointed.counted_producer_count, changed_count);
+        self.dir
+            .pacing
+            .producer_count
+            .fetch_add(changed_count.saturating_sub(counted) as u64, Ordering::Relaxed);
         let bytes = std::mem::take(&mut writer.uncounted_bytes);
         let before = self.dir.pacing.appended_bytes.fetch_add(bytes, Ordering::Relaxed);
         let limit = self.dir.shared.options.checkpoint_bytes_max;

@@ -15,6 +15,11 @@ impl ProducerState {
         }
     }
 
+    /// The number of producers that have changed, or 0 if the checkpoint must replace the whole state.
+    pub(crate) fn changed_count(&self) -> usize {
+        self.changed.as_ref().map_or(0, BTreeSet::len)
+    }
+
     /// Returns the changed producers and the ids of the removed ones, or `None` if the checkpoint must replace the
     /// whole state.
     pub(crate) fn delta(&self) -> Option<(Self, Vec<i64>)> {

@@ -54,6 +54,23 @@ fn idle_producers_cost_nothing_when_idle_and_under_five_percent_under_load() {
     }
 }
 
+#[test]
+fn sixteen_active_producers_cost_under_five_percent() {
+    let (node, observer) = observed(LogConfig::default());
+    let logs = node.logs("wide", 30);
+    for second in 0..120 {
+        for producer in 0..16 {
+            let next = idempotent(producer, 0, second, &[&[0; 200]]);
+            for log in &logs {
+                append(log, next.clone()).unwrap();
+            }
+        }
+        node.manager.maintain(now_at(u64::from(second.unsigned_abs() + 1) * 1_000));
+    }
+    let (extra_bytes, appended_bytes) = (observer.take_extra_bytes(), node.manager.stats().appended_bytes);
+    assert!(extra_bytes * 20 < appended_bytes, "{extra_bytes} for {appended_bytes}");
+}
+
 /// A full checkpoint, and deltas with appends, a truncation, deleted records and a recreated topic.
 fn with_deltas() -> Node {
     let node = Node::new(small_segments());
