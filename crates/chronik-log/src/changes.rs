@@ -1,12 +1,13 @@
 //! Tracks which logs have changed, so that periodic tasks visit only those.
 //!
-//! Each log has one flag per task. Only the change that sets a flag takes the directory's lock, so a busy log takes it
-//! once per run of a task, and not once per append.
+//! Each log has one flag per task. Only the change that sets a flag takes the lock of the log's shard, so a busy log
+//! takes it once per run of a task, and not once per append.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use chronik_disk::SHARD_COUNT;
 use chronik_types::TopicPartition;
 use parking_lot::Mutex;
 
@@ -28,19 +29,31 @@ pub(crate) enum Visitor {
     CleanerCheckpoint = 32,
 }
 
-/// The changed partitions of one directory. Locked after all other locks.
-#[derive(Default)]
+/// A task has no entry before its first run, in which it visits all logs. Locked after all other locks.
+type Shard = Mutex<BTreeMap<Visitor, BTreeSet<TopicPartition>>>;
+
+/// The changed partitions of one directory.
 pub(crate) struct Changes {
-    /// A task has no entry before its first run, in which it visits all logs.
-    partitions: Mutex<BTreeMap<Visitor, BTreeSet<TopicPartition>>>,
+    shards: [Shard; SHARD_COUNT],
     visit_count: AtomicU64,
 }
 
+impl Default for Changes {
+    fn default() -> Self {
+        Self { shards: std::array::from_fn(|_| Shard::default()), visit_count: AtomicU64::new(0) }
+    }
+}
+
 impl Changes {
+    fn shard(&self, partition: &TopicPartition) -> &Shard {
+        let first = crc32c::crc32c(partition.topic.as_bytes());
+        &self.shards[first.wrapping_add_signed(partition.partition.get()) as usize % SHARD_COUNT]
+    }
+
     /// Reports a created or deleted partition to all tasks.
     pub(crate) fn add(&self, partition: &TopicPartition) {
         for (_, changed) in
-            self.partitions.lock().iter_mut().filter(|(visitor, _)| **visitor != Visitor::MovedStart)
+            self.shard(partition).lock().iter_mut().filter(|(visitor, _)| **visitor != Visitor::MovedStart)
         {
             changed.insert(partition.clone());
         }
@@ -48,11 +61,19 @@ impl Changes {
 
     /// Makes the task visit all logs in its next run.
     pub(crate) fn reset(&self, visitor: Visitor) {
-        self.partitions.lock().remove(&visitor);
+        for shard in &self.shards {
+            shard.lock().remove(&visitor);
+        }
     }
 
     pub(crate) fn count(&self, visitor: Visitor) -> usize {
-        self.partitions.lock().get(&visitor).map_or(0, BTreeSet::len)
+        self.shards.iter().map(|shard| shard.lock().get(&visitor).map_or(0, BTreeSet::len)).sum()
+    }
+
+    /// Begins a run of the task, and returns its changed partitions, or `None` if it must visit all logs.
+    fn take(&self, visitor: Visitor) -> Option<BTreeSet<TopicPartition>> {
+        let taken = self.shards.each_ref().map(|shard| shard.lock().insert(visitor, BTreeSet::new()));
+        taken.iter().all(Option::is_some).then(|| taken.into_iter().flatten().flatten().collect())
     }
 }
 
@@ -70,7 +91,7 @@ impl Log {
             return;
         }
         // Set the flags under the lock, so that a thread that sees them can rely on the log being listed.
-        let mut partitions = self.dir.changes.partitions.lock();
+        let mut partitions = self.dir.changes.shard(&self.partition).lock();
         let added = flags & !self.change_flags.fetch_or(flags, Ordering::AcqRel);
         for (_, changed) in partitions.iter_mut().filter(|(visitor, _)| added & **visitor as u8 != 0) {
             changed.insert(self.partition.clone());
@@ -91,8 +112,7 @@ impl LogManager {
         due: Vec<TopicPartition>,
     ) -> Vec<(TopicPartition, Option<Arc<Log>>)> {
         let is_here = |log: &Arc<Log>| Arc::ptr_eq(&log.dir, dir);
-        let changed = dir.changes.partitions.lock().insert(visitor, BTreeSet::new());
-        let mut changed = changed.unwrap_or_else(|| {
+        let mut changed = dir.changes.take(visitor).unwrap_or_else(|| {
             self.logs().into_iter().filter(is_here).map(|log| log.partition.clone()).collect()
         });
         changed.extend(due);
@@ -110,5 +130,20 @@ impl LogManager {
     /// How many visits maintenance and the cleaner have made to logs.
     pub fn visit_count(&self) -> u64 {
         self.dirs.iter().map(|managed_dir| managed_dir.dir.changes.visit_count.load(Ordering::Relaxed)).sum()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn partitions_of_one_topic_and_of_many_topics_take_different_locks() {
+        let changes = Changes::default();
+        let lock_count = |partition: fn(i32) -> TopicPartition| {
+            (0..1_000).filter_map(|at| changes.shard(&partition(at)).try_lock()).collect::<Vec<_>>().len()
+        };
+        assert_eq!(lock_count(|index| TopicPartition::new("orders", index)), SHARD_COUNT);
+        assert_eq!(lock_count(|number| TopicPartition::new(format!("topic-{number}"), 0)), SHARD_COUNT);
     }
 }
