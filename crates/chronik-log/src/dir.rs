@@ -19,7 +19,7 @@ use crate::checkpoint::pacing::Pacing;
 use crate::config::ManagerOptions;
 use crate::error::is_out_of_files;
 use crate::file_cache::FileCache;
-use crate::flush::{FlushQueue, SyncExecutor};
+use crate::flush::{FlushQueue, SyncClass, SyncExecutor, SyncTarget};
 use crate::journal::{Journal, JournalEntry, JournalEntryKind};
 use crate::names;
 use crate::producer_state::limits::ProducerLimits;
@@ -112,10 +112,11 @@ impl Shared {
         }
     }
 
-    /// Asks the scrubber to verify the batches from `offset` on soon.
+    /// Asks the scrubber to verify the batches from `offset` on soon. Fetches call this, so it never waits: a reader
+    /// of corrupt data reports it again with its next attempt.
     pub(crate) fn suspect(&self, partition: &TopicPartition, offset: i64) {
         {
-            let mut corruption_reports = self.corruption_reports.lock();
+            let Some(mut corruption_reports) = self.corruption_reports.try_lock() else { return };
             let is_known = corruption_reports.iter().any(|(known, at)| known == partition && *at == offset);
             if is_known || corruption_reports.len() == CORRUPTION_REPORTS_MAX {
                 return;
@@ -544,12 +545,12 @@ impl LogDir {
 
     /// Makes directory renames and their deletion entries durable, before a new log reuses a name. Kafka's checkpoint
     /// files have no topic ids, so their offsets for a deleted log apply until a journal entry or a checkpoint
-    /// overrides them.
-    pub(crate) fn sync_renames(&self) -> Result<(), LogError> {
+    /// overrides them. With a class, the syncs run concurrently.
+    pub(crate) fn sync_renames(self: &Arc<Self>, class: Option<SyncClass>) -> Result<(), LogError> {
         let _sync_lock = self.syncing_renames.lock();
         // The sync that this thread has waited for may have failed (LOG-3).
         self.check_online()?;
-        let mut journals = {
+        let journals = {
             // Hold the lock: a concurrent `start_journal` would otherwise drop the journal that has the entry.
             let journal = self.journal.lock();
             if !self.has_unsynced_renames.swap(false, Ordering::AcqRel) {
@@ -558,11 +559,12 @@ impl LogDir {
             let older = std::mem::take(&mut *self.unsynced_journals.lock());
             older.into_iter().chain(journal.file().map(|file| (journal.path(), file)))
         };
-        let synced = journals
-            .try_for_each(|(path, file)| file.sync_data().map_err(|source| self.sync_failed(&path, source)))
-            .and_then(|()| {
-                self.disk.sync_dir(&self.path).map_err(|source| self.sync_failed(&self.path, source))
-            });
+        let files = journals.map(|(path, file)| self.sync_step(path, SyncTarget::File(Some(file))));
+        let steps = files.chain([self.sync_step(self.path.clone(), SyncTarget::Directory)]).collect();
+        let synced = match self.run_steps(class, &Arc::default(), steps) {
+            Err(LogError::Closed) => Err(self.sync_failed(&self.path, io::ErrorKind::NotFound.into())),
+            synced => synced,
+        };
         if synced.is_err() {
             self.has_unsynced_renames.store(true, Ordering::Release);
         }

@@ -22,7 +22,7 @@ use crate::log::{Log, replace_unsynced};
 use crate::stats::add;
 use crate::txn_index::AbortedTransaction;
 use crate::{LogError, names};
-use executor::SyncStep;
+pub(crate) use executor::SyncStep;
 pub use executor::{SyncClass, SyncExecutor, SyncJob};
 pub(crate) use queue::Requests;
 pub use queue::{FlushDone, FlushQueue, SyncedBatch, TopicIdSyncDone};
@@ -53,44 +53,10 @@ pub(crate) fn sync_together(dir: &LogDir, logs: &[&Arc<Log>]) -> Result<(), LogE
     Ok(())
 }
 
-impl Log {
-    /// Syncs the log at least up to `up_to`, and returns the new recovery point.
-    pub fn sync_up_to(&self, up_to: Offset) -> Result<Offset, LogError> {
-        self.sync_as(None, up_to)
-    }
-
-    /// Like [`sync_up_to`](Self::sync_up_to). With a class, the log's files are synced concurrently.
-    fn sync_as(&self, class: Option<SyncClass>, up_to: Offset) -> Result<Offset, LogError> {
-        let _sync_lock = self.sync_lock.lock();
-        self.check_usable()?;
-        if up_to <= self.recovery_point() {
-            return Ok(self.recovery_point());
-        }
-        let plan = self.plan_sync();
-        add(&self.dir.shared.counters.sync_count, plan.files.len() as u64);
-        let mut steps: Vec<SyncStep> =
-            plan.files.into_iter().map(|(path, file)| self.sync_step(path, SyncTarget::File(file))).collect();
-        if plan.dir {
-            steps.extend(
-                [self.path(), self.dir.path.clone()].map(|path| self.sync_step(path, SyncTarget::Directory)),
-            );
-        }
-        match self.run_steps(class, steps) {
-            Err(LogError::Closed) => {
-                // The log may have been deleted: a deletion closes the log first and does not wait for syncs.
-                self.check_usable()?;
-                return Err(self.dir.sync_failed(&self.path(), ErrorKind::NotFound.into()));
-            }
-            synced => synced?,
-        }
-        self.recovery_point.fetch_max(plan.end_offset.get(), Ordering::AcqRel);
-        self.mark_changed();
-        Ok(plan.end_offset)
-    }
-
+impl LogDir {
     /// A step that syncs `path`. It fails with `Closed` if a directory is missing.
-    pub(crate) fn sync_step(&self, path: PathBuf, target: SyncTarget) -> SyncStep {
-        let dir = Arc::clone(&self.dir);
+    pub(crate) fn sync_step(self: &Arc<Self>, path: PathBuf, target: SyncTarget) -> SyncStep {
+        let dir = Arc::clone(self);
         Box::new(move || {
             dir.check_syncs()?;
             let synced = match &target {
@@ -110,11 +76,51 @@ impl Log {
                 }
                 // Fall back to syncing the file system, whose descriptor is always open if that is supported.
                 (Err(error), SyncTarget::File(None) | SyncTarget::Directory) if is_out_of_files(&error) => {
-                    dir.sync_all()
+                    dir.sync_all().and_then(|()| dir.check_syncs())
                 }
                 (Err(error), _) => Err(dir.sync_failed(&path, error)),
             }
         })
+    }
+}
+
+impl Log {
+    /// Syncs the log at least up to `up_to`, and returns the new recovery point.
+    pub fn sync_up_to(&self, up_to: Offset) -> Result<Offset, LogError> {
+        self.sync_as(None, up_to)
+    }
+
+    /// Like [`sync_up_to`](Self::sync_up_to). With a class, the log's files are synced concurrently.
+    fn sync_as(&self, class: Option<SyncClass>, up_to: Offset) -> Result<Offset, LogError> {
+        let _sync_lock = self.sync_lock.lock();
+        self.check_usable()?;
+        if up_to <= self.recovery_point() {
+            return Ok(self.recovery_point());
+        }
+        let plan = self.plan_sync();
+        add(&self.dir.shared.counters.sync_count, plan.files.len() as u64);
+        let mut steps: Vec<SyncStep> = plan
+            .files
+            .into_iter()
+            .map(|(path, file)| self.dir.sync_step(path, SyncTarget::File(file)))
+            .collect();
+        if plan.dir {
+            steps.extend(
+                [self.path(), self.dir.path.clone()]
+                    .map(|path| self.dir.sync_step(path, SyncTarget::Directory)),
+            );
+        }
+        match self.dir.run_steps(class, &self.partition.topic, steps) {
+            Err(LogError::Closed) => {
+                // The log may have been deleted: a deletion closes the log first and does not wait for syncs.
+                self.check_usable()?;
+                return Err(self.dir.sync_failed(&self.path(), ErrorKind::NotFound.into()));
+            }
+            synced => synced?,
+        }
+        self.recovery_point.fetch_max(plan.end_offset.get(), Ordering::AcqRel);
+        self.mark_changed();
+        Ok(plan.end_offset)
     }
 
     /// Syncs the whole log.
@@ -132,7 +138,8 @@ impl Log {
         let mut files = Vec::new();
         for base_offset in std::mem::take(&mut writer.unsynced) {
             let path = |extension| self.file_path(base_offset, extension);
-            if writer.snapshots.contains(&base_offset) {
+            // A new snapshot also changes the directory.
+            if writer.dir_unsynced && writer.snapshots.contains(&base_offset) {
                 // Once earlier segments are deleted, the snapshot is the only record of their producers and open
                 // transactions.
                 files.push((path(names::SNAPSHOT), None));
@@ -154,8 +161,9 @@ impl Log {
             files.push((self.path().join(names::LEADER_EPOCH_CHECKPOINT), None));
             // Without its topic id, the log would have no owner after a power loss.
             files.push((self.path().join(names::PARTITION_METADATA), None));
-            if let Some(&snapshot) = writer.snapshots.last() {
-                files.push((self.file_path(snapshot, names::SNAPSHOT), None));
+            let snapshot = writer.snapshots.last().map(|&offset| self.file_path(offset, names::SNAPSHOT));
+            if let Some(snapshot) = snapshot.filter(|path| files.iter().all(|(planned, _)| planned != path)) {
+                files.push((snapshot, None));
             }
         }
         writer.unsynced_record_count = 0;

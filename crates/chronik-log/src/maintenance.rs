@@ -338,7 +338,7 @@ fn write_checkpoint(
     let old_generation = dir.generation();
     let generation = old_generation + 1;
     dir.start_journal(generation);
-    if let Err(error) = dir.sync_renames() {
+    if let Err(error) = dir.sync_renames(None) {
         dir.mark_changed();
         return Err(error);
     }
@@ -411,7 +411,7 @@ fn store_delta(
 /// Persists the state that an encoded checkpoint depends on.
 fn prepare_store(manager: &LogManager, dir: &Arc<LogDir>) -> Result<(), LogError> {
     // A log created in the meantime may have the name of a deleted one.
-    dir.sync_renames()?;
+    dir.sync_renames(None)?;
     // If the directory went offline, its logs were skipped and the checkpoint is incomplete.
     dir.check_online()?;
     // Write this before the checkpoint supersedes the journal, which records truncations.

@@ -543,7 +543,7 @@ impl LogManager {
             executor.execute(
                 SyncClass::Background,
                 &Arc::default(),
-                Box::new(move || drop(dir.sync_renames())),
+                Box::new(move || drop(dir.sync_renames(None))),
             );
         }
     }

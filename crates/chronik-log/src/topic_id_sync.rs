@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::Mutex;
 
 use crate::dir::LogDir;
-use crate::flush::{SyncClass, SyncTarget};
+use crate::flush::{SyncClass, SyncStep, SyncTarget};
 use crate::log::Log;
 use crate::{LogError, names};
 
@@ -50,9 +50,11 @@ impl PendingTopicIdSync {
         *self.failure.lock() = error.filter(|error| error.is_transient()).cloned().map(Box::new);
     }
 
-    fn sync_deletions(&self) -> Result<(), LogError> {
-        let mut online = self.deleted_in.iter().filter(|dir| dir.check_online().is_ok());
-        online.try_for_each(|dir| dir.sync_renames())
+    fn deletion_step(&self, class: Option<SyncClass>) -> SyncStep {
+        let dirs = Arc::clone(&self.deleted_in);
+        Box::new(move || {
+            dirs.iter().filter(|dir| dir.check_online().is_ok()).try_for_each(|dir| dir.sync_renames(class))
+        })
     }
 
     /// Marks the first `write_count` writes as durable. If there was another write in the meantime, returns false and
@@ -89,12 +91,12 @@ impl Log {
         while !self.pending_topic_id_sync.is_done() {
             let write_count = self.pending_topic_id_sync.write_count.load(Ordering::Acquire);
             self.ensure_created()?;
-            self.pending_topic_id_sync.sync_deletions()?;
             let steps = vec![
-                self.sync_step(self.path().join(names::PARTITION_METADATA), SyncTarget::File(None)),
-                self.sync_step(self.path(), SyncTarget::Directory),
+                self.pending_topic_id_sync.deletion_step(class),
+                self.dir.sync_step(self.path().join(names::PARTITION_METADATA), SyncTarget::File(None)),
+                self.dir.sync_step(self.path(), SyncTarget::Directory),
             ];
-            match self.run_steps(class, steps) {
+            match self.dir.run_steps(class, &self.partition.topic, steps) {
                 // If the directory is missing, the next operation on the log fails.
                 Ok(()) | Err(LogError::Closed) => self.pending_topic_id_sync.mark_synced(write_count),
                 Err(error) => return Err(error),

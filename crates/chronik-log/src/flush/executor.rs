@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use crate::dir::LogDir;
 use crate::{Log, LogError};
 
 /// A kind of sync. Each has its own threads, so that it never waits for another kind.
@@ -46,13 +47,23 @@ impl SharedStep {
 impl Log {
     /// Passes a job to the executor. Returns false if there is none.
     pub(crate) fn execute(&self, class: SyncClass, job: impl FnOnce() + Send + 'static) -> bool {
-        let executor = self.dir.shared.executor.get();
-        executor.is_some_and(|executor| executor.execute(class, &self.partition.topic, Box::new(job)))
+        self.dir.execute(class, &self.partition.topic, Box::new(job))
+    }
+}
+
+impl LogDir {
+    fn execute(&self, class: SyncClass, topic: &Arc<str>, job: SyncJob) -> bool {
+        self.shared.executor.get().is_some_and(|executor| executor.execute(class, topic, job))
     }
 
     /// Runs the steps, concurrently if they have a class, and returns the first error. The calling thread runs every
     /// step that no other thread has started, so it never waits for a free thread.
-    pub(crate) fn run_steps(&self, class: Option<SyncClass>, steps: Vec<SyncStep>) -> Result<(), LogError> {
+    pub(crate) fn run_steps(
+        &self,
+        class: Option<SyncClass>,
+        topic: &Arc<str>,
+        steps: Vec<SyncStep>,
+    ) -> Result<(), LogError> {
         let Some(class) = class.filter(|_| 1 < steps.len()) else {
             return steps.into_iter().try_for_each(|step| step());
         };
@@ -66,7 +77,7 @@ impl Log {
             }
         };
         for step in steps.iter().skip(1).map(Arc::clone) {
-            self.execute(class, move || run_if_free(&step));
+            self.execute(class, topic, Box::new(move || run_if_free(&step)));
         }
         for step in &steps {
             run_if_free(step);

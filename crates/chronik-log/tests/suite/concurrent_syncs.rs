@@ -20,6 +20,15 @@ impl SyncExecutor for ThreadPerJob {
     }
 }
 
+/// Drops background jobs, which would race with the test.
+struct WithoutBackground;
+
+impl SyncExecutor for WithoutBackground {
+    fn execute(&self, class: SyncClass, topic: &Arc<str>, job: SyncJob) -> bool {
+        class == SyncClass::Background || ThreadPerJob.execute(class, topic, job)
+    }
+}
+
 /// Keeps jobs until the test runs them.
 #[derive(Default)]
 struct Manual(Mutex<Vec<(SyncClass, SyncJob)>>);
@@ -85,22 +94,47 @@ fn success_count(outcomes: &Receiver<(usize, bool)>, count: usize) -> usize {
     (0..count).filter(|_| outcomes.recv_timeout(TIMEOUT).unwrap().1).count()
 }
 
+/// Checks that the requests of 50 logs wait for `sync_count` concurrent syncs, and for no later one.
+fn assert_one_sync_time(observer: &Observer, outcomes: &Receiver<(usize, bool)>, sync_count: usize) {
+    observer.await_held(sync_count);
+    assert_eq!(outcomes.try_iter().count(), 0, "completed before its sync");
+    observer.release();
+    assert_eq!(success_count(outcomes, 50), 50);
+}
+
 #[test]
 fn fifty_logs_take_two_sync_times_when_new_and_then_one() {
     let (node, observer) = threaded();
     observer.hold("/data");
     let logs = node.logs("wide", 50);
-    let in_one_sync_time = |outcomes: Receiver<_>, sync_count| {
-        observer.await_held(sync_count);
-        assert_eq!(outcomes.try_iter().count(), 0, "completed before its sync");
-        observer.release();
-        assert_eq!(success_count(&outcomes, 50), 50);
-    };
-    in_one_sync_time(sync_ids(&node, &logs), 100);
-    in_one_sync_time(produce(&node, &logs), 250);
-    in_one_sync_time(produce(&node, &logs), 50);
+    assert_one_sync_time(&observer, &sync_ids(&node, &logs), 100);
+    assert_one_sync_time(&observer, &produce(&node, &logs), 250);
+    assert_one_sync_time(&observer, &produce(&node, &logs), 50);
     let node = Node::on(node.disk.durable_copy(), LogConfig::default(), "boot-2");
     assert!(node.logs("wide", 50).iter().all(|log| log.log_end_offset() == Offset(2)));
+}
+
+#[test]
+fn a_deletion_is_synced_together_with_the_topic_ids_of_new_logs() {
+    let (node, observer) = observed(LogConfig::default());
+    append(&node.log(), batch(BASE_MS, &[b"a"])).unwrap();
+    node.manager.set_sync_executor(Arc::new(WithoutBackground));
+    assert!(node.manager.delete(now_at(0), &partition()).unwrap());
+    observer.hold("/data");
+    // The deletion adds the journal and the log directory.
+    assert_one_sync_time(&observer, &sync_ids(&node, &node.logs("wide", 50)), 102);
+}
+
+#[test]
+fn a_producer_snapshot_is_synced_once() {
+    let node = Node::new(small_segments());
+    append_values(&node.log(), 30);
+    node.log().sync().unwrap();
+    let (segment_count, before) = (node.log().segment_count(), node.disk.sync_count());
+    append(&node.log(), batch(BASE_MS, &[b"a"])).unwrap();
+    node.log().sync().unwrap();
+    assert!(1 < segment_count && segment_count == node.log().segment_count());
+    assert_eq!(node.disk.sync_count() - before, 1);
 }
 
 #[test]
