@@ -313,7 +313,8 @@ impl Environment {
             FileShares::of(self.open_files_max, config.peer_count(), config.replica_fetchers()).logs;
         // Each job may open a file.
         let threads_max = MemoryLimits::detect().sync_threads(config.memory().total).min(open_files_max);
-        let (pool, worker) = start_sync_pool(threads_max, self.clock, &self.on_panic)?;
+        let (pool, worker) =
+            start_sync_pool(threads_max, config.network_threads(), self.clock, &self.on_panic)?;
         recovered.logs.set_sync_executor(pool);
         Ok(worker)
     }

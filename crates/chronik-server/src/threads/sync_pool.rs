@@ -2,6 +2,8 @@
 //!
 //! They wait for the disk, so their number follows the load and not the cores. Each [`SyncClass`] has its own threads,
 //! and within a class the topics take turns. One permanent thread starts the others, which end when they are idle.
+//!
+//! Every flushed partition takes the lock of a queue, so a node with many cores has several groups of flush threads.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -10,6 +12,7 @@ use std::sync::Arc;
 use std::thread::{self, Thread};
 use std::time::Duration;
 
+use chronik_disk::thread_shard;
 use chronik_log::{SyncClass, SyncExecutor, SyncJob};
 use chronik_net::{Clock, panic_text};
 use chronik_types::{MonotonicMs, Now};
@@ -17,10 +20,12 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::worker::{BackgroundTask, OnPanic, Waker, Worker};
 
-/// The thread limits of the classes. A log's first flush syncs five files and directories.
-const FLUSH_THREADS_MAX: usize = 128;
+/// The thread limits of the classes. A log's first flush syncs five files and directories, and one after a roll nine.
+const FLUSH_THREADS_MAX: usize = 256;
 const NEW_LOG_THREADS_MAX: usize = 256;
 const BACKGROUND_THREADS_MAX: usize = 16;
+/// The network threads that share one group of flush threads.
+const NETWORK_THREADS_PER_GROUP: usize = 8;
 /// A thread ends after this long without a job.
 const IDLE_MAX: Duration = Duration::from_secs(10);
 const STACK_BYTES: usize = 512 << 10;
@@ -29,6 +34,7 @@ const STACK_BYTES: usize = 512 << 10;
 /// completes the queued jobs.
 pub(crate) fn start_sync_pool(
     threads_max: usize,
+    network_threads: usize,
     clock: Clock,
     on_panic: &OnPanic,
 ) -> io::Result<(Arc<dyn SyncExecutor>, Worker)> {
@@ -41,8 +47,10 @@ pub(crate) fn start_sync_pool(
             on_panic: Arc::clone(on_panic),
         })
     };
+    let group_count =
+        network_threads.div_ceil(NETWORK_THREADS_PER_GROUP).min(threads_max / FLUSH_THREADS_MAX);
     let pool = SyncPool {
-        flush: threads("fsync-flush", FLUSH_THREADS_MAX),
+        flush: (0..group_count.max(1)).map(|_| threads("fsync-flush", FLUSH_THREADS_MAX)).collect(),
         new_log: threads("fsync-new-log", NEW_LOG_THREADS_MAX),
         background: threads("fsync-rolled", BACKGROUND_THREADS_MAX),
         starter: Waker::new(),
@@ -54,7 +62,7 @@ pub(crate) fn start_sync_pool(
 
 #[derive(Clone)]
 struct SyncPool {
-    flush: Arc<Threads>,
+    flush: Vec<Arc<Threads>>,
     new_log: Arc<Threads>,
     background: Arc<Threads>,
     starter: Waker,
@@ -110,7 +118,7 @@ impl State {
 impl SyncExecutor for SyncPool {
     fn execute(&self, class: SyncClass, topic: &Arc<str>, job: SyncJob) -> bool {
         let threads = match class {
-            SyncClass::Flush => &self.flush,
+            SyncClass::Flush => &self.flush[thread_shard() % self.flush.len()],
             SyncClass::NewLog => &self.new_log,
             SyncClass::Background => &self.background,
         };
@@ -131,15 +139,21 @@ impl SyncExecutor for SyncPool {
     }
 }
 
+impl SyncPool {
+    /// All groups of threads, in the order in which they stop: the jobs of new logs request flushes.
+    fn groups(&self) -> impl Iterator<Item = &Arc<Threads>> {
+        [&self.new_log].into_iter().chain(&self.flush).chain([&self.background])
+    }
+}
+
 impl BackgroundTask for SyncPool {
     fn run(&mut self, now: Now) -> Option<MonotonicMs> {
-        let has_grown = [&self.flush, &self.new_log, &self.background].map(Threads::grow);
-        has_grown.contains(&true).then_some(now.monotonic)
+        let grown_count = self.groups().filter(|threads| threads.grow()).count();
+        (0 < grown_count).then_some(now.monotonic)
     }
 
     fn finish(&mut self, _now: Now) {
-        // The jobs of new logs request flushes.
-        for threads in [&self.new_log, &self.flush, &self.background] {
+        for threads in self.groups() {
             threads.stop();
         }
     }
@@ -226,17 +240,17 @@ mod tests {
 
     const TIMEOUT: Duration = Duration::from_secs(20);
 
-    fn start(threads_max: usize) -> (Arc<dyn SyncExecutor>, Worker) {
+    fn start(threads_max: usize, network_threads: usize) -> (Arc<dyn SyncExecutor>, Worker) {
         let on_panic: OnPanic = Arc::new(|name, text| panic!("{name}: {text}"));
-        start_sync_pool(threads_max, Clock::start(), &on_panic).unwrap()
+        start_sync_pool(threads_max, network_threads, Clock::start(), &on_panic).unwrap()
     }
 
     #[test]
     fn each_class_runs_up_to_its_limit_while_the_others_are_blocked() {
-        let (pool, worker) = start(usize::MAX);
+        let (pool, worker) = start(usize::MAX, 2);
         let (gate, (sender, started)) = (Arc::new(RwLock::new(())), channel());
         let closed = gate.write();
-        for (class, count) in [(SyncClass::Background, 16), (SyncClass::NewLog, 256), (SyncClass::Flush, 128)]
+        for (class, count) in [(SyncClass::Background, 16), (SyncClass::NewLog, 256), (SyncClass::Flush, 256)]
         {
             for _ in 0..count + 10 {
                 let (gate, sender) = (Arc::clone(&gate), sender.clone());
@@ -255,8 +269,28 @@ mod tests {
     }
 
     #[test]
+    fn sixty_four_network_threads_do_not_share_one_flush_queue() {
+        let (pool, _worker) = start(usize::MAX, 64);
+        let (gate, (sender, started)) = (Arc::new(RwLock::new(())), channel());
+        let _closed = gate.write();
+        // More jobs than one group runs at once.
+        let request_five = || {
+            for _ in 0..5 {
+                let (gate, sender) = (Arc::clone(&gate), sender.clone());
+                let job = move || {
+                    sender.send(()).unwrap();
+                    drop(gate.read());
+                };
+                assert!(pool.execute(SyncClass::Flush, &"orders".into(), Box::new(job)));
+            }
+        };
+        thread::scope(|scope| (0..64).for_each(|_| drop(scope.spawn(request_five))));
+        assert!((0..320).all(|_| started.recv_timeout(TIMEOUT).is_ok()));
+    }
+
+    #[test]
     fn topics_take_turns() {
-        let (pool, _worker) = start(1);
+        let (pool, _worker) = start(1, 64);
         let ((release, blocked), (sender, order)) = (channel(), channel());
         pool.execute(SyncClass::Flush, &"first".into(), Box::new(move || blocked.recv().unwrap()));
         for topic in ["a", "a", "a", "b"] {
