@@ -28,13 +28,12 @@ struct RecentLine {
 impl Audit {
     /// Logs a line, unless it was logged within the last minute.
     pub(crate) fn log(&self, now: MonotonicMs, line: &str) {
-        if let Some(suppressed_count) = self.admit(now, line) {
-            if suppressed_count == 0 {
-                tracing::warn!(target: "audit", "{line}");
-            } else {
-                tracing::warn!(target: "{line} (repeated {suppressed_count} more times)", "{line} ({suppressed_count} more like it since)");
-            }
-        }
+        let suffix = match self.admit(now, line) {
+            None => return,
+            Some(0) => String::new(),
+            Some(suppressed_count) => format!(" (repeated {suppressed_count} more times)"),
+        };
+        tracing::warn!(target: "audit", "{line}{suffix}");
     }
 
     /// Returns the number of suppressed identical lines, or `None` if this line is suppressed too.
