@@ -268,11 +268,11 @@ impl Broker {
 
     /// Returns the bytes left to replicate for each partition that this broker leads and that is being reassigned.
     pub fn bytes_to_copy(&self) -> BTreeMap<(TopicId, PartitionIndex), u64> {
-        let open = self.partitions.open_partitions();
-        let left = open
-            .iter()
-            .map(|partition| Some(((partition.topic_id, partition.index), partition.bytes_to_copy()?)));
-        left.flatten().collect()
+        let image = self.cluster.metadata.image();
+        let moving = image.moving().filter_map(|(topic, index, _)| self.partitions.get(topic.id, index));
+        moving
+            .filter_map(|partition| Some(((partition.topic_id, partition.index), partition.bytes_to_copy()?)))
+            .collect()
     }
 
     /// Returns the counts of leader and ISR changes since this process started.
