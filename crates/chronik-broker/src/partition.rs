@@ -12,6 +12,7 @@ mod initial_sync;
 mod isr_batcher;
 mod lifecycle;
 mod readers;
+mod recent_reads;
 mod replicas;
 mod replication;
 mod role;
@@ -48,6 +49,7 @@ use initial_sync::InitialSyncFlush;
 use lifecycle::{AtomicLifecycle, Lifecycle};
 pub(crate) use readers::Isolation;
 use readers::{Redirects, StableBytes};
+use recent_reads::RecentReads;
 use replicas::{Committing, Replicas, Trimming, deposed, fail, undecided};
 use subscribers::{Change, Subscribers};
 use worklist::Scheduled;
@@ -113,7 +115,7 @@ pub(crate) struct Partition {
     /// Whether the last read failed.
     is_unreadable: AtomicBool,
     /// The start offsets of some recent reads from disk.
-    recent_reads: RecentReads,
+    pub(crate) recent_reads: RecentReads,
     high_watermark: AtomicI64,
     /// Whether a sync of the log's identity (its topic id) has been requested and is pending.
     is_identifying: AtomicBool,
@@ -504,11 +506,6 @@ impl Partition {
         self.is_replicated.load(Ordering::Acquire)
     }
 
-    /// Records a read from disk at `offset`, by a follower or a client. Returns whether it repeats a recent read.
-    pub(crate) fn is_repeated_read(&self, to_follower: bool, offset: Offset) -> bool {
-        self.recent_reads.record(to_follower, offset)
-    }
-
     /// Records whether a read succeeded. Returns whether that differs from the previous read.
     pub(crate) fn record_read(&self, succeeded: bool) -> bool {
         self.is_unreadable.load(Ordering::Relaxed) == succeeded
@@ -623,25 +620,6 @@ impl Partition {
         };
         fail(now, waiting, trimming);
         self.wake_consumers(now);
-    }
-}
-
-/// The start offsets of some recent reads. A reader that cannot decode a batch fetches it again, possibly after other
-/// requests.
-#[derive(Default)]
-struct RecentReads([AtomicI64; Self::COUNT]);
-
-impl RecentReads {
-    /// More than a client has in flight, and small enough for ten thousand partitions.
-    const COUNT: usize = 8;
-
-    /// Records an offset, possibly evicting another. Returns whether it was already recorded.
-    fn record(&self, to_follower: bool, offset: Offset) -> bool {
-        // Never 0, the initial value of a slot.
-        let mark = (offset.get() << 2) | if to_follower { 2 } else { 1 };
-        let at = mark.unsigned_abs().wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 61;
-        let slot = usize::try_from(at).ok().and_then(|at| self.0.get(at));
-        slot.is_some_and(|slot| slot.swap(mark, Ordering::Relaxed) == mark)
     }
 }
 

@@ -98,7 +98,12 @@ pub(super) fn fetched(broker: &Broker, context: RequestContext, plan: &FetchPlan
                 region.advise_sequential_read();
             }
             if matches!(outcome.data, ReadData::File(_))
-                && partition.is_repeated_read(plan.limits.replica.is_some(), offset)
+                && partition.recent_reads.record(
+                    context.now.monotonic,
+                    context.connection.id,
+                    plan.limits.replica.is_some(),
+                    offset,
+                )
             {
                 // A client that fetches the same offset again may have found the data corrupt.
                 partition.log().report_suspected_corruption(offset);
