@@ -49,8 +49,9 @@ mod runtime;
 mod transactions;
 
 pub use group::{
-    GroupConfig, GroupCoordinator, GroupLimits, GroupStats, RebalanceCounts, ReplayError, Response, Topics,
-    offset_fetch_error, offset_fetch_groups, offset_fetch_response,
+    Assignor, ConsumerGroupConfig, GroupConfig, GroupCoordinator, GroupLimits, GroupOverrides, GroupStats,
+    MigrationPolicy, RebalanceCounts, ReplayError, Response, Topics, offset_fetch_error, offset_fetch_groups,
+    offset_fetch_response,
 };
 pub use partition::partition_for;
 pub use runtime::{

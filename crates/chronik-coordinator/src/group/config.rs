@@ -1,5 +1,6 @@
 //! The settings of the group coordinator, under Kafka's names and with Kafka's defaults.
 
+use crate::group::consumer::config::ConsumerGroupConfig;
 use crate::group::limits::GroupLimits;
 use crate::group::rebalance::RebalanceCounts;
 
@@ -25,6 +26,8 @@ pub struct GroupConfig {
     /// How long a new member may wait in its first rebalance before it is evicted. Kafka fixes this at five minutes, so
     /// that a client that gave up during a long rebalance does not stay in the group forever.
     pub new_member_join_timeout_ms: u64,
+    /// The settings of groups of the consumer protocol.
+    pub consumer: ConsumerGroupConfig,
     /// The limits that all group coordinators of the node share.
     pub limits: GroupLimits,
     /// The rebalance counters that all group coordinators of the node share.
@@ -43,6 +46,7 @@ impl Default for GroupConfig {
             offsets_retention_ms: 10_080 * 60_000,
             offsets_retention_check_interval_ms: 600_000,
             new_member_join_timeout_ms: 300_000,
+            consumer: ConsumerGroupConfig::default(),
             limits: GroupLimits::default(),
             rebalances: RebalanceCounts::default(),
         }

@@ -4,8 +4,10 @@
 //! `classic` is the state machine of one group under the classic protocol (`JoinGroup` and `SyncGroup`).
 
 mod api;
+mod assignor;
 mod classic;
 mod config;
+mod consumer;
 mod coordinator;
 mod env;
 mod limits;
@@ -20,7 +22,9 @@ mod timers;
 mod topics;
 
 pub use api::{offset_fetch_error, offset_fetch_groups, offset_fetch_response};
+pub use assignor::Assignor;
 pub use config::GroupConfig;
+pub use consumer::config::{ConsumerGroupConfig, GroupOverrides, MigrationPolicy};
 pub use coordinator::GroupCoordinator;
 pub use limits::GroupLimits;
 pub use rebalance::RebalanceCounts;

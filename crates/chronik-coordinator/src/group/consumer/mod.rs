@@ -1,0 +1,3 @@
+//! Groups of the consumer protocol (KIP-848).
+
+pub(crate) mod config;
