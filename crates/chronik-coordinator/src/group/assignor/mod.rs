@@ -1,5 +1,11 @@
 //! The broker-side assignors of consumer groups. Each is a pure function.
 
+mod range;
+mod subscriptions;
+#[cfg(test)]
+mod testing;
+mod uniform;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_types::TopicId;
@@ -33,6 +39,20 @@ impl Assignor {
         match self {
             Self::Uniform => "uniform",
             Self::Range => "range",
+        }
+    }
+
+    /// Returns the new target of each member, in the order of `members`.
+    ///
+    /// A topic that is missing from `partition_counts` has no partitions.
+    pub(crate) fn assign(
+        self,
+        members: &[Subscriber<'_>],
+        partition_counts: &BTreeMap<TopicId, i32>,
+    ) -> Vec<Assignment> {
+        match self {
+            Self::Uniform => uniform::assign(members, partition_counts),
+            Self::Range => range::assign(members, partition_counts),
         }
     }
 }
