@@ -39,9 +39,8 @@
 //! If a write is not committed in time, [`Coordinator::poll`] fails its response, but the write still takes effect if
 //! it commits later. Reads (`OffsetFetch`, `DescribeGroups`, `ListGroups`) return immediately and change nothing.
 //!
-//! # Not implemented
-//!
-//! Groups of the consumer protocol (KIP-848) belong next to `group::classic`. `group::records` skips their records.
+//! Groups of the consumer protocol (KIP-848) change in memory first, and their members' responses wait for the commit.
+//! `group::consumer::writes` describes this. The records of share groups and streams groups are skipped.
 
 mod group;
 mod partition;
@@ -49,9 +48,9 @@ mod runtime;
 mod transactions;
 
 pub use group::{
-    Assignor, ConsumerGroupConfig, GroupConfig, GroupCoordinator, GroupLimits, GroupOverrides, GroupStats,
-    MigrationPolicy, RebalanceCounts, ReplayError, Response, Topics, offset_fetch_error, offset_fetch_groups,
-    offset_fetch_response,
+    Assignor, Catalog, ConsumerGroupConfig, GroupConfig, GroupCoordinator, GroupLimits, GroupOverrides,
+    GroupStats, MigrationPolicy, RebalanceCounts, ReplayError, ResolvedRegex, Response, SharedCatalog,
+    Topics, offset_fetch_error, offset_fetch_groups, offset_fetch_response,
 };
 pub use partition::partition_for;
 pub use runtime::{

@@ -9,8 +9,10 @@ use chronik_protocol::records::{ControlType, EndTxnMarker};
 use chronik_types::log_event::RebalanceCause;
 use chronik_types::{ErrorCode, MonotonicMs, Now, Offset, ProducerEpoch, ProducerId};
 
-use crate::group::classic::{Group, State, complete_join, complete_sync_error};
+use crate::group::classic::{Group, State, complete_join};
 use crate::group::config::{GroupConfig, PENDING_WRITES_MAX};
+use crate::group::consumer::ConsumerGroup;
+use crate::group::consumer::writes::GroupWrites;
 use crate::group::env::{Change, Changes, Effects, Env, PendingWrite};
 use crate::group::member_id::MemberIds;
 use crate::group::offsets::{Offsets, Value};
@@ -26,7 +28,10 @@ use crate::runtime::{Coordinator, Phase, Producer, Record, Timers, Waiter, Write
 pub struct GroupCoordinator {
     phase: Phase,
     pub(crate) config: GroupConfig,
+    /// The classic groups. A group id is in this map or in `consumer_groups`, never in both.
     pub(crate) groups: BTreeMap<Arc<str>, Group>,
+    pub(crate) consumer_groups: BTreeMap<Arc<str>, ConsumerGroup>,
+    pub(crate) group_writes: BTreeMap<Arc<str>, GroupWrites>,
     pub(crate) offsets: Offsets,
     pub(crate) timers: Timers<Timer>,
     pub(crate) writes: Writes<Changes, Response>,
@@ -63,6 +68,8 @@ impl Coordinator for GroupCoordinator {
         Self {
             phase: Phase::Loading,
             groups: BTreeMap::new(),
+            consumer_groups: BTreeMap::new(),
+            group_writes: BTreeMap::new(),
             offsets: Offsets::counted_toward(&config.limits.offsets),
             config,
             timers: Timers::default(),
@@ -102,15 +109,17 @@ impl Coordinator for GroupCoordinator {
             }
             Replayed::Group(mut group) => {
                 group.update_usage(&self.config.limits);
+                self.consumer_groups.remove(&group.id);
                 self.groups.insert(Arc::clone(&group.id), *group);
             }
             Replayed::GroupTombstone(id) => {
                 self.groups.remove(&*id);
             }
+            Replayed::Consumer(id, key) => self.replay_consumer(&id, &key, record.value.as_ref())?,
             Replayed::Other(key_type) => {
                 tracing::debug!(
                     key_type,
-                    "skipped a record of __consumer_offsets that does not belong to a classic group"
+                    "skipped a record of __consumer_offsets that belongs to an unsupported type of group"
                 );
             }
         }
@@ -141,6 +150,9 @@ impl Coordinator for GroupCoordinator {
                 group.prepare_rebalance(&mut env, &Trigger::new(RebalanceCause::Other, reason));
             }
         }
+        for group in self.consumer_groups.values_mut() {
+            group.start(&mut env);
+        }
         fx
     }
 
@@ -151,17 +163,12 @@ impl Coordinator for GroupCoordinator {
             env.fail_held(&mut pending, ErrorCode::NotCoordinator);
         }
         for group in self.groups.values_mut() {
-            for (id, join, sync) in group.take_waiters() {
-                if let Some(waiter) = join {
-                    complete_join(env.fx, waiter, join_error(&id, ErrorCode::NotCoordinator));
-                }
-                if let Some(waiter) = sync {
-                    complete_sync_error(env.fx, waiter, ErrorCode::NotCoordinator);
-                }
-            }
+            group.fail_waiters(env.fx, ErrorCode::NotCoordinator);
         }
         self.phase = Phase::Unloaded;
         self.groups.clear();
+        self.consumer_groups.clear();
+        self.group_writes.clear();
         self.offsets.clear();
         self.timers.clear();
         fx
@@ -197,7 +204,10 @@ impl Coordinator for GroupCoordinator {
             self.update_usage(&group);
         }
         if let Some(last) = pending.changes.last_part {
-            self.fail_last_part(now, last, client_error, &mut fx);
+            self.fail_responses(now, last, client_error, &mut fx);
+        }
+        if let Some(changes) = pending.changes.consumer.take() {
+            self.changes_failed(now, changes, write, error, &mut fx);
         }
         env!(self, now, fx).fail_held(&mut pending, client_error);
         fx
@@ -227,7 +237,9 @@ impl Coordinator for GroupCoordinator {
 impl GroupCoordinator {
     /// Whether another coordinator can take over without disturbing any client: no group is rebalancing or about to.
     pub fn is_quiescent(&self, now: Now) -> bool {
-        self.phase == Phase::Active && self.groups.values().all(|group| group.is_quiescent(now.monotonic))
+        self.phase == Phase::Active
+            && self.groups.values().all(|group| group.is_quiescent(now.monotonic))
+            && self.consumer_groups.values().all(|group| group.is_quiescent(now.monotonic))
     }
 
     /// Fails if requests cannot be served now.
@@ -263,6 +275,9 @@ impl GroupCoordinator {
             self.apply(now, id, change, fx);
             self.update_usage(&group);
         }
+        if let Some((group, _)) = &pending.changes.consumer {
+            self.changes_committed(group, id);
+        }
         fx.completions.extend(pending.held);
     }
 
@@ -281,6 +296,13 @@ impl GroupCoordinator {
                 if self.groups.get(&group).is_some_and(|group| group.tombstone_write == Some(id)) {
                     self.groups.remove(&group);
                     env.timers.cancel(&Timer::EmptyMetadata { group: Arc::clone(&group) });
+                    self.ensure_group_of_offsets(&group);
+                } else if self
+                    .consumer_groups
+                    .get(&group)
+                    .is_some_and(|group| group.tombstone_write == Some(id))
+                {
+                    self.consumer_groups.remove(&group);
                     self.ensure_group_of_offsets(&group);
                 }
             }
@@ -346,6 +368,8 @@ impl GroupCoordinator {
                     && group.tombstone_write == Some(write)
                 {
                     group.tombstone_write = None;
+                } else if let Some(group) = self.consumer_groups.get_mut(&group) {
+                    group.tombstone_write.take_if(|tombstone| *tombstone == write);
                 }
             }
             Change::Assigned { group, generation, .. } => {
@@ -372,9 +396,14 @@ impl GroupCoordinator {
         }
     }
 
+    /// Whether a group of any type has this id.
+    pub(crate) fn has_group(&self, id: &str) -> bool {
+        self.groups.contains_key(id) || self.consumer_groups.contains_key(id)
+    }
+
     /// Creates a "simple" group, which has offsets but no members, unless the group exists.
     pub(crate) fn ensure_group(&mut self, id: &Arc<str>) {
-        if !self.groups.contains_key(id) {
+        if !self.has_group(id) {
             self.groups.insert(Arc::clone(id), Group::new(Arc::clone(id), None));
             self.update_usage(id);
         }
@@ -402,7 +431,21 @@ impl GroupCoordinator {
                 if let Some(group) = self.groups.get_mut(&group) {
                     group.session_timeout(&mut env!(self, now, *fx), &member);
                     group.update_usage(&self.config.limits);
+                } else {
+                    self.expire_member(
+                        now,
+                        &group,
+                        member,
+                        "sent no heartbeat within its session timeout",
+                        fx,
+                    );
                 }
+            }
+            Timer::Rebalance { group, member } => {
+                self.expire_member(now, &group, member, "did not rebalance within its rebalance timeout", fx);
+            }
+            Timer::Rewrite { group } => {
+                self.write_changes(now, &group, fx);
             }
             Timer::Join { group } => {
                 if let Some(group) = self.groups.get_mut(&group) {

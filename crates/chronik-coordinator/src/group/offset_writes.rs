@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use chronik_types::{ErrorCode, Now};
 
+use crate::group::consumer::ConsumerGroup;
 use crate::group::coordinator::{GroupCoordinator, env};
 use crate::group::env::{Change, Changes, Effects};
 use crate::group::offsets::{OffsetKey, Value};
 use crate::group::records::{group_tombstone, offset_record, offset_tombstone};
-use crate::runtime::{Batch, Producer, RECORD_OVERHEAD_BYTES, Record, WriteId};
+use crate::runtime::{Batch, Producer, Record, WriteId};
 
 /// The contents of one batch.
 #[derive(Default)]
@@ -22,8 +23,7 @@ struct Part {
 
 /// Adds a record to the last part, or to a new one if that would exceed `bytes_max`. Returns the part.
 fn add_record(parts: &mut Vec<Part>, record: Record, bytes_max: usize) -> &mut Part {
-    let size_bytes =
-        RECORD_OVERHEAD_BYTES + record.key.len() + record.value.as_ref().map_or(0, bytes::Bytes::len);
+    let size_bytes = record.size_bytes();
     if parts.last().is_none_or(|part| bytes_max < part.size_bytes + size_bytes) {
         parts.push(Part::default());
     }
@@ -56,7 +56,19 @@ impl GroupCoordinator {
             add_record(&mut parts, record, bytes_max).offsets.push((key, value));
         }
         for id in deleted_groups {
-            add_record(&mut parts, group_tombstone(&id), bytes_max).deleted_groups.push(id);
+            let mut records = self
+                .consumer_groups
+                .get(&id)
+                .map_or_else(|| vec![group_tombstone(&id)], ConsumerGroup::tombstones)
+                .into_iter();
+            let Some(first) = records.next() else { continue };
+            // The few tombstones of an empty consumer group stay in one batch.
+            let part = add_record(&mut parts, first, bytes_max);
+            for record in records {
+                part.size_bytes += record.size_bytes();
+                part.records.push(record);
+            }
+            part.deleted_groups.push(id);
         }
         let mut writes: Vec<WriteId> =
             parts.into_iter().map(|part| self.write_part(now, producer, part, fx)).collect();
@@ -82,13 +94,15 @@ impl GroupCoordinator {
         for id in part.deleted_groups {
             if let Some(group) = self.groups.get_mut(&id) {
                 group.tombstone_write = Some(write);
+            } else if let Some(group) = self.consumer_groups.get_mut(&id) {
+                group.tombstone_write = Some(write);
             }
         }
         write
     }
 
-    /// Fails the response that waits for `last`, because an earlier part of its request has failed (GROUP-1).
-    pub(crate) fn fail_last_part(&mut self, now: Now, last: WriteId, error: ErrorCode, fx: &mut Effects) {
+    /// Fails the responses that wait for `last`, because they also depend on an earlier write that has failed (GROUP-1).
+    pub(crate) fn fail_responses(&mut self, now: Now, last: WriteId, error: ErrorCode, fx: &mut Effects) {
         let mut env = env!(self, now, *fx);
         if let Some(mut pending) = env.writes.pending.remove(&last) {
             env.fail_held(&mut pending, error);

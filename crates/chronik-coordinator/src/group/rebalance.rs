@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use chronik_types::log_event::RebalanceCause;
+use chronik_types::log_event::{REBALANCE_STARTED, RebalanceCause};
 
 use crate::group::config::REASON_CHARS_MAX;
+use crate::group::env::Env;
 
 /// The trigger of one rebalance.
 #[derive(Debug)]
@@ -20,6 +21,19 @@ pub(crate) struct Trigger {
 impl Trigger {
     pub(crate) fn new(cause: RebalanceCause, reason: impl Into<String>) -> Self {
         Self { cause, reason: reason.into(), client_reason: None }
+    }
+
+    /// Counts and logs the start of a rebalance.
+    pub(crate) fn announce(&self, env: &Env<'_>, group: &str, state: &str, generation: i32, members: usize) {
+        env.config.rebalances.increment(self.cause);
+        // Keep this message: `chronik doctor` of releases without typed events matches on it.
+        tracing::info!(
+            name: REBALANCE_STARTED,
+            group = %group, state = %state, generation, members,
+            cause = self.cause.label(), reason = self.reason,
+            client_reason = self.client_reason.as_deref(),
+            "preparing to rebalance"
+        );
     }
 }
 

@@ -16,6 +16,7 @@ use chronik_protocol::wire::{DecodeError, Reader, Writer};
 use chronik_types::{TimestampMs, TopicId};
 
 use crate::group::classic::{Group, Member, Protocol};
+use crate::group::consumer::records::Key;
 use crate::group::offsets::{CommittedOffset, OffsetKey};
 use crate::runtime::Record;
 
@@ -58,6 +59,8 @@ pub(crate) enum Replayed {
     Offset(OffsetKey, Option<CommittedOffset>),
     Group(Box<Group>),
     GroupTombstone(String),
+    /// The group id and key of a consumer group's record.
+    Consumer(Arc<str>, Key),
     /// A type of record that belongs to another kind of group.
     Other(i16),
 }
@@ -80,11 +83,16 @@ pub(crate) fn read_record(key: &Bytes, value: Option<&Bytes>) -> Result<Replayed
             let value = read_value::<GroupMetadataValue>(value, &key.group, "group metadata")?;
             Ok(Replayed::Group(Box::new(group(key.group, value))))
         }
-        other => Ok(Replayed::Other(other)),
+        other => Ok(Key::read(other, &mut reader)?
+            .map_or(Replayed::Other(other), |(id, key)| Replayed::Consumer(id, key))),
     }
 }
 
-fn read_value<M: Message>(value: &Bytes, group: &str, kind: &'static str) -> Result<M, ReplayError> {
+pub(crate) fn read_value<M: Message>(
+    value: &Bytes,
+    group: &str,
+    kind: &'static str,
+) -> Result<M, ReplayError> {
     let mut reader = Reader::new(value);
     reader.i16().and_then(|version| M::decode(&mut reader, version)).map_err(|source| ReplayError::Value {
         group: group.to_owned(),
@@ -219,7 +227,7 @@ fn group_key(group: &str) -> Bytes {
     encode(KEY_GROUP, &GroupMetadataKey { group: group.to_owned() }, 0)
 }
 
-fn encode<M: Message>(prefix: i16, message: &M, version: i16) -> Bytes {
+pub(crate) fn encode<M: Message>(prefix: i16, message: &M, version: i16) -> Bytes {
     let mut writer = Writer::new();
     writer.i16(prefix);
     message
@@ -229,13 +237,13 @@ fn encode<M: Message>(prefix: i16, message: &M, version: i16) -> Bytes {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
 
     /// A record as Kafka 4.3.1 writes it; see `tests/golden/generate`.
-    fn golden(name: &str) -> Record {
+    pub(crate) fn golden(name: &str) -> Record {
         let lines = include_str!("../../tests/golden/records.txt").lines();
         let line = lines.map(|line| line.split(' ').collect::<Vec<_>>()).find(|parts| parts[0] == name);
         let parts = line.unwrap_or_else(|| panic!("no golden record {name}"));
@@ -322,8 +330,8 @@ mod tests {
 
     #[test]
     fn records_of_other_group_types_are_skipped() {
-        let key = Bytes::from_static(b"\0\x03\0\x01g");
-        assert!(matches!(read_record(&key, None).unwrap(), Replayed::Other(3)));
+        let key = Bytes::from_static(b"\0\x0b\0\x01g");
+        assert!(matches!(read_record(&key, None).unwrap(), Replayed::Other(11)));
     }
 
     #[test]

@@ -2,12 +2,21 @@
 
 use chronik_protocol::messages::delete_groups_response::DeletableGroupResult;
 use chronik_protocol::messages::{
-    HeartbeatResponse, JoinGroupResponse, LeaveGroupResponse, OffsetCommitResponse, OffsetDeleteResponse,
-    SyncGroupResponse, TxnOffsetCommitResponse,
+    ConsumerGroupHeartbeatResponse, HeartbeatResponse, JoinGroupResponse, LeaveGroupResponse,
+    OffsetCommitResponse, OffsetDeleteResponse, SyncGroupResponse, TxnOffsetCommitResponse,
 };
 use chronik_types::ErrorCode;
 
 use crate::runtime::IntoError;
+
+/// The maximum length of an error message, which may quote ids of up to 32 kB each.
+const MESSAGE_BYTES_MAX: usize = 2_000;
+
+/// Truncates an error message, so that the response can be encoded.
+pub(crate) fn bounded_message(mut message: String) -> String {
+    message.truncate(message.floor_char_boundary(MESSAGE_BYTES_MAX));
+    message
+}
 
 /// A response, by API.
 #[derive(Clone, Debug, PartialEq)]
@@ -18,6 +27,8 @@ pub enum Response {
     SyncGroup(SyncGroupResponse),
     /// To Heartbeat.
     Heartbeat(HeartbeatResponse),
+    /// To `ConsumerGroupHeartbeat`.
+    ConsumerGroupHeartbeat(ConsumerGroupHeartbeatResponse),
     /// To `LeaveGroup`.
     LeaveGroup(LeaveGroupResponse),
     /// To `OffsetCommit`.
@@ -49,6 +60,9 @@ impl IntoError for Response {
                 *response = SyncGroupResponse { error_code: code, ..SyncGroupResponse::default() };
             }
             Self::Heartbeat(response) => response.error_code = code,
+            Self::ConsumerGroupHeartbeat(response) => {
+                *response = ConsumerGroupHeartbeatResponse { error_code: code, ..Default::default() };
+            }
             Self::LeaveGroup(response) => {
                 *response = LeaveGroupResponse { error_code: code, ..LeaveGroupResponse::default() };
             }

@@ -31,6 +31,9 @@ impl GroupCoordinator {
             .filter(|group| group.is_visible())
             .map(|group| (Arc::clone(&group.id), (group.state().name(), group.member_count())))
             .collect();
+        for group in self.consumer_groups.values() {
+            found.insert(Arc::clone(&group.id), (group.state_name(), group.members().len()));
+        }
         for group_id in self.offsets.group_ids() {
             found.entry(group_id).or_insert(("Empty", 0));
         }

@@ -9,6 +9,10 @@ use crate::runtime::WriteId;
 pub(crate) enum Timer {
     /// A member's session has expired.
     Session { group: Arc<str>, member: Arc<str> },
+    /// A member of a consumer group has not revoked its partitions, or joined or synced, in time.
+    Rebalance { group: Arc<str>, member: Arc<str> },
+    /// Retry a failed write of a consumer group.
+    Rewrite { group: Arc<str> },
     /// The join phase has reached its initial delay or its timeout.
     Join { group: Arc<str> },
     /// The sync phase has timed out.

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use chronik_protocol::records::EndTxnMarker;
 use chronik_types::{ProducerEpoch, ProducerId};
 
-use super::{RequestId, Waiter};
+use super::{RECORD_OVERHEAD_BYTES, RequestId, Waiter};
 
 /// Identifies a write of one coordinator. Writes must be appended in the order of their ids.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -17,6 +17,13 @@ pub struct Record {
     pub key: Bytes,
     /// `None` is a tombstone.
     pub value: Option<Bytes>,
+}
+
+impl Record {
+    /// An upper bound on its size in a batch.
+    pub(crate) fn size_bytes(&self) -> usize {
+        RECORD_OVERHEAD_BYTES + self.key.len() + self.value.as_ref().map_or(0, Bytes::len)
+    }
 }
 
 /// The producer whose transaction a batch belongs to.

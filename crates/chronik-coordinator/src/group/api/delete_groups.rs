@@ -43,6 +43,14 @@ impl GroupCoordinator {
 
     fn check_delete(&self, id: &str) -> Result<Arc<str>, ErrorCode> {
         self.check_writing()?;
+        if let Some(group) = self.consumer_groups.get(id) {
+            return match group.is_empty() {
+                false => Err(ErrorCode::NonEmptyGroup),
+                // The log may still have members, which the group's tombstones would not delete.
+                true if self.has_uncommitted_changes(id) => Err(ErrorCode::CoordinatorLoadInProgress),
+                true => Ok(Arc::clone(&group.id)),
+            };
+        }
         let group = self.groups.get(id).ok_or(ErrorCode::GroupIdNotFound)?;
         if group.is(State::Empty) { Ok(Arc::clone(&group.id)) } else { Err(ErrorCode::NonEmptyGroup) }
     }

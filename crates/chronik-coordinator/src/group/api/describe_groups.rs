@@ -5,6 +5,7 @@ use chronik_types::ErrorCode;
 
 use crate::group::classic::{Group, Member, State};
 use crate::group::coordinator::GroupCoordinator;
+use crate::group::response::bounded_message;
 
 /// The first version that returns `GROUP_ID_NOT_FOUND` (KIP-1043). Older versions show a missing group as Dead.
 const GROUP_NOT_FOUND_VERSION: i16 = 6;
@@ -25,7 +26,11 @@ impl GroupCoordinator {
                 group_id: group_id.to_owned(),
                 group_state: "Dead".to_owned(),
                 error_code: ErrorCode::GroupIdNotFound.code(),
-                error_message: Some(format!("Group {group_id} not found.")),
+                error_message: Some(bounded_message(if self.consumer_groups.contains_key(group_id) {
+                    format!("Group {group_id} is not a classic group.")
+                } else {
+                    format!("Group {group_id} not found.")
+                })),
                 ..Default::default()
             },
             _ => DescribedGroup {

@@ -14,6 +14,11 @@ impl GroupCoordinator {
     pub fn heartbeat(&mut self, now: Now, context: &RequestContext, request: &HeartbeatRequest) -> Effects {
         let mut fx = Effects::default();
         let error = match self.check_heartbeat(request) {
+            Err(ErrorCode::UnknownMemberId)
+                if self.consumer_groups.contains_key(request.group_id.as_str()) =>
+            {
+                self.heartbeat_in_consumer_group(now, request, &mut fx).err().unwrap_or(ErrorCode::None)
+            }
             // Heartbeats succeed while the coordinator is loading; sessions start once the load completes.
             Err(ErrorCode::CoordinatorLoadInProgress) => ErrorCode::None,
             Err(error) => error,

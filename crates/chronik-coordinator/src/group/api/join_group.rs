@@ -36,6 +36,11 @@ impl GroupCoordinator {
             return fx;
         }
         let id: Arc<str> = request.group_id.as_str().into();
+        match self.consumer_groups.get(&id) {
+            Some(group) if !group.is_empty() => return self.join_with_consumers(now, context, request),
+            Some(_) if request.member_id.is_empty() => self.convert_empty_to_classic(now, &id, &mut fx),
+            Some(_) | None => {}
+        }
         // A group with an uncommitted tombstone counts as deleted: later records in the log start a new group.
         let is_new = self.groups.get(&id).is_none_or(|group| group.tombstone_write.is_some());
         if is_new && !request.member_id.is_empty() {
@@ -60,6 +65,40 @@ impl GroupCoordinator {
             self.groups.remove(&id);
         }
         self.update_usage(&id);
+        fx
+    }
+
+    /// Handles a `JoinGroup` for a consumer group with members.
+    fn join_with_consumers(
+        &mut self,
+        now: Now,
+        context: &RequestContext,
+        request: &JoinGroupRequest,
+    ) -> Effects {
+        let mut fx = Effects::default();
+        let (instance_id, is_unknown) = (request.group_instance_id.as_deref(), request.member_id.is_empty());
+        let member_id: Arc<str> = if is_unknown {
+            self.member_ids.next(instance_id.unwrap_or(&context.client_id)).into()
+        } else {
+            request.member_id.as_str().into()
+        };
+        let must_repeat =
+            is_unknown && instance_id.is_none() && context.api_version >= KNOWN_MEMBER_ID_VERSION;
+        let joined = self.join_consumer_group(now, context, request, (&member_id, must_repeat), &mut fx);
+        let (response, write) = joined.unwrap_or_else(|error| {
+            (
+                join_error(
+                    if error == ErrorCode::MemberIdRequired { &member_id } else { &request.member_id },
+                    error,
+                ),
+                None,
+            )
+        });
+        env!(self, now, fx).reply_after(
+            write,
+            context.waiter(),
+            versioned_join_response(context.waiter(), response),
+        );
         fx
     }
 

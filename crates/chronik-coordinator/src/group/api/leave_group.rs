@@ -38,15 +38,15 @@ impl GroupCoordinator {
         } else {
             request.members.clone()
         };
-        let mut env = env!(self, now, fx);
-        let (members, write) = match self.groups.get_mut(request.group_id.as_str()) {
-            Some(group) => leave(group, &mut env, &leaving),
-            None => {
-                (leaving.iter().map(|member| outcome(member, ErrorCode::UnknownMemberId)).collect(), None)
-            }
+        let (members, write) = if let Some(group) = self.groups.get_mut(request.group_id.as_str()) {
+            leave(group, &mut env!(self, now, fx), &leaving)
+        } else {
+            let (errors, write) =
+                self.leave_consumer_group(now, &request.group_id.as_str().into(), &leaving, &mut fx);
+            (leaving.iter().zip(errors).map(|(member, error)| outcome(member, error)).collect(), write)
         };
         let response = Response::LeaveGroup(versioned_response(context.api_version, members));
-        env.reply_after(write, context.waiter(), response);
+        env!(self, now, fx).reply_after(write, context.waiter(), response);
         self.update_usage(&request.group_id);
         fx
     }

@@ -3,28 +3,32 @@
 use chronik_protocol::messages::list_groups_response::ListedGroup;
 use chronik_types::ErrorCode;
 
+use crate::group::classic::CONSUMER_PROTOCOL_TYPE;
 use crate::group::coordinator::GroupCoordinator;
-
-/// The type of every group of this coordinator.
-const CLASSIC: &str = "classic";
 
 impl GroupCoordinator {
     /// Lists the groups that are in one of `states` and of one of `types`; an empty filter matches all. Names are
     /// compared ignoring case, and unknown names match nothing.
     pub fn list_groups(&self, states: &[String], types: &[String]) -> Result<Vec<ListedGroup>, ErrorCode> {
         self.check_serving()?;
-        if !types.is_empty() && !types.iter().any(|name| name.trim().eq_ignore_ascii_case(CLASSIC)) {
-            return Ok(Vec::new());
-        }
-        let in_states = |state: &str| {
-            states.is_empty() || states.iter().any(|name| name.trim().eq_ignore_ascii_case(state))
+        let matches = |filter: &[String], value: &str| {
+            filter.is_empty() || filter.iter().any(|name| name.trim().eq_ignore_ascii_case(value))
         };
-        let groups = self.groups.values().filter(|group| group.is_visible());
-        let listed = groups.filter(|group| in_states(group.state().name())).map(|group| ListedGroup {
-            group_id: group.id.to_string(),
-            protocol_type: group.protocol_type.clone().unwrap_or_default(),
-            group_state: group.state().name().to_owned(),
-            group_type: CLASSIC.to_owned(),
+        let classic = self.groups.values().filter(|group| group.is_visible()).map(|group| {
+            (&group.id, group.protocol_type.as_deref().unwrap_or_default(), group.state().name(), "classic")
+        });
+        let consumer = self
+            .consumer_groups
+            .values()
+            .map(|group| (&group.id, CONSUMER_PROTOCOL_TYPE, group.state_name(), "consumer"));
+        let wanted = classic
+            .chain(consumer)
+            .filter(|(.., state, kind)| matches(states, state) && matches(types, kind));
+        let listed = wanted.map(|(id, protocol_type, state, kind)| ListedGroup {
+            group_id: id.to_string(),
+            protocol_type: protocol_type.to_owned(),
+            group_state: state.to_owned(),
+            group_type: kind.to_owned(),
         });
         Ok(listed.collect())
     }

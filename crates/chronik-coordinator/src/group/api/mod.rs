@@ -1,5 +1,7 @@
 //! The request handlers of the group coordinator, one file per API.
 
+mod consumer_group_describe;
+mod consumer_group_heartbeat;
 mod delete_groups;
 mod describe_groups;
 mod heartbeat;

@@ -45,7 +45,10 @@ impl GroupCoordinator {
             .and_then(|()| {
                 self.admit_simple_group(now, &request.group_id, request.generation_id_or_member_epoch)
             })
-            .and_then(|()| check_commit(group, context, request));
+            .and_then(|()| match self.consumer_groups.get(request.group_id.as_str()) {
+                Some(group) => group.check_commit(request, Some(context.api_version), topics),
+                None => check_commit(group, context, request),
+            });
         let by_id = context.api_version >= TOPIC_ID_VERSION;
         let (response, write) = self.commit_offsets(now, request, checked, None, by_id, topics, &mut fx);
         env!(self, now, fx).reply_after(write, context.waiter(), Response::OffsetCommit(response));
@@ -54,7 +57,7 @@ impl GroupCoordinator {
 
     /// Checks the limits if a commit would create its group.
     pub(super) fn admit_simple_group(&self, now: Now, id: &str, generation: i32) -> Result<(), ErrorCode> {
-        let is_new = generation < 0 && !self.groups.contains_key(id) && !self.offsets.has_any(id);
+        let is_new = generation < 0 && !self.has_group(id) && !self.offsets.has_any(id);
         if is_new { self.config.limits.admit_group(now.monotonic, id) } else { Ok(()) }
     }
 
@@ -78,10 +81,9 @@ impl GroupCoordinator {
             refresh_committer(group, &mut env, request);
         }
         let mut commit = Commit {
-            group: self
-                .groups
-                .get_key_value(request.group_id.as_str())
-                .map_or_else(|| request.group_id.as_str().into(), |(id, _)| Arc::clone(id)),
+            group: (self.groups.get(request.group_id.as_str()).map(|group| &group.id))
+                .or_else(|| self.consumer_groups.get(request.group_id.as_str()).map(|group| &group.id))
+                .map_or_else(|| request.group_id.as_str().into(), Arc::clone),
             now,
             expire_timestamp: expire_timestamp(now, request.retention_time_ms),
             metadata_max: env.config.offset_metadata_bytes_max,

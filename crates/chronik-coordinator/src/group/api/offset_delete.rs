@@ -1,6 +1,7 @@
 //! `OffsetDelete` (47), version 0 (KIP-496): deletes committed offsets of topics that the group does not consume.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use chronik_protocol::messages::offset_delete_request::{
     OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
@@ -11,7 +12,7 @@ use chronik_protocol::messages::offset_delete_response::{
 use chronik_protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse};
 use chronik_types::{ErrorCode, Now};
 
-use crate::group::classic::{Group, State};
+use crate::group::classic::State;
 use crate::group::coordinator::{GroupCoordinator, env};
 use crate::group::env::Effects;
 use crate::group::offsets::OffsetKey;
@@ -29,20 +30,19 @@ impl GroupCoordinator {
         topics: &dyn Topics,
     ) -> Effects {
         let mut fx = Effects::default();
-        let group = match self.check_offset_delete(request) {
-            Ok(group) => group,
-            Err(error) => {
-                let response = OffsetDeleteResponse { error_code: error.code(), ..Default::default() };
-                fx.complete(context.waiter(), Response::OffsetDelete(response));
-                return fx;
-            }
-        };
+        if let Err(error) = self.check_offset_delete(request) {
+            let response = OffsetDeleteResponse { error_code: error.code(), ..Default::default() };
+            fx.complete(context.waiter(), Response::OffsetDelete(response));
+            return fx;
+        }
+        let id: Arc<str> = request.group_id.as_str().into();
         // A set, so that a partition that is named many times gets one tombstone.
         let mut deleted: BTreeSet<OffsetKey> = BTreeSet::new();
         let mut topic_result = |topic: &OffsetDeleteRequestTopic| {
             let is_allowed = topics.is_allowed(&topic.name);
             let partition_count = topics.partition_count(&topic.name);
-            let is_used = group.is_subscribed_to(&topic.name);
+            let is_used = self.groups.get(&id).is_some_and(|group| group.is_subscribed_to(&topic.name))
+                || self.consumer_groups.get(&id).is_some_and(|group| group.is_subscribed_to(&topic.name));
             let partition = |partition: &OffsetDeleteRequestPartition| {
                 let index = partition.partition_index;
                 let error = if !is_allowed {
@@ -52,9 +52,9 @@ impl GroupCoordinator {
                 } else if is_used {
                     ErrorCode::GroupSubscribedToTopic
                 } else {
-                    if self.offsets.is_known(&group.id, &topic.name, index) {
+                    if self.offsets.is_known(&id, &topic.name, index) {
                         let topic = topic.name.as_str().into();
-                        deleted.insert(OffsetKey { group: group.id.clone(), topic, partition: index });
+                        deleted.insert(OffsetKey { group: Arc::clone(&id), topic, partition: index });
                     }
                     ErrorCode::None
                 };
@@ -73,15 +73,18 @@ impl GroupCoordinator {
         fx
     }
 
-    fn check_offset_delete(&self, request: &OffsetDeleteRequest) -> Result<&Group, ErrorCode> {
+    fn check_offset_delete(&self, request: &OffsetDeleteRequest) -> Result<(), ErrorCode> {
         self.check_writing()?;
         if request.group_id.is_empty() {
             return Err(ErrorCode::InvalidGroupId);
         }
+        if self.consumer_groups.contains_key(request.group_id.as_str()) {
+            return Ok(());
+        }
         let group = self.groups.get(request.group_id.as_str()).ok_or(ErrorCode::GroupIdNotFound)?;
         // The coordinator knows the subscribed topics only for the consumer protocol type.
         if group.is(State::Empty) || group.uses_consumer_protocol() {
-            Ok(group)
+            Ok(())
         } else {
             Err(ErrorCode::NonEmptyGroup)
         }

@@ -6,6 +6,7 @@
 //! | Stable, consumers with known subscriptions | those of unsubscribed topics | the commit |
 //! | never had members | all | the commit |
 //! | rebalancing, or subscriptions unreadable | none | |
+//! | of the consumer protocol, in any state | those of unsubscribed topics | the commit |
 //!
 //! An offset with its own retention time (`OffsetCommit` up to version 4) uses that time instead. Offsets of a deleted
 //! topic are removed immediately.
@@ -33,30 +34,53 @@ impl GroupCoordinator {
         let mut offsets: Vec<OffsetKey> = Vec::new();
         let mut groups: Vec<Arc<str>> = Vec::new();
         for group in self.groups.values() {
-            let before = offsets.len();
-            let mut has_no_offsets = true;
-            for (topic, partition, committed, is_unstable) in self.offsets.of_group(&group.id) {
-                let expired = !is_unstable
-                    && !group.is_subscribed_to(topic)
-                    && committed.is_some_and(|offset| {
-                        is_expired(group, offset, now.wall, self.config.offsets_retention_ms)
-                    });
-                if expired {
-                    let (group, topic) = (Arc::clone(&group.id), Arc::clone(topic));
-                    offsets.push(OffsetKey { group, topic, partition });
-                } else {
-                    has_no_offsets = false;
-                }
-            }
-            if before < offsets.len() {
-                tracing::info!(group = %group.id, offsets = offsets.len() - before, "offsets have expired");
-            }
+            let unused_since = |topic: &str, offset: &CommittedOffset| {
+                retention_start(group, offset).filter(|_| !group.is_subscribed_to(topic))
+            };
+            let has_no_offsets = self.collect_expired(now.wall, &group.id, unused_since, &mut offsets);
             let is_unused = group.is(State::Empty) && group.is_unoccupied() && group.is_visible();
             if has_no_offsets && is_unused && group.tombstone_write.is_none() {
                 groups.push(Arc::clone(&group.id));
             }
         }
+        for group in self.consumer_groups.values().filter(|group| !self.has_uncommitted_changes(&group.id)) {
+            let unused_since = |topic: &str, offset: &CommittedOffset| {
+                (!group.is_subscribed_to(topic)).then_some(offset.commit_timestamp)
+            };
+            let has_no_offsets = self.collect_expired(now.wall, &group.id, unused_since, &mut offsets);
+            if has_no_offsets && group.is_empty() && group.tombstone_write.is_none() {
+                groups.push(Arc::clone(&group.id));
+            }
+        }
         self.write_tombstones(now, offsets, groups, EXPIRY_BATCH_BYTES_MAX, fx);
+    }
+
+    /// Adds a group's expired offsets to `expired`, and returns whether it has no others.
+    fn collect_expired(
+        &self,
+        now: TimestampMs,
+        id: &Arc<str>,
+        unused_since: impl Fn(&str, &CommittedOffset) -> Option<TimestampMs>,
+        expired: &mut Vec<OffsetKey>,
+    ) -> bool {
+        let (before, mut has_no_others) = (expired.len(), true);
+        for (topic, partition, committed, is_unstable) in self.offsets.of_group(id) {
+            let is_expired = |offset: &CommittedOffset| {
+                unused_since(topic, offset).is_some_and(|since| match offset.expire_timestamp {
+                    Some(expire_timestamp) => expire_timestamp <= now,
+                    None => now.get().saturating_sub(since.get()) >= self.config.offsets_retention_ms,
+                })
+            };
+            if !is_unstable && committed.is_some_and(is_expired) {
+                expired.push(OffsetKey { group: Arc::clone(id), topic: Arc::clone(topic), partition });
+            } else {
+                has_no_others = false;
+            }
+        }
+        if before < expired.len() {
+            tracing::info!(group = %id, offsets = expired.len() - before, "offsets have expired");
+        }
+        has_no_others
     }
 
     /// Writes tombstones for the offsets of deleted topics.
@@ -69,18 +93,15 @@ impl GroupCoordinator {
     }
 }
 
-fn is_expired(group: &Group, offset: &CommittedOffset, now: TimestampMs, retention_ms: i64) -> bool {
-    let base = if group.protocol_type.is_none() {
-        offset.commit_timestamp
+/// The time from which the retention of a classic group's offset counts, or `None` if it does not expire now.
+fn retention_start(group: &Group, offset: &CommittedOffset) -> Option<TimestampMs> {
+    if group.protocol_type.is_none() {
+        Some(offset.commit_timestamp)
     } else if group.is(State::Empty) {
-        group.state_timestamp.unwrap_or(offset.commit_timestamp)
-    } else if group.is(State::Stable) && group.uses_consumer_protocol() && group.knows_subscribed_topics() {
-        offset.commit_timestamp
+        Some(group.state_timestamp.unwrap_or(offset.commit_timestamp))
     } else {
-        return false;
-    };
-    match offset.expire_timestamp {
-        Some(expire_timestamp) => expire_timestamp <= now,
-        None => now.get().saturating_sub(base.get()) >= retention_ms,
+        let is_known =
+            group.is(State::Stable) && group.uses_consumer_protocol() && group.knows_subscribed_topics();
+        is_known.then_some(offset.commit_timestamp)
     }
 }

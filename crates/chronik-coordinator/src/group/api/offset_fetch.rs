@@ -78,7 +78,12 @@ impl GroupCoordinator {
         require_stable: bool,
         topics: &dyn Topics,
     ) -> OffsetFetchResponseGroup {
-        if let Err(error) = self.check_serving() {
+        let group = self.consumer_groups.get(request.group_id.as_str());
+        let check_member = || {
+            group
+                .map_or(Ok(()), |group| group.check_fetch(request.member_id.as_deref(), request.member_epoch))
+        };
+        if let Err(error) = self.check_serving().and_then(|()| check_member()) {
             return offset_fetch_error(request, api_version, error);
         }
         let by_id = api_version >= TOPIC_ID_VERSION;

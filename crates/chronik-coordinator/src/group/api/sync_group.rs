@@ -29,6 +29,17 @@ impl GroupCoordinator {
             .and_then(|()| self.groups.get_mut(request.group_id.as_str()).ok_or(ErrorCode::UnknownMemberId));
         let group = match group {
             Ok(group) => group,
+            Err(ErrorCode::UnknownMemberId)
+                if self.consumer_groups.contains_key(request.group_id.as_str()) =>
+            {
+                match self.sync_consumer_group(now, request, &mut fx) {
+                    Ok((response, write)) => {
+                        env!(self, now, fx).reply_after(write, waiter, Response::SyncGroup(response));
+                    }
+                    Err(error) => complete_sync_error(&mut fx, waiter, error),
+                }
+                return fx;
+            }
             Err(error) => {
                 // A rebalance in progress was lost with the previous coordinator. The Java consumer treats
                 // `COORDINATOR_LOAD_IN_PROGRESS` as fatal here, but rejoins on `REBALANCE_IN_PROGRESS`.

@@ -44,11 +44,14 @@ impl GroupCoordinator {
             return fx;
         }
         let group = self.groups.get(request.group_id.as_str());
+        let plain = plain(request);
         let checked = self
             .check_writing()
             .and_then(|()| self.admit_simple_group(now, &request.group_id, request.generation_id))
-            .and_then(|()| check_commit(group, request));
-        let plain = plain(request);
+            .and_then(|()| match self.consumer_groups.get(request.group_id.as_str()) {
+                Some(group) => group.check_commit(&plain, None, topics),
+                None => check_commit(group, request),
+            });
         let (response, write) =
             self.commit_offsets(now, &plain, checked, Some(producer), false, topics, &mut fx);
         let response = Response::TxnOffsetCommit(in_transaction(response));

@@ -15,17 +15,21 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use chronik_types::MonotonicMs;
 
 use super::{Group, Member, State};
 use crate::group::config::{DEPARTURE_MS_PER_MEMBER, EMPTY_METADATA_RETRY_MS};
 use crate::group::env::{Change, Env};
-use crate::group::records::members_record;
+use crate::group::rebalance::Trigger;
+use crate::group::records::{group_metadata_record, members_record};
 use crate::group::timers::Timer;
-use crate::runtime::WriteId;
+use crate::runtime::{Record, WriteId};
 
 /// The session timeout recorded for a departed member, in milliseconds: the shortest possible.
 const DEPARTED_SESSION_MS: i32 = 1;
+/// The member id of a departure that stands for members of the consumer protocol.
+const PLACEHOLDER_ID: &str = "departed-consumer-group-member";
 
 /// The departures since the group's members were last written.
 #[derive(Clone, Debug, Default)]
@@ -87,16 +91,44 @@ impl Group {
             }
             State::Stable | State::Empty => return,
         };
+        let record = self.departure_record(departed, &assignments);
+        env.timers.cancel(&self.departures_timer());
+        let write = env.write(vec![record], vec![Change::Departed { group: Arc::clone(&self.id) }]);
+        self.departures.last_write = Some((env.now.monotonic, write));
+        self.departures.is_unwritten = false;
+    }
+
+    fn departure_record(&self, departed: &Member, assignments: &BTreeMap<Arc<str>, Bytes>) -> Record {
         // Omit new members: they may not know their ids yet, so the next coordinator would wait for them in vain.
         let known = || self.members().filter(|member| !member.is_new);
         let leader =
             known().find(|member| self.is_leader(&member.id)).or_else(|| known().next()).unwrap_or(departed);
         let members = known().chain([departed]);
-        let record = members_record(self, Some(&leader.id), members, &assignments);
-        env.timers.cancel(&self.departures_timer());
-        let write = env.write(vec![record], vec![Change::Departed { group: Arc::clone(&self.id) }]);
-        self.departures.last_write = Some((env.now.monotonic, write));
-        self.departures.is_unwritten = false;
+        members_record(self, Some(&leader.id), members, assignments)
+    }
+
+    /// Starts the rebalance of a group that was a consumer group. A placeholder departs, so that the group's record makes
+    /// the next coordinator rebalance too.
+    pub(crate) fn prepare_stored_rebalance(&mut self, env: &mut Env<'_>, trigger: &Trigger) {
+        self.departures.last = self.members.values().next().map(|member| Member {
+            id: PLACEHOLDER_ID.into(),
+            instance_id: None,
+            session_timeout_ms: DEPARTED_SESSION_MS,
+            assignment: Bytes::new(),
+            ..member.clone()
+        });
+        self.prepare_rebalance(env, trigger);
+    }
+
+    /// The record of the group as it is now. `None` if it would overwrite the assignment of the current generation.
+    pub(crate) fn current_record(&self) -> Option<Record> {
+        match (self.state, &self.departures.last) {
+            (State::CompletingRebalance, _) | (State::PreparingRebalance, None) => None,
+            (State::PreparingRebalance, Some(departed)) => {
+                Some(self.departure_record(departed, &self.assignments()))
+            }
+            (State::Stable | State::Empty, _) => Some(group_metadata_record(self, &self.assignments())),
+        }
     }
 
     /// Schedules another attempt to write the departures.

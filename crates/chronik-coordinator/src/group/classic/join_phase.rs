@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use chronik_protocol::messages::SyncGroupResponse;
 use chronik_types::ErrorCode;
-use chronik_types::log_event::{REBALANCE_STARTED, RebalanceCause};
+use chronik_types::log_event::RebalanceCause;
 
 use super::{Group, InitialDelay, Member, State, complete_sync_error, versioned_join_response};
 use crate::group::config::EMPTY_METADATA_RETRY_MS;
@@ -37,15 +37,7 @@ impl Group {
         env.timers.cancel(&self.sync_timer());
         let from = self.state;
         self.transition(env, State::PreparingRebalance);
-        env.config.rebalances.increment(trigger.cause);
-        // Keep this message: `chronik doctor` of releases without typed events matches on it.
-        tracing::info!(
-            name: REBALANCE_STARTED,
-            group = %self.id, state = %from, generation = self.generation, members = self.members.len(),
-            cause = trigger.cause.label(), reason = trigger.reason,
-            client_reason = trigger.client_reason.as_deref(),
-            "preparing to rebalance"
-        );
+        trigger.announce(env, &self.id, from.name(), self.generation, self.members.len());
         if from == State::Empty {
             let delay_ms = env.config.group_initial_rebalance_delay_ms;
             let remaining_ms = self.rebalance_timeout_ms().saturating_sub(delay_ms);

@@ -37,9 +37,10 @@ use departures::Departures;
 pub(crate) use member::{Member, Protocol};
 pub(crate) use subscription::CONSUMER_PROTOCOL_TYPE;
 use usage::GroupUsage;
-pub(crate) use usage::{member_bytes, protocols_bytes};
+pub(crate) use usage::{ACTIVE_GROUP_BYTES, member_bytes, protocols_bytes};
 
 use crate::group::config::QUIESCENT_AFTER_MS;
+use crate::group::coordinator::join_error;
 use crate::group::env::{Effects, Env};
 use crate::group::response::Response;
 use crate::group::timers::Timer;
@@ -445,13 +446,26 @@ impl Group {
         Some(waiter)
     }
 
-    /// Takes each member's parked `JoinGroup` and `SyncGroup`.
-    pub(crate) fn take_waiters(&mut self) -> Vec<(Arc<str>, Option<Waiter>, Option<Waiter>)> {
+    /// Fails each member's parked `JoinGroup` and `SyncGroup`.
+    pub(crate) fn fail_waiters(&mut self, fx: &mut Effects, error: ErrorCode) {
         self.awaiting_join_count = 0;
-        let waiters = |member: &mut Member| {
-            (Arc::clone(&member.id), member.awaiting_join.take(), member.awaiting_sync.take())
-        };
-        self.members.values_mut().map(waiters).collect()
+        for member in self.members.values_mut() {
+            if let Some(waiter) = member.awaiting_join.take() {
+                complete_join(fx, waiter, join_error(&member.id, error));
+            }
+            if let Some(waiter) = member.awaiting_sync.take() {
+                complete_sync_error(fx, waiter, error);
+            }
+        }
+    }
+
+    /// Ends a group that becomes a consumer group. Its waiting members join that one.
+    pub(crate) fn dissolve(mut self, env: &mut Env<'_>) {
+        self.fail_waiters(env.fx, ErrorCode::RebalanceInProgress);
+        for id in self.members.keys().chain(&self.pending_members) {
+            env.timers.cancel(&self.session_timer(id));
+        }
+        self.cancel_timers(env);
     }
 
     /// Restores the previous state of a static member. Its id must be that of a current member.

@@ -9,7 +9,7 @@ use super::{Group, Member, Protocol};
 use crate::group::limits::GroupLimits;
 
 /// The overhead of a group that has members, excluding the members, in bytes.
-const ACTIVE_GROUP_BYTES: usize = 2_048;
+pub(crate) const ACTIVE_GROUP_BYTES: usize = 2_048;
 /// The overhead of a member or pending member, excluding its strings and metadata, in bytes.
 const MEMBER_BYTES: usize = 768;
 /// The overhead of a protocol or subscribed topic, excluding its name and metadata, in bytes.

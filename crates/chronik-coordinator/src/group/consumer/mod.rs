@@ -1,3 +1,281 @@
-//! Groups of the consumer protocol (KIP-848).
+//! Groups of the consumer protocol (KIP-848), in which the coordinator assigns the partitions.
+//!
+//! A change of members, subscriptions or topics raises the group epoch. The assignor then computes a target for that
+//! epoch (`target`), and each member moves towards its own target in its heartbeats (`reconcile`), without stopping the
+//! others.
+//!
+//! This module holds the state and its indexes. Every change goes through a setter here, which also marks the changed
+//! record for the next write (`writes`, ADR 48).
 
+mod classic_members;
+mod commits;
 pub(crate) mod config;
+mod convert;
+mod embedded;
+pub(crate) mod heartbeat;
+pub(crate) mod member;
+mod metadata_hash;
+mod reconcile;
+pub(crate) mod records;
+pub(crate) mod regexes;
+mod sessions;
+mod target;
+pub(crate) mod writes;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use chronik_types::{ErrorCode, Limit, MonotonicMs, TopicId, Usage};
+
+use crate::group::assignor::Assignment;
+use crate::group::classic::ACTIVE_GROUP_BYTES;
+use crate::group::config::QUIESCENT_AFTER_MS;
+use crate::group::limits::GroupLimits;
+use crate::runtime::WriteId;
+
+use member::{Current, Member, MemberState, Metadata, NAME_BYTES, Partition};
+use records::Key;
+use regexes::Resolution;
+
+/// The epoch of a new group, so that no response to a join has the epoch 0.
+const FIRST_EPOCH: i32 = 1;
+/// The memory of one partition in a target, in a current assignment and in the index of owners, in bytes.
+const PARTITION_BYTES: usize = 160;
+/// The maximum size of one member's metadata or of one regex's topics, so that its record fits in a batch.
+const RECORD_BYTES_MAX: usize = 900_000;
+
+/// An error with its message for the client.
+#[derive(Debug)]
+pub(crate) struct Rejection(pub(crate) ErrorCode, pub(crate) Option<String>);
+
+impl Rejection {
+    pub(crate) fn new(error: ErrorCode, message: impl Into<String>) -> Self {
+        Self(error, Some(message.into()))
+    }
+}
+
+impl From<ErrorCode> for Rejection {
+    fn from(error: ErrorCode) -> Self {
+        Self(error, None)
+    }
+}
+
+/// The number of members that have each key. No count is zero.
+#[derive(Clone, Debug)]
+struct Counts<K>(BTreeMap<K, usize>);
+
+impl<K> Default for Counts<K> {
+    fn default() -> Self {
+        Self(BTreeMap::new())
+    }
+}
+
+impl<K: Ord + Clone> Counts<K> {
+    /// Adds or removes a member's keys.
+    fn change<'a>(&mut self, is_added: bool, keys: impl IntoIterator<Item = &'a K>)
+    where
+        K: 'a,
+    {
+        for key in keys {
+            match self.0.get_mut(key) {
+                Some(count) if is_added => *count += 1,
+                Some(count) if 1 < *count => *count -= 1,
+                Some(_) => drop(self.0.remove(key)),
+                None if is_added => drop(self.0.insert(key.clone(), 1)),
+                None => {}
+            }
+        }
+    }
+}
+
+/// One consumer group.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ConsumerGroup {
+    pub(crate) id: Arc<str>,
+    pub(crate) epoch: i32,
+    /// The hash of the subscribed topics in this epoch.
+    metadata_hash: i64,
+    /// The group epoch for which the targets were computed.
+    pub(crate) assignment_epoch: i32,
+    assignment_timestamp: i64,
+    members: BTreeMap<Arc<str>, Member>,
+    resolutions: BTreeMap<Arc<str>, Resolution>,
+
+    // Indexes of the members.
+    static_members: BTreeMap<Arc<str>, Arc<str>>,
+    named_topics: Counts<Arc<str>>,
+    regexes: Counts<Arc<str>>,
+    assignors: Counts<Arc<str>>,
+    /// A partition has more than one holder only if the log lacks the record of a revocation.
+    holders: Counts<Partition>,
+    classic_count: usize,
+    metadata_bytes: u64,
+
+    // State that is not stored.
+    /// The id and partition count of each subscribed topic that exists.
+    topics: BTreeMap<Arc<str>, (TopicId, i32)>,
+    /// The catalog version of `topics`, or `None` if a subscription has changed since.
+    topics_version: Option<u64>,
+    /// When the epoch was last raised, or the group loaded.
+    rebalanced_at: MonotonicMs,
+    /// When this coordinator last computed the targets.
+    assigned_at: Option<MonotonicMs>,
+    /// The records that have changed since the last write.
+    changed: BTreeSet<Key>,
+    /// The uncommitted write that deletes the group, unless the group is used again first.
+    pub(crate) tombstone_write: Option<WriteId>,
+    count_usage: Usage,
+    bytes_usage: Usage,
+    member_usage: Usage,
+}
+
+impl ConsumerGroup {
+    fn new(id: Arc<str>) -> Self {
+        Self { id, epoch: FIRST_EPOCH, assignment_epoch: FIRST_EPOCH, ..Self::default() }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.members.is_empty()
+    }
+
+    pub(crate) fn members(&self) -> impl ExactSizeIterator<Item = (&Arc<str>, &Member)> {
+        self.members.iter()
+    }
+
+    /// Kafka's name for the group's state.
+    pub(crate) fn state_name(&self) -> &'static str {
+        if self.is_empty() {
+            "Empty"
+        } else if self.assignment_epoch < self.epoch {
+            "Assigning"
+        } else if self.is_settled() {
+            "Stable"
+        } else {
+            "Reconciling"
+        }
+    }
+
+    /// Whether every member has its target for the group epoch.
+    fn is_settled(&self) -> bool {
+        let mut currents = self.members.values().map(|member| &member.current);
+        currents.all(|current| current.state == MemberState::Stable && current.epoch == self.epoch)
+    }
+
+    /// Whether no rebalance is in progress, and the members have had time to fetch their committed offsets.
+    pub(crate) fn is_quiescent(&self, now: MonotonicMs) -> bool {
+        self.is_empty() || QUIESCENT_AFTER_MS <= now.since_ms(self.rebalanced_at) && self.is_settled()
+    }
+
+    /// Whether offsets of `topic` are in use. An unresolved regex may match any topic.
+    pub(crate) fn is_subscribed_to(&self, topic: &str) -> bool {
+        let matches = |regex| self.resolutions.get(regex).is_none_or(|found| found.topics.contains(topic));
+        self.named_topics.0.contains_key(topic) || self.regexes.0.keys().any(matches)
+    }
+
+    /// Finds the member that a request names. With an instance id, the member must hold that id.
+    fn find(&self, member_id: &str, instance_id: Option<&str>) -> Result<(&Arc<str>, &Member), Rejection> {
+        let unknown = || {
+            let message = format!("Member {member_id} is not a member of group {}.", self.id);
+            Rejection::new(ErrorCode::UnknownMemberId, message)
+        };
+        if let Some(instance_id) = instance_id {
+            let holder = self.static_members.get(instance_id).ok_or_else(unknown)?;
+            if **holder != *member_id {
+                let message = format!("Member {holder} has taken over the instance id {instance_id}.");
+                return Err(Rejection::new(ErrorCode::FencedInstanceId, message));
+            }
+        }
+        self.members.get_key_value(member_id).ok_or_else(unknown)
+    }
+
+    // --- changes ----------------------------------------------------------------------------------------------
+
+    /// Adds a member without metadata, unless it exists.
+    fn ensure_member(&mut self, id: &Arc<str>) {
+        if !self.members.contains_key(id) {
+            self.members.insert(Arc::clone(id), Member::default());
+            self.index_metadata(id, &Metadata::default(), true);
+            self.changed.extend(Key::of_member(id));
+        }
+    }
+
+    /// Replaces a member's metadata.
+    fn set_metadata(&mut self, id: &Arc<str>, metadata: Metadata) {
+        let Some(mut member) = self.members.remove(id) else { return };
+        self.index_metadata(id, &member.metadata, false);
+        self.index_metadata(id, &metadata, true);
+        member.metadata = metadata;
+        self.members.insert(Arc::clone(id), member);
+        self.changed.insert(Key::Member(Arc::clone(id)));
+    }
+
+    fn set_target(&mut self, id: &Arc<str>, target: Assignment) {
+        if let Some(member) = self.members.get_mut(id).filter(|member| member.target != target) {
+            member.target = target;
+            self.changed.insert(Key::Target(Arc::clone(id)));
+        }
+    }
+
+    fn set_current(&mut self, id: &Arc<str>, current: Current) {
+        if let Some(member) = self.members.get_mut(id).filter(|member| member.current != current) {
+            self.holders.change(true, current.assigned.keys().chain(current.revoking.keys()));
+            let before = std::mem::replace(&mut member.current, current);
+            self.holders.change(false, before.assigned.keys().chain(before.revoking.keys()));
+            self.changed.insert(Key::Current(Arc::clone(id)));
+        }
+    }
+
+    /// Adds a member with all its parts.
+    fn insert_member(&mut self, id: &Arc<str>, Member { metadata, target, current }: Member) {
+        self.ensure_member(id);
+        self.set_metadata(id, metadata);
+        self.set_target(id, target);
+        self.set_current(id, current);
+    }
+
+    /// Removes a member, which frees its partitions.
+    fn take_member(&mut self, id: &Arc<str>) -> Option<Member> {
+        let member = self.members.remove(id)?;
+        self.index_metadata(id, &member.metadata, false);
+        self.holders.change(false, member.current.assigned.keys().chain(member.current.revoking.keys()));
+        self.changed.extend(Key::of_member(id));
+        Some(member)
+    }
+
+    fn index_metadata(&mut self, id: &Arc<str>, metadata: &Metadata, is_added: bool) {
+        self.named_topics.change(is_added, metadata.topics.iter());
+        self.regexes.change(is_added, &metadata.regex);
+        self.assignors.change(is_added, &metadata.assignor);
+        self.topics_version = None;
+        let (classic_count, bytes) = (usize::from(metadata.classic.is_some()), metadata.memory_bytes(id));
+        if is_added {
+            self.classic_count += classic_count;
+            self.metadata_bytes += bytes;
+            self.static_members
+                .extend(metadata.instance_id.clone().map(|instance| (instance, Arc::clone(id))));
+        } else {
+            self.classic_count -= classic_count;
+            self.metadata_bytes -= bytes;
+            if let Some(instance_id) = &metadata.instance_id
+                && self.static_members.get(instance_id) == Some(id)
+            {
+                self.static_members.remove(instance_id);
+            }
+        }
+    }
+
+    /// Updates the group's usage of the node's limits. Dropping the group releases it.
+    fn update_usage(&mut self, limits: &GroupLimits) {
+        let resolved: usize = self.resolutions.values().map(Resolution::memory_bytes).sum();
+        let base = if self.is_empty() { 0 } else { ACTIVE_GROUP_BYTES };
+        let other = base + resolved + NAME_BYTES * self.topics.len() + PARTITION_BYTES * self.holders.0.len();
+        for (usage, limit, amount) in [
+            (&mut self.count_usage, &limits.groups, Limit::count_of_id(&self.id)),
+            (&mut self.bytes_usage, &limits.members, self.metadata_bytes + other as u64),
+            (&mut self.member_usage, &limits.consumer_members, self.members.len() as u64),
+        ] {
+            usage.attach(limit);
+            usage.set(amount);
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! The cluster metadata that consumer groups read at any time, also from timers.
+
+use std::fmt;
+use std::ops::Deref;
+use std::sync::Arc;
+
+use chronik_types::TopicId;
+
+use crate::group::consumer::config::GroupOverrides;
+
+/// The current topics and group configs. Lookups must not block.
+pub trait Catalog: Send + Sync {
+    /// A number that changes whenever a topic may have changed.
+    fn version(&self) -> u64;
+    /// The id and partition count of a topic.
+    fn topic(&self, name: &str) -> Option<(TopicId, i32)>;
+    /// The name of a topic.
+    fn topic_name(&self, id: TopicId) -> Option<Arc<str>>;
+    /// The configs of a group.
+    fn overrides(&self, group_id: &str) -> GroupOverrides;
+}
+
+/// The catalog that all group coordinators of a node share. The default has no topics.
+#[derive(Clone)]
+pub struct SharedCatalog(Arc<dyn Catalog>);
+
+impl SharedCatalog {
+    /// Shares a catalog.
+    pub fn new(catalog: Arc<dyn Catalog>) -> Self {
+        Self(catalog)
+    }
+}
+
+impl Deref for SharedCatalog {
+    type Target = dyn Catalog;
+
+    fn deref(&self) -> &Self::Target {
+        &*self.0
+    }
+}
+
+impl Default for SharedCatalog {
+    fn default() -> Self {
+        Self(Arc::new(Empty))
+    }
+}
+
+impl fmt::Debug for SharedCatalog {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("SharedCatalog")
+    }
+}
+
+/// A catalog is not a setting, so it never makes two configs differ.
+impl PartialEq for SharedCatalog {
+    fn eq(&self, _other: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for SharedCatalog {}
+
+struct Empty;
+
+impl Catalog for Empty {
+    fn version(&self) -> u64 {
+        0
+    }
+
+    fn topic(&self, _name: &str) -> Option<(TopicId, i32)> {
+        None
+    }
+
+    fn topic_name(&self, _id: TopicId) -> Option<Arc<str>> {
+        None
+    }
+
+    fn overrides(&self, _group_id: &str) -> GroupOverrides {
+        GroupOverrides::default()
+    }
+}

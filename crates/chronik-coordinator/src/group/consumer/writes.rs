@@ -1,0 +1,117 @@
+//! Writes the changed records of consumer groups (ADR 48).
+//!
+//! A request changes the group in memory, and its response waits for the group's last write (GROUP-1). A failed write
+//! is not undone. Its keys are written again from the current state, and later responses wait for that.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use chronik_types::{ErrorCode, Now};
+
+use super::records::Key;
+use crate::group::coordinator::{GroupCoordinator, env};
+use crate::group::env::{Changes, Effects};
+use crate::group::timers::Timer;
+use crate::runtime::{BATCH_BYTES_MAX, Record, WriteId, append_error};
+
+/// The delay before the keys of a failed write are written again, unless a request does so first.
+const RETRY_MS: u64 = 1_000;
+
+/// The writes of one group that are not committed yet. They outlive a consumer group that becomes a classic one.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct GroupWrites {
+    /// The keys of failed writes and of conversions.
+    pub(super) unwritten: BTreeSet<Key>,
+    pending: BTreeSet<WriteId>,
+    /// Whether a failure was logged since the last commit.
+    is_failing: bool,
+}
+
+impl GroupCoordinator {
+    /// Writes a group's changed records. Returns the write that a response about the group must wait for, if any.
+    pub(crate) fn write_changes(&mut self, now: Now, id: &Arc<str>, fx: &mut Effects) -> Option<WriteId> {
+        let mut keys = self
+            .group_writes
+            .get_mut(id)
+            .map(|writes| std::mem::take(&mut writes.unwritten))
+            .unwrap_or_default();
+        if let Some(group) = self.consumer_groups.get_mut(id)
+            && !(keys.is_empty() && group.changed.is_empty())
+        {
+            if group.tombstone_write.take().is_some() {
+                // These records follow the group's tombstones in the log.
+                keys.append(&mut group.keys());
+            }
+            keys.append(&mut group.changed);
+            group.update_usage(&self.config.limits);
+        }
+        let mut records: Vec<(Key, Record)> =
+            keys.into_iter().filter_map(|key| self.record_of(id, &key).map(|record| (key, record))).collect();
+        records.sort_by_key(|(key, record)| record.value.as_ref().map(|_| key.value_order()));
+        let mut records = records.into_iter().peekable();
+        while let Some(first) = records.next() {
+            let mut batch_bytes = first.1.size_bytes();
+            let fits = std::iter::from_fn(|| {
+                records.next_if(|(_, record)| {
+                    batch_bytes += record.size_bytes();
+                    batch_bytes <= BATCH_BYTES_MAX
+                })
+            });
+            let (keys, batch): (Vec<_>, Vec<_>) = std::iter::once(first).chain(fits).unzip();
+            let changes = Changes { consumer: Some((Arc::clone(id), keys)), ..Changes::default() };
+            let write = env!(self, now, *fx).write(batch, changes);
+            self.group_writes.entry(Arc::clone(id)).or_default().pending.insert(write);
+        }
+        let last = self.group_writes.get(id)?.pending.last().copied();
+        if last.is_none() {
+            self.group_writes.remove(id);
+        }
+        last
+    }
+
+    /// The record that stores the current state of a key. `None` if a classic group writes its own.
+    fn record_of(&self, id: &str, key: &Key) -> Option<Record> {
+        if let (Key::Classic, Some(classic)) = (key, self.groups.get(id)) {
+            return classic.current_record();
+        }
+        let value = self.consumer_groups.get(id).and_then(|group| group.value_of(key));
+        Some(Record { key: key.encode(id), value })
+    }
+
+    /// Handles the commit of a write of [`Self::write_changes`].
+    pub(crate) fn changes_committed(&mut self, id: &Arc<str>, write: WriteId) {
+        let Some(writes) = self.group_writes.get_mut(id) else { return };
+        writes.pending.remove(&write);
+        writes.is_failing = false;
+        if writes.pending.is_empty() && writes.unwritten.is_empty() {
+            self.group_writes.remove(id);
+        }
+    }
+
+    /// Handles the failure of a write of [`Self::write_changes`]. The responses that wait for the group's later writes
+    /// fail too, because they may show the same changes.
+    pub(crate) fn changes_failed(
+        &mut self,
+        now: Now,
+        (id, keys): (Arc<str>, Vec<Key>),
+        write: WriteId,
+        error: ErrorCode,
+        fx: &mut Effects,
+    ) {
+        let writes = self.group_writes.entry(Arc::clone(&id)).or_default();
+        if !std::mem::replace(&mut writes.is_failing, true) {
+            tracing::warn!(group = %id, %error, "cannot write group metadata; will retry");
+        }
+        writes.pending.remove(&write);
+        writes.unwritten.extend(keys);
+        for later in writes.pending.range(write..).copied().collect::<Vec<_>>() {
+            self.fail_responses(now, later, append_error(error), fx);
+        }
+        self.timers.schedule(Timer::Rewrite { group: id }, now.monotonic.plus_ms(RETRY_MS));
+    }
+
+    /// Whether the log may lack changes of the group.
+    pub(crate) fn has_uncommitted_changes(&self, id: &str) -> bool {
+        self.group_writes.contains_key(id)
+    }
+}
