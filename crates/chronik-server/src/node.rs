@@ -725,7 +725,8 @@ async fn hide_former_addresses(node: &Node, network: &PeerNetwork) {
     }
 }
 
-/// Whether a new cluster accepts users, ACLs and membership changes. Its first topic appears a few log entries earlier.
+/// Whether a new cluster accepts users, ACLs, membership changes and consumer groups. Its first topic appears a few log
+/// entries earlier. This stays false during a rolling upgrade, so the wait for it needs a deadline.
 fn is_bootstrapped(image: &MetadataImage) -> bool {
     image.format_version() == FORMAT_VERSION_MAX && image.members().len() != 0
 }

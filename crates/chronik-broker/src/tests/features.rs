@@ -29,6 +29,11 @@ fn finalized(fixture: &Fixture) -> (i64, Option<i16>) {
     (response.finalized_features_epoch, level)
 }
 
+fn raise_format(fixture: &Fixture, format: u32) {
+    let raise = CommandBatch::new(vec![SetFormatVersion::new(format).into()]);
+    fixture.metadata.propose(raise, Box::new(|outcome| assert!(outcome.is_ok())));
+}
+
 fn update(fixture: &Fixture, version: i16, level: i16, upgrade_type: i8) -> ErrorCode {
     update_named(fixture, NAME, version, level, upgrade_type)
 }
@@ -52,8 +57,7 @@ fn a_feature_can_be_set_only_to_a_level_that_all_brokers_support() {
     let fixture = Fixture::new();
     assert_eq!(finalized(&fixture), (0, None));
     assert_eq!(update(&fixture, 2, 1, 1), INVALID, "nodes with an older metadata format may be running");
-    let raise = CommandBatch::new(vec![SetFormatVersion::new(3).into()]);
-    fixture.metadata.propose(raise, Box::new(|outcome| assert!(outcome.is_ok())));
+    raise_format(&fixture, 3);
     let (first, level) = finalized(&fixture);
     assert_eq!((level, first > 0), (Some(2), true));
     for (version, level, upgrade_type, expected) in [
@@ -69,6 +73,33 @@ fn a_feature_can_be_set_only_to_a_level_that_all_brokers_support() {
     assert_eq!((level, first < second), (Some(1), true));
     assert_eq!(update(&fixture, 2, 0, 3), ErrorCode::None);
     assert_eq!(finalized(&fixture).1, None);
+}
+
+#[test]
+fn group_version_is_finalized_from_format_5_and_can_be_downgraded() {
+    const GROUP: &str = "group.version";
+    const INVALID: ErrorCode = ErrorCode::InvalidUpdateVersion;
+    let fixture = Fixture::new();
+    let level = |version: i16| {
+        let response = features(&fixture, version);
+        let supported = response.supported_features.iter().find(|found| found.name == GROUP);
+        let range = supported.map(|found| (found.min_version, found.max_version));
+        assert_eq!(range, (4 <= version).then_some((0, 1)));
+        let finalized = response.finalized_features.iter().find(|found| found.name == GROUP);
+        finalized.map(|found| found.max_version_level)
+    };
+    raise_format(&fixture, 4);
+    assert_eq!(level(4), None);
+    assert_eq!([0, 1].map(|level| update_named(&fixture, GROUP, 2, level, 2)), [INVALID; 2]);
+    let (epoch, _) = finalized(&fixture);
+    raise_format(&fixture, 5);
+    assert_eq!([level(3), level(4)], [Some(1); 2]);
+    assert!(epoch < finalized(&fixture).0);
+    assert_eq!([0, 2].map(|level| update_named(&fixture, GROUP, 2, level, 1)), [INVALID; 2]);
+    assert_eq!(update_named(&fixture, GROUP, 2, 0, 2), ErrorCode::None);
+    assert_eq!((level(4), finalized(&fixture).1), (None, Some(2)));
+    assert_eq!(update_named(&fixture, GROUP, 2, 1, 1), ErrorCode::None);
+    assert_eq!(level(4), Some(1));
 }
 
 #[test]

@@ -19,6 +19,17 @@ use crate::visits::counted;
 /// Configs of one resource that differ from the defaults, by name.
 pub type ConfigMap = BTreeMap<String, String>;
 
+/// The first format that may hold group configs. Nodes that support only earlier formats would ignore them.
+pub const GROUP_CONFIGS_FORMAT: u32 = 5;
+
+/// A group id counts as one more group for each this many bytes, so that long ids cannot bypass a limit on groups.
+const GROUP_ID_BYTES_PER_WEIGHT: usize = 512;
+
+/// The number of groups that a group with this id counts as.
+pub fn group_weight(group_id: &str) -> usize {
+    1 + group_id.len() / GROUP_ID_BYTES_PER_WEIGHT
+}
+
 /// Sets or removes one config of one resource.
 #[derive(Clone, PartialEq, Message)]
 pub struct SetConfig {
@@ -69,6 +80,10 @@ impl SetConfig {
 }
 
 impl Record for SetConfig {
+    fn format_version(&self, first: u32) -> u32 {
+        if self.resource_type == i32::from(ConfigResource::GROUP) { GROUP_CONFIGS_FORMAT } else { first }
+    }
+
     fn apply(&self, draft: &mut Draft<'_>) -> Result<CommandOutput, CommandError> {
         if self.key.is_empty() {
             return Err(CommandError::EmptyConfigKey);
@@ -179,6 +194,8 @@ pub(crate) struct Configs {
     by_resource: RedBlackTreeMapSync<ConfigResource, Arc<ConfigMap>>,
     /// For each config name, the number of resources with a non-empty value. Derived from `by_resource`.
     use_counts: RedBlackTreeMapSync<String, usize>,
+    /// The sum of [`group_weight`] over the groups in `by_resource`.
+    groups_weight: usize,
 }
 
 impl Configs {
@@ -187,6 +204,11 @@ impl Configs {
             for (key, _) in configs.into_iter().flatten().filter(|(_, value)| !value.is_empty()) {
                 add(&mut self.use_counts, key.clone(), step);
             }
+        }
+        if let ConfigResource::Group(group_id) = resource {
+            let weight = |has_configs: bool| if has_configs { group_weight(group_id) } else { 0 };
+            let others = self.groups_weight.saturating_sub(weight(self.by_resource.contains_key(resource)));
+            self.groups_weight = others.saturating_add(weight(!configs.is_empty()));
         }
         if configs.is_empty() {
             self.by_resource.remove_mut(resource);
@@ -205,6 +227,19 @@ impl MetadataImage {
     /// One config of a resource, if it is set.
     pub fn config(&self, resource: &ConfigResource, key: &str) -> Option<&str> {
         self.sections.configs.by_resource.get(resource)?.get(key).map(String::as_str)
+    }
+
+    /// The configs of a group; `None` if there are none. Does no lookup while no group has configs.
+    pub fn group_configs(&self, group_id: &str) -> Option<&Arc<ConfigMap>> {
+        if self.configured_groups_weight() == 0 {
+            return None;
+        }
+        self.configs(&ConfigResource::Group(group_id.into()))
+    }
+
+    /// The number of groups that have configs, each counted with its [`group_weight`].
+    pub fn configured_groups_weight(&self) -> usize {
+        self.sections.configs.groups_weight
     }
 
     /// Whether any resource has a non-empty value for this config.
@@ -259,5 +294,46 @@ impl Section for Configs {
             configs.put(&resource, config.configs);
         }
         Ok(configs)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_types::{LogIndex, Term};
+
+    use super::*;
+    use crate::{Command, CommandBatch};
+
+    fn set(image: &MetadataImage, group_id: &str, key: &str, value: Option<&str>) -> MetadataImage {
+        let command = SetConfig::new(&ConfigResource::Group(group_id.into()), key, value.map(str::to_owned));
+        let index = LogIndex(image.applied_index().get() + 1);
+        image.apply(index, Term(1), &CommandBatch::new(vec![command.into()])).unwrap().image
+    }
+
+    #[test]
+    fn only_group_configs_require_format_5() {
+        let format = |resource| Command::from(SetConfig::new(&resource, "a", None)).format_version();
+        assert_eq!(format(ConfigResource::Group("g".into())), 5);
+        assert_eq!(format(ConfigResource::Topic("g".into())), 1);
+    }
+
+    #[test]
+    fn groups_with_configs_are_counted_by_the_length_of_their_ids() {
+        let long = "x".repeat(2 * GROUP_ID_BYTES_PER_WEIGHT);
+        let mut image = MetadataImage::default();
+        for (group_id, key, value, weight) in [
+            ("g", "a", None, 0),
+            ("g", "a", Some("1"), 1),
+            ("g", "b", Some("2"), 1),
+            (&long, "a", Some("1"), 4),
+            ("g", "a", None, 4),
+            ("g", "b", None, 3),
+        ] {
+            image = set(&image, group_id, key, value);
+            assert_eq!(image.configured_groups_weight(), weight);
+            assert_eq!(MetadataImage::decode_snapshot(&image.encode_snapshot()).unwrap(), image);
+        }
+        assert_eq!(image.group_configs("g"), None);
+        assert_eq!(image.group_configs(&long).unwrap()["a"], "1");
     }
 }

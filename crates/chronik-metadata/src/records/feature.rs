@@ -29,10 +29,18 @@ pub struct SupportedFeature {
     pub format_version: u32,
 }
 
-/// The supported features. With `transaction.version` 2, the producer epoch is bumped for every transaction, and a
-/// Produce adds its partitions to the transaction implicitly (KIP-890).
-pub const SUPPORTED_FEATURES: [SupportedFeature; 1] =
-    [SupportedFeature { name: "transaction.version", min_level: 0, max_level: 2, format_version: 3 }];
+/// At level 2, the producer epoch is bumped for every transaction, and a Produce adds its partitions to the transaction
+/// implicitly (KIP-890).
+const TRANSACTION_VERSION: SupportedFeature =
+    SupportedFeature { name: "transaction.version", min_level: 0, max_level: 2, format_version: 3 };
+
+/// Level 1 enables the consumer group protocol (KIP-848). A coordinator that supports only an earlier format would skip
+/// the records of these groups.
+pub const GROUP_VERSION: SupportedFeature =
+    SupportedFeature { name: "group.version", min_level: 0, max_level: 1, format_version: 5 };
+
+/// The supported features.
+pub const SUPPORTED_FEATURES: [SupportedFeature; 2] = [TRANSACTION_VERSION, GROUP_VERSION];
 
 /// Sets a feature's finalized level.
 #[derive(Clone, PartialEq, Message)]
@@ -50,13 +58,21 @@ impl SetFeatureLevel {
     pub fn new(name: impl Into<String>, level: i16) -> Self {
         Self { name: name.into(), level: level.into() }
     }
+
+    fn feature(&self) -> Option<&'static SupportedFeature> {
+        SUPPORTED_FEATURES.iter().find(|feature| feature.name == self.name)
+    }
 }
 
 impl Record for SetFeatureLevel {
+    /// A node that does not know the feature would reject the command while the others apply it (META-1).
+    fn format_version(&self, first: u32) -> u32 {
+        self.feature().map_or(first, |feature| feature.format_version.max(first))
+    }
+
     fn apply(&self, draft: &mut Draft<'_>) -> Result<CommandOutput, CommandError> {
         let unsupported = || CommandError::UnsupportedFeature { name: self.name.clone(), level: self.level };
-        let feature = SUPPORTED_FEATURES.iter().find(|feature| feature.name == self.name);
-        let feature = feature.ok_or_else(unsupported)?;
+        let feature = self.feature().ok_or_else(unsupported)?;
         let level = i16::try_from(self.level).ok();
         let level = level.filter(|level| (feature.min_level..=feature.max_level).contains(level));
         let level = level.ok_or_else(unsupported)?;
@@ -143,7 +159,7 @@ mod tests {
     use chronik_types::Term;
 
     use super::*;
-    use crate::{Command, CommandBatch, SetFormatVersion};
+    use crate::{Command, CommandBatch, FORMAT_VERSION_MAX, SetFormatVersion};
 
     fn apply(image: &MetadataImage, command: impl Into<Command>) -> MetadataImage {
         let index = LogIndex(image.applied_index().get() + 1);
@@ -152,7 +168,7 @@ mod tests {
 
     #[test]
     fn the_level_defaults_to_the_highest_that_all_nodes_support() {
-        let feature = &SUPPORTED_FEATURES[0];
+        let feature = &TRANSACTION_VERSION;
         let level = |image: &MetadataImage| (image.feature_level(feature), image.features_changed_at().get());
         let image = MetadataImage::default();
         assert_eq!(level(&image), (0, 0));
@@ -165,5 +181,24 @@ mod tests {
         for (name, wrong) in [(feature.name, 3), (feature.name, -1), ("metadata.version", 1)] {
             assert_eq!(level(&apply(&image, SetFeatureLevel::new(name, wrong))), (1, 3), "{name} {wrong}");
         }
+    }
+
+    #[test]
+    fn group_version_rises_with_format_5_and_leaves_other_levels_unchanged() {
+        let levels = |image: &MetadataImage| SUPPORTED_FEATURES.map(|feature| image.feature_level(&feature));
+        let image = apply(&MetadataImage::default(), SetFormatVersion::new(4));
+        let image = apply(&image, SetFeatureLevel::new(TRANSACTION_VERSION.name, 1));
+        assert_eq!(levels(&image), [1, 0]);
+        let image = apply(&image, SetFormatVersion::new(5));
+        assert_eq!((levels(&image), image.features_changed_at().get()), ([1, 1], 3));
+        let image = apply(&image, SetFeatureLevel::new(GROUP_VERSION.name, 0));
+        assert_eq!(levels(&MetadataImage::decode_snapshot(&image.encode_snapshot()).unwrap()), [1, 0]);
+    }
+
+    #[test]
+    fn setting_a_level_requires_the_format_of_its_feature() {
+        let format = |name: &str| Command::from(SetFeatureLevel::new(name, 0)).format_version();
+        assert_eq!([format("transaction.version"), format("group.version")], [3, 5]);
+        assert!(SUPPORTED_FEATURES.iter().all(|feature| feature.format_version <= FORMAT_VERSION_MAX));
     }
 }

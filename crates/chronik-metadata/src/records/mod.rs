@@ -27,9 +27,9 @@ pub use broker::{
     BeginControlledShutdown, BrokerImage, Endpoint, FenceBroker, Incarnation, RegisterBroker, UnfenceBroker,
 };
 pub use cluster::{SetClusterId, SetFormatVersion, cluster_identity, reported_cluster_id};
-pub use config::{ConfigMap, ConfigResource, ExpectedConfig, SetConfig};
+pub use config::{ConfigMap, ConfigResource, ExpectedConfig, GROUP_CONFIGS_FORMAT, SetConfig, group_weight};
 pub use credential::{RemoveScramCredential, SetScramCredential, SetSecured};
-pub use feature::{SUPPORTED_FEATURES, SetFeatureLevel, SupportedFeature};
+pub use feature::{GROUP_VERSION, SUPPORTED_FEATURES, SetFeatureLevel, SupportedFeature};
 pub use member::{AdmitNode, ForgetNode, MemberImage, NODES_LEAVING_CONFIG, RemovedDisk};
 pub use partition::{AssignPartition, PartitionImage, SetPartitionLeader, UpdateIsr};
 pub use producer_ids::AllocateProducerIds;
@@ -155,6 +155,8 @@ records! {
         22 SetSecured,
         23 SetClientQuota,
     }
+    // No new command: `SetFeatureLevel` may set `group.version`, and `SetConfig` may name a group.
+    format 5 {}
 }
 
 macro_rules! sections {
