@@ -39,7 +39,6 @@ pub(super) const ACCEPTED_CONFIGS: &[AcceptedConfig] = &[
     accepted("config.providers", Some(""), NO_CLASSES),
     accepted("follower.fetch.last.tiered.offset.enable", Some("false"), AllowedValues::Boolean),
     accepted("follower.replication.throttled.rate", None, THROTTLE),
-    accepted("group.consumer.assignment.interval.ms", Some("1000"), INTERVAL),
     accepted(
         "group.coordinator.cached.buffer.max.bytes",
         Some("1048588"),

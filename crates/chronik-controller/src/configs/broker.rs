@@ -247,7 +247,7 @@ impl BrokerConfigs {
 
     /// Lists a broker config's values by source, under its own name and its other units. As in Kafka, entries before
     /// the first one under its own name are omitted.
-    fn synonyms(&self, name: &str, values: &BrokerValues) -> Vec<Synonym> {
+    pub(super) fn synonyms(&self, name: &str, values: &BrokerValues) -> Vec<Synonym> {
         let own = [name];
         let names = UNITS.iter().find(|units| units.contains(&name)).map_or(&own[..], |units| units);
         let mut found = Vec::new();
@@ -276,7 +276,7 @@ impl BrokerConfigs {
     }
 }
 
-fn source_of(synonyms: &[Synonym]) -> ConfigSource {
+pub(super) fn source_of(synonyms: &[Synonym]) -> ConfigSource {
     synonyms.first().map_or(ConfigSource::Default, |synonym| synonym.source)
 }
 

@@ -1,5 +1,5 @@
-//! Constraints between broker configs: the rules of Kafka's `KafkaConfig.validateValues` and `DynamicLogConfig` that
-//! apply to Chronik.
+//! Constraints between broker configs: the rules of Kafka's `KafkaConfig.validateValues`, `DynamicLogConfig` and
+//! `GroupCoordinatorConfig` that apply to Chronik.
 
 /// Each cleaner thread needs more than this many bytes of dedupe buffer.
 const DEDUPE_BYTES_PER_THREAD: i64 = 1024 * 1024;
@@ -12,6 +12,26 @@ pub struct BrokerRule {
     /// The error message, in Kafka's wording.
     pub requirement: &'static str,
     holds: fn(i64, i64) -> bool,
+}
+
+/// A rule between two `group.consumer.*` configs.
+macro_rules! consumer_rule {
+    ($one:literal >= $other:literal) => {
+        consumer_rule!($one, "greater than or equal to", $other, |one, other| one >= other)
+    };
+    ($one:literal <= $other:literal) => {
+        consumer_rule!($one, "less than or equal to", $other, |one, other| one <= other)
+    };
+    ($one:literal < $other:literal) => {
+        consumer_rule!($one, "less than", $other, |one, other| one < other)
+    };
+    ($one:literal, $relation:literal, $other:literal, $holds:expr) => {
+        BrokerRule {
+            names: [concat!("group.consumer.", $one), concat!("group.consumer.", $other)],
+            requirement: concat!("group.consumer.", $one, " must be ", $relation, " group.consumer.", $other),
+            holds: $holds,
+        }
+    };
 }
 
 /// All rules.
@@ -42,6 +62,16 @@ pub const BROKER_RULES: &[BrokerRule] = &[
         requirement: "log.local.retention.bytes must not be more than log.retention.bytes",
         holds: is_local_within,
     },
+    consumer_rule!("max.heartbeat.interval.ms" >= "min.heartbeat.interval.ms"),
+    consumer_rule!("heartbeat.interval.ms" >= "min.heartbeat.interval.ms"),
+    consumer_rule!("heartbeat.interval.ms" <= "max.heartbeat.interval.ms"),
+    consumer_rule!("max.session.timeout.ms" >= "min.session.timeout.ms"),
+    consumer_rule!("session.timeout.ms" >= "min.session.timeout.ms"),
+    consumer_rule!("session.timeout.ms" <= "max.session.timeout.ms"),
+    consumer_rule!("max.assignment.interval.ms" >= "min.assignment.interval.ms"),
+    consumer_rule!("assignment.interval.ms" >= "min.assignment.interval.ms"),
+    consumer_rule!("assignment.interval.ms" <= "max.assignment.interval.ms"),
+    consumer_rule!("heartbeat.interval.ms" < "session.timeout.ms"),
 ];
 
 /// −2 inherits the total limit and −1 is unlimited. A `local` of 5 is within 7 and within −1; 9 and −1 are not within

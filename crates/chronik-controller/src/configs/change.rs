@@ -4,7 +4,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chronik_metadata::{ConfigMap, ConfigResource, MetadataImage, NODES_LEAVING_CONFIG, SetConfig};
+use chronik_metadata::{
+    ConfigMap, ConfigResource, GROUP_CONFIGS_FORMAT, MetadataImage, NODES_LEAVING_CONFIG, SetConfig,
+};
 use chronik_types::{ErrorCode, validate_topic_name};
 
 use super::{
@@ -221,6 +223,12 @@ fn change_list(operation: Operation, present: &str, change: &str) -> String {
     items.join(",")
 }
 
+/// The error for appending to or subtracting from a topic or group config that is not a list.
+fn not_a_list_message(operation: Operation, key: &str) -> String {
+    let verb = if operation == Operation::Append { "APPEND" } else { "SUBTRACT" };
+    format!("Can't {verb} to key {key} because its type is not LIST.")
+}
+
 /// The commands that turn `current` into `next`.
 fn changes(resource: &ConfigResource, current: &ConfigMap, next: &ConfigMap) -> Vec<SetConfig> {
     // Each command is conditional, so a concurrent change is not overwritten: the request is planned again.
@@ -255,13 +263,7 @@ impl BrokerConfigs {
             resource_type::CLIENT_METRICS => Err(invalid_request(
                 "Client metrics subscriptions are not supported: this broker does not collect client metrics",
             )),
-            resource_type::GROUP if name.is_empty() => {
-                Err(invalid_request("Default group resources are not allowed."))
-            }
-            resource_type::GROUP => match wanted.names().first() {
-                Some(name) => Err(invalid_config(format!("Unknown group config name: {name}"))),
-                None => Ok(PlannedConfigs::Changes(Vec::new())),
-            },
+            resource_type::GROUP => self.plan_group_configs(image, name, wanted),
             _ => Err(invalid_request(format!("Unknown resource type {kind}"))),
         }
     }
@@ -288,10 +290,7 @@ impl BrokerConfigs {
                     .filter(|def| def.allowed.is_list())
                     .map(|def| def.default.to_owned())
             },
-            |operation, key| {
-                let verb = if operation == Operation::Append { "APPEND" } else { "SUBTRACT" };
-                format!("Can't {verb} to key {key} because its type is not LIST.")
-            },
+            not_a_list_message,
         )?;
         let mut next = ConfigMap::new();
         for (key, value) in changed {
@@ -305,6 +304,32 @@ impl BrokerConfigs {
             return Err(ApiError::new(ErrorCode::UnknownTopicOrPartition, message));
         }
         Ok(PlannedConfigs::Changes(changes(&resource, current, &next)))
+    }
+
+    /// The group need not exist.
+    fn plan_group_configs(
+        &self,
+        image: &MetadataImage,
+        name: &str,
+        wanted: &ConfigRequest,
+    ) -> Result<PlannedConfigs, ApiError> {
+        if name.is_empty() {
+            return Err(invalid_request("Default group resources are not allowed."));
+        }
+        let resource = ConfigResource::Group(name.into());
+        let none = ConfigMap::new();
+        let current = image.configs(&resource).map_or(&none, |configs| configs);
+        let changed = wanted.apply_to(current, |_| None, not_a_list_message)?;
+        let next = self.normalize_group_configs(&changed).map_err(invalid_config)?;
+        let (commands, format) = (changes(&resource, current, &next), image.format_version());
+        if format < GROUP_CONFIGS_FORMAT && !commands.is_empty() {
+            let message = format!(
+                "Group configs require metadata format {GROUP_CONFIGS_FORMAT}, but the cluster uses format \
+                 {format}. Upgrade all nodes and try again."
+            );
+            return Err(ApiError::new(ErrorCode::UnsupportedVersion, message));
+        }
+        Ok(PlannedConfigs::Changes(commands))
     }
 
     fn plan_broker_configs(

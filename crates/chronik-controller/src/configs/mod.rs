@@ -1,9 +1,10 @@
-//! Topic and broker configs: definitions, effective values and validation of changes.
+//! Topic, group and broker configs: definitions, effective values and validation of changes.
 
 mod accepted;
 mod broker;
 mod broker_rules;
 mod change;
+mod group;
 mod ignored;
 mod kafka_names;
 mod loggers;
@@ -13,6 +14,10 @@ mod values;
 pub use broker::{BrokerConfigEntry, BrokerConfigs, DescribedConfig, Synonym, ValuesListener};
 pub use broker_rules::{BROKER_RULES, BrokerRule};
 pub use change::{ConfigChange, ConfigRequest, PlannedConfigs};
+pub use group::{
+    CONFIGURED_GROUPS_MAX, CONSUMER_ASSIGNMENT_INTERVAL, CONSUMER_HEARTBEAT_INTERVAL,
+    CONSUMER_SESSION_TIMEOUT, GROUP_CONFIGS, GroupCapacity, GroupConfigDef,
+};
 pub use kafka_names::{
     KafkaBrokerConfig, is_kafka_broker_config, kafka_broker_config, kafka_broker_configs,
     kafka_broker_default,

@@ -489,6 +489,8 @@ pub enum ConfigSource {
     Default = 5,
     /// The level of a logger.
     DynamicBrokerLogger = 6,
+    /// Set on the group.
+    DynamicGroup = 8,
 }
 
 /// The effective value of `def` for a topic, and where it comes from.

@@ -1,0 +1,161 @@
+//! Tests of planning and describing group configs.
+
+use chronik_metadata::{Command, CommandBatch, SetFormatVersion};
+use chronik_types::{LogIndex, NodeId, Term};
+
+use super::*;
+use crate::configs::{BrokerConfigEntry, ConfigChange, ConfigRequest, ConfigType};
+
+const SESSION: &str = CONSUMER_SESSION_TIMEOUT.name;
+const HEARTBEAT: &str = CONSUMER_HEARTBEAT_INTERVAL.name;
+const ASSIGNMENT: &str = CONSUMER_ASSIGNMENT_INTERVAL.name;
+
+struct Cluster {
+    image: MetadataImage,
+    configs: BrokerConfigs,
+}
+
+impl Cluster {
+    /// A cluster in this format, whose broker has these static configs.
+    fn new(format: u32, given: &[(&str, &str)]) -> Self {
+        let entry = |(name, value): &(&str, &str)| BrokerConfigEntry {
+            name: (*name).to_owned(),
+            value: Some((*value).to_owned()),
+            default: kafka_broker_default(name).map(str::to_owned),
+            is_static: true,
+            is_sensitive: false,
+            config_type: ConfigType::Int,
+            dynamic: None,
+            documentation: String::new(),
+        };
+        let image = MetadataImage::default();
+        let configs =
+            BrokerConfigs::new(NodeId(1), given.iter().map(entry).collect(), &BrokerValues::new(), &image);
+        let mut cluster = Self { image, configs };
+        cluster.apply(vec![SetFormatVersion::new(format).into()]);
+        cluster
+    }
+
+    fn apply(&mut self, commands: Vec<Command>) {
+        let index = LogIndex(self.image.applied_index().get() + 1);
+        self.image = self.image.apply(index, Term(1), &CommandBatch::new(commands)).unwrap().image;
+    }
+
+    /// Plans to set the configs that have a value, and to delete the others.
+    fn plan(&self, group_id: &str, changes: &[(&str, Option<&str>)]) -> Result<PlannedConfigs, ApiError> {
+        let change = |(name, value): &(&str, Option<&str>)| ConfigChange {
+            name: (*name).to_owned(),
+            operation: value.is_none().into(),
+            value: value.map(str::to_owned),
+        };
+        let wanted = ConfigRequest::Change(changes.iter().map(change).collect());
+        self.configs.plan(&self.image, resource_type::GROUP, group_id, &wanted)
+    }
+
+    fn alter(&mut self, group_id: &str, changes: &[(&str, Option<&str>)]) -> Result<(), ApiError> {
+        let plan = self.plan(group_id, changes)?;
+        GroupCapacity::of(&self.image).reserve(&plan)?;
+        let PlannedConfigs::Changes(commands) = plan else { panic!("{plan:?}") };
+        self.apply(commands.into_iter().map(Command::from).collect());
+        Ok(())
+    }
+}
+
+#[test]
+fn valid_configs_are_stored_in_canonical_form() {
+    let mut cluster = Cluster::new(5, &[]);
+    cluster
+        .alter("g", &[(SESSION, Some(" +60000 ")), (HEARTBEAT, Some("5000")), (ASSIGNMENT, Some("0"))])
+        .unwrap();
+    let stored = cluster.image.group_configs("g").unwrap();
+    assert_eq!(stored[SESSION], "60000");
+    assert_eq!(GROUP_CONFIGS.map(|def| def.value_in(stored)), [Some(5_000), Some(60_000), Some(0)]);
+    cluster.alter("g", &[(SESSION, None), (HEARTBEAT, None), (ASSIGNMENT, None), ("share.x", None)]).unwrap();
+    assert_eq!(cluster.image.group_configs("g"), None);
+}
+
+#[test]
+fn invalid_configs_are_rejected_with_their_cause() {
+    let cluster = Cluster::new(5, &[]);
+    for (name, value, ending) in [
+        (SESSION, "44999", "greater than or equal to group.consumer.min.session.timeout.ms"),
+        (SESSION, "60001", "less than or equal to group.consumer.max.session.timeout.ms"),
+        (HEARTBEAT, "4999", "greater than or equal to group.consumer.min.heartbeat.interval.ms"),
+        (HEARTBEAT, "15001", "less than or equal to group.consumer.max.heartbeat.interval.ms"),
+        (ASSIGNMENT, "15001", "less than or equal to group.consumer.max.assignment.interval.ms"),
+        (ASSIGNMENT, "-1", "Value must be at least 0"),
+        (SESSION, "0", "Value must be at least 1"),
+        (SESSION, "2147483648", "Not a number of type INT"),
+        (SESSION, "", "Not a number of type INT"),
+        ("consumer.other", "1", "Unknown group config name: consumer.other"),
+        ("share.isolation.level", "x", "share groups are not supported. Remove it from the request."),
+        (
+            "streams.num.standby.replicas",
+            "1",
+            "streams groups are not supported. Remove it from the request.",
+        ),
+    ] {
+        let error = cluster.plan("g", &[(name, Some(value))]).unwrap_err();
+        assert_eq!(error.code, ErrorCode::InvalidConfig, "{error:?}");
+        assert!(error.message.contains(name) && error.message.ends_with(ending), "{error:?}");
+    }
+}
+
+#[test]
+fn the_session_timeout_must_exceed_the_inherited_or_own_heartbeat_interval() {
+    let given =
+        [("group.consumer.min.session.timeout.ms", "1"), ("group.consumer.heartbeat.interval.ms", "7000")];
+    let mut cluster = Cluster::new(5, &given);
+    let expected = format!("{SESSION} must be greater than {HEARTBEAT}");
+    assert_eq!(cluster.alter("g", &[(SESSION, Some("7000"))]).unwrap_err().message, expected);
+    cluster.alter("g", &[(SESSION, Some("7000")), (HEARTBEAT, Some("6999"))]).unwrap();
+    assert_eq!(cluster.alter("g", &[(HEARTBEAT, None)]).unwrap_err().message, expected);
+}
+
+#[test]
+fn configs_are_rejected_before_format_5() {
+    let cluster = Cluster::new(4, &[]);
+    let error = cluster.plan("g", &[(SESSION, Some("50000"))]).unwrap_err();
+    assert_eq!(error.code, ErrorCode::UnsupportedVersion);
+    assert!(error.message.contains("format 5") && error.message.contains("Upgrade all nodes"), "{error:?}");
+    cluster.plan("g", &[(SESSION, None)]).unwrap();
+}
+
+#[test]
+fn a_config_is_described_with_its_broker_synonyms() {
+    use ConfigSource::{Default, DynamicGroup, StaticBroker};
+    let mut cluster = Cluster::new(5, &[("group.consumer.session.timeout.ms", "46000")]);
+    cluster.alter("g", &[(SESSION, Some("50000"))]).unwrap();
+    let describe = |def: &GroupConfigDef, configs: &ConfigMap| {
+        let described = cluster.configs.describe_group(def, configs, &cluster.configs.values());
+        let sources: Vec<_> = described.synonyms.iter().map(|synonym| synonym.source).collect();
+        (described.value.unwrap(), described.source, sources)
+    };
+    let (own, none) = (cluster.image.group_configs("g").unwrap(), ConfigMap::new());
+    assert_eq!(
+        describe(&CONSUMER_SESSION_TIMEOUT, own),
+        ("50000".to_owned(), DynamicGroup, vec![DynamicGroup, StaticBroker, Default])
+    );
+    assert_eq!(
+        describe(&CONSUMER_SESSION_TIMEOUT, &none),
+        ("46000".to_owned(), StaticBroker, vec![StaticBroker, Default])
+    );
+    assert_eq!(describe(&CONSUMER_HEARTBEAT_INTERVAL, own), ("5000".to_owned(), Default, Vec::new()));
+}
+
+#[test]
+fn at_the_limit_only_groups_that_have_configs_can_be_altered() {
+    let mut cluster = Cluster::new(5, &[]);
+    let set = [(ASSIGNMENT, Some("1"))];
+    let long_id = |number: usize| format!("{number:04}{}", "x".repeat(19 * 512));
+    for number in 0..CONFIGURED_GROUPS_MAX / group_weight(&long_id(0)) {
+        cluster.alter(&long_id(number), &set).unwrap();
+    }
+    assert_eq!(cluster.alter("g", &set).unwrap_err().code, ErrorCode::PolicyViolation);
+    cluster.alter(&long_id(0), &[(SESSION, Some("50000"))]).unwrap();
+    cluster.alter(&long_id(1), &[(ASSIGNMENT, None)]).unwrap();
+    // One request cannot use the freed capacity twice.
+    let mut capacity = GroupCapacity::of(&cluster.image);
+    capacity.reserve(&cluster.plan(&long_id(1), &set).unwrap()).unwrap();
+    capacity.reserve(&cluster.plan("g", &set).unwrap()).unwrap_err();
+}
