@@ -239,6 +239,9 @@ impl Broker {
         self.metadata_queue.drain(|changes| {
             let delta = &changes.delta;
             self.partitions.apply(delta, changes.broker_configs_changed);
+            if changes.broker_configs_changed {
+                self.groups.follow_broker_configs();
+            }
             self.fetchers.follow_image(&changes.image, delta);
             self.groups.apply(delta);
             self.transactions.apply(delta);

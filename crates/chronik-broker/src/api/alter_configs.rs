@@ -1,5 +1,5 @@
-//! `AlterConfigs` (key 33, versions 0–2): replaces all configs of a topic or broker. Omitted configs revert to their
-//! defaults.
+//! `AlterConfigs` (key 33, versions 0–2): replaces all configs of a topic, group or broker. Omitted configs revert to
+//! their defaults.
 
 use std::sync::Arc;
 

@@ -81,6 +81,9 @@ fn text_of(change: &SetConfig, is_sensitive: bool) -> String {
     let resource = match change.resource_name.as_str() {
         "" if is_broker_config(change) => "all brokers".to_owned(),
         id if is_broker_config(change) => format!("broker {id}"),
+        id if change.resource_type == i32::from(resource_type::GROUP) => {
+            format!("group '{}'", sanitize(id, VALUE_CHARS_MAX))
+        }
         name => format!("topic '{name}'"),
     };
     let name = sanitize(&change.key, VALUE_CHARS_MAX);
@@ -110,6 +113,7 @@ mod tests {
             assert_eq!(text_of(&change, is_sensitive), expected);
         };
         check(ConfigResource::Topic("t".into()), Some("5"), false, "Config a.b of topic 't' set to '5'");
+        check(ConfigResource::Group("g\n".into()), None, false, r"Config a.b of group 'g\n' removed");
         check(ConfigResource::Broker(NodeId(3)), None, false, "Config a.b of broker 3 removed");
         check(ConfigResource::BrokerDefault, Some("1\n2"), false, r"Config a.b of all brokers set to '1\n2'");
         let hidden = "Config a.b of all brokers set to a value that is not shown";

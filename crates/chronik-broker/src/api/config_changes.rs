@@ -9,7 +9,7 @@ use chronik_metadata::MetadataImage;
 use chronik_types::ErrorCode;
 
 use crate::broker::Broker;
-use crate::config::{ConfigRequest, PlannedConfigs};
+use crate::config::{ConfigRequest, GroupCapacity, PlannedConfigs};
 use crate::context::RequestContext;
 
 use super::config_audit::ConfigAudit;
@@ -83,6 +83,7 @@ fn run_on(
     let is_too_large = RESOURCES_PER_REQUEST_MAX < order.len();
     // All resources of a request are validated against the same image.
     let mut proposals = Vec::new();
+    let mut group_capacity = GroupCapacity::of(image);
     let planned: Vec<Planned> = order
         .into_iter()
         .map(|(kind, name)| {
@@ -99,7 +100,7 @@ fn run_on(
                 )),
                 Some(wanted) => authorize_resource(&permissions, Operation::AlterConfigs, kind, &name)
                     .and_then(|()| broker.cluster.configs.plan(image, kind, &name, &wanted))
-                    .map(|plan| (plan, wanted)),
+                    .and_then(|plan| group_capacity.reserve(&plan).map(|()| (plan, wanted))),
             };
             let result = plan.map(|(plan, wanted)| match plan {
                 _ if validate_only => None,

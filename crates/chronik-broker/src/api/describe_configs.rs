@@ -1,14 +1,14 @@
-//! `DescribeConfigs` (key 32, versions 1–4): returns the configs of topics and of this broker.
+//! `DescribeConfigs` (key 32, versions 1–4): returns the configs of topics, groups and this broker.
 //!
-//! Topic configs come from [`TOPIC_CONFIGS`], and broker configs from the entries that the server builds at startup.
-//! Synonyms (from version 1) list the sources of a value in order of precedence. Type and documentation (from version
-//! 3) follow KIP-569. A non-empty key list restricts the response to those keys.
+//! Topic configs come from [`TOPIC_CONFIGS`], group configs from [`GROUP_CONFIGS`], and broker configs from the entries
+//! that the server builds at startup. Synonyms (from version 1) list the sources of a value in order of precedence.
+//! Type and documentation (from version 3) follow KIP-569. A non-empty key list restricts the response to those keys.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use chronik_controller::ApiError;
-use chronik_metadata::ConfigResource;
+use chronik_metadata::{ConfigMap, ConfigResource};
 use chronik_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use chronik_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
@@ -21,8 +21,8 @@ use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::authorization::{Permissions, rejection};
 use crate::broker::Broker;
 use crate::config::{
-    BrokerConfigEntry, BrokerValues, ConfigSource, ConfigType, DescribedConfig, Loggers, TOPIC_CONFIGS,
-    TopicConfigDef, TopicOverrides, resource_type,
+    BrokerConfigEntry, BrokerValues, ConfigSource, ConfigType, DescribedConfig, GROUP_CONFIGS, Loggers,
+    TOPIC_CONFIGS, TopicConfigDef, TopicOverrides, resource_type,
 };
 use crate::context::RequestContext;
 
@@ -190,7 +190,8 @@ fn describe(
             invalid("Client metrics subscription name must not be empty".to_owned())
         }
         resource_type::GROUP if name.is_empty() => invalid("Group name must not be empty".to_owned()),
-        // Per-subscription and per-group configs are not supported.
+        resource_type::GROUP => Ok(describe_group(broker, name, &wanted, detail)),
+        // Client metrics subscriptions are not supported.
         _ => Ok(Vec::new()),
     }
 }
@@ -240,6 +241,27 @@ fn topic_config(
         documentation: detail.documentation.then(|| def.documentation.to_owned()),
         ..result(described, detail)
     }
+}
+
+/// Describes a group's configs. The group need not exist.
+fn describe_group(
+    broker: &Broker,
+    group_id: &str,
+    wanted: &dyn Fn(&str) -> bool,
+    detail: Detail,
+) -> Vec<DescribeConfigsResourceResult> {
+    let image = broker.cluster.metadata.image();
+    let none = ConfigMap::new();
+    let configs = image.group_configs(group_id).map_or(&none, |found| found);
+    let values = broker.cluster.configs.values();
+    let defs = GROUP_CONFIGS.iter().filter(|def| wanted(def.name));
+    defs.map(|def| DescribeConfigsResourceResult {
+        name: def.name.to_owned(),
+        config_type: def.allowed.config_type() as i8,
+        documentation: detail.documentation.then(|| def.documentation.to_owned()),
+        ..result(broker.cluster.configs.describe_group(def, configs, &values), detail)
+    })
+    .collect()
 }
 
 fn broker_config(

@@ -1,4 +1,4 @@
-//! `IncrementalAlterConfigs` (key 44, versions 0–1): changes individual configs of topics, brokers and loggers
+//! `IncrementalAlterConfigs` (key 44, versions 0–1): changes individual configs of topics, groups, brokers and loggers
 //! (KIP-339, KIP-412). List configs support append and subtract.
 
 use std::sync::Arc;

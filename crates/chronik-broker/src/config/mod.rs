@@ -7,7 +7,9 @@ mod security;
 pub use balance::BalanceConfig;
 pub(crate) use balance::{BALANCE_ENABLED, MOVE_BYTES_PER_SECOND, REPLACE_AFTER_MS};
 pub use chronik_controller::configs::*;
-pub use chronik_coordinator::{GroupConfig, TransactionConfig};
+pub use chronik_coordinator::{
+    Assignor, ConsumerGroupConfig, GroupConfig, MigrationPolicy, TransactionConfig,
+};
 pub use log::{log_config, topic_log_config};
 pub use security::{Authorization, ListenerAuthentication, SecurityConfig};
 
@@ -121,6 +123,8 @@ pub struct BrokerConfig {
     pub balance: BalanceConfig,
     /// The settings of the group coordinator.
     pub groups: GroupConfig,
+    /// Whether `group.coordinator.rebalance.protocols` includes `consumer`. The protocol also needs `group.version` 1.
+    pub consumer_protocol_enabled: bool,
     /// Partitions of `__consumer_offsets` when it is created.
     pub offsets_topic_num_partitions: i32,
     /// Its replication factor, capped by the number of brokers.
@@ -187,6 +191,7 @@ impl Default for BrokerConfig {
             num_replica_fetchers: 1,
             balance: BalanceConfig::default(),
             groups: GroupConfig::default(),
+            consumer_protocol_enabled: true,
             offsets_topic_num_partitions: 50,
             offsets_topic_replication_factor: 3,
             offsets_topic_segment_bytes: 104_857_600,

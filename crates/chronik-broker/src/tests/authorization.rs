@@ -103,7 +103,7 @@ fn change(fixture: &Fixture, commands: Vec<Command>) {
         .propose(batch, Box::new(|outcome| assert!(outcome.is_ok(), "{outcome:?}")));
 }
 
-fn acl(user: &str, operation: Operation, resource: Resource<'_>) -> Acl {
+pub(super) fn acl(user: &str, operation: Operation, resource: Resource<'_>) -> Acl {
     let Resource { resource_type, name } = resource;
     let entry = Entry {
         principal: format!("User:{user}").into(),

@@ -1,5 +1,7 @@
 //! `AlterConfigs`, `IncrementalAlterConfigs` and `ListConfigResources`, and the effects of config changes.
 
+mod groups;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

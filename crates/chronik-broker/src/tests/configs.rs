@@ -163,7 +163,6 @@ fn missing_and_invalid_resources_get_an_error_and_no_configs() {
         (CLIENT_METRICS, "", ErrorCode::InvalidRequest),
         (CLIENT_METRICS, "m", ErrorCode::None),
         (GROUP, "", ErrorCode::InvalidRequest),
-        (GROUP, "g", ErrorCode::None),
     ] {
         for version in 1..=4 {
             let result = describe_one(&fixture, version, &describe_request(kind, name, None));
