@@ -3,6 +3,7 @@
 //! [`GroupCoordinator`] implements the protocol, and the `coordination` module runs it. This module routes requests to
 //! the right shard and sends the responses.
 
+pub(crate) mod overrides;
 mod reply;
 
 use std::sync::Arc;
