@@ -96,6 +96,7 @@ impl Config {
                 ..BalanceConfig::default()
             },
             groups: self.groups(),
+            consumer_protocol_enabled: self.group_coordinator_rebalance_protocols.consumer,
             offsets_topic_num_partitions: self.offsets_topic_num_partitions,
             offsets_topic_replication_factor: self.offsets_topic_replication_factor,
             offsets_topic_segment_bytes: self.offsets_topic_segment_bytes,
@@ -150,6 +151,7 @@ impl Config {
             offset_metadata_bytes_max: self.offset_metadata_max_bytes,
             offsets_retention_ms: to_ms(self.offsets_retention_minutes, MINUTE_MS),
             offsets_retention_check_interval_ms: self.offsets_retention_check_interval_ms,
+            consumer: self.consumer_groups(),
             ..GroupConfig::default()
         }
     }

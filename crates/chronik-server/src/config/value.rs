@@ -77,7 +77,10 @@ impl ValueType {
                     .to_owned()
             }
             Self::OneOf(words) => words.join(" or "),
-            Self::ListOf(words) => format!("a list of {}", words.join(" and ")),
+            Self::ListOf([others @ .., last]) if !others.is_empty() => {
+                format!("a list of {} and {last}", others.join(", "))
+            }
+            Self::ListOf(words) => format!("a list of {}", words.concat()),
             Self::Number => match range {
                 (min, i64::MAX) => format!("a number of at least {min}"),
                 (min, max) => format!("a number from {min} to {max}"),

@@ -113,9 +113,10 @@ pub(super) const ROWS: &[(&[&str], Verdict)] = &[
         &["group.share.*", "share.*", "errors.deadletterqueue.*"],
         Harmless("Chronik has no share groups, and tells clients so"),
     ),
+    (&["group.streams.*"], Harmless("Chronik has no streams groups, and tells clients so")),
     (
-        &["group.consumer.*", "group.streams.*", "group.coordinator.rebalance.protocols"],
-        Harmless("Chronik offers only the classic group protocol, and tells clients so"),
+        &["group.consumer.assignor.offload.enable"],
+        Harmless("Chronik decides itself on which thread assignors run"),
     ),
     (
         &[
