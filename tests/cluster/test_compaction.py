@@ -267,9 +267,13 @@ def test_transaction_larger_than_the_dedupe_buffer_is_compacted(binary: Path, is
 
 def test_tombstones_are_kept_until_an_older_replica_is_upgraded(binary: Path, old_binary: Path, is_long: bool) -> None:
     """The older release does not report how far it has compacted."""
-    with Cluster(binary, settings=SETTINGS) as cluster:
-        earlier = cluster.nodes[2]
-        earlier.binary = old_binary.resolve()
+    with Cluster(old_binary, settings=SETTINGS) as cluster:
+        # In a new cluster, the newer nodes could raise the metadata format before the older one has registered.
+        cluster.start()
+        cluster.stop()
+        *upgraded, earlier = cluster.nodes
+        for node in upgraded:
+            node.binary = binary.resolve()
         topic = CompactedTopic(cluster, is_long)
         value, tombstone = topic.commit("k", "A"), topic.commit("k", None)
         topic.await_removal([value], cluster.nodes)

@@ -13,12 +13,20 @@ from schema_codec import Message, Schemas, error_codes
 
 pytestmark = pytest.mark.chronik_only
 
-TOPIC, BROKER = 2, 4
-RESOURCES = [(BROKER, "1"), (BROKER, ""), (TOPIC, "orders")]
-STATIC = {"log.retention.hours": "100", "num.io.threads": "4", "queued.max.requests": "100", "compression.type": "lz4"}
+TOPIC, BROKER, GROUP = 2, 4, 32
+RESOURCES = [(BROKER, "1"), (BROKER, ""), (GROUP, "readers"), (TOPIC, "orders")]
+STATIC = {
+    "log.retention.hours": "100",
+    "num.io.threads": "4",
+    "queued.max.requests": "100",
+    "compression.type": "lz4",
+    "group.consumer.session.timeout.ms": "50000",
+    "group.consumer.assignors": "range",
+}
 DYNAMIC = {
     (BROKER, "1"): {"leader.replication.throttled.rate": "100", "num.io.threads": "6", "plugin.setting": "1"},
     (BROKER, ""): {"follower.replication.throttled.rate": "200", "message.max.bytes": "2000000"},
+    (GROUP, "readers"): {"consumer.session.timeout.ms": "55000", "consumer.assignment.interval.ms": "0"},
     (TOPIC, "orders"): {"segment.ms": "60000", "min.cleanable.dirty.ratio": "0.25"},
 }
 # The values that differ on purpose, because Chronik shows the value that is in effect.
@@ -101,7 +109,8 @@ def differences(kafka: Described, chronik: Described) -> Iterator[str]:
         name = key[2]
         if key not in chronik:
             # Chronik leaves out the defaults of settings that it does not have.
-            if expected["ConfigSource"] != DEFAULT_SOURCE and name not in OTHER_SOURCE:
+            is_set = expected["ConfigSource"] != DEFAULT_SOURCE and name not in OTHER_SOURCE
+            if is_set or name.startswith(("consumer.", "group.consumer.")):
                 yield f"{key} is missing"
             continue
         actual = chronik[key]

@@ -1,7 +1,7 @@
 """Generates the fixtures of one storage format: archives of a chronik-server's data, and tables of their contents.
 
     export PYTHONPATH=tests/lib
-    .cache/venv/tests/bin/python tests/stored/generate.py CHRONIK-SERVER tests/stored/format-2
+    .cache/venv/tests/bin/python tests/stored/generate.py CHRONIK-SERVER tests/stored/format-5
 
 Run it once per format, with the first release that writes the format, and add a row to the manual's table of formats
 ("Upgrades"). Never change the directories of earlier formats.
@@ -27,6 +27,7 @@ import time
 from pathlib import Path
 
 from batch_client import CODECS, Client, Record, encode
+from group_client import Member, set_group_config
 from kafka import KafkaConsumer, OffsetAndMetadata, TopicPartition
 from kafka.admin import ConfigResourceType, KafkaAdminClient, NewTopic, UserScramCredentialUpsertion
 from kafka.record import MemoryRecords
@@ -34,10 +35,18 @@ from ports import free_ports
 from stored_contents import read, write_file
 
 import wire
+from checks import expect
 from cluster import Cluster, Node, eventually
 from daemon import Chronik
 
-SETTINGS = {
+# The consumer group whose member stays, and the heartbeat interval in its group config.
+LIVE_GROUP, LIVE_HEARTBEAT_MS = "live", 6_000
+# Its member sends no heartbeats, and must outlast a test run.
+LONG_SESSIONS = {
+    "CHRONIK_GROUP_CONSUMER_SESSION_TIMEOUT_MS": "3600000",
+    "CHRONIK_GROUP_CONSUMER_MAX_SESSION_TIMEOUT_MS": "86400000",
+}
+SETTINGS = LONG_SESSIONS | {
     # The timestamps are older than the default retention of one week.
     "CHRONIK_LOG_RETENTION_MS": "-1",
     "CHRONIK_OFFSETS_TOPIC_NUM_PARTITIONS": "3",
@@ -96,8 +105,11 @@ class Populator:
         self.segments_and_deleted_records()
         self.compacted()
         self.moved()
+        # One group config is in the snapshot, and `consumer_group` puts another in the log.
+        self.group_config("consumer.session.timeout.ms", 2 * HOUR_MS)
         self.metadata_snapshot()
         self.groups()
+        self.consumer_group()
         self.settings()
         self.users_and_quotas()
         self.deleted_topic()
@@ -220,6 +232,19 @@ class Populator:
         self.admin.delete_group_offsets("shortened", partitions[:1])
         self.admin.delete_groups(["deleted"])
 
+    def group_config(self, name: str, value: int) -> None:
+        """Set a config of the consumer group (since format 5)."""
+        code = set_group_config(self.client.bootstraps[0], LIVE_GROUP, name, str(value))
+        expect(f"the error of setting {name}", code, 0)
+
+    def consumer_group(self) -> None:
+        """Leave a stable consumer group with one static member and its offsets (since format 5)."""
+        self.group_config("consumer.heartbeat.interval.ms", LIVE_HEARTBEAT_MS)
+        member = Member(self.client.bootstraps[0], LIVE_GROUP, "the-member")
+        member.join("codecs", 2)
+        for index in range(2):
+            member.commit("codecs", index, 7 + index)
+
     def settings(self) -> None:
         """Set configs of a topic, of one broker and of all brokers. Delete one topic config and one broker config."""
         self.alter(ConfigResourceType.TOPIC, "segments", retention_ms=MILLENNIUM_MS, max_message_bytes="2000000")
@@ -324,7 +349,7 @@ def main() -> int:
     """Generate both archives and their tables."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("binary", type=Path, help="the chronik-server that writes the data")
-    parser.add_argument("target", type=Path, help="a new directory, such as tests/stored/format-2")
+    parser.add_argument("target", type=Path, help="a new directory, such as tests/stored/format-5")
     options = parser.parse_args()
     options.target.mkdir(parents=True)
     generate_node(options.binary, options.target)

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from batch_client import CODECS, EARLIEST, LATEST, Client
+from group_client import CONSUMER_GROUP_DESCRIBE, describe_consumer_group, group_configs
 from kafka import TopicPartition
 from kafka.admin import ConfigResource, ConfigResourceType, KafkaAdminClient
 from kafka.errors import CoordinatorLoadInProgressError, CoordinatorNotAvailableError, NotCoordinatorError
@@ -50,8 +51,16 @@ def _read(bootstrap: str) -> Contents:
                 topics += admin.describe_topics([META])
             for topic in sorted(topics, key=lambda topic: str(topic["name"])):
                 found |= _topic(admin, client, topic)
+            first = client.bootstraps[0]
+            apis = wire.advertised_keys(first)
+            # Releases before format 5 have no consumer groups or group configs.
+            has_consumer_groups = CONSUMER_GROUP_DESCRIBE in apis
+            if has_consumer_groups:
+                for (group, name), setting in sorted(group_configs(first).items()):
+                    found[f"config of group {group}: {name}"] = setting
             for group in sorted(group["group_id"] for group in admin.list_groups()):
-                found[f"group {group}"] = _group_state(admin, group)
+                described = describe_consumer_group(first, group) if has_consumer_groups else None
+                found[f"group {group}"] = described or _group_state(admin, group)
                 for partition, committed in sorted(admin.list_group_offsets(group)[group].items()):
                     found[f"group {group} in {partition.topic}-{partition.partition}"] = {
                         "offset": committed.offset,
@@ -59,7 +68,7 @@ def _read(bootstrap: str) -> Contents:
                         "metadata": committed.metadata,
                     }
             # The first releases have no users or quotas.
-            if wire.DESCRIBE_CLIENT_QUOTAS in wire.advertised_keys(bootstrap.split(",", maxsplit=1)[0]):
+            if wire.DESCRIBE_CLIENT_QUOTAS in apis:
                 found |= _users(admin) | _quotas(client)
             return found
     finally:

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 from batch_client import Client, Record, encode
+from group_client import Member, group_version, set_group_config
 
 import wire
 from checks import expect
@@ -147,6 +148,43 @@ def test_acls_are_rejected_until_the_last_node_is_upgraded(old_binary: Path, bin
             upgrade.write()
             expect("running nodes", len(list(cluster.running())), 3)
         eventually("all nodes accept ACLs", lambda: create_acl_codes() == {0})
+        upgrade.check("when all nodes are upgraded")
+
+
+def test_consumer_groups_wait_for_the_last_node_so_that_others_can_roll_back(old_binary: Path, binary: Path) -> None:
+    """The old build is one before format 5."""
+    old, new = old_binary, binary
+
+    def set_config(node: Node) -> int:
+        return set_group_config(node.bootstrap, "readers", "consumer.session.timeout.ms", "50000")
+
+    with Cluster(old, settings=SETTINGS) as cluster:
+        upgrade = Upgrade(cluster)
+
+        def replace(node: Node, build: Path) -> None:
+            expect("the exit code", node.stop(), 0)
+            node.binary = build
+            upgrade.restore()
+            upgrade.write()
+
+        cluster.start()
+        upgrade.create("before")
+        first, second, last = cluster.nodes
+        replace(first, new)
+        replace(second, new)
+        # Only a controller of the new build could raise the metadata format.
+        upgrade.elect_controller(new)
+        for node in (first, second):
+            expect("setting a group config", set_config(node), UNSUPPORTED_VERSION)
+            expect("group.version", group_version(node.bootstrap), 0)
+        replace(first, old)
+        upgrade.check("after a rollback")
+        replace(last, new)
+        expect("group.version while a node is rolled back", group_version(last.bootstrap), 0)
+        replace(first, new)
+        eventually("group.version is 1", lambda: all(group_version(node.bootstrap) == 1 for node in cluster.nodes))
+        expect("setting a group config", set_config(last), 0)
+        Member(first.bootstrap, "readers", "reader").join("before", PARTITIONS)
         upgrade.check("when all nodes are upgraded")
 
 

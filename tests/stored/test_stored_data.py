@@ -14,6 +14,8 @@ from pathlib import Path
 import generate_secured as secured
 import pytest
 from batch_client import Client, Producer, Record, encode
+from generate import LIVE_GROUP, LIVE_HEARTBEAT_MS, LONG_SESSIONS
+from group_client import Member, group_version
 from kafka import OffsetAndMetadata, TopicPartition
 from kafka.admin import KafkaAdminClient, NewTopic
 from stored_contents import Contents, check_same, read, read_file
@@ -25,7 +27,7 @@ from daemon import Chronik
 pytestmark = pytest.mark.chronik_only
 
 HERE = Path(__file__).resolve().parent
-SETTINGS = {
+SETTINGS = LONG_SESSIONS | {
     "CHRONIK_OFFSETS_TOPIC_NUM_PARTITIONS": "3",
     # The data ages in the repository, and must not expire.
     "CHRONIK_LOG_RETENTION_MS": "-1",
@@ -49,8 +51,18 @@ def unpack(archive: Path, directory: Path) -> None:
         tar.extractall(directory, filter="data")
 
 
+def resume_member(address: str, stored: Contents) -> None:
+    """The stored member of a consumer group (since format 5) continues at its epoch, under its group's config."""
+    for described in stored.get(f"group {LIVE_GROUP}", {}).get("members", []):
+        member = Member(address, LIVE_GROUP, described["id"], described["epoch"])
+        member.heartbeat()
+        expect("the member's epoch", member.epoch, described["epoch"])
+        expect("the member's heartbeat interval", member.interval_ms, LIVE_HEARTBEAT_MS)
+        member.commit("codecs", 0, 9)
+
+
 def write_more(bootstrap: str, stored: Contents, replicas: int) -> Contents:
-    """Write a batch to each partition, a record from each stored producer, a new topic and a group offset.
+    """Write a batch to each partition, a record from each stored producer, a new topic and group offsets.
 
     Returns the table of contents after these writes.
     """
@@ -77,13 +89,16 @@ def write_more(bootstrap: str, stored: Contents, replicas: int) -> Contents:
         expect("the first record of a new topic", client.produce("new", 0, encode([Record(None, b"1", 0)])), 0)
     admin.alter_group_offsets("simple", {TopicPartition("codecs", 0): OffsetAndMetadata(9, "new", -1)})
     admin.close()
+    first = bootstrap.split(",", maxsplit=1)[0]
+    eventually("data of any format gets group.version 1", lambda: group_version(first) == 1)
+    resume_member(first, stored)
     catch_up(bootstrap.split(","))
     return read(bootstrap)
 
 
 def check_preserved(stored: Contents, extended: Contents) -> None:
     """Check that the stored entries are unchanged, except for those that `write_more` overwrites."""
-    rewritten = ("log of ", "producer ", "group simple in codecs-0")
+    rewritten = ("log of ", "producer ", "group simple in codecs-0", f"group {LIVE_GROUP} in codecs-0")
     kept = {name: value for name, value in stored.items() if not name.startswith(rewritten)}
     check_same("after new records", {name: extended.get(name) for name in kept}, kept)
 
