@@ -9,18 +9,26 @@ use chronik_types::{TimestampMs, TopicPartition};
 use serde::Serialize;
 
 use crate::checks::{
-    Finding, Level, check_cluster_ids, run_http_checks, run_protocol_checks, run_sample_checks,
+    Finding, Level, check_cluster_ids, is_rebalance_stalled, run_http_checks, run_protocol_checks,
+    run_sample_checks,
 };
 use crate::disks::{NodeDisks, disks};
 use crate::error::AdminError;
 use crate::events::{Event, events};
-use crate::groups::{GroupList, fetch_groups};
+use crate::groups::{Group, GroupList, add_members, fetch_groups};
 use crate::layout::Layout;
 use crate::offsets::{OffsetSpec, Offsets, offsets_at};
 use crate::snapshot::Snapshot;
 
 /// The interval between the two samples. It is slightly longer than a consumer's default auto-commit interval.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(5_500);
+
+/// How long a consumer group's rebalance must stall to be reported. Members learn of a new target with their next
+/// heartbeat, and `group.consumer.max.heartbeat.interval.ms` is 15 s by default.
+pub(crate) const REBALANCE_STALL: Duration = Duration::from_secs(20);
+
+/// How often groups with a stalled rebalance are described again.
+const REBALANCE_POLL: Duration = Duration::from_secs(1);
 
 /// The timeout for HTTP ports. It is short because these ports are often unreachable from other machines.
 const HTTP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -73,6 +81,8 @@ pub(crate) struct SecondSample {
     pub(crate) disks: BTreeMap<i32, Result<NodeDisks, String>>,
     /// Recent events of Chronik nodes. Empty for Kafka.
     pub(crate) events: Vec<Event>,
+    /// The consumer groups whose rebalance has stalled for [`REBALANCE_STALL`], as last described.
+    pub(crate) stalled: Vec<Group>,
     /// The time between the two samples.
     pub(crate) elapsed_ms: u64,
     /// The start time of the first sample.
@@ -106,6 +116,7 @@ impl SecondSample {
             groups,
             disks,
             events: Vec::new(),
+            stalled: Vec::new(),
             elapsed_ms: now.0.abs_diff(began.0),
             began,
         })
@@ -130,6 +141,7 @@ pub fn doctor(
     let snapshot = Snapshot::take(client, Deadline::after(limit))?;
     // The other checks run during the pause.
     let pause = Deadline::after(SAMPLE_INTERVAL);
+    let stall = Deadline::after(REBALANCE_STALL);
     let ports = Deadline::after(limit.min(HTTP_TIMEOUT));
     let http_checks: Vec<&str> = HTTP_CHECKS.into_iter().filter(|check| is_wanted(check)).collect();
     let mut skipped = Vec::new();
@@ -153,7 +165,9 @@ pub fn doctor(
     if SAMPLED_CHECKS.iter().any(|check| is_wanted(check)) {
         Deadline::after(Duration::MAX).pause(pause.remaining().unwrap_or_default());
         let second = SecondSample::take(client, &snapshot, began, now(), Deadline::after(limit))?;
-        findings.extend(run_sample_checks(&snapshot, &SecondSample { events, ..second }));
+        let groups = if is_wanted("groups") { second.groups.groups.as_slice() } else { &[] };
+        let stalled = watch_rebalances(client, &snapshot.groups, groups, stall, limit);
+        findings.extend(run_sample_checks(&snapshot, &SecondSample { events, stalled, ..second }));
     }
     findings.retain(|finding| is_wanted(finding.check));
     findings.sort_by_key(|finding| finding.level);
@@ -167,6 +181,25 @@ pub fn doctor(
         findings,
         skipped,
     })
+}
+
+/// Returns the consumer groups whose rebalance stalls from the first sample until `end`. Returns as soon as there are
+/// none.
+fn watch_rebalances(
+    client: &Client,
+    first: &GroupList,
+    second: &[Group],
+    end: Deadline,
+    limit: Duration,
+) -> Vec<Group> {
+    let is_stalled =
+        |later: &Group| first.get(&later.id).is_some_and(|first| is_rebalance_stalled(first, later));
+    let mut stalled: Vec<Group> = second.iter().filter(|group| is_stalled(group)).cloned().collect();
+    while !stalled.is_empty() && end.pause(REBALANCE_POLL) {
+        add_members(client, &mut stalled, Deadline::after(limit));
+        stalled.retain(is_stalled);
+    }
+    stalled
 }
 
 pub(crate) fn join_thread<T>(thread: thread::ScopedJoinHandle<'_, T>) -> T {

@@ -161,10 +161,7 @@ mod tests {
             snapshot.groups.groups.push(Group {
                 commits: Some((0..10).map(|index| (TopicPartition::new(name.as_str(), index), 0)).collect()),
                 id: name,
-                state: String::new(),
-                kind: String::new(),
-                coordinator: 1,
-                members: Vec::new(),
+                ..Group::default()
             });
         }
         snapshot

@@ -1,11 +1,17 @@
-//! The `groups` check: finds groups with lag but no members, idle or stalled consumers, and repeated rebalances.
+//! The `groups` check: finds groups with lag but no members, idle or stalled consumers, and repeated or stalled
+//! rebalances.
+
+use std::collections::BTreeSet;
+
+use chronik_types::TopicPartition;
+use chronik_types::log_event::RebalanceCause;
 
 use super::{Finding, Subject};
-use crate::doctor::SecondSample;
+use crate::doctor::{REBALANCE_STALL, SecondSample};
 use crate::events::Event;
-use crate::groups::Group;
+use crate::groups::{CONSUMER, Group, Member};
 use crate::snapshot::Snapshot;
-use crate::text::{shell_quote, with_separators};
+use crate::text::{abbreviated_list, shell_quote, with_separators};
 use crate::time::parse_timestamp;
 
 const CHECK: &str = "groups";
@@ -15,6 +21,8 @@ const NAMED_MAX: usize = 3;
 /// them.
 const REBALANCES_MIN: usize = 5;
 const RECENT_MINUTES: i64 = 5;
+/// The epoch bumps per member that a consumer group needs for a start, two rolling restarts and a stop.
+const EPOCHS_PER_MEMBER_MAX: usize = 6;
 
 pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
     let mut abandoned: Vec<(&str, u64)> = snapshot
@@ -91,21 +99,27 @@ pub(super) fn check_consumers(snapshot: &Snapshot, second: &SecondSample) -> Vec
     findings
 }
 
-/// Reports groups that rebalance repeatedly, or that are rebalancing in both samples.
+/// Reports groups that rebalance repeatedly or do not finish a rebalance, and members that block a revocation.
 pub(super) fn check_rebalances(snapshot: &Snapshot, second: &SecondSample) -> Vec<Finding> {
     let since = second.began.0.saturating_sub(RECENT_MINUTES * 60_000);
-    let is_rebalancing = |group: &Group| {
-        matches!(&*group.state, "PreparingRebalance" | "CompletingRebalance" | "Assigning" | "Reconciling")
-    };
+    let is_rebalancing =
+        |group: &Group| matches!(&*group.state, "PreparingRebalance" | "CompletingRebalance");
     let findings = snapshot.groups.groups.iter().filter_map(|group| {
         let id = &group.id;
+        let stalled = second.stalled.iter().find(|it| it.id == *id);
+        if let Some(finding) = stalled.and_then(|later| blocked_revocation(group, later)) {
+            return Some(finding);
+        }
         let recent = second.events.iter().filter(|event| {
             event.about.as_ref() == Some(id)
+                && event.rebalance_reason().is_some()
                 && parse_timestamp(&event.time, second.began).is_some_and(|time| time.0 >= since)
         });
-        let causes: Vec<&str> = recent.filter_map(Event::rebalance_reason).collect();
-        let problem = if causes.len() >= REBALANCES_MIN && causes.len() > 2 * group.members.len() {
-            format!("has rebalanced {} times in {RECENT_MINUTES} minutes", causes.len())
+        let rebalances: Vec<&Event> = recent.collect();
+        let problem = if is_frequent(group, &rebalances) {
+            format!("has rebalanced {} times in {RECENT_MINUTES} minutes", rebalances.len())
+        } else if stalled.is_some() {
+            format!("is still rebalancing after {} s", REBALANCE_STALL.as_secs())
         } else if is_rebalancing(group)
             && second.groups.groups.iter().any(|it| it.id == *id && is_rebalancing(it))
         {
@@ -113,8 +127,9 @@ pub(super) fn check_rebalances(snapshot: &Snapshot, second: &SecondSample) -> Ve
         } else {
             return None;
         };
-        let cause = causes.last().map(|cause| format!("; latest cause: {cause}")).unwrap_or_default();
-        let command = if causes.is_empty() { "group describe" } else { "events" };
+        let cause = rebalances.last().and_then(|event| event.rebalance_reason());
+        let command = if cause.is_none() { "group describe" } else { "events" };
+        let cause = cause.map(|cause| format!("; latest cause: {cause}")).unwrap_or_default();
         let finding = Finding::warning(CHECK, format!("{id} {problem}{cause}"));
         Some(
             finding
@@ -123,4 +138,70 @@ pub(super) fn check_rebalances(snapshot: &Snapshot, second: &SecondSample) -> Ve
         )
     });
     findings.collect()
+}
+
+/// Returns whether a group has had more rebalances, given oldest first, than deployments explain.
+fn is_frequent(group: &Group, rebalances: &[&Event]) -> bool {
+    if rebalances.len() < REBALANCES_MIN || group.members_error.is_some() {
+        return false;
+    }
+    if group.kind != CONSUMER {
+        return rebalances.len() > 2 * group.members.len();
+    }
+    // Each join and each departure bumps the epoch, so undoing them gives the group's earlier sizes.
+    let (mut size, mut size_max, mut timeouts) = (group.members.len(), group.members.len(), 0);
+    for event in rebalances.iter().rev() {
+        match event.cause {
+            Some(RebalanceCause::Joined) => size = size.saturating_sub(1),
+            Some(RebalanceCause::Left | RebalanceCause::Timeout) => size += 1,
+            Some(_) | None => {}
+        }
+        size_max = size_max.max(size);
+        timeouts += usize::from(event.cause == Some(RebalanceCause::Timeout));
+    }
+    rebalances.len() > EPOCHS_PER_MEMBER_MAX * size_max || (timeouts >= REBALANCES_MIN && timeouts > size_max)
+}
+
+/// Returns whether a consumer group is in the same rebalance in both samples, or waits for the same revocation.
+pub(crate) fn is_rebalance_stalled(first: &Group, later: &Group) -> bool {
+    let is_rebalancing =
+        |group: &Group| group.group_epoch.is_some() && matches!(&*group.state, "Assigning" | "Reconciling");
+    is_rebalancing(first)
+        && is_rebalancing(later)
+        && (first.group_epoch == later.group_epoch || blockers(first, later).next().is_some())
+}
+
+/// Returns the members that have to revoke the same partitions in both samples, with these partitions. A member's
+/// epoch advances when it completes a revocation.
+fn blockers<'a>(
+    first: &'a Group,
+    later: &'a Group,
+) -> impl Iterator<Item = (&'a Member, Vec<&'a TopicPartition>)> {
+    later.members.iter().filter(|member| member.revoking().next().is_some()).filter_map(|member| {
+        let before = first.members.iter().find(|it| it.id == member.id && it.epoch == member.epoch)?;
+        let pending: BTreeSet<_> = before.revoking().collect();
+        let held: Vec<_> = member.revoking().filter(|id| pending.contains(id)).collect();
+        (!held.is_empty()).then_some((member, held))
+    })
+}
+
+/// Reports the first member that blocks a revocation, and counts the others.
+fn blocked_revocation(first: &Group, later: &Group) -> Option<Finding> {
+    let mut blockers = blockers(first, later);
+    let (member, held) = blockers.next()?;
+    let (id, name) = (&later.id, member.instance_id.as_ref().unwrap_or(&member.id));
+    let left = if member.has_left() { "has left and " } else { "" };
+    let others = match blockers.count() {
+        0 => String::new(),
+        count => format!("; {} members block it in total", count + 1),
+    };
+    let sentence = format!(
+        "consumer {} at {} (member {name}) blocks the rebalance of {id}: it {left}has not revoked {} after {} s{others}",
+        member.client_id,
+        member.host,
+        abbreviated_list(&held),
+        REBALANCE_STALL.as_secs()
+    );
+    let advice = format!("chronik group describe {} --members", shell_quote(id));
+    Some(Finding::warning(CHECK, sentence).advise(advice).about(Subject::Group(id.clone())))
 }

@@ -29,6 +29,7 @@ use crate::http_port::get_from_all;
 use crate::snapshot::Snapshot;
 
 pub(crate) use clusters::check as check_cluster_ids;
+pub(crate) use groups::is_rebalance_stalled;
 
 /// The severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 
 use chronik_client::{Address, Node};
 use chronik_types::TopicPartition;
+use chronik_types::log_event::RebalanceCause;
 
 use super::*;
 use crate::disks::NodeDisks;
-use crate::events::Event;
+use crate::events::{Event, EventKind};
 use crate::groups::{Group, Member};
 use crate::layout::{Layout, Partition, Topic};
 use crate::offsets::{OffsetAndTimestamp, Offsets};
@@ -207,9 +208,8 @@ fn idle_stalled_and_rebalancing_groups_are_reported() {
         let member = |partitions| Member {
             id: "m".into(),
             client_id: "reader".into(),
-            host: String::new(),
-            instance_id: None,
             partitions,
+            ..Member::default()
         };
         let mut snapshot = Snapshot { starts: offsets(20, 0), ends: offsets(30, 0), ..Snapshot::default() };
         snapshot.groups.groups.push(Group {
@@ -219,6 +219,7 @@ fn idle_stalled_and_rebalancing_groups_are_reported() {
             coordinator: 1,
             members: vec![member(vec![orders(0)]), member(Vec::new())],
             commits: Some(BTreeMap::from([(orders(0), committed)])),
+            ..Group::default()
         });
         let json = serde_json::json!({
             "time": format!("1970-01-01T{rebalanced_at}:00.000Z"),
@@ -243,6 +244,74 @@ fn idle_stalled_and_rebalancing_groups_are_reported() {
     ];
     assert_eq!(run("Stable", 10, "00:58"), wanted);
     assert_eq!(run("PreparingRebalance", 30, "00:10"), ["billing is still rebalancing after 5 s"]);
+}
+
+/// Builds a reconciling consumer group whose member `m` owns partitions 0 and 1 of `orders`.
+fn reconciling(group_epoch: i32, member_epoch: i32, target: &[i32]) -> Group {
+    let member = Member {
+        id: "m".into(),
+        client_id: "reader".into(),
+        host: "10.0.0.3".into(),
+        partitions: vec![orders(0), orders(1)],
+        epoch: Some(member_epoch),
+        target: Some(target.iter().copied().map(orders).collect()),
+        ..Member::default()
+    };
+    Group {
+        id: "billing".into(),
+        state: "Reconciling".into(),
+        kind: "consumer".into(),
+        group_epoch: Some(group_epoch),
+        members: vec![member],
+        ..Group::default()
+    }
+}
+
+#[test]
+fn only_a_stalled_consumer_group_rebalance_is_reported() {
+    let run = |later: Group| {
+        let (first, mut snapshot, mut second) =
+            (reconciling(3, 2, &[0]), Snapshot::default(), SecondSample::default());
+        second.stalled.extend(is_rebalance_stalled(&first, &later).then(|| later.clone()));
+        snapshot.groups.groups.push(first);
+        second.groups.groups.push(later);
+        messages(groups::check_rebalances(&snapshot, &second))
+    };
+    let blocked = "consumer reader at 10.0.0.3 (member m) blocks the rebalance of billing: it has not revoked orders-1 after 20 s";
+    assert_eq!(run(reconciling(3, 2, &[0])), [blocked]);
+    assert_eq!(run(reconciling(9, 2, &[])), [blocked], "other members joined meanwhile");
+    assert_eq!(run(reconciling(3, 3, &[0, 1])), ["billing is still rebalancing after 20 s"]);
+    assert_eq!(run(reconciling(9, 8, &[0])), [""; 0], "a later revocation of the same partition");
+    assert_eq!(run(reconciling(4, 2, &[1])), [""; 0], "a revocation of another partition");
+    assert_eq!(run(Group { state: "Stable".into(), ..reconciling(3, 3, &[0, 1]) }), [""; 0]);
+}
+
+#[test]
+fn deployments_of_a_consumer_group_are_not_frequent_rebalances() {
+    use RebalanceCause::{Joined, Left, Timeout};
+
+    let is_reported = |member_count, causes: &[Vec<RebalanceCause>]| {
+        let mut snapshot = Snapshot::default();
+        snapshot
+            .groups
+            .groups
+            .push(Group { members: vec![Member::default(); member_count], ..reconciling(1, 1, &[]) });
+        let event = |cause| Event {
+            time: "1970-01-01T00:00:00.000Z".into(),
+            about: Some("billing".into()),
+            kind: Some(EventKind::RebalanceStarted),
+            cause: Some(cause),
+            ..Event::default()
+        };
+        let events = causes.concat().into_iter().map(event).collect();
+        !groups::check_rebalances(&snapshot, &SecondSample { events, ..SecondSample::default() }).is_empty()
+    };
+    let (start, restart, stop) = (vec![Joined; 10], [Left, Joined].repeat(10), vec![Left; 10]);
+    assert!(!is_reported(9, &[start.clone(), restart.clone(), vec![Left]]));
+    assert!(!is_reported(0, &[start, restart.clone(), restart.clone(), stop]));
+    assert!(!is_reported(0, &[vec![Timeout; 10]]), "all members were killed once");
+    assert!(is_reported(2, &[restart]));
+    assert!(is_reported(3, &[[Timeout, Joined].repeat(5)]));
 }
 
 #[test]

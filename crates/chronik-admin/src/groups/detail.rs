@@ -26,10 +26,19 @@ pub struct GroupDetail {
     pub kind: String,
     /// The coordinator's node id.
     pub coordinator: i32,
+    /// The name of the assignor, if the group has one.
+    pub assignor: Option<String>,
+    /// The group epoch. Classic groups have none.
+    pub group_epoch: Option<i32>,
+    /// The group epoch for which the target assignment was computed.
+    pub assignment_epoch: Option<i32>,
     /// The total lag, or `None` if it is unknown for any partition.
     pub lag: Option<u64>,
     /// The group's members.
     pub members: Vec<Member>,
+    /// The reason why the members are unknown, such as a missing ACL on one of their topics.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub members_error: Option<String>,
     /// All partitions of the topics that the group consumes.
     pub partitions: Vec<GroupPartition>,
 }
@@ -51,6 +60,8 @@ pub struct GroupPartition {
     pub lag: Option<u64>,
     /// The id of the assigned member.
     pub member: Option<String>,
+    /// The id of the member whose target assignment has the partition.
+    pub target_member: Option<String>,
 }
 
 /// Describes one group.
@@ -86,6 +97,11 @@ impl GroupDetail {
             .iter()
             .flat_map(|member| member.partitions.iter().map(|id| (id, member.id.as_str())))
             .collect();
+        let targets: BTreeMap<&TopicPartition, &str> = group
+            .members
+            .iter()
+            .flat_map(|member| member.target.iter().flatten().map(|id| (id, member.id.as_str())))
+            .collect();
         let partitions = layout.ids().map(|id| {
             let committed = group.commits.as_ref().and_then(|commits| commits.get(&id).copied());
             let start = starts.get(&id).map(|found| found.offset);
@@ -101,6 +117,7 @@ impl GroupDetail {
                     .zip(end)
                     .map(|(start, end)| lag_of(committed, start, end)),
                 member: readers.get(&id).map(|member| (*member).to_owned()),
+                target_member: targets.get(&id).map(|member| (*member).to_owned()),
                 partition: id.partition.0,
                 topic: id.topic,
             }
@@ -111,8 +128,12 @@ impl GroupDetail {
             state: group.state,
             kind: group.kind,
             coordinator: group.coordinator,
+            assignor: group.assignor,
+            group_epoch: group.group_epoch,
+            assignment_epoch: group.assignment_epoch,
             lag,
             members: group.members,
+            members_error: group.members_error,
             partitions,
         }
     }
@@ -122,8 +143,12 @@ impl GroupDetail {
 /// if the group is empty.
 pub fn active_members_error(group: &GroupDetail) -> Option<AdminError> {
     const NAMED_MAX: usize = 5;
+    let operation = format!("cannot reset {}", group.group);
     if group.members.is_empty() {
-        return None;
+        let why = group.members_error.as_ref().filter(|_| group.state != "Empty")?;
+        let reason =
+            format!("the group is {}; stop its consumers first; its members are unknown: {why}", group.state);
+        return Some(AdminError::Rejected { operation, reason });
     }
     let names =
         group.members.iter().take(NAMED_MAX).map(|member| format!("{} at {}", member.client_id, member.host));
@@ -132,7 +157,7 @@ pub fn active_members_error(group: &GroupDetail) -> Option<AdminError> {
     let more = if more > 0 { format!(" and {more} more") } else { String::new() };
     let members = counted(group.members.len(), "member");
     Some(AdminError::Rejected {
-        operation: format!("cannot reset {}", group.group),
+        operation,
         reason: format!("the group has {members}; stop its consumers first: {names}{more}"),
     })
 }

@@ -6,26 +6,19 @@ use std::sync::Arc;
 use chronik_client::{Client, Deadline};
 use chronik_protocol::messages::list_groups_response::ListedGroup;
 use chronik_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
-use chronik_protocol::messages::{
-    ConsumerGroupDescribeRequest, DescribeGroupsRequest, ListGroupsRequest, OffsetFetchRequest,
-    OffsetFetchResponse,
-};
+use chronik_protocol::messages::{ListGroupsRequest, OffsetFetchRequest, OffsetFetchResponse};
 use chronik_types::TopicPartition;
 
-use super::Member;
+use super::{CLASSIC, Member, add_members};
 use crate::error::{reason, to_error};
 use crate::layout::Layout;
 use crate::offsets::{Offsets, in_partition_order};
 
 /// The first version of `OffsetFetch` that supports multiple groups.
 const MANY_GROUPS_VERSION: i16 = 8;
-/// The type of groups that use the KIP-848 consumer protocol.
-const CONSUMER: &str = "consumer";
-/// The type of classic groups. It is also assumed if a broker is too old to report types.
-const CLASSIC: &str = "classic";
 
 /// A group as reported by its coordinator.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Group {
     /// The group id.
     pub id: String,
@@ -35,8 +28,16 @@ pub struct Group {
     pub kind: String,
     /// The coordinator's node id.
     pub coordinator: i32,
+    /// The name of the assignor, if the group has one.
+    pub assignor: Option<String>,
+    /// The group epoch. Classic groups have none.
+    pub group_epoch: Option<i32>,
+    /// The group epoch for which the target assignment was computed.
+    pub assignment_epoch: Option<i32>,
     /// The group's members.
     pub members: Vec<Member>,
+    /// The reason why the members are unknown, such as a missing ACL on one of their topics.
+    pub members_error: Option<String>,
     /// The committed offsets, or `None` if they could not be fetched.
     pub commits: Option<BTreeMap<TopicPartition, i64>>,
 }
@@ -98,48 +99,9 @@ pub(crate) fn add_details(client: &Client, groups: &mut [Group], deadline: Deadl
     add_commits(client, groups, deadline);
 }
 
-fn ids_by_coordinator(groups: &[Group], is_selected: impl Fn(&str) -> bool) -> BTreeMap<i32, Vec<String>> {
-    let mut ids: BTreeMap<i32, Vec<String>> = BTreeMap::new();
-    for group in groups.iter().filter(|group| is_selected(&group.kind)) {
-        ids.entry(group.coordinator).or_default().push(group.id.clone());
-    }
-    ids
-}
-
-fn add_members(client: &Client, groups: &mut [Group], deadline: Deadline) {
-    let mut described: BTreeMap<String, (String, Vec<Member>)> = BTreeMap::new();
-    let classic = ids_by_coordinator(groups, |kind| kind == CLASSIC).into_iter();
-    let requests =
-        classic.map(|(node, groups)| (node, DescribeGroupsRequest { groups, ..Default::default() }));
-    for response in client.each(requests.collect(), deadline).into_values().flatten() {
-        for group in response.groups.into_iter().filter(|group| to_error(group.error_code).is_none()) {
-            let members = group.members.into_iter().map(Member::classic).collect();
-            described.insert(group.group_id, (group.group_state, members));
-        }
-    }
-    let modern = ids_by_coordinator(groups, |kind| kind == CONSUMER).into_iter();
-    let requests = modern
-        .map(|(node, group_ids)| (node, ConsumerGroupDescribeRequest { group_ids, ..Default::default() }))
-        .collect::<BTreeMap<_, _>>();
-    if !requests.is_empty() {
-        for response in client.each(requests, deadline).into_values().flatten() {
-            for group in response.groups.into_iter().filter(|group| to_error(group.error_code).is_none()) {
-                let members = group.members.into_iter().map(Member::consumer).collect();
-                described.insert(group.group_id, (group.group_state, members));
-            }
-        }
-    }
-    for group in groups {
-        if let Some((state, members)) = described.remove(&group.id) {
-            group.state = state;
-            group.members = members;
-        }
-    }
-}
-
 fn add_commits(client: &Client, groups: &mut [Group], deadline: Deadline) {
     let mut commits = BTreeMap::new();
-    let ids = ids_by_coordinator(groups, |kind| kind != "share");
+    let ids = Group::ids_by_coordinator(groups, |group| group.kind != "share");
     let about = |id: &String| OffsetFetchRequestGroup {
         group_id: id.clone(),
         member_epoch: -1,
@@ -215,16 +177,32 @@ impl Group {
             state: group.group_state,
             kind: kind.unwrap_or_else(|| CLASSIC.to_owned()),
             coordinator,
-            members: Vec::new(),
-            commits: None,
+            ..Self::default()
         }
     }
 
-    /// Returns the topics for which the group has committed offsets or assignments.
+    pub(super) fn ids_by_coordinator(
+        groups: &[Self],
+        is_selected: impl Fn(&Self) -> bool,
+    ) -> BTreeMap<i32, Vec<String>> {
+        let mut ids: BTreeMap<i32, Vec<String>> = BTreeMap::new();
+        for group in groups.iter().filter(|group| is_selected(group)) {
+            ids.entry(group.coordinator).or_default().push(group.id.clone());
+        }
+        ids
+    }
+
+    /// Returns whether the group has members. If they are unknown, its state decides.
+    pub fn is_active(&self) -> bool {
+        !self.members.is_empty() || (self.members_error.is_some() && self.state != "Empty")
+    }
+
+    /// Returns the topics for which the group has committed offsets, or current or target assignments.
     pub fn topics(&self) -> BTreeSet<&Arc<str>> {
         let committed = self.commits.iter().flat_map(BTreeMap::keys);
         let assigned = self.members.iter().flat_map(|member| &member.partitions);
-        let mut topics: Vec<_> = committed.chain(assigned).map(|id| &id.topic).collect();
+        let targets = self.members.iter().flat_map(|member| member.target.iter().flatten());
+        let mut topics: Vec<_> = committed.chain(assigned).chain(targets).map(|id| &id.topic).collect();
         topics.dedup_by(|one, other| Arc::ptr_eq(one, other));
         topics.into_iter().collect()
     }

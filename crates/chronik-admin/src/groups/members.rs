@@ -1,15 +1,20 @@
 //! Group members, decoded from the classic and the KIP-848 describe responses.
 
 use bytes::Bytes;
-use chronik_protocol::messages::consumer_group_describe_response::Member as ConsumerMember;
+use chronik_protocol::messages::consumer_group_describe_response::{Assignment, Member as ConsumerMember};
 use chronik_protocol::messages::describe_groups_response::DescribedGroupMember;
 use chronik_protocol::messages::{ConsumerProtocolAssignment, Message as _};
 use chronik_protocol::wire::Reader;
 use chronik_types::TopicPartition;
 use serde::{Serialize, Serializer};
 
-/// A member of a group.
-#[derive(Clone, Debug, Serialize)]
+use super::{CLASSIC, CONSUMER};
+
+/// The epoch of a static member that has left and is expected to return.
+const LEFT_STATIC_EPOCH: i32 = -2;
+
+/// A member of a group. The epoch, subscription and target are `None` in a classic group.
+#[derive(Clone, Debug, Default, Serialize)]
 pub struct Member {
     /// The member id.
     pub id: String,
@@ -20,13 +25,35 @@ pub struct Member {
     /// The `group.instance.id` of a static member.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub instance_id: Option<String>,
-    /// The assigned partitions.
+    /// The assigned partitions, including those that the member has yet to revoke.
     #[serde(serialize_with = "names")]
     pub partitions: Vec<TopicPartition>,
+    /// The member's protocol, `classic` or `consumer`, if the coordinator reports it.
+    pub protocol: Option<&'static str>,
+    /// The member epoch.
+    pub epoch: Option<i32>,
+    /// The names of the subscribed topics.
+    pub subscribed_topics: Option<Vec<String>>,
+    /// The regular expression of the subscribed topics.
+    pub subscribed_regex: Option<String>,
+    /// The target assignment, sorted.
+    #[serde(serialize_with = "optional_names")]
+    pub target: Option<Vec<TopicPartition>>,
 }
 
 fn names<S: Serializer>(partitions: &[TopicPartition], serializer: S) -> Result<S::Ok, S::Error> {
     serializer.collect_seq(partitions.iter().map(ToString::to_string))
+}
+
+#[expect(clippy::ref_option, reason = "serde requires this signature")]
+fn optional_names<S: Serializer>(
+    partitions: &Option<Vec<TopicPartition>>,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    match partitions {
+        Some(partitions) => names(partitions, serializer),
+        None => serializer.serialize_none(),
+    }
 }
 
 impl Member {
@@ -37,26 +64,55 @@ impl Member {
             host: without_slash(member.client_host),
             instance_id: member.group_instance_id,
             partitions: assigned(&member.member_assignment),
+            protocol: Some(CLASSIC),
+            ..Self::default()
         }
     }
 
-    pub(super) fn consumer(member: ConsumerMember) -> Self {
-        let topics = member.assignment.topic_partitions.into_iter();
-        let partitions = topics.flat_map(|topic| {
-            let name: std::sync::Arc<str> = topic.topic_name.into();
-            topic
-                .partitions
-                .into_iter()
-                .map(move |index| TopicPartition::new(std::sync::Arc::clone(&name), index))
-        });
+    pub(super) fn consumer(mut member: ConsumerMember) -> Self {
+        member.subscribed_topic_names.sort();
         Self {
             id: member.member_id,
             client_id: member.client_id,
             host: without_slash(member.client_host),
             instance_id: member.instance_id,
-            partitions: partitions.collect(),
+            partitions: sorted(member.assignment),
+            protocol: match member.member_type {
+                0 => Some(CLASSIC),
+                1 => Some(CONSUMER),
+                _ => None,
+            },
+            epoch: Some(member.member_epoch),
+            subscribed_topics: Some(member.subscribed_topic_names),
+            subscribed_regex: member.subscribed_topic_regex.filter(|regex| !regex.is_empty()),
+            target: Some(sorted(member.target_assignment)),
         }
     }
+
+    /// Returns the assigned partitions that are not in the target assignment.
+    pub fn revoking(&self) -> impl Iterator<Item = &TopicPartition> {
+        let is_revoked =
+            |id: &&TopicPartition| self.target.as_ref().is_some_and(|it| it.binary_search(id).is_err());
+        self.partitions.iter().filter(is_revoked)
+    }
+
+    /// Returns whether this is a static member that has left. It keeps its partitions until its session expires.
+    pub fn has_left(&self) -> bool {
+        self.epoch == Some(LEFT_STATIC_EPOCH)
+    }
+}
+
+fn sorted(assignment: Assignment) -> Vec<TopicPartition> {
+    let partitions = assignment.topic_partitions.into_iter().flat_map(|topic| {
+        let name: std::sync::Arc<str> = topic.topic_name.into();
+        topic
+            .partitions
+            .into_iter()
+            .map(move |index| TopicPartition::new(std::sync::Arc::clone(&name), index))
+    });
+    let mut partitions: Vec<_> = partitions.collect();
+    partitions.sort();
+    partitions
 }
 
 /// Strips the slash from Java's address format, `/10.0.0.3`.
@@ -79,4 +135,40 @@ pub(crate) fn assigned(assignment: &Bytes) -> Vec<TopicPartition> {
             .map(move |index| TopicPartition::new(std::sync::Arc::clone(&name), index))
     });
     partitions.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_protocol::messages::consumer_group_describe_response::TopicPartitions;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn consumer_member_revokes_the_partitions_outside_its_target() {
+        let orders = |partitions| Assignment {
+            topic_partitions: vec![TopicPartitions {
+                topic_name: "orders".into(),
+                partitions,
+                ..Default::default()
+            }],
+        };
+        let member = Member::consumer(ConsumerMember {
+            member_epoch: 3,
+            subscribed_topic_names: vec!["orders".into()],
+            subscribed_topic_regex: Some(String::new()),
+            assignment: orders(vec![1, 0]),
+            target_assignment: orders(vec![2, 0]),
+            member_type: 0,
+            ..Default::default()
+        });
+        assert_eq!(member.revoking().collect::<Vec<_>>(), [&TopicPartition::new("orders", 1)]);
+        let wanted = json!({
+            "id": "", "client_id": "", "host": "", "protocol": "classic", "epoch": 3,
+            "subscribed_topics": ["orders"], "subscribed_regex": null,
+            "partitions": ["orders-0", "orders-1"], "target": ["orders-0", "orders-2"],
+        });
+        assert_eq!(json!(member), wanted);
+        assert_eq!(Member { target: None, ..member }.revoking().count(), 0);
+    }
 }

@@ -1,11 +1,13 @@
 //! Consumer groups: members, committed offsets and lag.
 
+mod describe;
 mod detail;
 mod fetch;
 mod members;
 
 use serde::Serialize;
 
+pub(crate) use describe::add_members;
 pub use detail::{GroupDetail, GroupPartition, active_members_error, describe_group};
 pub(crate) use fetch::add_details;
 pub use fetch::{Group, GroupList, fetch_groups};
@@ -15,6 +17,11 @@ pub(crate) use members::assigned;
 use crate::error::AdminError;
 use crate::layout::Layout;
 use crate::offsets::Offsets;
+
+/// The type of groups that use the KIP-848 consumer protocol.
+pub(crate) const CONSUMER: &str = "consumer";
+/// The type of classic groups. It is also assumed if a broker is too old to report types.
+const CLASSIC: &str = "classic";
 
 /// A group's entry in the group list.
 #[derive(Clone, Debug, Serialize)]
@@ -30,6 +37,9 @@ pub struct GroupSummary {
     pub coordinator: i32,
     /// The number of members.
     pub member_count: usize,
+    /// The reason why the members are unknown. Their number is then 0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub members_error: Option<String>,
     /// The total lag, or `None` if the coordinator or a partition leader did not respond.
     pub lag: Option<u64>,
     /// The topics for which the group has committed offsets or assignments.
@@ -45,6 +55,7 @@ impl Group {
             kind: self.kind.clone(),
             coordinator: self.coordinator,
             member_count: self.members.len(),
+            members_error: self.members_error.clone(),
             lag: self.lag(layout, starts, ends),
             topics: self.topics().into_iter().map(ToString::to_string).collect(),
         }
