@@ -1,15 +1,15 @@
-"""`consume --group` is a consumer group member."""
+"""`consume --group` is a consumer group member, and the group commands show groups of the consumer protocol."""
 
 from __future__ import annotations
 
 import signal
 import subprocess
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 
 import pytest
-from cli_tool import TIMEOUT_S, Tool, make_topic
+from cli_tool import TIMEOUT_S, Tool, make_topic, rows
 from confluent_kafka import Consumer
 
 from cluster import eventually
@@ -97,3 +97,55 @@ def test_partitions_are_shared_and_handed_over_on_interrupt(tool: Tool, assignor
     assert "chronik" not in assignments(tool, group)
     assert tool.json("group", "describe", group)["partitions"][int(own)]["committed"] == 1
     consumer.close()
+
+
+def test_consumer_protocol_group_is_described_and_its_blocking_member_is_named(tool: Tool) -> None:
+    """A consumer that does not poll keeps sending heartbeats, but cannot revoke its partitions."""
+    name, group = make_topic(tool, "cli-848", "-p", "2"), topic_name("cli-848")
+    tool.text("produce", name, "-p", "0", given=b"x\n" * 3)
+    settings = {
+        "bootstrap.servers": tool.environment["CHRONIK_BOOTSTRAP"],
+        "group.id": group,
+        "group.protocol": "consumer",
+        "enable.auto.commit": "false",
+    }
+
+    def has_state(state: str, polling: list[Consumer], **counts: int) -> bool:
+        for consumer in polling:
+            consumer.poll(0.1)
+        found = tool.json("group", "describe", group)
+        return (found["state"], {it["client_id"]: len(it["partitions"]) for it in found["members"]}) == (state, counts)
+
+    def findings() -> list[str]:
+        found = tool.json("doctor", "groups")["findings"]
+        return [it["sentence"] for it in found if it.get("about") == {"group": group}]
+
+    with (
+        closing(Consumer(settings | {"client.id": "slow"})) as slow,
+        closing(Consumer(settings | {"client.id": "new"})) as new,
+    ):
+        slow.subscribe([name], on_revoke=lambda *_: None)
+        eventually("one member has both", lambda: has_state("Stable", [slow], slow=2) and len(slow.assignment()) == 2)
+        [listed] = tool.json("group", "list", group)["groups"]
+        assert (listed["type"], listed["member_count"], listed["lag"]) == ("consumer", 1, 3)
+        assert "stop its consumers first: slow at" in tool.error_text("group", "reset", group, "--to", "end", "--yes")
+
+        new.subscribe([name])
+        eventually("the target changes", lambda: has_state("Reconciling", [new], slow=2, new=0))
+        [finding] = findings()
+        assert finding.startswith("consumer slow at ") and f"has not revoked {name}-" in finding, finding
+        lines = tool.text("group", "describe", group, "--members").splitlines()
+        assert lines[1].startswith("Type consumer, assignor uniform, group epoch "), lines
+        [cells] = [it for it in rows("\n".join(lines[2:])) if it[0] == "slow"]
+        assert (cells[2], cells[4], cells[5], cells[7]) == ("consumer", name, f"{name}:0,1", "revoking")
+        assert cells[6] in {f"{name}:0", f"{name}:1"}
+        assert "slow -> new" in tool.text("group", "describe", group)
+
+        eventually("each has one", lambda: has_state("Stable", [slow, new], slow=1, new=1))
+        assert findings() == []
+    eventually("the members have left", lambda: has_state("Empty", []))
+    tool.text("group", "reset", group, "--topic", name, "--to", "end", "--yes")
+    described = tool.json("group", "describe", group)
+    assert [it["committed"] for it in described["partitions"]] == [3, 0]
+    tool.text("group", "delete", group, "--yes")
+    assert f"group {group} does not exist" in tool.error_text("group", "describe", group)

@@ -14,7 +14,7 @@ use crate::session::Session;
 #[derive(Debug, Args)]
 #[command(
     after_help = "Run it on the machine or in the container of the affected client. It takes about 6 s, because it samples \
- the cluster twice to measure progress.\n\nExamples:\n  chronik doctor\n  chronik doctor advertised versions \
+ the cluster twice to measure progress, and up to 20 s while a group is rebalancing.\n\nExamples:\n  chronik doctor\n  chronik doctor advertised versions \
  --format json"
 )]
 pub(crate) struct Arguments {

@@ -60,14 +60,15 @@ fn print(session: &mut Session, groups: &[GroupSummary], missing: &[String]) -> 
         session.output.json(&GroupListOutput { groups, missing })?;
         return Ok(Exit::Success);
     }
-    let mut table = Table::new(&["GROUP", "STATE", ">MEMBERS", ">LAG", "TOPICS"]);
+    let mut table = Table::new(&["GROUP", "STATE", ">MEMBERS", ">LAG", "TOPICS", "TYPE"]);
     for group in groups {
         table.row([
             group.group.clone(),
             group.state.clone(),
-            group.member_count.to_string(),
+            dash(group.members_error.is_none().then_some(group.member_count)),
             dash(group.lag.map(with_separators)),
             if group.topics.is_empty() { "-".to_owned() } else { group.topics.join(", ") },
+            group.kind.clone(),
         ]);
     }
     if table.is_empty() {

@@ -1,7 +1,6 @@
 //! `kafka-consumer-groups`: lists, describes and deletes consumer groups.
 
 use chronik_admin::{Group, Layout, OffsetSpec, delete_group, fetch_groups, offsets_at};
-use chronik_protocol::messages::{ConsumerGroupDescribeRequest, DescribeGroupsRequest};
 use chronik_types::TopicPartition;
 
 use super::connect::{self, Cluster};
@@ -9,10 +8,10 @@ use super::error::{ToolError, fail};
 use super::flags::Flags;
 use super::print::{join, or_dash, row};
 use super::{Call, group_reset};
-use crate::output::note;
+use crate::output::{note, partitions};
 
 const FLAGS: &str =
-    "list describe delete reset-offsets group= all-groups offsets members state=? type=? timeout=";
+    "list describe delete reset-offsets group= all-groups offsets members state=? type=? timeout= verbose";
 
 pub(super) fn run(call: &mut Call) -> Result<(), ToolError> {
     let flags = Flags::parse(call, &[connect::FLAGS, FLAGS, group_reset::FLAGS])?;
@@ -22,6 +21,11 @@ pub(super) fn run(call: &mut Call) -> Result<(), ToolError> {
     }
     if action != "reset-offsets" {
         flags.reject_with(action, &["topic", "all-topics"])?;
+    }
+    if flags.has("verbose") && !(action == "describe" && (flags.has("members") || flags.has("state"))) {
+        return Err(ToolError::Unsupported(
+            "the flag --verbose without --describe and --members or --state".to_owned(),
+        ));
     }
     let cluster = Cluster::connect(call, &flags)?;
     let mut list = fetch_groups(&cluster.client, cluster.deadline());
@@ -100,6 +104,9 @@ fn delete(call: &mut Call, cluster: &Cluster, ids: &[&str]) {
 
 fn describe(call: &mut Call, cluster: &Cluster, flags: &Flags, group: &Group) -> Result<(), ToolError> {
     let id = &group.id;
+    if let Some(why) = &group.members_error {
+        return fail(format!("cannot describe group {id}: {why}"));
+    }
     match group.state.as_str() {
         "Empty" => note(&format!("Consumer group '{id}' has no active members.")),
         "Stable" => {}
@@ -107,17 +114,28 @@ fn describe(call: &mut Call, cluster: &Cluster, flags: &Flags, group: &Group) ->
     }
     let header = |names: &str| vec![names.split(',').map(str::to_owned).collect()];
     let (mut rows, widths): (Vec<Vec<String>>, &[usize]);
-    if flags.has("members") {
+    if flags.has("members") && flags.has("verbose") {
+        (rows, widths) = verbose_member_rows(group);
+    } else if flags.has("members") {
         (rows, widths) = (header("GROUP,CONSUMER-ID,HOST,CLIENT-ID,#PARTITIONS,"), &[15; 5]);
         rows.extend(group.members.iter().map(|it| {
             row(&[id, &it.id, &format!("/{}", it.host), &it.client_id, &it.partitions.len(), &""])
         }));
     } else if flags.has("state") {
-        (rows, widths) =
-            (header("GROUP,COORDINATOR (ID),ASSIGNMENT-STRATEGY,STATE,#MEMBERS"), &[15, 25, 20, 20]);
         let node = cluster.client.nodes().into_iter().find(|node| node.id == group.coordinator);
         let coordinator = format!("{}  ({})", or_dash(node.map(|node| node.address)), group.coordinator);
-        rows.push(row(&[id, &coordinator, &assignor(cluster, group)?, &group.state, &group.members.len()]));
+        let mut cells = row(&[id, &coordinator, &or_dash(group.assignor.as_ref()), &group.state]);
+        let mut names = "GROUP,COORDINATOR (ID),ASSIGNMENT-STRATEGY,STATE".to_owned();
+        widths = if flags.has("verbose") {
+            names.push_str(",GROUP-EPOCH,TARGET-ASSIGNMENT-EPOCH");
+            cells.extend([group.group_epoch, group.assignment_epoch].map(or_dash));
+            &[15, 25, 20, 20, 15, 25]
+        } else {
+            &[15, 25, 20, 20]
+        };
+        cells.push(group.members.len().to_string());
+        rows = header(&format!("{names},#MEMBERS"));
+        rows.push(cells);
     } else {
         rows = header("GROUP,TOPIC,PARTITION,CURRENT-OFFSET,LOG-END-OFFSET,LAG,CONSUMER-ID,HOST,CLIENT-ID");
         widths = &[15, 15, 10, 15, 15, 15, 15, 15];
@@ -130,16 +148,31 @@ fn describe(call: &mut Call, cluster: &Cluster, flags: &Flags, group: &Group) ->
     Ok(())
 }
 
-fn assignor(cluster: &Cluster, group: &Group) -> Result<String, ToolError> {
-    let (client, ids, deadline) = (&cluster.client, vec![group.id.clone()], cluster.deadline());
-    let name = if group.kind == "consumer" {
-        let request = ConsumerGroupDescribeRequest { group_ids: ids, ..Default::default() };
-        client.node(group.coordinator, &request, deadline)?.groups.pop().map(|group| group.assignor_name)
-    } else {
-        let request = DescribeGroupsRequest { groups: ids, ..Default::default() };
-        client.node(group.coordinator, &request, deadline)?.groups.pop().map(|group| group.protocol_data)
-    };
-    Ok(or_dash(name.filter(|name| !name.is_empty())))
+/// Returns the table of `--members --verbose`, and its column widths.
+fn verbose_member_rows(group: &Group) -> (Vec<Vec<String>>, &'static [usize]) {
+    const HEADER: &str = "GROUP,CONSUMER-ID,HOST,CLIENT-ID,#PARTITIONS,CURRENT-EPOCH,CURRENT-ASSIGNMENT,TARGET-EPOCH,\
+                          TARGET-ASSIGNMENT,UPGRADED";
+    let mut rows: Vec<Vec<String>> = vec![HEADER.split(',').map(str::to_owned).collect()];
+    rows.extend(group.members.iter().map(|it| {
+        let mut cells =
+            row(&[&group.id, &it.id, &format!("/{}", it.host), &it.client_id, &it.partitions.len()]);
+        cells.extend([
+            or_dash(it.epoch),
+            partitions(&it.partitions),
+            or_dash(group.assignment_epoch),
+            or_dash(it.target.as_deref().map(partitions)),
+            or_dash(it.protocol.map(|protocol| protocol == "consumer")),
+        ]);
+        cells
+    }));
+    // Kafka shows the last column only during a migration.
+    let is_used = |protocol| group.members.iter().any(|it| it.protocol == Some(protocol));
+    if !(is_used("classic") && is_used("consumer")) {
+        for cells in &mut rows {
+            cells.pop();
+        }
+    }
+    (rows, &[15, 15, 15, 15, 15, 15, 20, 15, 20])
 }
 
 fn offset_rows(cluster: &Cluster, group: &Group) -> Result<Vec<Vec<String>>, ToolError> {

@@ -32,7 +32,7 @@ pub(super) fn run<'a>(
     }
     let mut rows = vec![row(&[&"GROUP", &"TOPIC", &"PARTITION", &"NEW-OFFSET"])];
     for (id, group) in groups {
-        if let Some(Group { state, .. }) = group.filter(|group| !group.members.is_empty()) {
+        if let Some(Group { state, .. }) = group.filter(|group| group.is_active()) {
             let text = format!(
                 "Assignments can only be reset if the group '{id}' is inactive, but the current state is {state}."
             );

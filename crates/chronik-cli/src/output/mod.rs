@@ -19,7 +19,7 @@ pub(crate) use payload::PayloadFormats;
 pub(crate) use progress::Progress;
 pub(crate) use records::{RecordFormat, RecordPrinter};
 pub(crate) use table::Table;
-pub(crate) use units::{bytes, dash, ids};
+pub(crate) use units::{bytes, dash, ids, partitions};
 
 /// Buffered standard output with its terminal and color settings.
 #[derive(Debug)]

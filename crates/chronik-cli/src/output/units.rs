@@ -1,6 +1,9 @@
 //! Formats sizes, optional values and id lists for tables.
 
+use std::collections::BTreeMap;
 use std::fmt::Display;
+
+use chronik_types::TopicPartition;
 
 /// Formats a size in decimal units: `440 kB`, `5.9 MB`.
 #[expect(clippy::cast_precision_loss, reason = "three digits are shown")]
@@ -32,9 +35,29 @@ pub(crate) fn ids(ids: &[i32]) -> String {
     ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
 }
 
+/// Formats partitions as Kafka's tools do: `clicks:2;orders:0,1`, or `-` if there are none.
+pub(crate) fn partitions(partitions: &[TopicPartition]) -> String {
+    let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
+    for id in partitions {
+        topics.entry(&id.topic).or_default().push(id.partition.0);
+    }
+    let topics = topics.into_iter().map(|(topic, mut indexes)| {
+        indexes.sort_unstable();
+        format!("{topic}:{}", ids(&indexes))
+    });
+    dash(topics.reduce(|all, topic| all + ";" + &topic))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn partitions_are_sorted_and_grouped_by_topic() {
+        let ids = [("orders", 10), ("clicks", 2), ("orders", 9)]
+            .map(|(topic, index)| TopicPartition::new(topic, index));
+        assert_eq!([partitions(&ids), partitions(&[])], ["clicks:2;orders:9,10", "-"]);
+    }
 
     #[test]
     fn sizes_have_two_or_three_digits() {
