@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from confluent_kafka import Producer
+from confluent_kafka import Consumer, Producer
 from console_driver import (
     PHONE,
     SCREENSHOTS,
@@ -38,7 +38,7 @@ from ports import free_ports
 import log_messages
 import wire
 from checks import expect
-from cluster import Cluster, eventually
+from cluster import Cluster, catch_up, eventually
 from scene import LARGE_NUMBER, LARGE_VALUE_BYTES, Scene
 
 pytestmark = pytest.mark.chronik_only
@@ -449,6 +449,33 @@ def test_reset_of_an_active_group_is_rejected_and_names_its_members(
 def test_group_page_shows_the_cause_of_a_rebalance(console: Console) -> None:
     with console.page("groups/search") as page:
         page.get_by_text(re.compile(r"preparing to rebalance: member search-1\S* joined")).first.wait_for()
+
+
+def test_group_page_shows_the_assignments_of_a_consumer_protocol_group(
+    console: Console, cluster: Cluster, port: int
+) -> None:
+    """The client id is shown as text."""
+    with cluster.nodes[0].connect() as connection:
+        expect("topic", wire.create_topic(connection, "parcels"), 0)
+    catch_up(cluster.bootstrap.split(","))
+    client_id = "<b>courier</b>"
+    settings = {"group.id": "shipping", "group.protocol": "consumer", "client.id": client_id}
+    with contextlib.closing(Consumer(settings | {"bootstrap.servers": cluster.bootstrap})) as consumer:
+        consumer.subscribe(["parcels"])
+
+        def is_assigned() -> bool:
+            consumer.poll(0.1)
+            return [it["partitions"] for it in api(port, "groups/shipping")["members"]] == [["parcels-0"]]
+
+        eventually("the member has its partition", is_assigned)
+        with console.page("groups/shipping") as page:
+            page.get_by_text(re.compile(r"Type consumer, assignor uniform, group epoch \d+")).wait_for()
+            member = page.get_by_role("region", name="Assignments").locator("tbody tr")
+            member.wait_for()
+            client, protocol, epoch, *topics, _ = member.locator("td").all_inner_texts()
+            expect("member", (client.startswith(client_id), protocol, int(epoch) > 0), (True, "consumer", True))
+            expect("subscription, current and target", topics, ["parcels", "parcels-0", "parcels-0"])
+            check_both_themes(page, "a consumer group")
 
 
 def test_group_can_be_reset_on_a_topic_that_it_never_consumed(browser: Browser, cluster: Cluster) -> None:

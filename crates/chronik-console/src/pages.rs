@@ -113,6 +113,7 @@ fn readers<'a>(view: &ClusterView, topic: &Arc<str>, groups: impl Iterator<Item 
             "group": group.id,
             "state": group.state,
             "member_count": group.members.len(),
+            "members_error": group.members_error,
             "lag": group.lag_in(topic, &snapshot.layout, &snapshot.starts, &snapshot.ends),
         })
     };
@@ -208,10 +209,14 @@ fn explain_lag(group: &GroupDetail) -> String {
             "It has no members. Start its consumers; they resume from the committed offsets.".to_owned()
         }
         ("Empty", _) => "It has no members.".to_owned(),
-        ("PreparingRebalance" | "CompletingRebalance" | "Assigning" | "Reconciling", _) => {
+        ("Assigning" | "Reconciling", _) => {
+            "It is rebalancing. Members that use the consumer protocol keep consuming the partitions that do not move.".to_owned()
+        }
+        ("PreparingRebalance" | "CompletingRebalance", _) => {
             "It is rebalancing and may not consume until that finishes.".to_owned()
         }
         ("Dead", _) => "It has been deleted.".to_owned(),
+        _ if group.members_error.is_some() => "Its members are unknown.".to_owned(),
         (_, members) => format!("It has {}.", counted(members, "member")),
     };
     format!("{lag} {state}")

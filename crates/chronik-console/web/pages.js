@@ -125,7 +125,7 @@ const TOPIC_TABS = {
     ${button(app, "Delete…", { ...deletion(name, name, `${path(name)}/delete`, () => (location.hash = "#/topics")), verb: "Delete topic" })}</p>
     ${command(`chronik topic describe ${shellQuote(name)}`)}`,
   groups: (data) => html`${table([["Group"], ["State"], ["Members", "n"], ["Lag", "n"]],
-    data.groups.map((group) => row([[html`<a href=${link("groups", group.group)}>${group.group}</a>`, "wrap"], [groupState(group)], [count(group.member_count), "n"], [count(group.lag), "n"]])),
+    data.groups.map((group) => row([[html`<a href=${link("groups", group.group)}>${group.group}</a>`, "wrap"], [groupState(group)], [memberCount(group), "n"], [count(group.lag), "n"]])),
     "No group consumes this topic.", "Groups")}`,
   settings: (_, app, name) => {
     const { configs, error } = app.fetchOnce(`topics/${encodeURIComponent(name)}/configs`);
@@ -157,17 +157,41 @@ function settingValue({ name, value }) {
 const groupState = (group) =>
   group.state === "Empty" ? (group.lag ? warned("no members") : html`<span class="muted">no members</span>`) : group.state === "Stable" ? good("stable") : warned(group.state);
 
+const memberCount = (group) => count(group.members_error ? null : group.member_count);
+
+/** Summarizes a group's type, assignor and epochs. Classic groups have no epochs. */
+const groupProtocol = (group) =>
+  [["Type", group.type], ["assignor", group.assignor], ["group epoch", group.group_epoch], ["assignment epoch", group.assignment_epoch]]
+    .filter(([, value]) => value !== null).map((pair) => pair.join(" ")).join(", ");
+
+/** Renders the current and target assignments of a consumer group's members. */
+function assignments(members) {
+  const list = (names) => [names.join(", ") || "–", "wrap"];
+  const rows = members.map((member) => {
+    const target = new Set(member.target);
+    // Epoch -2 marks a static member that is expected to return.
+    const status = member.epoch === -2 ? warned("left temporarily") : member.partitions.some((name) => !target.has(name)) ? warned("revoking") : nothing;
+    return row([
+      [html`${member.client_id}<small class="muted">${clipped(member.instance_id ?? member.id)}</small>`, "wrap"], [member.protocol ?? "–", "wide"], [member.epoch, "n wide"],
+      [[...member.subscribed_topics, ...(member.subscribed_regex ? [`/${member.subscribed_regex}/`] : [])].join(", ") || "–", "wrap wide"],
+      list(member.partitions), list(member.target), [status],
+    ]);
+  });
+  return html`<h2>Assignments</h2>
+    ${table([["Client"], ["Protocol", "wide"], ["Epoch", "n wide"], ["Subscription", "wide"], ["Current"], ["Target"], ["Status"]], rows, "", "Assignments")}`;
+}
+
 const groups = {
   title: () => "Groups",
   dataPath: (_, query) => `groups?${query}`,
   draw(data, app, _, query) {
     const rows = data.groups.map((group) => row([
-      [html`<a href=${link("groups", group.group)}>${group.group}</a>`, "wrap"], [groupState(group)], [count(group.member_count), "n wide"], [count(group.lag), "n"],
-      [group.topics.map((name) => html`<span><a href=${link("topics", name)}>${name}</a></span> `), "readers wide"], [`node ${group.coordinator}`, "wide"],
+      [html`<a href=${link("groups", group.group)}>${group.group}</a>`, "wrap"], [groupState(group)], [memberCount(group), "n wide"], [count(group.lag), "n"],
+      [group.topics.map((name) => html`<span><a href=${link("topics", name)}>${name}</a></span> `), "readers wide"], [group.type, "wide"], [`node ${group.coordinator}`, "wide"],
     ]));
     return html`<h1>Groups</h1><p class="sub">Consumer groups with their topics and lag.</p>${missing(data.missing)}
       <div class="tools">${searchField(query, "Find a group", app.setParameter)}</div>
-      ${table([sortableHeader("Group", query, "", ""), ["State"], ["Members", "n wide"], sortableHeader("Lag", query, "lag"), ["Topics", "wide"], ["Coordinator", "wide"]], rows,
+      ${table([sortableHeader("Group", query, "", ""), ["State"], ["Members", "n wide"], sortableHeader("Lag", query, "lag"), ["Topics", "wide"], ["Type", "wide"], ["Coordinator", "wide"]], rows,
         query.get("find") ? "No matching groups." : "No consumer groups yet. A group is created when its first consumer joins.", "Groups")}
       ${truncationNotice(data.groups.length, data.found_count, "groups")}${command("chronik group list")}`;
   },
@@ -189,15 +213,16 @@ const group = {
     const members = data.members.map((member) => row([
       [html`${member.client_id}<small class="muted">${clipped(member.instance_id ?? member.id)}</small>`, "wrap"], [member.host, "mono"], [count(member.partitions.length), "n"],
     ]));
-    return html`<h1>${id}</h1><p class="sub">${data.why}</p><div class="two"><div>
+    return html`<h1>${id}</h1><p class="sub">${data.why}</p><p class="sub wrap">${groupProtocol(data)}.</p><div class="two"><div>
       ${table([["Topic"], ["Partition", "n"], ["Lag"], ["Committed", "n"], ["End", "n wide"], ["Member", "wide"]], rows, "No committed offsets or assigned partitions.", "Partitions")}
       <p class="actions">${button(app, "Reset…", {
         title: `Reset the offsets of ${id}`, path: `groups/${encodeURIComponent(id)}/reset`, verb: "Reset", text: "Stop the group's consumers first. Records between the old and new offsets are replayed or skipped.",
         fields: [{ name: "to", label: "To", isTime: true, hint: "start, end, 2h, 21:30 or 2026-12-21T21:30", isRequired: true }, { name: "topic", label: "Topic", hint: "all of the group's topics" }],
         body: ({ to, topic: only }) => ({ to, topic: only || null }),
       })} ${button(app, "Delete…", { ...deletion(id, id, `groups/${encodeURIComponent(id)}/delete`, () => (location.hash = "#/groups")), verb: "Delete group" })}</p></div>
-      <div><h2>Members</h2>${table([["Client"], ["Host"], ["Partitions", "n"]], members, "No members.", "Members")}
-      <h2>Events</h2>${eventTable(app, id)}</div></div>${command(`chronik group describe ${shellQuote(id)}`)}`;
+      <div><h2>Members</h2>${table([["Client"], ["Host"], ["Partitions", "n"]], members, data.members_error ? `Cannot describe the members: ${data.members_error}.` : "No members.", "Members")}
+      <h2>Events</h2>${eventTable(app, id)}</div></div>
+      ${data.group_epoch !== null && data.members.length ? assignments(data.members) : nothing}${command(`chronik group describe ${shellQuote(id)}`)}`;
   },
 };
 
