@@ -228,7 +228,7 @@ impl Broker {
         self.cluster.lost_brokers.record(image, delta, self.cluster.clock.now().monotonic);
         let broker_configs_changed = self.cluster.configs.apply(image, delta);
         self.partitions.record_removals(delta);
-        self.groups.record_deletions(image, delta);
+        self.groups.record_topic_changes(image, delta);
         self.controller.follow_image(image, delta);
         self.metadata_queue.push(self.cluster.node_id(), image, delta, broker_configs_changed);
     }

@@ -17,6 +17,8 @@ mod authorized_operations;
 mod config_audit;
 mod config_changes;
 mod config_proposals;
+mod consumer_group_describe;
+mod consumer_group_heartbeat;
 mod create_acls;
 mod create_partitions;
 mod create_topics;
@@ -142,6 +144,8 @@ pub(crate) const APIS: &[ApiEntry] = &[
     ApiEntry::of::<unregister_broker::UnregisterBroker>(),
     ApiEntry::of::<describe_transactions::DescribeTransactions>(),
     ApiEntry::of::<list_transactions::ListTransactions>(),
+    ApiEntry::of::<consumer_group_heartbeat::ConsumerGroupHeartbeat>(),
+    ApiEntry::of::<consumer_group_describe::ConsumerGroupDescribe>(),
     ApiEntry::of::<list_config_resources::ListConfigResources>(),
     ApiEntry::of::<describe_topic_partitions::DescribeTopicPartitions>(),
 ];

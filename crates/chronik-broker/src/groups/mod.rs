@@ -3,17 +3,21 @@
 //! [`GroupCoordinator`] implements the protocol, and the `coordination` module runs it. This module routes requests to
 //! the right shard and sends the responses.
 
+mod catalog;
 pub(crate) mod overrides;
+pub(crate) mod pattern;
 mod reply;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use chronik_coordinator::{
     Effects, GroupConfig, GroupCoordinator, GroupStats, RebalanceCounts, RequestContext as GroupContext,
-    RequestId, Response, Topics,
+    RequestId, Response, SharedCatalog, Topics,
 };
 use chronik_log::AppendOrigin;
-use chronik_metadata::{Delta, MetadataImage};
+use chronik_metadata::{Delta, GROUP_VERSION, MetadataImage};
+use chronik_protocol::messages::ConsumerGroupHeartbeatRequest;
 use chronik_security::{Operation, Resource};
 use chronik_types::{ErrorCode, LeaderEpoch, Now, PartitionIndex, TopicId};
 
@@ -23,11 +27,15 @@ use crate::coordination::{NoActions, ResponseCallback, Shard, Shards, coordinato
 use crate::partition::{MarkerDone, TransactionEnd};
 use crate::partitions::Partitions;
 
+use catalog::ImageCatalog;
+
 /// The groups that this broker coordinates.
 pub struct Groups {
     partitions: Arc<Partitions>,
     /// The shards of `__consumer_offsets`.
     shards: Shards<GroupCoordinator>,
+    /// The metadata index at which a topic was last created or deleted.
+    topics_changed_at: AtomicU64,
 }
 
 /// One partition of `__consumer_offsets` that this broker leads.
@@ -87,14 +95,24 @@ impl Topics for AllowedTopics<'_> {
 impl Groups {
     /// Creates the component, with no shards yet.
     pub(crate) fn new(partitions: &Arc<Partitions>, config: GroupConfig) -> Self {
+        let catalog = SharedCatalog::new(Arc::new(ImageCatalog(Arc::downgrade(&partitions.cluster))));
         Self {
             partitions: Arc::clone(partitions),
-            shards: Shards::new(Arc::downgrade(partitions), config, Arc::new(NoActions)),
+            shards: Shards::new(
+                Arc::downgrade(partitions),
+                GroupConfig { catalog, ..config },
+                Arc::new(NoActions),
+            ),
+            topics_changed_at: AtomicU64::new(0),
         }
     }
 
-    /// Records the topics that an entry deletes, so that their offsets are deleted. Called on the Raft thread.
-    pub(crate) fn record_deletions(&self, image: &MetadataImage, delta: &Delta) {
+    /// Records the topics that an entry deletes, so that their offsets are deleted, and that regexes may match other
+    /// topics. Called on the Raft thread.
+    pub(crate) fn record_topic_changes(&self, image: &MetadataImage, delta: &Delta) {
+        if !(delta.topics_created.is_empty() && delta.topics_deleted.is_empty()) {
+            self.topics_changed_at.store(image.applied_index().get(), Ordering::Relaxed);
+        }
         self.shards.record_deletions(&self.partitions.cluster, image, delta);
     }
 
@@ -113,6 +131,33 @@ impl Groups {
     #[cfg(test)]
     pub(crate) fn prioritize_around(&self, group_id: &str, interleaved: impl FnOnce()) {
         self.shards.prioritize_around(&self.partitions, group_id, interleaved);
+    }
+
+    /// Fails, with a message for the client, unless the consumer protocol is enabled here and on all other nodes.
+    pub(crate) fn check_consumer_protocol(&self) -> Result<(), (ErrorCode, &'static str)> {
+        let cluster = &self.partitions.cluster;
+        let message = if !cluster.config.consumer_protocol_enabled {
+            "The consumer group protocol is disabled. Add it to group.coordinator.rebalance.protocols, or use \
+             group.protocol=classic."
+        } else if cluster.metadata.image().feature_level(&GROUP_VERSION) < 1 {
+            "The consumer group protocol needs the feature group.version 1. Upgrade all nodes and the feature, or use \
+             group.protocol=classic."
+        } else {
+            return Ok(());
+        };
+        Err((ErrorCode::UnsupportedVersion, message))
+    }
+
+    /// Returns the regex that must be resolved before a heartbeat is passed to its coordinator, if any.
+    pub(crate) fn claim_regex(&self, now: Now, request: &ConsumerGroupHeartbeatRequest) -> Option<String> {
+        let acls_changed_at = self.partitions.cluster.metadata.image().acls_changed_at().get();
+        let changed_at = self.topics_changed_at.load(Ordering::Relaxed).max(acls_changed_at);
+        let mut regex = None;
+        self.shard_of(now, &request.group_id).notify(now, |coordinator| {
+            regex = coordinator.claim_regex(now, request, changed_at);
+            Effects::default()
+        });
+        regex
     }
 
     /// Returns the topics of the current image.

@@ -11,8 +11,10 @@ use regex::bytes::{Regex, RegexBuilder};
 /// The longest expression. It bounds the memory that parsing needs.
 const PATTERN_BYTES_MAX: usize = 512 * 1024;
 
-/// The largest compiled program. It holds a list of 1,000 topic names of the maximum length.
-const PROGRAM_BYTES_MAX: usize = 10 * 1024 * 1024;
+/// The size limit of a compiled program, which bounds the time to match one name. Each byte of the expression raises it
+/// by enough for a literal, so only counted repetitions reach it.
+const PROGRAM_BASE_BYTES: usize = 256 * 1024;
+const PROGRAM_BYTES_PER_BYTE: usize = 64;
 
 /// The deepest nesting of groups, alternations, sequences and repetitions. The compiler is recursive.
 const NESTING_MAX: u32 = 250;
@@ -48,14 +50,14 @@ fn build(regex: &str) -> Result<Regex, String> {
         ));
     }
     let translated = Translator::new(regex).translate()?;
-    let result = RegexBuilder::new(&translated)
-        .unicode(false)
-        .size_limit(PROGRAM_BYTES_MAX)
-        .nest_limit(NESTING_MAX)
-        .build();
+    let bytes_max = PROGRAM_BASE_BYTES + PROGRAM_BYTES_PER_BYTE * regex.len();
+    let result =
+        RegexBuilder::new(&translated).unicode(false).size_limit(bytes_max).nest_limit(NESTING_MAX).build();
     result.map_err(|error| {
         if matches!(error, regex::Error::CompiledTooBig(_)) {
-            format!("it compiles to more than {PROGRAM_BYTES_MAX} bytes. Use smaller repeat counts or fewer alternatives")
+            format!(
+                "it compiles to more than {bytes_max} bytes. Use smaller repeat counts or fewer alternatives"
+            )
         } else {
             // The translation has no other syntax errors.
             format!("it is nested more than {NESTING_MAX} levels deep. Use fewer nested groups")
@@ -617,6 +619,7 @@ mod tests {
 
     #[test]
     fn expressions_beyond_a_limit_are_rejected() {
+        assert!(error("((.*){1000}){50}").contains("compiles to more than"));
         assert!(error("((a{1000}){1000}){1000}").contains("compiles to more than"));
         assert!(error(&"(?i)".repeat(PATTERN_BYTES_MAX / 4 + 1)).contains("longer than"));
         let nested = |depth| format!("{}a{}", "(".repeat(depth), ")*".repeat(depth));

@@ -11,6 +11,7 @@ pub(super) fn send(context: RequestContext, response: Response) {
         Response::JoinGroup(response) => context.reply(&response),
         Response::SyncGroup(response) => context.reply(&response),
         Response::Heartbeat(response) => context.reply(&response),
+        Response::ConsumerGroupHeartbeat(response) => context.reply(&response),
         Response::LeaveGroup(response) => context.reply(&response),
         Response::OffsetCommit(response) => context.reply(&response),
         Response::TxnOffsetCommit(response) => context.reply(&response),

@@ -1,0 +1,38 @@
+//! Gives the coordinators of consumer groups access to the current metadata image.
+
+use std::sync::{Arc, Weak};
+
+use chronik_coordinator::{Catalog, GroupOverrides};
+use chronik_metadata::MetadataImage;
+use chronik_types::TopicId;
+
+use super::overrides::group_overrides;
+use crate::cluster::Cluster;
+
+/// The reference is weak because the cluster's timers hold the shards.
+pub(super) struct ImageCatalog(pub(super) Weak<Cluster>);
+
+impl ImageCatalog {
+    fn image(&self) -> Option<Arc<MetadataImage>> {
+        Some(self.0.upgrade()?.metadata.image())
+    }
+}
+
+impl Catalog for ImageCatalog {
+    fn version(&self) -> u64 {
+        self.image().map_or(0, |image| image.applied_index().get())
+    }
+
+    fn topic(&self, name: &str) -> Option<(TopicId, i32)> {
+        let image = self.image()?;
+        image.topic(name).map(|topic| (topic.id, i32::try_from(topic.partition_count()).unwrap_or(i32::MAX)))
+    }
+
+    fn topic_name(&self, id: TopicId) -> Option<Arc<str>> {
+        self.image()?.topic_by_id(id).map(|topic| Arc::clone(&topic.name))
+    }
+
+    fn overrides(&self, group_id: &str) -> GroupOverrides {
+        self.image().map(|image| group_overrides(&image, group_id)).unwrap_or_default()
+    }
+}
