@@ -28,9 +28,12 @@ import prerequisites
 import wire
 from cluster import Node
 from data import topic_name
+from kafka_cluster import KafkaNode
+
+AnyNode = Node | KafkaNode
 
 
-def find_coordinator(node: Node, group: str) -> int:
+def find_coordinator(node: AnyNode, group: str) -> int:
     """Return the coordinator of a group according to a node (FindCoordinator v1), or -1."""
     with node.connect(5.0) as connection:
         reader = connection.request(wire.FIND_COORDINATOR, 1, wire.string(group) + wire.i8(0))
