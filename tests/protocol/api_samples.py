@@ -12,6 +12,7 @@ from schema_codec import Message, Schemas, error_codes
 TOPIC = "orders"
 GROUP = "readers"
 STATIC_GROUP = "static-readers"
+CONSUMER_GROUP = "consumer-protocol-readers"
 TRANSACTION = "open"
 TIMEOUT_MS = 60_000
 LONG_SESSION_MS = 900_000
@@ -38,6 +39,7 @@ class Population:
         self.topic_id = self.new_topic(TOPIC)["TopicId"]
         self.member = self.new_member(GROUP)
         self.new_member(STATIC_GROUP, "instance")
+        self.call("ConsumerGroupHeartbeat", 1, _first_heartbeat(CONSUMER_GROUP))
         for api in ("Produce", "OffsetCommit", "CreateAcls", "AlterClientQuotas", "AlterUserScramCredentials"):
             self.call(api, {"Produce": 9, "OffsetCommit": 8, "CreateAcls": 3}.get(api, 0), self.samples(0)[api]())
         self.transaction = self.new_transaction(TRANSACTION)
@@ -126,6 +128,8 @@ class Population:
             },
             "AlterUserScramCredentials": lambda: {"Upsertions": [user]},
             "ApiVersions": lambda: {"ClientSoftwareName": "tests", "ClientSoftwareVersion": "1"},
+            "ConsumerGroupDescribe": lambda: {"GroupIds": [CONSUMER_GROUP], "IncludeAuthorizedOperations": True},
+            "ConsumerGroupHeartbeat": lambda: _first_heartbeat(self.name()),
             "CreateAcls": lambda: {"Creations": [ACL | {"Operation": 3, "PermissionType": 3}]},
             "CreatePartitions": lambda: (
                 {"Topics": [{"Name": self.new_topic(self.name())["Name"], "Count": 2, "Assignments": None}]} | timeout
@@ -222,6 +226,17 @@ def _join(group: str, instance: str | None) -> Message:
         "GroupInstanceId": instance,
         "ProtocolType": "consumer",
         "Protocols": [{"Name": "range", "Metadata": SUBSCRIPTION}],
+    }
+
+
+def _first_heartbeat(group: str) -> Message:
+    return {
+        "GroupId": group,
+        "MemberId": "member",
+        "RackId": "a",
+        "RebalanceTimeoutMs": TIMEOUT_MS,
+        "SubscribedTopicNames": [TOPIC],
+        "TopicPartitions": [],
     }
 
 

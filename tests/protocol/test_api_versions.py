@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from api_samples import Population
+from api_samples import LONG_SESSION_MS, Population
 
 from cluster import Cluster, eventually
 from schema_codec import Schemas, error_codes
@@ -19,6 +19,8 @@ SETTINGS = {
     "CHRONIK_SECURITY": "transition",
     "CHRONIK_AUTHORIZER_CLASS_NAME": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "CHRONIK_SUPER_USERS": "User:ANONYMOUS",
+    "CHRONIK_GROUP_CONSUMER_SESSION_TIMEOUT_MS": str(LONG_SESSION_MS),
+    "CHRONIK_GROUP_CONSUMER_MAX_SESSION_TIMEOUT_MS": str(LONG_SESSION_MS),
     "CHRONIK_GROUP_INITIAL_REBALANCE_DELAY_MS": "0",
     "CHRONIK_OFFSETS_TOPIC_NUM_PARTITIONS": "3",
     "CHRONIK_TRANSACTION_STATE_LOG_NUM_PARTITIONS": "3",

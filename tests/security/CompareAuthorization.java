@@ -269,6 +269,12 @@ public final class CompareAuthorization {
         }
     }
 
+    /** A heartbeat of an unknown member, which creates no group. */
+    private static ApiMessage consumerHeartbeat(List<String> topics) {
+        return new ConsumerGroupHeartbeatRequestData().setGroupId(GROUP).setMemberId("m").setMemberEpoch(1)
+            .setSubscribedTopicNames(topics);
+    }
+
     private static List<Acl> acls() {
         List<Acl> acls = new ArrayList<>();
         acls.add(null);
@@ -472,6 +478,10 @@ public final class CompareAuthorization {
             .setSessionTimeoutMs(10_000).setProtocolType("consumer")));
         cases.add(new Case(ApiKeys.DESCRIBE_GROUPS, 5, () -> new DescribeGroupsRequestData().setGroups(List.of(GROUP))
             .setIncludeAuthorizedOperations(true)));
+        cases.add(new Case(ApiKeys.CONSUMER_GROUP_HEARTBEAT, 1, () -> consumerHeartbeat(null)));
+        cases.add(new Case(ApiKeys.CONSUMER_GROUP_HEARTBEAT, 1, () -> consumerHeartbeat(List.of(TOPIC))));
+        cases.add(new Case(ApiKeys.CONSUMER_GROUP_DESCRIBE, 1, () -> new ConsumerGroupDescribeRequestData()
+            .setGroupIds(List.of(GROUP)).setIncludeAuthorizedOperations(true)));
         cases.add(new Case(ApiKeys.LIST_GROUPS, 4, ListGroupsRequestData::new));
         cases.add(new Case(ApiKeys.OFFSET_DELETE, 0, CompareAuthorization::offsetDelete));
         cases.add(new Case(ApiKeys.DELETE_GROUPS, 2, () -> new DeleteGroupsRequestData()
