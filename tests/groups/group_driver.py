@@ -53,6 +53,8 @@ CATCH_UP_S = 180.0
 LEAVE_S = 60.0
 NUDGE_S = 5.0
 RECORDS_PER_S = 400
+# A member whose assignor has this prefix uses the consumer protocol (KIP-848), with that assignor of the broker.
+SERVER_SIDE = "server-"
 
 
 @dataclass(frozen=True)
@@ -121,35 +123,43 @@ class MemberOwner(Protocol):
         """Record that a member owns nothing from now on."""
 
 
-def java_command(group: MemberOwner, name: str, instance: str) -> list[str]:
-    """Return the command for Kafka's VerifiableConsumer, which already prints the events that the other members do."""
-    command = [*group.client.program(), "--bootstrap-server", group.bootstrap]
-    command += ["--topic", group.topic, "--group-id", group.topic, "--reset-policy", "earliest"]
-    command += ["--session-timeout", str(SESSION_MS)]
-    command += ["--assignment-strategy", f"org.apache.kafka.clients.consumer.{group.assignor}Assignor"]
+def java_arguments(group: MemberOwner, name: str, instance: str, assignor: str) -> list[str]:
+    """Return the arguments of Kafka's VerifiableConsumer, which already prints the events that the other members do."""
+    arguments = ["--bootstrap-server", group.bootstrap]
+    arguments += ["--topic", group.topic, "--group-id", group.topic, "--reset-policy", "earliest"]
     # The client id has no option of its own.
+    properties = f"client.id={name}\n"
+    if assignor.startswith(SERVER_SIDE):
+        arguments += ["--group-protocol", "consumer", "--group-remote-assignor", assignor.removeprefix(SERVER_SIDE)]
+    else:
+        arguments += ["--session-timeout", str(group.session_ms)]
+        arguments += ["--assignment-strategy", f"org.apache.kafka.clients.consumer.{assignor}Assignor"]
+        properties += "heartbeat.interval.ms=400\n"
     settings = group.directory / f"{name}.properties"
-    settings.write_text(f"client.id={name}\nheartbeat.interval.ms=400\n")
-    command += ["--command-config", str(settings)]
+    settings.write_text(properties)
+    arguments += ["--command-config", str(settings)]
     if instance:
-        command += ["--group-instance-id", instance]
-    return command
+        arguments += ["--group-instance-id", instance]
+    return arguments
 
 
 class Process:
-    """A member process, and the thread that reads its events."""
+    """A member process, and the thread that reads its events. It has the group's client and assignor by default."""
 
-    def __init__(self, group: MemberOwner, name: str, instance: str) -> None:
+    def __init__(
+        self, group: MemberOwner, name: str, instance: str, client: Client | None = None, assignor: str = ""
+    ) -> None:
         self.group = group
         self.name = name
         self.instance = instance
+        self.client = client or group.client
         self.is_asleep = False
-        if group.client.name == "java":
-            command = java_command(group, name, instance)
+        assignor = assignor or group.assignor
+        if self.client.name == "java":
+            arguments = java_arguments(group, name, instance, assignor)
         else:
-            session = str(group.session_ms)
-            arguments = [group.bootstrap, group.topic, group.topic, group.assignor, name, session, instance]
-            command = [*group.client.program(), *arguments]
+            arguments = [group.bootstrap, group.topic, group.topic, assignor, name, str(group.session_ms), instance]
+        command = [*self.client.program(), *arguments]
         with (group.directory / f"{name}.err").open("wb") as errors:
             self.process = subprocess.Popen(
                 command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=errors, text=True
@@ -257,6 +267,9 @@ class Group:
             elif name == "committed":
                 for partition, offset in event["offsets"]:
                     self.history.committed(partition, offset)
+            elif name == "offsets_committed" and event["success"]:
+                for part in event["offsets"]:
+                    self.history.committed(part["partition"], part["offset"])
             elif name == "records_consumed":
                 for part in event["partitions"]:
                     if part["count"] != part["maxOffset"] - part["minOffset"] + 1:
@@ -452,7 +465,8 @@ class Group:
             )
             for generation, _, members in log.generations
         ]
-        if not self.history.commits or not self.history.generations:
+        self.history.assignments = log.assignments
+        if not self.history.commits or not (log.generations or log.assignments):
             raise AssertionError(f"{offsets_log.TOPIC} has no records of {self.topic}")
         return log
 

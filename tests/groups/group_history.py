@@ -5,6 +5,7 @@ applied to them (killed, paused), and the contents of `__consumer_offsets`. `vio
 
 - every record is delivered to some member (SKIP);
 - a partition has one owner at a time (OWNER), and one per generation despite any fault (GENERATION);
+- in the consumer protocol, the log never gives a partition to two members at once (ASSIGNMENT);
 - a committed offset never decreases (BACK), and neither does the generation (OLD);
 - the final committed offset is at least every acknowledged commit (LOST).
 """
@@ -45,6 +46,8 @@ class History:
     # In log order: (partition, offset) commits, and (generation, assignment) records.
     commits: list[tuple[int, int]] = field(default_factory=list)
     generations: list[tuple[int, dict[str, list[int]]]] = field(default_factory=list)
+    # In log order: the partitions that each member of the consumer protocol owns or is revoking, after each change.
+    assignments: list[dict[str, list[int]]] = field(default_factory=list)
     _open: dict[tuple[str, int], Claim] = field(default_factory=dict)
     # The times at which each member was killed or paused.
     _gone: dict[str, list[int]] = field(default_factory=lambda: defaultdict(list))
@@ -120,6 +123,7 @@ def violations(history: History) -> list[str]:
         *_skipped(history),
         *_owners(history),
         *_one_owner_in_a_generation(history),
+        *_one_owner_in_an_assignment(history),
         *_going_back(history),
         *_lost(history),
     ]
@@ -162,11 +166,22 @@ def _one_owner_in_a_generation(history: History) -> list[str]:
                 location = f"partition {claim.partition} of generation {claim.generation}"
                 found.append(f"GENERATION: {location} belongs to {first} and {claim.identity}")
     for generation, members in history.generations:
-        given = [partition for partitions in members.values() for partition in partitions]
-        twice = sorted({partition for partition in given if given.count(partition) > 1})
-        if twice:
+        if twice := _given_twice(members):
             found.append(f"GENERATION: the log gives partitions {twice} of generation {generation} to several members")
     return found
+
+
+def _one_owner_in_an_assignment(history: History) -> list[str]:
+    return [
+        f"ASSIGNMENT: the log gives partitions {twice} to several members: {members}"
+        for members in history.assignments
+        if (twice := _given_twice(members))
+    ]
+
+
+def _given_twice(members: dict[str, list[int]]) -> list[int]:
+    given = [partition for partitions in members.values() for partition in partitions]
+    return sorted({partition for partition in given if given.count(partition) > 1})
 
 
 def _going_back(history: History) -> list[str]:

@@ -1,4 +1,4 @@
-"""Reads the commits and generations of groups from `__consumer_offsets`, in Kafka's record format."""
+"""Reads the commits, generations and members of groups from `__consumer_offsets`, in Kafka's record format."""
 
 from __future__ import annotations
 
@@ -9,8 +9,22 @@ from dataclasses import dataclass, field
 
 from confluent_kafka import Consumer, TopicPartition
 
+import wire
+
 TOPIC = "__consumer_offsets"
 READ_S_MAX = 90.0
+CONSUMER_MEMBER, CONSUMER_CURRENT_ASSIGNMENT = 5, 8
+
+
+@dataclass
+class Removal:
+    """The removal of a member from a group of the consumer protocol. Times are in milliseconds."""
+
+    member_id: str
+    client_id: str
+    time_ms: int
+    # When a member with this client id joined again.
+    rejoined_ms: int | None = None
 
 
 @dataclass
@@ -21,6 +35,11 @@ class GroupLog:
     """Topic, partition, offset."""
     generations: list[tuple[int, int, dict[str, bytes]]] = field(default_factory=list)
     """A generation, its timestamp in milliseconds, and each member's id and assignment."""
+    assignments: list[dict[str, list[int]]] = field(default_factory=list)
+    """In the consumer protocol, the partitions that each member owns or is revoking, after each change."""
+    client_ids: dict[str, str] = field(default_factory=dict)
+    """The client id of each member of the consumer protocol."""
+    removals: list[Removal] = field(default_factory=list)
 
 
 class Reader:
@@ -91,6 +110,38 @@ def add_metadata(log: GroupLog, time_ms: int, value: bytes | None) -> None:
         reader.bytes(reader.number("i"))
         members[member_id] = reader.bytes(reader.number("i"))
     log.generations.append((generation, time_ms, members))
+    # A downgrade to the classic protocol also deletes the records of the members that stay.
+    log.removals = [removal for removal in log.removals if removal.rejoined_ms or removal.member_id not in members]
+
+
+def add_consumer_member(log: GroupLog, member_id: str, time_ms: int, value: bytes | None) -> None:
+    if value is None:
+        log.removals.append(Removal(member_id, log.client_ids.get(member_id, ""), time_ms))
+        return
+    reader = wire.Reader(value)
+    # The version, the instance id and the rack.
+    reader.i16(), reader.compact_bytes(), reader.compact_bytes()
+    log.client_ids[member_id] = (reader.compact_bytes() or b"").decode()
+    for removal in log.removals:
+        if removal.client_id == log.client_ids[member_id] and removal.rejoined_ms is None:
+            removal.rejoined_ms = time_ms
+
+
+def add_current_assignment(log: GroupLog, member_id: str, value: bytes | None) -> None:
+    """Add a member's assignment. The group must have only one topic."""
+    members = dict(log.assignments[-1]) if log.assignments else {}
+    members.pop(member_id, None)
+    if value is not None:
+        reader = wire.Reader(value)
+        # The version, the epoch, the previous epoch and the state.
+        reader.i16(), reader.i32(), reader.i32(), reader.i8()
+        members[member_id] = []
+        for _field in ("assigned", "pending revocation"):
+            for _ in range(reader.uvarint() - 1):
+                reader.take(16)
+                members[member_id] += reader.compact_i32s()
+                reader.tagged()
+    log.assignments.append(members)
 
 
 def read(bootstrap: str) -> dict[str, GroupLog]:
@@ -115,6 +166,10 @@ def read(bootstrap: str) -> dict[str, GroupLog]:
                     add(groups[group], key, message.value())
                 elif kind == 2:
                     add_metadata(groups[group], message.timestamp()[1], message.value())
+                elif kind == CONSUMER_MEMBER:
+                    add_consumer_member(groups[group], key.string(), message.timestamp()[1], message.value())
+                elif kind == CONSUMER_CURRENT_ASSIGNMENT:
+                    add_current_assignment(groups[group], key.string(), message.value())
                 if message.offset() + 1 >= missing.get(message.partition(), 1 << 62):
                     del missing[message.partition()]
     finally:

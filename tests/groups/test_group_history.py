@@ -43,6 +43,14 @@ def test_two_concurrent_owners_violate_owner() -> None:
     assert_violations(history, "OWNER")
 
 
+def test_partition_in_two_current_assignments_violates_assignment() -> None:
+    history = valid_history()
+    history.assignments = [{"a": [0, 1]}, {"a": [0, 1], "b": []}, {"a": [0], "b": [1]}]
+    assert_violations(history)
+    history.assignments.append({"a": [0, 1], "b": [1]})
+    assert_violations(history, "ASSIGNMENT")
+
+
 def test_late_revocation_violates_owner() -> None:
     history = valid_history()
     history.assigned("c", [1], 40, 3)

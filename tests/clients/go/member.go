@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/signal"
 	"strconv"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -48,13 +49,23 @@ func runMember(arguments []string) error {
 	return saramaLoadMember(ctx, bootstrap, topic, group, assignor, name, session, instance)
 }
 
+// franzServerAssignors are the balancers that select the broker's assignors in the consumer protocol (KIP-848).
+var franzServerAssignors = map[string]func() kgo.GroupBalancer{
+	"server-uniform": kgo.StickyBalancer,
+	"server-range":   kgo.RangeBalancer,
+}
+
 func franzLoadMember(ctx context.Context, bootstrap, topic, group, assignor, name string, session time.Duration, instance string) error {
 	revoked := func(_ context.Context, _ *kgo.Client, p map[string][]int32) {
 		printEvent("revoked", map[string]any{"partitions": p[topic]})
 	}
+	balancer, isServerSide := franzServerAssignors[assignor]
+	if !isServerSide {
+		balancer = franzBalancers[assignor]
+	}
 	options := []kgo.Opt{
-		kgo.SeedBrokers(bootstrap), kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic), kgo.ClientID(name),
-		kgo.Balancers(franzBalancers[assignor]()), kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(),
+		kgo.SeedBrokers(strings.Split(bootstrap, ",")...), kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic), kgo.ClientID(name),
+		kgo.Balancers(balancer()), kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.SessionTimeout(session),
 		kgo.HeartbeatInterval(400 * time.Millisecond), kgo.RebalanceTimeout(20 * time.Second),
 		kgo.OnPartitionsAssigned(func(_ context.Context, client *kgo.Client, p map[string][]int32) {
@@ -66,6 +77,10 @@ func franzLoadMember(ctx context.Context, bootstrap, topic, group, assignor, nam
 	if instance != "" {
 		options = append(options, kgo.InstanceID(instance))
 	}
+	if isServerSide {
+		options = append(options, kgo.ServerSideBalancer())
+	}
+	printEvent("startup_complete", map[string]any{})
 	client, err := kgo.NewClient(options...)
 	if err != nil {
 		return err
@@ -81,8 +96,14 @@ func franzLoadMember(ctx context.Context, bootstrap, topic, group, assignor, nam
 		if len(ranges) > 0 {
 			printEvent("consumed", map[string]any{"ranges": ranges})
 			// If the commit fails, the partition's next owner consumes the records again.
+			var offsets [][2]int64
+			for partition, position := range client.UncommittedOffsets()[topic] {
+				offsets = append(offsets, [2]int64{int64(partition), position.Offset})
+			}
 			if err := client.CommitUncommittedOffsets(context.Background()); err != nil {
 				printEvent("not committed", map[string]any{"why": err.Error()})
+			} else if len(offsets) > 0 {
+				printEvent("committed", map[string]any{"offsets": offsets})
 			}
 		}
 		client.AllowRebalance()

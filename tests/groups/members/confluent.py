@@ -12,13 +12,17 @@ def main() -> None:
         "bootstrap.servers": member.bootstrap,
         "group.id": member.group,
         "client.id": member.name,
-        "partition.assignment.strategy": member.assignor,
         "auto.offset.reset": "earliest",
         "enable.auto.commit": False,
-        "session.timeout.ms": member.session_timeout_ms,
-        "heartbeat.interval.ms": member.heartbeat_interval_ms,
         "max.poll.interval.ms": 60_000,
     }
+    if member.assignor.startswith("server-"):
+        settings["group.protocol"] = "consumer"
+        settings["group.remote.assignor"] = member.assignor.removeprefix("server-")
+    else:
+        settings["partition.assignment.strategy"] = member.assignor
+        settings["session.timeout.ms"] = member.session_timeout_ms
+        settings["heartbeat.interval.ms"] = member.heartbeat_interval_ms
     if member.instance is not None:
         settings["group.instance.id"] = member.instance
 
@@ -29,6 +33,7 @@ def main() -> None:
         return report
 
     consumer = Consumer(settings)
+    member.emit("startup_complete")
     consumer.subscribe(
         [member.topic], on_assign=reporter("assigned"), on_revoke=reporter("revoked"), on_lost=reporter("revoked")
     )
