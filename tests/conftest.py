@@ -173,7 +173,8 @@ def broker(
 ) -> Iterator[Daemon]:
     """A running single broker that the tests of a module share. It must survive them and shut down gracefully.
 
-    Configure it with `pytestmark = pytest.mark.broker_configs({"name": "value"})`.
+    Configure it with `pytestmark = pytest.mark.broker_configs({"name": "value"})`. The marker's `kafka` argument holds
+    configs that only Apache Kafka gets.
     """
     with tempfile.TemporaryDirectory(prefix="chronik-test-") as directory:
         daemon = new_broker(Path(directory) / "data")
@@ -181,6 +182,8 @@ def broker(
         daemon.log_path.unlink(missing_ok=True)
         for marker in request.node.iter_markers("broker_configs"):
             daemon.configs |= marker.args[0]
+            if isinstance(daemon, Kafka):
+                daemon.configs |= marker.kwargs.get("kafka", {})
         try:
             daemon.start()
             yield daemon
