@@ -66,6 +66,8 @@ class ReplicatedGroup(Group):
         names = [member.name for member in self.members if not member.is_asleep]
 
         def has_progressed() -> bool:
+            if exited := [member.name for member in self.members if not member.alive()]:
+                raise RuntimeError(f"{exited} exited; see the logs in {self.directory}")
             counts = {name: self.commit_counts[name] - before.get(name, 0) for name in names}
             with self.lock:
                 owner_counts = {partition: len(owners) for partition, owners in self.history.owners().items()}
