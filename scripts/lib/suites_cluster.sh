@@ -28,6 +28,7 @@ pytest_suite cluster-disks "gcc ${is_long:+e2fsprogs}" 2 tests/cluster/test_disk
 pytest_suite cluster-compaction "old-binary" 4 tests/cluster/test_compaction.py
 
 pytest_suite groups-checker "" 1 tests/groups/test_group_history.py
+pytest_suite groups-consumer-protocol "kafka go" 3 tests/groups/test_consumer_protocol_{cluster,clients,requests}.py
 pytest_suite groups-load "kafka kafkajs go" 4 tests/groups/test_group_load.py
 pytest_suite groups-replay "" 1 tests/groups/test_offset_replay.py
 
@@ -97,3 +98,6 @@ program_suite failover-figures "network" failover_figures
 
 groups_figures() { limited "$PYTHON" tests/groups/stall_figures.py --binary "$BINARY"; }
 program_suite groups-figures "" groups_figures
+
+consumer_protocol_figures() { limited "$PYTHON" tests/groups/consumer_protocol_figures.py --binary "$BINARY"; }
+program_suite groups-consumer-protocol-figures "kafka go" consumer_protocol_figures
