@@ -1,10 +1,11 @@
-//! The rules of the classic group protocol, one test per rule, with Kafka's error codes.
+//! The rules of the group protocols, one test per rule, with Kafka's error codes.
 
 #[path = "../common/mod.rs"]
 mod common;
 
 mod admin;
 mod commits;
+mod consumer;
 mod expiry;
 mod failover;
 mod join;

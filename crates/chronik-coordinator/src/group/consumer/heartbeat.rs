@@ -220,11 +220,12 @@ impl ConsumerGroup {
             return Ok(known.map(|(id, _)| Arc::clone(id)));
         }
         let (id, Member { current, .. }) = self.find(member_id, instance_id)?;
-        // Example: the response with epoch 8 was lost, and the member retries with 7 and only partitions that it keeps.
+        // Example: the response with epoch 8 was lost, and the member retries with 7. Kafka fences it if it sends no list
+        // of partitions, as librdkafka does after a timeout. But it reached 8 only after it had confirmed its revocations.
         let is_retry = epoch == current.previous_epoch
             && epoch < current.epoch
             && owned
-                .is_some_and(|owned| owned.iter().all(|partition| current.assigned.contains_key(partition)));
+                .is_none_or(|owned| owned.iter().all(|partition| current.assigned.contains_key(partition)));
         let is_in_unknown_state =
             current.state == MemberState::Unknown && owned.is_none_or(|it| !it.is_empty());
         if epoch != current.epoch && !is_retry || is_in_unknown_state {

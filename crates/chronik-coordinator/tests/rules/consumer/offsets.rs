@@ -1,0 +1,112 @@
+//! Commits, fetches, expiry and deletion.
+
+use chronik_protocol::messages::TxnOffsetCommitRequest;
+use chronik_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
+use chronik_protocol::messages::txn_offset_commit_request::{
+    TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
+};
+
+use super::*;
+use crate::common::{Commit, TestTopics};
+
+fn commit(member_id: &str, generation: i32, partition: i32) -> Commit<'_> {
+    Commit { api_version: 9, member_id, generation, partition, offset: 7, ..Commit::default() }
+}
+
+#[test]
+fn older_epoch_commits_only_partitions_that_the_member_has_held_since() {
+    let mut group = Group::of_two();
+    group.fail_over();
+    for (request, expected) in [
+        (commit("a", 3, 0), ErrorCode::None),
+        (commit("a", 2, 0), ErrorCode::None),
+        (Commit { api_version: 10, topic_id: T0, ..commit("a", 2, 0) }, ErrorCode::None),
+        (commit("a", 2, 2), ErrorCode::StaleMemberEpoch),
+        (Commit { api_version: 10, topic_id: T0, ..commit("a", 2, 2) }, ErrorCode::StaleMemberEpoch),
+        (commit("b", 2, 2), ErrorCode::StaleMemberEpoch),
+        (commit("a", 4, 0), ErrorCode::StaleMemberEpoch),
+        (commit("", -1, 0), ErrorCode::UnknownMemberId),
+        (Commit { api_version: 8, ..commit("a", 3, 0) }, ErrorCode::UnsupportedVersion),
+    ] {
+        assert_eq!(group.commit(&request), expected, "{:?}", request.request());
+    }
+    assert_eq!([0, 2].map(|partition| group.fetched("g", "t0", partition)), [7, -1]);
+    assert_eq!(group.listed().unwrap(), "consumer Stable");
+}
+
+#[test]
+fn former_owner_cannot_commit_in_a_transaction() {
+    let mut group = Group::of_two();
+    let mut commit = |member_id: &str, generation_id, partition_index| {
+        let partitions = vec![TxnOffsetCommitRequestPartition { partition_index, ..Default::default() }];
+        let request = TxnOffsetCommitRequest {
+            group_id: "g".to_owned(),
+            member_id: member_id.to_owned(),
+            generation_id,
+            topics: vec![TxnOffsetCommitRequestTopic { name: "t0".to_owned(), partitions }],
+            ..Default::default()
+        };
+        let (context, now) = (group.context_v(5), group.now);
+        let effects = group.coordinator.txn_offset_commit(now, &context, &request, &TestTopics);
+        group.execute(effects);
+        let Some(Response::TxnOffsetCommit(response)) = group.response(context.request_id) else { panic!() };
+        error(response.topics[0].partitions[0].error_code)
+    };
+    assert_eq!(commit("a", 2, 2), ErrorCode::IllegalGeneration);
+    assert_eq!([commit("a", 2, 0), commit("b", 3, 2), commit("", -1, 2)], [ErrorCode::None; 3]);
+}
+
+#[test]
+fn stale_fetch_gets_a_group_error_and_no_offsets() {
+    let group = Group::of_two();
+    let fetch = |member: &str, member_epoch| {
+        let member_id = Some(member.to_owned());
+        let request =
+            OffsetFetchRequestGroup { group_id: "g".to_owned(), member_id, member_epoch, topics: None };
+        error(group.coordinator.offset_fetch(9, &request, true, &TestTopics).error_code)
+    };
+    assert_eq!(
+        [fetch("a", 3), fetch("a", 2), fetch("c", 3)],
+        [ErrorCode::None, ErrorCode::StaleMemberEpoch, ErrorCode::UnknownMemberId]
+    );
+}
+
+#[test]
+fn offsets_of_unsubscribed_topics_expire_and_then_the_empty_group() {
+    let mut group = Group::with(ConsumerGroupConfig { session_timeout_ms: i32::MAX, ..Default::default() });
+    group.call(&join("a")).unwrap();
+    for topic in ["t0", "t1"] {
+        assert_eq!(group.commit(&Commit { topic, ..commit("a", 2, 0) }), ErrorCode::None);
+    }
+    group.advance(8 * 86_400_000);
+    assert_eq!(["t0", "t1"].map(|topic| group.fetched("g", topic, 0)), [7, -1]);
+    group.call(&beat("a", -1)).unwrap();
+    group.advance(600_000);
+    assert_eq!((group.fetched("g", "t0", 0), group.listed()), (-1, None));
+    group.assert_survives_failover();
+}
+
+#[test]
+fn only_an_empty_group_is_deleted_and_a_join_during_the_deletion_recreates_it() {
+    let mut group = Group::new();
+    group.call(&join("a")).unwrap();
+    group.commit(&commit("a", 2, 0));
+    let refused = group.delete_groups(&["g"]);
+    group.call(&beat("a", -1)).unwrap();
+    group.auto_commit = false;
+    let (deleted, joined) = (group.delete_groups(&["g"]), group.send(&join("b")));
+    group.commit_all();
+    assert_eq!(
+        [refused, deleted].map(|id| group.deleted(id)[0]),
+        [ErrorCode::NonEmptyGroup, ErrorCode::None]
+    );
+    assert_eq!((group.outcome(joined), group.fetched("g", "t0", 0)), (assigned(4, ALL), -1));
+    group.assert_survives_failover();
+}
+
+#[test]
+fn classic_describe_names_the_other_type() {
+    let described = Group::of_two().coordinator.describe_group(6, "g");
+    assert_eq!(error(described.error_code), ErrorCode::GroupIdNotFound);
+    assert_eq!(described.error_message.unwrap(), "Group g is not a classic group.");
+}

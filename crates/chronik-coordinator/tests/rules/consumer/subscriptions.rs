@@ -1,0 +1,70 @@
+//! Changes of subscriptions, regexes, assignors and topics.
+
+use super::*;
+
+fn by_regex(regex: &str, request: Request) -> Request {
+    Request {
+        subscribed_topic_regex: Some(regex.to_owned()),
+        subscribed_topic_names: Some(Vec::new()),
+        ..request
+    }
+}
+
+#[test]
+fn added_partitions_and_a_recreated_topic_are_assigned() {
+    let mut group = Group::new();
+    group.call(&join("a")).unwrap();
+    group.set_topic("t0", T0, 5);
+    assert_eq!(group.call(&beat("a", 2)), assigned(3, &[0, 1, 2, 3, 4]));
+    group.fail_over();
+    group.set_topic("t0", TopicId(77), 1);
+    assert_eq!(group.call(&beat("a", 3)), assigned(3, &[]));
+    assert_eq!(group.call(&owning("a", 3, &[])), assigned(4, &[0]));
+    assert_eq!(group.describe().members[0].assignment.topic_partitions[0].topic_id, TopicId(77));
+}
+
+#[test]
+fn switching_the_assignor_computes_a_new_target() {
+    let mut group = Group::of_two();
+    let uniform = |member| Request { server_assignor: Some("uniform".to_owned()), ..beat(member, 3) };
+    assert_eq!(group.describe().assignor_name, "range");
+    assert_eq!(group.call(&uniform("a")), Ok((4, None)));
+    assert_eq!(group.call(&uniform("b")), Ok((4, None)));
+    assert_eq!(group.describe().assignor_name, "uniform");
+}
+
+#[test]
+fn regex_is_resolved_with_the_join_and_again_after_a_new_topic() {
+    let mut group = Group::new();
+    assert_eq!(group.call(&by_regex("t", join("a"))), assigned(2, ALL));
+    group.assert_survives_failover();
+    assert_eq!(group.call(&beat("a", 2)), Ok((2, None)));
+    group.set_topic("t1", TopicId(2), 1);
+    group.advance(9_999);
+    assert_eq!(group.call(&beat("a", 2)), Ok((2, None)));
+    group.advance(1);
+    assert_eq!(group.call(&beat("a", 2)), assigned(3, &[0, 1, 2, 3, 0]));
+}
+
+#[test]
+fn dropped_regex_revokes_its_partitions_before_the_next_target() {
+    let mut group =
+        Group::with(ConsumerGroupConfig { assignment_interval_ms: Some(5_000), ..Default::default() });
+    group.call(&by_regex("t", join("a"))).unwrap();
+    let record_count = |group: &Group| group.log.iter().filter(|record| record.key[1] == 16).count();
+    assert_eq!(group.call(&by_regex("", beat("a", 2))), assigned(2, &[]));
+    assert_eq!((group.listed().unwrap().as_str(), record_count(&group)), ("consumer Assigning", 2));
+    group.assert_survives_failover();
+}
+
+#[test]
+fn regex_that_matches_too_many_topics_is_refused_or_keeps_its_topics() {
+    let mut group = Group::new();
+    group.call(&by_regex("t", join("a"))).unwrap();
+    for number in 0..4_000 {
+        group.set_topic(&format!("tt{number:0240}"), TopicId(100 + number), 1);
+    }
+    group.advance(10_000);
+    assert_eq!(group.call(&beat("a", 2)), Ok((2, None)));
+    assert_eq!(group.call(&by_regex("tt", join("b"))), Err(ErrorCode::PolicyViolation));
+}
