@@ -34,6 +34,9 @@ impl Api for ConsumerGroupDescribe {
             if !permissions.authorize(Operation::Describe, resource) {
                 return Err(rejection(ResourceType::Group));
             }
+            if group_id.is_empty() {
+                return Err((ErrorCode::InvalidGroupId, "The group id must not be empty."));
+            }
             let shard = broker.groups.shard_of(context.now, group_id);
             let mut group =
                 shard.read(context.now, |coordinator| coordinator.describe_consumer_group(group_id));

@@ -74,13 +74,13 @@ use crate::connection::{Access, Connection, ConnectionId};
 const CLUSTER: Resource<'static> = Resource::CLUSTER;
 
 /// A broker with ACLs enabled, the topic `orders` and the super user `admin`.
-fn secured(authorization: Authorization) -> Fixture {
+pub(super) fn secured(authorization: Authorization) -> Fixture {
     let super_users = vec![Principal::user("admin")];
     let security = SecurityConfig { authorization, super_users, ..SecurityConfig::default() };
     let mut fixture = Fixture::with_config(BrokerConfig { security, ..BrokerConfig::default() });
     connect_as(&mut fixture, "admin");
     fixture.create_topic("orders", 1, &[]);
-    change(&fixture, vec![SetFormatVersion::new(4).into()]);
+    change(&fixture, vec![SetFormatVersion::new(5).into()]);
     fixture
 }
 
@@ -95,7 +95,7 @@ pub(super) fn connect_with(fixture: &mut Fixture, access: Access) {
     fixture.connection = Arc::new(Connection::new(id, LOCAL, LOCAL).with_access(access));
 }
 
-fn change(fixture: &Fixture, commands: Vec<Command>) {
+pub(super) fn change(fixture: &Fixture, commands: Vec<Command>) {
     let batch = CommandBatch::new(commands);
     fixture
         .broker
@@ -115,7 +115,7 @@ pub(super) fn acl(user: &str, operation: Operation, resource: Resource<'_>) -> A
     Acl { pattern: Pattern { resource_type, pattern_type: PatternType::Literal, name: name.into() }, entry }
 }
 
-fn allow(fixture: &Fixture, user: &str, operation: Operation, resource: Resource<'_>) {
+pub(super) fn allow(fixture: &Fixture, user: &str, operation: Operation, resource: Resource<'_>) {
     change(fixture, vec![AddAcl::new(&acl(user, operation, resource)).into()]);
 }
 

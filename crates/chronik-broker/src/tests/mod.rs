@@ -11,6 +11,7 @@ mod compacted_replicas;
 mod concurrent_writes;
 mod config_changes;
 mod configs;
+mod consumer_groups;
 mod controller;
 mod coordination;
 mod coordinator_return;
@@ -98,11 +99,22 @@ const LOCAL: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 9092)
 
 /// A clock that advances only when a test moves it.
 #[derive(Default)]
-struct ManualClock(Mutex<u64>);
+struct ManualClock(Mutex<u64>, Mutex<u64>);
+
+impl ManualClock {
+    /// Makes work between two reads take this many milliseconds.
+    fn advance_with_each_read(&self, ms: u64) {
+        *self.1.lock() = ms;
+    }
+}
 
 impl Clock for ManualClock {
     fn now(&self) -> Now {
-        let ms = *self.0.lock();
+        let ms = {
+            let mut ms = self.0.lock();
+            *ms += *self.1.lock();
+            *ms
+        };
         Now { monotonic: MonotonicMs(ms), wall: TimestampMs(1_000_000 + i64::try_from(ms).unwrap()) }
     }
 }
