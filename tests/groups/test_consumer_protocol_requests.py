@@ -123,11 +123,12 @@ def test_partition_moves_only_after_its_owner_has_revoked_it(group: RawGroup) ->
     assert group.join("a") == (6, ALL)
 
 
-def test_wrong_epoch_is_fenced_unless_a_response_was_lost(group: RawGroup) -> None:
+def test_wrong_epoch_is_fenced_unless_a_response_was_lost(group: RawGroup, is_kafka: bool) -> None:
     split_between_a_and_b(group)
-    assert group.heartbeat("a", 2, [0, 1]) == (3, None)
+    # Chronik repeats the assignment of the lost response, and also accepts a retry that omits the owned partitions.
+    assert group.heartbeat("a", 2, [0, 1]) == (3, None if is_kafka else [0, 1])
+    assert group.heartbeat("a", 2) == (Error.FENCED_MEMBER_EPOCH if is_kafka else (3, [0, 1]))
     assert group.heartbeat("a", 2, [0, 1, 2]) == Error.FENCED_MEMBER_EPOCH
-    assert group.heartbeat("a", 2) == Error.FENCED_MEMBER_EPOCH
     assert group.heartbeat("a", 1, []) == Error.FENCED_MEMBER_EPOCH
     assert group.heartbeat("a", 4, [0, 1]) == Error.FENCED_MEMBER_EPOCH
     assert group.heartbeat("unknown", 3) == Error.UNKNOWN_MEMBER_ID
