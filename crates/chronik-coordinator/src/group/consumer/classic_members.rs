@@ -3,6 +3,7 @@
 //! `JoinGroup` acts as the member's heartbeat and returns its epoch as the generation. `SyncGroup` returns its
 //! partitions. Heartbeat makes it rejoin when it has something to give up or to receive. No member is the leader.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use chronik_protocol::messages::leave_group_request::MemberIdentity;
@@ -33,6 +34,7 @@ impl GroupCoordinator {
         (member_id, must_repeat): (&Arc<str>, bool),
         fx: &mut Effects,
     ) -> Result<(JoinGroupResponse, Option<WriteId>), ErrorCode> {
+        self.check_new_keys(&request.group_id, member_id, None)?;
         let group =
             self.consumer_groups.get_mut(request.group_id.as_str()).ok_or(ErrorCode::UnknownMemberId)?;
         let id = Arc::clone(&group.id);
@@ -137,7 +139,10 @@ impl GroupCoordinator {
             found.map(|(member_id, _)| Arc::clone(member_id)).map_err(|Rejection(error, _)| error)
         };
         let found: Vec<_> = leaving.iter().map(find).collect();
-        let member_ids: Vec<_> = found.iter().flatten().cloned().collect();
+        // A request may name a member many times.
+        let mut seen = BTreeSet::new();
+        let member_ids: Vec<_> =
+            found.iter().flatten().filter(|id| seen.insert(Arc::as_ptr(id).addr())).cloned().collect();
         let write = if member_ids.is_empty() {
             None
         } else {

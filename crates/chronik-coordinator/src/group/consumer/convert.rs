@@ -152,6 +152,11 @@ fn upgraded(classic: &classic::Group, config: &GroupConfig) -> Result<ConsumerGr
         group.insert_member(&member.id, Member { metadata, target: by_topic(assigned), current });
     }
     group.refresh_topics(&config.catalog);
+    // A static member that replaces itself raises no epoch, so an unfinished rebalance needs one here.
+    let partition_count: i64 = group.topics.values().map(|(_, count)| i64::from(*count)).sum();
+    if !classic.is(classic::State::Stable) || i64::try_from(taken.len()) != Ok(partition_count) {
+        group.epoch = group.epoch.saturating_add(1);
+    }
     let size_bytes =
         |key: &Key| Record { key: key.encode(&group.id), value: group.value_of(key) }.size_bytes();
     if RECORD_BYTES_MAX < group.changed.iter().map(size_bytes).sum() {

@@ -28,6 +28,9 @@ const WAITING_PERCENT: u64 = 40;
 /// It does so for this many intervals after the group epoch was raised, by when responsive owners have released them.
 const WAITING_INTERVALS: u64 = 4;
 
+/// The maximum number of topic names in a group's subscriptions. Each is looked up after a metadata change.
+const NAMED_TOPICS_MAX: usize = 100_000;
+
 /// A response, and the write that it waits for.
 type Outcome = Result<(ConsumerGroupHeartbeatResponse, Option<WriteId>), Rejection>;
 
@@ -45,6 +48,7 @@ impl GroupCoordinator {
             "" => self.member_ids.next(&context.client_id),
             given => given.to_owned(),
         };
+        self.check_new_keys(&request.group_id, &member_id, request.subscribed_topic_regex.as_deref())?;
         let heartbeat = Heartbeat { context, request, member_id: &member_id };
         let is_new = !self.consumer_groups.contains_key(request.group_id.as_str());
         let (id, response) = if is_new && request.member_epoch == JOIN_EPOCH {
@@ -109,9 +113,12 @@ struct Heartbeat<'a> {
 }
 
 impl Heartbeat<'_> {
-    /// The member's metadata after this request. A null field is unchanged.
-    fn metadata(&self, before: Metadata) -> Metadata {
+    /// The member's metadata after this request. A null field is unchanged, but a join has its whole subscription.
+    fn metadata(&self, mut before: Metadata) -> Metadata {
         let request = self.request;
+        if request.member_epoch == JOIN_EPOCH {
+            (before.topics, before.regex) = (Arc::default(), None);
+        }
         let text = |field: &Option<String>| field.as_deref().map(Arc::from);
         let topics = request.subscribed_topic_names.as_ref();
         Metadata {
@@ -261,6 +268,7 @@ impl ConsumerGroup {
     ) -> Result<(), Rejection> {
         let before = known.and_then(|id| self.members.get_key_value(id));
         let (group, max_size) = (&self.id, env.config.consumer.max_size);
+        let is_new_name = |name: &Arc<str>| !self.named_topics.0.contains_key(name);
         if before.is_some_and(|(_, member)| member.metadata == *metadata) {
             Ok(())
         } else if before.is_none() && max_size <= self.members.len() {
@@ -271,6 +279,12 @@ impl ConsumerGroup {
         } else if RECORD_BYTES_MAX < metadata.record_bytes() {
             let message =
                 format!("The subscription exceeds {RECORD_BYTES_MAX} bytes. Subscribe to fewer topics.");
+            Err(Rejection::new(ErrorCode::PolicyViolation, message))
+        } else if metadata.topics.iter().any(is_new_name)
+            && NAMED_TOPICS_MAX
+                < self.named_topics.0.len() + metadata.topics.iter().filter(|it| is_new_name(it)).count()
+        {
+            let message = format!("Group {group} would subscribe to more than {NAMED_TOPICS_MAX} topics.");
             Err(Rejection::new(ErrorCode::PolicyViolation, message))
         } else {
             let before_bytes = before.map_or(0, |(id, member)| member.metadata.memory_bytes(id));

@@ -202,8 +202,12 @@ impl ConsumerGroup {
     /// Replaces a member's metadata.
     fn set_metadata(&mut self, id: &Arc<str>, metadata: Metadata) {
         let Some(mut member) = self.members.remove(id) else { return };
+        let is_same_subscription =
+            (&member.metadata.topics, &member.metadata.regex) == (&metadata.topics, &metadata.regex);
+        let topics_version = self.topics_version.filter(|_| is_same_subscription);
         self.index_metadata(id, &member.metadata, false);
         self.index_metadata(id, &metadata, true);
+        self.topics_version = topics_version;
         member.metadata = metadata;
         self.members.insert(Arc::clone(id), member);
         self.changed.insert(Key::Member(Arc::clone(id)));

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use chronik_types::{ErrorCode, Now};
 
+use super::ConsumerGroup;
 use super::records::Key;
 use crate::group::coordinator::{GroupCoordinator, env};
 use crate::group::env::{Changes, Effects};
@@ -35,6 +36,13 @@ impl GroupCoordinator {
             .get_mut(id)
             .map(|writes| std::mem::take(&mut writes.unwritten))
             .unwrap_or_default();
+        if keys.contains(&Key::Classic) && self.record_of(id, &Key::Classic).is_none() {
+            // The tombstones of a downgrade alone would leave the log without the members.
+            self.timers.schedule(Timer::Rewrite { group: Arc::clone(id) }, now.monotonic.plus_ms(RETRY_MS));
+            let writes = self.group_writes.entry(Arc::clone(id)).or_default();
+            writes.unwritten = keys;
+            return writes.pending.last().copied();
+        }
         if let Some(group) = self.consumer_groups.get_mut(id)
             && !(keys.is_empty() && group.changed.is_empty())
         {
@@ -108,6 +116,24 @@ impl GroupCoordinator {
             self.fail_responses(now, later, append_error(error), fx);
         }
         self.timers.schedule(Timer::Rewrite { group: id }, now.monotonic.plus_ms(RETRY_MS));
+    }
+
+    /// Refuses a new member or regex while the group's writes fail, because its keys would outlive it in `unwritten`.
+    pub(super) fn check_new_keys(
+        &self,
+        id: &str,
+        member_id: &str,
+        regex: Option<&str>,
+    ) -> Result<(), ErrorCode> {
+        let is_known = |group: &ConsumerGroup| {
+            group.members.contains_key(member_id)
+                && regex.is_none_or(|regex| regex.is_empty() || group.regexes.0.contains_key(regex))
+        };
+        let is_failing = self.group_writes.get(id).is_some_and(|writes| writes.is_failing);
+        if is_failing && !self.consumer_groups.get(id).is_some_and(is_known) {
+            return Err(ErrorCode::CoordinatorNotAvailable);
+        }
+        Ok(())
     }
 
     /// Whether the log may lack changes of the group.

@@ -160,6 +160,7 @@ fn heartbeat_interval_adapts_unless_it_is_configured() {
     for number in 2..1_000 {
         group.call(&Request { group_id: format!("g{number}"), ..join("m") }).unwrap();
     }
+    group.advance(6_000);
     assert_eq!(interval_ms(&mut group, beat("b", 3)), 2_000);
     for (configured_ms, expected_ms) in [(7_000, 7_000), (99_000, 15_000)] {
         group.catalog.0.write().unwrap().overrides.heartbeat_interval_ms = Some(configured_ms);

@@ -167,7 +167,7 @@ fn upgrade_completes_waiting_joins_and_keeps_the_partitions_of_cooperative_membe
     group.join_classic(&classic, None, ALL);
     let waiting = group.join_classic("", Some("other"), &[]);
     assert!(group.response(waiting).is_none());
-    assert_eq!(group.call(&join("x")), assigned(3, &[]));
+    assert_eq!(group.call(&join("x")), assigned(4, &[]));
     assert_eq!(error(group.joined(waiting).error_code), ErrorCode::RebalanceInProgress);
 }
 
@@ -226,4 +226,43 @@ fn leave_group_removes_a_static_consumer_member_by_its_instance_id() {
     let errors: Vec<_> = group.left(left).members.iter().map(|member| error(member.error_code)).collect();
     assert_eq!(errors, [ErrorCode::None, ErrorCode::UnknownMemberId]);
     assert_eq!(group.listed().unwrap(), "consumer Empty");
+}
+
+#[test]
+fn leave_group_counts_a_repeated_member_once() {
+    let mut group = Group::new();
+    let id = "a".repeat(30_000);
+    group.call(&as_instance("i", join(&id))).unwrap();
+    group.call(&join("b")).unwrap();
+    // A reason with the id for each entry would take 9 GB.
+    let left = group.send_leave("g", &vec![("", Some("i")); 300_000]);
+    assert_eq!((group.left(left).members.len(), group.member_ids()), (300_000, vec!["b".to_owned()]));
+}
+
+#[test]
+fn upgrade_by_a_static_member_assigns_the_partitions_without_an_owner() {
+    let mut group = Group::new();
+    let joined = group.join_classic("", Some("i"), &[]);
+    group.advance(3_000);
+    assert_eq!(group.joined(joined).generation_id, 1);
+    let successor = Request { server_assignor: None, ..as_instance("i", join("x")) };
+    assert_eq!(group.call(&successor), assigned(2, ALL));
+}
+
+#[test]
+fn failed_downgrade_waits_for_a_classic_record() {
+    let mut group = Group::new();
+    let classic = group.mix();
+    group.append_error = Some(ErrorCode::NotEnoughReplicas);
+    group.call(&beat("x", -1)).unwrap_err();
+    group.join_classic(&classic, None, &[0, 1]);
+    assert_eq!(group.listed().unwrap(), "classic CompletingRebalance");
+    let before = group.log.len();
+    group.advance(1_000);
+    assert_eq!(group.log.len(), before);
+    group.send_sync("g", 3, &classic, &[]);
+    group.advance(1_000);
+    assert!(group.log.iter().any(|record| record.key[1] == 3 && record.value.is_none()));
+    group.fail_over();
+    assert_eq!(group.heartbeat("g", 3, &classic), ErrorCode::None);
 }

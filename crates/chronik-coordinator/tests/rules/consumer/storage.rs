@@ -98,3 +98,17 @@ fn partition_with_two_owners_in_the_log_is_free_only_when_both_have_released_it(
     assert_eq!(group.call(&owning("a", 2, &[0, 1])), assigned(5, &[0, 1]));
     assert_eq!(group.call(&beat("c", 5)), assigned(5, &[2, 3]));
 }
+
+#[test]
+fn group_does_not_grow_while_its_writes_fail() {
+    let mut group = Group::of_two();
+    group.append_error = Some(ErrorCode::NotEnoughReplicas);
+    group.call(&beat("b", -1)).unwrap_err();
+    let with_regex = Request { subscribed_topic_regex: Some("t".to_owned()), ..beat("a", 3) };
+    for request in [join("c"), with_regex] {
+        assert_eq!(group.call(&request), Err(ErrorCode::CoordinatorNotAvailable));
+    }
+    assert_eq!(group.member_ids(), ["a"]);
+    group.advance(1_000);
+    group.call(&join("c")).unwrap();
+}

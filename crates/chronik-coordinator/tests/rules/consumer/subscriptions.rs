@@ -68,3 +68,35 @@ fn regex_that_matches_too_many_topics_is_refused_or_keeps_its_topics() {
     assert_eq!(group.call(&beat("a", 2)), Ok((2, None)));
     assert_eq!(group.call(&by_regex("tt", join("b"))), Err(ErrorCode::PolicyViolation));
 }
+
+#[test]
+fn static_member_does_not_inherit_its_predecessors_subscription() {
+    let mut group = Group::new();
+    group.set_topic("u", TopicId(2), 1);
+    let by_regex = |id| Request {
+        subscribed_topic_names: None,
+        subscribed_topic_regex: Some("u".to_owned()),
+        ..as_instance("i", join(id))
+    };
+    for (request, expected) in
+        [(by_regex("a"), ("", "u")), (as_instance("i", join("b")), ("t0", "")), (by_regex("c"), ("", "u"))]
+    {
+        group.call(&request).unwrap();
+        let member = group.describe().members.remove(0);
+        let regex = member.subscribed_topic_regex.unwrap_or_default();
+        assert_eq!((member.subscribed_topic_names.join(",").as_str(), regex.as_str()), expected);
+        group.call(&as_instance("i", beat(&request.member_id, -2))).unwrap();
+    }
+}
+
+#[test]
+fn group_names_at_most_100_000_topics() {
+    let mut group = Group::new();
+    let naming = |id, numbers: std::ops::Range<u32>| Request {
+        subscribed_topic_names: Some(numbers.map(|number| number.to_string()).collect()),
+        ..join(id)
+    };
+    group.call(&naming("a", 0..60_000)).unwrap();
+    assert_eq!(group.call(&naming("b", 50_000..100_001)), Err(ErrorCode::PolicyViolation));
+    group.call(&naming("b", 50_000..100_000)).unwrap();
+}
