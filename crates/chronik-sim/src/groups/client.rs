@@ -90,7 +90,8 @@ impl Client {
         match response {
             Response::JoinGroup(response) => self.on_join(response),
             Response::SyncGroup(response) => self.on_sync(response),
-            Response::Heartbeat(_)
+            Response::ConsumerGroupHeartbeat(_)
+            | Response::Heartbeat(_)
             | Response::LeaveGroup(_)
             | Response::OffsetCommit(_)
             | Response::OffsetDelete(_)

@@ -118,6 +118,7 @@ fn check_encoding(response: &Response, api_version: i16) -> Result<(), String> {
         Response::JoinGroup(response) => response.encode(&mut writer, api_version),
         Response::SyncGroup(response) => response.encode(&mut writer, api_version),
         Response::Heartbeat(response) => response.encode(&mut writer, api_version),
+        Response::ConsumerGroupHeartbeat(response) => response.encode(&mut writer, api_version),
         Response::LeaveGroup(response) => response.encode(&mut writer, api_version),
         Response::OffsetCommit(response) => response.encode(&mut writer, api_version),
         Response::TxnOffsetCommit(response) => response.encode(&mut writer, api_version),
