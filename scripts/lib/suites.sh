@@ -140,6 +140,7 @@ run_simulation() {
         limited "$TARGET/chronik-sim" cluster --new-addresses --cancels --seeds 0..300
         limited "$TARGET/chronik-sim" identity --seeds 0..10000
         limited "$TARGET/chronik-sim" groups --seeds 0..10000
+        limited "$TARGET/chronik-sim" consumer-groups --seeds 0..10000
         limited "$TARGET/chronik-sim" transactions --seeds 0..10000
     fi
 }

@@ -18,7 +18,7 @@ use crate::trace::Trace;
 use crate::violation::{RunResult, with_trace};
 
 /// The errors that a failed append can return.
-const APPEND_ERRORS: [ErrorCode; 3] =
+pub(crate) const APPEND_ERRORS: [ErrorCode; 3] =
     [ErrorCode::NotEnoughReplicas, ErrorCode::KafkaStorageError, ErrorCode::NotLeaderOrFollower];
 
 /// A coordinator and its simulated environment.
@@ -87,7 +87,7 @@ impl<C: Coordinator> Harness<C> {
     }
 
     /// Replays `log` into a new coordinator, which does not serve requests yet.
-    fn replay(&self, log: &[Record], seed: u64) -> Result<C, String> {
+    pub(crate) fn replay(&self, log: &[Record], seed: u64) -> Result<C, String> {
         let mut coordinator = C::new(self.config.clone(), seed);
         for (offset, record) in (0..).map(Offset).zip(log) {
             coordinator

@@ -1,15 +1,16 @@
 //! Deterministic simulations of Chronik. Each seed produces one history, in a single thread and in virtual time.
 //!
 //! Each simulation is a module with its own clients, faults and invariant checkers: [`cluster`], [`groups`],
-//! [`transactions`] and [`identity`]. They use the seeded [`rng`], and the [`trace`] for comparing two runs and
-//! explaining a failure. The two coordinator simulations also share the virtual [`clock`] and the `harness` module.
-//! Each checker has a planted bug, and the tests show that the checker detects it.
+//! [`consumer_groups`], [`transactions`] and [`identity`]. They use the seeded [`rng`], and the [`trace`] for comparing
+//! two runs and explaining a failure. The coordinator simulations also share the virtual [`clock`] and the `harness`
+//! module. Each checker has a planted bug, and the tests show that the checker detects it.
 //!
 //! `cargo run --release -p chronik-sim -- cluster --seeds 0..100000` runs a range of seeds, and reports the first
 //! history that violates an invariant.
 
 pub mod clock;
 pub mod cluster;
+pub mod consumer_groups;
 pub mod groups;
 mod harness;
 pub mod identity;

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use chronik_sim::{cluster, groups, identity, transactions};
+use chronik_sim::{cluster, consumer_groups, groups, identity, transactions};
 use clap::{Parser, ValueEnum};
 
 /// The number of lines shown from the end of a failed history's trace.
@@ -19,8 +19,10 @@ const RERUN_INTERVAL: u64 = 50;
 /// The simulation to run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum World {
-    /// The group coordinator and its clients.
+    /// The group coordinator and its classic clients.
     Groups,
+    /// The group coordinator and clients of both the consumer and the classic protocol.
+    ConsumerGroups,
     /// The transaction coordinator and its clients.
     Transactions,
     /// Whole clusters and their clients.
@@ -114,9 +116,11 @@ impl Arguments {
 
     fn run(&self, seed: u64, is_traced: bool) -> (Report, cluster::Counts) {
         match self.world {
-            World::Groups | World::Transactions | World::Identity => {
+            World::Groups | World::ConsumerGroups | World::Transactions | World::Identity => {
                 let run = if self.world == World::Groups {
                     groups::run(seed, None, is_traced)
+                } else if self.world == World::ConsumerGroups {
+                    consumer_groups::run(seed, None, is_traced)
                 } else if self.world == World::Identity {
                     identity::run(seed, None, is_traced)
                 } else {

@@ -1,4 +1,4 @@
-//! The result of a `groups`, `transactions` or `identity` history.
+//! The result of a `groups`, `consumer-groups`, `transactions` or `identity` history.
 
 use crate::trace::Trace;
 

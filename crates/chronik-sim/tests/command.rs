@@ -4,7 +4,7 @@ use std::process::Command;
 
 #[test]
 fn hashes_differ_between_seeds() {
-    for simulation in ["groups", "transactions", "identity", "cluster"] {
+    for simulation in ["groups", "consumer-groups", "transactions", "identity", "cluster"] {
         let arguments = [simulation, "--seeds", "0..2", "--hashes"];
         let output = Command::new(env!("CARGO_BIN_EXE_chronik-sim")).args(arguments).output().unwrap();
         assert!(output.status.success(), "{output:?}");
