@@ -109,7 +109,7 @@ impl Coordinator for GroupCoordinator {
             }
             Replayed::Group(mut group) => {
                 group.update_usage(&self.config.limits);
-                self.consumer_groups.remove(&group.id);
+                self.supersede_consumer_group(&group.id);
                 self.groups.insert(Arc::clone(&group.id), *group);
             }
             Replayed::GroupTombstone(id) => {
@@ -152,6 +152,9 @@ impl Coordinator for GroupCoordinator {
         }
         for group in self.consumer_groups.values_mut() {
             group.start(&mut env);
+        }
+        for id in self.group_writes.keys().cloned().collect::<Vec<_>>() {
+            self.write_changes(now, &id, &mut fx);
         }
         fx
     }

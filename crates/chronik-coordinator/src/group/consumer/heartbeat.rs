@@ -113,12 +113,9 @@ struct Heartbeat<'a> {
 }
 
 impl Heartbeat<'_> {
-    /// The member's metadata after this request. A null field is unchanged, but a join has its whole subscription.
-    fn metadata(&self, mut before: Metadata) -> Metadata {
+    /// The member's metadata after this request. A null field is unchanged.
+    fn metadata(&self, before: Metadata) -> Metadata {
         let request = self.request;
-        if request.member_epoch == JOIN_EPOCH {
-            (before.topics, before.regex) = (Arc::default(), None);
-        }
         let text = |field: &Option<String>| field.as_deref().map(Arc::from);
         let topics = request.subscribed_topic_names.as_ref();
         Metadata {
@@ -163,7 +160,10 @@ impl ConsumerGroup {
         let (epoch, owned) = (heartbeat.request.member_epoch, heartbeat.owned());
         let known = self.identify(heartbeat, owned.as_ref())?;
         let before = known.as_ref().and_then(|id| self.members.get(id));
-        let metadata = heartbeat.metadata(before.map(|member| member.metadata.clone()).unwrap_or_default());
+        // A join has all fields, so a null regex or assignor means none.
+        let unchanged = before.filter(|_| epoch != JOIN_EPOCH);
+        let metadata =
+            heartbeat.metadata(unchanged.map(|member| member.metadata.clone()).unwrap_or_default());
         // The member has missed a response. Another step could take it two epochs ahead, which would fence it.
         let is_behind = epoch != JOIN_EPOCH && before.is_some_and(|member| member.current.epoch != epoch);
         let id = known

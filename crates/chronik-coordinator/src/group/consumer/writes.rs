@@ -3,7 +3,7 @@
 //! A request changes the group in memory, and its response waits for the group's last write (GROUP-1). A failed write
 //! is not undone. Its keys are written again from the current state, and later responses wait for that.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use chronik_types::{ErrorCode, Now};
@@ -17,13 +17,16 @@ use crate::runtime::{BATCH_BYTES_MAX, Record, WriteId, append_error};
 
 /// The delay before the keys of a failed write are written again, unless a request does so first.
 const RETRY_MS: u64 = 1_000;
+/// A write repeats the keys of pending writes only up to this count, so that a burst of joins costs linear time.
+const REPEATED_KEYS_MAX: usize = 64;
 
 /// The writes of one group that are not committed yet. They outlive a consumer group that becomes a classic one.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct GroupWrites {
     /// The keys of failed writes and of conversions.
     pub(super) unwritten: BTreeSet<Key>,
-    pending: BTreeSet<WriteId>,
+    /// The keys of each pending write, unless a later one repeats them.
+    pending: BTreeMap<WriteId, Vec<Key>>,
     /// Whether a failure was logged since the last commit.
     is_failing: bool,
 }
@@ -41,7 +44,7 @@ impl GroupCoordinator {
             self.timers.schedule(Timer::Rewrite { group: Arc::clone(id) }, now.monotonic.plus_ms(RETRY_MS));
             let writes = self.group_writes.entry(Arc::clone(id)).or_default();
             writes.unwritten = keys;
-            return writes.pending.last().copied();
+            return writes.pending.keys().next_back().copied();
         }
         if let Some(group) = self.consumer_groups.get_mut(id)
             && !(keys.is_empty() && group.changed.is_empty())
@@ -52,6 +55,13 @@ impl GroupCoordinator {
             }
             keys.append(&mut group.changed);
             group.update_usage(&self.config.limits);
+        }
+        if !keys.is_empty()
+            && let Some(writes) = self.group_writes.get_mut(id)
+            && writes.pending.values().flatten().nth(REPEATED_KEYS_MAX).is_none()
+        {
+            // A pending write may still fail, and the log should not have this one without its changes.
+            keys.extend(writes.pending.values_mut().flat_map(std::mem::take));
         }
         let mut records: Vec<(Key, Record)> =
             keys.into_iter().filter_map(|key| self.record_of(id, &key).map(|record| (key, record))).collect();
@@ -66,15 +76,23 @@ impl GroupCoordinator {
                 })
             });
             let (keys, batch): (Vec<_>, Vec<_>) = std::iter::once(first).chain(fits).unzip();
-            let changes = Changes { consumer: Some((Arc::clone(id), keys)), ..Changes::default() };
+            let changes = Changes { consumer: Some((Arc::clone(id), keys.clone())), ..Changes::default() };
             let write = env!(self, now, *fx).write(batch, changes);
-            self.group_writes.entry(Arc::clone(id)).or_default().pending.insert(write);
+            self.group_writes.entry(Arc::clone(id)).or_default().pending.insert(write, keys);
         }
-        let last = self.group_writes.get(id)?.pending.last().copied();
+        let last = self.group_writes.get(id)?.pending.keys().next_back().copied();
         if last.is_none() {
             self.group_writes.remove(id);
         }
         last
+    }
+
+    /// Drops a replayed consumer group for a classic record. If its tombstones are missing from the log, they are
+    /// written after the load: compaction would otherwise revive its members in the next upgrade.
+    pub(crate) fn supersede_consumer_group(&mut self, id: &Arc<str>) {
+        if let Some(group) = self.consumer_groups.remove(id) {
+            self.group_writes.entry(Arc::clone(id)).or_default().unwritten.extend(group.deletion_keys());
+        }
     }
 
     /// The record that stores the current state of a key. `None` if a classic group writes its own.
@@ -112,7 +130,7 @@ impl GroupCoordinator {
         }
         writes.pending.remove(&write);
         writes.unwritten.extend(keys);
-        for later in writes.pending.range(write..).copied().collect::<Vec<_>>() {
+        for later in writes.pending.range(write..).map(|(later, _)| *later).collect::<Vec<_>>() {
             self.fail_responses(now, later, append_error(error), fx);
         }
         self.timers.schedule(Timer::Rewrite { group: id }, now.monotonic.plus_ms(RETRY_MS));

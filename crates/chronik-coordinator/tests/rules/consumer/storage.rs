@@ -112,3 +112,39 @@ fn group_does_not_grow_while_its_writes_fail() {
     group.advance(1_000);
     group.call(&join("c")).unwrap();
 }
+
+#[test]
+fn write_after_a_failed_one_has_the_changes_of_both() {
+    let mut group = Group::of_two();
+    group.auto_commit = false;
+    group.send(&beat("b", -1));
+    group.send(&beat("a", 3));
+    group.appended.pop_front().unwrap();
+    let later = group.appended.pop_front().unwrap();
+    group.log.extend(later.records().iter().cloned());
+    group.auto_commit = true;
+    group.fail_over();
+    assert_eq!(group.member_ids(), ["a"]);
+}
+
+#[test]
+fn burst_of_joins_writes_few_records_per_member() {
+    let mut group = Group::new();
+    group.auto_commit = false;
+    for number in 0..300 {
+        group.send(&join(&format!("m{number}")));
+    }
+    let count: usize = group.appended.iter().map(|write| write.records().len()).sum();
+    assert!((900..3_000).contains(&count), "{count}");
+}
+
+#[test]
+fn missing_tombstones_of_a_downgrade_are_written_after_a_load() {
+    let mut classic = Harness::new();
+    classic.stable_group("g", 1);
+    let mut group = Group::of_two();
+    group.log.extend(classic.log);
+    group.fail_over();
+    let last_values: BTreeMap<_, _> = group.log.iter().map(|record| (&record.key, &record.value)).collect();
+    assert!(last_values.iter().all(|(key, value)| value.is_some() == (key[1] == 2)));
+}
