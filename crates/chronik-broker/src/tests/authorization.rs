@@ -187,10 +187,6 @@ fn call_every_api(fixture: &Fixture) -> Vec<(ApiKey, ErrorCode)> {
     call!(SyncGroup, 4, request, r: SyncGroupResponse => r.error_code);
     let request = DescribeGroupsRequest { groups: vec![group_id()], ..Default::default() };
     call!(DescribeGroups, 6, request, r: DescribeGroupsResponse => r.groups[0].error_code);
-    let request = ConsumerGroupHeartbeatRequest { group_id: group_id(), ..Default::default() };
-    call!(ConsumerGroupHeartbeat, 1, request, r: ConsumerGroupHeartbeatResponse => r.error_code);
-    let request = ConsumerGroupDescribeRequest { group_ids: vec![group_id()], ..Default::default() };
-    call!(ConsumerGroupDescribe, 1, request, r: ConsumerGroupDescribeResponse => r.groups[0].error_code);
     call!(ListGroups, 5, ListGroupsRequest::default(), r: ListGroupsResponse => r.error_code);
     let topics = vec![CreatableTopic { name: "mine".to_owned(), num_partitions: 1, ..Default::default() }];
     let request = CreateTopicsRequest { topics, ..Default::default() };
@@ -293,6 +289,10 @@ fn call_every_api(fixture: &Fixture) -> Vec<(ApiKey, ErrorCode)> {
         r: DescribeTransactionsResponse => r.transaction_states[0].error_code);
     call!(ListTransactions, 1, ListTransactionsRequest::default(),
         r: ListTransactionsResponse => r.error_code);
+    let request = ConsumerGroupHeartbeatRequest { group_id: group_id(), ..Default::default() };
+    call!(ConsumerGroupHeartbeat, 1, request, r: ConsumerGroupHeartbeatResponse => r.error_code);
+    let request = ConsumerGroupDescribeRequest { group_ids: vec![group_id()], ..Default::default() };
+    call!(ConsumerGroupDescribe, 1, request, r: ConsumerGroupDescribeResponse => r.groups[0].error_code);
     call!(ListConfigResources, 1, ListConfigResourcesRequest::default(),
         r: ListConfigResourcesResponse => r.error_code);
     let topics =
@@ -339,6 +339,8 @@ const NON_CLUSTER_ERRORS: [(ErrorCode, &[ApiKey]); 4] = [
             ApiKey::DescribeGroups,
             ApiKey::DeleteGroups,
             ApiKey::OffsetDelete,
+            ApiKey::ConsumerGroupHeartbeat,
+            ApiKey::ConsumerGroupDescribe,
         ],
     ),
     (

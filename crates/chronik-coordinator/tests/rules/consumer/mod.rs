@@ -1,4 +1,5 @@
 //! The rules of the consumer group protocol (KIP-848), on the group `g`.
+#![expect(clippy::unwrap_used, reason = "a failure in a helper should fail the test")]
 
 mod membership;
 mod migration;
