@@ -40,14 +40,17 @@ impl World {
         drop(replica.loaded(self.harness.clock.now()));
         self.check_offsets(&replica)?;
         compare(source, &self.fetch_offsets(live), &self.fetch_offsets(&replica))?;
+        // A classic group writes its members only at the end of a rebalance. The retry of a downgrade waits for that.
+        let classic = live.describe_group(5, GROUP);
+        if classic.group_state.ends_with("Rebalance") {
+            return Ok(());
+        }
         let (ours, theirs) = (live.describe_consumer_group(GROUP), replica.describe_consumer_group(GROUP));
         if ours.error_code == 0 || theirs.error_code == 0 {
             return compare(source, &ours, &theirs);
         }
-        // A classic group writes its members only at the end of a rebalance.
-        let ours = live.describe_group(5, GROUP);
-        if ours.group_state == "Stable" {
-            compare(source, &ours, &replica.describe_group(5, GROUP))
+        if classic.group_state == "Stable" {
+            compare(source, &classic, &replica.describe_group(5, GROUP))
         } else {
             Ok(())
         }
