@@ -388,8 +388,8 @@ def corrupt(node: Node, record_indexes: tuple[int, ...]) -> None:
 
 
 def repair_count(node: Node) -> int:
-    """Return the number of repairs that a node has logged."""
-    return len(re.findall(r"corrupt-0 is repaired at offset", node.log()))
+    """Return the number of batches that a node has repaired. A recheck during a slow repair may repeat it."""
+    return len(set(re.findall(r"corrupt-0 is repaired at offset (\d+)", node.log())))
 
 
 def fill(cluster: Cluster) -> None:
