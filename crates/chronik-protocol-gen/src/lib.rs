@@ -24,7 +24,8 @@
 //! - `record-key TYPE NAME` or `record-value TYPE NAME`: a coordinator record of that type.
 //!
 //! The line continues with the valid versions, then `flex` and the flexible versions or `none`. Flexible versions have
-//! compact lengths and tagged fields (KIP-482). A final `unstable` marks the latest version as unstable.
+//! compact lengths and tagged fields (KIP-482). `unstable` marks the latest version as unstable. `suffix TEXT` appends
+//! the text to the name of the Rust type, so that a message can gain fields while its released type stays unchanged.
 //!
 //! A field has a name, a type, the versions that contain it, and any of these options:
 //!

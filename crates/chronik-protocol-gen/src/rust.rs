@@ -51,7 +51,8 @@ fn api_table(out: &mut String, messages: &[Message]) {
             | MessageKind::RecordValue(_) => None,
         })
         .collect();
-    requests.sort_unstable_by_key(|&(key, _)| key);
+    requests.sort_unstable_by_key(|&(key, request)| (key, std::cmp::Reverse(request.versions.last)));
+    requests.dedup_by_key(|&mut (key, _)| key);
     out.push_str("/// Per API: key, min and max version, latest stable version, first flexible version.\n");
     out.push_str("pub(crate) const API_TABLE: &[(i16, i16, i16, i16, Option<i16>)] = &[\n");
     for (key, request) in requests {
@@ -127,7 +128,7 @@ fn message_impl(out: &mut String, message: &Message) {
     line(out, 2, &format!("const MAX_VERSION: i16 = {};", message.versions.last));
     line(out, 2, &format!("const LATEST_STABLE_VERSION: i16 = {};", latest_stable(message)));
     line(out, 2, &format!("const FLEXIBLE_FROM: Option<i16> = {};", flexible_from(message)));
-    line(out, 2, &format!("const NAME: &'static str = {name:?};"));
+    line(out, 2, &format!("const NAME: &'static str = {:?};", message.kafka_name));
     line(out, 2, INLINE_IN_RELEASE);
     line(
         out,

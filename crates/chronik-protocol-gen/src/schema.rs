@@ -197,6 +197,8 @@ pub struct Message {
     pub kind: MessageKind,
     /// The name of the top-level structure, such as `MetadataRequest`.
     pub name: String,
+    /// The message's name in Kafka: `name` without a suffix.
+    pub kafka_name: String,
     /// The valid versions.
     pub versions: Versions,
     /// Versions with compact lengths and tagged fields.
@@ -326,20 +328,23 @@ fn message_line(line: &mut Line<'_>) -> Result<Message, SchemaErrorKind> {
         "record-value" => (MessageKind::RecordValue(line.number("a record type")?), ""),
         other => return Err(SchemaErrorKind::UnknownKind(other.to_owned())),
     };
-    let name = format!("{}{suffix}", line.next("a name")?);
+    let kafka_name = format!("{}{suffix}", line.next("a name")?);
     let versions = line.versions()?;
     let flex = line.next("flex")?;
     if flex != "flex" {
         return Err(SchemaErrorKind::Word { word: flex.to_owned(), expected: "flex" });
     }
     let flexible = line.versions()?;
-    let is_last_unstable = match line.words.next() {
-        None => false,
-        Some("unstable") => true,
-        Some(word) => return Err(SchemaErrorKind::Word { word: word.to_owned(), expected: "unstable" }),
-    };
+    let (mut name, mut is_last_unstable) = (kafka_name.clone(), false);
+    while let Some(word) = line.words.next() {
+        match word {
+            "unstable" => is_last_unstable = true,
+            "suffix" => name.push_str(line.next("a suffix")?),
+            _ => return Err(SchemaErrorKind::Word { word: word.to_owned(), expected: "unstable or suffix" }),
+        }
+    }
     let structs = vec![Struct { name: name.clone(), versions, fields: Vec::new() }];
-    Ok(Message { kind, name, versions, flexible, is_last_unstable, structs })
+    Ok(Message { kind, name, kafka_name, versions, flexible, is_last_unstable, structs })
 }
 
 fn field_line(

@@ -17,7 +17,7 @@ macro_rules! api_keys {
         }
 
         impl ApiKey {
-            /// All APIs of Kafka 4.3.1, ordered by key.
+            /// All APIs of Kafka 4.4.0, ordered by key.
             pub const ALL: &'static [Self] = &[$(Self::$name,)*];
 
             /// Returns the API with this key, or `None` if the key is unknown or was removed in Kafka 4.0.
@@ -128,6 +128,8 @@ api_keys! {
     DescribeShareGroupOffsets = 90;
     AlterShareGroupOffsets = 91;
     DeleteShareGroupOffsets = 92;
+    StreamsGroupTopologyDescriptionUpdate = 93;
+    UnregisterController = 94;
 }
 
 /// The versions of one API that the codec supports.
@@ -197,7 +199,7 @@ mod tests {
         for &api in ApiKey::ALL {
             assert_eq!(ApiKey::from_key(api.key()), Some(api));
         }
-        for dropped in [-1, 4, 5, 6, 7, 93] {
+        for dropped in [-1, 4, 5, 6, 7, 95] {
             assert_eq!(ApiKey::from_key(dropped), None, "{dropped}");
         }
     }

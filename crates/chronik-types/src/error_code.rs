@@ -1,4 +1,4 @@
-//! Kafka's error codes, as of Apache Kafka 4.3.1.
+//! Kafka's error codes, as of Apache Kafka 4.4.0.
 
 use std::fmt;
 
@@ -15,7 +15,7 @@ macro_rules! error_codes {
             /// Every code, in the order of Kafka's own table.
             pub const ALL: &'static [Self] = &[$(Self::$variant,)*];
 
-            /// Looks up a wire value. Returns `None` if Kafka 4.3.1 does not define it.
+            /// Looks up a wire value. Returns `None` if Kafka 4.4.0 does not define it.
             pub const fn from_code(code: i16) -> Option<Self> {
                 match code {
                     $($code => Some(Self::$variant),)*
@@ -176,6 +176,9 @@ error_codes! {
     StreamsInvalidTopologyEpoch = 131, "STREAMS_INVALID_TOPOLOGY_EPOCH", false;
     StreamsTopologyFenced = 132, "STREAMS_TOPOLOGY_FENCED", false;
     ShareSessionLimitReached = 133, "SHARE_SESSION_LIMIT_REACHED", true;
+    GroupDeletionFailed = 134, "GROUP_DELETION_FAILED", false;
+    StreamsTopologyDescriptionUpdateFailed = 135, "STREAMS_TOPOLOGY_DESCRIPTION_UPDATE_FAILED", false;
+    ControllerIdNotRegistered = 136, "CONTROLLER_ID_NOT_REGISTERED", false;
 }
 
 impl ErrorCode {

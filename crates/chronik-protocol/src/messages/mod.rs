@@ -1,9 +1,12 @@
-//! Every message that a broker handles, stores or forwards, in all versions that Apache Kafka 4.3.1 supports.
+//! Every message that a broker handles, stores or forwards, in all versions that Apache Kafka 4.4.0 supports.
 //!
 //! The code is generated at build time from the files under `schema/`; `chronik-protocol-gen` documents their syntax.
 //! Each message is one struct with the fields of all versions. It has its own module, which also holds its nested
 //! structs, such as [`metadata_response::MetadataResponseTopic`]. `Default` returns Kafka's defaults for absent fields,
 //! so callers can set only the relevant fields with struct update syntax.
+//!
+//! A released struct never gains fields, because that would break its struct literals. If Kafka adds a version, a second
+//! struct such as [`ApiVersionsRequestV5`] covers all versions up to that one, and the first keeps its versions.
 
 use std::fmt::Debug;
 
