@@ -13,7 +13,7 @@ from pathlib import Path
 # Layers, lowest first. Members of the same layer must not use each other.
 CRATES = [
     ["types", "disk", "protocol-gen", "commit", "protobuf-build"],
-    ["protocol", "assignment", "security", "replication"],
+    ["protocol", "assignment", "security", "replication", "share"],
     ["metadata", "tls"],
     ["log", "raft", "controller", "coordinator", "identity", "client"],
     ["broker", "admin", "bench"],

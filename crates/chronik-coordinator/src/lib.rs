@@ -1,10 +1,10 @@
-//! Kafka's group and transaction coordinators as pure state machines.
+//! Kafka's group, share and transaction coordinators as pure state machines.
 //!
 //! A [`Coordinator`] holds the state of one partition of an internal topic, called a shard. It does no IO, reads no
 //! clock and starts no thread. The broker that leads the partition calls it under a lock, passes in the time, and
 //! executes the returned [`Effects`]: it appends the writes to the partition and sends the responses.
-//! [`GroupCoordinator`] manages the groups and offsets in `__consumer_offsets`, and [`TransactionCoordinator`] the
-//! transactional ids in `__transaction_state`.
+//! [`GroupCoordinator`] manages the groups and offsets in `__consumer_offsets`, [`ShareCoordinator`] the state of share
+//! partitions in `__share_group_state`, and [`TransactionCoordinator`] the transactional ids in `__transaction_state`.
 //!
 //! # How the broker drives a coordinator
 //!
@@ -39,23 +39,26 @@
 //! If a write is not committed in time, [`Coordinator::poll`] fails its response, but the write still takes effect if
 //! it commits later. Reads (`OffsetFetch`, `DescribeGroups`, `ListGroups`) return immediately and change nothing.
 //!
-//! Groups of the consumer protocol (KIP-848) change in memory first, and their members' responses wait for the commit.
-//! `group::consumer::writes` describes this. The records of share groups and streams groups are skipped.
+//! Consumer groups, share groups and streams groups change in memory first, and their members' responses wait for the
+//! commit. `group::modern::writes` describes this.
 
 mod group;
 mod partition;
 mod runtime;
+mod share_state;
 mod transactions;
 
 pub use group::{
     Assignor, Catalog, ConsumerGroupConfig, GroupConfig, GroupCoordinator, GroupLimits, GroupOverrides,
-    GroupStats, MigrationPolicy, RebalanceCounts, ReplayError, ResolvedRegex, Response, SharedCatalog,
-    Topics, offset_fetch_error, offset_fetch_groups, offset_fetch_response,
+    GroupStats, GroupType, MigrationPolicy, RebalanceCounts, ReplayError, ResolvedRegex, Response,
+    ShareGroupConfig, SharedCatalog, StateChange, StateChangeId, StreamsGroupConfig, StreamsOverrides,
+    Timing, Topics, offset_fetch_error, offset_fetch_groups, offset_fetch_response,
 };
 pub use partition::partition_for;
 pub use runtime::{
     Batch, Completion, Coordinator, Effects, Producer, Record, RequestContext, RequestId, Write, WriteId,
 };
+pub use share_state::{Prune, ShareCoordinator, ShareCoordinatorConfig, ShareReplayError, StateResult};
 pub use transactions::{
     ExternalAction, Markers, Partitions, TransactionConfig, TransactionCoordinator, TransactionFilter,
     TransactionReplayError, TransactionResponse, TransactionStateName,

@@ -1,4 +1,4 @@
-//! `ApiVersions` (key 18, versions 0–4): lists the APIs and versions that this broker supports (KIP-35, KIP-511).
+//! `ApiVersions` (key 18, versions 0–5): lists the APIs and versions that this broker supports (KIP-35, KIP-511).
 //!
 //! A request with an unsupported version gets a version 0 response with `UNSUPPORTED_VERSION` and only this API's
 //! version range, so that a newer client can retry with a common version.
@@ -8,10 +8,10 @@ use std::sync::Arc;
 use chronik_metadata::{MetadataImage, SUPPORTED_FEATURES};
 use chronik_protocol::api::ApiKey;
 use chronik_protocol::frame;
-use chronik_protocol::messages::api_versions_response::{
+use chronik_protocol::messages::api_versions_response_v5::{
     ApiVersion, FinalizedFeatureKey, SupportedFeatureKey,
 };
-use chronik_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
+use chronik_protocol::messages::{ApiVersionsRequestV5, ApiVersionsResponseV5};
 use chronik_types::ErrorCode;
 
 use crate::api::entry::Api;
@@ -29,25 +29,22 @@ const LEVEL_ZERO_FROM: i16 = 4;
 pub(super) struct ApiVersions;
 
 impl Api for ApiVersions {
-    type Request = ApiVersionsRequest;
-    type Response = ApiVersionsResponse;
+    type Request = ApiVersionsRequestV5;
+    type Response = ApiVersionsResponseV5;
 
-    const VERSIONS: (i16, i16) = (0, 4);
+    const VERSIONS: (i16, i16) = (0, 5);
     const RUNS_CONCURRENTLY: bool = true;
 
     #[cfg(test)]
-    fn sample() -> ApiVersionsRequest {
+    fn sample() -> ApiVersionsRequestV5 {
         let (client_software_name, client_software_version) = ("tests".to_owned(), "1".to_owned());
-        ApiVersionsRequest { client_software_name, client_software_version }
+        ApiVersionsRequestV5 { client_software_name, client_software_version, ..Default::default() }
     }
 
-    fn handle(broker: &Arc<Broker>, context: RequestContext, request: ApiVersionsRequest) {
-        let mut response = ApiVersionsResponse::default();
-        if context.version() >= 3
-            && !(is_valid_software_field(&request.client_software_name)
-                && is_valid_software_field(&request.client_software_version))
-        {
-            response.error_code = ErrorCode::InvalidRequest.code();
+    fn handle(broker: &Arc<Broker>, context: RequestContext, request: ApiVersionsRequestV5) {
+        let mut response = ApiVersionsResponseV5::default();
+        if let Err(error) = check(broker, context.version(), &request) {
+            response.error_code = error.code();
             context.reply(&response);
             return;
         }
@@ -63,8 +60,27 @@ impl Api for ApiVersions {
     }
 }
 
+/// Validates the request. From version 5, a client may name the broker that it expects at this address (KIP-1242).
+fn check(broker: &Broker, version: i16, request: &ApiVersionsRequestV5) -> Result<(), ErrorCode> {
+    let software = [&request.client_software_name, &request.client_software_version];
+    if 3 <= version && !software.into_iter().all(|field| is_valid_software_field(field))
+        || request.cluster_id.is_some() != (request.node_id != -1)
+    {
+        return Err(ErrorCode::InvalidRequest);
+    }
+    let is_expected = |cluster_id: &str| {
+        broker.cluster.metadata.image().cluster_id().is_some_and(|own| own == cluster_id)
+            && request.node_id == broker.cluster.node_id().get()
+    };
+    if request.cluster_id.as_deref().is_none_or(is_expected) {
+        Ok(())
+    } else {
+        Err(ErrorCode::RebootstrapRequired)
+    }
+}
+
 /// Adds the supported and finalized feature levels. Like Kafka, omits features that are finalized at level 0.
-fn add_features(image: &MetadataImage, version: i16, response: &mut ApiVersionsResponse) {
+fn add_features(image: &MetadataImage, version: i16, response: &mut ApiVersionsResponseV5) {
     response.finalized_features_epoch = i64::try_from(image.features_changed_at().get()).unwrap_or(i64::MAX);
     let adjustable = SUPPORTED_FEATURES
         .iter()
@@ -89,7 +105,7 @@ fn add_features(image: &MetadataImage, version: i16, response: &mut ApiVersionsR
 /// Responds to a request with an unsupported version.
 pub(super) fn reject_version(correlation_id: i32, responder: Responder) {
     let mut response =
-        ApiVersionsResponse { error_code: ErrorCode::UnsupportedVersion.code(), ..Default::default() };
+        ApiVersionsResponseV5 { error_code: ErrorCode::UnsupportedVersion.code(), ..Default::default() };
     response.api_keys =
         API_SPECS.iter().filter(|spec| spec.api_key == ApiKey::ApiVersions).copied().map(entry).collect();
     match frame::encode_response(correlation_id, &response, 0) {

@@ -1,4 +1,4 @@
-//! `DeleteGroups` (key 42, versions 0–2): deletes empty groups and their offsets.
+//! `DeleteGroups` (key 42, versions 0–3): deletes empty groups and their offsets.
 //!
 //! Each shard (the coordinator of one `__consumer_offsets` partition) deletes its groups with one write. The broker
 //! responds once all shards have finished.
@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use chronik_coordinator::Response;
-use chronik_protocol::messages::delete_groups_response::DeletableGroupResult;
-use chronik_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse};
+use chronik_protocol::messages::delete_groups_response_v3::DeletableGroupResult;
+use chronik_protocol::messages::{DeleteGroupsRequestV3, DeleteGroupsResponseV3};
 use chronik_security::Resource as AclResource;
 use chronik_types::ErrorCode;
 
@@ -32,14 +32,14 @@ struct ShardRequest {
 pub(super) struct DeleteGroups;
 
 impl Api for DeleteGroups {
-    type Request = DeleteGroupsRequest;
-    type Response = DeleteGroupsResponse;
+    type Request = DeleteGroupsRequestV3;
+    type Response = DeleteGroupsResponseV3;
 
-    const VERSIONS: (i16, i16) = (0, 2);
+    const VERSIONS: (i16, i16) = (0, 3);
     const REQUIRED_ACL: Option<RequiredAcl> =
         Some(RequiredAcl { operation: Operation::Delete, resource: Resource::Group });
 
-    fn handle(broker: &Arc<Broker>, context: RequestContext, request: DeleteGroupsRequest) {
+    fn handle(broker: &Arc<Broker>, context: RequestContext, request: DeleteGroupsRequestV3) {
         // Keyed by the shard's pointer. Each group that another broker coordinates has a placeholder shard of its own.
         let mut by_shard: BTreeMap<usize, ShardRequest> = BTreeMap::new();
         let permissions = broker.access_control.permissions(&context);
@@ -57,7 +57,7 @@ impl Api for DeleteGroups {
         }
         let requests: Vec<ShardRequest> = by_shard.into_values().collect();
         if requests.is_empty() {
-            context.reply(&DeleteGroupsResponse { results: denied, ..Default::default() });
+            context.reply(&DeleteGroupsResponseV3 { results: denied, ..Default::default() });
             return;
         }
         let (now, connection) = (context.now, Arc::clone(&context.connection));
@@ -76,7 +76,7 @@ impl Api for DeleteGroups {
                     .flat_map(|(outcome, group_ids)| outcome.unwrap_or_else(|| timed_out(group_ids)))
                     .chain(denied)
                     .collect();
-                context.reply(&DeleteGroupsResponse { results, ..Default::default() });
+                context.reply(&DeleteGroupsResponseV3 { results, ..Default::default() });
             }),
         );
         for (position, (shard_request, caller)) in requests.into_iter().zip(contexts).enumerate() {
@@ -102,5 +102,8 @@ fn timed_out(group_ids: Vec<String>) -> Vec<DeletableGroupResult> {
 
 fn rejected(group_ids: Vec<String>, error: ErrorCode) -> Vec<DeletableGroupResult> {
     let error_code = error.code();
-    group_ids.into_iter().map(|group_id| DeletableGroupResult { group_id, error_code }).collect()
+    group_ids
+        .into_iter()
+        .map(|group_id| DeletableGroupResult { group_id, error_code, error_message: None })
+        .collect()
 }

@@ -1,14 +1,14 @@
-//! `TxnOffsetCommit` (key 28, versions 0–5): commits a group's offsets in a producer's transaction (KIP-447). They take
+//! `TxnOffsetCommit` (key 28, versions 0–6): commits a group's offsets in a producer's transaction (KIP-447). They take
 //! effect when the transaction commits.
 
 use std::sync::Arc;
 
 use chronik_log::AppendOrigin;
-use chronik_protocol::messages::txn_offset_commit_request::TxnOffsetCommitRequestTopic;
-use chronik_protocol::messages::txn_offset_commit_response::{
+use chronik_protocol::messages::txn_offset_commit_request_v6::TxnOffsetCommitRequestTopic;
+use chronik_protocol::messages::txn_offset_commit_response_v6::{
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
-use chronik_protocol::messages::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
+use chronik_protocol::messages::{TxnOffsetCommitRequestV6, TxnOffsetCommitResponseV6};
 use chronik_security::Resource as AclResource;
 use chronik_types::{ErrorCode, Now, ProducerEpoch, ProducerId};
 
@@ -23,14 +23,14 @@ use crate::transactions::admission::{NotAdmitted, RequestKind, TransactionalBatc
 pub(super) struct TxnOffsetCommit;
 
 impl Api for TxnOffsetCommit {
-    type Request = TxnOffsetCommitRequest;
-    type Response = TxnOffsetCommitResponse;
+    type Request = TxnOffsetCommitRequestV6;
+    type Response = TxnOffsetCommitResponseV6;
 
-    const VERSIONS: (i16, i16) = (0, 5);
+    const VERSIONS: (i16, i16) = (0, 6);
     const REQUIRED_ACL: Option<RequiredAcl> =
         Some(RequiredAcl { operation: Operation::Read, resource: Resource::Group });
 
-    fn handle(broker: &Arc<Broker>, context: RequestContext, request: TxnOffsetCommitRequest) {
+    fn handle(broker: &Arc<Broker>, context: RequestContext, request: TxnOffsetCommitRequestV6) {
         let topics = request.topics.iter().map(|topic| (topic.name.as_str(), topic.partitions.len()));
         let Some(context) = context.within_memory(record_key_bytes(&request.group_id, topics)) else {
             return;
@@ -73,7 +73,12 @@ impl Api for TxnOffsetCommit {
     }
 }
 
-fn commit(broker: &Broker, context: RequestContext, origin: AppendOrigin, request: &TxnOffsetCommitRequest) {
+fn commit(
+    broker: &Broker,
+    context: RequestContext,
+    origin: AppendOrigin,
+    request: &TxnOffsetCommitRequestV6,
+) {
     let permissions = broker.access_control.permissions(&context);
     broker.groups.run_as(context, origin.for_producer(), &request.group_id, |coordinator, now, caller| {
         let topics = broker.groups.topics();
@@ -82,9 +87,10 @@ fn commit(broker: &Broker, context: RequestContext, origin: AppendOrigin, reques
     });
 }
 
-fn rejected(request: &TxnOffsetCommitRequest, error: ErrorCode) -> TxnOffsetCommitResponse {
+fn rejected(request: &TxnOffsetCommitRequestV6, error: ErrorCode) -> TxnOffsetCommitResponseV6 {
     let topic = |topic: &TxnOffsetCommitRequestTopic| TxnOffsetCommitResponseTopic {
         name: topic.name.clone(),
+        topic_id: topic.topic_id,
         partitions: topic
             .partitions
             .iter()
@@ -94,5 +100,5 @@ fn rejected(request: &TxnOffsetCommitRequest, error: ErrorCode) -> TxnOffsetComm
             })
             .collect(),
     };
-    TxnOffsetCommitResponse { topics: request.topics.iter().map(topic).collect(), ..Default::default() }
+    TxnOffsetCommitResponseV6 { topics: request.topics.iter().map(topic).collect(), ..Default::default() }
 }

@@ -3,15 +3,18 @@
 mod balance;
 mod log;
 mod security;
+mod shares;
 
 pub use balance::BalanceConfig;
 pub(crate) use balance::{BALANCE_ENABLED, MOVE_BYTES_PER_SECOND, REPLACE_AFTER_MS};
 pub use chronik_controller::configs::*;
 pub use chronik_coordinator::{
-    Assignor, ConsumerGroupConfig, GroupConfig, MigrationPolicy, TransactionConfig,
+    Assignor, ConsumerGroupConfig, GroupConfig, MigrationPolicy, ShareCoordinatorConfig, ShareGroupConfig,
+    StreamsGroupConfig, Timing, TransactionConfig,
 };
 pub use log::{log_config, topic_log_config};
 pub use security::{Authorization, ListenerAuthentication, SecurityConfig};
+pub use shares::{Overridable, ShareConfig};
 
 use chronik_log::ScrubberOptions;
 use chronik_metadata::Roles;
@@ -125,6 +128,8 @@ pub struct BrokerConfig {
     pub groups: GroupConfig,
     /// Whether `group.coordinator.rebalance.protocols` includes `consumer`. The protocol also needs `group.version` 1.
     pub consumer_protocol_enabled: bool,
+    /// The settings of share partitions and of the share coordinator.
+    pub shares: ShareConfig,
     /// Partitions of `__consumer_offsets` when it is created.
     pub offsets_topic_num_partitions: i32,
     /// Its replication factor, capped by the number of brokers.
@@ -192,6 +197,7 @@ impl Default for BrokerConfig {
             balance: BalanceConfig::default(),
             groups: GroupConfig::default(),
             consumer_protocol_enabled: true,
+            shares: ShareConfig::default(),
             offsets_topic_num_partitions: 50,
             offsets_topic_replication_factor: 3,
             offsets_topic_segment_bytes: 104_857_600,

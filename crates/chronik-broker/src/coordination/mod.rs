@@ -15,7 +15,6 @@ mod topic_deletions;
 mod writes;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::sync::{Arc, Weak};
 
 use arc_swap::ArcSwap;
@@ -36,15 +35,6 @@ pub(crate) use shard::{ResponseCallback, Shard};
 pub(crate) trait ActionRunner<C: Coordinator>: Send + Sync {
     /// Starts an action of `shard`, and later reports the outcome to its coordinator. Called with no lock held.
     fn run(&self, now: Now, shard: &Arc<Shard<C>>, action: C::ExternalAction);
-}
-
-/// The runner for coordinators that have no external actions.
-pub(crate) struct NoActions;
-
-impl<C: Coordinator<ExternalAction = Infallible>> ActionRunner<C> for NoActions {
-    fn run(&self, _now: Now, _shard: &Arc<Shard<C>>, action: Infallible) {
-        match action {}
-    }
 }
 
 /// Shards by partition, in a deterministic order.

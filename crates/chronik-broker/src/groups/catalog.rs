@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Weak};
 
-use chronik_coordinator::{Catalog, GroupOverrides};
+use chronik_coordinator::{Catalog, GroupOverrides, GroupType};
 use chronik_metadata::MetadataImage;
 use chronik_types::TopicId;
 
@@ -32,7 +32,7 @@ impl Catalog for ImageCatalog {
         self.image()?.topic_by_id(id).map(|topic| Arc::clone(&topic.name))
     }
 
-    fn overrides(&self, group_id: &str) -> GroupOverrides {
-        self.image().map(|image| group_overrides(&image, group_id)).unwrap_or_default()
+    fn overrides(&self, group_type: GroupType, group_id: &str) -> GroupOverrides {
+        self.image().map(|image| group_overrides(&image, group_type, group_id)).unwrap_or_default()
     }
 }

@@ -23,7 +23,7 @@ use chronik_types::{ErrorCode, LeaderEpoch, Now, PartitionIndex, TopicId};
 
 use crate::authorization::Permissions;
 use crate::context::RequestContext;
-use crate::coordination::{NoActions, ResponseCallback, Shard, Shards, coordinator_context};
+use crate::coordination::{ActionRunner, ResponseCallback, Shard, Shards, coordinator_context};
 use crate::partition::{MarkerDone, TransactionEnd};
 use crate::partitions::Partitions;
 
@@ -92,6 +92,12 @@ impl Topics for AllowedTopics<'_> {
     }
 }
 
+struct NoShareState;
+
+impl ActionRunner<GroupCoordinator> for NoShareState {
+    fn run(&self, _now: Now, _shard: &Arc<GroupShard>, _change: chronik_coordinator::StateChange) {}
+}
+
 impl Groups {
     /// Creates the component, with no shards yet.
     pub(crate) fn new(partitions: &Arc<Partitions>, config: GroupConfig) -> Self {
@@ -101,7 +107,7 @@ impl Groups {
             shards: Shards::new(
                 Arc::downgrade(partitions),
                 GroupConfig { catalog, ..config },
-                Arc::new(NoActions),
+                Arc::new(NoShareState),
             ),
             topics_changed_at: AtomicU64::new(0),
         }

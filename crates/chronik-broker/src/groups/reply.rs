@@ -1,7 +1,7 @@
 //! Converts group coordinator results to Kafka responses.
 
 use chronik_coordinator::Response;
-use chronik_protocol::messages::DeleteGroupsResponse;
+use chronik_protocol::messages::DeleteGroupsResponseV3;
 
 use crate::context::RequestContext;
 
@@ -12,12 +12,15 @@ pub(super) fn send(context: RequestContext, response: Response) {
         Response::SyncGroup(response) => context.reply(&response),
         Response::Heartbeat(response) => context.reply(&response),
         Response::ConsumerGroupHeartbeat(response) => context.reply(&response),
+        Response::ShareGroupHeartbeat(response) => context.reply(&response),
+        Response::AlterShareGroupOffsets(response) => context.reply(&response),
+        Response::DeleteShareGroupOffsets(response) => context.reply(&response),
         Response::LeaveGroup(response) => context.reply(&response),
         Response::OffsetCommit(response) => context.reply(&response),
         Response::TxnOffsetCommit(response) => context.reply(&response),
         Response::OffsetDelete(response) => context.reply(&response),
         Response::DeleteGroups(results) => {
-            context.reply(&DeleteGroupsResponse { results, ..Default::default() });
+            context.reply(&DeleteGroupsResponseV3 { results, ..Default::default() });
         }
         // `Ended` is only for the marker receiver, never the result of a client request.
         Response::Superseded => context.close_because(

@@ -1,4 +1,4 @@
-//! The cluster metadata that consumer groups read at any time, also from timers.
+//! The cluster metadata that coordinators read at any time, also from timers.
 
 use std::fmt;
 use std::ops::Deref;
@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use chronik_types::TopicId;
 
-use crate::group::consumer::config::GroupOverrides;
+use crate::group::modern::GroupType;
+use crate::group::modern::timing::GroupOverrides;
+use crate::group::streams::config::StreamsOverrides;
 
 /// The current topics and group configs. Lookups must not block.
 pub trait Catalog: Send + Sync {
@@ -16,8 +18,12 @@ pub trait Catalog: Send + Sync {
     fn topic(&self, name: &str) -> Option<(TopicId, i32)>;
     /// The name of a topic.
     fn topic_name(&self, id: TopicId) -> Option<Arc<str>>;
-    /// The configs of a group.
-    fn overrides(&self, group_id: &str) -> GroupOverrides;
+    /// The configs of a group that set its timing if it has this type.
+    fn overrides(&self, group_type: GroupType, group_id: &str) -> GroupOverrides;
+    /// The other configs of a streams group.
+    fn streams_overrides(&self, _group_id: &str) -> StreamsOverrides {
+        StreamsOverrides::default()
+    }
 }
 
 /// The catalog that all group coordinators of a node share. The default has no topics.
@@ -28,6 +34,15 @@ impl SharedCatalog {
     /// Shares a catalog.
     pub fn new(catalog: Arc<dyn Catalog>) -> Self {
         Self(catalog)
+    }
+}
+
+impl dyn Catalog {
+    /// The name and partition count of a topic.
+    pub(crate) fn topic_by_id(&self, id: TopicId) -> Option<(Arc<str>, i32)> {
+        let name = self.topic_name(id)?;
+        let (_, partition_count) = self.topic(&name).filter(|(found, _)| *found == id)?;
+        Some((name, partition_count))
     }
 }
 
@@ -75,7 +90,7 @@ impl Catalog for Empty {
         None
     }
 
-    fn overrides(&self, _group_id: &str) -> GroupOverrides {
+    fn overrides(&self, _group_type: GroupType, _group_id: &str) -> GroupOverrides {
         GroupOverrides::default()
     }
 }

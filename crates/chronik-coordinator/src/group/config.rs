@@ -1,11 +1,11 @@
 //! The settings of the group coordinator, under Kafka's names and with Kafka's defaults.
 
-use std::ops::RangeInclusive;
-
 use crate::group::catalog::SharedCatalog;
 use crate::group::consumer::config::ConsumerGroupConfig;
 use crate::group::limits::GroupLimits;
 use crate::group::rebalance::RebalanceCounts;
+use crate::group::share::ShareGroupConfig;
+use crate::group::streams::config::StreamsGroupConfig;
 
 /// Limits and delays of the group coordinator. Each field's comment names its broker config.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,6 +31,10 @@ pub struct GroupConfig {
     pub new_member_join_timeout_ms: u64,
     /// The settings of groups of the consumer protocol.
     pub consumer: ConsumerGroupConfig,
+    /// The settings of share groups.
+    pub share: ShareGroupConfig,
+    /// The settings of streams groups.
+    pub streams: StreamsGroupConfig,
     /// The cluster's topics and group configs.
     pub catalog: SharedCatalog,
     /// The limits that all group coordinators of the node share.
@@ -52,42 +56,13 @@ impl Default for GroupConfig {
             offsets_retention_check_interval_ms: 600_000,
             new_member_join_timeout_ms: 300_000,
             consumer: ConsumerGroupConfig::default(),
+            share: ShareGroupConfig::default(),
+            streams: StreamsGroupConfig::default(),
             catalog: SharedCatalog::default(),
             limits: GroupLimits::default(),
             rebalances: RebalanceCounts::default(),
         }
     }
-}
-
-impl GroupConfig {
-    /// The session timeout of a consumer group.
-    pub(crate) fn session_timeout_ms(&self, group_id: &str) -> i32 {
-        clamp(self.catalog.overrides(group_id).session_timeout_ms, &self.consumer.session_timeout_range_ms)
-            .unwrap_or(self.consumer.session_timeout_ms)
-    }
-
-    /// The heartbeat interval of a consumer group, if an operator has set one.
-    pub(crate) fn heartbeat_interval_ms(&self, group_id: &str) -> Option<i32> {
-        clamp(
-            self.catalog.overrides(group_id).heartbeat_interval_ms,
-            &self.consumer.heartbeat_interval_range_ms,
-        )
-        .or(self.consumer.heartbeat_interval_ms)
-    }
-
-    /// The minimum time between two targets of a consumer group, if an operator has set one.
-    pub(crate) fn assignment_interval_ms(&self, group_id: &str) -> Option<i32> {
-        clamp(
-            self.catalog.overrides(group_id).assignment_interval_ms,
-            &self.consumer.assignment_interval_range_ms,
-        )
-        .or(self.consumer.assignment_interval_ms)
-    }
-}
-
-/// A group's stored value may lie outside bounds that were changed later.
-fn clamp(value: Option<i32>, range: &RangeInclusive<i32>) -> Option<i32> {
-    value.map(|value| value.min(*range.end()).max(*range.start()))
 }
 
 /// The maximum number of pending member ids (KIP-394) per group. Any client can request one, and each costs a timer and

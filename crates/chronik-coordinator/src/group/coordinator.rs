@@ -11,14 +11,15 @@ use chronik_types::{ErrorCode, MonotonicMs, Now, Offset, ProducerEpoch, Producer
 
 use crate::group::classic::{Group, State, complete_join};
 use crate::group::config::{GroupConfig, PENDING_WRITES_MAX};
-use crate::group::consumer::ConsumerGroup;
-use crate::group::consumer::writes::GroupWrites;
 use crate::group::env::{Change, Changes, Effects, Env, PendingWrite};
 use crate::group::member_id::MemberIds;
+use crate::group::modern::writes::GroupWrites;
+use crate::group::modern::{GroupType, ModernGroup, ModernGroups};
 use crate::group::offsets::{Offsets, Value};
 use crate::group::rebalance::Trigger;
 use crate::group::records::{ReplayError, Replayed, read_record};
 use crate::group::response::Response;
+use crate::group::share::state_changes::{StateChange, StateChanges};
 use crate::group::timers::Timer;
 use crate::runtime::{Coordinator, Phase, Producer, Record, Timers, Waiter, WriteId, Writes, append_error};
 
@@ -28,10 +29,11 @@ use crate::runtime::{Coordinator, Phase, Producer, Record, Timers, Waiter, Write
 pub struct GroupCoordinator {
     phase: Phase,
     pub(crate) config: GroupConfig,
-    /// The classic groups. A group id is in this map or in `consumer_groups`, never in both.
+    /// The classic groups. A group id is in this map or in `modern`, never in both.
     pub(crate) groups: BTreeMap<Arc<str>, Group>,
-    pub(crate) consumer_groups: BTreeMap<Arc<str>, ConsumerGroup>,
+    pub(crate) modern: ModernGroups,
     pub(crate) group_writes: BTreeMap<Arc<str>, GroupWrites>,
+    pub(crate) share_state: StateChanges,
     pub(crate) offsets: Offsets,
     pub(crate) timers: Timers<Timer>,
     pub(crate) writes: Writes<Changes, Response>,
@@ -61,14 +63,15 @@ impl Coordinator for GroupCoordinator {
     type Config = GroupConfig;
     type Response = Response;
     type ReplayError = ReplayError;
-    type ExternalAction = std::convert::Infallible;
+    type ExternalAction = StateChange;
 
     /// `seed` seeds the generator of member ids.
     fn new(config: GroupConfig, seed: u64) -> Self {
         Self {
             phase: Phase::Loading,
             groups: BTreeMap::new(),
-            consumer_groups: BTreeMap::new(),
+            modern: ModernGroups::default(),
+            share_state: StateChanges::new(seed),
             group_writes: BTreeMap::new(),
             offsets: Offsets::counted_toward(&config.limits.offsets),
             config,
@@ -109,13 +112,13 @@ impl Coordinator for GroupCoordinator {
             }
             Replayed::Group(mut group) => {
                 group.update_usage(&self.config.limits);
-                self.supersede_consumer_group(&group.id);
+                self.supersede_modern_group(&group.id);
                 self.groups.insert(Arc::clone(&group.id), *group);
             }
             Replayed::GroupTombstone(id) => {
                 self.groups.remove(&*id);
             }
-            Replayed::Consumer(id, key) => self.replay_consumer(&id, &key, record.value.as_ref())?,
+            Replayed::Modern(id, key) => self.replay_modern(&id, &key, record.value.as_ref())?,
             Replayed::Other(key_type) => {
                 tracing::debug!(
                     key_type,
@@ -150,11 +153,14 @@ impl Coordinator for GroupCoordinator {
                 group.prepare_rebalance(&mut env, &Trigger::new(RebalanceCause::Other, reason));
             }
         }
-        for group in self.consumer_groups.values_mut() {
+        for group in self.modern.iter_mut() {
             group.start(&mut env);
         }
         for id in self.group_writes.keys().cloned().collect::<Vec<_>>() {
             self.write_changes(now, &id, &mut fx);
+        }
+        for id in self.modern.share.keys().cloned().collect::<Vec<_>>() {
+            self.start_state_change(now, &id, &mut fx);
         }
         fx
     }
@@ -170,7 +176,8 @@ impl Coordinator for GroupCoordinator {
         }
         self.phase = Phase::Unloaded;
         self.groups.clear();
-        self.consumer_groups.clear();
+        self.modern = ModernGroups::default();
+        self.share_state.abandon(&mut fx);
         self.group_writes.clear();
         self.offsets.clear();
         self.timers.clear();
@@ -209,8 +216,8 @@ impl Coordinator for GroupCoordinator {
         if let Some(last) = pending.changes.last_part {
             self.fail_responses(now, last, client_error, &mut fx);
         }
-        if let Some(changes) = pending.changes.consumer.take() {
-            self.changes_failed(now, changes, write, error, &mut fx);
+        if let Some(group) = pending.changes.modern_group.take() {
+            self.changes_failed(now, group, write, error, &mut fx);
         }
         env!(self, now, fx).fail_held(&mut pending, client_error);
         fx
@@ -220,6 +227,7 @@ impl Coordinator for GroupCoordinator {
         let mut fx = Effects::default();
         if self.check_serving().is_ok() {
             self.delete_offsets_of_topics(now, names, &mut fx);
+            self.drop_deleted_share_topics(now, &mut fx);
         }
         fx
     }
@@ -235,6 +243,10 @@ impl Coordinator for GroupCoordinator {
         }
         fx
     }
+
+    fn take_external_actions(&mut self) -> Vec<StateChange> {
+        self.share_state.take_started()
+    }
 }
 
 impl GroupCoordinator {
@@ -242,7 +254,7 @@ impl GroupCoordinator {
     pub fn is_quiescent(&self, now: Now) -> bool {
         self.phase == Phase::Active
             && self.groups.values().all(|group| group.is_quiescent(now.monotonic))
-            && self.consumer_groups.values().all(|group| group.is_quiescent(now.monotonic))
+            && self.modern.iter().all(|group| group.is_quiescent(now.monotonic))
     }
 
     /// Fails if requests cannot be served now.
@@ -278,8 +290,9 @@ impl GroupCoordinator {
             self.apply(now, id, change, fx);
             self.update_usage(&group);
         }
-        if let Some((group, _)) = &pending.changes.consumer {
+        if let Some(group) = &pending.changes.modern_group {
             self.changes_committed(group, id);
+            self.start_state_change(now, group, fx);
         }
         fx.completions.extend(pending.held);
     }
@@ -301,11 +314,11 @@ impl GroupCoordinator {
                     env.timers.cancel(&Timer::EmptyMetadata { group: Arc::clone(&group) });
                     self.ensure_group_of_offsets(&group);
                 } else if self
-                    .consumer_groups
+                    .modern
                     .get(&group)
-                    .is_some_and(|group| group.tombstone_write == Some(id))
+                    .is_some_and(|group| group.unwritten().tombstone_write == Some(id))
                 {
-                    self.consumer_groups.remove(&group);
+                    self.modern.remove(&group);
                     self.ensure_group_of_offsets(&group);
                 }
             }
@@ -371,8 +384,8 @@ impl GroupCoordinator {
                     && group.tombstone_write == Some(write)
                 {
                     group.tombstone_write = None;
-                } else if let Some(group) = self.consumer_groups.get_mut(&group) {
-                    group.tombstone_write.take_if(|tombstone| *tombstone == write);
+                } else if let Some(group) = self.modern.get_mut(&group) {
+                    group.unwritten_mut().tombstone_write.take_if(|tombstone| *tombstone == write);
                 }
             }
             Change::Assigned { group, generation, .. } => {
@@ -401,7 +414,7 @@ impl GroupCoordinator {
 
     /// Whether a group of any type has this id.
     pub(crate) fn has_group(&self, id: &str) -> bool {
-        self.groups.contains_key(id) || self.consumer_groups.contains_key(id)
+        self.groups.contains_key(id) || self.modern.get(id).is_some()
     }
 
     /// Creates a "simple" group, which has offsets but no members, unless the group exists.
@@ -450,6 +463,8 @@ impl GroupCoordinator {
             Timer::Rewrite { group } => {
                 self.write_changes(now, &group, fx);
             }
+            Timer::ShareState { group } => self.start_state_change(now, &group, fx),
+            Timer::Parked(request_id) => self.complete_parked(now, request_id, fx),
             Timer::Join { group } => {
                 if let Some(group) = self.groups.get_mut(&group) {
                     group.join_timeout(&mut env!(self, now, *fx));
@@ -479,6 +494,15 @@ impl GroupCoordinator {
                 self.schedule_expiry(now);
                 self.expire(now, fx);
             }
+        }
+    }
+
+    /// Removes a member of a group that is not a classic group. `reason` continues "member X".
+    fn expire_member(&mut self, now: Now, id: &Arc<str>, member: Arc<str>, reason: &str, fx: &mut Effects) {
+        match self.modern.get(id).map(ModernGroup::group_type) {
+            Some(GroupType::Consumer) => self.expire_consumer(now, id, member, reason, fx),
+            Some(GroupType::Share) => self.expire_share_member(now, id, &member, reason, fx),
+            Some(GroupType::Streams) | None => {}
         }
     }
 

@@ -7,7 +7,6 @@ use bytes::Bytes;
 use chronik_types::ProducerId;
 
 use crate::group::classic::Member;
-use crate::group::consumer::records::Key;
 use crate::group::offsets::OffsetKey;
 use crate::group::timers::Timer;
 use crate::runtime::WriteId;
@@ -37,8 +36,8 @@ pub(crate) struct Changes {
     /// The producer whose transaction ends in this partition, and whether the transaction commits.
     pub(crate) ends: Option<(ProducerId, bool)>,
     pub(crate) groups: Vec<Change>,
-    /// The consumer group whose records it writes, and their keys.
-    pub(crate) consumer: Option<(Arc<str>, Vec<Key>)>,
+    /// The consumer group, share group or streams group whose changed records it writes.
+    pub(crate) modern_group: Option<Arc<str>>,
     /// The write that holds the response, if this is an earlier part of the same request.
     pub(crate) last_part: Option<WriteId>,
 }

@@ -19,7 +19,7 @@ pub struct GroupLimits {
     pub members: Arc<Limit>,
     /// `max.group.offsets.bytes`.
     pub offsets: Arc<Limit>,
-    /// Counts the members of consumer groups, for their heartbeat interval. It has no maximum.
+    /// Counts the members of all groups except classic ones, for their heartbeat interval. It has no maximum.
     pub consumer_members: Arc<Limit>,
 }
 

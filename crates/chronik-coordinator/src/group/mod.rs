@@ -1,8 +1,8 @@
 //! The group coordinator: consumer groups and their committed offsets, stored in `__consumer_offsets`.
 //!
 //! `coordinator` holds the state of one partition of that topic, and `api` has one file per request. `classic` is the
-//! state machine of one group under the classic protocol (`JoinGroup` and `SyncGroup`), and `consumer` that under the
-//! consumer protocol (`ConsumerGroupHeartbeat`).
+//! state machine of one group under the classic protocol (`JoinGroup` and `SyncGroup`), and `consumer`, `share` and
+//! `streams` are those of the other group types. `modern` has what these three have in common.
 
 mod api;
 mod assignor;
@@ -14,12 +14,15 @@ mod coordinator;
 mod env;
 mod limits;
 mod member_id;
+mod modern;
 mod offset_writes;
 mod offsets;
 mod rebalance;
 mod records;
 mod response;
+mod share;
 mod stats;
+mod streams;
 mod timers;
 mod topics;
 
@@ -27,12 +30,18 @@ pub use api::{offset_fetch_error, offset_fetch_groups, offset_fetch_response};
 pub use assignor::Assignor;
 pub use catalog::{Catalog, SharedCatalog};
 pub use config::GroupConfig;
-pub use consumer::config::{ConsumerGroupConfig, GroupOverrides, MigrationPolicy};
+pub use consumer::config::{ConsumerGroupConfig, MigrationPolicy};
 pub use consumer::regexes::ResolvedRegex;
 pub use coordinator::GroupCoordinator;
 pub use limits::GroupLimits;
+pub use modern::GroupType;
+pub use modern::timing::{GroupOverrides, Timing};
 pub use rebalance::RebalanceCounts;
 pub use records::ReplayError;
+pub(crate) use records::encode;
 pub use response::Response;
+pub use share::ShareGroupConfig;
+pub use share::state_changes::{StateChange, StateChangeId};
 pub use stats::GroupStats;
+pub use streams::config::{StreamsGroupConfig, StreamsOverrides};
 pub use topics::Topics;

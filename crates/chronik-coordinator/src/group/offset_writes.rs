@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use chronik_types::{ErrorCode, Now};
 
-use crate::group::consumer::ConsumerGroup;
 use crate::group::coordinator::{GroupCoordinator, env};
 use crate::group::env::{Change, Changes, Effects};
+use crate::group::modern::ModernGroup;
 use crate::group::offsets::{OffsetKey, Value};
 use crate::group::records::{group_tombstone, offset_record, offset_tombstone};
 use crate::runtime::{Batch, Producer, Record, WriteId};
@@ -57,12 +57,12 @@ impl GroupCoordinator {
         }
         for id in deleted_groups {
             let mut records = self
-                .consumer_groups
+                .modern
                 .get(&id)
-                .map_or_else(|| vec![group_tombstone(&id)], ConsumerGroup::tombstones)
+                .map_or_else(|| vec![group_tombstone(&id)], ModernGroup::tombstones)
                 .into_iter();
             let Some(first) = records.next() else { continue };
-            // The few tombstones of an empty consumer group stay in one batch.
+            // The few tombstones of an empty group of another type stay in one batch.
             let part = add_record(&mut parts, first, bytes_max);
             for record in records {
                 part.size_bytes += record.size_bytes();
@@ -94,8 +94,8 @@ impl GroupCoordinator {
         for id in part.deleted_groups {
             if let Some(group) = self.groups.get_mut(&id) {
                 group.tombstone_write = Some(write);
-            } else if let Some(group) = self.consumer_groups.get_mut(&id) {
-                group.tombstone_write = Some(write);
+            } else if let Some(group) = self.modern.get_mut(&id) {
+                group.unwritten_mut().tombstone_write = Some(write);
             }
         }
         write

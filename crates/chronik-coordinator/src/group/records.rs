@@ -16,7 +16,7 @@ use chronik_protocol::wire::{DecodeError, Reader, Writer};
 use chronik_types::{TimestampMs, TopicId};
 
 use crate::group::classic::{Group, Member, Protocol};
-use crate::group::consumer::records::Key;
+use crate::group::modern::key::TypedKey;
 use crate::group::offsets::{CommittedOffset, OffsetKey};
 use crate::runtime::Record;
 
@@ -59,9 +59,9 @@ pub(crate) enum Replayed {
     Offset(OffsetKey, Option<CommittedOffset>),
     Group(Box<Group>),
     GroupTombstone(String),
-    /// The group id and key of a consumer group's record.
-    Consumer(Arc<str>, Key),
-    /// A type of record that belongs to another kind of group.
+    /// The group id and key of the record of a consumer group, share group or streams group.
+    Modern(Arc<str>, TypedKey),
+    /// A type of record that a later version has written.
     Other(i16),
 }
 
@@ -83,8 +83,8 @@ pub(crate) fn read_record(key: &Bytes, value: Option<&Bytes>) -> Result<Replayed
             let value = read_value::<GroupMetadataValue>(value, &key.group, "group metadata")?;
             Ok(Replayed::Group(Box::new(group(key.group, value))))
         }
-        other => Ok(Key::read(other, &mut reader)?
-            .map_or(Replayed::Other(other), |(id, key)| Replayed::Consumer(id, key))),
+        other => Ok(TypedKey::read(other, &mut reader)?
+            .map_or(Replayed::Other(other), |(id, key)| Replayed::Modern(id, key))),
     }
 }
 
@@ -225,6 +225,11 @@ fn offset_key(key: &OffsetKey) -> Bytes {
 
 fn group_key(group: &str) -> Bytes {
     encode(KEY_GROUP, &GroupMetadataKey { group: group.to_owned() }, 0)
+}
+
+/// The value of a record of a consumer group, share group or streams group.
+pub(crate) fn value(message: &impl Message) -> Bytes {
+    encode(0, message, 0)
 }
 
 pub(crate) fn encode<M: Message>(prefix: i16, message: &M, version: i16) -> Bytes {

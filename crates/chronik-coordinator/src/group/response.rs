@@ -1,9 +1,10 @@
 //! The responses of the group coordinator.
 
-use chronik_protocol::messages::delete_groups_response::DeletableGroupResult;
+use chronik_protocol::messages::delete_groups_response_v3::DeletableGroupResult;
 use chronik_protocol::messages::{
-    ConsumerGroupHeartbeatResponse, HeartbeatResponse, JoinGroupResponse, LeaveGroupResponse,
-    OffsetCommitResponse, OffsetDeleteResponse, SyncGroupResponse, TxnOffsetCommitResponse,
+    AlterShareGroupOffsetsResponse, ConsumerGroupHeartbeatResponse, DeleteShareGroupOffsetsResponse,
+    HeartbeatResponse, JoinGroupResponse, LeaveGroupResponse, OffsetCommitResponse, OffsetDeleteResponse,
+    ShareGroupHeartbeatResponse, SyncGroupResponse, TxnOffsetCommitResponseV6,
 };
 use chronik_types::ErrorCode;
 
@@ -29,12 +30,18 @@ pub enum Response {
     Heartbeat(HeartbeatResponse),
     /// To `ConsumerGroupHeartbeat`.
     ConsumerGroupHeartbeat(ConsumerGroupHeartbeatResponse),
+    /// To `ShareGroupHeartbeat`.
+    ShareGroupHeartbeat(ShareGroupHeartbeatResponse),
+    /// To `AlterShareGroupOffsets`.
+    AlterShareGroupOffsets(AlterShareGroupOffsetsResponse),
+    /// To `DeleteShareGroupOffsets`.
+    DeleteShareGroupOffsets(DeleteShareGroupOffsetsResponse),
     /// To `LeaveGroup`.
     LeaveGroup(LeaveGroupResponse),
     /// To `OffsetCommit`.
     OffsetCommit(OffsetCommitResponse),
     /// To `TxnOffsetCommit`.
-    TxnOffsetCommit(TxnOffsetCommitResponse),
+    TxnOffsetCommit(TxnOffsetCommitResponseV6),
     /// To the marker that ends a transaction in this partition.
     Ended(ErrorCode),
     /// To a `TxnOffsetCommit` that its client has abandoned. The broker sends no response, and closes the connection.
@@ -62,6 +69,15 @@ impl IntoError for Response {
             Self::Heartbeat(response) => response.error_code = code,
             Self::ConsumerGroupHeartbeat(response) => {
                 *response = ConsumerGroupHeartbeatResponse { error_code: code, ..Default::default() };
+            }
+            Self::ShareGroupHeartbeat(response) => {
+                *response = ShareGroupHeartbeatResponse { error_code: code, ..Default::default() };
+            }
+            Self::AlterShareGroupOffsets(response) => {
+                *response = AlterShareGroupOffsetsResponse { error_code: code, ..Default::default() };
+            }
+            Self::DeleteShareGroupOffsets(response) => {
+                *response = DeleteShareGroupOffsetsResponse { error_code: code, ..Default::default() };
             }
             Self::LeaveGroup(response) => {
                 *response = LeaveGroupResponse { error_code: code, ..LeaveGroupResponse::default() };

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::group::coordinator::GroupCoordinator;
+use crate::group::modern::{GroupType, ModernGroup as _};
 
 /// A snapshot of one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,8 +20,13 @@ pub struct GroupStats {
 }
 
 impl GroupCoordinator {
-    /// The groups of this shard, sorted by id, including those that only commit offsets. Empty while the shard is not
-    /// serving.
+    /// The share groups of this shard, each with its member count.
+    pub fn share_group_sizes(&self) -> Vec<(Arc<str>, usize)> {
+        self.modern.share.iter().map(|(id, group)| (Arc::clone(id), group.member_count())).collect()
+    }
+
+    /// The groups of this shard, sorted by id, including those that only commit offsets. Share groups have no offsets, and are
+    /// omitted. Empty while the shard is not serving.
     pub fn group_stats(&self) -> Vec<GroupStats> {
         if self.check_serving().is_err() {
             return Vec::new();
@@ -31,8 +37,8 @@ impl GroupCoordinator {
             .filter(|group| group.is_visible())
             .map(|group| (Arc::clone(&group.id), (group.state().name(), group.member_count())))
             .collect();
-        for group in self.consumer_groups.values() {
-            found.insert(Arc::clone(&group.id), (group.state_name(), group.members().len()));
+        for group in self.modern.iter().filter(|group| group.group_type() != GroupType::Share) {
+            found.insert(Arc::clone(group.id()), (group.state_name(), group.member_count()));
         }
         for group_id in self.offsets.group_ids() {
             found.entry(group_id).or_insert(("Empty", 0));

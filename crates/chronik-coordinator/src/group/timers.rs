@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::runtime::WriteId;
+use crate::runtime::{RequestId, WriteId};
 
 /// The key of a timer. A group, member or write has at most one timer of each kind.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -11,8 +11,12 @@ pub(crate) enum Timer {
     Session { group: Arc<str>, member: Arc<str> },
     /// A member of a consumer group has not revoked its partitions, or joined or synced, in time.
     Rebalance { group: Arc<str>, member: Arc<str> },
-    /// Retry a failed write of a consumer group.
+    /// Retry a failed write of a group that is not a classic group.
     Rewrite { group: Arc<str> },
+    /// Retry a failed change to the state of a share group's partitions.
+    ShareState { group: Arc<str> },
+    /// An admin request has waited too long for such a change.
+    Parked(RequestId),
     /// The join phase has reached its initial delay or its timeout.
     Join { group: Arc<str> },
     /// The sync phase has timed out.

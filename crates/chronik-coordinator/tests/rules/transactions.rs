@@ -1,8 +1,8 @@
 //! Offsets that are committed as part of a transaction.
 
 use chronik_coordinator::{Coordinator as _, Producer, Response};
-use chronik_protocol::messages::TxnOffsetCommitRequest;
-use chronik_protocol::messages::txn_offset_commit_request::{
+use chronik_protocol::messages::TxnOffsetCommitRequestV6;
+use chronik_protocol::messages::txn_offset_commit_request_v6::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
 use chronik_protocol::records::{ControlType, EndTxnMarker};
@@ -17,15 +17,16 @@ const ABORT: EndTxnMarker = EndTxnMarker { control_type: ControlType::Abort, coo
 /// Commits partition 0 of `t0` in a transaction, with or without a member and generation.
 fn commit(harness: &mut Harness, offset: i64, generation_id: i32, member_id: &str) -> ErrorCode {
     let context = harness.context_v(3);
-    let request = TxnOffsetCommitRequest {
+    let request = TxnOffsetCommitRequestV6 {
         transactional_id: "id".to_owned(),
         group_id: "g".to_owned(),
         producer_id: PRODUCER.id.get(),
         producer_epoch: PRODUCER.epoch.get(),
-        generation_id,
+        generation_id_or_member_epoch: generation_id,
         member_id: member_id.to_owned(),
         group_instance_id: None,
         topics: vec![TxnOffsetCommitRequestTopic {
+            topic_id: chronik_types::TopicId::ZERO,
             name: "t0".to_owned(),
             partitions: vec![TxnOffsetCommitRequestPartition {
                 committed_offset: offset,
@@ -120,11 +121,11 @@ fn delayed_transactional_commit_does_not_rewind_the_group() {
     let mut send = |connection, producer_epoch| {
         let mut context = harness.context_v(3);
         context.connection = connection;
-        let request = TxnOffsetCommitRequest {
+        let request = TxnOffsetCommitRequestV6 {
             group_id: "g".to_owned(),
             producer_id: 7,
             producer_epoch,
-            generation_id: -1,
+            generation_id_or_member_epoch: -1,
             ..Default::default()
         };
         let topics = &crate::common::TestTopics;

@@ -96,6 +96,7 @@ impl Config {
                 ..BalanceConfig::default()
             },
             groups: self.groups(),
+            shares: chronik_broker::config::ShareConfig::default(),
             consumer_protocol_enabled: self.group_coordinator_rebalance_protocols.consumer,
             offsets_topic_num_partitions: self.offsets_topic_num_partitions,
             offsets_topic_replication_factor: self.offsets_topic_replication_factor,

@@ -1,6 +1,6 @@
 //! The settings of the consumer group protocol (KIP-848).
 
-use chronik_broker::config::{Assignor, ConsumerGroupConfig, MigrationPolicy};
+use chronik_broker::config::{Assignor, ConsumerGroupConfig, MigrationPolicy, Timing};
 
 use super::options::Config;
 use super::value::{Invalid, Value, ValueType};
@@ -13,21 +13,23 @@ impl Config {
     pub(super) fn consumer_groups(&self) -> ConsumerGroupConfig {
         let if_set = |name: &str, value: i32| self.values.is_set(name).then_some(value);
         ConsumerGroupConfig {
-            session_timeout_ms: self.group_consumer_session_timeout_ms,
-            session_timeout_range_ms: self.group_consumer_min_session_timeout_ms
-                ..=self.group_consumer_max_session_timeout_ms,
-            heartbeat_interval_ms: if_set(
-                "group.consumer.heartbeat.interval.ms",
-                self.group_consumer_heartbeat_interval_ms,
-            ),
-            heartbeat_interval_range_ms: self.group_consumer_min_heartbeat_interval_ms
-                ..=self.group_consumer_max_heartbeat_interval_ms,
-            assignment_interval_ms: if_set(
-                "group.consumer.assignment.interval.ms",
-                self.group_consumer_assignment_interval_ms,
-            ),
-            assignment_interval_range_ms: self.group_consumer_min_assignment_interval_ms
-                ..=self.group_consumer_max_assignment_interval_ms,
+            timing: Timing {
+                session_timeout_ms: self.group_consumer_session_timeout_ms,
+                session_timeout_range_ms: self.group_consumer_min_session_timeout_ms
+                    ..=self.group_consumer_max_session_timeout_ms,
+                heartbeat_interval_ms: if_set(
+                    "group.consumer.heartbeat.interval.ms",
+                    self.group_consumer_heartbeat_interval_ms,
+                ),
+                heartbeat_interval_range_ms: self.group_consumer_min_heartbeat_interval_ms
+                    ..=self.group_consumer_max_heartbeat_interval_ms,
+                assignment_interval_ms: if_set(
+                    "group.consumer.assignment.interval.ms",
+                    self.group_consumer_assignment_interval_ms,
+                ),
+                assignment_interval_range_ms: self.group_consumer_min_assignment_interval_ms
+                    ..=self.group_consumer_max_assignment_interval_ms,
+            },
             max_size: self.group_consumer_max_size,
             assignors: self.group_consumer_assignors.0.clone(),
             migration_policy: self.group_consumer_migration_policy,
@@ -158,12 +160,14 @@ mod tests {
         ])
         .unwrap();
         let expected = ConsumerGroupConfig {
-            session_timeout_ms: 6_000,
-            session_timeout_range_ms: 1..=7_000,
-            heartbeat_interval_ms: Some(5_000),
-            heartbeat_interval_range_ms: 2..=8_000,
-            assignment_interval_ms: Some(1_000),
-            assignment_interval_range_ms: 3..=9_000,
+            timing: Timing {
+                session_timeout_ms: 6_000,
+                session_timeout_range_ms: 1..=7_000,
+                heartbeat_interval_ms: Some(5_000),
+                heartbeat_interval_range_ms: 2..=8_000,
+                assignment_interval_ms: Some(1_000),
+                assignment_interval_range_ms: 3..=9_000,
+            },
             max_size: 4,
             assignors: vec![Assignor::Range, Assignor::Uniform],
             migration_policy: MigrationPolicy::Upgrade,

@@ -1,6 +1,6 @@
 //! The settings that a seed chooses for its history.
 
-use chronik_coordinator::{ConsumerGroupConfig, GroupConfig, MigrationPolicy, SharedCatalog};
+use chronik_coordinator::{ConsumerGroupConfig, GroupConfig, MigrationPolicy, SharedCatalog, Timing};
 
 use crate::rng::Rng;
 
@@ -66,9 +66,12 @@ impl Plan {
         GroupConfig {
             group_initial_rebalance_delay_ms: self.initial_rebalance_delay_ms,
             consumer: ConsumerGroupConfig {
-                session_timeout_ms,
-                session_timeout_range_ms: session_timeout_ms..=session_timeout_ms,
-                assignment_interval_ms: self.assignment_interval_ms,
+                timing: Timing {
+                    session_timeout_ms,
+                    session_timeout_range_ms: session_timeout_ms..=session_timeout_ms,
+                    assignment_interval_ms: self.assignment_interval_ms,
+                    ..Timing::default()
+                },
                 migration_policy: self.migration_policy,
                 ..ConsumerGroupConfig::default()
             },

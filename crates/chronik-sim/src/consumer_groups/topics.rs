@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
-use chronik_coordinator::{Catalog, GroupOverrides, Topics};
+use chronik_coordinator::{Catalog, GroupOverrides, GroupType, Topics};
 use chronik_types::TopicId;
 use parking_lot::Mutex;
 
@@ -128,7 +128,7 @@ impl Catalog for PublishedImage {
         self.0.lock().name_of(id)
     }
 
-    fn overrides(&self, _group_id: &str) -> GroupOverrides {
+    fn overrides(&self, _group_type: GroupType, _group_id: &str) -> GroupOverrides {
         GroupOverrides::default()
     }
 }

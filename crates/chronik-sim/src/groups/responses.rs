@@ -1,7 +1,7 @@
 //! The checks of every response.
 
 use chronik_coordinator::{Completion, Response};
-use chronik_protocol::messages::{DeleteGroupsResponse, Message};
+use chronik_protocol::messages::{DeleteGroupsResponseV3, Message};
 use chronik_protocol::wire::Writer;
 use chronik_types::ErrorCode;
 
@@ -125,7 +125,7 @@ fn check_encoding(response: &Response, api_version: i16) -> Result<(), String> {
         Response::Ended(_) | Response::Superseded => Ok(()),
         Response::OffsetDelete(response) => response.encode(&mut writer, api_version),
         Response::DeleteGroups(results) => {
-            DeleteGroupsResponse { results: results.clone(), ..Default::default() }
+            DeleteGroupsResponseV3 { results: results.clone(), ..Default::default() }
                 .encode(&mut writer, api_version)
         }
     };

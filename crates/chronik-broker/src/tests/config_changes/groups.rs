@@ -1,6 +1,6 @@
 //! Group configs, and the dynamic broker config of consumer groups.
 
-use chronik_coordinator::GroupOverrides;
+use chronik_coordinator::{GroupOverrides, GroupType};
 use chronik_metadata::{AddAcl, Command, CommandBatch, SetConfig, SetFormatVersion};
 use chronik_security::{Operation, Principal, Resource};
 
@@ -11,8 +11,8 @@ use crate::tests::authorization::{acl, connect_as};
 
 const SESSION: &str = "consumer.session.timeout.ms";
 const HEARTBEAT: &str = "consumer.heartbeat.interval.ms";
-const ASSIGNMENT: &str = "consumer.assignment.interval.ms";
-const BROKER_ASSIGNMENT: &str = "group.consumer.assignment.interval.ms";
+const ASSIGNMENT: &str = "consumer.timing.assignment.interval.ms";
+const BROKER_ASSIGNMENT: &str = "group.consumer.timing.assignment.interval.ms";
 
 fn apply(fixture: &Fixture, command: impl Into<Command>) {
     let batch = CommandBatch::new(vec![command.into()]);
@@ -54,13 +54,13 @@ fn group_configs_are_set_listed_and_replaced_and_survive_a_restart() {
     let none = GroupOverrides::default();
     let expected =
         GroupOverrides { session_timeout_ms: Some(50_000), heartbeat_interval_ms: Some(6_000), ..none };
-    assert_eq!(group_overrides(&fixture.image(), "g"), expected);
-    assert_eq!(group_overrides(&fixture.image(), "other"), none);
+    assert_eq!(group_overrides(&fixture.image(), GroupType::Consumer, "g"), expected);
+    assert_eq!(group_overrides(&fixture.image(), GroupType::Consumer, "other"), none);
     assert_eq!(listed_groups(&fixture), ["g"]);
     assert_eq!(change(&fixture, GROUP, "g", &[(APPEND, SESSION, Some("1"))]).0, ErrorCode::InvalidConfig);
     assert_eq!(replace(&fixture, 2, GROUP, "g", &[(ASSIGNMENT, Some("0"))]), ErrorCode::None);
     assert_eq!(
-        group_overrides(&fixture.image(), "g"),
+        group_overrides(&fixture.image(), GroupType::Consumer, "g"),
         GroupOverrides { assignment_interval_ms: Some(0), ..none }
     );
     set(&fixture, GROUP, "g", &[(DELETE, ASSIGNMENT, None)]);
@@ -124,7 +124,7 @@ fn one_request_cannot_exceed_the_limit_on_groups_with_configs() {
 
 #[test]
 fn the_dynamic_assignment_interval_reaches_the_coordinator_within_its_bounds() {
-    let interval = |fixture: &Fixture| fixture.broker.groups.config().consumer.assignment_interval_ms;
+    let interval = |fixture: &Fixture| fixture.broker.groups.config().consumer.timing.assignment_interval_ms;
     let fixture = start(BrokerConfig::default());
     assert_eq!(interval(&fixture), None);
     set(&fixture, BROKER, "", &[(SET, BROKER_ASSIGNMENT, Some("500"))]);

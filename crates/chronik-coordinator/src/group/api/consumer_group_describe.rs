@@ -7,10 +7,9 @@ use chronik_protocol::messages::consumer_group_describe_response::{
 };
 
 use crate::group::assignor;
-use crate::group::consumer::Rejection;
-use crate::group::consumer::heartbeat::not_found;
 use crate::group::consumer::member::{Member, by_topic};
 use crate::group::coordinator::GroupCoordinator;
+use crate::group::modern::{GroupType, ModernGroup as _, Rejection};
 use crate::group::response::bounded_message;
 
 impl GroupCoordinator {
@@ -18,9 +17,7 @@ impl GroupCoordinator {
     pub fn describe_consumer_group(&self, group_id: &str) -> DescribedGroup {
         let described = DescribedGroup { group_id: group_id.to_owned(), ..Default::default() };
         let group = self.check_serving().map_err(Rejection::from).and_then(|()| {
-            self.consumer_groups
-                .get(group_id)
-                .ok_or_else(|| not_found(group_id, self.groups.contains_key(group_id)))
+            self.modern.consumer.get(group_id).ok_or_else(|| self.not_found(GroupType::Consumer, group_id))
         });
         match group {
             Ok(group) => DescribedGroup {

@@ -3,11 +3,11 @@
 use chronik_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 use chronik_types::{ErrorCode, Now};
 
-use crate::group::consumer::Rejection;
 use crate::group::consumer::member::{JOIN_EPOCH, LEAVE_EPOCH, STATIC_LEAVE_EPOCH};
 use crate::group::consumer::regexes::ResolvedRegex;
 use crate::group::coordinator::{GroupCoordinator, env};
 use crate::group::env::Effects;
+use crate::group::modern::Rejection;
 use crate::group::response::{Response, bounded_message};
 use crate::runtime::RequestContext;
 

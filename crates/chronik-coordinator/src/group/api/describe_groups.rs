@@ -26,7 +26,7 @@ impl GroupCoordinator {
                 group_id: group_id.to_owned(),
                 group_state: "Dead".to_owned(),
                 error_code: ErrorCode::GroupIdNotFound.code(),
-                error_message: Some(bounded_message(if self.consumer_groups.contains_key(group_id) {
+                error_message: Some(bounded_message(if self.modern.get(group_id).is_some() {
                     format!("Group {group_id} is not a classic group.")
                 } else {
                     format!("Group {group_id} not found.")

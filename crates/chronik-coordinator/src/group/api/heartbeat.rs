@@ -15,7 +15,7 @@ impl GroupCoordinator {
         let mut fx = Effects::default();
         let error = match self.check_heartbeat(request) {
             Err(ErrorCode::UnknownMemberId)
-                if self.consumer_groups.contains_key(request.group_id.as_str()) =>
+                if self.modern.consumer.contains_key(request.group_id.as_str()) =>
             {
                 self.heartbeat_in_consumer_group(now, request, &mut fx).err().unwrap_or(ErrorCode::None)
             }

@@ -20,6 +20,7 @@ use crate::group::config::PENDING_MEMBERS_MAX;
 use crate::group::coordinator::{GroupCoordinator, env, join_error};
 use crate::group::env::{Change, Effects, Env};
 use crate::group::member_id::MemberIds;
+use crate::group::modern::GroupType;
 use crate::group::rebalance::{Trigger, client_reason};
 use crate::group::records::{group_metadata_record, new_group_record};
 use crate::runtime::RequestContext;
@@ -36,8 +37,13 @@ impl GroupCoordinator {
             return fx;
         }
         let id: Arc<str> = request.group_id.as_str().into();
-        match self.consumer_groups.get(&id) {
-            Some(group) if !group.is_empty() => return self.join_with_consumers(now, context, request),
+        match self.modern.get(&id).map(|group| (group.group_type(), group.is_empty())) {
+            Some((GroupType::Consumer, false)) => return self.join_with_consumers(now, context, request),
+            Some((GroupType::Share, _) | (GroupType::Streams, false)) => {
+                let response = join_error(&request.member_id, ErrorCode::InconsistentGroupProtocol);
+                complete_join(&mut fx, context.waiter(), response);
+                return fx;
+            }
             Some(_) if request.member_id.is_empty() => self.convert_empty_to_classic(now, &id, &mut fx),
             Some(_) | None => {}
         }

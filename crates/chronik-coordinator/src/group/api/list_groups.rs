@@ -3,7 +3,6 @@
 use chronik_protocol::messages::list_groups_response::ListedGroup;
 use chronik_types::ErrorCode;
 
-use crate::group::classic::CONSUMER_PROTOCOL_TYPE;
 use crate::group::coordinator::GroupCoordinator;
 
 impl GroupCoordinator {
@@ -17,13 +16,12 @@ impl GroupCoordinator {
         let classic = self.groups.values().filter(|group| group.is_visible()).map(|group| {
             (&group.id, group.protocol_type.as_deref().unwrap_or_default(), group.state().name(), "classic")
         });
-        let consumer = self
-            .consumer_groups
-            .values()
-            .map(|group| (&group.id, CONSUMER_PROTOCOL_TYPE, group.state_name(), "consumer"));
-        let wanted = classic
-            .chain(consumer)
-            .filter(|(.., state, kind)| matches(states, state) && matches(types, kind));
+        let modern = self.modern.iter().map(|group| {
+            let name = group.group_type().name();
+            (group.id(), name, group.state_name(), name)
+        });
+        let wanted =
+            classic.chain(modern).filter(|(.., state, kind)| matches(states, state) && matches(types, kind));
         let listed = wanted.map(|(id, protocol_type, state, kind)| ListedGroup {
             group_id: id.to_string(),
             protocol_type: protocol_type.to_owned(),

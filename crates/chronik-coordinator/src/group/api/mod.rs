@@ -12,6 +12,9 @@ mod offset_commit;
 mod offset_delete;
 mod offset_expiry;
 mod offset_fetch;
+mod share_group_describe;
+mod share_group_heartbeat;
+mod share_group_offsets;
 mod sync_group;
 mod txn_offset_commit;
 

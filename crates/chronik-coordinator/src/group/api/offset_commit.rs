@@ -19,6 +19,7 @@ use crate::group::classic::{Group, State};
 use crate::group::coordinator::{GroupCoordinator, env};
 use crate::group::env::{Effects, Env};
 use crate::group::limits::GroupLimits;
+use crate::group::modern::ModernGroup;
 use crate::group::offsets::{CommittedOffset, OffsetKey, Offsets, Value};
 use crate::group::response::Response;
 use crate::group::topics::Topics;
@@ -45,7 +46,7 @@ impl GroupCoordinator {
             .and_then(|()| {
                 self.admit_simple_group(now, &request.group_id, request.generation_id_or_member_epoch)
             })
-            .and_then(|()| match self.consumer_groups.get(request.group_id.as_str()) {
+            .and_then(|()| match self.modern.get(request.group_id.as_str()) {
                 Some(group) => group.check_commit(request, Some(context.api_version), topics),
                 None => check_commit(group, context, request),
             });
@@ -82,7 +83,7 @@ impl GroupCoordinator {
         }
         let mut commit = Commit {
             group: (self.groups.get(request.group_id.as_str()).map(|group| &group.id))
-                .or_else(|| self.consumer_groups.get(request.group_id.as_str()).map(|group| &group.id))
+                .or_else(|| self.modern.get(&request.group_id).map(ModernGroup::id))
                 .map_or_else(|| request.group_id.as_str().into(), Arc::clone),
             now,
             expire_timestamp: expire_timestamp(now, request.retention_time_ms),

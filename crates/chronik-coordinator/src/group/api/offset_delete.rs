@@ -15,6 +15,7 @@ use chronik_types::{ErrorCode, Now};
 use crate::group::classic::State;
 use crate::group::coordinator::{GroupCoordinator, env};
 use crate::group::env::Effects;
+use crate::group::modern::GroupType;
 use crate::group::offsets::OffsetKey;
 use crate::group::response::Response;
 use crate::group::topics::Topics;
@@ -42,7 +43,7 @@ impl GroupCoordinator {
             let is_allowed = topics.is_allowed(&topic.name);
             let partition_count = topics.partition_count(&topic.name);
             let is_used = self.groups.get(&id).is_some_and(|group| group.is_subscribed_to(&topic.name))
-                || self.consumer_groups.get(&id).is_some_and(|group| group.is_subscribed_to(&topic.name));
+                || self.modern.get(&id).is_some_and(|group| group.is_subscribed_to(&topic.name));
             let partition = |partition: &OffsetDeleteRequestPartition| {
                 let index = partition.partition_index;
                 let error = if !is_allowed {
@@ -78,8 +79,12 @@ impl GroupCoordinator {
         if request.group_id.is_empty() {
             return Err(ErrorCode::InvalidGroupId);
         }
-        if self.consumer_groups.contains_key(request.group_id.as_str()) {
-            return Ok(());
+        if let Some(group) = self.modern.get(&request.group_id) {
+            return if group.group_type() == GroupType::Share {
+                Err(ErrorCode::GroupIdNotFound)
+            } else {
+                Ok(())
+            };
         }
         let group = self.groups.get(request.group_id.as_str()).ok_or(ErrorCode::GroupIdNotFound)?;
         // The coordinator knows the subscribed topics only for the consumer protocol type.

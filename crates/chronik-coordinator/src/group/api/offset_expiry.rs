@@ -6,10 +6,10 @@
 //! | Stable, consumers with known subscriptions | those of unsubscribed topics | the commit |
 //! | never had members | all | the commit |
 //! | rebalancing, or subscriptions unreadable | none | |
-//! | of the consumer protocol, in any state | those of unsubscribed topics | the commit |
+//! | consumer group or streams group, in any state | those of unsubscribed topics | the commit |
 //!
 //! An offset with its own retention time (`OffsetCommit` up to version 4) uses that time instead. Offsets of a deleted
-//! topic are removed immediately.
+//! topic are removed immediately. Share groups never expire.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,6 +19,7 @@ use chronik_types::{Now, TimestampMs};
 use crate::group::classic::{Group, State};
 use crate::group::coordinator::GroupCoordinator;
 use crate::group::env::Effects;
+use crate::group::modern::GroupType;
 use crate::group::offsets::{CommittedOffset, OffsetKey};
 use crate::group::timers::Timer;
 use crate::runtime::EXPIRY_BATCH_BYTES_MAX;
@@ -43,13 +44,14 @@ impl GroupCoordinator {
                 groups.push(Arc::clone(&group.id));
             }
         }
-        for group in self.consumer_groups.values().filter(|group| !self.has_uncommitted_changes(&group.id)) {
+        let with_offsets = self.modern.iter().filter(|group| group.group_type() != GroupType::Share);
+        for group in with_offsets.filter(|group| !self.has_uncommitted_changes(group.id())) {
             let unused_since = |topic: &str, offset: &CommittedOffset| {
                 (!group.is_subscribed_to(topic)).then_some(offset.commit_timestamp)
             };
-            let has_no_offsets = self.collect_expired(now.wall, &group.id, unused_since, &mut offsets);
-            if has_no_offsets && group.is_empty() && group.tombstone_write.is_none() {
-                groups.push(Arc::clone(&group.id));
+            let has_no_offsets = self.collect_expired(now.wall, group.id(), unused_since, &mut offsets);
+            if has_no_offsets && group.is_empty() && group.unwritten().tombstone_write.is_none() {
+                groups.push(Arc::clone(group.id()));
             }
         }
         self.write_tombstones(now, offsets, groups, EXPIRY_BATCH_BYTES_MAX, fx);

@@ -78,7 +78,7 @@ impl GroupCoordinator {
         require_stable: bool,
         topics: &dyn Topics,
     ) -> OffsetFetchResponseGroup {
-        let group = self.consumer_groups.get(request.group_id.as_str());
+        let group = self.modern.get(request.group_id.as_str());
         let check_member = || {
             group
                 .map_or(Ok(()), |group| group.check_fetch(request.member_id.as_deref(), request.member_epoch))

@@ -30,7 +30,7 @@ impl GroupCoordinator {
         let group = match group {
             Ok(group) => group,
             Err(ErrorCode::UnknownMemberId)
-                if self.consumer_groups.contains_key(request.group_id.as_str()) =>
+                if self.modern.consumer.contains_key(request.group_id.as_str()) =>
             {
                 match self.sync_consumer_group(now, request, &mut fx) {
                     Ok((response, write)) => {

@@ -1,4 +1,4 @@
-//! `TxnOffsetCommit` (28), versions 0–5: offsets committed as part of a transaction (KIP-98, KIP-447), and the markers
+//! `TxnOffsetCommit` (28), versions 0–6: offsets committed as part of a transaction (KIP-98, KIP-447), and the markers
 //! that end the transaction.
 //!
 //! The broker has already verified with the transaction coordinator that the group's partition is in the transaction.
@@ -6,11 +6,11 @@
 use chronik_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use chronik_protocol::messages::txn_offset_commit_response::{
+use chronik_protocol::messages::txn_offset_commit_response_v6::{
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
 use chronik_protocol::messages::{
-    OffsetCommitRequest, OffsetCommitResponse, TxnOffsetCommitRequest, TxnOffsetCommitResponse,
+    OffsetCommitRequest, OffsetCommitResponse, TxnOffsetCommitRequestV6, TxnOffsetCommitResponseV6,
 };
 use chronik_protocol::records::{ControlType, EndTxnMarker};
 use chronik_types::{ErrorCode, Now, ProducerEpoch, ProducerId};
@@ -24,6 +24,8 @@ use crate::runtime::{Batch, Producer, RequestContext, RequestId, Waiter};
 
 /// The first version whose clients bump the epoch with each transaction, so that the epoch identifies late requests.
 const BUMPS_EPOCH_FROM: i16 = 5;
+/// The first version that names topics by id, and can return `GROUP_ID_NOT_FOUND` and `STALE_MEMBER_EPOCH` (KIP-1319).
+const TOPIC_ID_VERSION: i16 = 6;
 /// The maximum number of producers whose connections are tracked. Late requests of older producers are not detected.
 const PRODUCERS_MAX: usize = 10_000;
 
@@ -33,7 +35,7 @@ impl GroupCoordinator {
         &mut self,
         now: Now,
         context: &RequestContext,
-        request: &TxnOffsetCommitRequest,
+        request: &TxnOffsetCommitRequestV6,
         topics: &dyn Topics,
     ) -> Effects {
         let mut fx = Effects::default();
@@ -44,16 +46,22 @@ impl GroupCoordinator {
             return fx;
         }
         let group = self.groups.get(request.group_id.as_str());
-        let plain = plain(request);
+        let (plain, by_id) = (plain(request), TOPIC_ID_VERSION <= context.api_version);
         let checked = self
             .check_writing()
-            .and_then(|()| self.admit_simple_group(now, &request.group_id, request.generation_id))
-            .and_then(|()| match self.consumer_groups.get(request.group_id.as_str()) {
+            .and_then(|()| {
+                self.admit_simple_group(now, &request.group_id, request.generation_id_or_member_epoch)
+            })
+            .and_then(|()| match self.modern.get(request.group_id.as_str()) {
                 Some(group) => group.check_commit(&plain, None, topics),
                 None => check_commit(group, request),
+            })
+            .map_err(|error| {
+                let is_new_error = matches!(error, ErrorCode::GroupIdNotFound | ErrorCode::StaleMemberEpoch);
+                if is_new_error && !by_id { ErrorCode::IllegalGeneration } else { error }
             });
         let (response, write) =
-            self.commit_offsets(now, &plain, checked, Some(producer), false, topics, &mut fx);
+            self.commit_offsets(now, &plain, checked, Some(producer), by_id, topics, &mut fx);
         let response = Response::TxnOffsetCommit(in_transaction(response));
         env!(self, now, fx).reply_after(write, context.waiter(), response);
         fx
@@ -100,10 +108,10 @@ impl GroupCoordinator {
 
 /// Validates the committer, by Kafka's rules. A producer that names no member may commit regardless of the group's
 /// membership. One that names a member may also commit while the group waits for its assignment.
-fn check_commit(group: Option<&Group>, request: &TxnOffsetCommitRequest) -> Result<(), ErrorCode> {
-    let generation = request.generation_id;
+fn check_commit(group: Option<&Group>, request: &TxnOffsetCommitRequestV6) -> Result<(), ErrorCode> {
+    let generation = request.generation_id_or_member_epoch;
     let Some(group) = group else {
-        return if generation < 0 { Ok(()) } else { Err(ErrorCode::IllegalGeneration) };
+        return if generation < 0 { Ok(()) } else { Err(ErrorCode::GroupIdNotFound) };
     };
     let names_member =
         generation >= 0 || !request.member_id.is_empty() || request.group_instance_id.is_some();
@@ -115,7 +123,7 @@ fn check_commit(group: Option<&Group>, request: &TxnOffsetCommitRequest) -> Resu
 }
 
 /// Converts the request to an `OffsetCommit` with the same offsets.
-fn plain(request: &TxnOffsetCommitRequest) -> OffsetCommitRequest {
+fn plain(request: &TxnOffsetCommitRequestV6) -> OffsetCommitRequest {
     let topics = request.topics.iter().map(|topic| OffsetCommitRequestTopic {
         name: topic.name.clone(),
         partitions: topic
@@ -128,11 +136,11 @@ fn plain(request: &TxnOffsetCommitRequest) -> OffsetCommitRequest {
                 committed_metadata: partition.committed_metadata.clone(),
             })
             .collect(),
-        ..Default::default()
+        topic_id: topic.topic_id,
     });
     OffsetCommitRequest {
         group_id: request.group_id.clone(),
-        generation_id_or_member_epoch: request.generation_id,
+        generation_id_or_member_epoch: request.generation_id_or_member_epoch,
         member_id: request.member_id.clone(),
         group_instance_id: request.group_instance_id.clone(),
         retention_time_ms: -1,
@@ -140,9 +148,10 @@ fn plain(request: &TxnOffsetCommitRequest) -> OffsetCommitRequest {
     }
 }
 
-fn in_transaction(response: OffsetCommitResponse) -> TxnOffsetCommitResponse {
+fn in_transaction(response: OffsetCommitResponse) -> TxnOffsetCommitResponseV6 {
     let topics = response.topics.into_iter().map(|topic| TxnOffsetCommitResponseTopic {
         name: topic.name,
+        topic_id: topic.topic_id,
         partitions: topic
             .partitions
             .into_iter()
@@ -152,5 +161,5 @@ fn in_transaction(response: OffsetCommitResponse) -> TxnOffsetCommitResponse {
             })
             .collect(),
     });
-    TxnOffsetCommitResponse { topics: topics.collect(), ..Default::default() }
+    TxnOffsetCommitResponseV6 { topics: topics.collect(), ..Default::default() }
 }

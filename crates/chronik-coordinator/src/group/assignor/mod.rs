@@ -1,6 +1,7 @@
-//! The broker-side assignors of consumer groups. Each is a pure function.
+//! The broker-side assignors of consumer groups and share groups. Each is a pure function.
 
 mod range;
+pub(crate) mod simple;
 mod subscriptions;
 #[cfg(test)]
 mod testing;

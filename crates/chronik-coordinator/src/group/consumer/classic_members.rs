@@ -13,13 +13,14 @@ use chronik_protocol::messages::{
 use chronik_types::log_event::RebalanceCause;
 use chronik_types::{ErrorCode, Now};
 
+use super::ConsumerGroup;
 use super::config::MigrationPolicy;
 use super::embedded::{read_subscription, write_assignment};
 use super::member::{ClassicMetadata, Member, MemberState, Metadata, partitions_of};
-use super::{ConsumerGroup, Rejection};
 use crate::group::classic::{CONSUMER_PROTOCOL_TYPE, Protocol};
 use crate::group::coordinator::{GroupCoordinator, env};
 use crate::group::env::{Effects, Env};
+use crate::group::modern::Rejection;
 use crate::group::rebalance::Trigger;
 use crate::runtime::{RequestContext, WriteId};
 
@@ -36,7 +37,7 @@ impl GroupCoordinator {
     ) -> Result<(JoinGroupResponse, Option<WriteId>), ErrorCode> {
         self.check_new_keys(&request.group_id, member_id, None)?;
         let group =
-            self.consumer_groups.get_mut(request.group_id.as_str()).ok_or(ErrorCode::UnknownMemberId)?;
+            self.modern.consumer.get_mut(request.group_id.as_str()).ok_or(ErrorCode::UnknownMemberId)?;
         let id = Arc::clone(&group.id);
         let generation_id = group
             .join(&mut env!(self, now, *fx), context, request, member_id, must_repeat)
@@ -63,7 +64,7 @@ impl GroupCoordinator {
         request: &SyncGroupRequest,
         fx: &mut Effects,
     ) -> Result<(SyncGroupResponse, Option<WriteId>), ErrorCode> {
-        let group = self.consumer_groups.get(request.group_id.as_str()).ok_or(ErrorCode::UnknownMemberId)?;
+        let group = self.modern.consumer.get(request.group_id.as_str()).ok_or(ErrorCode::UnknownMemberId)?;
         let instance_id = request.group_instance_id.as_deref();
         let (member_id, member, protocol) =
             group.find_classic(&request.member_id, instance_id, request.generation_id)?;
@@ -100,7 +101,7 @@ impl GroupCoordinator {
         fx: &mut Effects,
     ) -> Result<(), ErrorCode> {
         let group =
-            self.consumer_groups.get_mut(request.group_id.as_str()).ok_or(ErrorCode::UnknownMemberId)?;
+            self.modern.consumer.get_mut(request.group_id.as_str()).ok_or(ErrorCode::UnknownMemberId)?;
         let mut env = env!(self, now, *fx);
         let instance_id = request.group_instance_id.as_deref();
         group.find_classic(&request.member_id, instance_id, request.generation_id)?;
@@ -114,7 +115,7 @@ impl GroupCoordinator {
         group.start_session(&mut env, member_id);
         let outcome =
             if group.must_rejoin(member) { Err(group.require_rejoin(&mut env, member_id)) } else { Ok(()) };
-        if !group.changed.is_empty() {
+        if !group.unwritten.keys.is_empty() {
             let id = Arc::clone(&group.id);
             self.write_changes(now, &id, fx);
         }
@@ -130,7 +131,7 @@ impl GroupCoordinator {
         fx: &mut Effects,
     ) -> (Vec<ErrorCode>, Option<WriteId>) {
         let find = |member: &MemberIdentity| {
-            let group = self.consumer_groups.get(id).ok_or(ErrorCode::UnknownMemberId)?;
+            let group = self.modern.consumer.get(id).ok_or(ErrorCode::UnknownMemberId)?;
             let instance_id = member.group_instance_id.as_deref();
             let holder = instance_id
                 .filter(|_| member.member_id.is_empty())

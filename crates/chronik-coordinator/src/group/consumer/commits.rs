@@ -5,6 +5,7 @@ use chronik_types::{ErrorCode, TopicId};
 
 use super::ConsumerGroup;
 use super::member::Member;
+use crate::group::modern::ModernGroup as _;
 use crate::group::topics::Topics;
 
 /// The first `OffsetCommit` version with member epochs.
@@ -15,7 +16,7 @@ impl ConsumerGroup {
     ///
     /// An older epoch is valid for partitions that the member has held since then (KIP-1251), so a commit may overlap a
     /// heartbeat. A former owner's commit is rejected.
-    pub(crate) fn check_commit(
+    pub(super) fn check_committer(
         &self,
         request: &OffsetCommitRequest,
         api_version: Option<i16>,
@@ -52,15 +53,13 @@ impl ConsumerGroup {
         };
         if epoch == current.epoch || epoch < current.epoch && holds_all() {
             Ok(())
-        } else if api_version.is_none() {
-            Err(ErrorCode::IllegalGeneration)
         } else {
             Err(stale_epoch(member))
         }
     }
 
     /// Validates the sender of an `OffsetFetch`. Tools name no member.
-    pub(crate) fn check_fetch(&self, member_id: Option<&str>, epoch: i32) -> Result<(), ErrorCode> {
+    pub(super) fn check_fetcher(&self, member_id: Option<&str>, epoch: i32) -> Result<(), ErrorCode> {
         if member_id.is_none() && epoch < 0 {
             return Ok(());
         }

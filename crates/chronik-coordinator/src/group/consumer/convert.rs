@@ -10,16 +10,17 @@ use bytes::Bytes;
 use chronik_types::log_event::RebalanceCause;
 use chronik_types::{ErrorCode, Now};
 
+use super::ConsumerGroup;
 use super::config::MigrationPolicy;
 use super::embedded::{read_assignment, read_subscription, write_assignment};
 use super::member::{ClassicMetadata, Current, Member, Metadata, by_topic};
-use super::records::Key;
-use super::{ConsumerGroup, FIRST_EPOCH, RECORD_BYTES_MAX, Rejection};
 use crate::group::catalog::SharedCatalog;
 use crate::group::classic::{self, CONSUMER_PROTOCOL_TYPE};
 use crate::group::config::GroupConfig;
 use crate::group::coordinator::{GroupCoordinator, env};
 use crate::group::env::Effects;
+use crate::group::modern::key::{Key, TypedKey};
+use crate::group::modern::{FIRST_EPOCH, GroupType, ModernGroup, RECORD_BYTES_MAX, Rejection};
 use crate::group::rebalance::Trigger;
 use crate::runtime::Record;
 
@@ -35,16 +36,13 @@ impl GroupCoordinator {
                 })?
             }
             Some(classic) => ConsumerGroup::new(Arc::clone(&classic.id)),
+            None if self.has_group(id) => return Err(self.not_found(GroupType::Consumer, id)),
             None => {
-                self.config.limits.admit_group(now.monotonic, id).map_err(|error| {
-                    let message =
-                        "The broker has reached a limit on groups. Its log names the setting to raise.";
-                    Rejection::new(error, message)
-                })?;
+                self.admit_group(now, id)?;
                 ConsumerGroup::new(id.into())
             }
         };
-        group.changed.extend([Key::Epoch, Key::TargetEpoch]);
+        group.unwritten.keys.extend([Key::Epoch, Key::TargetEpoch]);
         Ok(group)
     }
 
@@ -56,13 +54,13 @@ impl GroupCoordinator {
                 tracing::info!(group = %group.id, members = classic.member_count(), "upgraded a classic group to a consumer group");
             }
             classic.dissolve(&mut env);
-            group.changed.insert(Key::Classic);
+            group.unwritten.keys.insert(Key::Classic);
         }
         group.start(&mut env);
-        self.consumer_groups.insert(Arc::clone(&group.id), group);
+        self.modern.consumer.insert(Arc::clone(&group.id), group);
     }
 
-    /// Replaces an empty consumer group by an empty classic group, for a `JoinGroup`.
+    /// Replaces an empty consumer group or streams group by an empty classic group, for a `JoinGroup`.
     pub(crate) fn convert_empty_to_classic(&mut self, now: Now, id: &Arc<str>, fx: &mut Effects) {
         self.install_classic_group(classic::Group::new(Arc::clone(id), Some(now.wall)));
         self.write_changes(now, id, fx);
@@ -77,7 +75,7 @@ impl GroupCoordinator {
         trigger: Option<&Trigger>,
         fx: &mut Effects,
     ) -> bool {
-        let Some(group) = self.consumer_groups.get(id) else { return false };
+        let Some(group) = self.modern.consumer.get(id) else { return false };
         let Some(mut classic) = downgraded(group, &self.config, now) else { return false };
         tracing::info!(group = %id, members = classic.member_count(), "downgraded a consumer group to a classic group");
         let mut env = env!(self, now, *fx);
@@ -95,9 +93,11 @@ impl GroupCoordinator {
 
     fn install_classic_group(&mut self, mut classic: classic::Group) {
         let id = Arc::clone(&classic.id);
-        let keys = self.consumer_groups.remove(&id).map(|group| group.deletion_keys()).unwrap_or_default();
-        let unwritten = &mut self.group_writes.entry(Arc::clone(&id)).or_default().unwritten;
-        unwritten.extend(keys.into_iter().chain([Key::Classic]));
+        if let Some(group) = self.modern.get(&id) {
+            let key = TypedKey(group.group_type(), Key::Classic);
+            self.group_writes.entry(Arc::clone(&id)).or_default().unwritten.insert(key);
+        }
+        self.supersede_modern_group(&id);
         classic.update_usage(&self.config.limits);
         self.groups.insert(id, classic);
     }
@@ -157,9 +157,11 @@ fn upgraded(classic: &classic::Group, config: &GroupConfig) -> Result<ConsumerGr
     if !classic.is(classic::State::Stable) || i64::try_from(taken.len()) != Ok(partition_count) {
         group.epoch = group.epoch.saturating_add(1);
     }
-    let size_bytes =
-        |key: &Key| Record { key: key.encode(&group.id), value: group.value_of(key) }.size_bytes();
-    if RECORD_BYTES_MAX < group.changed.iter().map(size_bytes).sum() {
+    let size_bytes = |key: &Key| {
+        let encoded = TypedKey(GroupType::Consumer, key.clone()).encode(&group.id);
+        Record { key: encoded, value: group.value_of(key) }.size_bytes()
+    };
+    if RECORD_BYTES_MAX < group.unwritten.keys.iter().map(size_bytes).sum() {
         return Err("its metadata does not fit in one batch; stop its members first");
     }
     Ok(group)

@@ -8,25 +8,16 @@ use chronik_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHea
 use chronik_types::log_event::RebalanceCause;
 use chronik_types::{ErrorCode, Now};
 
+use super::ConsumerGroup;
 use super::member::{
     Current, Held, JOIN_EPOCH, Member, MemberState, Metadata, Partition, STATIC_LEAVE_EPOCH, by_topic,
 };
 use super::regexes::ResolvedRegex;
-use super::{ConsumerGroup, RECORD_BYTES_MAX, Rejection};
 use crate::group::coordinator::{GroupCoordinator, env};
 use crate::group::env::{Effects, Env};
+use crate::group::modern::{GroupType, RECORD_BYTES_MAX, Rejection, admit_bytes};
 use crate::group::rebalance::Trigger;
 use crate::runtime::{RequestContext, WriteId};
-
-/// Unless an operator has set it, the heartbeat interval is this much per member on the node, within the range below. A
-/// node then receives at most 500 heartbeats per second from up to 2,500 stable members.
-const INTERVAL_MS_PER_MEMBER: u64 = 2;
-const INTERVAL_MS_MIN: u64 = 500;
-const INTERVAL_MS_MAX: u64 = 5_000;
-/// A member that waits for partitions uses this percentage of the interval.
-const WAITING_PERCENT: u64 = 40;
-/// It does so for this many intervals after the group epoch was raised, by when responsive owners have released them.
-const WAITING_INTERVALS: u64 = 4;
 
 /// The maximum number of topic names in a group's subscriptions. Each is looked up after a metadata change.
 const NAMED_TOPICS_MAX: usize = 100_000;
@@ -50,7 +41,7 @@ impl GroupCoordinator {
         };
         self.check_new_keys(&request.group_id, &member_id, request.subscribed_topic_regex.as_deref())?;
         let heartbeat = Heartbeat { context, request, member_id: &member_id };
-        let is_new = !self.consumer_groups.contains_key(request.group_id.as_str());
+        let is_new = !self.modern.consumer.contains_key(request.group_id.as_str());
         let (id, response) = if is_new && request.member_epoch == JOIN_EPOCH {
             // The group replaces a classic one only if the member is accepted.
             let mut group = self.new_consumer_group(now, &request.group_id)?;
@@ -59,12 +50,26 @@ impl GroupCoordinator {
             self.install_consumer_group(now, group, fx);
             (id, response)
         } else {
-            let group = self.consumer_groups.get_mut(request.group_id.as_str());
-            let group = group
-                .ok_or_else(|| not_found(&request.group_id, self.groups.contains_key(&*request.group_id)))?;
+            let Some(group) = self.modern.consumer.get_mut(request.group_id.as_str()) else {
+                return Err(self.not_found(GroupType::Consumer, &request.group_id));
+            };
             (Arc::clone(&group.id), group.heartbeat(&mut env!(self, now, *fx), &heartbeat, resolved)?)
         };
         Ok((response, self.write_changes(now, &id, fx)))
+    }
+
+    /// Refuses a new member or regex while the group's writes fail.
+    pub(super) fn check_new_keys(
+        &self,
+        id: &str,
+        member_id: &str,
+        regex: Option<&str>,
+    ) -> Result<(), ErrorCode> {
+        let is_known = |group: &ConsumerGroup| {
+            group.members.contains_key(member_id)
+                && regex.is_none_or(|regex| regex.is_empty() || group.regexes.0.contains_key(regex))
+        };
+        if self.modern.consumer.get(id).is_some_and(is_known) { Ok(()) } else { self.check_adding_keys(id) }
     }
 
     /// Applies a heartbeat with a negative epoch.
@@ -74,9 +79,9 @@ impl GroupCoordinator {
         request: &ConsumerGroupHeartbeatRequest,
         fx: &mut Effects,
     ) -> Outcome {
-        let group = self.consumer_groups.get_mut(request.group_id.as_str());
-        let group = group
-            .ok_or_else(|| not_found(&request.group_id, self.groups.contains_key(&*request.group_id)))?;
+        let Some(group) = self.modern.consumer.get_mut(request.group_id.as_str()) else {
+            return Err(self.not_found(GroupType::Consumer, &request.group_id));
+        };
         let (member_id, member) = group.find(&request.member_id, request.instance_id.as_deref())?;
         let (id, member_id) = (Arc::clone(&group.id), Arc::clone(member_id));
         let write = if request.member_epoch == STATIC_LEAVE_EPOCH {
@@ -98,12 +103,6 @@ impl GroupCoordinator {
         };
         Ok((response, write))
     }
-}
-
-/// The error for a group that is missing, or `is_classic`. Kafka's tools match on the second message.
-pub(crate) fn not_found(group_id: &str, is_classic: bool) -> Rejection {
-    let problem = if is_classic { "is not a consumer group" } else { "not found" };
-    Rejection::new(ErrorCode::GroupIdNotFound, format!("Group {group_id} {problem}."))
 }
 
 struct Heartbeat<'a> {
@@ -288,15 +287,8 @@ impl ConsumerGroup {
             Err(Rejection::new(ErrorCode::PolicyViolation, message))
         } else {
             let before_bytes = before.map_or(0, |(id, member)| member.metadata.memory_bytes(id));
-            self.admit_bytes(env, metadata.memory_bytes(id).saturating_sub(before_bytes))
+            admit_bytes(env, &self.id, metadata.memory_bytes(id).saturating_sub(before_bytes))
         }
-    }
-
-    pub(super) fn admit_bytes(&self, env: &Env<'_>, bytes: u64) -> Result<(), Rejection> {
-        env.config.limits.admit_members(env.now.monotonic, &self.id, bytes).map_err(|error| {
-            let message = "The broker has no memory left for group members. Raise max.group.members.bytes.";
-            Rejection::new(error, message)
-        })
     }
 
     /// Adds or updates a member, which inherits the partitions of `known`. Returns the reason to rebalance, if any.
@@ -332,14 +324,8 @@ impl ConsumerGroup {
     }
 
     fn heartbeat_interval_ms(&self, env: &Env<'_>, current: &Current) -> i32 {
-        env.config.heartbeat_interval_ms(&self.id).unwrap_or_else(|| {
-            let by_load = env.config.limits.consumer_members.used().saturating_mul(INTERVAL_MS_PER_MEMBER);
-            let by_session = u64::try_from(env.config.session_timeout_ms(&self.id) / 3).unwrap_or(0);
-            let interval_ms = by_load.clamp(INTERVAL_MS_MIN, INTERVAL_MS_MAX).min(by_session);
-            let is_waiting = (current.state != MemberState::Stable || current.epoch != self.epoch)
-                && env.now.monotonic.since_ms(self.rebalanced_at) < WAITING_INTERVALS * interval_ms;
-            let percent = if is_waiting { WAITING_PERCENT } else { 100 };
-            i32::try_from(interval_ms * percent / 100).unwrap_or(i32::MAX).max(1)
-        })
+        let is_waiting = current.state != MemberState::Stable || current.epoch != self.epoch;
+        let timing = env.config.timing_of(GroupType::Consumer, &self.id);
+        timing.heartbeat_interval_ms(env, is_waiting.then_some(self.rebalanced_at))
     }
 }

@@ -16,7 +16,7 @@ pub(crate) const LEAVE_EPOCH: i32 = -1;
 pub(crate) const STATIC_LEAVE_EPOCH: i32 = -2;
 
 /// The memory of a topic name in a set, excluding the name, in bytes.
-pub(super) const NAME_BYTES: usize = 64;
+pub(crate) const NAME_BYTES: usize = 64;
 
 /// A partition of a topic.
 pub(crate) type Partition = (TopicId, i32);
@@ -113,6 +113,6 @@ pub(crate) fn by_topic(partitions: impl IntoIterator<Item = Partition>) -> Assig
 }
 
 /// The partitions of an assignment, in order.
-pub(super) fn partitions_of(assignment: &Assignment) -> impl Iterator<Item = Partition> {
+pub(crate) fn partitions_of(assignment: &Assignment) -> impl Iterator<Item = Partition> {
     assignment.iter().flat_map(|(topic_id, indexes)| indexes.iter().map(|index| (*topic_id, *index)))
 }

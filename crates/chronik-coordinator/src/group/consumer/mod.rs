@@ -5,88 +5,34 @@
 //! others.
 //!
 //! This module holds the state and its indexes. Every change goes through a setter here, which also marks the changed
-//! record for the next write (`writes`, ADR 48).
+//! record for the next write (ADR 48).
 
 mod classic_members;
 mod commits;
 pub(crate) mod config;
 mod convert;
 mod embedded;
-pub(crate) mod heartbeat;
+mod heartbeat;
 pub(crate) mod member;
-mod metadata_hash;
+mod modern;
 mod reconcile;
-pub(crate) mod records;
+mod records;
 pub(crate) mod regexes;
 mod sessions;
 mod target;
-pub(crate) mod writes;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use chronik_types::{ErrorCode, Limit, MonotonicMs, TopicId, Usage};
+use chronik_types::{ErrorCode, MonotonicMs, TopicId, Usage};
 
 use crate::group::assignor::Assignment;
-use crate::group::classic::ACTIVE_GROUP_BYTES;
-use crate::group::config::QUIESCENT_AFTER_MS;
-use crate::group::limits::GroupLimits;
-use crate::runtime::WriteId;
+use crate::group::modern::counts::Counts;
+use crate::group::modern::key::Key;
+use crate::group::modern::{FIRST_EPOCH, Rejection, Unwritten};
 
-use member::{Current, Member, MemberState, Metadata, NAME_BYTES, Partition};
-use records::Key;
+use member::{Current, Member, MemberState, Metadata, Partition};
 use regexes::Resolution;
-
-/// The epoch of a new group, so that no response to a join has the epoch 0.
-const FIRST_EPOCH: i32 = 1;
-/// The memory of one partition in a target, in a current assignment and in the index of owners, in bytes.
-const PARTITION_BYTES: usize = 160;
-/// The maximum size of one member's metadata or of one regex's topics, so that its record fits in a batch.
-const RECORD_BYTES_MAX: usize = 900_000;
-
-/// An error with its message for the client.
-#[derive(Debug)]
-pub(crate) struct Rejection(pub(crate) ErrorCode, pub(crate) Option<String>);
-
-impl Rejection {
-    pub(crate) fn new(error: ErrorCode, message: impl Into<String>) -> Self {
-        Self(error, Some(message.into()))
-    }
-}
-
-impl From<ErrorCode> for Rejection {
-    fn from(error: ErrorCode) -> Self {
-        Self(error, None)
-    }
-}
-
-/// The number of members that have each key. No count is zero.
-#[derive(Clone, Debug)]
-struct Counts<K>(BTreeMap<K, usize>);
-
-impl<K> Default for Counts<K> {
-    fn default() -> Self {
-        Self(BTreeMap::new())
-    }
-}
-
-impl<K: Ord + Clone> Counts<K> {
-    /// Adds or removes a member's keys.
-    fn change<'a>(&mut self, is_added: bool, keys: impl IntoIterator<Item = &'a K>)
-    where
-        K: 'a,
-    {
-        for key in keys {
-            match self.0.get_mut(key) {
-                Some(count) if is_added => *count += 1,
-                Some(count) if 1 < *count => *count -= 1,
-                Some(_) => drop(self.0.remove(key)),
-                None if is_added => drop(self.0.insert(key.clone(), 1)),
-                None => {}
-            }
-        }
-    }
-}
 
 /// One consumer group.
 #[derive(Clone, Debug, Default)]
@@ -120,56 +66,25 @@ pub(crate) struct ConsumerGroup {
     rebalanced_at: MonotonicMs,
     /// When this coordinator last computed the targets.
     assigned_at: Option<MonotonicMs>,
-    /// The records that have changed since the last write.
-    changed: BTreeSet<Key>,
-    /// The uncommitted write that deletes the group, unless the group is used again first.
-    pub(crate) tombstone_write: Option<WriteId>,
+    unwritten: Unwritten,
     count_usage: Usage,
     bytes_usage: Usage,
     member_usage: Usage,
 }
 
 impl ConsumerGroup {
-    fn new(id: Arc<str>) -> Self {
+    pub(crate) fn new(id: Arc<str>) -> Self {
         Self { id, epoch: FIRST_EPOCH, assignment_epoch: FIRST_EPOCH, ..Self::default() }
-    }
-
-    pub(crate) fn is_empty(&self) -> bool {
-        self.members.is_empty()
     }
 
     pub(crate) fn members(&self) -> impl ExactSizeIterator<Item = (&Arc<str>, &Member)> {
         self.members.iter()
     }
 
-    /// Kafka's name for the group's state.
-    pub(crate) fn state_name(&self) -> &'static str {
-        if self.is_empty() {
-            "Empty"
-        } else if self.assignment_epoch < self.epoch {
-            "Assigning"
-        } else if self.is_settled() {
-            "Stable"
-        } else {
-            "Reconciling"
-        }
-    }
-
     /// Whether every member has its target for the group epoch.
     fn is_settled(&self) -> bool {
         let mut currents = self.members.values().map(|member| &member.current);
         currents.all(|current| current.state == MemberState::Stable && current.epoch == self.epoch)
-    }
-
-    /// Whether no rebalance is in progress, and the members have had time to fetch their committed offsets.
-    pub(crate) fn is_quiescent(&self, now: MonotonicMs) -> bool {
-        self.is_empty() || QUIESCENT_AFTER_MS <= now.since_ms(self.rebalanced_at) && self.is_settled()
-    }
-
-    /// Whether offsets of `topic` are in use. An unresolved regex may match any topic.
-    pub(crate) fn is_subscribed_to(&self, topic: &str) -> bool {
-        let matches = |regex| self.resolutions.get(regex).is_none_or(|found| found.topics.contains(topic));
-        self.named_topics.0.contains_key(topic) || self.regexes.0.keys().any(matches)
     }
 
     /// Finds the member that a request names. With an instance id, the member must hold that id.
@@ -195,7 +110,7 @@ impl ConsumerGroup {
         if !self.members.contains_key(id) {
             self.members.insert(Arc::clone(id), Member::default());
             self.index_metadata(id, &Metadata::default(), true);
-            self.changed.extend(Key::of_member(id));
+            self.unwritten.keys.extend(Key::of_member(id));
         }
     }
 
@@ -210,13 +125,13 @@ impl ConsumerGroup {
         self.topics_version = topics_version;
         member.metadata = metadata;
         self.members.insert(Arc::clone(id), member);
-        self.changed.insert(Key::Member(Arc::clone(id)));
+        self.unwritten.keys.insert(Key::Member(Arc::clone(id)));
     }
 
     fn set_target(&mut self, id: &Arc<str>, target: Assignment) {
         if let Some(member) = self.members.get_mut(id).filter(|member| member.target != target) {
             member.target = target;
-            self.changed.insert(Key::Target(Arc::clone(id)));
+            self.unwritten.keys.insert(Key::Target(Arc::clone(id)));
         }
     }
 
@@ -225,7 +140,7 @@ impl ConsumerGroup {
             self.holders.change(true, current.assigned.keys().chain(current.revoking.keys()));
             let before = std::mem::replace(&mut member.current, current);
             self.holders.change(false, before.assigned.keys().chain(before.revoking.keys()));
-            self.changed.insert(Key::Current(Arc::clone(id)));
+            self.unwritten.keys.insert(Key::Current(Arc::clone(id)));
         }
     }
 
@@ -242,7 +157,7 @@ impl ConsumerGroup {
         let member = self.members.remove(id)?;
         self.index_metadata(id, &member.metadata, false);
         self.holders.change(false, member.current.assigned.keys().chain(member.current.revoking.keys()));
-        self.changed.extend(Key::of_member(id));
+        self.unwritten.keys.extend(Key::of_member(id));
         Some(member)
     }
 
@@ -265,21 +180,6 @@ impl ConsumerGroup {
             {
                 self.static_members.remove(instance_id);
             }
-        }
-    }
-
-    /// Updates the group's usage of the node's limits. Dropping the group releases it.
-    fn update_usage(&mut self, limits: &GroupLimits) {
-        let resolved: usize = self.resolutions.values().map(Resolution::memory_bytes).sum();
-        let base = if self.is_empty() { 0 } else { ACTIVE_GROUP_BYTES };
-        let other = base + resolved + NAME_BYTES * self.topics.len() + PARTITION_BYTES * self.holders.0.len();
-        for (usage, limit, amount) in [
-            (&mut self.count_usage, &limits.groups, Limit::count_of_id(&self.id)),
-            (&mut self.bytes_usage, &limits.members, self.metadata_bytes + other as u64),
-            (&mut self.member_usage, &limits.consumer_members, self.members.len() as u64),
-        ] {
-            usage.attach(limit);
-            usage.set(amount);
         }
     }
 }

@@ -14,149 +14,21 @@ use chronik_protocol::messages::{
     ConsumerGroupRegularExpressionValue, ConsumerGroupTargetAssignmentMemberValue,
     ConsumerGroupTargetAssignmentMetadataValue,
 };
-use chronik_protocol::messages::{ConsumerGroupMemberMetadataKey, ConsumerGroupMetadataKey, Message};
-use chronik_protocol::wire::Reader;
 
 use super::ConsumerGroup;
 use super::member::{ClassicMetadata, Current, Held, MemberState, Metadata, by_topic};
 use super::regexes::Resolution;
 use crate::group::classic::Protocol;
-use crate::group::coordinator::GroupCoordinator;
-use crate::group::records::{ReplayError, encode, read_value};
-use crate::runtime::Record;
+use crate::group::modern::key::Key;
+use crate::group::records::{ReplayError, read_value, value};
 
 const KIND: &str = "consumer group";
 
-/// The key of a record, without the group id. Tombstones are written in this order, which Kafka's replay requires.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Key {
-    /// The record of a classic group, which a conversion writes together with the others.
-    Classic,
-    Current(Arc<str>),
-    Target(Arc<str>),
-    TargetEpoch,
-    Member(Arc<str>),
-    Regex(Arc<str>),
-    /// Only Kafka 4.0 has written values for it.
-    PartitionMetadata,
-    Epoch,
-}
-
-impl Key {
-    pub(super) fn of_member(id: &Arc<str>) -> [Self; 3] {
-        [Self::Member, Self::Target, Self::Current].map(|key| key(Arc::clone(id)))
-    }
-
-    /// The position of a value in a batch. As in Kafka, a member precedes its assignments, and targets their epoch.
-    pub(super) fn value_order(&self) -> u8 {
-        match self {
-            Self::Member(_) => 0,
-            Self::Regex(_) | Self::PartitionMetadata => 1,
-            Self::Epoch => 2,
-            Self::Target(_) => 3,
-            Self::TargetEpoch => 4,
-            Self::Current(_) | Self::Classic => 5,
-        }
-    }
-
-    /// Every key is the group id, and for some types one more string.
-    pub(super) fn encode(&self, group_id: &str) -> Bytes {
-        let (key_type, name) = match self {
-            Self::Classic => (2, None),
-            Self::Epoch => (3, None),
-            Self::PartitionMetadata => (4, None),
-            Self::Member(id) => (5, Some(id)),
-            Self::TargetEpoch => (6, None),
-            Self::Target(id) => (7, Some(id)),
-            Self::Current(id) => (8, Some(id)),
-            Self::Regex(regex) => (16, Some(regex)),
-        };
-        let group_id = group_id.to_owned();
-        match name {
-            Some(name) => {
-                encode(key_type, &ConsumerGroupMemberMetadataKey { group_id, member_id: name.to_string() }, 0)
-            }
-            None => encode(key_type, &ConsumerGroupMetadataKey { group_id }, 0),
-        }
-    }
-
-    /// Reads the group id and the key after `key_type`. Returns `None` for the types of other groups.
-    pub(crate) fn read(
-        key_type: i16,
-        reader: &mut Reader<'_>,
-    ) -> Result<Option<(Arc<str>, Self)>, ReplayError> {
-        let unnamed =
-            |reader, key| ConsumerGroupMetadataKey::decode(reader, 0).map(|read| (read.group_id.into(), key));
-        let named = |reader, key: fn(Arc<str>) -> Self| {
-            ConsumerGroupMemberMetadataKey::decode(reader, 0)
-                .map(|read| (read.group_id.into(), key(read.member_id.into())))
-        };
-        let read = match key_type {
-            3 => unnamed(reader, Self::Epoch),
-            4 => unnamed(reader, Self::PartitionMetadata),
-            5 => named(reader, Self::Member),
-            6 => unnamed(reader, Self::TargetEpoch),
-            7 => named(reader, Self::Target),
-            8 => named(reader, Self::Current),
-            16 => named(reader, Self::Regex),
-            _ => return Ok(None),
-        };
-        read.map(Some).map_err(ReplayError::Key)
-    }
-}
-
-impl GroupCoordinator {
-    /// Replays a record of a consumer group. A value replaces a classic group, whose tombstone compaction may have
-    /// removed. A tombstone for something unknown is ignored.
-    pub(crate) fn replay_consumer(
-        &mut self,
-        id: &Arc<str>,
-        key: &Key,
-        value: Option<&Bytes>,
-    ) -> Result<(), ReplayError> {
-        match (key, value) {
-            (Key::Classic | Key::PartitionMetadata, _) => {}
-            (Key::Epoch, None) => drop(self.consumer_groups.remove(id)),
-            (_, None) => {
-                if let Some(group) = self.consumer_groups.get_mut(id) {
-                    group.replay_tombstone(key);
-                    group.changed.clear();
-                }
-            }
-            (_, Some(value)) => {
-                self.groups.remove(id);
-                let new = || ConsumerGroup::new(Arc::clone(id));
-                let group = self.consumer_groups.entry(Arc::clone(id)).or_insert_with(new);
-                group.replay_value(key, value)?;
-                group.changed.clear();
-            }
-        }
-        Ok(())
-    }
-}
-
 impl ConsumerGroup {
-    /// The keys of all records that the group may have.
-    pub(super) fn keys(&self) -> BTreeSet<Key> {
-        let members = self.members.keys().flat_map(Key::of_member);
-        let regexes = self.resolutions.keys().cloned().map(Key::Regex);
-        members.chain(regexes).chain([Key::TargetEpoch, Key::Epoch]).collect()
-    }
-
-    /// The keys of the records that delete the group.
-    pub(super) fn deletion_keys(&self) -> BTreeSet<Key> {
-        self.keys().into_iter().chain(self.changed.iter().cloned()).chain([Key::PartitionMetadata]).collect()
-    }
-
-    /// The tombstones that delete the group.
-    pub(crate) fn tombstones(&self) -> Vec<Record> {
-        self.deletion_keys().iter().map(|key| Record { key: key.encode(&self.id), value: None }).collect()
-    }
-
     /// The current value of a key, or `None` if its record is a tombstone.
-    pub(super) fn value_of(&self, key: &Key) -> Option<Bytes> {
+    pub(super) fn encode_value(&self, key: &Key) -> Option<Bytes> {
         Some(match key {
-            Key::Classic | Key::PartitionMetadata => return None,
+            Key::Classic | Key::Topics => return None,
             Key::Epoch => {
                 value(&ConsumerGroupMetadataValue { epoch: self.epoch, metadata_hash: self.metadata_hash })
             }
@@ -184,9 +56,9 @@ impl ConsumerGroup {
         })
     }
 
-    fn replay_value(&mut self, key: &Key, bytes: &Bytes) -> Result<(), ReplayError> {
+    pub(super) fn apply_value(&mut self, key: &Key, bytes: &Bytes) -> Result<(), ReplayError> {
         match key {
-            Key::Classic | Key::PartitionMetadata => {}
+            Key::Classic | Key::Topics => {}
             Key::Epoch => {
                 let read: ConsumerGroupMetadataValue = read_value(bytes, &self.id, KIND)?;
                 (self.epoch, self.metadata_hash) = (read.epoch, read.metadata_hash);
@@ -225,19 +97,15 @@ impl ConsumerGroup {
         Ok(())
     }
 
-    fn replay_tombstone(&mut self, key: &Key) {
+    pub(super) fn apply_tombstone(&mut self, key: &Key) {
         match key {
-            Key::Classic | Key::PartitionMetadata | Key::Epoch | Key::TargetEpoch => {}
+            Key::Classic | Key::Topics | Key::Epoch | Key::TargetEpoch => {}
             Key::Member(id) => drop(self.take_member(id)),
             Key::Target(id) => self.set_target(id, by_topic([])),
             Key::Current(id) => self.set_current(id, Current::default()),
             Key::Regex(regex) => drop(self.resolutions.remove(regex)),
         }
     }
-}
-
-fn value(message: &impl Message) -> Bytes {
-    encode(0, message, 0)
 }
 
 /// Names every field: in this schema, the default of a nullable field is not null.
@@ -339,9 +207,13 @@ fn read_current(value: &ConsumerGroupCurrentMemberAssignmentValue) -> Current {
 
 #[cfg(test)]
 mod tests {
+    use chronik_protocol::wire::Reader;
+
     use super::*;
+    use crate::group::modern::ModernGroup as _;
+    use crate::group::modern::key::TypedKey;
     use crate::group::records::tests::golden;
-    use crate::{Coordinator as _, GroupConfig};
+    use crate::{Coordinator as _, GroupConfig, GroupCoordinator, Record};
 
     const VALUES: [&str; 8] = [
         "consumer-member",
@@ -364,9 +236,9 @@ mod tests {
         for name in VALUES {
             let record = golden(name);
             let mut reader = Reader::new(&record.key);
-            let (id, key) = Key::read(reader.i16().unwrap(), &mut reader).unwrap().unwrap();
-            let group = &replay(&record).unwrap().consumer_groups[&id];
-            assert_eq!(Record { key: key.encode(&id), value: group.value_of(&key) }, record, "{name}");
+            let (id, key) = TypedKey::read(reader.i16().unwrap(), &mut reader).unwrap().unwrap();
+            let group = &replay(&record).unwrap().modern.consumer[&id];
+            assert_eq!(Record { key: key.encode(&id), value: group.value_of(&key.1) }, record, "{name}");
         }
     }
 
@@ -375,7 +247,7 @@ mod tests {
         let mut coordinator = replay(&golden("consumer-member")).unwrap();
         coordinator.replay(chronik_types::Offset(1), None, &golden("consumer-regex")).unwrap();
         let expected: Vec<_> = (0..7).map(|at| golden(&format!("consumer-tombstone-{at}"))).collect();
-        assert_eq!(coordinator.consumer_groups["grüße"].tombstones(), expected);
+        assert_eq!(coordinator.modern.consumer["grüße"].tombstones(), expected);
     }
 
     #[test]

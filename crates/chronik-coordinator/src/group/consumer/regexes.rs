@@ -7,11 +7,12 @@ use std::sync::Arc;
 use chronik_protocol::messages::ConsumerGroupHeartbeatRequest;
 use chronik_types::{ErrorCode, MonotonicMs, Now};
 
+use super::ConsumerGroup;
 use super::member::{JOIN_EPOCH, NAME_BYTES};
-use super::records::Key;
-use super::{ConsumerGroup, RECORD_BYTES_MAX, Rejection};
 use crate::group::coordinator::GroupCoordinator;
 use crate::group::env::Env;
+use crate::group::modern::key::Key;
+use crate::group::modern::{RECORD_BYTES_MAX, Rejection, admit_bytes};
 
 /// After a change of topics or ACLs, a regex is resolved again at most this often, as in Kafka.
 const REFRESH_MS_MIN: u64 = 10_000;
@@ -62,7 +63,7 @@ impl GroupCoordinator {
             return None;
         }
         let named = request.subscribed_topic_regex.as_deref();
-        let Some(group) = self.consumer_groups.get_mut(request.group_id.as_str()) else {
+        let Some(group) = self.modern.consumer.get_mut(request.group_id.as_str()) else {
             return named.filter(|regex| !regex.is_empty()).map(str::to_owned);
         };
         let member = group.members.get(request.member_id.as_str());
@@ -104,7 +105,7 @@ impl ConsumerGroup {
         } else {
             let growth =
                 resolution.memory_bytes().saturating_sub(previous.map_or(0, Resolution::memory_bytes));
-            self.admit_bytes(env, growth as u64)
+            admit_bytes(env, &self.id, growth as u64)
         };
         match admitted {
             Ok(()) => Ok(Some((regex.into(), resolution))),
@@ -132,7 +133,7 @@ impl ConsumerGroup {
         let is_changed = previous.is_none_or(|known| known.topics != resolution.topics);
         if is_changed {
             self.topics_version = None;
-            self.changed.insert(Key::Regex(Arc::clone(&regex)));
+            self.unwritten.keys.insert(Key::Regex(Arc::clone(&regex)));
         }
         self.resolutions.insert(regex, Resolution { claimed_at: Some(now), ..resolution });
         is_changed
@@ -142,7 +143,7 @@ impl ConsumerGroup {
     pub(super) fn drop_unused_resolutions(&mut self) {
         if self.topics_version.is_none() {
             let unused = self.resolutions.extract_if(.., |regex, _| !self.regexes.0.contains_key(regex));
-            self.changed.extend(unused.map(|(regex, _)| Key::Regex(regex)));
+            self.unwritten.keys.extend(unused.map(|(regex, _)| Key::Regex(regex)));
         }
     }
 }

@@ -6,9 +6,10 @@ use chronik_types::Now;
 use chronik_types::log_event::RebalanceCause;
 
 use super::ConsumerGroup;
-use super::member::{Member, MemberState};
+use super::member::Member;
 use crate::group::coordinator::{GroupCoordinator, env};
 use crate::group::env::{Effects, Env};
+use crate::group::modern::GroupType;
 use crate::group::rebalance::Trigger;
 use crate::group::timers::Timer;
 use crate::runtime::WriteId;
@@ -24,12 +25,12 @@ impl GroupCoordinator {
         fx: &mut Effects,
     ) -> Option<WriteId> {
         let mut env = env!(self, now, *fx);
-        let group = self.consumer_groups.get_mut(id)?;
+        let group = self.modern.consumer.get_mut(id)?;
         for member_id in member_ids {
             group.remove_member(&mut env, member_id);
         }
         if !self.downgrade(now, id, Some(&trigger), fx)
-            && let Some(group) = self.consumer_groups.get_mut(id)
+            && let Some(group) = self.modern.consumer.get_mut(id)
         {
             group.update_epoch(&mut env!(self, now, *fx), Some(trigger));
         }
@@ -37,7 +38,7 @@ impl GroupCoordinator {
     }
 
     /// Removes a member whose timer has fired. `reason` continues "member X".
-    pub(crate) fn expire_member(
+    pub(crate) fn expire_consumer(
         &mut self,
         now: Now,
         id: &Arc<str>,
@@ -45,7 +46,7 @@ impl GroupCoordinator {
         reason: &str,
         fx: &mut Effects,
     ) {
-        if self.consumer_groups.get(id).is_some_and(|group| group.members.contains_key(&member_id)) {
+        if self.modern.consumer.get(id).is_some_and(|group| group.members.contains_key(&member_id)) {
             let trigger = Trigger::new(RebalanceCause::Timeout, format!("member {member_id} {reason}"));
             self.remove_members(now, id, &[member_id], trigger, fx);
         }
@@ -53,27 +54,14 @@ impl GroupCoordinator {
 }
 
 impl ConsumerGroup {
-    /// Starts the timers of a group that was loaded or converted.
-    pub(crate) fn start(&mut self, env: &mut Env<'_>) {
-        self.rebalanced_at = env.now.monotonic;
-        for (id, member) in &self.members {
-            self.start_session(env, id);
-            if member.current.state == MemberState::Unrevoked && !member.current.revoking.is_empty() {
-                self.start_rebalance_timer(env, id);
-            }
-        }
-        self.update_usage(&env.config.limits);
-    }
-
     /// Starts or restarts a member's session timer.
     pub(super) fn start_session(&self, env: &mut Env<'_>, id: &Arc<str>) {
         let classic = self.members.get(id).and_then(|member| member.metadata.classic.as_ref());
-        let timeout_ms = classic
-            .map_or_else(|| env.config.session_timeout_ms(&self.id), |classic| classic.session_timeout_ms);
-        env.timers.schedule(
-            self.session_timer(id),
-            env.now.monotonic.plus_ms(u64::try_from(timeout_ms).unwrap_or(0)),
+        let timeout_ms = classic.map_or_else(
+            || env.config.timing_of(GroupType::Consumer, &self.id).session_timeout_ms,
+            |classic| u64::try_from(classic.session_timeout_ms).unwrap_or(0),
         );
+        env.timers.schedule(self.session_timer(id), env.now.monotonic.plus_ms(timeout_ms));
     }
 
     /// Gives a member its rebalance timeout to confirm a revocation or, in the classic protocol, to join or sync.

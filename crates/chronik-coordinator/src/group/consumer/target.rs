@@ -8,18 +8,14 @@ use chronik_types::log_event::RebalanceCause;
 
 use super::ConsumerGroup;
 use super::member::Metadata;
-use super::metadata_hash::metadata_hash;
-use super::records::Key;
 use crate::group::assignor::{Assignor, Subscriber};
 use crate::group::catalog::SharedCatalog;
 use crate::group::config::GroupConfig;
 use crate::group::env::Env;
+use crate::group::modern::key::Key;
+use crate::group::modern::metadata_hash::metadata_hash;
+use crate::group::modern::{GroupType, ModernGroup as _};
 use crate::group::rebalance::Trigger;
-
-/// By default, groups of up to this size get a new target at once.
-const SMALL_GROUP_MAX: usize = 20;
-/// By default, larger groups get a new target at most this often, as in Kafka.
-const ASSIGNMENT_INTERVAL_MS: i32 = 1_000;
 
 impl ConsumerGroup {
     /// Raises the group epoch if there is a `trigger`, or if a subscribed topic has changed.
@@ -32,7 +28,12 @@ impl ConsumerGroup {
         trigger.announce(env, &self.id, self.state_name(), self.epoch, self.members.len());
         self.epoch = self.epoch.saturating_add(1);
         self.rebalanced_at = env.now.monotonic;
-        self.changed.insert(Key::Epoch);
+        self.unwritten.keys.insert(Key::Epoch);
+        if self.is_empty() {
+            // There is nothing to assign, and the next member does not wait for the assignment interval.
+            (self.assignment_epoch, self.assigned_at, self.assignment_timestamp) = (self.epoch, None, 0);
+            self.unwritten.keys.insert(Key::TargetEpoch);
+        }
     }
 
     /// Looks up the subscribed topics if they may have changed. Returns whether their hash has.
@@ -71,14 +72,9 @@ impl ConsumerGroup {
 
     /// Computes the targets for the group epoch, unless they exist or the last ones are too recent.
     pub(super) fn update_targets(&mut self, env: &Env<'_>) {
-        if self.epoch <= self.assignment_epoch {
-            return;
-        }
-        let default_ms = if self.members.len() <= SMALL_GROUP_MAX { 0 } else { ASSIGNMENT_INTERVAL_MS };
-        let interval_ms = env.config.assignment_interval_ms(&self.id).unwrap_or(default_ms);
-        if self
-            .assigned_at
-            .is_some_and(|at| env.now.monotonic < at.plus_ms(u64::try_from(interval_ms).unwrap_or(0)))
+        let timing = || env.config.timing_of(GroupType::Consumer, &self.id);
+        if self.epoch <= self.assignment_epoch
+            || !timing().may_assign(env.now.monotonic, self.assigned_at, self.members.len())
         {
             return;
         }
@@ -106,6 +102,6 @@ impl ConsumerGroup {
         }
         self.assignment_epoch = self.epoch;
         (self.assigned_at, self.assignment_timestamp) = (Some(env.now.monotonic), env.now.wall.get());
-        self.changed.insert(Key::TargetEpoch);
+        self.unwritten.keys.insert(Key::TargetEpoch);
     }
 }

@@ -12,8 +12,8 @@ use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, RwLock};
 
 use chronik_coordinator::{
-    Catalog, ConsumerGroupConfig, GroupConfig, GroupOverrides, RequestId, ResolvedRegex, Response,
-    SharedCatalog,
+    Catalog, ConsumerGroupConfig, GroupConfig, GroupOverrides, GroupType, RequestId, ResolvedRegex, Response,
+    SharedCatalog, Timing,
 };
 use chronik_protocol::messages::ConsumerGroupHeartbeatRequest as Request;
 use chronik_protocol::messages::ConsumerGroupHeartbeatResponse;
@@ -53,7 +53,7 @@ impl Catalog for TestCatalog {
         metadata.topics.iter().find(|(_, topic)| topic.0 == id).map(|(name, _)| name.as_str().into())
     }
 
-    fn overrides(&self, _group_id: &str) -> GroupOverrides {
+    fn overrides(&self, _group_type: GroupType, _group_id: &str) -> GroupOverrides {
         self.0.read().unwrap().overrides
     }
 }

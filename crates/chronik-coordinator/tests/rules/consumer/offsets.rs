@@ -1,8 +1,8 @@
 //! Commits, fetches, expiry and deletion.
 
-use chronik_protocol::messages::TxnOffsetCommitRequest;
+use chronik_protocol::messages::TxnOffsetCommitRequestV6;
 use chronik_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
-use chronik_protocol::messages::txn_offset_commit_request::{
+use chronik_protocol::messages::txn_offset_commit_request_v6::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
 
@@ -39,11 +39,15 @@ fn former_owner_cannot_commit_in_a_transaction() {
     let mut group = Group::of_two();
     let mut commit = |member_id: &str, generation_id, partition_index| {
         let partitions = vec![TxnOffsetCommitRequestPartition { partition_index, ..Default::default() }];
-        let request = TxnOffsetCommitRequest {
+        let request = TxnOffsetCommitRequestV6 {
             group_id: "g".to_owned(),
             member_id: member_id.to_owned(),
-            generation_id,
-            topics: vec![TxnOffsetCommitRequestTopic { name: "t0".to_owned(), partitions }],
+            generation_id_or_member_epoch: generation_id,
+            topics: vec![TxnOffsetCommitRequestTopic {
+                name: "t0".to_owned(),
+                partitions,
+                ..Default::default()
+            }],
             ..Default::default()
         };
         let (context, now) = (group.context_v(5), group.now);
@@ -73,7 +77,10 @@ fn stale_fetch_gets_a_group_error_and_no_offsets() {
 
 #[test]
 fn offsets_of_unsubscribed_topics_expire_and_then_the_empty_group() {
-    let mut group = Group::with(ConsumerGroupConfig { session_timeout_ms: i32::MAX, ..Default::default() });
+    let mut group = Group::with(ConsumerGroupConfig {
+        timing: Timing { session_timeout_ms: i32::MAX, ..Timing::default() },
+        ..Default::default()
+    });
     group.call(&join("a")).unwrap();
     for topic in ["t0", "t1"] {
         assert_eq!(group.commit(&Commit { topic, ..commit("a", 2, 0) }), ErrorCode::None);

@@ -48,8 +48,10 @@ fn regex_is_resolved_with_the_join_and_again_after_a_new_topic() {
 
 #[test]
 fn dropped_regex_revokes_its_partitions_before_the_next_target() {
-    let mut group =
-        Group::with(ConsumerGroupConfig { assignment_interval_ms: Some(5_000), ..Default::default() });
+    let mut group = Group::with(ConsumerGroupConfig {
+        timing: Timing { assignment_interval_ms: Some(5_000), ..Timing::default() },
+        ..Default::default()
+    });
     group.call(&by_regex("t", join("a"))).unwrap();
     let record_count = |group: &Group| group.log.iter().filter(|record| record.key[1] == 16).count();
     assert_eq!(group.call(&by_regex("", beat("a", 2))), assigned(2, &[]));

@@ -1,0 +1,3 @@
+//! Streams groups (KIP-1071), in which the coordinator assigns the tasks of a Kafka Streams application.
+
+pub(crate) mod config;

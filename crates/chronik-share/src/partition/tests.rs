@@ -1,0 +1,197 @@
+//! The numbers of cases are those of the failure cases in docs/contributing/group-failure-cases.md.
+
+use super::AcknowledgeType::{Accept, Gap, Reject, Release, Renew};
+use super::*;
+use crate::ShareState;
+
+const SETTINGS: Settings = Settings {
+    lock_duration_ms: 100,
+    delivery_count_limit: 5,
+    record_locks_max: 30,
+    has_dead_letter_queue: false,
+};
+
+/// A leader of a log with batches of ten records, and the state at its share coordinator.
+struct Leader {
+    partition: SharePartition,
+    settings: Settings,
+    log: Vec<Batch>,
+    stored: ShareState,
+    now: MonotonicMs,
+}
+
+impl Leader {
+    fn new(settings: Settings) -> Self {
+        let log = (0..10).map(|at| Batch { first: at * 10, last: at * 10 + 9, is_skipped: false }).collect();
+        Self {
+            partition: SharePartition::starting_at(0),
+            settings,
+            log,
+            stored: ShareState::default(),
+            now: MonotonicMs(0),
+        }
+    }
+
+    fn acquire(&mut self, member: &str, max_records: i64, completes_batches: bool) -> Vec<(i64, i64, i16)> {
+        let Some(from) = self.partition.next_offset(&self.settings) else { return Vec::new() };
+        let demand = Demand { member: &member.into(), max_records, completes_batches };
+        let acquired = self.partition.acquire(self.now, demand, (from, &self.log), &self.settings);
+        acquired.iter().map(|it| (it.first, it.last, it.delivery_count)).collect()
+    }
+
+    fn fetch(&mut self, member: &str, max_records: i64) -> Vec<(i64, i64, i16)> {
+        self.acquire(member, max_records, false)
+    }
+
+    fn ack(
+        &mut self,
+        member: &str,
+        all: &[(i64, i64, AcknowledgeType)],
+    ) -> Result<Version, AcknowledgeError> {
+        let all: Vec<_> =
+            all.iter().map(|&(first, last, kind)| Acknowledgement { first, last, kind }).collect();
+        self.partition.acknowledge(self.now, member, &all, &self.settings)
+    }
+
+    fn store(&mut self) {
+        let (version, changes) = self.partition.changes().unwrap();
+        self.stored.merge(&changes);
+        self.partition.mark_stored(version);
+    }
+
+    fn fail_over(&mut self) {
+        self.partition = SharePartition::load(&self.stored, &self.settings);
+    }
+
+    fn advance(&mut self, ms: u64) -> i64 {
+        self.now = self.now.plus_ms(ms);
+        self.partition.expire_locks(self.now, &self.settings)
+    }
+}
+
+#[test]
+fn members_get_disjoint_records_up_to_their_limit_or_the_end_of_a_batch() {
+    let mut leader = Leader::new(SETTINGS);
+    assert_eq!(leader.fetch("a", 3), [(0, 2, 1)]);
+    assert_eq!(leader.acquire("b", 8, true), [(3, 19, 1)]);
+    assert_eq!(leader.partition.acquired_count(), 20);
+}
+
+/// Case 30.
+#[test]
+fn a_full_window_blocks_new_records_but_not_released_ones() {
+    let mut leader = Leader::new(SETTINGS);
+    assert_eq!(leader.acquire("a", 500, true), [(0, 29, 1)]);
+    assert_eq!(leader.partition.next_offset(&SETTINGS), None);
+    leader.ack("a", &[(5, 6, Release), (7, 29, Accept)]).unwrap();
+    assert_eq!(leader.acquire("b", 500, true), [(5, 6, 2)]);
+    leader.ack("a", &[(0, 4, Accept)]).unwrap();
+    assert_eq!(leader.acquire("a", 500, true), [(30, 34, 1)]);
+}
+
+#[test]
+fn acknowledgements_apply_together_or_not_at_all() {
+    let mut leader = Leader::new(SETTINGS);
+    leader.fetch("a", 5);
+    leader.fetch("b", 5);
+    assert_eq!(leader.ack("a", &[(0, 1, Accept), (4, 5, Accept)]), Err(AcknowledgeError::NotHeld(5)));
+    assert_eq!(leader.ack("b", &[(5, 10, Accept)]), Err(AcknowledgeError::PastTheEnd(10)));
+    assert_eq!(leader.ack("b", &[(10, 11, Accept)]), Err(AcknowledgeError::NotHeld(10)));
+    assert_eq!((leader.partition.start_offset(), leader.partition.acquired_count()), (0, 10));
+}
+
+/// Cases 29 and 36.
+#[test]
+fn every_lock_ends_with_its_duration_or_its_session_unless_it_is_renewed() {
+    let mut leader = Leader::new(SETTINGS);
+    leader.fetch("a", 4);
+    leader.fetch("b", 2);
+    assert_eq!((leader.advance(99), leader.partition.next_deadline()), (0, Some(MonotonicMs(100))));
+    assert_eq!(leader.ack("a", &[(0, 0, Renew)]), Ok(Version::default()), "a renewal needs no write");
+    assert_eq!(leader.partition.release_member("b", &SETTINGS), 2);
+    assert_eq!(leader.advance(1), 3);
+    assert_eq!(leader.ack("a", &[(1, 1, Accept)]), Err(AcknowledgeError::NotHeld(1)));
+    assert_eq!(leader.fetch("c", 6), [(1, 5, 2), (6, 6, 1)]);
+    assert_eq!(leader.advance(99), 1);
+}
+
+/// Case 28.
+#[test]
+fn a_write_that_completes_late_reverts_nothing() {
+    let mut leader = Leader::new(SETTINGS);
+    leader.fetch("a", 10);
+    leader.ack("a", &[(0, 4, Release)]).unwrap();
+    let (version, changes) = leader.partition.changes().unwrap();
+    leader.advance(100);
+    leader.partition.skip(0, 2);
+    leader.stored.merge(&changes);
+    leader.partition.mark_stored(version);
+    assert_eq!(leader.partition.start_offset(), 3);
+    leader.store();
+    leader.fail_over();
+    assert_eq!(leader.fetch("b", 7), [(3, 9, 2)]);
+}
+
+/// Case 37.
+#[test]
+fn a_new_leader_delivers_everything_except_the_stored_acknowledgements() {
+    let mut leader = Leader::new(SETTINGS);
+    leader.fetch("a", 10);
+    leader.ack("a", &[(0, 1, Accept), (3, 3, Reject), (4, 4, Release), (5, 6, Accept)]).unwrap();
+    leader.fetch("b", 1);
+    leader.store();
+    assert_eq!((leader.stored.lag(100), leader.partition.lag(100)), (Some(95), 95));
+    leader.ack("a", &[(7, 9, Accept)]).unwrap();
+    leader.fail_over();
+    assert_eq!(leader.fetch("c", 5), [(2, 2, 1), (4, 4, 2), (7, 9, 1)]);
+}
+
+/// Case 35.
+#[test]
+fn a_poison_record_is_archived_without_its_neighbours() {
+    let mut leader = Leader::new(SETTINGS);
+    leader.log.truncate(2);
+    let (mut accepted, mut poison_deliveries) = (0, 0);
+    while let [first, ..] = leader.acquire("a", 500, true)[..] {
+        if (first.0..=first.1).contains(&13) {
+            poison_deliveries += 1;
+            leader.advance(100);
+        } else {
+            leader.ack("a", &[(first.0, first.1, Accept)]).unwrap();
+            accepted += first.1 - first.0 + 1;
+        }
+    }
+    assert_eq!((accepted, poison_deliveries, leader.partition.start_offset()), (19, 5, 20));
+}
+
+#[test]
+fn gaps_and_skipped_batches_are_archived_without_a_delivery_or_a_dead_letter() {
+    let mut leader = Leader::new(Settings { has_dead_letter_queue: true, record_locks_max: 100, ..SETTINGS });
+    leader.log.retain(|batch| ![0, 30].contains(&batch.first));
+    leader.log[1].is_skipped = true;
+    assert_eq!(leader.fetch("a", 12), [(10, 19, 1), (40, 41, 1)]);
+    assert_eq!(leader.partition.start_offset(), 10);
+    leader.ack("a", &[(10, 18, Accept), (19, 39, Gap)]).unwrap();
+    leader.store();
+    assert_eq!((leader.partition.start_offset(), leader.partition.dead_letters().count()), (40, 0));
+}
+
+/// Case 41.
+#[test]
+fn dead_letters_are_stored_before_they_are_written_and_survive_the_leader() {
+    let mut leader =
+        Leader::new(Settings { has_dead_letter_queue: true, delivery_count_limit: 2, ..SETTINGS });
+    leader.fetch("a", 2);
+    leader.ack("a", &[(0, 0, Reject), (1, 1, Release)]).unwrap();
+    assert_eq!(leader.partition.dead_letters().count(), 0);
+    leader.fetch("a", 1);
+    leader.advance(100);
+    leader.store();
+    leader.fail_over();
+    let letters: Vec<_> =
+        leader.partition.dead_letters().map(|it| (it.first, it.delivery_count, it.is_rejected)).collect();
+    assert_eq!((letters, leader.partition.start_offset()), (vec![(0, 1, true), (1, 2, false)], 0));
+    leader.partition.finish_dead_letters(0, 1);
+    leader.store();
+    assert!(leader.partition.is_settled() && leader.stored.start_offset == 2);
+}
