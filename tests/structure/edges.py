@@ -26,9 +26,11 @@ BROKER = [
     ["cluster", "context", "partition"],
     ["authorization", "fetch_session", "partitions", "peer", "producer_ids", "waiting"],
     ["authentication", "coordination", "replication"],
+    ["share_state"],
     ["groups", "quotas"],
     ["transactions"],
     ["controller"],
+    ["shares"],
 ]
 # These modules assemble the broker, and may use each other.
 COMPOSITION = {"assembly", "broker", "quorum_lease"}

@@ -20,17 +20,19 @@ use crate::fetch_session::FetchSessions;
 use crate::groups::Groups;
 use crate::partitions::{MetadataQueue, Partitions};
 use crate::peer::PeerClient;
+use crate::peer::requests::Peers;
 use crate::producer_ids::ProducerIds;
 use crate::quorum_lease::QuorumLease;
 use crate::quotas::Quotas;
 use crate::random::Random;
 use crate::replication::ReplicaFetchers;
 use crate::reply::RecordMemory;
+use crate::share_state::ShareStates;
+use crate::shares::Shares;
 use crate::stats::{PartitionChangeCounters, PartitionChanges};
 use crate::transactions::Transactions;
 use crate::transactions::admission::{Admissions, Coordinators};
 use crate::transactions::hanging::{ActiveProducers, HangingTransactions};
-use crate::transactions::peers::Peers;
 use crate::transactions::receiver::MarkerReceiver;
 
 /// The delay before the apply thread retries a postponed role change, in milliseconds.
@@ -65,12 +67,16 @@ pub struct Broker {
     pub partitions: Arc<Partitions>,
     /// The replica fetchers, which replicate partitions from their leaders.
     pub fetchers: Arc<ReplicaFetchers>,
+    /// The share coordinator, and the client of all share coordinators.
+    pub share_states: Arc<ShareStates>,
     /// The group coordinator.
     pub groups: Arc<Groups>,
     /// The transaction coordinator.
     pub transactions: Arc<Transactions>,
     /// Proposes metadata changes, as the cluster's controller and for this broker itself.
     pub controller: Arc<Controller>,
+    /// The share sessions and share partitions.
+    pub shares: Arc<Shares>,
     /// SASL authentication.
     pub(crate) authenticator: Arc<Authenticator>,
     /// ACL authorization.
@@ -98,25 +104,32 @@ impl Broker {
         let metadata_queue = Arc::clone(&metadata);
         let cluster = Arc::new(Cluster::new(config, metadata, clock, random));
         let partitions = Arc::new(Partitions::new(Arc::clone(&cluster), logs));
-        let groups = Arc::new(Groups::new(&partitions, cluster.config.groups.clone()));
+        let requests = Peers::new(&cluster, Arc::clone(&peers));
+        let share_states = ShareStates::new(&partitions, Arc::clone(&requests), Groups::catalog(&cluster));
+        let groups = Arc::new(Groups::new(&partitions, &share_states, cluster.config.groups.clone()));
         let producer_ids = Arc::new(ProducerIds::new(Arc::clone(&cluster)));
         let marker_receiver = MarkerReceiver::new(&partitions, &groups);
         let transactions = Transactions::new(
             &partitions,
             &producer_ids,
             &marker_receiver,
-            Peers::new(&cluster, Arc::clone(&peers)),
+            Arc::clone(&requests),
             cluster.config.transactions.clone(),
         );
         let coordinators = Arc::clone(&transactions) as Arc<dyn Coordinators>;
         let fetchers = Arc::new(ReplicaFetchers::new(Arc::clone(&partitions), peers));
+        let controller =
+            Arc::new(Controller::new(Arc::clone(&groups), Arc::clone(&fetchers), restart_state, &partitions));
+        let creator = Arc::downgrade(&controller);
+        share_states.set_topic_creator(Box::new(move || {
+            if let Some(controller) = creator.upgrade() {
+                controller.with_internal_topic(chronik_controller::SHARE_STATE_TOPIC, || ());
+            }
+        }));
         Arc::new(Self {
-            controller: Arc::new(Controller::new(
-                Arc::clone(&groups),
-                Arc::clone(&fetchers),
-                restart_state,
-                &partitions,
-            )),
+            shares: Shares::new(&partitions, &share_states, &controller, &requests),
+            share_states,
+            controller,
             fetchers,
             fetch_sessions: FetchSessions::new(
                 cluster.config.max_incremental_fetch_session_cache_slots,
@@ -229,6 +242,7 @@ impl Broker {
         let broker_configs_changed = self.cluster.configs.apply(image, delta);
         self.partitions.record_removals(delta);
         self.groups.record_topic_changes(image, delta);
+        self.share_states.record_topic_changes(image, delta);
         self.controller.follow_image(image, delta);
         self.metadata_queue.push(self.cluster.node_id(), image, delta, broker_configs_changed);
     }
@@ -243,6 +257,7 @@ impl Broker {
                 self.groups.follow_broker_configs();
             }
             self.fetchers.follow_image(&changes.image, delta);
+            self.share_states.apply(delta);
             self.groups.apply(delta);
             self.transactions.apply(delta);
             // Last, because it takes longest and no other partition waits for it.

@@ -35,6 +35,8 @@ mod registration_file;
 mod replication;
 mod reply;
 mod sharded;
+mod share_state;
+mod shares;
 mod stats;
 #[cfg(test)]
 mod tests;
@@ -48,6 +50,7 @@ pub use authentication::{TokenCheck, TokenChecked, Worker};
 pub use authorization::DenialCounts;
 pub use broker::Broker;
 pub use chronik_coordinator::GroupStats;
+pub use chronik_share::SharePartitionId;
 pub use clock::{Clock, SharedClock};
 pub use cluster::{Cluster, ControllerLink, ForwardCallback};
 pub use config::{BrokerConfig, BrokerConfigEntry};
@@ -61,5 +64,7 @@ pub use peer::{NoPeerClient, PeerCallback, PeerChannel, PeerClient, PeerError, R
 pub use registration_file::{PreviousRegistration, RegistrationFile};
 pub use replication::{BoundsCallback, IdleGauge, PartitionBounds, ReplicaFetchers, is_from_node};
 pub use reply::{Reply, Responder, Response, ResponsePart};
+pub use share_state::ShareStates;
+pub use shares::{ShareStats, Shares};
 pub use stats::{PartitionChanges, TopicTraffic, Traffic};
 pub use transactions::Transactions;

@@ -1,5 +1,7 @@
 //! The client interface for requests from this broker to other brokers.
 
+pub(crate) mod requests;
+
 use bytes::Bytes;
 use chronik_metadata::MetadataImage;
 use chronik_types::NodeId;
@@ -36,7 +38,16 @@ pub enum PeerChannel {
     /// Verification requests from partition leaders to a transaction coordinator. There are `VERIFICATION_CHANNELS`
     /// of these.
     Verification(u8),
+    /// Requests to a share coordinator. There are `SHARE_STATE_CHANNELS` of these.
+    ShareState(u8),
+    /// Requests for end offsets, for the lag of share groups.
+    ShareLag,
+    /// Writes to dead-letter queues.
+    DeadLetters,
 }
+
+/// The number of requests that one broker may have in flight to the share coordinators of another.
+pub(crate) const SHARE_STATE_CHANNELS: usize = 4;
 
 /// The number of verification requests that one broker may have in flight to another.
 pub(crate) const VERIFICATION_CHANNELS: usize = 2;

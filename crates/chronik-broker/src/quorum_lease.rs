@@ -63,6 +63,7 @@ impl Broker {
         // because one may block on its log's disk.
         self.groups.on_lease_lost(now);
         self.transactions.on_lease_lost(now);
+        self.share_states.on_lease_lost(now);
     }
 }
 
@@ -82,6 +83,7 @@ impl Expire for LeaseCheck {
                 // Start the members' session timeouts now, whether or not they reconnect.
                 broker.groups.load(now);
                 broker.transactions.load(now);
+                broker.share_states.load(now);
             }
             until.plus_ms(1).min(now.monotonic.plus_ms(CHECK_MS_MAX))
         } else {

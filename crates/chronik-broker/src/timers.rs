@@ -21,6 +21,17 @@ pub(crate) trait Expire: Send + Sync {
     fn expire(self: Arc<Self>, now: Now);
 }
 
+struct Job<F>(parking_lot::Mutex<Option<F>>);
+
+impl<F: FnOnce(Now) + Send> Expire for Job<F> {
+    fn expire(self: Arc<Self>, now: Now) {
+        let job = self.0.lock().take();
+        if let Some(job) = job {
+            job(now);
+        }
+    }
+}
+
 /// Identifies an armed timer, for disarming.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct TimerKey {
@@ -52,6 +63,11 @@ impl Timers {
     /// set.
     pub(crate) fn set_waker(&self, waker: Waker) -> bool {
         self.waker.set(waker).is_ok()
+    }
+
+    /// Calls `job` once `deadline` has passed.
+    pub(crate) fn run_at(&self, deadline: MonotonicMs, job: impl FnOnce(Now) + Send + 'static) {
+        self.arm(deadline, Arc::new(Job(parking_lot::Mutex::new(Some(job)))));
     }
 
     /// Calls `target.expire` once `deadline` has passed.

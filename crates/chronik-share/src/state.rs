@@ -8,7 +8,7 @@ use chronik_types::TopicId;
 
 /// The start offset until a leader has chosen one.
 pub const NO_START_OFFSET: i64 = -1;
-/// An epoch that is unknown, and is not checked.
+/// An epoch that is unknown.
 pub const NO_EPOCH: i32 = -1;
 
 /// One partition, as one share group consumes it.

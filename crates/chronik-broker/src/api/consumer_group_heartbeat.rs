@@ -32,8 +32,9 @@ impl Api for ConsumerGroupHeartbeat {
         Some(RequiredAcl { operation: Operation::Read, resource: Resource::Group });
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: ConsumerGroupHeartbeatRequest) {
-        let checked =
-            broker.groups.check_consumer_protocol().and_then(|()| authorize(broker, &context, &request));
+        let checked = broker.groups.check_consumer_protocol().and_then(|()| {
+            authorize(broker, &context, &request.group_id, request.subscribed_topic_names.as_deref())
+        });
         if let Err((error, message)) = checked {
             return reject(context, error, message.to_owned());
         }
@@ -52,14 +53,15 @@ impl Api for ConsumerGroupHeartbeat {
 }
 
 /// The member needs to read the group, and to describe each topic that it names.
-fn authorize(
+pub(super) fn authorize(
     broker: &Broker,
     context: &RequestContext,
-    request: &ConsumerGroupHeartbeatRequest,
+    group_id: &str,
+    topics: Option<&[String]>,
 ) -> Result<(), (ErrorCode, &'static str)> {
     let permissions = broker.access_control.permissions(context);
-    let mut names = request.subscribed_topic_names.iter().flatten();
-    if !permissions.authorize(Operation::Read, AclResource::group(&request.group_id)) {
+    let mut names = topics.into_iter().flatten();
+    if !permissions.authorize(Operation::Read, AclResource::group(group_id)) {
         Err(rejection(ResourceType::Group))
     } else if !names.all(|name| permissions.authorize(Operation::Describe, AclResource::topic(name))) {
         Err(rejection(ResourceType::Topic))

@@ -1,15 +1,16 @@
-//! `FindCoordinator` (key 10, versions 0–6): returns the coordinator of a group or transactional id.
+//! `FindCoordinator` (key 10, versions 0–6): returns the coordinator of a group, transactional id or share partition.
 //!
-//! The coordinator is the leader of the key's partition of `__consumer_offsets` or `__transaction_state`. These topics
-//! are created on first use, and the response waits for that.
+//! The coordinator is the leader of the key's partition of `__consumer_offsets`, `__transaction_state` or
+//! `__share_group_state`. These topics are created on first use, and the response waits for that.
 
 use std::sync::Arc;
 
-use chronik_controller::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
-use chronik_coordinator::partition_for;
+use chronik_controller::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
+use chronik_coordinator::{GroupType, partition_for};
 use chronik_protocol::messages::find_coordinator_response::Coordinator;
 use chronik_protocol::messages::{FindCoordinatorRequest, FindCoordinatorResponse};
 use chronik_security::Resource as AclResource;
+use chronik_share::SharePartitionId;
 use chronik_types::{ErrorCode, PartitionIndex};
 
 use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
@@ -23,6 +24,9 @@ use super::lost_brokers::after_fencing;
 const GROUP: i8 = 0;
 /// The key type for transactional ids.
 const TRANSACTION: i8 = 1;
+/// The key type for share partitions, and its first version.
+const SHARE: i8 = 2;
+const SHARE_FROM: i16 = 6;
 /// The first version that batches keys (KIP-699).
 const BATCHES_FROM: i16 = 4;
 
@@ -42,7 +46,8 @@ impl Api for FindCoordinator {
         // An unauthorized request must not create the internal topic.
         let permissions = broker.access_control.permissions(&context);
         let has = |key: &str| {
-            secured(request.key_type, key).is_none_or(|key| permissions.is_visible(Operation::Describe, key))
+            secured(request.key_type, key)
+                .is_none_or(|(operation, key)| permissions.is_visible(operation, key))
         };
         let has_keys = if context.version() < BATCHES_FROM {
             has(&request.key)
@@ -50,7 +55,7 @@ impl Api for FindCoordinator {
             request.coordinator_keys.iter().any(|key| has(key))
         };
         drop(permissions);
-        match topic_of(request.key_type).filter(|_| has_keys) {
+        match topic_of(broker, &context, request.key_type).filter(|_| has_keys) {
             Some(topic) => {
                 let broker_then = Arc::clone(broker);
                 broker.controller.with_internal_topic(topic, move || respond(&broker_then, context, request));
@@ -61,19 +66,25 @@ impl Api for FindCoordinator {
 }
 
 /// Returns the internal topic for a key type.
-fn topic_of(key_type: i8) -> Option<&'static str> {
+fn topic_of(broker: &Broker, context: &RequestContext, key_type: i8) -> Option<&'static str> {
     match key_type {
         GROUP => Some(OFFSETS_TOPIC),
         TRANSACTION => Some(TRANSACTIONS_TOPIC),
+        SHARE
+            if SHARE_FROM <= context.version() && broker.groups.check_protocol(GroupType::Share).is_ok() =>
+        {
+            Some(SHARE_STATE_TOPIC)
+        }
         _ => None,
     }
 }
 
-/// Returns the ACL resource for a key.
-fn secured(key_type: i8, key: &str) -> Option<AclResource<'_>> {
+/// Returns the operation and resource of the ACL that a key needs.
+fn secured(key_type: i8, key: &str) -> Option<(Operation, AclResource<'_>)> {
     match key_type {
-        GROUP => Some(AclResource::group(key)),
-        TRANSACTION => Some(AclResource::transactional_id(key)),
+        GROUP => Some((Operation::Describe, AclResource::group(key))),
+        TRANSACTION => Some((Operation::Describe, AclResource::transactional_id(key))),
+        SHARE => Some((Operation::ClusterAction, AclResource::CLUSTER)),
         _ => None,
     }
 }
@@ -107,15 +118,22 @@ fn find(broker: &Broker, context: &RequestContext, key_type: i8, key: String) ->
         ..Default::default()
     };
     let permissions = broker.access_control.permissions(context);
-    if let Some(resource) =
-        secured(key_type, &key).filter(|key| !permissions.authorize(Operation::Describe, *key))
+    if let Some((_, resource)) =
+        secured(key_type, &key).filter(|(operation, key)| !permissions.authorize(*operation, *key))
     {
         let (error, text) = rejection(resource.resource_type);
         return nowhere(key, error, text);
     }
-    let Some(topic) = topic_of(key_type) else {
+    let Some(topic) = topic_of(broker, context, key_type) else {
         return nowhere(key, ErrorCode::InvalidRequest, "Unsupported coordinator key type.");
     };
+    if key_type == SHARE && SharePartitionId::parse(&key).is_none() {
+        return nowhere(
+            key,
+            ErrorCode::InvalidRequest,
+            "The key of a share partition is group:topicId:partition.",
+        );
+    }
     let Some((node_id, host, port)) = coordinator(broker, context, topic, &key) else {
         return nowhere(key, ErrorCode::CoordinatorNotAvailable, "The coordinator is not available.");
     };

@@ -11,6 +11,7 @@ mod alter_client_quotas;
 mod alter_configs;
 mod alter_partition_reassignments;
 mod alter_replica_log_dirs;
+mod alter_share_group_offsets;
 mod alter_user_scram_credentials;
 mod api_versions;
 mod authorized_operations;
@@ -25,6 +26,7 @@ mod create_topics;
 mod delete_acls;
 mod delete_groups;
 mod delete_records;
+mod delete_share_group_offsets;
 mod delete_topics;
 mod describe_acls;
 mod describe_client_quotas;
@@ -34,6 +36,7 @@ mod describe_groups;
 mod describe_log_dirs;
 mod describe_producers;
 mod describe_quorum;
+mod describe_share_group_offsets;
 mod describe_topic_partitions;
 mod describe_transactions;
 mod describe_user_scram_credentials;
@@ -68,6 +71,11 @@ mod repeats;
 mod requester;
 mod sasl_authenticate;
 mod sasl_handshake;
+mod share_acknowledge;
+mod share_fetch;
+mod share_group_describe;
+mod share_group_heartbeat;
+mod share_group_state;
 mod sync_group;
 mod txn_offset_commit;
 mod unregister_broker;
@@ -79,6 +87,7 @@ use std::sync::Arc;
 use bytes::{Buf as _, BytesMut};
 use chronik_protocol::api::ApiKey;
 use chronik_protocol::frame::{FrameError, RequestHeader};
+use chronik_protocol::messages;
 use chronik_protocol::wire::Reader;
 use chronik_types::Now;
 
@@ -90,6 +99,7 @@ use crate::reply::{Reply, Responder};
 pub use entry::{ApiSpec, Operation, Quota, RequiredAcl, Resource};
 
 use entry::ApiEntry;
+use share_group_state::ShareGroupState;
 
 /// The supported APIs, in key order. Add an API only when its handler supports every version that it declares.
 pub(crate) const APIS: &[ApiEntry] = &[
@@ -148,6 +158,18 @@ pub(crate) const APIS: &[ApiEntry] = &[
     ApiEntry::of::<consumer_group_describe::ConsumerGroupDescribe>(),
     ApiEntry::of::<list_config_resources::ListConfigResources>(),
     ApiEntry::of::<describe_topic_partitions::DescribeTopicPartitions>(),
+    ApiEntry::of::<share_group_heartbeat::ShareGroupHeartbeat>(),
+    ApiEntry::of::<share_group_describe::ShareGroupDescribe>(),
+    ApiEntry::of::<share_fetch::ShareFetch>(),
+    ApiEntry::of::<share_acknowledge::ShareAcknowledge>(),
+    ApiEntry::of::<ShareGroupState<messages::InitializeShareGroupStateRequest>>(),
+    ApiEntry::of::<ShareGroupState<messages::ReadShareGroupStateRequest>>(),
+    ApiEntry::of::<ShareGroupState<messages::WriteShareGroupStateRequest>>(),
+    ApiEntry::of::<ShareGroupState<messages::DeleteShareGroupStateRequest>>(),
+    ApiEntry::of::<ShareGroupState<messages::ReadShareGroupStateSummaryRequest>>(),
+    ApiEntry::of::<describe_share_group_offsets::DescribeShareGroupOffsets>(),
+    ApiEntry::of::<alter_share_group_offsets::AlterShareGroupOffsets>(),
+    ApiEntry::of::<delete_share_group_offsets::DeleteShareGroupOffsets>(),
 ];
 
 /// The APIs and versions that this broker advertises, in key order.

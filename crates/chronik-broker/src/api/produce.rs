@@ -34,6 +34,7 @@ use crate::controller::CreationTrigger;
 use crate::first_batches::Sequence;
 use crate::partition::{Confirmation, Partition};
 use crate::reply::Response;
+use crate::shares::accepts_dead_letters;
 use crate::transactions::admission::{NotAdmitted, RequestKind, TransactionalBatch};
 
 use super::leader_hints::LeaderHints;
@@ -149,7 +150,9 @@ fn validate(
     let mut topics = Vec::with_capacity(requested_topics.len());
     for (topic_at, topic) in requested_topics.into_iter().enumerate() {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
-        if !may_write(image, &topic_permissions, &topic.topic) {
+        if !(may_write(image, &topic_permissions, &topic.topic)
+            && may_node_write(broker, context, image, &topic.topic))
+        {
             let rejected = |wanted: &ProducePartition| {
                 ProducePartitionResponse::error(wanted.index, ErrorCode::TopicAuthorizationFailed)
             };
@@ -276,6 +279,22 @@ fn may_write(image: &MetadataImage, permissions: &TopicPermissions<'_>, topic: &
             .topic(name)
             .map_or_else(|| permissions.authorize_name(name), |topic| permissions.authorize(topic)),
         TopicRef::Id(id) => image.topic_by_id(*id).is_none_or(|topic| permissions.authorize(topic)),
+    }
+}
+
+/// Returns false if the client is a cluster node and the topic is not a dead-letter queue. ACLs do not apply to nodes.
+fn may_node_write(
+    broker: &Broker,
+    context: &RequestContext,
+    image: &MetadataImage,
+    topic: &TopicRef,
+) -> bool {
+    match topic {
+        _ if context.connection.access.node.is_none() || broker.access_control.is_off() => true,
+        TopicRef::Id(id) => {
+            image.topic_by_id(*id).is_none_or(|topic| accepts_dead_letters(image, &topic.name))
+        }
+        TopicRef::Name(_) => false,
     }
 }
 

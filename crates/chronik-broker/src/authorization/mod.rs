@@ -29,7 +29,7 @@ pub(crate) use topics::TopicPermissions;
 const ALWAYS_ENFORCED: [ApiKey; 4] =
     [ApiKey::CreateAcls, ApiKey::DeleteAcls, ApiKey::AlterUserScramCredentials, ApiKey::AlterClientQuotas];
 /// The inter-node APIs. An authenticated cluster node may use these and no others.
-const NODE_APIS: [ApiKey; 9] = [
+const NODE_APIS: [ApiKey; 15] = [
     ApiKey::ApiVersions,
     ApiKey::Fetch,
     ApiKey::ListOffsets,
@@ -39,6 +39,13 @@ const NODE_APIS: [ApiKey; 9] = [
     ApiKey::ListTransactions,
     ApiKey::DescribeQuorum,
     ApiKey::DescribeLogDirs,
+    // Only to dead-letter queues.
+    ApiKey::Produce,
+    ApiKey::InitializeShareGroupState,
+    ApiKey::ReadShareGroupState,
+    ApiKey::WriteShareGroupState,
+    ApiKey::DeleteShareGroupState,
+    ApiKey::ReadShareGroupStateSummary,
 ];
 /// An upper bound on the operation codes.
 const OPERATION_CODES: usize = 16;

@@ -20,7 +20,7 @@ const MARKER_BYTES_MAX: usize = 4096;
 
 /// Why a shard could not be loaded.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum LoadError {
+pub(crate) enum LoadError {
     /// The log cannot be read.
     #[error("cannot read the log at offset {offset}")]
     Read {
@@ -190,7 +190,8 @@ impl<C: Coordinator> Load<C> {
     }
 }
 
-fn read_region(region: &FileRegion) -> Result<Bytes, LoadError> {
+/// Reads a region of a segment file into memory.
+pub(crate) fn read_region(region: &FileRegion) -> Result<Bytes, LoadError> {
     let failed = |position, source| LoadError::File { position, source };
     let length = usize::try_from(region.len_bytes)
         .map_err(|error| failed(region.position, std::io::Error::other(error)))?;

@@ -7,6 +7,7 @@ mod catalog;
 pub(crate) mod overrides;
 pub(crate) mod pattern;
 mod reply;
+mod share_state;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -22,12 +23,15 @@ use chronik_security::{Operation, Resource};
 use chronik_types::{ErrorCode, LeaderEpoch, Now, PartitionIndex, TopicId};
 
 use crate::authorization::Permissions;
+use crate::cluster::Cluster;
 use crate::context::RequestContext;
-use crate::coordination::{ActionRunner, ResponseCallback, Shard, Shards, coordinator_context};
+use crate::coordination::{ResponseCallback, Shard, Shards, coordinator_context};
 use crate::partition::{MarkerDone, TransactionEnd};
 use crate::partitions::Partitions;
+use crate::share_state::ShareStates;
 
 use catalog::ImageCatalog;
+use share_state::StateChanger;
 
 /// The groups that this broker coordinates.
 pub struct Groups {
@@ -92,22 +96,25 @@ impl Topics for AllowedTopics<'_> {
     }
 }
 
-struct NoShareState;
-
-impl ActionRunner<GroupCoordinator> for NoShareState {
-    fn run(&self, _now: Now, _shard: &Arc<GroupShard>, _change: chronik_coordinator::StateChange) {}
-}
-
 impl Groups {
+    /// Gives coordinators access to the cluster's current topics and group configs.
+    pub(crate) fn catalog(cluster: &Arc<Cluster>) -> SharedCatalog {
+        SharedCatalog::new(Arc::new(ImageCatalog(Arc::downgrade(cluster))))
+    }
+
     /// Creates the component, with no shards yet.
-    pub(crate) fn new(partitions: &Arc<Partitions>, config: GroupConfig) -> Self {
-        let catalog = SharedCatalog::new(Arc::new(ImageCatalog(Arc::downgrade(&partitions.cluster))));
+    pub(crate) fn new(
+        partitions: &Arc<Partitions>,
+        share_states: &Arc<ShareStates>,
+        config: GroupConfig,
+    ) -> Self {
+        let catalog = Self::catalog(&partitions.cluster);
         Self {
             partitions: Arc::clone(partitions),
             shards: Shards::new(
                 Arc::downgrade(partitions),
                 GroupConfig { catalog, ..config },
-                Arc::new(NoShareState),
+                Arc::new(StateChanger(Arc::clone(share_states))),
             ),
             topics_changed_at: AtomicU64::new(0),
         }
@@ -224,6 +231,16 @@ impl Groups {
     pub fn stats(&self) -> Vec<GroupStats> {
         let now = self.partitions.cluster.clock.now();
         self.shards.all().iter().flat_map(|shard| shard.read(now, GroupCoordinator::group_stats)).collect()
+    }
+
+    /// Returns this broker's share groups, each with its member count.
+    pub fn share_group_sizes(&self) -> Vec<(Arc<str>, usize)> {
+        let now = self.partitions.cluster.clock.now();
+        self.shards
+            .all()
+            .iter()
+            .flat_map(|shard| shard.read(now, GroupCoordinator::share_group_sizes))
+            .collect()
     }
 
     /// Passes a request to its group's shard. The response is sent at once or later, and dropped if the client

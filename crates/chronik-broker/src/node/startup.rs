@@ -86,6 +86,7 @@ impl Node {
             broker.partitions.clean_up_stray_logs();
             broker.groups.load(now);
             broker.transactions.load(now);
+            broker.share_states.load(now);
             startup.stage = Stage::Serving;
         }
         Ok(startup.is_serving())

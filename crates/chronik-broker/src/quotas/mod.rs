@@ -154,6 +154,14 @@ impl Quotas {
         }
     }
 
+    /// Charges the bytes of a share fetch. Its records are locked already, so they are sent even if it is throttled.
+    pub(crate) fn charge_share_fetch(&self, context: &RequestContext, amount: u64) {
+        let Some(quotas) = self.of(context) else { return };
+        let Some(SpentQuota { rate, meter }) = quotas.of(QuotaKind::Fetch) else { return };
+        let (now, amount) = (context.now.monotonic, number(usize::try_from(amount).unwrap_or(usize::MAX)));
+        self.mute(&context.connection, now, &quotas, meter.spend(now.0, amount, *rate, BURST_MS));
+    }
+
     /// Returns the largest fetch response that the client's quota can ever allow, in bytes.
     pub(crate) fn amount_max(&self, context: &RequestContext) -> i32 {
         let quotas = self.of(context).filter(|_| context.quota == Quota::Fetch);

@@ -23,10 +23,10 @@ use parking_lot::Mutex;
 use crate::cluster::Cluster;
 use crate::partition::TransactionEnd;
 use crate::peer::PeerChannel;
+use crate::peer::requests::{Peers, Queues};
 use crate::timers::Expire;
 
 use super::TransactionShard;
-use super::peers::{Peers, Queues};
 use super::receiver::{MarkerReceiver, RAISES_EPOCH_FROM};
 
 /// The `WriteTxnMarkers` version used between brokers.

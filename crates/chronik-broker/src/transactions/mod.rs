@@ -11,7 +11,6 @@ mod active_producers;
 pub(crate) mod admission;
 pub(crate) mod hanging;
 mod markers;
-pub(crate) mod peers;
 pub(crate) mod receiver;
 mod reply;
 mod verification;
@@ -31,11 +30,11 @@ use crate::connection::ConnectionId;
 use crate::context::RequestContext;
 use crate::coordination::{ActionRunner, ResponseCallback, Shard, Shards, coordinator_context};
 use crate::partitions::Partitions;
+use crate::peer::requests::Peers;
 use crate::producer_ids::ProducerIds;
 
 use admission::{Coordinators, VerificationCallback, VerificationRequest};
 use markers::MarkerSender;
-use peers::Peers;
 use receiver::MarkerReceiver;
 use verification::Verifier;
 

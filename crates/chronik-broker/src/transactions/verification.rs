@@ -16,10 +16,10 @@ use chronik_types::{ErrorCode, NodeId, Now};
 
 use crate::coordination::Shards;
 use crate::partitions::Partitions;
+use crate::peer::requests::{Peers, Queues};
 use crate::peer::{PeerChannel, VERIFICATION_CHANNELS};
 
 use super::admission::{VerificationCallback, VerificationRequest};
-use super::peers::{Peers, Queues};
 
 /// The `AddPartitionsToTxn` version used between brokers.
 const VERSION: i16 = 5;

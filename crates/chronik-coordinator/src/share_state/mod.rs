@@ -226,6 +226,11 @@ impl Coordinator for ShareCoordinator {
 }
 
 impl ShareCoordinator {
+    /// The committed states, without their batches.
+    pub fn summaries(&self) -> Vec<(SharePartitionId, ShareState)> {
+        self.states.iter().map(|(id, (stored, _))| (id.clone(), stored.state.summary())).collect()
+    }
+
     fn env<'a>(&'a mut self, now: Now, fx: &'a mut Effects<StateResult>) -> Env<'a, Self> {
         Env { now, config: &self.config, timers: &mut self.timers, writes: &mut self.writes, fx }
     }

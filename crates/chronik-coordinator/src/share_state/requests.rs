@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use chronik_share::{NO_EPOCH, NO_START_OFFSET, SharePartitionId, ShareState, StateRequest};
+use chronik_share::{NO_START_OFFSET, SharePartitionId, ShareState, StateRequest};
 use chronik_types::{ErrorCode, Now};
 
 use super::records::{Change, Stored, Update};
@@ -71,14 +71,19 @@ impl ShareCoordinator {
         request: &StateRequest,
     ) -> Result<(ShareState, Option<Change>), ErrorCode> {
         self.check_writing()?;
-        if id.index < 0 {
+        let epochs = match request {
+            StateRequest::Initialize { state_epoch: epoch, .. }
+            | StateRequest::Read { leader_epoch: epoch } => [*epoch; 2],
+            StateRequest::Write(state) => [state.state_epoch, state.leader_epoch],
+            StateRequest::Delete | StateRequest::Summarize => [0; 2],
+        };
+        if id.index < 0 || epochs.iter().any(|epoch| *epoch < 0) {
             return Err(ErrorCode::InvalidRequest);
         }
         let latest = self.latest(id);
-        let is_fenced = |given: i32, stored: i32| given != NO_EPOCH && given < stored;
         let check_leader = |leader_epoch| {
             let stored = latest.as_deref().ok_or(ErrorCode::InvalidRequest)?;
-            if is_fenced(leader_epoch, stored.state.leader_epoch) {
+            if leader_epoch < stored.state.leader_epoch {
                 Err(ErrorCode::FencedLeaderEpoch)
             } else {
                 Ok(stored)
@@ -88,7 +93,7 @@ impl ShareCoordinator {
         let change = match request {
             &StateRequest::Initialize { state_epoch, start_offset } => {
                 let before = latest.as_deref();
-                if before.is_some_and(|stored| is_fenced(state_epoch, stored.state.state_epoch)) {
+                if before.is_some_and(|stored| state_epoch < stored.state.state_epoch) {
                     return Err(ErrorCode::FencedStateEpoch);
                 }
                 // A delayed duplicate must not discard what was consumed since the first request.
@@ -105,16 +110,14 @@ impl ShareCoordinator {
             }
             StateRequest::Write(state) => {
                 let stored = check_leader(state.leader_epoch)?;
-                if is_fenced(state.state_epoch, stored.state.state_epoch) {
+                if state.state_epoch < stored.state.state_epoch {
                     return Err(ErrorCode::FencedStateEpoch);
                 } else if STATE_BATCHES_MAX < stored.state.batches.len() + state.batches.len() {
                     return Err(ErrorCode::InvalidRequest);
                 }
                 // A delayed write must not lower the start offset, or finished records would be delivered again.
-                let is_late =
-                    state.start_offset != NO_START_OFFSET && state.start_offset < stored.state.start_offset;
-                let newest = if is_late { &stored.state } else { state };
-                let (start_offset, complete_count) = (newest.start_offset, newest.complete_count);
+                let (start_offset, complete_count) = (state.start_offset, state.complete_count)
+                    .max((stored.state.start_offset, stored.state.complete_count));
                 let leader_epoch = stored.state.leader_epoch;
                 Some(self.update(
                     now,

@@ -173,6 +173,16 @@ fn rows(sources: &Sources<'_>, limits: &SeriesLimits, omitted: &mut Omitted) -> 
     rows
 }
 
+/// The start offset and high watermark of a partition, if known.
+pub(super) fn partition_bounds(
+    node: &NodeSources,
+    image: &MetadataImage,
+    remote: &RemoteBounds,
+    name: &TopicPartition,
+) -> Option<PartitionBounds> {
+    Sources { node, image, remote }.bounds(name)
+}
+
 impl Sources<'_> {
     /// The start offset and high watermark of a partition, if known.
     fn bounds(&self, name: &TopicPartition) -> Option<PartitionBounds> {

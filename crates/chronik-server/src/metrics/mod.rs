@@ -22,6 +22,7 @@ mod process;
 mod rebalances;
 mod rows;
 mod security;
+mod share_groups;
 mod sockets;
 mod traffic;
 
@@ -147,7 +148,8 @@ impl Telemetry {
     /// Requests the bounds of remote partitions that this node's groups consume, and waits briefly for them.
     pub async fn refresh_remote_bounds(&self) {
         let Some(node) = self.node.get() else { return };
-        let wanted = groups::remote_partitions(node, &self.limits);
+        let mut wanted = groups::remote_partitions(node, &self.limits);
+        wanted.extend(share_groups::remote_partitions(node, &self.limits));
         let requested_at = self.clock.monotonic();
         self.remote_bounds.refresh(requested_at, node, &wanted);
         while !self.remote_bounds.is_settled()
@@ -207,6 +209,7 @@ impl Collector for NodeCollector {
         traffic::collect(&mut into, node, &telemetry.limits, &mut omitted)?;
         partitions::collect(&mut into, node, &telemetry.limits, &mut omitted)?;
         groups::collect(&mut into, node, &telemetry.remote_bounds, &telemetry.limits, &mut omitted)?;
+        share_groups::collect(&mut into, node, &telemetry.remote_bounds, &telemetry.limits, &mut omitted)?;
         omitted.collect(&mut into)
     }
 }

@@ -90,6 +90,11 @@ impl SharePartition {
         self.start_offset
     }
 
+    /// The offset after all records in flight.
+    pub fn end_offset(&self) -> i64 {
+        self.end_offset
+    }
+
     /// The number of records that members hold.
     pub fn acquired_count(&self) -> i64 {
         self.count(|span| matches!(span.state, State::Acquired { .. }))
@@ -115,13 +120,6 @@ impl SharePartition {
     /// Releases the records of a member whose session has ended. Returns their number.
     pub fn release_member(&mut self, member: &str, settings: &Settings) -> i64 {
         self.release_where(settings, |holder, _| holder == member)
-    }
-
-    /// Whether a member holds records.
-    pub fn is_held_by(&self, member: &str) -> bool {
-        self.spans
-            .values()
-            .any(|span| matches!(&span.state, State::Acquired { member: holder, .. } if **holder == *member))
     }
 
     fn release_where(&mut self, settings: &Settings, is_over: impl Fn(&str, MonotonicMs) -> bool) -> i64 {

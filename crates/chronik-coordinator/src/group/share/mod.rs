@@ -210,7 +210,7 @@ impl ModernGroup for ShareGroup {
     }
 
     fn check_fetch(&self, _member_id: Option<&str>, _epoch: i32) -> Result<(), ErrorCode> {
-        Err(ErrorCode::GroupIdNotFound)
+        Ok(())
     }
 
     fn unwritten(&self) -> &Unwritten {

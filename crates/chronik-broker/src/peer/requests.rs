@@ -1,4 +1,4 @@
-//! Sends inter-broker transaction requests.
+//! Sends typed requests to other brokers, and queues them while their channels are busy.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ impl Peers {
 
     /// Sends a request to a broker. Calls `done` once, possibly before this returns, with `None` if there is no valid
     /// response.
-    pub(super) fn send<Q: Message, R: Message>(
+    pub(crate) fn send<Q: Message, R: Message>(
         &self,
         to: NodeId,
         channel: PeerChannel,
@@ -44,12 +44,12 @@ impl Peers {
                 Ok(frame) => match decode_response(&frame, version) {
                     Ok((_, response)) => Some(response),
                     Err(error) => {
-                        tracing::warn!("cannot decode a transaction response from broker {to}: {error}");
+                        tracing::warn!("cannot decode the {} of broker {to}: {error}", R::NAME);
                         None
                     }
                 },
                 Err(error) => {
-                    tracing::debug!("no transaction response from broker {to}: {error}");
+                    tracing::debug!("no {} from broker {to}: {error}", R::NAME);
                     None
                 }
             };
@@ -60,7 +60,7 @@ impl Peers {
 }
 
 /// The items queued for each broker. One request takes all queued items, and `N` requests may be in flight per broker.
-pub(super) struct Queues<T, const N: usize>(Mutex<BTreeMap<NodeId, Queue<T, N>>>);
+pub(crate) struct Queues<T, const N: usize>(Mutex<BTreeMap<NodeId, Queue<T, N>>>);
 
 struct Queue<T, const N: usize> {
     waiting: Vec<T>,
@@ -74,29 +74,95 @@ impl<T, const N: usize> Default for Queues<T, N> {
 }
 
 impl<T, const N: usize> Queues<T, N> {
-    pub(super) fn push(&self, to: NodeId, item: T) {
+    pub(crate) fn push(&self, to: NodeId, item: T) {
         let mut queues = self.0.lock();
         let queue = queues.entry(to).or_insert_with(|| Queue { waiting: Vec::new(), is_busy: [false; N] });
         queue.waiting.push(item);
     }
 
+    fn len(&self, to: NodeId) -> usize {
+        self.0.lock().get(&to).map_or(0, |queue| queue.waiting.len())
+    }
+
     /// Reserves a free channel, and returns its index with the queued items. Returns `None` if all channels are busy or
     /// nothing is queued.
-    pub(super) fn take(&self, to: NodeId) -> Option<(usize, Vec<T>)> {
+    pub(crate) fn take(&self, to: NodeId) -> Option<(usize, Vec<T>)> {
+        self.take_some(to, std::mem::take)
+    }
+
+    /// Like [`Self::take`], with the items that `select` removes from the queue. It must remove at least one.
+    pub(crate) fn take_some(
+        &self,
+        to: NodeId,
+        select: impl FnOnce(&mut Vec<T>) -> Vec<T>,
+    ) -> Option<(usize, Vec<T>)> {
         let mut queues = self.0.lock();
         let queue = queues.get_mut(&to).filter(|queue| !queue.waiting.is_empty())?;
         let at = queue.is_busy.iter().position(|is_busy| !is_busy)?;
         if let Some(is_busy) = queue.is_busy.get_mut(at) {
             *is_busy = true;
         }
-        Some((at, std::mem::take(&mut queue.waiting)))
+        Some((at, select(&mut queue.waiting)))
     }
 
     /// Frees a channel after its request has completed or failed.
-    pub(super) fn release(&self, to: NodeId, at: usize) {
+    pub(crate) fn release(&self, to: NodeId, at: usize) {
         let mut queues = self.0.lock();
         if let Some(is_busy) = queues.get_mut(&to).and_then(|queue| queue.is_busy.get_mut(at)) {
             *is_busy = false;
+        }
+    }
+}
+
+/// The maximum number of requests that wait for a [`SerialChannel`] to one broker. Further ones fail at once.
+const SERIAL_REQUESTS_MAX: usize = 1_000;
+
+/// Sends a queued request.
+type Start = Box<dyn FnOnce(Arc<SerialChannel>) + Send>;
+
+/// Sends requests over one channel to each broker, one after the other.
+pub(crate) struct SerialChannel {
+    peers: Arc<Peers>,
+    channel: PeerChannel,
+    queues: Queues<Start, 1>,
+}
+
+impl SerialChannel {
+    pub(crate) fn new(peers: &Arc<Peers>, channel: PeerChannel) -> Arc<Self> {
+        Arc::new(Self { peers: Arc::clone(peers), channel, queues: Queues::default() })
+    }
+
+    /// Like [`Peers::send`], after the earlier requests to that broker.
+    pub(crate) fn send<Q: Message, R: Message>(
+        self: &Arc<Self>,
+        to: NodeId,
+        request: Q,
+        version: i16,
+        done: impl FnOnce(Now, Option<R>) + Send + 'static,
+    ) {
+        if SERIAL_REQUESTS_MAX <= self.queues.len(to) {
+            return done(self.peers.cluster.clock.now(), None);
+        }
+        let start = move |serial: Arc<Self>| {
+            let (peers, channel) = (Arc::clone(&serial.peers), serial.channel);
+            peers.send(to, channel, &request, version, move |now, response| {
+                serial.queues.release(to, 0);
+                serial.send_next(to);
+                done(now, response);
+            });
+        };
+        self.queues.push(to, Box::new(start));
+        self.send_next(to);
+    }
+
+    fn send_next(self: &Arc<Self>, to: NodeId) {
+        for start in self
+            .queues
+            .take_some(to, |waiting| vec![waiting.remove(0)])
+            .into_iter()
+            .flat_map(|(_, starts)| starts)
+        {
+            start(Arc::clone(self));
         }
     }
 }

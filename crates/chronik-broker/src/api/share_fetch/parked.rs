@@ -1,0 +1,89 @@
+//! Parks a share fetch until a log has new records, or a share partition has records available again.
+
+use std::sync::Arc;
+
+use chronik_types::Now;
+
+use crate::broker::Broker;
+use crate::context::RequestContext;
+use crate::groups::share_settings::ShareSettings;
+use crate::partition::{Isolation, Reader, Subscriber, Subscription, Watcher};
+use crate::shares::ShareLeader;
+use crate::shares::read::readable_end;
+use crate::waiting::Waiting;
+
+use super::{Awaited, Plan, read_and_respond};
+
+/// The registrations of a parked fetch. Dropping this removes them.
+struct Watch {
+    id: u64,
+    subscriber: Arc<Subscriber>,
+    subscriptions: Vec<Subscription>,
+    leaders: Vec<Arc<ShareLeader>>,
+}
+
+impl Drop for Watch {
+    fn drop(&mut self) {
+        self.subscriber.unwatch(self.id);
+        for leader in &self.leaders {
+            leader.unwatch(self.id);
+        }
+    }
+}
+
+struct ParkedFetch(Arc<Waiting<(RequestContext, Plan, Watch)>>);
+
+impl Watcher for ParkedFetch {
+    fn arrived(&self, _bytes: u64) -> bool {
+        true
+    }
+
+    fn wake(self: Arc<Self>, now: Now) {
+        self.0.end(now);
+    }
+}
+
+/// Parks a fetch. When it is woken or its deadline passes, it reads again on its connection's task.
+pub(super) fn park(
+    broker: &Arc<Broker>,
+    context: RequestContext,
+    plan: Plan,
+    settings: &ShareSettings,
+    awaited: Vec<Awaited>,
+) {
+    let (now, deadline, connection) = (context.now, plan.deadline, Arc::clone(&context.connection));
+    let isolation =
+        if settings.reads_committed { Isolation::ReadCommitted } else { Isolation::ReadUncommitted };
+    let subscriber = Subscriber::new(now.monotonic, Reader::Consumer(isolation));
+    let pending =
+        |id| (context, plan, Watch { id, subscriber, subscriptions: Vec::new(), leaders: Vec::new() });
+    let reading = Arc::clone(broker);
+    let resume = move |(context, mut plan, watch): (RequestContext, Plan, Watch), _| {
+        let failed =
+            watch.leaders.iter().filter_map(|it| Some(((it.id().topic_id, it.id().index), it.failure()?)));
+        plan.failed.extend(failed);
+        drop(watch);
+        let broker = Arc::clone(&reading);
+        Arc::clone(&context.connection).defer(move || read_and_respond(&broker, context, plan));
+    };
+    let waiting = Waiting::new(&broker.cluster, Some(&connection), pending, resume);
+    let watcher: Arc<dyn Watcher> = Arc::new(ParkedFetch(Arc::clone(&waiting)));
+    // The request's lock keeps another thread from completing the fetch while it is only partly registered.
+    let has_missed_changes = waiting.with_request(|(.., watch)| {
+        let mut has_changed = watch.subscriber.watch(watch.id, Arc::clone(&watcher));
+        for ((leader, (next_offset, end)), slot) in awaited.into_iter().zip(0..) {
+            let partition = leader.partition();
+            watch.subscriptions.push(Subscription::new(partition, &watch.subscriber, slot));
+            has_changed |= leader.watch(watch.id, Arc::clone(&watcher), next_offset, &settings.partition);
+            // New records are of no use while the state is loading or the window is full.
+            has_changed |= next_offset.is_some() && readable_end(partition, settings) != end
+                || partition.check_leader().is_err();
+            watch.leaders.push(leader);
+        }
+        has_changed
+    });
+    waiting.park(deadline);
+    if has_missed_changes == Some(true) || broker.cluster.is_stopping() {
+        waiting.end(now);
+    }
+}

@@ -1,0 +1,522 @@
+//! One share partition in one leader epoch: it connects a [`SharePartition`] to its coordinator, timer and fetches.
+//!
+//! Every event changes the state under the lock, and then calls [`ShareLeader::advance`], which starts whatever is due.
+//! One call to the coordinator and one write to the dead-letter queue run at a time, so acknowledgements that arrive
+//! meanwhile share the next write.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Weak};
+
+use chronik_coordinator::StateResult;
+use chronik_share::{
+    Acknowledgement, Acquired, Batch, DeadLetters, Demand, NO_START_OFFSET, Settings, SharePartition,
+    SharePartitionId, ShareState, StateRequest, Version,
+};
+use chronik_types::{ErrorCode, LeaderEpoch, MonotonicMs, Now};
+use parking_lot::Mutex;
+
+use super::dead_letters::{DEAD_LETTERS_MAX, Outcome};
+use super::{Shares, add, read};
+use crate::partition::{Partition, Watcher};
+use crate::timers::{Expire, TimerKey};
+
+/// How long an unused share partition is kept. It is shorter than any session timeout, so a group cannot become empty
+/// and be reset while a frozen member's session keeps the old state loaded.
+const IDLE_MS: u64 = 5_000;
+/// The error of a share partition that was dropped as idle. No member holds records of it.
+pub(crate) const IDLE: ErrorCode = ErrorCode::InvalidRecordState;
+/// The delay before a failed call to the coordinator or write to the dead-letter queue is repeated.
+const RETRY_MS: u64 = 250;
+
+/// The outcome of a member's acknowledgements for one partition, with a message for the client.
+pub(crate) type AcknowledgeResult = Result<(), (ErrorCode, Option<String>)>;
+type AcknowledgeDone = Box<dyn FnOnce(AcknowledgeResult) + Send>;
+
+/// One partition that this broker leads, as one share group consumes it.
+pub(crate) struct ShareLeader {
+    id: SharePartitionId,
+    partition: Arc<Partition>,
+    leader_epoch: LeaderEpoch,
+    shares: Weak<Shares>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// `None` until it is loaded.
+    records: Option<SharePartition>,
+    state_epoch: i32,
+    /// Nothing is delivered before a new start offset is stored. A new leader would otherwise choose a later one.
+    awaits_start: bool,
+    /// Why the share partition is no longer used.
+    retired: Option<ErrorCode>,
+    coordinator: Activity,
+    dead_letters: Activity,
+    /// The acknowledgements that wait for their version to be stored. Each belongs to a waiting request.
+    unconfirmed: Vec<(Version, AcknowledgeDone)>,
+    /// The parked fetches, by id.
+    watchers: BTreeMap<u64, Arc<dyn Watcher>>,
+    /// Whether records may have become available since the watchers were last woken.
+    has_news: bool,
+    /// The members whose sessions fetch it.
+    members: BTreeSet<Arc<str>>,
+    /// Set when the last member has left.
+    is_abandoned: bool,
+    used_at: MonotonicMs,
+    timer: Option<(MonotonicMs, TimerKey)>,
+    /// Whether a thread is in the loop of [`ShareLeader::advance`].
+    is_advancing: bool,
+    /// The size of the records that were last read, per offset.
+    bytes_per_record: u64,
+}
+
+/// Work of which one piece runs at a time.
+#[derive(Default)]
+struct Activity {
+    is_running: bool,
+    /// Set from a failure until the next success.
+    retry_at: Option<MonotonicMs>,
+}
+
+impl Activity {
+    fn may_start(&self, now: Now) -> bool {
+        !self.is_running && self.retry_at.is_none_or(|at| at <= now.monotonic)
+    }
+
+    /// Returns whether this is the first failure in a row.
+    fn end(&mut self, now: Now, has_failed: bool) -> bool {
+        self.is_running = false;
+        let before =
+            std::mem::replace(&mut self.retry_at, has_failed.then(|| now.monotonic.plus_ms(RETRY_MS)));
+        has_failed && before.is_none()
+    }
+}
+
+/// Work to do without the lock.
+enum Task {
+    Load,
+    Write(Version, ShareState),
+    DeadLetters(Vec<DeadLetters>),
+    Respond(Vec<AcknowledgeDone>, AcknowledgeResult),
+    Wake(Vec<Arc<dyn Watcher>>),
+}
+
+/// Where a fetch would start to read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Position {
+    /// The first offset that could be acquired.
+    pub(crate) next_offset: i64,
+    /// The offset after all records in flight.
+    pub(crate) window_end: i64,
+    pub(crate) bytes_per_record: u64,
+}
+
+impl ShareLeader {
+    pub(super) fn new(
+        now: Now,
+        shares: &Arc<Shares>,
+        id: SharePartitionId,
+        partition: Arc<Partition>,
+    ) -> Arc<Self> {
+        let state = Mutex::new(State { used_at: now.monotonic, ..State::default() });
+        Arc::new(Self {
+            id,
+            leader_epoch: partition.leader_epoch(),
+            partition,
+            shares: Arc::downgrade(shares),
+            state,
+        })
+    }
+
+    pub(crate) fn id(&self) -> &SharePartitionId {
+        &self.id
+    }
+
+    pub(crate) fn partition(&self) -> &Arc<Partition> {
+        &self.partition
+    }
+
+    pub(super) fn acquired_count(&self) -> Option<i64> {
+        self.state.lock().records.as_ref().map(SharePartition::acquired_count)
+    }
+
+    /// Why the share partition was retired, unless it was only idle.
+    pub(crate) fn failure(&self) -> Option<ErrorCode> {
+        self.state.lock().retired.filter(|error| *error != IDLE)
+    }
+
+    /// Fails if the share partition is retired, or must be because its leader epoch has ended.
+    pub(crate) fn retire_if_deposed(self: &Arc<Self>, now: Now) -> Result<(), ErrorCode> {
+        let is_same_epoch = self.partition.leader_epoch() == self.leader_epoch;
+        let role = self.partition.check_role().and(if is_same_epoch {
+            Ok(())
+        } else {
+            Err(ErrorCode::NotLeaderOrFollower)
+        });
+        let retired = self.state.lock().retired;
+        retired.map_or(role, Err).inspect_err(|error| self.retire(now, *error))
+    }
+
+    fn retire(self: &Arc<Self>, now: Now, error: ErrorCode) {
+        self.state.lock().retired.get_or_insert(error);
+        if let Some(shares) = self.shares.upgrade() {
+            shares.forget(self);
+        }
+        self.advance(now);
+    }
+
+    /// Records a fetch of `member`. Returns `None` while the state is loading or the window is full.
+    pub(crate) fn position(
+        &self,
+        now: Now,
+        member: &Arc<str>,
+        settings: &Settings,
+    ) -> Result<Option<Position>, ErrorCode> {
+        let mut state = self.state.lock();
+        if !state.members.contains(member) {
+            state.members.insert(Arc::clone(member));
+        }
+        (state.used_at, state.is_abandoned) = (now.monotonic, false);
+        state.retired.map_or_else(|| Ok(state.position(settings)), Err)
+    }
+
+    /// Archives the available records below the log start offset.
+    pub(crate) fn skip_deleted(self: &Arc<Self>, now: Now, log_start_offset: i64) {
+        if let Some(records) = &mut self.state.lock().records {
+            records.skip(records.start_offset(), log_start_offset - 1);
+        }
+        self.advance(now);
+    }
+
+    /// Acquires records among the batches that were read from an offset, whose size is `len_bytes`.
+    pub(crate) fn acquire(
+        self: &Arc<Self>,
+        now: Now,
+        demand: Demand<'_>,
+        read: (i64, &[Batch]),
+        len_bytes: u64,
+        settings: &Settings,
+    ) -> Vec<Acquired> {
+        let mut state = self.state.lock();
+        let offset_count: i64 = read.1.iter().map(|batch| batch.last - batch.first + 1).sum();
+        state.bytes_per_record = len_bytes / offset_count.max(1).cast_unsigned();
+        // The member's session may have closed during the read.
+        let is_allowed = state.retired.is_none() && state.members.contains(demand.member);
+        let records = state.records.as_mut().filter(|_| is_allowed);
+        let acquired = records.map(|records| records.acquire(now.monotonic, demand, read, settings));
+        drop(state);
+        self.advance(now);
+        acquired.unwrap_or_default()
+    }
+
+    /// Applies a member's acknowledgements, and calls `done` once they are stored or have failed.
+    pub(crate) fn acknowledge(
+        self: &Arc<Self>,
+        now: Now,
+        member: &str,
+        all: &[Acknowledgement],
+        settings: &Settings,
+        done: AcknowledgeDone,
+    ) {
+        let mut state = self.state.lock();
+        let retired = state.retired;
+        let applied = match (&mut state.records, retired) {
+            (_, Some(error)) => Err((error, None)),
+            (None, None) => Err((ErrorCode::InvalidRecordState, None)),
+            (Some(records), None) => (records.acknowledge(now.monotonic, member, all, settings))
+                .map_err(|error| (error.error_code(), Some(error.to_string()))),
+        };
+        match applied {
+            Ok(version) => {
+                state.unconfirmed.push((version, done));
+                (state.has_news, state.used_at) = (true, now.monotonic);
+                drop(state);
+                if let Some(shares) = self.shares.upgrade() {
+                    for Acknowledgement { first, last, kind } in all {
+                        add(
+                            &shares.counters.acknowledgements[*kind as usize],
+                            (last - first).saturating_add(1),
+                        );
+                    }
+                }
+                self.advance(now);
+            }
+            Err(error) => {
+                drop(state);
+                done(Err(error));
+            }
+        }
+    }
+
+    /// Records that a member's session no longer fetches the partition.
+    pub(super) fn leave(self: &Arc<Self>, now: Now, member: &str, releases_records: bool) {
+        let Some(shares) = self.shares.upgrade() else { return };
+        let settings = shares.settings(&self.id.group).partition;
+        let mut state = self.state.lock();
+        state.members.remove(member);
+        state.is_abandoned = state.members.is_empty();
+        if let Some(records) = state.records.as_mut().filter(|_| releases_records) {
+            let released_count = records.release_member(member, &settings);
+            state.has_news |= 0 < released_count;
+        }
+        drop(state);
+        self.advance(now);
+    }
+
+    /// Registers a parked fetch. Returns whether the position differs from `seen`, so that it must read again.
+    pub(crate) fn watch(
+        &self,
+        id: u64,
+        watcher: Arc<dyn Watcher>,
+        seen: Option<i64>,
+        settings: &Settings,
+    ) -> bool {
+        let mut state = self.state.lock();
+        state.watchers.insert(id, watcher);
+        state.retired.is_some() || state.position(settings).map(|position| position.next_offset) != seen
+    }
+
+    pub(crate) fn unwatch(&self, id: u64) {
+        let removed = self.state.lock().watchers.remove(&id);
+        drop(removed);
+    }
+
+    /// Runs all tasks that are due. Tasks may complete at once and call this again, so only one thread loops.
+    pub(super) fn advance(self: &Arc<Self>, now: Now) {
+        let Some(shares) = self.shares.upgrade() else { return };
+        let mut state = self.state.lock();
+        if std::mem::replace(&mut state.is_advancing, true) {
+            return;
+        }
+        while let Some(task) = self.next_task(&mut state, now, &shares) {
+            drop(state);
+            self.run(now, &shares, task);
+            state = self.state.lock();
+        }
+        state.is_advancing = false;
+        let is_idle = state.watchers.is_empty()
+            && (state.is_abandoned || IDLE_MS <= now.monotonic.since_ms(state.used_at));
+        if is_idle
+            && !state.coordinator.is_running
+            && state.records.as_ref().is_none_or(SharePartition::is_settled)
+        {
+            state.retired.get_or_insert(IDLE);
+        }
+        self.rearm(&mut state, now, &shares);
+        if state.retired.is_some() {
+            drop(state);
+            shares.forget(self);
+        }
+    }
+
+    fn next_task(&self, state: &mut State, now: Now, shares: &Shares) -> Option<Task> {
+        if let Some(error) = state.retired {
+            return state.fail_unconfirmed(error).or_else(|| state.wake());
+        }
+        let Some(records) = &state.records else {
+            let may_start = state.coordinator.may_start(now);
+            state.coordinator.is_running |= may_start;
+            return may_start.then_some(Task::Load);
+        };
+        let stored = records.stored_version();
+        if state.unconfirmed.iter().any(|(version, _)| *version <= stored) {
+            let confirmed = state.unconfirmed.extract_if(.., |(version, _)| *version <= stored);
+            return Some(Task::Respond(confirmed.map(|(_, done)| done).collect(), Ok(())));
+        }
+        if state.coordinator.may_start(now)
+            && let Some((version, changes)) = records.changes()
+        {
+            state.coordinator.is_running = true;
+            let (state_epoch, leader_epoch) = (state.state_epoch, self.leader_epoch.get());
+            return Some(Task::Write(version, ShareState { state_epoch, leader_epoch, ..changes }));
+        }
+        if state.dead_letters.may_start(now) && records.dead_letters().next().is_some() {
+            state.dead_letters.is_running = true;
+            return Some(Task::DeadLetters(records.dead_letters().take(DEAD_LETTERS_MAX).collect()));
+        }
+        if std::mem::take(&mut state.has_news) && !state.watchers.is_empty() {
+            let settings = shares.settings(&self.id.group);
+            if state.position(&settings.partition)?.next_offset
+                < read::readable_end(&self.partition, &settings)
+            {
+                return state.wake();
+            }
+        }
+        None
+    }
+
+    fn run(self: &Arc<Self>, now: Now, shares: &Arc<Shares>, task: Task) {
+        let leader = Arc::clone(self);
+        match task {
+            Task::Load => {
+                let request = StateRequest::Read { leader_epoch: self.leader_epoch.get() };
+                shares
+                    .states
+                    .call(now, self.id.clone(), request, move |now, result| leader.loaded(now, result));
+            }
+            Task::Write(version, changes) => {
+                let done = move |now, result: StateResult| leader.written(now, result.map(|_| version));
+                shares.states.call(now, self.id.clone(), StateRequest::Write(changes), done);
+            }
+            Task::DeadLetters(letters) => {
+                shares.write_dead_letters(
+                    now,
+                    self,
+                    &letters,
+                    Box::new(move |now, outcome| leader.dead_letters_written(now, outcome)),
+                );
+            }
+            Task::Respond(all, result) => all.into_iter().for_each(|done| done(result.clone())),
+            Task::Wake(watchers) => watchers.into_iter().for_each(|watcher| watcher.wake(now)),
+        }
+    }
+
+    fn loaded(self: &Arc<Self>, now: Now, result: StateResult) {
+        let Some(shares) = self.shares.upgrade() else { return };
+        let settings = shares.settings(&self.id.group);
+        let loaded = result.and_then(|stored| {
+            let is_new = stored.start_offset == NO_START_OFFSET;
+            let records = if is_new {
+                SharePartition::starting_at(read::initial_offset(
+                    now,
+                    &self.partition,
+                    settings.offset_reset,
+                )?)
+            } else {
+                SharePartition::load(&stored, &settings.partition)
+            };
+            Ok((records, stored.state_epoch, is_new))
+        });
+        match loaded {
+            Ok((records, state_epoch, is_new)) => {
+                let mut state = self.state.lock();
+                (state.records, state.state_epoch) = (Some(records), state_epoch);
+                (state.awaits_start, state.has_news) = (is_new, true);
+                state.coordinator.end(now, false);
+                drop(state);
+                self.advance(now);
+            }
+            Err(error) => self.failed(now, error),
+        }
+    }
+
+    fn written(self: &Arc<Self>, now: Now, result: Result<Version, ErrorCode>) {
+        let version = match result {
+            Ok(version) => version,
+            Err(error) => return self.failed(now, error),
+        };
+        let mut state = self.state.lock();
+        state.coordinator.end(now, false);
+        state.has_news |= std::mem::take(&mut state.awaits_start);
+        if let Some(records) = &mut state.records {
+            records.mark_stored(version);
+        }
+        drop(state);
+        self.advance(now);
+    }
+
+    /// Handles a failed call to the coordinator. Changes stay applied and are written again, but the acknowledgements
+    /// that wait for them fail.
+    fn failed(self: &Arc<Self>, now: Now, error: ErrorCode) {
+        let mut state = self.state.lock();
+        let is_first = state.coordinator.end(now, true);
+        let is_loaded = state.records.is_some();
+        let permanent = if matches!(error, ErrorCode::FencedLeaderEpoch | ErrorCode::FencedStateEpoch) {
+            Some(ErrorCode::NotLeaderOrFollower)
+        } else {
+            // The group was deleted, or has not been assigned the partition.
+            (error == ErrorCode::InvalidRequest).then_some(ErrorCode::UnknownTopicOrPartition)
+        };
+        let respond = state.fail_unconfirmed(permanent.unwrap_or(ErrorCode::CoordinatorNotAvailable));
+        drop(state);
+        if let Some(Task::Respond(all, result)) = respond {
+            all.into_iter().for_each(|done| done(result.clone()));
+        }
+        if let Some(error) = permanent {
+            return self.retire(now, error);
+        } else if is_first {
+            let (group, topic, partition) = (&*self.id.group, &*self.partition.topic, self.id.index);
+            let action = if is_loaded { "write" } else { "read" };
+            tracing::warn!(group, topic, partition, %error, "cannot {action} the state of a share partition; will retry");
+        }
+        self.advance(now);
+    }
+
+    fn dead_letters_written(self: &Arc<Self>, now: Now, outcome: Outcome) {
+        let mut state = self.state.lock();
+        let is_first = state.dead_letters.end(now, outcome.is_err());
+        match (outcome, &mut state.records) {
+            (Ok(finished), Some(records)) => {
+                for letters in finished {
+                    records.finish_dead_letters(letters.first, letters.last);
+                }
+                state.has_news = true;
+            }
+            (Err(error), _) if is_first => {
+                let (group, topic, partition) = (&*self.id.group, &*self.partition.topic, self.id.index);
+                tracing::info!(group, topic, partition, %error, "cannot write to the dead-letter queue yet; will retry");
+            }
+            (Ok(_) | Err(_), _) => {}
+        }
+        drop(state);
+        self.advance(now);
+    }
+
+    fn rearm(self: &Arc<Self>, state: &mut State, now: Now, shares: &Shares) {
+        let cluster = &shares.partitions.cluster;
+        let retries = [state.coordinator.retry_at, state.dead_letters.retry_at];
+        let retries = retries.into_iter().flatten().filter(|at| now.monotonic < *at);
+        let locks = state.records.as_ref().and_then(SharePartition::next_deadline);
+        let deadline = retries.chain(locks).fold(now.monotonic.plus_ms(IDLE_MS), MonotonicMs::min);
+        let is_needed = state.retired.is_none() && !cluster.is_stopping();
+        // An early timer costs one check, which is cheaper than rearming for every request.
+        if is_needed && state.timer.is_some_and(|(armed, _)| armed <= deadline) {
+            return;
+        }
+        if let Some((_, key)) = state.timer.take() {
+            cluster.timers.disarm(key);
+        }
+        state.timer =
+            is_needed.then(|| (deadline, cluster.timers.arm(deadline, Arc::clone(self) as Arc<dyn Expire>)));
+    }
+}
+
+impl State {
+    fn position(&self, settings: &Settings) -> Option<Position> {
+        let records = self.records.as_ref().filter(|_| !self.awaits_start)?;
+        let next_offset = records.next_offset(settings)?;
+        Some(Position {
+            next_offset,
+            window_end: records.end_offset(),
+            bytes_per_record: self.bytes_per_record,
+        })
+    }
+
+    fn fail_unconfirmed(&mut self, error: ErrorCode) -> Option<Task> {
+        let all: Vec<_> = self.unconfirmed.drain(..).map(|(_, done)| done).collect();
+        (!all.is_empty()).then_some(Task::Respond(all, Err((error, None))))
+    }
+
+    fn wake(&mut self) -> Option<Task> {
+        let watchers = std::mem::take(&mut self.watchers);
+        (!watchers.is_empty()).then(|| Task::Wake(watchers.into_values().collect()))
+    }
+}
+
+impl Expire for ShareLeader {
+    fn expire(self: Arc<Self>, now: Now) {
+        let Some(shares) = self.shares.upgrade().filter(|_| self.retire_if_deposed(now).is_ok()) else {
+            return;
+        };
+        let settings = shares.settings(&self.id.group).partition;
+        let mut state = self.state.lock();
+        // The armed timer has fired, unless another one has replaced it since.
+        state.timer.take_if(|(armed, _)| *armed <= now.monotonic);
+        let expired_count =
+            state.records.as_mut().map_or(0, |records| records.expire_locks(now.monotonic, &settings));
+        state.has_news |= 0 < expired_count;
+        drop(state);
+        add(&shares.counters.lock_timeouts, expired_count);
+        self.advance(now);
+    }
+}

@@ -1,0 +1,179 @@
+//! Share sessions: the partitions that one member fetches from this broker, and the order of its requests.
+//!
+//! A session ends with its final request or with the connection that opened it. The member's records are then released.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Weak};
+
+use chronik_share::SharePartitionId;
+use chronik_types::{ErrorCode, Now};
+
+use super::Shares;
+use crate::connection::{Connection, Parked};
+use crate::share_state::messages::TopicPartition;
+
+/// The session epoch that opens a session.
+pub(crate) const OPEN_EPOCH: i32 = 0;
+/// The session epoch that closes a session.
+pub(crate) const CLOSE_EPOCH: i32 = -1;
+/// The maximum number of partitions in all sessions of a broker, such as 100 in each of 2,000 sessions.
+const SESSION_PARTITIONS_MAX: usize = 200_000;
+
+/// A member of a share group.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct MemberKey {
+    pub(crate) group: Arc<str>,
+    pub(crate) member: Arc<str>,
+}
+
+impl MemberKey {
+    pub(crate) fn partition(&self, (topic_id, index): TopicPartition) -> SharePartitionId {
+        SharePartitionId { group: Arc::clone(&self.group), topic_id, index }
+    }
+}
+
+struct Session {
+    /// Identifies the session on its connection.
+    id: u64,
+    connection: Weak<Connection>,
+    /// The epoch of the next request.
+    epoch: i32,
+    partitions: BTreeSet<TopicPartition>,
+}
+
+impl Session {
+    fn leave_connection(&self) {
+        if let Some(connection) = self.connection.upgrade() {
+            connection.unpark(self.id);
+        }
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Sessions {
+    by_member: BTreeMap<MemberKey, Session>,
+    partition_count: usize,
+}
+
+impl Sessions {
+    pub(super) fn count(&self) -> usize {
+        self.by_member.len()
+    }
+
+    fn remove(&mut self, key: &MemberKey) -> Option<Session> {
+        let session = self.by_member.remove(key)?;
+        self.partition_count -= session.partitions.len();
+        Some(session)
+    }
+}
+
+/// Closes a session when its connection closes.
+struct Disconnect {
+    shares: Weak<Shares>,
+    key: MemberKey,
+    session_id: u64,
+}
+
+impl Parked for Disconnect {
+    fn cancel(&self) {
+        if let Some(shares) = self.shares.upgrade() {
+            shares.close_if(shares.partitions.cluster.clock.now(), &self.key, |id| id == self.session_id);
+        }
+    }
+}
+
+impl Shares {
+    /// Opens a session without partitions. It replaces the member's previous one, whose locks stay valid.
+    pub(crate) fn open_session(
+        self: &Arc<Self>,
+        key: &MemberKey,
+        connection: &Arc<Connection>,
+    ) -> Result<(), ErrorCode> {
+        let cluster = &self.partitions.cluster;
+        let id = cluster.next_parked_id();
+        let mut sessions = self.sessions.lock();
+        let replaced = sessions.remove(key);
+        if replaced.is_none() && cluster.config.shares.sessions_max <= sessions.count() {
+            return Err(ErrorCode::ShareSessionLimitReached);
+        }
+        let session = Session {
+            id,
+            connection: Arc::downgrade(connection),
+            epoch: OPEN_EPOCH,
+            partitions: BTreeSet::new(),
+        };
+        sessions.by_member.insert(key.clone(), session);
+        drop(sessions);
+        replaced.inspect(Session::leave_connection);
+        let disconnect =
+            Arc::new(Disconnect { shares: Arc::downgrade(self), key: key.clone(), session_id: id });
+        connection.park(id, Arc::clone(&disconnect) as Arc<dyn Parked>);
+        if connection.is_closed() {
+            disconnect.cancel();
+        }
+        Ok(())
+    }
+
+    /// Checks a request's epoch, and adds and then removes partitions. Returns the session's id and partitions.
+    pub(crate) fn continue_session(
+        &self,
+        now: Now,
+        key: &MemberKey,
+        epoch: i32,
+        (added, forgotten): (&[TopicPartition], &[TopicPartition]),
+    ) -> Result<(u64, Vec<TopicPartition>), ErrorCode> {
+        let mut sessions = self.sessions.lock();
+        let Sessions { by_member, partition_count } = &mut *sessions;
+        let session = by_member.get_mut(key).ok_or(ErrorCode::ShareSessionNotFound)?;
+        if epoch == CLOSE_EPOCH {
+            return Ok((session.id, Vec::new()));
+        } else if epoch != session.epoch {
+            return Err(ErrorCode::InvalidShareSessionEpoch);
+        }
+        let new_count = added.iter().filter(|partition| !session.partitions.contains(partition)).count();
+        if SESSION_PARTITIONS_MAX < *partition_count + new_count {
+            drop(sessions);
+            self.close_session(now, key);
+            return Err(ErrorCode::ShareSessionLimitReached);
+        }
+        session.epoch = session.epoch.checked_add(1).unwrap_or(1);
+        *partition_count -= session.partitions.len();
+        session.partitions.extend(added);
+        let removed: Vec<_> =
+            forgotten.iter().filter(|partition| session.partitions.remove(partition)).collect();
+        *partition_count += session.partitions.len();
+        let continued = (session.id, session.partitions.iter().copied().collect());
+        drop(sessions);
+        for partition in removed {
+            // The member may still acknowledge the records that it holds.
+            if let Ok(Some(leader)) = self.loaded(now, &key.partition(*partition)) {
+                leader.leave(now, &key.member, false);
+            }
+        }
+        Ok(continued)
+    }
+
+    /// Whether a session is still open. A fetch that outlives its session must not acquire records.
+    pub(crate) fn is_open(&self, key: &MemberKey, session_id: u64) -> bool {
+        self.sessions.lock().by_member.get(key).is_some_and(|session| session.id == session_id)
+    }
+
+    /// Closes a member's session, and releases its records.
+    pub(crate) fn close_session(&self, now: Now, key: &MemberKey) {
+        self.close_if(now, key, |_| true);
+    }
+
+    fn close_if(&self, now: Now, key: &MemberKey, is_meant: impl Fn(u64) -> bool) {
+        let mut sessions = self.sessions.lock();
+        let is_meant = sessions.by_member.get(key).is_some_and(|session| is_meant(session.id));
+        let Some(session) = is_meant.then(|| sessions.remove(key)).flatten() else { return };
+        drop(sessions);
+        session.leave_connection();
+        for partition in session.partitions {
+            let leader = self.leaders.read().get(&key.partition(partition)).cloned();
+            if let Some(leader) = leader {
+                leader.leave(now, &key.member, true);
+            }
+        }
+    }
+}
