@@ -31,7 +31,7 @@ pub use reassignment::{
 pub use removal::{holds_replicas, next_removal, removal_blockers};
 pub use requested_elections::{ElectionError, ElectionType, RequestedElections};
 pub use topics::{
-    META_TOPIC, NewTopic, OFFSETS_TOPIC, PARTITIONS_PER_REQUEST_MAX, PlannedTopic, TRANSACTIONS_TOPIC,
-    TopicDefaults, check_configs, is_internal_topic, is_listed_topic, plan_topic,
+    META_TOPIC, NewTopic, OFFSETS_TOPIC, PARTITIONS_PER_REQUEST_MAX, PlannedTopic, SHARE_STATE_TOPIC,
+    TRANSACTIONS_TOPIC, TopicDefaults, check_configs, is_internal_topic, is_listed_topic, plan_topic,
 };
 pub use withdrawal::{Withdrawal, controller_successor};

@@ -18,10 +18,12 @@ pub const META_TOPIC: &str = "__meta";
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 /// The topic of transactional ids.
 pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
+/// The topic that holds the delivery state of share partitions.
+pub const SHARE_STATE_TOPIC: &str = "__share_group_state";
 
 /// Kafka's and Chronik's internal topics.
 pub(crate) const INTERNAL_TOPICS: &[&str] =
-    &[META_TOPIC, OFFSETS_TOPIC, TRANSACTIONS_TOPIC, "__share_group_state"];
+    &[META_TOPIC, OFFSETS_TOPIC, TRANSACTIONS_TOPIC, SHARE_STATE_TOPIC];
 
 /// Whether a request for all topics returns this one. `__meta` is returned only if requested by name: no client
 /// produces to it or consumes it, and tools would list it among the users' topics.

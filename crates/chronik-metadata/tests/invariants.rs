@@ -80,7 +80,7 @@ fn command() -> impl Strategy<Value = Command> {
             AdmitNode::new(&member).replacing(DiskId(replaced)).into()
         }),
         2 => (node(), 0..6_u128).prop_map(|(id, disk_id)| ForgetNode::new(id, DiskId(disk_id)).into()),
-        1 => ("(transaction|group)\\.version", -1..4_i16)
+        1 => ("(transaction|group|share|streams)\\.version", -1..4_i16)
             .prop_map(|(name, level)| SetFeatureLevel::new(name, level).into()),
         2 => (any::<bool>(), "[ab]?", 2..5_i32).prop_map(|(is_added, name, operation)| {
             let acl = Some(AclMessage {

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use chronik_coordinator::GroupType;
 use chronik_protocol::messages::consumer_group_describe_response::DescribedGroup;
 use chronik_protocol::messages::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse};
 use chronik_security::{Resource as AclResource, ResourceType};
@@ -29,7 +30,7 @@ impl Api for ConsumerGroupDescribe {
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: ConsumerGroupDescribeRequest) {
         let permissions = broker.access_control.permissions(&context);
         let describe = |group_id: &str| {
-            broker.groups.check_consumer_protocol()?;
+            broker.groups.check_protocol(GroupType::Consumer)?;
             let resource = AclResource::group(group_id);
             if !permissions.authorize(Operation::Describe, resource) {
                 return Err(rejection(ResourceType::Group));

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use chronik_coordinator::ResolvedRegex;
+use chronik_coordinator::{GroupType, ResolvedRegex};
 use chronik_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 use chronik_security::{Resource as AclResource, ResourceType};
 use chronik_types::{ErrorCode, Now};
@@ -32,8 +32,10 @@ impl Api for ConsumerGroupHeartbeat {
         Some(RequiredAcl { operation: Operation::Read, resource: Resource::Group });
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: ConsumerGroupHeartbeatRequest) {
-        let checked =
-            broker.groups.check_consumer_protocol().and_then(|()| authorize(broker, &context, &request));
+        let checked = broker
+            .groups
+            .check_protocol(GroupType::Consumer)
+            .and_then(|()| authorize(broker, &context, &request));
         if let Err((error, message)) = checked {
             return reject(context, error, message.to_owned());
         }

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use chronik_controller::{ApiError, OFFSETS_TOPIC, PARTITIONS_PER_REQUEST_MAX, Placer};
+use chronik_controller::{ApiError, OFFSETS_TOPIC, PARTITIONS_PER_REQUEST_MAX, Placer, SHARE_STATE_TOPIC};
 use chronik_metadata::{Command, MetadataImage, TopicImage};
 use chronik_protocol::messages::create_partitions_request::{
     CreatePartitionsAssignment, CreatePartitionsTopic,
@@ -171,6 +171,12 @@ fn plan(
         return Err(ApiError::new(
             ErrorCode::InvalidPartitions,
             "The number of partitions for the offsets topic cannot be changed: groups would lose their offsets.",
+        ));
+    }
+    if wanted.name == SHARE_STATE_TOPIC {
+        return Err(ApiError::new(
+            ErrorCode::InvalidPartitions,
+            "The number of partitions for the share state topic cannot be changed: share groups would lose their state.",
         ));
     }
     let current_count = topic.next_partition().get();

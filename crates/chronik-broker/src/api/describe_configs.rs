@@ -254,7 +254,8 @@ fn describe_group(
     let none = ConfigMap::new();
     let configs = image.group_configs(group_id).map_or(&none, |found| found);
     let values = broker.cluster.configs.values();
-    let defs = GROUP_CONFIGS.iter().filter(|def| wanted(def.name));
+    let defs = GROUP_CONFIGS.iter().filter(|def| !def.is_internal || configs.contains_key(def.name));
+    let defs = defs.filter(|def| wanted(def.name));
     defs.map(|def| DescribeConfigsResourceResult {
         name: def.name.to_owned(),
         config_type: def.allowed.config_type() as i8,

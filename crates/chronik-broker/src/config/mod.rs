@@ -128,6 +128,8 @@ pub struct BrokerConfig {
     pub groups: GroupConfig,
     /// Whether `group.coordinator.rebalance.protocols` includes `consumer`. The protocol also needs `group.version` 1.
     pub consumer_protocol_enabled: bool,
+    /// Whether `group.coordinator.rebalance.protocols` includes `streams`. The protocol also needs `streams.version` 1.
+    pub streams_protocol_enabled: bool,
     /// The settings of share partitions and of the share coordinator.
     pub shares: ShareConfig,
     /// Partitions of `__consumer_offsets` when it is created.
@@ -197,6 +199,7 @@ impl Default for BrokerConfig {
             balance: BalanceConfig::default(),
             groups: GroupConfig::default(),
             consumer_protocol_enabled: true,
+            streams_protocol_enabled: true,
             shares: ShareConfig::default(),
             offsets_topic_num_partitions: 50,
             offsets_topic_replication_factor: 3,

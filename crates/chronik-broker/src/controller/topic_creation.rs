@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use chronik_controller::{
-    ApiError, NewTopic, OFFSETS_TOPIC, Placer, PlannedTopic, TRANSACTIONS_TOPIC, TopicDefaults, plan_topic,
+    ApiError, NewTopic, OFFSETS_TOPIC, Placer, PlannedTopic, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC,
+    TopicDefaults, plan_topic,
 };
 use chronik_metadata::{CommandError, MetadataImage, ProposeError};
 use chronik_types::ErrorCode;
@@ -56,30 +57,44 @@ impl Controller {
             ..Default::default()
         };
         let config = &self.cluster.config;
+        // The last record of each key must be kept forever.
+        let compacted = ("cleanup.policy", "compact".to_owned());
         let (partition_count, replication_factor, segment_bytes, own) = match name {
             OFFSETS_TOPIC => (
                 config.offsets_topic_num_partitions,
                 config.offsets_topic_replication_factor,
                 config.offsets_topic_segment_bytes,
-                vec![("compression.type", "producer".to_owned())],
+                vec![compacted, ("compression.type", "producer".to_owned())],
             ),
             TRANSACTIONS_TOPIC => (
                 config.transaction_state_log_num_partitions,
                 config.transaction_state_log_replication_factor,
                 config.transaction_state_log_segment_bytes,
                 vec![
+                    compacted,
                     ("compression.type", "uncompressed".to_owned()),
                     ("min.insync.replicas", config.transaction_state_log_min_isr.to_string()),
                     // A stale transaction state could commit an aborted transaction.
                     ("unclean.leader.election.enable", "false".to_owned()),
                 ],
             ),
+            SHARE_STATE_TOPIC => (
+                config.shares.state_topic_num_partitions,
+                config.shares.state_topic_replication_factor,
+                config.shares.state_topic_segment_bytes,
+                vec![
+                    // Updates of one key build on each other. The share coordinator deletes those that are obsolete.
+                    ("cleanup.policy", "delete".to_owned()),
+                    ("retention.ms", "-1".to_owned()),
+                    ("retention.bytes", "-1".to_owned()),
+                    ("compression.type", "producer".to_owned()),
+                    ("min.insync.replicas", config.shares.state_topic_min_isr.to_string()),
+                    ("unclean.leader.election.enable", "false".to_owned()),
+                ],
+            ),
             _ => return wanted,
         };
-        // The last record of each key must be kept forever.
-        let configs =
-            [("cleanup.policy", "compact".to_owned()), ("segment.bytes", segment_bytes.to_string())];
-        let configs = configs.into_iter().chain(own);
+        let configs = own.into_iter().chain([("segment.bytes", segment_bytes.to_string())]);
         NewTopic {
             partition_count,
             replication_factor: i16::try_from(placer.clamp_factor(replication_factor.into()))

@@ -1,12 +1,12 @@
-//! Gives the coordinators of consumer groups access to the current metadata image.
+//! Gives the group coordinators access to the current metadata image.
 
 use std::sync::{Arc, Weak};
 
-use chronik_coordinator::{Catalog, GroupOverrides, GroupType};
+use chronik_coordinator::{Catalog, GroupOverrides, GroupType, StreamsOverrides};
 use chronik_metadata::MetadataImage;
 use chronik_types::TopicId;
 
-use super::overrides::group_overrides;
+use super::overrides::{group_overrides, streams_overrides};
 use crate::cluster::Cluster;
 
 /// The reference is weak because the cluster's timers hold the shards.
@@ -34,5 +34,9 @@ impl Catalog for ImageCatalog {
 
     fn overrides(&self, group_type: GroupType, group_id: &str) -> GroupOverrides {
         self.image().map(|image| group_overrides(&image, group_type, group_id)).unwrap_or_default()
+    }
+
+    fn streams_overrides(&self, group_id: &str) -> StreamsOverrides {
+        self.image().map(|image| streams_overrides(&image, group_id)).unwrap_or_default()
     }
 }

@@ -6,7 +6,9 @@
 mod catalog;
 pub(crate) mod overrides;
 pub(crate) mod pattern;
+mod protocols;
 mod reply;
+pub(crate) mod share_settings;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,7 +18,7 @@ use chronik_coordinator::{
     RequestId, Response, SharedCatalog, Topics,
 };
 use chronik_log::AppendOrigin;
-use chronik_metadata::{Delta, GROUP_VERSION, MetadataImage};
+use chronik_metadata::{Delta, MetadataImage};
 use chronik_protocol::messages::ConsumerGroupHeartbeatRequest;
 use chronik_security::{Operation, Resource};
 use chronik_types::{ErrorCode, LeaderEpoch, Now, PartitionIndex, TopicId};
@@ -137,21 +139,6 @@ impl Groups {
     #[cfg(test)]
     pub(crate) fn prioritize_around(&self, group_id: &str, interleaved: impl FnOnce()) {
         self.shards.prioritize_around(&self.partitions, group_id, interleaved);
-    }
-
-    /// Fails, with a message for the client, unless the consumer protocol is enabled here and on all other nodes.
-    pub(crate) fn check_consumer_protocol(&self) -> Result<(), (ErrorCode, &'static str)> {
-        let cluster = &self.partitions.cluster;
-        let message = if !cluster.config.consumer_protocol_enabled {
-            "The consumer group protocol is disabled. Add it to group.coordinator.rebalance.protocols, or use \
-             group.protocol=classic."
-        } else if cluster.metadata.image().feature_level(&GROUP_VERSION) < 1 {
-            "The consumer group protocol needs the feature group.version 1. Upgrade all nodes and the feature, or use \
-             group.protocol=classic."
-        } else {
-            return Ok(());
-        };
-        Err((ErrorCode::UnsupportedVersion, message))
     }
 
     /// Returns the regex that must be resolved before a heartbeat is passed to its coordinator, if any.

@@ -1,40 +1,71 @@
-//! The dynamic configs of consumer groups: those of one group, and the broker's assignment interval.
+//! The dynamic configs that the group coordinator uses: those of one group, and the broker's assignment intervals.
 
-use chronik_coordinator::{GroupOverrides, GroupType};
+use chronik_coordinator::{GroupOverrides, GroupType, StreamsOverrides};
 use chronik_metadata::MetadataImage;
 
 use super::Groups;
-use crate::config::{CONSUMER_ASSIGNMENT_INTERVAL, CONSUMER_HEARTBEAT_INTERVAL, CONSUMER_SESSION_TIMEOUT};
+use crate::config::group_configs::{
+    CONSUMER_TIMING, SHARE_TIMING, STREAMS_INITIAL_DELAY, STREAMS_RACK_AWARE_TAGS, STREAMS_RECOVERY_LAG,
+    STREAMS_STANDBY_REPLICAS, STREAMS_TASK_OFFSET_INTERVAL, STREAMS_TIMING, TimingConfigs,
+};
 
-/// Returns a group's `consumer.*` configs as stored, not yet clamped to the broker's bounds. Costs at most one lookup
-/// of the group, so every heartbeat can call it.
+fn timing_configs(group_type: GroupType) -> &'static TimingConfigs {
+    match group_type {
+        GroupType::Consumer => &CONSUMER_TIMING,
+        GroupType::Share => &SHARE_TIMING,
+        GroupType::Streams => &STREAMS_TIMING,
+    }
+}
+
+/// Returns a group's timing configs as stored, not yet clamped to the broker's bounds. Costs at most one lookup of the
+/// group, so every heartbeat can call it.
 pub(crate) fn group_overrides(
     image: &MetadataImage,
-    _group_type: GroupType,
+    group_type: GroupType,
     group_id: &str,
 ) -> GroupOverrides {
     let Some(configs) = image.group_configs(group_id) else { return GroupOverrides::default() };
+    let defs = timing_configs(group_type);
     GroupOverrides {
-        session_timeout_ms: CONSUMER_SESSION_TIMEOUT.value_in(configs),
-        heartbeat_interval_ms: CONSUMER_HEARTBEAT_INTERVAL.value_in(configs),
-        assignment_interval_ms: CONSUMER_ASSIGNMENT_INTERVAL.value_in(configs),
+        session_timeout_ms: defs.session_timeout.value_in(configs),
+        heartbeat_interval_ms: defs.heartbeat_interval.value_in(configs),
+        assignment_interval_ms: defs.assignment_interval.value_in(configs),
+    }
+}
+
+/// Returns a group's other `streams.*` configs as stored.
+pub(crate) fn streams_overrides(image: &MetadataImage, group_id: &str) -> StreamsOverrides {
+    let Some(configs) = image.group_configs(group_id) else { return StreamsOverrides::default() };
+    StreamsOverrides {
+        standby_replicas: STREAMS_STANDBY_REPLICAS.value_in(configs),
+        initial_rebalance_delay_ms: STREAMS_INITIAL_DELAY.value_in(configs),
+        task_offset_interval_ms: STREAMS_TASK_OFFSET_INTERVAL.value_in(configs),
+        acceptable_recovery_lag: STREAMS_RECOVERY_LAG.value_in(configs),
+        rack_aware_tags: configs
+            .get(STREAMS_RACK_AWARE_TAGS.name)
+            .map(|tags| tags.split_terminator(',').map(str::to_owned).collect()),
     }
 }
 
 impl Groups {
-    /// Passes the effective `group.consumer.assignment.interval.ms` to the coordinators. A dynamic value is clamped,
-    /// because it may have been stored under other bounds.
+    /// Passes the effective `group.*.assignment.interval.ms` to the coordinators. A dynamic value is clamped, because it
+    /// may have been stored under other bounds.
     pub(crate) fn follow_broker_configs(&self) {
         let cluster = &self.partitions.cluster;
-        let given = &cluster.config.groups.consumer.timing;
-        let (min, max) = given.assignment_interval_range_ms.clone().into_inner();
         let values = cluster.configs.values();
-        let dynamic = values.get(CONSUMER_ASSIGNMENT_INTERVAL.broker_synonym);
-        let dynamic = dynamic.and_then(|value| value.parse::<i32>().ok()).map(|ms| ms.max(min).min(max));
-        let interval_ms = dynamic.or(given.assignment_interval_ms);
-        let mut config = self.config();
-        if config.consumer.timing.assignment_interval_ms != interval_ms {
-            config.consumer.timing.assignment_interval_ms = interval_ms;
+        let (mut given, mut config) = (cluster.config.groups.clone(), self.config());
+        let mut has_changed = false;
+        for group_type in [GroupType::Consumer, GroupType::Share, GroupType::Streams] {
+            let given = given.timing_mut(group_type);
+            let (min, max) = given.assignment_interval_range_ms.clone().into_inner();
+            let name = timing_configs(group_type).assignment_interval.broker_synonym();
+            let dynamic = name.and_then(|name| values.get(name)?.parse::<i32>().ok());
+            let interval_ms = dynamic.map(|ms| ms.max(min).min(max)).or(given.assignment_interval_ms);
+            let current_ms = &mut config.timing_mut(group_type).assignment_interval_ms;
+            has_changed |= *current_ms != interval_ms;
+            *current_ms = interval_ms;
+        }
+        if has_changed {
             self.set_config(cluster.clock.now(), &config);
         }
     }

@@ -29,7 +29,6 @@ const COUNT: AllowedValues = AllowedValues::Int(1, i32::MAX);
 const BYTES_PER_SECOND: AllowedValues = AllowedValues::Long(1, i64::MAX);
 /// A replication throttle rate. As in Kafka, no default is shown.
 const THROTTLE: AllowedValues = AllowedValues::Long(0, i64::MAX);
-const INTERVAL: AllowedValues = AllowedValues::Int(0, i32::MAX);
 /// A list of Java classes, which must be empty in Chronik.
 const NO_CLASSES: AllowedValues = AllowedValues::ListOf(&[]);
 
@@ -44,8 +43,6 @@ pub(super) const ACCEPTED_CONFIGS: &[AcceptedConfig] = &[
         Some("1048588"),
         AllowedValues::Int(524_288, i32::MAX),
     ),
-    accepted("group.share.assignment.interval.ms", Some("1000"), INTERVAL),
-    accepted("group.streams.assignment.interval.ms", Some("1000"), INTERVAL),
     accepted("leader.replication.throttled.rate", None, THROTTLE),
     accepted("metric.reporters", Some(""), NO_CLASSES),
     accepted("num.io.threads", Some("8"), COUNT),

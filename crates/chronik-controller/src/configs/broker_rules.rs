@@ -1,5 +1,5 @@
-//! Constraints between broker configs: the rules of Kafka's `KafkaConfig.validateValues`, `DynamicLogConfig` and
-//! `GroupCoordinatorConfig` that apply to Chronik.
+//! Constraints between broker configs: the rules of Kafka's `KafkaConfig.validateValues`, `DynamicLogConfig`,
+//! `GroupCoordinatorConfig` and `ShareGroupConfig` that apply to Chronik.
 
 /// Each cleaner thread needs more than this many bytes of dedupe buffer.
 const DEDUPE_BYTES_PER_THREAD: i64 = 1024 * 1024;
@@ -14,28 +14,60 @@ pub struct BrokerRule {
     holds: fn(i64, i64) -> bool,
 }
 
-/// A rule between two `group.consumer.*` configs.
-macro_rules! consumer_rule {
-    ($one:literal >= $other:literal) => {
-        consumer_rule!($one, "greater than or equal to", $other, |one, other| one >= other)
+/// Rules between the configs that start with a prefix.
+macro_rules! rules {
+    ($prefix:literal: $($one:literal $relation:tt $other:literal),+ $(,)?) => {
+        &[$(BrokerRule {
+            names: [concat!($prefix, $one), concat!($prefix, $other)],
+            requirement: concat!($prefix, $one, " must be ", rules!($relation), " ", $prefix, $other),
+            holds: |one, other| one $relation other,
+        }),+]
     };
-    ($one:literal <= $other:literal) => {
-        consumer_rule!($one, "less than or equal to", $other, |one, other| one <= other)
-    };
-    ($one:literal < $other:literal) => {
-        consumer_rule!($one, "less than", $other, |one, other| one < other)
-    };
-    ($one:literal, $relation:literal, $other:literal, $holds:expr) => {
-        BrokerRule {
-            names: [concat!("group.consumer.", $one), concat!("group.consumer.", $other)],
-            requirement: concat!("group.consumer.", $one, " must be ", $relation, " group.consumer.", $other),
-            holds: $holds,
-        }
+    (>=) => { "greater than or equal to" };
+    (<=) => { "less than or equal to" };
+    (<) => { "less than" };
+}
+
+/// The rules that all types of groups have in common.
+macro_rules! timing_rules {
+    ($prefix:literal) => {
+        rules!($prefix:
+            "max.heartbeat.interval.ms" >= "min.heartbeat.interval.ms",
+            "heartbeat.interval.ms" >= "min.heartbeat.interval.ms",
+            "heartbeat.interval.ms" <= "max.heartbeat.interval.ms",
+            "max.session.timeout.ms" >= "min.session.timeout.ms",
+            "session.timeout.ms" >= "min.session.timeout.ms",
+            "session.timeout.ms" <= "max.session.timeout.ms",
+            "max.assignment.interval.ms" >= "min.assignment.interval.ms",
+            "assignment.interval.ms" >= "min.assignment.interval.ms",
+            "assignment.interval.ms" <= "max.assignment.interval.ms",
+            "heartbeat.interval.ms" < "session.timeout.ms",
+        )
     };
 }
 
-/// All rules.
-pub const BROKER_RULES: &[BrokerRule] = &[
+/// All rules, by subject.
+const BROKER_RULES: &[&[BrokerRule]] = &[
+    LOG_AND_NETWORK_RULES,
+    timing_rules!("group.consumer."),
+    timing_rules!("group.share."),
+    timing_rules!("group.streams."),
+    rules!("group.share.":
+        "max.delivery.count.limit" >= "delivery.count.limit",
+        "delivery.count.limit" >= "min.delivery.count.limit",
+        "max.partition.max.record.locks" >= "partition.max.record.locks",
+        "partition.max.record.locks" >= "min.partition.max.record.locks",
+        "record.lock.duration.ms" >= "min.record.lock.duration.ms",
+        "max.record.lock.duration.ms" >= "record.lock.duration.ms",
+        "max.share.sessions" >= "max.size",
+    ),
+    rules!("group.streams.":
+        "num.standby.replicas" <= "max.standby.replicas",
+        "task.offset.interval.ms" >= "min.task.offset.interval.ms",
+    ),
+];
+
+const LOG_AND_NETWORK_RULES: &[BrokerRule] = &[
     BrokerRule {
         names: ["log.cleaner.dedupe.buffer.size", "log.cleaner.threads"],
         requirement: "log.cleaner.dedupe.buffer.size must be at least 1MB per cleaner thread",
@@ -62,16 +94,6 @@ pub const BROKER_RULES: &[BrokerRule] = &[
         requirement: "log.local.retention.bytes must not be more than log.retention.bytes",
         holds: is_local_within,
     },
-    consumer_rule!("max.heartbeat.interval.ms" >= "min.heartbeat.interval.ms"),
-    consumer_rule!("heartbeat.interval.ms" >= "min.heartbeat.interval.ms"),
-    consumer_rule!("heartbeat.interval.ms" <= "max.heartbeat.interval.ms"),
-    consumer_rule!("max.session.timeout.ms" >= "min.session.timeout.ms"),
-    consumer_rule!("session.timeout.ms" >= "min.session.timeout.ms"),
-    consumer_rule!("session.timeout.ms" <= "max.session.timeout.ms"),
-    consumer_rule!("max.assignment.interval.ms" >= "min.assignment.interval.ms"),
-    consumer_rule!("assignment.interval.ms" >= "min.assignment.interval.ms"),
-    consumer_rule!("assignment.interval.ms" <= "max.assignment.interval.ms"),
-    consumer_rule!("heartbeat.interval.ms" < "session.timeout.ms"),
 ];
 
 /// −2 inherits the total limit and −1 is unlimited. A `local` of 5 is within 7 and within −1; 9 and −1 are not within
@@ -83,7 +105,7 @@ fn is_local_within(local: i64, whole: i64) -> bool {
 impl BrokerRule {
     /// The rules that these values violate. A rule is skipped if `number` returns `None` for either config.
     pub fn violated(number: impl Fn(&str) -> Option<i64>) -> impl Iterator<Item = &'static Self> {
-        BROKER_RULES.iter().filter(move |rule| {
+        BROKER_RULES.iter().copied().flatten().filter(move |rule| {
             let [one, other] = rule.names;
             number(one).zip(number(other)).is_some_and(|(one, other)| !(rule.holds)(one, other))
         })
@@ -115,7 +137,7 @@ mod tests {
             ("log.local.retention.bytes", -1, -1, true),
             ("log.local.retention.bytes", 8, -1, true),
         ] {
-            let rule = BROKER_RULES.iter().find(|rule| rule.names[0] == name).unwrap();
+            let rule = LOG_AND_NETWORK_RULES.iter().find(|rule| rule.names[0] == name).unwrap();
             let number = |requested: &str| match rule.names.iter().position(|name| *name == requested) {
                 Some(0) => Some(one),
                 Some(_) => Some(other),

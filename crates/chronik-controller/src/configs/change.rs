@@ -5,12 +5,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_metadata::{
-    ConfigMap, ConfigResource, GROUP_CONFIGS_FORMAT, MetadataImage, NODES_LEAVING_CONFIG, SetConfig,
+    ConfigMap, ConfigResource, MetadataImage, NODES_LEAVING_CONFIG, SetConfig, group_config_format,
 };
 use chronik_types::{ErrorCode, validate_topic_name};
 
 use super::{
-    BrokerConfigs, BrokerRule, LogLevel, MIN_INSYNC_REPLICAS, ROOT_LOGGER, TopicConfigDef,
+    BrokerConfigs, BrokerRule, GroupConfigDef, LogLevel, MIN_INSYNC_REPLICAS, ROOT_LOGGER, TopicConfigDef,
     check_topic_constraints, is_kafka_broker_config, resource_type,
 };
 use crate::api_error::ApiError;
@@ -319,13 +319,20 @@ impl BrokerConfigs {
         let resource = ConfigResource::Group(name.into());
         let none = ConfigMap::new();
         let current = image.configs(&resource).map_or(&none, |configs| configs);
-        let changed = wanted.apply_to(current, |_| None, not_a_list_message)?;
+        // As in Kafka, a list that the group has not set counts as empty, whatever the broker sets.
+        let default_of = |name: &str| {
+            GroupConfigDef::find(name).filter(|def| def.allowed.is_list()).map(|_| String::new())
+        };
+        let changed = wanted.apply_to(current, default_of, not_a_list_message)?;
         let next = self.normalize_group_configs(&changed).map_err(invalid_config)?;
         let (commands, format) = (changes(&resource, current, &next), image.format_version());
-        if format < GROUP_CONFIGS_FORMAT && !commands.is_empty() {
+        if let Some(SetConfig { key, .. }) =
+            commands.iter().find(|set| format < group_config_format(&set.key))
+        {
             let message = format!(
-                "Group configs require metadata format {GROUP_CONFIGS_FORMAT}, but the cluster uses format \
-                 {format}. Upgrade all nodes and try again."
+                "The group config {key} requires metadata format {}, but the cluster uses format {format}. Upgrade \
+                 all nodes and try again.",
+                group_config_format(key)
             );
             return Err(ApiError::new(ErrorCode::UnsupportedVersion, message));
         }

@@ -1,11 +1,14 @@
-//! Group configs (KIP-848): their definitions, validation and limit.
-//!
-//! Each overrides a `group.consumer.*` broker config for one group, within bounds that are broker configs too.
+//! The validation of group configs (KIP-848), their description, and the limit on groups that have them.
+
+use std::str::FromStr;
 
 use chronik_metadata::{ConfigMap, MetadataImage, group_weight};
 use chronik_types::ErrorCode;
 
 use super::broker::source_of;
+use super::group_configs::{
+    CONSUMER_TIMING, DEAD_LETTER_TOPIC, GROUP_CONFIGS, SHARE_TIMING, STREAMS_ASSIGNOR, STREAMS_TIMING,
+};
 use super::{
     AllowedValues, BrokerConfigs, BrokerValues, ConfigSource, DescribedConfig, PlannedConfigs, Synonym,
     kafka_broker_default, resource_type,
@@ -13,104 +16,100 @@ use super::{
 use crate::api_error::ApiError;
 
 /// The maximum number of groups with configs, counted by [`group_weight`]. A group need not exist to have configs, and
-/// they never expire. At this limit they add about 10 MB at most to each metadata snapshot.
+/// they never expire. At this limit they add about 50 MB at most to each metadata snapshot.
 pub const CONFIGURED_GROUPS_MAX: usize = 20_000;
 
-/// The prefixes of the configs of the group types that Chronik does not have.
-const UNSUPPORTED_GROUP_TYPES: [&str; 2] = ["share", "streams"];
+/// The maximum length of a value. It fits any topic name, and the five client tags that Kafka Streams allows.
+const VALUE_BYTES_MAX: usize = 255;
 
-/// One group config. All are 32-bit integers.
+/// The only task assignor.
+pub(super) const STICKY_ASSIGNOR: &str = "sticky";
+
+/// Where the value for a group without its own comes from.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum GroupDefault {
+    /// The broker config of this name.
+    Broker(&'static str),
+    /// This value.
+    Fixed(&'static str),
+}
+
+/// One group config.
 #[derive(Clone, Copy, Debug)]
 pub struct GroupConfigDef {
     /// Kafka's name.
     pub name: &'static str,
-    /// The broker config that supplies the default.
-    pub broker_synonym: &'static str,
+    pub(super) default: GroupDefault,
     /// The broker configs that hold the minimum and the maximum.
-    bounds: [&'static str; 2],
+    pub(super) bounds: [Option<&'static str>; 2],
     /// The values that are valid with any bounds.
     pub allowed: AllowedValues,
+    /// Whether it is described only for groups that set it.
+    pub is_internal: bool,
     /// The description, in a sentence or two.
     pub documentation: &'static str,
 }
 
-/// `consumer.assignment.interval.ms`.
-pub const CONSUMER_ASSIGNMENT_INTERVAL: GroupConfigDef = GroupConfigDef {
-    name: "consumer.assignment.interval.ms",
-    broker_synonym: "group.consumer.assignment.interval.ms",
-    bounds: ["group.consumer.min.assignment.interval.ms", "group.consumer.max.assignment.interval.ms"],
-    allowed: AllowedValues::Int(0, i32::MAX),
-    documentation: "The minimum time between two target assignments of the group, in milliseconds. If neither \
-                    the group nor the broker sets it, groups of up to 20 members are assigned at once.",
-};
-
-/// `consumer.heartbeat.interval.ms`.
-pub const CONSUMER_HEARTBEAT_INTERVAL: GroupConfigDef = GroupConfigDef {
-    name: "consumer.heartbeat.interval.ms",
-    broker_synonym: "group.consumer.heartbeat.interval.ms",
-    bounds: ["group.consumer.min.heartbeat.interval.ms", "group.consumer.max.heartbeat.interval.ms"],
-    allowed: AllowedValues::Int(1, i32::MAX),
-    documentation: "The heartbeat interval of the group's members, in milliseconds. If neither the group nor \
-                    the broker sets it, the coordinator chooses an interval of at most 5 s.",
-};
-
-/// `consumer.session.timeout.ms`.
-pub const CONSUMER_SESSION_TIMEOUT: GroupConfigDef = GroupConfigDef {
-    name: "consumer.session.timeout.ms",
-    broker_synonym: "group.consumer.session.timeout.ms",
-    bounds: ["group.consumer.min.session.timeout.ms", "group.consumer.max.session.timeout.ms"],
-    allowed: AllowedValues::Int(1, i32::MAX),
-    documentation: "The time without a heartbeat after which a member is removed from the group, in milliseconds.",
-};
-
-/// Every group config, in the order in which Kafka checks their bounds.
-pub const GROUP_CONFIGS: [GroupConfigDef; 3] =
-    [CONSUMER_HEARTBEAT_INTERVAL, CONSUMER_SESSION_TIMEOUT, CONSUMER_ASSIGNMENT_INTERVAL];
-
 impl GroupConfigDef {
     /// This config's value in a group's configs, if it is set.
-    pub fn value_in(&self, configs: &ConfigMap) -> Option<i32> {
+    pub fn value_in<T: FromStr>(&self, configs: &ConfigMap) -> Option<T> {
         configs.get(self.name)?.parse().ok()
     }
 
-    fn find(name: &str) -> Result<&'static Self, String> {
-        GROUP_CONFIGS.iter().find(|def| def.name == name).ok_or_else(|| match name.split_once('.') {
-            Some((kind, _)) if UNSUPPORTED_GROUP_TYPES.contains(&kind) => format!(
-                "Cannot set the group config {name}: {kind} groups are not supported. Remove it from the request."
-            ),
-            Some(_) | None => format!("Unknown group config name: {name}"),
-        })
+    /// The broker config that supplies the default.
+    pub const fn broker_synonym(&self) -> Option<&'static str> {
+        match self.default {
+            GroupDefault::Broker(name) => Some(name),
+            GroupDefault::Fixed(_) => None,
+        }
+    }
+
+    pub(super) fn find(name: &str) -> Option<&'static Self> {
+        GROUP_CONFIGS.iter().find(|def| def.name == name)
+    }
+
+    fn normalize(&self, value: &str) -> Result<String, String> {
+        let (name, value) = (self.name, self.allowed.normalize(self.name, value)?);
+        if VALUE_BYTES_MAX < value.len() {
+            Err(format!("{name} must not be longer than {VALUE_BYTES_MAX} bytes."))
+        } else if name == STREAMS_ASSIGNOR.name && value != STICKY_ASSIGNOR {
+            Err(format!(
+                "{name} '{value}' is not a registered task assignor. Registered assignors are: [{STICKY_ASSIGNOR}]."
+            ))
+        } else if name == DEAD_LETTER_TOPIC.name && value.starts_with("__") {
+            Err(format!("{name}: DLQ topic name must not start with '__'"))
+        } else {
+            Ok(value)
+        }
     }
 }
 
 impl BrokerConfigs {
     /// Validates all configs of a group. Returns them in canonical form, or an error in Kafka's wording.
     pub(super) fn normalize_group_configs(&self, configs: &ConfigMap) -> Result<ConfigMap, String> {
-        let defs: Vec<_> = configs.keys().map(|name| GroupConfigDef::find(name)).collect::<Result<_, _>>()?;
+        let find = |name: &String| {
+            GroupConfigDef::find(name).ok_or_else(|| format!("Unknown group config name: {name}"))
+        };
+        let defs: Vec<_> = configs.keys().map(find).collect::<Result<_, _>>()?;
         let mut normalized = ConfigMap::new();
         for (def, value) in defs.into_iter().zip(configs.values()) {
-            normalized.insert(def.name.to_owned(), def.allowed.normalize(def.name, value)?);
+            normalized.insert(def.name.to_owned(), def.normalize(value)?);
         }
         let values = self.values();
-        let own = |def: &GroupConfigDef| def.value_in(&normalized).map(i64::from);
-        for def in &GROUP_CONFIGS {
-            let Some(value) = own(def) else { continue };
-            let (name, [min, max]) = (def.name, def.bounds);
-            if self.number_or_default(min, &values).is_some_and(|min| value < min) {
-                return Err(format!("{name} must be greater than or equal to {min}"));
-            }
-            if self.number_or_default(max, &values).is_some_and(|max| max < value) {
-                return Err(format!("{name} must be less than or equal to {max}"));
-            }
+        let number = |name: Option<&str>| self.text_or_default(name?, &values)?.parse::<i64>().ok();
+        for def in GROUP_CONFIGS {
+            let Some(value) = def.value_in(&normalized) else { continue };
+            check_bounds(def.name, value, def.bounds.map(number))?;
         }
-        let (session, heartbeat) = (&CONSUMER_SESSION_TIMEOUT, &CONSUMER_HEARTBEAT_INTERVAL);
-        let effective =
-            |def: &GroupConfigDef| own(def).or_else(|| self.number_or_default(def.broker_synonym, &values));
-        if effective(session)
-            .zip(effective(heartbeat))
-            .is_some_and(|(session, heartbeat)| session <= heartbeat)
-        {
-            return Err(format!("{} must be greater than {}", session.name, heartbeat.name));
+        for timing in [&CONSUMER_TIMING, &SHARE_TIMING, &STREAMS_TIMING] {
+            let defs = [&timing.session_timeout, &timing.heartbeat_interval];
+            let is_set = defs.iter().any(|def| normalized.contains_key(def.name));
+            let effective =
+                defs.map(|def| def.value_in(&normalized).or_else(|| number(def.broker_synonym())));
+            if is_set && matches!(effective, [Some(session), Some(heartbeat)] if session <= heartbeat) {
+                let [session, heartbeat] = defs.map(|def| def.name);
+                return Err(format!("{session} must be greater than {heartbeat}"));
+            }
         }
         Ok(normalized)
     }
@@ -128,17 +127,29 @@ impl BrokerConfigs {
             value: Some(value.clone()),
             source: ConfigSource::DynamicGroup,
         });
-        let synonyms: Vec<Synonym> =
-            own.into_iter().chain(self.synonyms(def.broker_synonym, values)).collect();
-        let inherited =
-            || self.number_or_default(def.broker_synonym, values).map(|number| number.to_string());
-        let value = configs.get(def.name).cloned().or_else(inherited);
-        DescribedConfig { value, source: source_of(&synonyms), synonyms }
+        let inherited = def.broker_synonym().into_iter().flat_map(|name| self.synonyms(name, values));
+        let synonyms: Vec<Synonym> = own.into_iter().chain(inherited).collect();
+        let value = configs.get(def.name).map(String::as_str).or_else(|| match def.default {
+            GroupDefault::Broker(name) => self.text_or_default(name, values),
+            GroupDefault::Fixed(value) => Some(value),
+        });
+        DescribedConfig { value: value.map(str::to_owned), source: source_of(&synonyms), synonyms }
     }
 
-    /// A broker config's number, or Kafka's default if this broker has no entry for it.
-    fn number_or_default(&self, name: &str, values: &BrokerValues) -> Option<i64> {
-        self.number(name, values).or_else(|| kafka_broker_default(name)?.parse().ok())
+    /// A broker config's value, or Kafka's default if this broker has no entry for it.
+    fn text_or_default<'a>(&'a self, name: &str, values: &'a BrokerValues) -> Option<&'a str> {
+        values.get(name).or_else(|| self.entry(name)?.value.as_deref()).or_else(|| kafka_broker_default(name))
+    }
+}
+
+fn check_bounds(name: &str, value: i64, bounds: [Option<i64>; 2]) -> Result<(), String> {
+    match bounds {
+        [Some(min), Some(max)] if !(min..=max).contains(&value) => {
+            Err(format!("{name} must be in the range {min} to {max} inclusive."))
+        }
+        [Some(min), None] if value < min => Err(format!("{name} must be greater than or equal to {min}")),
+        [None, Some(max)] if max < value => Err(format!("{name} must be less than or equal to {max}")),
+        _ => Ok(()),
     }
 }
 
@@ -169,7 +180,7 @@ impl<'a> GroupCapacity<'a> {
         self.remaining = self.remaining.checked_sub(group_weight(group_id)).ok_or_else(|| {
             let message = format!(
                 "Cannot add configs to this group: at most {CONFIGURED_GROUPS_MAX} groups can have configs. Delete \
-                 the configs of unused groups, or set the group.consumer.* broker configs instead."
+                 the configs of unused groups, or set the group.* broker configs instead."
             );
             ApiError::new(ErrorCode::PolicyViolation, message)
         })?;

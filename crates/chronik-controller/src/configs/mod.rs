@@ -5,27 +5,28 @@ mod broker;
 mod broker_rules;
 mod change;
 mod group;
+pub mod group_configs;
 mod ignored;
 mod kafka_names;
 mod loggers;
+mod offset_reset;
 mod topic;
 mod values;
 
 pub use broker::{BrokerConfigEntry, BrokerConfigs, DescribedConfig, Synonym, ValuesListener};
-pub use broker_rules::{BROKER_RULES, BrokerRule};
+pub use broker_rules::BrokerRule;
 pub use change::{ConfigChange, ConfigRequest, PlannedConfigs};
-pub use group::{
-    CONFIGURED_GROUPS_MAX, CONSUMER_ASSIGNMENT_INTERVAL, CONSUMER_HEARTBEAT_INTERVAL,
-    CONSUMER_SESSION_TIMEOUT, GROUP_CONFIGS, GroupCapacity, GroupConfigDef,
-};
+pub use group::{CONFIGURED_GROUPS_MAX, GroupCapacity, GroupConfigDef};
+pub use group_configs::GROUP_CONFIGS;
 pub use kafka_names::{
     KafkaBrokerConfig, is_kafka_broker_config, kafka_broker_config, kafka_broker_configs,
     kafka_broker_default,
 };
 pub use loggers::{LogLevel, Loggers, ROOT_LOGGER};
+pub use offset_reset::OffsetReset;
 pub use topic::{
-    AllowedValues, ConfigSource, ConfigType, TOPIC_CONFIGS, TopicCleanup, TopicCompression, TopicConfigDef,
-    TopicOverrides, TopicSettings, check_topic_constraints, effective,
+    AllowedValues, ConfigSource, ConfigType, DEAD_LETTER_TOPIC_ENABLE, TOPIC_CONFIGS, TopicCleanup,
+    TopicCompression, TopicConfigDef, TopicOverrides, TopicSettings, check_topic_constraints, effective,
 };
 pub use values::BrokerValues;
 

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_protocol::records::Compression;
 
-use super::BrokerValues;
+use super::{BrokerValues, OffsetReset};
 
 /// A topic's config overrides, by name. Other configs are inherited from the broker.
 pub type TopicOverrides = BTreeMap<String, String>;
@@ -55,6 +55,14 @@ pub enum AllowedValues {
     Replicas,
     /// A comma-separated list of node ids, which may be empty.
     Nodes,
+    /// Any string.
+    Text,
+    /// A comma-separated list of distinct tag keys, which may be empty.
+    TagKeys,
+    /// An [`OffsetReset`].
+    OffsetReset,
+    /// Only this 32-bit integer, for the reason given.
+    OnlyInt(i32, &'static str),
 }
 
 /// One topic config.
@@ -73,7 +81,7 @@ pub struct TopicConfigDef {
 }
 
 macro_rules! def {
-    ($name:literal, $synonym:expr, $default:literal, $allowed:expr, $documentation:literal) => {
+    ($name:expr, $synonym:expr, $default:literal, $allowed:expr, $documentation:literal) => {
         TopicConfigDef {
             name: $name,
             broker_synonym: $synonym,
@@ -83,6 +91,9 @@ macro_rules! def {
         }
     };
 }
+
+/// The topic config that allows share groups to use a topic as their dead-letter queue.
+pub const DEAD_LETTER_TOPIC_ENABLE: &str = "errors.deadletterqueue.group.enable";
 
 /// Every topic config, by name.
 pub const TOPIC_CONFIGS: &[TopicConfigDef] = &[
@@ -130,6 +141,13 @@ pub const TOPIC_CONFIGS: &[TopicConfigDef] = &[
         "86400000",
         AllowedValues::Long(0, i64::MAX),
         "How long a compacted topic keeps tombstones, in milliseconds."
+    ),
+    def!(
+        DEAD_LETTER_TOPIC_ENABLE,
+        None,
+        "false",
+        AllowedValues::Boolean,
+        "Whether share groups may use the topic as their dead-letter queue."
     ),
     def!(
         "file.delete.delay.ms",
@@ -197,6 +215,17 @@ pub const TOPIC_CONFIGS: &[TopicConfigDef] = &[
         "The maximum time that a record of a compacted topic stays ineligible for compaction, in milliseconds."
     ),
     def!(
+        "max.decompressed.message.bytes",
+        None,
+        "2147483639",
+        AllowedValues::OnlyInt(
+            2_147_483_639,
+            "Chronik has no configurable limit on the decompressed size of a record. Remove it, and limit batches \
+             with max.message.bytes"
+        ),
+        "The maximum decompressed size of a record, in bytes. Chronik accepts only the default, which sets no limit."
+    ),
+    def!(
         "max.message.bytes",
         Some("message.max.bytes"),
         "1048588",
@@ -251,6 +280,22 @@ pub const TOPIC_CONFIGS: &[TopicConfigDef] = &[
         "false",
         AllowedValues::Boolean,
         "Whether segment files are created at full size. Has no effect: Chronik never does this."
+    ),
+    def!(
+        "remote.copy.lag.bytes",
+        Some("log.remote.copy.lag.bytes"),
+        "-1",
+        AllowedValues::Long(-1, i64::MAX),
+        "The bytes that must follow a segment before it is copied to tiered storage. Has no effect: Chronik has no \
+         tiered storage."
+    ),
+    def!(
+        "remote.copy.lag.ms",
+        Some("log.remote.copy.lag.ms"),
+        "0",
+        AllowedValues::Long(-1, i64::MAX),
+        "The age at which a segment is copied to tiered storage, in milliseconds. Has no effect: Chronik has no \
+         tiered storage."
     ),
     def!(
         "remote.log.copy.disable",
@@ -345,18 +390,18 @@ impl TopicConfigDef {
 impl AllowedValues {
     /// Whether the config supports APPEND and SUBTRACT.
     pub const fn is_list(self) -> bool {
-        matches!(self, Self::ListOf(_) | Self::Replicas | Self::Nodes)
+        matches!(self, Self::ListOf(_) | Self::Replicas | Self::Nodes | Self::TagKeys)
     }
 
     /// The config type of these values, for DescribeConfigs.
     pub const fn config_type(self) -> ConfigType {
         match self {
             Self::Boolean | Self::NoTieredStorage => ConfigType::Boolean,
-            Self::Int(..) | Self::GzipLevel => ConfigType::Int,
+            Self::Int(..) | Self::GzipLevel | Self::OnlyInt(..) => ConfigType::Int,
             Self::Long(..) | Self::BrokerRetentionMs => ConfigType::Long,
             Self::Double(..) => ConfigType::Double,
-            Self::OneOf(_) => ConfigType::String,
-            Self::ListOf(_) | Self::Replicas | Self::Nodes => ConfigType::List,
+            Self::OneOf(_) | Self::Text | Self::OffsetReset => ConfigType::String,
+            Self::ListOf(_) | Self::Replicas | Self::Nodes | Self::TagKeys => ConfigType::List,
         }
     }
 
@@ -427,6 +472,10 @@ impl AllowedValues {
                 }
                 Ok(items.join(","))
             }
+            Self::Text => Ok(text.to_owned()),
+            Self::TagKeys => tag_keys(name, text),
+            Self::OffsetReset => text.parse::<OffsetReset>().map(|_| text.to_owned()).map_err(refuse),
+            Self::OnlyInt(only, why) => Self::Int(only, only).normalize(name, value).map_err(|_| refuse(why)),
             Self::Nodes => {
                 let items = text.split(',').map(str::trim).filter(|item| !item.is_empty());
                 let ids: Option<BTreeSet<i32>> =
@@ -448,6 +497,17 @@ impl AllowedValues {
                 }
             }
         }
+    }
+}
+
+fn tag_keys(name: &str, text: &str) -> Result<String, String> {
+    let keys: Vec<&str> = text.split(',').map(str::trim).filter(|_| !text.is_empty()).collect();
+    if keys.iter().collect::<BTreeSet<_>>().len() != keys.len() {
+        Err(format!("{name} must not contain duplicate tag keys."))
+    } else if keys.contains(&"") {
+        Err(format!("Configuration '{name}' values must not be empty."))
+    } else {
+        Ok(keys.join(","))
     }
 }
 

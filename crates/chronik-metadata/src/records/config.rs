@@ -19,8 +19,14 @@ use crate::visits::counted;
 /// Configs of one resource that differ from the defaults, by name.
 pub type ConfigMap = BTreeMap<String, String>;
 
-/// The first format that may hold group configs. Nodes that support only earlier formats would ignore them.
-pub const GROUP_CONFIGS_FORMAT: u32 = 5;
+/// The group configs that format 5 may hold.
+const GROUP_CONFIGS_OF_FORMAT_5: [&str; 3] =
+    ["consumer.assignment.interval.ms", "consumer.heartbeat.interval.ms", "consumer.session.timeout.ms"];
+
+/// The first format that may hold this group config. Nodes that support only earlier formats would ignore it.
+pub fn group_config_format(name: &str) -> u32 {
+    if GROUP_CONFIGS_OF_FORMAT_5.contains(&name) { 5 } else { 6 }
+}
 
 /// A group id counts as one more group for each this many bytes, so that long ids cannot bypass a limit on groups.
 const GROUP_ID_BYTES_PER_WEIGHT: usize = 512;
@@ -81,7 +87,11 @@ impl SetConfig {
 
 impl Record for SetConfig {
     fn format_version(&self, first: u32) -> u32 {
-        if self.resource_type == i32::from(ConfigResource::GROUP) { GROUP_CONFIGS_FORMAT } else { first }
+        if self.resource_type == i32::from(ConfigResource::GROUP) {
+            group_config_format(&self.key)
+        } else {
+            first
+        }
     }
 
     fn apply(&self, draft: &mut Draft<'_>) -> Result<CommandOutput, CommandError> {
@@ -311,10 +321,11 @@ mod tests {
     }
 
     #[test]
-    fn only_group_configs_require_format_5() {
-        let format = |resource| Command::from(SetConfig::new(&resource, "a", None)).format_version();
-        assert_eq!(format(ConfigResource::Group("g".into())), 5);
-        assert_eq!(format(ConfigResource::Topic("g".into())), 1);
+    fn only_group_configs_require_a_later_format() {
+        let format = |resource, key| Command::from(SetConfig::new(&resource, key, None)).format_version();
+        assert_eq!(format(ConfigResource::Group("g".into()), "consumer.session.timeout.ms"), 5);
+        assert_eq!(format(ConfigResource::Group("g".into()), "share.session.timeout.ms"), 6);
+        assert_eq!(format(ConfigResource::Topic("g".into()), "a"), 1);
     }
 
     #[test]

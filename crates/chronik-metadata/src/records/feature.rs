@@ -39,8 +39,17 @@ const TRANSACTION_VERSION: SupportedFeature =
 pub const GROUP_VERSION: SupportedFeature =
     SupportedFeature { name: "group.version", min_level: 0, max_level: 1, format_version: 5 };
 
+/// Level 1 enables share groups (KIP-932), and level 2 their dead-letter queues (KIP-1191).
+pub const SHARE_VERSION: SupportedFeature =
+    SupportedFeature { name: "share.version", min_level: 0, max_level: 2, format_version: 6 };
+
+/// Level 1 enables the streams group protocol (KIP-1071).
+pub const STREAMS_VERSION: SupportedFeature =
+    SupportedFeature { name: "streams.version", min_level: 0, max_level: 1, format_version: 6 };
+
 /// The supported features.
-pub const SUPPORTED_FEATURES: [SupportedFeature; 2] = [TRANSACTION_VERSION, GROUP_VERSION];
+pub const SUPPORTED_FEATURES: [SupportedFeature; 4] =
+    [TRANSACTION_VERSION, GROUP_VERSION, SHARE_VERSION, STREAMS_VERSION];
 
 /// Sets a feature's finalized level.
 #[derive(Clone, PartialEq, Message)]
@@ -184,21 +193,25 @@ mod tests {
     }
 
     #[test]
-    fn group_version_rises_with_format_5_and_leaves_other_levels_unchanged() {
+    fn a_level_rises_with_its_format_and_leaves_other_levels_unchanged() {
         let levels = |image: &MetadataImage| SUPPORTED_FEATURES.map(|feature| image.feature_level(&feature));
         let image = apply(&MetadataImage::default(), SetFormatVersion::new(4));
         let image = apply(&image, SetFeatureLevel::new(TRANSACTION_VERSION.name, 1));
-        assert_eq!(levels(&image), [1, 0]);
+        assert_eq!(levels(&image), [1, 0, 0, 0]);
         let image = apply(&image, SetFormatVersion::new(5));
-        assert_eq!((levels(&image), image.features_changed_at().get()), ([1, 1], 3));
+        assert_eq!((levels(&image), image.features_changed_at().get()), ([1, 1, 0, 0], 3));
         let image = apply(&image, SetFeatureLevel::new(GROUP_VERSION.name, 0));
-        assert_eq!(levels(&MetadataImage::decode_snapshot(&image.encode_snapshot()).unwrap()), [1, 0]);
+        let image = apply(&image, SetFormatVersion::new(6));
+        assert_eq!((levels(&image), image.features_changed_at().get()), ([1, 0, 2, 1], 5));
+        let image = apply(&image, SetFeatureLevel::new(SHARE_VERSION.name, 1));
+        assert_eq!(levels(&MetadataImage::decode_snapshot(&image.encode_snapshot()).unwrap()), [1, 0, 1, 1]);
     }
 
     #[test]
     fn setting_a_level_requires_the_format_of_its_feature() {
         let format = |name: &str| Command::from(SetFeatureLevel::new(name, 0)).format_version();
-        assert_eq!([format("transaction.version"), format("group.version")], [3, 5]);
+        let names = ["transaction.version", "group.version", "share.version", "streams.version"];
+        assert_eq!(names.map(format), [3, 5, 6, 6]);
         assert!(SUPPORTED_FEATURES.iter().all(|feature| feature.format_version <= FORMAT_VERSION_MAX));
     }
 }

@@ -27,9 +27,11 @@ pub use broker::{
     BeginControlledShutdown, BrokerImage, Endpoint, FenceBroker, Incarnation, RegisterBroker, UnfenceBroker,
 };
 pub use cluster::{SetClusterId, SetFormatVersion, cluster_identity, reported_cluster_id};
-pub use config::{ConfigMap, ConfigResource, ExpectedConfig, GROUP_CONFIGS_FORMAT, SetConfig, group_weight};
+pub use config::{ConfigMap, ConfigResource, ExpectedConfig, SetConfig, group_config_format, group_weight};
 pub use credential::{RemoveScramCredential, SetScramCredential, SetSecured};
-pub use feature::{GROUP_VERSION, SUPPORTED_FEATURES, SetFeatureLevel, SupportedFeature};
+pub use feature::{
+    GROUP_VERSION, SHARE_VERSION, STREAMS_VERSION, SUPPORTED_FEATURES, SetFeatureLevel, SupportedFeature,
+};
 pub use member::{AdmitNode, ForgetNode, MemberImage, NODES_LEAVING_CONFIG, RemovedDisk};
 pub use partition::{AssignPartition, PartitionImage, SetPartitionLeader, UpdateIsr};
 pub use producer_ids::AllocateProducerIds;
@@ -157,6 +159,8 @@ records! {
     }
     // No new command: `SetFeatureLevel` may set `group.version`, and `SetConfig` may name a group.
     format 5 {}
+    // No new command: the features `share.version` and `streams.version`, and the configs of these groups.
+    format 6 {}
 }
 
 macro_rules! sections {

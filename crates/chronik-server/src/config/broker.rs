@@ -96,8 +96,9 @@ impl Config {
                 ..BalanceConfig::default()
             },
             groups: self.groups(),
-            shares: chronik_broker::config::ShareConfig::default(),
+            shares: self.shares(),
             consumer_protocol_enabled: self.group_coordinator_rebalance_protocols.consumer,
+            streams_protocol_enabled: self.group_coordinator_rebalance_protocols.streams,
             offsets_topic_num_partitions: self.offsets_topic_num_partitions,
             offsets_topic_replication_factor: self.offsets_topic_replication_factor,
             offsets_topic_segment_bytes: self.offsets_topic_segment_bytes,
@@ -153,6 +154,8 @@ impl Config {
             offsets_retention_ms: to_ms(self.offsets_retention_minutes, MINUTE_MS),
             offsets_retention_check_interval_ms: self.offsets_retention_check_interval_ms,
             consumer: self.consumer_groups(),
+            share: self.share_groups(),
+            streams: self.streams_groups(),
             ..GroupConfig::default()
         }
     }

@@ -1,35 +1,35 @@
-//! The settings of the consumer group protocol (KIP-848).
+//! The settings of the consumer group protocol (KIP-848), and those that all group protocols have.
 
 use chronik_broker::config::{Assignor, ConsumerGroupConfig, MigrationPolicy, Timing};
 
-use super::options::Config;
+use super::options::{Config, option};
 use super::value::{Invalid, Value, ValueType};
 
 /// The protocols that Kafka accepts in `group.coordinator.rebalance.protocols`.
 const PROTOCOLS: &[&str] = &["classic", "consumer", "share", "streams"];
 
 impl Config {
+    /// The settings that all types of groups have, under the prefix `group.TYPE.`.
+    pub(super) fn group_timing(&self, group_type: &str) -> Timing {
+        let spec = |name: &str| option(&format!("group.{group_type}.{name}")).expect("it is in the table");
+        let number =
+            |name: &str| self.values.parse(spec(name).name).expect("it was parsed when it was loaded");
+        let if_set = |name: &str| self.values.is_set(spec(name).name).then(|| number(name));
+        let range = |name: &str| number(&format!("min.{name}"))..=number(&format!("max.{name}"));
+        Timing {
+            session_timeout_ms: number("session.timeout.ms"),
+            session_timeout_range_ms: range("session.timeout.ms"),
+            heartbeat_interval_ms: if_set("heartbeat.interval.ms"),
+            heartbeat_interval_range_ms: range("heartbeat.interval.ms"),
+            assignment_interval_ms: if_set("assignment.interval.ms"),
+            assignment_interval_range_ms: range("assignment.interval.ms"),
+        }
+    }
+
     /// The `group.consumer.*` settings.
     pub(super) fn consumer_groups(&self) -> ConsumerGroupConfig {
-        let if_set = |name: &str, value: i32| self.values.is_set(name).then_some(value);
         ConsumerGroupConfig {
-            timing: Timing {
-                session_timeout_ms: self.group_consumer_session_timeout_ms,
-                session_timeout_range_ms: self.group_consumer_min_session_timeout_ms
-                    ..=self.group_consumer_max_session_timeout_ms,
-                heartbeat_interval_ms: if_set(
-                    "group.consumer.heartbeat.interval.ms",
-                    self.group_consumer_heartbeat_interval_ms,
-                ),
-                heartbeat_interval_range_ms: self.group_consumer_min_heartbeat_interval_ms
-                    ..=self.group_consumer_max_heartbeat_interval_ms,
-                assignment_interval_ms: if_set(
-                    "group.consumer.assignment.interval.ms",
-                    self.group_consumer_assignment_interval_ms,
-                ),
-                assignment_interval_range_ms: self.group_consumer_min_assignment_interval_ms
-                    ..=self.group_consumer_max_assignment_interval_ms,
-            },
+            timing: self.group_timing("consumer"),
             max_size: self.group_consumer_max_size,
             assignors: self.group_consumer_assignors.0.clone(),
             migration_policy: self.group_consumer_migration_policy,
@@ -39,7 +39,7 @@ impl Config {
 }
 
 /// The items of a comma-separated list.
-fn items(text: &str) -> impl Iterator<Item = &str> {
+pub(super) fn items(text: &str) -> impl Iterator<Item = &str> {
     text.split(',').map(str::trim).filter(|item| !item.is_empty())
 }
 
@@ -77,6 +77,8 @@ impl Value for Assignors {
 pub struct RebalanceProtocols {
     /// The consumer protocol.
     pub consumer: bool,
+    /// The streams protocol.
+    pub streams: bool,
 }
 
 impl Value for RebalanceProtocols {
@@ -87,7 +89,7 @@ impl Value for RebalanceProtocols {
         if !items(&text).all(|item| PROTOCOLS.contains(&item)) {
             Err(None)
         } else if has("classic") {
-            Ok(Self { consumer: has("consumer") })
+            Ok(Self { consumer: has("consumer"), streams: has("streams") })
         } else {
             Err(Some("the classic protocol cannot be disabled; add it".to_owned()))
         }

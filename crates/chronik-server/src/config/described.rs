@@ -71,6 +71,8 @@ impl Config {
             "authorizer.class.name" if self.security_config().authorization != Authorization::Off => {
                 AUTHORIZERS[0]
             }
+            // It lacks a default only if `server.properties` has emptied it.
+            "errors.deadletterqueue.topic.name.prefix" => "",
             "num.network.threads" => return Some(self.network_threads().to_string()),
             "num.replica.fetchers" => return Some(self.default_replica_fetchers().to_string()),
             "sasl.enabled.mechanisms" if self.security_mode() == SecurityMode::Off => "",

@@ -13,6 +13,7 @@ mod directory;
 mod docs;
 mod encoding;
 mod external;
+mod group_options;
 mod health;
 mod jaas;
 mod kraft;
@@ -27,8 +28,10 @@ mod quorum;
 mod sasl;
 mod secured;
 mod security;
+mod share_groups;
 mod sources;
 mod ssl;
+mod streams_groups;
 mod timeouts;
 mod tokens;
 mod value;
@@ -60,6 +63,7 @@ pub(crate) use peers::is_loopback;
 pub use peers::{Peer, Peers, PeersError};
 pub(crate) use sasl::CONSOLE_LISTENER;
 pub use security::ListenerSettings;
+pub use streams_groups::TagKeys;
 pub(crate) use tokens::{KeySource, TokenSettings};
 pub use value::{
     AddressLimits, CleanupPolicies, CompressionType, ConsoleAccess, Host, LogFilter, LogFormat, SecurityMode,

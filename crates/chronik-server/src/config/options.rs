@@ -2,7 +2,7 @@
 //!
 //! Flags, environment variables, the file, `--help`, `docs/configuration.md` and the fields of [`Config`] are all
 //! generated from this table. Settings that also exist in Kafka keep their names and meanings, and usually their
-//! defaults.
+//! defaults. The sections on groups are in `group_options.rs`.
 
 use std::path::PathBuf;
 
@@ -16,8 +16,10 @@ use super::advertise::Advertise;
 use super::consumer_groups::{Assignors, RebalanceProtocols};
 use super::contacts::Contacts;
 use super::external::ExternalListeners;
+use super::group_options::with_group_options;
 use super::load::Values;
 use super::peers::{Peer, Peers};
+use super::streams_groups::TagKeys;
 use super::value::{
     AddressLimits, CleanupPolicies, CompressionType, ConsoleAccess, Host, LogFilter, LogFormat, SecurityMode,
     StoreType, TimestampType, Value, ValueType,
@@ -108,7 +110,7 @@ const INT: i64 = i32::MAX as i64;
 /// The largest of Kafka's 64-bit integers.
 const LONG: i64 = i64::MAX;
 
-options! {
+with_group_options! {
     "Node" {
         /// The id of this node. It must be unique in the cluster.
         "node.id" node_id: NodeId = "1" in 0..=INT, alias "broker.id";
@@ -489,70 +491,7 @@ options! {
         /// How long the state of an idle producer is kept to detect duplicates, in milliseconds.
         "producer.id.expiration.ms" producer_id_expiration_ms: i32 = "86400000" in 1..=INT;
     }
-    "Groups" {
-        /// How long the first rebalance of an empty classic group waits for more members, in milliseconds.
-        "group.initial.rebalance.delay.ms" group_initial_rebalance_delay_ms: u64 = "3000" in 0..=INT;
-        /// The minimum session timeout that a member of the classic protocol may request, in milliseconds.
-        "group.min.session.timeout.ms" group_min_session_timeout_ms: i32 = "6000" in 0..=INT;
-        /// The maximum session timeout that a member of the classic protocol may request, in milliseconds.
-        "group.max.session.timeout.ms" group_max_session_timeout_ms: i32 = "1800000" in 1..=INT;
-        /// The maximum number of members in one classic group.
-        "group.max.size" group_max_size: usize = "2147483647" in 1..=INT;
-        /// The maximum size of the metadata committed with an offset.
-        "offset.metadata.max.bytes" offset_metadata_max_bytes: usize = "4096" in 0..=INT;
-        /// How long an offset commit or another group request waits for its records to be replicated, in milliseconds.
-        "offsets.commit.timeout.ms" offsets_commit_timeout_ms: u64 = "5000" in 1..=INT;
-        /// How long the offsets of a group are kept once it has no members, in minutes.
-        "offsets.retention.minutes" offsets_retention_minutes: i32 = "10080" in 1..=INT;
-        /// How often to check for expired offsets, in milliseconds.
-        "offsets.retention.check.interval.ms" offsets_retention_check_interval_ms: u64 = "600000" in 1..=LONG;
-        /// The number of partitions of `__consumer_offsets`. The topic is created on the first lookup of a group
-        /// coordinator; do not change the number afterwards.
-        "offsets.topic.num.partitions" offsets_topic_num_partitions: i32 = "50" in 1..=INT;
-        /// The replication factor of `__consumer_offsets`, capped at the number of nodes.
-        "offsets.topic.replication.factor" offsets_topic_replication_factor: i16 = "3" in 1..=32_767;
-        /// The size of the segments of `__consumer_offsets`, in bytes.
-        "offsets.topic.segment.bytes" offsets_topic_segment_bytes: i32 = "104857600" in 1_048_576..=INT;
-    }
-    "Consumer group protocol" {
-        /// The group protocols that this node serves as a coordinator. `classic` is required. `consumer` also needs the
-        /// feature `group.version` at level 1. `share` and `streams` are accepted, but have no effect.
-        "group.coordinator.rebalance.protocols" group_coordinator_rebalance_protocols: RebalanceProtocols = "classic,consumer,streams";
-        /// The time without a heartbeat after which a member is removed from its consumer group, in milliseconds. The
-        /// group config `consumer.session.timeout.ms` overrides it.
-        "group.consumer.session.timeout.ms" group_consumer_session_timeout_ms: i32 = "45000" in 1..=INT;
-        /// The minimum session timeout that this node or a group config may set, in milliseconds.
-        "group.consumer.min.session.timeout.ms" group_consumer_min_session_timeout_ms: i32 = "45000" in 1..=INT;
-        /// The maximum session timeout that this node or a group config may set, in milliseconds.
-        "group.consumer.max.session.timeout.ms" group_consumer_max_session_timeout_ms: i32 = "60000" in 1..=INT;
-        /// The heartbeat interval of the members of consumer groups, in milliseconds. If it is unset, the interval is
-        /// 200 ms for a member that waits for partitions, and otherwise 500 ms to 5 s, depending on the number of
-        /// members on this node; it is then described and validated as 5000. The group config
-        /// `consumer.heartbeat.interval.ms` overrides it.
-        "group.consumer.heartbeat.interval.ms" group_consumer_heartbeat_interval_ms: i32 = "5000" in 1..=INT, shown "200 to 5000";
-        /// The minimum heartbeat interval that this node or a group config may set, in milliseconds. It does not apply
-        /// if neither sets one.
-        "group.consumer.min.heartbeat.interval.ms" group_consumer_min_heartbeat_interval_ms: i32 = "5000" in 1..=INT;
-        /// The maximum heartbeat interval that this node or a group config may set, in milliseconds.
-        "group.consumer.max.heartbeat.interval.ms" group_consumer_max_heartbeat_interval_ms: i32 = "15000" in 1..=INT;
-        /// The minimum time between two target assignments of a consumer group, in milliseconds. If it is unset, groups
-        /// of up to 20 members are assigned at once. The group config `consumer.assignment.interval.ms` overrides it.
-        "group.consumer.assignment.interval.ms" group_consumer_assignment_interval_ms: i32 = "1000" in 0..=INT, shown "1000, or 0 for up to 20 members";
-        /// The minimum assignment interval that this node or a group config may set, in milliseconds.
-        "group.consumer.min.assignment.interval.ms" group_consumer_min_assignment_interval_ms: i32 = "0" in 0..=INT;
-        /// The maximum assignment interval that this node or a group config may set, in milliseconds.
-        "group.consumer.max.assignment.interval.ms" group_consumer_max_assignment_interval_ms: i32 = "15000" in 0..=INT;
-        /// The maximum number of members in one consumer group.
-        "group.consumer.max.size" group_consumer_max_size: usize = "2147483647" in 1..=INT;
-        /// The assignors that members may select; the first is the default. The class names of Kafka's
-        /// `UniformAssignor` and `RangeAssignor` are accepted too, but no other classes.
-        "group.consumer.assignors" group_consumer_assignors: Assignors = "uniform,range";
-        /// Which conversions a group with members may undergo: `upgrade` from a classic group to a consumer group,
-        /// `downgrade` for the reverse, `bidirectional` for both, or `disabled`. An empty group always converts.
-        "group.consumer.migration.policy" group_consumer_migration_policy: MigrationPolicy = "bidirectional";
-        /// How often a subscribed regular expression is resolved again if no topic or ACL changes, in milliseconds.
-        "group.consumer.regex.refresh.interval.ms" group_consumer_regex_refresh_interval_ms: u64 = "600000" in 10_000..=INT;
-    }
+    @groups
     "Transactions" {
         /// The maximum transaction timeout that a producer may request, in milliseconds. A transaction that exceeds its
         /// timeout is aborted.
@@ -673,6 +612,8 @@ const DYNAMIC: &[&str] = &[
     "cluster.move.bytes.per.second",
     "cluster.replace.after.ms",
     "group.consumer.assignment.interval.ms",
+    "group.share.assignment.interval.ms",
+    "group.streams.assignment.interval.ms",
     "log.cleaner.backoff.ms",
     "log.cleaner.dedupe.buffer.size",
     "log.cleaner.io.buffer.load.factor",

@@ -11,8 +11,8 @@ use crate::tests::authorization::{acl, connect_as};
 
 const SESSION: &str = "consumer.session.timeout.ms";
 const HEARTBEAT: &str = "consumer.heartbeat.interval.ms";
-const ASSIGNMENT: &str = "consumer.timing.assignment.interval.ms";
-const BROKER_ASSIGNMENT: &str = "group.consumer.timing.assignment.interval.ms";
+const ASSIGNMENT: &str = "consumer.assignment.interval.ms";
+const BROKER_ASSIGNMENT: &str = "group.consumer.assignment.interval.ms";
 
 fn apply(fixture: &Fixture, command: impl Into<Command>) {
     let batch = CommandBatch::new(vec![command.into()]);

@@ -6,9 +6,9 @@ use chronik_types::{LogIndex, NodeId, Term};
 use super::*;
 use crate::configs::{BrokerConfigEntry, ConfigChange, ConfigRequest, ConfigType};
 
-const SESSION: &str = CONSUMER_SESSION_TIMEOUT.name;
-const HEARTBEAT: &str = CONSUMER_HEARTBEAT_INTERVAL.name;
-const ASSIGNMENT: &str = CONSUMER_ASSIGNMENT_INTERVAL.name;
+const SESSION: &str = CONSUMER_TIMING.session_timeout.name;
+const HEARTBEAT: &str = CONSUMER_TIMING.heartbeat_interval.name;
+const ASSIGNMENT: &str = CONSUMER_TIMING.assignment_interval.name;
 
 struct Cluster {
     image: MetadataImage,
@@ -69,7 +69,8 @@ fn valid_configs_are_stored_in_canonical_form() {
         .unwrap();
     let stored = cluster.image.group_configs("g").unwrap();
     assert_eq!(stored[SESSION], "60000");
-    assert_eq!(GROUP_CONFIGS.map(|def| def.value_in(stored)), [Some(5_000), Some(60_000), Some(0)]);
+    let numbers: Vec<i32> = GROUP_CONFIGS.iter().filter_map(|def| def.value_in(stored)).collect();
+    assert_eq!(numbers, [5_000, 60_000, 0]);
     cluster.alter("g", &[(SESSION, None), (HEARTBEAT, None), (ASSIGNMENT, None), ("share.x", None)]).unwrap();
     assert_eq!(cluster.image.group_configs("g"), None);
 }
@@ -78,22 +79,36 @@ fn valid_configs_are_stored_in_canonical_form() {
 fn invalid_configs_are_rejected_with_their_cause() {
     let cluster = Cluster::new(5, &[]);
     for (name, value, ending) in [
-        (SESSION, "44999", "greater than or equal to group.consumer.min.session.timeout.ms"),
-        (SESSION, "60001", "less than or equal to group.consumer.max.session.timeout.ms"),
-        (HEARTBEAT, "4999", "greater than or equal to group.consumer.min.heartbeat.interval.ms"),
-        (HEARTBEAT, "15001", "less than or equal to group.consumer.max.heartbeat.interval.ms"),
-        (ASSIGNMENT, "15001", "less than or equal to group.consumer.max.assignment.interval.ms"),
+        (SESSION, "44999", "must be in the range 45000 to 60000 inclusive."),
+        (SESSION, "60001", "must be in the range 45000 to 60000 inclusive."),
+        (HEARTBEAT, "4999", "must be in the range 5000 to 15000 inclusive."),
+        (ASSIGNMENT, "15001", "must be in the range 0 to 15000 inclusive."),
         (ASSIGNMENT, "-1", "Value must be at least 0"),
         (SESSION, "0", "Value must be at least 1"),
         (SESSION, "2147483648", "Not a number of type INT"),
         (SESSION, "", "Not a number of type INT"),
         ("consumer.other", "1", "Unknown group config name: consumer.other"),
-        ("share.isolation.level", "x", "share groups are not supported. Remove it from the request."),
+        ("share.record.lock.duration.ms", "999", "Value must be at least 1000"),
+        ("share.record.lock.duration.ms", "14999", "must be in the range 15000 to 60000 inclusive."),
+        ("share.delivery.count.limit", "11", "must be in the range 2 to 10 inclusive."),
+        ("share.partition.max.record.locks", "4001", "must be in the range 100 to 4000 inclusive."),
         (
-            "streams.num.standby.replicas",
-            "1",
-            "streams groups are not supported. Remove it from the request.",
+            "share.isolation.level",
+            "READ_COMMITTED",
+            "String must be one of: read_committed, read_uncommitted",
         ),
+        ("share.auto.offset.reset", "none", "'by_duration:<PnDTnHnMn.nS.>'."),
+        ("share.renew.acknowledge.enable", "1", "Expected value to be either true or false"),
+        ("streams.heartbeat.interval.ms", "15001", "must be in the range 5000 to 15000 inclusive."),
+        ("streams.num.standby.replicas", "3", "must be less than or equal to 2"),
+        ("streams.num.warmup.replicas", "21", "must be less than or equal to 20"),
+        ("streams.task.offset.interval.ms", "14999", "must be greater than or equal to 15000"),
+        ("streams.acceptable.recovery.lag", "-1", "Value must be at least 0"),
+        ("streams.rack.aware.assignment.tags", "a, b,a", "must not contain duplicate tag keys."),
+        ("streams.rack.aware.assignment.tags", "a,", "values must not be empty."),
+        ("streams.assignor.name", "other", "Registered assignors are: [sticky]."),
+        ("errors.deadletterqueue.topic.name", " __dlq", "must not start with '__'"),
+        ("errors.deadletterqueue.topic.name", &"x".repeat(256), "must not be longer than 255 bytes."),
     ] {
         let error = cluster.plan("g", &[(name, Some(value))]).unwrap_err();
         assert_eq!(error.code, ErrorCode::InvalidConfig, "{error:?}");
@@ -122,6 +137,45 @@ fn configs_are_rejected_before_format_5() {
 }
 
 #[test]
+fn configs_that_format_5_lacks_are_rejected_before_format_6() {
+    for name in ["share.renew.acknowledge.enable", "consumer.assignor.offload.enable", DEAD_LETTER_TOPIC.name]
+    {
+        let changes = [(SESSION, Some("50000")), (name, Some("true"))];
+        let error = Cluster::new(5, &[]).plan("g", &changes).unwrap_err();
+        assert_eq!(error.code, ErrorCode::UnsupportedVersion);
+        assert!(error.message.contains(&format!("{name} requires metadata format 6")), "{error:?}");
+        Cluster::new(6, &[]).plan("g", &changes).unwrap();
+    }
+}
+
+#[test]
+fn every_config_accepts_its_default_and_names_broker_configs_of_kafka() {
+    let mut cluster = Cluster::new(6, &[]);
+    for def in GROUP_CONFIGS {
+        let described = cluster.configs.describe_group(def, &ConfigMap::new(), &cluster.configs.values());
+        let default = described.value.unwrap();
+        cluster.alter("g", &[(def.name, Some(&default))]).unwrap();
+        assert_eq!(cluster.image.group_configs("g").unwrap()[def.name], default);
+        assert!(def.bounds.into_iter().flatten().all(|name| kafka_broker_default(name).is_some()), "{def:?}");
+    }
+    assert_eq!(cluster.image.group_configs("g").unwrap().len(), GROUP_CONFIGS.len());
+}
+
+#[test]
+fn each_type_of_group_has_its_own_bounds_and_heartbeat_interval() {
+    for group_type in ["share", "streams"] {
+        let cluster = Cluster::new(6, &[(&format!("group.{group_type}.min.session.timeout.ms"), "1")]);
+        let session = format!("{group_type}.session.timeout.ms");
+        cluster.plan("g", &[(&session, Some("5001"))]).unwrap();
+        cluster.plan("g", &[(SESSION, Some("5001"))]).unwrap_err();
+        assert_eq!(
+            cluster.plan("g", &[(&session, Some("5000"))]).unwrap_err().message,
+            format!("{session} must be greater than {group_type}.heartbeat.interval.ms")
+        );
+    }
+}
+
+#[test]
 fn a_config_is_described_with_its_broker_synonyms() {
     use ConfigSource::{Default, DynamicGroup, StaticBroker};
     let mut cluster = Cluster::new(5, &[("group.consumer.session.timeout.ms", "46000")]);
@@ -133,14 +187,14 @@ fn a_config_is_described_with_its_broker_synonyms() {
     };
     let (own, none) = (cluster.image.group_configs("g").unwrap(), ConfigMap::new());
     assert_eq!(
-        describe(&CONSUMER_SESSION_TIMEOUT, own),
+        describe(&CONSUMER_TIMING.session_timeout, own),
         ("50000".to_owned(), DynamicGroup, vec![DynamicGroup, StaticBroker, Default])
     );
     assert_eq!(
-        describe(&CONSUMER_SESSION_TIMEOUT, &none),
+        describe(&CONSUMER_TIMING.session_timeout, &none),
         ("46000".to_owned(), StaticBroker, vec![StaticBroker, Default])
     );
-    assert_eq!(describe(&CONSUMER_HEARTBEAT_INTERVAL, own), ("5000".to_owned(), Default, Vec::new()));
+    assert_eq!(describe(&CONSUMER_TIMING.heartbeat_interval, own), ("5000".to_owned(), Default, Vec::new()));
 }
 
 #[test]

@@ -159,9 +159,11 @@ impl KafkaSettings {
                 "-1".clone_into(&mut setting.text);
             }
         }
-        if self.0.get("log.cleanup.policy").is_some_and(|setting| setting.text.is_empty()) {
-            // Without a policy, Kafka keeps all records.
-            values.set_default("log.cleanup.policy", "");
+        // Without a policy, Kafka keeps all records. Without a prefix, it allows any name.
+        for name in ["log.cleanup.policy", "errors.deadletterqueue.topic.name.prefix"] {
+            if self.0.get(name).is_some_and(|setting| setting.text.is_empty()) {
+                values.set_default(name, "");
+            }
         }
         let flush_default = verdicts::FLUSH_SCHEDULER_INTERVAL;
         if self.get("log.flush.interval.ms").is_none() {

@@ -1,0 +1,257 @@
+//! The group configs of Kafka 4.4.
+//!
+//! Most override the broker config of the same name with the prefix `group.`, within bounds that are broker configs
+//! too. A group may have the configs of any type of group; only those of its own type apply.
+
+use super::AllowedValues;
+use super::group::{GroupConfigDef, GroupDefault, STICKY_ASSIGNOR};
+
+/// A config that overrides a broker config, without bounds.
+macro_rules! inherited {
+    ($type:literal, $name:literal, $allowed:expr, $documentation:literal) => {
+        GroupConfigDef {
+            default: GroupDefault::Broker(concat!("group.", $type, ".", $name)),
+            ..fixed(concat!($type, ".", $name), "", $allowed, $documentation)
+        }
+    };
+}
+
+/// An integer that overrides a broker config, within the broker configs with the prefixes `min.` and `max.`.
+macro_rules! bounded {
+    ($type:literal, $name:literal, $min:literal, $documentation:literal) => {
+        GroupConfigDef {
+            bounds: [
+                Some(concat!("group.", $type, ".min.", $name)),
+                Some(concat!("group.", $type, ".max.", $name)),
+            ],
+            ..inherited!($type, $name, AllowedValues::Int($min, i32::MAX), $documentation)
+        }
+    };
+}
+
+/// A config without a broker config.
+const fn fixed(
+    name: &'static str,
+    default: &'static str,
+    allowed: AllowedValues,
+    documentation: &'static str,
+) -> GroupConfigDef {
+    let default = GroupDefault::Fixed(default);
+    GroupConfigDef { name, default, bounds: [None; 2], allowed, is_internal: false, documentation }
+}
+
+/// The configs that all types of groups have.
+#[derive(Clone, Copy, Debug)]
+pub struct TimingConfigs {
+    /// `heartbeat.interval.ms`.
+    pub heartbeat_interval: GroupConfigDef,
+    /// `session.timeout.ms`.
+    pub session_timeout: GroupConfigDef,
+    /// `assignment.interval.ms`.
+    pub assignment_interval: GroupConfigDef,
+    assignor_offload: GroupConfigDef,
+}
+
+macro_rules! timing {
+    ($type:literal) => {
+        TimingConfigs {
+            heartbeat_interval: bounded!(
+                $type,
+                "heartbeat.interval.ms",
+                1,
+                "The heartbeat interval of the group's members, in milliseconds. If neither the group nor the broker \
+                 sets it, the coordinator chooses an interval of at most 5 s."
+            ),
+            session_timeout: bounded!(
+                $type,
+                "session.timeout.ms",
+                1,
+                "The time without a heartbeat after which a member is removed from the group, in milliseconds."
+            ),
+            assignment_interval: bounded!(
+                $type,
+                "assignment.interval.ms",
+                0,
+                "The minimum time between two target assignments of the group, in milliseconds. If neither the group \
+                 nor the broker sets it, groups of up to 20 members are assigned at once."
+            ),
+            assignor_offload: GroupConfigDef {
+                is_internal: true,
+                ..inherited!(
+                    $type,
+                    "assignor.offload.enable",
+                    AllowedValues::Boolean,
+                    "Whether the assignor runs on a background thread. Has no effect: Chronik decides this itself."
+                )
+            },
+        }
+    };
+}
+
+/// The `consumer.*` configs.
+pub const CONSUMER_TIMING: TimingConfigs = timing!("consumer");
+/// The same configs for share groups.
+pub const SHARE_TIMING: TimingConfigs = timing!("share");
+/// The same configs for streams groups.
+pub const STREAMS_TIMING: TimingConfigs = timing!("streams");
+
+/// `share.record.lock.duration.ms`.
+pub const SHARE_LOCK_DURATION: GroupConfigDef = bounded!(
+    "share",
+    "record.lock.duration.ms",
+    1000,
+    "How long a member may hold a record before it is delivered again, in milliseconds."
+);
+
+/// `share.delivery.count.limit`.
+pub const SHARE_DELIVERY_COUNT_LIMIT: GroupConfigDef =
+    bounded!("share", "delivery.count.limit", 2, "How often a record is delivered before it is archived.");
+
+/// `share.partition.max.record.locks`.
+pub const SHARE_RECORD_LOCKS: GroupConfigDef = bounded!(
+    "share",
+    "partition.max.record.locks",
+    100,
+    "The maximum number of records of one partition that are in flight."
+);
+
+/// `share.auto.offset.reset`.
+pub const SHARE_OFFSET_RESET: GroupConfigDef = fixed(
+    "share.auto.offset.reset",
+    "latest",
+    AllowedValues::OffsetReset,
+    "Where the group starts in a partition that it has not read: earliest, latest, or an ISO 8601 duration before \
+     now, such as by_duration:PT12H.",
+);
+
+/// `share.isolation.level`.
+pub const SHARE_ISOLATION_LEVEL: GroupConfigDef = fixed(
+    "share.isolation.level",
+    "read_uncommitted",
+    AllowedValues::OneOf(&["read_committed", "read_uncommitted"]),
+    "Whether the records of open and aborted transactions are delivered (read_uncommitted) or not (read_committed).",
+);
+
+/// `share.renew.acknowledge.enable`.
+pub const SHARE_RENEWAL: GroupConfigDef = fixed(
+    "share.renew.acknowledge.enable",
+    "true",
+    AllowedValues::Boolean,
+    "Whether members may renew the locks of their records.",
+);
+
+/// `errors.deadletterqueue.topic.name`.
+pub const DEAD_LETTER_TOPIC: GroupConfigDef = fixed(
+    "errors.deadletterqueue.topic.name",
+    "",
+    AllowedValues::Text,
+    "The topic in which a share group reports records that are rejected or reach the delivery count limit. If it is \
+     empty, the group has no dead-letter queue.",
+);
+
+/// `errors.deadletterqueue.copy.record.enable`.
+pub const DEAD_LETTER_COPY: GroupConfigDef = fixed(
+    "errors.deadletterqueue.copy.record.enable",
+    "false",
+    AllowedValues::Boolean,
+    "Whether records in the dead-letter queue contain the original key and value.",
+);
+
+/// `streams.num.standby.replicas`.
+pub const STREAMS_STANDBY_REPLICAS: GroupConfigDef = GroupConfigDef {
+    bounds: [None, Some("group.streams.max.standby.replicas")],
+    ..inherited!(
+        "streams",
+        "num.standby.replicas",
+        AllowedValues::Int(0, i32::MAX),
+        "The number of standby replicas of each stateful task."
+    )
+};
+
+/// `streams.initial.rebalance.delay.ms`.
+pub const STREAMS_INITIAL_DELAY: GroupConfigDef = inherited!(
+    "streams",
+    "initial.rebalance.delay.ms",
+    AllowedValues::Int(0, i32::MAX),
+    "How long an empty group waits for more members before it assigns tasks, in milliseconds."
+);
+
+/// `streams.task.offset.interval.ms`.
+pub const STREAMS_TASK_OFFSET_INTERVAL: GroupConfigDef = GroupConfigDef {
+    bounds: [Some("group.streams.min.task.offset.interval.ms"), None],
+    is_internal: true,
+    ..inherited!(
+        "streams",
+        "task.offset.interval.ms",
+        AllowedValues::Int(1, i32::MAX),
+        "How often members report the offsets of their tasks, in milliseconds."
+    )
+};
+
+const STREAMS_WARMUP_REPLICAS: GroupConfigDef = GroupConfigDef {
+    bounds: [None, Some("group.streams.max.warmup.replicas")],
+    is_internal: true,
+    ..inherited!(
+        "streams",
+        "num.warmup.replicas",
+        AllowedValues::Int(0, i32::MAX),
+        "The maximum number of warm-up tasks. Has no effect: the sticky assignor assigns none."
+    )
+};
+
+/// `streams.acceptable.recovery.lag`.
+pub const STREAMS_RECOVERY_LAG: GroupConfigDef = GroupConfigDef {
+    is_internal: true,
+    ..inherited!(
+        "streams",
+        "acceptable.recovery.lag",
+        AllowedValues::Long(0, i64::MAX),
+        "The changelog lag up to which members consider a task caught up, in offsets."
+    )
+};
+
+/// `streams.rack.aware.assignment.tags`.
+pub const STREAMS_RACK_AWARE_TAGS: GroupConfigDef = inherited!(
+    "streams",
+    "rack.aware.assignment.tags",
+    AllowedValues::TagKeys,
+    "The keys of the client tags that members are expected to have."
+);
+
+pub(super) const STREAMS_ASSIGNOR: GroupConfigDef = fixed(
+    "streams.assignor.name",
+    STICKY_ASSIGNOR,
+    AllowedValues::Text,
+    "The group's task assignor. Chronik has only the sticky assignor.",
+);
+
+/// Every group config, in the order in which Kafka checks their bounds.
+pub const GROUP_CONFIGS: &[GroupConfigDef] = &[
+    CONSUMER_TIMING.heartbeat_interval,
+    CONSUMER_TIMING.session_timeout,
+    CONSUMER_TIMING.assignment_interval,
+    CONSUMER_TIMING.assignor_offload,
+    SHARE_TIMING.heartbeat_interval,
+    SHARE_TIMING.session_timeout,
+    SHARE_LOCK_DURATION,
+    SHARE_DELIVERY_COUNT_LIMIT,
+    SHARE_RECORD_LOCKS,
+    SHARE_TIMING.assignment_interval,
+    SHARE_TIMING.assignor_offload,
+    SHARE_OFFSET_RESET,
+    SHARE_ISOLATION_LEVEL,
+    SHARE_RENEWAL,
+    STREAMS_TIMING.heartbeat_interval,
+    STREAMS_TIMING.session_timeout,
+    STREAMS_STANDBY_REPLICAS,
+    STREAMS_TIMING.assignment_interval,
+    STREAMS_TIMING.assignor_offload,
+    STREAMS_INITIAL_DELAY,
+    STREAMS_TASK_OFFSET_INTERVAL,
+    STREAMS_WARMUP_REPLICAS,
+    STREAMS_RECOVERY_LAG,
+    STREAMS_RACK_AWARE_TAGS,
+    STREAMS_ASSIGNOR,
+    DEAD_LETTER_TOPIC,
+    DEAD_LETTER_COPY,
+];
