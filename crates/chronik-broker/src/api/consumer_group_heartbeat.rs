@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use chronik_coordinator::ResolvedRegex;
+use chronik_coordinator::{GroupType, ResolvedRegex};
 use chronik_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 use chronik_security::{Resource as AclResource, ResourceType};
 use chronik_types::{ErrorCode, Now};
@@ -32,7 +32,7 @@ impl Api for ConsumerGroupHeartbeat {
         Some(RequiredAcl { operation: Operation::Read, resource: Resource::Group });
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: ConsumerGroupHeartbeatRequest) {
-        let checked = broker.groups.check_consumer_protocol().and_then(|()| {
+        let checked = broker.groups.check_protocol(GroupType::Consumer).and_then(|()| {
             authorize(broker, &context, &request.group_id, request.subscribed_topic_names.as_deref())
         });
         if let Err((error, message)) = checked {
