@@ -1,7 +1,8 @@
 // Encodes every message in every version with Apache Kafka's own classes. The header of messages.txt gives the format.
 //
-// Arguments: the directory of Chronik's schemas, which lists the messages to cover, and the output file. Versions,
-// fields and types come from the schemas and classes in Kafka's jars.
+// Arguments: the directory of Chronik's schemas, which lists the structs to cover, and the output file. Versions,
+// fields and types come from the schemas and classes in Kafka's jars. If Chronik has several structs for one message,
+// each gets its own lines, and the older ones end at the last version of their Chronik schema.
 
 import com.fasterxml.jackson.core.json.JsonReadFeature;
 import com.fasterxml.jackson.databind.JsonNode;
@@ -27,6 +28,7 @@ import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
+import java.util.Comparator;
 import java.util.HexFormat;
 import java.util.List;
 import java.util.Map;
@@ -51,6 +53,33 @@ public class GoldenMessages {
         "org.apache.kafka.server.log.remote.metadata.storage.generated");
     static final String[] WORDS = {
         "a", "orders", "group-1", "x.y_z", "\u00fcml\u00e4ut", "\u4e2d\u6587", "\ud83d\ude80", "\"q\\", "0"};
+
+    /** Top-level fields that Kafka renamed after Chronik released the struct: Kafka's name, then the struct's. */
+    static final Map<String, Map<String, String>> RENAMED_FIELDS = Map.of(
+        "TxnOffsetCommitRequest", Map.of("generationIdOrMemberEpoch", "generationId"),
+        "StreamsGroupHeartbeatResponse", Map.of("acceptableRecoveryLagLegacy", "acceptableRecoveryLag"));
+    /** Top-level tagged fields that Kafka added after Chronik released the struct, which must skip them. */
+    static final Map<String, List<String>> SKIPPED_FIELDS = Map.of(
+        "StreamsGroupMetadataValue", List.of("storedDescriptionTopologyEpoch", "failedDescriptionTopologyEpoch"));
+
+    /** One of Chronik's structs: its name, Kafka's name of the message, and the last version in its schema. */
+    record Struct(String name, String message, int last) {
+        /** Parses a line of a Chronik schema, or returns null if it does not begin a message. */
+        static Struct parse(String line) {
+            List<String> words = List.of(line.split(" "));
+            String message = switch (words.get(0)) {
+                case "request" -> words.get(2) + "Request";
+                case "response" -> words.get(2) + "Response";
+                case "header", "data" -> words.get(1);
+                case "record-key", "record-value" -> words.get(2);
+                default -> null;
+            };
+            if (message == null) return null;
+            String suffix = words.contains("suffix") ? words.get(words.indexOf("suffix") + 1) : "";
+            Versions versions = Versions.parse(TextNode.valueOf(words.get(words.indexOf("flex") - 1)));
+            return new Struct(message + suffix, message, versions.last());
+        }
+    }
 
     /** Whether generated values are random, minimal or maximal. */
     enum Lean { RANDOM, LOW, HIGH }
@@ -102,11 +131,9 @@ public class GoldenMessages {
                 JsonNode versions = field.has("versions") ? field.get("versions") : field.get("taggedVersions");
                 if (!Versions.parse(versions).has(version)) continue;
                 if (tagged && (lean == Lean.LOW || lean == Lean.RANDOM && random.nextBoolean())) continue;
-                String name = field.get("name").asText();
-                String key = Character.toLowerCase(name.charAt(0)) + name.substring(1);
                 boolean nullable = Versions.parse(field.get("nullableVersions")).has(version);
                 boolean isNull = nullable && (lean == Lean.LOW || lean == Lean.RANDOM && random.nextInt(4) == 0);
-                node.set(key, isNull ? NullNode.instance : value(field.get("type").asText(), version));
+                node.set(key(field), isNull ? NullNode.instance : value(field.get("type").asText(), version));
             }
             return node;
         }
@@ -121,7 +148,7 @@ public class GoldenMessages {
                 Versions versions = Versions.parse(field.has("versions") ? field.get("versions") : field.get("taggedVersions"));
                 boolean tagged = Versions.parse(field.get("taggedVersions")).has(last);
                 if (!versions.has(last)) continue;
-                String key = Character.toLowerCase(name.charAt(0)) + name.substring(1);
+                String key = key(field);
                 boolean isTarget = struct.equals(targetStruct) && name.equals(targetField);
                 if (isTarget) {
                     node.set(key, value(type, last));
@@ -208,21 +235,27 @@ public class GoldenMessages {
         }
     }
 
-    /** A message class of Kafka, with its schema and JSON converter. */
+    /** The message class of Kafka for one of Chronik's structs, with its schema and JSON converter. */
     static final class Subject {
         final String name;
+        final short last;
         final Class<?> type;
         final Method read;
         final Method write;
         final JsonNode schema;
 
-        Subject(String name) throws Exception {
-            this.name = name;
-            this.type = find(name);
+        Subject(Struct struct, boolean isNewest) throws Exception {
+            this.name = struct.name();
+            this.type = find(struct.message());
+            this.last = isNewest ? fresh().highestSupportedVersion() : (short) struct.last();
             Class<?> converter = Class.forName(type.getName() + "JsonConverter");
             this.read = converter.getMethod("read", JsonNode.class, short.class);
             this.write = converter.getMethod("write", type, short.class, boolean.class);
-            this.schema = schema(name);
+            this.schema = schema(struct.message());
+            List<String> skipped = SKIPPED_FIELDS.getOrDefault(name, List.of());
+            for (var fields = orEmpty(schema.get("fields")).iterator(); fields.hasNext();) {
+                if (skipped.contains(key(fields.next()))) fields.remove();
+            }
         }
 
         static Class<?> find(String name) throws ClassNotFoundException {
@@ -264,6 +297,12 @@ public class GoldenMessages {
         return node == null ? NODES.arrayNode() : node;
     }
 
+    /** The name of a field in JSON. */
+    static String key(JsonNode field) {
+        String name = field.get("name").asText();
+        return Character.toLowerCase(name.charAt(0)) + name.substring(1);
+    }
+
     static byte[] bytes(Message message, short version) {
         ObjectSerializationCache cache = new ObjectSerializationCache();
         ByteBuffer buffer = ByteBuffer.allocate(message.size(cache, version));
@@ -303,7 +342,7 @@ public class GoldenMessages {
         decoded.read(new ByteBufferAccessor(ByteBuffer.wrap(encoded)), (short) version);
         JsonNode printed = subject.toJson(decoded, (short) version);
         restoreRecords(printed, input);
-        line(out, subject, version, kind, hex(encoded), MAPPER.writeValueAsString(printed));
+        line(out, subject, version, kind, hex(encoded), printed);
         if (kind.equals("random") && subject.schema.get("fields") != null) {
             unknownTags(out, subject, version, message, printed);
             absent(out, subject, version, decoded, input);
@@ -314,35 +353,54 @@ public class GoldenMessages {
     static void unknownTags(PrintWriter out, Subject subject, int version, Message message, JsonNode printed) throws Exception {
         if (!Versions.parse(subject.schema.get("flexibleVersions")).has(version)) return;
         message.unknownTaggedFields().add(new RawTaggedField(9999, new byte[] {1, 2, 3}));
-        line(out, subject, version, "unknown-tag", hex(bytes(message, (short) version)), MAPPER.writeValueAsString(printed));
+        line(out, subject, version, "unknown-tag", hex(bytes(message, (short) version)), printed);
     }
 
     /** A decoded message printed in the last version, which shows the defaults of fields that its own version lacks. */
     static void absent(PrintWriter out, Subject subject, int version, Message decoded, JsonNode input) throws Exception {
-        short last = subject.fresh().highestSupportedVersion();
-        if (version == last) return;
+        if (version == subject.last) return;
         JsonNode printed;
         try {
-            printed = subject.toJson(decoded, last);
+            printed = subject.toJson(decoded, subject.last);
         } catch (InvocationTargetException e) {
             return;
         }
         restoreRecords(printed, input);
-        line(out, subject, version, "as-last", hex(bytes(decoded, (short) version)), MAPPER.writeValueAsString(printed));
+        line(out, subject, version, "as-last", hex(bytes(decoded, (short) version)), printed);
     }
 
-    static void line(PrintWriter out, Subject subject, int version, String kind, String hex, String json) {
+    /** A value with the tagged fields that the struct must skip. */
+    static void skippedFields(PrintWriter out, Subject subject, List<String> skipped) throws Exception {
+        Values values = new Values(Subject.schema(subject.name), new Random(0));
+        values.lean = Lean.HIGH;
+        Message message = subject.fromJson(values.object(subject.name, subject.last), subject.last);
+        ObjectNode printed = (ObjectNode) subject.toJson(message, subject.last);
+        for (String key : skipped) {
+            if (printed.remove(key) == null) throw new IllegalStateException(subject.name + " has no field " + key);
+        }
+        line(out, subject, subject.last, "unknown-tag", hex(bytes(message, subject.last)), printed);
+    }
+
+    /** Prints a line, with the struct's field names in the value. The value may be null. */
+    static void line(PrintWriter out, Subject subject, int version, String kind, String hex, JsonNode value) throws Exception {
+        String json = "";
+        if (value != null) {
+            Map<String, String> names = RENAMED_FIELDS.getOrDefault(subject.name, Map.of());
+            ObjectNode renamed = NODES.objectNode();
+            value.properties().forEach(field -> renamed.set(names.getOrDefault(field.getKey(), field.getKey()), field.getValue()));
+            json = MAPPER.writeValueAsString(renamed);
+        }
         out.println(subject.name + "\t" + version + "\t" + kind + "\t" + hex + "\t" + json);
     }
 
-    static void cover(PrintWriter out, String name) throws Exception {
-        Subject subject = new Subject(name);
+    static void cover(PrintWriter out, Subject subject) throws Exception {
+        String name = subject.schema.get("name").asText();
         // The seed is the name, so that one message's cases do not depend on the others.
-        Values values = new Values(subject.schema, new Random(name.hashCode()));
+        Values values = new Values(subject.schema, new Random(subject.name.hashCode()));
         short first = subject.fresh().lowestSupportedVersion();
-        short last = subject.fresh().highestSupportedVersion();
+        short last = subject.last;
         for (int version = first; version <= last; version++) {
-            line(out, subject, version, "default", hexOrRefused(subject.fresh(), (short) version), "");
+            line(out, subject, version, "default", hexOrRefused(subject.fresh(), (short) version), null);
             for (Lean lean : List.of(Lean.LOW, Lean.HIGH, Lean.RANDOM, Lean.RANDOM)) {
                 values.lean = lean;
                 value(out, subject, version, lean.name().toLowerCase(), values.object(name, version));
@@ -366,36 +424,35 @@ public class GoldenMessages {
                 ofLast(out, subject, older, last, values.sole(name, struct.getKey(), target, last, older));
             }
         }
+        if (SKIPPED_FIELDS.containsKey(subject.name)) skippedFields(out, subject, SKIPPED_FIELDS.get(subject.name));
     }
 
     static void ofLast(PrintWriter out, Subject subject, int version, short last, ObjectNode input) throws Exception {
         Message message = subject.fromJson(input, last);
-        line(out, subject, version, "of-last", hexOrRefused(message, (short) version), MAPPER.writeValueAsString(input));
+        line(out, subject, version, "of-last", hexOrRefused(message, (short) version), input);
     }
 
     public static void main(String[] args) throws Exception {
-        List<String> names = new ArrayList<>();
+        List<Struct> structs = new ArrayList<>();
         try (Stream<Path> files = Files.walk(Path.of(args[0]))) {
             for (Path file : files.filter(path -> path.toString().endsWith(".schema")).toList()) {
                 for (String line : Files.readAllLines(file)) {
-                    String[] words = line.split(" ");
-                    switch (words[0]) {
-                        case "request" -> names.add(words[2] + "Request");
-                        case "response" -> names.add(words[2] + "Response");
-                        case "header", "data" -> names.add(words[1]);
-                        case "record-key", "record-value" -> names.add(words[2]);
-                        default -> { }
-                    }
+                    Struct struct = Struct.parse(line);
+                    if (struct != null) structs.add(struct);
                 }
             }
         }
-        names.sort(null);
+        structs.sort(Comparator.comparing(Struct::name));
         try (PrintWriter out = new PrintWriter(Files.newBufferedWriter(Path.of(args[1]), StandardCharsets.UTF_8))) {
             out.println("# Every message and version as Apache Kafka writes it; made by GoldenMessages.java, see `generate`.");
-            out.println("# message, version, kind, bytes in hex (- where Kafka refuses), JSON of the value.");
+            out.println("# Chronik's struct, version, kind, bytes in hex (- where Kafka refuses), JSON of the value.");
             out.println("# default: a fresh message. low, high, random: values. unknown-tag: with a tagged field to skip.");
             out.println("# as-last: the bytes of the version, the JSON of the last one. of-last: the other way round.");
-            for (String name : names) cover(out, name);
+            for (Struct struct : structs) {
+                boolean isNewest = structs.stream()
+                    .noneMatch(other -> other.message().equals(struct.message()) && other.last() > struct.last());
+                cover(out, new Subject(struct, isNewest));
+            }
         }
     }
 }

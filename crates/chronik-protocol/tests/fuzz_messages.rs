@@ -289,7 +289,7 @@ fn unsupported_versions_are_errors() {
         for version in [i16::MIN, -1, message_type.min_version - 1, message_type.max_version + 1, i16::MAX] {
             let frame = Bytes::from_static(&[0; 64]);
             let error = decode_within(&message_type, &frame, version, 0).err();
-            assert_eq!(error, Some(DecodeError::Version { message: message_type.name, version }));
+            assert_eq!(error, Some(DecodeError::Version { message: message_type.kafka_name, version }));
             assert!((message_type.default)().encode(version).is_err(), "{} v{version}", message_type.name);
         }
     }

@@ -1,4 +1,4 @@
-//! Compares every message version with the bytes and JSON that Apache Kafka 4.3.1 produces.
+//! Compares every message version with the bytes and JSON that Apache Kafka 4.4.0 produces.
 //!
 //! `tests/golden/generate` generates the golden file. The file's header describes the kinds of lines.
 
@@ -88,6 +88,19 @@ fn every_message_and_version_is_in_the_golden_file() {
         let missing: Vec<_> = generated.difference(&covered).collect();
         let extra: Vec<_> = covered.difference(&generated).collect();
         assert!(missing.is_empty() && extra.is_empty(), "{kind}: missing {missing:?}, extra {extra:?}");
+    }
+}
+
+#[test]
+fn struct_with_a_suffix_keeps_kafkas_name_and_adds_versions() {
+    let all = message_types();
+    let suffixed: Vec<_> = all.iter().filter(|one| one.name != one.kafka_name).collect();
+    assert!(!suffixed.is_empty());
+    for newer in suffixed {
+        assert_eq!(newer.name, format!("{}V{}", newer.kafka_name, newer.max_version));
+        let released = all.iter().find(|one| one.name == newer.kafka_name).expect("a released struct");
+        assert_eq!(released.min_version, newer.min_version, "{}", newer.name);
+        assert!(released.max_version < newer.max_version, "{}", newer.name);
     }
 }
 

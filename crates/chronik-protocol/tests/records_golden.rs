@@ -2,7 +2,7 @@
 //! builds.
 //!
 //! `golden/records/RecordsGolden.java` generates `golden/records/records.golden`. The other direction needs Java: set
-//! `KAFKA_LIBS` to the libs directory of Apache Kafka 4.3.1.
+//! `KAFKA_LIBS` to the libs directory of Apache Kafka 4.4.0.
 #![expect(clippy::unwrap_used, reason = "test helpers panic on errors")]
 
 use std::fmt::Write as _;

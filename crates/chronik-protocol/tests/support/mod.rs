@@ -12,6 +12,7 @@ const GOLDEN: &str = include_str!("../../../../tests/golden/messages.txt");
 /// One line of the golden file.
 #[derive(Clone, Debug)]
 pub(crate) struct Golden {
+    /// The name of the struct.
     pub(crate) message: &'static str,
     pub(crate) version: i16,
     pub(crate) kind: &'static str,
@@ -47,7 +48,9 @@ type FromJson = fn(&Value, i16) -> Result<Box<dyn Decoded>, JsonError>;
 
 /// The type-erased operations of one message type.
 pub(crate) struct MessageType {
+    /// The name of the struct, which may have a suffix such as `V5`.
     pub(crate) name: &'static str,
+    pub(crate) kafka_name: &'static str,
     pub(crate) min_version: i16,
     pub(crate) max_version: i16,
     pub(crate) is_flexible: fn(i16) -> bool,
@@ -81,9 +84,10 @@ impl<M: Message + JsonValue> Decoded for M {
     }
 }
 
-fn message_type<M: Message + JsonValue>() -> MessageType {
+fn message_type<M: Message + JsonValue>(name: &'static str) -> MessageType {
     MessageType {
-        name: M::NAME,
+        name,
+        kafka_name: M::NAME,
         min_version: M::MIN_VERSION,
         max_version: M::MAX_VERSION,
         is_flexible: M::is_flexible,
@@ -99,7 +103,7 @@ fn message_type<M: Message + JsonValue>() -> MessageType {
 
 macro_rules! message_types {
     ($($message:ident,)*) => {
-        vec![$(message_type::<chronik_protocol::messages::$message>(),)*]
+        vec![$(message_type::<chronik_protocol::messages::$message>(stringify!($message)),)*]
     };
 }
 
