@@ -6,8 +6,6 @@
 LOCKS=$CACHE/locks
 mkdir -p "$LOCKS"
 CARGO_DENY_VERSION=0.19.0
-# The Kafka release that scripts/compare measures. tests/clients/java/pom.xml names the one that the tests use.
-COMPARED_KAFKA_VERSION=4.4.0
 
 # Installs prerequisites by name: install_prerequisites NAME...
 install_prerequisites() {
@@ -19,9 +17,6 @@ install_prerequisites() {
             kafka-python-2.0.2) install_venv "$name" tests/clients/kafka-python/requirements-2.0.2.txt ;;
             cargo-deny) install_cargo_deny ;;
             kafka) install_kafka ;;
-            compared-kafka)
-                install_jars "kafka-$COMPARED_KAFKA_VERSION" tests/clients/java/pom.xml "-Dkafka.version=$COMPARED_KAFKA_VERSION"
-                ;;
             streams | connect | flink) install_jars "$name" "tests/clients/java/$name/pom.xml" ;;
             kafkajs) install_node_packages tests/clients/kafkajs ;;
             go) build_go_suite ;;
@@ -159,14 +154,14 @@ install_venv() (
     touch "$stamp"
 )
 
-# Downloads the dependencies of a POM into .cache/NAME/libs: install_jars NAME POM [MAVEN_OPTION...]
+# Downloads the dependencies of a POM into .cache/NAME/libs: install_jars NAME POM
 install_jars() (
     lock "$1"
     local stamp
     stamp="$CACHE/$1/$(stamp_of "$2")"
     if [ -e "$stamp" ]; then exit; fi
     rm -rf "${CACHE:?}/$1"/{libs,installed-*}
-    mvn --batch-mode --quiet --define style.color=never --file "$2" dependency:copy-dependencies "-DoutputDirectory=$CACHE/$1/libs" "${@:3}"
+    mvn --batch-mode --quiet --define style.color=never --file "$2" dependency:copy-dependencies "-DoutputDirectory=$CACHE/$1/libs"
     touch "$stamp"
 )
 

@@ -34,7 +34,7 @@ from compare_report import Results, report
 from compare_tools import Options, Samples
 
 from checks import unwind_when_terminated
-from prerequisites import CACHE, ROOT, go_suite
+from prerequisites import CACHE, ROOT, go_suite, kafka_libs
 
 GROUPS = {"node": list(WORKLOADS), "tls": list(TLS_WORKLOADS), "cluster": list(compare_cluster.CASES)}
 GROUPS["all"] = [case for cases in GROUPS.values() for case in cases]
@@ -83,11 +83,12 @@ def prepare(arguments: argparse.Namespace) -> tuple[Options, dict[str, Path]]:
     if arguments.beside:
         others["other"] = arguments.beside
     elif not arguments.chronik_only and WORKLOADS.keys() & arguments.cases:
-        others["kafka"] = Path(os.environ["COMPARED_KAFKA_LIBS"])
-        needs.append("compared-kafka")
+        needs.append("kafka")
     if TLS_WORKLOADS.keys() & arguments.cases:
         needs.append("openssl")
     subprocess.run([ROOT / "scripts/test", "--install", *needs], check=True)
+    if "kafka" in needs:
+        others["kafka"] = kafka_libs()
     if given := os.environ.get("CHRONIK_BINARY"):
         binary = Path(given).resolve()
     else:

@@ -92,10 +92,7 @@ def test_recorded_output_is_that_of_kafkas_scripts(kafka_libs: Path, binary: Pat
     """To record the output again, delete the file and run this test."""
 
     def call(script: str, *arguments: str, given: str) -> tuple[int, str, str]:
-        # Kafka 4.4 moved one class.
-        is_moved = script == "kafka-configs" and not any(kafka_libs.glob("kafka-tools-4.[0-3].*"))
-        main = "org.apache.kafka.tools.ConfigCommand" if is_moved else CLASSES[script]
-        return kafka_tools.call(kafka_libs, main, *arguments, given=given)
+        return kafka_tools.call(kafka_libs, CLASSES[script], *arguments, given=given)
 
     lines = transcript(call, binary, tmp_path / "data")
     if not RECORDED.exists():

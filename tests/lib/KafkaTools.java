@@ -20,9 +20,7 @@ import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
 
-// Kafka 4.4 moved Exit to the second package.
-import org.apache.kafka.common.utils.*;
-import org.apache.kafka.common.utils.internals.*;
+import org.apache.kafka.common.utils.internals.Exit;
 
 /**
  * Runs the main classes of Kafka's command line tools in one JVM, several at a time: starting a JVM takes longer than

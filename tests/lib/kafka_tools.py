@@ -1,4 +1,4 @@
-"""Runs the command-line tools of Apache Kafka 4.3.1, as the scripts in its bin directory do.
+"""Runs the command-line tools of Apache Kafka 4.4.0, as the scripts in its bin directory do.
 
 Tools share one JVM (see KafkaTools.java), except for those that call System.exit or that the caller must terminate.
 """
@@ -19,7 +19,7 @@ JAVA = ["java", "-Xmx768m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xsh
 JAVA += ["-Dorg.slf4j.simpleLogger.defaultLogLevel=error"]
 
 TOPICS = "org.apache.kafka.tools.TopicCommand"
-CONFIGS = "kafka.admin.ConfigCommand"
+CONFIGS = "org.apache.kafka.tools.ConfigCommand"
 LEADER_ELECTION = "org.apache.kafka.tools.LeaderElectionCommand"
 REASSIGN = "org.apache.kafka.tools.reassign.ReassignPartitionsCommand"
 DELETE_RECORDS = "org.apache.kafka.tools.DeleteRecordsCommand"

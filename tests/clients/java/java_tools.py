@@ -1,4 +1,4 @@
-"""Runs the command-line tools of Apache Kafka 4.3.1 against one broker, by the names of their scripts."""
+"""Runs the command-line tools of Apache Kafka 4.4.0 against one broker, by the names of their scripts."""
 
 from __future__ import annotations
 

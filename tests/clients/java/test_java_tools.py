@@ -1,4 +1,4 @@
-"""Tests with the unmodified command-line tools of Apache Kafka 4.3.1, started as its own scripts start them."""
+"""Tests with the unmodified command-line tools of Apache Kafka 4.4.0, started as its own scripts start them."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """Tests that send raw bytes, including requests that no client would send.
 
-The expected responses are those of Apache Kafka 4.3.1. `scripts/test --kafka raw` verifies them.
+The expected responses are those of Apache Kafka 4.4.0. `scripts/test --kafka raw` verifies them.
 """
 
 from __future__ import annotations

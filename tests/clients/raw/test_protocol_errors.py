@@ -63,7 +63,7 @@ def test_future_api_versions_request_gets_the_supported_range(bootstrap: str) ->
         reader = connection.request(API_VERSIONS, 99, compact_string("a") + compact_string("1") + NO_TAGS)
         expect("error", reader.i16(), UNSUPPORTED_VERSION)
         expect("number of keys", reader.i32(), 1)
-        expect("key and versions", (reader.i16(), reader.i16(), reader.i16()), (API_VERSIONS, 0, 4))
+        expect("key and versions", (reader.i16(), reader.i16(), reader.i16()), (API_VERSIONS, 0, 5))
         expect("trailing bytes", len(reader.data) - reader.at, 0)
         # The connection stays open, so that the client can negotiate a version.
         expect("ApiVersions v0", connection.request(API_VERSIONS, 0, b"").i16(), 0)

@@ -1,6 +1,6 @@
 //! Kafka's own tool reads every file that is written, and finds nothing wrong.
 //!
-//! These tests are ignored by default: they need `KAFKA_LIBS`, the directory of the jars of Apache Kafka 4.3.1.
+//! These tests are ignored by default: they need `KAFKA_LIBS`, the directory of the jars of Apache Kafka 4.4.0.
 
 use std::path::PathBuf;
 use std::process::Command;
