@@ -44,6 +44,10 @@ class Codec:
         tagged = {int(field["tag"]): field for field in present if "tag" in field}
         return [field for field in present if "tag" not in field], tagged
 
+    def _is_nullable(self, field: Message, kind: str) -> bool:
+        """Whether a value of type `kind` may be null. The elements of an array never are."""
+        return kind == field["type"] and includes(field.get("nullableVersions", "none"), self.version)
+
     def _length(self, length: int, kind: str) -> bytes:
         if self.is_flexible:
             return wire.uvarint(length + 1)
@@ -74,7 +78,8 @@ class Codec:
             return self._length(len(data), kind) + data
         if value is None:
             return wire.i8(-1)
-        return self.encode(value, field.get("fields") or self.structs[kind])
+        marker = wire.i8(1) if self._is_nullable(field, kind) else b""
+        return marker + self.encode(value, field.get("fields") or self.structs[kind])
 
     def decode(self, reader: wire.Reader, fields: list[Message] | None = None) -> Message:
         """Decode a struct. A null or a tag that this version does not allow is an error."""
@@ -85,7 +90,7 @@ class Codec:
         return message
 
     def _decode(self, reader: wire.Reader, field: Message, kind: str) -> Any:
-        is_nullable = kind == field["type"] and includes(field.get("nullableVersions", "none"), self.version)
+        is_nullable = self._is_nullable(field, kind)
         if kind in NUMBERS:
             return struct.unpack(NUMBERS[kind], reader.take(struct.calcsize(NUMBERS[kind])))[0]
         if kind == "uuid":
@@ -131,13 +136,17 @@ class Schemas:
 
     def call(self, bootstrap: str, api: str, version: int, request: Message) -> Message:
         """Send a request on a new connection, and decode the whole response."""
+        with wire.Connection(bootstrap) as connection:
+            return self.exchange(connection, api, version, request)
+
+    def exchange(self, connection: wire.Connection, api: str, version: int, request: Message) -> Message:
+        """Like `call`, on an open connection."""
         schema = self.by_name[f"{api}Request"]
         codec = Codec(schema, version)
         tags = wire.NO_TAGS if codec.is_flexible else b""
         header = wire.i16(schema["apiKey"]) + wire.i16(version) + wire.i32(1) + wire.string("schemas") + tags
-        with wire.Connection(bootstrap) as connection:
-            connection.frame(header + codec.encode(request))
-            reader = connection.receive()
+        connection.frame(header + codec.encode(request))
+        reader = connection.receive()
         reader.i32()
         if codec.is_flexible and api != "ApiVersions":
             reader.tagged()

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import base64
 import itertools
 from collections.abc import Callable
+from contextlib import ExitStack
 
 import wire
 from cluster import eventually
@@ -16,7 +18,9 @@ CONSUMER_GROUP = "consumer-protocol-readers"
 TRANSACTION = "open"
 TIMEOUT_MS = 60_000
 LONG_SESSION_MS = 900_000
-TOPIC_RESOURCE, BROKER_RESOURCE = 2, 4
+TOPIC_RESOURCE, BROKER_RESOURCE, GROUP_RESOURCE = 2, 4, 32
+SHARE_KEY_TYPE = 2
+ACCEPT, ACKNOWLEDGED = 1, 2
 SUBSCRIPTION = wire.i16(0) + wire.array(wire.string("unrelated")) + wire.i32(0)
 ACL = {"ResourceType": 2, "ResourceName": "other", "ResourcePatternType": 3, "Principal": "User:a", "Host": "*"}
 ACL_FILTER = {
@@ -31,11 +35,14 @@ ACL_FILTER = {
 
 
 class Population:
-    """Topics, records, groups, offsets, an open transaction, ACLs, a user and a quota."""
+    """Topics, records, groups of every type, offsets, an open transaction, ACLs, a user and a quota."""
 
     def __init__(self, schemas: Schemas, addresses: list[str]) -> None:
         self.schemas, self.addresses = schemas, addresses
         self.numbers = itertools.count()
+        # The connections of share sessions. A session ends when its connection closes.
+        self.share_sessions = ExitStack()
+        self.cluster_id = self.call("DescribeCluster", 0, {})["ClusterId"]
         self.topic_id = self.new_topic(TOPIC)["TopicId"]
         self.member = self.new_member(GROUP)
         self.new_member(STATIC_GROUP, "instance")
@@ -43,6 +50,9 @@ class Population:
         for api in ("Produce", "OffsetCommit", "CreateAcls", "AlterClientQuotas", "AlterUserScramCredentials"):
             self.call(api, {"Produce": 9, "OffsetCommit": 8, "CreateAcls": 3}.get(api, 0), self.samples(0)[api]())
         self.transaction = self.new_transaction(TRANSACTION)
+        self.share_group = self.new_share_member()["GroupId"]
+        self.streams_group = self.name()
+        self.call("StreamsGroupHeartbeat", 0, _first_streams_heartbeat(self.streams_group))
 
     def name(self) -> str:
         """Return an unused name."""
@@ -83,6 +93,30 @@ class Population:
         self.call("AddOffsetsToTxn", 3, producer | {"GroupId": "transactional"})
         return producer
 
+    def new_share_member(self) -> Message:
+        """Make a share group whose member is assigned the topic, and return the fields that identify the member."""
+        member = {"GroupId": self.name(), "MemberId": "member"}
+        configs = [{"Name": "share.auto.offset.reset", "Value": "earliest"}]
+        resource = {"ResourceType": GROUP_RESOURCE, "ResourceName": member["GroupId"], "Configs": configs}
+        self.call("IncrementalAlterConfigs", 1, {"Resources": [resource]})
+        request: Message = {**member, "RackId": "a", "SubscribedTopicNames": [TOPIC]}
+
+        def is_assigned() -> bool:
+            response = self.call("ShareGroupHeartbeat", 1, request)
+            request["MemberEpoch"] = response["MemberEpoch"]
+            return bool(response["Assignment"] and response["Assignment"]["TopicPartitions"])
+
+        eventually("the share group assigns the topic", is_assigned)
+        return member
+
+    def new_share_state(self) -> str:
+        """Initialize the topic's share state for an unused group id, and return the id."""
+        group = self.name()
+        key = f"{group}:{base64.urlsafe_b64encode(self.topic_id).decode().rstrip('=')}:0"
+        self.call("FindCoordinator", 6, {"KeyType": SHARE_KEY_TYPE, "CoordinatorKeys": [key]})
+        self.call("InitializeShareGroupState", 0, self._share_state(group, StateEpoch=1))
+        return group
+
     def samples(self, version: int) -> dict[str, Callable[[], Message]]:
         """For each API, a function that prepares the cluster if necessary and returns a request."""
         by_index = [{"Name": TOPIC, "PartitionIndexes": [0]}]
@@ -115,7 +149,7 @@ class Population:
             self.call("OffsetCommit", 8, {"GroupId": group, "Topics": [named | {"Partitions": [offset]}]})
             return group
 
-        return {
+        return self._share_and_streams_samples() | {
             "AddOffsetsToTxn": lambda: self.transaction | {"GroupId": GROUP},
             "AddPartitionsToTxn": lambda: _add_partitions(self.transaction),
             "AlterClientQuotas": lambda: {"Entries": [quota]},
@@ -127,7 +161,12 @@ class Population:
                 "Dirs": [{"Path": "/absent", "Topics": [{"Name": TOPIC, "Partitions": [0]}]}]
             },
             "AlterUserScramCredentials": lambda: {"Upsertions": [user]},
-            "ApiVersions": lambda: {"ClientSoftwareName": "tests", "ClientSoftwareVersion": "1"},
+            "ApiVersions": lambda: {
+                "ClientSoftwareName": "tests",
+                "ClientSoftwareVersion": "1",
+                "ClusterId": self.cluster_id,
+                "NodeId": 1,
+            },
             "ConsumerGroupDescribe": lambda: {"GroupIds": [CONSUMER_GROUP], "IncludeAuthorizedOperations": True},
             "ConsumerGroupHeartbeat": lambda: _first_heartbeat(self.name()),
             "CreateAcls": lambda: {"Creations": [ACL | {"Operation": 3, "PermissionType": 3}]},
@@ -200,12 +239,88 @@ class Population:
             "SaslHandshake": lambda: {"Mechanism": "SCRAM-SHA-256"},
             "SyncGroup": lambda: self.member | {"ProtocolType": "consumer", "ProtocolName": "range"},
             "TxnOffsetCommit": lambda: (
-                self.transaction | {"GroupId": "transactional", "Topics": [{"Name": TOPIC, "Partitions": [offset]}]}
+                self.transaction | {"GroupId": "transactional", "Topics": [named | {"Partitions": [offset]}]}
             ),
             "UnregisterBroker": lambda: {"BrokerId": 99},
             "UpdateFeatures": lambda: {"FeatureUpdates": [{"Feature": "transaction.version", "MaxVersionLevel": 2}]},
             "WriteTxnMarkers": lambda: {"Markers": [marker]},
         }
+
+    def _share_and_streams_samples(self) -> dict[str, Callable[[], Message]]:
+        batch = {"FirstOffset": 0, "LastOffset": 0, "DeliveryState": ACKNOWLEDGED, "DeliveryCount": 1}
+        node = {"Name": "source", "NodeType": 1, "SourceTopics": [TOPIC]}
+
+        def empty_group() -> Message:
+            member = self.new_share_member()
+            self.call("ShareGroupHeartbeat", 1, member | {"MemberEpoch": -1})
+            return {"GroupId": member["GroupId"]}
+
+        def write_state() -> Message:
+            return self._share_state(
+                self.new_share_state(), StateEpoch=1, DeliveryCompleteCount=1, StateBatches=[batch]
+            )
+
+        def written_state() -> Message:
+            request = write_state()
+            self.call("WriteShareGroupState", 1, request)
+            return self._share_state(request["GroupId"])
+
+        return {
+            "AlterShareGroupOffsets": lambda: (
+                empty_group() | {"Topics": [{"TopicName": TOPIC, "Partitions": [{"StartOffset": 1}]}]}
+            ),
+            "DeleteShareGroupOffsets": lambda: empty_group() | {"Topics": [{"TopicName": TOPIC}]},
+            "DeleteShareGroupState": written_state,
+            "DescribeShareGroupOffsets": lambda: {"Groups": [{"GroupId": self.share_group, "Topics": None}]},
+            "InitializeShareGroupState": lambda: self._share_state(self.new_share_state(), StateEpoch=2),
+            "ReadShareGroupState": written_state,
+            "ReadShareGroupStateSummary": written_state,
+            "ShareAcknowledge": self._acknowledgement,
+            "ShareFetch": lambda: self._first_share_fetch(self.new_share_member()),
+            "ShareGroupDescribe": lambda: {"GroupIds": [self.share_group], "IncludeAuthorizedOperations": True},
+            "ShareGroupHeartbeat": lambda: {"GroupId": self.name(), "MemberId": "a", "SubscribedTopicNames": [TOPIC]},
+            "StreamsGroupDescribe": lambda: {
+                "GroupIds": [self.streams_group],
+                "IncludeAuthorizedOperations": True,
+                "IncludeTopologyDescription": True,
+            },
+            "StreamsGroupHeartbeat": lambda: _first_streams_heartbeat(self.name()),
+            "StreamsGroupTopologyDescriptionUpdate": lambda: {
+                "GroupId": self.streams_group,
+                "MemberId": "member",
+                "TopologyDescription": {"Subtopologies": [{"SubtopologyId": "0", "Nodes": [node]}]},
+            },
+            "WriteShareGroupState": write_state,
+        }
+
+    def _share_state(self, group: str, **partition: object) -> Message:
+        return {"GroupId": group, "Topics": [{"TopicId": self.topic_id, "Partitions": [partition]}]}
+
+    def _first_share_fetch(self, member: Message) -> Message:
+        limits = {"MaxWaitMs": 1000, "MinBytes": 1, "MaxRecords": 1, "BatchSize": 1}
+        return member | limits | {"Topics": [{"TopicId": self.topic_id, "Partitions": [{}]}]}
+
+    def _acknowledgement(self) -> Message:
+        """Open a share session that holds a record, and return the request that accepts the record."""
+        member = self.new_share_member()
+        acquired: list[Message] = []
+        addresses = itertools.cycle(self.addresses)
+
+        def acquires() -> bool:
+            with ExitStack() as stack:
+                connection = stack.enter_context(wire.Connection(next(addresses)))
+                response = self.schemas.exchange(connection, "ShareFetch", 1, self._first_share_fetch(member))
+                for topic in response["Responses"]:
+                    acquired.extend(topic["Partitions"][0]["AcquiredRecords"])
+                assert acquired, response
+                self.share_sessions.push(stack.pop_all())
+            return True
+
+        eventually("ShareFetch acquires a record", acquires)
+        offset = acquired[0]["FirstOffset"]
+        batches = [{"FirstOffset": offset, "LastOffset": offset, "AcknowledgeTypes": [ACCEPT]}]
+        topics = [{"TopicId": self.topic_id, "Partitions": [{"AcknowledgementBatches": batches}]}]
+        return member | {"ShareSessionEpoch": 1, "Topics": topics}
 
     def _new_acl(self) -> str:
         principal = f"User:{self.name()}"
@@ -237,6 +352,22 @@ def _first_heartbeat(group: str) -> Message:
         "RebalanceTimeoutMs": TIMEOUT_MS,
         "SubscribedTopicNames": [TOPIC],
         "TopicPartitions": [],
+    }
+
+
+def _first_streams_heartbeat(group: str) -> Message:
+    return {
+        "GroupId": group,
+        "MemberId": "member",
+        "RackId": "a",
+        "RebalanceTimeoutMs": TIMEOUT_MS,
+        "Topology": {"Subtopologies": [{"SubtopologyId": "0", "SourceTopics": [TOPIC]}]},
+        "ActiveTasks": [],
+        "StandbyTasks": [],
+        "WarmupTasks": [],
+        "ProcessId": "process",
+        "UserEndpoint": {"Host": "localhost", "Port": 8080},
+        "ClientTags": [{"Key": "zone", "Value": "a"}],
     }
 
 

@@ -23,6 +23,7 @@ SETTINGS = {
     "CHRONIK_GROUP_CONSUMER_MAX_SESSION_TIMEOUT_MS": str(LONG_SESSION_MS),
     "CHRONIK_GROUP_INITIAL_REBALANCE_DELAY_MS": "0",
     "CHRONIK_OFFSETS_TOPIC_NUM_PARTITIONS": "3",
+    "CHRONIK_SHARE_COORDINATOR_STATE_TOPIC_NUM_PARTITIONS": "3",
     "CHRONIK_TRANSACTION_STATE_LOG_NUM_PARTITIONS": "3",
 }
 # The error of the sample request on the right node, by API or by API and version. All other requests succeed.
@@ -31,6 +32,8 @@ EXPECTED_ERRORS: dict[str | tuple[str, int], int] = {
     "ElectLeaders": 84,  # ELECTION_NOT_NEEDED
     ("JoinGroup", 4): 79,  # MEMBER_ID_REQUIRED
     "SaslAuthenticate": 34,  # ILLEGAL_SASL_STATE
+    # Kafka stores topology descriptions only with a plug-in.
+    "StreamsGroupTopologyDescriptionUpdate": 35,  # UNSUPPORTED_VERSION
     "UnregisterBroker": 102,  # BROKER_ID_NOT_REGISTERED
 }
 # The requests that only read, and whose responses change when a node is offline.
@@ -77,8 +80,9 @@ def test_every_advertised_version_works_on_a_populated_cluster(binary: Path, kaf
         eventually("the quorum lists directory ids", lambda: has_directory_ids(population))
         versions = list(advertised(population))
         assert {api for api, _ in versions} == set(population.samples(0))
-        for api, version in versions:
-            check(population, api, version)
+        with population.share_sessions:
+            for api, version in versions:
+                check(population, api, version)
 
         cluster.nodes[2].kill()
         population.addresses.pop()
