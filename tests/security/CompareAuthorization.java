@@ -10,10 +10,13 @@ import java.util.Arrays;
 import java.util.List;
 import java.util.Set;
 import java.util.TreeMap;
+import java.util.function.Function;
 import java.util.function.Supplier;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.ObjectMapper;
 
+import org.apache.kafka.common.Uuid;
 import org.apache.kafka.common.acl.AclOperation;
 import org.apache.kafka.common.message.*;
 import org.apache.kafka.common.protocol.ApiKeys;
@@ -40,20 +43,32 @@ public final class CompareAuthorization {
     private static final String TOPIC = "t-orders";
     private static final String DOOMED = "t-doomed";
     private static final String GROUP = "g-readers";
+    private static final String SHARE_GROUP = "g-sharers";
+    private static final String STREAMS_GROUP = "g-streams";
+    /** A group id that has share state but no group. */
+    private static final String STATE_GROUP = "g-state";
     private static final String ID = "x-payer";
 
     /** The response fields that are compared. */
     private static final Set<String> COMPARED_FIELDS = Set.of("errorCode", "topicConfigErrorCode", "partitionErrorCode", "name",
         "topic", "topicName", "groupId", "transactionalId", "resourceName", "key", "user", "partitionIndex",
-        "topicAuthorizedOperations", "authorizedOperations", "clusterAuthorizedOperations");
+        "topicAuthorizedOperations", "authorizedOperations", "clusterAuthorizedOperations", "acknowledgeErrorCode");
 
     /** The errors of a coordinator that is loading or unavailable. */
     private static final Set<Short> LOADING = Set.of((short) 14, (short) 15, (short) 16);
 
     private CompareAuthorization() { }
 
-    /** An API, one of its versions, and a request. */
-    private record Case(ApiKeys api, int version, Supplier<ApiMessage> request) { }
+    /** An API, a request for the id that the topic has on a broker, and the request's version. */
+    private record Case(ApiKeys api, Function<Uuid, ApiMessage> request, int version) {
+        Case(ApiKeys api, int version, Supplier<ApiMessage> request) {
+            this(api, topicId -> request.get(), version);
+        }
+
+        static Case withTopicId(ApiKeys api, int version, Function<Uuid, ApiMessage> request) {
+            return new Case(api, request, version);
+        }
+    }
 
     /** The operation and resource that one ACL allows. */
     private record Acl(ResourceType type, String name, AclOperation operation) { }
@@ -126,6 +141,7 @@ public final class CompareAuthorization {
         }
         for (Client admin : admins) {
             awaitCoordinators(admin);
+            createShareGroup(admin);
         }
         int requestCount = 0;
         int differing = 0;
@@ -134,15 +150,17 @@ public final class CompareAuthorization {
                 allow(admin, granted);
             }
             for (Case one : cases()) {
+                List<Uuid> topicIds = new ArrayList<>();
                 for (Client admin : admins) {
-                    createTopic(admin, TOPIC);
+                    topicIds.add(createTopic(admin, TOPIC));
                     if (one.api == ApiKeys.DELETE_TOPICS) {
                         createTopic(admin, DOOMED);
                     }
                 }
                 List<String> responses = new ArrayList<>();
-                for (Client alice : alices) {
-                    responses.add(summarize(alice.call(one.api, one.version, one.request.get()), one.version));
+                for (int broker = 0; broker < brokers.size(); broker++) {
+                    ApiMessage request = one.request.apply(topicIds.get(broker));
+                    responses.add(summarize(alices.get(broker).call(one.api, one.version, request), one.version));
                 }
                 requestCount++;
                 if (responses.stream().distinct().count() > 1) {
@@ -252,14 +270,31 @@ public final class CompareAuthorization {
         }
     }
 
-    private static void createTopic(Client admin, String name) throws IOException, InterruptedException {
+    /** Creates an empty share group with an offset. Success also shows that the share coordinator has loaded. */
+    private static void createShareGroup(Client admin) throws IOException, InterruptedException {
+        createTopic(admin, TOPIC);
+        while (true) {
+            var response = (AlterShareGroupOffsetsResponseData) admin.call(ApiKeys.ALTER_SHARE_GROUP_OFFSETS, 0,
+                alterShareOffsets());
+            if (response == null) {
+                throw new IOException(admin.address + " closed the connection after AlterShareGroupOffsets");
+            }
+            if (response.errorCode() == 0 && response.responses().iterator().next().partitions().get(0).errorCode() == 0) {
+                return;
+            }
+            Thread.sleep(20);
+        }
+    }
+
+    /** Creates a topic unless it exists, and returns its id. */
+    private static Uuid createTopic(Client admin, String name) throws IOException, InterruptedException {
         var request = new MetadataRequestData().setAllowAutoTopicCreation(false)
             .setTopics(List.of(new MetadataRequestData.MetadataRequestTopic().setName(name)));
         while (true) {
             var metadata = (MetadataResponseData) admin.call(ApiKeys.METADATA, 12, request);
             var topic = metadata.topics().iterator().next();
             if (topic.errorCode() == 0 && topic.partitions().get(0).errorCode() == 0) {
-                return;
+                return topic.topicId();
             }
             var topics = new CreateTopicsRequestData.CreatableTopicCollection();
             topics.add(new CreateTopicsRequestData.CreatableTopic().setName(name).setNumPartitions(1)
@@ -402,9 +437,9 @@ public final class CompareAuthorization {
         return new AddPartitionsToTxnRequestData().setV3AndBelowTransactionalId(ID).setV3AndBelowTopics(topics);
     }
 
-    private static ApiMessage txnOffsetCommit() {
+    private static ApiMessage txnOffsetCommit(Uuid topicId) {
         var partition = new TxnOffsetCommitRequestData.TxnOffsetCommitRequestPartition().setCommittedMetadata("");
-        var topic = new TxnOffsetCommitRequestData.TxnOffsetCommitRequestTopic().setName(TOPIC)
+        var topic = new TxnOffsetCommitRequestData.TxnOffsetCommitRequestTopic().setName(TOPIC).setTopicId(topicId)
             .setPartitions(List.of(partition));
         return new TxnOffsetCommitRequestData().setTransactionalId(ID).setGroupId(GROUP).setTopics(List.of(topic));
     }
@@ -484,7 +519,7 @@ public final class CompareAuthorization {
             .setGroupIds(List.of(GROUP)).setIncludeAuthorizedOperations(true)));
         cases.add(new Case(ApiKeys.LIST_GROUPS, 4, ListGroupsRequestData::new));
         cases.add(new Case(ApiKeys.OFFSET_DELETE, 0, CompareAuthorization::offsetDelete));
-        cases.add(new Case(ApiKeys.DELETE_GROUPS, 2, () -> new DeleteGroupsRequestData()
+        cases.add(new Case(ApiKeys.DELETE_GROUPS, 3, () -> new DeleteGroupsRequestData()
             .setGroupsNames(List.of("g-none"))));
         cases.add(new Case(ApiKeys.CREATE_TOPICS, 7, CompareAuthorization::createTopics));
         cases.add(new Case(ApiKeys.DELETE_TOPICS, 6, CompareAuthorization::deleteTopics));
@@ -498,7 +533,8 @@ public final class CompareAuthorization {
         cases.add(new Case(ApiKeys.ADD_OFFSETS_TO_TXN, 3, () -> new AddOffsetsToTxnRequestData().setTransactionalId(ID)
             .setGroupId(GROUP).setProducerId(99)));
         cases.add(new Case(ApiKeys.END_TXN, 3, () -> new EndTxnRequestData().setTransactionalId(ID).setProducerId(99)));
-        cases.add(new Case(ApiKeys.TXN_OFFSET_COMMIT, 3, CompareAuthorization::txnOffsetCommit));
+        cases.add(Case.withTopicId(ApiKeys.TXN_OFFSET_COMMIT, 3, CompareAuthorization::txnOffsetCommit));
+        cases.add(Case.withTopicId(ApiKeys.TXN_OFFSET_COMMIT, 6, CompareAuthorization::txnOffsetCommit));
         cases.add(new Case(ApiKeys.DESCRIBE_TRANSACTIONS, 0, () -> new DescribeTransactionsRequestData()
             .setTransactionalIds(List.of("x-none"))));
         cases.add(new Case(ApiKeys.LIST_TRANSACTIONS, 1, ListTransactionsRequestData::new));
@@ -513,7 +549,6 @@ public final class CompareAuthorization {
         cases.add(new Case(ApiKeys.DESCRIBE_CLUSTER, 0, () -> new DescribeClusterRequestData()
             .setIncludeClusterAuthorizedOperations(true)));
         cases.add(new Case(ApiKeys.DESCRIBE_PRODUCERS, 0, () -> {
-            // The type of this collection differs between Kafka 4.3 and 4.4.
             var request = new DescribeProducersRequestData();
             request.topics().add(new DescribeProducersRequestData.TopicRequest().setName(TOPIC).setPartitionIndexes(List.of(0)));
             return request;
@@ -540,7 +575,81 @@ public final class CompareAuthorization {
         cases.add(new Case(ApiKeys.DESCRIBE_QUORUM, 1, () -> new DescribeQuorumRequestData().setTopics(List.of(
             new DescribeQuorumRequestData.TopicData().setTopicName("__cluster_metadata")
                 .setPartitions(List.of(new DescribeQuorumRequestData.PartitionData()))))));
+        addShareCases(cases);
+        addShareStateCases(cases);
+        addStreamsCases(cases);
         return cases;
+    }
+
+    /** Returns a request of the latest version from the JSON format of Kafka's converters, with single quotes. */
+    private static ApiMessage parse(ApiKeys api, String json, Object... arguments) {
+        try {
+            Class<?> converter = Class.forName(api.messageType.newRequest().getClass().getName() + "JsonConverter");
+            JsonNode fields = new ObjectMapper().readTree(json.formatted(arguments).replace('\'', '"'));
+            return (ApiMessage) converter.getMethod("read", JsonNode.class, short.class).invoke(null, fields, api.latestVersion());
+        } catch (IOException | ReflectiveOperationException error) {
+            throw new IllegalArgumentException(api + ": " + json, error);
+        }
+    }
+
+    private static ApiMessage alterShareOffsets() {
+        return parse(ApiKeys.ALTER_SHARE_GROUP_OFFSETS,
+            "{'groupId':'%s','topics':[{'topicName':'%s','partitions':[{'partitionIndex':0,'startOffset':0}]}]}", SHARE_GROUP, TOPIC);
+    }
+
+    private static void addShareCases(List<Case> cases) {
+        // A heartbeat of an unknown member, which leaves the group empty.
+        for (List<String> topics : Arrays.asList(null, List.of(TOPIC))) {
+            cases.add(new Case(ApiKeys.SHARE_GROUP_HEARTBEAT, 1, () -> new ShareGroupHeartbeatRequestData()
+                .setGroupId(SHARE_GROUP).setMemberId("m").setMemberEpoch(1).setSubscribedTopicNames(topics)));
+        }
+        cases.add(new Case(ApiKeys.SHARE_GROUP_DESCRIBE, 1, () -> new ShareGroupDescribeRequestData()
+            .setGroupIds(List.of(SHARE_GROUP)).setIncludeAuthorizedOperations(true)));
+        cases.add(Case.withTopicId(ApiKeys.SHARE_FETCH, 2, topicId -> {
+            var topic = new ShareFetchRequestData.FetchTopic().setTopicId(topicId);
+            topic.partitions().add(new ShareFetchRequestData.FetchPartition());
+            var request = new ShareFetchRequestData().setGroupId(SHARE_GROUP).setMemberId("m").setMaxRecords(1).setBatchSize(1);
+            request.topics().add(topic);
+            return request;
+        }));
+        // This continues the session that the ShareFetch has opened.
+        cases.add(Case.withTopicId(ApiKeys.SHARE_ACKNOWLEDGE, 2, topicId -> parse(ApiKeys.SHARE_ACKNOWLEDGE,
+            "{'groupId':'%s','memberId':'m','shareSessionEpoch':1,'isRenewAck':false,'topics':[{'topicId':'%s','partitions':"
+                + "[{'partitionIndex':0,'acknowledgementBatches':[{'firstOffset':0,'lastOffset':0,'acknowledgeTypes':[1]}]}]}]}",
+            SHARE_GROUP, topicId)));
+        for (String topics : List.of("null", "[{'topicName':'" + TOPIC + "','partitions':[0]}]")) {
+            cases.add(new Case(ApiKeys.DESCRIBE_SHARE_GROUP_OFFSETS, 1, () -> parse(ApiKeys.DESCRIBE_SHARE_GROUP_OFFSETS,
+                "{'groups':[{'groupId':'%s','topics':%s}]}", SHARE_GROUP, topics)));
+        }
+        cases.add(new Case(ApiKeys.ALTER_SHARE_GROUP_OFFSETS, 0, CompareAuthorization::alterShareOffsets));
+        cases.add(new Case(ApiKeys.DELETE_SHARE_GROUP_OFFSETS, 0, () -> parse(ApiKeys.DELETE_SHARE_GROUP_OFFSETS,
+            "{'groupId':'%s','topics':[{'topicName':'%s'}]}", SHARE_GROUP, TOPIC)));
+    }
+
+    private static void addShareStateCases(List<Case> cases) {
+        cases.add(new Case(ApiKeys.FIND_COORDINATOR, 6, () -> findCoordinator(2, STATE_GROUP + ":" + new Uuid(7, 7) + ":0")));
+        // Each API takes the fields that it has.
+        String json = "{'groupId':'%s','topics':[{'topicId':'%s','partitions':[{'partition':0,'stateEpoch':1,'leaderEpoch':0,"
+            + "'startOffset':0,'deliveryCompleteCount':0,'stateBatches':[]}]}]}";
+        for (ApiKeys api : List.of(ApiKeys.INITIALIZE_SHARE_GROUP_STATE, ApiKeys.READ_SHARE_GROUP_STATE,
+                ApiKeys.WRITE_SHARE_GROUP_STATE, ApiKeys.READ_SHARE_GROUP_STATE_SUMMARY, ApiKeys.DELETE_SHARE_GROUP_STATE)) {
+            cases.add(Case.withTopicId(api, api.latestVersion(), topicId -> parse(api, json, STATE_GROUP, topicId)));
+        }
+    }
+
+    /** No single ACL allows a join, so the group never exists. */
+    private static void addStreamsCases(List<Case> cases) {
+        cases.add(new Case(ApiKeys.STREAMS_GROUP_HEARTBEAT, 1, () -> new StreamsGroupHeartbeatRequestData()
+            .setGroupId(STREAMS_GROUP).setMemberId("m").setMemberEpoch(1)));
+        var subtopology = new StreamsGroupHeartbeatRequestData.Subtopology().setSubtopologyId("0").setSourceTopics(List.of(TOPIC));
+        cases.add(new Case(ApiKeys.STREAMS_GROUP_HEARTBEAT, 1, () -> new StreamsGroupHeartbeatRequestData()
+            .setGroupId(STREAMS_GROUP).setMemberId("m").setProcessId("p").setRebalanceTimeoutMs(10_000)
+            .setActiveTasks(List.of()).setStandbyTasks(List.of()).setWarmupTasks(List.of())
+            .setTopology(new StreamsGroupHeartbeatRequestData.Topology().setSubtopologies(List.of(subtopology)))));
+        cases.add(new Case(ApiKeys.STREAMS_GROUP_DESCRIBE, 1, () -> new StreamsGroupDescribeRequestData()
+            .setGroupIds(List.of(STREAMS_GROUP)).setIncludeAuthorizedOperations(true)));
+        cases.add(new Case(ApiKeys.STREAMS_GROUP_TOPOLOGY_DESCRIPTION_UPDATE, 0, () ->
+            new StreamsGroupTopologyDescriptionUpdateRequestData().setGroupId(STREAMS_GROUP).setMemberId("m")));
     }
 
     private static ApiMessage alterLogDirs() {

@@ -16,6 +16,7 @@ CONFIGS = {
     "super.users": "User:admin;User:ANONYMOUS",
     "inter.broker.listener.name": "SASL_PLAINTEXT",
     "group.initial.rebalance.delay.ms": "0",
+    "share.coordinator.state.topic.num.partitions": "1",
 }
 
 
