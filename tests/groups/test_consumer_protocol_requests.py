@@ -119,7 +119,7 @@ def test_partition_moves_only_after_its_owner_has_revoked_it(group: RawGroup) ->
     assert group.state() == ("Assigning", 4, 3)
     assert group.heartbeat("a", 3) == (4, ALL)
     assert group.heartbeat("a", LEAVE) == (LEAVE, None)
-    assert group.state() == ("Empty", 5, 4)
+    assert group.state() == ("Empty", 5, 5)
     assert group.join("a") == (6, ALL)
 
 
@@ -238,7 +238,7 @@ def test_static_member_is_replaced_only_after_it_has_left(group: RawGroup) -> No
     # An administrator removes a static member by its instance id.
     assert group.leave_classic("", "unknown") == Error.UNKNOWN_MEMBER_ID
     assert group.leave_classic("", "i") == Error.NONE
-    assert group.state() == ("Empty", 3, 2)
+    assert group.state() == ("Empty", 3, 3)
 
 
 def test_member_that_does_not_revoke_is_removed(group: RawGroup) -> None:
