@@ -121,7 +121,7 @@ def test_kafka_decoder_reads_the_transaction_state_log(tools: Tools, broker: Dae
     )
     expect("complaints", re.findall(r"Error at offset.*|.*Exception.*", output + errors), [])
     assert_matches(
-        "ongoing", output, rf'"{topic}".*"producerId":{producer_id},.*"transactionStatus":1,.*"topic":"{topic}"'
+        "ongoing", output, rf'"{topic}".*"producerId":{producer_id},.*"transactionStatus":"Ongoing",.*"topic":"{topic}"'
     )
 
 
