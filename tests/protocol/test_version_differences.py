@@ -37,7 +37,6 @@ pytestmark = pytest.mark.broker_configs(
     {
         "offsets.topic.num.partitions": "1",
         "transaction.state.log.num.partitions": "1",
-        "share.coordinator.state.topic.num.partitions": "1",
         "group.initial.rebalance.delay.ms": "0",
         "group.consumer.assignment.interval.ms": "0",
         "group.consumer.session.timeout.ms": str(LONG_TIMEOUT_MS),
