@@ -173,7 +173,7 @@ fn look_up(
                         }
                         Err(error) => {
                             (described.error_code, described.error_message) =
-                                (error.code(), Some(error.to_string()))
+                                (error.code(), Some(error.to_string()));
                         }
                     }
                 }

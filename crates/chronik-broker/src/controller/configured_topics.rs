@@ -32,7 +32,7 @@ impl Controller {
             };
             let proposed = move |outcome| match outcome {
                 Ok(_) | Err(ProposeError::Refused { error: CommandError::TopicExists { .. }, .. }) => {
-                    done(None)
+                    done(None);
                 }
                 Err(error) => {
                     tracing::warn!(topic = wanted.name, "cannot create a topic automatically: {error}");

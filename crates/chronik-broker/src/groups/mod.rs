@@ -8,8 +8,8 @@ pub(crate) mod overrides;
 pub(crate) mod pattern;
 mod protocols;
 mod reply;
-mod share_state;
 pub(crate) mod share_settings;
+mod share_state;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use chronik_coordinator::{Coordinator as _, ShareCoordinator, StateResult};
 use chronik_protocol::messages::{
-    DeleteShareGroupStateRequest, InitializeShareGroupStateRequest, Message as _, ReadShareGroupStateRequest,
+    DeleteShareGroupStateRequest, InitializeShareGroupStateRequest, ReadShareGroupStateRequest,
     ReadShareGroupStateSummaryRequest, WriteShareGroupStateRequest,
 };
 use chronik_share::{SharePartitionId, StateRequest};
@@ -108,7 +108,7 @@ impl ShareStates {
         while let Some((channel, calls)) = self.queues.take_some(to, take_batch) {
             match calls[0].request {
                 StateRequest::Initialize { .. } => {
-                    self.send::<InitializeShareGroupStateRequest>(to, channel, calls)
+                    self.send::<InitializeShareGroupStateRequest>(to, channel, calls);
                 }
                 StateRequest::Read { .. } => self.send::<ReadShareGroupStateRequest>(to, channel, calls),
                 StateRequest::Write(_) => self.send::<WriteShareGroupStateRequest>(to, channel, calls),

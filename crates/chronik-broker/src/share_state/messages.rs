@@ -37,16 +37,13 @@ pub(crate) fn by_topic<T>(items: impl IntoIterator<Item = (TopicId, T)>) -> Vec<
 }
 
 fn message_of(error: ErrorCode) -> Option<String> {
-    let message = match error {
-        ErrorCode::InvalidRequest => {
-            "The share partition is not initialized, or the request has an invalid field."
-        }
-        ErrorCode::FencedLeaderEpoch => "A later leader of the partition has read this state.",
-        ErrorCode::FencedStateEpoch => "The state was reset in a later epoch of the group.",
-        ErrorCode::None => return None,
-        other => other.name(),
-    };
-    Some(message.to_owned())
+    let messages = [
+        (ErrorCode::InvalidRequest, "The share partition is not initialized, or the request has an invalid field."),
+        (ErrorCode::FencedLeaderEpoch, "A later leader of the partition has read this state."),
+        (ErrorCode::FencedStateEpoch, "The state was reset in a later epoch of the group."),
+    ];
+    let message = messages.iter().find(|(code, _)| *code == error).map_or(error.name(), |(_, message)| message);
+    (!error.is_none()).then(|| message.to_owned())
 }
 
 /// Implements [`StateMessage`]. The four closures convert the fields that differ between the APIs.

@@ -43,7 +43,7 @@ type Done = Box<dyn FnOnce(Now, Outcome) + Send>;
 pub(crate) fn accepts_dead_letters(image: &MetadataImage, topic: &str) -> bool {
     !topic.starts_with("__")
         && image
-            .config(&ConfigResource::topic(topic), OPT_IN)
+            .config(&ConfigResource::Topic(topic.into()), OPT_IN)
             .is_some_and(|value| value.eq_ignore_ascii_case("true"))
 }
 
@@ -164,7 +164,7 @@ impl Shares {
                     partition.leader_epoch(),
                     PendingBatch::new(batch, AppendOrigin::Client),
                     Box::new(move |now, outcome| {
-                        done(now, outcome.map_or_else(|error| error.error_code(), |_| ErrorCode::None))
+                        done(now, outcome.map_or_else(|error| error.error_code(), |_| ErrorCode::None));
                     }),
                 ),
                 Err(error) => done(now, error),

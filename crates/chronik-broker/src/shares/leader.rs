@@ -42,10 +42,12 @@ pub(crate) struct ShareLeader {
 }
 
 #[derive(Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 struct State {
     /// `None` until it is loaded.
     records: Option<SharePartition>,
-    state_epoch: i32,
+    /// The state epoch that was read.
+    epoch: i32,
     /// Nothing is delivered before a new start offset is stored. A new leader would otherwise choose a later one.
     awaits_start: bool,
     /// Why the share partition is no longer used.
@@ -327,7 +329,7 @@ impl ShareLeader {
             && let Some((version, changes)) = records.changes()
         {
             state.coordinator.is_running = true;
-            let (state_epoch, leader_epoch) = (state.state_epoch, self.leader_epoch.get());
+            let (state_epoch, leader_epoch) = (state.epoch, self.leader_epoch.get());
             return Some(Task::Write(version, ShareState { state_epoch, leader_epoch, ..changes }));
         }
         if state.dead_letters.may_start(now) && records.dead_letters().next().is_some() {
@@ -390,7 +392,7 @@ impl ShareLeader {
         match loaded {
             Ok((records, state_epoch, is_new)) => {
                 let mut state = self.state.lock();
-                (state.records, state.state_epoch) = (Some(records), state_epoch);
+                (state.records, state.epoch) = (Some(records), state_epoch);
                 (state.awaits_start, state.has_news) = (is_new, true);
                 state.coordinator.end(now, false);
                 drop(state);
@@ -430,7 +432,7 @@ impl ShareLeader {
         let respond = state.fail_unconfirmed(permanent.unwrap_or(ErrorCode::CoordinatorNotAvailable));
         drop(state);
         if let Some(Task::Respond(all, result)) = respond {
-            all.into_iter().for_each(|done| done(result.clone()));
+            for done in all { done(result.clone()); }
         }
         if let Some(error) = permanent {
             return self.retire(now, error);

@@ -16,7 +16,7 @@ use chronik_types::{ErrorCode, MonotonicMs, Now, Offset, PartitionIndex, Produce
 use super::leadership::apply;
 use super::{Fixture, NODE, without_deadlock};
 use crate::clock::Clock as _;
-use crate::coordination::{NoActions, Shard, Shards};
+use crate::coordination::{ActionRunner, Shard, Shards};
 
 /// Sums the numbers in its log. Transactional numbers count once their transaction commits. All durable state changes
 /// through `replay`.
@@ -188,4 +188,12 @@ fn a_request_rejected_by_a_retired_shard_can_look_up_the_next_shard() {
         assert!(first.leader_epoch() < next);
         assert_eq!(receiver.try_recv(), Ok((Err(ErrorCode::NotCoordinator), next)));
     });
+}
+
+struct NoActions;
+
+impl ActionRunner<Adder> for NoActions {
+    fn run(&self, _now: Now, _shard: &Arc<Shard<Adder>>, action: Infallible) {
+        match action {}
+    }
 }

@@ -257,7 +257,7 @@ fn acquire(
         }
         match read::fetch(context.now, &leader, settings, &budget) {
             Ok(fetched) if fetched.acquired.is_empty() && !fetched.has_more => {
-                awaited.push((leader, fetched.seen))
+                awaited.push((leader, fetched.seen));
             }
             // The share partition was dropped as idle just now, and the next fetch loads it again.
             Err(IDLE) => drop(results.insert(partition, Ok(Fetched::default()))),
