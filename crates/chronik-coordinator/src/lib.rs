@@ -50,9 +50,10 @@ mod transactions;
 
 pub use group::{
     Assignor, Catalog, ConsumerGroupConfig, GroupConfig, GroupCoordinator, GroupLimits, GroupOverrides,
-    GroupStats, GroupType, MigrationPolicy, RebalanceCounts, ReplayError, ResolvedRegex, Response,
-    ShareGroupConfig, SharedCatalog, StateChange, StateChangeId, StreamsGroupConfig, StreamsOverrides,
-    Timing, Topics, offset_fetch_error, offset_fetch_groups, offset_fetch_response,
+    GroupStats, GroupType, InternalTopic, MigrationPolicy, RebalanceCounts, ReplayError, ResolvedRegex,
+    Response, ShareGroupConfig, SharedCatalog, StateChange, StateChangeId, StreamsGroupConfig,
+    StreamsOverrides, StreamsStatus, Timing, Topics, offset_fetch_error, offset_fetch_groups,
+    offset_fetch_response,
 };
 pub use partition::partition_for;
 pub use runtime::{

@@ -502,7 +502,8 @@ impl GroupCoordinator {
         match self.modern.get(id).map(ModernGroup::group_type) {
             Some(GroupType::Consumer) => self.expire_consumer(now, id, member, reason, fx),
             Some(GroupType::Share) => self.expire_share_member(now, id, &member, reason, fx),
-            Some(GroupType::Streams) | None => {}
+            Some(GroupType::Streams) => self.expire_streams_member(now, id, &member, reason, fx),
+            None => {}
         }
     }
 

@@ -44,4 +44,6 @@ pub use share::ShareGroupConfig;
 pub use share::state_changes::{StateChange, StateChangeId};
 pub use stats::GroupStats;
 pub use streams::config::{StreamsGroupConfig, StreamsOverrides};
+pub use streams::internal_topics::InternalTopic;
+pub use streams::response::StatusCode as StreamsStatus;
 pub use topics::Topics;

@@ -4,7 +4,8 @@ use chronik_protocol::messages::delete_groups_response_v3::DeletableGroupResult;
 use chronik_protocol::messages::{
     AlterShareGroupOffsetsResponse, ConsumerGroupHeartbeatResponse, DeleteShareGroupOffsetsResponse,
     HeartbeatResponse, JoinGroupResponse, LeaveGroupResponse, OffsetCommitResponse, OffsetDeleteResponse,
-    ShareGroupHeartbeatResponse, SyncGroupResponse, TxnOffsetCommitResponseV6,
+    ShareGroupHeartbeatResponse, StreamsGroupHeartbeatResponseV1, SyncGroupResponse,
+    TxnOffsetCommitResponseV6,
 };
 use chronik_types::ErrorCode;
 
@@ -32,6 +33,8 @@ pub enum Response {
     ConsumerGroupHeartbeat(ConsumerGroupHeartbeatResponse),
     /// To `ShareGroupHeartbeat`.
     ShareGroupHeartbeat(ShareGroupHeartbeatResponse),
+    /// To `StreamsGroupHeartbeat`.
+    StreamsGroupHeartbeat(Box<StreamsGroupHeartbeatResponseV1>),
     /// To `AlterShareGroupOffsets`.
     AlterShareGroupOffsets(AlterShareGroupOffsetsResponse),
     /// To `DeleteShareGroupOffsets`.
@@ -72,6 +75,9 @@ impl IntoError for Response {
             }
             Self::ShareGroupHeartbeat(response) => {
                 *response = ShareGroupHeartbeatResponse { error_code: code, ..Default::default() };
+            }
+            Self::StreamsGroupHeartbeat(response) => {
+                **response = StreamsGroupHeartbeatResponseV1 { error_code: code, ..Default::default() };
             }
             Self::AlterShareGroupOffsets(response) => {
                 *response = AlterShareGroupOffsetsResponse { error_code: code, ..Default::default() };

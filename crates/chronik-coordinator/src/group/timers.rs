@@ -9,7 +9,7 @@ use crate::runtime::{RequestId, WriteId};
 pub(crate) enum Timer {
     /// A member's session has expired.
     Session { group: Arc<str>, member: Arc<str> },
-    /// A member of a consumer group has not revoked its partitions, or joined or synced, in time.
+    /// A member of a consumer group or streams group has not revoked its assignment, or joined or synced, in time.
     Rebalance { group: Arc<str>, member: Arc<str> },
     /// Retry a failed write of a group that is not a classic group.
     Rewrite { group: Arc<str> },

@@ -15,6 +15,8 @@ mod offset_fetch;
 mod share_group_describe;
 mod share_group_heartbeat;
 mod share_group_offsets;
+mod streams_group_describe;
+mod streams_group_heartbeat;
 mod sync_group;
 mod txn_offset_commit;
 

@@ -1,7 +1,8 @@
-//! The broker-side assignors of consumer groups and share groups. Each is a pure function.
+//! The broker-side assignors of consumer groups, share groups and streams groups. Each is a pure function.
 
 mod range;
 pub(crate) mod simple;
+pub(crate) mod sticky;
 mod subscriptions;
 #[cfg(test)]
 mod testing;

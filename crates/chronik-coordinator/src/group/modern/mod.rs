@@ -23,6 +23,7 @@ use crate::group::env::Env;
 use crate::group::limits::GroupLimits;
 use crate::group::records::ReplayError;
 use crate::group::share::ShareGroup;
+use crate::group::streams::StreamsGroup;
 use crate::group::topics::Topics;
 use crate::runtime::{Record, WriteId};
 
@@ -137,17 +138,18 @@ pub(crate) trait ModernGroup {
 pub(crate) struct ModernGroups {
     pub(crate) consumer: BTreeMap<Arc<str>, ConsumerGroup>,
     pub(crate) share: BTreeMap<Arc<str>, ShareGroup>,
+    pub(crate) streams: BTreeMap<Arc<str>, StreamsGroup>,
 }
 
 impl ModernGroups {
     pub(crate) fn get(&self, id: &str) -> Option<&dyn ModernGroup> {
         let consumer = self.consumer.get(id).map(|group| group as &dyn ModernGroup);
-        consumer.or_else(|| Some(self.share.get(id)?))
+        consumer.or_else(|| Some(self.share.get(id)?)).or_else(|| Some(self.streams.get(id)?))
     }
 
     pub(crate) fn get_mut(&mut self, id: &str) -> Option<&mut dyn ModernGroup> {
         let consumer = self.consumer.get_mut(id).map(|group| group as &mut dyn ModernGroup);
-        consumer.or_else(|| Some(self.share.get_mut(id)?))
+        consumer.or_else(|| Some(self.share.get_mut(id)?)).or_else(|| Some(self.streams.get_mut(id)?))
     }
 
     /// The group with this id, if it has this type.
@@ -157,17 +159,20 @@ impl ModernGroups {
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &dyn ModernGroup> {
         let consumer = self.consumer.values().map(|group| group as &dyn ModernGroup);
-        consumer.chain(self.share.values().map(|group| group as &dyn ModernGroup))
+        let share = self.share.values().map(|group| group as &dyn ModernGroup);
+        consumer.chain(share).chain(self.streams.values().map(|group| group as &dyn ModernGroup))
     }
 
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut dyn ModernGroup> {
         let consumer = self.consumer.values_mut().map(|group| group as &mut dyn ModernGroup);
-        consumer.chain(self.share.values_mut().map(|group| group as &mut dyn ModernGroup))
+        let share = self.share.values_mut().map(|group| group as &mut dyn ModernGroup);
+        consumer.chain(share).chain(self.streams.values_mut().map(|group| group as &mut dyn ModernGroup))
     }
 
     pub(crate) fn remove(&mut self, id: &str) {
         self.consumer.remove(id);
         self.share.remove(id);
+        self.streams.remove(id);
     }
 
     /// Adds an empty group for an unused id.
@@ -177,7 +182,9 @@ impl ModernGroups {
                 drop(self.consumer.insert(Arc::clone(id), ConsumerGroup::new(Arc::clone(id))));
             }
             GroupType::Share => drop(self.share.insert(Arc::clone(id), ShareGroup::new(Arc::clone(id)))),
-            GroupType::Streams => {}
+            GroupType::Streams => {
+                drop(self.streams.insert(Arc::clone(id), StreamsGroup::new(Arc::clone(id))));
+            }
         }
     }
 }

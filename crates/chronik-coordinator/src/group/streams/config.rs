@@ -1,6 +1,13 @@
 //! The settings of streams groups, under Kafka's names and with Kafka's defaults.
 
-use crate::group::modern::timing::Timing;
+use std::collections::BTreeMap;
+
+use crate::group::config::GroupConfig;
+use crate::group::modern::GroupType;
+use crate::group::modern::timing::{GroupTiming, Timing};
+
+/// The maximum length of a string in a record.
+const STRING_BYTES_MAX: usize = i16::MAX as usize;
 
 /// The `group.streams.*` broker configs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,4 +61,45 @@ pub struct StreamsOverrides {
     pub acceptable_recovery_lag: Option<i64>,
     /// `streams.rack.aware.assignment.tags`.
     pub rack_aware_tags: Option<Vec<String>>,
+}
+
+/// The effective settings of one group.
+#[derive(Clone, Debug)]
+pub(super) struct Settings {
+    pub(super) timing: GroupTiming,
+    pub(super) standby_replicas: usize,
+    pub(super) initial_rebalance_delay_ms: u64,
+    pub(super) task_offset_interval_ms: i32,
+    pub(super) acceptable_recovery_lag: i64,
+    pub(super) rack_aware_tags: Vec<String>,
+}
+
+impl Settings {
+    pub(super) fn of(config: &GroupConfig, group_id: &str) -> Self {
+        let (broker, own) = (&config.streams, config.catalog.streams_overrides(group_id));
+        let standby_replicas =
+            own.standby_replicas.map_or(broker.standby_replicas, |it| it.min(broker.standby_replicas_max));
+        let delay_ms = own.initial_rebalance_delay_ms.unwrap_or(broker.initial_rebalance_delay_ms);
+        Self {
+            timing: config.timing_of(GroupType::Streams, group_id),
+            standby_replicas: usize::try_from(standby_replicas).unwrap_or(0),
+            initial_rebalance_delay_ms: u64::try_from(delay_ms).unwrap_or(0),
+            task_offset_interval_ms: (own.task_offset_interval_ms)
+                .map_or(broker.task_offset_interval_ms, |it| it.max(broker.task_offset_interval_min_ms)),
+            acceptable_recovery_lag: own.acceptable_recovery_lag.unwrap_or(broker.acceptable_recovery_lag),
+            rack_aware_tags: own.rack_aware_tags.unwrap_or_else(|| broker.rack_aware_tags.clone()),
+        }
+    }
+
+    /// The settings whose change raises the group epoch, as Kafka stores them.
+    pub(super) fn assignment_configs(&self) -> BTreeMap<String, String> {
+        let mut configs =
+            BTreeMap::from([("num.standby.replicas".to_owned(), self.standby_replicas.to_string())]);
+        if !self.rack_aware_tags.is_empty() {
+            let mut tags = self.rack_aware_tags.join(",");
+            tags.truncate(tags.floor_char_boundary(STRING_BYTES_MAX));
+            configs.insert("rack.aware.assignment.tags".to_owned(), tags);
+        }
+        configs
+    }
 }
