@@ -28,7 +28,7 @@ use super::requester::Requester;
 const DETAILS_FROM: i16 = 5;
 
 /// Kafka's topic name for the metadata log.
-const METADATA_LOG_TOPIC: &str = "__cluster_metadata";
+pub(super) const METADATA_LOG_TOPIC: &str = "__cluster_metadata";
 
 /// The result for one topic. If it has a proposal, the result holds only once that is applied.
 struct PendingResult {

@@ -68,6 +68,10 @@ mod repeats;
 mod requester;
 mod sasl_authenticate;
 mod sasl_handshake;
+mod streams_group_describe;
+mod streams_group_heartbeat;
+mod streams_group_topology_description_update;
+mod streams_internal_topics;
 mod sync_group;
 mod txn_offset_commit;
 mod unregister_broker;
@@ -148,6 +152,9 @@ pub(crate) const APIS: &[ApiEntry] = &[
     ApiEntry::of::<consumer_group_describe::ConsumerGroupDescribe>(),
     ApiEntry::of::<list_config_resources::ListConfigResources>(),
     ApiEntry::of::<describe_topic_partitions::DescribeTopicPartitions>(),
+    ApiEntry::of::<streams_group_heartbeat::StreamsGroupHeartbeat>(),
+    ApiEntry::of::<streams_group_describe::StreamsGroupDescribe>(),
+    ApiEntry::of::<streams_group_topology_description_update::StreamsGroupTopologyDescriptionUpdate>(),
 ];
 
 /// The APIs and versions that this broker advertises, in key order.

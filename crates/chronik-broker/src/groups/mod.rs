@@ -7,6 +7,7 @@ mod catalog;
 pub(crate) mod overrides;
 pub(crate) mod pattern;
 mod reply;
+pub(crate) mod streams;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

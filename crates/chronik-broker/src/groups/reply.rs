@@ -13,6 +13,7 @@ pub(super) fn send(context: RequestContext, response: Response) {
         Response::Heartbeat(response) => context.reply(&response),
         Response::ConsumerGroupHeartbeat(response) => context.reply(&response),
         Response::ShareGroupHeartbeat(response) => context.reply(&response),
+        Response::StreamsGroupHeartbeat(response) => context.reply(&*response),
         Response::AlterShareGroupOffsets(response) => context.reply(&response),
         Response::DeleteShareGroupOffsets(response) => context.reply(&response),
         Response::LeaveGroup(response) => context.reply(&response),

@@ -27,6 +27,7 @@ use crate::connection::{ClientQuotas, Connection, ConnectionId, SpentQuota};
 use crate::context::{Quota, RequestContext};
 use crate::peer::CLIENT_ID as NODE_CLIENT_ID;
 
+pub(crate) use mutations::Mutations;
 use muted::MutedConnections;
 
 /// The maximum number of usage meters. Further clients share one meter.

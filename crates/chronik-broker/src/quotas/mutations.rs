@@ -17,7 +17,8 @@ use crate::context::{Quota, RequestContext};
 pub(crate) struct Mutations {
     quotas: Option<Arc<ClientQuotas>>,
     connection: Arc<Connection>,
-    muted: Arc<MutedConnections>,
+    /// `None` if the connection is never muted.
+    muted: Option<Arc<MutedConnections>>,
     now: MonotonicMs,
     rejects: bool,
 }
@@ -32,10 +33,15 @@ impl Quotas {
         Mutations {
             quotas,
             connection: Arc::clone(&context.connection),
-            muted: Arc::clone(&self.muted),
+            muted: Some(Arc::clone(&self.muted)),
             now: context.now.monotonic,
             rejects,
         }
+    }
+
+    /// Returns the mutation quota for changes that a heartbeat causes. Muting its connection could end the session.
+    pub(crate) fn unmuted_mutations(&self, context: &RequestContext) -> Mutations {
+        Mutations { quotas: self.of(context), muted: None, rejects: true, ..self.mutations(context) }
     }
 }
 
@@ -47,14 +53,20 @@ impl Mutations {
         let Some(SpentQuota { rate, meter }) = quota else { return Ok(()) };
         let debt_ms = meter.debt_ms(self.now.0, *rate, MUTATION_BURST_MS);
         if self.rejects && debt_ms != 0 {
-            self.muted.mute(&self.connection, self.now, debt_ms);
+            self.mute(debt_ms);
             let message = "The throttling quota has been exceeded.";
             return Err(ApiError::new(ErrorCode::ThrottlingQuotaExceeded, message));
         }
         let throttle_ms = meter.spend(self.now.0, number(partition_count), *rate, MUTATION_BURST_MS);
         if !self.rejects {
-            self.muted.mute(&self.connection, self.now, throttle_ms);
+            self.mute(throttle_ms);
         }
         Ok(())
+    }
+
+    fn mute(&self, duration_ms: u64) {
+        if let Some(muted) = &self.muted {
+            muted.mute(&self.connection, self.now, duration_ms);
+        }
     }
 }

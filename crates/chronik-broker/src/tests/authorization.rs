@@ -56,9 +56,12 @@ use chronik_protocol::messages::{
     ListPartitionReassignmentsResponse, ListTransactionsRequest, ListTransactionsResponse, MetadataRequest,
     MetadataResponse, OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse,
     OffsetFetchRequest, OffsetFetchResponse, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
-    ProduceRequest, ProduceResponse, SyncGroupRequest, SyncGroupResponse, TxnOffsetCommitRequest,
-    TxnOffsetCommitResponse, UnregisterBrokerRequest, UnregisterBrokerResponse, UpdateFeaturesRequest,
-    UpdateFeaturesResponse, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
+    ProduceRequest, ProduceResponse, StreamsGroupDescribeRequestV1, StreamsGroupDescribeResponseV1,
+    StreamsGroupHeartbeatRequestV1, StreamsGroupHeartbeatResponseV1,
+    StreamsGroupTopologyDescriptionUpdateRequest, StreamsGroupTopologyDescriptionUpdateResponse,
+    SyncGroupRequest, SyncGroupResponse, TxnOffsetCommitRequest, TxnOffsetCommitResponse,
+    UnregisterBrokerRequest, UnregisterBrokerResponse, UpdateFeaturesRequest, UpdateFeaturesResponse,
+    WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
 use chronik_protocol::records::{BatchBuilder, BatchOptions};
 use chronik_security::{
@@ -300,6 +303,13 @@ fn call_every_api(fixture: &Fixture) -> Vec<(ApiKey, ErrorCode)> {
     let request = DescribeTopicPartitionsRequest { topics, ..Default::default() };
     call!(DescribeTopicPartitions, 0, request,
         r: DescribeTopicPartitionsResponse => r.topics[0].error_code);
+    let request = StreamsGroupHeartbeatRequestV1 { group_id: group_id(), ..Default::default() };
+    call!(StreamsGroupHeartbeat, 1, request, r: StreamsGroupHeartbeatResponseV1 => r.error_code);
+    let request = StreamsGroupDescribeRequestV1 { group_ids: vec![group_id()], ..Default::default() };
+    call!(StreamsGroupDescribe, 1, request, r: StreamsGroupDescribeResponseV1 => r.groups[0].error_code);
+    let request = StreamsGroupTopologyDescriptionUpdateRequest { group_id: group_id(), ..Default::default() };
+    call!(StreamsGroupTopologyDescriptionUpdate, 0, request,
+        r: StreamsGroupTopologyDescriptionUpdateResponse => r.error_code);
     errors
 }
 
@@ -341,6 +351,9 @@ const NON_CLUSTER_ERRORS: [(ErrorCode, &[ApiKey]); 4] = [
             ApiKey::OffsetDelete,
             ApiKey::ConsumerGroupHeartbeat,
             ApiKey::ConsumerGroupDescribe,
+            ApiKey::StreamsGroupHeartbeat,
+            ApiKey::StreamsGroupDescribe,
+            ApiKey::StreamsGroupTopologyDescriptionUpdate,
         ],
     ),
     (
