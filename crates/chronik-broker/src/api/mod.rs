@@ -76,6 +76,10 @@ mod share_fetch;
 mod share_group_describe;
 mod share_group_heartbeat;
 mod share_group_state;
+mod streams_group_describe;
+mod streams_group_heartbeat;
+mod streams_group_topology_description_update;
+mod streams_internal_topics;
 mod sync_group;
 mod txn_offset_commit;
 mod unregister_broker;
@@ -167,9 +171,12 @@ pub(crate) const APIS: &[ApiEntry] = &[
     ApiEntry::of::<ShareGroupState<messages::WriteShareGroupStateRequest>>(),
     ApiEntry::of::<ShareGroupState<messages::DeleteShareGroupStateRequest>>(),
     ApiEntry::of::<ShareGroupState<messages::ReadShareGroupStateSummaryRequest>>(),
+    ApiEntry::of::<streams_group_heartbeat::StreamsGroupHeartbeat>(),
+    ApiEntry::of::<streams_group_describe::StreamsGroupDescribe>(),
     ApiEntry::of::<describe_share_group_offsets::DescribeShareGroupOffsets>(),
     ApiEntry::of::<alter_share_group_offsets::AlterShareGroupOffsets>(),
     ApiEntry::of::<delete_share_group_offsets::DeleteShareGroupOffsets>(),
+    ApiEntry::of::<streams_group_topology_description_update::StreamsGroupTopologyDescriptionUpdate>(),
 ];
 
 /// The APIs and versions that this broker advertises, in key order.

@@ -10,6 +10,7 @@ mod protocols;
 mod reply;
 pub(crate) mod share_settings;
 mod share_state;
+pub(crate) mod streams;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -38,11 +38,15 @@ pub(crate) fn by_topic<T>(items: impl IntoIterator<Item = (TopicId, T)>) -> Vec<
 
 fn message_of(error: ErrorCode) -> Option<String> {
     let messages = [
-        (ErrorCode::InvalidRequest, "The share partition is not initialized, or the request has an invalid field."),
+        (
+            ErrorCode::InvalidRequest,
+            "The share partition is not initialized, or the request has an invalid field.",
+        ),
         (ErrorCode::FencedLeaderEpoch, "A later leader of the partition has read this state."),
         (ErrorCode::FencedStateEpoch, "The state was reset in a later epoch of the group."),
     ];
-    let message = messages.iter().find(|(code, _)| *code == error).map_or(error.name(), |(_, message)| message);
+    let message =
+        messages.iter().find(|(code, _)| *code == error).map_or(error.name(), |(_, message)| message);
     (!error.is_none()).then(|| message.to_owned())
 }
 

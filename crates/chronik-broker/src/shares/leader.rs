@@ -432,7 +432,9 @@ impl ShareLeader {
         let respond = state.fail_unconfirmed(permanent.unwrap_or(ErrorCode::CoordinatorNotAvailable));
         drop(state);
         if let Some(Task::Respond(all, result)) = respond {
-            for done in all { done(result.clone()); }
+            for done in all {
+                done(result.clone());
+            }
         }
         if let Some(error) = permanent {
             return self.retire(now, error);

@@ -91,6 +91,10 @@ impl Client {
             Response::JoinGroup(response) => self.on_join(response),
             Response::SyncGroup(response) => self.on_sync(response),
             Response::ConsumerGroupHeartbeat(_)
+            | Response::ShareGroupHeartbeat(_)
+            | Response::StreamsGroupHeartbeat(_)
+            | Response::AlterShareGroupOffsets(_)
+            | Response::DeleteShareGroupOffsets(_)
             | Response::Heartbeat(_)
             | Response::LeaveGroup(_)
             | Response::OffsetCommit(_)
