@@ -357,7 +357,7 @@ impl Client {
 }
 
 fn timeout_error<Q: Ask>(node: &Node, deadline: Deadline) -> ClientError {
-    let request = Q::NAME.strip_suffix("Request").unwrap_or(Q::NAME);
+    let request = Q::NAME.split_once("Request").map_or(Q::NAME, |(api, _)| api);
     let limit = if deadline.remaining().is_some() { deadline.straggler_max() } else { deadline.limit() };
     ClientError::Timeout { address: node.address.clone(), request, limit }
 }

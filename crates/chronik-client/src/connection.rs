@@ -199,7 +199,7 @@ impl Connection {
 
 /// Returns the API name: `Metadata` for `MetadataRequest`.
 fn short_name<M: Message>() -> &'static str {
-    M::NAME.strip_suffix("Request").unwrap_or(M::NAME)
+    M::NAME.split_once("Request").map_or(M::NAME, |(api, _)| api)
 }
 
 /// Recognizes another protocol from first bytes that would be an implausible frame length.

@@ -117,6 +117,26 @@ mod administration {
     }
 }
 
+/// The requests that describe and manage share groups and streams groups.
+mod groups {
+    use chronik_protocol::messages::{
+        AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, DeleteShareGroupOffsetsRequest,
+        DeleteShareGroupOffsetsResponse, DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse,
+        Message, ShareGroupDescribeRequest, ShareGroupDescribeResponse, StreamsGroupDescribeRequestV1,
+        StreamsGroupDescribeResponseV1,
+    };
+
+    use super::Ask;
+
+    requests! {
+        AlterShareGroupOffsetsRequest => AlterShareGroupOffsetsResponse, change = true;
+        DeleteShareGroupOffsetsRequest => DeleteShareGroupOffsetsResponse, change = true;
+        DescribeShareGroupOffsetsRequest => DescribeShareGroupOffsetsResponse;
+        ShareGroupDescribeRequest => ShareGroupDescribeResponse;
+        StreamsGroupDescribeRequestV1 => StreamsGroupDescribeResponseV1;
+    }
+}
+
 impl Ask for DescribeClusterRequest {
     type Answer = DescribeClusterResponse;
     const VERSION_MAX: i16 = Self::LATEST_STABLE_VERSION;
