@@ -1,5 +1,7 @@
 //! Describes and alters the configs of topics, nodes and groups.
 
+use std::collections::BTreeMap;
+
 use chronik_client::{Client, Deadline};
 use chronik_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use chronik_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
@@ -18,7 +20,7 @@ pub enum Resource {
     Node(i32),
     /// The cluster-wide defaults, which apply to nodes without their own value.
     AllNodes,
-    /// A consumer group.
+    /// A group of any type.
     Group(String),
 }
 
@@ -104,6 +106,12 @@ pub fn describe_configs(
         results = client.node(*id, &request(resources), deadline)?.results;
     } else if !resources.is_empty() {
         results = client.any(&request(resources), deadline)?.results;
+    }
+    // Kafka returns the resources that the user may not describe last.
+    let positions: BTreeMap<(i8, String), usize> = resources.iter().map(Resource::to_wire).zip(0..).collect();
+    if positions.len() == resources.len() {
+        results
+            .sort_by_cached_key(|it| positions.get(&(it.resource_type, it.resource_name.clone())).copied());
     }
     let described = results.into_iter().map(|result| match to_error(result.error_code) {
         None => Ok(result.configs.into_iter().map(Config::read).collect()),

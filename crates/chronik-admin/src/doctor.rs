@@ -81,7 +81,7 @@ pub(crate) struct SecondSample {
     pub(crate) disks: BTreeMap<i32, Result<NodeDisks, String>>,
     /// Recent events of Chronik nodes. Empty for Kafka.
     pub(crate) events: Vec<Event>,
-    /// The consumer groups whose rebalance has stalled for [`REBALANCE_STALL`], as last described.
+    /// The consumer and streams groups whose rebalance has stalled for [`REBALANCE_STALL`], as last described.
     pub(crate) stalled: Vec<Group>,
     /// The time between the two samples.
     pub(crate) elapsed_ms: u64,
@@ -124,7 +124,7 @@ impl SecondSample {
 
     /// Returns a group's committed offsets by partition.
     pub(crate) fn commits(&self, group: &str) -> Option<&BTreeMap<TopicPartition, i64>> {
-        self.groups.groups.iter().find(|other| other.id == group)?.commits.as_ref()
+        self.groups.get(group)?.commits.as_ref()
     }
 }
 
@@ -183,7 +183,7 @@ pub fn doctor(
     })
 }
 
-/// Returns the consumer groups whose rebalance stalls from the first sample until `end`. Returns as soon as there are
+/// Returns the groups whose rebalance stalls from the first sample until `end`. Returns as soon as there are
 /// none.
 fn watch_rebalances(
     client: &Client,

@@ -38,6 +38,7 @@ pub use access::{
 };
 pub use changes::elections::{ElectionType, elect_leaders};
 pub use changes::group_offsets::{CommittedOffset, committed_offsets, copy_offsets, delete_offsets};
+pub use changes::share_offsets::{delete_share_offsets, reset_share_offsets, share_start_offsets};
 pub use changes::{
     Creation, NewTopic, add_partitions, commit_offsets, create_each_topic, create_topics, delete_group,
     delete_topics, trim,
@@ -51,8 +52,9 @@ pub use doctor::{CHECKS, DoctorReport, doctor};
 pub use error::{AdminError, reason};
 pub use events::{Event, EventKind, Events, events, events_by_query};
 pub use groups::{
-    Group, GroupDetail, GroupList, GroupPartition, GroupSummary, Member, active_members_error,
-    describe_group, fetch_groups,
+    GROUP_TYPES, Group, GroupDetail, GroupList, GroupPartition, GroupSummary, Member, NotReady, ShareLag,
+    StreamsMember, Subtopology, TaskId, Tasks, Topology, active_members_error, describe_group, fetch_groups,
+    fetch_selected_groups, list_groups,
 };
 pub use layout::{Layout, Partition, Topic};
 pub use nodes::{MemberNode, QuorumRole, lost_rack, member_nodes, remove_node};

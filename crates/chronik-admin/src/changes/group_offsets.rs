@@ -151,7 +151,7 @@ pub fn delete_offsets(
     }
 }
 
-fn by_topic<'a, P>(
+pub(super) fn by_topic<'a, P>(
     partitions: impl Iterator<Item = (&'a TopicPartition, P)>,
 ) -> impl Iterator<Item = (String, Vec<P>)> {
     let mut topics: BTreeMap<String, Vec<P>> = BTreeMap::new();
@@ -161,7 +161,7 @@ fn by_topic<'a, P>(
     topics.into_iter()
 }
 
-fn should_retry(code: i16, deadline: Deadline) -> bool {
+pub(super) fn should_retry(code: i16, deadline: Deadline) -> bool {
     to_error(code).is_some_and(|error| error.is_retriable() && error != ErrorCode::UnknownTopicOrPartition)
         && deadline.pause(RETRY_BACKOFF)
 }

@@ -3,6 +3,7 @@
 pub(crate) mod elections;
 pub(crate) mod group_offsets;
 mod groups;
+pub(crate) mod share_offsets;
 mod topics;
 
 use std::time::Duration;

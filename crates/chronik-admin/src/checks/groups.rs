@@ -3,20 +3,19 @@
 
 use std::collections::BTreeSet;
 
-use chronik_types::TopicPartition;
 use chronik_types::log_event::RebalanceCause;
 
-use super::{Finding, Subject};
+use super::{Finding, Subject, streams};
 use crate::doctor::{REBALANCE_STALL, SecondSample};
 use crate::events::Event;
-use crate::groups::{CONSUMER, Group, Member};
+use crate::groups::{CLASSIC, Group, Member};
 use crate::snapshot::Snapshot;
 use crate::text::{abbreviated_list, shell_quote, with_separators};
 use crate::time::parse_timestamp;
 
-const CHECK: &str = "groups";
+pub(super) const CHECK: &str = "groups";
 /// The maximum number of groups reported individually. The rest are only counted.
-const NAMED_MAX: usize = 3;
+pub(super) const NAMED_MAX: usize = 3;
 /// A group is reported after this many rebalances within `RECENT_MINUTES`, unless its members starting up explains
 /// them.
 const REBALANCES_MIN: usize = 5;
@@ -56,9 +55,11 @@ pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
 /// Reports active groups with idle members, stalled members, or committed offsets that retention has deleted.
 pub(super) fn check_consumers(snapshot: &Snapshot, second: &SecondSample) -> Vec<Finding> {
     let mut findings = Vec::new();
-    for group in snapshot.groups.groups.iter().filter(|group| !group.members.is_empty()) {
+    // The members of a share group share partitions, and its start offset trails the records that they acknowledge.
+    for group in snapshot.groups.groups.iter().filter(|group| !group.members.is_empty() && !group.is_share())
+    {
         let id = &group.id;
-        let idle = group.members.iter().filter(|member| member.partitions.is_empty()).count();
+        let idle = group.members.iter().filter(|member| member.is_idle()).count();
         // In some groups, such as Kafka Connect's, no member ever has partitions.
         if group.state == "Stable" && idle > 0 && idle < group.members.len() {
             let (members, busy) = (group.members.len(), group.members.len() - idle);
@@ -67,7 +68,8 @@ pub(super) fn check_consumers(snapshot: &Snapshot, second: &SecondSample) -> Vec
             findings.push(finding.about(Subject::Group(id.clone())));
         }
         let Some((first, later)) = group.commits.as_ref().zip(second.commits(id)) else { continue };
-        for member in &group.members {
+        // Kafka Streams commits only every 30 s by default, which is longer than the time between the samples.
+        for member in group.members.iter().filter(|_| group.topology.is_none()) {
             let stalled = member.partitions.iter().find(|partition| {
                 let committed = first.get(*partition);
                 let end = snapshot.ends.get(*partition).map(|found| found.offset);
@@ -145,7 +147,7 @@ fn is_frequent(group: &Group, rebalances: &[&Event]) -> bool {
     if rebalances.len() < REBALANCES_MIN || group.members_error.is_some() {
         return false;
     }
-    if group.kind != CONSUMER {
+    if group.kind == CLASSIC {
         return rebalances.len() > 2 * group.members.len();
     }
     // Each join and each departure bumps the epoch, so undoing them gives the group's earlier sizes.
@@ -162,33 +164,42 @@ fn is_frequent(group: &Group, rebalances: &[&Event]) -> bool {
     rebalances.len() > EPOCHS_PER_MEMBER_MAX * size_max || (timeouts >= REBALANCES_MIN && timeouts > size_max)
 }
 
-/// Returns whether a consumer group is in the same rebalance in both samples, or waits for the same revocation.
+/// Returns whether a consumer or streams group is in the same rebalance in both samples, or waits for the same revocation.
 pub(crate) fn is_rebalance_stalled(first: &Group, later: &Group) -> bool {
     let is_rebalancing =
         |group: &Group| group.group_epoch.is_some() && matches!(&*group.state, "Assigning" | "Reconciling");
     is_rebalancing(first)
         && is_rebalancing(later)
-        && (first.group_epoch == later.group_epoch || blockers(first, later).next().is_some())
+        && (first.group_epoch == later.group_epoch || !blockers(first, later).is_empty())
 }
 
-/// Returns the members that have to revoke the same partitions in both samples, with these partitions. A member's
-/// epoch advances when it completes a revocation.
-fn blockers<'a>(
-    first: &'a Group,
-    later: &'a Group,
-) -> impl Iterator<Item = (&'a Member, Vec<&'a TopicPartition>)> {
-    later.members.iter().filter(|member| member.revoking().next().is_some()).filter_map(|member| {
-        let before = first.members.iter().find(|it| it.id == member.id && it.epoch == member.epoch)?;
-        let pending: BTreeSet<_> = before.revoking().collect();
-        let held: Vec<_> = member.revoking().filter(|id| pending.contains(id)).collect();
-        (!held.is_empty()).then_some((member, held))
-    })
+/// A member that blocks a revocation.
+pub(super) struct Blocker<'a> {
+    pub(super) member: &'a Member,
+    /// The partitions or tasks that it has not revoked.
+    pub(super) held: String,
+}
+
+/// Returns the members that have to revoke the same partitions or tasks in both samples. A member's epoch advances when
+/// it completes a revocation.
+fn blockers<'a>(first: &Group, later: &'a Group) -> Vec<Blocker<'a>> {
+    if later.topology.is_some() {
+        return streams::blockers(first, later);
+    }
+    let blockers =
+        later.members.iter().filter(|member| member.revoking().next().is_some()).filter_map(|member| {
+            let before = first.members.iter().find(|it| it.id == member.id && it.epoch == member.epoch)?;
+            let pending: BTreeSet<_> = before.revoking().collect();
+            let held: Vec<_> = member.revoking().filter(|id| pending.contains(id)).collect();
+            (!held.is_empty()).then(|| Blocker { member, held: abbreviated_list(&held) })
+        });
+    blockers.collect()
 }
 
 /// Reports the first member that blocks a revocation, and counts the others.
 fn blocked_revocation(first: &Group, later: &Group) -> Option<Finding> {
-    let mut blockers = blockers(first, later);
-    let (member, held) = blockers.next()?;
+    let mut blockers = blockers(first, later).into_iter();
+    let Blocker { member, held } = blockers.next()?;
     let (id, name) = (&later.id, member.instance_id.as_ref().unwrap_or(&member.id));
     let left = if member.has_left() { "has left and " } else { "" };
     let others = match blockers.count() {
@@ -196,10 +207,9 @@ fn blocked_revocation(first: &Group, later: &Group) -> Option<Finding> {
         count => format!("; {} members block it in total", count + 1),
     };
     let sentence = format!(
-        "consumer {} at {} (member {name}) blocks the rebalance of {id}: it {left}has not revoked {} after {} s{others}",
+        "consumer {} at {} (member {name}) blocks the rebalance of {id}: it {left}has not revoked {held} after {} s{others}",
         member.client_id,
         member.host,
-        abbreviated_list(&held),
         REBALANCE_STALL.as_secs()
     );
     let advice = format!("chronik group describe {} --members", shell_quote(id));

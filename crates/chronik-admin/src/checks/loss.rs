@@ -59,13 +59,20 @@ pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
     findings
 }
 
-/// Reports `__consumer_offsets` if it has fewer replicas than the cluster allows, up to three.
-pub(super) fn check_offsets(snapshot: &Snapshot) -> Option<Finding> {
-    let (name, topic) = snapshot.layout.topics.get_key_value("__consumer_offsets")?;
-    let (replicas, wanted) = (topic.replica_count(), snapshot.layout.nodes.len().min(REPLICAS_WANTED));
-    let sentence =
-        format!("{name} has {replicas} of {wanted} replicas: losing a node may lose committed offsets");
-    (replicas < wanted).then(|| finding(sentence, &[name], &format!("replicas={wanted}")))
+/// Reports the internal topics of groups if they have fewer replicas than the cluster allows, up to three.
+pub(super) fn check_offsets(snapshot: &Snapshot) -> Vec<Finding> {
+    let topics = [
+        ("__consumer_offsets", "committed offsets"),
+        ("__share_group_state", "acknowledgements of share groups"),
+    ];
+    let findings = topics.into_iter().filter_map(|(name, content)| {
+        let (name, topic) = snapshot.layout.topics.get_key_value(name)?;
+        let (replicas, wanted) = (topic.replica_count(), snapshot.layout.nodes.len().min(REPLICAS_WANTED));
+        let sentence =
+            format!("{name} has {replicas} of {wanted} replicas: losing a node may lose {content}");
+        (replicas < wanted).then(|| finding(sentence, &[name], &format!("replicas={wanted}")))
+    });
+    findings.collect()
 }
 
 /// Reports topics that allow unclean leader election.

@@ -4,6 +4,7 @@ mod advertised;
 mod balance;
 mod clusters;
 mod data;
+mod dead_letters;
 mod disks;
 mod exposed;
 mod groups;
@@ -16,6 +17,7 @@ mod racks;
 mod reach;
 mod retention;
 mod scrape;
+mod streams;
 mod versions;
 
 use std::collections::BTreeMap;
@@ -104,6 +106,7 @@ pub fn check(snapshot: &Snapshot) -> Vec<Finding> {
         disks::check,
         loss::check,
         groups::check,
+        streams::check,
     ];
     let mut findings: Vec<Finding> = checks.iter().flat_map(|check| check(snapshot)).collect();
     findings.sort_by_key(|finding| finding.level);
@@ -121,6 +124,7 @@ pub(crate) fn run_protocol_checks(
     nodes::add_last_fetch_time(client, snapshot, &mut findings, deadline);
     findings.extend(loss::check_elections(client, &snapshot.layout, deadline));
     findings.extend(loss::check_offsets(snapshot));
+    findings.extend(dead_letters::check(client, snapshot, deadline));
     findings.extend(racks::check(snapshot));
     findings.extend(reach::check(bootstrap, deadline));
     findings.extend(advertised::check(client, &snapshot.layout, deadline));

@@ -9,7 +9,7 @@ use chronik_types::log_event::RebalanceCause;
 use super::*;
 use crate::disks::NodeDisks;
 use crate::events::{Event, EventKind};
-use crate::groups::{Group, Member};
+use crate::groups::{Group, Member, Topology};
 use crate::layout::{Layout, Partition, Topic};
 use crate::offsets::{OffsetAndTimestamp, Offsets};
 use crate::overview::Overview;
@@ -200,6 +200,10 @@ fn offsets_topic_with_too_few_replicas_is_reported() {
         run(&[1, 2, 3]),
         ["__consumer_offsets has 1 of 3 replicas: losing a node may lose committed offsets"]
     );
+    assert_eq!(
+        messages(loss::check_offsets(&cluster(&[1, 2, 3], &["__share_group_state 1 1,2/1,2"]))),
+        ["__share_group_state has 2 of 3 replicas: losing a node may lose acknowledgements of share groups"]
+    );
 }
 
 #[test]
@@ -244,6 +248,26 @@ fn idle_stalled_and_rebalancing_groups_are_reported() {
     ];
     assert_eq!(run("Stable", 10, "00:58"), wanted);
     assert_eq!(run("PreparingRebalance", 30, "00:10"), ["billing is still rebalancing after 5 s"]);
+}
+
+#[test]
+fn share_and_streams_groups_are_not_stalled_by_an_unchanged_offset() {
+    let run = |kind: &str, topology| {
+        let mut snapshot = Snapshot { starts: offsets(0, 0), ends: offsets(30, 0), ..Snapshot::default() };
+        snapshot.groups.groups.push(Group {
+            kind: kind.into(),
+            members: vec![Member { partitions: vec![orders(0)], ..Member::default() }],
+            commits: Some(BTreeMap::from([(orders(0), 10)])),
+            topology,
+            ..Group::default()
+        });
+        let second = SecondSample { groups: snapshot.groups.clone(), ..SecondSample::default() };
+        groups::check_consumers(&snapshot, &second).len()
+    };
+    assert_eq!(
+        [run("consumer", None), run("share", None), run("streams", Some(Topology::default()))],
+        [1, 0, 0]
+    );
 }
 
 /// Builds a reconciling consumer group whose member `m` owns partitions 0 and 1 of `orders`.

@@ -2,25 +2,32 @@
 
 use std::collections::BTreeMap;
 
-use chronik_client::{Client, ClientError, Deadline};
+use chronik_client::{Ask, Client, ClientError, Deadline};
 use chronik_protocol::messages::{
-    ConsumerGroupDescribeRequest, DescribeGroupsRequest, consumer_group_describe_response,
-    describe_groups_response,
+    ConsumerGroupDescribeRequest, DescribeGroupsRequest, ShareGroupDescribeRequest,
+    StreamsGroupDescribeRequestV1, consumer_group_describe_response, describe_groups_response,
+    share_group_describe_response, streams_group_describe_response_v1,
 };
 use chronik_types::ErrorCode;
 
-use super::{CLASSIC, CONSUMER, Group, Member};
+use super::{CLASSIC, CONSUMER, Group, Member, SHARE, STREAMS, Topology};
 use crate::error::{reason, to_error};
 
 /// The state of a group that does not exist.
 const DEAD: &str = "Dead";
 
+/// Each group type, with the types to which such a group can be converted.
+const CONVERSIONS: [(&str, &[&str]); 4] =
+    [(CLASSIC, &[CONSUMER, STREAMS]), (CONSUMER, &[CLASSIC]), (SHARE, &[]), (STREAMS, &[CLASSIC])];
+
 /// The outcome of describing one group.
 enum Description {
     /// The group, without its id, coordinator and offsets.
-    Found(Group),
+    Found(Box<Group>),
     /// The coordinator has no such group of the requested type.
     NotFound,
+    /// The coordinator does not support the requested type.
+    Unsupported(String),
     Failed(String),
 }
 
@@ -34,22 +41,29 @@ fn add_members_with(
     describe: impl Fn(&str, BTreeMap<i32, Vec<String>>) -> BTreeMap<String, Description>,
 ) {
     let mut described = BTreeMap::new();
-    for (kind, other_kind) in [(CLASSIC, CONSUMER), (CONSUMER, CLASSIC)] {
+    for (kind, other_kinds) in CONVERSIONS {
         let mut found = describe(kind, Group::ids_by_coordinator(groups, |group| group.kind == kind));
-        // A group may have been converted to the other type since it was listed.
-        let missing = Group::ids_by_coordinator(groups, |group| {
-            matches!(found.get(&group.id), Some(Description::NotFound))
-        });
-        found.extend(describe(other_kind, missing));
+        // A group may have been converted to another type since it was listed.
+        for other_kind in other_kinds {
+            let missing = Group::ids_by_coordinator(groups, |group| {
+                matches!(found.get(&group.id), Some(Description::NotFound | Description::Unsupported(_)))
+            });
+            let converted = describe(other_kind, missing).into_iter();
+            found.extend(
+                converted.filter(|(_, it)| matches!(it, Description::Found(_) | Description::Failed(_))),
+            );
+        }
         described.extend(found);
     }
     for group in groups {
         let Some(description) = described.remove(&group.id) else { continue };
         let Group { id, state, kind, coordinator, commits, .. } = std::mem::take(group);
         let found = match description {
-            Description::Found(found) => found,
+            Description::Found(found) => *found,
             Description::NotFound => Group { kind, state: DEAD.to_owned(), ..Group::default() },
-            Description::Failed(why) => Group { kind, state, members_error: Some(why), ..Group::default() },
+            Description::Unsupported(why) | Description::Failed(why) => {
+                Group { kind, state, members_error: Some(why), ..Group::default() }
+            }
         };
         *group = Group { id, coordinator, commits, ..found };
     }
@@ -62,36 +76,56 @@ fn describe(
     ids: BTreeMap<i32, Vec<String>>,
     deadline: Deadline,
 ) -> BTreeMap<String, Description> {
-    if ids.is_empty() {
-        return BTreeMap::new();
+    match kind {
+        CONSUMER => describe_with(
+            client,
+            ids,
+            |group_ids| ConsumerGroupDescribeRequest { group_ids, ..Default::default() },
+            |response| response.groups.into_iter().map(consumer),
+            deadline,
+        ),
+        SHARE => describe_with(
+            client,
+            ids,
+            |group_ids| ShareGroupDescribeRequest { group_ids, ..Default::default() },
+            |response| response.groups.into_iter().map(share),
+            deadline,
+        ),
+        STREAMS => describe_with(
+            client,
+            ids,
+            |group_ids| StreamsGroupDescribeRequestV1 { group_ids, ..Default::default() },
+            |response| response.groups.into_iter().map(streams),
+            deadline,
+        ),
+        _ => describe_with(
+            client,
+            ids,
+            |groups| DescribeGroupsRequest { groups, ..Default::default() },
+            |response| response.groups.into_iter().map(classic),
+            deadline,
+        ),
     }
-    let by_node = ids.iter().map(|(node, ids)| (*node, ids.clone()));
-    let mut responses: BTreeMap<i32, Result<Vec<_>, ClientError>> = if kind == CONSUMER {
-        let requests = by_node.map(|(node, group_ids)| {
-            (node, ConsumerGroupDescribeRequest { group_ids, ..Default::default() })
-        });
-        let responses = client.each(requests.collect(), deadline).into_iter();
-        responses
-            .map(|(node, it)| (node, it.map(|it| it.groups.into_iter().map(consumer).collect())))
-            .collect()
-    } else {
-        let requests =
-            by_node.map(|(node, groups)| (node, DescribeGroupsRequest { groups, ..Default::default() }));
-        let responses = client.each(requests.collect(), deadline).into_iter();
-        responses
-            .map(|(node, it)| (node, it.map(|it| it.groups.into_iter().map(classic).collect())))
-            .collect()
-    };
+}
+
+/// Sends one request to each coordinator.
+fn describe_with<Q: Ask, I: Iterator<Item = (String, Description)>>(
+    client: &Client,
+    ids: BTreeMap<i32, Vec<String>>,
+    request: impl Fn(Vec<String>) -> Q,
+    read: impl Fn(Q::Answer) -> I,
+    deadline: Deadline,
+) -> BTreeMap<String, Description> {
+    let requests = ids.iter().map(|(node, ids)| (*node, request(ids.clone())));
+    let mut responses = client.each(requests.collect(), deadline);
     let mut described = BTreeMap::new();
     for (node, ids) in ids {
         match responses.remove(&node) {
-            Some(Ok(groups)) => described.extend(groups),
-            // A node without ConsumerGroupDescribe has no consumer groups.
-            Some(Err(ClientError::Unsupported { .. })) if kind == CONSUMER => {
-                described.extend(ids.into_iter().map(|id| (id, Description::NotFound)));
-            }
+            Some(Ok(response)) => described.extend(read(response)),
             Some(Err(error)) => {
-                described.extend(ids.into_iter().map(|id| (id, Description::Failed(error.to_string()))));
+                let is_unsupported = matches!(error, ClientError::Unsupported { .. });
+                let failure = if is_unsupported { Description::Unsupported } else { Description::Failed };
+                described.extend(ids.into_iter().map(|id| (id, failure(error.to_string()))));
             }
             None => {}
         }
@@ -99,13 +133,31 @@ fn describe(
     described
 }
 
+impl Description {
+    fn found(group: Group) -> Self {
+        Self::Found(Box::new(group))
+    }
+
+    /// Returns the outcome for an error code, or `None` for success.
+    fn of_error(code: i16, message: Option<&str>) -> Option<Self> {
+        let error = to_error(code)?;
+        Some(if error == ErrorCode::GroupIdNotFound {
+            Self::NotFound
+        } else if error == ErrorCode::UnsupportedVersion {
+            // The feature of this group type is disabled.
+            Self::Unsupported(reason(code, message))
+        } else {
+            Self::Failed(reason(code, message))
+        })
+    }
+}
+
 fn classic(group: describe_groups_response::DescribedGroup) -> (String, Description) {
-    let description = match to_error(group.error_code) {
-        Some(ErrorCode::GroupIdNotFound) => Description::NotFound,
-        Some(_) => Description::Failed(reason(group.error_code, group.error_message.as_deref())),
+    let description = match Description::of_error(group.error_code, group.error_message.as_deref()) {
+        Some(failure) => failure,
         // Versions before 6 report a missing group without an error.
         None if group.group_state == DEAD => Description::NotFound,
-        None => Description::Found(Group {
+        None => Description::found(Group {
             state: group.group_state,
             kind: CLASSIC.to_owned(),
             assignor: Some(group.protocol_data).filter(|name| !name.is_empty()),
@@ -117,11 +169,9 @@ fn classic(group: describe_groups_response::DescribedGroup) -> (String, Descript
 }
 
 fn consumer(group: consumer_group_describe_response::DescribedGroup) -> (String, Description) {
-    let description = match to_error(group.error_code) {
-        // UNSUPPORTED_VERSION means that `group.version` is 0.
-        Some(ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion) => Description::NotFound,
-        Some(_) => Description::Failed(reason(group.error_code, group.error_message.as_deref())),
-        None => Description::Found(Group {
+    let failure = Description::of_error(group.error_code, group.error_message.as_deref());
+    let description = failure.unwrap_or_else(|| {
+        Description::found(Group {
             state: group.group_state,
             kind: CONSUMER.to_owned(),
             assignor: Some(group.assignor_name).filter(|name| !name.is_empty()),
@@ -129,8 +179,43 @@ fn consumer(group: consumer_group_describe_response::DescribedGroup) -> (String,
             assignment_epoch: Some(group.assignment_epoch),
             members: group.members.into_iter().map(Member::consumer).collect(),
             ..Group::default()
-        }),
-    };
+        })
+    });
+    (group.group_id, description)
+}
+
+fn share(group: share_group_describe_response::DescribedGroup) -> (String, Description) {
+    let failure = Description::of_error(group.error_code, group.error_message.as_deref());
+    let description = failure.unwrap_or_else(|| {
+        Description::found(Group {
+            state: group.group_state,
+            kind: SHARE.to_owned(),
+            assignor: Some(group.assignor_name).filter(|name| !name.is_empty()),
+            group_epoch: Some(group.group_epoch),
+            assignment_epoch: Some(group.assignment_epoch),
+            members: group.members.into_iter().map(Member::share).collect(),
+            ..Group::default()
+        })
+    });
+    (group.group_id, description)
+}
+
+fn streams(group: streams_group_describe_response_v1::DescribedGroup) -> (String, Description) {
+    let failure = Description::of_error(group.error_code, group.error_message.as_deref());
+    let description = failure.unwrap_or_else(|| {
+        let topology = group.topology.map(Topology::read).unwrap_or_default();
+        let member = |member| Member::streams(member, &topology, group.assignment_epoch);
+        Description::found(Group {
+            state: group.group_state,
+            kind: STREAMS.to_owned(),
+            assignor: group.assignor_name.filter(|name| !name.is_empty()),
+            group_epoch: Some(group.group_epoch),
+            assignment_epoch: Some(group.assignment_epoch),
+            members: group.members.into_iter().map(member).collect(),
+            topology: Some(topology),
+            ..Group::default()
+        })
+    });
     (group.group_id, description)
 }
 
@@ -138,28 +223,32 @@ fn consumer(group: consumer_group_describe_response::DescribedGroup) -> (String,
 mod tests {
     use super::*;
 
-    /// Describes a group that was listed as stable. Each API responds with the given error code and state.
-    fn described(listed_kind: &str, as_classic: (i16, &str), as_consumer: (i16, &str)) -> Group {
+    const NOT_FOUND: (i16, &str) = (ErrorCode::GroupIdNotFound.code(), "");
+    const DISABLED: (i16, &str) = (ErrorCode::UnsupportedVersion.code(), "");
+
+    /// Describes a group that was listed as stable. The APIs of the given types respond with the given error code and
+    /// state, and the others do not find the group.
+    fn described(listed_kind: &str, responses: &[(&str, (i16, &str))]) -> Group {
         let mut groups =
             [Group { id: "g".into(), kind: listed_kind.into(), state: "Stable".into(), ..Group::default() }];
         add_members_with(&mut groups, |kind, ids| {
-            let (error_code, state) = if kind == CONSUMER { as_consumer } else { as_classic };
+            let (error_code, state) = responses.iter().find(|it| it.0 == kind).map_or(NOT_FOUND, |it| it.1);
             let respond = |group_id| {
-                let group_state = state.to_owned();
-                if kind == CONSUMER {
-                    consumer(consumer_group_describe_response::DescribedGroup {
-                        error_code,
-                        group_id,
-                        group_state,
-                        ..Default::default()
-                    })
-                } else {
-                    classic(describe_groups_response::DescribedGroup {
-                        error_code,
-                        group_id,
-                        group_state,
-                        ..Default::default()
-                    })
+                macro_rules! response {
+                    ($module:ident) => {
+                        $module::DescribedGroup {
+                            error_code,
+                            group_id,
+                            group_state: state.into(),
+                            ..Default::default()
+                        }
+                    };
+                }
+                match kind {
+                    CONSUMER => consumer(response!(consumer_group_describe_response)),
+                    SHARE => share(response!(share_group_describe_response)),
+                    STREAMS => streams(response!(streams_group_describe_response_v1)),
+                    _ => classic(response!(describe_groups_response)),
                 }
             };
             ids.into_values().flatten().map(respond).collect()
@@ -170,23 +259,36 @@ mod tests {
 
     #[test]
     fn converted_group_is_described_with_its_new_type() {
-        let (not_found, disabled) =
-            ((ErrorCode::GroupIdNotFound.code(), ""), (ErrorCode::UnsupportedVersion.code(), ""));
-        for (listed, as_classic, as_consumer, wanted) in [
-            (CLASSIC, not_found, (0, "Reconciling"), ("g", CONSUMER, "Reconciling")),
-            (CLASSIC, (0, DEAD), (0, "Assigning"), ("g", CONSUMER, "Assigning")),
-            (CONSUMER, (0, "Empty"), not_found, ("g", CLASSIC, "Empty")),
-            (CLASSIC, not_found, disabled, ("g", CLASSIC, DEAD)),
-            ("share", not_found, not_found, ("g", "share", "Stable")),
+        for (listed, responses, wanted) in [
+            (CLASSIC, &[(CONSUMER, (0, "Reconciling"))][..], ("g", CONSUMER, "Reconciling")),
+            (CLASSIC, &[(CLASSIC, (0, DEAD)), (CONSUMER, (0, "Assigning"))], ("g", CONSUMER, "Assigning")),
+            (CLASSIC, &[(CONSUMER, DISABLED), (STREAMS, (0, "NotReady"))], ("g", STREAMS, "NotReady")),
+            (CONSUMER, &[(CLASSIC, (0, "Empty"))], ("g", CLASSIC, "Empty")),
+            (STREAMS, &[(CLASSIC, (0, "Empty"))], ("g", CLASSIC, "Empty")),
+            (CLASSIC, &[(CONSUMER, DISABLED), (STREAMS, DISABLED)], ("g", CLASSIC, DEAD)),
+            (SHARE, &[(SHARE, (0, "Empty"))], ("g", SHARE, "Empty")),
+            (SHARE, &[], ("g", SHARE, DEAD)),
+            ("future", &[], ("g", "future", "Stable")),
         ] {
-            let group = described(listed, as_classic, as_consumer);
+            let group = described(listed, responses);
             assert_eq!((&*group.id, &*group.kind, &*group.state), wanted);
         }
     }
 
     #[test]
+    fn group_whose_type_cannot_be_described_is_not_shown_as_deleted() {
+        for kind in [SHARE, STREAMS] {
+            let group = described(kind, &[(kind, DISABLED)]);
+            assert_eq!(
+                (&*group.state, group.members_error.as_deref()),
+                ("Stable", Some("UNSUPPORTED_VERSION"))
+            );
+        }
+    }
+
+    #[test]
     fn denied_group_keeps_its_listed_state_and_reports_the_error() {
-        let group = described(CONSUMER, (0, DEAD), (ErrorCode::TopicAuthorizationFailed.code(), ""));
+        let group = described(CONSUMER, &[(CONSUMER, (ErrorCode::TopicAuthorizationFailed.code(), ""))]);
         assert_eq!(
             (&*group.state, group.members_error.as_deref()),
             ("Stable", Some("TOPIC_AUTHORIZATION_FAILED"))

@@ -9,7 +9,9 @@ use chronik_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use chronik_protocol::messages::{ListGroupsRequest, OffsetFetchRequest, OffsetFetchResponse};
 use chronik_types::TopicPartition;
 
-use super::{CLASSIC, Member, add_members};
+use super::share::{add_start_offsets, share_lag};
+use super::topology::Subtopology;
+use super::{CLASSIC, Member, ShareLag, Topology, add_members};
 use crate::error::{reason, to_error};
 use crate::layout::Layout;
 use crate::offsets::{Offsets, in_partition_order};
@@ -38,8 +40,14 @@ pub struct Group {
     pub members: Vec<Member>,
     /// The reason why the members are unknown, such as a missing ACL on one of their topics.
     pub members_error: Option<String>,
-    /// The committed offsets, or `None` if they could not be fetched.
+    /// The committed offsets, or the start offsets of a share group. `None` if they could not be fetched.
     pub commits: Option<BTreeMap<TopicPartition, i64>>,
+    /// The reason why some or all start offsets of a share group are unknown.
+    pub offsets_error: Option<String>,
+    /// The reported lag of each partition for which a share group has state.
+    pub share_lags: BTreeMap<TopicPartition, ShareLag>,
+    /// The topology of a streams group.
+    pub topology: Option<Topology>,
 }
 
 /// The groups of all coordinators that responded.
@@ -69,13 +77,23 @@ impl GroupList {
 
 /// Fetches all groups with their members and committed offsets.
 pub fn fetch_groups(client: &Client, deadline: Deadline) -> GroupList {
+    fetch_selected_groups(client, |_| true, deadline)
+}
+
+/// Like [`fetch_groups`], for the groups that `is_selected` chooses by their id, type and state.
+pub fn fetch_selected_groups(
+    client: &Client,
+    is_selected: impl Fn(&Group) -> bool,
+    deadline: Deadline,
+) -> GroupList {
     let mut list = list_groups(client, deadline);
+    list.groups.retain(is_selected);
     add_details(client, &mut list.groups, deadline);
     list
 }
 
-/// Lists the groups that each node coordinates.
-pub(super) fn list_groups(client: &Client, deadline: Deadline) -> GroupList {
+/// Lists the groups that each node coordinates, without their members and offsets.
+pub fn list_groups(client: &Client, deadline: Deadline) -> GroupList {
     let mut list = GroupList::default();
     let requests = client.nodes().into_iter().map(|node| (node.id, ListGroupsRequest::default())).collect();
     for (node, response) in client.each(requests, deadline) {
@@ -97,11 +115,12 @@ pub(super) fn list_groups(client: &Client, deadline: Deadline) -> GroupList {
 pub(crate) fn add_details(client: &Client, groups: &mut [Group], deadline: Deadline) {
     add_members(client, groups, deadline);
     add_commits(client, groups, deadline);
+    add_start_offsets(client, groups, deadline);
 }
 
 fn add_commits(client: &Client, groups: &mut [Group], deadline: Deadline) {
     let mut commits = BTreeMap::new();
-    let ids = Group::ids_by_coordinator(groups, |group| group.kind != "share");
+    let ids = Group::ids_by_coordinator(groups, |group| !group.is_share());
     let about = |id: &String| OffsetFetchRequestGroup {
         group_id: id.clone(),
         member_epoch: -1,
@@ -197,14 +216,15 @@ impl Group {
         !self.members.is_empty() || (self.members_error.is_some() && self.state != "Empty")
     }
 
-    /// Returns the topics for which the group has committed offsets, or current or target assignments.
+    /// Returns the topics for which the group has offsets, or current or target assignments, or that its topology reads.
     pub fn topics(&self) -> BTreeSet<&Arc<str>> {
-        let committed = self.commits.iter().flat_map(BTreeMap::keys);
+        let committed = self.commits.iter().flat_map(BTreeMap::keys).chain(self.share_lags.keys());
         let assigned = self.members.iter().flat_map(|member| &member.partitions);
         let targets = self.members.iter().flat_map(|member| member.target.iter().flatten());
         let mut topics: Vec<_> = committed.chain(assigned).chain(targets).map(|id| &id.topic).collect();
         topics.dedup_by(|one, other| Arc::ptr_eq(one, other));
-        topics.into_iter().collect()
+        let subtopologies = self.topology.iter().flat_map(|topology| &topology.subtopologies);
+        topics.into_iter().chain(subtopologies.flat_map(Subtopology::input_topics)).collect()
     }
 
     /// Returns the total lag over all partitions of the group's topics, including partitions without a committed
@@ -219,18 +239,33 @@ impl Group {
     pub fn lag_in(&self, topic: &Arc<str>, layout: &Layout, starts: &Offsets, ends: &Offsets) -> Option<u64> {
         let mut commits = in_partition_order(self.commits.as_ref()?, topic);
         let (mut starts, mut ends) = (in_partition_order(starts, topic), in_partition_order(ends, topic));
+        let mut reported = in_partition_order(&self.share_lags, topic);
         let mut sum = 0_u64;
         for partition in layout.topics.get(topic).map_or(&[][..], |topic| &topic.partitions) {
             let (start, end) = (starts(partition.index)?.offset, ends(partition.index)?.offset);
-            sum = sum.saturating_add(lag_of(commits(partition.index).copied(), start, end));
+            let lag =
+                self.partition_lag(commits(partition.index).copied(), reported(partition.index), start, end);
+            sum = sum.saturating_add(lag?);
         }
         Some(sum)
+    }
+
+    /// Returns the lag in a partition whose log spans `start..end`.
+    pub(super) fn partition_lag(
+        &self,
+        committed: Option<i64>,
+        reported: Option<&ShareLag>,
+        start: i64,
+        end: i64,
+    ) -> Option<u64> {
+        let remaining = lag_of(committed, start, end);
+        if self.is_share() { share_lag(reported, committed.map(|_| remaining)) } else { Some(remaining) }
     }
 }
 
 /// Returns the number of records from the committed offset to the end. Counts from `start` if there is no commit, or if
 /// retention has deleted the committed offset.
-pub(super) fn lag_of(committed: Option<i64>, start: i64, end: i64) -> u64 {
+fn lag_of(committed: Option<i64>, start: i64, end: i64) -> u64 {
     let next = committed.unwrap_or(start).max(start);
     u64::try_from(end.saturating_sub(next)).unwrap_or(0)
 }

@@ -1,27 +1,41 @@
-//! Consumer groups: members, committed offsets and lag.
+//! Consumer, share and streams groups: members, offsets and lag.
 
 mod describe;
 mod detail;
 mod fetch;
 mod members;
+mod share;
+mod tasks;
+mod topology;
 
 use serde::Serialize;
 
 pub(crate) use describe::add_members;
 pub use detail::{GroupDetail, GroupPartition, active_members_error, describe_group};
 pub(crate) use fetch::add_details;
-pub use fetch::{Group, GroupList, fetch_groups};
+pub use fetch::{Group, GroupList, fetch_groups, fetch_selected_groups, list_groups};
 pub use members::Member;
 pub(crate) use members::assigned;
+pub use share::ShareLag;
+pub(crate) use share::offsets_request as share_offsets_request;
+pub use tasks::{StreamsMember, TaskId, Tasks};
+pub use topology::{NotReady, Subtopology, Topology};
 
 use crate::error::AdminError;
 use crate::layout::Layout;
 use crate::offsets::Offsets;
 
 /// The type of groups that use the KIP-848 consumer protocol.
-pub(crate) const CONSUMER: &str = "consumer";
+const CONSUMER: &str = "consumer";
 /// The type of classic groups. It is also assumed if a broker is too old to report types.
-const CLASSIC: &str = "classic";
+pub(crate) const CLASSIC: &str = "classic";
+/// The type of share groups (KIP-932).
+const SHARE: &str = "share";
+/// The type of groups that use the KIP-1071 streams protocol.
+const STREAMS: &str = "streams";
+
+/// The names of all group types.
+pub const GROUP_TYPES: [&str; 4] = [CLASSIC, CONSUMER, SHARE, STREAMS];
 
 /// A group's entry in the group list.
 #[derive(Clone, Debug, Serialize)]
@@ -30,7 +44,7 @@ pub struct GroupSummary {
     pub group: String,
     /// Kafka's name for the group state, such as `Stable`.
     pub state: String,
-    /// The group protocol: `classic` or `consumer`.
+    /// The group type: `classic`, `consumer`, `share` or `streams`.
     #[serde(rename = "type")]
     pub kind: String,
     /// The coordinator's node id.
@@ -42,11 +56,17 @@ pub struct GroupSummary {
     pub members_error: Option<String>,
     /// The total lag, or `None` if the coordinator or a partition leader did not respond.
     pub lag: Option<u64>,
-    /// The topics for which the group has committed offsets or assignments.
+    /// The topics for which the group has offsets or assignments, or that its topology reads.
     pub topics: Vec<String>,
 }
 
 impl Group {
+    /// Returns the reason if this is a streams group that is not ready. `layout` must have all topics.
+    pub fn not_ready(&self, layout: &Layout) -> Option<NotReady> {
+        let topology = self.topology.as_ref().filter(|_| self.state == topology::NOT_READY)?;
+        Some(topology.explain_not_ready(layout))
+    }
+
     /// Summarizes the group.
     pub fn summary(&self, layout: &Layout, starts: &Offsets, ends: &Offsets) -> GroupSummary {
         GroupSummary {

@@ -1,0 +1,159 @@
+//! The start offsets and lag of share groups (KIP-932).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use chronik_client::{Client, Deadline};
+use chronik_protocol::messages::DescribeShareGroupOffsetsRequest;
+use chronik_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
+use chronik_protocol::messages::describe_share_group_offsets_response::DescribeShareGroupOffsetsResponseGroup;
+use chronik_types::TopicPartition;
+
+use super::{Group, SHARE};
+use crate::error::{reason, to_error};
+
+/// Start offsets may take one part in this many of the remaining time. The coordinator waits for share coordinators and
+/// partition leaders, so an offline node would otherwise leave no time for the caller's next requests.
+const TIME_DIVISOR: u32 = 3;
+
+/// The lag that the coordinator reports for a share partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ShareLag {
+    /// The number of records from the start offset on whose delivery is not complete.
+    Records(u64),
+    /// The coordinator reports no lag, because it is too old or the partition has no start offset.
+    Unreported,
+    /// The coordinator reports an error.
+    Failed,
+}
+
+/// Builds a request for all partitions of the given groups.
+pub(crate) fn offsets_request(ids: Vec<String>) -> DescribeShareGroupOffsetsRequest {
+    let groups =
+        ids.into_iter().map(|group_id| DescribeShareGroupOffsetsRequestGroup { group_id, topics: None });
+    DescribeShareGroupOffsetsRequest { groups: groups.collect() }
+}
+
+/// Fetches the start offsets and lag of the share groups among `groups`, with one request per coordinator.
+pub(super) fn add_start_offsets(client: &Client, groups: &mut [Group], deadline: Deadline) {
+    let ids = Group::ids_by_coordinator(groups, Group::is_share);
+    if ids.is_empty() {
+        return;
+    }
+    let requests = ids.into_iter().map(|(node, ids)| (node, offsets_request(ids))).collect();
+    let deadline = deadline.at_most(deadline.remaining().unwrap_or_default() / TIME_DIVISOR);
+    let (mut described, mut failures) = (BTreeMap::new(), BTreeMap::new());
+    for (node, response) in client.each(requests, deadline) {
+        match response {
+            Ok(response) => described.extend(response.groups.into_iter().map(|it| (it.group_id.clone(), it))),
+            Err(error) => drop(failures.insert(node, error.to_string())),
+        }
+    }
+    for group in groups.iter_mut().filter(|group| group.is_share()) {
+        (group.commits, group.share_lags) = (None, BTreeMap::new());
+        group.offsets_error = failures.get(&group.coordinator).cloned();
+        if let Some(response) = described.remove(&group.id) {
+            group.read_start_offsets(response);
+        }
+    }
+}
+
+impl Group {
+    /// Returns whether this is a share group.
+    pub fn is_share(&self) -> bool {
+        self.kind == SHARE
+    }
+
+    fn read_start_offsets(&mut self, response: DescribeShareGroupOffsetsResponseGroup) {
+        if to_error(response.error_code).is_some() {
+            self.offsets_error = Some(reason(response.error_code, response.error_message.as_deref()));
+            return;
+        }
+        let start_offsets = self.commits.insert(BTreeMap::new());
+        for topic in response.topics {
+            let name: Arc<str> = topic.topic_name.into();
+            for partition in topic.partitions {
+                let id = TopicPartition::new(Arc::clone(&name), partition.partition_index);
+                if to_error(partition.error_code).is_some() {
+                    let why = reason(partition.error_code, partition.error_message.as_deref());
+                    self.offsets_error.get_or_insert_with(|| format!("{id}: {why}"));
+                    self.share_lags.insert(id, ShareLag::Failed);
+                    continue;
+                }
+                if partition.start_offset >= 0 {
+                    start_offsets.insert(id.clone(), partition.start_offset);
+                }
+                let lag = u64::try_from(partition.lag).map_or(ShareLag::Unreported, ShareLag::Records);
+                self.share_lags.insert(id, lag);
+            }
+        }
+    }
+}
+
+/// Returns the lag of a share partition, given the number of records in the log from its start offset on. The reported
+/// lag omits acknowledged records, but includes those that retention has deleted, so the smaller number applies.
+///
+/// A partition without a start offset has no lag, because a share group starts at the end of the log by default.
+pub(super) fn share_lag(reported: Option<&ShareLag>, remaining: Option<u64>) -> Option<u64> {
+    let remaining = remaining.unwrap_or(0);
+    match reported {
+        Some(ShareLag::Records(lag)) => Some(remaining.min(*lag)),
+        Some(ShareLag::Unreported) | None => Some(remaining),
+        Some(ShareLag::Failed) => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_protocol::messages::describe_share_group_offsets_response::{
+        DescribeShareGroupOffsetsResponsePartition as Described, DescribeShareGroupOffsetsResponseTopic,
+    };
+    use chronik_types::{ErrorCode, TimestampMs};
+
+    use super::*;
+    use crate::groups::GroupDetail;
+    use crate::layout::{Layout, Partition, Topic};
+    use crate::offsets::{OffsetAndTimestamp, Offsets};
+
+    /// Describes a share group on a topic with one partition, whose log has the offsets 10 to 29.
+    fn detail(group_error: ErrorCode, partition: Described) -> GroupDetail {
+        let topic = DescribeShareGroupOffsetsResponseTopic {
+            topic_name: "jobs".into(),
+            partitions: vec![partition],
+            ..Default::default()
+        };
+        let mut group = Group { kind: SHARE.into(), ..Group::default() };
+        group.read_start_offsets(DescribeShareGroupOffsetsResponseGroup {
+            error_code: group_error.code(),
+            topics: vec![topic],
+            ..Default::default()
+        });
+        let topic = Topic { is_internal: false, partitions: vec![Partition::default()] };
+        let layout = Layout { topics: [("jobs".into(), topic)].into(), ..Layout::default() };
+        let at = |offset| {
+            let found = OffsetAndTimestamp { offset, timestamp: TimestampMs::NONE };
+            Offsets::from([(TopicPartition::new("jobs", 0), found)])
+        };
+        GroupDetail::assemble(group, &layout, &at(10), &at(30))
+    }
+
+    #[test]
+    fn lag_excludes_acknowledged_and_deleted_records() {
+        for (start_offset, lag, wanted) in [(15, 9, 9), (15, -1, 15), (2, 28, 20), (30, 0, 0), (-1, -1, 0)] {
+            let group = detail(ErrorCode::None, Described { start_offset, lag, ..Default::default() });
+            let partitions: Vec<_> = group.partitions.iter().map(|it| (it.committed, it.lag)).collect();
+            assert_eq!(partitions, [((start_offset >= 0).then_some(start_offset), Some(wanted))]);
+            assert_eq!(group.lag, Some(wanted), "start offset {start_offset}, reported lag {lag}");
+        }
+    }
+
+    #[test]
+    fn errors_make_the_lag_unknown() {
+        let failed = Described { error_code: ErrorCode::NotLeaderOrFollower.code(), ..Default::default() };
+        let group = detail(ErrorCode::None, failed);
+        assert_eq!((group.lag, group.partitions[0].committed, group.partitions[0].lag), (None, None, None));
+        assert_eq!(group.offsets_error.as_deref(), Some("jobs-0: NOT_LEADER_OR_FOLLOWER"));
+        let group = detail(ErrorCode::UnsupportedVersion, Described::default());
+        assert_eq!((group.lag, group.offsets_error.as_deref()), (None, Some("UNSUPPORTED_VERSION")));
+    }
+}
