@@ -5,7 +5,7 @@ use std::ffi::{OsStr, OsString};
 use std::path::Path;
 use std::time::Duration;
 
-use chronik_admin::{Layout, fetch_groups, list_transactions, list_users};
+use chronik_admin::{Layout, list_groups, list_transactions, list_users};
 use chronik_client::{Client, Deadline};
 use clap::CommandFactory as _;
 use clap_complete::CompleteEnv;
@@ -42,7 +42,7 @@ pub(crate) fn topics(current: &OsStr) -> Vec<CompletionCandidate> {
 
 pub(crate) fn groups(current: &OsStr) -> Vec<CompletionCandidate> {
     candidates(current, |client, deadline| {
-        Some(fetch_groups(client, deadline).groups.into_iter().map(|group| group.id).collect())
+        Some(list_groups(client, deadline).groups.into_iter().map(|group| group.id).collect())
     })
 }
 

@@ -86,7 +86,7 @@ pub(crate) struct ResourceArgs {
     /// Use this node's settings.
     #[arg(long, alias = "broker", value_name = "NODE", add = ArgValueCompleter::new(nodes))]
     node: Option<i32>,
-    /// Use this consumer group's settings.
+    /// Use the settings of this consumer, share or streams group.
     #[arg(long, value_name = "GROUP", add = ArgValueCompleter::new(groups))]
     group: Option<String>,
     /// Use the cluster-wide settings.

@@ -1,4 +1,4 @@
-//! `group`: the consumer group subcommands.
+//! `group`: the subcommands for consumer, share and streams groups.
 
 use clap::Subcommand;
 
@@ -6,7 +6,7 @@ use super::{group_delete, group_describe, group_list, group_offsets, group_reset
 use crate::error::{CliError, Exit};
 use crate::session::Session;
 
-/// List, describe, reset and delete consumer groups.
+/// List, describe, reset and delete consumer, share and streams groups.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     #[command(visible_alias = "ls")]

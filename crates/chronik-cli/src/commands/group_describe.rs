@@ -1,20 +1,21 @@
 //! `group describe`: shows a group's offset, lag and assigned member for each partition, or its members.
 
-use std::collections::BTreeMap;
-
-use chronik_admin::{GroupDetail, GroupPartition, Member, counted, describe_group, with_separators};
+use chronik_admin::{GroupDetail, GroupPartition, counted, describe_group, with_separators};
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 
+use super::group_members::{member_names, member_table};
 use crate::completion::groups;
 use crate::error::{CliError, Exit};
-use crate::output::{Table, dash, partitions};
+use crate::output::{Table, dash};
 use crate::session::Session;
 
-/// Show a consumer group's members, committed offsets and lag.
+/// Show a group's members, offsets and lag.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples:\n  chronik group describe billing --all\n  chronik group describe billing --members\n  chronik group describe billing --max-lag 1000000"
+    after_help = "A share group has a start offset instead of a committed offset, and its lag counts the records that still \
+    await delivery or acknowledgement. For a streams group, --members shows the tasks, and a group that is not ready is \
+    shown with the cause.\n\nExamples:\n  chronik group describe billing --all\n  chronik group describe billing --members\n  chronik group describe billing --max-lag 1000000"
 )]
 pub(crate) struct Arguments {
     /// Describe this group.
@@ -55,6 +56,20 @@ fn print(session: &mut Session, group: &GroupDetail, arguments: &Arguments) -> R
     if let Some(why) = &group.members_error {
         session.output.remark(&format!("cannot describe the members of {}: {why}", group.group))?;
     }
+    if let Some(why) = &group.offsets_error {
+        session.output.remark(&format!("cannot describe the start offsets of {}: {why}", group.group))?;
+    }
+    if let Some(why) = &group.not_ready {
+        session.output.line(&format!("Cause: {}.", why.reason))?;
+        for (kind, topics) in
+            [("source", &why.missing_source_topics), ("internal", &why.missing_internal_topics)]
+        {
+            if !topics.is_empty() {
+                session.output.line(&format!("Missing {kind} topics: {}", topics.join(", ")))?;
+            }
+        }
+        session.output.line(&format!("Remedy: {}", why.remedy))?;
+    }
     if arguments.members {
         if !group.members.is_empty() {
             session.output.table(&member_table(group))?;
@@ -76,16 +91,24 @@ fn print(session: &mut Session, group: &GroupDetail, arguments: &Arguments) -> R
     Ok(())
 }
 
+/// Returns the header of the column with a group's offsets.
+pub(super) const fn offset_header(is_share: bool) -> &'static str {
+    if is_share { ">START" } else { ">COMMITTED" }
+}
+
 /// Builds the table of the group's offsets for the given partitions.
 pub(crate) fn table<'a>(group: &GroupDetail, partitions: impl Iterator<Item = &'a GroupPartition>) -> Table {
     let names = member_names(group);
-    let mut table = Table::new(&["TOPIC", ">PARTITION", ">COMMITTED", ">END", ">LAG", "MEMBER", ""]);
+    let members = if group.is_share() { "MEMBERS" } else { "MEMBER" };
+    let mut table =
+        Table::new(&["TOPIC", ">PARTITION", offset_header(group.is_share()), ">END", ">LAG", members, ""]);
     for partition in partitions {
         let offset = |offset: Option<i64>| {
             dash(offset.and_then(|offset| u64::try_from(offset).ok()).map(with_separators))
         };
         let name = |id: &str| names.get(id).cloned().unwrap_or_else(|| id.to_owned());
-        let member = dash(partition.member.as_deref().map(name));
+        let member = partition.member.iter().chain(partition.members.iter().flatten());
+        let member = dash(member.map(|id| name(id)).reduce(|all, name| all + ", " + &name));
         let member = match partition.target_member.as_deref() {
             Some(target) if partition.member != partition.target_member => {
                 format!("{member} -> {}", name(target))
@@ -99,35 +122,7 @@ pub(crate) fn table<'a>(group: &GroupDetail, partitions: impl Iterator<Item = &'
             offset(partition.end),
             dash(partition.lag.map(with_separators)),
             member,
-            remark(partition).to_owned(),
-        ]);
-    }
-    table
-}
-
-fn member_table(group: &GroupDetail) -> Table {
-    let names = member_names(group);
-    let mut table =
-        Table::new(&["MEMBER", "HOST", "PROTOCOL", ">EPOCH", "SUBSCRIPTION", "CURRENT", "TARGET", ""]);
-    for member in &group.members {
-        let topics = member.subscribed_topics.iter().flatten().cloned();
-        let subscription = topics.chain(member.subscribed_regex.iter().map(|regex| format!("/{regex}/")));
-        let remark = if member.has_left() {
-            "left temporarily"
-        } else if member.revoking().next().is_some() {
-            "revoking"
-        } else {
-            ""
-        };
-        table.row([
-            names.get(member.id.as_str()).unwrap_or(&member.id).clone(),
-            member.host.clone(),
-            dash(member.protocol),
-            dash(member.epoch),
-            dash(subscription.reduce(|all, topic| all + "," + &topic)),
-            partitions(&member.partitions),
-            dash(member.target.as_deref().map(partitions)),
-            remark.to_owned(),
+            remark(group, partition).to_owned(),
         ]);
     }
     table
@@ -140,6 +135,7 @@ fn protocol_summary(group: &GroupDetail) -> String {
         group.assignor.as_ref().map(|name| format!("assignor {name}")),
         group.group_epoch.map(|epoch| format!("group epoch {epoch}")),
         group.assignment_epoch.map(|epoch| format!("assignment epoch {epoch}")),
+        group.topology.as_ref().map(|topology| format!("topology epoch {}", topology.epoch)),
     ];
     format!("{}.", parts.into_iter().flatten().collect::<Vec<_>>().join(", "))
 }
@@ -162,18 +158,25 @@ fn summary(group: &GroupDetail) -> String {
         "PreparingRebalance" | "CompletingRebalance" | "Assigning" | "Reconciling" => {
             format!("{name} is rebalancing, with {members}.")
         }
+        "NotReady" => format!("{name} is not ready, with {members}."),
         other => format!("{name} is in state {other}, with {members}."),
     };
     let lag = match group.lag {
         Some(lag) => format!("Its lag is {}.", with_separators(lag)),
+        None if group.offsets_error.is_some() => "Its lag is unknown.".to_owned(),
         None => "Its lag is unknown because some nodes did not respond.".to_owned(),
     };
     format!("{state} {lag}")
 }
 
-fn remark(partition: &GroupPartition) -> &'static str {
+fn remark(group: &GroupDetail, partition: &GroupPartition) -> &'static str {
     match (partition.committed, partition.start, partition.end) {
         (_, _, None) => "leader is not responding",
+        (None, _, _) if group.is_share() && partition.lag.is_some() => {
+            "no start offset; share.auto.offset.reset applies"
+        }
+        // A share group may have acknowledged the records after its start offset.
+        (_, _, _) if group.is_share() => "",
         (None, _, _) if partition.lag > Some(0) => "no committed offset; auto.offset.reset applies",
         (Some(committed), Some(start), _) if committed < start => {
             "records were deleted before they were read"
@@ -181,26 +184,4 @@ fn remark(partition: &GroupPartition) -> &'static str {
         (Some(committed), _, Some(end)) if committed > end => "committed offset is beyond the log end",
         (_, _, _) => "",
     }
-}
-
-/// Chooses a display name for each member: its client id if that is unique, otherwise its client id and host. Members
-/// that are still ambiguous get no entry and are shown by member id.
-fn member_names(group: &GroupDetail) -> BTreeMap<&str, String> {
-    let mut names = BTreeMap::new();
-    for candidate in [
-        |member: &Member| member.client_id.clone(),
-        |member: &Member| format!("{} at {}", member.client_id, member.host),
-    ] {
-        let mut holders: BTreeMap<String, Vec<&str>> = BTreeMap::new();
-        for member in group.members.iter().filter(|member| !names.contains_key(member.id.as_str())) {
-            holders.entry(candidate(member)).or_default().push(&member.id);
-        }
-        let unique = holders.into_iter().filter_map(|(name, ids)| match ids.as_slice() {
-            [only] if !name.is_empty() => Some((*only, name)),
-            _ => None,
-        });
-        let unique: Vec<_> = unique.collect();
-        names.extend(unique);
-    }
-    names
 }

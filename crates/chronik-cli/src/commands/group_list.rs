@@ -1,8 +1,11 @@
-//! `group list`: lists consumer groups with their lag.
+//! `group list`: lists groups with their lag.
 
 use std::cmp::Reverse;
 
-use chronik_admin::{GroupSummary, Layout, OffsetSpec, fetch_groups, offsets_at, with_separators};
+use chronik_admin::{
+    GROUP_TYPES, Group, GroupSummary, Layout, OffsetSpec, fetch_selected_groups, offsets_at, with_separators,
+};
+use clap::builder::PossibleValuesParser;
 use clap::{Args, ValueEnum};
 use serde::Serialize;
 
@@ -10,13 +13,19 @@ use crate::error::{CliError, Exit};
 use crate::output::{Table, dash};
 use crate::session::Session;
 
-/// List consumer groups with their state and lag.
+/// List consumer, share and streams groups with their state and lag.
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  chronik group list --sort lag\n  chronik group list --format json")]
+#[command(
+    after_help = "Examples:\n  chronik group list --sort lag\n  chronik group list --type share,streams\n  chronik group list --format json"
+)]
 pub(crate) struct Arguments {
     /// Show only groups whose id contains this text.
     #[arg(value_name = "TEXT")]
     find: Option<String>,
+    /// Show only groups of these types: classic, consumer, share, streams.
+    #[arg(long = "type", value_name = "TYPE,…", value_delimiter = ',', value_parser = PossibleValuesParser::new(GROUP_TYPES),
+          hide_possible_values = true)]
+    types: Vec<String>,
     /// Sort by name, or by lag in descending order.
     #[arg(long, value_enum, default_value = "name", value_name = "name|lag", hide_possible_values = true)]
     sort: Sort,
@@ -38,16 +47,19 @@ struct GroupListOutput<'a> {
 }
 
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
+    let is_selected = |group: &Group| {
+        arguments.find.as_ref().is_none_or(|text| group.id.contains(text.as_str()))
+            && (arguments.types.is_empty() || arguments.types.contains(&group.kind))
+    };
     session.show(arguments.watch, |session| {
         let (mut groups, missing) = session.execute(|client, deadline| {
             let layout = Layout::fetch_all(client, deadline)?;
-            let listed = fetch_groups(client, deadline);
+            let listed = fetch_selected_groups(client, is_selected, deadline);
             let starts = offsets_at(client, &layout, layout.ids(), OffsetSpec::Start, deadline)?;
             let ends = offsets_at(client, &layout, layout.ids(), OffsetSpec::End, deadline)?;
             let groups = listed.groups.iter().map(|group| group.summary(&layout, &starts, &ends));
             Ok((groups.collect::<Vec<_>>(), listed.missing))
         })?;
-        groups.retain(|group| arguments.find.as_ref().is_none_or(|text| group.group.contains(text.as_str())));
         if arguments.sort == Sort::Lag {
             groups.sort_by_key(|group| Reverse(group.lag));
         }

@@ -1,16 +1,20 @@
-//! `group delete-offsets` and `group copy`: delete and copy a consumer group's committed offsets.
+//! `group delete-offsets` and `group copy`: delete and copy a group's committed offsets, or a share group's start
+//! offsets.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_admin::{
     AdminError, CommittedOffset, active_members_error, committed_offsets, copy_offsets, delete_offsets,
-    describe_group, with_separators,
+    delete_share_offsets, describe_group, reset_share_offsets, share_start_offsets, with_separators,
 };
+use chronik_client::{Client, Deadline};
 use chronik_types::TopicPartition;
 use clap::{ArgGroup, Args};
 use clap_complete::engine::ArgValueCompleter;
 use serde::Serialize;
 
+use super::group_describe::offset_header;
+use super::group_reset::is_share_target;
 use crate::completion::{groups, topics};
 use crate::confirm::{Confirmation, Plan};
 use crate::error::{CliError, Exit};
@@ -19,12 +23,13 @@ use crate::session::Session;
 
 type Commits = BTreeMap<TopicPartition, CommittedOffset>;
 
-/// Delete a consumer group's committed offsets for topics that it no longer consumes.
+/// Delete a group's offsets for topics that it no longer consumes.
 #[derive(Debug, Args)]
 #[command(
     group(ArgGroup::new("name").required(true).args(["group", "group_flag"])),
     mut_arg("topics", |topics| topics.required(true)),
-    after_help = "Examples:\n  chronik group delete-offsets billing --topic refunds --dry-run\n  \
+    after_help = "A share group must have no active members, and its offsets are deleted for whole topics.\n\nExamples:\n  \
+    chronik group delete-offsets billing --topic refunds --dry-run\n  \
     chronik group delete-offsets billing --topic orders:0,1 --yes"
 )]
 pub(crate) struct DeleteArguments {
@@ -40,11 +45,12 @@ pub(crate) struct DeleteArguments {
     confirmation: Confirmation,
 }
 
-/// Copy a consumer group's committed offsets to another group.
+/// Copy a group's offsets to another group.
 #[derive(Debug, Args)]
 #[command(
     after_help = "The target must have no active members. It is created if necessary, and keeps its offsets for \
-    other partitions.\n\nExamples:\n  chronik group copy billing billing-v2 --dry-run\n  \
+    other partitions. Committed offsets become the start offsets of a share group, and vice versa. Acknowledgements \
+    are not copied.\n\nExamples:\n  chronik group copy billing billing-v2 --dry-run\n  \
     chronik group copy billing billing-v2 --topic orders --yes"
 )]
 pub(crate) struct CopyArguments {
@@ -54,6 +60,9 @@ pub(crate) struct CopyArguments {
     /// Copy to this group.
     #[arg(value_name = "TARGET", add = ArgValueCompleter::new(groups))]
     target: String,
+    /// Create the target as a share group, which is the default if the source is one.
+    #[arg(long)]
+    share: bool,
     #[command(flatten)]
     scope: Scope,
     #[command(flatten)]
@@ -84,10 +93,34 @@ fn parse_topic(text: &str) -> Result<(String, Vec<i32>), String> {
     Ok((topic.to_owned(), partitions.map_err(|_| "expected a topic, or partitions such as orders:0,1")?))
 }
 
+/// Returns all offsets of a share group. A partition that has state but no start offset has the offset -1.
+fn start_offsets(client: &Client, group: &str, deadline: Deadline) -> Result<Commits, AdminError> {
+    let offsets = share_start_offsets(client, group, deadline)?.into_iter().map(|(id, offset)| {
+        (
+            id,
+            CommittedOffset { offset: offset.unwrap_or(-1), leader_epoch: -1, metadata: Some(String::new()) },
+        )
+    });
+    Ok(offsets.collect())
+}
+
+/// Returns all offsets of a group, and whether they are the start offsets of a share group.
+fn offsets(session: &mut Session, group: &str) -> Result<(Commits, bool), CliError> {
+    session.execute(|client, deadline| {
+        let commits = committed_offsets(client, group, deadline)?;
+        // A share group has no committed offsets.
+        if commits.is_empty() {
+            let offsets = start_offsets(client, group, deadline)?;
+            let is_share = !offsets.is_empty();
+            return Ok((offsets, is_share));
+        }
+        Ok((commits, false))
+    })
+}
+
 impl Scope {
-    /// Returns the group's selected offsets. Fails if a named topic has none.
-    fn commits(&self, session: &mut Session, group: &str) -> Result<Commits, CliError> {
-        let mut commits = session.execute(|client, deadline| committed_offsets(client, group, deadline))?;
+    /// Returns the selected offsets of a group. Fails if a named topic has none.
+    fn select(&self, group: &str, mut commits: Commits) -> Result<Commits, CliError> {
         let is_selected = |id: &TopicPartition, (topic, partitions): &(String, Vec<i32>)| {
             let has_partition = |list: &[i32]| list.is_empty() || list.contains(&id.partition.0);
             *id.topic == **topic && has_partition(partitions) && has_partition(&self.partitions)
@@ -109,11 +142,24 @@ impl Scope {
 
 pub(crate) fn delete(session: &mut Session, arguments: &DeleteArguments) -> Result<Exit, CliError> {
     let group = arguments.group.as_deref().or(arguments.group_flag.as_deref()).unwrap_or_default();
-    let commits = arguments.scope.commits(session, group)?;
+    let (all, is_share) = offsets(session, group)?;
+    let commits = arguments.scope.select(group, all.clone())?;
     let ids: Vec<TopicPartition> = commits.keys().cloned().collect();
-    let plan = Plan { deletes: vec![group.to_owned()], ..plan(&ids, &commits, &Commits::new()) };
+    let topics: BTreeSet<&str> = ids.iter().map(|id| &*id.topic).collect();
+    if is_share && all.keys().any(|id| topics.contains(&*id.topic) && !commits.contains_key(id)) {
+        return Err(CliError::Usage(format!(
+            "cannot delete the offsets of single partitions: {group} is a share group; select whole topics"
+        )));
+    }
+    let plan = Plan { deletes: vec![group.to_owned()], ..plan(&ids, &commits, &Commits::new(), is_share) };
     arguments.confirmation.confirm_and_apply(session, &plan, |session| {
-        session.execute(|client, deadline| delete_offsets(client, group, &ids, deadline))
+        session.execute(|client, deadline| {
+            if is_share {
+                delete_share_offsets(client, group, &topics, deadline)
+            } else {
+                delete_offsets(client, group, &ids, deadline)
+            }
+        })
     })
 }
 
@@ -122,26 +168,42 @@ pub(crate) fn copy(session: &mut Session, arguments: &CopyArguments) -> Result<E
     if arguments.source == *target {
         return Err(CliError::Usage("the source and the target are the same group".to_owned()));
     }
-    let commits = arguments.scope.commits(session, &arguments.source)?;
-    let current = session.execute(|client, deadline| match describe_group(client, target, deadline) {
-        Ok(group) => {
-            active_members_error(&group).map_or_else(|| committed_offsets(client, target, deadline), Err)
-        }
-        // The first commit creates the group.
-        Err(AdminError::Invalid(_)) => Ok(Commits::new()),
+    let (mut all, is_share_source) = offsets(session, &arguments.source)?;
+    all.retain(|_, it| it.offset >= 0);
+    let commits = arguments.scope.select(&arguments.source, all)?;
+    let existing = session.execute(|client, deadline| match describe_group(client, target, deadline) {
+        Ok(group) => active_members_error(&group).map_or(Ok(Some(group)), Err),
+        // Writing the offsets creates the group.
+        Err(AdminError::Invalid(_)) => Ok(None),
         Err(error) => Err(error),
     })?;
+    let is_share =
+        is_share_target(existing.as_ref(), arguments.share || (is_share_source && existing.is_none()))?;
+    let current = if existing.is_some() { offsets(session, target)?.0 } else { Commits::new() };
     let ids: Vec<TopicPartition> = commits.keys().cloned().collect();
-    arguments.confirmation.confirm_and_apply(session, &plan(&ids, &current, &commits), |session| {
-        session.execute(|client, deadline| copy_offsets(client, target, &commits, deadline))
+    arguments.confirmation.confirm_and_apply(session, &plan(&ids, &current, &commits, is_share), |session| {
+        session.execute(|client, deadline| {
+            if is_share {
+                let offsets = commits.iter().map(|(id, it)| (id.clone(), it.offset)).collect();
+                reset_share_offsets(client, target, &offsets, deadline)
+            } else {
+                copy_offsets(client, target, &commits, deadline)
+            }
+        })
     })
 }
 
-fn plan<'a>(ids: &'a [TopicPartition], before: &Commits, after: &Commits) -> Plan<Change<'a>> {
-    let mut table = Table::new(&["TOPIC", ">PARTITION", ">COMMITTED", ">NEW"]);
+fn plan<'a>(
+    ids: &'a [TopicPartition],
+    before: &Commits,
+    after: &Commits,
+    is_share: bool,
+) -> Plan<Change<'a>> {
+    let mut table = Table::new(&["TOPIC", ">PARTITION", offset_header(is_share), ">NEW"]);
     let mut changes = Vec::new();
     for id in ids {
-        let [committed, becomes] = [before, after].map(|commits| commits.get(id).map(|it| it.offset));
+        let [committed, becomes] =
+            [before, after].map(|commits| commits.get(id).map(|it| it.offset).filter(|offset| *offset >= 0));
         let shown = |offset: Option<i64>| dash(offset.map(|offset| with_separators(offset.unsigned_abs())));
         table.row([id.topic.to_string(), id.partition.0.to_string(), shown(committed), shown(becomes)]);
         changes.push(Change { topic: &id.topic, partition: id.partition.0, committed, becomes });

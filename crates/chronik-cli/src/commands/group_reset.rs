@@ -1,16 +1,18 @@
-//! `group reset`: resets a consumer group's committed offsets.
+//! `group reset`: resets a group's committed offsets, or a share group's start offsets.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use chronik_admin::{
-    AdminError, active_members_error, commit_offsets, counted, describe_group, with_separators,
+    AdminError, GroupDetail, active_members_error, commit_offsets, counted, describe_group,
+    reset_share_offsets, with_separators,
 };
 use chronik_types::TopicPartition;
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 use serde::Serialize;
 
+use super::group_describe::offset_header;
 use super::position::{Position, Resolved, Selection};
 use crate::completion::{groups, topics};
 use crate::confirm::{Confirmation, Plan};
@@ -18,12 +20,13 @@ use crate::error::{CliError, Exit};
 use crate::output::{Table, dash, note};
 use crate::session::Session;
 
-/// Reset a consumer group's offsets to replay or skip records.
+/// Reset a group's offsets to replay or skip records.
 #[derive(Debug, Args)]
 #[command(
     after_help = "The group must have no active members. An offset past the end of a partition is rejected. +N and -N \
      move the committed offsets, at most to the end or the start. Write milliseconds since 1970 as \
-     @1797888600000.\n\nExamples:\n  chronik group reset billing --to 2h --dry-run\n \
+     @1797888600000.\n\nA share group gets new start offsets, and loses the acknowledgements and delivery counts in \
+     these partitions. A streams group is reset in its source topics by default, and keeps its state stores.\n\nExamples:\n  chronik group reset billing --to 2h --dry-run\n \
      chronik group reset billing --to start --topic orders -p 5 --yes"
 )]
 pub(crate) struct Arguments {
@@ -41,6 +44,9 @@ pub(crate) struct Arguments {
     /// Reset only these partitions.
     #[arg(short, long, alias = "partition", value_name = "N,…", value_delimiter = ',')]
     partitions: Vec<i32>,
+    /// Create a share group instead of a consumer group if the group does not exist.
+    #[arg(long)]
+    share: bool,
     #[command(flatten)]
     confirmation: Confirmation,
 }
@@ -115,7 +121,19 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     if let Some(error) = group.as_ref().and_then(active_members_error) {
         return Err(CliError::Rejected(error));
     }
-    let mut resolved = resolve(session, arguments, to)?;
+    let is_share = is_share_target(group.as_ref(), arguments.share)?;
+    let default_topics = group.as_ref().map(GroupDetail::reset_topics).unwrap_or_default();
+    if default_topics.is_empty() && arguments.topics.is_empty() {
+        let why =
+            group.as_ref().and_then(|group| group.offsets_error.as_deref()).unwrap_or("it has no offsets");
+        return Err(CliError::Usage(format!("cannot reset {name}: {why}; select topics with --topic")));
+    }
+    if is_share && group.is_some() {
+        note("acknowledged records after the new start offsets will be delivered again");
+    } else if group.as_ref().is_some_and(|group| group.topology.is_some()) {
+        note("the state stores and internal topics are not reset");
+    }
+    let mut resolved = resolve(session, arguments, default_topics.into_iter().collect(), to)?;
     let partitions = group.iter().flat_map(|group| &group.partitions);
     let commits: BTreeMap<(&str, i32), i64> = partitions
         .filter_map(|partition| Some(((&*partition.topic, partition.partition), partition.committed?)))
@@ -129,7 +147,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
 
     let mut plan = Plan {
         changes: Vec::new(),
-        table: Table::new(&["TOPIC", ">PARTITION", ">COMMITTED", ">NEW", ""]),
+        table: Table::new(&["TOPIC", ">PARTITION", offset_header(is_share), ">NEW", ""]),
         deletes: Vec::new(),
     };
     let mut offsets = BTreeMap::new();
@@ -142,7 +160,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
             partition,
             dash(committed.map(number)),
             number(becomes),
-            effect(committed, becomes),
+            if is_share { share_effect(committed, becomes) } else { effect(committed, becomes) },
         ]);
         plan.changes.push(Change {
             topic: id.topic.to_string(),
@@ -153,14 +171,28 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
         offsets.insert(id, becomes);
     }
     arguments.confirmation.confirm_and_apply(session, &plan, |session| {
-        session.execute(|client, deadline| commit_offsets(client, name, &offsets, deadline))
+        let reset = if is_share { reset_share_offsets } else { commit_offsets };
+        session.execute(|client, deadline| reset(client, name, &offsets, deadline))
     })
+}
+
+/// Returns whether offsets are written to a share group. `--share` decides this only for a group that does not exist.
+pub(super) fn is_share_target(group: Option<&GroupDetail>, has_share_flag: bool) -> Result<bool, CliError> {
+    match group {
+        Some(group) if has_share_flag && !group.is_share() => Err(CliError::Usage(format!(
+            "cannot use --share: {} is a {} group; choose another group id, or delete this group first",
+            group.group, group.kind
+        ))),
+        Some(group) => Ok(group.is_share()),
+        None => Ok(has_share_flag),
+    }
 }
 
 /// Resolves the position in the selected partitions.
 fn resolve(
     session: &mut Session,
     arguments: &Arguments,
+    default_topics: Vec<String>,
     to: Position,
 ) -> Result<BTreeMap<TopicPartition, Resolved>, CliError> {
     let mut selections = Vec::new();
@@ -173,11 +205,11 @@ fn resolve(
         selections.push((vec![topic.to_owned()], partitions.map_err(invalid)?));
     }
     if selections.is_empty() {
-        selections.push((Vec::new(), arguments.partitions.clone()));
+        selections.push((default_topics, arguments.partitions.clone()));
     }
     let mut resolved = BTreeMap::new();
     for (topics, partitions) in &selections {
-        let selection = Selection { topics, partitions, group: Some(&arguments.group) };
+        let selection = Selection { topics, partitions, group: None };
         resolved.extend(session.execute(|client, deadline| {
             let layout = selection.layout(client, deadline)?;
             to.resolve(client, &layout, &selection.ids(&layout)?, deadline)
@@ -221,5 +253,15 @@ fn effect(committed: Option<i64>, becomes: i64) -> String {
         Ordering::Less => format!("{records} {are} replayed"),
         Ordering::Equal => "no change".to_owned(),
         Ordering::Greater => format!("{records} {are} skipped"),
+    }
+}
+
+/// Describes a new start offset. The number of affected records is unknown, because some may have been acknowledged.
+fn share_effect(start_offset: Option<i64>, becomes: i64) -> String {
+    match start_offset.map(|offset| (becomes.cmp(&offset), counted(offset.abs_diff(becomes), "offset"))) {
+        None => "first start offset".to_owned(),
+        Some((Ordering::Less, offsets)) => format!("{offsets} back"),
+        Some((Ordering::Equal, _)) => "same start offset".to_owned(),
+        Some((Ordering::Greater, offsets)) => format!("{offsets} forward"),
     }
 }

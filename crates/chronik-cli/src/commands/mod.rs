@@ -15,6 +15,7 @@ pub(crate) mod group;
 pub(crate) mod group_delete;
 pub(crate) mod group_describe;
 pub(crate) mod group_list;
+mod group_members;
 mod group_offsets;
 pub(crate) mod group_reset;
 mod immediate;

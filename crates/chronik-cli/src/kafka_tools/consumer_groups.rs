@@ -1,6 +1,6 @@
 //! `kafka-consumer-groups`: lists, describes and deletes consumer groups.
 
-use chronik_admin::{Group, Layout, OffsetSpec, delete_group, fetch_groups, offsets_at};
+use chronik_admin::{Group, Layout, OffsetSpec, delete_group, fetch_selected_groups, offsets_at};
 use chronik_types::TopicPartition;
 
 use super::connect::{self, Cluster};
@@ -28,11 +28,11 @@ pub(super) fn run(call: &mut Call) -> Result<(), ToolError> {
         ));
     }
     let cluster = Cluster::connect(call, &flags)?;
-    let mut list = fetch_groups(&cluster.client, cluster.deadline());
+    let is_consumer_group = |group: &Group| !["share", "streams"].contains(&group.kind.as_str());
+    let list = fetch_selected_groups(&cluster.client, is_consumer_group, cluster.deadline());
     if let Some(cause) = list.missing.first() {
         return fail(format!("cannot list the groups: {cause}"));
     }
-    list.groups.retain(|group| !["share", "streams"].contains(&group.kind.as_str()));
     let all = || list.groups.iter().map(|group| group.id.as_str()).collect();
     let ids: Vec<&str> = if flags.has("group") { flags.all("group") } else { all() };
     let find = |id: &str| list.groups.iter().find(|group| group.id == id);
