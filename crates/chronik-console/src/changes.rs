@@ -8,7 +8,8 @@ use std::time::Duration;
 use chronik_admin::{
     AdminError, Layout, NewRecord, OffsetSpec, Offsets, Producer, Resource, active_members_error,
     add_partitions, alter_configs, commit_offsets, counted, create_topics, delete_group, delete_topics,
-    describe_group, offsets_at, parse_timestamp, plan_replication_factor, reassign, reassignments, trim,
+    describe_group, offsets_at, parse_timestamp, plan_replication_factor, reassign, reassignments,
+    reset_share_offsets, trim,
 };
 use chronik_client::{Client, Deadline};
 use chronik_types::{TimestampMs, TopicPartition};
@@ -231,19 +232,18 @@ impl Change {
         if let Some(rejection) = active_members_error(&detail) {
             return Err(rejection);
         }
-        let topics = detail.partitions.iter().map(|partition| partition.topic.to_string());
         // An explicitly named topic does not need an existing commit.
-        let mut topics: Vec<String> =
-            wanted.topic.clone().map_or_else(|| topics.collect(), |topic| vec![topic]);
+        let topics = wanted.topic.clone().map_or_else(|| detail.reset_topics(), |topic| [topic].into());
         if topics.is_empty() {
-            return Err(AdminError::Invalid(format!("{group} has no committed offsets; specify a topic")));
+            let kind = if detail.is_share() { "start" } else { "committed" };
+            return Err(AdminError::Invalid(format!("{group} has no {kind} offsets; specify a topic")));
         }
-        topics.dedup();
         let layout = Layout::fetch(&self.client, &topics, self.deadline)?;
         let positions = self.positions(&layout, &wanted.to)?;
         let offsets: BTreeMap<_, _> =
             positions.into_iter().map(|(id, (_, position))| (id, position)).collect();
-        commit_offsets(&self.client, group, &offsets, self.deadline)?;
+        let reset = if detail.is_share() { reset_share_offsets } else { commit_offsets };
+        reset(&self.client, group, &offsets, self.deadline)?;
         Ok(format!("Reset {group} to {} in {}.", wanted.to.trim(), counted(offsets.len(), "partition")))
     }
 }

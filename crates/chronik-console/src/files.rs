@@ -28,6 +28,7 @@ files! {
     "format.js": "text/javascript",
     "forms.js": "text/javascript",
     "login.js": "text/javascript",
+    "members.js": "text/javascript",
     "pages.js": "text/javascript",
     "parts.js": "text/javascript",
     "plot.js": "text/javascript",

@@ -4,8 +4,8 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use chronik_admin::{
-    Group, GroupDetail, Layout, Overview, Resource, TopicSummary, counted, describe_configs, iso_time,
-    replica_bytes, summarize_topics,
+    Group, GroupDetail, Overview, Resource, TopicSummary, counted, describe_configs, iso_time, replica_bytes,
+    summarize_topics,
 };
 use chronik_client::Deadline;
 use chronik_types::TopicPartition;
@@ -180,12 +180,7 @@ fn groups(view: &ClusterView, query: &Query) -> Value {
 fn group(view: &ClusterView, id: &str) -> Option<Value> {
     let snapshot = &view.snapshot;
     let group = snapshot.groups.get(id)?;
-    let topics = group.topics().into_iter().filter_map(|name| {
-        let (name, topic) = snapshot.layout.topics.get_key_value(name)?;
-        Some((Arc::clone(name), topic.clone()))
-    });
-    let layout = Layout { topics: topics.collect(), ..Layout::default() };
-    let detail = GroupDetail::assemble(group.clone(), &layout, &snapshot.starts, &snapshot.ends);
+    let detail = GroupDetail::assemble(group.clone(), &snapshot.layout, &snapshot.starts, &snapshot.ends);
     let explain_lag = explain_lag(&detail);
     let mut data = json!(detail);
     if let Some(data) = data.as_object_mut() {
@@ -205,10 +200,17 @@ fn explain_lag(group: &GroupDetail) -> String {
     );
     let has_lag = group.lag.is_none_or(|lag| lag > 0);
     let state = match (group.state.as_str(), group.members.len()) {
+        ("Empty", _) if has_lag && group.is_share() => {
+            "It has no members. Start its consumers; they receive the records that are not acknowledged.".to_owned()
+        }
         ("Empty", _) if has_lag => {
             "It has no members. Start its consumers; they resume from the committed offsets.".to_owned()
         }
         ("Empty", _) => "It has no members.".to_owned(),
+        ("NotReady", _) => "It is not ready, so its members have no tasks.".to_owned(),
+        ("Assigning" | "Reconciling", _) if group.topology.is_some() => {
+            "It is rebalancing. Members keep running the tasks that do not move.".to_owned()
+        }
         ("Assigning" | "Reconciling", _) => {
             "It is rebalancing. Members that use the consumer protocol keep consuming the partitions that do not move.".to_owned()
         }

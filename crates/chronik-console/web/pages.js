@@ -6,6 +6,7 @@ import { plots } from "./plot.js";
 import { button, deletion } from "./forms.js";
 import { ACCESS_PAGES } from "./access.js";
 import { messages } from "./browse.js";
+import { assignments, clientCell } from "./members.js";
 
 const state = (node) =>
   node.state === "ready" ? good("ready") : node.state === "silent" ? warned("unreachable") : failed(node.state === "away" ? "offline" : node.state);
@@ -155,31 +156,25 @@ function settingValue({ name, value }) {
 }
 
 const groupState = (group) =>
-  group.state === "Empty" ? (group.lag ? warned("no members") : html`<span class="muted">no members</span>`) : group.state === "Stable" ? good("stable") : warned(group.state);
+  group.state === "Empty" ? (group.lag ? warned("no members") : html`<span class="muted">no members</span>`) : group.state === "Stable" ? good("stable") : warned(group.state === "NotReady" ? "not ready" : group.state);
 
 const memberCount = (group) => count(group.members_error ? null : group.member_count);
 
 /** Summarizes a group's type, assignor and epochs. Classic groups have no epochs. */
 const groupProtocol = (group) =>
-  [["Type", group.type], ["assignor", group.assignor], ["group epoch", group.group_epoch], ["assignment epoch", group.assignment_epoch]]
+  [["Type", group.type], ["assignor", group.assignor], ["group epoch", group.group_epoch], ["assignment epoch", group.assignment_epoch], ["topology epoch", group.topology?.epoch ?? null]]
     .filter(([, value]) => value !== null).map((pair) => pair.join(" ")).join(", ");
 
-/** Renders the current and target assignments of a consumer group's members. */
-function assignments(members) {
-  const list = (names) => [names.join(", ") || "–", "wrap"];
-  const rows = members.map((member) => {
-    const target = new Set(member.target);
-    // Epoch -2 marks a static member that is expected to return.
-    const status = member.epoch === -2 ? warned("left temporarily") : member.partitions.some((name) => !target.has(name)) ? warned("revoking") : nothing;
-    return row([
-      [html`${member.client_id}<small class="muted">${clipped(member.instance_id ?? member.id)}</small>`, "wrap"], [member.protocol ?? "–", "wide"], [member.epoch, "n wide"],
-      [[...member.subscribed_topics, ...(member.subscribed_regex ? [`/${member.subscribed_regex}/`] : [])].join(", ") || "–", "wrap wide"],
-      list(member.partitions), list(member.target), [status],
-    ]);
-  });
-  return html`<h2>Assignments</h2>
-    ${table([["Client"], ["Protocol", "wide"], ["Epoch", "n wide"], ["Subscription", "wide"], ["Current"], ["Target"], ["Status"]], rows, "", "Assignments")}`;
-}
+/** Explains why a streams group is not ready. */
+const notReady = (why) => html`<div class="panel notice" role="status">Not ready: ${why.reason}.
+  ${[["source", why.missing_source_topics], ["internal", why.missing_internal_topics]].map(([kind, names]) => (names.length ? html`<br>Missing ${kind} topics: ${names.join(", ")}` : nothing))}
+  <br>Remedy: <code>${why.remedy}</code></div>`;
+
+/** The effect of a reset, for the group types in which it is more than new committed offsets. */
+const RESET_EFFECTS = {
+  share: "The start offsets move, and acknowledged records after them are delivered again.",
+  streams: "Records between the old and new offsets are replayed or skipped. State stores and repartition topics are not reset.",
+};
 
 const groups = {
   title: () => "Groups",
@@ -189,10 +184,10 @@ const groups = {
       [html`<a href=${link("groups", group.group)}>${group.group}</a>`, "wrap"], [groupState(group)], [memberCount(group), "n wide"], [count(group.lag), "n"],
       [group.topics.map((name) => html`<span><a href=${link("topics", name)}>${name}</a></span> `), "readers wide"], [group.type, "wide"], [`node ${group.coordinator}`, "wide"],
     ]));
-    return html`<h1>Groups</h1><p class="sub">Consumer groups with their topics and lag.</p>${missing(data.missing)}
+    return html`<h1>Groups</h1><p class="sub">Consumer, share and streams groups with their topics and lag.</p>${missing(data.missing)}
       <div class="tools">${searchField(query, "Find a group", app.setParameter)}</div>
       ${table([sortableHeader("Group", query, "", ""), ["State"], ["Members", "n wide"], sortableHeader("Lag", query, "lag"), ["Topics", "wide"], ["Type", "wide"], ["Coordinator", "wide"]], rows,
-        query.get("find") ? "No matching groups." : "No consumer groups yet. A group is created when its first consumer joins.", "Groups")}
+        query.get("find") ? "No matching groups." : "No groups yet. A group is created when its first consumer joins.", "Groups")}
       ${truncationNotice(data.groups.length, data.found_count, "groups")}${command("chronik group list")}`;
   },
 };
@@ -203,26 +198,29 @@ const group = {
   draw(data, app, [id]) {
     const maxLag = Math.max(...data.partitions.map(({ lag }) => lag ?? 0), 1);
     const named = new Map(data.members.map((member) => [member.id, member]));
+    const isShare = data.type === "share";
+    const owners = (partition) => (partition.members ?? [partition.member]).flatMap((member) => named.get(member)?.client_id ?? []).join(", ") || "–";
     const at = (partition) => `${link("topics", partition.topic, "messages")}?partition=${partition.partition}&from=${partition.committed}`;
     const rows = data.partitions.map((partition) => row([
       [clipped(partition.topic, html`<a href=${link("topics", partition.topic)}>${partition.topic}</a>`)], [partition.partition, "n"], [partition.lag === null ? "–" : bar(partition.lag, maxLag)],
-      [partition.committed === null ? html`<span class="warn" title="No committed offset; auto.offset.reset applies">none</span>`
-        : partition.lag ? html`<a href=${at(partition)} title="Show the next record to be consumed">${count(partition.committed)}</a>` : count(partition.committed), "n"],
-      [count(partition.end), "n wide"], [clipped(named.get(partition.member)?.client_id ?? "–"), "wide"],
+      [partition.committed === null ? (isShare && partition.lag === null ? "–" : html`<span class="warn" title=${isShare ? "No start offset; share.auto.offset.reset applies" : "No committed offset; auto.offset.reset applies"}>none</span>`)
+        : partition.lag ? html`<a href=${at(partition)} title=${isShare ? "Show the record at the start offset" : "Show the next record to be consumed"}>${count(partition.committed)}</a>` : count(partition.committed), "n"],
+      [count(partition.end), "n wide"], [clipped(owners(partition)), "wide"],
     ]));
     const members = data.members.map((member) => row([
-      [html`${member.client_id}<small class="muted">${clipped(member.instance_id ?? member.id)}</small>`, "wrap"], [member.host, "mono"], [count(member.partitions.length), "n"],
+      clientCell(member), [member.host, "mono"], [count(member.partitions.length), "n"],
     ]));
-    return html`<h1>${id}</h1><p class="sub">${data.why}</p><p class="sub wrap">${groupProtocol(data)}.</p><div class="two"><div>
-      ${table([["Topic"], ["Partition", "n"], ["Lag"], ["Committed", "n"], ["End", "n wide"], ["Member", "wide"]], rows, "No committed offsets or assigned partitions.", "Partitions")}
+    return html`<h1>${id}</h1><p class="sub">${data.why}</p><p class="sub wrap">${groupProtocol(data)}.</p>
+      ${data.not_ready ? notReady(data.not_ready) : nothing}${missing(data.offsets_error && [`Cannot describe the start offsets: ${data.offsets_error}`])}<div class="two"><div>
+      ${table([["Topic"], ["Partition", "n"], ["Lag"], [isShare ? "Start offset" : "Committed", "n"], ["End", "n wide"], [isShare ? "Members" : "Member", "wide"]], rows, "No offsets or assigned partitions.", "Partitions")}
       <p class="actions">${button(app, "Reset…", {
-        title: `Reset the offsets of ${id}`, path: `groups/${encodeURIComponent(id)}/reset`, verb: "Reset", text: "Stop the group's consumers first. Records between the old and new offsets are replayed or skipped.",
-        fields: [{ name: "to", label: "To", isTime: true, hint: "start, end, 2h, 21:30 or 2026-12-21T21:30", isRequired: true }, { name: "topic", label: "Topic", hint: "all of the group's topics" }],
+        title: `Reset the offsets of ${id}`, path: `groups/${encodeURIComponent(id)}/reset`, verb: "Reset", text: `Stop the group's consumers first. ${RESET_EFFECTS[data.type] ?? "Records between the old and new offsets are replayed or skipped."}`,
+        fields: [{ name: "to", label: "To", isTime: true, hint: "start, end, 2h, 21:30 or 2026-12-21T21:30", isRequired: true }, { name: "topic", label: "Topic", hint: data.topology ? "all source topics" : "all of the group's topics" }],
         body: ({ to, topic: only }) => ({ to, topic: only || null }),
       })} ${button(app, "Delete…", { ...deletion(id, id, `groups/${encodeURIComponent(id)}/delete`, () => (location.hash = "#/groups")), verb: "Delete group" })}</p></div>
       <div><h2>Members</h2>${table([["Client"], ["Host"], ["Partitions", "n"]], members, data.members_error ? `Cannot describe the members: ${data.members_error}.` : "No members.", "Members")}
       <h2>Events</h2>${eventTable(app, id)}</div></div>
-      ${data.group_epoch !== null && data.members.length ? assignments(data.members) : nothing}${command(`chronik group describe ${shellQuote(id)}`)}`;
+      ${data.group_epoch !== null && data.members.length ? assignments(data) : nothing}${command(`chronik group describe ${shellQuote(id)}`)}`;
   },
 };
 
