@@ -10,7 +10,7 @@ use crate::doctor::{REBALANCE_STALL, SecondSample};
 use crate::events::Event;
 use crate::groups::{CLASSIC, Group, Member};
 use crate::snapshot::Snapshot;
-use crate::text::{abbreviated_list, shell_quote, with_separators};
+use crate::text::{abbreviated_list, counted, shell_quote, with_separators};
 use crate::time::parse_timestamp;
 
 pub(super) const CHECK: &str = "groups";
@@ -48,6 +48,12 @@ pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
     if abandoned.len() > NAMED_MAX {
         let sentence = format!("{} more groups have lag and no members", abandoned.len() - NAMED_MAX);
         findings.push(Finding::warning(CHECK, sentence).advise("chronik group list --sort lag"));
+    }
+    let mut unknown = snapshot.groups.groups.iter().filter_map(|group| group.offsets_error.as_ref());
+    if let Some(why) = unknown.next() {
+        let sentence =
+            format!("the lag of {} is unknown: {why}", counted(unknown.count() + 1, "share group"));
+        findings.push(Finding::note(CHECK, sentence).advise("chronik group list --type share --timeout 60s"));
     }
     findings
 }

@@ -270,6 +270,14 @@ fn share_and_streams_groups_are_not_stalled_by_an_unchanged_offset() {
     );
 }
 
+#[test]
+fn unknown_lag_of_share_groups_is_a_note() {
+    let mut snapshot = Snapshot::default();
+    snapshot.groups.groups = vec![Group { offsets_error: Some("timed out".into()), ..Group::default() }; 2];
+    let findings: Vec<_> = groups::check(&snapshot).into_iter().map(|it| (it.level, it.sentence)).collect();
+    assert_eq!(findings, [(Level::Note, "the lag of 2 share groups is unknown: timed out".to_owned())]);
+}
+
 /// Builds a reconciling consumer group whose member `m` owns partitions 0 and 1 of `orders`.
 fn reconciling(group_epoch: i32, member_epoch: i32, target: &[i32]) -> Group {
     let member = Member {

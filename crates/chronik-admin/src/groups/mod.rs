@@ -54,6 +54,9 @@ pub struct GroupSummary {
     /// The reason why the members are unknown. Their number is then 0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub members_error: Option<String>,
+    /// The reason why some or all start offsets of a share group are unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub offsets_error: Option<String>,
     /// The total lag, or `None` if the coordinator or a partition leader did not respond.
     pub lag: Option<u64>,
     /// The topics for which the group has offsets or assignments, or that its topology reads.
@@ -76,6 +79,7 @@ impl Group {
             coordinator: self.coordinator,
             member_count: self.members.len(),
             members_error: self.members_error.clone(),
+            offsets_error: self.offsets_error.clone(),
             lag: self.lag(layout, starts, ends),
             topics: self.topics().into_iter().map(ToString::to_string).collect(),
         }

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use chronik_client::{Client, Deadline};
-use chronik_protocol::messages::DescribeShareGroupOffsetsRequest;
+use chronik_client::{Client, ClientError, Deadline};
 use chronik_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
 use chronik_protocol::messages::describe_share_group_offsets_response::DescribeShareGroupOffsetsResponseGroup;
+use chronik_protocol::messages::{DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse};
 use chronik_types::TopicPartition;
 
 use super::{Group, SHARE};
@@ -15,6 +15,10 @@ use crate::error::{reason, to_error};
 /// Start offsets may take one part in this many of the remaining time. The coordinator waits for share coordinators and
 /// partition leaders, so an offline node would otherwise leave no time for the caller's next requests.
 const TIME_DIVISOR: u32 = 3;
+
+/// The maximum number of groups in one request. Kafka looks up each share partition separately, and continues after the
+/// client has given up. With small requests, a timeout leaves partial results and little work for the broker.
+const GROUPS_PER_REQUEST_MAX: usize = 50;
 
 /// The lag that the coordinator reports for a share partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,26 +38,39 @@ pub(crate) fn offsets_request(ids: Vec<String>) -> DescribeShareGroupOffsetsRequ
     DescribeShareGroupOffsetsRequest { groups: groups.collect() }
 }
 
-/// Fetches the start offsets and lag of the share groups among `groups`, with one request per coordinator.
+/// Fetches the start offsets and lag of the share groups among `groups`, from all coordinators concurrently.
 pub(super) fn add_start_offsets(client: &Client, groups: &mut [Group], deadline: Deadline) {
-    let ids = Group::ids_by_coordinator(groups, Group::is_share);
-    if ids.is_empty() {
-        return;
-    }
-    let requests = ids.into_iter().map(|(node, ids)| (node, offsets_request(ids))).collect();
     let deadline = deadline.at_most(deadline.remaining().unwrap_or_default() / TIME_DIVISOR);
+    add_start_offsets_with(groups, |requests| client.each(requests, deadline));
+}
+
+fn add_start_offsets_with(
+    groups: &mut [Group],
+    mut send: impl FnMut(
+        BTreeMap<i32, DescribeShareGroupOffsetsRequest>,
+    ) -> BTreeMap<i32, Result<DescribeShareGroupOffsetsResponse, ClientError>>,
+) {
+    let mut pending = Group::ids_by_coordinator(groups, Group::is_share);
     let (mut described, mut failures) = (BTreeMap::new(), BTreeMap::new());
-    for (node, response) in client.each(requests, deadline) {
-        match response {
-            Ok(response) => described.extend(response.groups.into_iter().map(|it| (it.group_id.clone(), it))),
-            Err(error) => drop(failures.insert(node, error.to_string())),
+    while !pending.is_empty() {
+        let requests = pending.iter_mut().map(|(node, ids)| {
+            (*node, offsets_request(ids.drain(..ids.len().min(GROUPS_PER_REQUEST_MAX)).collect()))
+        });
+        for (node, response) in send(requests.collect()) {
+            match response {
+                Ok(response) => {
+                    described.extend(response.groups.into_iter().map(|it| (it.group_id.clone(), it)));
+                }
+                Err(error) => drop(failures.insert(node, error.to_string())),
+            }
         }
+        pending.retain(|node, ids| !ids.is_empty() && !failures.contains_key(node));
     }
     for group in groups.iter_mut().filter(|group| group.is_share()) {
-        (group.commits, group.share_lags) = (None, BTreeMap::new());
-        group.offsets_error = failures.get(&group.coordinator).cloned();
-        if let Some(response) = described.remove(&group.id) {
-            group.read_start_offsets(response);
+        (group.commits, group.offsets_error, group.share_lags) = (None, None, BTreeMap::new());
+        match described.remove(&group.id) {
+            Some(response) => group.read_start_offsets(response),
+            None => group.offsets_error = failures.get(&group.coordinator).cloned(),
         }
     }
 }
@@ -145,6 +162,38 @@ mod tests {
             assert_eq!(partitions, [((start_offset >= 0).then_some(start_offset), Some(wanted))]);
             assert_eq!(group.lag, Some(wanted), "start offset {start_offset}, reported lag {lag}");
         }
+    }
+
+    #[test]
+    fn requests_are_batched_and_a_failed_coordinator_keeps_its_earlier_results() {
+        let group = |id: i32| Group {
+            id: id.to_string(),
+            kind: SHARE.into(),
+            coordinator: id % 2,
+            ..Group::default()
+        };
+        let mut groups: Vec<Group> = (0..240).map(group).collect();
+        let mut sent = Vec::new();
+        add_start_offsets_with(&mut groups, |requests| {
+            let responses = requests.into_iter().map(|(node, request)| {
+                sent.push((node, request.groups.len()));
+                if node == 1 && sent.len() > 2 {
+                    return (node, Err(ClientError::NodeAway(node)));
+                }
+                let groups = request.groups.into_iter().map(|it| DescribeShareGroupOffsetsResponseGroup {
+                    group_id: it.group_id,
+                    ..Default::default()
+                });
+                (
+                    node,
+                    Ok(DescribeShareGroupOffsetsResponse { groups: groups.collect(), ..Default::default() }),
+                )
+            });
+            responses.collect()
+        });
+        assert_eq!(sent, [(0, 50), (1, 50), (0, 50), (1, 50), (0, 20)]);
+        assert_eq!(groups.iter().filter(|it| it.commits.is_some()).count(), 170);
+        assert!(groups.iter().all(|it| it.commits.is_some() != it.offsets_error.is_some()));
     }
 
     #[test]

@@ -3,7 +3,8 @@
 use std::cmp::Reverse;
 
 use chronik_admin::{
-    GROUP_TYPES, Group, GroupSummary, Layout, OffsetSpec, fetch_selected_groups, offsets_at, with_separators,
+    GROUP_TYPES, Group, GroupSummary, Layout, OffsetSpec, counted, fetch_selected_groups, offsets_at,
+    with_separators,
 };
 use clap::builder::PossibleValuesParser;
 use clap::{Args, ValueEnum};
@@ -89,6 +90,11 @@ fn print(session: &mut Session, groups: &[GroupSummary], missing: &[String]) -> 
             .remark("no groups found; a group is created when a consumer joins it or commits an offset")?;
     } else {
         session.output.table(&table)?;
+    }
+    let mut unknown = groups.iter().filter_map(|group| group.offsets_error.as_ref());
+    if let Some(why) = unknown.next() {
+        let groups = counted(unknown.count() + 1, "share group");
+        session.output.remark(&format!("cannot describe the start offsets of {groups}: {why}"))?;
     }
     for missing in missing {
         session.output.remark(missing)?;
