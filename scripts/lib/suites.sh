@@ -204,6 +204,7 @@ pytest_suite transactions-streams "streams" 1 tests/clients/java/test_streams.py
 
 pytest_suite cli "" 3 tests/cli/test_cli.py tests/cli/test_cli_clusters.py tests/cli/test_cli_group.py \
     tests/cli/test_cli_input.py tests/cli/test_cli_secret_files.py
+pytest_suite cli-groups "kafka" 2 tests/cli/test_cli_{share,streams}_groups.py
 pytest_suite cli-admin "" 1 tests/cli/test_cli_admin.py
 pytest_suite cli-nodes "" 3 tests/cli/test_cli_nodes.py
 pytest_suite docs "iproute2 curl kcat openssl ${is_long:+kafka kafkajs go ssh nginx}" 3 tests/docs

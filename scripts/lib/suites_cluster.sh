@@ -54,7 +54,7 @@ pytest_suite foreign-directories "kafka" 1 tests/foreign/test_foreign_directorie
 pytest_suite config "" 1 tests/config/test_kafka_configuration.py
 pytest_suite metrics "" 1 tests/metrics/test_metrics.py
 pytest_suite monitoring "prometheus" 1 tests/monitoring/test_monitoring.py
-pytest_suite console "console openssl" 1 tests/console/test_console{,_startup,_write_mode,_security,_access}.py
+pytest_suite console "console openssl kafka" 1 tests/console/test_console{,_startup,_write_mode,_security,_access,_group_types}.py
 pytest_suite console-proxy "console nginx" 1 tests/console/test_console_proxy.py
 pytest_suite docker "docker" 1 tests/docker/test_{docker,drop_in}.py
 pytest_suite testcontainers "docker testcontainers openssl" 1 tests/docker/test_testcontainers.py
