@@ -29,7 +29,7 @@ pub trait Ask: Message {
     const VERSION_MAX: i16;
     /// Whether the request changes the cluster and therefore must not be sent twice.
     const IS_CHANGE: bool = false;
-    /// Whether the request transfers or waits for records and may legitimately be slow. For all other requests,
+    /// Whether the request transfers records, or waits for records or other nodes, and may be slow. For other requests,
     /// [`Client::each`](crate::Client::each) gives up on a node that lags far behind the others.
     const IS_LONG: bool = false;
 
@@ -131,7 +131,7 @@ mod groups {
     requests! {
         AlterShareGroupOffsetsRequest => AlterShareGroupOffsetsResponse, change = true;
         DeleteShareGroupOffsetsRequest => DeleteShareGroupOffsetsResponse, change = true;
-        DescribeShareGroupOffsetsRequest => DescribeShareGroupOffsetsResponse;
+        DescribeShareGroupOffsetsRequest => DescribeShareGroupOffsetsResponse, long = true;
         ShareGroupDescribeRequest => ShareGroupDescribeResponse;
         StreamsGroupDescribeRequestV1 => StreamsGroupDescribeResponseV1;
     }

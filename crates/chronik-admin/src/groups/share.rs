@@ -18,7 +18,7 @@ const TIME_DIVISOR: u32 = 3;
 
 /// The maximum number of groups in one request. Kafka looks up each share partition separately, and continues after the
 /// client has given up. With small requests, a timeout leaves partial results and little work for the broker.
-const GROUPS_PER_REQUEST_MAX: usize = 50;
+const GROUPS_PER_REQUEST_MAX: usize = 20;
 
 /// The lag that the coordinator reports for a share partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -172,7 +172,7 @@ mod tests {
             coordinator: id % 2,
             ..Group::default()
         };
-        let mut groups: Vec<Group> = (0..240).map(group).collect();
+        let mut groups: Vec<Group> = (0..100).map(group).collect();
         let mut sent = Vec::new();
         add_start_offsets_with(&mut groups, |requests| {
             let responses = requests.into_iter().map(|(node, request)| {
@@ -191,8 +191,8 @@ mod tests {
             });
             responses.collect()
         });
-        assert_eq!(sent, [(0, 50), (1, 50), (0, 50), (1, 50), (0, 20)]);
-        assert_eq!(groups.iter().filter(|it| it.commits.is_some()).count(), 170);
+        assert_eq!(sent, [(0, 20), (1, 20), (0, 20), (1, 20), (0, 10)]);
+        assert_eq!(groups.iter().filter(|it| it.commits.is_some()).count(), 70);
         assert!(groups.iter().all(|it| it.commits.is_some() != it.offsets_error.is_some()));
     }
 
