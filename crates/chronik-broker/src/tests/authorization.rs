@@ -83,7 +83,7 @@ pub(super) fn secured(authorization: Authorization) -> Fixture {
     let mut fixture = Fixture::with_config(BrokerConfig { security, ..BrokerConfig::default() });
     connect_as(&mut fixture, "admin");
     fixture.create_topic("orders", 1, &[]);
-    change(&fixture, vec![SetFormatVersion::new(5).into()]);
+    change(&fixture, vec![SetFormatVersion::new(6).into()]);
     fixture
 }
 
@@ -303,10 +303,12 @@ fn call_every_api(fixture: &Fixture) -> Vec<(ApiKey, ErrorCode)> {
     let request = DescribeTopicPartitionsRequest { topics, ..Default::default() };
     call!(DescribeTopicPartitions, 0, request,
         r: DescribeTopicPartitionsResponse => r.topics[0].error_code);
+    errors.extend(super::shares::call_member_and_state_apis(fixture));
     let request = StreamsGroupHeartbeatRequestV1 { group_id: group_id(), ..Default::default() };
     call!(StreamsGroupHeartbeat, 1, request, r: StreamsGroupHeartbeatResponseV1 => r.error_code);
     let request = StreamsGroupDescribeRequestV1 { group_ids: vec![group_id()], ..Default::default() };
     call!(StreamsGroupDescribe, 1, request, r: StreamsGroupDescribeResponseV1 => r.groups[0].error_code);
+    errors.extend(super::shares::call_offset_apis(fixture));
     let request = StreamsGroupTopologyDescriptionUpdateRequest { group_id: group_id(), ..Default::default() };
     call!(StreamsGroupTopologyDescriptionUpdate, 0, request,
         r: StreamsGroupTopologyDescriptionUpdateResponse => r.error_code);
@@ -351,6 +353,13 @@ const NON_CLUSTER_ERRORS: [(ErrorCode, &[ApiKey]); 4] = [
             ApiKey::OffsetDelete,
             ApiKey::ConsumerGroupHeartbeat,
             ApiKey::ConsumerGroupDescribe,
+            ApiKey::ShareGroupHeartbeat,
+            ApiKey::ShareGroupDescribe,
+            ApiKey::ShareFetch,
+            ApiKey::ShareAcknowledge,
+            ApiKey::DescribeShareGroupOffsets,
+            ApiKey::AlterShareGroupOffsets,
+            ApiKey::DeleteShareGroupOffsets,
             ApiKey::StreamsGroupHeartbeat,
             ApiKey::StreamsGroupDescribe,
             ApiKey::StreamsGroupTopologyDescriptionUpdate,
@@ -627,8 +636,30 @@ fn a_replica_fetch_requires_cluster_action_or_the_nodes_own_identity() {
     assert_eq!(as_replica(&fixture, 3), ErrorCode::TopicAuthorizationFailed);
     let disks: DescribeLogDirsResponse = fixture.call(4, &DescribeLogDirsRequest { topics: None });
     assert_eq!(disks.results[0].error_code, 0, "the controller needs this for disk usage");
-    let reply = fixture.send(9, &produce(1)).lock().take();
-    assert!(matches!(reply, Some(crate::Reply::Close(_))), "nodes do not produce: {reply:?}");
+    let reply = fixture.send(3, &CreateAclsRequest::default()).lock().take();
+    assert!(matches!(reply, Some(crate::Reply::Close(_))), "nodes use only their own APIs: {reply:?}");
+}
+
+/// Cases 42 and 43.
+#[test]
+fn a_node_may_produce_only_to_dead_letter_queues() {
+    let mut fixture = secured(Authorization::Enforced);
+    fixture.create_topic("dlq.orders", 1, &[("errors.deadletterqueue.group.enable", "true")]);
+    connect_with(&mut fixture, Access { node: Some(NodeId(2)), ..Access::default() });
+    for (topic, expected) in
+        [("orders", ErrorCode::TopicAuthorizationFailed), ("dlq.orders", ErrorCode::None)]
+    {
+        let mut request = produce(1);
+        (request.topic_data[0].name, request.topic_data[0].topic_id) =
+            (String::new(), fixture.image().topic(topic).unwrap().id);
+        let response: ProduceResponse = fixture.call(13, &request);
+        assert_eq!(code(response.responses[0].partition_responses[0].error_code), expected);
+    }
+    let by_name: ProduceResponse = fixture.call(9, &produce(1));
+    assert_eq!(
+        code(by_name.responses[0].partition_responses[0].error_code),
+        ErrorCode::TopicAuthorizationFailed
+    );
 }
 
 #[test]

@@ -50,6 +50,7 @@ mod reassignment;
 mod registration;
 mod repairs;
 mod replication_address;
+mod shares;
 mod topic_partitions;
 mod topics;
 mod transaction_coordinator;

@@ -1,0 +1,192 @@
+//! Share groups on one broker: what the external suite cannot provoke or observe.
+
+use chronik_metadata::SetFormatVersion;
+use chronik_protocol::api::ApiKey;
+use chronik_protocol::messages::share_fetch_request::{AcknowledgementBatch, FetchPartition, FetchTopic};
+use chronik_protocol::messages::{self as m, ShareFetchRequest, ShareFetchResponse};
+use chronik_protocol::records::{BatchIter, BatchOptions};
+use chronik_share::{SharePartitionId, ShareState, StateRequest};
+use chronik_types::{ErrorCode, TopicId};
+
+use super::authorization::change;
+use super::{Fixture, code, connection, take_response};
+use crate::config::BrokerConfig;
+use crate::share_state::messages::StateMessage;
+
+const ACCEPT: i8 = 1;
+const RELEASE: i8 = 2;
+
+fn partition_id(topic_id: TopicId) -> SharePartitionId {
+    SharePartitionId { group: "g".into(), topic_id, index: 0 }
+}
+
+fn call_state<M: StateMessage>(
+    fixture: &Fixture,
+    topic_id: TopicId,
+    request: &StateRequest,
+) -> (ApiKey, ErrorCode) {
+    let request = M::from_requests("g", [(&partition_id(topic_id), request)].into_iter());
+    let result = M::results(fixture.call(M::MAX_VERSION, &request)).remove(0).1;
+    (ApiKey::from_key(M::API_KEY).unwrap(), result.err().unwrap_or(ErrorCode::None))
+}
+
+/// Calls APIs 76 to 87 for the group `g`.
+pub(super) fn call_member_and_state_apis(fixture: &Fixture) -> Vec<(ApiKey, ErrorCode)> {
+    let (group, topic_id) = (|| "g".to_owned(), TopicId(1));
+    let heartbeat: m::ShareGroupHeartbeatResponse =
+        fixture.call(1, &m::ShareGroupHeartbeatRequest { group_id: group(), ..Default::default() });
+    let described: m::ShareGroupDescribeResponse =
+        fixture.call(1, &m::ShareGroupDescribeRequest { group_ids: vec![group()], ..Default::default() });
+    let fetched: ShareFetchResponse =
+        fixture.call(2, &ShareFetchRequest { group_id: Some(group()), ..Default::default() });
+    let acknowledged: m::ShareAcknowledgeResponse =
+        fixture.call(2, &m::ShareAcknowledgeRequest { group_id: Some(group()), ..Default::default() });
+    let initialize = StateRequest::Initialize { state_epoch: 0, start_offset: 0 };
+    vec![
+        (ApiKey::ShareGroupHeartbeat, code(heartbeat.error_code)),
+        (ApiKey::ShareGroupDescribe, code(described.groups[0].error_code)),
+        (ApiKey::ShareFetch, code(fetched.error_code)),
+        (ApiKey::ShareAcknowledge, code(acknowledged.error_code)),
+        call_state::<m::InitializeShareGroupStateRequest>(fixture, topic_id, &initialize),
+        call_state::<m::ReadShareGroupStateRequest>(
+            fixture,
+            topic_id,
+            &StateRequest::Read { leader_epoch: 0 },
+        ),
+        call_state::<m::WriteShareGroupStateRequest>(
+            fixture,
+            topic_id,
+            &StateRequest::Write(ShareState::default()),
+        ),
+        call_state::<m::DeleteShareGroupStateRequest>(fixture, topic_id, &StateRequest::Delete),
+        call_state::<m::ReadShareGroupStateSummaryRequest>(fixture, topic_id, &StateRequest::Summarize),
+    ]
+}
+
+/// Calls APIs 90 to 92 for the group `g`.
+pub(super) fn call_offset_apis(fixture: &Fixture) -> Vec<(ApiKey, ErrorCode)> {
+    use m::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup as Group;
+    let (group_id, topics) = (|| "g".to_owned(), None);
+    let described: m::DescribeShareGroupOffsetsResponse = fixture.call(
+        1,
+        &m::DescribeShareGroupOffsetsRequest { groups: vec![Group { group_id: group_id(), topics }] },
+    );
+    let altered: m::AlterShareGroupOffsetsResponse =
+        fixture.call(0, &m::AlterShareGroupOffsetsRequest { group_id: group_id(), topics: Vec::new() });
+    let deleted: m::DeleteShareGroupOffsetsResponse =
+        fixture.call(0, &m::DeleteShareGroupOffsetsRequest { group_id: group_id(), topics: Vec::new() });
+    vec![
+        (ApiKey::DescribeShareGroupOffsets, code(described.groups[0].error_code)),
+        (ApiKey::AlterShareGroupOffsets, code(altered.error_code)),
+        (ApiKey::DeleteShareGroupOffsets, code(deleted.error_code)),
+    ]
+}
+
+/// A broker on which the group `g` starts at offset 0 of `t`, which has `batch_count` batches of two records.
+fn broker_with(config: BrokerConfig, batch_count: usize) -> (Fixture, TopicId) {
+    let fixture = Fixture::with_config(config);
+    change(&fixture, vec![SetFormatVersion::new(6).into()]);
+    fixture.create_topic("t", 1, &[]);
+    for _ in 0..batch_count {
+        fixture.append("t", 0, &[1, 1], BatchOptions::default());
+    }
+    let topic_id = fixture.image().topic("t").unwrap().id;
+    let initialize = StateRequest::Initialize { state_epoch: 1, start_offset: 0 };
+    let now = fixture.broker.cluster.clock.now();
+    fixture
+        .broker
+        .share_states
+        .call(now, partition_id(topic_id), initialize, |_, result| assert!(result.is_ok(), "{result:?}"));
+    (0..5).for_each(|_| fixture.advance(100));
+    assert_eq!(fixture.broker.share_states.summaries().len(), 1);
+    (fixture, topic_id)
+}
+
+fn fetch(topic_id: TopicId, member: &str, epoch: i32, acknowledged: &[(i64, i64, i8)]) -> ShareFetchRequest {
+    let batch = |&(first_offset, last_offset, kind)| AcknowledgementBatch {
+        first_offset,
+        last_offset,
+        acknowledge_types: vec![kind],
+    };
+    let partition = FetchPartition {
+        acknowledgement_batches: acknowledged.iter().map(batch).collect(),
+        ..Default::default()
+    };
+    ShareFetchRequest {
+        group_id: Some("g".to_owned()),
+        member_id: Some(member.to_owned()),
+        share_session_epoch: epoch,
+        max_records: 10_000,
+        topics: vec![FetchTopic { topic_id, partitions: vec![partition] }],
+        ..Default::default()
+    }
+}
+
+/// The acquired ranges, and the first offsets of the batches in the response.
+fn delivered(response: &ShareFetchResponse) -> (Vec<(i64, i64)>, Vec<i64>) {
+    let Some(partition) = response.responses.first().map(|topic| &topic.partitions[0]) else {
+        return Default::default();
+    };
+    assert_eq!((partition.error_code, partition.acknowledge_error_code), (0, 0));
+    let records = partition.records.clone().unwrap();
+    let batches = BatchIter::new(&records).map(|batch| batch.unwrap().header.base_offset.get());
+    (
+        partition.acquired_records.iter().map(|range| (range.first_offset, range.last_offset)).collect(),
+        batches.collect(),
+    )
+}
+
+#[test]
+fn a_response_has_only_the_batches_of_its_records_whether_they_come_from_memory_or_a_file() {
+    for response_record_bytes_max in [1 << 20, 0] {
+        let (fixture, topic_id) =
+            broker_with(BrokerConfig { response_record_bytes_max, ..BrokerConfig::default() }, 400);
+        let all = delivered(&fixture.call(2, &fetch(topic_id, "a", 0, &[])));
+        assert_eq!(all, (vec![(0, 799)], (0..800).step_by(2).collect()));
+        let released = [(3, 4, RELEASE), (701, 701, RELEASE)];
+        let again = delivered(&fixture.call(2, &fetch(topic_id, "a", 1, &released)));
+        assert_eq!(again, (vec![(3, 4), (701, 701)], vec![2, 4, 700]));
+    }
+}
+
+/// Case 31.
+#[test]
+fn an_acknowledgement_that_makes_room_in_the_window_wakes_a_parked_fetch() {
+    let (mut fixture, topic_id) = broker_with(BrokerConfig::default(), 1_001);
+    assert_eq!(delivered(&fixture.call(2, &fetch(topic_id, "a", 0, &[]))).0, [(0, 1_999)]);
+    let first = std::mem::replace(&mut fixture.connection, connection(7));
+    let parked = fixture.send(2, &ShareFetchRequest { max_wait_ms: 60_000, ..fetch(topic_id, "b", 0, &[]) });
+    assert!(parked.lock().is_none());
+    fixture.connection = first;
+    let acknowledgement = ShareFetchRequest { max_records: 0, ..fetch(topic_id, "a", 1, &[(0, 9, ACCEPT)]) };
+    delivered(&fixture.call(2, &acknowledgement));
+    assert_eq!(delivered(&take_response(&parked, 2)).0, [(2_000, 2_001)]);
+}
+
+#[test]
+fn an_idle_share_partition_is_dropped_but_not_while_a_member_holds_records() {
+    let (fixture, topic_id) = broker_with(BrokerConfig::default(), 1);
+    delivered(&fixture.call(2, &fetch(topic_id, "a", 0, &[])));
+    fixture.advance(20_000);
+    assert_eq!(fixture.broker.shares.stats().in_flight, [(partition_id(topic_id), 2)]);
+    delivered(&fixture.call(2, &fetch(topic_id, "a", 1, &[(0, 0, ACCEPT)])));
+    (0..4).for_each(|_| fixture.advance(5_000));
+    let stats = fixture.broker.shares.stats();
+    assert_eq!((stats.in_flight, stats.lock_timeouts, stats.session_count), (Vec::new(), 1, 1));
+    assert_eq!(delivered(&fixture.call(2, &fetch(topic_id, "a", 2, &[]))).0, [(1, 1)]);
+}
+
+#[test]
+fn a_session_with_too_many_partitions_is_refused_and_others_continue() {
+    let (fixture, topic_id) = broker_with(BrokerConfig::default(), 1);
+    let mut greedy = ShareFetchRequest { max_records: 0, ..fetch(topic_id, "greedy", 0, &[]) };
+    let mut errors = Vec::new();
+    for epoch in 0..11 {
+        let partition = |at| FetchPartition { partition_index: epoch * 20_000 + at, ..Default::default() };
+        (greedy.share_session_epoch, greedy.topics[0].partitions) =
+            (epoch, (0..20_000).map(partition).collect());
+        errors.push(code(fixture.call::<_, ShareFetchResponse>(2, &greedy).error_code));
+    }
+    assert_eq!(errors[9..], [ErrorCode::None, ErrorCode::ShareSessionLimitReached]);
+    assert_eq!(delivered(&fixture.call(2, &fetch(topic_id, "a", 0, &[]))).0, [(0, 1)]);
+}
