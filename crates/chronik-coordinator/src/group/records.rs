@@ -334,9 +334,9 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn records_of_other_group_types_are_skipped() {
-        let key = Bytes::from_static(b"\0\x0b\0\x01g");
-        assert!(matches!(read_record(&key, None).unwrap(), Replayed::Other(11)));
+    fn records_of_unknown_types_are_skipped() {
+        let key = Bytes::from_static(b"\0\x63\0\x01g");
+        assert!(matches!(read_record(&key, None).unwrap(), Replayed::Other(99)));
     }
 
     #[test]
