@@ -360,8 +360,10 @@ impl StreamsGroup {
             let is_relevant = metadata.instance_id.is_none() || before.differs_for_assignor(&metadata);
             is_relevant.then_some((RebalanceCause::Subscription, "changed its metadata"))
         };
-        let has_new_endpoint = before.endpoint != metadata.endpoint;
-        if heartbeat.is_join() && before.process_id != metadata.process_id {
+        let has_moved = heartbeat.is_join() && before.process_id != metadata.process_id;
+        let has_new_endpoint =
+            before.endpoint != metadata.endpoint || has_moved && metadata.endpoint.is_some();
+        if has_moved {
             // It runs nothing yet, and must not inherit a task that its new process already has.
             let mut current = current.clone();
             current.assigned.retain(|task, _| self.count_in_process(&metadata.process_id, task) == 0);

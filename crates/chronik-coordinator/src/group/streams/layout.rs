@@ -30,6 +30,7 @@ pub(crate) struct Layout {
     pub(super) metadata_hash: i64,
     /// The tasks by subtopology. Empty unless the layout is ready.
     pub(super) tasks: BTreeMap<Arc<str>, TaskSet>,
+    pub(super) active_task_count: usize,
     pub(super) problem: Option<Problem>,
     /// The internal topics to create.
     pub(super) missing: Arc<[InternalTopic]>,
@@ -107,7 +108,7 @@ impl Layout {
             )));
         }
         self.check_internal_topics(internal.into_values())?;
-        self.tasks = tasks;
+        (self.tasks, self.active_task_count) = (tasks, task_count);
         Ok(())
     }
 

@@ -68,9 +68,11 @@ impl ModernGroup for StreamsGroup {
     }
 
     fn update_usage(&mut self, limits: &GroupLimits) {
-        let base = if self.is_empty() { 0 } else { ACTIVE_GROUP_BYTES };
+        // Tasks count before they are assigned, so that groups in their initial delay cannot exceed the limit together.
+        let task_count = self.process_holders.0.len().max(self.layout.active_task_count);
+        let base = if self.is_empty() { 0 } else { ACTIVE_GROUP_BYTES + TASK_BYTES * task_count };
         let topology = self.topology.as_ref().map_or(0, Topology::memory_bytes);
-        let other = base + topology + TASK_BYTES * self.process_holders.0.len();
+        let other = base + topology;
         for (usage, limit, amount) in [
             (&mut self.count_usage, &limits.groups, Limit::count_of_id(&self.id)),
             (&mut self.bytes_usage, &limits.members, self.member_bytes + other as u64),
