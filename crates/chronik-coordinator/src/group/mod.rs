@@ -39,6 +39,8 @@ pub use modern::timing::{GroupOverrides, Timing};
 pub use rebalance::RebalanceCounts;
 pub use records::ReplayError;
 pub(crate) use records::encode;
+#[cfg(test)]
+pub(crate) use records::tests::golden;
 pub use response::Response;
 pub use share::ShareGroupConfig;
 pub use share::state_changes::{StateChange, StateChangeId};

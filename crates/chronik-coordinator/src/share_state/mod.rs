@@ -4,6 +4,8 @@
 //! fence a deposed leader, and state epochs a leader that has missed a reset. The topic is not compacted: a state is a
 //! snapshot and the updates after it, and the log is truncated below the oldest snapshot that is still needed.
 
+#[cfg(test)]
+mod golden_tests;
 mod records;
 mod requests;
 

@@ -4,6 +4,8 @@
 //! defined by its records: a request changes it in memory and marks the changed keys, which `writes` then stores.
 
 pub(crate) mod counts;
+#[cfg(test)]
+mod golden_tests;
 pub(crate) mod key;
 pub(crate) mod metadata_hash;
 mod replay;
