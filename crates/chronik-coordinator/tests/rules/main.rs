@@ -14,5 +14,6 @@ mod members;
 mod offsets;
 mod rebalance_counts;
 mod static_members;
+mod streams;
 mod sync;
 mod transactions;

@@ -235,3 +235,124 @@ impl Loads {
         slot.active.iter().chain(&slot.standbys).any(|member| self.processes[*member] == process)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    type Subtopologies = BTreeMap<Arc<str>, TaskSet>;
+
+    fn subtopologies(sets: &[(i32, bool)]) -> Subtopologies {
+        let sets = sets.iter().map(|&(count, is_stateful)| TaskSet { count, is_stateful });
+        sets.enumerate().map(|(id, set)| (id.to_string().into(), set)).collect()
+    }
+
+    /// Each letter of `processes` is the process of one member. Members without a previous target are new.
+    fn run(processes: &str, before: &[Tasks], sets: &Subtopologies, replicas: usize) -> Vec<Tasks> {
+        let (target, offsets) = (Tasks::new(), BTreeMap::new());
+        let worker = |at: usize| Worker {
+            process_id: &processes[at..=at],
+            target: before.get(at).unwrap_or(&target),
+            offsets: &offsets,
+        };
+        assign(&(0..processes.len()).map(worker).collect::<Vec<_>>(), sets, replicas)
+    }
+
+    fn active(tasks: &Tasks) -> BTreeSet<&Task> {
+        tasks.iter().filter(|(_, role)| **role == Role::Active).map(|(task, _)| task).collect()
+    }
+
+    fn assert_valid(processes: &str, targets: &[Tasks], sets: &Subtopologies, replicas: usize) {
+        let processes = processes.as_bytes();
+        let replicas = replicas.min(processes.iter().collect::<BTreeSet<_>>().len() - 1);
+        let mut copy_count = 0;
+        for (id, set) in sets {
+            for task in (0..set.count).map(|partition| (Arc::clone(id), partition)) {
+                let holders: Vec<_> =
+                    (0..targets.len()).filter(|at| targets[*at].contains_key(&task)).collect();
+                let used: BTreeSet<_> = holders.iter().map(|at| processes[*at]).collect();
+                let copies = if set.is_stateful { 1 + replicas } else { 1 };
+                assert_eq!((holders.len(), used.len()), (copies, copies), "{task:?}");
+                let standbys: Vec<_> =
+                    holders.iter().filter(|at| targets[**at][&task] == Role::Standby).collect();
+                assert_eq!(standbys.len(), copies - 1, "{task:?}");
+                for from in standbys {
+                    let may_take =
+                        |to: &usize| processes[*to] == processes[*from] || !used.contains(&processes[*to]);
+                    let lowest =
+                        (0..targets.len()).filter(may_take).map(|to| targets[to].len()).min().unwrap();
+                    assert!(targets[*from].len() <= lowest + 1, "the standby of {task:?} should move");
+                }
+                copy_count += copies;
+            }
+        }
+        assert_eq!(targets.iter().map(Tasks::len).sum::<usize>(), copy_count);
+        let counts: Vec<_> = targets.iter().map(|tasks| active(tasks).len()).collect();
+        assert!(counts.iter().max().unwrap() - counts.iter().min().unwrap() <= 1, "{counts:?}");
+    }
+
+    proptest! {
+        #[test]
+        fn any_change_gives_a_valid_and_stable_assignment_with_the_fewest_moves(
+            steps in prop::collection::vec(
+                ("[a-e]{1,9}", prop::collection::vec((1..9, any::<bool>()), 0..4), 0..4_usize),
+                1..4,
+            ),
+        ) {
+            let mut before = Vec::new();
+            for (processes, sets, replicas) in steps {
+                let sets = subtopologies(&sets);
+                let targets = run(&processes, &before, &sets, replicas);
+                assert_valid(&processes, &targets, &sets, replicas);
+                assert_eq!(run(&processes, &targets, &sets, replicas), targets);
+
+                let exists = |task: &&&Task| sets.get(&task.0).is_some_and(|set| task.1 < set.count);
+                let pairs = || before.iter().map(active).zip(&targets);
+                let had: Vec<_> = pairs().map(|(old, _)| old.iter().filter(exists).count()).collect();
+                let kept: usize = pairs().map(|(old, new)| old.intersection(&active(new)).count()).sum();
+                let task_count: usize = sets.values().map(|set| set.len()).sum();
+                let (share, extra_count) = (task_count / targets.len(), task_count % targets.len());
+                let above_share = had.iter().filter(|count| share < **count).count();
+                let most = had.iter().map(|count| share.min(*count)).sum::<usize>() + above_share.min(extra_count);
+                assert_eq!(kept, most);
+                before = targets;
+            }
+        }
+    }
+
+    #[test]
+    fn tasks_of_a_lost_member_go_to_their_standbys() {
+        let sets = subtopologies(&[(3, true)]);
+        let before = run("abc", &[], &sets, 1);
+        let after = run("ab", &before, &sets, 1);
+        assert!(
+            after.iter().zip(&before).all(|(new, old)| active(new).iter().all(|it| old.contains_key(it)))
+        );
+    }
+
+    #[test]
+    fn task_goes_to_the_member_that_reports_more_state() {
+        let (task, target): (Task, _) = (("0".into(), 0), Tasks::new());
+        let offsets = [5, 900, 70].map(|offset| BTreeMap::from([(task.clone(), offset)]));
+        let workers = offsets.each_ref().map(|offsets| Worker { process_id: "a", target: &target, offsets });
+        let targets = assign(&workers, &subtopologies(&[(1, true)]), 0);
+        assert_eq!(targets.iter().map(Tasks::len).collect::<Vec<_>>(), [0, 1, 0]);
+    }
+
+    #[test]
+    fn few_tasks_are_spread_over_the_processes() {
+        let targets = run("aaabbb", &[], &subtopologies(&[(2, false)]), 0);
+        assert_eq!(targets.iter().map(Tasks::len).collect::<Vec<_>>(), [1, 0, 0, 1, 0, 0]);
+    }
+
+    #[test]
+    fn each_subtopology_is_spread_over_the_members() {
+        let sets = subtopologies(&[(4, false), (4, false)]);
+        for before in [Vec::new(), run("a", &[], &sets, 0)] {
+            let targets = run("ab", &before, &sets, 0);
+            assert!(targets.iter().all(|tasks| tasks.keys().filter(|task| &*task.0 == "0").count() == 2));
+        }
+    }
+}
