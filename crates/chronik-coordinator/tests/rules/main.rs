@@ -15,5 +15,6 @@ mod offsets;
 mod rebalance_counts;
 mod share;
 mod static_members;
+mod streams;
 mod sync;
 mod transactions;
