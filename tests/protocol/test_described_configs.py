@@ -22,11 +22,21 @@ STATIC = {
     "compression.type": "lz4",
     "group.consumer.session.timeout.ms": "50000",
     "group.consumer.assignors": "range",
+    "group.share.delivery.count.limit": "7",
+    "group.streams.acceptable.recovery.lag": "5",
+    "group.streams.rack.aware.assignment.tags": "zone",
 }
 DYNAMIC = {
     (BROKER, "1"): {"leader.replication.throttled.rate": "100", "num.io.threads": "6", "plugin.setting": "1"},
     (BROKER, ""): {"follower.replication.throttled.rate": "200", "message.max.bytes": "2000000"},
-    (GROUP, "readers"): {"consumer.session.timeout.ms": "55000", "consumer.assignment.interval.ms": "0"},
+    (GROUP, "readers"): {
+        "consumer.session.timeout.ms": "55000",
+        "consumer.assignment.interval.ms": "0",
+        "share.auto.offset.reset": "by_duration:PT1H",
+        "share.record.lock.duration.ms": "20000",
+        "streams.assignor.name": "sticky",
+        "streams.task.offset.interval.ms": "20000",
+    },
     (TOPIC, "orders"): {"segment.ms": "60000", "min.cleanable.dirty.ratio": "0.25"},
 }
 # The values that differ on purpose, because Chronik shows the value that is in effect.
@@ -110,7 +120,7 @@ def differences(kafka: Described, chronik: Described) -> Iterator[str]:
         if key not in chronik:
             # Chronik leaves out the defaults of settings that it does not have.
             is_set = expected["ConfigSource"] != DEFAULT_SOURCE and name not in OTHER_SOURCE
-            if is_set or name.startswith(("consumer.", "group.consumer.")):
+            if is_set or key[0] != BROKER or name.startswith("group.consumer."):
                 yield f"{key} is missing"
             continue
         actual = chronik[key]
@@ -128,9 +138,11 @@ def differences(kafka: Described, chronik: Described) -> Iterator[str]:
             for field in fields
             if actual[field] != expected[field]
         )
-    # Kafka's tools parse a throttle rate whenever it is listed.
+    # Kafka's tools parse a throttle rate whenever it is listed. Internal group configs are listed only if they are set.
     yield from (
-        f"{key} is listed" for key in chronik.keys() - kafka.keys() if "throttled" in key[2] or "alter.log" in key[2]
+        f"{key} is listed"
+        for key in chronik.keys() - kafka.keys()
+        if key[0] == GROUP or "throttled" in key[2] or "alter.log" in key[2]
     )
 
 

@@ -254,15 +254,18 @@ fn describe_group(
     let none = ConfigMap::new();
     let configs = image.group_configs(group_id).map_or(&none, |found| found);
     let values = broker.cluster.configs.values();
-    let defs = GROUP_CONFIGS.iter().filter(|def| !def.is_internal || configs.contains_key(def.name));
-    let defs = defs.filter(|def| wanted(def.name));
-    defs.map(|def| DescribeConfigsResourceResult {
-        name: def.name.to_owned(),
-        config_type: def.allowed.config_type() as i8,
-        documentation: detail.documentation.then(|| def.documentation.to_owned()),
-        ..result(broker.cluster.configs.describe_group(def, configs, &values), detail)
-    })
-    .collect()
+    GROUP_CONFIGS
+        .iter()
+        .filter(|def| wanted(def.name))
+        .map(|def| (def, broker.cluster.configs.describe_group(def, configs, &values)))
+        .filter(|(def, described)| !def.is_internal || described.source != ConfigSource::Default)
+        .map(|(def, described)| DescribeConfigsResourceResult {
+            name: def.name.to_owned(),
+            config_type: def.allowed.config_type() as i8,
+            documentation: detail.documentation.then(|| def.documentation.to_owned()),
+            ..result(described, detail)
+        })
+        .collect()
 }
 
 fn broker_config(

@@ -38,22 +38,26 @@ const SUBTRACT: i8 = 3;
 
 type Op<'a> = (i8, &'a str, Option<&'a str>);
 
-/// A broker with both dynamic and read-only configs, and the topic `a`.
-fn fixture() -> Fixture {
-    let entry = |name: &str, dynamic| BrokerConfigEntry {
+/// An integer broker config at its default.
+fn entry(name: &str, default: &str, dynamic: Option<AllowedValues>) -> BrokerConfigEntry {
+    BrokerConfigEntry {
         name: name.to_owned(),
-        value: Some("5".to_owned()),
-        default: Some("5".to_owned()),
+        value: Some(default.to_owned()),
+        default: Some(default.to_owned()),
         is_static: false,
         is_sensitive: false,
         config_type: ConfigType::Int,
         dynamic,
         documentation: String::new(),
-    };
+    }
+}
+
+/// A broker with both dynamic and read-only configs, and the topic `a`.
+fn fixture() -> Fixture {
     let entries = vec![
-        entry("num.partitions", None),
-        entry("fetch.max.bytes", None),
-        entry("max.connections", Some(AllowedValues::Int(0, i32::MAX))),
+        entry("num.partitions", "5", None),
+        entry("fetch.max.bytes", "5", None),
+        entry("max.connections", "5", Some(AllowedValues::Int(0, i32::MAX))),
     ];
     let fixture = Fixture::with_config(BrokerConfig { entries, ..Default::default() });
     fixture.create_topic("a", 1, &[]);

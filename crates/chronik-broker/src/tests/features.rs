@@ -1,5 +1,6 @@
 //! Finalized feature levels, and `UpdateFeatures` (KIP-584).
 
+use chronik_coordinator::GroupType;
 use chronik_metadata::{CommandBatch, MetadataLog as _, SetFormatVersion};
 use chronik_protocol::messages::update_features_request::FeatureUpdateKey;
 use chronik_protocol::messages::{
@@ -8,6 +9,7 @@ use chronik_protocol::messages::{
 use chronik_types::ErrorCode;
 
 use super::{Fixture, code};
+use crate::BrokerConfig;
 
 const NAME: &str = "transaction.version";
 
@@ -100,6 +102,46 @@ fn group_version_is_finalized_from_format_5_and_can_be_downgraded() {
     assert_eq!((level(4), finalized(&fixture).1), (None, Some(2)));
     assert_eq!(update_named(&fixture, GROUP, 2, 1, 1), ErrorCode::None);
     assert_eq!(level(4), Some(1));
+}
+
+/// Whether share groups and streams groups are enabled.
+fn enabled(fixture: &Fixture) -> [bool; 2] {
+    [GroupType::Share, GroupType::Streams]
+        .map(|group_type| fixture.broker.groups.check_protocol(group_type).is_ok())
+}
+
+#[test]
+fn share_groups_and_streams_groups_are_enabled_by_format_6_and_disabled_by_their_features() {
+    const NAMES: [&str; 2] = ["share.version", "streams.version"];
+    let fixture = Fixture::new();
+    let levels = || {
+        let finalized = features(&fixture, 4).finalized_features;
+        NAMES.map(|name| {
+            finalized.iter().find(|found| found.name == name).map(|found| found.max_version_level)
+        })
+    };
+    raise_format(&fixture, 5);
+    assert_eq!((levels(), enabled(&fixture)), ([None; 2], [false; 2]));
+    assert_eq!(NAMES.map(|name| update_named(&fixture, name, 2, 1, 1)), [ErrorCode::InvalidUpdateVersion; 2]);
+    raise_format(&fixture, 6);
+    assert_eq!((levels(), enabled(&fixture)), ([Some(2), Some(1)], [true; 2]));
+    for (name, level, expected) in
+        [(NAMES[0], 1, [true, true]), (NAMES[0], 0, [false, true]), (NAMES[1], 0, [false; 2])]
+    {
+        assert_eq!(update_named(&fixture, name, 2, level, 2), ErrorCode::None);
+        assert_eq!(enabled(&fixture), expected, "{name} {level}");
+    }
+}
+
+#[test]
+fn the_list_of_protocols_disables_streams_groups_but_not_share_groups() {
+    let fixture = Fixture::with_config(BrokerConfig {
+        consumer_protocol_enabled: false,
+        streams_protocol_enabled: false,
+        ..BrokerConfig::default()
+    });
+    raise_format(&fixture, 6);
+    assert_eq!(enabled(&fixture), [true, false]);
 }
 
 #[test]

@@ -117,6 +117,16 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_rules_of_groups_name_configs_of_kafka_and_hold_for_their_defaults() {
+        let default = |name: &str| crate::configs::kafka_broker_default(name)?.parse::<i64>().ok();
+        for rule in BROKER_RULES.iter().copied().flatten().filter(|rule| rule.names[0].starts_with("group."))
+        {
+            let [one, other] = rule.names.map(|name| default(name).expect(name));
+            assert!((rule.holds)(one, other), "{}", rule.requirement);
+        }
+    }
+
+    #[test]
     fn rules_detect_inconsistent_values() {
         const MIB: i64 = 1024 * 1024;
         for (name, one, other, holds) in [

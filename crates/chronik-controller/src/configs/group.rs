@@ -30,8 +30,8 @@ pub(super) const STICKY_ASSIGNOR: &str = "sticky";
 pub(super) enum GroupDefault {
     /// The broker config of this name.
     Broker(&'static str),
-    /// This value.
-    Fixed(&'static str),
+    /// This value, which is described as the default of the config `synonym`.
+    Fixed { synonym: &'static str, value: &'static str },
 }
 
 /// One group config.
@@ -44,7 +44,7 @@ pub struct GroupConfigDef {
     pub(super) bounds: [Option<&'static str>; 2],
     /// The values that are valid with any bounds.
     pub allowed: AllowedValues,
-    /// Whether it is described only for groups that set it.
+    /// Whether it is described only if the group or the broker sets it.
     pub is_internal: bool,
     /// The description, in a sentence or two.
     pub documentation: &'static str,
@@ -60,7 +60,7 @@ impl GroupConfigDef {
     pub const fn broker_synonym(&self) -> Option<&'static str> {
         match self.default {
             GroupDefault::Broker(name) => Some(name),
-            GroupDefault::Fixed(_) => None,
+            GroupDefault::Fixed { .. } => None,
         }
     }
 
@@ -127,12 +127,15 @@ impl BrokerConfigs {
             value: Some(value.clone()),
             source: ConfigSource::DynamicGroup,
         });
-        let inherited = def.broker_synonym().into_iter().flat_map(|name| self.synonyms(name, values));
+        let (default, inherited) = match def.default {
+            GroupDefault::Broker(name) => (self.text_or_default(name, values), self.synonyms(name, values)),
+            GroupDefault::Fixed { synonym, value } => {
+                let (name, source) = (synonym.to_owned(), ConfigSource::Default);
+                (Some(value), vec![Synonym { name, value: Some(value.to_owned()), source }])
+            }
+        };
         let synonyms: Vec<Synonym> = own.into_iter().chain(inherited).collect();
-        let value = configs.get(def.name).map(String::as_str).or_else(|| match def.default {
-            GroupDefault::Broker(name) => self.text_or_default(name, values),
-            GroupDefault::Fixed(value) => Some(value),
-        });
+        let value = configs.get(def.name).map(String::as_str).or(default);
         DescribedConfig { value: value.map(str::to_owned), source: source_of(&synonyms), synonyms }
     }
 

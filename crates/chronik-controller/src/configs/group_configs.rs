@@ -36,7 +36,7 @@ const fn fixed(
     allowed: AllowedValues,
     documentation: &'static str,
 ) -> GroupConfigDef {
-    let default = GroupDefault::Fixed(default);
+    let default = GroupDefault::Fixed { synonym: name, value: default };
     GroupConfigDef { name, default, bounds: [None; 2], allowed, is_internal: false, documentation }
 }
 
@@ -218,12 +218,16 @@ pub const STREAMS_RACK_AWARE_TAGS: GroupConfigDef = inherited!(
     "The keys of the client tags that members are expected to have."
 );
 
-pub(super) const STREAMS_ASSIGNOR: GroupConfigDef = fixed(
-    "streams.assignor.name",
-    STICKY_ASSIGNOR,
-    AllowedValues::Text,
-    "The group's task assignor. Chronik has only the sticky assignor.",
-);
+pub(super) const STREAMS_ASSIGNOR: GroupConfigDef = GroupConfigDef {
+    // The broker config has no effect, so its value is not inherited.
+    default: GroupDefault::Fixed { synonym: "group.streams.assignors", value: STICKY_ASSIGNOR },
+    ..fixed(
+        "streams.assignor.name",
+        STICKY_ASSIGNOR,
+        AllowedValues::Text,
+        "The group's task assignor. Chronik has only the sticky assignor.",
+    )
+};
 
 /// Every group config, in the order in which Kafka checks their bounds.
 pub const GROUP_CONFIGS: &[GroupConfigDef] = &[

@@ -216,7 +216,7 @@ pub const TOPIC_CONFIGS: &[TopicConfigDef] = &[
     ),
     def!(
         "max.decompressed.message.bytes",
-        None,
+        Some("max.decompressed.message.bytes"),
         "2147483639",
         AllowedValues::OnlyInt(
             2_147_483_639,
@@ -707,6 +707,9 @@ mod tests {
             ("preallocate", " TRUE", "true"),
             ("local.retention.ms", "-1", "-1"),
             ("local.retention.bytes", "5", "5"),
+            ("errors.deadletterqueue.group.enable", "True", "true"),
+            ("max.decompressed.message.bytes", " 2147483639", "2147483639"),
+            ("remote.copy.lag.ms", "-1", "-1"),
             ("remote.log.copy.disable", "true", "true"),
             ("remote.log.delete.on.disable", "true", "true"),
             ("remote.storage.enable", "false", "false"),
@@ -738,6 +741,8 @@ mod tests {
             ("compression.gzip.level", "0", "Value must be between 1 and 9 or equal to -1"),
             ("compression.lz4.level", "18", "Value must be no more than 17"),
             ("message.timestamp.type", "Whenever", "String must be one of: CreateTime, LogAppendTime"),
+            ("max.decompressed.message.bytes", "1000", "limit batches with max.message.bytes"),
+            ("remote.copy.lag.bytes", "-2", "Value must be at least -1"),
             ("local.retention.ms", "-3", "Value must be at least -2"),
             ("min.cleanable.dirty.ratio", "1.5", "Value must be no more than 1"),
             ("min.cleanable.dirty.ratio", "NaN", "Not a number of type DOUBLE"),

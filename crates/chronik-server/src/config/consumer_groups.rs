@@ -110,7 +110,7 @@ impl Value for MigrationPolicy {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use std::ffi::OsString;
 
     use chronik_broker::config::{BrokerConfig, kafka_broker_default};
@@ -120,7 +120,12 @@ mod tests {
 
     /// Loads a `server.properties` whose lines are these settings, each prefixed with `group.`.
     fn broker(settings: &[&str]) -> Result<BrokerConfig, String> {
-        let file = settings.iter().map(|setting| format!("group.{setting}")).collect::<Vec<_>>().join("\n");
+        broker_with("group.", settings)
+    }
+
+    /// Loads a `server.properties` whose lines are these settings, each with a prefix.
+    pub(in crate::config) fn broker_with(prefix: &str, settings: &[&str]) -> Result<BrokerConfig, String> {
+        let file = settings.iter().map(|setting| format!("{prefix}{setting}")).collect::<Vec<_>>().join("\n");
         let arguments = ["chronik-server", "--properties=p"].map(OsString::from);
         match load(arguments, [], |_| Ok(file.clone().into_bytes())) {
             Ok(Command::Run(config)) => Ok(config.broker(9092)),
@@ -133,11 +138,13 @@ mod tests {
     fn defaults_are_described_as_kafkas_and_leave_the_intervals_unset() {
         let broker = broker(&[]).unwrap();
         assert_eq!(broker.groups.consumer, ConsumerGroupConfig::default());
-        assert!(broker.consumer_protocol_enabled);
-        for spec in OPTIONS.iter().filter(|spec| spec.name.starts_with("group.co")) {
+        assert!(broker.consumer_protocol_enabled && broker.streams_protocol_enabled);
+        let sections = ["Consumer group protocol", "Share groups", "Streams groups"];
+        for spec in OPTIONS.iter().filter(|spec| sections.contains(&spec.section)) {
             let entry = broker.entries.iter().find(|entry| entry.name == spec.name).unwrap();
             assert_eq!(entry.value.as_deref(), kafka_broker_default(spec.name), "{}", spec.name);
-            assert_eq!(entry.dynamic.is_some(), spec.name == "group.consumer.assignment.interval.ms");
+            let is_dynamic = spec.name.splitn(3, '.').last() == Some("assignment.interval.ms");
+            assert_eq!(entry.dynamic.is_some(), is_dynamic, "{}", spec.name);
         }
     }
 
@@ -176,7 +183,7 @@ mod tests {
             regex_refresh_interval_ms: 10_000,
         };
         assert_eq!(broker.groups.consumer, expected);
-        assert!(!broker.consumer_protocol_enabled);
+        assert!(!broker.consumer_protocol_enabled && !broker.streams_protocol_enabled);
     }
 
     #[test]

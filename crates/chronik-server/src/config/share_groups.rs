@@ -52,3 +52,102 @@ impl Config {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use chronik_broker::config::Timing;
+
+    use super::*;
+    use crate::config::consumer_groups::tests::broker_with;
+
+    #[test]
+    fn the_defaults_are_those_of_the_broker() {
+        let broker = broker_with("", &[]).unwrap();
+        assert_eq!(
+            (broker.groups.share, broker.shares),
+            (ShareGroupConfig::default(), ShareConfig::default())
+        );
+    }
+
+    #[test]
+    fn explicit_settings_reach_the_broker() {
+        let settings = [
+            "group.share.heartbeat.interval.ms=6000",
+            "group.share.max.size=7",
+            "group.share.record.lock.duration.ms=2000",
+            "group.share.min.record.lock.duration.ms=1000",
+            "group.share.max.record.lock.duration.ms=30000",
+            "group.share.delivery.count.limit=4",
+            "group.share.min.delivery.count.limit=3",
+            "group.share.max.delivery.count.limit=25",
+            "group.share.partition.max.record.locks=300",
+            "group.share.min.partition.max.record.locks=200",
+            "group.share.max.partition.max.record.locks=10000",
+            "group.share.max.share.sessions=8",
+            "errors.deadletterqueue.auto.create.topics.enable=true",
+            "errors.deadletterqueue.topic.name.prefix=dead-",
+            "share.coordinator.write.timeout.ms=9",
+            "share.coordinator.snapshot.update.records.per.snapshot=0",
+            "share.coordinator.state.topic.prune.interval.ms=11",
+            "share.coordinator.state.topic.num.partitions=12",
+            "share.coordinator.state.topic.replication.factor=5",
+            "share.coordinator.state.topic.min.isr=4",
+            "share.coordinator.state.topic.segment.bytes=2000000",
+        ];
+        let broker = broker_with("", &settings).unwrap();
+        let timing = Timing { heartbeat_interval_ms: Some(6_000), ..Timing::default() };
+        assert_eq!(broker.groups.share, ShareGroupConfig { timing, max_size: 7 });
+        let expected = ShareConfig {
+            record_lock_duration_ms: Overridable { default: 2_000, range: 1_000..=30_000 },
+            delivery_count_limit: Overridable { default: 4, range: 3..=25 },
+            record_locks_max: Overridable { default: 300, range: 200..=10_000 },
+            sessions_max: 8,
+            creates_dead_letter_topics: true,
+            dead_letter_topic_prefix: "dead-".to_owned(),
+            coordinator: ShareCoordinatorConfig {
+                write_timeout_ms: 9,
+                updates_per_snapshot: 0,
+                prune_interval_ms: 11,
+                ..ShareCoordinatorConfig::default()
+            },
+            state_topic_num_partitions: 12,
+            state_topic_replication_factor: 5,
+            state_topic_min_isr: 4,
+            state_topic_segment_bytes: 2_000_000,
+        };
+        assert_eq!(broker.shares, expected);
+    }
+
+    #[test]
+    fn unusual_values_that_kafka_accepts_do_not_prevent_the_start() {
+        const PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";
+        let settings = [
+            "errors.deadletterqueue.topic.name.prefix=",
+            "share.coordinator.state.topic.segment.bytes=1",
+            "group.share.assignors=com.example.Own",
+            "group.share.persister.class.name=",
+        ];
+        let broker = broker_with("", &settings).unwrap();
+        assert_eq!(broker.shares.dead_letter_topic_prefix, "");
+        assert_eq!(
+            broker.entries.iter().find(|entry| entry.name == PREFIX).unwrap().value.as_deref(),
+            Some("")
+        );
+        assert_eq!(broker.shares.state_topic_segment_bytes, SEGMENT_BYTES_MIN);
+    }
+
+    #[test]
+    fn contradictory_settings_are_rejected_with_their_cause() {
+        for (setting, cause) in [
+            ("session.timeout.ms=60001", "or equal to group.share.max.session.timeout.ms"),
+            ("record.lock.duration.ms=14999", "or equal to group.share.min.record.lock.duration.ms"),
+            ("record.lock.duration.ms=60001", "group.share.max.record.lock.duration.ms must be greater"),
+            ("partition.max.record.locks=4001", "group.share.max.partition.max.record.locks must be greater"),
+            ("max.share.sessions=199", "or equal to group.share.max.size"),
+            ("delivery.count.limit=11", "from 2 to 10"),
+        ] {
+            let error = broker_with("group.share.", &[setting]).map(drop).unwrap_err();
+            assert!(error.contains(cause), "{error}");
+        }
+    }
+}

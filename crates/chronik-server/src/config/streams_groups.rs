@@ -36,3 +36,61 @@ impl Value for TagKeys {
         Ok(Self(items(&keys).map(str::to_owned).collect()))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use chronik_broker::config::Timing;
+
+    use super::*;
+    use crate::config::consumer_groups::tests::broker_with;
+
+    fn streams(settings: &[&str]) -> Result<StreamsGroupConfig, String> {
+        Ok(broker_with("group.streams.", settings)?.groups.streams)
+    }
+
+    #[test]
+    fn plugins_are_ignored_and_leave_the_defaults_of_the_coordinator() {
+        let plugins = ["assignors=com.example.Own", "topology.description.plugin.class=com.example.Store"];
+        assert_eq!(streams(&plugins), Ok(StreamsGroupConfig::default()));
+    }
+
+    #[test]
+    fn explicit_settings_reach_the_coordinator() {
+        let settings = [
+            "assignment.interval.ms=0",
+            "max.size=1",
+            "num.standby.replicas=3",
+            "max.standby.replicas=4",
+            "initial.rebalance.delay.ms=5",
+            "task.offset.interval.ms=7",
+            "min.task.offset.interval.ms=6",
+            "acceptable.recovery.lag=5000000000",
+            "rack.aware.assignment.tags=zone, rack",
+        ];
+        let expected = StreamsGroupConfig {
+            timing: Timing { assignment_interval_ms: Some(0), ..Timing::default() },
+            max_size: 1,
+            standby_replicas: 3,
+            standby_replicas_max: 4,
+            initial_rebalance_delay_ms: 5,
+            task_offset_interval_ms: 7,
+            task_offset_interval_min_ms: 6,
+            acceptable_recovery_lag: 5_000_000_000,
+            rack_aware_tags: vec!["zone".to_owned(), "rack".to_owned()],
+        };
+        assert_eq!(streams(&settings), Ok(expected));
+    }
+
+    #[test]
+    fn invalid_settings_are_rejected_with_their_cause() {
+        for (setting, cause) in [
+            ("heartbeat.interval.ms=500", "or equal to group.streams.min.heartbeat.interval.ms"),
+            ("num.standby.replicas=3", "or equal to group.streams.max.standby.replicas"),
+            ("task.offset.interval.ms=14999", "or equal to group.streams.min.task.offset.interval.ms"),
+            ("rack.aware.assignment.tags=zone,zone", "a tag key is empty or repeated"),
+        ] {
+            let error = streams(&[setting]).unwrap_err();
+            assert!(error.contains(cause), "{error}");
+        }
+    }
+}

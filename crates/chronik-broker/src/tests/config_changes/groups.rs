@@ -1,12 +1,16 @@
-//! Group configs, and the dynamic broker config of consumer groups.
+//! Group configs, and the dynamic broker configs of groups.
 
-use chronik_coordinator::{GroupOverrides, GroupType};
-use chronik_metadata::{AddAcl, Command, CommandBatch, SetConfig, SetFormatVersion};
+use chronik_controller::SHARE_STATE_TOPIC;
+use chronik_coordinator::{GroupOverrides, GroupType, StreamsOverrides};
+use chronik_metadata::{AddAcl, Command, CommandBatch, SetConfig, SetFeatureLevel, SetFormatVersion};
+use chronik_protocol::messages::create_partitions_request::CreatePartitionsTopic;
+use chronik_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
 use chronik_security::{Operation, Principal, Resource};
 
 use super::*;
-use crate::config::{Authorization, CONFIGURED_GROUPS_MAX, SecurityConfig};
-use crate::groups::overrides::group_overrides;
+use crate::config::{Authorization, CONFIGURED_GROUPS_MAX, Overridable, SecurityConfig, ShareConfig};
+use crate::groups::overrides::{group_overrides, streams_overrides};
+use crate::groups::share_settings::{OffsetReset, ShareSettings, share_settings};
 use crate::tests::authorization::{acl, connect_as};
 
 const SESSION: &str = "consumer.session.timeout.ms";
@@ -19,24 +23,17 @@ fn apply(fixture: &Fixture, command: impl Into<Command>) {
     fixture.broker.cluster.metadata.propose(batch, Box::new(|outcome| assert!(outcome.is_ok())));
 }
 
-/// A broker in format 5 that has the entries of the assignment interval and its maximum.
+/// A broker in format 6 that has the entries of the assignment intervals and of one maximum.
 fn start(config: BrokerConfig) -> Fixture {
-    let entry = |name: &str, default: &str, dynamic| BrokerConfigEntry {
-        name: name.to_owned(),
-        value: Some(default.to_owned()),
-        default: Some(default.to_owned()),
-        is_static: false,
-        is_sensitive: false,
-        config_type: ConfigType::Int,
-        dynamic,
-        documentation: String::new(),
-    };
+    let interval = |name| entry(name, "1000", Some(AllowedValues::Int(0, i32::MAX)));
     let entries = vec![
-        entry(BROKER_ASSIGNMENT, "1000", Some(AllowedValues::Int(0, i32::MAX))),
+        interval(BROKER_ASSIGNMENT),
+        interval("group.share.assignment.interval.ms"),
+        interval("group.streams.assignment.interval.ms"),
         entry("group.consumer.max.assignment.interval.ms", "15000", None),
     ];
     let fixture = Fixture::with_config(BrokerConfig { entries, ..config });
-    apply(&fixture, SetFormatVersion::new(5));
+    apply(&fixture, SetFormatVersion::new(6));
     fixture
 }
 
@@ -141,4 +138,136 @@ fn the_dynamic_assignment_interval_reaches_the_coordinator_within_its_bounds() {
     assert_eq!(interval(&fixture), Some(15_000));
     set(&fixture, BROKER, "", &[(DELETE, BROKER_ASSIGNMENT, None)]);
     assert_eq!(interval(&fixture), None);
+}
+
+#[test]
+fn each_type_of_group_has_its_own_timing() {
+    let fixture = start(BrokerConfig::default());
+    let own = [
+        (SET, "share.session.timeout.ms", Some("46000")),
+        (SET, "streams.session.timeout.ms", Some("47000")),
+    ];
+    set(&fixture, GROUP, "g", &own);
+    let dynamic = [
+        (SET, "group.share.assignment.interval.ms", Some("1")),
+        (SET, "group.streams.assignment.interval.ms", Some("2")),
+    ];
+    set(&fixture, BROKER, "", &dynamic);
+    let timing = |group_type| {
+        let interval_ms = fixture.broker.groups.config().timing_mut(group_type).assignment_interval_ms;
+        (group_overrides(&fixture.image(), group_type, "g").session_timeout_ms, interval_ms)
+    };
+    assert_eq!(
+        [GroupType::Consumer, GroupType::Share, GroupType::Streams].map(timing),
+        [(None, None), (Some(46_000), Some(1)), (Some(47_000), Some(2))]
+    );
+}
+
+#[test]
+fn the_configs_of_a_streams_group_reach_the_coordinator() {
+    const TAGS: &str = "streams.rack.aware.assignment.tags";
+    let fixture = start(BrokerConfig::default());
+    let own = [
+        (SET, "streams.num.standby.replicas", Some("2")),
+        (SET, "streams.initial.rebalance.delay.ms", Some("0")),
+        (SET, "streams.task.offset.interval.ms", Some("20000")),
+        (SET, "streams.acceptable.recovery.lag", Some("5000000000")),
+        (APPEND, TAGS, Some("zone, rack")),
+    ];
+    set(&fixture, GROUP, "g", &own);
+    let expected = StreamsOverrides {
+        standby_replicas: Some(2),
+        initial_rebalance_delay_ms: Some(0),
+        task_offset_interval_ms: Some(20_000),
+        acceptable_recovery_lag: Some(5_000_000_000),
+        rack_aware_tags: Some(vec!["zone".to_owned(), "rack".to_owned()]),
+    };
+    assert_eq!(fixture.broker.groups.config().catalog.streams_overrides("g"), expected);
+    set(&fixture, GROUP, "g", &[(SUBTRACT, TAGS, Some("rack,zone"))]);
+    assert_eq!(streams_overrides(&fixture.image(), "g").rack_aware_tags, Some(Vec::new()));
+}
+
+#[test]
+fn an_internal_group_config_is_described_only_if_it_is_set() {
+    const WARMUP: &str = "streams.num.warmup.replicas";
+    let fixture = start(BrokerConfig::default());
+    set(&fixture, GROUP, "g", &[(SET, WARMUP, Some("2"))]);
+    assert_eq!(value(&fixture, GROUP, "g", WARMUP).as_deref(), Some("2"));
+    assert_eq!(describe(&fixture, GROUP, "other", WARMUP), None);
+}
+
+#[test]
+fn share_settings_combine_the_group_configs_with_the_current_bounds_and_feature_level() {
+    let fixture = start(BrokerConfig::default());
+    let own = [
+        ("share.record.lock.duration.ms", "60000"),
+        ("share.delivery.count.limit", "2"),
+        ("share.partition.max.record.locks", "100"),
+        ("share.renew.acknowledge.enable", "FALSE"),
+        ("share.isolation.level", "read_committed"),
+        ("share.auto.offset.reset", "by_duration:PT1M"),
+        ("errors.deadletterqueue.topic.name", "dlq.g"),
+        ("errors.deadletterqueue.copy.record.enable", "true"),
+    ];
+    set(&fixture, GROUP, "g", &own.map(|(name, value)| (SET, name, Some(value))));
+    set(&fixture, GROUP, "other", &[(SET, "errors.deadletterqueue.topic.name", Some(" "))]);
+    let record_lock_duration_ms = Overridable { default: 20_000, range: 15_000..=40_000 };
+    let config = ShareConfig { record_lock_duration_ms, ..ShareConfig::default() };
+    let settings = |group_id| share_settings(&config, &fixture.image(), group_id);
+    let defaults = ShareSettings {
+        partition: chronik_share::Settings {
+            lock_duration_ms: 20_000,
+            delivery_count_limit: 5,
+            record_locks_max: 2_000,
+            has_dead_letter_queue: false,
+        },
+        allows_renewal: true,
+        reads_committed: false,
+        offset_reset: OffsetReset::Latest,
+        dead_letter_topic: None,
+        copies_dead_letters: false,
+    };
+    assert_eq!([settings("other"), settings("none")], [defaults.clone(), defaults]);
+    let mut expected = ShareSettings {
+        partition: chronik_share::Settings {
+            lock_duration_ms: 40_000,
+            delivery_count_limit: 2,
+            record_locks_max: 100,
+            has_dead_letter_queue: true,
+        },
+        allows_renewal: false,
+        reads_committed: true,
+        offset_reset: OffsetReset::ByDuration { ms: 60_000 },
+        dead_letter_topic: Some("dlq.g".to_owned()),
+        copies_dead_letters: true,
+    };
+    assert_eq!(settings("g"), expected);
+    apply(&fixture, SetFeatureLevel::new("share.version", 1));
+    (expected.dead_letter_topic, expected.partition.has_dead_letter_queue) = (None, false);
+    assert_eq!(settings("g"), expected);
+}
+
+#[test]
+fn the_share_state_topic_keeps_its_records_and_its_partition_count() {
+    let shares = ShareConfig { state_topic_num_partitions: 2, ..ShareConfig::default() };
+    let fixture = start(BrokerConfig { shares, ..BrokerConfig::default() });
+    fixture.broker.controller.with_internal_topic(SHARE_STATE_TOPIC, || {});
+    assert_eq!(fixture.image().topic(SHARE_STATE_TOPIC).unwrap().partition_count(), 2);
+    for (name, expected) in [
+        ("cleanup.policy", "delete"),
+        ("retention.ms", "-1"),
+        ("retention.bytes", "-1"),
+        ("min.insync.replicas", "2"),
+        ("segment.bytes", "104857600"),
+        ("unclean.leader.election.enable", "false"),
+    ] {
+        // The topic's own config, so that no broker default can replace it.
+        let (value, source, _) = describe(&fixture, TOPIC, SHARE_STATE_TOPIC, name).unwrap();
+        assert_eq!((value.as_deref(), source), (Some(expected), 1), "{name}");
+    }
+    let topics =
+        vec![CreatePartitionsTopic { name: SHARE_STATE_TOPIC.to_owned(), count: 3, assignments: None }];
+    let response: CreatePartitionsResponse =
+        fixture.call(3, &CreatePartitionsRequest { topics, ..Default::default() });
+    assert_eq!(code(response.results[0].error_code), ErrorCode::InvalidPartitions);
 }

@@ -198,6 +198,20 @@ fn a_config_is_described_with_its_broker_synonyms() {
 }
 
 #[test]
+fn a_config_that_no_broker_config_overrides_is_described_with_its_own_default() {
+    let cluster = Cluster::new(6, &[("group.streams.assignors", "com.example.Own")]);
+    for (def, name, default) in [
+        (&DEAD_LETTER_TOPIC, DEAD_LETTER_TOPIC.name, ""),
+        (&STREAMS_ASSIGNOR, "group.streams.assignors", "sticky"),
+    ] {
+        let described = cluster.configs.describe_group(def, &ConfigMap::new(), &cluster.configs.values());
+        let (value, source) = (Some(default.to_owned()), ConfigSource::Default);
+        let synonyms = vec![Synonym { name: name.to_owned(), value: value.clone(), source }];
+        assert_eq!(described, DescribedConfig { value, source, synonyms });
+    }
+}
+
+#[test]
 fn at_the_limit_only_groups_that_have_configs_can_be_altered() {
     let mut cluster = Cluster::new(5, &[]);
     let set = [(ASSIGNMENT, Some("1"))];
