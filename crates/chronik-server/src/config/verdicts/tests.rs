@@ -91,8 +91,6 @@ fn samples(name: &str) -> Vec<String> {
         "controller.listener.names" | "inter.broker.listener.name" => &["OTHER"],
         "controller.quorum.bootstrap.servers" => &["a:3,b:3"],
         "controller.quorum.voters" => &["1@a:3,3@c:3"],
-        "group.consumer.heartbeat.interval.ms" => &["6000"],
-        "group.consumer.session.timeout.ms" => &["50000"],
         "listener.security.protocol.map" => &["SSL:PLAINTEXT"],
         "max.connections.per.ip.overrides" => &["10.0.0.1:1"],
         "process.roles" => &["broker", "broker,controller"],
@@ -103,7 +101,7 @@ fn samples(name: &str) -> Vec<String> {
         "ssl.principal.mapping.rules" => &["RULE:^CN=(.*)$/$1/"],
         _ => match option(name).map(|spec| spec.value_type) {
             Some(ValueType::Boolean) => &["true", "false"],
-            Some(ValueType::Integer) | None => &["2", "700", "4000", "200000000"],
+            Some(ValueType::Integer) | None => &["2", "5", "700", "4000", "6000", "50000", "200000000"],
             Some(ValueType::Number) => &["0.25"],
             Some(ValueType::OneOf(words) | ValueType::ListOf(words)) => words,
             Some(_) => &["sample"],
