@@ -36,7 +36,7 @@ run_suites() {
             # These run one at a time, which benchmarks require.
             clippy | macos | cargo-test | simulation | *-figures) cpu_bound+=("$suite") ;;
             dump-log) last+=("$suite") ;;
-            chaos | cluster-* | chart-cluster | console | monitoring | security | rights | transactions-failover | groups-consumer-protocol | cli-nodes) clusters+=("$suite") ;;
+            chaos | cluster-* | chart-cluster | console | monitoring | security | rights | transactions-failover | groups-consumer-protocol | groups-share | cli-nodes) clusters+=("$suite") ;;
             *) others+=("$suite") ;;
         esac
     done

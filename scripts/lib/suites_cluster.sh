@@ -31,6 +31,7 @@ pytest_suite groups-checker "" 1 tests/groups/test_group_history.py
 pytest_suite groups-consumer-protocol "kafka go" 3 tests/groups/test_consumer_protocol_{cluster,clients,requests}.py
 pytest_suite groups-load "kafka kafkajs go" 4 tests/groups/test_group_load.py
 pytest_suite groups-replay "" 1 tests/groups/test_offset_replay.py
+pytest_suite groups-share "kafka go" 1 tests/groups/share
 
 pytest_suite transactions-protocol "" 1 tests/transactions/test_transaction_protocol.py
 pytest_suite transactions-connect "connect" 1 tests/transactions/test_connect.py
@@ -101,3 +102,6 @@ program_suite groups-figures "" groups_figures
 
 consumer_protocol_figures() { limited "$PYTHON" tests/groups/consumer_protocol_figures.py --binary "$BINARY"; }
 program_suite groups-consumer-protocol-figures "kafka go" consumer_protocol_figures
+
+share_figures() { limited "$PYTHON" tests/groups/share/share_figures.py --binary "$BINARY"; }
+program_suite groups-share-figures "kafka go" share_figures

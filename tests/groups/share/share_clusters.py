@@ -1,0 +1,61 @@
+"""Starts three nodes of Chronik or Apache Kafka for share groups."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import probes
+from share_brokers import Brokers
+
+from cluster import Cluster
+from daemon import Daemon
+from kafka_cluster import KafkaCluster
+from schema_codec import Schemas
+
+REPLICATION_CONFIGS = {
+    "offsets.topic.num.partitions": "3",
+    "offsets.topic.replication.factor": "3",
+    "share.coordinator.state.topic.num.partitions": "3",
+    "share.coordinator.state.topic.replication.factor": "3",
+    "share.coordinator.state.topic.min.isr": "2",
+    "min.insync.replicas": "2",
+}
+
+
+def settings_of(configs: dict[str, str]) -> dict[str, str]:
+    """Return Chronik's environment variables for broker configs."""
+    return {"CHRONIK_" + name.upper().replace(".", "_"): value for name, value in configs.items()}
+
+
+@contextmanager
+def three_nodes(binary: Path | None, libs: Path, configs: dict[str, str], logs: Path) -> Iterator[Brokers]:
+    """Run Chronik, or Apache Kafka if there is no binary. The nodes write their logs to a directory."""
+    configs = REPLICATION_CONFIGS | configs
+    cluster = Cluster(binary, settings=settings_of(configs)) if binary else KafkaCluster(libs, configs)
+    with cluster:
+        for node in cluster.nodes:
+            node.log_path = logs / node.log_path.name
+            node.log_path.unlink(missing_ok=True)
+        if isinstance(cluster, Cluster):
+            probes.enable(cluster.nodes)
+        cluster.start()
+        brokers = Brokers(Schemas(libs), cluster.nodes)
+        brokers.await_share_groups()
+        yield brokers
+
+
+def start_stopped_nodes(brokers: Brokers) -> None:
+    """Start the nodes that are not running, and wait until all replicas are in sync."""
+    stopped = [node for node in brokers.nodes if not node.alive()]
+    for node in stopped:
+        node.spawn()
+    for node in stopped:
+        node.wait_until_ready()
+    brokers.await_in_sync()
+
+
+def node_id(brokers: Brokers, node: Daemon) -> int:
+    """Return the id of a node."""
+    return brokers.nodes.index(node) + 1
