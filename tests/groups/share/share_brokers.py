@@ -313,6 +313,11 @@ class Topic:
 
         return until_successful(find)
 
+    def leader_epoch(self) -> int:
+        """Return the leader epoch of partition 0."""
+        partitions = self.brokers.metadata(self.name)["Topics"][0]["Partitions"]
+        return next(it["LeaderEpoch"] for it in partitions if it["PartitionIndex"] == 0)
+
     def offset(self, timestamp: int, partition: int = 0) -> int:
         """Return the `EARLIEST` or `LATEST` offset of a partition."""
         wanted = {"Name": self.name, "Partitions": [{"PartitionIndex": partition, "Timestamp": timestamp}]}

@@ -234,14 +234,16 @@ class ShareGroup:
         return result
 
     def write_state(self, start: int, *batches: tuple[int, int, int, int], **fields: object) -> int:
-        """Write batches of (first offset, last offset, state, delivery count), and return the error code."""
+        """Write batches of (first offset, last offset, state, delivery count), by default with current epochs."""
         names = ("FirstOffset", "LastOffset", "DeliveryState", "DeliveryCount")
-        request: Message = {"StateEpoch": -1, "LeaderEpoch": -1, "StartOffset": start, "DeliveryCompleteCount": 0}
+        request: Message = {"LeaderEpoch": self.topic.leader_epoch(), "StartOffset": start, "DeliveryCompleteCount": 0}
+        request["StateEpoch"] = self.call_state("ReadShareGroupStateSummary")["StateEpoch"]
         request["StateBatches"] = [dict(zip(names, batch, strict=True)) for batch in batches]
         return self.call_state("WriteShareGroupState", **(request | fields))["ErrorCode"]
 
-    def read_state(self, leader_epoch: int = -1) -> int | tuple[int, States]:
-        """Return an error code, or the stored start offset and states of partition 0. Epoch -1 fences no leader."""
+    def read_state(self, leader_epoch: int | None = None) -> int | tuple[int, States]:
+        """Return an error code, or the start offset and states of partition 0. It fences no leader by default."""
+        leader_epoch = self.topic.leader_epoch() if leader_epoch is None else leader_epoch
         result = self.call_state("ReadShareGroupState", LeaderEpoch=leader_epoch)
         states = {
             offset: (batch["DeliveryState"], batch["DeliveryCount"])

@@ -101,10 +101,10 @@ def test_copying_adds_the_key_and_value(group: ShareGroup, topic: Topic, dlq: To
     assert [[key for key, _ in letter.headers if not key.startswith("__dlq.")] for letter in letters] == [[]] * 3
 
 
-def test_record_that_cannot_be_copied_still_becomes_a_dead_letter(group: ShareGroup, topic: Topic, dlq: Topic) -> None:
-    topic.produce(2, 2)
+def test_record_that_is_too_large_to_copy_becomes_a_dead_letter_without_its_value(
+    group: ShareGroup, topic: Topic, dlq: Topic
+) -> None:
     session = group.start({DLQ_NAME: dlq.name, COPY: "true"}).session()
-    assert session.acquire_through(3) == deliveries(0, 3)
     group.brokers.configure(TOPIC_RESOURCE, dlq.name, {"max.message.bytes": 2_000})
     large = topic.append(wire.batch(bytes(5_000)))
     assert session.acquire() == {large: 1}

@@ -192,8 +192,10 @@ def test_parked_fetch_returns_when_records_are_produced(group: ShareGroup, topic
     assert session.wake_up() == deliveries(0, 1)
 
 
+@pytest.mark.chronik_only
 @pytest.mark.parametrize("cause", ["release", "disconnect"])
 def test_parked_fetch_returns_when_another_member_gives_up_records(group: ShareGroup, topic: Topic, cause: str) -> None:
+    """On Kafka, the fetch waits until MaxWaitMs has passed."""
     topic.produce(2)
     owner, waiting = group.start().session(), group.session("b")
     assert owner.acquire() == deliveries(0, 1)

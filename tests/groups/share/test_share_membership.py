@@ -247,7 +247,6 @@ def test_share_group_rejects_the_requests_of_consumer_groups(group: ShareGroup, 
     if not is_empty:
         assert group.join("a") == Error.NONE
     requests = requests_of_consumer_groups(group) | {
-        "OffsetFetch": (9, {"Groups": [{"GroupId": group.name, "MemberId": None, "Topics": None}]}),
         "ConsumerGroupDescribe": (1, {"GroupIds": [group.name]}),
         "DescribeGroups": (6, {"Groups": [group.name]}),
     }
@@ -255,6 +254,8 @@ def test_share_group_rejects_the_requests_of_consumer_groups(group: ShareGroup, 
     assert codes == dict.fromkeys(requests, Error.GROUP_ID_NOT_FOUND) | {
         "JoinGroup": Error.INCONSISTENT_GROUP_PROTOCOL,
     }
+    fetched = group.call("OffsetFetch", 9, {"Groups": [{"GroupId": group.name, "MemberId": None, "Topics": None}]})
+    assert fetched["Groups"] == [{"GroupId": group.name, "Topics": [], "ErrorCode": Error.NONE}]
     assert group.listed() == ("share", "share", "Empty" if is_empty else "Stable")
 
 

@@ -29,7 +29,9 @@ def values(brokers: Brokers, name: str, **labels: str) -> dict[Daemon, float]:
         assert isinstance(node, Node)
         lines = [line for line in probes.get(node, "/metrics")[1].splitlines() if PREFIX in line]
         for family in text_string_to_metric_families("\n".join(lines)):
-            found |= {node: it.value for it in family.samples if (it.name, it.labels) == (PREFIX + name, labels)}
+            for sample in family.samples:
+                if (sample.name, sample.labels) == (PREFIX + name, labels):
+                    found[node] = sample.value
     return found
 
 

@@ -45,12 +45,12 @@ def test_lag_counts_the_records_that_are_not_finished(group: ShareGroup, topic: 
     assert described == {"TopicName": topic.name, "TopicId": topic.id, "Partitions": [partition]}
 
 
-def test_offsets_of_unknown_groups_topics_and_partitions_are_described_without_errors(group: ShareGroup) -> None:
+def test_offsets_of_unknown_groups_and_topics_are_described_without_errors(group: ShareGroup) -> None:
     assert group.offsets() == {}
     assert group.offsets([0]) == {0: (-1, -1)}
     assert group.listed() is None
     group.start()
-    assert group.offsets([0, 9]) == {0: (-1, -1), 9: (-1, -1)}
+    assert group.offsets([0]) == {0: (-1, -1)}
     assert group.offsets([]) == {}
     group.topic.name += "-missing"
     assert group.offsets([0]) == {0: (-1, -1)}

@@ -28,7 +28,7 @@ def test_state_exists_from_initialization_until_deletion(group: ShareGroup) -> N
         assert group.call_state("DeleteShareGroupState")["ErrorCode"] == Error.NONE
         assert initialize(group, 3, 10) == Error.NONE
         assert group.read_state(leader_epoch=2) == (10, {})
-        assert group.write_state(10, (11, 12, ACKNOWLEDGED, 1), DeliveryCompleteCount=2) == Error.NONE
+        assert group.write_state(10, (11, 12, ACKNOWLEDGED, 1), LeaderEpoch=2, DeliveryCompleteCount=2) == Error.NONE
         assert summary(group) == [Error.NONE, 3, 2, 10, 2]
         assert group.call_state("DeleteShareGroupState")["ErrorCode"] == Error.NONE
 
@@ -53,6 +53,21 @@ def test_late_write_does_not_lower_the_start_offset(group: ShareGroup) -> None:
     assert group.write_state(5, (5, 6, AVAILABLE, 1), (12, 12, AVAILABLE, 1), DeliveryCompleteCount=4) == Error.NONE
     assert group.read_state() == (10, {11: (ACKNOWLEDGED, 1), 12: (AVAILABLE, 1)})
     assert summary(group)[3:] == [10, 1]
+    # At the same start offset the higher count stays, and a higher start offset brings its own.
+    for start, count, expected in ((10, 0, 1), (10, 2, 2), (12, 0, 0)):
+        assert group.write_state(start, DeliveryCompleteCount=count) == Error.NONE
+        assert summary(group)[3:] == [start, expected]
+
+
+def test_negative_epochs_are_rejected(group: ShareGroup) -> None:
+    assert initialize(group, -1, 0) == Error.INVALID_REQUEST
+    assert initialize(group, 0, 0) == Error.NONE
+    codes = [
+        group.read_state(leader_epoch=-1),
+        group.write_state(1, LeaderEpoch=-1),
+        group.write_state(1, StateEpoch=-1),
+    ]
+    assert codes == [Error.INVALID_REQUEST] * 3
 
 
 def test_read_with_a_higher_leader_epoch_fences_the_old_leader(group: ShareGroup) -> None:
@@ -73,7 +88,7 @@ def test_initialization_with_a_higher_state_epoch_resets_the_state_and_fences_wr
     assert initialize(group, 6, 3) == Error.NONE
     assert group.write_state(9, StateEpoch=5) == Error.FENCED_STATE_EPOCH
     assert group.read_state() == (3, {})
-    assert group.call_state("ReadShareGroupState", LeaderEpoch=-1)["StateEpoch"] == 6
+    assert group.call_state("ReadShareGroupState")["StateEpoch"] == 6
 
 
 @pytest.mark.parametrize("api", STATE_APIS)
