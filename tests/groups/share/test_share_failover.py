@@ -86,7 +86,7 @@ def test_only_the_leader_and_the_coordinators_serve_a_group(group: ShareGroup, t
 
 
 def test_leader_change_fails_the_acknowledgement_and_delivers_again(
-    group: ShareGroup, topic: Topic, nodes: Brokers
+    group: ShareGroup, topic: Topic, nodes: Brokers, is_kafka: bool
 ) -> None:
     """Case 37. Locks are not stored, so the new leader counts only the deliveries that were released."""
     topic.produce(6)
@@ -96,7 +96,9 @@ def test_leader_change_fails_the_acknowledgement_and_delivers_again(
     move_leader(topic, other_node(nodes, old))
     successor, acquired = acquire_from_new_leader(group)
     assert acquired == {1: 2, 4: 1, 5: 1}
-    assert session.acknowledge((4, 5, ACCEPT)) == Error.NOT_LEADER_OR_FOLLOWER
+    # Kafka's old leader has forgotten the partition.
+    refusal = Error.UNKNOWN_TOPIC_OR_PARTITION if is_kafka else Error.NOT_LEADER_OR_FOLLOWER
+    assert session.acknowledge((4, 5, ACCEPT)) == refusal
     assert session.fetch().error == Error.NOT_LEADER_OR_FOLLOWER
 
     # The old leader must not continue with what it knew before.
@@ -105,7 +107,9 @@ def test_leader_change_fails_the_acknowledgement_and_delivers_again(
     assert acquire_from_new_leader(group)[1] == {5: 2}
 
 
+@pytest.mark.chronik_only
 def test_leader_change_ends_a_parked_fetch(group: ShareGroup, topic: Topic, nodes: Brokers) -> None:
+    """On Kafka, the fetch waits until MaxWaitMs has passed."""
     session = group.start().session()
     session.park()
     move_leader(topic, other_node(nodes, topic.leader()))
