@@ -27,7 +27,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from confluent_kafka import Producer
-from share_brokers import Brokers, Topic
+from share_brokers import GROUP_KEY, LATEST, Brokers, Topic, error_code
 from share_clusters import start_stopped_nodes, three_nodes
 from share_group import RESET, ShareGroup, partitions_of
 from share_load import CLIENTS, PROGRESS_TIMEOUT_S, Load
@@ -97,7 +97,8 @@ class ConsumerGroup:
     async def measure(self, stable_s: float) -> Results:
         """Run one member for each partition."""
         count = len(self.topic.partitions)
-        ShareGroup(self.brokers, self.topic).describe()
+        # This waits until the coordinator has loaded its partition.
+        self.brokers.call_coordinator(self.name, GROUP_KEY, "ConsumerGroupDescribe", 1, {"GroupIds": [self.name]})
         port = self.brokers.coordinator(self.name).port
         began, cpu_before = time.monotonic(), cpu_s(self.brokers)
         async with asyncio.timeout(PROGRESS_TIMEOUT_S + stable_s), asyncio.TaskGroup() as members:
@@ -158,8 +159,13 @@ class Benchmark:
             return {"CPU per record, µs": (cpu_s(self.brokers) - before) / count * 1e6}
 
     def large_group(self) -> Results:
-        # One replica, so that idle replication adds little to the figure.
-        self.large_topic = self.large_topic or Topic.create(self.brokers, self.options.members, replicas=[1])
+        if self.large_topic is None:
+            # One replica, so that idle replication adds little to the figure.
+            topic = {"Name": "large", "NumPartitions": self.options.members, "ReplicationFactor": 1}
+            expect("error of CreateTopics", error_code(self.brokers.call("CreateTopics", 7, {"Topics": [topic]})), 0)
+            self.large_topic = Topic(self.brokers, "large")
+            for partition in self.large_topic.partitions[-len(self.brokers.nodes) :]:
+                self.large_topic.offset(LATEST, partition)
         return asyncio.run(ConsumerGroup(self.brokers, self.large_topic).measure(self.options.stable_s))
 
     def pause(self) -> Results:
