@@ -91,7 +91,8 @@ class Record:
 
 def decode_records(data: bytes | None) -> dict[int, Record]:
     """Return the records of some batches by offset, without transaction markers."""
-    batches, records = MemoryRecords(data or b""), {}
+    batches = MemoryRecords(data or b"")
+    records: dict[int, Record] = {}
     while batches.has_next():
         batch = batches.next_batch()
         expect("the batch's checksum is valid", batch.validate_crc(), True)

@@ -189,7 +189,7 @@ class ShareGroup:
 
     def offsets(self, partitions: list[int] | None = None) -> dict[int, tuple[int, int]]:
         """Return the start offset and lag of these partitions, by default of all that the group has."""
-        topics = partitions and [{"TopicName": self.topic.name, "Partitions": partitions}]
+        topics = None if partitions is None else [{"TopicName": self.topic.name, "Partitions": partitions}]
         code = self.error_code("DescribeShareGroupOffsets", 1, {"Groups": [{"GroupId": self.name, "Topics": topics}]})
         expect("error of DescribeShareGroupOffsets", code, 0)
         described = [it for topic in self.response["Groups"][0]["Topics"] for it in topic["Partitions"]]

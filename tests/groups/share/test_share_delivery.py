@@ -17,6 +17,7 @@ from share_session import (
     RENEW,
     RENEWAL,
     Ack,
+    Deliveries,
     Fetched,
     deliveries,
     each,
@@ -237,7 +238,8 @@ def test_acknowledgement_that_moves_the_window_wakes_a_parked_fetch(group: Share
 
 def test_batch_larger_than_the_window_is_delivered(group: ShareGroup, topic: Topic) -> None:
     topic.produce(150)
-    session, accepted = group.start({WINDOW: 100}).session(), {}
+    session = group.start({WINDOW: 100}).session()
+    accepted: Deliveries = {}
     while 149 not in accepted:
         acquired = session.acquire()
         assert session.acknowledge((min(acquired), max(acquired), ACCEPT)) == Error.NONE
@@ -301,7 +303,7 @@ def test_renewed_lock_outlives_the_lock_that_was_acquired_with_it(group: ShareGr
     topic.produce(2)
     session, other = group.start({LOCK_DURATION: 3 * SHORT_LOCK_MS}).session(), group.session("b")
     assert session.acquire() == deliveries(0, 1)
-    expired = {}
+    expired: Deliveries = {}
     while not expired:
         assert session.acknowledge((0, 0, RENEW), IsRenewAck=True) == Error.NONE
         expired = other.fetch(MaxWaitMs=100).acquired

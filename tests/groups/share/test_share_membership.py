@@ -113,7 +113,7 @@ def test_full_group_rejects_only_new_members(group: ShareGroup) -> None:
 
 
 def test_member_without_heartbeats_is_removed(group: ShareGroup) -> None:
-    group.start({"share.session.timeout.ms": 1_000, "share.heartbeat.interval.ms": 200})
+    group.start().configure({"share.session.timeout.ms": 1_000, "share.heartbeat.interval.ms": 200})
     assert (group.join("a"), group.response["HeartbeatIntervalMs"]) == (Error.NONE, 200)
     await_value("members", group.members, [])
     assert group.heartbeat("a") == Error.UNKNOWN_MEMBER_ID

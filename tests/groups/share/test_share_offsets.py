@@ -51,7 +51,8 @@ def test_offsets_of_unknown_groups_and_topics_are_described_without_errors(group
     assert group.listed() is None
     group.start()
     assert group.offsets([0]) == {0: (-1, -1)}
-    assert group.offsets([]) == {}
+    no_topics = {"Groups": [{"GroupId": group.name, "Topics": []}]}
+    assert group.call("DescribeShareGroupOffsets", 1, no_topics)["Groups"][0]["Topics"] == []
     group.topic.name += "-missing"
     assert group.offsets([0]) == {0: (-1, -1)}
 

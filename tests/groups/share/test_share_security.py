@@ -9,13 +9,13 @@ import pytest
 from share_brokers import SHARE_KEY, Brokers, Error, Topic, await_value, error_code
 from share_clusters import REPLICATION_CONFIGS, settings_of
 from share_group import DLQ_NAME, STATE_APIS, ShareGroup, dead_offsets, new_dlq
-from share_session import ACCEPT, REJECT, Session, deliveries
+from share_session import ACCEPT, REJECT, Deliveries, Session, deliveries
 
 import security
 import wire
 from cluster import Cluster
 from data import topic_name
-from schema_codec import Schemas
+from schema_codec import Message, Schemas
 
 pytestmark = pytest.mark.chronik_only
 
@@ -85,7 +85,7 @@ def test_group_request_needs_an_acl_on_the_group_and_on_the_topic(
     brokers: Brokers, user: Brokers, group: ShareGroup, api: str, group_operation: int, topic_operation: int
 ) -> None:
     name, topic = group.start().name, group.topic.name
-    version, request = {
+    requests: dict[str, tuple[int, Message]] = {
         "ShareGroupHeartbeat": (1, {"GroupId": name, "MemberId": "a", "SubscribedTopicNames": [topic]}),
         "ShareGroupDescribe": (1, {"GroupIds": [name]}),
         "DescribeShareGroupOffsets": (
@@ -94,7 +94,8 @@ def test_group_request_needs_an_acl_on_the_group_and_on_the_topic(
         ),
         "AlterShareGroupOffsets": (0, {"GroupId": name, "Topics": [{"TopicName": topic, "Partitions": [{}]}]}),
         "DeleteShareGroupOffsets": (0, {"GroupId": name, "Topics": [{"TopicName": topic}]}),
-    }[api]
+    }
+    version, request = requests[api]
     if api == "ShareGroupDescribe":
         assert group.join("a") == Error.NONE
         group.await_assignment("a", [0])
@@ -203,7 +204,8 @@ def test_consumer_byte_rate_throttles_fetches_and_locks_no_withheld_record(
 
     set_rate(5_000)
     try:
-        held, throttled_count = {}, 0
+        held: Deliveries = {}
+        throttled_count = 0
         while throttled_count < 2:
             assert len(held) < 30, "all records were delivered without throttling"
             held |= session.fetch(MaxRecords=1, MaxWaitMs=500).acquired

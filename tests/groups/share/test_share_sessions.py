@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from share_brokers import Error, Topic, await_value, error_code
 from share_group import ShareGroup
-from share_session import ACCEPT, CLOSE, Fetched, Session, deliveries
+from share_session import ACCEPT, CLOSE, Deliveries, Fetched, Session, deliveries
 
 from cluster import eventually
 from schema_codec import Message
@@ -82,7 +82,8 @@ def test_closing_applies_the_acknowledgements_and_releases_the_rest(group: Share
         assert session.fetch((0, 1, ACCEPT), ShareSessionEpoch=CLOSE) == Fetched()
     else:
         assert session.close((0, 1, ACCEPT)) == Error.NONE
-    other, acquired = group.session("b"), {}
+    other = group.session("b")
+    acquired: Deliveries = {}
     while len(acquired) < 3:
         acquired |= other.acquire()
     assert acquired == deliveries(2, 3, 2) | {4: 1}
