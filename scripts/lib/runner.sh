@@ -37,6 +37,7 @@ run_suites() {
             clippy | macos | cargo-test | simulation | *-figures) cpu_bound+=("$suite") ;;
             dump-log) last+=("$suite") ;;
             chaos | cluster-* | chart-cluster | console | monitoring | security | rights | transactions-failover | groups-consumer-protocol | cli-nodes) clusters+=("$suite") ;;
+            groups-streams) clusters+=("$suite") ;;
             *) others+=("$suite") ;;
         esac
     done

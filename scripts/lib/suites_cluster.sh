@@ -31,6 +31,8 @@ pytest_suite groups-checker "" 1 tests/groups/test_group_history.py
 pytest_suite groups-consumer-protocol "kafka go" 3 tests/groups/test_consumer_protocol_{cluster,clients,requests}.py
 pytest_suite groups-load "kafka kafkajs go" 4 tests/groups/test_group_load.py
 pytest_suite groups-replay "" 1 tests/groups/test_offset_replay.py
+pytest_suite groups-streams "kafka streams ${is_long:+streams-4.3.1}" 1 \
+    tests/groups/test_streams_protocol_{members,topics,offsets,tools,acls,cluster}.py
 
 pytest_suite transactions-protocol "" 1 tests/transactions/test_transaction_protocol.py
 pytest_suite transactions-connect "connect" 1 tests/transactions/test_connect.py
