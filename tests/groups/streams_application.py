@@ -98,10 +98,12 @@ class Application:
         self.reader = Consumer({"bootstrap.servers": self.bootstrap, "log_level": 2, **settings})
 
     def __enter__(self) -> Application:
-        with self.nodes[0].connect() as connection:
-            created = create_topics(connection, dict.fromkeys([self.input, self.output], (PARTITIONS, 3)))
-        expect("results of CreateTopics", [code for code, _ in created.values()], [0, 0])
-        self.await_in_sync(self.input, self.output)
+        # A Kafka node reports a topic before its coordinator knows it, and Kafka 4.4.0 then fails an instance that has
+        # an endpoint. Once a node reports the second topic, its coordinator knows the first.
+        for topic in (self.input, self.output):
+            with self.nodes[0].connect() as connection:
+                expect(f"error when creating {topic}", create_topics(connection, {topic: (PARTITIONS, 3)})[topic][0], 0)
+            self.await_in_sync(topic)
         self.reader.assign([TopicPartition(self.output, partition, 0) for partition in range(PARTITIONS)])
         self.writer.start()
         return self

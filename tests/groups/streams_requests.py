@@ -120,7 +120,8 @@ class StreamsGroup:
 
     def confirm(self, member: str, **fields: object) -> HeartbeatResult:
         """Send a heartbeat with the epoch and the tasks that the member has received last. It must succeed."""
-        result = self.heartbeat(member, *self.received[member], **fields)
+        epoch, owned = self.received[member]
+        result = self.heartbeat(member, epoch, owned, **fields)
         assert isinstance(result, tuple), self.response
         return result
 

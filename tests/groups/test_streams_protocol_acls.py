@@ -69,7 +69,7 @@ class Secured:
     def new_group(self, user: str) -> StreamsGroup:
         """Return a user's group with internal topics. Its coordinator has to ask another node to create them."""
         topic = {"Name": topic_name("source"), "NumPartitions": 2, "ReplicationFactor": 3}
-        (created,) = self.change("CreateTopics", 7, {"Topics": [topic], "TimeoutMs": 60_000})["Topics"]
+        (created,) = self.change("CreateTopics", 7, {"Topics": [topic], "timeoutMs": 60_000})["Topics"]
         source = Topic(created["Name"], created["TopicId"])
         candidates: list[StreamsGroup] = []
 
@@ -85,7 +85,7 @@ class Secured:
         return candidates[-1]
 
     def admit(self, user: str, group: StreamsGroup) -> None:
-        """Allow a user to join a group, but not to create its internal topics. `settle` also describes the group."""
+        """Allow a user to join a group, but not to create its internal topics."""
         self.allow(user, Operation.READ, Resource.GROUP, group.name)
         self.allow(user, Operation.DESCRIBE, Resource.TOPIC, *topics_of(group))
 
@@ -164,7 +164,7 @@ def test_existing_internal_topics_need_no_create(secured: Secured) -> None:
     group = secured.new_group("alice")
     secured.admit("alice", group)
     topics = [{"Name": name, "NumPartitions": 2, "ReplicationFactor": 3} for name in counting_topics(group.name)]
-    secured.change("CreateTopics", 7, {"Topics": topics, "TimeoutMs": 60_000})
+    secured.change("CreateTopics", 7, {"Topics": topics, "timeoutMs": 60_000})
     assert (group.join("a"), group.statuses()) == ((2, ALL), {})
 
 

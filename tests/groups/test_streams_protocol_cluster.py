@@ -102,7 +102,7 @@ def test_application_continues_from_its_offsets_after_the_classic_protocol(appli
 def test_counts_are_exact_while_instances_join_hang_die_and_leave(
     application: Application, jvm: Jvm, class_path: str, logs: Path, release: str, rounds: range
 ) -> None:
-    """Case 46: the paused instance resumes with an open transaction, after others have taken over its tasks."""
+    """Case 46: the paused instance resumes after others have taken over its tasks. Its pending work must not count."""
     oldest = application.start(jvm)
     for number in rounds:
         own = Jvm(class_path, logs / f"{release}-killed-{number}.log")
