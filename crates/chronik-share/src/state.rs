@@ -183,6 +183,9 @@ pub enum StateRequest {
     },
     /// Stores a leader's changes.
     Write(ShareState),
+    /// Like `Write`, but fenced unless the writer's leader epoch has read this state. A group that is deleted and created
+    /// again reuses its state epochs, so they do not tell the two states apart. Chronik's leaders send this.
+    WriteAfterRead(ShareState),
     /// Deletes the state.
     Delete,
     /// Returns the state without its batches.

@@ -49,7 +49,7 @@ impl Api for ShareAcknowledge {
         let member = identify(broker, &context, request.group_id, request.member_id).and_then(|member| {
             let continued = match epoch {
                 OPEN_EPOCH => Err(ErrorCode::InvalidShareSessionEpoch),
-                _ => broker.shares.continue_session(context.now, &member, epoch, (&[], &[])),
+                _ => broker.shares.continue_session(context.now, &member, epoch, (&[], &[]), false),
             };
             continued.map(|_| member).map_err(session_error)
         });

@@ -6,11 +6,13 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 use chronik_coordinator::StateResult;
+use chronik_share::StateRequest;
 use chronik_types::ErrorCode;
 
 use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
+use crate::peer::CLIENT_ID;
 use crate::share_state::messages::StateMessage;
 
 use super::outcomes::Outcomes;
@@ -42,15 +44,19 @@ impl<M: StateMessage> Api for ShareGroupState<M> {
         let Some(context) = context.within_memory(key_bytes) else { return };
         let (now, partitions) =
             (context.now, requests.iter().map(|(id, _)| (id.topic_id, id.index)).collect::<Vec<_>>());
+        let is_from_node = context.header.client_id.as_deref() == Some(CLIENT_ID);
         let respond = move |context: RequestContext, results: Vec<Option<StateResult>>| {
             let results =
                 results.into_iter().map(|result| result.unwrap_or(Err(ErrorCode::CoordinatorNotAvailable)));
             context.reply(&M::response(partitions.into_iter().zip(results)));
         };
         let outcomes = Outcomes::new(broker, context, requests.len(), Box::new(respond));
-        for (position, (id, request)) in requests.iter().enumerate() {
+        for (position, (id, mut request)) in requests.into_iter().enumerate() {
+            if is_from_node && let StateRequest::Write(state) = request {
+                request = StateRequest::WriteAfterRead(state);
+            }
             let outcomes = outcomes.clone();
-            broker.share_states.handle(now, id, request, move |result| outcomes.set(position, result));
+            broker.share_states.handle(now, &id, &request, move |result| outcomes.set(position, result));
         }
         outcomes.wait(WAIT_MS_MAX);
     }

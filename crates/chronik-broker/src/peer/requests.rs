@@ -80,6 +80,15 @@ impl<T, const N: usize> Queues<T, N> {
         queue.waiting.push(item);
     }
 
+    /// Removes the queued items that match.
+    pub(crate) fn remove_where(&self, to: NodeId, matches: impl Fn(&T) -> bool) -> Vec<T> {
+        let mut queues = self.0.lock();
+        queues
+            .get_mut(&to)
+            .map(|queue| queue.waiting.extract_if(.., |item| matches(item)).collect())
+            .unwrap_or_default()
+    }
+
     fn len(&self, to: NodeId) -> usize {
         self.0.lock().get(&to).map_or(0, |queue| queue.waiting.len())
     }
@@ -153,6 +162,21 @@ impl SerialChannel {
         };
         self.queues.push(to, Box::new(start));
         self.send_next(to);
+    }
+
+    /// Like [`Self::send`], with a second attempt: the first one after a broker's restart finds its connection closed.
+    pub(crate) fn send_twice<Q: Message, R: Message>(
+        self: &Arc<Self>,
+        to: NodeId,
+        request: Q,
+        version: i16,
+        done: impl FnOnce(Now, Option<R>) + Send + 'static,
+    ) {
+        let serial = Arc::clone(self);
+        self.send(to, request.clone(), version, move |now, response: Option<R>| match response {
+            Some(response) => done(now, Some(response)),
+            None => serial.send(to, request, version, done),
+        });
     }
 
     fn send_next(self: &Arc<Self>, to: NodeId) {

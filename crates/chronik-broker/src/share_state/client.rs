@@ -88,6 +88,10 @@ impl ShareStates {
         let mut remote = Vec::new();
         for call in calls {
             match Shards::<ShareCoordinator>::leader(&self.partitions, &call.id.to_string()) {
+                // This process was paused. A late deletion could erase state that was initialized since.
+                _ if call.deadline < now.monotonic => {
+                    self.finish(call, Err(ErrorCode::CoordinatorNotAvailable));
+                }
                 Some(node) if node == cluster.node_id() => {
                     let (id, request, states) = (call.id.clone(), call.request.clone(), Arc::clone(self));
                     self.handle(now, &id, &request, move |result| states.finish(call, result));
@@ -105,16 +109,27 @@ impl ShareStates {
     }
 
     fn send_queued(self: &Arc<Self>, to: NodeId) {
+        let now = self.partitions.cluster.clock.now().monotonic;
+        self.fail_queued(to, |call| call.deadline < now);
         while let Some((channel, calls)) = self.queues.take_some(to, take_batch) {
             match calls[0].request {
                 StateRequest::Initialize { .. } => {
                     self.send::<InitializeShareGroupStateRequest>(to, channel, calls);
                 }
                 StateRequest::Read { .. } => self.send::<ReadShareGroupStateRequest>(to, channel, calls),
-                StateRequest::Write(_) => self.send::<WriteShareGroupStateRequest>(to, channel, calls),
+                StateRequest::Write(_) | StateRequest::WriteAfterRead(_) => {
+                    self.send::<WriteShareGroupStateRequest>(to, channel, calls);
+                }
                 StateRequest::Delete => self.send::<DeleteShareGroupStateRequest>(to, channel, calls),
                 StateRequest::Summarize => self.send::<ReadShareGroupStateSummaryRequest>(to, channel, calls),
             }
+        }
+    }
+
+    /// Fails queued calls. Those that have time left are routed again.
+    fn fail_queued(self: &Arc<Self>, to: NodeId, is_failed: impl Fn(&Call) -> bool) {
+        for call in self.queues.remove_where(to, is_failed) {
+            self.finish(call, Err(ErrorCode::CoordinatorNotAvailable));
         }
     }
 
@@ -124,6 +139,10 @@ impl ShareStates {
         let states = Arc::clone(self);
         let done = move |_, response: Option<M::Response>| {
             states.queues.release(to, channel);
+            if response.is_none() {
+                // The broker is probably down, and its coordinators are moving. Each request would wait for its timeout.
+                states.fail_queued(to, |_| true);
+            }
             let mut results = response.map(M::results).unwrap_or_default().into_iter();
             for call in calls {
                 // Chronik responds in the order of the request.
@@ -188,8 +207,11 @@ fn take_batch(waiting: &mut Vec<Call>) -> Vec<Call> {
     let fits = |call: &mut Call| {
         let is_taken = item_count < REQUEST_ITEMS_MAX && Some(key(call)) == first;
         if is_taken {
-            item_count +=
-                if let StateRequest::Write(state) = &call.request { 1 + state.batches.len() } else { 1 };
+            item_count += if let StateRequest::WriteAfterRead(state) = &call.request {
+                1 + state.batches.len()
+            } else {
+                1
+            };
         }
         is_taken
     };

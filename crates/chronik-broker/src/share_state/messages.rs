@@ -141,7 +141,7 @@ state_message! {
 state_message! {
     WriteShareGroupStateRequest in write_share_group_state_request::WriteStateData
         => WriteShareGroupStateResponse in write_share_group_state_response::WriteStateResult,
-    encode: |StateRequest::Write(state)| {
+    encode: |(StateRequest::Write(state) | StateRequest::WriteAfterRead(state))| {
         state_epoch: state.state_epoch,
         leader_epoch: state.leader_epoch,
         start_offset: state.start_offset,

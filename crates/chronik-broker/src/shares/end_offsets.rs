@@ -63,7 +63,7 @@ impl Shares {
             let topics = by_topic(wanted).into_iter().filter_map(topic).collect();
             let request = ListOffsetsRequest { replica_id: CONSUMER, topics, ..Default::default() };
             let (progress, image) = (Arc::clone(&progress), Arc::clone(&image));
-            self.end_offset_channel.send(
+            self.end_offset_channel.send_twice(
                 leader,
                 request,
                 LIST_OFFSETS_VERSION,

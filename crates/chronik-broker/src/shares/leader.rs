@@ -3,6 +3,9 @@
 //! Every event changes the state under the lock, and then calls [`ShareLeader::advance`], which starts whatever is due.
 //! One call to the coordinator and one write to the dead-letter queue run at a time, so acknowledgements that arrive
 //! meanwhile share the next write.
+//!
+//! Nothing notifies a leader that an empty group was reset or deleted, and a client that has unsubscribed keeps its
+//! session open. The stored state is therefore verified before a new member gets records, and by every write.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
@@ -20,10 +23,9 @@ use super::{Shares, add, read};
 use crate::partition::{Partition, Watcher};
 use crate::timers::{Expire, TimerKey};
 
-/// How long an unused share partition is kept. It is shorter than any session timeout, so a group cannot become empty
-/// and be reset while a frozen member's session keeps the old state loaded.
+/// How long an unused share partition is kept, and how often one that is used but writes nothing is verified.
 const IDLE_MS: u64 = 5_000;
-/// The error of a share partition that was dropped as idle. No member holds records of it.
+/// The error of a share partition that was dropped as idle or outdated. No member holds records of it.
 pub(crate) const IDLE: ErrorCode = ErrorCode::InvalidRecordState;
 /// The delay before a failed call to the coordinator or write to the dead-letter queue is repeated.
 const RETRY_MS: u64 = 250;
@@ -50,6 +52,10 @@ struct State {
     epoch: i32,
     /// Nothing is delivered before a new start offset is stored. A new leader would otherwise choose a later one.
     awaits_start: bool,
+    /// Nothing is delivered while a new member waits for the verification of the stored state.
+    awaits_verification: bool,
+    /// When the coordinator last had this leader's state.
+    verified_at: MonotonicMs,
     /// Why the share partition is no longer used.
     retired: Option<ErrorCode>,
     coordinator: Activity,
@@ -60,6 +66,8 @@ struct State {
     watchers: BTreeMap<u64, Arc<dyn Watcher>>,
     /// Whether records may have become available since the watchers were last woken.
     has_news: bool,
+    /// Whether a parked fetch does not watch the log, because it found no position.
+    has_blocked_watcher: bool,
     /// The members whose sessions fetch it.
     members: BTreeSet<Arc<str>>,
     /// Set when the last member has left.
@@ -97,6 +105,7 @@ impl Activity {
 /// Work to do without the lock.
 enum Task {
     Load,
+    Verify,
     Write(Version, ShareState),
     DeadLetters(Vec<DeadLetters>),
     Respond(Vec<AcknowledgeDone>, AcknowledgeResult),
@@ -142,7 +151,7 @@ impl ShareLeader {
         self.state.lock().records.as_ref().map(SharePartition::acquired_count)
     }
 
-    /// Why the share partition was retired, unless it was only idle.
+    /// Why the share partition was retired, unless it was only idle or outdated.
     pub(crate) fn failure(&self) -> Option<ErrorCode> {
         self.state.lock().retired.filter(|error| *error != IDLE)
     }
@@ -167,18 +176,22 @@ impl ShareLeader {
         self.advance(now);
     }
 
-    /// Records a fetch of `member`. Returns `None` while the state is loading or the window is full.
-    pub(crate) fn position(
-        &self,
-        now: Now,
-        member: &Arc<str>,
-        settings: &Settings,
-    ) -> Result<Option<Position>, ErrorCode> {
+    /// Records a fetch of `member`, and starts loading or verifying the state if that is due.
+    pub(super) fn record_fetch(self: &Arc<Self>, now: Now, member: &Arc<str>) {
         let mut state = self.state.lock();
-        if !state.members.contains(member) {
-            state.members.insert(Arc::clone(member));
-        }
+        let is_new = !state.members.contains(member) && state.members.insert(Arc::clone(member));
         (state.used_at, state.is_abandoned) = (now.monotonic, false);
+        state.awaits_verification |= is_new && state.records.is_some() && !state.awaits_start;
+        let is_due = is_new || state.is_verification_due();
+        drop(state);
+        if is_due {
+            self.advance(now);
+        }
+    }
+
+    /// Returns `None` while the state is loading or the window is full.
+    pub(crate) fn position(&self, settings: &Settings) -> Result<Option<Position>, ErrorCode> {
+        let state = self.state.lock();
         state.retired.map_or_else(|| Ok(state.position(settings)), Err)
     }
 
@@ -255,8 +268,7 @@ impl ShareLeader {
         let Some(shares) = self.shares.upgrade() else { return };
         let settings = shares.settings(&self.id.group).partition;
         let mut state = self.state.lock();
-        state.members.remove(member);
-        state.is_abandoned = state.members.is_empty();
+        state.is_abandoned |= state.members.remove(member) && state.members.is_empty();
         if let Some(records) = state.records.as_mut().filter(|_| releases_records) {
             let released_count = records.release_member(member, &settings);
             state.has_news |= 0 < released_count;
@@ -275,6 +287,7 @@ impl ShareLeader {
     ) -> bool {
         let mut state = self.state.lock();
         state.watchers.insert(id, watcher);
+        state.has_blocked_watcher |= seen.is_none();
         state.retired.is_some() || state.position(settings).map(|position| position.next_offset) != seen
     }
 
@@ -325,6 +338,10 @@ impl ShareLeader {
             let confirmed = state.unconfirmed.extract_if(.., |(version, _)| *version <= stored);
             return Some(Task::Respond(confirmed.map(|(_, done)| done).collect(), Ok(())));
         }
+        if state.coordinator.may_start(now) && state.is_verification_due() {
+            state.coordinator.is_running = true;
+            return Some(Task::Verify);
+        }
         if state.coordinator.may_start(now)
             && let Some((version, changes)) = records.changes()
         {
@@ -338,9 +355,9 @@ impl ShareLeader {
         }
         if std::mem::take(&mut state.has_news) && !state.watchers.is_empty() {
             let settings = shares.settings(&self.id.group);
-            if state.position(&settings.partition)?.next_offset
-                < read::readable_end(&self.partition, &settings)
-            {
+            let has_records = state.position(&settings.partition)?.next_offset
+                < read::readable_end(&self.partition, &settings);
+            if std::mem::take(&mut state.has_blocked_watcher) || has_records {
                 return state.wake();
             }
         }
@@ -356,9 +373,14 @@ impl ShareLeader {
                     .states
                     .call(now, self.id.clone(), request, move |now, result| leader.loaded(now, result));
             }
+            Task::Verify => {
+                shares.states.call(now, self.id.clone(), StateRequest::Summarize, move |now, result| {
+                    leader.verified(now, result);
+                });
+            }
             Task::Write(version, changes) => {
                 let done = move |now, result: StateResult| leader.written(now, result.map(|_| version));
-                shares.states.call(now, self.id.clone(), StateRequest::Write(changes), done);
+                shares.states.call(now, self.id.clone(), StateRequest::WriteAfterRead(changes), done);
             }
             Task::DeadLetters(letters) => {
                 shares.write_dead_letters(
@@ -393,13 +415,32 @@ impl ShareLeader {
             Ok((records, state_epoch, is_new)) => {
                 let mut state = self.state.lock();
                 (state.records, state.epoch) = (Some(records), state_epoch);
-                (state.awaits_start, state.has_news) = (is_new, true);
+                (state.awaits_start, state.has_news, state.verified_at) = (is_new, true, now.monotonic);
                 state.coordinator.end(now, false);
                 drop(state);
                 self.advance(now);
             }
             Err(error) => self.failed(now, error),
         }
+    }
+
+    fn verified(self: &Arc<Self>, now: Now, result: StateResult) {
+        let stored = match result {
+            Ok(stored) => stored,
+            Err(error) => return self.failed(now, error),
+        };
+        let mut state = self.state.lock();
+        state.coordinator.end(now, false);
+        state.verified_at = now.monotonic;
+        state.has_news |= std::mem::take(&mut state.awaits_verification);
+        if (stored.state_epoch, stored.leader_epoch) != (state.epoch, self.leader_epoch.get())
+            || stored.start_offset == NO_START_OFFSET
+        {
+            drop(state);
+            return self.retire(now, IDLE);
+        }
+        drop(state);
+        self.advance(now);
     }
 
     fn written(self: &Arc<Self>, now: Now, result: Result<Version, ErrorCode>) {
@@ -410,6 +451,7 @@ impl ShareLeader {
         let mut state = self.state.lock();
         state.coordinator.end(now, false);
         state.has_news |= std::mem::take(&mut state.awaits_start);
+        state.verified_at = now.monotonic;
         if let Some(records) = &mut state.records {
             records.mark_stored(version);
         }
@@ -436,11 +478,14 @@ impl ShareLeader {
                 done(result.clone());
             }
         }
-        if let Some(error) = permanent {
-            return self.retire(now, error);
+        let (group, topic, partition) = (&*self.id.group, &*self.partition.topic, self.id.index);
+        if let Some(client_error) = permanent {
+            if is_loaded {
+                tracing::info!(group, topic, partition, %error, "dropped a share partition whose state was reset, deleted or taken over");
+            }
+            return self.retire(now, client_error);
         } else if is_first {
-            let (group, topic, partition) = (&*self.id.group, &*self.partition.topic, self.id.index);
-            let action = if is_loaded { "write" } else { "read" };
+            let action = if is_loaded { "update" } else { "read" };
             tracing::warn!(group, topic, partition, %error, "cannot {action} the state of a share partition; will retry");
         }
         self.advance(now);
@@ -487,13 +532,18 @@ impl ShareLeader {
 
 impl State {
     fn position(&self, settings: &Settings) -> Option<Position> {
-        let records = self.records.as_ref().filter(|_| !self.awaits_start)?;
+        let records = self.records.as_ref().filter(|_| !self.awaits_start && !self.awaits_verification)?;
         let next_offset = records.next_offset(settings)?;
         Some(Position {
             next_offset,
             window_end: records.end_offset(),
             bytes_per_record: self.bytes_per_record,
         })
+    }
+
+    fn is_verification_due(&self) -> bool {
+        let is_old = self.verified_at.plus_ms(IDLE_MS) <= self.used_at;
+        self.records.is_some() && !self.awaits_start && (self.awaits_verification || is_old)
     }
 
     fn fail_unconfirmed(&mut self, error: ErrorCode) -> Option<Task> {

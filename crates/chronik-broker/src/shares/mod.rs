@@ -112,19 +112,21 @@ impl Shares {
         led.map(|()| leader)
     }
 
-    /// Returns a share partition, and starts loading it if necessary.
+    /// Returns a share partition for a fetch of `member`, and starts loading it if necessary.
     pub(crate) fn open(
         self: &Arc<Self>,
         now: Now,
         id: &SharePartitionId,
+        member: &Arc<str>,
     ) -> Result<Arc<ShareLeader>, ErrorCode> {
         if let Some(leader) = self.loaded(now, id)? {
+            leader.record_fetch(now, member);
             return Ok(leader);
         }
         let partition = self.partitions.partition_by_id(id.topic_id, id.index)?;
         let create = || ShareLeader::new(now, self, id.clone(), partition);
         let leader = Arc::clone(self.leaders.write().entry(id.clone()).or_insert_with(create));
-        leader.advance(now);
+        leader.record_fetch(now, member);
         Ok(leader)
     }
 

@@ -94,7 +94,7 @@ pub(crate) fn fetch(
     let partition = leader.partition();
     for _ in 0..ROUNDS_MAX {
         let end = readable_end(partition, settings);
-        let position = leader.position(now, budget.demand.member, &settings.partition)?;
+        let position = leader.position(&settings.partition)?;
         let nothing =
             Fetched { seen: (position.map(|position| position.next_offset), end), ..Fetched::default() };
         let Some(position) = position.filter(|position| position.next_offset < end) else {
@@ -125,6 +125,8 @@ pub(crate) fn fetch(
         if !acquired.is_empty() {
             let records = read.take_parts(&acquired);
             return Ok(Fetched { acquired, records, ..Fetched::default() });
+        } else if 0 < budget.used_bytes {
+            break;
         }
     }
     Ok(Fetched { has_more: true, ..Fetched::default() })

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
 use chronik_share::SharePartitionId;
-use chronik_types::{ErrorCode, Now};
+use chronik_types::{ErrorCode, Now, TopicId};
 
 use super::Shares;
 use crate::connection::{Connection, Parked};
@@ -17,7 +17,9 @@ pub(crate) const OPEN_EPOCH: i32 = 0;
 /// The session epoch that closes a session.
 pub(crate) const CLOSE_EPOCH: i32 = -1;
 /// The maximum number of partitions in all sessions of a broker, such as 100 in each of 2,000 sessions.
-const SESSION_PARTITIONS_MAX: usize = 200_000;
+const ALL_PARTITIONS_MAX: usize = 200_000;
+/// The maximum number of partitions in one session, so that it leaves room for the others.
+const SESSION_PARTITIONS_MAX: usize = 50_000;
 
 /// A member of a share group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -39,6 +41,8 @@ struct Session {
     /// The epoch of the next request.
     epoch: i32,
     partitions: BTreeSet<TopicPartition>,
+    /// The position of the partition that the next fetch reads first.
+    turn: usize,
 }
 
 impl Session {
@@ -101,6 +105,7 @@ impl Shares {
             connection: Arc::downgrade(connection),
             epoch: OPEN_EPOCH,
             partitions: BTreeSet::new(),
+            turn: 0,
         };
         sessions.by_member.insert(key.clone(), session);
         drop(sessions);
@@ -114,13 +119,15 @@ impl Shares {
         Ok(())
     }
 
-    /// Checks a request's epoch, and adds and then removes partitions. Returns the session's id and partitions.
+    /// Checks a request's epoch, and adds and then removes partitions. Returns the session's id and, if the request
+    /// `acquires`, its partitions. Each such request starts at another one, so that a busy one does not starve the rest.
     pub(crate) fn continue_session(
         &self,
         now: Now,
         key: &MemberKey,
         epoch: i32,
         (added, forgotten): (&[TopicPartition], &[TopicPartition]),
+        acquires: bool,
     ) -> Result<(u64, Vec<TopicPartition>), ErrorCode> {
         let mut sessions = self.sessions.lock();
         let Sessions { by_member, partition_count } = &mut *sessions;
@@ -131,7 +138,9 @@ impl Shares {
             return Err(ErrorCode::InvalidShareSessionEpoch);
         }
         let new_count = added.iter().filter(|partition| !session.partitions.contains(partition)).count();
-        if SESSION_PARTITIONS_MAX < *partition_count + new_count {
+        if ALL_PARTITIONS_MAX < *partition_count + new_count
+            || SESSION_PARTITIONS_MAX < session.partitions.len() + new_count
+        {
             drop(sessions);
             self.close_session(now, key);
             return Err(ErrorCode::ShareSessionLimitReached);
@@ -142,7 +151,13 @@ impl Shares {
         let removed: Vec<_> =
             forgotten.iter().filter(|partition| session.partitions.remove(partition)).collect();
         *partition_count += session.partitions.len();
-        let continued = (session.id, session.partitions.iter().copied().collect());
+        let mut partitions = Vec::new();
+        if acquires && !session.partitions.is_empty() {
+            partitions.extend(&session.partitions);
+            partitions.rotate_left(session.turn % session.partitions.len());
+            session.turn = session.turn.wrapping_add(1);
+        }
+        let continued = (session.id, partitions);
         drop(sessions);
         for partition in removed {
             // The member may still acknowledge the records that it holds.
@@ -169,11 +184,12 @@ impl Shares {
         let Some(session) = is_meant.then(|| sessions.remove(key)).flatten() else { return };
         drop(sessions);
         session.leave_connection();
-        for partition in session.partitions {
-            let leader = self.leaders.read().get(&key.partition(partition)).cloned();
-            if let Some(leader) = leader {
-                leader.leave(now, &key.member, true);
-            }
+        // The member may also hold records of partitions that the session has forgotten.
+        let group = key.partition((TopicId::ZERO, i32::MIN))..=key.partition((TopicId(u128::MAX), i32::MAX));
+        let leaders: Vec<_> =
+            self.leaders.read().range(group).map(|(_, leader)| Arc::clone(leader)).collect();
+        for leader in leaders {
+            leader.leave(now, &key.member, true);
         }
     }
 }

@@ -86,20 +86,30 @@ pub(super) fn call_offset_apis(fixture: &Fixture) -> Vec<(ApiKey, ErrorCode)> {
 fn broker_with(config: BrokerConfig, batch_count: usize) -> (Fixture, TopicId) {
     let fixture = Fixture::with_config(config);
     change(&fixture, vec![SetFormatVersion::new(6).into()]);
-    fixture.create_topic("t", 1, &[]);
+    let topic_id = add_topic(&fixture, "t", batch_count);
+    (fixture, topic_id)
+}
+
+fn add_topic(fixture: &Fixture, name: &str, batch_count: usize) -> TopicId {
+    fixture.create_topic(name, 1, &[]);
     for _ in 0..batch_count {
-        fixture.append("t", 0, &[1, 1], BatchOptions::default());
+        fixture.append(name, 0, &[1, 1], BatchOptions::default());
     }
-    let topic_id = fixture.image().topic("t").unwrap().id;
-    let initialize = StateRequest::Initialize { state_epoch: 1, start_offset: 0 };
+    let topic_id = fixture.image().topic(name).unwrap().id;
+    change_state(fixture, topic_id, StateRequest::Initialize { state_epoch: 1, start_offset: 0 });
+    topic_id
+}
+
+/// Changes the state of a topic's partition, as the group coordinator would.
+fn change_state(fixture: &Fixture, topic_id: TopicId, request: StateRequest) {
+    let (sender, results) = std::sync::mpsc::channel();
     let now = fixture.broker.cluster.clock.now();
     fixture
         .broker
         .share_states
-        .call(now, partition_id(topic_id), initialize, |_, result| assert!(result.is_ok(), "{result:?}"));
+        .call(now, partition_id(topic_id), request, move |_, result| sender.send(result).unwrap());
     (0..5).for_each(|_| fixture.advance(100));
-    assert_eq!(fixture.broker.share_states.summaries().len(), 1);
-    (fixture, topic_id)
+    results.try_recv().unwrap().unwrap();
 }
 
 fn fetch(topic_id: TopicId, member: &str, epoch: i32, acknowledged: &[(i64, i64, i8)]) -> ShareFetchRequest {
@@ -181,12 +191,108 @@ fn a_session_with_too_many_partitions_is_refused_and_others_continue() {
     let (fixture, topic_id) = broker_with(BrokerConfig::default(), 1);
     let mut greedy = ShareFetchRequest { max_records: 0, ..fetch(topic_id, "greedy", 0, &[]) };
     let mut errors = Vec::new();
-    for epoch in 0..11 {
-        let partition = |at| FetchPartition { partition_index: epoch * 20_000 + at, ..Default::default() };
+    for epoch in 0..6 {
+        let partition = |at| FetchPartition { partition_index: epoch * 10_000 + at, ..Default::default() };
         (greedy.share_session_epoch, greedy.topics[0].partitions) =
-            (epoch, (0..20_000).map(partition).collect());
+            (epoch, (0..10_000).map(partition).collect());
         errors.push(code(fixture.call::<_, ShareFetchResponse>(2, &greedy).error_code));
     }
-    assert_eq!(errors[9..], [ErrorCode::None, ErrorCode::ShareSessionLimitReached]);
+    assert_eq!(errors[4..], [ErrorCode::None, ErrorCode::ShareSessionLimitReached]);
     assert_eq!(delivered(&fixture.call(2, &fetch(topic_id, "a", 0, &[]))).0, [(0, 1)]);
+}
+
+/// A client that has unsubscribed keeps its session, and with it the leader's state.
+#[test]
+fn a_group_that_is_created_again_gets_all_records_although_an_old_session_is_open() {
+    for is_same_member in [false, true] {
+        let (fixture, topic_id) = broker_with(BrokerConfig::default(), 1);
+        delivered(&fixture.call(2, &fetch(topic_id, "a", 0, &[])));
+        delivered(&fixture.call(2, &fetch(topic_id, "a", 1, &[(0, 1, ACCEPT)])));
+        change_state(&fixture, topic_id, StateRequest::Delete);
+        change_state(&fixture, topic_id, StateRequest::Initialize { state_epoch: 1, start_offset: 0 });
+        fixture.append("t", 0, &[1, 1], BatchOptions::default());
+        let (member, mut epoch) = if is_same_member { ("a", 2) } else { ("b", 0) };
+        if is_same_member {
+            assert_eq!(delivered(&fixture.call(2, &fetch(topic_id, "a", 2, &[]))).0, [(2, 3)]);
+            let accept = ShareFetchRequest { max_records: 0, ..fetch(topic_id, "a", 3, &[(2, 3, ACCEPT)]) };
+            let refused: ShareFetchResponse = fixture.call(2, &accept);
+            assert_eq!(
+                code(refused.responses[0].partitions[0].acknowledge_error_code),
+                ErrorCode::NotLeaderOrFollower
+            );
+            epoch = 4;
+        }
+        let all = (epoch..epoch + 2)
+            .flat_map(|epoch| delivered(&fixture.call(2, &fetch(topic_id, member, epoch, &[]))).0);
+        assert_eq!(all.collect::<Vec<_>>(), [(0, 3)]);
+    }
+}
+
+#[test]
+fn a_member_that_keeps_fetching_nothing_notices_a_reset() {
+    let (fixture, topic_id) = broker_with(BrokerConfig::default(), 1);
+    delivered(&fixture.call(2, &fetch(topic_id, "a", 0, &[])));
+    delivered(&fixture.call(2, &fetch(topic_id, "a", 1, &[(0, 1, ACCEPT)])));
+    change_state(&fixture, topic_id, StateRequest::Initialize { state_epoch: 2, start_offset: 1 });
+    let all = (2..10).flat_map(|epoch| {
+        fixture.advance(1_000);
+        delivered(&fixture.call(2, &fetch(topic_id, "a", epoch, &[]))).0
+    });
+    assert_eq!(all.collect::<Vec<_>>(), [(1, 1)]);
+}
+
+/// A member of `g` that fetches partition 0 of two topics.
+struct TwoTopics {
+    fixture: Fixture,
+    topic_ids: [TopicId; 2],
+}
+
+impl TwoTopics {
+    fn new(batch_count: usize) -> Self {
+        let (fixture, first) = broker_with(BrokerConfig::default(), batch_count);
+        Self { topic_ids: [first, add_topic(&fixture, "u", batch_count)], fixture }
+    }
+
+    /// Returns the topics that have records.
+    fn fetch(&self, epoch: i32, max_records: i32) -> Vec<TopicId> {
+        let mut request = ShareFetchRequest { max_records, ..fetch(self.topic_ids[0], "a", epoch, &[]) };
+        request.topics.extend(fetch(self.topic_ids[1], "a", epoch, &[]).topics);
+        let topics = self.fixture.call::<_, ShareFetchResponse>(2, &request).responses.into_iter();
+        topics
+            .filter(|topic| !topic.partitions[0].acquired_records.is_empty())
+            .map(|topic| topic.topic_id)
+            .collect()
+    }
+}
+
+#[test]
+fn partitions_take_turns_although_every_second_request_only_acknowledges() {
+    let member = TwoTopics::new(10);
+    let served: Vec<_> =
+        (0..4).flat_map(|epoch| member.fetch(epoch, if epoch % 2 == 0 { 2 } else { 0 })).collect();
+    assert!(served.len() == 2 && served[0] != served[1], "{served:?}");
+}
+
+/// Case 35.
+#[test]
+fn records_that_keep_failing_are_delivered_without_those_of_other_partitions() {
+    let member = TwoTopics::new(1);
+    let crash = |_| {
+        let topic_count = member.fetch(0, 100).len();
+        member.fetch(-1, 0);
+        topic_count
+    };
+    assert_eq!((0..5).map(crash).collect::<Vec<_>>(), [2, 2, 2, 1, 1]);
+}
+
+/// Case 36.
+#[test]
+fn closing_a_session_releases_the_records_of_a_forgotten_partition() {
+    let (fixture, topic_id) = broker_with(BrokerConfig::default(), 1);
+    delivered(&fixture.call(2, &fetch(topic_id, "a", 0, &[])));
+    let forgotten_topics_data =
+        vec![m::share_fetch_request::ForgottenTopic { topic_id, partitions: vec![0] }];
+    delivered(&fixture.call(2, &ShareFetchRequest { forgotten_topics_data, ..fetch(topic_id, "a", 1, &[]) }));
+    delivered(&fixture.call(2, &fetch(topic_id, "a", -1, &[])));
+    assert_eq!(delivered(&fixture.call(2, &fetch(topic_id, "b", 0, &[]))).0, [(0, 1)]);
 }

@@ -74,7 +74,9 @@ impl ShareCoordinator {
         let epochs = match request {
             StateRequest::Initialize { state_epoch: epoch, .. }
             | StateRequest::Read { leader_epoch: epoch } => [*epoch; 2],
-            StateRequest::Write(state) => [state.state_epoch, state.leader_epoch],
+            StateRequest::Write(state) | StateRequest::WriteAfterRead(state) => {
+                [state.state_epoch, state.leader_epoch]
+            }
             StateRequest::Delete | StateRequest::Summarize => [0; 2],
         };
         if id.index < 0 || epochs.iter().any(|epoch| *epoch < 0) {
@@ -108,9 +110,11 @@ impl ShareCoordinator {
                 let claim = ShareState { leader_epoch, ..stored.state.summary() };
                 (stored.state.leader_epoch < leader_epoch).then(|| self.update(now, stored, claim))
             }
-            StateRequest::Write(state) => {
+            StateRequest::Write(state) | StateRequest::WriteAfterRead(state) => {
                 let stored = check_leader(state.leader_epoch)?;
-                if state.state_epoch < stored.state.state_epoch {
+                let is_unread = matches!(request, StateRequest::WriteAfterRead(_))
+                    && stored.state.leader_epoch < state.leader_epoch;
+                if state.state_epoch < stored.state.state_epoch || is_unread {
                     return Err(ErrorCode::FencedStateEpoch);
                 } else if STATE_BATCHES_MAX < stored.state.batches.len() + state.batches.len() {
                     return Err(ErrorCode::InvalidRequest);

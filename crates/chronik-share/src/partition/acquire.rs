@@ -26,6 +26,8 @@ pub struct Demand<'a> {
     pub max_records: i64,
     /// Whether `max_records` may be exceeded up to the end of a batch.
     pub completes_batches: bool,
+    /// Whether its response has no records of other partitions yet.
+    pub is_first: bool,
 }
 
 /// Offsets that a member has acquired.
@@ -37,6 +39,13 @@ pub struct Acquired {
     pub last: i64,
     /// The number of this delivery, from 1.
     pub delivery_count: i16,
+}
+
+impl Acquired {
+    /// Whether the records have failed so often that a response must have no others.
+    pub fn is_isolated(&self, settings: &Settings) -> bool {
+        isolated_count(1, self.delivery_count - 1, settings).is_some()
+    }
 }
 
 impl SharePartition {
@@ -92,7 +101,7 @@ impl SharePartition {
                 continue;
             }
             let isolated = isolated_count(last - first + 1, delivery_count, settings);
-            if remaining <= 0 || isolated.is_some() && !acquired.is_empty() {
+            if remaining <= 0 || isolated.is_some() && !(demand.is_first && acquired.is_empty()) {
                 break;
             }
             let wanted = first.saturating_add(remaining - 1);

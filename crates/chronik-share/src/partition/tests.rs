@@ -34,7 +34,7 @@ impl Leader {
 
     fn acquire(&mut self, member: &str, max_records: i64, completes_batches: bool) -> Vec<(i64, i64, i16)> {
         let Some(from) = self.partition.next_offset(&self.settings) else { return Vec::new() };
-        let demand = Demand { member: &member.into(), max_records, completes_batches };
+        let demand = Demand { member: &member.into(), max_records, completes_batches, is_first: true };
         let acquired = self.partition.acquire(self.now, demand, (from, &self.log), &self.settings);
         acquired.iter().map(|it| (it.first, it.last, it.delivery_count)).collect()
     }

@@ -37,7 +37,7 @@ pub(super) struct ShareFetch;
 struct Plan {
     member: MemberKey,
     session_id: u64,
-    /// Each request starts at another partition, so that a busy one does not starve the rest.
+    /// In the order in which they are read.
     partitions: Vec<TopicPartition>,
     max_records: i64,
     completes_batches: bool,
@@ -144,15 +144,12 @@ fn plan(
     let forgotten = request.forgotten_topics_data.iter();
     let forgotten: Vec<_> =
         forgotten.flat_map(|topic| topic.partitions.iter().map(|index| (topic.topic_id, *index))).collect();
-    let (session_id, mut partitions) = broker
+    let acquires = 0 < request.max_records && 0 < request.max_bytes;
+    let (session_id, partitions) = broker
         .shares
-        .continue_session(context.now, &member, epoch, (named, &forgotten))
+        .continue_session(context.now, &member, epoch, (named, &forgotten), acquires)
         .map_err(session_error)?;
-    if request.max_records <= 0 || request.max_bytes <= 0 {
-        partitions.clear();
-    }
-    let first = usize::try_from(epoch).unwrap_or(0).checked_rem(partitions.len()).unwrap_or(0);
-    partitions.rotate_left(first);
+
     let max_bytes =
         request.max_bytes.min(broker.cluster.config.fetch_max_bytes).min(broker.quotas.amount_max(context));
     let unsigned = |value: i32| u64::try_from(value).unwrap_or(0);
@@ -190,18 +187,19 @@ fn read_and_respond(broker: &Arc<Broker>, mut context: RequestContext, plan: Pla
             .failed
             .get(&partition)
             .map_or_else(|| check_topic(broker, &permissions, partition), |error| Err(*error));
-        match checked.and_then(|()| broker.shares.open(now, &plan.member.partition(partition))) {
+        match checked
+            .and_then(|()| broker.shares.open(now, &plan.member.partition(partition), &plan.member.member))
+        {
             Ok(leader) => leaders.push((partition, leader)),
             Err(error) => drop(results.insert(partition, Err(error))),
         }
     }
     drop(permissions);
     let may_wait = now.monotonic < plan.deadline && !broker.cluster.is_stopping();
-    let too_few = (may_wait && 1 < plan.min_bytes)
-        .then(|| below_min_bytes(&context, &plan, &settings, &leaders))
-        .flatten();
+    let too_few =
+        (may_wait && 1 < plan.min_bytes).then(|| below_min_bytes(&plan, &settings, &leaders)).flatten();
     let awaited =
-        too_few.unwrap_or_else(|| acquire(broker, &context, &plan, &settings, leaders, &mut results));
+        too_few.unwrap_or_else(|| (acquire(broker, &context, &plan, &settings, leaders, &mut results), 1));
     // As in Fetch, only a wrong leader ends the wait. Other errors would make the client spin.
     let is_urgent =
         |result: &Result<Fetched, ErrorCode>| matches!(result, Ok(_) | Err(ErrorCode::NotLeaderOrFollower));
@@ -212,26 +210,22 @@ fn read_and_respond(broker: &Arc<Broker>, mut context: RequestContext, plan: Pla
     }
 }
 
-/// Returns all partitions if together they have fewer than `MinBytes` to deliver.
+/// Returns all partitions if together they have fewer than `MinBytes` to deliver, and how many are missing.
 fn below_min_bytes(
-    context: &RequestContext,
     plan: &Plan,
     settings: &ShareSettings,
     leaders: &[(TopicPartition, Arc<ShareLeader>)],
-) -> Option<Vec<Awaited>> {
+) -> Option<(Vec<Awaited>, u64)> {
     let (mut awaited, mut bytes) = (Vec::new(), 0);
     for (_, leader) in leaders {
         let end = read::readable_end(leader.partition(), settings);
-        let next_offset = leader
-            .position(context.now, &plan.member.member, &settings.partition)
-            .ok()?
-            .map(|it| it.next_offset);
+        let next_offset = leader.position(&settings.partition).ok()?.map(|it| it.next_offset);
         bytes += next_offset
             .filter(|from| *from < end)
             .map_or(0, |from| read::available_bytes(leader, from, end, plan.min_bytes));
         awaited.push((Arc::clone(leader), (next_offset, end)));
     }
-    (bytes < plan.min_bytes).then_some(awaited)
+    (bytes < plan.min_bytes).then_some((awaited, plan.min_bytes.saturating_sub(bytes)))
 }
 
 /// Acquires records within the request's limits. Returns the partitions that had none.
@@ -247,6 +241,7 @@ fn acquire(
         member: &plan.member.member,
         max_records: plan.max_records,
         completes_batches: plan.completes_batches,
+        is_first: true,
     };
     let mut budget =
         Budget { demand, max_bytes: plan.max_bytes, used_bytes: 0, memory: &broker.record_memory };
@@ -266,6 +261,10 @@ fn acquire(
                 let len_bytes = fetched.iter().flat_map(|it| &it.records).map(ResponsePart::len_bytes).sum();
                 leader.partition().traffic.fetched(fetched.is_some(), len_bytes);
                 budget.used_bytes += len_bytes;
+                budget.demand.is_first = budget.used_bytes == 0;
+                if fetched.iter().flat_map(|it| &it.acquired).any(|it| it.is_isolated(&settings.partition)) {
+                    budget.demand.max_records = 0;
+                }
                 budget.demand.max_records -=
                     fetched.iter().flat_map(|it| &it.acquired).map(|it| it.last - it.first + 1).sum::<i64>();
                 results.insert(partition, result);

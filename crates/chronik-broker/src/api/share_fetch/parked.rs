@@ -1,6 +1,7 @@
 //! Parks a share fetch until a log has new records, or a share partition has records available again.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use chronik_types::Now;
 
@@ -31,15 +32,22 @@ impl Drop for Watch {
     }
 }
 
-struct ParkedFetch(Arc<Waiting<(RequestContext, Plan, Watch)>>);
+struct ParkedFetch {
+    waiting: Arc<Waiting<(RequestContext, Plan, Watch)>>,
+    /// The bytes that must still arrive.
+    missing_bytes: AtomicU64,
+}
 
 impl Watcher for ParkedFetch {
-    fn arrived(&self, _bytes: u64) -> bool {
-        true
+    fn arrived(&self, bytes: u64) -> bool {
+        let before = self
+            .missing_bytes
+            .fetch_update(Ordering::AcqRel, Ordering::Acquire, |missing| Some(missing.saturating_sub(bytes)));
+        before.is_ok_and(|missing| missing <= bytes)
     }
 
     fn wake(self: Arc<Self>, now: Now) {
-        self.0.end(now);
+        self.waiting.end(now);
     }
 }
 
@@ -49,7 +57,7 @@ pub(super) fn park(
     context: RequestContext,
     plan: Plan,
     settings: &ShareSettings,
-    awaited: Vec<Awaited>,
+    (awaited, missing_bytes): (Vec<Awaited>, u64),
 ) {
     let (now, deadline, connection) = (context.now, plan.deadline, Arc::clone(&context.connection));
     let isolation =
@@ -67,17 +75,20 @@ pub(super) fn park(
         Arc::clone(&context.connection).defer(move || read_and_respond(&broker, context, plan));
     };
     let waiting = Waiting::new(&broker.cluster, Some(&connection), pending, resume);
-    let watcher: Arc<dyn Watcher> = Arc::new(ParkedFetch(Arc::clone(&waiting)));
+    let watcher: Arc<dyn Watcher> =
+        Arc::new(ParkedFetch { waiting: Arc::clone(&waiting), missing_bytes: missing_bytes.into() });
     // The request's lock keeps another thread from completing the fetch while it is only partly registered.
     let has_missed_changes = waiting.with_request(|(.., watch)| {
         let mut has_changed = watch.subscriber.watch(watch.id, Arc::clone(&watcher));
         for ((leader, (next_offset, end)), slot) in awaited.into_iter().zip(0..) {
             let partition = leader.partition();
-            watch.subscriptions.push(Subscription::new(partition, &watch.subscriber, slot));
+
             has_changed |= leader.watch(watch.id, Arc::clone(&watcher), next_offset, &settings.partition);
             // New records are of no use while the state is loading or the window is full.
-            has_changed |= next_offset.is_some() && readable_end(partition, settings) != end
-                || partition.check_leader().is_err();
+            if next_offset.is_some() {
+                watch.subscriptions.push(Subscription::new(partition, &watch.subscriber, slot));
+                has_changed |= readable_end(partition, settings) != end || partition.check_leader().is_err();
+            }
             watch.leaders.push(leader);
         }
         has_changed

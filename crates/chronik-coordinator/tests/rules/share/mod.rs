@@ -23,7 +23,9 @@ const T0: TopicId = TopicId(1);
 
 /// The catalog's version, and its topics.
 #[derive(Default)]
-struct TestCatalog(RwLock<(u64, BTreeMap<String, (TopicId, i32)>)>);
+struct TestCatalog(RwLock<(u64, TopicsByName)>);
+
+type TopicsByName = BTreeMap<String, (TopicId, i32)>;
 
 impl TestCatalog {
     /// A cluster that has `t0` with two partitions.

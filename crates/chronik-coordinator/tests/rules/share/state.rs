@@ -42,9 +42,9 @@ fn write(leader_epoch: i32, start_offset: i64, acknowledged: &[i64]) -> StateReq
 impl Shard {
     /// Both partitions are initialized in state epoch 1.
     fn new() -> Self {
-        let (catalog, shared) = TestCatalog::new();
+        let (catalog, topics) = TestCatalog::new();
         let config =
-            ShareCoordinatorConfig { updates_per_snapshot: 3, catalog: shared, ..Default::default() };
+            ShareCoordinatorConfig { updates_per_snapshot: 3, catalog: topics, ..Default::default() };
         let coordinator = ShareCoordinator::new(config.clone(), 0);
         let (log, appended, responses) = Default::default();
         let mut shard = Self {
