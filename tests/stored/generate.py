@@ -1,7 +1,7 @@
 """Generates the fixtures of one storage format: archives of a chronik-server's data, and tables of their contents.
 
     export PYTHONPATH=tests/lib
-    .cache/venv/tests/bin/python tests/stored/generate.py CHRONIK-SERVER tests/stored/format-5
+    .cache/venv/tests/bin/python tests/stored/generate.py CHRONIK-SERVER tests/stored/format-6
 
 Run it once per format, with the first release that writes the format, and add a row to the manual's table of formats
 ("Upgrades"). Never change the directories of earlier formats.
@@ -26,12 +26,14 @@ import tempfile
 import time
 from pathlib import Path
 
+import streams_client
 from batch_client import CODECS, Client, Record, encode
 from group_client import Member, set_group_config
 from kafka import KafkaConsumer, OffsetAndMetadata, TopicPartition
 from kafka.admin import ConfigResourceType, KafkaAdminClient, NewTopic, UserScramCredentialUpsertion
 from kafka.record import MemoryRecords
 from ports import free_ports
+from share_client import ACCEPT, REJECT, RELEASE, ShareMember
 from stored_contents import read, write_file
 
 import wire
@@ -41,15 +43,21 @@ from daemon import Chronik
 
 # The consumer group whose member stays, and the heartbeat interval in its group config.
 LIVE_GROUP, LIVE_HEARTBEAT_MS = "live", 6_000
-# Its member sends no heartbeats, and must outlast a test run.
+# The share group, its topic, and the offsets of the records that it has released.
+SHARE_GROUP, SHARE_TOPIC, RELEASED_OFFSETS = "sharers", "queue", (2, 5)
+STREAMS_GROUP = "streamers"
+# The members of the consumer group and the streams group send no heartbeats, and must outlast a test run.
 LONG_SESSIONS = {
     "CHRONIK_GROUP_CONSUMER_SESSION_TIMEOUT_MS": "3600000",
     "CHRONIK_GROUP_CONSUMER_MAX_SESSION_TIMEOUT_MS": "86400000",
+    "CHRONIK_GROUP_STREAMS_SESSION_TIMEOUT_MS": "3600000",
+    "CHRONIK_GROUP_STREAMS_MAX_SESSION_TIMEOUT_MS": "86400000",
 }
 SETTINGS = LONG_SESSIONS | {
     # The timestamps are older than the default retention of one week.
     "CHRONIK_LOG_RETENTION_MS": "-1",
     "CHRONIK_OFFSETS_TOPIC_NUM_PARTITIONS": "3",
+    "CHRONIK_SHARE_COORDINATOR_STATE_TOPIC_NUM_PARTITIONS": "3",
     "CHRONIK_LOG_CLEANER_BACKOFF_MS": "100",
     "CHRONIK_GROUP_INITIAL_REBALANCE_DELAY_MS": "0",
 }
@@ -106,10 +114,12 @@ class Populator:
         self.compacted()
         self.moved()
         # One group config is in the snapshot, and `consumer_group` puts another in the log.
-        self.group_config("consumer.session.timeout.ms", 2 * HOUR_MS)
+        self.group_config(LIVE_GROUP, "consumer.session.timeout.ms", 2 * HOUR_MS)
         self.metadata_snapshot()
         self.groups()
         self.consumer_group()
+        self.share_group()
+        self.streams_group()
         self.settings()
         self.users_and_quotas()
         self.deleted_topic()
@@ -232,18 +242,33 @@ class Populator:
         self.admin.delete_group_offsets("shortened", partitions[:1])
         self.admin.delete_groups(["deleted"])
 
-    def group_config(self, name: str, value: int) -> None:
-        """Set a config of the consumer group (since format 5)."""
-        code = set_group_config(self.client.bootstraps[0], LIVE_GROUP, name, str(value))
+    def group_config(self, group: str, name: str, value: int | str) -> None:
+        """Set a config of a group (since format 5)."""
+        code = set_group_config(self.client.bootstraps[0], group, name, str(value))
         expect(f"the error of setting {name}", code, 0)
 
     def consumer_group(self) -> None:
         """Leave a stable consumer group with one static member and its offsets (since format 5)."""
-        self.group_config("consumer.heartbeat.interval.ms", LIVE_HEARTBEAT_MS)
+        self.group_config(LIVE_GROUP, "consumer.heartbeat.interval.ms", LIVE_HEARTBEAT_MS)
         member = Member(self.client.bootstraps[0], LIVE_GROUP, "the-member")
         member.join("codecs", 2)
         for index in range(2):
             member.commit("codecs", index, 7 + index)
+
+    def share_group(self) -> None:
+        """Leave an empty share group with accepted, released and rejected records (since format 6)."""
+        self.topic(SHARE_TOPIC, errors_deadletterqueue_group_enable="false")
+        self.client.produce(SHARE_TOPIC, 0, encode(numbered_records(1, count=6)))
+        self.group_config(SHARE_GROUP, "share.auto.offset.reset", "earliest")
+        member = ShareMember(self.client, SHARE_GROUP, SHARE_TOPIC)
+        member.join()
+        expect("the delivery counts", member.fetch(6), dict.fromkeys(range(6), 1))
+        member.leave({0: ACCEPT, 1: ACCEPT, 3: REJECT, 4: ACCEPT} | dict.fromkeys(RELEASED_OFFSETS, RELEASE))
+
+    def streams_group(self) -> None:
+        """Leave a stable streams group with one member and a changelog topic (since format 6)."""
+        self.group_config(STREAMS_GROUP, "streams.initial.rebalance.delay.ms", 0)
+        streams_client.join(self.client.bootstraps[0], STREAMS_GROUP, "codecs")
 
     def settings(self) -> None:
         """Set configs of a topic, of one broker and of all brokers. Delete one topic config and one broker config."""
@@ -349,7 +374,7 @@ def main() -> int:
     """Generate both archives and their tables."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("binary", type=Path, help="the chronik-server that writes the data")
-    parser.add_argument("target", type=Path, help="a new directory, such as tests/stored/format-5")
+    parser.add_argument("target", type=Path, help="a new directory, such as tests/stored/format-6")
     options = parser.parse_args()
     options.target.mkdir(parents=True)
     generate_node(options.binary, options.target)

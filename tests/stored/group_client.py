@@ -22,24 +22,30 @@ NULL = wire.uvarint(0)
 Item = TypeVar("Item")
 
 
-def _request(address: str, key: int, version: int, body: bytes) -> wire.Reader:
-    """Send a request of a flexible version, and return its response after the header."""
+def flexible_request(address: str, key: int, version: int, body: bytes) -> wire.Reader:
+    """Like `request_on`, on a new connection."""
     with wire.Connection(address) as connection:
-        header = wire.i16(key) + wire.i16(version) + wire.i32(1) + wire.string("stored") + wire.NO_TAGS
-        connection.frame(header + body + wire.NO_TAGS)
-        reader = connection.receive()
+        return request_on(connection, key, version, body)
+
+
+def request_on(connection: wire.Connection, key: int, version: int, body: bytes) -> wire.Reader:
+    """Send a request of a flexible version, and return its response after the header."""
+    header = wire.i16(key) + wire.i16(version) + wire.i32(1) + wire.string("stored") + wire.NO_TAGS
+    connection.frame(header + body + wire.NO_TAGS)
+    reader = connection.receive()
     reader.i32()
     if key != wire.API_VERSIONS:
         reader.tagged()
     return reader
 
 
-def _string(reader: wire.Reader) -> str | None:
+def read_string(reader: wire.Reader) -> str | None:
+    """Read a nullable compact string."""
     data = reader.compact_bytes()
     return None if data is None else data.decode()
 
 
-def _structs(reader: wire.Reader, read: Callable[[], Item]) -> list[Item]:
+def read_structs(reader: wire.Reader, read: Callable[[], Item]) -> list[Item]:
     """Read an array of structs. `read` reads one without its tagged fields."""
     items = []
     for _ in range(reader.uvarint() - 1):
@@ -56,7 +62,7 @@ def _coordinator(address: str, group: str) -> str:
     return f"{reader.string()}:{reader.i32()}"
 
 
-def _on_coordinator(address: str, group: str, call: Callable[[str], tuple[int, Item]]) -> tuple[int, Item]:
+def on_coordinator(address: str, group: str, call: Callable[[str], tuple[int, Item]]) -> tuple[int, Item]:
     """Run `call`, which returns (error code, result), on a group's coordinator once it has loaded the group."""
     outcomes: list[tuple[int, Item]] = []
 
@@ -97,17 +103,17 @@ class Member:
             body += NULL + wire.compact_string("range") + wire.compact_array()
 
         def send(coordinator: str) -> tuple[int, wire.Reader]:
-            reader = _request(coordinator, CONSUMER_GROUP_HEARTBEAT, 1, body)
+            reader = flexible_request(coordinator, CONSUMER_GROUP_HEARTBEAT, 1, body)
             reader.i32()
             return reader.i16(), reader
 
-        code, reader = _on_coordinator(self.address, self.group, send)
-        message = _string(reader)
+        code, reader = on_coordinator(self.address, self.group, send)
+        message = read_string(reader)
         expect(f"the error of a heartbeat of {self.member_id} ({message})", code, 0)
-        _string(reader)
+        read_string(reader)
         self.epoch, self.interval_ms = reader.i32(), reader.i32()
         if reader.i8() >= 0:
-            self.assignment = dict(_structs(reader, lambda: (reader.take(UUID_BYTES), reader.compact_i32s())))
+            self.assignment = dict(read_structs(reader, lambda: (reader.take(UUID_BYTES), reader.compact_i32s())))
 
     def commit(self, topic: str, index: int, offset: int) -> None:
         """Commit an offset with the member's epoch."""
@@ -116,11 +122,11 @@ class Member:
         member = wire.i32(self.epoch) + wire.compact_string(self.member_id) + NULL
 
         def send(coordinator: str) -> tuple[int, None]:
-            reader = _request(coordinator, OFFSET_COMMIT, 9, wire.compact_string(self.group) + member + topics)
-            reader.i32(), reader.uvarint(), _string(reader), reader.uvarint(), reader.i32()
+            reader = flexible_request(coordinator, OFFSET_COMMIT, 9, wire.compact_string(self.group) + member + topics)
+            reader.i32(), reader.uvarint(), read_string(reader), reader.uvarint(), reader.i32()
             return reader.i16(), None
 
-        expect(f"the error of a commit by {self.member_id}", _on_coordinator(self.address, self.group, send)[0], 0)
+        expect(f"the error of a commit by {self.member_id}", on_coordinator(self.address, self.group, send)[0], 0)
 
 
 def describe_consumer_group(address: str, group: str) -> dict[str, Any] | None:
@@ -128,35 +134,42 @@ def describe_consumer_group(address: str, group: str) -> dict[str, Any] | None:
 
     def send(coordinator: str) -> tuple[int, wire.Reader]:
         body = wire.compact_array(wire.compact_string(group)) + wire.i8(0)
-        reader = _request(coordinator, CONSUMER_GROUP_DESCRIBE, 1, body)
+        reader = flexible_request(coordinator, CONSUMER_GROUP_DESCRIBE, 1, body)
         reader.i32(), reader.uvarint()
         return reader.i16(), reader
 
-    code, reader = _on_coordinator(address, group, send)
+    code, reader = on_coordinator(address, group, send)
     if code == GROUP_ID_NOT_FOUND:
         return None
     expect(f"the error of describing {group}", code, 0)
 
     def assignment() -> dict[str | None, list[int]]:
-        topics = _structs(reader, lambda: (reader.take(UUID_BYTES), _string(reader), reader.compact_i32s()))
+        topics = read_structs(reader, lambda: (reader.take(UUID_BYTES), read_string(reader), reader.compact_i32s()))
         reader.tagged()
         return {name: sorted(partitions) for _, name, partitions in topics}
 
     def member() -> dict[str, Any]:
-        found: dict[str, Any] = {"id": _string(reader), "instance": _string(reader), "rack": _string(reader)}
-        found |= {"epoch": reader.i32(), "client_id": _string(reader)}
+        found: dict[str, Any] = {
+            "id": read_string(reader),
+            "instance": read_string(reader),
+            "rack": read_string(reader),
+        }
+        found |= {"epoch": reader.i32(), "client_id": read_string(reader)}
         # The client's host depends on the machine.
-        _string(reader)
-        found |= {"topics": [_string(reader) for _ in range(reader.uvarint() - 1)], "regex": _string(reader) or None}
+        read_string(reader)
+        found |= {
+            "topics": [read_string(reader) for _ in range(reader.uvarint() - 1)],
+            "regex": read_string(reader) or None,
+        }
         return found | {"assignment": assignment(), "target": assignment(), "type": reader.i8()}
 
-    _string(reader), _string(reader)
+    read_string(reader), read_string(reader)
     return {
-        "state": _string(reader),
+        "state": read_string(reader),
         "epoch": reader.i32(),
         "target_epoch": reader.i32(),
-        "assignor": _string(reader),
-        "members": _structs(reader, member),
+        "assignor": read_string(reader),
+        "members": read_structs(reader, member),
     }
 
 
@@ -172,11 +185,11 @@ def set_group_config(address: str, group: str, name: str, value: str) -> int:
 
 def group_configs(address: str) -> dict[tuple[str, str], str | None]:
     """Return the configs that are set on any group, by group and name."""
-    listed = _request(address, LIST_CONFIG_RESOURCES, 1, wire.compact_array(wire.i8(GROUP_RESOURCE)))
+    listed = flexible_request(address, LIST_CONFIG_RESOURCES, 1, wire.compact_array(wire.i8(GROUP_RESOURCE)))
     listed.i32()
     expect("the error of listing the groups with configs", listed.i16(), 0)
     found = {}
-    for group, _ in _structs(listed, lambda: (str(_string(listed)), listed.i8())):
+    for group, _ in read_structs(listed, lambda: (str(read_string(listed)), listed.i8())):
         resource = wire.i8(GROUP_RESOURCE) + wire.string(group) + wire.i32(-1)
         with wire.Connection(address) as connection:
             reader = connection.request(DESCRIBE_CONFIGS, 1, wire.array(resource) + wire.i8(0))
@@ -191,12 +204,12 @@ def group_configs(address: str) -> dict[tuple[str, str], str | None]:
     return found
 
 
-def group_version(address: str) -> int:
-    """Return the finalized level of `group.version` as one node reports it."""
-    reader = _request(address, wire.API_VERSIONS, 3, wire.compact_string("stored") + wire.compact_string("1"))
+def feature_level(address: str, feature: str) -> int:
+    """Return the finalized level of a feature as one node reports it."""
+    reader = flexible_request(address, wire.API_VERSIONS, 3, wire.compact_string("stored") + wire.compact_string("1"))
     expect("the error of ApiVersions", reader.i16(), 0)
-    _structs(reader, lambda: reader.take(6))
+    read_structs(reader, lambda: reader.take(6))
     reader.i32()
     finalized = reader.tagged().get(FINALIZED_FEATURES_TAG, wire.Reader(NULL))
-    levels = _structs(finalized, lambda: (_string(finalized), finalized.i16(), finalized.i16()))
-    return next((level for name, level, _ in levels if name == "group.version"), 0)
+    levels = read_structs(finalized, lambda: (read_string(finalized), finalized.i16(), finalized.i16()))
+    return next((level for name, level, _ in levels if name == feature), 0)

@@ -16,6 +16,8 @@ from group_client import CONSUMER_GROUP_DESCRIBE, describe_consumer_group, group
 from kafka import TopicPartition
 from kafka.admin import ConfigResource, ConfigResourceType, KafkaAdminClient
 from kafka.errors import CoordinatorLoadInProgressError, CoordinatorNotAvailableError, NotCoordinatorError
+from share_client import share_group_lags
+from streams_client import describe_streams_group
 
 import wire
 from cluster import retried
@@ -58,7 +60,13 @@ def _read(bootstrap: str) -> Contents:
             if has_consumer_groups:
                 for (group, name), setting in sorted(group_configs(first).items()):
                     found[f"config of group {group}: {name}"] = setting
-            for group in sorted(group["group_id"] for group in admin.list_groups()):
+            for group, protocol in sorted((group["group_id"], group["protocol_type"]) for group in admin.list_groups()):
+                if protocol == "share":
+                    found[f"lag of share group {group}"] = share_group_lags(first, group)
+                    continue
+                if protocol == "streams":
+                    found[f"streams group {group}"] = describe_streams_group(first, group)
+                    continue
                 described = describe_consumer_group(first, group) if has_consumer_groups else None
                 found[f"group {group}"] = described or _group_state(admin, group)
                 for partition, committed in sorted(admin.list_group_offsets(group)[group].items()):

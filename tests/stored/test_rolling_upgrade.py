@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 from batch_client import Client, Record, encode
-from group_client import Member, group_version, set_group_config
+from group_client import Member, feature_level, set_group_config
 
 import wire
 from checks import expect
@@ -176,13 +176,17 @@ def test_consumer_groups_wait_for_the_last_node_so_that_others_can_roll_back(old
         upgrade.elect_controller(new)
         for node in (first, second):
             expect("setting a group config", set_config(node), UNSUPPORTED_VERSION)
-            expect("group.version", group_version(node.bootstrap), 0)
+            for feature in ("group.version", "share.version", "streams.version"):
+                expect(feature, feature_level(node.bootstrap, feature), 0)
         replace(first, old)
         upgrade.check("after a rollback")
         replace(last, new)
-        expect("group.version while a node is rolled back", group_version(last.bootstrap), 0)
+        expect("group.version while a node is rolled back", feature_level(last.bootstrap, "group.version"), 0)
         replace(first, new)
-        eventually("group.version is 1", lambda: all(group_version(node.bootstrap) == 1 for node in cluster.nodes))
+        eventually(
+            "share.version is 2",
+            lambda: all(feature_level(node.bootstrap, "share.version") == 2 for node in cluster.nodes),
+        )
         expect("setting a group config", set_config(last), 0)
         Member(first.bootstrap, "readers", "reader").join("before", PARTITIONS)
         upgrade.check("when all nodes are upgraded")

@@ -13,11 +13,21 @@ from pathlib import Path
 
 import generate_secured as secured
 import pytest
+import streams_client
 from batch_client import Client, Producer, Record, encode
-from generate import LIVE_GROUP, LIVE_HEARTBEAT_MS, LONG_SESSIONS
-from group_client import Member, group_version
+from generate import (
+    LIVE_GROUP,
+    LIVE_HEARTBEAT_MS,
+    LONG_SESSIONS,
+    RELEASED_OFFSETS,
+    SHARE_GROUP,
+    SHARE_TOPIC,
+    STREAMS_GROUP,
+)
+from group_client import Member, feature_level
 from kafka import OffsetAndMetadata, TopicPartition
 from kafka.admin import KafkaAdminClient, NewTopic
+from share_client import ACCEPT, ShareMember
 from stored_contents import Contents, check_same, read, read_file
 
 from checks import expect
@@ -61,6 +71,26 @@ def resume_member(address: str, stored: Contents) -> None:
         member.commit("codecs", 0, 9)
 
 
+def resume_streams_member(address: str, stored: Contents) -> None:
+    """The stored member of a streams group (since format 6) continues at its epoch."""
+    for described in stored.get(f"streams group {STREAMS_GROUP}", {}).get("members", []):
+        epoch = described["epoch"]
+        expect("the streams member's epoch", streams_client.heartbeat(address, STREAMS_GROUP, epoch), epoch)
+
+
+def resume_share_group(bootstrap: str, stored: Contents) -> None:
+    """A stored share group (since format 6) gets only its released records again, and the one that is new."""
+    if f"lag of share group {SHARE_GROUP}" not in stored:
+        return
+    new_offset = stored[f"log of {SHARE_TOPIC}-0"]["log_end_offset"]
+    expected = dict.fromkeys(RELEASED_OFFSETS, 2) | {new_offset: 1}
+    with Client(bootstrap) as client:
+        member = ShareMember(client, SHARE_GROUP, SHARE_TOPIC)
+        member.join()
+        expect("the delivery counts", member.fetch(len(expected)), expected)
+        member.leave(dict.fromkeys(expected, ACCEPT))
+
+
 def write_more(bootstrap: str, stored: Contents, replicas: int) -> Contents:
     """Write a batch to each partition, a record from each stored producer, a new topic and group offsets.
 
@@ -90,15 +120,18 @@ def write_more(bootstrap: str, stored: Contents, replicas: int) -> Contents:
     admin.alter_group_offsets("simple", {TopicPartition("codecs", 0): OffsetAndMetadata(9, "new", -1)})
     admin.close()
     first = bootstrap.split(",", maxsplit=1)[0]
-    eventually("data of any format gets group.version 1", lambda: group_version(first) == 1)
+    eventually("data of any format gets share.version 2", lambda: feature_level(first, "share.version") == 2)
+    expect("group.version", feature_level(first, "group.version"), 1)
     resume_member(first, stored)
+    resume_streams_member(first, stored)
+    resume_share_group(bootstrap, stored)
     catch_up(bootstrap.split(","))
     return read(bootstrap)
 
 
 def check_preserved(stored: Contents, extended: Contents) -> None:
     """Check that the stored entries are unchanged, except for those that `write_more` overwrites."""
-    rewritten = ("log of ", "producer ", "group simple in codecs-0", f"group {LIVE_GROUP} in codecs-0")
+    rewritten = ("log of ", "lag of ", "producer ", "group simple in codecs-0", f"group {LIVE_GROUP} in codecs-0")
     kept = {name: value for name, value in stored.items() if not name.startswith(rewritten)}
     check_same("after new records", {name: extended.get(name) for name in kept}, kept)
 
