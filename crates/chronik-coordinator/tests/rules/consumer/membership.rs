@@ -4,6 +4,7 @@ use chronik_types::log_event::RebalanceCause;
 
 use super::*;
 
+/// Case 1.
 #[test]
 fn partition_moves_only_after_its_owner_has_reported_a_list_without_it() {
     let mut group = Group::new();
@@ -21,6 +22,7 @@ fn partition_moves_only_after_its_owner_has_reported_a_list_without_it() {
     assert_eq!(group.listed().unwrap(), "consumer Stable");
 }
 
+/// Case 2.
 #[test]
 fn lost_responses_do_not_fence_a_member_even_if_the_group_moves_on() {
     let mut group = Group::of_two();
@@ -33,6 +35,7 @@ fn lost_responses_do_not_fence_a_member_even_if_the_group_moves_on() {
     assert_eq!(group.call(&beat("a", 4)), assigned(4, &[0, 1]));
 }
 
+/// Case 3.
 #[test]
 fn member_with_a_wrong_epoch_is_fenced_and_rejoins_with_its_id() {
     let mut group = Group::of_two();
@@ -43,6 +46,7 @@ fn member_with_a_wrong_epoch_is_fenced_and_rejoins_with_its_id() {
     assert_eq!(group.call(&join("a")), assigned(3, &[0, 1]));
 }
 
+/// Case 4.
 #[test]
 fn new_targets_do_not_extend_the_time_to_revoke() {
     let mut group = Group::new();
@@ -72,6 +76,7 @@ fn timers_of_sessions_and_revocations_continue_on_a_new_coordinator() {
     assert_eq!(counts, [2, 2]);
 }
 
+/// Case 5.
 #[test]
 fn static_member_hands_its_partitions_to_its_successor_without_a_rebalance() {
     let mut group = Group::new();
@@ -89,6 +94,7 @@ fn static_member_hands_its_partitions_to_its_successor_without_a_rebalance() {
     assert_eq!(group.listed().unwrap(), "consumer Empty");
 }
 
+/// Case 15.
 #[test]
 fn size_limit_rejects_only_additional_members() {
     let mut group = Group::with(ConsumerGroupConfig { max_size: 1, ..Default::default() });
@@ -135,6 +141,7 @@ fn rejected_join_creates_no_group() {
     assert_eq!((group.listed(), group.log.len()), (None, 0));
 }
 
+/// Case 9.
 #[test]
 fn hundred_joins_within_a_second_cause_few_assignments() {
     let mut group = Group::new();

@@ -1,7 +1,7 @@
 //! Conversion in both directions, and classic members in a consumer group.
 
 use bytes::Bytes;
-use chronik_coordinator::MigrationPolicy;
+use chronik_coordinator::{MigrationPolicy, Record};
 use chronik_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use chronik_protocol::messages::{
     ConsumerProtocolAssignment, ConsumerProtocolSubscription, Message, SyncGroupRequest,
@@ -111,6 +111,7 @@ fn group_upgrades_and_downgrades_with_its_offsets() {
     assert_eq!(group.fetched("g", "t0", 0), 7);
 }
 
+/// Case 24.
 #[test]
 fn group_is_downgraded_when_its_last_consumer_member_dies() {
     let mut group = Group::new();
@@ -159,6 +160,7 @@ fn classic_member_that_does_not_rejoin_is_removed() {
     assert_eq!(group.call(&beat("x", 2)), assigned(3, ALL));
 }
 
+/// Case 22.
 #[test]
 fn upgrade_completes_waiting_joins_and_keeps_the_partitions_of_cooperative_members() {
     let mut group = Group::new();
@@ -171,6 +173,36 @@ fn upgrade_completes_waiting_joins_and_keeps_the_partitions_of_cooperative_membe
     assert_eq!(error(group.joined(waiting).error_code), ErrorCode::RebalanceInProgress);
 }
 
+/// Case 22.
+#[test]
+fn upgrade_completes_a_sync_that_waits_for_the_leader() {
+    let mut group = Group::new();
+    let joins = ["i", "j"].map(|instance| group.join_classic("", Some(instance), &[]));
+    group.advance(6_000);
+    let mut joined = joins.map(|id| group.joined(id)).into_iter();
+    let follower = joined.find(|response| response.member_id != response.leader).unwrap();
+    let waiting = group.send_sync("g", 1, &follower.member_id, &[]);
+    assert!(group.response(waiting).is_none());
+    group.call(&join("x")).unwrap();
+    assert_eq!(error(group.synced(waiting).error_code), ErrorCode::RebalanceInProgress);
+}
+
+/// Case 18. The cleaner has removed the upgrade's tombstone, but the load has already read the record before it.
+#[test]
+fn downgraded_group_loads_without_the_tombstone_of_its_upgrade() {
+    let mut group = Group::new();
+    let classic = group.mix();
+    group.call(&beat("x", -1)).unwrap();
+    let is_classic_tombstone = |record: &Record| record.key[1] == 2 && record.value.is_none();
+    let position = group.log.iter().position(is_classic_tombstone).unwrap();
+    group.log.remove(position);
+    group.fail_over();
+    group.advance(1);
+    assert_eq!(group.listed().unwrap(), "classic PreparingRebalance");
+    assert_eq!(group.heartbeat("g", 2, &classic), ErrorCode::RebalanceInProgress);
+}
+
+/// Case 23.
 #[test]
 fn upgrade_is_refused_without_disturbing_the_group() {
     let with_policy = |migration_policy| ConsumerGroupConfig { migration_policy, ..Default::default() };
@@ -216,6 +248,28 @@ fn static_classic_member_replaces_the_last_consumer_member_without_a_rebalance()
     assert_eq!(group.synced(synced).assignment, assignment(ALL, None));
     assert_eq!(group.listed().unwrap(), "classic Stable");
     group.assert_survives_failover();
+}
+
+/// Case 10, in a group that stays a consumer group and in one that is downgraded.
+#[test]
+fn classic_successor_of_a_regex_member_does_not_get_its_partitions() {
+    for (has_other_member, listed) in [(true, "consumer Assigning"), (false, "classic PreparingRebalance")] {
+        let mut group = Group::assigning_every(5_000);
+        group.set_topic("u", TopicId(2), 1);
+        assert_eq!(group.call(&by_regex("u", as_instance("i", join("a")))), assigned(2, &[0]));
+        if has_other_member {
+            group.call(&join("x")).unwrap();
+        }
+        group.call(&as_instance("i", beat("a", -2))).unwrap();
+        let joined = group.join_classic("", Some("i"), &[]);
+        let joined = group.joined(joined);
+        assert_eq!(group.listed().unwrap(), listed);
+        if has_other_member {
+            let synced = group.send_sync("g", joined.generation_id, &joined.member_id, &[]);
+            assert_eq!(group.synced(synced).assignment, assignment(&[], None));
+            assert_eq!(group.describe().members[0].subscribed_topic_regex.as_deref(), Some(""));
+        }
+    }
 }
 
 #[test]

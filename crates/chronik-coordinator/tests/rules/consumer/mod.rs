@@ -1,4 +1,6 @@
 //! The rules of the consumer group protocol (KIP-848), on the group `g`.
+//!
+//! The numbers of cases are those in docs/contributing/group-failure-cases.md.
 #![expect(clippy::unwrap_used, reason = "a failure in a helper should fail the test")]
 
 mod membership;
@@ -112,6 +114,14 @@ fn as_instance(instance: &str, request: Request) -> Request {
     Request { instance_id: Some(instance.to_owned()), ..request }
 }
 
+fn by_regex(regex: &str, request: Request) -> Request {
+    Request {
+        subscribed_topic_regex: Some(regex.to_owned()),
+        subscribed_topic_names: Some(Vec::new()),
+        ..request
+    }
+}
+
 impl Group {
     fn new() -> Self {
         Self::with(ConsumerGroupConfig::default())
@@ -124,6 +134,11 @@ impl Group {
         let group = Self { harness, catalog };
         group.set_topic("t0", T0, 4);
         group
+    }
+
+    fn assigning_every(interval_ms: i32) -> Self {
+        let timing = Timing { assignment_interval_ms: Some(interval_ms), ..Timing::default() };
+        Self::with(ConsumerGroupConfig { timing, ..Default::default() })
     }
 
     /// In epoch 3, `a` has the partitions 0 and 1, and `b` has 2 and 3.

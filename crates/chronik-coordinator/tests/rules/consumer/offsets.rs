@@ -1,7 +1,9 @@
 //! Commits, fetches, expiry and deletion.
 
+use chronik_coordinator::{Coordinator as _, Topics};
 use chronik_protocol::messages::TxnOffsetCommitRequestV6;
-use chronik_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
+use chronik_protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
+use chronik_protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
 use chronik_protocol::messages::txn_offset_commit_request_v6::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
@@ -13,6 +15,40 @@ fn commit(member_id: &str, generation: i32, partition: i32) -> Commit<'_> {
     Commit { api_version: 9, member_id, generation, partition, offset: 7, ..Commit::default() }
 }
 
+/// A tool's request for partition 0 of `t0`. The version decides whether the name or the id counts.
+fn fetch_first(topic_id: TopicId) -> OffsetFetchRequestGroup {
+    let topic = OffsetFetchRequestTopics { name: "t0".to_owned(), topic_id, partition_indexes: vec![0] };
+    OffsetFetchRequestGroup {
+        group_id: "g".to_owned(),
+        member_id: None,
+        member_epoch: -1,
+        topics: Some(vec![topic]),
+    }
+}
+
+fn offsets_in(response: &OffsetFetchResponseGroup) -> (ErrorCode, Vec<i64>) {
+    let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+    (error(response.error_code), partitions.map(|partition| partition.committed_offset).collect())
+}
+
+/// A cluster whose only topic is `t0`, with this id.
+struct OnlyT0(TopicId);
+
+impl Topics for OnlyT0 {
+    fn name_of(&self, id: TopicId) -> Option<Arc<str>> {
+        (id == self.0).then(|| "t0".into())
+    }
+
+    fn id_of(&self, name: &str) -> Option<TopicId> {
+        (name == "t0").then_some(self.0)
+    }
+
+    fn partition_count(&self, name: &str) -> i32 {
+        self.id_of(name).map_or(0, |_| 4)
+    }
+}
+
+/// Case 6.
 #[test]
 fn older_epoch_commits_only_partitions_that_the_member_has_held_since() {
     let mut group = Group::of_two();
@@ -34,6 +70,7 @@ fn older_epoch_commits_only_partitions_that_the_member_has_held_since() {
     assert_eq!(group.listed().unwrap(), "consumer Stable");
 }
 
+/// Case 46.
 #[test]
 fn former_owner_cannot_commit_in_a_transaction() {
     let mut group = Group::of_two();
@@ -60,19 +97,42 @@ fn former_owner_cannot_commit_in_a_transaction() {
     assert_eq!([commit("a", 2, 0), commit("b", 3, 2), commit("", -1, 2)], [ErrorCode::None; 3]);
 }
 
+/// Case 7.
 #[test]
 fn stale_fetch_gets_a_group_error_and_no_offsets() {
-    let group = Group::of_two();
+    let mut group = Group::of_two();
+    group.commit(&commit("a", 3, 0));
     let fetch = |member: &str, member_epoch| {
-        let member_id = Some(member.to_owned());
         let request =
-            OffsetFetchRequestGroup { group_id: "g".to_owned(), member_id, member_epoch, topics: None };
-        error(group.coordinator.offset_fetch(9, &request, true, &TestTopics).error_code)
+            OffsetFetchRequestGroup { member_id: Some(member.to_owned()), member_epoch, ..fetch_first(T0) };
+        offsets_in(&group.coordinator.offset_fetch(9, &request, true, &TestTopics))
     };
-    assert_eq!(
-        [fetch("a", 3), fetch("a", 2), fetch("c", 3)],
-        [ErrorCode::None, ErrorCode::StaleMemberEpoch, ErrorCode::UnknownMemberId]
-    );
+    assert_eq!(fetch("a", 3), (ErrorCode::None, vec![7]));
+    assert_eq!(fetch("a", 2), (ErrorCode::StaleMemberEpoch, Vec::new()));
+    assert_eq!(fetch("c", 3), (ErrorCode::UnknownMemberId, Vec::new()));
+}
+
+/// Case 13.
+#[test]
+fn offsets_of_a_deleted_topic_are_removed_although_members_subscribe_to_it() {
+    let mut group = Group::of_two();
+    group.commit(&commit("a", 3, 0));
+    assert_eq!(group.fetched("g", "t0", 0), 7);
+    let now = group.now;
+    let effects = group.coordinator.topics_deleted(now, &["t0".to_owned()].into());
+    group.execute(effects);
+    group.fail_over();
+    assert_eq!(group.fetched("g", "t0", 0), -1);
+}
+
+/// Case 13. The topic was deleted while the group had no coordinator.
+#[test]
+fn offset_committed_by_id_is_not_returned_for_a_recreated_topic() {
+    let mut group = Group::of_two();
+    group.commit(&Commit { api_version: 10, topic_id: T0, ..commit("a", 3, 0) });
+    group.fail_over();
+    let fetch = |id| offsets_in(&group.coordinator.offset_fetch(10, &fetch_first(id), true, &OnlyT0(id))).1;
+    assert_eq!([fetch(T0), fetch(TopicId(77))], [[7], [-1]]);
 }
 
 #[test]
@@ -111,6 +171,7 @@ fn only_an_empty_group_is_deleted_and_a_join_during_the_deletion_recreates_it() 
     group.assert_survives_failover();
 }
 
+/// Case 16.
 #[test]
 fn classic_describe_names_the_other_type() {
     let described = Group::of_two().coordinator.describe_group(6, "g");

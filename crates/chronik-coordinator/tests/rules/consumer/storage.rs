@@ -5,6 +5,7 @@ use chronik_coordinator::Record;
 use super::*;
 use crate::common::Commit;
 
+/// Case 26.
 #[test]
 fn no_response_shows_an_epoch_before_it_is_in_the_log() {
     let mut group = Group::new();
@@ -41,6 +42,20 @@ fn failed_write_fails_later_responses_and_is_repeated_without_a_request() {
     assert_eq!(group.call(&beat("a", 3)), assigned(4, ALL));
 }
 
+/// Case 26.
+#[test]
+fn epoch_of_an_append_that_fails_at_once_is_in_the_log_before_a_response_shows_it() {
+    let mut group = Group::of_two();
+    group.set_topic("t0", T0, 5);
+    for _ in 0..2 {
+        group.append_error = Some(ErrorCode::NotEnoughReplicas);
+        assert_eq!(group.call(&beat("b", 3)), Err(ErrorCode::CoordinatorNotAvailable));
+    }
+    assert_eq!(group.call(&beat("a", 3)), Ok((4, None)));
+    group.assert_survives_failover();
+    assert_eq!(group.call(&beat("a", 4)), Ok((4, None)));
+}
+
 #[test]
 fn large_rebalance_is_split_into_batches_that_fit() {
     let mut group = Group::new();
@@ -54,6 +69,7 @@ fn large_rebalance_is_split_into_batches_that_fit() {
     assert_eq!(group.outcome(joined).unwrap().1.unwrap().len(), 100_000);
 }
 
+/// Case 17.
 #[test]
 fn offsets_that_precede_the_groups_records_do_not_make_it_classic() {
     let mut group = Group::of_two();
@@ -63,6 +79,7 @@ fn offsets_that_precede_the_groups_records_do_not_make_it_classic() {
     assert_eq!(group.fetched("g", "t0", 0), 7);
 }
 
+/// Case 18.
 #[test]
 fn consumer_records_replace_a_classic_group_whose_tombstone_is_missing() {
     let mut classic = Harness::new();
@@ -72,6 +89,7 @@ fn consumer_records_replace_a_classic_group_whose_tombstone_is_missing() {
     group.assert_survives_failover();
 }
 
+/// Case 20.
 #[test]
 fn tombstones_of_unknown_groups_and_members_are_ignored() {
     let mut deleted = Group::of_two();
@@ -82,6 +100,7 @@ fn tombstones_of_unknown_groups_and_members_are_ignored() {
     group.assert_survives_failover();
 }
 
+/// Case 19.
 #[test]
 fn partition_with_two_owners_in_the_log_is_free_only_when_both_have_released_it() {
     let mut group = Group::of_two();

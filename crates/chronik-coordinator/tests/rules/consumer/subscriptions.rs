@@ -2,14 +2,7 @@
 
 use super::*;
 
-fn by_regex(regex: &str, request: Request) -> Request {
-    Request {
-        subscribed_topic_regex: Some(regex.to_owned()),
-        subscribed_topic_names: Some(Vec::new()),
-        ..request
-    }
-}
-
+/// Case 14.
 #[test]
 fn added_partitions_and_a_recreated_topic_are_assigned() {
     let mut group = Group::new();
@@ -23,6 +16,7 @@ fn added_partitions_and_a_recreated_topic_are_assigned() {
     assert_eq!(group.describe().members[0].assignment.topic_partitions[0].topic_id, TopicId(77));
 }
 
+/// Case 8.
 #[test]
 fn switching_the_assignor_computes_a_new_target() {
     let mut group = Group::of_two();
@@ -31,6 +25,25 @@ fn switching_the_assignor_computes_a_new_target() {
     assert_eq!(group.call(&uniform("a")), Ok((4, None)));
     assert_eq!(group.call(&uniform("b")), Ok((4, None)));
     assert_eq!(group.describe().assignor_name, "uniform");
+}
+
+/// Case 8. `uniform` moves the first partitions to the new member, and `range` gives them to the lowest id.
+#[test]
+fn partitions_move_when_all_members_switch_to_another_assignor() {
+    let mut group = Group::new();
+    let with_uniform = |member| Request { server_assignor: Some("uniform".to_owned()), ..join(member) };
+    let targets = |group: &Group| -> Vec<Vec<i32>> {
+        let members = group.describe().members.into_iter();
+        members.map(|mut member| member.target_assignment.topic_partitions.remove(0).partitions).collect()
+    };
+    for member in ["a", "b"] {
+        group.call(&with_uniform(member)).unwrap();
+    }
+    assert_eq!(targets(&group), [[2, 3], [0, 1]]);
+    for (member, epoch) in [("a", 2), ("b", 3)] {
+        group.call(&Request { server_assignor: Some("range".to_owned()), ..beat(member, epoch) }).unwrap();
+    }
+    assert_eq!(targets(&group), [[0, 1], [2, 3]]);
 }
 
 #[test]
@@ -46,12 +59,10 @@ fn regex_is_resolved_with_the_join_and_again_after_a_new_topic() {
     assert_eq!(group.call(&beat("a", 2)), assigned(3, &[0, 1, 2, 3, 0]));
 }
 
+/// Case 10.
 #[test]
 fn dropped_regex_revokes_its_partitions_before_the_next_target() {
-    let mut group = Group::with(ConsumerGroupConfig {
-        timing: Timing { assignment_interval_ms: Some(5_000), ..Timing::default() },
-        ..Default::default()
-    });
+    let mut group = Group::assigning_every(5_000);
     group.call(&by_regex("t", join("a"))).unwrap();
     let record_count = |group: &Group| group.log.iter().filter(|record| record.key[1] == 16).count();
     assert_eq!(group.call(&by_regex("", beat("a", 2))), assigned(2, &[]));
