@@ -23,8 +23,9 @@ TIMEOUT_CONFIGS = {
     "group.share.session.timeout.ms": "600000",
     "group.share.min.session.timeout.ms": "1000",
     "group.share.max.session.timeout.ms": "900000",
-    "group.share.initialize.retry.interval.ms": "5000",
 }
+# Internal configs that make Kafka assign and initialize partitions sooner.
+KAFKA_CONFIGS = {"group.share.assignor.offload.enable": "false", "group.share.initialize.retry.interval.ms": "5000"}
 INTERVAL_CONFIGS = {
     "group.share.heartbeat.interval.ms": "700",
     "group.share.min.heartbeat.interval.ms": "100",
@@ -64,7 +65,7 @@ def broker(new_broker: Callable[[Path], Daemon], is_kafka: bool, share_logs: Pat
         daemon.log_path.unlink(missing_ok=True)
         daemon.configs |= TIMEOUT_CONFIGS | INTERVAL_CONFIGS | BROKER_CONFIGS
         if is_kafka:
-            daemon.configs["group.share.assignor.offload.enable"] = "false"
+            daemon.configs |= KAFKA_CONFIGS
         try:
             daemon.start()
             yield daemon
@@ -90,7 +91,7 @@ def shared_nodes(
 ) -> Iterator[Brokers]:
     """The cluster. Chronik keeps its default intervals."""
     binary = None if is_kafka else request.getfixturevalue("binary")
-    configs = TIMEOUT_CONFIGS | CLUSTER_CONFIGS | (INTERVAL_CONFIGS if is_kafka else {})
+    configs = TIMEOUT_CONFIGS | CLUSTER_CONFIGS | (INTERVAL_CONFIGS | KAFKA_CONFIGS if is_kafka else {})
     with three_nodes(binary, kafka_libs, configs, share_logs) as brokers:
         yield brokers
 

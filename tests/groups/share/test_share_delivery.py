@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 from share_brokers import Error, Topic, await_value
-from share_group import DELIVERY_LIMIT, LOCK_DURATION, SHORT_LOCK_MS, ShareGroup, failing_state_writes
+from share_group import ACKNOWLEDGED, DELIVERY_LIMIT, LOCK_DURATION, SHORT_LOCK_MS, ShareGroup, failing_state_writes
 from share_session import (
     ACCEPT,
     BATCH_OPTIMIZED,
@@ -108,21 +108,18 @@ def test_malformed_acknowledgements_change_nothing(group: ShareGroup, topic: Top
     assert session.available() == deliveries(0, 3, 2)
 
 
-def test_acknowledgement_is_not_confirmed_unless_it_is_stored(group: ShareGroup, topic: Topic) -> None:
+def test_acknowledgement_is_not_confirmed_unless_it_is_stored(group: ShareGroup, topic: Topic, is_kafka: bool) -> None:
+    """Kafka rolls the acknowledgement back. Chronik keeps it, and writes it again."""
     topic.produce(2)
     session = group.start().session()
     assert session.acquire() == deliveries(0, 1)
     with failing_state_writes(group.brokers):
-        session.send_acknowledge((0, 1, ACCEPT))
-        # The leader may also retry the write until it succeeds.
-        code = session.receive_acknowledge() if session.channel.has_response(1.0) else None
-        assert code != Error.NONE
-    if code is None:
-        code = session.receive_acknowledge()
-    if code != Error.NONE:
-        # After the rollback, the member holds the records again.
-        assert session.acknowledge((0, 1, RELEASE)) == Error.NONE
-    assert session.available() == ({} if code == Error.NONE else deliveries(0, 1, 2))
+        assert session.acknowledge((1, 1, ACCEPT)) != Error.NONE
+    if is_kafka:
+        assert session.acknowledge((1, 1, ACCEPT)) == Error.NONE
+    await_value("the stored state", lambda: group.stored(1), ACKNOWLEDGED)
+    assert session.acknowledge((0, 0, RELEASE)) == Error.NONE
+    assert session.available() == {0: 2}
 
 
 # --- limits of a fetch

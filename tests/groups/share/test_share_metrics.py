@@ -44,14 +44,18 @@ def test_gauges_follow_the_members_and_records_of_a_group(group: ShareGroup, top
     def gauges() -> list[dict[Daemon, float]]:
         return [values(nodes, name, group=group.name, topic=topic.name, partition="0") for name in ("lag", "in_flight")]
 
-    session, leader = group.session(), topic.leader()
+    session, leader, coordinator = group.session(), topic.leader(), group.share_coordinator()
     assert session.acquire(MaxRecords=4) == deliveries(0, 3)
-    await_value("lag and records in flight", gauges, [{leader: 10}, {leader: 4}])
+    await_value("records in flight", lambda: gauges()[1], {leader: 4})
     assert session.acknowledge((0, 2, ACCEPT)) == Error.NONE
-    await_value("lag and records in flight", gauges, [{leader: 7}, {leader: 1}])
+    await_value("lag and records in flight", gauges, [{coordinator: 7}, {leader: 1}])
 
-    assert (session.close(), group.leave("a"), group.leave("b"), group.delete()) == (Error.NONE,) * 4
+    assert (session.close(), group.leave("a"), group.leave("b")) == (Error.NONE,) * 3
     session.disconnect()
+    topic.produce(2)
+    await_value("lag of a group without members", lambda: gauges()[0], {coordinator: 9})
+
+    assert group.delete() == Error.NONE
     await_value("gauges of a deleted group", lambda: [values(nodes, "members", group=group.name), *gauges()], [{}] * 3)
 
 
