@@ -44,8 +44,10 @@ BROKER_CONFIGS = {
 CLUSTER_CONFIGS = {
     "share.coordinator.snapshot.update.records.per.snapshot": "20",
     "share.coordinator.state.topic.prune.interval.ms": "1000",
-    "share.coordinator.cold.partition.snapshot.interval.ms": "2000",
 }
+KAFKA_CLUSTER_CONFIGS = (
+    INTERVAL_CONFIGS | KAFKA_CONFIGS | {"share.coordinator.cold.partition.snapshot.interval.ms": "2000"}
+)
 
 
 @pytest.fixture(scope="session")
@@ -91,7 +93,7 @@ def shared_nodes(
 ) -> Iterator[Brokers]:
     """The cluster. Chronik keeps its default intervals."""
     binary = None if is_kafka else request.getfixturevalue("binary")
-    configs = TIMEOUT_CONFIGS | CLUSTER_CONFIGS | (INTERVAL_CONFIGS | KAFKA_CONFIGS if is_kafka else {})
+    configs = TIMEOUT_CONFIGS | CLUSTER_CONFIGS | (KAFKA_CLUSTER_CONFIGS if is_kafka else {})
     with three_nodes(binary, kafka_libs, configs, share_logs) as brokers:
         yield brokers
 

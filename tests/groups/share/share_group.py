@@ -3,15 +3,11 @@
 from __future__ import annotations
 
 import base64
-from collections.abc import Iterator
-from contextlib import contextmanager
 
 from share_brokers import (
     GROUP_KEY,
     GROUP_RESOURCE,
     SHARE_KEY,
-    STATE_TOPIC,
-    TOPIC_RESOURCE,
     Brokers,
     Record,
     Topic,
@@ -73,18 +69,6 @@ def context_of(letter: Record) -> dict[str, str]:
 def dead_offsets(dlq: Topic, partition: int = 0) -> list[int]:
     """Return the source offsets of the dead letters in a partition, sorted and with duplicates."""
     return sorted(int(context_of(letter)["offset"]) for letter in dlq.read(partition).values())
-
-
-@contextmanager
-def failing_state_writes(brokers: Brokers) -> Iterator[None]:
-    """Make every write of the share coordinators fail, with a size limit that no batch meets."""
-    limit = "max.message.bytes"
-    before = brokers.configs(TOPIC_RESOURCE, STATE_TOPIC)[limit]
-    brokers.configure(TOPIC_RESOURCE, STATE_TOPIC, {limit: 70})
-    try:
-        yield
-    finally:
-        brokers.configure(TOPIC_RESOURCE, STATE_TOPIC, {limit: before})
 
 
 class ShareGroup:

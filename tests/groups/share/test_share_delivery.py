@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 from share_brokers import Error, Topic, await_value
-from share_group import ACKNOWLEDGED, DELIVERY_LIMIT, LOCK_DURATION, SHORT_LOCK_MS, ShareGroup, failing_state_writes
+from share_group import DELIVERY_LIMIT, LOCK_DURATION, SHORT_LOCK_MS, ShareGroup
 from share_session import (
     ACCEPT,
     BATCH_OPTIMIZED,
@@ -106,20 +106,6 @@ def test_malformed_acknowledgements_change_nothing(group: ShareGroup, topic: Top
         assert session.fetch(*acks, MaxWaitMs=0) == Fetched(ack_error=Error.INVALID_REQUEST), acks
     assert session.acknowledge((0, 3, RELEASE)) == Error.NONE
     assert session.available() == deliveries(0, 3, 2)
-
-
-def test_acknowledgement_is_not_confirmed_unless_it_is_stored(group: ShareGroup, topic: Topic, is_kafka: bool) -> None:
-    """Kafka rolls the acknowledgement back. Chronik keeps it, and writes it again."""
-    topic.produce(2)
-    session = group.start().session()
-    assert session.acquire() == deliveries(0, 1)
-    with failing_state_writes(group.brokers):
-        assert session.acknowledge((1, 1, ACCEPT)) != Error.NONE
-    if is_kafka:
-        assert session.acknowledge((1, 1, ACCEPT)) == Error.NONE
-    await_value("the stored state", lambda: group.stored(1), ACKNOWLEDGED)
-    assert session.acknowledge((0, 0, RELEASE)) == Error.NONE
-    assert session.available() == {0: 2}
 
 
 # --- limits of a fetch

@@ -3,19 +3,30 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 
 import pytest
-from share_brokers import EARLIEST, STATE_TOPIC, Brokers, Error, Topic, await_value, error_code, until_successful
+from share_brokers import (
+    EARLIEST,
+    STATE_TOPIC,
+    TOPIC_RESOURCE,
+    Brokers,
+    Error,
+    Topic,
+    await_value,
+    error_code,
+    until_successful,
+)
 from share_clusters import node_id, start_stopped_nodes
 from share_group import (
+    ACKNOWLEDGED,
     ARCHIVED,
     ARCHIVING,
     DLQ_NAME,
     RESET,
     ShareGroup,
     dead_offsets,
-    failing_state_writes,
     new_dlq,
 )
 from share_session import ACCEPT, REJECT, RELEASE, Deliveries, Session, deliveries
@@ -65,6 +76,23 @@ def acquire_from_new_leader(group: ShareGroup) -> tuple[Session, Deliveries]:
 def other_node(brokers: Brokers, *taken: Daemon) -> Daemon:
     """Return a node that is none of these."""
     return next(node for node in brokers.nodes if node not in taken)
+
+
+@contextmanager
+def failing_state_writes(brokers: Brokers, victim: Daemon) -> Iterator[None]:
+    """Kill a node, and make the writes of the share coordinators fail by requiring it in the ISR."""
+    victim.kill()
+
+    def isr_sizes() -> set[int]:
+        described = [brokers.metadata(STATE_TOPIC, node)["Topics"][0] for node in brokers.running()]
+        return {len(it["IsrNodes"]) for topic in described for it in topic["Partitions"]}
+
+    await_value("ISR sizes of the state topic", isr_sizes, {2})
+    brokers.configure(TOPIC_RESOURCE, STATE_TOPIC, {"min.insync.replicas": 3})
+    try:
+        yield
+    finally:
+        brokers.configure(TOPIC_RESOURCE, STATE_TOPIC, {"min.insync.replicas": 2})
 
 
 def test_only_the_leader_and_the_coordinators_serve_a_group(group: ShareGroup, topic: Topic, nodes: Brokers) -> None:
@@ -159,6 +187,32 @@ def test_locks_and_members_survive_the_loss_of_their_coordinators(
     assert later.session().acquire_through(3).items() >= deliveries(0, 3).items()
 
 
+def test_nothing_is_confirmed_or_assigned_until_its_state_is_stored(
+    new_group: NewGroup, group: ShareGroup, topic: Topic, nodes: Brokers, is_kafka: bool
+) -> None:
+    """Case 33: an initialization that has failed must be repeated."""
+    topic.produce(2)
+    session, later = group.start().session(), new_group(topic)
+    assert session.acquire() == deliveries(0, 1)
+    with failing_state_writes(nodes, other_node(nodes, topic.leader())):
+        assert later.join("a") == Error.NONE
+        session.send_acknowledge((1, 1, ACCEPT))
+        # The leader may retry the write for a long time before it responds.
+        code = session.receive_acknowledge() if session.channel.has_response(2.0) else None
+        assert code != Error.NONE
+        assert (later.heartbeat("a"), later.assigned["a"]) == (Error.NONE, [])
+    if code is None:
+        code = session.receive_acknowledge()
+    # After an error, Kafka rolls the acknowledgement back. Chronik keeps it, and writes it again.
+    if is_kafka and code != Error.NONE:
+        assert session.acknowledge((1, 1, ACCEPT)) == Error.NONE
+    await_value("the stored state", lambda: group.stored(1), ACKNOWLEDGED)
+    assert session.acknowledge((0, 0, RELEASE)) == Error.NONE
+    assert session.available() == {0: 2}
+    later.await_assignment("a", [0])
+    assert later.read_state() == (-1, {})
+
+
 def test_full_restart_keeps_the_state_and_finishes_a_deletion(
     new_group: NewGroup, group: ShareGroup, topic: Topic, nodes: Brokers
 ) -> None:
@@ -174,7 +228,8 @@ def test_full_restart_keeps_the_state_and_finishes_a_deletion(
     eventually("the state topic is pruned", lambda: any(state.offset(EARLIEST, it) for it in state.partitions))
 
     doomed = new_group(topic).start()
-    with failing_state_writes(nodes), nodes.connect(nodes.coordinator(doomed.name)) as channel:
+    victim = other_node(nodes, nodes.coordinator(doomed.name))
+    with failing_state_writes(nodes, victim), nodes.connect(nodes.coordinator(doomed.name)) as channel:
         channel.send("DeleteGroups", 3, {"GroupsNames": [doomed.name]})
         await_value("offsets of a group that is being deleted", doomed.offsets, {})
         if channel.has_response(1.0):

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from share_brokers import GROUP_RESOURCE, Brokers, Error, Topic, await_value
-from share_group import LEAVE, RESET, ShareGroup, failing_state_writes, partitions_of
+from share_group import LEAVE, RESET, ShareGroup, partitions_of
 from share_session import ACCEPT, deliveries
 
 from cluster import eventually
@@ -204,20 +203,6 @@ def test_members_that_join_at_once_do_not_fence_each_others_initialization(group
     assert session.acquire() == deliveries(0, 1)
     settle(group, names)
     assert session.acknowledge((0, 1, ACCEPT)) == Error.NONE
-
-
-def test_partition_is_assigned_only_after_a_failed_initialization_is_repeated(
-    new_group: Callable[[Topic], ShareGroup], group: ShareGroup, topic: Topic
-) -> None:
-    """Case 33."""
-    # This creates the state topic.
-    new_group(topic).start()
-    with failing_state_writes(group.brokers):
-        assert group.join("a") == Error.NONE
-        for _ in range(20):
-            assert (group.heartbeat("a"), group.assigned["a"]) == (Error.NONE, [])
-    group.await_assignment("a", [0])
-    assert group.read_state() == (-1, {})
 
 
 # --- group types
