@@ -23,8 +23,7 @@ install_prerequisites() {
                 install_jars "kafka-$COMPARED_KAFKA_VERSION" tests/clients/java/pom.xml "-Dkafka.version=$COMPARED_KAFKA_VERSION"
                 ;;
             streams | connect | flink) install_jars "$name" "tests/clients/java/$name/pom.xml" ;;
-            # The last release that sends version 0 of StreamsGroupHeartbeat.
-            streams-4.3.1) install_jars "$name" tests/clients/java/streams/pom.xml -Dkafka.version=4.3.1 ;;
+            streams-4.3.1) install_jars "$name" "tests/clients/java/$name/pom.xml" ;;
             kafkajs) install_node_packages tests/clients/kafkajs ;;
             go) build_go_suite ;;
             rskafka) build_rskafka_suite ;;

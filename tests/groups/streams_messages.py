@@ -1,17 +1,14 @@
-"""The parts of the streams protocol's messages (KIP-1071): topologies, tasks, status codes and their encoding."""
+"""The parts of the streams protocol's messages (KIP-1071): topologies, tasks and status codes."""
 
 from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable
 from enum import IntEnum
-from pathlib import Path
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
-import security
-import wire
 from checks import expect
-from schema_codec import Codec, Message, Schemas, includes
+from schema_codec import Message
 
 STREAMS_INVALID_TOPOLOGY = 130
 
@@ -128,38 +125,3 @@ def counting_topology(source: str, application: str) -> Message:
 def counting_topics(application: str) -> tuple[str, str]:
     """Return the repartition topic and the changelog topic of `counting_topology`."""
     return f"{application}-counts-repartition", f"{application}-counts-changelog"
-
-
-class RequestCodec(Codec):
-    """Also encodes nullable structs that are present, such as a heartbeat's topology."""
-
-    def _encode(self, value: Any, field: Message, kind: str) -> bytes:
-        is_nullable = kind == field["type"] and includes(field.get("nullableVersions", "none"), self.version)
-        if is_nullable and isinstance(value, dict):
-            return wire.i8(1) + self.encode(value, field.get("fields") or self.structs[kind])
-        return super()._encode(value, field, kind)
-
-
-class StreamsSchemas(Schemas):
-    """Sends requests with `RequestCodec`, optionally as a SASL/PLAIN user."""
-
-    def __init__(self, libs: Path, credentials: tuple[str, str] | None = None) -> None:
-        super().__init__(libs)
-        self.credentials = credentials
-
-    def call(self, bootstrap: str, api: str, version: int, request: Message) -> Message:
-        schema = self.by_name[f"{api}Request"]
-        codec = RequestCodec(schema, version)
-        tags = wire.NO_TAGS if codec.is_flexible else b""
-        header = wire.i16(schema["apiKey"]) + wire.i16(version) + wire.i32(1) + wire.string("schemas") + tags
-        with wire.Connection(bootstrap) as connection:
-            if self.credentials:
-                expect("error of the authentication", security.authenticate(connection, *self.credentials), 0)
-            connection.frame(header + codec.encode(request))
-            reader = connection.receive()
-        reader.i32()
-        if codec.is_flexible and api != "ApiVersions":
-            reader.tagged()
-        response = Codec(self.by_name[f"{api}Response"], version).decode(reader)
-        expect(f"bytes after the response to {api} v{version}", reader.data[reader.at :], b"")
-        return response

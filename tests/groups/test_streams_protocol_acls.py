@@ -8,13 +8,14 @@ from pathlib import Path
 
 import pytest
 from group_requests import Error, Topic
-from streams_messages import NO_TASKS, Status, StreamsSchemas, counting_topics, counting_topology, task_names, tasks
+from streams_messages import NO_TASKS, Status, counting_topics, counting_topology, task_names, tasks
 from streams_requests import SCRIPTED_CONFIGS, StreamsGroup, await_streams_groups, describe, partition_counts
 
 import security
+import wire
 from cluster import Cluster, eventually
 from data import topic_name
-from schema_codec import Message, error_codes
+from schema_codec import Message, Schemas, error_codes
 
 pytestmark = pytest.mark.chronik_only
 
@@ -40,13 +41,26 @@ class Operation(IntEnum):
     DESCRIBE = 8
 
 
+class AuthenticatedSchemas(Schemas):
+    """Sends requests as a SASL/PLAIN user."""
+
+    def __init__(self, libs: Path, user: str, password: str) -> None:
+        super().__init__(libs)
+        self.user, self.password = user, password
+
+    def call(self, bootstrap: str, api: str, version: int, request: Message) -> Message:
+        with wire.Connection(bootstrap) as connection:
+            assert security.authenticate(connection, self.user, self.password) == Error.NONE
+            return self.exchange(connection, api, version, request)
+
+
 class Secured:
     """A running cluster that denies every operation without an ACL."""
 
     def __init__(self, cluster: Cluster, libs: Path) -> None:
         self.cluster = cluster
-        self.admin = StreamsSchemas(libs, ("admin", security.PASSWORD))
-        self.users = {user: StreamsSchemas(libs, (user, user)) for user in USERS}
+        self.admin = AuthenticatedSchemas(libs, "admin", security.PASSWORD)
+        self.users = {user: AuthenticatedSchemas(libs, user, user) for user in USERS}
 
     def change(self, api: str, version: int, request: Message) -> Message:
         """Send a request as `admin`, and wait until every node has applied its changes."""

@@ -14,7 +14,6 @@ from group_requests import GROUP_RESOURCE, LEAVE, LEAVE_TEMPORARILY, LONG_TIMEOU
 from streams_messages import (
     NO_TASKS,
     Status,
-    StreamsSchemas,
     Tasks,
     counting_topics,
     counting_topology,
@@ -40,7 +39,7 @@ pytestmark = pytest.mark.broker_configs(SCRIPTED_CONFIGS)
 
 @pytest.fixture(scope="module")
 def schemas(kafka_libs: Path) -> Schemas:
-    return StreamsSchemas(kafka_libs)
+    return Schemas(kafka_libs)
 
 
 @pytest.fixture(scope="module")

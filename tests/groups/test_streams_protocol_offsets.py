@@ -8,7 +8,6 @@ import pytest
 from group_requests import LEAVE_TEMPORARILY, Error, Topic, new_topic
 from streams_messages import (
     NO_TASKS,
-    StreamsSchemas,
     counting_topics,
     counting_topology,
     key_values,
@@ -32,7 +31,7 @@ pytestmark = pytest.mark.broker_configs(SCRIPTED_CONFIGS | {"log.cleaner.backoff
 
 @pytest.fixture(scope="module")
 def schemas(kafka_libs: Path) -> Schemas:
-    return StreamsSchemas(kafka_libs)
+    return Schemas(kafka_libs)
 
 
 @pytest.fixture(scope="module")

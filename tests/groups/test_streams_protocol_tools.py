@@ -12,7 +12,6 @@ import pytest
 from group_requests import LONG_TIMEOUT_MS, Error, Topic
 from streams_messages import (
     Status,
-    StreamsSchemas,
     counting_topics,
     counting_topology,
     key_values,
@@ -52,7 +51,7 @@ pytestmark = pytest.mark.broker_configs(CONFIGS)
 
 @pytest.fixture(scope="module")
 def schemas(kafka_libs: Path) -> Schemas:
-    return StreamsSchemas(kafka_libs)
+    return Schemas(kafka_libs)
 
 
 def filled_source(schemas: Schemas, bootstrap: str) -> Topic:

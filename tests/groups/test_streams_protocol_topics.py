@@ -10,7 +10,6 @@ from streams_messages import (
     NO_TASKS,
     STREAMS_INVALID_TOPOLOGY,
     Status,
-    StreamsSchemas,
     counting_topics,
     counting_topology,
     internal_topic,
@@ -37,7 +36,7 @@ pytestmark = pytest.mark.broker_configs(SCRIPTED_CONFIGS | {"num.partitions": "7
 
 @pytest.fixture(scope="module")
 def schemas(kafka_libs: Path) -> Schemas:
-    return StreamsSchemas(kafka_libs)
+    return Schemas(kafka_libs)
 
 
 @pytest.fixture(scope="module")
