@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use chronik_coordinator::{GroupType, ResolvedRegex};
+use chronik_metadata::MetadataImage;
 use chronik_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 use chronik_security::{Resource as AclResource, ResourceType};
 use chronik_types::{ErrorCode, Now};
@@ -46,9 +47,9 @@ impl Api for ConsumerGroupHeartbeat {
             Err(message) => return reject(context, ErrorCode::InvalidRegularExpression, message),
         };
         let image = broker.cluster.metadata.image();
-        let unchecked = image.topics().map(|topic| Arc::clone(&topic.name)).collect();
+
         let resolved = ResolvedRegex { regex, topics: [].into(), version: image.applied_index().get() };
-        Resolution { context, request, pattern, unchecked, resolved }.step(broker);
+        Resolution { context, request, pattern, image, last_checked: "".into(), resolved }.step(broker);
     }
 }
 
@@ -91,7 +92,9 @@ struct Resolution {
     context: RequestContext,
     request: ConsumerGroupHeartbeatRequest,
     pattern: TopicPattern,
-    unchecked: Vec<Arc<str>>,
+    image: Arc<MetadataImage>,
+    /// Topics are checked in the order of their names.
+    last_checked: Arc<str>,
     resolved: ResolvedRegex,
 }
 
@@ -100,14 +103,16 @@ impl Resolution {
     fn step(mut self, broker: &Arc<Broker>) {
         let permissions = broker.access_control.permissions(&self.context);
         let began = broker.cluster.clock.now().monotonic;
-        while let Some(name) = self.unchecked.pop() {
-            if self.pattern.matches(&name)
-                && permissions.is_visible(Operation::Describe, AclResource::topic(&name))
+        let image = Arc::clone(&self.image);
+        for name in image.topic_names_after(Arc::clone(&self.last_checked)) {
+            if self.pattern.matches(name)
+                && permissions.is_visible(Operation::Describe, AclResource::topic(name))
             {
                 self.resolved.topics.insert(name.to_string());
             }
             let now = broker.cluster.clock.now().monotonic;
             if STEP_MS <= now.since_ms(began) {
+                self.last_checked = Arc::clone(name);
                 let (connection, resuming) = (Arc::clone(&self.context.connection), Arc::clone(broker));
                 let resume = move |mut resolution: Self, now: Now| {
                     resolution.context.now = now;

@@ -53,6 +53,8 @@ pub(super) fn initial_offset(now: Now, partition: &Partition, reset: OffsetReset
 /// What a fetch may still take.
 pub(crate) struct Budget<'a> {
     pub(crate) demand: Demand<'a>,
+    /// The length from which a range of acquired offsets ends with its batch, or 0.
+    pub(crate) batch_size: i64,
     pub(crate) max_bytes: u64,
     /// The bytes that earlier partitions have put into the response.
     pub(crate) used_bytes: u64,
@@ -124,12 +126,32 @@ pub(crate) fn fetch(
         );
         if !acquired.is_empty() {
             let records = read.take_parts(&acquired);
+            let acquired = split(acquired, &read.batches, budget.batch_size);
             return Ok(Fetched { acquired, records, ..Fetched::default() });
         } else if 0 < budget.used_bytes {
             break;
         }
     }
     Ok(Fetched { has_more: true, ..Fetched::default() })
+}
+
+/// Splits ranges at the ends of batches, into ranges of at least `batch_size` offsets. Clients acknowledge by range.
+fn split(acquired: Vec<Acquired>, batches: &[Batch], batch_size: i64) -> Vec<Acquired> {
+    if batch_size <= 0 {
+        return acquired;
+    }
+    let mut ranges = Vec::with_capacity(acquired.len());
+    for mut rest in acquired {
+        while let Some(batch) =
+            batches.get(batches.partition_point(|batch| batch.last - rest.first + 1 < batch_size))
+            && batch.last < rest.last
+        {
+            ranges.push(Acquired { last: batch.last, ..rest });
+            rest.first = batch.last + 1;
+        }
+        ranges.push(rest);
+    }
+    ranges
 }
 
 /// Batches of a log, and where their bytes are.

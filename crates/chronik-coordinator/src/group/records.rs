@@ -2,7 +2,7 @@
 //! Kafka can be loaded unchanged.
 //!
 //! A key is its type (two bytes) and a message of version 0; a value is its version (two bytes) and the message. All
-//! versions are read, and those of Kafka 4.3.1 are written.
+//! versions are read, and those of Kafka 4.4.0 are written.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -247,7 +247,7 @@ pub(crate) mod tests {
 
     use super::*;
 
-    /// A record as Kafka 4.3.1 writes it; see `tests/golden/generate`.
+    /// A record as Kafka 4.4.0 writes it; see `tests/golden/generate`.
     pub(crate) fn golden(name: &str) -> Record {
         let lines = include_str!("../../tests/golden/records.txt").lines();
         let line = lines.map(|line| line.split(' ').collect::<Vec<_>>()).find(|parts| parts[0] == name);

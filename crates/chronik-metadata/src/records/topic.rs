@@ -1,6 +1,7 @@
 //! Topics: creation and deletion.
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 use std::sync::Arc;
 
 use chronik_types::{PartitionIndex, TopicId, TopicPartition, validate_topic_name};
@@ -249,6 +250,11 @@ impl MetadataImage {
     /// All topics, by name.
     pub fn topics(&self) -> impl Iterator<Item = &Arc<TopicImage>> {
         counted(self.sections.topics.by_name.values())
+    }
+
+    /// The names of the topics that sort after `name`, in order.
+    pub fn topic_names_after(&self, name: Arc<str>) -> impl Iterator<Item = &Arc<str>> {
+        self.sections.topics.by_name.range((Bound::Excluded(name), Bound::Unbounded)).map(|(name, _)| name)
     }
 
     /// The number of topics.

@@ -72,19 +72,19 @@ pub(super) fn collect(
         sample(&[], stats.session_count)
     })?;
     into.counters(
-        "chronik_sharegroup_acknowledgements_total",
+        "chronik_sharegroup_acknowledgements",
         "Records that members of share groups have acknowledged.",
         |sample| {
             stats.acknowledgements.iter().try_for_each(|(kind, count)| sample(&[("type", kind)], *count))
         },
     )?;
     into.counters(
-        "chronik_sharegroup_lock_timeouts_total",
+        "chronik_sharegroup_lock_timeouts",
         "Records whose acquisition lock has expired.",
         |sample| sample(&[], stats.lock_timeouts),
     )?;
     into.counters(
-        "chronik_sharegroup_dead_letters_total",
+        "chronik_sharegroup_dead_letters",
         "Records written to a dead-letter queue, or archived because it is unusable.",
         |sample| {
             sample(&[("result", "written")], stats.written_dead_letters)?;

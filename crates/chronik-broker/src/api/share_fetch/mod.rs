@@ -41,6 +41,7 @@ struct Plan {
     partitions: Vec<TopicPartition>,
     max_records: i64,
     completes_batches: bool,
+    batch_size: i64,
     min_bytes: u64,
     max_bytes: u64,
     deadline: MonotonicMs,
@@ -159,6 +160,7 @@ fn plan(
         partitions,
         max_records: request.max_records.into(),
         completes_batches: request.share_acquire_mode == BATCH_OPTIMIZED,
+        batch_size: if request.share_acquire_mode == BATCH_OPTIMIZED { request.batch_size.into() } else { 0 },
         min_bytes: unsigned(request.min_bytes.min(max_bytes)),
         max_bytes: unsigned(max_bytes),
         deadline: context.now.monotonic.plus_ms(unsigned(request.max_wait_ms)),
@@ -243,8 +245,13 @@ fn acquire(
         completes_batches: plan.completes_batches,
         is_first: true,
     };
-    let mut budget =
-        Budget { demand, max_bytes: plan.max_bytes, used_bytes: 0, memory: &broker.record_memory };
+    let mut budget = Budget {
+        demand,
+        batch_size: plan.batch_size,
+        max_bytes: plan.max_bytes,
+        used_bytes: 0,
+        memory: &broker.record_memory,
+    };
     let mut awaited = Vec::new();
     for (partition, leader) in leaders {
         if budget.demand.max_records <= 0 || budget.max_bytes <= budget.used_bytes {

@@ -95,7 +95,14 @@ impl GroupCoordinator {
             growth_bytes: 0,
         };
         let topic_result = |topic| match (commit.name_of(topic), checked) {
-            (Err(error), _) | (_, Err(error)) => topic_error(topic, error),
+            (Err(error), _) => topic_error(topic, |_| error),
+            (Ok(name), Err(error)) => {
+                // As in Kafka, the error of an unknown partition precedes that of the group.
+                let known = 0..topics.partition_count(&name);
+                topic_error(topic, |index| {
+                    if known.contains(&index) { error } else { ErrorCode::UnknownTopicOrPartition }
+                })
+            }
             (Ok(name), Ok(())) => commit.topic(&name, topic, &mut staged),
         };
         let response = OffsetCommitResponse {
@@ -158,10 +165,13 @@ fn expire_timestamp(now: Now, retention_time_ms: i64) -> Option<TimestampMs> {
     (retention_time_ms != -1).then(|| TimestampMs(now.wall.get().saturating_add(retention_time_ms)))
 }
 
-fn topic_error(topic: &OffsetCommitRequestTopic, error: ErrorCode) -> OffsetCommitResponseTopic {
+fn topic_error(
+    topic: &OffsetCommitRequestTopic,
+    error_of: impl Fn(i32) -> ErrorCode,
+) -> OffsetCommitResponseTopic {
     let partition = |partition: &OffsetCommitRequestPartition| OffsetCommitResponsePartition {
         partition_index: partition.partition_index,
-        error_code: error.code(),
+        error_code: error_of(partition.partition_index).code(),
     };
     OffsetCommitResponseTopic {
         name: topic.name.clone(),
@@ -261,7 +271,11 @@ impl Commit<'_> {
             metadata: partition.committed_metadata.as_deref().unwrap_or_default().into(),
             commit_timestamp: self.now.wall,
             expire_timestamp: self.expire_timestamp,
-            topic_id: if self.by_id { topic.topic_id } else { TopicId::ZERO },
+            topic_id: if self.by_id {
+                topic.topic_id
+            } else {
+                self.topics.id_of(name).unwrap_or(TopicId::ZERO)
+            },
         };
         (key, committed)
     }

@@ -121,6 +121,7 @@ impl GroupCoordinator {
         let name: Option<Arc<str>> =
             if by_id { topics.name_of(requested.topic_id) } else { Some(requested.name.as_str().into()) };
         let is_allowed = name.as_deref().is_none_or(|name| topics.is_allowed(name));
+        let current_id = name.as_deref().and_then(|name| topics.id_of(name));
         let partition = |index: &i32| {
             let Some(name) = &name else { return none(*index, ErrorCode::UnknownTopicId) };
             if !is_allowed {
@@ -130,7 +131,7 @@ impl GroupCoordinator {
                 return none(*index, ErrorCode::UnstableOffsetCommit);
             }
             match self.offsets.committed(group, name, *index) {
-                Some(committed) if is_of_topic(committed, requested.topic_id) => found(*index, committed),
+                Some(committed) if is_of_topic(committed, current_id) => found(*index, committed),
                 _ => none(*index, ErrorCode::None),
             }
         };
@@ -156,7 +157,7 @@ impl GroupCoordinator {
         for (name, index, committed, is_unstable) in self.offsets.of_group(group) {
             let partition = if require_stable && is_unstable {
                 none(index, ErrorCode::UnstableOffsetCommit)
-            } else if let Some(committed) = committed {
+            } else if let Some(committed) = committed.filter(|it| is_of_topic(it, topics.id_of(name))) {
                 found(index, committed)
             } else {
                 continue;
@@ -176,9 +177,9 @@ impl GroupCoordinator {
     }
 }
 
-/// An offset committed by topic id does not apply to a recreated topic of the same name.
-fn is_of_topic(committed: &CommittedOffset, requested: TopicId) -> bool {
-    requested == TopicId::ZERO || committed.topic_id == TopicId::ZERO || committed.topic_id == requested
+/// An offset does not apply to a recreated topic of the same name. Older records have no topic id.
+fn is_of_topic(committed: &CommittedOffset, current_id: Option<TopicId>) -> bool {
+    committed.topic_id == TopicId::ZERO || current_id.is_none_or(|id| id == committed.topic_id)
 }
 
 fn found(partition_index: i32, committed: &CommittedOffset) -> OffsetFetchResponsePartitions {

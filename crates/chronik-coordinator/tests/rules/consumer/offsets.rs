@@ -125,6 +125,22 @@ fn offsets_of_a_deleted_topic_are_removed_although_members_subscribe_to_it() {
     assert_eq!(group.fetched("g", "t0", 0), -1);
 }
 
+/// Case 13, with requests that name the topic, as librdkafka's do.
+#[test]
+fn offset_committed_by_name_is_not_returned_for_a_recreated_topic() {
+    let mut group = Group::of_two();
+    group.commit(&commit("a", 3, 0));
+    group.fail_over();
+    let fetch = |version, request: &OffsetFetchRequestGroup, id| {
+        offsets_in(&group.coordinator.offset_fetch(version, request, true, &OnlyT0(id))).1
+    };
+    for version in [9, 10] {
+        assert_eq!([T0, TopicId(77)].map(|id| fetch(version, &fetch_first(id), id)), [[7], [-1]]);
+        let all = OffsetFetchRequestGroup { topics: None, ..fetch_first(T0) };
+        assert_eq!([T0, TopicId(77)].map(|id| fetch(version, &all, id)), [vec![7], Vec::new()]);
+    }
+}
+
 /// Case 13. The topic was deleted while the group had no coordinator.
 #[test]
 fn offset_committed_by_id_is_not_returned_for_a_recreated_topic() {

@@ -88,15 +88,15 @@ fn a_new_coordinator_finishes_deleting_the_state_and_the_group_goes_last() {
     group.started_change().unwrap();
     group.harness.fail_over();
     assert_eq!(group.error_of(interrupted), Some(ErrorCode::NotCoordinator));
-    let request = group.delete();
-    assert_eq!(
-        (group.error_of(request), group.harness.coordinator.list_groups(&[], &[]).unwrap().len()),
-        (None, 1)
-    );
     assert_eq!(
         group.complete_change(ErrorCode::None),
         [(0, StateRequest::Delete), (1, StateRequest::Delete)]
     );
+    assert_eq!(
+        (group.initialized(), group.harness.coordinator.list_groups(&[], &[]).unwrap().len()),
+        (Vec::new(), 1)
+    );
+    let request = group.delete();
     assert_eq!(group.error_of(request), Some(ErrorCode::None));
     group.harness.fail_over();
     assert!(group.harness.coordinator.list_groups(&[], &[]).unwrap().is_empty());
