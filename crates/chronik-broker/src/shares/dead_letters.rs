@@ -131,7 +131,9 @@ impl Shares {
         done: Done,
     ) {
         let (shares, leader) = (Arc::clone(self), Arc::clone(leader));
-        let configs = [(OPT_IN, "true"), ("message.timestamp.type", "LogAppendTime")];
+        // Dead letters may have no key, which a compacted topic refuses.
+        let configs =
+            [(OPT_IN, "true"), ("cleanup.policy", "delete"), ("message.timestamp.type", "LogAppendTime")];
         self.controller.create_with_configs(name.clone(), &configs, move |error| {
             // A cluster has too few brokers only for a while.
             let outcome = match error

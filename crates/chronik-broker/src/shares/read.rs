@@ -1,7 +1,8 @@
 //! Reads the records for a share fetch, and acquires them.
 //!
-//! The log is read without the share partition's lock. Only batch headers are parsed, and the response gets the batches
-//! that contain acquired records, without a copy.
+//! The log is read without the share partition's lock. The response gets the batches that contain acquired records,
+//! without a copy. Batches from a file are verified first, because a corrupt one would be archived: by this leader if its
+//! header says so, or by a client that rejects it.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -22,8 +23,8 @@ use crate::reply::{RecordMemory, ResponsePart};
 
 /// The least that is read, because the size of the records is only an estimate.
 const READ_BYTES_MIN: u64 = 256 << 10;
-/// The size of the chunks in which batch headers are read from a file.
-const HEADER_CHUNK_BYTES: u64 = 16 << 10;
+/// The size of the chunks in which small batches are read from a file.
+const CHUNK_BYTES: usize = 64 << 10;
 /// How often one fetch reads a partition that has only records to skip, or whose records others acquire first.
 const ROUNDS_MAX: usize = 16;
 
@@ -243,8 +244,7 @@ fn read_error(partition: &Partition, offset: i64, error: &LogError) -> ErrorCode
     ErrorCode::KafkaStorageError
 }
 
-/// Lists the first batch, and the others that start within `offsets`. Returns `None` if a header is invalid: trusting
-/// it could skip records.
+/// Lists the first batch, and the others that start within `offsets`. Returns `None` if one is corrupt.
 fn list_batches(
     partition: &Partition,
     result: ReadResult,
@@ -287,12 +287,11 @@ fn list_batches(
         }
         ReadData::File(mut region) => {
             partition.log().hold_for_response(&mut region);
-            let mut headers = HeaderReader { region: &region, chunk: Vec::new(), chunk_position: 0 };
+            let mut headers = BatchReader { region: &region, chunk: Vec::new(), chunk_position: 0 };
             let (mut position, region_end) = (region.position, region.position + region.len_bytes);
             while position < region_end {
                 let header = headers.header_at(position)?;
-                let len_bytes =
-                    Some(header.size_bytes as u64).filter(|len_bytes| position + len_bytes <= region_end)?;
+                let len_bytes = header.size_bytes as u64;
                 if !add(&header, ResponsePart::File { file: Arc::clone(&region.file), position, len_bytes })?
                 {
                     break;
@@ -304,22 +303,33 @@ fn list_batches(
     Some(read)
 }
 
-/// Reads the batch headers of a file region in ascending order, several at a time if the batches are small.
-struct HeaderReader<'a> {
+/// Reads and verifies the batches of a file region in ascending order, several at a time if they are small.
+struct BatchReader<'a> {
     region: &'a FileRegion,
     chunk: Vec<u8>,
     chunk_position: u64,
 }
 
-impl HeaderReader<'_> {
+impl BatchReader<'_> {
+    /// The header of the batch at a position, if the batch is within the region and its checksum is right.
     fn header_at(&mut self, position: u64) -> Option<BatchHeader> {
-        if self.chunk_position + (self.chunk.len() as u64) < position + BATCH_HEADER_BYTES as u64 {
-            let len_bytes = (self.region.position + self.region.len_bytes - position).min(HEADER_CHUNK_BYTES);
-            self.chunk.resize(usize::try_from(len_bytes).ok()?, 0);
-            let filled = self.region.file.read_at(&mut self.chunk, position).ok()?;
-            self.chunk.truncate(filled);
+        let header = BatchHeader::parse(self.bytes_at(position, BATCH_HEADER_BYTES)?).ok()?;
+        header.check_crc(self.bytes_at(position, header.size_bytes)?).ok()?;
+        Some(header)
+    }
+
+    fn bytes_at(&mut self, position: u64, length: usize) -> Option<&[u8]> {
+        if self.chunk_position + (self.chunk.len() as u64) < position + length as u64 {
+            let rest = self.region.position + self.region.len_bytes - position;
+            self.chunk.resize(usize::try_from(rest).ok()?.min(length.max(CHUNK_BYTES)), 0);
             self.chunk_position = position;
+            let mut filled = 0;
+            while filled < self.chunk.len() {
+                let read =
+                    self.region.file.read_at(&mut self.chunk[filled..], position + filled as u64).ok()?;
+                filled += Some(read).filter(|read| 0 < *read)?;
+            }
         }
-        BatchHeader::parse(self.chunk.get(usize::try_from(position - self.chunk_position).ok()?..)?).ok()
+        self.chunk.get(usize::try_from(position - self.chunk_position).ok()?..)?.get(..length)
     }
 }

@@ -1,5 +1,7 @@
 //! Share groups on one broker: what the external suite cannot provoke or observe.
 
+use std::path::Path;
+
 use chronik_metadata::SetFormatVersion;
 use chronik_protocol::api::ApiKey;
 use chronik_protocol::messages::share_fetch_request::{AcknowledgementBatch, FetchPartition, FetchTopic};
@@ -9,7 +11,7 @@ use chronik_share::{SharePartitionId, ShareState, StateRequest};
 use chronik_types::{ErrorCode, TopicId};
 
 use super::authorization::change;
-use super::{Fixture, code, connection, take_response};
+use super::{Fixture, LOG_DIR, code, connection, take_response};
 use crate::config::BrokerConfig;
 use crate::share_state::messages::StateMessage;
 
@@ -295,4 +297,16 @@ fn closing_a_session_releases_the_records_of_a_forgotten_partition() {
     delivered(&fixture.call(2, &ShareFetchRequest { forgotten_topics_data, ..fetch(topic_id, "a", 1, &[]) }));
     delivered(&fixture.call(2, &fetch(topic_id, "a", -1, &[])));
     assert_eq!(delivered(&fixture.call(2, &fetch(topic_id, "b", 0, &[]))).0, [(0, 1)]);
+}
+
+#[test]
+fn a_corrupt_batch_is_neither_delivered_nor_archived() {
+    let config = BrokerConfig { response_record_bytes_max: 0, ..BrokerConfig::default() };
+    let (fixture, topic_id) = broker_with(config, 1);
+    let path = Path::new(LOG_DIR).join("t-0/00000000000000000000.log");
+    // The attribute that marks a control batch.
+    fixture.disk.corrupt(&path, 22, 0x20).unwrap();
+    let response: ShareFetchResponse = fixture.call(2, &fetch(topic_id, "a", 0, &[]));
+    assert_eq!(code(response.responses[0].partitions[0].error_code), ErrorCode::KafkaStorageError);
+    assert_eq!(fixture.broker.share_states.summaries()[0].1.start_offset, 0);
 }

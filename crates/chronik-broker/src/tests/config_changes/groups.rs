@@ -268,6 +268,6 @@ fn the_share_state_topic_keeps_its_records_and_its_partition_count() {
     let topics =
         vec![CreatePartitionsTopic { name: SHARE_STATE_TOPIC.to_owned(), count: 3, assignments: None }];
     let response: CreatePartitionsResponse =
-        fixture.call(3, &CreatePartitionsRequest { topics, ..Default::default() });
+        fixture.call(3, &CreatePartitionsRequest { topics, timeout_ms: 30_000, ..Default::default() });
     assert_eq!(code(response.results[0].error_code), ErrorCode::InvalidPartitions);
 }
